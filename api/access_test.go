@@ -94,18 +94,8 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	if _, err := w.admin.Complain(w.ctx(), "jansen", wire.PutAccessComplaint{Text: strings.Repeat("\x00\x01\xff picture", 99)}); err == nil {
 		t.Error("what is no text is taken for a complaint")
 	}
-	told := []wire.Check{{Name: "case", Verdict: wire.Bad}, {Name: "refused", Verdict: wire.Warn, Said: "450 4.7.1 account jansen cannot send from this address while case 1 is open"}}
-	if tellOut(told, "nl"); !strings.Contains(told[1].Do, "als het dossier is gesloten") {
-		t.Errorf("of what the case puts off he reads: %+v", told[1])
-	}
 	run(t, w.tokens("looks read "+digest("looks")))
 	if code, text := w.raw(w.tcp.URL, "GET", wire.Prefix+"/accounts/jansen/access/cases/1", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "pills") {
 		t.Errorf("who reads no mail gets %d %.200s", code, text)
-	}
-}
-
-func TestFilteringIsTheLastColumnOfAccounts(t *testing.T) {
-	if got := strings.Join(filterColumns().Names, ","); !strings.Contains(got, ",greylist,dos-programs,") || !strings.Contains(got, ",release,filtering") {
-		t.Error(got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/forwarded"
 	"bsmtpd/mail"
@@ -47,13 +48,13 @@ func (s *Server) clientAddr(r *http.Request) netip.Addr {
 
 // admitRequest applies the rate limit to an authenticated request, and protects its connection
 // until release is called. If ok is false, it has replied with 429.
-func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c Caller) (release func(), ok bool) {
+func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c endpoint.Caller) (release func(), ok bool) {
 	p, cfg := principalOf(c), s.config()
 	charged, _ := r.Context().Value(chargedKey{}).(*atomic.Bool)
 	if charged == nil {
 		charged = new(atomic.Bool)
 	}
-	logout := r.Method == http.MethodDelete && r.URL.Path == wire.Prefix+"/me" && c.session != nil
+	logout := r.Method == http.MethodDelete && r.URL.Path == wire.Prefix+"/me" && c.Session != nil
 	if !charged.Load() && !logout {
 		perMinute := cfg.RateLimit.of(p.class)
 		if wait := s.rates.take(p, perMinute, time.Now()); wait > 0 {
@@ -78,7 +79,7 @@ func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c Caller) 
 func writeRateLimited(w http.ResponseWriter, class callerClass, perMinute int, wait time.Duration) {
 	seconds := int((wait + time.Second - 1) / time.Second)
 	w.Header().Set("Retry-After", strconv.Itoa(seconds))
-	sendProblem(w, wire.Problem{
+	endpoint.SendProblem(w, wire.Problem{
 		Title: http.StatusText(http.StatusTooManyRequests), Status: http.StatusTooManyRequests, Kind: mail.Limit.String(), RetryAfter: seconds,
 		Detail: fmt.Sprintf("rate limit of %d requests per minute exceeded (api.rate_limit.%s); retry in %d s", perMinute, class, seconds),
 	})

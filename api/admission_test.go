@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 )
 
@@ -187,9 +188,9 @@ func TestRateLimitIsSharedByTokensAndSessions(t *testing.T) {
 }
 
 func TestReadersShareAnAllowanceApartFromTheCustomer(t *testing.T) {
-	anna := principalOf(Caller{Name: "reader/anna", Scope: ScopeReader, Account: "jansen"})
-	bob := principalOf(Caller{Name: "reader/bob", Scope: ScopeReader, Account: "jansen"})
-	if anna != bob || anna == principalOf(Caller{Scope: ScopeAdmin, Account: "jansen"}) {
+	anna := principalOf(endpoint.Caller{Name: "reader/anna", Scope: endpoint.ScopeReader, Account: "jansen"})
+	bob := principalOf(endpoint.Caller{Name: "reader/bob", Scope: endpoint.ScopeReader, Account: "jansen"})
+	if anna != bob || anna == principalOf(endpoint.Caller{Scope: endpoint.ScopeAdmin, Account: "jansen"}) {
 		t.Errorf("the readers are charged to %v and %v", anna, bob)
 	}
 }
@@ -208,8 +209,10 @@ func (g recordingGate) Authenticate(ctx context.Context, name, password string, 
 func TestAPILoginUsesTheAddressFromATrustedProxy(t *testing.T) {
 	w := newTown(t)
 	var from netip.Addr
-	w.server.deps.Gate = recordingGate{gate{w}, &from}
-	w.server.deps.Proxies = func() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")} }
+	w.setDeps(func(d *Deps) { d.Gate = recordingGate{gate{w}, &from} })
+	w.setDeps(func(d *Deps) {
+		d.Proxies = func() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")} }
+	})
 	for peer, want := range map[string]string{"127.0.0.1:9": "198.51.100.1", "192.0.2.1:9": "198.51.100.1", "192.0.2.2:9": "192.0.2.2"} {
 		r := httptest.NewRequest("POST", wire.Prefix+"/sessions", strings.NewReader(`{"name":"jansen","password":"wrong"}`))
 		r.RemoteAddr, from = peer, netip.Addr{}

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -11,8 +10,8 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/nodes"
 	"bsmtpd/api/wire"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -86,7 +85,7 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
-	w.server.deps.Largest = func() int64 { return 50_000_000 }
+	w.setDeps(func(d *Deps) { d.Largest = func() int64 { return 50_000_000 } })
 	adv, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
 	run(t, err)
 	at := func(what string) int {
@@ -112,12 +111,12 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 
 // spread is a cluster of which only the members are known.
 type spread struct {
-	alone
+	nodes.Alone
 	members []wire.ClusterMember
 }
 
-func (s *spread) State(context.Context) (ClusterState, error) {
-	return ClusterState{Members: s.members}, nil
+func (s *spread) State(context.Context) (wire.Cluster, error) {
+	return wire.Cluster{Members: s.members}, nil
 }
 
 // After a failover another node pushes, from its own address.
@@ -126,7 +125,7 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	w.account("jansen")
 	one, two := netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("203.0.113.2")
 	all := &spread{members: []wire.ClusterMember{{Node: "n1", Sources: []netip.Addr{one}}, {Node: "n2", Sources: []netip.Addr{two, one}}}}
-	w.server.deps.Cluster = all
+	w.setDeps(func(d *Deps) { d.Cluster = all })
 	const missing = "our server n3, n4, whose IP addresses are not shown"
 	advice := func() (wire.Advice, string) {
 		t.Helper()
@@ -152,21 +151,5 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	wantKind(t, err, mail.Conflict, "node n3 because it has no fixed source IP")
 	if s, err := w.admin.Sources(w.ctx()); err != nil || !slices.Equal(s.Addresses, []string{"203.0.113.1", "203.0.113.2"}) || !slices.Equal(s.Missing, []string{"n4", "n3"}) {
 		t.Errorf("the list for firewalls: %+v, %v", s, err)
-	}
-}
-
-func TestAdviceSaysTheSameInBothLanguages(t *testing.T) {
-	holes := func(texts map[string]string) (out []string) {
-		for _, name := range slices.Sorted(maps.Keys(texts)) {
-			in := regexp.MustCompile(`\{[a-z]+\}`).FindAllString(texts[name], -1)
-			slices.Sort(in)
-			out = append(out, name+" "+strings.Join(in, " "))
-		}
-		return out
-	}
-	for _, both := range [][2]string{{adviceEN, adviceNL}, {explainEN, explainNL}} {
-		if en, nl := holes(i18n.Parse(both[0])), holes(i18n.Parse(both[1])); !slices.Equal(en, nl) {
-			t.Errorf("English has\n%q, Dutch\n%q", en, nl)
-		}
 	}
 }

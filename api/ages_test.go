@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -118,14 +119,14 @@ func TestTwoWhoSetAnAgeEachAtOnceBothHaveTheirWay(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	d, _ := w.Directory().Domain("jansen.example")
-	one, _ := planAges(w, d, directory.AgesText{DelayAfter: new("4h")}, w.Now())
-	other, _ := planAges(w, d, directory.AgesText{MaxAge: new("5d")}, w.Now())
-	for _, c := range []agesChange{one, other} {
-		if err := c.write(context.Background(), w); err != nil {
+	one, _ := accounts.PlanAges(w, d, directory.AgesText{DelayAfter: new("4h")}, w.Now())
+	other, _ := accounts.PlanAges(w, d, directory.AgesText{MaxAge: new("5d")}, w.Now())
+	for _, c := range []accounts.AgesChange{one, other} {
+		if err := c.Write(context.Background(), w); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := domainAges(w, d); got != (spool.Ages{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
+	if got := accounts.DomainAges(w, d); got != (spool.Ages{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -15,58 +15,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
-
-// Scope is what a caller may do.
-type Scope string
-
-// The scopes. Admin may do all that the others may.
-const (
-	ScopeAdmin Scope = "admin"
-	ScopeRead  Scope = "read"  // look at everything but the text of mail
-	ScopeLogin Scope = "login" // tell login events
-
-	ScopeMetrics Scope = "metrics" // read /metrics and nothing else
-
-	// Of people who have logged in; no token has them.
-	ScopeHelp   Scope = "help"   // Read, and try queues again
-	ScopeReader Scope = "reader" // mail in quarantine for one address
-	ScopeOpen   Scope = "open"   // of calls: for everybody
-)
-
-func (s Scope) allows(need Scope) bool {
-	return s == ScopeAdmin || s == need || need == ScopeOpen || s == ScopeHelp && need == ScopeRead
-}
-
-// Caller is who makes a call.
-type Caller struct {
-	Name    string // for the audit: "root@admin.sock", "token:portal", "person/marloes"
-	Role    string // see wire.Me
-	Scope   Scope
-	Account mail.Login   // he may do it with what is this account's; empty: with everything
-	Address mail.Address // and only with mail in quarantine for this address; empty: with all
-	Partner string       // he has to say for which of his customers' accounts he makes the call
-	Socket  bool
-
-	session *users.Session // nil: he has not logged in, but has a token
-	behalf  string         // as he asked for: see onBehalf
-	old     bool           // his log-in was a while ago
-	bare    bool           // he has to set up his second factor first
-
-	tokenSeen mail.Time // when this node first read the caller's account token; 0 for other callers
-}
-
-type callerKey struct{}
-
-func callerOf(ctx context.Context) Caller {
-	c, _ := ctx.Value(callerKey{}).(Caller)
-	return c
-}
 
 // Bounds of the token file.
 const (
@@ -77,7 +31,7 @@ const (
 
 type token struct {
 	name    string
-	scope   Scope
+	scope   endpoint.Scope
 	digest  [sha256.Size]byte
 	account mail.Login
 	seen    mail.Time // see dateTokens
@@ -114,9 +68,9 @@ func parseTokens(data []byte) ([]token, error) {
 		if len(f) != 3 && len(f) != 4 {
 			return nil, fmt.Errorf("line %d: expected 'name scope sha256hex', optionally followed by the account that the token is restricted to; found %d fields", n, len(f))
 		}
-		t := token{name: f[0], scope: Scope(f[1])}
+		t := token{name: f[0], scope: endpoint.Scope(f[1])}
 		switch t.scope {
-		case ScopeAdmin, ScopeRead, ScopeLogin, ScopeMetrics:
+		case endpoint.ScopeAdmin, endpoint.ScopeRead, endpoint.ScopeLogin, endpoint.ScopeMetrics:
 		default:
 			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, f[1])
 		}
@@ -124,7 +78,7 @@ func parseTokens(data []byte) ([]token, error) {
 		if k, err := hex.Decode(t.digest[:], []byte(f[2])); len(f[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
 			return nil, fmt.Errorf("line %d: the third field is not a SHA-256 digest of 64 hexadecimal digits", n)
 		}
-		if len(f) == 4 && t.scope == ScopeMetrics {
+		if len(f) == 4 && t.scope == endpoint.ScopeMetrics {
 			return nil, fmt.Errorf("line %d: a metrics token cannot be restricted to an account; remove the fourth field", n)
 		}
 		if len(f) == 4 {
@@ -147,7 +101,7 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	switch {
 	case err == nil:
 		if secret := strings.TrimSpace(string(own)); secret != "" {
-			set.tokens = append(set.tokens, token{name: TokenName, scope: ScopeAdmin, digest: sha256.Sum256([]byte(secret))})
+			set.tokens = append(set.tokens, token{name: TokenName, scope: endpoint.ScopeAdmin, digest: sha256.Sum256([]byte(secret))})
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the API token: %w", err)
@@ -216,7 +170,7 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kind, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		if isLogIn(r) {
-			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, Caller{Name: "nobody", Role: "nobody", Scope: ScopeOpen})))
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, endpoint.Caller{Name: "nobody", Role: "nobody", Scope: endpoint.ScopeOpen})))
 			return
 		}
 		if !strings.EqualFold(kind, "Bearer") || secret == "" {
@@ -237,10 +191,10 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 			return
 		}
 		if err != nil {
-			writeProblem(w, wire.StatusOf(mail.KindOf(err)), mail.KindOf(err), err.Error())
+			endpoint.WriteProblem(w, wire.StatusOf(mail.KindOf(err)), mail.KindOf(err), err.Error())
 			return
 		}
-		serveUntilRevoked(next, w, r.WithContext(context.WithValue(r.Context(), callerKey{}, c)), func(ctx context.Context) bool {
+		endpoint.ServeUntilRevoked(next, w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, c)), func(ctx context.Context) bool {
 			return s.lostAccess(ctx, strings.TrimSpace(secret), c)
 		})
 	})
@@ -249,7 +203,7 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 func (s *Server) unauthorized(w http.ResponseWriter, reason, text string) {
 	s.metrics.refused.WithLabelValues(reason).Inc()
 	w.Header().Set("WWW-Authenticate", `Bearer realm="bsmtpd"`)
-	writeProblem(w, http.StatusUnauthorized, mail.Denied, text)
+	endpoint.WriteProblem(w, http.StatusUnauthorized, mail.Denied, text)
 }
 
 // socketCaller gives callers on the admin socket full rights: its file mode has
@@ -262,7 +216,7 @@ func socketCaller(next http.Handler) http.Handler {
 				name = user + "@" + SocketName
 			}
 		}
-		c := Caller{Name: name, Role: "operator", Scope: ScopeAdmin, Socket: true}
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, c)))
+		c := endpoint.Caller{Name: name, Role: "operator", Scope: endpoint.ScopeAdmin, Socket: true}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, c)))
 	})
 }

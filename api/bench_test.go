@@ -90,14 +90,14 @@ func BenchmarkLooking(b *testing.B) {
 	}
 	b.Run("count", func(b *testing.B) {
 		for b.Loop() {
-			if got, err := w.server.countWaiting(nil); err != nil || got.total.Messages != accounts*each {
+			if got, err := w.server.resources.overview.CountWaiting(nil); err != nil || got.Total.Messages != accounts*each {
 				b.Fatal(got, err)
 			}
 		}
 	})
 	b.Run("senders", func(b *testing.B) {
 		for b.Loop() {
-			if got, err := w.server.countSenders(nil); err != nil || got.total.Messages != accounts*each {
+			if got, err := w.server.resources.overview.CountSenders(nil); err != nil || got.Total.Messages != accounts*each {
 				b.Fatal(got, err)
 			}
 		}

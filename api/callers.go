@@ -6,13 +6,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -28,41 +28,38 @@ func isLogIn(r *http.Request) bool {
 func (s *Server) withFrom(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if addr := s.clientAddr(r); addr.IsValid() {
-			r = r.WithContext(context.WithValue(r.Context(), fromKey{}, addr))
+			r = r.WithContext(context.WithValue(r.Context(), endpoint.FromKey{}, addr))
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
 // callerBy is who has a token. An error without a caller says that nobody has it.
-func (s *Server) callerBy(ctx context.Context, secret string) (Caller, error) {
+func (s *Server) callerBy(ctx context.Context, secret string) (endpoint.Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
-		c := Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, tokenSeen: t.seen}
+		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenSeen: t.seen}
 		return c, s.checkTokenAge(c)
 	}
-	one, err := s.session(ctx, secret)
+	one, err := s.resources.sessions.Session(ctx, secret)
 	if err != nil {
-		return Caller{Name: "?"}, err
+		return endpoint.Caller{Name: "?"}, err
 	}
 	c, err := s.visitor(one)
 	if err == nil {
-		if err = s.recheckSession(ctx, one, secret); mail.KindOf(err) == mail.Denied {
-			return Caller{}, err
+		if err = s.resources.sessions.RecheckSession(ctx, one, secret); mail.KindOf(err) == mail.Denied {
+			return endpoint.Caller{}, err
 		}
 	}
 	return c, err
 }
 
-// recently is how old a log-in may be for what would let somebody in for good: see recentOnly.
-const recently = 30 * time.Minute
-
 // visitor is who has a session, and may do what the rows say just now.
-func (s *Server) visitor(one *users.Session) (Caller, error) {
+func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 	now := s.deps.Node.Now()
 	if one == nil || one.Link || one.Until <= now {
-		return Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
+		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
-	c := Caller{Name: one.Who.Called(one.Name), session: one, old: now > recentUntil(one)}
+	c := endpoint.Caller{Name: one.Who.Called(one.Name), Session: one, Old: now > identity.RecentUntil(one)}
 	removed, err := s.deps.People.People().PasskeyRemoved(one)
 	switch who := one.Who; {
 	case err != nil:
@@ -75,36 +72,36 @@ func (s *Server) visitor(one *users.Session) (Caller, error) {
 			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
 		}
-		err = c.asRole(one.Role, "")
+		err = c.AsRole(one.Role, "")
 	case who.Reader() != "":
 		err = s.asReader(&c, who.Reader())
 	default:
 		err = s.asCustomer(&c, who.Account())
 	}
 	if mail.KindOf(err) == mail.Denied {
-		return Caller{}, err
+		return endpoint.Caller{}, err
 	}
 	return c, err
 }
 
 // asPerson looks at each call what a person may: a role that was taken is gone at once.
-func (s *Server) asPerson(c *Caller, name string) error {
+func (s *Server) asPerson(c *endpoint.Caller, name string) error {
 	p, err := s.deps.People.People().Person(name)
 	if err != nil {
 		return err
 	}
-	if p == nil || p.Closed || p.Made != c.session.Of {
+	if p == nil || p.Closed || p.Made != c.Session.Of {
 		return mail.Fail(mail.Denied, "user "+name+" is no longer allowed to log in")
 	}
-	if p.Set != c.session.Pass {
-		return newPasswordSince()
+	if p.Set != c.Session.Pass {
+		return identity.NewPasswordSince()
 	}
-	if err := c.asRole(p.Role, name); err != nil || c.Partner != "" || c.session.Keyed || !s.deps.NeedFactor() {
+	if err := c.AsRole(p.Role, name); err != nil || c.Partner != "" || c.Session.Keyed || !s.deps.NeedFactor() {
 		return err
 	}
-	f, err := s.factorOf(c.session.Who, c.session.Of)
+	f, err := identity.FactorOf(s.deps.People.People(), c.Session.Who, c.Session.Of)
 	if err == nil && f == nil {
-		c.Scope, c.bare = ScopeOpen, true
+		c.Scope, c.Bare = endpoint.ScopeOpen, true
 	}
 	return err
 }
@@ -113,13 +110,13 @@ func (s *Server) asPerson(c *Caller, name string) error {
 // it may have ended, or he may have lost his role, on another node.
 func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
-		c := callerOf(ctx.Context())
-		if c.session == nil || s.deps.Replica == nil {
+		c := endpoint.CallerOf(ctx.Context())
+		if c.Session == nil || s.deps.Replica == nil {
 			next(ctx)
 			return
 		}
-		one, err := s.deps.People.People().Session(c.session.Digest)
-		behalf := c.behalf
+		one, err := s.deps.People.People().Session(c.Session.Digest)
+		behalf := c.Behalf
 		if err == nil {
 			c, err = s.visitor(one)
 		}
@@ -133,104 +130,68 @@ func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 		why := ""
 		if err != nil {
 			why = err.Error()
-		} else if why = c.refusal(ctx.Operation()); why != "" {
+		} else if why = c.Refusal(ctx.Operation()); why != "" {
 			status = http.StatusForbidden
 		}
 		if why != "" {
 			huma.WriteErr(a, ctx, status, why)
 			return
 		}
-		next(huma.WithValue(ctx, callerKey{}, c))
+		next(huma.WithValue(ctx, endpoint.CallerKey{}, c))
 	}
 }
 
-func newPasswordSince() error {
-	return mail.Fail(mail.Denied, "the password has changed; log in with the new password")
-}
-
-func (c *Caller) asRole(r users.Role, name string) error {
-	c.Role = string(r)
-	switch r {
-	case users.Operator:
-		c.Scope = ScopeAdmin
-	case users.Helpdesk:
-		c.Scope = ScopeHelp
-	case users.Partner:
-		c.Scope, c.Partner = ScopeAdmin, name
-	default:
-		return mail.Fail(mail.Denied, fmt.Sprintf("unknown role %q", r))
-	}
-	return nil
-}
-
-func (s *Server) asCustomer(c *Caller, login mail.Login) error {
+func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
 	a, err := s.deps.Node.Directory().Account(login)
 	if err != nil {
 		return err
 	}
-	if a == nil || a.Created != c.session.Of {
+	if a == nil || a.Created != c.Session.Of {
 		return mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
-	if err := notClosed(a); err != nil {
+	if err := identity.NotClosed(a); err != nil {
 		return err
 	}
-	pass, err := s.passOf(login, a.Created)
+	pass, err := identity.PassOf(s.deps.Node.Secrets(), login, a.Created)
 	if err != nil {
 		return err
 	}
-	if pass != c.session.Pass {
-		return newPasswordSince()
+	if pass != c.Session.Pass {
+		return identity.NewPasswordSince()
 	}
-	c.Role, c.Scope, c.Account = "customer", ScopeAdmin, login
+	c.Role, c.Scope, c.Account = "customer", endpoint.ScopeAdmin, login
 	return nil
 }
 
-// notClosed refuses the customer of an account that is closed, however he has logged in.
-func notClosed(a *directory.Account) error {
-	if a.Inactive == "" {
-		return nil
-	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive))
-}
-
-// passOf is when the password of an account was set; 0: none is kept here.
-func (s *Server) passOf(login mail.Login, made mail.Time) (mail.Time, error) {
-	k, err := s.deps.Node.Secrets().Secret(relay.Client{Login: login})
-	if err != nil || k == nil || k.Of != made {
-		return 0, err
-	}
-	return k.Set, nil
-}
-
-func (s *Server) asReader(c *Caller, address mail.Address) error {
+func (s *Server) asReader(c *endpoint.Caller, address mail.Address) error {
 	at, err := s.deps.Node.Directory().Lookup(address)
 	if err != nil {
 		return err
 	}
-	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.session.Of {
+	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.Session.Of {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
-	if err := notClosed(at.Account); err != nil {
+	if err := identity.NotClosed(at.Account); err != nil {
 		return err
 	}
-	c.Role, c.Scope, c.Account, c.Address = "reader", ScopeReader, at.Account.Login, address
+	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeReader, at.Account.Login, address
 	return nil
 }
 
 // onBehalf makes a caller one who has an account, if he asks for that: a partner for a customer that
 // he brought, the provider's people to see what the customer sees, and tokens of the provider.
-func (s *Server) onBehalf(c Caller, account string) (Caller, error) {
-	if account == "" || c.bare {
+func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
+	if account == "" || c.Bare {
 		return c, nil
 	}
-	c.behalf = account
-	login, err := loginOf(account)
+	c.Behalf = account
+	login, err := endpoint.LoginOf(account)
 	if err != nil {
 		return c, err
 	}
 	if c.Account != "" {
 		if c.Account != login {
-			return c, c.notHis()
+			return c, c.NotHis()
 		}
 		return c, nil
 	}
@@ -247,11 +208,11 @@ func (s *Server) onBehalf(c Caller, account string) (Caller, error) {
 		if partner != c.Partner {
 			return c, mail.Fail(mail.NotFound, fmt.Sprintf("partner %s has no customer %s", c.Partner, login))
 		}
-	case c.session != nil:
-		if !slices.Contains(c.session.Looks, login) {
+	case c.Session != nil:
+		if !slices.Contains(c.Session.Looks, login) {
 			return c, mail.Fail(mail.Denied, fmt.Sprintf("to view the portal as %s, first send POST %s/accounts/%s/visits; this is recorded in the account's audit log", login, wire.Prefix, login))
 		}
-		c.Scope = ScopeRead
+		c.Scope = endpoint.ScopeRead
 	}
 	c.Account = login
 	return c, nil

@@ -1,10 +1,12 @@
 package api
 
-import "errors"
+import (
+	"errors"
+)
 
 // Close gives up what Listen opened, for when Run is never called.
 func (s *Server) Close() error {
-	s.counts.end()
+	s.resources.overview.Close()
 	s.mu.Lock()
 	doors := s.listeners
 	s.listeners = nil

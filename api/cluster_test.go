@@ -10,12 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/nodes"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
 // nodes is a cluster of n1, which leads, and n2.
-type nodes struct {
+type fakeCluster struct {
 	remembers string   // of a backup
 	said      []string // what was asked, in short
 	gone      bool     // n2 was removed
@@ -26,67 +27,67 @@ type nodes struct {
 	refused   error
 }
 
-var _ Cluster = (*nodes)(nil)
+var _ nodes.Cluster = (*fakeCluster)(nil)
 
-func (n *nodes) note(format string, args ...any) {
+func (n *fakeCluster) note(format string, args ...any) {
 	n.said = append(n.said, fmt.Sprintf(format, args...))
 }
 
-func (n *nodes) State(context.Context) (ClusterState, error) {
-	s := ClusterState{Cluster: "c1", Node: "n1", Leader: "n1", Term: 3, Speaks: 2, Members: []ClusterMember{
-		{Node: "n1", Address: "192.0.2.1:2600", Role: RoleLeader, Reachable: true, Term: 3, Applied: 100, DiskFree: 1 << 30, Version: "1.0", Speaks: 2, Ready: true}}}
+func (n *fakeCluster) State(context.Context) (wire.Cluster, error) {
+	s := wire.Cluster{Cluster: "c1", Node: "n1", Leader: "n1", Term: 3, Speaks: 2, Members: []wire.ClusterMember{
+		{Node: "n1", Address: "192.0.2.1:2600", Role: wire.RoleLeader, Reachable: true, Term: 3, Applied: 100, DiskFree: 1 << 30, Version: "1.0", Speaks: 2, Ready: true}}}
 	if !n.gone {
-		s.Members = append(s.Members, ClusterMember{Node: "n2", Address: "192.0.2.2:2600", Role: RoleVoter, LastContactMS: -1, Reasons: []string{"it does not answer"}})
+		s.Members = append(s.Members, wire.ClusterMember{Node: "n2", Address: "192.0.2.2:2600", Role: wire.RoleVoter, LastContactMS: -1, Reasons: []string{"it does not answer"}})
 	}
 	return s, n.refused
 }
 
-func (n *nodes) MakeToken(_ context.Context, uses int, life time.Duration, by string) (ClusterToken, error) {
+func (n *fakeCluster) MakeToken(_ context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
 	n.note("token for %d, %s, by %s", uses, life, by)
-	return ClusterToken{ID: "ab", Uses: uses, Expires: time.Unix(1, 0).Add(life).UTC(), Token: "bsmtpd1_secret"}, n.refused
+	return wire.ClusterToken{ID: "ab", Uses: uses, Expires: time.Unix(1, 0).Add(life).UTC(), Token: "bsmtpd1_secret"}, n.refused
 }
 
-func (n *nodes) Tokens(context.Context) ([]ClusterToken, error) {
-	return []ClusterToken{{ID: "ab", Uses: 2, Used: []string{"n2"}, Token: "told by mistake"}}, n.refused
+func (n *fakeCluster) Tokens(context.Context) ([]wire.ClusterToken, error) {
+	return []wire.ClusterToken{{ID: "ab", Uses: 2, Used: []string{"n2"}, Token: "told by mistake"}}, n.refused
 }
 
-func (n *nodes) DropToken(_ context.Context, id, by string) error {
+func (n *fakeCluster) DropToken(_ context.Context, id, by string) error {
 	n.note("drop %s by %s", id, by)
 	return n.refused
 }
 
-func (n *nodes) Remove(_ context.Context, node, by, reason string) (ClusterRemoved, error) {
+func (n *fakeCluster) Remove(_ context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
 	if node != "n2" {
-		return ClusterRemoved{}, mail.Fail(mail.NotFound, "there is no member "+node)
+		return wire.ClusterRemoved{}, mail.Fail(mail.NotFound, "there is no member "+node)
 	}
 	n.note("remove %s by %s: %s", node, by, reason)
 	n.gone = true
-	return ClusterRemoved{Node: node, Tokens: []string{"ab"}}, n.refused
+	return wire.ClusterRemoved{Node: node, Tokens: []string{"ab"}}, n.refused
 }
 
-func (n *nodes) Transfer(_ context.Context, to string) (string, error) {
+func (n *fakeCluster) Transfer(_ context.Context, to string) (string, error) {
 	n.note("transfer to %q", to)
 	return "n2", n.refused
 }
 
-func (n *nodes) Rotate(_ context.Context, by, reason string) (ClusterRotated, error) {
+func (n *fakeCluster) Rotate(_ context.Context, by, reason string) (wire.ClusterRotated, error) {
 	n.note("rotate by %s: %s", by, reason)
-	return ClusterRotated{Tokens: []string{"ab"}, Pending: []string{"n2"}}, n.refused
+	return wire.ClusterRotated{Tokens: []string{"ab"}, Pending: []string{"n2"}}, n.refused
 }
 
-func (n *nodes) Snapshot(context.Context) error { n.note("snapshot"); return n.refused }
+func (n *fakeCluster) Snapshot(context.Context) error { n.note("snapshot"); return n.refused }
 
-func (n *nodes) StepBack(_ context.Context, by string) (int, error) {
+func (n *fakeCluster) StepBack(_ context.Context, by string) (int, error) {
 	n.note("downgrade by %s", by)
 	return 7, n.refused
 }
 
-func (n *nodes) BackedUp(_ context.Context, by string, bytes int64) error {
+func (n *fakeCluster) BackedUp(_ context.Context, by string, bytes int64) error {
 	n.remembers = fmt.Sprintf("%d bytes by %s", bytes, by)
 	return n.refused
 }
 
-func (n *nodes) Backup(context.Context) (io.ReadCloser, int64, error) {
+func (n *fakeCluster) Backup(context.Context) (io.ReadCloser, int64, error) {
 	if n.waits != nil {
 		<-n.waits
 	}
@@ -107,9 +108,9 @@ func (b broken) Read([]byte) (int, error) {
 }
 
 // clustered is a town whose node has others.
-func clustered(t *testing.T) (*town, *nodes) {
-	w, n := newTown(t), &nodes{}
-	w.server.deps.Cluster = n
+func clustered(t *testing.T) (*town, *fakeCluster) {
+	w, n := newTown(t), &fakeCluster{}
+	w.setDeps(func(d *Deps) { d.Cluster = n })
 	return w, n
 }
 
@@ -215,7 +216,7 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "write the backup: no space") {
 		t.Error(err)
 	}
-	for len(w.server.backups) > 0 { // the server hears of it later
+	for len(w.server.resources.cluster.BackupSlots) > 0 { // the server hears of it later
 		time.Sleep(time.Millisecond)
 	}
 	n.refused = mail.Fail(mail.LowSpace, "no room to keep the rows of this moment")
@@ -239,7 +240,7 @@ func TestBackupsTakeTurns(t *testing.T) {
 		_, err := w.admin.Backup(w.ctx(), io.Discard, nil)
 		first <- err
 	}()
-	for len(w.server.backups) == 0 {
+	for len(w.server.resources.cluster.BackupSlots) == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	_, err := w.admin.Backup(w.ctx(), io.Discard, nil)

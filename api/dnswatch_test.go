@@ -37,7 +37,7 @@ func (l lookout) RemoveDomain(ctx context.Context, c directory.RemoveDomain) err
 
 // watches lets the town have a watch, which has found something of a domain.
 func (w *town) watches(login mail.Login, domain mail.Domain, v findings.Verdict) {
-	w.server.deps.DNS = lookout{w}
+	w.setDeps(func(d *Deps) { d.DNS = lookout{w} })
 	found := findings.Findings{{Topic: findings.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
 	if v == findings.Bypass {
 		found[0].Topic = findings.Host
@@ -92,7 +92,7 @@ func TestTheListOfWatchedDomainsGoesByAccountStateAndLastRow(t *testing.T) {
 func TestAReserveBehindOurMXIsFineWhereDomainsAreWatched(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen", "192.0.2.10")
-	w.server.deps.DNS = lookout{w}
+	w.setDeps(func(d *Deps) { d.DNS = lookout{w} })
 	for want, set := range map[wire.Verdict]func(*town){
 		wire.OK:  mxIs("mx1.provider.example", "backup.other.example"),
 		wire.Bad: mxIs("backup.other.example", "mx1.provider.example"),

@@ -107,7 +107,7 @@ func TestAnImportShowsProgressBeforeItEnds(t *testing.T) {
 
 func TestAnImportThatTheNodeCannotCommitSaysHowFarItCame(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.Node = &failingAfter{Node: w.server.deps.Node, batches: 1}
+	w.setDeps(func(d *Deps) { d.Node = &failingAfter{Node: d.Node, batches: 1} })
 	_, err := w.admin.ImportAccounts(w.ctx(), accountsFile(501), "csv", "", false, nil)
 	wantKind(t, err, mail.Unavailable, "stopped after 500 accounts: no leader; it is safe to import the file again")
 }

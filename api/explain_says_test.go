@@ -2,6 +2,7 @@ package api
 
 import (
 	"net"
+	"os"
 	"strings"
 	"testing"
 
@@ -29,7 +30,11 @@ func (w *town) toldToHim(name string, verdict wire.Verdict) {
 			}
 			if c.Name == name && c.Verdict == verdict {
 				w.t.Logf("%s\n   → %s\n   » %s", c.Says, c.Do, c.Said)
-				if skip := map[string]string{"en": explainEN, "nl": explainNL}[locale]; strings.Contains(skip, "\nskip: "+c.Says+"\n") {
+				catalog, err := os.ReadFile("diagnose/explain_" + locale + ".txt")
+				if err != nil {
+					w.t.Fatal(err)
+				}
+				if strings.Contains(string(catalog), "\nskip: "+c.Says+"\n") {
 					w.t.Errorf("%s %s has no sentence of its own", name, verdict)
 				}
 				if verdict == wire.Bad && c.Do == "" {

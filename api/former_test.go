@@ -99,7 +99,7 @@ func TestANewTokenWorksOnANodeWhoseClockIsBehind(t *testing.T) {
 
 func TestANewCustomerSeesNoFormerBillsOrSessions(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.Relay = priced{}
+	w.setDeps(func(d *Deps) { d.Relay = priced{} })
 	w.on("2031-01-10")
 	w.account("jansen")
 	w.plan("jansen", "paid")

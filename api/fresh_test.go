@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"
@@ -21,7 +22,7 @@ type follower struct {
 	cutOff   atomic.Bool
 }
 
-var _ Replica = (*follower)(nil)
+var _ endpoint.Replica = (*follower)(nil)
 
 func (f *follower) CatchUp(ctx context.Context) error {
 	f.caughtUp.Add(1)
@@ -32,8 +33,8 @@ func (f *follower) CatchUp(ctx context.Context) error {
 	return mail.Fail(mail.Unavailable, "no majority of the nodes is reached")
 }
 
-func (f *follower) AsOf() AsOf {
-	a := AsOf{Node: "n2", Index: uint64(100 + f.caughtUp.Load()), Time: time.Unix(1700000000, 0)}
+func (f *follower) AsOf() wire.AsOf {
+	a := wire.AsOf{Node: "n2", Index: uint64(100 + f.caughtUp.Load()), Time: time.Unix(1700000000, 0)}
 	if f.cutOff.Load() {
 		a.Age = 3 * time.Second
 	}
@@ -43,7 +44,7 @@ func (f *follower) AsOf() AsOf {
 // following is a town whose node follows others.
 func following(t *testing.T) (*town, *follower) {
 	w, f := newTown(t), &follower{}
-	w.server.deps.Replica = f
+	w.setDeps(func(d *Deps) { d.Replica = f })
 	return w, f
 }
 
@@ -78,7 +79,7 @@ func TestWhatIsReadIsNotOlderThanTheCall(t *testing.T) {
 			t.Errorf("%s did not wait for the others", path)
 		}
 		// The header tells of what was there after that.
-		if want := (AsOf{Node: "n2", Index: uint64(101 + before), Time: time.Unix(1700000000, 0).UTC()}); !ok || asOf != want {
+		if want := (wire.AsOf{Node: "n2", Index: uint64(101 + before), Time: time.Unix(1700000000, 0).UTC()}); !ok || asOf != want {
 			t.Errorf("%s: as of %+v, want %+v", path, asOf, want)
 		}
 	}
@@ -100,12 +101,12 @@ func TestANodeThatIsCutOffAnswersOnlyWhoIsContentWithIt(t *testing.T) {
 			status int
 			waited time.Duration
 		}{
-			"/api/v1/accounts":              {503, freshTime},
-			"/api/v1/queues/account/jansen": {503, freshTime},
+			"/api/v1/accounts":              {503, endpoint.FreshTime},
+			"/api/v1/queues/account/jansen": {503, endpoint.FreshTime},
 			"/api/v1/accounts?stale=true":   {200, 0},
 			"/api/v1/accounts?stale=maybe":  {422, 0},
-			"/api/v1/accounts?stake=true":   {503, freshTime},
-			"/api/v1/status":                {200, statusTime},
+			"/api/v1/accounts?stake=true":   {503, endpoint.FreshTime},
+			"/api/v1/status":                {200, endpoint.StatusTime},
 			"/api/v1/status?stale=true":     {200, 0},
 			"/healthz":                      {200, 0},
 			"/readyz":                       {200, 0},
@@ -132,8 +133,8 @@ func TestWordsOfANodeThatIsCutOff(t *testing.T) {
 	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "this node's data may be stale: no majority") {
 		t.Errorf("%+v, %v", s, err)
 	}
-	var heard []AsOf
-	w.admin.ReadStale(func(a AsOf) { heard = append(heard, a) })
+	var heard []wire.AsOf
+	w.admin.ReadStale(func(a wire.AsOf) { heard = append(heard, a) })
 	for _, err := range w.admin.Accounts(w.ctx(), client.Page{}) {
 		if err != nil {
 			t.Error(err)
@@ -147,7 +148,7 @@ func TestWordsOfANodeThatIsCutOff(t *testing.T) {
 }
 
 func TestAsOfIsReadAsItIsWritten(t *testing.T) {
-	for _, a := range []AsOf{{Node: "n1", Index: 7, Time: time.Unix(1700000000, 0).UTC(), Age: 1500 * time.Millisecond}, {Node: "n1", Time: time.Unix(0, 0).UTC(), Age: -1}} {
+	for _, a := range []wire.AsOf{{Node: "n1", Index: 7, Time: time.Unix(1700000000, 0).UTC(), Age: 1500 * time.Millisecond}, {Node: "n1", Time: time.Unix(0, 0).UTC(), Age: -1}} {
 		if got, ok := wire.ParseAsOf(a.String()); !ok || got != a {
 			t.Errorf("%q is read as %+v", a, got)
 		}

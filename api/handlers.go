@@ -14,6 +14,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -34,13 +35,13 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 		Formats:                      map[string]huma.Format{"application/json": asWritten(), "json": asWritten()},
 		DefaultFormat:                "application/json",
 		RejectUnknownQueryParameters: true,
-		Transformers:                 []huma.Transformer{asProblem},
+		Transformers:                 []huma.Transformer{endpoint.AsProblem},
 	})
 	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.lookAgain(a), s.checkAccount(a))
 	s.registerAll(a)
 	calls.HandleFunc("/", noCall)
 
-	taken := takeStale(calls)
+	taken := endpoint.TakeStale(calls)
 	doc := sync.OnceValue(func() document { return newDocument(a) })
 	s.local = s.withFrom(s.bearer(taken))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
@@ -73,7 +74,7 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 }
 
 func noCall(w http.ResponseWriter, r *http.Request) {
-	writeProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
+	endpoint.WriteProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
 // document is the OpenAPI document. It is made when it is first asked for: that
@@ -136,7 +137,7 @@ func (s *Server) guard(door string, next http.Handler) http.Handler {
 				s.metrics.panics.Inc()
 				s.log.Error("API handler panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 				if rw.status == 0 {
-					writeProblem(rw, http.StatusInternalServerError, mail.Other, "internal error; see the server log for details")
+					endpoint.WriteProblem(rw, http.StatusInternalServerError, mail.Other, "internal error; see the server log for details")
 				} else {
 					panic(http.ErrAbortHandler) // so that the caller does not take the answer for whole
 				}

@@ -79,12 +79,6 @@ func TestAListDryRunFindsWhatTheRealRunRefuses(t *testing.T) {
 	}
 }
 
-func TestConflictDetectionIsBounded(t *testing.T) {
-	c := conflicts{limit: 1, keys: map[string]firstUse{}}
-	run(t, c.add(1, assignment{key: "a"}, assignment{key: "a"}))
-	wantKind(t, c.add(2, assignment{key: "b"}), mail.Limit, "nothing was imported")
-}
-
 func TestAReplacingImportClearsNothingIfItIgnoresAColumn(t *testing.T) {
 	w := newTown(t)
 	for _, step := range []struct{ file, route string }{

@@ -6,10 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
 // boxed is a town in which jansen has a box, and neither address nor route.
@@ -68,14 +66,5 @@ func TestNobodyMissesTheServerOfAnAccountWithBoxes(t *testing.T) {
 	w.mail("account/jansen", "anna@example.net", "early@jansen.example", 100, time.Minute) // from before it was a box
 	if c := check(t, w.explain(), "route"); c.Verdict != wire.Bad {
 		t.Errorf("%+v", c)
-	}
-}
-
-func TestReleasedMailOfABoxGoesToTheMailbox(t *testing.T) {
-	for owner, want := range map[mail.Login]spool.QueueName{"jansen": "mailbox/jansen", "piet": "account/jansen"} {
-		d := directory.Destination{Kind: directory.Customer, Domain: &directory.Domain{Login: owner, Kind: directory.KindBox}}
-		if got := targeted(nil, "jansen", "info@jansen.example", d); got[0].Queue != want {
-			t.Errorf("the domain is %s's, and it goes to %s", owner, got[0].Queue)
-		}
 	}
 }

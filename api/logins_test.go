@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -133,7 +134,7 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 
 func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	w := newTown(t)
-	const n = pageRows + 20
+	const n = endpoint.PageRows + 20
 	if err := w.apply(func(m *spool.Moves) error {
 		for i := range n {
 			rec := directory.AuditRecord{By: fmt.Sprint("by", i%2), Action: "queue hold", Object: fmt.Sprint("o", i%3)}

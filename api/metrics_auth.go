@@ -3,16 +3,17 @@ package api
 import (
 	"net/http"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/mail"
 )
 
 // guardMetrics requires a token for the metrics while api.metrics_require_token is set.
 func (s *Server) guardMetrics(metrics http.Handler) http.Handler {
 	withToken := s.bearer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := callerOf(r.Context())
-		if c.Account != "" || c.Partner != "" || c.Scope != ScopeMetrics && !c.Scope.allows(ScopeRead) {
+		c := endpoint.CallerOf(r.Context())
+		if c.Account != "" || c.Partner != "" || c.Scope != endpoint.ScopeMetrics && !c.Scope.Allows(endpoint.ScopeRead) {
 			s.metrics.refused.WithLabelValues("scope").Inc()
-			writeProblem(w, http.StatusForbidden, mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account")
+			endpoint.WriteProblem(w, http.StatusForbidden, mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account")
 			return
 		}
 		metrics.ServeHTTP(w, r)

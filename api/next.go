@@ -6,6 +6,8 @@ import (
 	"context"
 
 	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
 )
 
 // registerNext adds the call of the build that stands for the release after this one:
@@ -14,7 +16,7 @@ func (s *Server) registerNext(a huma.API) {
 	node := s.deps.Node.(interface {
 		Next(ctx context.Context, text string) error
 	})
-	register(a, call("POST", "/next", "next", "next", "Propose the test command that only this build supports", ScopeAdmin), func(ctx context.Context, in *struct {
+	endpoint.Register(a, endpoint.Operation("POST", "/next", "next", "next", "Propose the test command that only this build supports", endpoint.ScopeAdmin), func(ctx context.Context, in *struct {
 		Text string `query:"text"`
 	}) (*struct{}, error) {
 		return nil, node.Next(ctx, in.Text)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -15,7 +16,7 @@ import (
 // stall sells one thing in a town, as long as somebody has less.
 type stall struct{ w *town }
 
-var _ Shop = stall{}
+var _ accounts.Shop = stall{}
 
 func (stall) Offers() []wire.Offer {
 	return []wire.Offer{{Name: "More room", Price: "2.50", PriceNL: "2,50", Quota: 1 << 30, Plan: "paid"}}
@@ -73,11 +74,11 @@ func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	c := testConfig()
 	c.ReadTimeout = 100 * time.Millisecond
 	w.server.cfg.Store(&c)
-	w.server.deps.Shop = busyStall{stall{w}, 5500 * time.Millisecond} // huma gives a body five seconds
+	w.setDeps(func(d *Deps) { d.Shop = busyStall{stall{w}, 5500 * time.Millisecond} }) // huma gives a body five seconds
 	if err := w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
 		t.Error(err)
 	}
-	w.server.deps.Replica = slowly{&follower{}}
+	w.setDeps(func(d *Deps) { d.Replica = slowly{&follower{}} })
 	if _, err := w.admin.Account(w.ctx(), "jansen"); err != nil {
 		t.Error(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/diagnose"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
@@ -26,8 +27,8 @@ func told(o wire.Overview) (out []string) {
 
 // recount lets a town count anew.
 func (w *town) recount() {
-	w.server.counts.end()
-	w.server.counts = counts{newKeeper(w.server.countWaiting), newKeeper(w.server.countSenders), newKeeper(w.server.countClients), newKeeper(w.server.countAround)}
+	w.server.resources.overview.Close()
+	w.server.resources.overview.Init()
 }
 
 func TestHowAllIs(t *testing.T) {
@@ -66,37 +67,6 @@ func TestHowAllIs(t *testing.T) {
 	}
 	if got := told(o); len(got) != 1 || got[0] != "bad n1 is not accepting mail" || o.Checks[0].Verdict != wire.Bad {
 		t.Errorf("%q", got)
-	}
-}
-
-// Somebody has made the filter stricter on one node of three.
-func TestASettingThatOneNodeHasIsToldOf(t *testing.T) {
-	member := func(node, defaults string) wire.ClusterMember {
-		return wire.ClusterMember{Node: node, Rules: map[string]string{"filter.defaults": defaults, "smtpd.postmaster": ""}}
-	}
-	l := look{around: &around{}}
-	l.around.cluster.Members = []wire.ClusterMember{member("n1", ""), member("n2", "spam=reject"), member("n3", ""), {Node: "old"}}
-	l.rules()
-	if len(l.out) != 1 || l.out[0].Found != "filter.defaults differs between nodes" || l.out[0].Why != "n1, n3: not set; n2: spam=reject" {
-		t.Errorf("%+v", l.out)
-	}
-	l.out, l.around.cluster.Members = nil, l.around.cluster.Members[2:]
-	if l.rules(); len(l.out) != 1 || l.out[0].Verdict != wire.OK {
-		t.Errorf("nodes that are alike: %+v", l.out)
-	}
-}
-
-func TestAnAccessServerThatFallsSilentIsToldOf(t *testing.T) {
-	now := mail.At(time.Now())
-	for _, c := range []struct {
-		started int
-		quiet   time.Duration
-		silent  bool
-	}{{210, 30 * time.Minute, false}, {210, 3 * time.Hour, true}, {25, 3 * time.Hour, false}, {5, 10 * time.Hour, false}, {210, 30 * time.Hour, false}} {
-		a := accessServer{last: now.Add(-c.quiet), started: c.started}
-		if _, silent := a.silent(now); silent != c.silent {
-			t.Errorf("%d logins a day and none for %s: %v", c.started, c.quiet, silent)
-		}
 	}
 }
 
@@ -171,7 +141,11 @@ func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	id := w.mail("account/jansen", "flood@x.example", "info@jansen.example", 200<<10, time.Hour)
 	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: []string{id}}, nil))
 	w.refuses = mail.Fail(mail.LowSpace, "the mail store is low on disk space: 900MiB free of 40GiB, threshold 1GiB")
-	w.server.deps.Disk = func() (Disk, error) { return Disk{Total: 40 << 30, Free: 900 << 20, Ours: 2 << 30}, nil }
+	w.setDeps(func(d *Deps) {
+		d.Disk = func() (diagnose.Disk, error) {
+			return diagnose.Disk{Total: 40 << 30, Free: 900 << 20, Ours: 2 << 30}, nil
+		}
+	})
 	o, err := w.admin.Overview(w.ctx())
 	if err != nil {
 		t.Fatal(err)
@@ -277,24 +251,6 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 		return strings.HasSuffix(c.Found, "been refusing all mail: visser") && strings.Contains(c.Advice, "account explain visser")
 	}) {
 		t.Errorf("told: %+v", o.Checks)
-	}
-}
-
-// Whoever looks at night looks at one node, and what the others warn of counts as much. What several say is told once.
-func TestWhatOtherNodesWarnOfIsTold(t *testing.T) {
-	w := newTown(t)
-	member := func(node string, warnings ...string) wire.ClusterMember {
-		return wire.ClusterMember{Node: node, Reachable: true, Ready: true, DiskFree: 900 << 20, Warnings: warnings}
-	}
-	l := look{s: w.server, waiting: &waiting{}, around: &around{}, warn: map[string][]string{}}
-	const typo, ended = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
-	l.around.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
-		member("n2", typo, ended), member("n3", ended, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
-	l.all()
-	got := strings.Join(told(wire.Overview{Checks: l.out}), "; ")
-	want := "warn Low disk space on n2: 900MiB free; warn Low disk space on n3: 900MiB free; bad n4 is deferring new mail: disk nearly full; warn Warning on n2; warn Warning on n2, n3"
-	if got != want {
-		t.Errorf("told: %s\nwant: %s", got, want)
 	}
 }
 

@@ -20,7 +20,7 @@ const pagesURL = "https://mail.provider.example"
 // withPasskeys says where the pages are, and gives the cluster a key.
 func (w *town) withPasskeys() {
 	w.t.Helper()
-	w.server.deps.PagesURL = func() string { return pagesURL + "/" }
+	w.setDeps(func(d *Deps) { d.PagesURL = func() string { return pagesURL + "/" } })
 	w.must(nil, w.apply(func(m *spool.Moves) error {
 		_, err := policy.PutKey{Secret: []byte("0123456789abcdef0123456789abcdef")}.Apply(m.Tx, m.Now)
 		return err
@@ -131,10 +131,12 @@ func TestAnAnswerIsGoodOnceAndForItsQuestion(t *testing.T) {
 func TestWhatKeepsSomebodyOutKeepsHisPasskeyOut(t *testing.T) {
 	yes, gone := true, "moved away"
 	for name, change := range map[string]func(w *town){
-		"closed":       func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Closed: &yes})) },
-		"removed":      func(w *town) { run(t, w.admin.RemovePerson(w.ctx(), "marloes", "")) },
-		"lost":         func(w *town) { run(t, w.admin.DropPasskeys(w.ctx(), "person/marloes", "", "stolen")) },
-		"no site":      func(w *town) { w.server.deps.PagesURL = func() string { return "https://192.0.2.1" } },
+		"closed":  func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Closed: &yes})) },
+		"removed": func(w *town) { run(t, w.admin.RemovePerson(w.ctx(), "marloes", "")) },
+		"lost":    func(w *town) { run(t, w.admin.DropPasskeys(w.ctx(), "person/marloes", "", "stolen")) },
+		"no site": func(w *town) {
+			w.setDeps(func(d *Deps) { d.PagesURL = func() string { return "https://192.0.2.1" } })
+		},
 		"the customer": func(w *town) { w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Inactive: &gone})) },
 	} {
 		w := newTown(t)
@@ -161,7 +163,7 @@ func TestAPasskeyIsBothFactorsWhereTheyAreNeeded(t *testing.T) {
 	w.person("marloes", "operator")
 	d, err := w.addPasskey(w.logIn("marloes", longPassword), "telephone")
 	w.must(nil, err)
-	w.server.deps.NeedFactor = func() bool { return true }
+	w.setDeps(func(d *Deps) { d.NeedFactor = func() bool { return true } })
 	by := map[string]*client.Client{"password": w.logIn("marloes", longPassword)}
 	by["passkey"], err = w.logsIn(d)
 	w.must(nil, err)

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
+	"bsmtpd/api/sending"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -250,7 +251,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 }
 
 // onward has mail for all addresses but x forwarded to another customer.
-type onward struct{ noForwarding }
+type onward struct{ sending.NoForwarding }
 
 func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error) {
 	if r.Address == "x@jansen.example" {
@@ -263,7 +264,7 @@ func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destinat
 // while a node is older it goes to his own server.
 func TestReleasedMailIsForwardedForWhomThatIsSo(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.Forwarding = onward{}
+	w.setDeps(func(d *Deps) { d.Forwarding = onward{} })
 	w.account("jansen")
 	w.account("piet")
 	release := func(id string) wire.Progress {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -158,14 +160,14 @@ func TestASearchGoesOnAfterACursor(t *testing.T) {
 func TestALongQueueIsReadInPages(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
-	const n = 2*pageRows + 7
+	const n = 2*endpoint.PageRows + 7
 	for range n {
 		w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	}
 	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))); got != n {
 		t.Fatal(got)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{Limit: pageRows + 1}))); got != pageRows+1 {
+	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{Limit: endpoint.PageRows + 1}))); got != endpoint.PageRows+1 {
 		t.Fatal(got)
 	}
 }
@@ -273,8 +275,9 @@ func TestADeedIsFoundAgainToUndoIt(t *testing.T) {
 	for _, by := range []time.Duration{0, time.Second, -time.Second} {
 		for did, undo := range map[string]string{"hold": "release", "remove": "requeue", "bounce": "requeue"} {
 			w, ids := stocked(t)
-			if w.server.deps.Node = (hasty{w, by}); by != 0 {
-				w.server.deps.Replica = &follower{}
+			w.setDeps(func(d *Deps) { d.Node = hasty{w, by} })
+			if by != 0 {
+				w.setDeps(func(d *Deps) { d.Replica = &follower{} })
 			}
 			p, err := w.admin.Act(w.ctx(), wire.Action{Action: did, IDs: []string{ids["a"]}, Reason: "a mistake"}, nil)
 			if err != nil || p.Done != 1 || p.Undo == nil {
@@ -304,7 +307,7 @@ func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.
 	for i := range everybody {
 		everybody[i].Address = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
 	}
-	const n = 2*maxActedOn/spool.MaxRecipients + 1
+	const n = 2*queues.MaxActedOn/spool.MaxRecipients + 1
 	var ids []string
 	for range n {
 		run(t, w.apply(func(m *spool.Moves) error {
@@ -314,7 +317,7 @@ func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.
 		}))
 	}
 	node := &actsCounted{Node: w.server.deps.Node}
-	w.server.deps.Node = node
+	w.setDeps(func(d *Deps) { d.Node = node })
 	for _, a := range []wire.Action{{Action: "hold", All: true}, {Action: "remove", IDs: ids}} {
 		if p, err := w.admin.Act(w.ctx(), a, nil); err != nil || p.Done != n || node.acts.Swap(0) != 3 {
 			t.Errorf("%s, in three commands: %+v, %v", a.Action, p, err)

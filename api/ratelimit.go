@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"bsmtpd/api/endpoint"
 )
 
 // RateLimits are the request rates of authenticated callers, under the key api.rate_limit.
@@ -65,13 +67,13 @@ type principal struct {
 }
 
 // principalOf needs the caller as authenticated, before onBehalf has set another account.
-func principalOf(c Caller) principal {
+func principalOf(c endpoint.Caller) principal {
 	switch {
 	case c.Partner != "":
 		return principal{class: classPartner, name: c.Partner}
 	case c.Account != "":
-		return principal{class: classCustomer, name: string(c.Account), readers: c.Scope == ScopeReader}
-	case c.Scope == ScopeLogin:
+		return principal{class: classCustomer, name: string(c.Account), readers: c.Scope == endpoint.ScopeReader}
+	case c.Scope == endpoint.ScopeLogin:
 		return principal{class: classLoginHook, name: c.Name}
 	}
 	return principal{class: classOperator, name: c.Name}

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/client"
+	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -53,7 +54,7 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 	}
 	sessions := map[string]*client.Client{"operator": operator, "customer": customer, "partner": partner}
 	expect(false, sessions)
-	w.ahead += recently + time.Second
+	w.ahead += identity.Recently + time.Second
 	expect(true, sessions)
 	expect(false, map[string]*client.Client{"program": w.admin})
 	// The old password is as good as a new login.
@@ -62,14 +63,14 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 
 // fixedIssuer reports an operator who authenticated at the given time.
 type fixedIssuer struct {
-	Issuer
+	identity.Issuer
 	authenticated time.Time
 }
 
 func (fixedIssuer) Trusted() bool { return true }
 
-func (i fixedIssuer) Redeem(context.Context, wire.Issued) (Vouched, error) {
-	return Vouched{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, Authenticated: i.authenticated}, nil
+func (i fixedIssuer) Redeem(context.Context, wire.Issued) (identity.Vouched, error) {
+	return identity.Vouched{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, Authenticated: i.authenticated}, nil
 }
 
 func TestAnOpenIDLoginIsRecentByItsAuthTime(t *testing.T) {
@@ -91,7 +92,7 @@ func TestAnOpenIDLoginIsRecentByItsAuthTime(t *testing.T) {
 		if c.age != 0 {
 			issuer.authenticated = time.Now().Add(-c.age)
 		}
-		w.server.deps.Issuer = issuer
+		w.setDeps(func(d *Deps) { d.Issuer = issuer })
 		in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Issued: &wire.Issued{}})
 		w.must(nil, err)
 		s := w.as(in.Token)

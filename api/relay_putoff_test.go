@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/sending"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -90,14 +91,14 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 }
 
 // doubtful is a relay at which suspect servers may write to ten new people.
-type doubtful struct{ noRelay }
+type doubtful struct{ sending.NoRelay }
 
 func (doubtful) Plan(*directory.Account) relay.Plan { return relay.Plan{Suspect: 10} }
 
 // A suspect server has written to as many new people as it may. No line may say that it can go on.
 func TestASuspectServersLimitIsNotDenied(t *testing.T) {
 	w := well(t)
-	w.server.deps.Relay = doubtful{}
+	w.setDeps(func(d *Deps) { d.Relay = doubtful{} })
 	run(t, w.admin.SetRelayStatus(w.ctx(), "jansen", "-", wire.SetRelayStatus{Status: "suspect", Reason: "it has sent a virus"}))
 	run(t, w.apply(func(m *spool.Moves) error {
 		for range 20 {

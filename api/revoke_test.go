@@ -18,6 +18,8 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -40,7 +42,7 @@ func (g radiusGate) Recheck(_ context.Context, _ mail.Login, password credential
 func TestASessionEndsWhenRadiusRejectsItsPassword(t *testing.T) {
 	w, password := newTown(t), &atomic.Value{}
 	password.Store("jansenjansen")
-	w.server.deps.Gate = radiusGate{gate{w}, password}
+	w.setDeps(func(d *Deps) { d.Gate = radiusGate{gate{w}, password} })
 	w.account("jansen")
 	plain := w.logIn("jansen", "jansenjansen")
 	w.must(plain.PutFactor(w.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
@@ -56,7 +58,7 @@ func TestASessionEndsWhenRadiusRejectsItsPassword(t *testing.T) {
 		if bytes.Contains(kv.Encode(s), []byte("jansenjansen")) {
 			t.Error("the session record has the password in clear")
 		}
-		if _, err := openPassword(string(s.Digest[:]), s.Sealed); err == nil {
+		if _, err := identity.OpenPassword(string(s.Digest[:]), s.Sealed); err == nil {
 			t.Error("the password can be decrypted without the token")
 		}
 	}
@@ -126,7 +128,7 @@ func TestRevokingATokenEndsItsRunningRequests(t *testing.T) {
 	// serve runs a handler that calls write once a second for a minute. The token is revoked after 12 seconds.
 	serve := func(handler func(w http.ResponseWriter, r *http.Request, repeat func(write func() error) error)) (body string, aborted bool) {
 		synctest.Test(t, func(*testing.T) {
-			s.tokens.Store(&tokenSet{[]token{{name: "t", scope: ScopeAdmin, digest: sha256.Sum256([]byte("secret"))}}})
+			s.tokens.Store(&tokenSet{[]token{{name: "t", scope: endpoint.ScopeAdmin, digest: sha256.Sum256([]byte("secret"))}}})
 			time.AfterFunc(12*time.Second, func() { s.tokens.Store(&tokenSet{}) })
 			out, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
 			r.Header.Set("Authorization", "Bearer secret")
@@ -150,7 +152,7 @@ func TestRevokingATokenEndsItsRunningRequests(t *testing.T) {
 		t.Errorf("a download sent %d parts; aborted: %v", len(body), aborted)
 	}
 	body, aborted = serve(func(w http.ResponseWriter, r *http.Request, repeat func(func() error) error) {
-		s.stream(func(emit func(any) error) error {
+		s.resources.streams.Stream(func(emit func(any) error) error {
 			return repeat(func() error { return emit(wire.PartnerCustomer{Login: "jansen"}) })
 		}).Body(humago.NewContext(&huma.Operation{}, r, w))
 	})
@@ -172,7 +174,7 @@ func TestARequestChangesNothingIfItsTokenIsRevokedDuringTheUpload(t *testing.T) 
 		for _, revoke := range []bool{false, true} {
 			w := newTown(t)
 			s := w.server
-			s.tokens.Store(&tokenSet{[]token{{name: "t", scope: ScopeAdmin, digest: sha256.Sum256([]byte("secret"))}}})
+			s.tokens.Store(&tokenSet{[]token{{name: "t", scope: endpoint.ScopeAdmin, digest: sha256.Sum256([]byte("secret"))}}})
 			r := httptest.NewRequest(c.method, wire.Prefix+c.path, io.MultiReader(strings.NewReader(c.body), readHook(func() {
 				if revoke {
 					s.tokens.Store(&tokenSet{})

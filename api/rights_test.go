@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -269,7 +271,7 @@ func (w *town) rowsWith(word string) map[string]string {
 // operation is a call as the OpenAPI document has it.
 type operation struct {
 	ID           string `json:"operationId"`
-	Security     []map[string][]Scope
+	Security     []map[string][]endpoint.Scope
 	method, path string
 }
 
@@ -294,7 +296,7 @@ func (w *town) operations() (out []operation) {
 // role is a token, whose text is its name, or a session.
 type role struct {
 	name    string
-	scope   Scope
+	scope   endpoint.Scope
 	account string
 
 	who    users.Who // of a session
@@ -307,14 +309,14 @@ func (r role) mayAsk(op operation) bool {
 	switch {
 	case r.who != "" && r.name != "session_customer" && slices.Contains(hisAlone, op.ID):
 		return false
-	case r.scope == ScopeReader:
+	case r.scope == endpoint.ScopeReader:
 		return slices.Contains(forReaders, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(forPartners, op.ID)
 	case r.name == "session_partner_for" && slices.Contains(slices.Concat(notPartners, hooksOwn), op.ID), r.name == "session_looks" && slices.Contains(notLookers, op.ID):
 		return false
 	}
-	return r.scope.allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
+	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
 }
 
 // limited is who must not hear of others.
@@ -339,7 +341,7 @@ func (w *town) enter(token string, who users.Who) users.Session {
 		w.must(nil, err)
 		s.Of = a.Created
 		if who.Account() != "" {
-			s.Pass, err = w.server.passOf(login, a.Created)
+			s.Pass, err = identity.PassOf(w.server.deps.Node.Secrets(), login, a.Created)
 			w.must(nil, err)
 		}
 	}
@@ -349,16 +351,16 @@ func (w *town) enter(token string, who users.Who) users.Session {
 }
 
 var roles = []role{ // those with an account first: the others change whose things there are
-	{name: "his-login", scope: ScopeLogin, account: "jansen"}, {name: "his-read", scope: ScopeRead, account: "jansen"}, {name: "his-admin", scope: ScopeAdmin, account: "jansen"},
-	{name: "gone-login", scope: ScopeLogin, account: "gone"}, {name: "gone-read", scope: ScopeRead, account: "gone"}, {name: "gone-admin", scope: ScopeAdmin, account: "gone"},
-	{name: "session_reader", scope: ScopeReader, account: "jansen", who: "reader/x@jansen.example"},
-	{name: "session_customer", scope: ScopeAdmin, account: "jansen", who: "account/jansen"},
-	{name: "session_partner", scope: ScopeAdmin, who: "person/acme"},
-	{name: "session_partner_for", scope: ScopeAdmin, account: "jansen", who: "person/acme", behalf: true},
-	{name: "session_looks", scope: ScopeRead, account: "jansen", who: "person/marloes", behalf: true},
-	{name: "session_helpdesk", scope: ScopeHelp, who: "person/anna"},
-	{name: "login", scope: ScopeLogin}, {name: "read", scope: ScopeRead}, {name: "admin", scope: ScopeAdmin},
-	{name: "session_operator", scope: ScopeAdmin, who: "person/marloes"}, {name: "socket", scope: ScopeAdmin},
+	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
+	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
+	{name: "session_reader", scope: endpoint.ScopeReader, account: "jansen", who: "reader/x@jansen.example"},
+	{name: "session_customer", scope: endpoint.ScopeAdmin, account: "jansen", who: "account/jansen"},
+	{name: "session_partner", scope: endpoint.ScopeAdmin, who: "person/acme"},
+	{name: "session_partner_for", scope: endpoint.ScopeAdmin, account: "jansen", who: "person/acme", behalf: true},
+	{name: "session_looks", scope: endpoint.ScopeRead, account: "jansen", who: "person/marloes", behalf: true},
+	{name: "session_helpdesk", scope: endpoint.ScopeHelp, who: "person/anna"},
+	{name: "login", scope: endpoint.ScopeLogin}, {name: "read", scope: endpoint.ScopeRead}, {name: "admin", scope: endpoint.ScopeAdmin},
+	{name: "session_operator", scope: endpoint.ScopeAdmin, who: "person/marloes"}, {name: "socket", scope: endpoint.ScopeAdmin},
 }
 
 func (w *town) ask(r role, op operation, what string, who someone) (int, string) {

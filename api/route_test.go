@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/api/diagnose"
 	"bsmtpd/api/wire"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -56,6 +56,7 @@ func officeTown(t *testing.T) *town {
 	w.out.addrs["inside.jansen.example"] = []netip.Addr{netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("10.0.0.5")}
 	w.server.deps.Host.Net = offices{w.out, map[string]string{
 		"198.51.100.7:25": "jansen.example", "198.51.100.6:25": "454 4.7.1 Relay access denied", "198.51.100.8:25": "other.example", "198.51.100.9:25": "450 4.2.0 Greylisted", "192.0.2.10:2525": "550 5.1.1 User unknown"}}
+	w.resetHandlers()
 	run(t, w.tokens("his admin "+digest("his")+" jansen"))
 	return w
 }
@@ -146,7 +147,7 @@ func TestACustomerHasNobodyConnectedToWhereHeCannot(t *testing.T) {
 	}
 	for i, route := range []string{"127.0.0.1", "10.1.2.3:2525", "169.254.169.254", "100.64.0.9", "[fe80::1]:25", "[::1]:2525", "[fc00::1]:25", "[64:ff9b::a00:1]:25", "[2002:a00:1::]:25",
 		"203.0.113.1", "203.0.113.5", "inside.jansen.example", "198.51.100.7:22", "198.51.100.7:80"} {
-		w.server.tries = routeTries{}
+		w.resetHandlers()
 		if code, text := ask(`{"route":"` + route + `"}`); code != 200 || !strings.Contains(text, `"taken":false`) || !strings.Contains(text, `"advice"`) {
 			t.Errorf("%d. %s: %d %s", i, route, code, text)
 		}
@@ -163,7 +164,7 @@ func TestACustomerHasNobodyConnectedToWhereHeCannot(t *testing.T) {
 	if code, text := ask(`{"route":"mail.jansen.example"}`); code != 200 || !strings.Contains(text, `"taken":true`) {
 		t.Errorf("his own server: %d %s", code, text)
 	}
-	for range maxRouteTries {
+	for range diagnose.MaxRouteTries {
 		ask(`{"route":"mail.jansen.example","dry_run":true}`)
 	}
 	if code, text := ask(`{"route":"mail.jansen.example","dry_run":true}`); code != 429 || !strings.Contains(text, "try again in") {
@@ -183,17 +184,5 @@ func TestTheFenceLooksWhenItDials(t *testing.T) {
 		if c != nil {
 			c.Close()
 		}
-	}
-}
-
-func TestTrialsSpeakBothLanguages(t *testing.T) {
-	en, nl := i18n.Parse(routeEN), i18n.Parse(routeNL)
-	for name, text := range en {
-		if _, ok := nl[name]; !ok || strings.Count(text, "{") != strings.Count(nl[name], "{") {
-			t.Errorf("%s: %q and %q", name, text, nl[name])
-		}
-	}
-	if len(en) != len(nl) {
-		t.Errorf("%d and %d sentences", len(en), len(nl))
 	}
 }

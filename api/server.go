@@ -1,12 +1,26 @@
 // Package api serves the HTTP API, which the command line, login hooks and the portal use. The
-// admin socket grants full rights; TCP clients authenticate with bearer tokens. Endpoints and their
-// authorization belong here, in one file for each resource: accounts.go, queues.go, logins.go.
+// admin socket grants full rights; TCP clients authenticate with bearer tokens. Server runs the listeners,
+// authenticates callers and connects the handlers, which are in one sub-package for each group of resources.
 //
 // Sub-packages:
 //
-//	client    Go client
-//	mailview  renders and composes messages for webmail
-//	wire      request and response types, which any package may import
+//	access     port 25 access and login events
+//	accounts   accounts, domains, their settings, import and export, and the audit log
+//	client     Go client
+//	diagnose   status, overview, explanations, setup advice, search and route tests
+//	domaindns  DNS checks and monitoring of customer domains
+//	endpoint   registration, caller identity, authorization rules, errors and streaming, for all handlers
+//	filtering  allow and block lists, operator rules, filter tests and training
+//	identity   portal sessions, users and passwords
+//	mailview   renders and composes messages for webmail
+//	mirrors    encrypted copies of mail
+//	nodes      cluster administration and SMTP session tracing
+//	queues     queues, messages, the quarantine and delivery suspensions
+//	sending    relay servers, forwards, DKIM keys and usage
+//	topology   the provider's MX hosts and source IPs
+//	tracking   message history, event feeds and webhooks
+//	webmail    folders, and reading and sending mail
+//	wire       request and response types, which any package may import
 package api
 
 import (
@@ -26,104 +40,70 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"bsmtpd/account/auth/credentials"
-	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
-	"bsmtpd/api/mailview"
+	"bsmtpd/api/access"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/diagnose"
+	"bsmtpd/api/domaindns"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/filtering"
+	"bsmtpd/api/identity"
+	"bsmtpd/api/mirrors"
+	"bsmtpd/api/nodes"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/sending"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/tracking"
+	"bsmtpd/api/webmail"
 	"bsmtpd/api/wire"
 	"bsmtpd/delivery/ippool"
-	"bsmtpd/filter/learned"
-	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/quota"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
-	"bsmtpd/spool/folders"
-	"bsmtpd/spool/history"
 )
 
 // Node is what the API needs of the replicated machine. Errors are *mail.Error.
 type Node interface {
-	PutAccounts(context.Context, directory.PutAccounts) ([]directory.Put, error)
-	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
-	RemoveAccount(context.Context, directory.RemoveAccount) error
-	RemoveDomain(context.Context, directory.RemoveDomain) error
-	PurgeDomain(context.Context, directory.PurgeDomain) error
-	Reassign(context.Context, spool.Reassign) (spool.Reassigned, error)
-	CheckDomainRetention() error // returns an error if a member is too old for these two
-	SetAges(context.Context, spool.SetAges) error
-	ChangeRecipients(context.Context, learned.Change) (learned.Changed, error)
-	Login(context.Context, directory.Event) (directory.Seen, error)
-
-	// Act waits a while for messages that may be on the wire. What is busy even
-	// then is in Acted.Busy, beside an error.
-	Act(context.Context, spool.Act) (spool.Acted, error)
-	HoldQueue(context.Context, spool.HoldQueue) error
-	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
-	Suspend(context.Context, spool.Suspend) error
-
-	// MayAnnounce says why the cluster can announce no addresses yet.
-	MayAnnounce() error
-	Announce(context.Context, directory.Announce) error
-	Withdraw(context.Context, directory.Withdraw) error
-
-	PutLists(context.Context, lists.Put) ([]lists.Done, error)
-	PutPolicy(context.Context, policy.Put) (policy.Changed, error)
-	LetOut(context.Context, spool.LetOut) (spool.Acted, error)
-	SendsOn() bool // whether it can
-	SendOn(context.Context, spool.SendOn, history.Arrival) (spool.Enqueued, error)
-
-	PutServer(context.Context, relay.PutServer) error
-	RemoveServer(context.Context, relay.RemoveServer) error
-	PutForward(context.Context, relay.PutForward) error
-	RemoveForward(context.Context, relay.RemoveForward) error
-	PutDKIM(context.Context, relay.PutDKIM) (selector string, err error)
-	ChangeDKIM(context.Context, relay.ChangeDKIM) error
-
-	PutSecrets(context.Context, credentials.Put) ([]credentials.Done, error)
-	RemoveSecret(context.Context, credentials.Remove) error
-	SetStatus(context.Context, relay.SetStatus) error
-
-	Spool() spool.Reader
-	Folders() folders.Reader
-	Policy() policy.Reader
-	Lists() lists.Reader
-	Directory() directory.Reader
-	Quota() quota.Reader
-	Relay() relay.Reader
-	Secrets() credentials.Reader
-	History() history.Reader
-	Remembered() learned.Reader
-	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	access.Node
+	accounts.Node
+	diagnose.Node
+	domaindns.Node
+	filtering.Node
+	identity.Node
+	mirrors.Node
+	nodes.Node
+	queues.Node
+	sending.Node
+	topology.Node
+	tracking.Node
+	webmail.Node
 }
 
 // Deps is what a Server works with.
 type Deps struct {
 	Node       Node
-	Filter     Filter
-	Relay      Relay         // nil: there is none
-	Forwarding Forwarding    // nil: there is none
-	SignIn     SignIn        // sets passwords
-	People     People        // who may look at the pages
-	Gate       Gate          // asked when somebody does
-	Guard      Guard         // port 25 and open relays
-	Issuer     Issuer        // knows some of them; nil: nobody does
-	NeedFactor func() bool   // the provider's people must have a second factor; nil: they need none
-	Shop       Shop          // nil: customers can order nothing
-	PagesURL   func() string // where people reach the pages; nil, or empty: nobody has said it
-	Mailbox    *mailbox.Desk // customers' folders; nil: there is no webmail
-	Mirror     Mirror        // encrypted copies of their mail
-	Submit     Submit        // sends what they write there
-	Sessions   Sessions      // nil: nobody looks on
-	DNS        DNSWatch      // nil: no domain is watched
-	Rules      Rules         // of operators; nil: there are none
-	Events     Events        // accounts' feeds and webhooks
+	Filter     filtering.Filter
+	Relay      sending.Relay      // nil: there is none
+	Forwarding sending.Forwarding // nil: there is none
+	SignIn     identity.SignIn    // sets passwords
+	People     identity.People    // who may look at the pages
+	Gate       identity.Gate      // asked when somebody does
+	Guard      access.Guard       // port 25 and open relays
+	Issuer     identity.Issuer    // knows some of them; nil: nobody does
+	NeedFactor func() bool        // the provider's people must have a second factor; nil: they need none
+	Shop       accounts.Shop      // nil: customers can order nothing
+	PagesURL   func() string      // where people reach the pages; nil, or empty: nobody has said it
+	Mailbox    *mailbox.Desk      // customers' folders; nil: there is no webmail
+	Mirror     mirrors.Mirror     // encrypted copies of their mail
+	Submit     webmail.Submit     // sends what they write there
+	Sessions   nodes.Sessions     // nil: nobody looks on
+	DNS        domaindns.DNSWatch // nil: no domain is watched
+	Rules      filtering.Rules    // of operators; nil: there are none
+	Events     tracking.Events    // accounts' feeds and webhooks
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none
@@ -137,7 +117,7 @@ type Deps struct {
 	ClusterID string // in which the IDs of messages count
 
 	// Sources are the addresses from which this node pushes mail (B13); nil: the system
-	// chooses. A customer's server sees those of all nodes, for any may push: see allSources.
+	// chooses. A customer's server sees those of all nodes, for any may push: see AllSources.
 	Sources func() []netip.Addr
 	// Exits are those from which its mail to the world leaves; nil, or none: as pushes do.
 	Exits func() []ippool.Status
@@ -151,7 +131,7 @@ type Deps struct {
 	// Largest is the largest message that is taken for customers, in bytes; nil: not told.
 	Largest func() int64
 	// Reached is where customers find the relay; nil: nowhere.
-	Reached func() Reached
+	Reached func() diagnose.Reached
 	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
 	Proxies func() []netip.Prefix
 	// NotReady gives the reasons why the node should get no traffic; nil: none.
@@ -167,17 +147,17 @@ type Deps struct {
 	ExchangeKey func() (wire.Encryption, error)
 
 	// Disk tells of the file system that the data directory is on; nil: nobody knows.
-	Disk func() (Disk, error)
+	Disk func() (diagnose.Disk, error)
 	// Leader names the node that leads; nil: not told.
 	Leader func() string
 	// Flow tells how much mail came and went here, minute by minute up to now; nil: nobody counts.
 	Flow func(now mail.Time) (from mail.Time, minutes []spool.Flow)
 	// Replica says how up to date this node's rows are; nil: they always are.
-	Replica Replica
+	Replica endpoint.Replica
 	// Defaults are the provider's settings of the filter; nil: those of the program.
 	Defaults func() policy.Settings
 	// Cluster is the nodes together; nil: there are no others, and its calls say so.
-	Cluster Cluster
+	Cluster nodes.Cluster
 }
 
 // Names in the data directory.
@@ -213,16 +193,10 @@ type Server struct {
 	pages      atomic.Pointer[http.Handler]
 	certs      atomic.Pointer[host.Certs] // of the TCP address; nil: plain HTTP
 
-	counts  counts
-	webmail webmail
+	resources resources
 
-	backups chan struct{} // maxBackups deep: a place is taken
-	shows   chan struct{} // maxShows deep, the same
-	tries   routeTries
-	own     atomic.Pointer[cachedAddresses]
-	waiters waiters
-	rates   rateLimiter
-	shares  slotShares
+	rates  rateLimiter
+	shares slotShares
 
 	mu        sync.Mutex // guards listeners; nothing is called while it is held
 	listeners []door
@@ -274,16 +248,16 @@ func New(cfg Config, deps Deps) *Server {
 		deps.NeedFactor = func() bool { return false }
 	}
 	if deps.Relay == nil {
-		deps.Relay = noRelay{}
+		deps.Relay = sending.NoRelay{}
 	}
 	if deps.Forwarding == nil {
-		deps.Forwarding = noForwarding{}
+		deps.Forwarding = sending.NoForwarding{}
 	}
 	if deps.Cluster == nil {
-		deps.Cluster = alone{}
+		deps.Cluster = nodes.Alone{}
 	}
 	s := &Server{stopping: make(chan struct{}),
-		deps: deps, log: deps.Log, started: time.Now(), backups: make(chan struct{}, maxBackups), shows: make(chan struct{}, maxShows),
+		deps: deps, log: deps.Log, started: time.Now(),
 		metrics: metrics{
 			requests: deps.Metrics.Counters("api_requests_total", "HTTP API requests, by listener (door) and status class.", "door", "status"),
 			refused: deps.Metrics.Counters("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
@@ -296,8 +270,7 @@ func New(cfg Config, deps Deps) *Server {
 			rateLimited: deps.Metrics.Counters("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},
 	}
-	s.counts = counts{newKeeper(s.countWaiting), newKeeper(s.countSenders), newKeeper(s.countClients), newKeeper(s.countAround)}
-	s.webmail = webmail{cleaner: sync.OnceValue(mailview.NewCleaner), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
+	s.connectResources()
 	s.cfg.Store(&cfg)
 	s.tokens.Store(&tokenSet{})
 	s.admin, s.tcp = s.handlers()
@@ -457,6 +430,6 @@ func (s *Server) Run(ctx context.Context) error {
 			return nil
 		})
 	}
-	defer s.counts.end()
+	defer s.resources.overview.Close()
 	return g.Wait()
 }

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
@@ -182,7 +183,7 @@ func TestAPanicEndsOneCall(t *testing.T) {
 	w := newTown(t)
 	mux := http.NewServeMux()
 	a := humago.New(mux, huma.Config{OpenAPI: &huma.OpenAPI{}, Formats: huma.DefaultFormats})
-	register(a, call("GET", "/bug", "x", "bug", "", ScopeRead), func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
+	endpoint.Register(a, endpoint.Operation("GET", "/bug", "x", "bug", "", endpoint.ScopeRead), func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
 	code, text := do(w.server.guard("tcp", mux), "GET", wire.Prefix+"/bug", "")
 	if code != 500 || !strings.Contains(text, "internal error") {
 		t.Fatal(code, text)
@@ -306,7 +307,7 @@ func TestAPortInUseIsSaid(t *testing.T) {
 
 func TestALongDataDirectoryIsRefusedInWords(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.DataDir = filepath.Join(t.TempDir(), strings.Repeat("d", 100))
+	w.setDeps(func(d *Deps) { d.DataDir = filepath.Join(t.TempDir(), strings.Repeat("d", 100)) })
 	if err := os.MkdirAll(w.server.deps.DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}

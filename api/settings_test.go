@@ -24,7 +24,7 @@ func chosen(f wire.FilterInForce, key string) string {
 
 func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.Defaults = func() policy.Settings { return policy.Settings{"virus": "quarantine"} }
+	w.setDeps(func(d *Deps) { d.Defaults = func() policy.Settings { return policy.Settings{"virus": "quarantine"} } })
 	w.account("jansen")
 	_, err := w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"spam": "reject", "greylist": "uit"})
 	run(t, err)

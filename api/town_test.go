@@ -23,6 +23,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/client"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -94,7 +95,7 @@ func newTown(t testing.TB) *town {
 		w.admin.Close()
 		socket.Close()
 		w.tcp.Close()
-		w.server.counts.end()
+		w.server.resources.overview.Close()
 		store.Close()
 	})
 	return w
@@ -313,7 +314,7 @@ func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err e
 	return out, w.apply(func(m *spool.Moves) error {
 		out, err = c.Apply(m.Tx, m.Now, func(login mail.Login, _ mail.Domain) error {
 			a, err := directory.Reader{R: m.Tx}.Account(login)
-			_, err = found(a, err, "account", login)
+			_, err = endpoint.Found(a, err, "account", login)
 			return err
 		})
 		return err
@@ -551,4 +552,16 @@ func (o *outside) TXT(context.Context, string) ([]string, error) { return nil, e
 
 func (o *outside) Names(context.Context, netip.Addr) ([]string, error) {
 	return nil, errors.ErrUnsupported
+}
+
+// setDeps changes the server's dependencies and resets the handlers' in-memory state. No request may be running.
+func (w *town) setDeps(change func(*Deps)) {
+	change(&w.server.deps)
+	w.resetHandlers()
+}
+
+// resetHandlers rebuilds the handlers in place, without their caches and rate limits.
+func (w *town) resetHandlers() {
+	w.server.resources.overview.Close()
+	w.server.connectResources()
 }

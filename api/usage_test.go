@@ -9,13 +9,14 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/sending"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // priced are the plans of a provider.
-type priced struct{ noRelay }
+type priced struct{ sending.NoRelay }
 
 func (priced) Prices() relay.Prices {
 	return relay.Prices{Paid: relay.Price{Month: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}
@@ -65,7 +66,7 @@ func (w *town) bills(f wire.UsageFilter) (string, error) {
 // Somebody writes the bills for November in December, when much has changed.
 func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
 	w := newTown(t)
-	w.server.deps.Relay = priced{}
+	w.setDeps(func(d *Deps) { d.Relay = priced{} })
 	w.on("2026-10-20")
 	for _, login := range []string{"devries", "jansen", "pietersen", "quiet", "silent", "zwart"} {
 		w.account(login)

@@ -12,13 +12,15 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // What a town knows of people who log in.
 
-var _ People = (*town)(nil)
+var _ identity.People = (*town)(nil)
 
 func (w *town) People() users.Reader { return users.Reader{R: w.store} }
 
@@ -73,7 +75,7 @@ func (w *town) RemovePasskey(_ context.Context, c users.RemovePasskey) error {
 func (w *town) Bring(_ context.Context, c users.Bring) error {
 	return w.apply(func(m *spool.Moves) error {
 		a, err := directory.Reader{R: m.Tx}.Account(c.Login)
-		if a, err = found(a, err, "account", c.Login); err == nil {
+		if a, err = endpoint.Found(a, err, "account", c.Login); err == nil {
 			_, err = c.Apply(m.Tx, m.Now, a.Created)
 		}
 		return err
@@ -92,7 +94,7 @@ func (w *town) Invite(ctx context.Context, e users.Enter, _ mail.Login, to mail.
 // gate knows the passwords of a town: everybody's is his name, twice. Codes are the second since 1970.
 type gate struct{ w *town }
 
-var _ Gate = gate{}
+var _ identity.Gate = gate{}
 
 func (g gate) Check(_ context.Context, name, password string, _ netip.Addr) (relay.Client, error) {
 	if password != name+name {
@@ -107,11 +109,11 @@ func (g gate) Authenticate(ctx context.Context, name, password string, from neti
 		return credentials.Grant{}, err
 	}
 	a, err := g.w.Directory().Account(who.Login)
-	if a, err = found(a, err, "account", who.Login); err != nil {
+	if a, err = endpoint.Found(a, err, "account", who.Login); err != nil {
 		return credentials.Grant{}, err
 	}
 	grant := credentials.Grant{Client: who, Created: a.Created}
-	if grant.Set, err = g.w.server.passOf(who.Login, a.Created); grant.Set == 0 {
+	if grant.Set, err = identity.PassOf(g.w.server.deps.Node.Secrets(), who.Login, a.Created); grant.Set == 0 {
 		grant.Radius = credentials.Clear(password)
 	}
 	return grant, err

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
+	"bsmtpd/api/webmail"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -37,6 +38,7 @@ func (w *town) withFolders() *clerk {
 	w.server.deps.Submit = k.submit
 	w.server.deps.Mailbox = mailbox.New(mailbox.Config{MaxMessage: 1 << 20}, mailbox.Deps{Keeper: k, Spool: w.Spool(), Folders: folders.Reader{R: w.store},
 		Directory: w.Directory(), Quota: w.Quota(), Limits: func() directory.Limits { return w.limits }, Metrics: metric.New()})
+	w.resetHandlers()
 	return k
 }
 
@@ -114,19 +116,19 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 		w.account(login)
 		w.postText("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
 	}
-	for range 2 * maxReadersOf { // a page gives its place back
+	for range 2 * webmail.MaxReadersOf { // a page gives its place back
 		page, err := w.admin.LetterPage(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
 		run(t, err)
 		w.must(io.ReadAll(page))
 		page.Close()
 	}
-	for range maxReadersOf {
-		w.must(w.server.webmail.turn("jansen"))
+	for range webmail.MaxReadersOf {
+		w.must(w.server.resources.webmail.State.Turn("jansen"))
 	}
 	_, err := w.admin.Letter(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "too many concurrent")
-	for i := range maxReaders { // as many others as could take all places, if each got all of his
-		w.server.webmail.turn(mail.Login(rune('a' + i/maxReadersOf)))
+	for i := range webmail.MaxReaders { // as many others as could take all places, if each got all of his
+		w.server.resources.webmail.State.Turn(mail.Login(rune('a' + i/webmail.MaxReadersOf)))
 	}
 	w.must(w.admin.Letter(w.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
 }
@@ -155,7 +157,7 @@ func TestAMessageLeavesOnce(t *testing.T) {
 		})
 	}
 	presses.Wait()
-	clear(w.server.webmail.sends.known) // as on another node
+	w.resetHandlers() // as on another node
 	if got, err := send(); err != nil || !got.Again || len(k.sent) != 1 {
 		t.Fatal(got, err, k.sent)
 	}

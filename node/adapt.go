@@ -6,7 +6,9 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
-	"bsmtpd/api"
+	"bsmtpd/api/diagnose"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/notice"
@@ -53,12 +55,12 @@ func (r replicated) spoolSettings() spool.Settings { return r.Node.Settings().Sp
 // replica is how up to date this node is, as the API wants to know it.
 type replica struct{ *cluster.Node }
 
-var _ api.Replica = replica{}
+var _ endpoint.Replica = replica{}
 
-// AsOf implements api.Replica.
-func (r replica) AsOf() api.AsOf {
+// AsOf implements endpoint.Replica.
+func (r replica) AsOf() wire.AsOf {
 	f := r.Freshness()
-	return api.AsOf{Node: r.Identity().Node, Index: f.Index, Time: f.At.Std(), Age: f.Age}
+	return wire.AsOf{Node: r.Identity().Node, Index: f.Index, Time: f.At.Std(), Age: f.Age}
 }
 
 // returned writes the notification about mail that was never queued.
@@ -67,7 +69,7 @@ func (n *Node) returned(o spool.Owed, original io.Reader) ([]byte, error) {
 	return dsn.Body, err
 }
 
-func (n *Node) diskUsage() (api.Disk, error) {
+func (n *Node) diskUsage() (diagnose.Disk, error) {
 	usage, err := n.space.Usage()
-	return api.Disk(usage), err
+	return diagnose.Disk(usage), err
 }

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/postmaster"
 	"bsmtpd/account/relay"
 	"bsmtpd/api"
+	"bsmtpd/api/diagnose"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/barrier"
 	"bsmtpd/cluster/fulldisk"
@@ -255,7 +256,7 @@ func (n *Node) buildAPI(b *building) {
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies: func() []netip.Prefix { return n.portal.Proxies() },
-		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
+		Reached: func() diagnose.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
 		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, ExchangeKey: n.exchangeKey,
 		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,

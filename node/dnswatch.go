@@ -7,7 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch"
 	"bsmtpd/account/dnswatch/findings"
-	"bsmtpd/api"
+	"bsmtpd/api/domaindns"
 	"bsmtpd/cluster"
 	"bsmtpd/delivery/notice"
 	"bsmtpd/internal/command"
@@ -21,7 +21,7 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
 		Rows: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Keeper: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
 		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
-			addrs, missing, _, err := n.api.WorldSources(ctx)
+			addrs, missing, _, err := n.api.Topology().WorldSources(ctx)
 			return addrs, err == nil && len(missing) == 0
 		},
 		Write: func(about findings.Notice) (spool.Enqueue, []byte, error) {
@@ -41,17 +41,17 @@ type dnsWatch struct {
 	node *cluster.Node
 }
 
-var _ api.DNSWatch = dnsWatch{}
+var _ domaindns.DNSWatch = dnsWatch{}
 
-// Rows implements api.DNSWatch.
+// Rows implements domaindns.DNSWatch.
 func (d dnsWatch) Rows() findings.Reader { return d.node.Watched() }
 
-// Decide implements api.DNSWatch.
+// Decide implements domaindns.DNSWatch.
 func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
 	return command.Do(ctx, d.node, c)
 }
 
-// RemoveDomain implements api.DNSWatch.
+// RemoveDomain implements domaindns.DNSWatch.
 func (d dnsWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
 	return d.node.RemoveWatched(ctx, c)
 }

@@ -17,13 +17,13 @@ func (n *Node) openWebhooks(b *building) (err error) {
 		Commit:    cl.HookEnded,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
 	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Rows: cl.Events(), Ready: cl.MayFeed, Do: cl.ChangeEvents, Tell: notifier.Send,
-		Body: func(login mail.Login, e *events.Event) []byte { return n.api.EventJSON(login, e) }, Own: n.ownAddresses,
+		Body: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, Own: n.ownAddresses,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
 	return err
 }
 
 func (n *Node) ownAddresses(ctx context.Context) ([]netip.Addr, error) {
-	all, err := n.api.OwnAddresses(ctx)
+	all, err := n.api.Topology().OwnAddresses(ctx)
 	for _, at := range n.listens() {
 		all = append(all, at.Addr())
 	}

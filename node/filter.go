@@ -35,7 +35,7 @@ func (n *Node) setDigests(c *config.Config) {
 
 // routeFence implements smtpclient.Fences. It is a method because the API is built after its users.
 func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
-	return n.api.RouteFence(ctx, login)
+	return n.api.Topology().RouteFence(ctx, login)
 }
 
 // pusherRef refers to the delivery service for components that are built before it. It holds nil until then.

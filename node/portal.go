@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/account/auth/oidc"
 	"bsmtpd/account/auth/users"
-	"bsmtpd/api"
+	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
@@ -36,18 +36,18 @@ func (n *Node) setPortal(c *portal.Config) {
 // voucher is the server that knows the provider's people, as the API asks it.
 type voucher struct{ *oidc.Issuer }
 
-var _ api.Issuer = voucher{}
+var _ identity.Issuer = voucher{}
 
-// Ask implements api.Issuer.
+// Ask implements identity.Issuer.
 func (v voucher) Ask(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
 	out.URL, out.Keep, err = v.Issuer.Ask(ctx, a.Again)
 	return out, err
 }
 
-// Redeem implements api.Issuer.
-func (v voucher) Redeem(ctx context.Context, a wire.Issued) (api.Vouched, error) {
+// Redeem implements identity.Issuer.
+func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.Vouched, error) {
 	p, err := v.Issuer.Redeem(ctx, a.Keep, a.State, a.Code)
-	out := api.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.Authenticated}
+	out := identity.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.Authenticated}
 	switch {
 	case p.Operator:
 		out.Role = users.Operator
@@ -71,9 +71,9 @@ type visitors struct {
 	of *Node
 }
 
-var _ api.People = visitors{}
+var _ identity.People = visitors{}
 
-// Ready implements api.People. Strangers read it, too: it names no node.
+// Ready implements identity.People. Strangers read it, too: it names no node.
 func (v visitors) Ready() error {
 	if err := v.MayEnter(); err != nil {
 		v.of.log.Warn("portal login is unavailable", "error", err)
@@ -82,7 +82,7 @@ func (v visitors) Ready() error {
 	return nil
 }
 
-// Letters implements api.People.
+// Letters implements identity.People.
 func (v visitors) Letters() error {
 	if *v.of.portalURL.Load() == "" {
 		return mail.Fail(mail.Conflict, "cannot send links by email because portal.url is not set")
@@ -90,7 +90,7 @@ func (v visitors) Letters() error {
 	return nil
 }
 
-// Invite implements api.People.
+// Invite implements identity.People.
 func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error {
 	if err := v.Letters(); err != nil {
 		return err

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api"
+	"bsmtpd/api/accounts"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/notice"
@@ -30,12 +30,12 @@ func (n *Node) setShelf(c *config.Config) {
 // shop sells it.
 type shop struct{ *Node }
 
-var _ api.Shop = shop{}
+var _ accounts.Shop = shop{}
 
-// Offers implements api.Shop.
+// Offers implements accounts.Shop.
 func (s shop) Offers() []wire.Offer { return s.shelf.Load().offers }
 
-// Order implements api.Shop. Where the provider cannot be told, the order counts all the same: the trail has it.
+// Order implements accounts.Shop. Where the provider cannot be told, the order counts all the same: the trail has it.
 func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	login, to := put.Items[0].Account.Login, s.shelf.Load().postmaster
 	c := machine.Order{Put: put, Offer: offer, Price: price}

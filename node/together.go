@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"bsmtpd/account/mirror"
-	"bsmtpd/api"
+	"bsmtpd/api/nodes"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/leadership"
 	"bsmtpd/cluster/membership"
@@ -22,22 +24,22 @@ import (
 // together is the nodes of the cluster as the API wants to see them.
 type together struct{ *cluster.Node }
 
-var _ api.Cluster = together{}
+var _ nodes.Cluster = together{}
 
 const (
 	foundTime = 5 * time.Second // how long a token waits for a new cluster's authority
 	foundLook = 100 * time.Millisecond
 )
 
-// State implements api.Cluster.
-func (t together) State(ctx context.Context) (api.ClusterState, error) {
+// State implements nodes.Cluster.
+func (t together) State(ctx context.Context) (wire.Cluster, error) {
 	members, err := t.Status(ctx)
 	if err != nil {
-		return api.ClusterState{}, err
+		return wire.Cluster{}, err
 	}
 	self := t.SelfStatus()
 	id := t.Identity()
-	out := api.ClusterState{Cluster: id.Cluster, Node: id.Node, Leader: t.Leader(), Term: self.Term}
+	out := wire.Cluster{Cluster: id.Cluster, Node: id.Node, Leader: t.Leader(), Term: self.Term}
 	if out.Speaks, err = t.Speaks(); err != nil {
 		return out, err
 	}
@@ -51,25 +53,25 @@ func (t together) State(ctx context.Context) (api.ClusterState, error) {
 		out.Members = append(out.Members, memberOf(m, out.Leader, last))
 	}
 	if b, err := t.Roster().Backup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
-		out.Backup = &api.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
+		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
 	}
 	return out, nil
 }
 
 // memberOf tells of one member; last is the leader's last entry.
-func memberOf(m cluster.MemberStatus, leader string, last uint64) api.ClusterMember {
+func memberOf(m cluster.MemberStatus, leader string, last uint64) wire.ClusterMember {
 	s := m.Self
-	out := api.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Speaks),
+	out := wire.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Speaks),
 		CertificateUntil: m.Until.Std(), LastContactMS: -1, DiskFree: -1}
 	if !m.Reachable {
-		out.Reasons = []string{api.NoAnswer}
+		out.Reasons = []string{wire.NoAnswer}
 		if m.Why != "" {
 			out.Reasons = append(out.Reasons, m.Why)
 		}
 		return out
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
-	out.Warnings, out.Sources, out.Pool = s.Warnings, s.Sources, api.PoolOf(m.Node, s.Pool)
+	out.Warnings, out.Sources, out.Pool = s.Warnings, s.Sources, topology.PoolOf(m.Node, s.Pool)
 	out.Rules, out.Encryption, out.Confinement = s.Rules, encryptionOf(s.Encryption), confinementOf(s.Confinement)
 	out.Lag = last - min(last, s.Applied)
 	out.ClockOffMS = m.ClockOff.Milliseconds()
@@ -90,8 +92,8 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) api.ClusterMem
 // from the beginning of time.
 const year = 365 * 24 * time.Hour
 
-// MakeToken implements api.Cluster.
-func (t together) MakeToken(ctx context.Context, uses int, life time.Duration, by string) (api.ClusterToken, error) {
+// MakeToken implements nodes.Cluster.
+func (t together) MakeToken(ctx context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
 	wait, cancel := context.WithTimeout(ctx, foundTime)
 	defer cancel()
 	made, err := t.NewToken(ctx, uses, life, by)
@@ -101,23 +103,23 @@ func (t together) MakeToken(ctx context.Context, uses int, life time.Duration, b
 		made, err = t.NewToken(ctx, uses, life, by)
 	}
 	if err != nil {
-		return api.ClusterToken{}, err
+		return wire.ClusterToken{}, err
 	}
-	return api.ClusterToken{ID: made.ID, Uses: uses, Expires: made.Expires.Std(), Token: made.Text()}, nil
+	return wire.ClusterToken{ID: made.ID, Uses: uses, Expires: made.Expires.Std(), Token: made.Text()}, nil
 }
 
-// Tokens implements api.Cluster.
-func (t together) Tokens(context.Context) ([]api.ClusterToken, error) {
+// Tokens implements nodes.Cluster.
+func (t together) Tokens(context.Context) ([]wire.ClusterToken, error) {
 	all, err := t.Roster().Tokens()
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	var out []api.ClusterToken
+	var out []wire.ClusterToken
 	for _, r := range all {
 		if r.Expires <= t.Now() {
 			continue
 		}
-		tok := api.ClusterToken{ID: r.ID, Uses: r.Uses, Expires: r.Expires.Std()}
+		tok := wire.ClusterToken{ID: r.ID, Uses: r.Uses, Expires: r.Expires.Std()}
 		for _, u := range r.Used {
 			tok.Used = append(tok.Used, u.Node)
 		}
@@ -126,36 +128,36 @@ func (t together) Tokens(context.Context) ([]api.ClusterToken, error) {
 	return out, nil
 }
 
-// DropToken implements api.Cluster.
+// DropToken implements nodes.Cluster.
 func (t together) DropToken(ctx context.Context, id, by string) error {
 	return command.Do(ctx, t.Node, membership.DropToken{ID: id, By: by})
 }
 
-// Remove implements api.Cluster. Whoever leads and is to go gives the lead away first,
+// Remove implements nodes.Cluster. Whoever leads and is to go gives the lead away first,
 // so that its removal is committed by those that stay.
-func (t together) Remove(ctx context.Context, node, by, reason string) (api.ClusterRemoved, error) {
+func (t together) Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
 	if err := t.Barrier(ctx); err != nil {
-		return api.ClusterRemoved{}, err
+		return wire.ClusterRemoved{}, err
 	}
 	if t.Leader() == node && leadership.HasOtherVoter(t.Node, node) {
 		if _, err := t.Transfer(ctx, ""); err != nil {
-			return api.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
+			return wire.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
 		}
 	}
 	r, err := command.Propose(ctx, t, membership.RemoveMember{Node: node, By: by, Reason: reason})
 	if err != nil {
-		return api.ClusterRemoved{}, err
+		return wire.ClusterRemoved{}, err
 	}
-	return api.ClusterRemoved{Node: r.Member.Node, Tokens: r.Tokens}, nil
+	return wire.ClusterRemoved{Node: r.Member.Node, Tokens: r.Tokens}, nil
 }
 
-// Rotate implements api.Cluster.
-func (t together) Rotate(ctx context.Context, by, reason string) (api.ClusterRotated, error) {
+// Rotate implements nodes.Cluster.
+func (t together) Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error) {
 	r, err := t.Node.Rotate(ctx, by, reason)
-	return api.ClusterRotated{Tokens: r.Tokens, Pending: r.Pending}, err
+	return wire.ClusterRotated{Tokens: r.Tokens, Pending: r.Pending}, err
 }
 
-// StepBack implements api.Cluster.
+// StepBack implements nodes.Cluster.
 func (t together) StepBack(ctx context.Context, by string) (int, error) {
 	members, err := t.Roster().Members()
 	if err == nil && len(members) <= 1 {
@@ -167,7 +169,7 @@ func (t together) StepBack(ctx context.Context, by string) (int, error) {
 	return 0, err
 }
 
-// Transfer implements api.Cluster.
+// Transfer implements nodes.Cluster.
 func (t together) Transfer(ctx context.Context, to string) (string, error) {
 	return leadership.Transfer(ctx, t.Node, to)
 }
@@ -189,18 +191,18 @@ func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	leadership.Serve(n.cluster, w, r)
 }
 
-// Snapshot implements api.Cluster.
+// Snapshot implements nodes.Cluster.
 func (t together) Snapshot(context.Context) error {
 	t.CutLog()
 	return nil
 }
 
-// BackedUp implements api.Cluster.
+// BackedUp implements nodes.Cluster.
 func (t together) BackedUp(ctx context.Context, by string, bytes int64) error {
 	return command.Do(ctx, t.Node, membership.BackedUp{Node: t.Identity().Node, Bytes: bytes, By: by})
 }
 
-// Backup implements api.Cluster.
+// Backup implements nodes.Cluster.
 func (t together) Backup(context.Context) (io.ReadCloser, int64, error) {
 	r, size, err := t.OpenBackup()
 	return backup{r}, size, err
@@ -208,5 +210,5 @@ func (t together) Backup(context.Context) (io.ReadCloser, int64, error) {
 
 type backup struct{ cluster.BackupReader }
 
-// About implements api.Describing.
+// About implements nodes.Describing.
 func (b backup) About() any { return b.Info() }

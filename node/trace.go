@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"bsmtpd/api"
+	"bsmtpd/api/nodes"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/command"
@@ -16,13 +16,13 @@ type onlooker struct {
 	cluster *cluster.Node
 }
 
-var _ api.Sessions = onlooker{}
+var _ nodes.Sessions = onlooker{}
 
 func (n *Node) onlooker() onlooker {
 	return onlooker{smtptrace.Nodes{Here: n.board, Client: n.cluster.Client(), Others: n.cluster.Others}, n.cluster}
 }
 
-// Audit implements api.Sessions.
+// Audit implements nodes.Sessions.
 func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Want) error {
 	return command.Do(ctx, o.cluster, machine.Traced{By: by, Account: w.Account, What: w.String()})
 }

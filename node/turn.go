@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"bsmtpd/account/auth"
-	"bsmtpd/api"
+	"bsmtpd/api/diagnose"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/server/etrn"
@@ -37,7 +37,7 @@ func (t turning) Begin(ctx context.Context, mechanism string, client netip.Addr)
 }
 
 // reached says where customers find the relay. What only this machine reaches nobody is told.
-func (n *Node) reached(c *config.Config) api.Reached {
+func (n *Node) reached(c *config.Config) diagnose.Reached {
 	find := func(public []string, name string) (out []string) {
 		if len(public) > 0 {
 			return public
@@ -50,5 +50,5 @@ func (n *Node) reached(c *config.Config) api.Reached {
 		slices.Sort(out)
 		return slices.Compact(out)
 	}
-	return api.Reached{Relay: find(c.Relay.Public, "relay"), ODMR: find(c.Relay.ODMR.Public, "relay.odmr")}
+	return diagnose.Reached{Relay: find(c.Relay.Public, "relay"), ODMR: find(c.Relay.ODMR.Public, "relay.odmr")}
 }

@@ -95,13 +95,19 @@ const servicePackages = `
 	server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
 	api portal`
 
+// apiPackages are the parts of the service package api.
+const apiPackages = `
+	api/access api/accounts api/diagnose api/domaindns api/endpoint api/filtering api/identity
+	api/mirrors api/nodes api/queues api/sending api/topology api/tracking api/webmail`
+
 // restrictedPackages may be imported only by the importers of their row.
 var restrictedPackages = []struct{ packages, importers, reason string }{
 	{"cluster/...", "cluster/... node/...", useAnInterface},
 	{servicePackages, "node/...", useAnInterface},
 	{"delivery", "node/... delivery/dispatch", useAnInterface},
 	{"delivery/session", "node/... delivery delivery/dispatch", useAnInterface},
-	{"server/mailbox", "node/... server/imap server/pop3 api", useAnInterface},
+	{"server/mailbox", "node/... server/imap server/pop3 api api/diagnose api/webmail", useAnInterface},
+	{apiPackages, "node/... api " + apiPackages, useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
 	{"portal/customer portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// routeError matches the English error that api/route_nl.txt appends to a route test result.
+// routeError matches the English error that api/diagnose/route_nl.txt appends to a route test result.
 var routeError = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$`)
 
 // routeResult translates the network error in a route test result.

@@ -46,7 +46,7 @@ func TestServerTextIsTranslated(t *testing.T) {
 }
 
 func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
-	catalog, err := os.ReadFile("../../api/route_nl.txt")
+	catalog, err := os.ReadFile("../../api/diagnose/route_nl.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

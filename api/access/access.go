@@ -1,0 +1,314 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Guard looks after port 25 and open relays; account/port25/enforcer does. Errors are *mail.Error.
+type Guard interface {
+	Rows() port25.Reader
+	Do(context.Context, port25.Command) (port25.Done, error)
+	// Testable says why an address is not tested, whoever's it is; nil: it is.
+	Testable(netip.Addr) error
+	// FilterName is the Filter-Id of a line that is blocked.
+	FilterName() string
+	// Disconnect has an access server end a session; was false: it did not have it any more.
+	Disconnect(ctx context.Context, login mail.Login, s *directory.Session, reason, by string) (was bool, err error)
+}
+
+// Handler serves port 25 access, open-relay tests and abuse cases.
+type Handler struct {
+	Node  Node
+	Guard Guard
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *Handler) Register(a huma.API) {
+	const tag, path = "access", "/accounts/{login}/access"
+	his := func(op huma.Operation) huma.Operation { return endpoint.ForAccount(endpoint.OfLogin, op) }
+	endpoint.Register(a, endpoint.Operation("GET", "/access", tag, "list-access", "List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", endpoint.ScopeRead), h.listAccess)
+	endpoint.Register(a, endpoint.Operation("GET", "/access/summary", tag, "access-summary", "Get the number of addresses with port 25 open, and whether the export is withheld", endpoint.ScopeRead), h.accessSummary)
+	endpoint.Register(a, endpoint.Operation("GET", "/access/export", tag, "export-access", "Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", endpoint.ScopeRead), h.exportAccess)
+	endpoint.Register(a, endpoint.Operation("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", endpoint.ScopeAdmin), h.acceptExport)
+	endpoint.Register(a, endpoint.Needs(endpoint.IfCan, endpoint.Operation("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", endpoint.ScopeLogin)), h.lineFilter)
+	endpoint.Register(a, his(endpoint.Operation("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", endpoint.ScopeRead)), h.getAccess)
+	endpoint.Register(a, endpoint.Operation("PUT", path+"/line", tag, "set-access-line", "Set the line type: home office or business", endpoint.ScopeAdmin), h.setAccessLine)
+	endpoint.Register(a, his(endpoint.Operation("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", endpoint.ScopeAdmin)), h.requestAccess)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception", endpoint.ScopeAdmin), h.decideAccess)
+	endpoint.Register(a, his(endpoint.Operation("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", endpoint.ScopeHelp)), h.testRelay)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/cases", tag, "complain", "Open an abuse case: block the server, then run an open relay test", endpoint.ScopeAdmin), h.complain)
+	endpoint.Register(a, his(endpoint.Operation("GET", path+"/cases/{case}", tag, "get-case", "Get an abuse case with its complaints, findings and comments", endpoint.ScopeRead)), h.getCase)
+	endpoint.Register(a, his(endpoint.Operation("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", endpoint.ScopeHelp)), h.writeInCase)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/cases/{case}/close", tag, "close-case", "Close an abuse case and lift its blocks", endpoint.ScopeAdmin), h.closeCase)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelp), h.disconnect)
+}
+
+// CasePath names a case of an account.
+type CasePath struct {
+	endpoint.LoginPath
+	Case int `path:"case" doc:"case number"`
+}
+
+func (h *Handler) dossierOf(name string) (*port25.Dossier, error) {
+	login, err := endpoint.LoginOf(name)
+	if err != nil {
+		return nil, err
+	}
+	return h.Guard.Rows().Dossier(login)
+}
+
+// accessNames reads the account and the address of a call.
+func accessNames(name, address string) (mail.Login, netip.Addr, error) {
+	login, err := endpoint.LoginOf(name)
+	if err != nil {
+		return "", netip.Addr{}, err
+	}
+	a, err := netip.ParseAddr(strings.TrimSpace(address))
+	if err != nil || a.Zone() != "" {
+		return "", a, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not a single IP address", address))
+	}
+	return login, a.Unmap(), nil
+}
+
+func (h *Handler) changeAccess(ctx context.Context, c port25.Command) (*struct{}, error) {
+	_, err := h.Guard.Do(ctx, c)
+	return nil, err
+}
+
+func (h *Handler) listAccess(_ context.Context, in *struct {
+	endpoint.Page
+	Waiting bool `query:"waiting" doc:"only accounts with a pending request, an open case, or a session whose packet filter was not updated"`
+}) (*huma.StreamResponse, error) {
+	from := h.Guard.Rows().Dossiers
+	if in.Waiting {
+		from = h.Guard.Rows().Busy
+	}
+	seq := func(errp *error) iter.Seq[wire.Access] {
+		return func(yield func(wire.Access) bool) {
+			stretch := func(after **port25.Dossier, errp *error) iter.Seq[*port25.Dossier] {
+				if after == nil {
+					return from(mail.Login(in.After), errp)
+				}
+				return from((*after).Login, errp)
+			}
+			for d := range endpoint.Pages(endpoint.PageRows, stretch, errp) {
+				if len(d.Exceptions)+len(d.Cases) == 0 {
+					continue
+				}
+				out := h.accessOut(d)
+				failed := slices.ContainsFunc(out.Sessions, func(s wire.AccessSession) bool { return s.Failed != "" })
+				if (!in.Waiting || d.Waits() || failed) && !yield(out) {
+					return
+				}
+			}
+		}
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(a wire.Access) any { return a }), nil
+}
+
+func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Access], error) {
+	d, err := h.dossierOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	out := h.accessOut(d)
+	out.Servers, err = h.accessServers(d)
+	return &endpoint.Response[wire.Access]{Body: out}, err
+}
+
+func (h *Handler) setAccessLine(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessLine
+}) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.changeAccess(ctx, port25.SetHome{Login: login, Home: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *Handler) requestAccess(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessRequest
+}) (*struct{}, error) {
+	login, a, err := accessNames(in.Login, in.Body.Address)
+	if err != nil {
+		return nil, err
+	}
+	return h.changeAccess(ctx, port25.Request{Login: login, Address: a, Ground: port25.Ground(in.Body.Ground), Why: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
+}
+
+var decisions = map[string]port25.State{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
+
+func (h *Handler) decideAccess(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessDecision
+}) (*struct{}, error) {
+	login, a, err := accessNames(in.Login, in.Body.Address)
+	if err != nil {
+		return nil, err
+	}
+	return h.changeAccess(ctx, port25.Decide{Login: login, Address: a, To: decisions[in.Body.Decision], Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *Handler) testRelay(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessTest
+}) (*struct{}, error) {
+	login, a, err := accessNames(in.Login, in.Body.Address)
+	if err == nil {
+		err = h.Guard.Testable(a)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := endpoint.CallerOf(ctx)
+	return h.changeAccess(ctx, port25.Ask{Login: login, Address: a, Emptied: in.Body.QueueEmptied, Customer: c.Account != "", By: c.Name})
+}
+
+func (h *Handler) complain(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessComplaint
+}) (*endpoint.Response[wire.AccessCase], error) {
+	c := port25.Complain{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
+	var err error
+	if c.Login, err = endpoint.LoginOf(in.Login); in.Body.Address != "" {
+		c.Login, c.Address, err = accessNames(in.Login, in.Body.Address)
+		c.Test = h.Guard.Testable(c.Address) == nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !isText(c.Text) {
+		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
+	}
+	if len(c.Text) > port25.MaxComplaint { // the headers come first, and nothing shall keep the block back
+		const cut = wire.ComplaintCut
+		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaint-len(cut)], "") + cut
+	}
+	done, err := h.Guard.Do(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return h.getCase(ctx, &CasePath{in.LoginPath, done.Case})
+}
+
+// isText allows a few control characters, for spam has them; of pictures and archives they are a tenth.
+func isText(s string) bool {
+	const bytesAControl = 50
+	controls := 0
+	for _, r := range s {
+		if r < ' ' && !strings.ContainsRune("\t\n\f\r\x1b", r) {
+			controls++
+		}
+	}
+	return controls <= 1+len(s)/bytesAControl
+}
+
+func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response[wire.AccessCase], error) {
+	d, err := h.dossierOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	c := d.Case(in.Case)
+	if c == nil {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", d.Login, in.Case))
+	}
+	out := CaseOut(d, c, h.Node.Now())
+	notes, err := h.Guard.Rows().Notes(d.Login, c.Number)
+	for _, n := range notes {
+		if n.Kind == port25.Complaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
+			n.Text = ""
+		}
+		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: dialogueOut(n.Lines), Lists: n.Lists})
+	}
+	return &endpoint.Response[wire.AccessCase]{Body: out}, err
+}
+
+func (h *Handler) writeInCase(ctx context.Context, in *struct {
+	CasePath
+	Body wire.PutAccessNote
+}) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	c := endpoint.CallerOf(ctx)
+	return h.changeAccess(ctx, port25.Write{Login: login, Case: in.Case, Text: in.Body.Text, Customer: in.Body.Customer || c.Account != "", By: c.Name})
+}
+
+func (h *Handler) closeCase(ctx context.Context, in *struct {
+	CasePath
+	Body wire.CloseAccessCase
+}) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.changeAccess(ctx, port25.Conclude{Login: login, Case: in.Case, Reason: in.Body.Reason, Anyway: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+}
+
+// namedSessions are those of an account that an access server can be asked about.
+func (h *Handler) namedSessions(login mail.Login) ([]directory.Session, error) {
+	now, life := endpoint.SessionClock(h.Node)
+	p, err := h.Node.Directory().Presence(login, now, life)
+	return slices.DeleteFunc(p.Sessions, func(one directory.Session) bool { return !one.Live() || one.ID == "" }), err
+}
+
+func (h *Handler) disconnect(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.Disconnect
+}) (*endpoint.Response[wire.Disconnected], error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	all, err := h.namedSessions(acct.Login)
+	all = slices.DeleteFunc(all, func(one directory.Session) bool {
+		return in.Body.Session != "" && one.ID != in.Body.Session || in.Body.NAS != "" && one.NAS != in.Body.NAS
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(all) == 0:
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login))
+	case len(all) > 1:
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(all)))
+	}
+	was, err := h.Guard.Disconnect(ctx, acct.Login, &all[0], in.Body.Reason, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.Disconnected]{Body: wire.Disconnected{NAS: all[0].NAS, Session: all[0].ID, Was: was}}, err
+}
+
+// lineFilter knows no errors about the name: who dials in need not have an account here.
+func (h *Handler) lineFilter(_ context.Context, in *struct {
+	Login string `query:"login" doc:"login without the realm"`
+}) (*endpoint.Response[wire.LineFilter], error) {
+	var out wire.LineFilter
+	filtered := false
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err == nil {
+		filtered, err = h.Guard.Rows().Filtered(acct.Login)
+	}
+	switch kind := mail.KindOf(err); {
+	case filtered:
+		out.FilterID = h.Guard.FilterName()
+	case err != nil && kind != mail.Invalid && kind != mail.NotFound:
+		return nil, err
+	}
+	return &endpoint.Response[wire.LineFilter]{Body: out}, nil
+}

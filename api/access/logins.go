@@ -1,0 +1,198 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// LoginHandler records login events and lists the customers that are online.
+type LoginHandler struct {
+	Node           Node
+	Log            *slog.Logger
+	DuplicateCount *prometheus.CounterVec
+	EventCount     *prometheus.CounterVec
+
+	Streams    *endpoint.Streamer
+	Summarizer *queues.Summarizer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *LoginHandler) Register(a huma.API) {
+	const tag = "logins"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/logins", tag, "send-login", "Report that a customer went online or offline", endpoint.ScopeLogin))), h.sendLogin)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/logins", tag, "list-logins", "List customers who are or were online, as JSON lines of Presence", endpoint.ScopeRead)), h.listLogins)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/logins/{login}", tag, "get-login", "Get the online sessions of a login", endpoint.ScopeRead)), h.getLogin)
+}
+
+var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}
+
+var doubleNames = map[directory.Double]string{directory.DoubleSession: "session", directory.DoubleAddress: "address"}
+
+// sendLogin answers an event that can never be recorded with 422, so that programs find
+// their mistakes. FreeRADIUS made none when somebody typed a wrong name: it would send the
+// event again for ever, with all others behind it.
+func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
+	FreeRADIUS string `header:"X-FreeRADIUS-Section" doc:"set by FreeRADIUS; if present, an invalid login is reported as unknown instead of failing with 422"`
+	Body       wire.LoginEvent
+}) (*endpoint.Response[wire.LoginResult], error) {
+	source := "http"
+	if endpoint.CallerOf(ctx).Socket {
+		source = "cli"
+	}
+	ev, err := eventIn(&in.Body, source)
+	if c := endpoint.CallerOf(ctx); err == nil && !c.Sees(ev.Login) {
+		return nil, c.NotHis()
+	}
+	var out *endpoint.Response[wire.LoginResult]
+	if err == nil {
+		out, err = h.tellLogin(ctx, ev, &in.Body)
+	}
+	if mail.KindOf(err) != mail.Invalid {
+		return out, err
+	}
+	h.EventCount.WithLabelValues(source, "refused").Inc()
+	h.Log.Warn("login", "event", cmp.Or(in.Body.Event, "start"), "outcome", "refused", "name", in.Body.Login, "source", source,
+		"from", endpoint.CallerOf(ctx).Name, "nas", in.Body.NAS, "why", err)
+	if in.FreeRADIUS != "" {
+		return &endpoint.Response[wire.LoginResult]{Body: wire.LoginResult{Login: in.Body.Login, Unknown: true}}, nil
+	}
+	return nil, err
+}
+
+// eventIn reads and checks an event; the error is mail.Invalid.
+func eventIn(w *wire.LoginEvent, source string) (directory.Event, error) {
+	ev := directory.Event{Kind: eventKinds[w.Event], NAS: w.NAS, Session: w.Session, Source: source}
+	var err error
+	if ev.Login, err = endpoint.LoginOf(strings.TrimSpace(string(w.Login))); err != nil {
+		return ev, err
+	}
+	if w.Address != "" {
+		if ev.Address, err = netip.ParseAddr(w.Address); err != nil {
+			return ev, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not an IP address", w.Address))
+		}
+		ev.Address = ev.Address.Unmap()
+	}
+	return ev, nil
+}
+
+func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wire.LoginEvent) (*endpoint.Response[wire.LoginResult], error) {
+	login := ev.Login
+	asked := h.Node.Now()
+	seen, err := h.Node.Login(ctx, ev)
+	if err != nil {
+		if mail.KindOf(err) != mail.Invalid {
+			h.EventCount.WithLabelValues(ev.Source, "failed").Inc()
+		}
+		return nil, err
+	}
+	h.EventCount.WithLabelValues(ev.Source, seen.Outcome()).Inc()
+	level, double := slog.LevelInfo, doubleNames[seen.Double]
+	if double != "" {
+		level = slog.LevelWarn
+		h.DuplicateCount.WithLabelValues(double).Inc()
+	}
+	h.Log.Log(ctx, level, "login", "event", cmp.Or(w.Event, "start"), "outcome", seen.Outcome(), "login", login, "source", ev.Source,
+		"from", endpoint.CallerOf(ctx).Name, "address", w.Address, "queued", seen.Queued, "double", double)
+	// An unknown login is no error of the caller: an access server that got one
+	// would send the event again for ever, and later events would wait behind it.
+	out := wire.LoginResult{Login: login, Unknown: seen.Unknown, Online: seen.Online, Duplicate: seen.Duplicate,
+		Triggered: seen.Triggers && !seen.Debounced && seen.Queued > 0, Debounced: seen.Debounced, Double: double, Queued: seen.Queued}
+	if !seen.Triggers && !seen.Unknown { // such an event does not come to the queue
+		if q, _, err := h.Node.Spool().Queue(spool.AccountQueue(login)); err == nil {
+			out.Queued = q.Messages
+		}
+	}
+	if out.Triggered {
+		if out.Busy, out.Held, err = h.Summarizer.Pushing(spool.AccountQueue(login), asked); err != nil {
+			h.Log.Error("cannot read the delivery status after a login event", "login", login, "error", err) // the event was recorded, and must not come again
+		}
+		out.Triggered = !out.Held
+	}
+	return &endpoint.Response[wire.LoginResult]{Body: out}, nil
+}
+
+func PresenceOut(p *directory.Presence) wire.Presence {
+	_, missed := p.Missed()
+	out := wire.Presence{Login: p.Login, Missed: missed, Online: p.Online, Since: p.Since.Std(), Last: p.LastEvent.Std(), Sessions: []wire.Session{},
+		Doubles: p.Doubles, Double: p.LastDoubleWhat, DoubleAt: p.LastDouble.Std()}
+	for _, se := range p.Sessions {
+		w := wire.Session{NAS: se.NAS, Session: se.ID, Since: se.Started.Std(), Last: se.Heard.Std(), Stopped: se.Stopped.Std(), Online: se.Live(), Missed: se.Missed}
+		if se.Address.IsValid() {
+			w.Address = se.Address.String()
+		}
+		out.Sessions = append(out.Sessions, w)
+	}
+	return out
+}
+
+func (h *LoginHandler) listLogins(ctx context.Context, in *struct {
+	endpoint.Page
+	Online bool `query:"online" doc:"only customers who are online"`
+	Double bool `query:"double" doc:"only customers with a duplicate login"`
+}) (*huma.StreamResponse, error) {
+	seq := func(errp *error) iter.Seq[directory.Presence] {
+		return func(yield func(directory.Presence) bool) {
+			for p := range h.presencesFor(endpoint.CallerOf(ctx), mail.Login(in.After), errp) {
+				if in.Online && !p.Online || in.Double && p.Doubles == 0 {
+					continue
+				}
+				if !yield(p) {
+					return
+				}
+			}
+		}
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(p directory.Presence) any { return PresenceOut(&p) }), nil
+}
+
+// presencesFor gives those after a login that a caller sees.
+func (h *LoginHandler) presencesFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Presence] {
+	dir := h.Node.Directory()
+	now, life := endpoint.SessionClock(h.Node)
+	if c.Account == "" {
+		return endpoint.Pages(endpoint.PageRows, func(last *directory.Presence, err *error) iter.Seq[directory.Presence] {
+			if last == nil {
+				return dir.Presences(login, now, life, err)
+			}
+			return dir.Presences(last.Login, now, life, err)
+		}, errp)
+	}
+	var his []directory.Presence
+	p, err := dir.Presence(c.Account, now, life)
+	if *errp = err; err == nil && p.LastEvent != 0 && p.Login > login {
+		his = append(his, p)
+	}
+	return slices.Values(his)
+}
+
+func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Presence], error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	now, life := endpoint.SessionClock(h.Node)
+	p, err := h.Node.Directory().Presence(login, now, life)
+	if err == nil && p.LastEvent == 0 {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", login))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.Presence]{Body: PresenceOut(&p)}, nil
+}

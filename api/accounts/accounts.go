@@ -1,0 +1,350 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Handler serves accounts and their orders.
+type Handler struct {
+	Node   Node
+	People People
+	Shop   Shop // may be nil
+	Host   host.Host
+	Log    *slog.Logger
+
+	Settings    *SettingsHandler
+	Streams     *endpoint.Streamer
+	Suspensions *queues.SuspensionHandler
+}
+
+// RegisterAccounts adds the account endpoints to the API.
+func (h *Handler) RegisterAccounts(a huma.API) {
+	const tag = "accounts"
+	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", endpoint.ScopeRead))), h.listAccounts)
+	add := endpoint.Operation("POST", "/accounts", tag, "add-account", "Add an account", endpoint.ScopeAdmin)
+	add.DefaultStatus = 201
+	endpoint.Register(a, add, h.addAccount)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
+	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
+	endpoint.Register(a, endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin), h.PatchAccount)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
+}
+
+func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
+	seq := func(errp *error) iter.Seq[directory.Account] {
+		return h.AccountsFor(endpoint.CallerOf(ctx), mail.Login(in.After), errp)
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(a directory.Account) any { return h.Settings.accountOut(&a) }), nil
+}
+
+// AccountsFor gives the accounts after a login that a caller sees.
+func (h *Handler) AccountsFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Account] {
+	dir := h.Node.Directory()
+	if c.Partner != "" && c.Account == "" {
+		return endpoint.BroughtBy(h.People.People(), h.Node.Directory(), c.Partner, login, errp)
+	}
+	if c.Account == "" {
+		return endpoint.AccountsAfter(dir, login, errp)
+	}
+	var his []directory.Account
+	a, err := dir.Account(c.Account)
+	if *errp = err; a != nil && a.Login > login {
+		his = append(his, *a)
+	}
+	return slices.Values(his)
+}
+
+func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountInfo], error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	dir := h.Node.Directory()
+	login := acct.Login
+	out := wire.AccountInfo{Account: h.Settings.accountOut(acct), Domains: []wire.Domain{}}
+	domains, err := dir.DomainsOf(login)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range domains {
+		out.Domains = append(out.Domains, h.Settings.domainOut(&d))
+	}
+	use, err := h.Node.Quota().Of(login)
+	if err != nil {
+		return nil, err
+	}
+	_, limits := h.Node.Settings()
+	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
+	if h.People != nil {
+		f, err := identity.FactorOf(h.People.People(), users.AccountOf(login), acct.Created)
+		partner, perr := h.People.People().PartnerOf(login, acct.Created)
+		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+		out.Factor, out.Partner = f != nil, partner
+	}
+	return &endpoint.Response[wire.AccountInfo]{Body: out}, nil
+}
+
+func (h *Handler) addAccount(ctx context.Context, in *struct{ Body wire.Account }) (*endpoint.Response[wire.Put], error) {
+	acct, err := accountIn(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	return h.writeAccount(ctx, acct, 0, in.Body.Filter, directory.RouteUnstated)
+}
+
+func (h *Handler) putAccount(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.Account
+}) (*endpoint.Response[wire.Put], error) {
+	if !strings.EqualFold(string(in.Body.Login), in.Login) {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
+	}
+	acct, err := accountIn(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	version := in.Body.Version
+	if version == 0 {
+		version = directory.AnyVersion
+	}
+	return h.writeAccount(ctx, acct, version, in.Body.Filter, directory.RouteUnstated)
+}
+
+func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*endpoint.Response[wire.Put], error) {
+	if err := checkFilter(policy.Whose{Login: acct.Login}, filter); err != nil {
+		return nil, err
+	}
+	mute := h.newContact(ctx, &acct) // a customer may be here before his domain is in DNS
+	puts, err := h.Node.PutAccounts(ctx, directory.PutAccounts{
+		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
+	out, err := putOut(puts, err)
+	if err == nil && mute != nil {
+		out.Body.Warning = "the contact address cannot receive notifications: " + mute.Error()
+	}
+	if err == nil {
+		w := policy.Whose{Login: acct.Login}
+		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
+		out.Body.NoEffect = h.Settings.noEffectOfPut(w, filter)
+	}
+	return out, err
+}
+
+func putOut(puts []directory.Put, err error) (*endpoint.Response[wire.Put], error) {
+	if err == nil && len(puts) != 1 {
+		err = fmt.Errorf("the node returned %d results for one item", len(puts))
+	}
+	if err == nil {
+		err = puts[0].Err()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: puts[0].Version, Created: puts[0].Created}}, nil
+}
+
+// patchTries bounds how often a patch is made anew because somebody else changed
+// the row in between.
+const patchTries = 5
+
+// untilWritten calls change, which reads a row, changes it and writes it, until nobody
+// was faster.
+func untilWritten(change func() (*endpoint.Response[wire.Put], error)) (out *endpoint.Response[wire.Put], err error) {
+	for range patchTries {
+		if out, err = change(); mail.KindOf(err) != mail.Conflict {
+			break
+		}
+	}
+	return out, err
+}
+
+func (h *Handler) PatchAccount(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.AccountPatch
+}) (*endpoint.Response[wire.Put], error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	var had []netip.Addr
+	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
+		acct, err := h.Node.Directory().Account(login)
+		if acct, err = endpoint.Found(acct, err, "account", login); err != nil {
+			return nil, err
+		}
+		had = slices.Clone(acct.Addresses)
+		if err := patch(acct, &in.Body); err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		checked, err := directory.CheckAccount(*acct)
+		if err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
+	})
+	if p := &in.Body; err == nil && (p.Route != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
+		h.tryRoute(ctx, login)
+		out.Body.Warning = cmp.Or(h.leftBehind(login, had), out.Body.Warning)
+	}
+	return out, err
+}
+
+// tryRoute pushes what waits for an account whose route has changed (B12): whoever
+// mended it wants to see that. If this fails the timer still applies.
+func (h *Handler) tryRoute(ctx context.Context, login mail.Login) {
+	name := spool.AccountQueue(login)
+	q, known, err := h.Node.Spool().Queue(name)
+	if err == nil && known && q.Messages > 0 {
+		_, err = h.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
+	}
+	if err != nil {
+		h.Log.Warn("cannot retry delivery after the route change; waiting for the next scheduled retry", "queue", name, "error", err)
+	}
+}
+
+func patch(a *directory.Account, p *wire.AccountPatch) error {
+	set(&a.Plan, p.Plan)
+	set(&a.Contact, p.Contact)
+	a.Contact = contactIn(a.Contact)
+	set(&a.Locale, p.Locale)
+	set(&a.Access, p.Access)
+	set(&a.Inactive, p.Inactive)
+	if p.Quota != nil {
+		a.Quota = *p.Quota
+	}
+	if p.Filtered != nil {
+		a.Filtered = *p.Filtered
+	}
+	if p.Route != nil {
+		route, err := directory.ParseRoute(*p.Route)
+		if err != nil {
+			return err
+		}
+		a.Route = route
+	}
+	if p.Addresses != nil {
+		a.Addresses = nil
+		p.AddAddresses = append(slices.Clone(*p.Addresses), p.AddAddresses...)
+	}
+	add, err := addressesIn(p.AddAddresses)
+	if err != nil {
+		return err
+	}
+	remove, err := addressesIn(p.RemoveAddresses)
+	if err != nil {
+		return err
+	}
+	a.Addresses = change(a.Addresses, add, remove)
+	if p.Aliases != nil {
+		a.Aliases = nil
+		p.AddAliases = append(slices.Clone(*p.Aliases), p.AddAliases...)
+	}
+	a.Aliases = change(a.Aliases, lower(p.AddAliases), lower(p.RemoveAliases))
+	return nil
+}
+
+// set changes a field that is given.
+func set[T, U ~string](field *T, v *U) {
+	if v != nil {
+		*field = T(*v)
+	}
+}
+
+func lower(list []string) []string {
+	var out []string
+	for _, s := range list {
+		out = append(out, strings.ToLower(s))
+	}
+	return out
+}
+
+// change adds what is not there yet and takes away what is.
+func change[T string | netip.Addr](list, add, remove []T) []T {
+	list = slices.Clone(list)
+	for _, v := range add {
+		if !slices.Contains(list, v) {
+			list = append(list, v)
+		}
+	}
+	return slices.DeleteFunc(list, func(v T) bool { return slices.Contains(remove, v) })
+}
+
+func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	gone := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
+	if gone != nil && mail.KindOf(gone) != mail.NotFound {
+		return nil, gone
+	}
+	// Whoever gets this login next would wait for mail that nobody thinks of any more.
+	if _, err := h.Suspensions.Resume(ctx, &queues.Suspended{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
+		return nil, err
+	}
+	return nil, gone
+}
+
+// AddressHere is an account's address at the provider; empty: the provider has no domain.
+func AddressHere(dir directory.Reader, login mail.Login) string {
+	if ours := dir.Provider; len(ours) > 0 {
+		return string(login) + "@" + string(ours[0])
+	}
+	return ""
+}
+
+// leftBehind warns of what still goes by an address that an account had and no longer has: a server that may send, and a
+// route of the account, or of a domain of it. What cannot be read warns of nothing.
+func (h *Handler) leftBehind(login mail.Login, had []netip.Addr) string {
+	dir := h.Node.Directory()
+	acct, err := dir.Account(login)
+	if err != nil || acct == nil {
+		return ""
+	}
+	gone := func(host string) bool {
+		a, err := netip.ParseAddr(host)
+		return err == nil && slices.Contains(had, a) && !slices.Contains(acct.Addresses, a)
+	}
+	const text = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
+		"to deliver to the current address: bsmtpd %s route %[1]s \"\""
+	var all []string
+	// Somebody else may have that line soon, and would send in his name; his own server is refused at the new one.
+	for c := range h.Node.Relay().Servers(login, &err) {
+		if gone(c.Name) {
+			all = append(all, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+
+				"relay until it is registered: bsmtpd relay server add %[2]s ADDRESS, then bsmtpd relay server remove %[2]s %[1]s", c.Name, login))
+		}
+	}
+	domains, _ := dir.DomainsOf(login)
+	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.Pushed() && gone(d.Route.Host) })
+	switch {
+	case gone(acct.Route.Host):
+		all = append(all, fmt.Sprintf(text, login, acct.Route, "account"))
+	case at >= 0:
+		all = append(all, fmt.Sprintf(text, domains[at].Name, domains[at].Route, "domain"))
+	}
+	return strings.Join(all, ". Also, ")
+}

@@ -1,0 +1,96 @@
+package accounts
+
+import (
+	"context"
+	"iter"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// AuditHandler serves the audit log.
+type AuditHandler struct {
+	Node Node
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *AuditHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.Operation("GET", "/audit", "audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", endpoint.ScopeRead), h.listAudit)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.trail)
+}
+
+func (h *AuditHandler) listAudit(_ context.Context, in *struct {
+	Order  string `query:"order" enum:"newest,oldest" default:"newest" doc:"sort order"`
+	After  uint64 `query:"after" doc:"cursor: continue after this record number, in the requested order"`
+	Limit  int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+	Object string `query:"object" doc:"filter by object, such as account/jansen or jansen"`
+	By     string `query:"by" doc:"filter by user or program, such as person/anna or anna"`
+	Action string `query:"action" doc:"filter by action prefix, such as queue or account set"`
+}) (*huma.StreamResponse, error) {
+	dir := h.Node.Directory()
+	seq := func(errp *error) iter.Seq[directory.AuditRecord] {
+		all := endpoint.Pages(endpoint.PageRows, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
+			after := in.After
+			if last != nil {
+				after = last.Seq
+			}
+			if in.Order == "oldest" {
+				return dir.Audit(after, err)
+			}
+			if last != nil && last.Seq == 1 {
+				return func(func(directory.AuditRecord) bool) {} // before 1 there is none, and 0 is the newest
+			}
+			return dir.AuditNewest(after, err)
+		}, errp)
+		return func(yield func(directory.AuditRecord) bool) {
+			for r := range all {
+				if !named(in.Object, r.Object) || !named(in.By, r.By) || !strings.HasPrefix(r.Action, strings.ToLower(in.Action)) {
+					continue
+				}
+				if !yield(r) {
+					return
+				}
+			}
+		}
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(r directory.AuditRecord) any { return auditOut(&r) }), nil
+}
+
+// named reports whether that is what was asked for: account/jansen, or jansen alone. Nothing asks for all.
+func named(asked, is string) bool {
+	_, short, _ := strings.Cut(is, "/")
+	return asked == "" || strings.EqualFold(asked, is) || strings.EqualFold(asked, short)
+}
+
+func auditOut(r *directory.AuditRecord) wire.AuditRecord {
+	return wire.AuditRecord{Seq: r.Seq, At: r.At.Std(), By: r.By, Action: r.Action, Object: r.Object, Before: r.Before, After: r.After, Reason: r.Reason}
+}
+
+const maxTrail = 1000 // records in an answer
+
+func (h *AuditHandler) trail(_ context.Context, in *struct {
+	endpoint.LoginPath
+	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
+}) (*endpoint.Response[wire.Trail], error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	t, err := h.Node.Directory().Trail(acct, in.After, min(in.Limit, maxTrail))
+	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
+		return nil, err
+	}
+	out := wire.Trail{Records: []wire.AuditRecord{}, Next: t.Next, Since: t.Since.Std()}
+	for i := range t.Records {
+		out.Records = append(out.Records, auditOut(&t.Records[i]))
+	}
+	return &endpoint.Response[wire.Trail]{Body: out}, nil
+}

@@ -1,0 +1,75 @@
+package accounts
+
+import (
+	"fmt"
+	"net/netip"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+func accountOut(a *directory.Account) wire.Account {
+	out := wire.Account{
+		Login: a.Login, Plan: string(a.Plan), Quota: a.Quota, Contact: a.Contact, Locale: string(a.Locale), Access: string(a.Access),
+		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
+		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
+	}
+	for _, ip := range a.Addresses {
+		out.Addresses = append(out.Addresses, ip.String())
+	}
+	return out
+}
+
+// accountIn reads and checks an account; the error is mail.Invalid.
+func accountIn(w *wire.Account) (directory.Account, error) {
+	a := directory.Account{
+		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: contactIn(w.Contact), Locale: directory.Locale(w.Locale),
+		Access: directory.Access(w.Access), Inactive: w.Inactive, Aliases: w.Aliases, Filtered: w.Filtered,
+	}
+	var err error
+	if a.Addresses, err = addressesIn(w.Addresses); err != nil {
+		return a, endpoint.Invalid(err)
+	}
+	if a.Route, err = directory.ParseRoute(w.Route); err != nil {
+		return a, endpoint.Invalid(err)
+	}
+	if a, err = directory.CheckAccount(a); err != nil {
+		return a, endpoint.Invalid(err)
+	}
+	return a, nil
+}
+
+// contactIn is an address as rows have it; CheckAccount says what is wrong with it.
+func contactIn(a mail.Address) mail.Address { return mail.Address(idn.Address(string(a))) }
+
+func addressesIn(list []string) ([]netip.Addr, error) {
+	var out []netip.Addr
+	for _, s := range list {
+		ip, err := netip.ParseAddr(s)
+		if err != nil {
+			return nil, fmt.Errorf("%q is not an IP address", s)
+		}
+		out = append(out, ip.Unmap())
+	}
+	return out, nil
+}
+
+func domainOut(d *directory.Domain) wire.Domain {
+	return wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
+		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version}
+}
+
+func domainIn(w *wire.Domain) (directory.Domain, error) {
+	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
+	var err error
+	if d.Route, err = directory.ParseRoute(w.Route); err != nil {
+		return d, endpoint.Invalid(err)
+	}
+	if d, err = directory.CheckDomain(d); err != nil {
+		return d, endpoint.Invalid(err)
+	}
+	return d, nil
+}

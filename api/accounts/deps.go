@@ -1,0 +1,50 @@
+// Package accounts serves the API for accounts (Handler), domains (DomainHandler), their settings and recipients, bulk
+// import and export, and the audit log.
+package accounts
+
+import (
+	"context"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	PutAccounts(context.Context, directory.PutAccounts) ([]directory.Put, error)
+	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
+	RemoveAccount(context.Context, directory.RemoveAccount) error
+	RemoveDomain(context.Context, directory.RemoveDomain) error
+	PurgeDomain(context.Context, directory.PurgeDomain) error
+	Reassign(context.Context, spool.Reassign) (spool.Reassigned, error)
+	CheckDomainRetention() error // returns an error if a member is too old for these two
+	SetAges(context.Context, spool.SetAges) error
+	ChangeRecipients(context.Context, learned.Change) (learned.Changed, error)
+	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
+	PutPolicy(context.Context, policy.Put) (policy.Changed, error)
+	Spool() spool.Reader
+	Policy() policy.Reader
+	Directory() directory.Reader
+	Quota() quota.Reader
+	Relay() relay.Reader
+	Remembered() learned.Reader
+	Settings() (spool.Settings, directory.Limits)
+	Now() mail.Time // what times in rows are compared with
+}
+
+// Mirror is the part of mirrors.Mirror that this package uses.
+type Mirror interface {
+	Rows() catalog.Reader
+}
+
+// People is the part of identity.People that this package uses.
+type People interface {
+	People() users.Reader
+}

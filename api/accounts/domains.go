@@ -1,0 +1,250 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/domaindns"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// DomainHandler serves customer domains, including removed domains that can still be restored.
+type DomainHandler struct {
+	Node   Node
+	Mirror Mirror
+	DNS    domaindns.DNSWatch // may be nil
+
+	Accounts *Handler
+	Settings *SettingsHandler
+	Streams  *endpoint.Streamer
+}
+
+// RegisterDomains adds the domain endpoints to the API.
+func (h *DomainHandler) RegisterDomains(a huma.API) {
+	const tag = "domains"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", endpoint.ScopeRead)), h.listDomains)
+	add := endpoint.Operation("POST", "/domains", tag, "add-domain", "Add a domain", endpoint.ScopeAdmin)
+	add.DefaultStatus = 201
+	endpoint.Register(a, add, h.addDomain)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", endpoint.ScopeRead)), h.getDomain)
+	endpoint.Register(a, endpoint.Operation("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", endpoint.ScopeAdmin), h.putDomain)
+	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", endpoint.ScopeAdmin), h.PatchDomain)
+	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setAges)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_life", endpoint.ScopeAdmin), h.removeDomain)
+}
+
+func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
+	endpoint.Page
+	Account string `query:"account" doc:"filter by account"`
+}) (*huma.StreamResponse, error) {
+	dir := h.Node.Directory()
+	row := func(d directory.Domain) any { return h.Settings.domainOut(&d) }
+	c := endpoint.CallerOf(ctx)
+	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
+		login, err := endpoint.LoginOf(account)
+		if err != nil {
+			return nil, err
+		}
+		if !c.Sees(login) {
+			return nil, c.NotHis()
+		}
+		acct, err := dir.Account(login)
+		if _, err = endpoint.Found(acct, err, "account", login); err != nil {
+			return nil, err
+		}
+		domains, err := dir.DomainsOf(login)
+		if err != nil {
+			return nil, err
+		}
+		domains = slices.DeleteFunc(domains, func(d directory.Domain) bool { return string(d.Name) <= in.After })
+		return endpoint.List(h.Streams, func(*error) iter.Seq[directory.Domain] { return slices.Values(domains) }, in.Limit, row), nil
+	}
+	seq := func(errp *error) iter.Seq[directory.Domain] {
+		return endpoint.Pages(endpoint.PageRows, func(after *directory.Domain, err *error) iter.Seq[directory.Domain] {
+			if after == nil {
+				return dir.Domains(mail.Domain(in.After), err)
+			}
+			return dir.Domains(after.Name, err)
+		}, errp)
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, row), nil
+}
+
+func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Domain], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.Domain]{Body: h.Settings.domainOut(d)}, nil
+}
+
+func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) (*endpoint.Response[wire.Put], error) {
+	d, err := domainIn(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	return h.withAges(ctx, &in.Body, d, 0)
+}
+
+func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.Domain
+}) (*endpoint.Response[wire.Put], error) {
+	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s in the path does not match %s in the body", in.Domain, in.Body.Name))
+	}
+	write := func() (*endpoint.Response[wire.Put], error) {
+		w := in.Body
+		version, err := h.keepKind(&w)
+		if err != nil {
+			return nil, err
+		}
+		d, err := domainIn(&w)
+		if err != nil {
+			return nil, err
+		}
+		old, _ := h.Node.Directory().Domain(d.Name) // the write reports a damaged record
+		warning := dropFormerRoute(&d, old)
+		out, err := h.withAges(ctx, &w, d, cmp.Or(w.Version, version))
+		addWarning(out, warning)
+		return out, err
+	}
+	if in.Body.Version != 0 {
+		return write()
+	}
+	return untilWritten(write)
+}
+
+// keepKind fills in the kind where a PUT names none: its client may be older than kinds are. It gives the
+// version at which that holds.
+func (h *DomainHandler) keepKind(w *wire.Domain) (version uint64, err error) {
+	if w.Kind != "" {
+		return directory.AnyVersion, nil
+	}
+	old, err := endpoint.DomainOf(h.Node.Directory(), string(w.Name))
+	if mail.KindOf(err) == mail.NotFound {
+		return directory.AnyVersion, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	if w.Kind = string(old.Kind); w.Addresses == nil {
+		w.Addresses = old.Addresses
+	}
+	return old.Version, nil
+}
+
+// patchKind changes a domain's kind and addresses.
+func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
+	if p.Kind != nil {
+		kind, err := directory.ParseKind(*p.Kind)
+		if err != nil {
+			return endpoint.Invalid(err)
+		}
+		d.SetKind(kind)
+	}
+	if p.Addresses != nil {
+		d.Addresses = *p.Addresses
+	}
+	d.Addresses = slices.Concat(d.Addresses, p.AddAddresses)
+	for _, gone := range p.RemoveAddresses {
+		is := func(s string) bool {
+			return strings.EqualFold(s, gone) || strings.EqualFold(s+"@"+string(d.Name), gone)
+		}
+		if !slices.ContainsFunc(d.Addresses, is) {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is not on the list of domain %s", gone, d.Name))
+		}
+		d.Addresses = slices.DeleteFunc(d.Addresses, is)
+	}
+	return nil
+}
+
+func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*endpoint.Response[wire.Put], error) {
+	if err := checkFilter(policy.Whose{Login: d.Login, Domain: d.Name}, filter); err != nil {
+		return nil, err
+	}
+	if slices.Contains(h.Node.Directory().Provider, d.Name) {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
+	}
+	restored := h.restoreNotice(&d)
+	puts, err := h.Node.PutDomains(ctx, directory.PutDomains{
+		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
+	out, err := putOut(puts, err)
+	addWarning(out, restored)
+	if err == nil {
+		w := policy.Whose{Login: d.Login, Domain: d.Name}
+		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
+		out.Body.NoEffect = joinNotes(h.Settings.noEffectOfPut(w, filter), inertRoute(&d))
+	}
+	return out, err
+}
+
+func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.DomainPatch
+}) (*endpoint.Response[wire.Put], error) {
+	if in.Body.MoveQueued {
+		if err := h.Node.CheckDomainRetention(); err != nil {
+			return nil, err
+		}
+	}
+	var written directory.Domain
+	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
+		old, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+		if err != nil {
+			return nil, err
+		}
+		d := *old
+		if in.Body.Login != nil {
+			d.Login = *in.Body.Login
+		}
+		if in.Body.Route != nil {
+			if d.Route, err = directory.ParseRoute(*in.Body.Route); err != nil {
+				return nil, endpoint.Invalid(err)
+			}
+		}
+		if err := patchKind(&d, &in.Body); err != nil {
+			return nil, err
+		}
+		if written, err = directory.CheckDomain(d); err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		warning := ""
+		if in.Body.Route == nil { // a patch names a route deliberately, even if it is the same one
+			warning = dropFormerRoute(&written, old)
+		}
+		out, err := h.writeDomain(ctx, written, d.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, old.CustomerRoute))
+		addWarning(out, warning)
+		return out, err
+	})
+	if err == nil && in.Body.Route != nil {
+		h.Accounts.tryRoute(ctx, written.Login)
+	}
+	if err == nil && in.Body.MoveQueued {
+		out.Body.Queued, err = h.moveQueued(ctx, written.Name, written.Login)
+	}
+	return out, err
+}
+
+func (h *DomainHandler) removeDomain(ctx context.Context, in *endpoint.DomainPath) (*struct{}, error) {
+	name, err := endpoint.DomainNameOf(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	c := directory.RemoveDomain{Name: name, By: endpoint.CallerOf(ctx).Name}
+	if domaindns.DNSOff(h.DNS) == "" {
+		return nil, h.DNS.RemoveDomain(ctx, c)
+	}
+	return nil, h.Node.RemoveDomain(ctx, c)
+}

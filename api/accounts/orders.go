@@ -1,0 +1,113 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Shop has what customers can order. Errors are *mail.Error.
+type Shop interface {
+	Offers() []wire.Offer
+	// Order changes an account, notes the price in its trail, and tells the provider.
+	Order(ctx context.Context, put directory.PutAccounts, offer, price string) error
+}
+
+// RegisterOrders adds the order endpoints to the API.
+func (h *Handler) RegisterOrders(a huma.API) {
+	const tag = "accounts"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", endpoint.ScopeRead)), h.listOffers)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.order)
+	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", endpoint.ScopeAdmin))), h.setContact)
+}
+
+func (h *Handler) offers(acct *directory.Account) []wire.Offer {
+	out := []wire.Offer{}
+	if h.Shop == nil {
+		return out
+	}
+	_, limits := h.Node.Settings()
+	for _, o := range h.Shop.Offers() {
+		o.Has = (o.Plan == "" || o.Plan == string(acct.Plan)) && (!o.Filter || acct.Filtered) && o.Quota <= limits.QuotaOf(acct)
+		out = append(out, o)
+	}
+	return out
+}
+
+func (h *Handler) listOffers(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[[]wire.Offer], error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[[]wire.Offer]{Body: h.offers(acct)}, nil
+}
+
+func (h *Handler) order(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutOrder
+}) (*struct{}, error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	offers := h.offers(acct)
+	i := slices.IndexFunc(offers, func(o wire.Offer) bool { return o.Name == in.Body.Name })
+	if i < 0 {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%q is not offered", in.Body.Name))
+	}
+	o := offers[i]
+	switch {
+	case o.Has:
+		return nil, nil // a button that was pressed twice: he pays once
+	case in.Body.Price != o.Price && (o.PriceNL == "" || in.Body.Price != o.PriceNL):
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s has changed to %s; the order was not placed", o.Name, o.Price))
+	}
+	version := acct.Version
+	acct.Plan = cmp.Or(directory.Plan(o.Plan), acct.Plan)
+	acct.Filtered = acct.Filtered || o.Filter
+	if _, limits := h.Node.Settings(); o.Quota > limits.QuotaOf(acct) {
+		acct.Quota = o.Quota
+	}
+	checked, err := directory.CheckAccount(*acct)
+	if err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	return nil, h.Shop.Order(ctx, directory.PutAccounts{By: endpoint.CallerOf(ctx).Name, Items: []directory.PutAccount{{Account: checked, IfVersion: version}}}, o.Name, in.Body.Price)
+}
+
+// setContact changes where links to log in go, too: it needs a new log-in, as a password does.
+func (h *Handler) setContact(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutContact
+}) (*endpoint.Response[wire.Put], error) {
+	return untilWritten(func() (*endpoint.Response[wire.Put], error) {
+		acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+		if err != nil {
+			return nil, err
+		}
+		was, c := acct.Contact, endpoint.CallerOf(ctx)
+		set(&acct.Contact, in.Body.Contact)
+		set(&acct.Locale, in.Body.Locale)
+		checked, err := directory.CheckAccount(*acct)
+		if err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		if checked.Contact != was {
+			if err := c.IsRecent(); err != nil {
+				return nil, err
+			}
+			if err := h.newContact(ctx, &checked); err != nil {
+				return nil, err
+			}
+		}
+		return h.writeAccount(ctx, checked, acct.Version, nil, directory.RouteUnstated)
+	})
+}

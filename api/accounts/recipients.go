@@ -1,0 +1,186 @@
+package accounts
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// maxRecipientsBody has room for a list of learned.MaxList addresses of a usual length.
+const maxRecipientsBody = 8 << 20
+
+// RecipientHandler serves the known recipients of a domain.
+type RecipientHandler struct {
+	Node Node
+
+	Settings *SettingsHandler
+	Streams  *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *RecipientHandler) Register(a huma.API) {
+	const tag, path = "recipients", "/domains/{domain}/recipients"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", endpoint.ScopeRead)), h.listRecipients)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", endpoint.ScopeRead)), h.getRecipient)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getRecipients)
+	put := endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
+	put.MaxBodyBytes = maxRecipientsBody
+	endpoint.Register(a, put, h.putRecipients)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
+}
+
+func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
+	h := r.Heard
+	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Standing().String(), Listed: r.Listed,
+		Since: h.Since.Std(), Until: h.Until().Std(), Words: h.Words}
+}
+
+func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
+	endpoint.DomainPath
+	endpoint.Page
+	Listed bool `query:"listed" doc:"only addresses on the customer's recipient list"`
+}) (*huma.StreamResponse, error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	var after string
+	if in.After != "" {
+		if after, err = localIn(in.After, d.Name); err != nil {
+			return nil, err
+		}
+	}
+	since := ServerSince(h.Node.Directory(), d)
+	seq := func(errp *error) iter.Seq[learned.Named] {
+		return func(yield func(learned.Named) bool) {
+			for {
+				page, err := h.Node.Remembered().Recipients(d.Login, d.Name, after, endpoint.PageRows, h.Node.Now())
+				if err != nil || len(page) == 0 {
+					*errp = err
+					return
+				}
+				for _, n := range page {
+					if (n.Listed || !in.Listed) && !yield(n) {
+						return
+					}
+				}
+				after = page[len(page)-1].Local
+			}
+		}
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(n learned.Named) any {
+		return recipientOut(n.Local, d, learned.Recipient{Listed: n.Listed, Heard: n.Heard}.Since(since))
+	}), nil
+}
+
+func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
+	endpoint.DomainPath
+	Address string `path:"address" doc:"an email address or local part"`
+}) (*endpoint.Response[wire.KnownRecipient], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	local, err := localIn(in.Address, d.Name)
+	if err != nil {
+		return nil, err
+	}
+	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
+	return &endpoint.Response[wire.KnownRecipient]{Body: recipientOut(local, d, r.Since(ServerSince(h.Node.Directory(), d)))}, err
+}
+
+// ServerSince is from when on a domain surely has the server that it has now: the filter forgets what others said
+// before.
+func ServerSince(dir directory.Reader, d *directory.Domain) mail.Time {
+	if a, err := dir.Account(d.Login); err == nil && a != nil {
+		return max(d.Changed, a.Changed)
+	}
+	return d.Changed
+}
+
+func (h *RecipientHandler) getRecipients(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Recipients], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	m, err := h.Node.Remembered().Domain(d.Login, d.Name, h.Node.Now())
+	m = m.Since(ServerSince(h.Node.Directory(), d))
+	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: m.List.Addresses, Changed: m.List.Changed.Std(), By: m.List.By,
+		Server: m.Server.Habit.String(), Since: m.Server.Since.Std(), Until: m.Server.Until().Std(), Words: m.Server.Words}}, err
+}
+
+func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.RecipientsList
+}) (*endpoint.Response[wire.RecipientsChanged], error) {
+	return h.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, learned.Change{Replace: true})
+}
+
+func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.RecipientsPatch
+}) (*endpoint.Response[wire.RecipientsChanged], error) {
+	b := &in.Body
+	return h.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, learned.Change{ForgetAll: b.ResetAll})
+}
+
+func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.Change) (*endpoint.Response[wire.RecipientsChanged], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), domain)
+	if err != nil {
+		return nil, err
+	}
+	if d.Kind == directory.KindBox && len(add) > 0 { // who adds one here would think that it gets mail
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
+	}
+	for _, part := range []struct {
+		to   *[]string
+		from []string
+	}{{&c.Add, add}, {&c.Remove, remove}, {&c.Forget, forget}} {
+		for _, a := range part.from {
+			local, err := localIn(a, d.Name)
+			if err == nil && local == "*" && part.to == &c.Add {
+				err = mail.Fail(mail.Invalid, fmt.Sprintf("the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name))
+			}
+			if err != nil {
+				return nil, err
+			}
+			*part.to = append(*part.to, local)
+		}
+	}
+	c.By, c.Domain = endpoint.CallerOf(ctx).Name, d.Name
+	done, err := h.Node.ChangeRecipients(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.RecipientsChanged{Added: done.Added, Removed: done.Removed, Reset: done.Forgotten, Listed: done.Listed}
+	if len(add) > 0 {
+		out.NoEffect = h.Settings.inertList(d)
+	}
+	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
+}
+
+// localIn reads an address at a domain, or a local part alone, in the form of learned.Local.
+func localIn(text string, domain mail.Domain) (string, error) {
+	text = strings.TrimSpace(text)
+	if !strings.Contains(text, "@") {
+		text += "@" + string(domain)
+	}
+	a, err := mail.ParseAddress(idn.Address(text))
+	if err != nil {
+		return "", endpoint.Invalid(err)
+	}
+	if a.Domain() != domain {
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is not an address in domain %s", a, domain))
+	}
+	return learned.Local(a), nil
+}

@@ -1,0 +1,104 @@
+package accounts
+
+import (
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// RegisterRemovedDomains adds the removed domain endpoints to the API.
+func (h *DomainHandler) RegisterRemovedDomains(a huma.API) {
+	const tag = "domains"
+	endpoint.Register(a, endpoint.Operation("GET", "/domains/{domain}/removal", tag, "preview-domain-removal", "Preview which data would be retained, and until when, if the domain were removed or moved to another account", endpoint.ScopeRead), h.previewRemoval)
+	endpoint.Register(a, endpoint.Operation("GET", "/removed-domains", tag, "list-removed-domains", "List domains whose data is retained for a former owner, as JSON lines of RemovedDomain", endpoint.ScopeRead), h.listRemovedDomains)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/removed-domains/{login}/{domain}", tag, "purge-domain", "Purge the retained data of a removed domain", endpoint.ScopeAdmin), h.purgeDomain)
+}
+
+// previewRemoval omits records that do not decode, so that a damaged domain can still be removed.
+func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.RemovedDomain], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	node := h.Node
+	sending, serr := node.Relay().DomainRecords(d.Login, d.Name)
+	learned, lerr := node.Remembered().Domain(d.Login, d.Name, node.Now())
+	if err := errors.Join(serr, lerr); err != nil {
+		return nil, err
+	}
+	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
+		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.wishes(policy.Whose{Login: d.Login, Domain: d.Name}))}
+	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Rows().Mirror(d.Login, d.Name))
+	if settings, _ := node.Settings(); settings.TrashLife > 0 && node.CheckDomainRetention() == nil {
+		out.KeptUntil = node.Now().Add(settings.TrashLife).Std()
+	}
+	return &endpoint.Response[wire.RemovedDomain]{Body: out}, nil
+}
+
+// mirrorCopies takes the result of a mirror lookup. A mirror that cannot be read exists, with no copies counted.
+func (h *DomainHandler) mirrorCopies(m *catalog.Mirror, err error) (exists bool, copies int64) {
+	if m == nil {
+		return err != nil, 0
+	}
+	state, _ := h.Mirror.Rows().State(m.Ref())
+	return true, state.Copies
+}
+
+func (h *DomainHandler) removedDomainOut(d *directory.RemovedDomain) wire.RemovedDomain {
+	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, Removed: d.Removed.Std(), KeptUntil: d.Until.Std(),
+		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, Recipients: d.Recipients, FilterSettings: len(d.Filter)}
+	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Rows().RetainedMirror(d.Login, d.Name))
+	return out
+}
+
+func (h *DomainHandler) listRemovedDomains(_ context.Context, in *struct {
+	Account string `query:"account" doc:"filter by account"`
+}) (_ *huma.StreamResponse, err error) {
+	var login mail.Login
+	if in.Account != "" {
+		if login, err = endpoint.LoginOf(in.Account); err != nil {
+			return nil, err
+		}
+	}
+	seq := func(errp *error) iter.Seq[directory.RemovedDomain] {
+		return endpoint.Pages(endpoint.PageRows, func(after *directory.RemovedDomain, err *error) iter.Seq[directory.RemovedDomain] {
+			return h.Node.Directory().RemovedDomains(login, after, err)
+		}, errp)
+	}
+	return endpoint.List(h.Streams, seq, 0, func(d directory.RemovedDomain) any { return h.removedDomainOut(&d) }), nil
+}
+
+func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	endpoint.DomainPath
+}) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	name, err := endpoint.DomainNameOf(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	return nil, h.Node.PurgeDomain(ctx, directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: name}, By: endpoint.CallerOf(ctx).Name})
+}
+
+// restoreNotice describes the retained data that writing d will restore. It is empty if there is none.
+func (h *DomainHandler) restoreNotice(d *directory.Domain) string {
+	dir := h.Node.Directory()
+	removed, _ := dir.RemovedDomain(directory.AccountDomain{Login: d.Login, Name: d.Name})
+	account, _ := dir.Account(d.Login)
+	if account == nil || !removed.Restorable(account.Created, h.Node.Now()) {
+		return ""
+	}
+	return "restored: " + new(h.removedDomainOut(removed)).Contents()
+}

@@ -1,0 +1,56 @@
+package diagnose
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/api/wire"
+)
+
+// dutchComments translates the comments in configuration snippets. The translations are ASCII, because
+// customers paste them into configuration files. Every phrase has a space, so none matches a login or a domain.
+var dutchComments = strings.NewReplacer(
+	"this is the default; do not leave it empty", "dit is de standaardwaarde; laat deze niet leeg",
+	"if Postfix relays to another server, verify recipients there", "stuurt Postfix door naar een andere server, controleer ontvangers dan daar",
+	"at the start of the acl_smtp_rcpt ACL", "aan het begin van de ACL acl_smtp_rcpt",
+	"in the acl_smtp_rcpt ACL", "in de ACL acl_smtp_rcpt",
+	"in the main section, before the first", "in de hoofdsectie, voor de eerste",
+	"in the transports section", "in de sectie transports",
+	"in the authenticators section", "in de sectie authenticators",
+	"add as the first router", "toevoegen als eerste router",
+	"from the Scripts folder", "vanuit de map Scripts",
+	"export the recipient list to send to us", "exporteer de adreslijst om naar ons te sturen",
+	"an authoritative domain rejects unknown recipients", "een gezaghebbend domein weigert onbekende ontvangers",
+	"move spam to the Junk folder", "verplaats spam naar Ongewenste e-mail",
+	"for Dovecot and Cyrus", "voor Dovecot en Cyrus",
+	"cannot authenticate to a smarthost, and all its tenants share the same IP addresses,",
+	"kan niet inloggen bij een smarthost en alle klanten delen dezelfde IP-adressen.",
+	"so we cannot identify your mail. Let Microsoft 365 deliver outbound mail directly.",
+	"Wij kunnen uw e-mail dus niet herkennen. Laat Microsoft 365 uitgaande e-mail zelf afleveren.",
+	"required for authentication on Debian and Ubuntu", "nodig voor authenticatie op Debian en Ubuntu",
+	"readable only by root; then run", "alleen leesbaar voor root; voer daarna uit",
+	"readable only by its owner", "alleen leesbaar voor de eigenaar",
+	"when prompted, enter", "log desgevraagd in met",
+	"and the password", "en het wachtwoord",
+	"run every ten minutes", "elke tien minuten uitvoeren",
+	"put your own DNSBL and greylisting checks", "zet uw eigen DNSBL- en greylistingcontroles",
+	"after these entries, in the same list", "hierachter, in dezelfde lijst",
+	"If you also use smtpd_helo_restrictions or smtpd_sender_restrictions, start them with the same",
+	"Gebruikt u ook smtpd_helo_restrictions of smtpd_sender_restrictions, begin die dan met dezelfde",
+	"on Exchange 2010 and older, omit", "bij Exchange 2010 en ouder zonder",
+	"append two days after pointing the MX records to us", "onderaan toevoegen als de MX-records twee dagen naar ons verwijzen",
+	"run two days after pointing the MX records to us", "uitvoeren als de MX-records twee dagen naar ons verwijzen",
+	"All mail reaches your server from these addresses, so an SPF check on your server",
+	"Alle e-mail komt vanaf deze adressen binnen. Een SPF-controle op uw server zou dus",
+	"would reject legitimate mail. Exempt these addresses; SPF is checked at the MX.",
+	"legitieme e-mail weigeren. Sluit deze adressen uit; de MX controleert SPF al.",
+)
+
+// withDutchComments returns a copy of the snippets with their comments translated.
+func withDutchComments(snippets []wire.Snippet) []wire.Snippet {
+	snippets = slices.Clone(snippets)
+	for i := range snippets {
+		snippets[i].Text = dutchComments.Replace(snippets[i].Text)
+	}
+	return snippets
+}

@@ -1,0 +1,61 @@
+// Package diagnose serves the API's diagnostics: status, the overview, explanations, setup advice, search, header
+// analysis and route tests. Each has its own handler type.
+package diagnose
+
+import (
+	"context"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	Spool() spool.Reader
+	Folders() folders.Reader
+	Policy() policy.Reader
+	Directory() directory.Reader
+	Quota() quota.Reader
+	Relay() relay.Reader
+	History() history.Reader
+	Remembered() learned.Reader
+	Settings() (spool.Settings, directory.Limits)
+	Now() mail.Time // what times in rows are compared with
+}
+
+// Guard is the part of access.Guard that this package uses.
+type Guard interface {
+	Rows() port25.Reader
+}
+
+// Cluster is the part of nodes.Cluster that this package uses.
+type Cluster interface {
+	State(ctx context.Context) (wire.Cluster, error)
+}
+
+// Mirror is the part of mirrors.Mirror that this package uses.
+type Mirror interface {
+	Rows() catalog.Reader
+	Has(catalog.KeyID) bool
+}
+
+// Relay is the part of sending.Relay that this package uses.
+type Relay interface {
+	Plan(*directory.Account) relay.Plan // how much an account may send
+}
+
+// Rules is the part of filtering.Rules that this package uses.
+type Rules interface {
+	Rulebook() rulebook.Reader
+}

@@ -1,0 +1,324 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/api/access"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/domaindns"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// maxCheckedDomains bounds the look-ups of one explanation; the rest is shown
+// unchecked.
+const maxCheckedDomains = 20
+
+// ExplainHandler explains the state of an account's inbound and outbound mail.
+type ExplainHandler struct {
+	Node         Node
+	Relay        Relay
+	Guard        Guard
+	Mirror       Mirror
+	DNS          domaindns.DNSWatch // may be nil
+	Rules        Rules              // may be nil
+	Host         host.Host
+	Hostname     string
+	Sources      func() []netip.Addr
+	Admit        func() error
+	ProbeTimeout func() time.Duration
+
+	Addresses  *topology.Addresses
+	DNSChecks  *domaindns.CheckHandler
+	Settings   *accounts.SettingsHandler
+	Summarizer *queues.Summarizer
+}
+
+// RegisterExplain adds the account explanation endpoints to the API.
+func (h *ExplainHandler) RegisterExplain(a huma.API) {
+	endpoint.Register(a, endpoint.AtAGlance(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
+}
+
+// explaining gathers the facts of one account, then judges them.
+type explaining struct {
+	h        *ExplainHandler
+	now      time.Time
+	acct     *directory.Account
+	route    directory.Route
+	queue    spool.Queue
+	known    bool // the queue has a row
+	sus      *spool.Suspension
+	use      quota.Usage
+	limit    int64
+	set      spool.Settings
+	online   directory.Presence
+	probe    *probe
+	trouble  *spool.Trouble // its server takes nothing
+	left     leftover
+	dead     *dead  // a forward that leads nowhere
+	moved    *moved // the route was changed, and nothing was taken since
+	turned   turned
+	inCase   *port25.Case // that is open
+	bypassed mail.Domain  // a host of it leads past the filter
+	nobody   *nobody      // the address that was asked about, if its mail is refused
+	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right
+	out      wire.Explain
+
+	ruled      bool      // a rule keeps some of his mail
+	customer   bool      // asks himself
+	boxOnly    bool      // see needsNoServer
+	serverless bool      // that, and nothing waits from a time when a domain was pushed
+	inMailbox  int64     // bytes
+	lent       mail.Time // since when a POP3 client has the queue; 0: none has
+
+	unknown error // why it is not known who is online
+
+	back, kept int       // messages that went back to their senders, and those in quarantine
+	backUntil  mail.Time // how long the last of the former can be brought back
+}
+
+func (h *ExplainHandler) explain(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Address string `query:"address" doc:"also check whether mail for this recipient address is rejected"`
+	DNS     bool   `query:"dns" default:"true" doc:"look up MX records and routes"`
+	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server and read its banner; ignored for callers restricted to an account"`
+	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
+}) (*endpoint.Response[wire.Explain], error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	e := &explaining{h: h, now: h.Node.Now().Std(), customer: endpoint.CallerOf(ctx).Account != ""}
+	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
+	if err := e.read(login); err != nil {
+		return nil, err
+	}
+	if err := e.address(in.Address); err != nil {
+		return nil, err
+	}
+	// A customer must not have this server connect at his pace to where his DNS leads.
+	if err := e.look(ctx, in.DNS, in.Probe && endpoint.CallerOf(ctx).Account == ""); err != nil {
+		return nil, err
+	}
+	if err := e.judge(); err != nil {
+		return nil, err
+	}
+	e.tell(in.Locale)
+	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
+}
+
+// read takes what the rows know.
+func (e *explaining) read(login mail.Login) error {
+	node := e.h.Node
+	var err error
+	e.acct, err = node.Directory().Account(login)
+	if e.acct, err = endpoint.Found(e.acct, err, "account", login); err != nil {
+		return err
+	}
+	e.route = directory.RouteOf(e.acct, nil)
+	name := spool.AccountQueue(login)
+	if e.queue, e.known, err = node.Spool().Queue(name); err != nil {
+		return err
+	}
+	if t, ok, err := node.Spool().Trouble(name); err == nil && ok {
+		e.trouble = &t
+	}
+	if e.sus, err = node.Spool().Suspended(name, mail.At(e.now)); err != nil {
+		return err
+	}
+	if e.use, err = node.Quota().Of(login); err != nil {
+		return err
+	}
+	if err := e.readMailbox(); err != nil {
+		return err
+	}
+	e.readLeftover()
+	now, life := endpoint.SessionClock(e.h.Node)
+	e.online, e.unknown = node.Directory().Presence(login, now, life)
+	if e.unknown == nil {
+		p := access.PresenceOut(&e.online)
+		e.out.Presence = &p
+	}
+	var limits directory.Limits
+	e.set, limits = node.Settings()
+	e.limit = limits.QuotaOf(e.acct)
+	if e.known {
+		sum, err := e.h.Summarizer.Summarize(e.queue, true, e.now)
+		if err != nil {
+			return err
+		}
+		e.out.Queue = sum
+		e.out.Banner = e.queue.LastBanner
+	}
+	return nil
+}
+
+// look asks the outside world, all questions at once.
+func (e *explaining) look(ctx context.Context, dns, probing bool) error {
+	domains, err := e.h.Node.Directory().DomainsOf(e.acct.Login)
+	if err != nil {
+		return err
+	}
+	bound, cancel := context.WithTimeout(ctx, e.h.ProbeTimeout())
+	defer cancel()
+	e.out.Domains = make([]wire.DomainCheck, len(domains))
+	e.boxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
+	e.serverless = e.boxOnly && e.queue.Messages == 0
+	pushed := pushedOf(domains)
+	if len(pushed) == 0 {
+		pushed = domains // what still waits goes their way
+	}
+	var first *directory.Domain
+	if len(pushed) > 0 {
+		first = &pushed[0]
+		e.route = directory.RouteOf(e.acct, first)
+	}
+	var wg sync.WaitGroup
+	if probing && !e.serverless && e.route != (directory.Route{}) {
+		wg.Go(func() {
+			p := e.h.ProbeRoute(ctx, e.acct, first)
+			e.probe = &p
+		})
+	}
+	for i := range domains {
+		if !dns || i >= maxCheckedDomains {
+			e.out.Domains[i] = e.h.DNSChecks.DomainCheck(bound, e.acct, &domains[i], false)
+			continue
+		}
+		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.DomainCheck(bound, e.acct, &domains[i], true) })
+	}
+	wg.Wait()
+	return e.findMoved(pushed)
+}
+
+// judge puts what is likelier to be the reason first, for the first of the worst
+// is the summary. Mail that waits has come in, so what keeps it is on the way out.
+func (e *explaining) judge() error {
+	returned, err := e.returned()
+	if err != nil {
+		return err
+	}
+	ruled, err := e.byRules()
+	if err != nil {
+		return err
+	}
+	in := []wire.Check{e.intake(), e.domains(), e.quota()}
+	checks := e.way(returned)
+	if kept, ok, err := e.quarantine(); err != nil {
+		return err
+	} else if ok {
+		checks = append(checks, kept)
+	}
+	if passed, ok := e.forwards(); ok {
+		checks = append(checks, passed)
+	}
+	if away, ok := e.turnedAway(); ok {
+		checks = append(checks, away)
+	}
+	if lost, ok := e.mirrors(); ok {
+		checks = append(checks, lost)
+	}
+	if sends, ok := e.sends(); ok {
+		checks = append(checks, sends)
+	}
+	if e.queue.Messages > 0 {
+		checks = append(checks, in...)
+	} else {
+		checks = slices.Insert(checks, 1, in...)
+	}
+	checks = slices.Insert(checks, 1, ruled...)
+	if c, ok := e.recipient(); ok { // somebody asks about him alone
+		checks = slices.Insert(checks, 1, c)
+	}
+	for _, c := range checks {
+		e.out.Checks = append(e.out.Checks, c)
+		e.out.Verdict = wire.Worse(e.out.Verdict, c.Verdict)
+	}
+	e.out.Summary = "no problems found with this account's inbound mail"
+	for _, c := range e.out.Checks {
+		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
+			e.out.Summary = c.Found
+			if c.Advice != "" {
+				e.out.Summary += "; " + c.Advice
+			}
+			break
+		}
+	}
+	return nil
+}
+
+// way are the checks of how mail gets from here to the customer.
+func (e *explaining) way(returned wire.Check) []wire.Check {
+	if e.serverless {
+		checks := []wire.Check{e.active(), e.collects(), returned}
+		if c := e.openRelay(); e.inCase != nil {
+			checks = append(checks, c)
+		}
+		return checks
+	}
+	checks := []wire.Check{e.active(), e.held(), e.server(), e.routed(), e.port25(), e.banner(), e.openRelay(), e.lastAttempt(),
+		returned, e.next(), e.waiting(), e.presence(), e.doubleLogin(), e.debounce()}
+	if e.moved != nil { // what follows is said about the new place
+		checks = first(checks, "route")
+	}
+	if e.offline() { // then nothing else can be known of his server, and nothing need be wrong with it
+		checks = first(checks, "presence")
+	}
+	return checks
+}
+
+// first puts one check before the others but that of the account.
+func first(checks []wire.Check, name string) []wire.Check {
+	i := slices.IndexFunc(checks, func(c wire.Check) bool { return c.Name == name })
+	c := checks[i]
+	return slices.Insert(slices.Delete(checks, i, i+1), 1, c)
+}
+
+// mirrors tells of one that makes no copies, which nobody notices until he needs them.
+func (e *explaining) mirrors() (wire.Check, bool) {
+	for m := range e.h.Mirror.Rows().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
+		if !e.h.Mirror.Has(m.Key.ID) {
+			return endpoint.Verdict("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
+				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
+		}
+	}
+	return wire.Check{}, false
+}
+
+// quarantine tells of what the filter keeps from the account, if there is some.
+func (e *explaining) quarantine() (wire.Check, bool, error) {
+	q, _, err := e.h.Node.Spool().Queue(spool.QuarantineQueue(e.acct.Login))
+	if err != nil && mail.KindOf(err) != mail.Broken || q.Messages == 0 {
+		return wire.Check{}, false, err
+	}
+	e.kept = int(q.Messages)
+	return endpoint.Verdict("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
+		"%s in quarantine", endpoint.Plural(int(q.Messages), "message")), true, nil
+}
+
+// sends is about the mail that the customer sends by this server: the worst of his domains' records.
+func (e *explaining) sends() (worst wire.Check, ok bool) {
+	for _, d := range e.out.Domains {
+		for _, c := range d.Checks {
+			if c.Name == "spf" && (!ok || wire.Worse(worst.Verdict, c.Verdict) != worst.Verdict) {
+				worst, ok = c, true
+			}
+		}
+	}
+	return worst, ok
+}

@@ -1,0 +1,82 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/port25"
+	"bsmtpd/api/access"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// blockWords are the blocks of a case for the help desk.
+var blockWords = map[string]string{"port": "port 25 is blocked", "filter": "the customer's connection is filtered", "relay": "outbound mail is deferred"}
+
+// caseCheck tells of an open case.
+func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wire.Check {
+	out := access.CaseOut(d, c, now)
+	what, do := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
+	if c.Abused {
+		what, do = "abuse complaint", "an operator must close the investigation"
+		if out.Address != "" {
+			what += " about " + out.Address
+		}
+	}
+	var blocks []string
+	for _, b := range out.Blocks {
+		blocks = append(blocks, blockWords[b])
+	}
+	return endpoint.Verdict(name, wire.Bad, fmt.Sprintf("%s; for details: bsmtpd port25 show %s %d", do, d.Login, c.Number),
+		"case %d is open: %s; %s; queued inbound mail is still delivered", c.Number, what, strings.Join(blocks, ", "))
+}
+
+// openRelay tells of an open case, or else of the latest test.
+func (e *explaining) openRelay() wire.Check {
+	const name = "open-relay"
+	d, err := e.h.Guard.Rows().Dossier(e.acct.Login)
+	if err != nil {
+		return endpoint.Verdict(name, wire.Warn, "", "%v", err)
+	}
+	if i := slices.IndexFunc(d.Cases, func(c port25.Case) bool { return c.IsOpen() }); i >= 0 {
+		e.inCase = &d.Cases[i]
+		if e.inCase.Abused && e.inCase.Relays == 0 {
+			return caseCheck("complaint", d, e.inCase, mail.At(e.now))
+		}
+		return caseCheck(name, d, e.inCase, mail.At(e.now))
+	}
+	var last *port25.Trial
+	for i := range d.Trials {
+		if t := &d.Trials[i]; t.Stage == port25.Closed && (last == nil || t.Since > last.Since) {
+			last = t
+		}
+	}
+	if last == nil {
+		return endpoint.Verdict(name, wire.Skipped, "", "no open case, and no passed open relay test on record")
+	}
+	return endpoint.Verdict(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.since(last.Since))
+}
+
+// ofCase is the same for the customer.
+func (t *telling) ofCase() words {
+	if t.inCase != nil && t.inCase.Abused {
+		return words{key: "open-relay-abused"}
+	}
+	return words{}
+}
+
+// cases are those that keep an account's mail from leaving.
+func (e *outlook) cases() (out []wire.Check, err error) {
+	d, err := e.h.Guard.Rows().Dossier(e.acct.Login)
+	if err != nil {
+		return []wire.Check{endpoint.Verdict("case", wire.Bad, "", "%v", err)}, endpoint.Passable(err)
+	}
+	for i := range d.Cases {
+		if d.Blocks(&d.Cases[i]).Relay {
+			out = append(out, caseCheck("case", d, &d.Cases[i], e.now))
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,88 @@
+package diagnose
+
+import (
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// nobody is an address of a customer whose mail is refused, though all is well with the others.
+type nobody struct {
+	to     mail.Address
+	listed bool // it is missing in a list, and not on a server
+	found  string
+	advice string
+}
+
+// nobodyAt tells of it; nil: mail for the address is taken, as far as the filter knows. It goes by the same as
+// (*filter.Visit).exists.
+func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, error) {
+	dest, err := h.Node.Directory().Lookup(to)
+	d := dest.Domain
+	switch {
+	case err != nil || d == nil || d.Login != acct.Login:
+		return nil, err
+	case dest.InMailbox():
+		return h.notInBox(to, dest)
+	case to.IsOffice():
+		return nil, nil
+	}
+	if way, err := h.Node.Relay().Way(h.Node.Directory(), to, dest); err != nil || way != nil && !way.Keeps(acct.Login) {
+		return nil, err // his server need not know it
+	}
+	_, layers, err := h.Settings.Layers(policy.Whose{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, endpoint.Passable(err)
+	}
+	rules := policy.Resolve(layers...)
+	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
+	if listOnly {
+		enforced, err := h.Node.Policy().ListEnforced(policy.Whose{Login: d.Login, Domain: d.Name})
+		if err != nil || !enforced {
+			return nil, err
+		}
+		mode = policy.Listed
+	}
+	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.Local(to), d.Name), h.Node.Now())
+	if err != nil {
+		return nil, err
+	}
+	r = r.Since(accounts.ServerSince(h.Node.Directory(), d))
+	switch {
+	case mode == policy.Off:
+	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged:
+		return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not on the recipient list of %s", to, d.Name),
+			"if the address exists, add it: bsmtpd recipients add " + string(to)}, nil
+	case !listOnly && r.Standing() == learned.Unknown:
+		return &nobody{to, false, fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
+			"if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(to)}, nil
+	}
+	return nil, nil
+}
+
+// address looks at the one that somebody has asked about.
+func (e *explaining) address(text string) error {
+	if text == "" {
+		return nil
+	}
+	a, err := mail.ParseAddress(idn.Address(endpoint.Pasted(text)))
+	if err != nil {
+		return endpoint.Invalid(err)
+	}
+	e.nobody, err = e.h.nobodyAt(e.acct, a)
+	return err
+}
+
+func (e *explaining) recipient() (c wire.Check, ok bool) {
+	if e.nobody == nil {
+		return c, false
+	}
+	return endpoint.Verdict("recipient", wire.Bad, e.nobody.advice, "%s", e.nobody.found), true
+}

@@ -1,0 +1,17 @@
+package diagnose
+
+import (
+	"testing"
+
+	"bsmtpd/spool"
+)
+
+func TestDutchTextOmitsTheServersHoldReasons(t *testing.T) {
+	for _, c := range []struct{ by, locale, want string }{
+		{"salvage", "nl", ""}, {"", "nl", ""}, {"salvage", "en", "why"}, {"person/anna", "nl", "why"},
+	} {
+		if got := holdReason(&spool.Hold{By: c.by, Reason: "why"}, c.locale); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+)
+
+// SenderHandler ranks outbound senders, and traces a message to its sender by its headers.
+type SenderHandler struct {
+	Node     Node
+	Hostname string
+	Sources  func() []netip.Addr
+
+	Addresses *topology.Addresses
+}
+
+// RegisterHeader adds the check of a summary field. The keys are secret, so the message's fields
+// come here, and its text stays where it is.
+func (h *SenderHandler) RegisterHeader(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/header/check", "messages", "check-header",
+		"Check from its headers whether a message passed through this system", endpoint.ScopeRead)), h.checkHeader)
+}
+
+func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.HeaderFields }) (*endpoint.Response[wire.HeaderCheck], error) {
+	keys, err := h.Node.Policy().Keys()
+	if err != nil {
+		return nil, err
+	}
+	id := policy.Identity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
+	result, sum := policy.Absent, policy.Summary{}
+	for _, value := range in.Body.Summary { // a forged one may stand beside ours
+		one, is := policy.Check(value, keys, id)
+		if result == policy.Absent || is == policy.Genuine {
+			result, sum = is, one
+		}
+		if is == policy.Genuine {
+			break
+		}
+	}
+	out := wire.HeaderCheck{Result: string(result)}
+	if out.Means, out.Advice = h.meaning(result); result == policy.Absent && len(in.Body.Received) == 0 {
+		out.Means = "the message cannot be traced because it has no Received headers"
+		out.Advice = "ask for the message source (\"Internet headers\"). To look up an address or name: bsmtpd find ADDRESS"
+	}
+	if result == policy.Genuine { // what others have written says nothing
+		out.Verdict, out.Score, out.Node, out.Time = sum.Verdict.String(), sum.Score, sum.Node, sum.At.Std()
+	}
+	if err := h.follow(endpoint.CallerOf(ctx), in.Body.Received, &out); err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.HeaderCheck]{Body: out}, nil
+}
+
+// meaning says what a result means, and what to do.
+func (h *SenderHandler) meaning(is policy.Checked) (means, advice string) {
+	from := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
+	if addrs := h.Sources(); len(addrs) > 0 {
+		var all []string
+		for _, a := range addrs {
+			all = append(all, a.String())
+		}
+		from = strings.Join(all, ", ") + " and our other server addresses"
+	}
+	door := fmt.Sprintf("restrict port 25 on your mail server to connections from %s", from)
+	switch is {
+	case policy.Genuine:
+		return "this message passed through our servers, and the filter verdict shown is authentic",
+			"no action needed; if the verdict is wrong, adjust the filter settings or allowlist the sender (\"bsmtpd allow add\")"
+	case policy.Altered:
+		return "the filter header does not match this message: it was forged or copied, or other software changed Message-ID, Date or From",
+			"do not trust the filter header. If our servers are not in the Received headers, the message bypassed them; " + door
+	case policy.Expired:
+		return "the filter header is too old to verify because its signing key has been deleted", "no action needed"
+	}
+	return "this message did not pass through our servers, or filtering was disabled for the account. " +
+		"If filtering was enabled, your mail server accepts mail directly from any host", door
+}

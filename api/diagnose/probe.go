@@ -1,0 +1,74 @@
+package diagnose
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/topology"
+	"bsmtpd/mail/smtpclient"
+)
+
+// probe is what a route said when it was tried.
+type probe struct {
+	remote string // address:port
+	banner string // its first line, as it was sent
+	Err    error
+}
+
+// ProbeRoute connects to the route of an account or its domain as a push would, reads the banner and leaves. d may be nil.
+func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probe {
+	route := directory.RouteOf(acct, d)
+	limit := h.ProbeTimeout()
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	addrs, err := topology.Resolve(ctx, h.Host.DNS, route)
+	if err != nil {
+		return probe{Err: err}
+	}
+	t := smtpclient.Target{Text: route.String(), Port: route.Port}
+	if directory.IsCustomerRoute(acct, d) {
+		t.ChosenBy = acct.Login
+	}
+	for _, a := range addrs {
+		t.Hosts = append(t.Hosts, a.String())
+	}
+	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Self{Hostname: h.Hostname}, Sources: smtpclient.SourcesOf(h.Sources()),
+		Fences: h.Addresses.RouteFence, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, Life: ctx} // ctx ends it before
+	remote, banner, err := c.Hail(ctx, t)
+	return probe{remote.String(), banner, err}
+}
+
+// reachAdvice turns a failure to connect into something to do.
+func reachAdvice(err error, route directory.Route) string {
+	port := strconv.Itoa(int(route.Port))
+	var timeout net.Error
+	switch {
+	case errors.Is(err, smtpclient.ErrFenced):
+		return "if this address is intended, set the same route as an operator: bsmtpd account route, or bsmtpd domain route"
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
+		return "the customer's connection is down, or a firewall drops traffic to port " + port +
+			"; ask the customer to allow the addresses listed by 'bsmtpd delivery sources'"
+	case strings.Contains(err.Error(), "refused"):
+		return "the host is up, but nothing is listening on port " + port + "; ask the customer to check that the mail server is running on that port and that the router forwards the port to it"
+	}
+	return "check the route, and ask the customer whether the server is running and reachable"
+}
+
+// ago is a duration as people say it.
+func ago(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", int(d.Minutes()))
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", int(d.Hours()))
+	}
+	return fmt.Sprintf("%d days", int(d.Hours()/24))
+}

@@ -1,0 +1,395 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool/history"
+)
+
+// since is how long ago t was.
+func (e *outlook) since(t mail.Time) string   { return e.lasting(t) + " ago" }
+func (e *outlook) lasting(t mail.Time) string { return ago(max(0, e.now.Sub(t))) }
+
+// quoting adds what the customer himself may read as it stands: others' words, a name or an address. The rest of
+// a finding is for operators, and in English.
+func quoting(c wire.Check, words string) wire.Check {
+	c.Said = words
+	return c
+}
+
+// focus is about the message that was asked about.
+func (e *outlook) focus() ([]wire.Check, error) {
+	var out []wire.Check
+	for i := range e.queues {
+		w := &e.queues[i]
+		m := w.asked
+		switch {
+		case m == nil:
+		case m.Hold != nil:
+			out = append(out, quoting(endpoint.Verdict("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
+				m.To[0].Address, m.Hold.By, e.lasting(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
+		case w.paused != nil:
+			out = append(out, quoting(endpoint.Verdict("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
+				m.To[0].Address, w.paused.By, e.lasting(w.paused.At), w.paused.Reason), w.paused.Reason))
+		default:
+			out = append(out, quoting(endpoint.Verdict("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
+				m.To[0].Address, e.lasting(m.Arrived), endpoint.Plural(w.tried(m), "attempt"), w.words()), cmp.Or(w.last.String(), w.LastWords)))
+		}
+	}
+	return out, nil
+}
+
+func (e *outlook) active() ([]wire.Check, error) {
+	if e.acct.Inactive != "" {
+		return []wire.Check{quoting(endpoint.Verdict("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
+	}
+	if strings.EqualFold(e.of, string(e.acct.Login)) {
+		return []wire.Check{endpoint.Verdict("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
+	}
+	return []wire.Check{endpoint.Verdict("account", wire.OK, "", "%s belongs to account %s, which is active", e.of, e.acct.Login)}, nil
+}
+
+// sender is what people call a client: not all of them are servers.
+func sender(c relay.Client) string {
+	if c.Server == "" {
+		return fmt.Sprintf("account %s (password login)", c.Login)
+	}
+	return "server " + c.String()
+}
+
+// concerns reports a server that may have to do with what was asked: of one message, the server that has sent it.
+func (e *outlook) concerns(c relay.Client) bool {
+	for i := range e.queues {
+		if m := e.queues[i].asked; m != nil {
+			return m.Sender.Server == c.Server
+		}
+	}
+	return true
+}
+
+// trusted has a line for each server that something speaks against.
+func (e *outlook) trusted() ([]wire.Check, error) {
+	var out []wire.Check
+	var err error
+	for s := range e.h.Node.Relay().Standings(e.acct.Login, &err) {
+		status := s.At(e.now)
+		if status == relay.Safe || !e.concerns(s.Client) {
+			continue
+		}
+		found := fmt.Sprintf("%s has been marked %s for %s", sender(s.Client), status, e.lasting(s.Since))
+		if s.Why != "" {
+			found += ": " + s.Why
+		}
+		if s.By != "" {
+			found += " (set by " + s.By + ")"
+		}
+		if n := len(s.Heard); n > 0 && s.Heard[n-1].Words != "" {
+			found += fmt.Sprintf("; latest evidence: %s (%s)", s.Heard[n-1].Words, e.since(s.Heard[n-1].At))
+		}
+		server := s.Client.Server
+		if server == "" {
+			server = endpoint.PasswordServer
+		}
+		advice := fmt.Sprintf("find and stop the source of the spam, then run: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+		if status == relay.Unsafe {
+			advice = fmt.Sprintf("find and stop the source of the spam, and remove any spam from the held mail; "+
+				"then unblock the server, which releases the rest: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+			if a, err := netip.ParseAddr(server); err == nil {
+				advice = fmt.Sprintf("its mail to other customers on port 25 is filtered like any external mail (to reject it, run \"bsmtpd block add %s\"); %s", a, advice)
+			}
+			out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", found), s.Client.String()))
+			continue
+		}
+		out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.Moment(s.Ends(e.now))), s.Client.String()))
+	}
+	if len(out) == 0 {
+		out = append(out, endpoint.Verdict("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
+	}
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	return out, err
+}
+
+func (e *outlook) limits() ([]wire.Check, error) {
+	all, err := e.h.Node.Relay().Limits(e.acct.Login, e.h.Relay.Plan(e.acct), e.now)
+	if err != nil {
+		return nil, err
+	}
+	var out []wire.Check
+	none := "no sending limit has been reached"
+	for _, l := range all {
+		if l.Until == 0 {
+			continue
+		}
+		if l.Server != "" { // that it is suspect is told already
+			none = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Of, relay.Moment(l.Until))
+			continue
+		}
+		what := fmt.Sprintf("%d messages in 5 minutes", l.Used)
+		if l.Name == relay.LimitVolume {
+			what = mail.Size(l.Used).String() + " this month"
+		}
+		if l.Of != "" {
+			what += " (" + l.Of + ")"
+		}
+		out = append(out, endpoint.Verdict("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
+			"the account has sent %s and is at its sending limit until %s", what, relay.Moment(l.Until)))
+	}
+	if len(out) == 0 {
+		out = append(out, endpoint.Verdict("limit", wire.OK, "", "%s", none))
+	}
+	return out, nil
+}
+
+// Refusals are worth a look for a day, and the latest of them alone. Of those for now nothing need be done, unless they
+// go on: servers that were put off come again within this time (Postfix after 67 minutes at most).
+const (
+	refusalsLast = 24 * time.Hour
+	maxRefusals  = 5
+	comesAgain   = 2 * time.Hour
+)
+
+func (e *outlook) refusals() ([]wire.Check, error) {
+	all, err := e.h.Node.Relay().Refusals(e.acct.Login)
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	var out []wire.Check
+	for _, r := range all[:min(len(all), maxRefusals)] {
+		if e.now.Sub(r.At) > refusalsLast {
+			break
+		}
+		v, device := wire.Warn, byPassword(&r)
+		if r.Reply.Permanent() && !device && !guessed(&r) && !e.forgiven(&r) {
+			v = wire.Bad
+		}
+		heard, advice := r.Reply.String(), refusalAdvice(&r)
+		if v == wire.Warn && r.Reply.Permanent() && !waits(&r) {
+			advice = "sending is allowed again; the rejected mail bounced, so users must resend it"
+		}
+		if r.To != "" {
+			heard += " (for " + string(r.To) + ")"
+		}
+		found := fmt.Sprintf("%s received this reply %s, most recently %s: %s", sender(r.Client), endpoint.Plural(r.Times, "time"), e.since(r.At), heard)
+		if waits(&r) && (e.now.Sub(r.At) > comesAgain || !device && e.takenSince(&r)) {
+			v, advice, found = wire.OK, "", "no longer deferred: "+found
+		}
+		out = append(out, quoting(endpoint.Verdict("refused", v, advice, "%s", found), heard))
+	}
+	if out = append(out, e.astray()...); len(out) == 0 {
+		out = append(out, endpoint.Verdict("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
+	}
+	return out, nil
+}
+
+// astray is about a server of the customer that brings mail for the world to the MX: there it is a stranger, though it
+// is registered.
+func (e *outlook) astray() []wire.Check {
+	for one := range e.turnedAway() {
+		c, ours, err := e.h.Node.Relay().ByAddress(one.Client)
+		if err != nil || !ours || c.Login != e.acct.Login || strings.Contains(one.Reply+one.Reason, notRegistered) || !strings.Contains(one.Reply+one.Reason, "relay access denied") ||
+			e.takenSince(&relay.Refusal{At: one.At, From: one.From}) {
+			continue
+		}
+		heard := one.Reply
+		return []wire.Check{quoting(endpoint.Verdict("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
+			"%s last received this reply %s: %s", sender(c), e.since(one.At), heard), heard)}
+	}
+	return nil
+}
+
+const (
+	maxNamed      = 3                               // domains of an account in whose names strangers are looked for
+	notRegistered = "ask your provider to register" // is what these hear
+)
+
+// strangers are servers that have wanted to send in the account's name, and that nobody has registered:
+// a customer's second line has another address, and so has his first after a change.
+func (e *outlook) strangers() ([]wire.Check, error) {
+	var out []wire.Check
+	var seen []netip.Addr
+	for one := range e.turnedAway() {
+		heard := one.Reply + one.Reason
+		knocks := strings.Contains(heard, notRegistered) // at the relay; whoever forges his name hears the same at the MX
+		if !knocks && !(strings.Contains(heard, "relay access denied") && e.isHis(one.Client)) || slices.Contains(seen, one.Client) || len(seen) == maxRefusals {
+			continue
+		}
+		if _, ours, err := e.h.Node.Relay().ByAddress(one.Client); ours || err != nil {
+			continue // by now
+		}
+		seen = append(seen, one.Client)
+		advice := fmt.Sprintf("if this is the customer's server, register it: bsmtpd relay server add %s %s", e.acct.Login, one.Client)
+		if !knocks {
+			advice += "; also configure it to use the submission port (usually 587) instead of the MX port"
+		}
+		out = append(out, quoting(endpoint.Verdict("stranger", wire.Warn, advice,
+			"unregistered host %s tried to send as %s %s", one.Client, one.From, e.since(one.At)), fmt.Sprintf("%s (%s)", one.Client, one.From)))
+	}
+	return out, nil
+}
+
+// isHis reports an address of the customer's line.
+func (e *outlook) isHis(a netip.Addr) bool {
+	dir := e.h.Node.Directory()
+	if login, err := dir.ByAddress(a); err == nil && login == e.acct.Login {
+		return true
+	}
+	now, life := endpoint.SessionClock(e.h.Node)
+	p, err := dir.Presence(e.acct.Login, now, life)
+	return err == nil && slices.ContainsFunc(p.Sessions, func(s directory.Session) bool { return s.Live() && s.Address == a })
+}
+
+// turnedAway are attempts of the last day to send in the account's name, that were refused before anybody knew whose
+// they are. They are hints: the history itself tells of its damage.
+func (e *outlook) turnedAway() iter.Seq[*history.Entry] {
+	return func(yield func(*history.Entry) bool) {
+		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
+		for _, d := range domains[:min(len(domains), maxNamed)] {
+			page, err := e.h.Node.History().Search(&history.Query{All: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
+				Since: e.now.Add(-refusalsLast)}, history.Cursor{}, endpoint.PageRows)
+			if err != nil {
+				return
+			}
+			for i := range page.Entries {
+				if !yield(&page.Entries[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// takenSince reports whether mail of that sender, and to that recipient if one was named, was taken after all.
+func (e *outlook) takenSince(r *relay.Refusal) bool {
+	q := &history.Query{Login: e.acct.Login, Way: history.Sent, Since: r.At, From: history.NewPattern(string(r.From)),
+		Verdicts: 1<<history.Accept | 1<<history.Tag}
+	if r.To != "" {
+		q.To = history.NewPattern(string(r.To))
+	}
+	page, err := e.h.Node.History().Search(q, history.Cursor{}, 1)
+	return err == nil && len(page.Entries) > 0 // a hint; the history itself tells of its damage
+}
+
+// forgiven reports whether the sender was not trusted when it was refused, and is again: that is over.
+func (e *outlook) forgiven(r *relay.Refusal) bool {
+	s, err := e.h.Node.Relay().Standing(r.Client)
+	return err == nil && s != nil && s.At(e.now) == relay.Safe && s.Since > r.At
+}
+
+// waits reports a refusal after which the mail stays on the customer's server: one for now, or of its password.
+func waits(r *relay.Refusal) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
+
+// byPassword reports somebody who could not log in with the account's own name: others may, so that their mail leaves
+// does not mean that it is over.
+func byPassword(r *relay.Refusal) bool {
+	return r.Client.Server == "" && (r.Reply.Code == 535 || r.Reply.Code == 454)
+}
+
+// guessed reports a wrong password that may be a stranger's.
+func guessed(r *relay.Refusal) bool { return strings.HasSuffix(r.Reply.Text, relay.FromElsewhere) }
+
+// refusalAdvice says what to do about a reply of ours.
+func refusalAdvice(r *relay.Refusal) string {
+	switch s := r.Reply.Status; {
+	case s == mail.Status{4, 1, 2}:
+		return "check the address for typos; if it is correct, the customer's server will retry and succeed once the domain resolves"
+	case r.Reply.Code == 454:
+		return "repeated failed logins from a device, such as an old phone, have locked out all clients at that IP address; " +
+			"correct the device's password or turn it off, and the lockout ends within minutes"
+	case byPassword(r):
+		return fmt.Sprintf("a phone, scanner or mail client at that IP address is using the wrong password; correct it on the device. "+
+			"If the password is lost, generate a new one and update all devices: bsmtpd account password %s --generate", r.Client.Login)
+	case guessed(r):
+		return "if the customer's server has moved to that IP address, correct its password; otherwise this is password guessing and no action is needed"
+	case r.Reply.Code == 535:
+		return fmt.Sprintf("the customer's server is using the wrong password, so mail is queuing there; "+
+			"correct the password on that server, or generate a new one: bsmtpd relay server password %s %s", r.Client.Login, r.Client.Server)
+	case r.Reply.Temporary():
+		return "the customer's server should queue the mail and retry; a client that cannot retry needs a local mail queue"
+	case s == mail.Status{5, 3, 4}:
+		return "split large attachments over several messages, or share them another way"
+	case s[1] == 7:
+		return "the customer's server will not retry; the sender received a bounce and must resend the message once the cause is fixed"
+	}
+	return "the reply describes the problem with the message or address; the sender received a bounce"
+}
+
+// maxWaiting are the queues that are told of one by one.
+const maxWaiting = 5
+
+func (e *outlook) waiting() ([]wire.Check, error) {
+	if len(e.queues) == 0 {
+		return []wire.Check{endpoint.Verdict("queue", wire.OK, "", "no outbound mail is queued")}, nil
+	}
+	var out []wire.Check
+	for i := range e.queues[:min(len(e.queues), maxWaiting)] {
+		w := &e.queues[i]
+		found := fmt.Sprintf("%s for %s, the oldest queued %s", endpoint.Plural(w.messages, "message"), w.Name[len("out/"):], e.since(w.oldest))
+		switch {
+		case w.held > 0:
+			advice := "to release the mail: bsmtpd queue release --queue " + string(w.Name) + " --state hold"
+			if w.hold.By == relay.Holder {
+				advice = "the mail is released when the server is unblocked"
+			}
+			out = append(out, quoting(endpoint.Verdict("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason given")), string(w.Name[len("out/"):])))
+		case w.paused != nil:
+			out = append(out, quoting(endpoint.Verdict("queue", wire.Bad, "to resume delivery: "+w.resumes, "%s; %s paused delivery to this destination %s ago: %s",
+				found, w.paused.By, e.lasting(w.paused.At), cmp.Or(w.paused.Reason, "no reason given")), string(w.Name[len("out/"):])))
+		case w.Failing || w.last.Code != 0:
+			out = append(out, quoting(endpoint.Verdict("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(w.Name), "%s; last result: %s", found, w.words()),
+				strings.TrimSuffix(string(w.Name[len("out/"):])+": "+cmp.Or(w.last.String(), w.LastWords), ": ")))
+		default:
+			out = append(out, endpoint.Verdict("queue", wire.OK, "", "%s; awaiting delivery", found))
+		}
+	}
+	if more := len(e.queues) - maxWaiting; more > 0 {
+		out = append(out, endpoint.Verdict("queue", wire.OK, "", "mail is also queued for %s", endpoint.Plural(more, "other domain")))
+	}
+	if e.partial {
+		out = append(out, endpoint.Verdict("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxLookedAt))
+	}
+	return out, nil
+}
+
+func (e *outlook) senders() ([]wire.Check, error) {
+	var names []string
+	var err error
+	for s := range e.h.Node.Relay().Servers(e.acct.Login, &err) {
+		names = append(names, s.Name)
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	if len(names) == 0 {
+		return []wire.Check{endpoint.Verdict("sender", wire.Warn, fmt.Sprintf("register the server: bsmtpd relay server add %s ADDRESS", e.acct.Login),
+			"the account has no registered servers; unauthenticated clients get \"554 5.7.1 relay access denied\"")}, nil
+	}
+	return []wire.Check{endpoint.Verdict("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", join(names, 5))}, nil
+}
+
+// join names the first few.
+func join(names []string, most int) string {
+	text := ""
+	for i, n := range names[:min(len(names), most)] {
+		if i > 0 {
+			text += ", "
+		}
+		text += n
+	}
+	if more := len(names) - most; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

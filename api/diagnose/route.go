@@ -1,0 +1,179 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+)
+
+// A new route is tried before it is taken: route_trial.go has how. That lets customers change theirs,
+// and route_fence.go has where they cannot have this server connect.
+
+// RouteHandler tests routes to customer servers and remote domains, and saves a customer's tested route.
+type RouteHandler struct {
+	Node     Node
+	Host     host.Host
+	Hostname string
+	Sources  func() []netip.Addr
+	Travel   func(context.Context, mail.Domain) ([]smtpclient.Sight, error) // may be nil
+
+	Accounts  *accounts.Handler
+	Addresses *topology.Addresses
+	Domains   *accounts.DomainHandler
+
+	tries routeTries
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *RouteHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
+	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkTravel)
+}
+
+func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.RouteOrder
+}) (*endpoint.Response[wire.RouteTrial], error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	login := acct.Login
+	acct.CustomerRoute = false // the route under test is the caller's
+	if acct.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	domains, err := h.Node.Directory().DomainsOf(login)
+	if err != nil {
+		return nil, err
+	}
+	var his []mail.Domain
+	for _, d := range domains {
+		if d.Route == (directory.Route{}) && d.Pushed() {
+			his = append(his, d.Name)
+		}
+	}
+	return h.reroute(ctx, &in.Body, acct, nil, his, func() error {
+		_, err := h.Accounts.PatchAccount(ctx, &struct {
+			endpoint.LoginPath
+			Body wire.AccountPatch
+		}{in.LoginPath, wire.AccountPatch{Route: &in.Body.Route}})
+		return err
+	})
+}
+
+func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.RouteOrder
+}) (*endpoint.Response[wire.RouteTrial], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	acct, err := h.Node.Directory().Account(d.Login)
+	if acct, err = endpoint.Found(acct, err, "account", d.Login); err != nil {
+		return nil, err
+	}
+	d.CustomerRoute = false // the route under test is the caller's
+	if d.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	return h.reroute(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
+		_, err := h.Domains.PatchDomain(ctx, &struct {
+			endpoint.DomainPath
+			Body wire.DomainPatch
+		}{in.DomainPath, wire.DomainPatch{Route: &in.Body.Route}})
+		return err
+	})
+}
+
+// reroute tries a route for domains of an account, and takes it unless something speaks against that.
+func (h *RouteHandler) reroute(ctx context.Context, order *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, take func() error) (*endpoint.Response[wire.RouteTrial], error) {
+	c := endpoint.CallerOf(ctx)
+	if order.Anyway && c.Account != "" {
+		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")
+	}
+	if !order.DryRun {
+		if err := c.IsRecent(); err != nil {
+			return nil, err
+		}
+	}
+	t, err := h.newRouteTrial(ctx, order.Locale, acct, d)
+	if err != nil {
+		return nil, err
+	}
+	t.run(ctx, domains)
+	out := wire.RouteTrial{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
+	for _, check := range t.checks {
+		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
+	}
+	if order.DryRun || out.Verdict == wire.Bad && !order.Anyway {
+		return &endpoint.Response[wire.RouteTrial]{Body: out}, nil
+	}
+	out.Taken = true
+	return &endpoint.Response[wire.RouteTrial]{Body: out}, take()
+}
+
+// Bounds of what customers can have tried, by each node.
+const (
+	MaxRouteTries   = 12 // of an account in an hour
+	maxRouteTriers  = 10_000
+	maxRoutesAtOnce = 8 // of all of them
+)
+
+// routeTries counts what customers have tried.
+type routeTries struct {
+	mu   sync.Mutex // guards the rest
+	now  int
+	from map[mail.Login]routeHour
+}
+
+type routeHour struct {
+	began time.Time
+	tries int
+}
+
+// begin counts a try, and says if it is one too many; done must be called after it.
+func (r *routeTries) begin(login mail.Login, now time.Time) (done func(), err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for l, h := range r.from {
+		if now.Sub(h.began) >= time.Hour {
+			delete(r.from, l)
+		}
+	}
+	h, known := r.from[login]
+	switch {
+	case h.tries >= MaxRouteTries:
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTries, ago(time.Hour-now.Sub(h.began))))
+	case r.now >= maxRoutesAtOnce || !known && len(r.from) >= maxRouteTriers:
+		return nil, mail.Fail(mail.Limit, "too many route tests are running; try again in a minute")
+	case !known:
+		h.began = now
+	}
+	h.tries++
+	r.now++
+	if r.from == nil {
+		r.from = map[mail.Login]routeHour{}
+	}
+	r.from[login] = h
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.now--
+	}, nil
+}

@@ -1,0 +1,143 @@
+package diagnose
+
+import (
+	"context"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/filtering"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// StatusHandler reports this node's health and totals.
+type StatusHandler struct {
+	Node          Node
+	Name          string // this node's name
+	Version       string
+	NotReady      func() []string
+	Warnings      func() []string
+	Confined      func() *wire.Confinement // may be nil
+	Encryption    func() *wire.Encryption  // may be nil
+	Leader        func() string
+	Started       time.Time
+	TokenWarnings func() []string
+
+	Rulebook *filtering.RuleHandler
+	Settings *accounts.SettingsHandler
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *StatusHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.Needs(endpoint.IfCan, endpoint.Operation("GET", "/status", "status", "status", "Get the node's health and totals", endpoint.ScopeRead)), h.status)
+}
+
+func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
+	out := wire.Status{Node: h.Name, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
+	out.Ready = len(out.Reasons) == 0
+	if h.Encryption != nil {
+		out.Encryption = h.Encryption()
+	}
+	if h.Confined != nil {
+		out.Confinement = h.Confined()
+	}
+	if err := endpoint.LagOf(ctx); err != nil {
+		out.Warnings = append(out.Warnings, "this node's data may be stale: "+err.Error())
+	}
+	now := h.Node.Now()
+	rules, err := h.Node.Spool().Suspensions()
+	if err != nil {
+		return nil, err
+	}
+	for q := range queues.AllQueues(h.Node.Spool(), "", &err) {
+		if q.Messages == 0 || q.Name.IsQuarantine() {
+			continue
+		}
+		out.Queues++
+		out.Messages += q.Messages
+		out.Bytes += q.Bytes
+		if q.Name.IsMailbox() {
+			out.Mailboxes++
+			out.MailboxMessages += q.Messages
+			out.MailboxBytes += q.Bytes
+		}
+		if q.Failing {
+			out.Failing++
+		}
+		if q.Claim != nil && q.Claim.Until > now {
+			out.Active++
+		}
+		if q.Hold != nil {
+			out.Held++
+		}
+		held, herr := h.heldIn(&q, rules, now)
+		if herr != nil {
+			return nil, herr
+		}
+		out.HeldMessages += held
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	err = nil
+	for range h.Node.Spool().Troubles(&err) {
+		out.Refused++
+	}
+	if err != nil {
+		return nil, err
+	}
+	sweep, err := h.Node.Spool().LastSweep()
+	if err != nil {
+		return nil, err
+	}
+	out.Sweep = sweep.Std()
+	dormant, err := h.Settings.DormantListWarnings()
+	if endpoint.Passable(err) != nil {
+		return nil, err
+	}
+	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
+	err = h.addRules(&out)
+	return &endpoint.Response[wire.Status]{Body: out}, err
+}
+
+// addRules warns of mail that nobody will deliver unless somebody sees to it.
+func (h *StatusHandler) addRules(out *wire.Status) error {
+	all, damaged, err := h.Rulebook.AllRules("")
+	if out.Rules = all; damaged != nil {
+		out.Warnings = append(out.Warnings, damaged.Error())
+	}
+	for i := range all {
+		if all[i].Forgotten() {
+			found, advice := filtering.Forgotten(&all[i])
+			out.Warnings = append(out.Warnings, found+": "+advice)
+		}
+	}
+	return err
+}
+
+// heldIn counts the messages of a queue that are held, as a list of them would.
+func (h *StatusHandler) heldIn(q *spool.Queue, rules queues.Suspensions, now mail.Time) (int64, error) {
+	switch {
+	case !q.Name.Pushed():
+		return 0, nil
+	case queues.InForce(q.Hold, now) || rules.Of(q.Name, now) != nil:
+		return q.Messages, nil
+	case q.Held == 0:
+		return 0, nil
+	}
+	// Some of these holds may be over; then the row has not heard of it yet.
+	var err error
+	held := int64(0)
+	for a := range queues.AgesOf(queues.Arrivals(h.Node.Spool(), q.Name, true, false, &err), now) {
+		held = a.Held
+	}
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	return held, err
+}

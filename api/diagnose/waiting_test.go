@@ -1,0 +1,22 @@
+package diagnose
+
+import (
+	"context"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+)
+
+// whyOf matches error text, so it must stay in step with the wording of host.Plain.
+func TestWhyOfRecognizesTimeouts(t *testing.T) {
+	for _, err := range []error{os.ErrDeadlineExceeded, context.DeadlineExceeded, syscall.ETIMEDOUT, &net.DNSError{IsTimeout: true}} {
+		text := host.Plain(&net.OpError{Op: "dial", Net: "tcp", Err: err}).Error()
+		if got := whyOf(text, true); got != wire.WaitsTimeout {
+			t.Errorf("whyOf(%q) = %q, want %q", text, got, wire.WaitsTimeout)
+		}
+	}
+}

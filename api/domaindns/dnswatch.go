@@ -1,0 +1,220 @@
+package domaindns
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// DNSWatch is who looks after the DNS of customers' domains.
+type DNSWatch interface {
+	// Off says why no domain is watched; empty: they are.
+	Off() string
+	// Trouble says why nothing can be said of any domain just now; empty: it can.
+	Trouble(context.Context) string
+	// Look asks DNS now. mail.Unavailable: there is such trouble.
+	Look(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
+	Rules() findings.Rules
+	Rows() findings.Reader
+	Decide(context.Context, findings.Decide) error
+	// RemoveDomain is that of Node, and the domain's owner will hear of it.
+	RemoveDomain(context.Context, directory.RemoveDomain) error
+}
+
+// WatchHandler serves the results of periodic DNS monitoring.
+type WatchHandler struct {
+	Node         Node
+	DNS          DNSWatch // may be nil
+	ProbeTimeout func() time.Duration
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *WatchHandler) Register(a huma.API) {
+	const tag = "domains"
+	endpoint.Register(a, endpoint.Operation("GET", "/dns", tag, "get-dns-status", "Get the DNS monitoring status, including whether notifications are on hold", endpoint.ScopeRead), h.dnsStatus)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/dns/domains", tag, "list-dns", "List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", endpoint.ScopeRead)), h.listDNS)
+	endpoint.Register(a, endpoint.Operation("POST", "/dns/actions", tag, "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", endpoint.ScopeAdmin), h.decideDNS)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", endpoint.ScopeRead)), h.getDNS)
+}
+
+// DNSOff says why no domain is watched; empty: they are.
+func DNSOff(watch DNSWatch) string {
+	if watch == nil {
+		return "not available on this server"
+	}
+	return watch.Off()
+}
+
+func (h *WatchHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DNSStatus], error) {
+	if off := DNSOff(h.DNS); off != "" {
+		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: off}}, nil
+	}
+	all, err := h.DNS.Rows().Survey(h.Node.Now(), h.DNS.Rules(), 0)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+	defer cancel()
+	r, in := all.Round, func(state findings.State) int64 { return int64(all.States[state]) }
+	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.Trouble(ctx),
+		Domains: int64(r.Domains), Looked: int64(r.Looked), Began: r.Began.Std(), Done: r.Done, Ended: r.Ended.Std(),
+		Wrong: in(findings.StateWrong), Doubted: in(findings.StateDoubted), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
+		Waiting: int64(all.Waiting), Leaving: int64(all.Leaving), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
+}
+
+func (h *WatchHandler) listDNS(ctx context.Context, in *struct {
+	endpoint.Page
+	Account string `query:"account" doc:"filter by account"`
+	State   string `query:"state" enum:"wrong,doubted,unknown,removed" doc:"filter by state; doubted means unconfirmed"`
+}) (_ *huma.StreamResponse, err error) {
+	var login mail.Login
+	c := endpoint.CallerOf(ctx)
+	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
+		if login, err = endpoint.LoginOf(account); err != nil {
+			return nil, err
+		}
+		if !c.Sees(login) {
+			return nil, c.NotHis()
+		}
+		if _, err := endpoint.AccountOf(h.Node.Directory(), account); err != nil {
+			return nil, err
+		}
+	}
+	if DNSOff(h.DNS) != "" { // what is left of a watch that has ended is true no more
+		return h.Streams.Stream(func(func(any) error) error { return nil }), nil
+	}
+	rd := h.DNS.Rows()
+	glance, err := rd.Glance(h.Node.Now(), h.DNS.Rules())
+	if err != nil {
+		return nil, err
+	}
+	afterLogin, afterDomain, _ := strings.Cut(in.After, "/")
+	seq := func(errp *error) iter.Seq[findings.Watch] {
+		return onlyState(in.State, endpoint.Pages(endpoint.PageRows, func(after *findings.Watch, err *error) iter.Seq[findings.Watch] {
+			if after == nil {
+				return rd.Watches(login, findings.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
+			}
+			return rd.Watches(login, after.Key(), err)
+		}, errp))
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(w findings.Watch) any { return watchOut(glance, &w) }), nil
+}
+
+// onlyState leaves out the rows of other states; without one, those that are right.
+func onlyState(wanted string, all iter.Seq[findings.Watch]) iter.Seq[findings.Watch] {
+	return func(yield func(findings.Watch) bool) {
+		for w := range all {
+			state, _ := w.State()
+			if (string(state) == wanted || wanted == "" && state != findings.StateRight) && !yield(w) {
+				return
+			}
+		}
+	}
+}
+
+func (h *WatchHandler) getDNS(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	DNS bool `query:"dns" default:"true" doc:"look up the current DNS records"`
+}) (*endpoint.Response[wire.DNSDomain], error) {
+	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	acct, err := endpoint.AccountOf(h.Node.Directory(), string(d.Login))
+	if err != nil {
+		return nil, err
+	}
+	if DNSOff(h.DNS) != "" || acct.Inactive != "" {
+		return &endpoint.Response[wire.DNSDomain]{Body: wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
+	}
+	rd := h.DNS.Rows()
+	glance, err := rd.Glance(h.Node.Now(), h.DNS.Rules())
+	if err != nil {
+		return nil, err
+	}
+	w, err := rd.Watch(findings.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
+	}
+	w.Removed = 0 // if it was, it has been added again
+	out := watchOut(glance, &w)
+	if in.DNS {
+		ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+		defer cancel()
+		live, err := h.DNS.Look(ctx, acct, d)
+		if err != nil && mail.KindOf(err) != mail.Unavailable {
+			return nil, err
+		}
+		out.Live = findingsOut(live)
+	}
+	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
+}
+
+func (h *WatchHandler) decideDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
+	if off := DNSOff(h.DNS); off != "" {
+		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+off)
+	}
+	return nil, h.DNS.Decide(ctx, findings.Decide{Deed: findings.Deed(in.Body.Action), By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason})
+}
+
+func watchOut(glance *findings.Survey, w *findings.Watch) wire.DNSDomain {
+	state, since := w.State()
+	faults := w.Wrong
+	if state == findings.StateDoubted {
+		faults = w.Doubt
+	}
+	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Fate(w))}
+	if len(w.Told) > 0 {
+		out.Told, out.Reminded = w.ToldAt.Std(), w.Reminded
+	}
+	return out
+}
+
+func findingsOut(all findings.Findings) []wire.DNSRecord {
+	out := []wire.DNSRecord{}
+	for _, f := range all {
+		state := findings.StateRight
+		if f.Verdict.Wrong() {
+			state = findings.StateWrong
+		} else if f.Verdict.Unknown() {
+			state = findings.StateUnknown
+		}
+		out = append(out, wire.DNSRecord{Topic: string(f.Topic), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
+			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Wanted...)})
+	}
+	return out
+}
+
+// verdictWords are for the provider's people. Letters and customers' pages have their own.
+var verdictWords = map[findings.Verdict]string{
+	findings.Unanswered: "the DNS lookup was inconclusive",
+	findings.Disputed:   "the resolvers disagree",
+	findings.Gone:       "the domain does not exist in DNS",
+	findings.NoMX:       "there is no MX record",
+	findings.NullMX:     "the domain has a null MX record and accepts no mail",
+	findings.Elsewhere:  "the MX records point to other servers",
+	findings.NoDot:      "an MX hostname has no trailing dot, so the domain was appended to it",
+	findings.Numeric:    "an MX record contains an IP address instead of a hostname",
+	findings.Rival:      "another server's MX preference value is equal to or lower than ours",
+	findings.Alias:      "the MX records point to our servers under other hostnames",
+	findings.Few:        "one of our MX hosts is missing",
+	findings.Bypass:     "a hostname that spammers commonly try bypasses the filter",
+	findings.NoSPF:      "there is no SPF record",
+	findings.BrokenSPF:  "the SPF record is invalid",
+	findings.ClosedSPF:  "the SPF record does not authorize our servers",
+	findings.NoKey:      "the record for the active DKIM key is missing",
+	findings.AnotherKey: "the record does not match the active DKIM key",
+}

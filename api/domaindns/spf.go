@@ -1,0 +1,104 @@
+package domaindns
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Register adds the handler's endpoints to the API.
+func (h *CheckHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/spf", "relay", "get-spf", "Get a domain's SPF record, its DNS lookup count and the recommended record", endpoint.ScopeRead)), h.getSPF)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/check", "domains", "check-domain", "Check a domain's MX records and where its mail is delivered", endpoint.ScopeRead)), h.checkDomain)
+}
+
+func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.SPF], error) {
+	domain, err := endpoint.DomainNameOf(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	addrs, missing, open, err := h.Addresses.WorldSources(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+	defer cancel()
+	out := h.SPFOf(ctx, domain, addrs)
+	out.Missing = append(append(out.Missing, missing...), open...)
+	return &endpoint.Response[wire.SPF]{Body: out}, nil
+}
+
+// SPFOf looks at the record of a domain, whose mail leaves from these addresses.
+func (h *CheckHandler) SPFOf(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
+	live := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
+	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, live.Records...), Problems: append([]string{}, live.Problems...), Unknown: live.Unknown,
+		Lookups: live.Lookups, Voids: live.Voids, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
+	for _, t := range live.Terms {
+		out.Terms = append(out.Terms, wire.SPFTerm(t))
+	}
+	judged := dnsrecords.Allows(ctx, h.Host.DNS, domain, addrs)
+	for _, v := range judged {
+		out.Sources = append(out.Sources, wire.SPFAddress{Address: v.Addr.String(), Result: string(v.Result)})
+	}
+	outside, sure := dnsrecords.Missing(judged)
+	if len(live.Problems) > 0 { // nobody passes, whatever it names
+		outside = addrs
+	}
+	_, include := h.Relay.SPF()
+	strict, loose := live.Wanted(outside, string(include))
+	out.Strict, out.Loose = txtOut(dnsrecords.Record{Name: string(domain), Text: strict}), txtOut(dnsrecords.Record{Name: string(domain), Text: loose})
+	out.Advised = txtOut(dnsrecords.Record{Name: string(domain), Text: live.Advised(outside, string(include))})
+	switch {
+	case live.Unknown != "" || !sure:
+		out.Verdict = wire.Warn
+	case len(live.Problems) > 0 || len(outside) > 0:
+		out.Verdict = wire.Bad
+	}
+	return out
+}
+
+func txtOut(r dnsrecords.Record) wire.TXTRecord {
+	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
+}
+
+// checkSPF says whether a domain of a customer who sends by this server has a record that lets it.
+func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d *directory.Domain) (c wire.Check, ok bool) {
+	if watched, _ := h.Relay.SPF(); !watched || !h.sendsMail(acct.Login) {
+		return c, false
+	}
+	addrs, _, _, err := h.Addresses.WorldSources(ctx)
+	if err != nil || len(addrs) == 0 { // nobody can say from where his mail leaves
+		return c, false
+	}
+	spf := h.SPFOf(ctx, d.Name, addrs)
+	c = wire.Check{Name: "spf", Verdict: spf.Verdict, Found: fmt.Sprintf("the SPF record of %s authorizes this server", d.Name)}
+	switch {
+	case spf.Verdict == wire.OK:
+		return c, true
+	case spf.Unknown != "":
+		c.Found = spf.Unknown
+	case len(spf.Problems) > 0:
+		c.Found = spf.Problems[0]
+	default:
+		c.Found = fmt.Sprintf("the SPF record of %s does not authorize this server, so receivers may reject the domain's mail", d.Name)
+	}
+	c.Verdict, c.Advice = wire.Warn, fmt.Sprintf("for details: bsmtpd spf check %s", d.Name)
+	return c, true
+}
+
+// sendsMail reports whether a customer has a server that sends to the world.
+func (h *CheckHandler) sendsMail(login mail.Login) bool {
+	var err error
+	for range h.Node.Relay().Servers(login, &err) {
+		return true
+	}
+	return false
+}

@@ -1,0 +1,19 @@
+package endpoint
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/mail"
+)
+
+func TestConflictDetectionIsBounded(t *testing.T) {
+	c := conflicts{limit: 1, Keys: map[string]firstUse{}}
+	if err := c.Add(1, Assignment{Key: "a"}, Assignment{Key: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	err := c.Add(2, Assignment{Key: "b"})
+	if mail.KindOf(err) != mail.Limit || !strings.Contains(err.Error(), "nothing was imported") {
+		t.Fatalf("got %v, want a limit error", err)
+	}
+}

@@ -1,0 +1,111 @@
+package endpoint
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+const ScopeMeta = "scope"
+
+// Operation describes one operation.
+func Operation(method, path, tag, id, summary string, scope Scope) huma.Operation {
+	return huma.Operation{
+		OperationID: id, Method: method, Path: wire.Prefix + path, Summary: summary, Tags: []string{tag},
+		Metadata: map[string]any{ScopeMeta: scope},
+		Security: []map[string][]string{{"bearer": {string(scope)}}},
+	}
+}
+
+// Register adds one call whose failures are told as wire.Problem.
+func Register[I, O any](a huma.API, op huma.Operation, f func(context.Context, *I) (*O, error)) {
+	staleDoc(&op)
+	op.Responses = map[string]*huma.Response{"default": {
+		Description: "Problem",
+		Content:     map[string]*huma.MediaType{"application/problem+json": {Schema: a.OpenAPI().Components.Schemas.Schema(problemType, true, "Problem")}},
+	}}
+	huma.Register(a, op, func(ctx context.Context, in *I) (*O, error) {
+		if op.Method != http.MethodGet {
+			if err := reauthorize(ctx); err != nil {
+				return nil, &failure{*ProblemOf(err)}
+			}
+		}
+		out, err := f(ctx, in)
+		if err != nil {
+			return nil, &failure{*ProblemOf(err)}
+		}
+		return out, nil
+	})
+}
+
+// failure is a wire.Problem as an error of huma.
+type failure struct{ wire.Problem }
+
+var (
+	_ huma.StatusError       = (*failure)(nil)
+	_ huma.ContentTypeFilter = (*failure)(nil)
+)
+
+func (f *failure) Error() string             { return f.Detail }
+func (f *failure) GetStatus() int            { return f.Status }
+func (f *failure) ContentType(string) string { return "application/problem+json" }
+
+// ProblemOf tells an error.
+func ProblemOf(err error) *wire.Problem {
+	kind := mail.KindOf(err)
+	switch {
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		kind = mail.Unavailable
+	}
+	status := wire.StatusOf(kind)
+	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: err.Error()}
+	var wrong *wire.WrongLogIn
+	if errors.As(err, &wrong) {
+		p.Tries = &wrong.Tries
+	}
+	return p
+}
+
+// AsProblem gives the errors that huma makes itself the same form.
+func AsProblem(_ huma.Context, _ string, v any) (any, error) {
+	e, ok := v.(*huma.ErrorModel)
+	if !ok {
+		return v, nil
+	}
+	p := &wire.Problem{Title: e.Title, Status: e.Status, Kind: wire.KindOf(e.Status).String(), Detail: e.Detail}
+	for _, d := range e.Errors {
+		text := d.Message
+		if d.Location != "" {
+			text = d.Location + ": " + text
+		}
+		p.Errors = append(p.Errors, text)
+	}
+	if len(p.Errors) > 0 {
+		p.Detail += ": " + strings.Join(p.Errors, "; ")
+	}
+	if e.Status == http.StatusUnsupportedMediaType { // curl -d calls everything a form
+		p.Detail += "; send it with the header Content-Type: application/json"
+	}
+	return p, nil
+}
+
+// WriteProblem answers outside of huma.
+func WriteProblem(w http.ResponseWriter, status int, kind mail.Kind, text string) {
+	SendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: text})
+}
+
+func SendProblem(w http.ResponseWriter, p wire.Problem) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.WriteHeader(p.Status)
+	json.NewEncoder(w).Encode(p)
+}
+
+// Invalid makes the error for a request that can never succeed.
+func Invalid(err error) error { return &mail.Error{Kind: mail.Invalid, Err: err} }

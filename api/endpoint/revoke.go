@@ -1,0 +1,91 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// reauthorizeInterval is how often the caller of a running request is authorized again.
+const reauthorizeInterval = 5 * time.Second
+
+// errAccessRevoked is the cancellation cause of a request whose caller has lost access.
+var errAccessRevoked = errors.New("the token or session for this request was revoked or no longer has permission")
+
+// revoked returns a mail.Denied error if a request was canceled because its caller has lost access.
+func revoked(ctx context.Context) error {
+	if errors.Is(context.Cause(ctx), errAccessRevoked) {
+		return &mail.Error{Kind: mail.Denied, Err: errAccessRevoked}
+	}
+	return nil
+}
+
+// ServeUntilRevoked serves a request, and cancels it and cuts its response off when lost reports true.
+func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request, lost func(context.Context) bool) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	done := make(chan struct{})
+	watch := time.AfterFunc(reauthorizeInterval, func() { // most requests end before this starts
+		defer close(done)
+		for !lost(ctx) {
+			if host.Sleep(ctx, reauthorizeInterval) != nil {
+				return
+			}
+		}
+		cancel(errAccessRevoked)
+	})
+	defer func() {
+		if cancel(nil); !watch.Stop() {
+			<-done
+		}
+	}()
+	out := &revocableWriter{ResponseWriter: w, ctx: ctx, lost: lost}
+	next.ServeHTTP(out, r.WithContext(context.WithValue(ctx, revocableKey{}, out)))
+	if out.cut {
+		panic(http.ErrAbortHandler) // the client must not take the response for complete
+	}
+}
+
+type revocableKey struct{}
+
+// reauthorize returns a mail.Denied error if the caller has lost access since the request began. It is called when the
+// request body has arrived, because a client can delay the body until after its credential was revoked.
+func reauthorize(ctx context.Context) error {
+	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok && w.lost(ctx) {
+		return &mail.Error{Kind: mail.Denied, Err: errAccessRevoked}
+	}
+	return nil
+}
+
+// revocableWriter fails the writes of a response whose caller has lost access. The first write always passes, so that
+// a request that revokes its own credential still gets its result.
+type revocableWriter struct {
+	http.ResponseWriter
+	ctx    context.Context
+	lost   func(context.Context) bool
+	begun  bool
+	cut    bool // a write has failed
+	exempt bool // see endsItself
+}
+
+func (w *revocableWriter) Write(b []byte) (int, error) {
+	if err := revoked(w.ctx); err != nil && w.begun && !w.exempt {
+		w.cut = true
+		return 0, err
+	}
+	w.begun = true
+	return w.ResponseWriter.Write(b)
+}
+
+// Unwrap lets http.ResponseController reach the connection.
+func (w *revocableWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// endsItself exempts a response from being cut off. Its handler calls revoked and reports the error in the body.
+func endsItself(ctx context.Context) {
+	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok {
+		w.exempt = true
+	}
+}

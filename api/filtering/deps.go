@@ -1,0 +1,21 @@
+// Package filtering serves the API for allow and block lists (ListHandler), operator rules (RuleHandler), and filter
+// tests and training (SampleHandler).
+package filtering
+
+import (
+	"context"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/lists"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	PutLists(context.Context, lists.Put) ([]lists.Done, error)
+	Spool() spool.Reader
+	Lists() lists.Reader
+	Directory() directory.Reader
+	Now() mail.Time // what times in rows are compared with
+}

@@ -1,0 +1,284 @@
+package filtering
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/lists"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+)
+
+// ListHandler serves allow lists and block lists.
+type ListHandler struct {
+	Node Node
+	Log  *slog.Logger
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *ListHandler) Register(a huma.API) {
+	const tag = "lists"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
+		"The allowlist does not bypass attachment, macro or virus checks", endpoint.ScopeRead)), h.listEntries)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/lists", tag, "put-entry", "Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
+		"to allow file types, see set-domain-filter", endpoint.ScopeAdmin)), h.putEntry)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("DELETE", "/lists", tag, "remove-entry", "Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
+	imp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, imp), h.importEntries)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
+}
+
+// ListOwner says whose entries are meant.
+type ListOwner struct {
+	Account string `query:"account" doc:"account that owns the entries; if empty, the provider, or the caller's own account if it has one"`
+	Domain  string `query:"domain" doc:"only entries that apply to this customer domain"`
+}
+
+// ListQuery chooses entries.
+type ListQuery struct {
+	ListOwner
+	All  bool   `query:"all" doc:"include the entries of all accounts"`
+	List string `query:"list" enum:"block,allow" doc:"filter by list; both if empty"`
+	Whom string `query:"whom" doc:"only entries that match this sender, domain, client or network"`
+}
+
+// listKey says whose an entry is, and keeps a caller with an account to his own. A domain's entry
+// may be older than the domain's way to another account.
+func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom lists.Whom) (lists.Key, error) {
+	k := lists.Key{Account: c.Account, Whom: whom}
+	if account != "" {
+		login, err := endpoint.LoginOf(account)
+		if err != nil {
+			return k, err
+		}
+		if !c.Sees(login) {
+			return k, c.NotHis()
+		}
+		k.Account = login
+	}
+	if domain == "" {
+		return k, nil
+	}
+	var err error
+	if k.Domain, err = endpoint.DomainNameOf(domain); err != nil {
+		return k, err
+	}
+	if k.Account != "" {
+		if e, err := h.Node.Lists().Entry(k); e != nil && err == nil {
+			return k, nil
+		}
+	}
+	d, err := endpoint.DomainOf(h.Node.Directory(), domain)
+	if c.Account != "" && (err != nil || d.Login != c.Account) {
+		return k, c.NotHis()
+	}
+	if err == nil && k.Account == "" {
+		k.Account = d.Login
+	}
+	return k, err
+}
+
+func (h *ListHandler) listEntries(ctx context.Context, in *struct {
+	ListQuery
+	Limit int `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+}) (*huma.StreamResponse, error) {
+	seq, err := h.entries(endpoint.CallerOf(ctx), &in.ListQuery)
+	if err != nil {
+		return nil, err
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(e lists.Entry) any { return entryOut(&e) }), nil
+}
+
+// entries gives those in force that were asked for.
+func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *error) iter.Seq[lists.Entry], error) {
+	var whom lists.Whom
+	if in.Whom != "" {
+		var err error
+		if whom, err = endpoint.WhomOf(in.Whom); err != nil {
+			return nil, err
+		}
+	}
+	k, err := h.listKey(c, in.Account, in.Domain, "")
+	if err != nil {
+		return nil, err
+	}
+	if in.Account != "" {
+		acct, err := h.Node.Directory().Account(k.Account)
+		if _, err := endpoint.Found(acct, err, "account", k.Account); err != nil {
+			return nil, err
+		}
+	}
+	now := h.Node.Now()
+	return func(errp *error) iter.Seq[lists.Entry] {
+		all := endpoint.Pages(endpoint.PageRows, func(last *lists.Entry, err *error) iter.Seq[lists.Entry] {
+			after := lists.Key{}
+			if last != nil {
+				after = last.Key()
+			}
+			if in.All && k.Account == "" {
+				return h.Node.Lists().All(after, err)
+			}
+			return h.Node.Lists().Entries(k.Account, after, err)
+		}, errp)
+		return func(yield func(lists.Entry) bool) {
+			for e := range all {
+				if k.Domain != "" && e.Domain != k.Domain || in.List != "" && in.List != e.Verb() || whom != "" && !e.Whom.Covers(whom) || !e.InForce(now) {
+					continue
+				}
+				if !yield(e) {
+					return
+				}
+			}
+		}
+	}, nil
+}
+
+func entryOut(e *lists.Entry) *wire.ListEntry {
+	if e.Whom == "" {
+		return nil
+	}
+	return &wire.ListEntry{Whom: string(e.Whom), List: e.Verb(), Account: e.Account, Domain: e.Domain, Final: e.Final, Reason: e.Reason,
+		Until: e.Until.Std(), By: e.By, At: e.At.Std()}
+}
+
+func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPut }) (*endpoint.Response[wire.ListDone], error) {
+	b, c := &in.Body, endpoint.CallerOf(ctx)
+	whom, err := endpoint.WhomOf(b.Whom)
+	if err != nil {
+		return nil, err
+	}
+	k, err := h.listKey(c, string(b.Account), string(b.Domain), whom)
+	if err != nil {
+		return nil, err
+	}
+	if err := endpoint.CheckUntil(b.Until); err != nil {
+		return nil, err
+	}
+	e := lists.Entry{Account: k.Account, Domain: k.Domain, Whom: whom, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
+	if !b.Sure {
+		if err := h.surprise(c, &e); err != nil {
+			return nil, err
+		}
+	}
+	if b.DryRun {
+		old, err := h.Node.Lists().Entry(k)
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+		return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryOut(&e), Was: entryOut(cmp.Or(old, &lists.Entry{}))}}, nil
+	}
+	return h.putLists(ctx, lists.Item{Entry: e})
+}
+
+func (h *ListHandler) putLists(ctx context.Context, it lists.Item) (*endpoint.Response[wire.ListDone], error) {
+	done, err := h.Node.PutLists(ctx, lists.Put{Items: []lists.Item{it}, By: endpoint.CallerOf(ctx).Name})
+	if err == nil && len(done) != 1 {
+		err = fmt.Errorf("the node returned %d results for one entry", len(done))
+	}
+	if err == nil {
+		err = done[0].Err()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryOut(&done[0].Entry), Was: entryOut(&done[0].Was)}}, nil
+}
+
+// surprise refuses what whoever says it may not mean: to block a customer of the provider's, or
+// half the world.
+func (h *ListHandler) surprise(c endpoint.Caller, e *lists.Entry) error {
+	sure := func(why string) error {
+		return mail.Fail(mail.Conflict, why+"; confirm that this is intended (--force)")
+	}
+	if why := e.Whom.Wide(); why != "" {
+		return sure(why)
+	}
+	if e.Allow {
+		return nil
+	}
+	dir := h.Node.Directory()
+	if n, ok := e.Whom.Network(); ok {
+		login, a, err := dir.InNetwork(n)
+		if err != nil || login == "" || !c.Sees(login) { // what others have is not told
+			return err
+		}
+		return sure(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
+	}
+	name := mail.Domain(e.Whom[strings.LastIndexByte(string(e.Whom), '@')+1:])
+	for _, own := range dir.Provider {
+		if own == name && c.Account == "" {
+			return sure(fmt.Sprintf("%s is the provider's own domain", name))
+		}
+	}
+	d, err := dir.Domain(name)
+	if err != nil || d == nil || !c.Sees(d.Login) {
+		return nil
+	}
+	return sure(fmt.Sprintf("%s is a domain of customer %s", name, d.Login))
+}
+
+func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
+	ListOwner
+	Whom   string `query:"whom" required:"true"`
+	List   string `query:"list" enum:"block,allow" doc:"remove the entry only if it is on this list; either list if empty"`
+	Reason string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
+}) (*endpoint.Response[wire.ListDone], error) {
+	whom, err := endpoint.WhomOf(in.Whom)
+	if err != nil {
+		return nil, err
+	}
+	k, err := h.listKey(endpoint.CallerOf(ctx), in.Account, in.Domain, whom)
+	if err != nil {
+		return nil, err
+	}
+	e, err := h.Node.Lists().Entry(k)
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	if e != nil && in.List != "" && in.List != e.Verb() {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Verb()))
+	}
+	return h.putLists(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Whom: whom, Reason: in.Reason}})
+}
+
+func (h *ListHandler) exportEntries(ctx context.Context, in *ListQuery) (*huma.StreamResponse, error) {
+	seq, err := h.entries(endpoint.CallerOf(ctx), in)
+	if err != nil {
+		return nil, err
+	}
+	return &huma.StreamResponse{Body: func(hctx huma.Context) {
+		_, w := humago.Unwrap(hctx)
+		hctx.SetHeader("Content-Type", "text/csv; charset=utf-8")
+		out := h.Streams.NewLines(w)
+		table := textfile.NewWriter(out.Buf)
+		table.Write(lists.Columns())
+		var err error
+		for e := range seq(&err) {
+			if table.Write(e.Cells()) != nil {
+				break
+			}
+		}
+		if mail.KindOf(err) == mail.Broken {
+			h.Log.Error("list export skipped a corrupt record", "error", err)
+			err = nil
+		}
+		if err = cmp.Or(err, table.Flush()); err != nil {
+			h.Log.Error("list export interrupted", "error", err)
+			panic(http.ErrAbortHandler) // nobody may take it for whole
+		}
+		out.Flush()
+	}}, nil
+}

@@ -1,0 +1,227 @@
+package filtering
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Rules has the operators' rules; cluster.Node does.
+type Rules interface {
+	Rulebook() rulebook.Reader
+	AddRule(context.Context, rulebook.Add) (rulebook.Rule, error)
+	ExtendRule(context.Context, rulebook.Extend) (rulebook.Rule, error)
+	RemoveRule(context.Context, rulebook.Remove) (rulebook.Rule, error)
+}
+
+// RuleHandler serves operator rules.
+type RuleHandler struct {
+	Node    Node
+	Rules   Rules // may be nil
+	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *RuleHandler) Register(a huma.API) {
+	const tag = "rules"
+	endpoint.Register(a, endpoint.Operation("GET", "/rules", tag, "list-rules", "List active operator rules, and ended rules that still have mail on hold", endpoint.ScopeRead), h.listRules)
+	endpoint.Register(a, endpoint.Operation("POST", "/rules", tag, "add-rule", "Add a rule; hold and suspend rules also apply to mail that is already queued", endpoint.ScopeAdmin), h.addRule)
+	endpoint.Register(a, endpoint.Operation("POST", "/rules/trials", tag, "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", endpoint.ScopeAdmin), h.tryRule)
+	endpoint.Register(a, endpoint.Operation("GET", "/rules/{rule}", tag, "get-rule", "Get a rule and its statistics", endpoint.ScopeRead), h.getRule)
+	endpoint.Register(a, endpoint.Operation("PATCH", "/rules/{rule}", tag, "extend-rule", "Change a rule's expiration time", endpoint.ScopeAdmin), h.extendRule)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule; suspended mail resumes delivery, and held mail stays on hold until released", endpoint.ScopeAdmin), h.removeRule)
+}
+
+// RulePath names one.
+type RulePath struct {
+	Rule uint64 `path:"rule" doc:"rule number"`
+}
+
+var errNoRules = mail.Fail(mail.NotFound, "rules are not available on this server")
+
+// AllRules gives them with what they keep: in one queue, or with "" in all. One that is damaged is left out.
+func (h *RuleHandler) AllRules(in spool.QueueName) (out []wire.Rule, damaged, err error) {
+	out = []wire.Rule{}
+	if h.Rules == nil {
+		return out, nil, nil
+	}
+	rows := h.Rules.Rulebook()
+	all, damaged, err := rows.Rules()
+	held := map[rulebook.ID]int64{}
+	if slices.ContainsFunc(all, func(r rulebook.Rule) bool { return r.Terms.Action.Keeps() }) {
+		for id := range rows.Kept(in, &err) {
+			held[id]++
+		}
+	}
+	for i := range all {
+		t, terr := rows.Tally(all[i].ID)
+		one := h.ruleOut(&all[i])
+		one.Matched, one.PutOff, one.LastMatch, one.Held = t.Matched, t.PutOff, t.Last.Std(), held[all[i].ID]
+		if err = cmp.Or(err, terr); !one.Ended || one.Held > 0 { // else the leader is about to drop it
+			out = append(out, one)
+		}
+	}
+	return out, damaged, err
+}
+
+func (h *RuleHandler) ruleOut(r *rulebook.Rule) wire.Rule {
+	t, c := &r.Terms, &r.Terms.When
+	return wire.Rule{ID: uint64(r.ID), Does: t.Does(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.InForce(h.Node.Now()),
+		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Way), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
+			Sender: c.Sender, Client: c.Client, Helo: c.Helo, Subject: c.Subject, Reply: t.Reply, Permanent: t.Permanent, Rate: t.RateText()}}
+}
+
+func (h *RuleHandler) listRules(_ context.Context, in *struct {
+	Queue string `query:"queue" doc:"only rules that hold or suspend mail in this queue; held then counts only this queue"`
+}) (*endpoint.Response[[]wire.Rule], error) {
+	all, _, err := h.AllRules(spool.QueueName(strings.ToLower(in.Queue)))
+	if in.Queue != "" {
+		all = slices.DeleteFunc(all, func(r wire.Rule) bool { return r.Held == 0 })
+	}
+	return &endpoint.Response[[]wire.Rule]{Body: all}, err
+}
+
+// oneRule is for a rule that the list would leave out, too. It does not say what the rule keeps.
+func (h *RuleHandler) oneRule(id uint64) (wire.Rule, error) {
+	if h.Rules == nil {
+		return wire.Rule{}, errNoRules
+	}
+	rows := h.Rules.Rulebook()
+	r, err := rows.Rule(rulebook.ID(id))
+	t, terr := rows.Tally(r.ID)
+	out := h.ruleOut(&r)
+	out.Matched, out.PutOff, out.LastMatch = t.Matched, t.PutOff, t.Last.Std()
+	return out, cmp.Or(err, terr)
+}
+
+// countHeld adds that, looking at so many messages; 0: at all.
+func (h *RuleHandler) countHeld(r *wire.Rule, most int) (err error) {
+	if !rulebook.Action(r.Action).Keeps() {
+		return nil
+	}
+	for id := range h.Rules.Rulebook().Search(&rulebook.Search{Most: most}, &err) {
+		if uint64(id) == r.ID {
+			r.Held++
+		}
+	}
+	return err
+}
+
+func (h *RuleHandler) getRule(_ context.Context, in *RulePath) (*endpoint.Response[wire.Rule], error) {
+	r, err := h.oneRule(in.Rule)
+	if err == nil {
+		err = h.countHeld(&r, 0)
+	}
+	return &endpoint.Response[wire.Rule]{Body: r}, err
+}
+
+// termsOf refuses what names an account that there is not: it would match nothing, without a word.
+func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Terms, err error) {
+	if h.Rules == nil {
+		return t, errNoRules
+	}
+	t = rulebook.Terms{Action: rulebook.Action(strings.ToLower(in.Action)), Reply: strings.TrimSpace(in.Reply), Permanent: in.Permanent,
+		When: rulebook.Conditions{Account: in.Account, Way: rulebook.Way(in.Way), Domain: in.Domain, Recipient: in.Recipient, Route: in.Route,
+			Sender: in.Sender, Client: in.Client, Helo: in.Helo, Subject: in.Subject}}
+	if in.Rate != "" {
+		if t.Rate, t.Period, err = rulebook.ParseRate(in.Rate); err != nil {
+			return t, err
+		}
+	}
+	if t, err = rulebook.Check(t, in.All); err != nil {
+		return t, err
+	}
+	for _, login := range []mail.Login{t.When.Account, spool.QueueName(t.When.Route).Login()} {
+		if login != "" && !strings.ContainsAny(string(login), "*?") {
+			if _, err := endpoint.AccountOf(h.Node.Directory(), string(login)); err != nil {
+				return t, err
+			}
+		}
+	}
+	_, err = rulebook.ParseLife(in.For)
+	return t, err
+}
+
+func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.Rule], error) {
+	terms, err := h.termsOf(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	life, _ := rulebook.ParseLife(in.Body.For) // termsOf has read it
+	r, err := h.Rules.AddRule(ctx, rulebook.Add{Terms: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Life: life})
+	return &endpoint.Response[wire.Rule]{Body: h.ruleOut(&r)}, err
+}
+
+func (h *RuleHandler) tryRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTrial], error) {
+	terms, err := h.termsOf(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	t, err := h.TryRule(ctx, terms)
+	out := wire.RuleTrial{Does: terms.Does(), About: terms.When.String(), Since: t.Since.Std(), Looked: t.Looked, Taken: t.Taken, Refused: t.Refused, PutOff: t.PutOff, Queued: t.Queued,
+		Examples: []wire.RuleExample{}, Unknown: append([]string{}, t.Unknown...)}
+	for _, e := range t.Examples {
+		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.For, e.Mail.By),
+			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
+	}
+	return &endpoint.Response[wire.RuleTrial]{Body: out}, err
+}
+
+func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
+	RulePath
+	Body wire.RuleLife
+}) (*endpoint.Response[wire.Rule], error) {
+	life, err := rulebook.ParseLife(in.Body.For)
+	if err != nil {
+		return nil, err
+	}
+	out, err := h.oneRule(in.Rule)
+	if err != nil {
+		return nil, err
+	}
+	r, err := h.Rules.ExtendRule(ctx, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Life: life})
+	if out.Until = r.Until.Std(); err == nil {
+		_ = h.countHeld(&out, 0) // it is done, whatever the count
+	}
+	return &endpoint.Response[wire.Rule]{Body: out}, err
+}
+
+// countedFirst is how many messages the end of a suspension waits to have counted.
+const countedFirst = 10_000
+
+// removeRule is the emergency stop: no count fails it, or keeps it waiting for long.
+func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
+	RulePath
+	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
+}) (*endpoint.Response[wire.Rule], error) {
+	out, err := h.oneRule(in.Rule)
+	if err != nil && !rulebook.Undecodable(err) {
+		return nil, err
+	}
+	suspends := out.Action == string(rulebook.Suspend)
+	if suspends { // first: its mail goes at once
+		_ = h.countHeld(&out, countedFirst)
+	}
+	r, err := h.Rules.RemoveRule(ctx, rulebook.Remove{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	out.ID, out.Until, out.Ended = in.Rule, r.Until.Std(), true
+	if err == nil && !suspends {
+		_ = h.countHeld(&out, 0)
+	}
+	return &endpoint.Response[wire.Rule]{Body: out}, err
+}
+
+// Forgotten says what is wrong with a rule that is Forgotten, and what to do.
+func Forgotten(r *wire.Rule) (found, advice string) {
+	return fmt.Sprintf("rule %d has ended but still holds %s", r.ID, endpoint.Plural(int(r.Held), "message")),
+		fmt.Sprintf("bsmtpd rule release %d, or bsmtpd queue remove --rule %[1]d", r.ID)
+}

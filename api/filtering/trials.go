@@ -1,0 +1,200 @@
+package filtering
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// Filter looks at messages that somebody shows it.
+type Filter interface {
+	// Try says what would become of a message. It leaves no trace.
+	Try(context.Context, policy.Inquiry, policy.Text) (policy.Trial, error)
+	// Teach lets all nodes know what somebody says of a message.
+	Teach(context.Context, policy.Lesson, policy.Text) error
+}
+
+// Limits of messages that are shown to the filter.
+const (
+	maxShown  = 64 << 20    // bytes of one
+	MaxShows  = 4           // that are in memory at a time
+	trialTime = time.Minute // for the look at one, as long as for real mail
+)
+
+// SampleHandler tests the filter and trains the classifier on sample messages.
+type SampleHandler struct {
+	Node         Node
+	Filter       Filter
+	MessageSlots chan struct{} // semaphore with capacity MaxShows
+
+	Search  *queues.Search
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *SampleHandler) Register(a huma.API) {
+	const tag = "filter"
+	try := endpoint.Operation("POST", "/filter/trials", tag, "try-filter",
+		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", endpoint.ScopeAdmin)
+	try.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"message/rfc822": {}, "application/mbox": {}}}
+	endpoint.Register(a, try, h.tryFilter)
+	teach := endpoint.Operation("POST", "/filter/lessons", tag, "teach-filter",
+		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	teach.RequestBody = try.RequestBody
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, teach), h.teachFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/messages/{id}/lesson", tag, "teach-message",
+		"Train the classifier on a queued, quarantined or removed message as spam or ham", endpoint.ScopeAdmin)), h.teachMessage)
+}
+
+// TrialQuery says how a message would come. What it leaves out is taken from the header.
+type TrialQuery struct {
+	To     string `query:"to" doc:"envelope recipient"`
+	Domain string `query:"domain" doc:"a customer domain, as an alternative to the to parameter; uses that domain's recipient from the headers, or else its postmaster"`
+	From   string `query:"from" doc:"envelope sender; <> for the null sender"`
+	Client string `query:"client" doc:"IP address of the SMTP client"`
+	Helo   string `query:"helo" maxLength:"255" doc:"HELO name of the SMTP client"`
+}
+
+func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
+	if out.Helo = q.Helo; strings.ContainsAny(q.Helo, "\r\n\x00") {
+		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
+	}
+	if q.To != "" {
+		if out.To, err = mail.ParseAddress(idn.Address(q.To)); err != nil {
+			return out, endpoint.Invalid(err)
+		}
+	}
+	if q.Domain != "" {
+		if q.To != "" {
+			return out, mail.Fail(mail.Invalid, "the parameters to and domain cannot be combined")
+		}
+		if out.Domain, err = endpoint.DomainNameOf(q.Domain); err != nil {
+			return out, err
+		}
+	}
+	if q.From != "" {
+		from := mail.Null
+		if q.From != wire.NullSender && q.From != "<>" {
+			if from, err = mail.ParseAddress(idn.Address(q.From)); err != nil {
+				return out, endpoint.Invalid(err)
+			}
+		}
+		out.From = &from
+	}
+	if q.Client != "" {
+		if out.Client, err = netip.ParseAddr(q.Client); err != nil {
+			return out, mail.Fail(mail.Invalid, "client: "+q.Client+" is not an IP address; use a value such as 192.0.2.7")
+		}
+		out.Client = out.Client.Unmap()
+	}
+	return out, nil
+}
+
+func (h *SampleHandler) tryFilter(ctx context.Context, in *TrialQuery) (*huma.StreamResponse, error) {
+	q, err := in.inquiry()
+	if err != nil {
+		return nil, err
+	}
+	return &huma.StreamResponse{Body: func(hctx huma.Context) {
+		file := h.Streams.Upload(hctx)
+		h.Streams.Stream(func(emit func(any) error) error {
+			return h.shown(ctx, file, func(text policy.Text) error {
+				ctx, cancel := context.WithTimeout(ctx, trialTime)
+				defer cancel()
+				t, err := h.Filter.Try(ctx, q, text)
+				if err != nil {
+					return err
+				}
+				return emit(trialOut(&t))
+			})
+		}).Body(hctx)
+	}}, nil
+}
+
+// shown gives the messages of a file one by one. The file is read as people save it.
+func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(policy.Text) error) error {
+	select {
+	case h.MessageSlots <- struct{}{}:
+		defer func() { <-h.MessageSlots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for b, err := range textfile.Mails(file, maxShown) {
+		if err != nil {
+			var long *http.MaxBytesError
+			if errors.Is(err, textfile.ErrNoMail) || errors.As(err, &long) {
+				err = endpoint.Invalid(err)
+			}
+			return err
+		}
+		if err := do(textOf(b)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func textOf(b []byte) policy.Text {
+	return policy.Text{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
+}
+
+func trialOut(t *policy.Trial) wire.FilterTrial {
+	out := wire.FilterTrial{Helo: t.By.Helo, From: cmp.Or(string(t.By.From), wire.NullSender), To: string(t.To), Account: t.Login, Guessed: t.Taken,
+		Filtered: t.Looked, Stages: make([]wire.FilterStage, 0, len(t.Steps))}
+	if a := t.By.Client.Addr(); a.IsValid() {
+		out.Client = a.String()
+	}
+	if r := t.Refused(); r != nil {
+		out.Reply = r.String()
+	}
+	if t.Looked {
+		out.Verdict, out.Score, out.Why = t.Verdict.String(), endpoint.Tenth(t.Score), t.Why
+		if t.Reply.Code != 0 {
+			out.Answer = t.Reply.String()
+		} else {
+			out.Fields = t.Fields
+		}
+	}
+	for i := range t.Steps {
+		step := &t.Steps[i]
+		st := wire.FilterStage{Name: step.Name, Took: step.Took, Memory: step.Memory}
+		if r := step.Refusal; r != nil {
+			st.Reply = r.String()
+			st.Found = notEmpty(st.Found, r.Why)
+		}
+		for _, f := range step.Findings {
+			st.Score += f.Score
+			note := f.Note
+			if f.Class == policy.HasFile {
+				note += " [" + f.Setting + "]"
+			}
+			st.Found = notEmpty(st.Found, note)
+		}
+		st.Score, st.Found = endpoint.Tenth(st.Score), notEmpty(st.Found, step.Note)
+		out.Stages = append(out.Stages, st)
+	}
+	return out
+}
+
+func notEmpty(list []string, text string) []string {
+	if text == "" {
+		return list
+	}
+	return append(list, text)
+}

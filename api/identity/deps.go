@@ -1,0 +1,22 @@
+// Package identity serves the API for portal sessions (SessionHandler), users (UserHandler) and passwords
+// (PasswordHandler).
+package identity
+
+import (
+	"context"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	PutSecrets(context.Context, credentials.Put) ([]credentials.Done, error)
+	RemoveSecret(context.Context, credentials.Remove) error
+	Policy() policy.Reader
+	Directory() directory.Reader
+	Secrets() credentials.Reader
+	Now() mail.Time // what times in rows are compared with
+}

@@ -1,0 +1,123 @@
+package identity
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"strings"
+	"time"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Codes are those of a second factor.
+type Codes interface {
+	NewFactor() credentials.Clear
+	SpareCodes() []string
+	// CodeStep says for which step of time a code is right; 0: for none near now.
+	CodeStep(secret credentials.Clear, code string, now time.Time) uint64
+}
+
+// FactorOf is the second factor of somebody; nil: he has none.
+func FactorOf(rows users.Reader, who users.Who, of mail.Time) (*users.Factor, error) {
+	f, err := rows.Factor(who)
+	if f != nil && f.Of != of {
+		return nil, err
+	}
+	return f, err
+}
+
+// prove checks a second-factor code. A wrong code also counts as a wrong password.
+func (h *SessionHandler) prove(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
+	login := cmp.Or(e.Session.Who.Account(), mail.Login(e.Session.Who))
+	return h.Gate.CheckCode(ctx, login, endpoint.FromOf(ctx), func() error { return h.checkCode(ctx, e, f, code) })
+}
+
+// checkCode counts the attempt for the user on all nodes, and then compares the code.
+func (h *SessionHandler) checkCode(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
+	if err := h.People.TryFactor(ctx, users.Try{Who: e.Session.Who}); err != nil {
+		return err
+	}
+	if e.Step = h.Gate.CodeStep(f.Secret, code, h.Node.Now().Std()); e.Step > f.Step {
+		return nil
+	}
+	if e.Step != 0 {
+		return mail.Fail(mail.Denied, "this code was already used; wait for the next one")
+	}
+	spare := spareOf(code)
+	for _, d := range f.Spare {
+		if d == spare {
+			e.Spare = spare
+			return nil
+		}
+	}
+	return mail.Fail(mail.Denied, "incorrect code; your authenticator app shows a new one every 30 seconds")
+}
+
+func spareOf(code string) users.Digest {
+	return sha256.Sum256([]byte(strings.ToLower(strings.Join(strings.FieldsFunc(code, func(r rune) bool { return r == ' ' || r == '-' || r == '\t' }), ""))))
+}
+
+func (h *SessionHandler) newFactor(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Factor], error) {
+	one, err := ownFactor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	secret := string(h.Gate.NewFactor())
+	_, name, _ := strings.Cut(string(one.Who), "/")
+	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, name, secret)}}, nil
+}
+
+// ownFactor is the session of somebody who may have a second factor.
+func ownFactor(ctx context.Context) (*users.Session, error) {
+	one, err := own(ctx)
+	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
+		err = mail.Fail(mail.Invalid, "two-factor authentication is available only to users who log in with a password")
+	}
+	return one, err
+}
+
+func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.PutFactor }) (*endpoint.Response[wire.SpareCodes], error) {
+	one, err := ownFactor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if f, err := FactorOf(h.People.People(), one.Who, one.Of); err != nil || f != nil {
+		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "two-factor authentication is already enabled; disable it first")))
+	}
+	secret := credentials.Clear(in.Body.Secret)
+	step := h.Gate.CodeStep(secret, in.Body.Code, h.Node.Now().Std())
+	if step == 0 {
+		return nil, mail.Fail(mail.Invalid, "incorrect code; check your phone's clock and enter the current code")
+	}
+	c := users.PutFactor{Who: one.Who, Secret: secret, Step: step, Of: one.Of, By: string(one.Who)}
+	codes := h.Gate.SpareCodes()
+	for _, code := range codes {
+		c.Spare = append(c.Spare, spareOf(code))
+	}
+	return &endpoint.Response[wire.SpareCodes]{Body: wire.SpareCodes{Codes: codes}}, h.People.PutFactor(ctx, c)
+}
+
+func (h *SessionHandler) removeFactor(ctx context.Context, in *struct {
+	Code string `query:"code" required:"true"`
+}) (*struct{}, error) {
+	one, err := ownFactor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f, err := FactorOf(h.People.People(), one.Who, one.Of)
+	if err == nil && f == nil {
+		err = mail.Fail(mail.NotFound, "two-factor authentication is not enabled")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := h.prove(ctx, &users.Enter{Session: users.Session{Who: one.Who}}, f, in.Code); err != nil {
+		return nil, err
+	}
+	return nil, h.People.PutFactor(ctx, users.PutFactor{Who: one.Who, By: string(one.Who)})
+}

@@ -1,0 +1,86 @@
+package identity
+
+import (
+	"cmp"
+	"fmt"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/mail"
+)
+
+// This file keeps an account's login link away from users with fewer rights than the customer (doc/design/api.md).
+// The link of a single address needs no such check: a user who can read the account's mail can open its quarantine too.
+
+// linkExposure returns why a user with fewer rights than the customer could read or redirect mail to the account's
+// contact address, or "" if there is no such user.
+func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
+	dest, err := h.Node.Directory().Lookup(acct.Contact)
+	if err != nil {
+		return "", err
+	}
+	people := h.People.People()
+	partner, err := people.PartnerOf(acct.Login, acct.Created)
+	if err != nil {
+		return "", err
+	}
+	if partner != "" {
+		p, err := people.Person(partner)
+		if err != nil {
+			return "", err
+		}
+		if p != nil && p.Mail != "" && relay.Plain(p.Mail) == relay.Plain(acct.Contact) {
+			return "the contact address belongs to partner " + partner, nil
+		}
+	}
+	switch {
+	case dest.Kind == directory.Unknown: // only operators see outbound mail
+		return "", nil
+	case dest.Account == nil || dest.Account.Login != acct.Login:
+		return "the contact address is hosted here and does not belong to the account", nil
+	case dest.InMailbox(): // closed to partners, and never pushed
+		return "", nil
+	case partner != "":
+		return fmt.Sprintf("partner %s can read and reroute mail to the contact address", partner), nil
+	case directory.IsPartnerRoute(acct, dest.Domain):
+		return "a former partner set the route of the contact address; check the route and set it again", nil
+	}
+	return "", nil
+}
+
+// inheritedLogin returns the login time of the oldest session that could read a link to the account's contact address
+// and is no longer recent, or 0 if there is none. The link must not give that session a recent login or a longer life.
+// An unused link that has inherited a time counts as a session, because it can still become one.
+func (h *SessionHandler) inheritedLogin(acct *directory.Account, link *users.Session) (oldest mail.Time, err error) {
+	dest, err := h.Node.Directory().Lookup(acct.Contact)
+	if err != nil || dest.Kind == directory.Unknown {
+		return 0, err
+	}
+	now := h.Node.Now()
+	for one := range h.People.People().Sessions(link.Who, &err) {
+		login := cmp.Or(one.Inherited, one.Since)
+		valid := one.Of == link.Of && one.Pass == link.Pass && now < min(one.Until, login.Add(CustomerLife))
+		if valid && now > RecentUntil(&one) && (oldest == 0 || login < oldest) {
+			oldest = login
+		}
+	}
+	return oldest, endpoint.Passable(err)
+}
+
+// linkRevoked reports whether a mailed link to an account may have reached another user since it was sent. A link
+// does not record its recipient, so any change to the account or to the domain of its contact address revokes it.
+func (h *SessionHandler) linkRevoked(link *users.Session) (bool, error) {
+	dir := h.Node.Directory()
+	acct, err := dir.Account(link.Who.Account())
+	if err != nil || acct == nil || acct.Contact == "" || acct.Changed > link.Since {
+		return true, err
+	}
+	domain, err := dir.Domain(acct.Contact.Domain())
+	if err != nil || domain != nil && domain.Changed > link.Since {
+		return true, err
+	}
+	why, err := h.linkExposure(acct)
+	return why != "", err
+}

@@ -1,0 +1,127 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// catchUp lets a call read what was committed before it, and tells how fresh that is.
+func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
+	return func(ctx huma.Context, next func(huma.Context)) {
+		if s.deps.Replica == nil {
+			next(ctx)
+			return
+		}
+		need, _ := ctx.Operation().Metadata[endpoint.FreshMeta].(endpoint.Freshness)
+		stale, _ := ctx.Context().Value(endpoint.StaleKey{}).(bool)
+		if !stale && need != endpoint.AnyRows {
+			err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, need)
+			if err != nil && need == endpoint.UpToDate {
+				ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
+				huma.WriteErr(a, ctx, http.StatusServiceUnavailable, s.notFresh(err, ctx.Method()))
+				return
+			}
+			if err != nil {
+				ctx = huma.WithValue(ctx, endpoint.LagKey{}, err)
+			}
+		}
+		ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
+		next(ctx)
+	}
+}
+
+// notFresh says why a call is not answered, and what to do.
+func (s *Server) notFresh(err error, method string) string {
+	if method == http.MethodGet {
+		return fmt.Sprintf("node %s cannot confirm that its data is current: %v; use --stale (?%s=true) to read its local copy", s.deps.Name, err, wire.StaleParam)
+	}
+	return fmt.Sprintf("node %s cannot accept changes at the moment: %v", s.deps.Name, err)
+}
+
+// checkScope refuses callers whose token is for something else, whatever they ask.
+func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
+	return func(ctx huma.Context, next func(huma.Context)) {
+		c := endpoint.CallerOf(ctx.Context())
+		if why := c.Refusal(ctx.Operation()); why != "" {
+			reason := "scope"
+			if c.Account != "" && c.Scope.Allows(ctx.Operation().Metadata[endpoint.ScopeMeta].(endpoint.Scope)) {
+				reason = "account"
+			}
+			s.metrics.refused.WithLabelValues(reason).Inc()
+			huma.WriteErr(a, ctx, http.StatusForbidden, why)
+			return
+		}
+		next(ctx)
+	}
+}
+
+// lostAccess reports whether a token no longer gives the rights that it gave to was. A read error is not a loss.
+func (s *Server) lostAccess(ctx context.Context, token string, was endpoint.Caller) bool {
+	now, err := s.callerBy(ctx, token)
+	if err == nil {
+		now, err = s.onBehalf(now, was.Behalf)
+	}
+	if err != nil {
+		return mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.NotFound
+	}
+	return now.Scope != was.Scope || now.Account != was.Account || now.Partner != was.Partner
+}
+
+// checkAccount lets a call run that is about what the caller may see. It reads whose that is
+// from rows as fresh as those that the call reads.
+func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context)) {
+	return func(ctx huma.Context, next func(huma.Context)) {
+		if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
+			if err := s.mayAsk(c, ctx); err != nil {
+				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
+				return
+			}
+			if err := s.noteLook(ctx.Context(), c, ctx.Operation()); err != nil {
+				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
+				return
+			}
+		}
+		next(ctx)
+	}
+}
+
+// noteLook writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
+// the list of a partner's customers tells of all of them: that is no look at one.
+func (s *Server) noteLook(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
+	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.Looks, c.Account) || op.Metadata[endpoint.GlanceMeta] != nil {
+		return nil
+	}
+	if err := s.deps.People.Look(ctx, users.Look{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
+		return fmt.Errorf("cannot view account %s because the access cannot be recorded in the audit log: %w", c.Account, err)
+	}
+	return nil
+}
+
+func (s *Server) mayAsk(c endpoint.Caller, ctx huma.Context) error {
+	acct, err := s.deps.Node.Directory().Account(c.Account)
+	if acct == nil && err == nil { // a row that does not decode is one
+		s.metrics.refused.WithLabelValues("account").Inc()
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is restricted to account %s, which does not exist", c.Name, c.Account))
+	}
+	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
+		return err
+	}
+	of, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.Owner)
+	login, err := of(s.deps.Node.Directory(), ctx)
+	switch kind := mail.KindOf(err); {
+	case err != nil && kind != mail.Invalid && kind != mail.NotFound && kind != mail.Broken:
+		return err
+	case err != nil || !c.Sees(login):
+		return c.NotHis()
+	}
+	return nil
+}

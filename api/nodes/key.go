@@ -1,0 +1,30 @@
+package nodes
+
+import (
+	"context"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// RegisterKey adds the key endpoints to the API.
+func (h *ClusterHandler) RegisterKey(a huma.API) {
+	endpoint.Register(a, endpoint.RecentOnly(endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/key/exchange", "status", "exchange-key",
+		"Rotate this node's encryption key to the first key from its key file or command, with a new data key; "+
+			"files are re-encrypted in the background", endpoint.ScopeAdmin))), h.exchangeKey)
+}
+
+func (h *ClusterHandler) exchangeKey(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Encryption], error) {
+	if h.ExchangeKey == nil {
+		return nil, mail.Fail(mail.Conflict, "encryption at rest is not enabled on this server")
+	}
+	e, err := h.ExchangeKey()
+	if err != nil {
+		return nil, err
+	}
+	h.Log.Info("encryption key rotated", "key", e.Key, "by", endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.Encryption]{Body: e}, nil
+}

@@ -1,0 +1,133 @@
+package nodes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
+)
+
+// Sessions shows the SMTP sessions of all nodes.
+type Sessions interface {
+	Live(context.Context) wire.Live
+	Watch(context.Context, smtptrace.Want) (*smtptrace.Viewer, error)
+	// Audit notes who traces.
+	Audit(ctx context.Context, by string, w smtptrace.Want) error
+}
+
+const (
+	longestTrace = 24 * time.Hour
+	auditTime    = 3 * time.Second // a trace does not wait for it
+)
+
+// TraceHandler lists and traces live SMTP sessions.
+type TraceHandler struct {
+	Node     Node
+	Sessions Sessions // may be nil
+	Log      *slog.Logger
+	Name     string          // this node's name
+	Stopping <-chan struct{} // closed when the server shuts down
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *TraceHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/live", "status", "live", "List the open SMTP sessions and traffic counters of all nodes", endpoint.ScopeRead)), h.live)
+	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/trace", "status", "trace", "Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", endpoint.ScopeAdmin)), h.trace)
+}
+
+var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")
+
+func (h *TraceHandler) live(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Live], error) {
+	if h.Sessions == nil {
+		return nil, errNoSessions
+	}
+	return &endpoint.Response[wire.Live]{Body: h.Sessions.Live(ctx)}, nil
+}
+
+func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
+	want, err := smtptrace.ParseWant(*in)
+	if err != nil {
+		return nil, err
+	}
+	lasts, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
+	if err != nil || lasts == 0 || lasts > longestTrace {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For))
+	}
+	if want.Account != "" {
+		if _, err := endpoint.AccountOf(h.Node.Directory(), string(want.Account)); err != nil {
+			return nil, err
+		}
+	}
+	if h.Sessions == nil {
+		return nil, errNoSessions
+	}
+	return h.Streams.StreamFlush(func(emit func(any) error, flush func()) error {
+		ctx, cancel := context.WithTimeout(ctx, lasts)
+		defer cancel()
+		v, err := h.Sessions.Watch(ctx, want)
+		if err != nil {
+			return err
+		}
+		var beside sync.WaitGroup
+		defer beside.Wait()
+		defer cancel()
+		defer v.Close()
+		beside.Go(func() { h.noteTrace(ctx, want) })
+		why := make(chan error, 1)
+		beside.Go(func() {
+			why <- h.untilOver(ctx)
+			cancel()
+		})
+		over := 0
+		for in.Sessions == 0 || over < in.Sessions {
+			l, ok := v.Next(ctx, flush)
+			if !ok {
+				break
+			}
+			if err := emit(l); err != nil {
+				return err
+			}
+			if l.Kind == wire.TraceClose {
+				over++
+			}
+		}
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return <-why
+		}
+		defer flush()
+		return emit(wire.TraceLine{At: time.Now(), Node: h.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("trace finished; completed sessions: %d", over)})
+	}), nil
+}
+
+// untilOver waits until a trace has to end, and says why.
+func (h *TraceHandler) untilOver(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-h.Stopping:
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("the trace ended because node %s is shutting down", h.Name))
+	}
+}
+
+// noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
+func (h *TraceHandler) noteTrace(ctx context.Context, want smtptrace.Want) {
+	by := endpoint.CallerOf(ctx).Name
+	h.Log.Info("SMTP trace started", "by", by, "of", want.String())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)
+	defer cancel()
+	if err := h.Sessions.Audit(ctx, by, want); err != nil {
+		h.Log.Warn("cannot record the trace in the audit log", "by", by, "of", want.String(), "error", err)
+	}
+}

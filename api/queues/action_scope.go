@@ -1,0 +1,132 @@
+package queues
+
+import (
+	"fmt"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// actionScope decides which kinds of mail an action applies to: queued, stored in a mailbox, removed by
+// an operator, or deleted by a customer.
+type actionScope struct {
+	action      spool.Action
+	onlyDeleted bool // the request asks for mail that customers have deleted
+
+	formerAccount bool // a requeue may restore the mail of a former account into the account that has its login now
+}
+
+func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
+	state := ""
+	if req.Filter != nil {
+		state = req.Filter.State
+	}
+	scope := actionScope{action: actions[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
+	switch {
+	case scope.formerAccount && !c.SeesDeleted():
+		return scope, mail.Fail(mail.Denied, "only the provider can restore the mail of a former account")
+	case scope.formerAccount && scope.action != spool.ActRequeue:
+		return scope, mail.Fail(mail.Invalid, "former_account applies only to requeue")
+	case !scope.onlyDeleted:
+	case !c.SeesDeleted():
+		return scope, deletedDenied()
+	case !scope.action.OfRemoved():
+		return scope, mail.Fail(mail.Invalid, "deleted mail can only be requeued or purged")
+	case state != "" && state != wire.StateTrash && state != wire.StateDeleted:
+		return scope, mail.Fail(mail.Invalid, fmt.Sprintf("deleted cannot be combined with the state %q", state))
+	}
+	return scope, nil
+}
+
+// covers reports whether the action applies to a message that was named by its ID.
+func (a actionScope) covers(h *hit) bool {
+	if h.state == wire.StateDeleted {
+		return a.onlyDeleted || a.action == spool.ActPurge
+	}
+	return !a.onlyDeleted && (h.removed != nil) == a.action.OfRemoved()
+}
+
+// applyScope completes the matcher of a bulk action.
+func (h *ActionHandler) applyScope(m *Matcher, scope actionScope, c endpoint.Caller, req *wire.Action) (err error) {
+	m.AndDeleted = scope.action == spool.ActPurge && m.State == wire.StateTrash && c.SeesDeleted()
+	m.mailboxes, err = h.namesMailbox(scope.action, req)
+	return err
+}
+
+// namesMailbox reports whether a bulk action explicitly asks for the mail stored in the mailboxes that it searches.
+func (h *ActionHandler) namesMailbox(action spool.Action, req *wire.Action) (bool, error) {
+	var f wire.Filter
+	if req.Filter != nil {
+		f = *req.Filter
+	}
+	switch {
+	case f.State == wire.StateMailbox:
+		return true, nil
+	case f.Queue != "" || len(req.Queues) > 0: // only the named queues are searched
+		return true, nil
+	case f.Rule != 0: // a rule holds only mail that the customer has not seen yet
+		return true, nil
+	case action == spool.ActRelease && req.Undo != nil: // a named hold ends wherever it was set
+		return true, nil
+	case f.Account == "":
+		return false, nil
+	}
+	login, err := endpoint.LoginOf(string(f.Account))
+	if err != nil {
+		return false, err
+	}
+	return h.isLeaving(login)
+}
+
+// isLeaving reports whether an account is inactive or has no domains. A damaged record counts as neither.
+func (h *ActionHandler) isLeaving(login mail.Login) (bool, error) {
+	dir := h.Node.Directory()
+	account, err := dir.Account(login)
+	if err != nil || account == nil {
+		return false, endpoint.Passable(err)
+	}
+	if account.Inactive != "" {
+		return true, nil
+	}
+	domains, err := dir.DomainsOf(login)
+	return err == nil && len(domains) == 0, endpoint.Passable(err)
+}
+
+// skipsStored reports whether a bulk action must skip a matching message because it is stored in a mailbox
+// that was not named. It counts the message if the action would have changed it.
+func (a actionScope) skipsStored(m *Matcher, h *hit, counts *wire.MailboxCounts) bool {
+	if h.state != wire.StateMailbox || m.mailboxes {
+		return false
+	}
+	if a.action != spool.ActRetry && (a.action != spool.ActRelease || h.Hold != nil) {
+		counts.SkippedMailboxes++
+	}
+	return true
+}
+
+// count adds a batch of messages to counts. The spool reports only how many of them it acted on, so the
+// counts of a batch that partly failed are upper bounds.
+func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done int) {
+	var stored, deleted int
+	for _, it := range items {
+		if it.Queue.RestoreTarget().IsMailbox() && a.action != spool.ActPurge {
+			stored++
+		}
+		if it.Queue.IsDeleted() {
+			deleted++
+		}
+	}
+	counts.Add(wire.MailboxCounts{InMailboxes: int64(min(stored, done)), Deleted: int64(min(deleted, done))})
+}
+
+// explainDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
+func (w *worker) explainDeleted(rows []hit) {
+	for i := range rows {
+		if rows[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
+			w.Warn(rows[i].ID.String() + `: deleted by the customer; to restore it to the mailbox, use "bsmtpd queue requeue --deleted"`)
+			return
+		}
+	}
+}

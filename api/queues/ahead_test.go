@@ -1,0 +1,58 @@
+package queues
+
+import (
+	"errors"
+	"iter"
+	"testing"
+	"testing/synctest"
+)
+
+// upTo gives 0, 1, … below n, and then an error.
+func upTo(n int, failure error) func(errp *error) iter.Seq[int] {
+	return func(errp *error) iter.Seq[int] {
+		return func(yield func(int) bool) {
+			for i := range n {
+				if !yield(i) {
+					return
+				}
+			}
+			*errp = failure
+		}
+	}
+}
+
+func TestWhatIsMadeAheadComesInOrderWithItsError(t *testing.T) {
+	failure := errors.New("the disk fails")
+	for _, n := range []int{0, 1, aheadBatch, 5*aheadBatch + 3} {
+		var err error
+		next := 0
+		for v := range ahead(upTo(n, failure), &err) {
+			if v != next || err != nil {
+				t.Fatalf("%d of %d came as %d, %v", next, n, v, err)
+			}
+			next++
+		}
+		if next != n || err != failure {
+			t.Errorf("%d of %d came, and %v", next, n, err)
+		}
+	}
+}
+
+// Whoever reads no further leaves no goroutine behind, and a bug ends the sequence
+// only.
+func TestWhatIsMadeAheadEndsWithItsReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var err error
+		for v := range ahead(upTo(1_000_000, nil), &err) {
+			if v == 10 {
+				break
+			}
+		}
+		for range ahead(func(*error) iter.Seq[int] { return func(func(int) bool) { panic("oops") } }, &err) {
+			t.Error("a value came")
+		}
+		if err == nil {
+			t.Error("the bug was not told")
+		}
+	})
+}

@@ -1,0 +1,86 @@
+package queues
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// SuspensionHandler suspends and resumes delivery.
+type SuspensionHandler struct {
+	Node Node
+
+	Queues *Handler
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *SuspensionHandler) Register(a huma.API) {
+	const tag = "delivery"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/delivery/suspensions", tag, "list-suspensions", "List delivery suspensions", endpoint.ScopeRead)), h.listSuspensions)
+	endpoint.Register(a, endpoint.Operation("POST", "/delivery/suspensions", tag, "suspend", "Suspend delivery; mail is still accepted and queued", endpoint.ScopeAdmin), h.suspend)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/suspensions", tag, "resume", "Resume suspended delivery", endpoint.ScopeAdmin), h.Resume)
+}
+
+func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.Suspension], error) {
+	rules, err := h.Node.Spool().Suspensions()
+	if err != nil {
+		return nil, err
+	}
+	now := h.Node.Now()
+	out := []wire.Suspension{}
+	for _, r := range rules {
+		if InForce(&r.Hold, now) && (r.Scope == spool.ScopeAll || endpoint.CallerOf(ctx).Sees(spool.QueueName(r.Scope).Login())) {
+			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: r.Hold.Reason, Until: r.Hold.Until.Std(), By: r.Hold.By, At: r.Hold.At.Std()})
+		}
+	}
+	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil
+}
+
+func (h *SuspensionHandler) scope(text string) (spool.Scope, error) {
+	if text == string(spool.ScopeAll) {
+		return spool.ScopeAll, nil
+	}
+	q, err := h.Queues.checkQueue(spool.QueueName(text))
+	if mail.KindOf(err) == mail.Invalid {
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("scope %q: use all, account/LOGIN or out/DOMAIN", text))
+	}
+	if err == nil && !q.Pushed() {
+		err = mail.Fail(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed")
+	}
+	return spool.Scope(q), err
+}
+
+func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.Suspension }) (*struct{}, error) {
+	scope, err := h.scope(in.Body.Scope)
+	if err != nil {
+		return nil, err
+	}
+	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
+		return nil, err
+	}
+	return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
+}
+
+// Suspended names what is.
+type Suspended struct {
+	Scope string `query:"scope" required:"true" doc:"all, account/LOGIN or out/DOMAIN"`
+}
+
+func (h *SuspensionHandler) Resume(ctx context.Context, in *Suspended) (*struct{}, error) {
+	rules, err := h.Node.Spool().Suspensions()
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range rules {
+		if string(r.Scope) == in.Scope {
+			return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: r.Scope, Resume: true, By: endpoint.CallerOf(ctx).Name})
+		}
+	}
+	return nil, mail.Fail(mail.NotFound, fmt.Sprintf("delivery is not suspended for %s", in.Scope))
+}

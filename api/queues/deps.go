@@ -1,0 +1,50 @@
+// Package queues serves the API for queues (Handler), messages (MessageHandler), actions on messages (ActionHandler),
+// the quarantine and delivery suspensions. Other API packages read queues through Search and Summarizer.
+package queues
+
+import (
+	"context"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	// Act waits a while for messages that may be on the wire. What is busy even
+	// then is in Acted.Busy, beside an error.
+	Act(context.Context, spool.Act) (spool.Acted, error)
+	HoldQueue(context.Context, spool.HoldQueue) error
+	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
+	Suspend(context.Context, spool.Suspend) error
+	LetOut(context.Context, spool.LetOut) (spool.Acted, error)
+	SendsOn() bool // whether it can
+	SendOn(context.Context, spool.SendOn, history.Arrival) (spool.Enqueued, error)
+	Spool() spool.Reader
+	Policy() policy.Reader
+	Directory() directory.Reader
+	Quota() quota.Reader
+	History() history.Reader
+	Settings() (spool.Settings, directory.Limits)
+	Now() mail.Time // what times in rows are compared with
+}
+
+// Forwarding is the part of sending.Forwarding that this package uses.
+type Forwarding interface {
+	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error)
+}
+
+// People is the part of identity.People that this package uses.
+type People interface {
+	Open(context.Context, users.Open) error
+}
+
+// Filter is the part of filtering.Filter that this package uses.
+type Filter interface {
+	Teach(context.Context, policy.Lesson, policy.Text) error
+}

@@ -1,0 +1,31 @@
+package queues
+
+import (
+	"slices"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file hides a customer's mailbox, which holds all IMAP folders, from the customer's partner (doc/design/api.md).
+
+// hidesQuarantined reports whether a message of a quarantine, or of its trash, is hidden from the caller because it has
+// no pushed recipient. A partner could otherwise read the mailbox's mail by making the filter stricter.
+func (s *Search) hidesQuarantined(c endpoint.Caller, m *spool.Message) bool {
+	if c.Partner == "" || !m.Queue.RestoreTarget().IsQuarantine() {
+		return false
+	}
+	dir := s.Node.Directory()
+	return !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) })
+}
+
+// hideMailbox leaves the mailbox out of a partner's search, and rejects a search that asks for it.
+func (m *Matcher) hideMailbox(c endpoint.Caller, f *wire.Filter) error {
+	if c.Partner != "" && (f.State == wire.StateMailbox || spool.QueueName(f.Queue).IsMailbox()) {
+		return mail.Fail(mail.Denied, "partners cannot list or change the mail in a customer's mailbox; ask the customer or the provider")
+	}
+	m.queues = c.VisibleQueues(m.queues)
+	return nil
+}

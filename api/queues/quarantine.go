@@ -1,0 +1,161 @@
+package queues
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+)
+
+// QuarantineHandler serves quarantined messages.
+type QuarantineHandler struct {
+	Node Node
+
+	Actions      *ActionHandler
+	Messages     *MessageHandler
+	ReleaseGuard *ReleaseGuard
+	Search       *Search
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *QuarantineHandler) Register(a huma.API) {
+	const tag = "quarantine"
+	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", endpoint.ScopeRead))), h.listQuarantine)
+	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", endpoint.ScopeAdmin))), h.getQuarantined)
+	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
+		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin))), h.actOnQuarantine)
+}
+
+func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
+	wire.Filter
+	After string `query:"after" doc:"cursor: continue after this item, given as quarantine/LOGIN:QUEUE_ID"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+	Order string `query:"order" enum:"newest,oldest" default:"oldest" doc:"sort order; newest requires a single account"`
+	Words bool   `query:"words" doc:"include the From header, subject and a preview, if the caller may read mail"`
+}) (*huma.StreamResponse, error) {
+	if err := keptOnly(&in.Filter); err != nil {
+		return nil, err
+	}
+	c := endpoint.CallerOf(ctx)
+	words := in.Words && (c.Scope == endpoint.ScopeReader || c.Scope.Allows(endpoint.ScopeAdmin))
+	m, err := h.Search.newMatcher(c, &in.Filter, h.Node.Now().Std())
+	if err != nil {
+		return nil, err
+	}
+	if m.newest = in.Order == "newest"; m.newest && m.queues == nil {
+		return nil, mail.Fail(mail.Invalid, "order: newest requires a single account; specify one")
+	}
+	return h.Messages.listAs(m, &in.Filter, in.After, in.Limit, func(match *hit) any {
+		out := h.quarantinedOut(c, match)
+		if words {
+			_ = h.peek(&match.Message, out) // what cannot be read is told all the same
+		}
+		return out
+	})
+}
+
+// keptOnly makes a filter one for mail in quarantine.
+func keptOnly(f *wire.Filter) error {
+	if f.State != "" && f.State != wire.StateQuarantine {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: quarantined mail always has the state quarantine", f.State))
+	}
+	f.State = wire.StateQuarantine
+	return nil
+}
+
+func (h *QuarantineHandler) quarantinedOut(c endpoint.Caller, match *hit) *wire.Quarantined {
+	sum, _, _, _ := policy.CutSummary(match.Fields)
+	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
+		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Why, Cause: string(policy.CauseOf(sum.Why, "")), Settings: policy.FileSettings(sum.Why), Apart: string(sum.Apart)}
+	out.Barred, _ = h.ReleaseGuard.barred(c, &match.Message) // whoever tries to release it hears of the error
+	if match.From.IsNull() {
+		out.Sender = wire.NullSender
+	}
+	for _, r := range match.To {
+		if c.Address != "" && !strings.EqualFold(string(r.Address), string(c.Address)) {
+			continue // who else gets it is not his to know
+		}
+		out.Recipients = append(out.Recipients, string(r.Address))
+	}
+	return out
+}
+
+func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDPath) (*endpoint.Response[[]wire.Quarantined], error) {
+	rows, err := h.Search.Hits(ctx, in.ID)
+	if err != nil {
+		return nil, err
+	}
+	var out []wire.Quarantined
+	for i := range rows {
+		if match := &rows[i]; match.state == wire.StateQuarantine {
+			q := h.quarantinedOut(endpoint.CallerOf(ctx), match)
+			if err := h.peek(&match.Message, q); err != nil {
+				return nil, err
+			}
+			out = append(out, *q)
+		}
+	}
+	if len(out) == 0 {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", rows[0].ID, rows[0].ID))
+	}
+	if err := h.Messages.noteOpening(ctx, rows, false); err != nil { // its first words are often all of them
+		return nil, err
+	}
+	return &endpoint.Response[[]wire.Quarantined]{Body: out}, nil
+}
+
+// peek adds what people see of a message first.
+func (h *QuarantineHandler) peek(msg *spool.Message, out *wire.Quarantined) error {
+	text, err := h.Node.Spool().Open(msg)
+	if err != nil {
+		return err
+	}
+	defer text.Close()
+	m := mimeparse.Open(io.LimitReader(text, peekBytes), mimeparse.First)
+	out.From, out.Subject = m.Header.Text("From"), m.Header.Text("Subject")
+	for p := m.Next(); p != nil && out.Words == ""; p = m.Next() {
+		if p.IsText() {
+			out.Words = shorten(strings.Join(strings.Fields(p.ReadText(peekText).Text), " "))
+		}
+	}
+	return m.Err()
+}
+
+func shorten(text string) string {
+	if len(text) <= firstWords {
+		return text
+	}
+	end := firstWords
+	for !utf8.RuneStart(text[end]) {
+		end--
+	}
+	return text[:end] + "…"
+}
+
+func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
+	req := &in.Body
+	if a := actions[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
+	}
+	if len(req.IDs) == 0 {
+		f := wire.Filter{}
+		if req.Filter != nil {
+			f = *req.Filter
+		}
+		if err := keptOnly(&f); err != nil {
+			return nil, err
+		}
+		req.Filter = &f
+	}
+	return h.Actions.actOn(ctx, req, true)
+}

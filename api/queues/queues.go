@@ -1,0 +1,310 @@
+package queues
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+	"golang.org/x/sync/errgroup"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// triggersAtOnce are proposed side by side, so that they share log entries.
+const triggersAtOnce = 16
+
+// Handler lists, holds, releases and retries queues.
+type Handler struct {
+	Node Node
+
+	Search     *Search
+	Streams    *endpoint.Streamer
+	Summarizer *Summarizer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *Handler) Register(a huma.API) {
+	const tag = "queues"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", endpoint.ScopeRead)), h.listQueues)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelp)), h.retryQueues)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", endpoint.ScopeAdmin)), h.holdQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "Release a queue; individually held messages stay on hold", endpoint.ScopeAdmin)), h.releaseQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelp)), h.retryQueue)
+}
+
+// QueuePath names a queue.
+type QueuePath struct {
+	Kind string `path:"kind" enum:"account,mailbox,quarantine,out"`
+	Name string `path:"name" doc:"login or domain"`
+}
+
+// queue is the name of a queue that can be: its account exists.
+func (h *Handler) queue(in QueuePath) (spool.QueueName, error) {
+	return h.checkQueue(spool.QueueName(in.Kind + "/" + in.Name))
+}
+
+func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
+	switch {
+	case q.IsOut():
+		d, err := endpoint.DomainNameOf(string(q.Domain()))
+		return spool.OutQueue(d), err
+	case q.Valid():
+		login, err := endpoint.LoginOf(string(q.Login()))
+		if err != nil {
+			return "", err
+		}
+		acct, err := h.Node.Directory().Account(login)
+		if _, err := endpoint.Found(acct, err, "account", login); err != nil {
+			return "", err
+		}
+		switch {
+		case q.IsMailbox():
+			return spool.MailboxQueue(login), nil
+		case q.IsQuarantine():
+			return spool.QuarantineQueue(login), nil
+		}
+		return spool.AccountQueue(login), nil
+	}
+	return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q))
+}
+
+func AllQueues(rd spool.Reader, after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
+	return endpoint.Pages(endpoint.PageRows, func(last *spool.Queue, err *error) iter.Seq[spool.Queue] {
+		if last == nil {
+			return rd.Queues(after, err)
+		}
+		return rd.Queues(last.Name, err)
+	}, errp)
+}
+
+// queuesQuery says which queues are wanted, and what of them.
+type queuesQuery struct {
+	endpoint.Page
+	Ages  bool `query:"ages" default:"true" doc:"count messages by age, which scans every message"`
+	Empty bool `query:"empty" doc:"include empty queues"`
+
+	State string `query:"state" enum:"quarantine,trash,deleted" doc:"quarantine: the quarantine queues, which are otherwise omitted; trash: removed or bounced mail, by original queue; deleted: mail deleted by customers, by mailbox"`
+}
+
+func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.StreamResponse, error) {
+	if in.State == wire.StateDeleted && !endpoint.CallerOf(ctx).SeesDeleted() {
+		return nil, deletedDenied()
+	}
+	if wire.InTrash(in.State) {
+		return h.Search.listTrash(endpoint.CallerOf(ctx), in), nil
+	}
+	if login := endpoint.CallerOf(ctx).Account; login != "" {
+		return h.listQueuesOf(login, in), nil
+	}
+	return h.Streams.Stream(func(emit func(any) error) error {
+		all, err := h.Summarizer.NewSummaries(h.Node.Now())
+		if err != nil {
+			return err
+		}
+		defer all.Close()
+		left := in.Limit
+		after := spool.QueueName(in.After)
+		if in.State != "" {
+			after = max(after, FirstQuarantine)
+		}
+		for q := range AllQueues(h.Node.Spool(), after, &err) {
+			if q.Name.IsQuarantine() && in.State == "" {
+				break
+			}
+			if q.Messages == 0 && !in.Empty {
+				continue
+			}
+			sum, serr := all.Of(&q, in.Ages)
+			if serr != nil {
+				return serr
+			}
+			if werr := emit(sum); werr != nil {
+				return werr
+			}
+			if left--; left == 0 {
+				break
+			}
+		}
+		return err
+	}), nil
+}
+
+// listQueuesOf lists the queues of one account, and looks at no other.
+func (h *Handler) listQueuesOf(login mail.Login, in *queuesQuery) *huma.StreamResponse {
+	return h.Streams.Stream(func(emit func(any) error) error {
+		left := in.Limit
+		names := QueuesOf(login)
+		if in.State != "" {
+			names = []spool.QueueName{spool.QuarantineQueue(login)}
+		}
+		for _, name := range names {
+			q, ok, err := h.Node.Spool().Queue(name)
+			if err != nil {
+				return err
+			}
+			if !ok || string(name) <= in.After || q.Messages == 0 && !in.Empty {
+				continue
+			}
+			sum, err := h.Summarizer.Summarize(q, in.Ages, h.Node.Now().Std())
+			if err == nil {
+				err = emit(sum)
+			}
+			if err != nil {
+				return err
+			}
+			if left--; left == 0 {
+				break
+			}
+		}
+		return nil
+	})
+}
+
+func (h *Handler) getQueue(_ context.Context, in *QueuePath) (*endpoint.Response[wire.QueueSummary], error) {
+	name, err := h.queue(*in)
+	if err != nil {
+		return nil, err
+	}
+	q, ok, err := h.Node.Spool().Queue(name)
+	if err == nil && !ok {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("no mail has ever been queued for %s", name))
+	}
+	if err != nil {
+		return nil, err
+	}
+	sum, err := h.Summarizer.Summarize(q, true, h.Node.Now().Std())
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.QueueSummary]{Body: *sum}, nil
+}
+
+func (h *Handler) holdQueue(ctx context.Context, in *struct {
+	QueuePath
+	Body wire.QueueHold
+}) (*struct{}, error) {
+	name, err := h.queue(in.QueuePath)
+	if err != nil {
+		return nil, err
+	}
+	if !name.Pushed() {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be put on hold", name))
+	}
+	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
+		return nil, err
+	}
+	return nil, h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
+}
+
+func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*struct{}, error) {
+	name, err := h.queue(*in)
+	if err != nil {
+		return nil, err
+	}
+	return nil, h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Response[wire.Triggered], error) {
+	name, err := h.queue(*in)
+	if err != nil {
+		return nil, err
+	}
+	asked := h.Node.Now()
+	t, err := h.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
+	if err == nil && t.Denial == spool.NotPushed {
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
+	}
+	if err != nil {
+		return nil, err
+	}
+	state := map[spool.Denial]string{spool.Granted: "due", spool.Taken: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
+	out := wire.Triggered{Messages: t.Messages, State: state}
+	if t.Denial == spool.Granted || t.Denial == spool.Taken {
+		node, held, err := h.Summarizer.Pushing(name, asked)
+		if err != nil {
+			return nil, err
+		}
+		if out.Node = node; held {
+			out.State = "held"
+		}
+	}
+	return &endpoint.Response[wire.Triggered]{Body: out}, nil
+}
+
+// retryQueues counts queues: seen, and done where an attempt is due or at work.
+func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRetry }) (*huma.StreamResponse, error) {
+	if in.Body.All == (len(in.Body.Queues) > 0) {
+		return nil, mail.Fail(mail.Invalid, "either specify queues or set all to true")
+	}
+	c := endpoint.CallerOf(ctx)
+	var names []spool.QueueName
+	if in.Body.All && c.Account != "" {
+		in.Body.All, names = false, []spool.QueueName{spool.AccountQueue(c.Account)}
+	}
+	for _, q := range in.Body.Queues {
+		if !c.Sees(spool.QueueName(strings.ToLower(q)).Login()) {
+			return nil, c.NotHis()
+		}
+		name, err := h.checkQueue(spool.QueueName(q))
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, name)
+	}
+	return h.Streams.Progress(func(p *endpoint.Reporter) error {
+		if !in.Body.All {
+			return h.triggerAll(ctx, p, names)
+		}
+		var err error
+		var some []spool.QueueName
+		for q := range AllQueues(h.Node.Spool(), "", &err) {
+			if q.Messages == 0 || !q.Name.Pushed() {
+				continue
+			}
+			if some = append(some, q.Name); len(some) == endpoint.PageRows {
+				if terr := h.triggerAll(ctx, p, some); terr != nil {
+					return terr
+				}
+				some = some[:0]
+			}
+		}
+		if terr := h.triggerAll(ctx, p, some); terr != nil {
+			return terr
+		}
+		return err
+	}), nil
+}
+
+func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []spool.QueueName) error {
+	by := endpoint.CallerOf(ctx).Name
+	results := make([]spool.Triggered, len(names))
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(triggersAtOnce)
+	for i, name := range names {
+		g.Go(func() (err error) {
+			results[i], err = h.Node.Trigger(gctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: by})
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for i, r := range results {
+		p.Seen++
+		switch r.Denial {
+		case spool.Granted, spool.Taken:
+			p.Done++
+		case spool.Held:
+			p.Fail(fmt.Sprintf("queue %s is on hold or suspended", names[i]))
+		default:
+			p.Missing++
+		}
+	}
+	return p.Tell()
+}

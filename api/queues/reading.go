@@ -1,0 +1,63 @@
+package queues
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+)
+
+// plainText bounds what is shown of a message's text.
+const plainText = 64 << 10 // bytes
+
+// writePlain writes the text of a message as people read it, without pictures and files, of which it
+// gives the names. Where a message says the same as text and as HTML, that is the text.
+func writePlain(w io.Writer, r io.Reader) error {
+	m := mimeparse.Open(r, mimeparse.First)
+	var plain, html, files []string
+	left := plainText
+	for p := m.Next(); p != nil; p = m.Next() {
+		names := p.Names()
+		switch {
+		case p.Kind != mimeparse.Leaf:
+		case !p.IsText() || p.Disposition == "attachment" || len(names) > 0:
+			files = append(files, strings.Join(append(names, p.Type), ", "))
+		case left > 0:
+			t := p.ReadText(left)
+			left -= len(t.Text)
+			if t.HTML {
+				html = append(html, t.Text)
+			} else {
+				plain = append(plain, t.Text)
+			}
+		}
+	}
+	text := strings.TrimSpace(strings.Join(plain, "\n\n"))
+	if text == "" {
+		text = strings.TrimSpace(strings.Join(html, "\n\n"))
+	}
+	if left <= 0 {
+		text += "\n\n[truncated]"
+	}
+	for _, f := range files {
+		text += "\n[attachment: " + f + "]"
+	}
+	if _, err := fmt.Fprintln(w, text); err != nil {
+		return err
+	}
+	return m.Err()
+}
+
+// introduce adds by what people know a message again. A damaged text has none.
+func (h *MessageHandler) introduce(m *spool.Message, out *wire.Message) {
+	text, err := h.Node.Spool().Open(m)
+	if err != nil {
+		return
+	}
+	defer text.Close()
+	header := mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.First).Header
+	out.From, out.Subject, out.MessageID = header.Text("From"), header.Text("Subject"), strings.TrimSpace(header.Get("Message-ID"))
+}

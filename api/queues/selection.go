@@ -1,0 +1,206 @@
+package queues
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+)
+
+// Bounds of what a Selection tells.
+const (
+	selectedQueues = 100
+	readSubjects   = 200
+)
+
+// choose takes what an action says beside its filter.
+func (m *Matcher) choose(c endpoint.Caller, req *wire.Action) error {
+	if len(req.Queues) > 0 {
+		var names []spool.QueueName
+		for _, text := range req.Queues {
+			q := spool.QueueName(strings.ToLower(text))
+			if !q.Valid() {
+				return mail.Fail(mail.Invalid, fmt.Sprintf("queues: invalid queue name %q; use account/LOGIN, mailbox/LOGIN or out/DOMAIN", text))
+			}
+			if !c.Sees(q.Login()) {
+				return c.NotHis()
+			}
+			if m.queues == nil || slices.Contains(m.queues, q) {
+				names = append(names, q)
+			}
+		}
+		slices.Sort(names)
+		m.queues = append([]spool.QueueName{}, slices.Compact(names)...) // none of both is not all
+	}
+	m.without = map[mail.ID]bool{}
+	ids, err := parseIDs(req.Without)
+	for _, id := range ids {
+		m.without[id] = true
+	}
+	m.undo = req.Undo
+	return err
+}
+
+// chosen leaves out what an action is not about although the filter matches.
+func (m *Matcher) chosen(h *hit) bool {
+	if m.without[h.ID] {
+		return false
+	}
+	if m.undo == nil {
+		return true
+	}
+	by, at := "", mail.Time(0)
+	switch {
+	case h.removed != nil:
+		if by, at = h.removed.By, h.removed.At; by == spool.ByOperator { // the row does not say which
+			by = m.undo.By
+		}
+	case h.Hold != nil:
+		by, at = h.Hold.By, h.Hold.At
+	}
+	return by == m.undo.By && at >= mail.At(m.undo.Since) && at <= mail.At(m.undo.Until)
+}
+
+func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wire.Action }) (*endpoint.Response[wire.Selection], error) {
+	c, now := endpoint.CallerOf(ctx), h.Node.Now().Std()
+	sel := &selecting{h: h, by: map[spool.QueueName]*wire.Chosen{}, stride: 1, now: mail.At(now)}
+	sel.At = now
+	if !in.Body.At.IsZero() {
+		sel.At = in.Body.At
+	}
+	var err error
+	if sel.scope, err = newActionScope(c, &in.Body); err != nil {
+		return nil, err
+	}
+	if len(in.Body.IDs) > 0 {
+		ids, err := parseIDs(in.Body.IDs)
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range ids {
+			rows, err := h.Search.ByID(c, id)
+			if err != nil {
+				return nil, err
+			}
+			for i := range rows {
+				if sel.scope.covers(&rows[i]) && !rows[i].Queue.IsQuarantine() {
+					sel.add(&rows[i])
+				}
+			}
+		}
+	} else {
+		m, err := h.actionFilter(c, &in.Body, now)
+		if err == nil {
+			err = h.applyScope(m, sel.scope, c, &in.Body)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for match := range h.Search.find(m, Cursor{}, &err) {
+			if ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+			if m.chosen(&match) && !sel.scope.skipsStored(m, &match, &sel.MailboxCounts) {
+				sel.add(&match)
+			}
+		}
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+	}
+	return &endpoint.Response[wire.Selection]{Body: sel.end()}, nil
+}
+
+// selecting sums up what an action would be about.
+type selecting struct {
+	wire.Selection
+	h      *ActionHandler
+	scope  actionScope
+	now    mail.Time
+	by     map[spool.QueueName]*wire.Chosen
+	sample []spool.Message // evenly from all: each stride-th
+	stride int64
+}
+
+func (sel *selecting) add(h *hit) {
+	q := sel.by[h.Queue]
+	if q == nil {
+		q = &wire.Chosen{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}
+		if h.QueueRecord != nil {
+			q.Stay = h.QueueRecord.Messages
+			if cl := h.QueueRecord.Claim; cl != nil && cl.Until > sel.now {
+				sel.Pushing++
+			}
+		}
+		sel.by[h.Queue] = q
+	}
+	sel.scope.count(&sel.MailboxCounts, []spool.Item{h.item()}, 1)
+	q.Messages++
+	q.Bytes += h.Size
+	q.Stay = max(0, q.Stay-1)
+	q.Last = h.Arrived.Std()
+	if sel.Messages%sel.stride == 0 {
+		if sel.sample = append(sel.sample, h.Message); len(sel.sample) == 2*readSubjects {
+			for i := range readSubjects {
+				sel.sample[i] = sel.sample[2*i]
+			}
+			sel.sample, sel.stride = sel.sample[:readSubjects], 2*sel.stride
+		}
+	}
+	sel.Messages++
+	sel.Bytes += h.Size
+}
+
+func (sel *selecting) end() wire.Selection {
+	sel.Queues, sel.Subjects = []wire.Chosen{}, []wire.Subject{}
+	set, _ := sel.h.Node.Settings()
+	sel.Kept = int64(set.TrashLife / time.Second)
+	for _, q := range sel.by {
+		sel.Queues = append(sel.Queues, *q)
+	}
+	slices.SortFunc(sel.Queues, func(a, b wire.Chosen) int {
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Queue, b.Queue))
+	})
+	sel.All = int64(len(sel.Queues))
+	sel.Queues = sel.Queues[:min(len(sel.Queues), selectedQueues)]
+	at := map[string]int{}
+	for i := range sel.sample {
+		m := &sel.sample[i]
+		text, err := sel.h.subject(m)
+		if err != nil {
+			continue // its text is damaged; the action is not about that
+		}
+		sel.Looked++
+		n, there := at[text]
+		if !there {
+			n = len(sel.Subjects)
+			at[text] = n
+			from := string(m.From)
+			if m.From.IsNull() {
+				from = wire.NullSender
+			}
+			sel.Subjects = append(sel.Subjects, wire.Subject{Text: text, ID: m.ID.String(), Sender: from})
+		}
+		sel.Subjects[n].Messages++
+	}
+	slices.SortStableFunc(sel.Subjects, func(a, b wire.Subject) int { return cmp.Compare(b.Messages, a.Messages) })
+	return sel.Selection
+}
+
+// subject is that of a message, as people read it.
+func (h *ActionHandler) subject(m *spool.Message) (string, error) {
+	text, err := h.Node.Spool().Open(m)
+	if err != nil {
+		return "", err
+	}
+	defer text.Close()
+	return mimeparse.Open(text, mimeparse.First).Header.Text("Subject"), nil
+}

@@ -1,0 +1,154 @@
+package queues
+
+import (
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// listTrash sums up removed mail by the queue where it stood: it takes its room until it is purged.
+func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamResponse {
+	return s.Streams.Stream(func(emit func(any) error) error {
+		by, now := map[spool.QueueName]*wire.QueueSummary{}, s.Node.Now()
+		var queues []spool.QueueName // nil: all
+		if c.Account != "" {
+			queues = c.VisibleQueues(QueuesOf(c.Account))
+		}
+		var err error
+		for h := range s.FindTrash(&Matcher{queues: queues, State: in.State, hideFormer: c.Account != ""}, Cursor{}, &err) {
+			m := &h.Message
+			if string(m.Queue) <= in.After {
+				continue
+			}
+			q := by[m.Queue]
+			if q == nil {
+				q = &wire.QueueSummary{Queue: string(m.Queue), Account: m.Queue.Login(), Oldest: m.Arrived.Std()}
+				by[m.Queue] = q
+				if in.Ages {
+					q.Ages = make([]int64, len(wire.Ages)+1)
+				}
+			}
+			q.Messages++
+			q.Bytes += m.Size
+			if at := m.Arrived.Std(); at.Before(q.Oldest) {
+				q.Oldest = at
+			}
+			if in.Ages {
+				q.Ages[BucketOf(now.Sub(m.Arrived))]++
+			}
+		}
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return err
+		}
+		for i, name := range slices.Sorted(maps.Keys(by)) {
+			if in.Limit > 0 && i == in.Limit {
+				break
+			}
+			if err := emit(by[name]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func deletedDenied() error {
+	return mail.Fail(mail.Denied, "only the provider can list or restore deleted mail; ask your provider")
+}
+
+// trashHit returns a trash record as a search result. Deleted mail is shown with the
+// mailbox into which it would be restored.
+func trashHit(r *spool.Removed) hit {
+	h := hit{Message: r.Message, removed: r, state: wire.StateTrash}
+	if h.Queue.IsDeleted() {
+		h.Queue, h.state = h.Queue.RestoreTarget(), wire.StateDeleted
+	}
+	return h
+}
+
+func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
+	var sources []iter.Seq[spool.Removed]
+	if m.State != wire.StateDeleted {
+		sources = append(sources, s.trash(m.queues, after, errp))
+	}
+	if m.State == wire.StateDeleted || m.AndDeleted {
+		sources = append(sources, s.deleted(m.queues, after, errp))
+	}
+	return func(yield func(hit) bool) {
+		for _, source := range sources {
+			for r := range source {
+				if m.State == wire.StateReturned && len(r.Returned) == 0 || m.hideFormer && s.isFormer(&r) {
+					continue
+				}
+				if h := trashHit(&r); m.wants(&h.Message) && s.cameFrom(m, &h.Message, errp) && !yield(h) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// deleted returns the deleted mail of the mailboxes among queues, or of all mailboxes if queues is nil.
+func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.Removed] {
+	if after.Queue != "" {
+		after.Queue = spool.DeletedQueue(after.Queue.Login())
+	}
+	if queues != nil {
+		names := []spool.QueueName{}
+		for _, q := range queues {
+			if q.IsMailbox() {
+				names = append(names, spool.DeletedQueue(q.Login()))
+			}
+		}
+		return s.trash(names, after, errp)
+	}
+	rd := s.Node.Spool()
+	return endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+		if last == nil {
+			return rd.Deleted(after, err)
+		}
+		return rd.Deleted(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
+	}, errp)
+}
+
+// trash gives what is in the trash, of some queues in order or, with nil, of all.
+func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.Removed] {
+	rd := s.Node.Spool()
+	if queues == nil {
+		return endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+			if last == nil {
+				return rd.Trash(after, err)
+			}
+			return rd.Trash(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
+		}, errp)
+	}
+	return func(yield func(spool.Removed) bool) {
+		for _, q := range queues {
+			from := mail.ID(0)
+			if q == after.Queue {
+				from = after.ID
+			}
+			if q < after.Queue {
+				continue
+			}
+			of := endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+				if last == nil {
+					return rd.TrashOf(q, from, err)
+				}
+				return rd.TrashOf(q, last.Message.ID, err)
+			}, errp)
+			for r := range of {
+				if !yield(r) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package queues
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A hold that waits for a session says so: else nobody knows whether the command hangs.
+func TestAnActionThatWaitsSaysForWhat(t *testing.T) {
+	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	node := spoolNode{store: store}
+	h := &ActionHandler{Node: node}
+	var items []spool.Item
+	node.apply(t, func(m *spool.Moves) error {
+		const text = "Subject: test\r\n\r\n"
+		target := spool.Target{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}
+		message := spool.Enqueue{Size: int64(len(text)), Targets: []spool.Target{target}}
+		out, err := m.Arrive(spool.Arrive{Enqueue: message, Copies: []spool.Copy{{}}}, []byte(text))
+		items = append(items, spool.Item{Queue: target.Queue, ID: out.ID})
+		return err
+	})
+	if got := h.whoSends(items); got != "" {
+		t.Errorf("nobody sends, and yet %q", got)
+	}
+	node.apply(t, func(m *spool.Moves) error {
+		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
+		return err
+	})
+	var lines []wire.Progress
+	emit := func(v any) error { lines = append(lines, v.(wire.Progress)); return nil }
+	at := &worker{h: h, Reporter: endpoint.NewReporter(emit, func() {})}
+	synctest.Test(t, func(t *testing.T) {
+		_, err := at.patiently(items, func() (spool.Acted, error) { time.Sleep(20 * time.Second); return spool.Acted{}, nil })
+		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is delivering mail from account/jansen and has been asked to stop" {
+			t.Errorf("%+v, %v", lines, err)
+		}
+		if _, err := at.patiently(items, func() (spool.Acted, error) { return spool.Acted{}, nil }); err != nil || len(lines) != 1 {
+			t.Errorf("one that is done at once is told of: %+v, %v", lines, err)
+		}
+	})
+}
+
+// spoolNode is a Node that has only a spool.
+type spoolNode struct {
+	Node
+	store *kv.Store
+}
+
+func (n spoolNode) Spool() spool.Reader { return spool.Reader{R: n.store} }
+func (spoolNode) Now() mail.Time        { return mail.At(time.Now()) }
+
+func (n spoolNode) apply(t *testing.T, command func(*spool.Moves) error) {
+	t.Helper()
+	batch := n.store.Begin()
+	tx := kv.NewOverlay(batch)
+	m := &spool.Moves{Tx: tx, Now: n.Now(), Set: spool.DefaultSettings()}
+	m.NewID = func() mail.ID { return mail.NewID(1, 0) }
+	m.Charge = func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil }
+	if err := errors.Join(command(m), tx.Apply(), batch.Commit()); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,274 @@
+package api
+
+import (
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/access"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/diagnose"
+	"bsmtpd/api/domaindns"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/filtering"
+	"bsmtpd/api/identity"
+	"bsmtpd/api/mirrors"
+	"bsmtpd/api/nodes"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/sending"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/tracking"
+	"bsmtpd/api/webmail"
+	"bsmtpd/mail"
+)
+
+// resources holds the endpoint handlers and the helpers that they share.
+type resources struct {
+	streams      endpoint.Streamer
+	addresses    topology.Addresses
+	sources      topology.SourceHandler
+	cluster      nodes.ClusterHandler
+	trace        nodes.TraceHandler
+	accounts     accounts.Handler
+	domains      accounts.DomainHandler
+	settings     accounts.SettingsHandler
+	imports      accounts.ImportHandler
+	recipients   accounts.RecipientHandler
+	audit        accounts.AuditHandler
+	dnsChecks    domaindns.CheckHandler
+	dnsWatch     domaindns.WatchHandler
+	sessions     identity.SessionHandler
+	users        identity.UserHandler
+	passwords    identity.PasswordHandler
+	queues       queues.Handler
+	suspensions  queues.SuspensionHandler
+	summarizer   queues.Summarizer
+	search       queues.Search
+	messages     queues.MessageHandler
+	releaseGuard queues.ReleaseGuard
+	quarantine   queues.QuarantineHandler
+	actions      queues.ActionHandler
+	history      tracking.HistoryHandler
+	events       tracking.EventHandler
+	lists        filtering.ListHandler
+	samples      filtering.SampleHandler
+	rulebook     filtering.RuleHandler
+	servers      sending.ServerHandler
+	forwards     sending.ForwardHandler
+	dkim         sending.DKIMHandler
+	usage        sending.UsageHandler
+	mirrors      mirrors.Handler
+	access       access.Handler
+	logins       access.LoginHandler
+	webmail      webmail.Handler
+	explain      diagnose.ExplainHandler
+	advice       diagnose.AdviceHandler
+	overview     diagnose.OverviewHandler
+	status       diagnose.StatusHandler
+	find         diagnose.FindHandler
+	senders      diagnose.SenderHandler
+	routes       diagnose.RouteHandler
+}
+
+// connectResources gives each handler its dependencies.
+func (s *Server) connectResources() {
+	r, d := &s.resources, &s.deps
+	r.streams = endpoint.Streamer{
+		Log: s.log, MaxImport: func() mail.Size { return s.config().MaxImport },
+		ReadTimeout:  func() time.Duration { return s.config().ReadTimeout },
+		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
+	}
+	r.addresses = topology.Addresses{
+		Node: d.Node, Host: d.Host, Name: d.Name, Hostname: d.Hostname, Sources: d.Sources, Exits: d.Exits,
+		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
+	}
+	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
+	r.cluster = nodes.ClusterHandler{
+		Log: s.log, ExchangeKey: d.ExchangeKey, Cluster: d.Cluster,
+		BackupSlots: make(chan struct{}, nodes.MaxBackups), Streams: &r.streams,
+	}
+	r.trace = nodes.TraceHandler{
+		Node: d.Node, Sessions: d.Sessions, Log: s.log, Name: d.Name, Stopping: s.stopping, Streams: &r.streams,
+	}
+	r.accounts = accounts.Handler{
+		Node: d.Node, People: d.People, Shop: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
+		Streams: &r.streams, Suspensions: &r.suspensions,
+	}
+	r.domains = accounts.DomainHandler{
+		Node: d.Node, Mirror: d.Mirror, DNS: d.DNS, Accounts: &r.accounts, Settings: &r.settings,
+		Streams: &r.streams,
+	}
+	r.settings = accounts.SettingsHandler{Node: d.Node, Log: s.log, Defaults: d.Defaults}
+	r.imports = accounts.ImportHandler{
+		Node: d.Node, Log: s.log, Accounts: &r.accounts, Settings: &r.settings, Streams: &r.streams,
+	}
+	r.recipients = accounts.RecipientHandler{Node: d.Node, Settings: &r.settings, Streams: &r.streams}
+	r.audit = accounts.AuditHandler{Node: d.Node, Streams: &r.streams}
+	r.dnsChecks = domaindns.CheckHandler{
+		Node: d.Node, Relay: d.Relay, DNS: d.DNS, Host: d.Host, ProbeTimeout: s.probeTimeout,
+		Addresses: &r.addresses,
+	}
+	r.dnsWatch = domaindns.WatchHandler{
+		Node: d.Node, DNS: d.DNS, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
+	}
+	r.sessions = identity.SessionHandler{
+		Node: d.Node, SignIn: d.SignIn, People: d.People, Gate: d.Gate, Issuer: d.Issuer, PagesURL: d.PagesURL,
+		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams,
+	}
+	r.users = identity.UserHandler{
+		Node: d.Node, SignIn: d.SignIn, People: d.People, Gate: d.Gate, Streams: &r.streams,
+	}
+	r.passwords = identity.PasswordHandler{
+		Node: d.Node, SignIn: d.SignIn, Gate: d.Gate, Streams: &r.streams,
+	}
+	r.queues = queues.Handler{
+		Node: d.Node, Search: &r.search, Streams: &r.streams, Summarizer: &r.summarizer,
+	}
+	r.suspensions = queues.SuspensionHandler{Node: d.Node, Queues: &r.queues}
+	r.summarizer = queues.Summarizer{Node: d.Node}
+	r.search = queues.Search{Node: d.Node, Streams: &r.streams}
+	r.messages = queues.MessageHandler{
+		Node: d.Node, People: d.People, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
+		Streams: &r.streams, Summarizer: &r.summarizer,
+	}
+	r.releaseGuard = queues.ReleaseGuard{Node: d.Node, WouldHold: d.WouldHold, Defaults: d.Defaults}
+	r.quarantine = queues.QuarantineHandler{
+		Node: d.Node, Actions: &r.actions, Messages: &r.messages, ReleaseGuard: &r.releaseGuard, Search: &r.search,
+	}
+	r.actions = queues.ActionHandler{
+		Node: d.Node, Filter: d.Filter, Forwarding: d.Forwarding, Log: s.log, MailLog: d.MailLog, Name: d.Name,
+		Replica: d.Replica, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
+	}
+	r.history = tracking.HistoryHandler{
+		Node: d.Node, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
+	}
+	r.events = tracking.EventHandler{
+		Node: d.Node, Events: d.Events, Host: d.Host, ClusterID: d.ClusterID,
+		MaxConnections: func() int { return s.config().MaxConnections },
+		WriteTimeout:   func() time.Duration { return s.config().WriteTimeout }, Streams: &r.streams,
+	}
+	r.lists = filtering.ListHandler{Node: d.Node, Log: s.log, Streams: &r.streams}
+	r.samples = filtering.SampleHandler{
+		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxShows), Search: &r.search,
+		Streams: &r.streams,
+	}
+	r.rulebook = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, TryRule: d.TryRule}
+	r.servers = sending.ServerHandler{
+		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Streams: &r.streams,
+	}
+	r.forwards = sending.ForwardHandler{
+		Node: d.Node, Forwarding: d.Forwarding, Host: d.Host, Streams: &r.streams,
+	}
+	r.dkim = sending.DKIMHandler{
+		Node: d.Node, Host: d.Host, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
+	}
+	r.usage = sending.UsageHandler{
+		Node: d.Node, Relay: d.Relay, Mirror: d.Mirror, Log: s.log, Streams: &r.streams,
+	}
+	r.mirrors = mirrors.Handler{
+		Node: d.Node, Relay: d.Relay, Mirror: d.Mirror, Streams: &r.streams,
+	}
+	r.access = access.Handler{Node: d.Node, Guard: d.Guard, Streams: &r.streams}
+	r.logins = access.LoginHandler{
+		Node: d.Node, Log: s.log, DuplicateCount: s.metrics.doubles, EventCount: s.metrics.logins,
+		Streams: &r.streams, Summarizer: &r.summarizer,
+	}
+	r.webmail = webmail.Handler{
+		Node: d.Node, Mailbox: d.Mailbox, Submit: d.Submit, Host: d.Host, Log: s.log, State: webmail.NewState(),
+		Streams: &r.streams,
+	}
+	r.explain = diagnose.ExplainHandler{
+		Node: d.Node, Relay: d.Relay, Guard: d.Guard, Mirror: d.Mirror, DNS: d.DNS, Rules: d.Rules, Host: d.Host,
+		Hostname: d.Hostname, Sources: d.Sources, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
+		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
+	}
+	r.advice = diagnose.AdviceHandler{
+		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, Largest: d.Largest,
+		Reached: d.Reached, ProbeTimeout: s.probeTimeout, Sources: &r.sources, Addresses: &r.addresses,
+		DNSChecks: &r.dnsChecks,
+	}
+	r.overview = diagnose.OverviewHandler{
+		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, Name: d.Name, Version: d.Version,
+		NotReady: d.NotReady, Warnings: d.Warnings, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster,
+		Rulebook: &r.rulebook, Search: &r.search, Summarizer: &r.summarizer,
+	}
+	r.status = diagnose.StatusHandler{
+		Node: d.Node, Name: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
+		Confined: d.Confined, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
+		TokenWarnings: s.formerTokenWarnings, Rulebook: &r.rulebook, Settings: &r.settings,
+	}
+	r.find = diagnose.FindHandler{
+		Node: d.Node, Accounts: &r.accounts, Addresses: &r.addresses, Explain: &r.explain, History: &r.history,
+		Search: &r.search,
+	}
+	r.senders = diagnose.SenderHandler{
+		Node: d.Node, Hostname: d.Hostname, Sources: d.Sources, Addresses: &r.addresses,
+	}
+	r.routes = diagnose.RouteHandler{
+		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.Sources, Travel: d.Travel,
+		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
+	}
+	r.overview.Init()
+}
+
+func (s *Server) probeTimeout() time.Duration { return s.config().ProbeTimeout }
+
+// registerAll registers every endpoint.
+func (s *Server) registerAll(a huma.API) {
+	r := &s.resources
+	r.status.Register(a)
+	r.overview.RegisterOverview(a)
+	r.overview.RegisterWaiting(a)
+	r.trace.Register(a)
+	r.accounts.RegisterAccounts(a)
+	r.find.RegisterCustomers(a)
+	r.imports.Register(a)
+	r.domains.RegisterDomains(a)
+	r.domains.RegisterRemovedDomains(a)
+	r.dnsWatch.Register(a)
+	r.routes.Register(a)
+	r.recipients.Register(a)
+	r.servers.RegisterRelay(a)
+	r.forwards.Register(a)
+	r.mirrors.Register(a)
+	r.passwords.Register(a)
+	r.dkim.Register(a)
+	r.servers.RegisterLimits(a)
+	r.usage.Register(a)
+	r.explain.RegisterRelayExplain(a)
+	r.senders.RegisterRelaySenders(a)
+	r.dnsChecks.Register(a)
+	r.access.Register(a)
+	r.settings.Register(a)
+	r.explain.RegisterExplain(a)
+	r.accounts.RegisterOrders(a)
+	r.advice.Register(a)
+	r.queues.Register(a)
+	r.find.RegisterFind(a)
+	r.messages.Register(a)
+	r.webmail.Register(a)
+	r.history.Register(a)
+	r.events.Register(a)
+	r.actions.Register(a)
+	r.quarantine.Register(a)
+	r.senders.RegisterHeader(a)
+	r.suspensions.Register(a)
+	r.rulebook.Register(a)
+	r.sources.Register(a)
+	r.logins.Register(a)
+	r.lists.Register(a)
+	r.samples.Register(a)
+	r.audit.Register(a)
+	r.cluster.RegisterCluster(a)
+	r.cluster.RegisterKey(a)
+	r.users.Register(a)
+	r.sessions.RegisterSessions(a)
+	r.sessions.RegisterPasskeys(a)
+	s.registerNext(a)
+}
+
+// Topology returns the lookup for the provider's own addresses.
+func (s *Server) Topology() *topology.Addresses { return &s.resources.addresses }
+
+// Events returns the event feed handler, which also encodes events for webhooks.
+func (s *Server) Events() *tracking.EventHandler { return &s.resources.events }

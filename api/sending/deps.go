@@ -1,0 +1,33 @@
+// Package sending serves the API for outbound mail: relay servers and their limits, forwards, DKIM keys and usage.
+// Each has its own handler type.
+package sending
+
+import (
+	"context"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	PutServer(context.Context, relay.PutServer) error
+	RemoveServer(context.Context, relay.RemoveServer) error
+	PutForward(context.Context, relay.PutForward) error
+	RemoveForward(context.Context, relay.RemoveForward) error
+	PutDKIM(context.Context, relay.PutDKIM) (selector string, err error)
+	ChangeDKIM(context.Context, relay.ChangeDKIM) error
+	SetStatus(context.Context, relay.SetStatus) error
+	Directory() directory.Reader
+	Relay() relay.Reader
+	Now() mail.Time // what times in rows are compared with
+}
+
+// Mirror is the part of mirrors.Mirror that this package uses.
+type Mirror interface {
+	Rows() catalog.Reader
+	Offer() (longest time.Duration, day relay.Money, room int64)
+}

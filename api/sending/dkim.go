@@ -1,0 +1,200 @@
+package sending
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// DKIMHandler serves DKIM keys.
+type DKIMHandler struct {
+	Node         Node
+	Host         host.Host
+	ProbeTimeout func() time.Duration
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *DKIMHandler) Register(a huma.API) {
+	const tag, path = "relay", "/domains/{domain}/dkim"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", endpoint.ScopeRead)), h.getDKIM)
+	endpoint.Register(a, endpoint.Operation("GET", "/dkim", tag, "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", endpoint.ScopeRead), h.listDKIM)
+	endpoint.Register(a, endpoint.RecentOnly(endpoint.Operation("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.addDKIM)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", endpoint.ScopeAdmin), h.signDKIM)
+	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", endpoint.ScopeAdmin), h.removeDKIM)
+}
+
+// SelectorPath names a key.
+type SelectorPath struct {
+	endpoint.DomainPath
+	Selector string `path:"selector"`
+}
+
+// allKeys stands for every selector.
+const allKeys = "all"
+
+// signsFor finds whose a domain is; no login: the provider's, or nobody's here.
+func (h *DKIMHandler) signsFor(name string) (mail.Login, mail.Domain, error) {
+	domain, err := endpoint.DomainNameOf(name)
+	if err != nil {
+		return "", "", err
+	}
+	d, err := h.Node.Directory().Domain(domain)
+	if err != nil || d == nil {
+		return "", domain, err
+	}
+	return d.Login, domain, nil
+}
+
+func (h *DKIMHandler) listDKIM(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
+	return h.Streams.Stream(func(emit func(any) error) (scanErr error) {
+		for d := range endpoint.Pages(endpoint.PageRows, h.Node.Relay().SigningDomains, &scanErr) {
+			out, err := h.dkimOut(ctx, d.Login, d.Name, false)
+			if err == nil {
+				err = emit(out.Body)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return scanErr
+	}), nil
+}
+
+func (h *DKIMHandler) getDKIM(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	DNS bool `query:"dns" default:"true" doc:"look up the published DNS records"`
+}) (*endpoint.Response[wire.DKIM], error) {
+	login, domain, err := h.signsFor(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	return h.dkimOut(ctx, login, domain, in.DNS)
+}
+
+func (h *DKIMHandler) dkimOut(ctx context.Context, login mail.Login, domain mail.Domain, dns bool) (*endpoint.Response[wire.DKIM], error) {
+	keys, err := h.Node.Relay().DKIM(login, domain)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.DKIM{Domain: domain, Account: login, Keys: []wire.DKIMKey{}}
+	if keys == nil {
+		return &endpoint.Response[wire.DKIM]{Body: out}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+	defer cancel()
+	for i := range keys.Keys {
+		k := &keys.Keys[i]
+		one := wire.DKIMKey{Selector: k.Selector, State: "signs", Added: k.Added.Std(), By: k.By, Forced: k.Forced}
+		switch {
+		case k.Until != 0:
+			one.State, one.Until = "old", k.Until.Std()
+		case k.Live == 0:
+			one.State = "waits"
+		}
+		if k.Live != 0 {
+			one.Signs = k.Live.Std()
+		}
+		all, err := dnsrecords.Of(domain, k)
+		if err != nil {
+			return nil, &mail.Error{Kind: mail.Broken, Err: err}
+		}
+		for _, r := range all {
+			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
+			if dns {
+				state, found := r.Live(ctx, h.Host.DNS)
+				rec.Live, rec.Found = string(state), found
+			}
+			one.Records = append(one.Records, rec)
+		}
+		out.Keys = append(out.Keys, one)
+	}
+	return &endpoint.Response[wire.DKIM]{Body: out}, nil
+}
+
+func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.AddDKIM
+}) (*endpoint.Response[wire.DKIM], error) {
+	login, domain, err := h.signsFor(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	c := relay.PutDKIM{Login: login, Domain: domain, By: endpoint.CallerOf(ctx).Name}
+	if c.RSA, err = dnsrecords.NewRSA(); err == nil && in.Body.Ed25519 {
+		c.Ed25519, err = dnsrecords.NewEd25519(host.Bytes(h.Host.Rand("dkim")))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if _, err := h.Node.PutDKIM(ctx, c); err != nil {
+		return nil, err
+	}
+	return h.dkimOut(ctx, login, domain, false)
+}
+
+func (h *DKIMHandler) signDKIM(ctx context.Context, in *struct {
+	SelectorPath
+	Body wire.SignDKIM
+}) (*struct{}, error) {
+	login, domain, err := h.signsFor(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Forced: in.Body.Force, By: endpoint.CallerOf(ctx).Name}
+	if !in.Body.Force {
+		if c.RSA, err = h.published(ctx, login, domain, in.Selector); err != nil {
+			return nil, err
+		}
+	}
+	return nil, h.Node.ChangeDKIM(ctx, c)
+}
+
+// published makes sure that the records of a key are in DNS, and says which key that is.
+func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain mail.Domain, selector string) ([]byte, error) {
+	keys, err := h.Node.Relay().DKIM(login, domain)
+	if err != nil || keys == nil {
+		return nil, err // the command says that there is none
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+	defer cancel()
+	for i := range keys.Keys {
+		k := &keys.Keys[i]
+		if k.Selector != selector {
+			continue
+		}
+		all, err := dnsrecords.Of(domain, k)
+		if err != nil {
+			return nil, &mail.Error{Kind: mail.Broken, Err: err}
+		}
+		for _, r := range all {
+			if state, found := r.Live(ctx, h.Host.DNS); state != dnsrecords.Right {
+				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found))
+			}
+		}
+		return k.KnownBy(), nil
+	}
+	return nil, nil
+}
+
+func (h *DKIMHandler) removeDKIM(ctx context.Context, in *SelectorPath) (*struct{}, error) {
+	login, domain, err := h.signsFor(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Remove: true, By: endpoint.CallerOf(ctx).Name}
+	if in.Selector == allKeys {
+		c.Selector = ""
+	}
+	return nil, h.Node.ChangeDKIM(ctx, c)
+}

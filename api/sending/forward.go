@@ -1,0 +1,176 @@
+package sending
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// ForwardHandler serves forwarding addresses.
+type ForwardHandler struct {
+	Node       Node
+	Forwarding Forwarding
+	Host       host.Host
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *ForwardHandler) Register(a huma.API) {
+	const tag, path = "forwards", "/forwards/{from}"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead)), h.listForwards)
+	endpoint.Register(a, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin), h.putForward)
+	endpoint.Register(a, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin), h.removeForward)
+}
+
+// Forwarding is what the API needs to know of it.
+type Forwarding interface {
+	MaxForwards() int
+
+	// Release says where a message goes that is let out of a quarantine; no targets: to the customer.
+	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error)
+}
+
+// NoForwarding is that of a server without one.
+type NoForwarding struct{}
+
+func (NoForwarding) MaxForwards() int { return relay.MaxForwards }
+
+func (NoForwarding) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error) {
+	return nil, nil, history.Passed{}, nil
+}
+
+// FromPath names what is forwarded.
+type FromPath struct {
+	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
+}
+
+func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
+	endpoint.LoginPath
+	endpoint.Page
+}) (*huma.StreamResponse, error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	login := acct.Login
+	seq := func(errp *error) iter.Seq[relay.Forward] { return h.Node.Relay().Forwards(login, errp) }
+	return endpoint.List(h.Streams, seq, in.Limit, h.forwardOut), nil
+}
+
+func (h *ForwardHandler) forwardOut(f relay.Forward) any {
+	from := f.From
+	if from == "" { // a mailbox has a name at each of the provider's domains
+		from = mail.Address(f.Login)
+		if provider := h.Node.Directory().Provider; len(provider) > 0 {
+			from += mail.Address("@" + provider[0])
+		}
+	}
+	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.Keep, Added: f.Added.Std(), By: f.By}
+}
+
+// everybody reads a domain as other systems write it, where all of its addresses are meant: *@DOMAIN.
+func everybody(place string) string {
+	if domain, ok := strings.CutPrefix(place, "*@"); ok {
+		return "@" + domain
+	}
+	return place
+}
+
+// forwarder finds the account whose an address is.
+func (h *ForwardHandler) forwarder(text string) (mail.Address, mail.Login, error) {
+	from, err := relay.ParsePlace(text)
+	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
+		err = fmt.Errorf("%s is a domain; use @%s for all of its addresses", text, text)
+	}
+	if err != nil {
+		return "", "", mail.Fail(mail.Invalid, err.Error())
+	}
+	login, err := relay.Owner(h.Node.Directory(), from)
+	if err == nil && login == "" {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s does not belong to any customer", from))
+	}
+	return from, login, err
+}
+
+func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
+	FromPath
+	Body wire.PutForward
+}) (*Remarked, error) {
+	from, login, err := h.forwarder(everybody(in.From))
+	if err != nil {
+		return nil, err
+	}
+	to := slices.Clone(in.Body.To)
+	for i := range to {
+		to[i] = mail.Address(everybody(string(to[i])))
+	}
+	err = h.Node.PutForward(ctx, relay.PutForward{Login: login, From: from, To: to, Keep: in.Body.Keep,
+		Most: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+	if err != nil {
+		return nil, err
+	}
+	return &Remarked{h.astray(ctx, to)}, nil
+}
+
+// Remarked is the answer to a change that was made, and may not be what its caller means.
+type Remarked struct {
+	Warning string `header:"Bsmtpd-Warning" doc:"a possible mistake in the request; absent if none was found"`
+}
+
+// AstrayTime is for the questions whether domains exist.
+const AstrayTime = 3 * time.Second
+
+// astray says of which domains DNS knows nothing: all mail for them would come back. A domain may be
+// new, and DNS down, so this is no reason to refuse them.
+func (h *ForwardHandler) astray(ctx context.Context, to []mail.Address) string {
+	ctx, cancel := context.WithTimeout(ctx, AstrayTime)
+	defer cancel()
+	var missing []string
+	for _, a := range to {
+		name := string(a.Domain())
+		if at, err := h.Node.Directory().Lookup(a); err != nil || at.Kind != directory.Unknown || slices.Contains(missing, name) {
+			continue
+		}
+		if _, _, err := h.Host.DNS.MX(ctx, name); !host.IsNotFound(err) {
+			continue
+		}
+		if _, _, err := h.Host.DNS.Addrs(ctx, name); host.IsNotFound(err) {
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) == 0 {
+		return ""
+	}
+	return "no mail server found in DNS for " + strings.Join(missing, ", ") + "; check the spelling"
+}
+
+func (h *ForwardHandler) removeForward(ctx context.Context, in *FromPath) (*struct{}, error) {
+	remove := func(text string) error {
+		from, login, err := h.forwarder(text)
+		if err != nil {
+			return err
+		}
+		return h.Node.RemoveForward(ctx, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+	}
+	err := remove(in.From) // older builds have kept *@DOMAIN as one address
+	if all := everybody(in.From); all != in.From && mail.KindOf(err) == mail.NotFound {
+		err = remove(all)
+	}
+	return nil, err
+}

@@ -1,0 +1,117 @@
+package sending
+
+import (
+	"cmp"
+	"context"
+	"iter"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// ServerHandler serves the customer servers that may relay, and their sending limits.
+type ServerHandler struct {
+	Node  Node
+	Relay Relay
+
+	Addresses *topology.Addresses
+	Streams   *endpoint.Streamer
+}
+
+// RegisterRelay adds the relay endpoints to the API.
+func (h *ServerHandler) RegisterRelay(a huma.API) {
+	const tag, path = "relay", "/accounts/{login}/relay-servers"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)), h.listRelayServers)
+	endpoint.Register(a, endpoint.RecentOnly(endpoint.Operation("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", endpoint.ScopeAdmin)), h.putRelayServer)
+	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{server}", tag, "remove-relay-server", "Revoke a server's permission to relay", endpoint.ScopeAdmin), h.removeRelayServer)
+	endpoint.Register(a, endpoint.Operation("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", endpoint.ScopeRead), h.Addresses.RelayPool)
+}
+
+func (h *ServerHandler) relayServerOut(r relay.Server) any {
+	out := wire.RelayServer{Account: r.Login, Server: cmp.Or(r.Name, endpoint.PasswordServer), Note: r.Note, Added: r.Added.Std(), By: r.By}
+	if st, err := h.Node.Relay().Standing(r.Client()); err == nil {
+		out.Trust = relayStatus(st, h.Node.Now())
+	}
+	return out
+}
+
+func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
+	endpoint.LoginPath
+	endpoint.Page
+}) (*huma.StreamResponse, error) {
+	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	login := acct.Login
+	seq := func(errp *error) iter.Seq[relay.Server] { return h.senders(login, errp) }
+	return endpoint.List(h.Streams, seq, in.Limit, h.relayServerOut), nil
+}
+
+// senders gives the servers that are registered, and behind them who else is not trusted: the account
+// itself, by its password, and servers that were removed.
+func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Server] {
+	rows, now := h.Node.Relay(), h.Node.Now()
+	return func(yield func(relay.Server) bool) {
+		for r := range rows.Servers(login, errp) {
+			if !yield(r) {
+				return
+			}
+		}
+		for st := range rows.Standings(login, errp) {
+			if st.At(now) == relay.Safe {
+				continue
+			}
+			if r, err := rows.Server(st.Client); err != nil || r != nil {
+				continue // it is above, or its row is damaged, which was said
+			}
+			if !yield(relay.Server{Login: login, Name: st.Client.Server}) {
+				return
+			}
+		}
+	}
+}
+
+func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
+	endpoint.ServerPath
+	Body wire.PutRelayServer
+}) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return nil, h.Node.PutServer(ctx, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, Most: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return nil, h.Node.RemoveServer(ctx, relay.RemoveServer{Login: login, Name: in.Server, By: endpoint.CallerOf(ctx).Name})
+}
+
+// Relay is what the API needs to know of the desk for outgoing mail.
+type Relay interface {
+	MaxServers() int
+	Plan(*directory.Account) relay.Plan // how much an account may send
+	Prices() relay.Prices               // what that costs
+	// SPF says whether customers' SPF records are watched, and names the provider's, which theirs
+	// should include; empty: there is none.
+	SPF() (watched bool, include mail.Domain)
+}
+
+// NoRelay is that of a server without one.
+type NoRelay struct{}
+
+func (NoRelay) MaxServers() int { return relay.MaxServers }
+
+func (NoRelay) Plan(*directory.Account) relay.Plan { return relay.Plan{} }
+func (NoRelay) Prices() relay.Prices               { return relay.Prices{} }
+func (NoRelay) SPF() (bool, mail.Domain)           { return false, "" }

@@ -1,0 +1,221 @@
+package sending
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/mirrors"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// UsageHandler reports billable usage.
+type UsageHandler struct {
+	Node   Node
+	Relay  Relay
+	Mirror Mirror
+	Log    *slog.Logger
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *UsageHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/usage", "usage", "list-usage",
+		"List monthly traffic and charges per account, including removed accounts, as JSON lines of Usage", endpoint.ScopeRead)), h.listUsage)
+}
+
+func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) (*huma.StreamResponse, error) {
+	from, to, err := monthsOf(&in.UsageFilter, h.Node.Now())
+	if err != nil {
+		return nil, err
+	}
+	b := biller{relay: h.Node.Relay(), prices: h.Relay.Prices(), from: from, to: to, mirrors: h.Mirror.Rows()}
+	_, b.mirrorDay, _ = h.Mirror.Offer()
+	one := endpoint.CallerOf(ctx).Account
+	b.hideFormer = one != ""
+	if in.Account != "" {
+		one, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
+	}
+	b.plans, err = h.plans(one, from.Begins())
+	if mail.KindOf(err) == mail.Broken {
+		h.Log.Error("an audit record is corrupt; usage reports may show the current plan for past months", "error", err)
+		err = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	only, err := h.payer(endpoint.CallerOf(ctx), in.Account, b.plans)
+	if err != nil {
+		return nil, err
+	}
+	return h.Streams.Stream(func(emit func(any) error) error {
+		var err error
+		for login, acct := range h.payers(only, b.plans, &err) {
+			if berr := b.bill(login, acct, emit); berr != nil {
+				return berr
+			}
+		}
+		return err
+	}), nil
+}
+
+// plans are what accounts have had since then; only one, if one is asked about.
+func (h *UsageHandler) plans(only mail.Login, since mail.Time) (directory.Plans, error) {
+	if only != "" {
+		return h.Node.Directory().PlansOf(only, since)
+	}
+	return h.Node.Directory().PlansSince(since)
+}
+
+// monthsOf reads which months are asked for. Of those that are no longer known there would be wrong bills.
+func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err error) {
+	this := relay.MonthOf(now)
+	if to = this.Add(-1); f.To != "" {
+		if to, err = relay.ParseMonth(f.To); err != nil {
+			return "", "", err
+		}
+	}
+	if from = to; f.From != "" {
+		if from, err = relay.ParseMonth(f.From); err != nil {
+			return "", "", err
+		}
+	}
+	if f.To == "" {
+		to = max(from, to)
+	}
+	switch first := relay.FirstKept(now); {
+	case from > to:
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is after %s", from, to))
+	case to > this:
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is in the future", to))
+	case from < first:
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is retained for two years; specify %s or later", first))
+	}
+	return from, to, err
+}
+
+// payer is the one account that is asked about; empty: all.
+func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.Plans) (mail.Login, error) {
+	if account == "" {
+		return c.Account, nil
+	}
+	login, err := endpoint.LoginOf(account)
+	if err != nil {
+		return "", err
+	}
+	if !c.Sees(login) {
+		return "", c.NotHis()
+	}
+	acct, err := h.Node.Directory().Account(login)
+	if acct != nil || err != nil || slices.Contains(plans.Logins(), login) {
+		return login, err
+	}
+	for range h.Node.Relay().Used(login, "", &err) { // it has left
+		return login, nil
+	}
+	_, err = endpoint.Found(acct, err, "account", login)
+	return "", err
+}
+
+// payers are the accounts that there are, and without an account the logins of those that have left.
+func (h *UsageHandler) payers(only mail.Login, plans directory.Plans, errp *error) iter.Seq2[mail.Login, *directory.Account] {
+	dir := h.Node.Directory()
+	return func(yield func(mail.Login, *directory.Account) bool) {
+		if only != "" {
+			a, err := dir.Account(only)
+			if *errp = err; err == nil {
+				yield(only, a)
+			}
+			return
+		}
+		changed := plans.Logins()
+		for a := range endpoint.AccountsAfter(dir, "", errp) {
+			for ; len(changed) > 0 && changed[0] <= a.Login; changed = changed[1:] {
+				if changed[0] < a.Login && !yield(changed[0], nil) {
+					return
+				}
+			}
+			if !yield(a.Login, &a) {
+				return
+			}
+		}
+		for _, login := range changed {
+			if !yield(login, nil) {
+				return
+			}
+		}
+	}
+}
+
+// biller makes the bills of some months.
+type biller struct {
+	relay    relay.Reader
+	plans    directory.Plans
+	prices   relay.Prices
+	from, to relay.Month
+
+	mirrors   catalog.Reader
+	mirrorDay relay.Money
+
+	hideFormer bool // omit the months before an account was created, which are those of a former account
+}
+
+// bill emits what an account did in each month, where it did something or has to pay.
+func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) error) error {
+	only := b.from
+	if b.from != b.to {
+		only = ""
+	}
+	var all []relay.Used
+	var err error
+	for one := range b.relay.Used(login, only, &err) {
+		if b.from <= one.Month && one.Month <= b.to {
+			all = append(all, one)
+		}
+	}
+	copied := slices.Collect(b.mirrors.Used(login, &err))
+	for m := b.from; m <= b.to && err == nil; m = m.Add(1) {
+		n := 0
+		for n < len(all) && all[n].Month == m {
+			n++
+		}
+		if u := b.month(login, acct, m, all[:n], copied); u != nil {
+			err = emit(u)
+		}
+		all = all[n:]
+	}
+	return err
+}
+
+// month is the bill of one month; nil: there is nothing on it.
+func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []catalog.Usage) *wire.Usage {
+	if b.hideFormer && acct.CreatedAfter(m.Add(1).Begins()-1) {
+		return nil
+	}
+	plan := b.plans.In(m.Begins(), m.Add(1).Begins(), login, acct)
+	if plan == "" && len(used) == 0 {
+		return nil
+	}
+	u := wire.Usage{Account: login, Month: string(m), Plan: string(cmp.Or(plan, directory.PlanFree)), Currency: b.prices.Currency}
+	for _, one := range used {
+		d := wire.DomainUsage{Domain: one.Domain, Traffic: wire.Traffic{MessagesIn: one.In.Messages, BytesIn: one.In.Bytes, MessagesOut: one.Out.Messages, BytesOut: one.Out.Bytes}}
+		u.Domains = append(u.Domains, d)
+		u.Add(d.Traffic)
+	}
+	u.PriceCents = int64(b.prices.Of(plan).Of(u.BytesOut))
+	if mirrors.AddMirrors(&u, copied, b.mirrorDay); u.PriceCents == 0 && len(u.Domains) == 0 {
+		return nil
+	}
+	return &u
+}

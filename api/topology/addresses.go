@@ -1,0 +1,80 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/nodes"
+	"bsmtpd/api/wire"
+	"bsmtpd/delivery/ippool"
+	"bsmtpd/host"
+)
+
+// Addresses looks up the provider's MX hosts and the IP addresses of all nodes.
+type Addresses struct {
+	Node         Node
+	Host         host.Host
+	Name         string // this node's name
+	Hostname     string
+	Sources      func() []netip.Addr
+	Exits        func() []ippool.Status
+	Cluster      Cluster
+	ConfiguredMX func() []string // api.mx_hosts
+
+	own atomic.Pointer[cachedAddresses]
+}
+
+// MXHosts are the names that MX records should have.
+func (t *Addresses) MXHosts() []string {
+	if hosts := t.ConfiguredMX(); len(hosts) > 0 {
+		return hosts
+	}
+	if t.Hostname == "" {
+		return nil
+	}
+	return []string{t.Hostname}
+}
+
+// Resolve gives the addresses of a route, at least one.
+func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.Addr, error) {
+	if a, err := netip.ParseAddr(route.Host); err == nil {
+		return []netip.Addr{a}, nil
+	}
+	addrs, _, err := dns.Addrs(ctx, route.Host)
+	if err == nil && len(addrs) == 0 {
+		err = errors.New("no A or AAAA record")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up %s: %w", route.Host, host.Plain(err))
+	}
+	return addrs, nil
+}
+
+// AllSources are the addresses from which customers get mail: those of all nodes, for any of them
+// may push it. missing names the nodes that did not say theirs, and open those where the system
+// chooses.
+func (t *Addresses) AllSources(ctx context.Context) (addrs []netip.Addr, missing, open []string, err error) {
+	c, err := t.Cluster.State(ctx)
+	if errors.Is(err, nodes.ErrAlone) {
+		c.Members, err = []wire.ClusterMember{{Node: t.Name, Sources: append([]netip.Addr{}, t.Sources()...)}}, nil
+	}
+	for _, m := range c.Members {
+		switch {
+		case m.Sources == nil:
+			missing = append(missing, m.Node)
+		case len(m.Sources) == 0:
+			open = append(open, m.Node)
+		}
+		for _, a := range m.Sources {
+			if !slices.Contains(addrs, a) {
+				addrs = append(addrs, a)
+			}
+		}
+	}
+	return addrs, missing, open, err
+}

@@ -1,0 +1,138 @@
+package topology
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// SourceHandler lists the source IPs for delivery to customers, and announces new ones.
+type SourceHandler struct {
+	Node Node
+
+	Addresses *Addresses
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *SourceHandler) Register(a huma.API) {
+	const tag = "delivery"
+	endpoint.Register(a, endpoint.Operation("GET", "/delivery/announcements", tag, "list-announcements", "List source IP announcements and their progress", endpoint.ScopeRead), h.listAnnouncements)
+	endpoint.Register(a, endpoint.Operation("POST", "/delivery/announcements", tag, "announce", "Notify all customers by email of additional source IPs", endpoint.ScopeAdmin), h.announce)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/announcements", tag, "withdraw", "Withdraw a source IP announcement", endpoint.ScopeAdmin), h.withdraw)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/delivery/sources", "delivery", "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", endpoint.ScopeRead))), h.sources)
+}
+
+// SourceAhead is an address from which customers will get mail.
+type SourceAhead struct {
+	Addr netip.Addr
+	From mail.Time
+}
+
+// Expected adds to the addresses of all nodes those that customers were told of. From their day on they
+// are as the others; before it they are ahead.
+func (h *SourceHandler) Expected(addrs []netip.Addr) (now []netip.Addr, ahead []SourceAhead, err error) {
+	all, err := h.Node.Directory().Announcements()
+	known := len(addrs) > 0 // else a list with nothing but these would shut out what comes now
+	for _, a := range all {
+		for _, addr := range a.Addresses {
+			switch {
+			case slices.Contains(addrs, addr):
+			case a.From > h.Node.Now():
+				ahead = append(ahead, SourceAhead{addr, a.From})
+			case known:
+				addrs = append(addrs, addr)
+			}
+		}
+	}
+	return addrs, ahead, err
+}
+
+// WithAhead are the addresses that customers let in today, so that they need not do it twice.
+func WithAhead(addrs []netip.Addr, ahead []SourceAhead) []netip.Addr {
+	addrs = slices.Clip(addrs)
+	for _, a := range ahead {
+		addrs = append(addrs, a.Addr)
+	}
+	return addrs
+}
+
+func (h *SourceHandler) listAnnouncements(context.Context, *struct{}) (*endpoint.Response[[]wire.Announcement], error) {
+	all, err := h.Node.Directory().Announcements()
+	if err != nil {
+		return nil, err
+	}
+	out := []wire.Announcement{}
+	for i := range all {
+		out = append(out, announcementOut(&all[i]))
+	}
+	return &endpoint.Response[[]wire.Announcement]{Body: out}, nil
+}
+
+func announcementOut(a *directory.Announcement) wire.Announcement {
+	out := wire.Announcement{Addresses: []string{}, From: a.From.Std().Format(time.DateOnly), At: a.At.Std(), By: a.By, Customers: a.Customers,
+		Told: a.Told, Silent: a.Silent, Closed: a.Closed, Done: a.Done.Std()}
+	for _, addr := range a.Addresses {
+		out.Addresses = append(out.Addresses, addr.String())
+	}
+	return out
+}
+
+// announce answers with what was begun. A dry run has nobody told, and counts all who would not be.
+func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutAnnouncement }) (*endpoint.Response[wire.Announcement], error) {
+	from, err := time.Parse(time.DateOnly, in.Body.From)
+	if err != nil {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid date %q; use the format 2027-01-15", in.Body.From))
+	}
+	c := directory.Announce{From: mail.At(from), Soon: in.Body.Soon, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
+	now, _, _, err := h.Addresses.AllSources(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, text := range in.Body.Addresses {
+		addr, err := netip.ParseAddr(text)
+		if err != nil {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", text))
+		}
+		if addr = addr.Unmap(); slices.Contains(now, addr) {
+			return nil, mail.Fail(mail.Exists, fmt.Sprintf("%s is already a source IP and is already listed for customers", addr))
+		}
+		c.Addresses = append(c.Addresses, addr)
+	}
+	rows := h.Node.Directory()
+	if err := h.Node.MayAnnounce(); err != nil {
+		return nil, err
+	}
+	if err := c.Check(rows, h.Node.Now()); err != nil {
+		return nil, err
+	}
+	customers, but, err := rows.Audience()
+	if err != nil {
+		return nil, err
+	}
+	c.Customers = customers
+	out := announcementOut(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, Untold: but})
+	if !in.Body.DryRun {
+		err = h.Node.Announce(ctx, c)
+	}
+	return &endpoint.Response[wire.Announcement]{Body: out}, err
+}
+
+func (h *SourceHandler) withdraw(ctx context.Context, in *struct {
+	Address string `query:"address" required:"true" example:"192.0.2.9"`
+	Reason  string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
+}) (*struct{}, error) {
+	addr, err := netip.ParseAddr(in.Address)
+	if err != nil {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", in.Address))
+	}
+	return nil, h.Node.Withdraw(ctx, directory.Withdraw{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+}

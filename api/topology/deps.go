@@ -1,0 +1,28 @@
+// Package topology looks up the provider's own addresses (Addresses), and serves the API that publishes them to
+// customers (SourceHandler).
+package topology
+
+import (
+	"context"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	// MayAnnounce says why the cluster can announce no addresses yet.
+	MayAnnounce() error
+	Announce(context.Context, directory.Announce) error
+	Withdraw(context.Context, directory.Withdraw) error
+	Directory() directory.Reader
+	Settings() (spool.Settings, directory.Limits)
+	Now() mail.Time // what times in rows are compared with
+}
+
+// Cluster is the part of nodes.Cluster that this package uses.
+type Cluster interface {
+	State(ctx context.Context) (wire.Cluster, error)
+}

@@ -1,0 +1,120 @@
+package topology
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+)
+
+func (h *SourceHandler) sources(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Sources], error) {
+	addrs, missing, open, err := h.Addresses.AllSources(ctx)
+	if err != nil {
+		return nil, err
+	}
+	addrs, ahead, err := h.Expected(addrs)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.Sources{Addresses: []string{}, Snippets: []wire.Snippet{}, Missing: missing}
+	if len(addrs) > 0 {
+		out.Missing = append(out.Missing, open...)
+	}
+	for _, a := range addrs {
+		out.Addresses = append(out.Addresses, a.String())
+	}
+	if len(addrs) > 0 {
+		out.Snippets = Snippets(WithAhead(addrs, ahead))
+	}
+	for _, a := range ahead {
+		out.Ahead = append(out.Ahead, wire.SourceAhead{Address: a.Addr.String(), From: a.From.Std().Format(time.DateOnly)})
+	}
+	return &endpoint.Response[wire.Sources]{Body: out}, nil
+}
+
+// What lets nobody else in.
+const (
+	ClosingPostfix = "postfix, later"
+	Closing365     = "microsoft365, later"
+)
+
+// Snippets are what customers put into their servers and firewalls so that mail
+// comes from these addresses and from nowhere else (B13), and so that their own
+// SPF check does not refuse it: for them every sender's mail comes from here.
+//
+// While a domain moves here, servers that still know its old MX records bring good mail to the
+// customer directly. So shutting others out is a step of its own, and where that is possible they
+// are put off and not refused: they come again, by the new records.
+func Snippets(addrs []netip.Addr) []wire.Snippet {
+	var all, v4, v6, quoted, prefixes []string
+	for _, a := range addrs {
+		s := a.String()
+		all, quoted = append(all, s), append(quoted, `"`+s+`"`)
+		prefixes = append(prefixes, netip.PrefixFrom(a, a.BitLen()).String())
+		if a.Is4() {
+			v4 = append(v4, s)
+		} else {
+			v6 = append(v6, s)
+		}
+	}
+	var postfix, unlimited, nft, cisco strings.Builder
+	for _, p := range prefixes {
+		fmt.Fprintf(&postfix, "%s\tOK\n", p)
+		if address, bits, _ := strings.Cut(p, "/"); strings.Contains(address, ":") {
+			p = "[" + address + "]/" + bits
+		}
+		unlimited.WriteString(", " + p)
+	}
+	if len(v4) > 0 {
+		fmt.Fprintf(&nft, "nft add rule inet filter input ip saddr { %s } tcp dport 25 accept\n", strings.Join(v4, ", "))
+	}
+	if len(v6) > 0 {
+		fmt.Fprintf(&nft, "nft add rule inet filter input ip6 saddr { %s } tcp dport 25 accept\n", strings.Join(v6, ", "))
+	}
+	nft.WriteString("nft add rule inet filter input tcp dport 25 drop\n")
+	for _, a := range v4 {
+		fmt.Fprintf(&cisco, "access-list 125 permit tcp host %s any eq smtp\n", a)
+	}
+	cisco.WriteString("access-list 125 deny tcp any any eq smtp\naccess-list 125 permit ip any any\n")
+	for i, a := range v6 {
+		if i == 0 {
+			cisco.WriteString("ipv6 access-list BSMTP6\n")
+		}
+		fmt.Fprintf(&cisco, " permit tcp host %s any eq smtp\n", a)
+	}
+	if len(v6) > 0 {
+		cisco.WriteString(" deny tcp any any eq smtp\n permit ipv6 any any\n")
+	}
+	list := strings.Join(quoted, ",")
+	return []wire.Snippet{
+		// OK ends the list that it stands in, and no other.
+		{For: "postfix", Text: "# /etc/postfix/bsmtp_clients.cidr\n" + postfix.String() +
+			"# /etc/postfix/main.cf: put your own DNSBL and greylisting checks (reject_rbl_client, check_policy_service) after these entries, in the same list.\n" +
+			"# If you also use smtpd_helo_restrictions or smtpd_sender_restrictions, start them with the same check_client_access\n" +
+			"smtpd_client_restrictions = permit_mynetworks, permit_sasl_authenticated, " + LetInPostfix + "\n" +
+			"smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, " + LetInPostfix + "\n" +
+			"smtpd_client_event_limit_exceptions = $mynetworks" + unlimited.String() + "\n"},
+		{For: "exim", Text: "# at the start of the acl_smtp_rcpt ACL\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
+		{For: "exchange", Text: "# Exchange Management Shell; on Exchange 2010 and older, omit -TransportRole FrontendTransport\nNew-ReceiveConnector -Name \"From provider\" -Usage Custom -TransportRole FrontendTransport -Bindings 0.0.0.0:25 -RemoteIPRanges " + list +
+			" -PermissionGroups AnonymousUsers | Add-ADPermission -User \"NT AUTHORITY\\ANONYMOUS LOGON\" -ExtendedRights ms-Exch-Bypass-Anti-Spam\n"},
+		{For: "microsoft365", Text: "# Exchange Online PowerShell\nNew-InboundConnector -Name \"From provider\" -ConnectorType Partner -SenderDomains * -SenderIPAddresses " + list +
+			" -RestrictDomainsToIPAddresses $false -RequireTls $false -EFSkipLastIP $true\nSet-HostedConnectionFilterPolicy -Identity Default -IPAllowList @{Add=" + list + "}\n"},
+		{For: ClosingPostfix, Text: "# /etc/postfix/bsmtp_clients.cidr: append two days after pointing the MX records to us\n" +
+			"0.0.0.0/0\t450 4.7.1 mail for this domain must be sent to its MX\n::/0\t450 4.7.1 mail for this domain must be sent to its MX\n"},
+		{For: Closing365, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
+		{For: "nftables", Text: nft.String()},
+		{For: "cisco", Text: cisco.String()},
+		{For: "spf", Text: "# All mail reaches your server from these addresses, so an SPF check on your server\n" +
+			"# would reject legitimate mail. Exempt these addresses; SPF is checked at the MX.\n" +
+			"# policyd-spf: skip_addresses = " + strings.Join(prefixes, ",") + "\n" +
+			"# rspamd, local.d/options.inc: local_addrs = [" + list + "];\n" +
+			"# SpamAssassin: trusted_networks " + strings.Join(all, " ") + "\n"},
+	}
+}
+
+// LetInPostfix has Postfix look at nothing that stands behind it in a list of restrictions.
+const LetInPostfix = "check_client_access cidr:/etc/postfix/bsmtp_clients.cidr"

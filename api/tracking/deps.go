@@ -1,0 +1,18 @@
+// Package tracking serves the API for the message history (HistoryHandler), and for event feeds and webhooks
+// (EventHandler).
+package tracking
+
+import (
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	Spool() spool.Reader
+	Directory() directory.Reader
+	History() history.Reader
+	Now() mail.Time // what times in rows are compared with
+}

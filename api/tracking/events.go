@@ -1,0 +1,263 @@
+package tracking
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/events"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// Events is who has accounts' feeds and calls their webhooks.
+type Events interface {
+	Rows() events.Reader
+	// Ready says why no events are written just now.
+	Ready() error
+	Do(context.Context, events.Command) (events.Done, error)
+	// Await calls look until it has found something: now, and whenever the account has news.
+	Await(ctx context.Context, login mail.Login, look func() (found bool))
+	// Try calls a webhook now.
+	Try(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Call, error)
+}
+
+// EventHandler serves event feeds and webhooks.
+type EventHandler struct {
+	Node           Node
+	Events         Events
+	Host           host.Host
+	ClusterID      string
+	MaxConnections func() int
+	WriteTimeout   func() time.Duration
+
+	Streams *endpoint.Streamer
+
+	waiters waiters
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *EventHandler) Register(a huma.API) {
+	const tag = "events"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/events", tag, "list-events", "List an account's events in order, starting after a cursor", endpoint.ScopeRead)), h.listEvents)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/feed", tag, "get-feed", "Get the status of an account's event feed", endpoint.ScopeRead)),
+		func(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Feed], error) {
+			return h.feed(in.Login)
+		})
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/feed", tag, "set-feed", "Enable or disable an account's event feed", endpoint.ScopeAdmin)), h.setFeed)
+	endpoint.Register(a, endpoint.Operation("GET", "/feeds", tag, "get-feeds", "Get the global event feed setting", endpoint.ScopeRead),
+		func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.feeds() })
+	endpoint.Register(a, endpoint.Operation("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", endpoint.ScopeAdmin), h.setFeeds)
+	endpoint.Register(a, endpoint.Operation("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks before a downgrade, or resume them", endpoint.ScopeAdmin), h.pauseFeeds)
+	h.registerWebhooks(a, tag)
+}
+
+func (h *EventHandler) feeds() (*endpoint.Response[wire.Feed], error) {
+	all, used, err := h.Events.Rows().All()
+	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: all.On, All: all.On, Used: used, Paused: h.Events.Ready() != nil, Types: events.Choice(events.Kinds()).Words()}}, err
+}
+
+func (h *EventHandler) feedOf(account string) (*events.Feed, error) {
+	login, err := endpoint.LoginOf(account)
+	if err != nil {
+		return nil, err
+	}
+	return h.Events.Rows().Feed(login)
+}
+
+func (h *EventHandler) feed(account string) (*endpoint.Response[wire.Feed], error) {
+	f, err := h.feedOf(account)
+	if err != nil {
+		return nil, err
+	}
+	out, err := h.feeds()
+	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.On || out.Body.All, int64(f.Kept())
+	out.Body.Used = false // it tells of other accounts
+	return out, err
+}
+
+func (h *EventHandler) setFeed(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.SetFeed
+}) (*endpoint.Response[wire.Feed], error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err == nil {
+		_, err = h.Events.Do(ctx, events.Switch{Login: login, On: in.Body.On, By: endpoint.CallerOf(ctx).Name})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h.feed(in.Login)
+}
+
+func (h *EventHandler) setFeeds(ctx context.Context, in *struct{ Body wire.SetFeed }) (*endpoint.Response[wire.Feed], error) {
+	if _, err := h.Events.Do(ctx, events.Switch{On: in.Body.On, By: endpoint.CallerOf(ctx).Name}); err != nil {
+		return nil, err
+	}
+	return h.feeds()
+}
+
+func (h *EventHandler) pauseFeeds(ctx context.Context, in *struct{ Body wire.PauseFeeds }) (*endpoint.Response[wire.Feed], error) {
+	if _, err := h.Events.Do(ctx, events.Pause{On: in.Body.Paused, By: endpoint.CallerOf(ctx).Name}); err != nil {
+		return nil, err
+	}
+	return h.feeds()
+}
+
+// EventQuery says which events are wanted.
+type EventQuery struct {
+	endpoint.LoginPath
+	After string `query:"after" doc:"cursor: the value of next in the previous response, an event ID, or now; defaults to the oldest retained event"`
+	Last  int    `query:"last" minimum:"0" doc:"if after is not set, start this many events before the end"`
+	Types string `query:"types" doc:"comma-separated event types; gap events are always included"`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of events"`
+	Wait  int    `query:"wait" minimum:"0" doc:"seconds to wait for an event (long polling); capped at 30"`
+}
+
+// Bounds of waiting for events.
+const (
+	maxEventWait  = 30 * time.Second
+	maxOwnWaiters = 8 // calls of one account at a time
+)
+
+func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoint.Response[wire.Events], error) {
+	wanted, err := events.ParseChoice([]string{in.Types})
+	if err != nil {
+		return nil, err
+	}
+	f, err := h.feedOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	at, err := h.placeIn(f, in.After, in.Last)
+	if err != nil {
+		return nil, err
+	}
+	if in.Wait > 0 {
+		leave, err := h.waiters.enter(f.Login, h.MaxConnections()/2)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
+	stale, _ := ctx.Value(endpoint.StaleKey{}).(bool)
+	ctx, cancel := context.WithTimeout(ctx, min(time.Duration(min(in.Wait, 3600))*time.Second, maxEventWait, h.WriteTimeout()/2))
+	defer cancel()
+	page := events.Page{Next: at}
+	h.Events.Await(ctx, f.Login, func() bool {
+		page, err = h.readOn(f.Login, page.Next, wanted, in.Limit, stale)
+		return err != nil || len(page.Events) > 0 || page.More
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := wire.Events{Events: make([]wire.Event, 0, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
+	for i := range page.Events {
+		if !h.hidesEvent(endpoint.CallerOf(ctx), &page.Events[i]) {
+			out.Events = append(out.Events, h.eventOut(f.Login, &page.Events[i]))
+		}
+	}
+	return &endpoint.Response[wire.Events]{Body: out}, nil
+}
+
+// placeIn is where a reader begins.
+func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.Place, error) {
+	switch after = strings.TrimSpace(after); after {
+	case wire.EventsNow:
+		return f.Last, nil
+	case "":
+		return h.Events.Rows().Before(f, last)
+	}
+	p, err := events.ParseCursor(f.Login, after)
+	if err != nil {
+		return p, endpoint.Invalid(fmt.Errorf("after: %w", err))
+	}
+	return p, nil
+}
+
+// readOn reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
+func (h *EventHandler) readOn(login mail.Login, at events.Place, wanted events.Choice, most int, stale bool) (events.Page, error) {
+	rows := h.Events.Rows()
+	f, err := rows.Feed(login)
+	if err != nil || stale && !f.Knows(at) {
+		return events.Page{Next: at}, err
+	}
+	all, _, err := rows.All()
+	if err != nil {
+		return events.Page{}, err
+	}
+	p, err := rows.Read(f, at, wanted, most)
+	if err == nil && !f.On && !all.On && p.Next == at && !p.More {
+		err = mail.Fail(mail.Conflict, fmt.Sprintf(`events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login))
+	}
+	return p, err
+}
+
+// waiters counts the calls that wait for events. Each holds a connection, and some must be left for others.
+type waiters struct {
+	mu  sync.Mutex // guards what follows
+	all int
+	of  map[mail.Login]int
+}
+
+func (w *waiters) enter(login mail.Login, most int) (leave func(), err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.of[login] >= maxOwnWaiters || w.all >= max(most, 1) {
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account and half of api.max_connections "+
+			"in total); retry without wait", maxOwnWaiters))
+	}
+	if w.of == nil {
+		w.of = map[mail.Login]int{}
+	}
+	w.all++
+	w.of[login]++
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.all--
+		if w.of[login]--; w.of[login] == 0 {
+			delete(w.of, login)
+		}
+	}, nil
+}
+
+// EventJSON is an event as a webhook gets it: as the feed has it.
+func (h *EventHandler) EventJSON(login mail.Login, e *events.Event) []byte {
+	b, _ := json.Marshal(h.eventOut(login, e)) // texts and numbers always can be, and eventOut makes no time that cannot
+	return b
+}
+
+func (h *EventHandler) eventOut(login mail.Login, e *events.Event) wire.Event {
+	at := e.At - mail.Time(e.Ago)
+	if e.Place.Gap || at <= 0 { // it is found now
+		at = h.Node.Now()
+	}
+	d := wire.EventData{Message: e.Message, Sent: e.Sent, Sender: string(e.From), Recipients: texts(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
+		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Times, Of: e.Of, Name: e.Name, State: e.State}
+	if e.Message != "" {
+		d.Cluster = h.ClusterID
+	}
+	if e.Verdict != "" && e.From.IsNull() && e.Times == 0 {
+		d.Sender = wire.NullSender
+	}
+	if until := e.Until.Std(); until.Year() <= 9999 {
+		d.Until = until
+	}
+	return wire.Event{ID: e.Place.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
+}
+
+// hidesEvent is the same as HidesEntry for an event.
+func (h *EventHandler) hidesEvent(c endpoint.Caller, e *events.Event) bool {
+	if c.Partner == "" || e.Sent || e.Kind == events.Refused || e.Kind == events.Deferred || e.Kind == events.Quarantined {
+		return false
+	}
+	return allInMailbox(h.Node.Directory(), e.To)
+}

@@ -1,0 +1,296 @@
+package tracking
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// HistoryHandler serves the message history.
+type HistoryHandler struct {
+	Node Node
+
+	ReleaseGuard *queues.ReleaseGuard
+	Search       *queues.Search
+	Streams      *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *HistoryHandler) Register(a huma.API) {
+	const tag = "history"
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/history", tag, "search-history",
+		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead)), h.searchHistory)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead)), h.getHistory)
+}
+
+func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
+	wire.HistoryFilter
+	After string `query:"after" doc:"pagination cursor: continue after this entry (ID:ACCOUNT)"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of entries; 0 means no limit"`
+}) (*huma.StreamResponse, error) {
+	q, err := h.historyQuery(endpoint.CallerOf(ctx), &in.HistoryFilter)
+	if err != nil {
+		return nil, err
+	}
+	at, err := historyCursor(in.After)
+	if err != nil {
+		return nil, err
+	}
+	return h.Streams.Stream(func(emit func(any) error) error {
+		damaged := 0
+		for left := in.Limit; ctx.Err() == nil; {
+			want := endpoint.PageRows
+			if in.Limit > 0 {
+				want = min(want, left)
+			}
+			page, err := h.Node.History().Search(q, at, want)
+			if err != nil {
+				return err
+			}
+			for i := range page.Entries {
+				if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &page.Entries[i]) {
+					continue
+				}
+				if err := emit(h.historyRow(&page.Entries[i])); err != nil {
+					return err
+				}
+				left--
+			}
+			damaged += page.Damaged
+			if at = page.Next; !page.More || in.Limit > 0 && left == 0 {
+				break
+			}
+		}
+		if damaged > 0 {
+			return mail.Fail(mail.Broken, fmt.Sprintf("skipped %d corrupt history entries", damaged))
+		}
+		return ctx.Err()
+	}), nil
+}
+
+func historyCursor(text string) (c history.Cursor, err error) {
+	if text == "" {
+		return c, nil
+	}
+	place, login, _ := strings.Cut(text, queues.CursorSep)
+	if c.Place, err = history.ParsePlace(place); err == nil && login != "" {
+		c.Login, err = mail.ParseLogin(login)
+	}
+	if err != nil {
+		return c, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the ID:ACCOUNT of the last entry on the previous page", text))
+	}
+	return c, nil
+}
+
+// historyQuery finds nothing but what the caller sees.
+func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
+	q := &history.Query{All: c.Account == "", Login: c.Account, From: history.NewPattern(idn.Address(endpoint.Pasted(f.From))), To: history.NewPattern(idn.Address(endpoint.Pasted(f.To))), Whom: history.NewPattern(idn.Address(endpoint.Pasted(f.Whom))),
+		Since: mail.At(f.Since), Until: mail.At(f.Until)}
+	if f.Account != "" {
+		login, err := endpoint.LoginOf(string(f.Account))
+		if err != nil {
+			return nil, err
+		}
+		if !c.Sees(login) {
+			return nil, c.NotHis()
+		}
+		q.All, q.Login = false, login
+		if err := queues.HasAccount(h.Node.Directory(), &wire.Filter{Account: login}); err != nil {
+			return nil, err
+		}
+	}
+	var err error
+	if f.Domain != "" {
+		if q.Domain, err = endpoint.DomainNameOf(f.Domain); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range f.Verdict {
+		v, err := history.ParseVerdict(name)
+		if err != nil {
+			return nil, err
+		}
+		q.Verdicts |= 1 << v
+	}
+	if f.Client != "" {
+		if q.Client, err = networkOf(f.Client); err != nil {
+			return nil, err
+		}
+	}
+	if q.State, err = history.ParseState(f.State); err != nil {
+		return nil, err
+	}
+	switch f.Way {
+	case "received":
+		q.Way = history.Received
+	case "sent":
+		q.Way = history.Sent
+	}
+	return q, h.Narrow(q)
+}
+
+// networkOf reads an address or a network.
+func networkOf(text string) (netip.Prefix, error) {
+	if ip, err := netip.ParseAddr(text); err == nil {
+		ip = ip.Unmap().WithZone("")
+		return netip.PrefixFrom(ip, ip.BitLen()), nil
+	}
+	net, err := netip.ParsePrefix(text)
+	if err != nil {
+		return net, mail.Fail(mail.Invalid, fmt.Sprintf("client: %q is not an IP address or a network such as 192.0.2.0/24", text))
+	}
+	return net.Masked(), nil
+}
+
+// Narrow looks with one account alone where a domain or an address says whose it is: that is
+// a thousandth of all.
+func (h *HistoryHandler) Narrow(q *history.Query) error {
+	if !q.All || q.Way == history.Sent {
+		return nil
+	}
+	dir := h.Node.Directory()
+	if q.Domain != "" {
+		d, err := dir.Domain(q.Domain)
+		if err != nil || d == nil || h.newHere(d) {
+			return endpoint.Passable(err)
+		}
+		q.All, q.Login = false, d.Login
+		return nil
+	}
+	if to := q.To.Whole(); to != "" {
+		d, err := dir.Lookup(to)
+		if err != nil || d.Kind != directory.Customer && d.Kind != directory.Mailbox {
+			return endpoint.Passable(err)
+		}
+		if at, err := dir.Domain(to.Domain()); err == nil && at != nil && h.newHere(at) {
+			return nil
+		}
+		q.All, q.Login = false, d.Account.Login
+	}
+	return nil
+}
+
+// newHere reports a domain that was perhaps nobody's a while ago: mail for it was refused then, and that stands with no
+// account.
+func (h *HistoryHandler) newHere(d *directory.Domain) bool {
+	return h.Node.Now().Sub(d.Created) < 7*24*time.Hour
+}
+
+func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
+	ID string `path:"id" doc:"ID of a message or a rejected attempt"`
+}) (*endpoint.Response[wire.History], error) {
+	place, err := history.ParsePlace(in.ID)
+	if err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	rows, err := h.Node.History().Way(place, endpoint.CallerOf(ctx).Account)
+	if err != nil {
+		return nil, err
+	}
+	var out wire.History
+	for i := range rows {
+		if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &rows[i]) {
+			continue
+		}
+		row := h.historyRow(&rows[i])
+		if row.Holds, err = h.holds(&rows[i]); err != nil {
+			return nil, err
+		}
+		if row.Tries, err = h.triesOf(ctx, &rows[i], row); err != nil {
+			return nil, err
+		}
+		if rows[i].State == history.StateQuarantined {
+			if row.Barred, err = h.ReleaseGuard.BarredRow(endpoint.CallerOf(ctx), &rows[i]); err != nil {
+				return nil, err
+			}
+		}
+		out.Rows = append(out.Rows, row)
+	}
+	if len(out.Rows) == 0 {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", place))
+	}
+	return &endpoint.Response[wire.History]{Body: out}, nil
+}
+
+// historyRow adds where a message is that is still here: the history does not tell a mailbox from a queue.
+func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
+	out := HistoryOut(e)
+	if e.State == history.StateWaiting && !e.Sent {
+		queues, err := h.Node.Spool().Where(e.Place.ID) // damage there keeps nobody from the history
+		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
+	}
+	return out
+}
+
+func HistoryOut(e *history.Entry) wire.HistoryRow {
+	out := wire.HistoryRow{ID: e.Place.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Sent, Sender: string(e.From), Recipients: texts(e.To), Helo: e.Helo, Size: e.Size,
+		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: causeOf(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Times}
+	if e.From.IsNull() && e.Times == 0 {
+		out.Sender = wire.NullSender
+	}
+	if out.Recipients == nil {
+		out.Recipients = []string{}
+	}
+	if e.Client.IsValid() {
+		out.Client = e.Client.String()
+	}
+	if e.Times > 0 {
+		first := (e.At - mail.Time(e.Over)).Std()
+		out.First = &first
+		if net, err := e.Client.Prefix(int(e.Bits)); err == nil {
+			out.Client = net.String()
+		}
+	}
+	for _, event := range e.Events {
+		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.What.String(), Recipients: texts(event.To), By: event.By, Words: event.Words})
+	}
+	return out
+}
+
+// causeOf is why a message was not simply taken. What was taken as it is has no cause.
+func causeOf(e *history.Entry) string {
+	if e.Verdict == history.Accept {
+		return ""
+	}
+	return string(policy.CauseOf(e.Reason, e.Reply))
+}
+
+func texts(all []mail.Address) (out []string) {
+	for _, a := range all {
+		out = append(out, string(a))
+	}
+	return out
+}
+
+// HidesEntry reports whether a history entry is hidden from the caller because its message went into the mailbox.
+// The entries of rejected and quarantined mail stay visible.
+func HidesEntry(dir directory.Reader, c endpoint.Caller, e *history.Entry) bool {
+	if c.Partner == "" || e.Sent || e.State == history.StateRefused || e.State == history.StateQuarantined || e.State == history.StateExpired {
+		return false
+	}
+	return allInMailbox(dir, e.To)
+}
+
+// allInMailbox reports whether there are recipients, and mail for each of them is stored in a mailbox instead of
+// being pushed. A recipient that cannot be looked up counts as stored.
+func allInMailbox(dir directory.Reader, recipients []mail.Address) bool {
+	return len(recipients) > 0 && !slices.ContainsFunc(recipients, func(to mail.Address) bool {
+		dest, err := dir.Lookup(to)
+		return err == nil && !dest.InMailbox()
+	})
+}

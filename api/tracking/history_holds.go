@@ -1,0 +1,47 @@
+package tracking
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// maxHoldRecords bounds how much of the audit is read for one message.
+const maxHoldRecords = 20_000
+
+// holds finds who held a message, or the whole queue that it waited in, and who let it go. The history has no events for
+// that; the audit has.
+func (h *HistoryHandler) holds(e *history.Entry) (out []wire.HistoryEvent, err error) {
+	if e.State == history.StateRefused {
+		return nil, nil
+	}
+	id, queue := " "+e.Place.ID.String(), string(spool.AccountQueue(e.Login))
+	end := h.Node.Now()
+	if n := len(e.Events); n > 0 && e.State != history.StateWaiting {
+		end = e.Events[n-1].At
+	}
+	looked := 0
+	for r := range h.Node.Directory().AuditNewest(0, &err) {
+		if looked++; looked > maxHoldRecords || r.At < e.At {
+			break
+		}
+		what := map[string]string{"queue hold": "held", "queue release": "let-go"}[r.Action]
+		own := slices.ContainsFunc(strings.Split(r.After, "\n"), func(item string) bool {
+			q, _, _ := strings.Cut(item, " ")
+			return strings.HasSuffix(item, id) && (e.Sent || q == queue)
+		})
+		if what == "" || !own && (e.Sent || r.Object != queue || r.At > end) {
+			continue
+		}
+		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: what, By: r.By, Words: r.Reason})
+	}
+	slices.Reverse(out)
+	if mail.KindOf(err) == mail.Broken {
+		err = nil // a record that is damaged keeps nobody from the others
+	}
+	return out, err
+}

@@ -1,0 +1,265 @@
+package tracking
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/events"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+func (h *EventHandler) registerWebhooks(a huma.API, tag string) {
+	const all, one = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
+	// A partner's webhook would go on telling him of a customer who has left him.
+	own := func(op huma.Operation) huma.Operation {
+		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, op))
+	}
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/webhooks", tag, "list-webhooks", "List webhooks, as JSON lines of Webhook", endpoint.ScopeRead)), h.listWebhooks)
+	endpoint.Register(a, endpoint.RecentOnly(own(endpoint.Operation("POST", all, tag, "add-webhook", "Add a webhook for an account's future events; the secret is returned only once", endpoint.ScopeAdmin))), h.addWebhook)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", one, tag, "get-webhook", "Get a webhook and its recent deliveries", endpoint.ScopeRead)), h.getWebhook)
+	endpoint.Register(a, own(endpoint.Operation("DELETE", one, tag, "remove-webhook", "Remove a webhook", endpoint.ScopeAdmin)), h.removeWebhook)
+	endpoint.Register(a, own(endpoint.Operation("POST", one+"/calls", tag, "try-webhook", "Send a test event to a webhook, or redeliver an event", endpoint.ScopeAdmin)), h.tryWebhook)
+	endpoint.Register(a, endpoint.RecentOnly(own(endpoint.Operation("POST", one+"/rotate", tag, "rotate-webhook", "Rotate a webhook's secret; the new secret is returned only once", endpoint.ScopeAdmin))), h.rotateWebhook)
+	endpoint.Register(a, own(endpoint.Operation("POST", one+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", endpoint.ScopeAdmin)), h.resumeWebhook)
+}
+
+// WebhookPath names one.
+type WebhookPath struct {
+	endpoint.LoginPath
+	Number uint64 `path:"webhook" doc:"webhook number"`
+}
+
+func (h *EventHandler) webhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err != nil {
+		return nil, nil, err
+	}
+	return h.Events.Rows().Find(events.Which{Login: login, Number: in.Number})
+}
+
+func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
+	Account string `query:"account" doc:"filter by account"`
+}) (*huma.StreamResponse, error) {
+	c, rows := endpoint.CallerOf(ctx), h.Events.Rows()
+	next := func(after mail.Login) ([]mail.Login, error) { return rows.Hooked(after, endpoint.PageRows) }
+	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
+		login, err := endpoint.LoginOf(account)
+		if err != nil {
+			return nil, err
+		}
+		if !c.Sees(login) {
+			return nil, c.NotHis()
+		}
+		if _, err := endpoint.AccountOf(h.Node.Directory(), account); err != nil {
+			return nil, err
+		}
+		next = func(mail.Login) ([]mail.Login, error) { return []mail.Login{login}, nil }
+	}
+	return h.Streams.Stream(func(emit func(any) error) (damaged error) {
+		for after := mail.Login(""); ; {
+			logins, err := next(after)
+			if err != nil {
+				return err
+			}
+			for _, after = range logins {
+				if err := h.emitWebhooks(ctx, after, emit); mail.KindOf(err) == mail.Broken {
+					damaged = err
+				} else if err != nil && mail.KindOf(err) != mail.NotFound {
+					return err
+				}
+			}
+			if len(logins) < endpoint.PageRows {
+				return damaged
+			}
+		}
+	}), nil
+}
+
+func (h *EventHandler) emitWebhooks(ctx context.Context, login mail.Login, emit func(any) error) error {
+	f, err := h.Events.Rows().Feed(login)
+	if err != nil {
+		return err
+	}
+	hooks, err := h.Events.Rows().Hooks(f)
+	for _, hook := range hooks {
+		out := h.webhookOut(ctx, f, hook)
+		if hook.Last.At != 0 {
+			out.Calls = []wire.WebhookCall{callOut(ctx, login, &hook.Last)}
+		}
+		if err := emit(out); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoint.Response[wire.Webhook], error) {
+	f, hook, err := h.webhook(*in)
+	if err != nil {
+		return nil, err
+	}
+	out := h.webhookOut(ctx, f, hook)
+	calls, err := h.Events.Rows().Calls(hook)
+	for i := range calls {
+		out.Calls = append(out.Calls, callOut(ctx, hook.Login, &calls[i]))
+	}
+	return &endpoint.Response[wire.Webhook]{Body: out}, err
+}
+
+// changedWebhook proposes a command, and tells of the webhook as it is then.
+func (h *EventHandler) changedWebhook(ctx context.Context, at WebhookPath, c events.Command, secret []byte) (*endpoint.Response[wire.Webhook], error) {
+	done, err := h.Events.Do(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	at.Number = cmp.Or(done.Hook, at.Number)
+	out, err := h.getWebhook(ctx, &at)
+	if err == nil && secret != nil {
+		out.Body.Secret = "whsec_" + base64.StdEncoding.EncodeToString(secret)
+	}
+	return out, err
+}
+
+func (h *EventHandler) webhookSecret() []byte {
+	secret := make([]byte, events.SecretBytes)
+	io.ReadFull(host.Bytes(h.Host.Rand("webhook-secret")), secret) // chance never ends
+	return secret
+}
+
+// webhookURL is a URL as it is called: with its name as DNS has it.
+func webhookURL(text string) (string, error) {
+	u, err := events.CheckURL(text)
+	if err != nil {
+		return "", err
+	}
+	if _, err := netip.ParseAddr(u.Hostname()); err != nil {
+		name, err := endpoint.DomainNameOf(u.Hostname())
+		if err != nil {
+			return "", endpoint.Invalid(fmt.Errorf("url: %w", err))
+		}
+		u.Host = strings.TrimSuffix(net.JoinHostPort(string(name), u.Port()), ":")
+	}
+	return u.String(), nil
+}
+
+func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.AddWebhook
+}) (_ *endpoint.Response[wire.Webhook], err error) {
+	c := events.Add{Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	if c.Login, err = endpoint.LoginOf(in.Login); err != nil {
+		return nil, err
+	}
+	if c.URL, err = webhookURL(in.Body.URL); err != nil {
+		return nil, err
+	}
+	if c.Kinds, err = events.ParseChoice(in.Body.Types); err != nil {
+		return nil, err
+	}
+	return h.changedWebhook(ctx, WebhookPath{LoginPath: in.LoginPath}, c, c.Secret)
+}
+
+func (h *EventHandler) removeWebhook(ctx context.Context, in *WebhookPath) (*struct{}, error) {
+	login, err := endpoint.LoginOf(in.Login)
+	if err == nil {
+		_, err = h.Events.Do(ctx, events.Remove{Hook: events.Which{Login: login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
+	}
+	return nil, err
+}
+
+func (h *EventHandler) tryWebhook(ctx context.Context, in *struct {
+	WebhookPath
+	Body wire.TryWebhook
+}) (*endpoint.Response[wire.WebhookCall], error) {
+	f, hook, err := h.webhook(in.WebhookPath)
+	if err != nil {
+		return nil, err
+	}
+	now := h.Node.Now()
+	e := events.Event{Kind: events.Test, At: now, Place: events.Place{At: now}}
+	if in.Body.Event != "" {
+		p, err := events.ParseCursor(f.Login, in.Body.Event)
+		if err == nil {
+			e, err = h.Events.Rows().Event(f, p)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	c, err := h.Events.Try(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.WebhookCall]{Body: callOut(ctx, hook.Login, &c)}, err
+}
+
+func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
+	WebhookPath
+	Body wire.RotateWebhook
+}) (*endpoint.Response[wire.Webhook], error) {
+	_, hook, err := h.webhook(in.WebhookPath)
+	if err != nil {
+		return nil, err
+	}
+	c := events.Rotate{Hook: hook.Which(), Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	if c.Overlap, err = mail.ParseDuration(cmp.Or(in.Body.Overlap, "24h")); err != nil {
+		return nil, endpoint.Invalid(fmt.Errorf("overlap: %w", err))
+	}
+	return h.changedWebhook(ctx, in.WebhookPath, c, c.Secret)
+}
+
+func (h *EventHandler) resumeWebhook(ctx context.Context, in *struct {
+	WebhookPath
+	Body wire.ResumeWebhook
+}) (*endpoint.Response[wire.Webhook], error) {
+	f, hook, err := h.webhook(in.WebhookPath)
+	if err != nil {
+		return nil, err
+	}
+	c := events.Resume{Hook: hook.Which(), By: endpoint.CallerOf(ctx).Name}
+	if in.Body.URL != "" && in.Body.URL != hook.URL {
+		if err := endpoint.CallerOf(ctx).IsRecent(); err != nil {
+			return nil, err
+		}
+		if c.URL, err = webhookURL(in.Body.URL); err != nil {
+			return nil, err
+		}
+	}
+	if strings.TrimSpace(in.Body.After) != "" {
+		at, err := h.placeIn(f, in.Body.After, 0)
+		if err != nil {
+			return nil, err
+		}
+		c.After = &at
+	}
+	return h.changedWebhook(ctx, in.WebhookPath, c, nil)
+}
+
+func (h *EventHandler) webhookOut(ctx context.Context, f *events.Feed, hook *events.Hook) wire.Webhook {
+	out := wire.Webhook{Account: hook.Login, Number: int64(hook.Number), URL: hook.URL, Types: hook.Kinds.Words(), State: hook.State(), Added: hook.Added.Std(), By: hook.By,
+		Behind: int64(f.Last.Number - min(hook.At.Number, f.Last.Number)), Failures: int64(hook.Failures), Failing: hook.Failing.Std(), NextTry: hook.Due.Std()}
+	if endpoint.CallerOf(ctx).Partner != "" { // the rest may hold a password
+		out.URL = "https://" + hook.Host()
+	}
+	if hook.OldUntil > h.Node.Now() {
+		out.OldUntil = hook.OldUntil.Std()
+	}
+	return out
+}
+
+func callOut(ctx context.Context, login mail.Login, c *events.Call) wire.WebhookCall {
+	out := wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Taken(), Status: int64(c.Status), Words: c.Words,
+		Millis: c.Took.Milliseconds(), By: c.By}
+	if endpoint.CallerOf(ctx).Partner != "" && c.Status != 0 { // a redirection or a "not found" repeats the URL
+		out.Words = ""
+	}
+	return out
+}

@@ -1,0 +1,13 @@
+// Package webmail serves the API for reading and sending mail in the portal.
+package webmail
+
+import (
+	"bsmtpd/account/directory"
+	"bsmtpd/spool"
+)
+
+// Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
+type Node interface {
+	Spool() spool.Reader
+	Directory() directory.Reader
+}
