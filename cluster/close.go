@@ -29,7 +29,7 @@ const closePatience = 5 * time.Second
 // closeLimit is how long the end of any node may take.
 const closeLimit = time.Minute
 
-// unlessFailed runs end, or open. After an error that pebble cannot undo (see stateLogger)
+// unlessFailed runs end, or open. After an error that pebble cannot undo (see logadapter.Pebble)
 // its locks are held for ever, and whoever needs them waits as long; so once the
 // node has failed what does not end soon is left behind (ended is false): the process
 // must stop.

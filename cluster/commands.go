@@ -2,20 +2,22 @@ package cluster
 
 import (
 	"context"
-	"time"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
-	"bsmtpd/host"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -27,212 +29,6 @@ import (
 // ProposeCommand implements command.Proposer.
 func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	return propose[any](ctx, n, req.Command(), nil)
-}
-
-// Claim asks for a queue to push.
-func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error) {
-	c.Ends = c.Queue.IsOut() && n.all(spool.Claim{Ends: true})
-	return propose[spool.ClaimResult](ctx, n, c, nil)
-}
-
-// Settle reports results of a push session.
-func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.Settled, error) {
-	if !n.all(c) {
-		c.Results = spool.WithoutGrace(c.Results)
-	}
-	if !n.all(c) {
-		c.Tried = 0
-	}
-	if returns(c.Results) && n.all(spool.Return{}) {
-		return propose[spool.Settled](ctx, n, spool.Return(c), nil)
-	}
-	return propose[spool.Settled](ctx, n, c, nil)
-}
-
-// returns reports whether mail goes back to its sender.
-func returns(results []spool.Result) bool {
-	for i := range results {
-		for _, to := range results[i].To {
-			if to.Fate == spool.Failed {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// Finish ends a push session.
-func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.Finished, error) {
-	if !n.all(c) {
-		c.Results = spool.WithoutGrace(c.Results)
-	}
-	if len(c.Results) == 0 || !n.all(c) {
-		c.Tried = 0
-	}
-	if returns(c.Results) && n.all(spool.Return{}) {
-		settled, err := n.Settle(ctx, spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results, Tried: c.Tried})
-		if err != nil {
-			return spool.Finished{}, err
-		}
-		c.Results, c.Tried = nil, 0
-		done, err := propose[spool.Finished](ctx, n, c, nil)
-		done.Settled = settled
-		return done, err
-	}
-	return propose[spool.Finished](ctx, n, c, nil)
-}
-
-// Blame notes what a session learned of a queue's server. While there are older members it
-// is not noted.
-func (n *proposer) Blame(ctx context.Context, c spool.Blame) error {
-	if !n.all(c) {
-		return nil
-	}
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Tell queues a letter about queues whose server takes nothing.
-func (n *proposer) Tell(ctx context.Context, c spool.Tell, body []byte) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, c, body)
-}
-
-// Overdue tells senders that their mail is late. While there are older members they hear only
-// when it fails.
-func (n *proposer) Overdue(ctx context.Context, c spool.Overdue) (told int, err error) {
-	if !n.all(c) {
-		return 0, nil
-	}
-	return propose[int](ctx, n, c, nil)
-}
-
-// Digest queues a letter that tells an account what is in its quarantine. While there are older
-// members nobody is told.
-func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.Enqueued, error) {
-	if !n.all(c) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
-	}
-	return propose[spool.Enqueued](ctx, n, c, body)
-}
-
-// Warn tells a customer that his quota fills up. While there are older members nobody is told.
-func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool.Enqueued, error) {
-	if !n.all(c) {
-		return spool.Enqueued{}, quota.NotNews(c.Login, c.Mark)
-	}
-	return propose[spool.Enqueued](ctx, n, c, body)
-}
-
-// Trigger makes a queue due at once.
-func (n *proposer) Trigger(ctx context.Context, c spool.Trigger) (spool.Triggered, error) {
-	return propose[spool.Triggered](ctx, n, c, nil)
-}
-
-// Ask makes a queue due for a customer who asks for his mail. While there are older members he may
-// have it tried as often as he likes.
-func (n *proposer) Ask(ctx context.Context, c spool.Ask) (spool.Asked, error) {
-	if !n.all(c) {
-		t, err := n.Trigger(ctx, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
-		return spool.Asked{Messages: t.Messages, Denial: t.Denial}, err
-	}
-	return propose[spool.Asked](ctx, n, c, nil)
-}
-
-// TakeOver asks for a queue to push over a connection that its customer has made.
-func (n *proposer) TakeOver(ctx context.Context, c spool.TakeOver) (spool.ClaimResult, error) {
-	return propose[spool.ClaimResult](ctx, n, c, nil)
-}
-
-// Sweep looks at one stretch of all queues.
-func (n *proposer) Sweep(ctx context.Context, c spool.Sweep) (spool.Swept, error) {
-	return propose[spool.Swept](ctx, n, c, nil)
-}
-
-// Expire does what the passing of time asks for. While there are older members, mail in a queue that is held goes back
-// like any other.
-func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.Expired, error) {
-	if e := (spool.Elapse{Limit: c.Limit}); n.all(e) {
-		return propose[spool.Expired](ctx, n, e, nil)
-	}
-	if !n.all(c) {
-		c = spool.Expire{Limit: c.Limit}
-	}
-	return propose[spool.Expired](ctx, n, c, nil)
-}
-
-// Bounds of waiting for push sessions to end for an operator's change.
-const (
-	busyPause = 20 * time.Millisecond
-	busyWait  = 30 * time.Second
-)
-
-// Act does an operator's action. Messages that a session may have on the wire are
-// waited for: the session is asked to end, then the action is proposed again.
-func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
-	ctx, cancel := context.WithTimeout(ctx, busyWait)
-	defer cancel()
-	var total spool.Acted
-	for {
-		acted, err := n.act(ctx, c)
-		if err != nil {
-			return total, err
-		}
-		total.Done += acted.Done
-		total.Missing += acted.Missing
-		total.Refused = append(total.Refused, acted.Refused...)
-		if len(acted.Busy) == 0 {
-			return total, nil
-		}
-		if host.Sleep(ctx, busyPause) != nil {
-			total.Busy = acted.Busy
-			return total, mail.Fail(mail.Conflict, "the queue is still being delivered; try again, or hold the queue first")
-		}
-		c.Items = acted.Busy
-	}
-}
-
-func (n *proposer) act(ctx context.Context, c spool.Act) (spool.Acted, error) {
-	if (c.Action == spool.ActRemove || c.Action == spool.ActBounce) && n.all(spool.TakeOut{}) {
-		return propose[spool.Acted](ctx, n, spool.TakeOut(c), nil)
-	}
-	if c.Action == spool.ActRelease && n.all(spool.Release{}) {
-		return propose[spool.Acted](ctx, n, spool.Release(c), nil)
-	}
-	return propose[spool.Acted](ctx, n, c, nil)
-}
-
-// LetOut releases messages from quarantines. The command has no marker for command.Propose, because callers
-// must go through the wrapper that adds rule holds and mirror copies.
-func (n *proposer) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
-	return propose[spool.Acted](ctx, n, c, nil)
-}
-
-// SendsOn reports whether all members know SendOn.
-func (n *proposer) SendsOn() bool { return n.all(machine.SendOn{}) }
-
-// SendOn releases a recipient's mail from a quarantine to where it is forwarded.
-func (n *proposer) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, machine.SendOn{Release: c, History: h}, nil)
-}
-
-// HoldQueue holds a whole queue, or lifts that.
-func (n *proposer) HoldQueue(ctx context.Context, c spool.HoldQueue) error {
-	c.Ends = n.all(spool.HoldQueue{Ends: true})
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Suspend stops delivery by a rule, or resumes it.
-func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
-	c.Ends = n.all(spool.Suspend{Ends: true})
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Waive drops an owed bounce that nobody can be told.
-func (n *proposer) Waive(ctx context.Context, c spool.Waive) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
 }
 
 // Login applies a login event, by the older rules while a member knows no others.
@@ -368,4 +164,222 @@ func (n *proposer) PutDKIM(ctx context.Context, c relay.PutDKIM) (string, error)
 func (n *proposer) ChangeDKIM(ctx context.Context, c relay.ChangeDKIM) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
+}
+
+// PurgeDomain destroys the retained data of a removed domain.
+func (n *proposer) PurgeDomain(ctx context.Context, c directory.PurgeDomain) error {
+	return n.plainly(ctx, c)
+}
+
+// ExpireDomains destroys the retained data of all domains whose retention has ended.
+// It proposes nothing if there are none.
+func (n *proposer) ExpireDomains(ctx context.Context) error {
+	for n.CheckDomainRetention() == nil {
+		due, err := directory.Reader{R: n.db}.ExpiredDomains(n.Now(), 1)
+		if err != nil || len(due) == 0 {
+			return err
+		}
+		if purged, err := propose[int](ctx, n, directory.ExpireDomains{}, nil); err != nil || purged < directory.MaxExpiredDomains {
+			return err
+		}
+	}
+	return nil
+}
+
+// NoteLists notes which block lists have a customer's server, and tells him the first time.
+// mail.NotFound: it is known.
+func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+	all := machine.Listed{Note: c, Letter: letter}
+	if !n.all(all) {
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
+	}
+	return propose[spool.Enqueued](ctx, n, all, body)
+}
+
+// NotePublished notes whether a domain's record lets this server send, and tells the customer the
+// first time that it does not. mail.NotFound: it is known.
+func (n *proposer) NotePublished(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+	all := machine.Unpublished{Note: c, Letter: letter}
+	if !n.all(all) {
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
+	}
+	return propose[spool.Enqueued](ctx, n, all, body)
+}
+
+// ChangeAccess proposes a port 25 command.
+func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.Done, error) {
+	return propose[port25.Done](ctx, n, c, nil)
+}
+
+// Notify queues a letter that a dossier owes. mail.NotFound: it was written before.
+func (n *proposer) Notify(ctx context.Context, c port25.Told, letter spool.Enqueue, body []byte) error {
+	_, err := propose[spool.Enqueued](ctx, n, machine.Notify{Told: c, Letter: letter}, body)
+	return err
+}
+
+// ChangeEvents proposes a command about feeds and webhooks.
+func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Done, error) {
+	return propose[events.Done](ctx, n, c, nil)
+}
+
+// HookEnded queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
+func (n *proposer) HookEnded(ctx context.Context, c events.Told, letter spool.Enqueue, body []byte) error {
+	_, err := propose[spool.Enqueued](ctx, n, machine.HookEnded{Told: c, Letter: letter}, body)
+	return err
+}
+
+// Commands about who may look at the pages, and who is logged in.
+
+// PutPerson adds or changes somebody of the provider, or a partner.
+func (n *proposer) PutPerson(ctx context.Context, c users.Put) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// RemovePerson takes such a person away.
+func (n *proposer) RemovePerson(ctx context.Context, c users.Remove) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Enter begins a session.
+func (n *proposer) Enter(ctx context.Context, c users.Enter) error {
+	if !n.all(c) {
+		c = c.WithoutCredential()
+	}
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Leave ends sessions, and says how many.
+func (n *proposer) Leave(ctx context.Context, c users.Leave) (int, error) {
+	return propose[int](ctx, n, c, nil)
+}
+
+// Look lets a session see the pages of an account.
+func (n *proposer) Look(ctx context.Context, c users.Look) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Open notes that somebody is about to read a message.
+func (n *proposer) Open(ctx context.Context, c users.Open) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// TryFactor counts a code that is about to be looked at.
+func (n *proposer) TryFactor(ctx context.Context, c users.Try) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// PutFactor gives somebody a second factor, or takes it.
+func (n *proposer) PutFactor(ctx context.Context, c users.PutFactor) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// PutPasskey gives somebody another passkey.
+func (n *proposer) PutPasskey(ctx context.Context, c users.PutPasskey) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// RemovePasskey takes one, or all of somebody.
+func (n *proposer) RemovePasskey(ctx context.Context, c users.RemovePasskey) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Bring gives an account to a partner.
+func (n *proposer) Bring(ctx context.Context, c users.Bring) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Invite queues a letter with a link by which somebody can log in.
+func (n *proposer) Invite(ctx context.Context, c machine.Invite, body []byte) (spool.Enqueued, error) {
+	if !n.all(c) {
+		c.Enter = c.Enter.WithoutCredential()
+	}
+	return propose[spool.Enqueued](ctx, n, c, body)
+}
+
+// Order changes an account for a price.
+func (n *proposer) Order(ctx context.Context, c machine.Order, body []byte) (spool.Enqueued, error) {
+	return propose[spool.Enqueued](ctx, n, c, body)
+}
+
+// ExpirePeople removes sessions that have ended. While there are older members there are none.
+func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error) {
+	if !n.all(c) {
+		return 0, nil
+	}
+	return propose[int](ctx, n, c, nil)
+}
+
+// Commands about addresses from which customers will get their mail.
+
+// Announce begins to tell customers of addresses.
+func (n *proposer) Announce(ctx context.Context, c directory.Announce) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Withdraw ends that for an address.
+func (n *proposer) Withdraw(ctx context.Context, c directory.Withdraw) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
+func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+	all := machine.Inform{Step: c, Letter: letter}
+	if !n.all(all) {
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
+	}
+	return propose[spool.Enqueued](ctx, n, all, body)
+}
+
+// ExpireAnnounced removes announcements whose day is long past. While there are older members they stay.
+func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
+	c := directory.ExpireAnnounced{}
+	if !n.all(c) {
+		return 0, nil
+	}
+	return propose[int](ctx, n, c, nil)
+}
+
+// Commands about the DNS of customers' domains.
+
+// NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
+func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+	return propose[spool.Enqueued](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
+}
+
+// RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
+func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
+	all := machine.RemoveWatched{Remove: c}
+	if !n.all(all) {
+		return n.RemoveDomain(ctx, c)
+	}
+	return n.plainly(ctx, all)
+}
+
+// Commands about operators' rules.
+
+// AddRule makes one.
+func (n *proposer) AddRule(ctx context.Context, c rulebook.Add) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
+}
+
+// ExtendRule gives one another end.
+func (n *proposer) ExtendRule(ctx context.Context, c rulebook.Extend) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
+}
+
+// RemoveRule ends one.
+func (n *proposer) RemoveRule(ctx context.Context, c rulebook.Remove) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
 }

@@ -167,7 +167,7 @@ func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.Applied, []spool.
 		if err == nil || retries == maxDropRetries || !n.dropDamage(err) {
 			return done, effects, err
 		}
-		if err := errors.Join(f.machine.Reload(n.db), n.flow.load(n.db, f.machine.Now())); err != nil {
+		if err := errors.Join(f.machine.Reload(n.db), n.flow.Load(n.db, f.machine.Now())); err != nil {
 			return nil, nil, err
 		}
 		if f.machine.Applied() != before { // a Compare committed the first entries, and their replies are lost

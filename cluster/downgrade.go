@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/migrate"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -108,7 +109,7 @@ type Downgraded struct {
 // directory holds what that build does not read. What ends early is done by another call,
 // and until the last write this build starts on it, too.
 func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgraded, err error) {
-	defer func() { err = barred(h, dir, err) }()
+	defer func() { err = datadir.ExplainPermissions(h, dir, err) }()
 	id, fresh, err := datadir.Look(h, dir, node, false)
 	if err != nil {
 		return done, err
@@ -117,7 +118,7 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 		return done, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
 	done = Downgraded{Node: id.Node, Form: id.Format}
-	if id.Format <= datadir.FormatBefore {
+	if id.Format <= migrate.FormatBefore {
 		return done, nil
 	}
 	if id.Format == datadir.FormatEncrypted {
@@ -129,8 +130,8 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 	if err := stepBackAlone(ctx, h, dir, id.Node); err != nil {
 		return done, err
 	}
-	if done.Moved, err = datadir.Downgrade(h, dir, id); err == nil {
-		done.Form = datadir.FormatBefore
+	if done.Moved, err = migrate.Downgrade(h, dir, id); err == nil {
+		done.Form = migrate.FormatBefore
 	}
 	return done, err
 }

@@ -1,11 +1,16 @@
 package cluster
 
 import (
+	"errors"
+	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 )
 
@@ -140,4 +145,180 @@ func (n *encryption) mendSafe() error {
 		n.log.Warn("rewrote a missing, damaged or outdated copy of the data keys", "dir", n.opts.Dir)
 	}
 	return err
+}
+
+// Files that are not under the current data key are rewritten one after the other. Only when none is left are the
+// other data keys dropped, so a crash may come anywhere: the next start counts again.
+
+const (
+	rekeyAgain = 2 * time.Second // after a round that has not come to the end; doubled while none gets further
+	safeLook   = time.Minute     // between two looks at the files of the data keys, and at most between two rounds
+)
+
+func (n *encryption) rekeyLoop() {
+	var again <-chan time.Time // nil: there are no keys
+	for pause := rekeyAgain; ; {
+		select {
+		case <-n.stop:
+			return
+		case <-n.keyed:
+			pause = rekeyAgain
+		case <-again:
+		}
+		before := n.Encryption().LeftBytes
+		err := n.rekeyRound()
+		if n.ctx.Err() != nil {
+			return
+		}
+		switch e := n.tellStuck(err); {
+		case e.Rewriting && e.LeftBytes != before:
+			pause = rekeyAgain
+		case e.Rewriting:
+			pause = min(2*pause, safeLook)
+		case e.Key != "" || err != nil:
+			pause = safeLook
+		default:
+			again = nil
+			continue
+		}
+		again = time.After(pause)
+	}
+}
+
+// rekeyRound rewrites what can be rewritten now.
+func (n *encryption) rekeyRound() error {
+	n.safeTurn <- struct{}{}
+	err := n.mendSafe()
+	<-n.safeTurn
+	if err != nil || !n.Encryption().Rewriting {
+		return err
+	}
+	if err := n.Short(); err != nil {
+		return err
+	}
+	old, err := n.oldFiles()
+	if err != nil {
+		return err
+	}
+	var first error // one file that fails does not hold the others up
+	for _, f := range old.state {
+		began := time.Now()
+		if err := n.rowFiles.Rewrite(f.Name); err == nil {
+			old.bytes -= f.Bytes
+			n.tellLeft(old.bytes)
+		} else if first == nil {
+			first = err
+		}
+		if err := n.breathe(began); err != nil {
+			return err
+		}
+	}
+	return errors.Join(first, n.rekeyLogs(old.bytes-old.log), n.dropKeys())
+}
+
+// breathe leaves disk and processor to the mail for as long as a step has taken.
+func (n *encryption) breathe(began time.Time) error {
+	return errors.Join(n.Failed(), host.Sleep(n.ctx, min(time.Since(began), rekeyAgain)))
+}
+
+// rekeyLogs goes on with log and shelf for as long as it gets further; beside: bytes of other files that are left.
+func (n *encryption) rekeyLogs(beside int64) error {
+	for left, some := n.oldLog(); some; {
+		began, before := time.Now(), left
+		if err := errors.Join(n.rekeyLog(), n.breathe(began)); err != nil {
+			return err
+		}
+		left, some = n.oldLog()
+		if n.tellLeft(beside + left); left >= before {
+			break
+		}
+	}
+	return nil
+}
+
+func (n *encryption) oldLog() (bytes int64, some bool) {
+	current := n.dataKeys.Current()
+	for number, b := range n.keysInLog() {
+		if number != current {
+			bytes, some = bytes+b, true
+		}
+	}
+	return bytes, some
+}
+
+// leftovers are the files that are not under the current data key.
+type leftovers struct {
+	state      []atrest.Old
+	some       bool  // there are any, here or elsewhere
+	bytes, log int64 // of all; of log and shelf
+}
+
+// oldFiles counts them, in the order in which rows wander: those that are received soon go by themselves.
+func (n *encryption) oldFiles() (l leftovers, err error) {
+	received, rerr := n.rowFiles.Old(path.Join(n.opts.Dir, datadir.SnapshotDir))
+	received = slices.DeleteFunc(received, func(f atrest.Old) bool { return !snapshots.IsStream(f.Name) })
+	tables, terr := n.rowFiles.Old(n.snaps.Tables())
+	l.state, err = n.rowFiles.Old(path.Join(n.opts.Dir, datadir.StateDir))
+	if err = errors.Join(rerr, terr, err); err != nil {
+		return l, err
+	}
+	l.log, l.some = n.oldLog()
+	l.bytes = l.log
+	for _, f := range slices.Concat(received, tables, l.state) {
+		l.bytes, l.some = l.bytes+f.Bytes, true
+	}
+	n.tellLeft(l.bytes)
+	return l, nil
+}
+
+// dropKeys ends the rewriting if no file is left. It has the turn from before it counts, so that no exchange comes between.
+func (n *encryption) dropKeys() error {
+	n.safeTurn <- struct{}{}
+	defer func() { <-n.safeTurn }()
+	if old, err := n.oldFiles(); err != nil || old.some {
+		return err
+	}
+	if n.safe.Stale() {
+		// No crash may bring back a file that was replaced or removed.
+		for _, sub := range []string{datadir.StateDir, datadir.SnapshotDir, datadir.LogDir, datadir.ShelfDir} {
+			if err := host.SyncDir(n.host.FS, path.Join(n.opts.Dir, sub)); err != nil {
+				return err
+			}
+		}
+		if err := n.safe.Drop(func() error { return n.setFormat(datadir.Format) }); err != nil {
+			return err
+		}
+	}
+	if e := n.tellKeys(false); e.On {
+		n.log.Info("all files are encrypted with the current data key; older data keys are deleted", "key", e.Key, "data_key", e.DataKey)
+	} else {
+		n.log.Info("all files are decrypted; the key is no longer needed")
+	}
+	return nil
+}
+
+func (n *encryption) tellLeft(bytes int64) {
+	n.metrics.toRewrite.Set(float64(bytes))
+	n.toldMu.Lock()
+	defer n.toldMu.Unlock()
+	n.told.LeftBytes = bytes
+}
+
+// tellStuck notes how a round has ended.
+func (n *encryption) tellStuck(err error) Encryption {
+	n.toldMu.Lock()
+	e, news := n.told, err != nil && n.stuck == nil
+	n.stuck = err
+	n.toldMu.Unlock()
+	if news {
+		n.log.Error("cannot rewrite files for encryption at rest; retrying", "error", err)
+	}
+	return e
+}
+
+// Unrewritten is why files cannot be rewritten now, or the data keys not kept; nil: nothing is in the way.
+func (n *encryption) Unrewritten() error {
+	n.toldMu.Lock()
+	defer n.toldMu.Unlock()
+	return n.stuck
 }

@@ -88,7 +88,7 @@ func TestANodeWhoseRowsHaveFailedCanBeClosed(t *testing.T) {
 func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 	for cause, full := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
 		w := newWorld(t)
-		go stateLogger{&w.node.ground}.Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
+		go w.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
 		if err := <-w.fail; strings.Contains(err.Error(), "nothing is lost: free some space on the file system of") != full {
 			t.Errorf("%v: %v", cause, err)
 		}

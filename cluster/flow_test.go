@@ -46,20 +46,3 @@ func TestWhatCameIsCountedOnceThroughPowerCuts(t *testing.T) {
 		}
 	}
 }
-
-func TestOnlyTheLastDayIsTold(t *testing.T) {
-	var f flow
-	start := mail.At(time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC))
-	f.add(start, spool.Flow{In: 1})
-	f.add(start.Add(time.Hour), spool.Flow{In: 2})
-	n := &store{}
-	n.flow.since, n.flow.all = f.since, f.all
-	from, minutes := n.Flow(start.Add(2 * time.Hour))
-	if from != start || len(minutes) != 121 || minutes[0].In != 1 || minutes[60].In != 2 {
-		t.Errorf("%d minutes from %v: %v", len(minutes), from.Std(), minutes)
-	}
-	from, minutes = n.Flow(start.Add(24 * time.Hour))
-	if len(minutes) != flowMinutes || minutes[0].In != 0 || minutes[59].In != 2 {
-		t.Errorf("%d minutes from %v a day later: %v", len(minutes), from.Std(), minutes[:61])
-	}
-}

@@ -11,15 +11,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/migrate"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // testdata/before is a data directory, and a backup, of the build before the one that gave
@@ -205,7 +206,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := datadir.MoveBack(db); err != nil {
+			if _, err := migrate.MoveBack(db); err != nil {
 				t.Fatal(err)
 			}
 			if err := errors.Join(db.Flush(), db.Close()); err != nil {
@@ -217,7 +218,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 			w.node.Close()
 		}
 		done, err := Downgrade(t.Context(), h, o.Dir, "")
-		if err != nil || done.Form != datadir.FormatBefore || done.Moved == 0 {
+		if err != nil || done.Form != migrate.FormatBefore || done.Moved == 0 {
 			t.Fatal(done, err)
 		}
 		if again, err := Downgrade(t.Context(), h, o.Dir, ""); err != nil || again.Moved != 0 {

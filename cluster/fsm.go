@@ -108,16 +108,16 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 			f.node.chunks.Keep(l.Index, l.Data)
 		}
 		effects = append(effects, done[i].Effects...)
-		f.node.flow.add(f.machine.Now(), done[i].Flow)
+		f.node.flow.Add(f.machine.Now(), done[i].Flow)
 		if done[i].Compare && f.node.link != nil {
-			if err := errors.Join(f.node.flow.write(tx), tx.Commit()); err != nil {
+			if err := errors.Join(f.node.flow.Write(tx), tx.Commit()); err != nil {
 				return nil, nil, err
 			}
 			f.node.comparing.freeze(l.Index, f.node.db)
 			tx = f.node.db.BeginSized(size)
 		}
 	}
-	if err := errors.Join(f.node.flow.write(tx), tx.Commit()); err != nil {
+	if err := errors.Join(f.node.flow.Write(tx), tx.Commit()); err != nil {
 		return nil, nil, err
 	}
 	f.node.shown.directory.Store(f.machine.Directory())

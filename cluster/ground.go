@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/logadapter"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -159,3 +160,6 @@ func (n *ground) Damaged() string {
 	}
 	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, n.damageAdvice())
 }
+
+// stateLogger returns the logger for the state store. A fatal error stops the node.
+func (n *ground) stateLogger() logadapter.Pebble { return logadapter.Pebble{Log: n.log, Fail: n.fail} }

@@ -94,7 +94,7 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 		return err
 	}
 	n.show(m)
-	if err := n.flow.load(n.db, m.Now()); err != nil {
+	if err := n.flow.Load(n.db, m.Now()); err != nil {
 		return err
 	}
 	f.bytes = 0

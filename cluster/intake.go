@@ -2,11 +2,17 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"slices"
+	"sync/atomic"
+	"time"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -99,4 +105,143 @@ func (n *proposer) storeInbound(ctx context.Context, m spool.Arrive, seen histor
 		}
 		return c
 	})
+}
+
+// Arrivals counts new mail on its way into the log. Who has other work for the node
+// sees by it whether new mail has to wait.
+type Arrivals struct {
+	Stored  uint64        // messages that were answered since the node began
+	Took    time.Duration // how long all of them took together, from the proposal on
+	Waiting int           // messages without an answer yet
+}
+
+// arrivals is what Arrivals is read from. A body's chunks do not count: how long
+// they take says more about the message than about the node.
+type arrivals struct{ stored, took, waiting atomic.Int64 }
+
+// begin notes that messages are proposed; what it returns, that they were answered.
+func (a *arrivals) begin(count int64) (end func()) {
+	began := time.Now()
+	a.waiting.Add(count)
+	return func() {
+		a.took.Add(count * int64(time.Since(began)))
+		a.stored.Add(count)
+		a.waiting.Add(-count)
+	}
+}
+
+// Arrivals gives the counts of now.
+func (n *proposer) Arrivals() Arrivals {
+	a := &n.arrivals
+	return Arrivals{Stored: uint64(a.stored.Load()), Took: time.Duration(a.took.Load()), Waiting: int(a.waiting.Load())}
+}
+
+// StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
+// about is how many bytes it is likely to have at most.
+func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (id spool.BodyID, err error) {
+	for number, last := 0, false; !last; number, about = number+1, spool.ChunkBytes {
+		room := spool.ChunkBytes
+		if about <= smallChunk {
+			room = smallChunk
+		}
+		chunk := n.pool.get(room)
+		size, err := io.ReadFull(text, *chunk)
+		if last = err == io.EOF || err == io.ErrUnexpectedEOF; err != nil && !last {
+			return 0, fmt.Errorf("read the message: %w", err)
+		}
+		if size == 0 {
+			break
+		}
+		if number == 0 && !last {
+			select {
+			case n.staging <- struct{}{}:
+				defer func() { <-n.staging }()
+			case <-ctx.Done():
+				return 0, errors.New("too many large messages are waiting to be stored")
+			}
+		}
+		s, err := propose[spool.Staged](ctx, n, spool.Stage{Body: id, N: number}, (*chunk)[:size])
+		if err != nil {
+			return 0, err
+		}
+		n.pool.put(chunk)
+		id = s.Body
+	}
+	return id, nil
+}
+
+// Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
+func (n *proposer) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
+		a.Enqueue = m
+		return machine.Resend{Of: of, Message: a}
+	})
+}
+
+// Commands that put mail into queues together with its rule holds and mirror copies; see machine.Screened.
+
+// Screen matches the mail of a command against the rules that this node has applied.
+type Screen func() (rulebook.Screening, error)
+
+// maxScreenings bounds how often one command is proposed. Each retry means that another rule has been added.
+const maxScreenings = rulebook.MaxRules + 1
+
+// proposeScreened proposes a command, and repeats that if a new rule was committed ahead of it. The rejection arrives
+// when this node has applied the command, and therefore also that rule.
+func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, beside []byte, screen Screen) (out R, err error) {
+	for range maxScreenings {
+		command := machine.Screened[C]{Command: c}
+		if command.Rules, err = screen(); err != nil {
+			break
+		}
+		if out, err = propose[R](ctx, n, command, beside); !errors.Is(err, rulebook.ErrStale) {
+			break
+		}
+	}
+	return out, err
+}
+
+// ScreenedResend is Resend with rule holds.
+func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen Screen) (spool.Enqueued, error) {
+	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+		c.Message.Enqueue = m
+		return proposeScreened[spool.Enqueued](ctx, n, c, beside, screen)
+	})
+}
+
+// ScreenedEnqueue is Enqueue with rule holds.
+func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen Screen) (spool.Enqueued, error) {
+	return n.withBody(ctx, c, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+		return proposeScreened[spool.Enqueued](ctx, n, m, beside, screen)
+	})
+}
+
+// ScreenedRequeue is Act for spool.ActRequeue, with rule holds.
+func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen Screen) (spool.Acted, error) {
+	return proposeScreened[spool.Acted](ctx, n, c, nil, screen)
+}
+
+// ScreenedLetOut is LetOut with rule holds and mirror copies.
+func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredLetOut, screen Screen) (spool.Acted, error) {
+	return proposeScreened[spool.Acted](ctx, n, c, nil, screen)
+}
+
+// ScreenedSendOn is SendOn with rule holds and mirror copies.
+func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredSendOn, screen Screen) (spool.Enqueued, error) {
+	return proposeScreened[spool.Enqueued](ctx, n, c, nil, screen)
+}
+
+// ScreenedReassign moves queued mail to a domain's new owner. It waits for an active delivery session to end.
+func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReassign, screen Screen) (spool.Reassigned, error) {
+	ctx, cancel := context.WithTimeout(ctx, busyWait)
+	defer cancel()
+	for {
+		done, err := proposeScreened[spool.Reassigned](ctx, n, c, nil, screen)
+		if err != nil || !done.Busy {
+			return done, err
+		}
+		if host.Sleep(ctx, busyPause) != nil {
+			return done, mail.Fail(mail.Conflict, string(c.Reassign.From)+" is still being delivered; try again, or hold that queue first")
+		}
+	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/rafttransport"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 )
@@ -19,13 +20,13 @@ import (
 type lead struct {
 	*members
 	raft     *raft.Raft
-	trans    *transport             // raft's; nil: there is no link
-	leads    atomic.Bool            // this node, with all that was committed before applied here
-	applying fulldisk.Stretch       // entries are being applied
-	touch    touch                  // with a leader
-	answers  answers                // of the others, while this node leads
-	lonely   atomic.Pointer[string] // what the others answer while there is no leader
-	company  company                // of a node that is leaving
+	trans    *rafttransport.Transport // raft's; nil: there is no link
+	leads    atomic.Bool              // this node, with all that was committed before applied here
+	applying fulldisk.Stretch         // entries are being applied
+	touch    touch                    // with a leader
+	answers  answers                  // of the others, while this node leads
+	lonely   atomic.Pointer[string]   // what the others answer while there is no leader
+	company  company                  // of a node that is leaving
 	refused  refused
 	asking   asking
 }

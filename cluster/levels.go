@@ -1,11 +1,18 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // A command is proposed when all members know it: see machine.Speaks. What mail cannot wait
@@ -110,3 +117,37 @@ func (n *members) GivesUp(node string) bool {
 	m, known := n.book.Load().by[node]
 	return !known || m.Speaks >= givesUp
 }
+
+// KnowsAccess reports whether all members know the port 25 commands.
+func (n *store) KnowsAccess() bool { return n.all(port25.Elapse{}) }
+
+// MayWatch says why no DNS watch command can be proposed: a member would have to stop at it.
+func (n *store) MayWatch() error { return n.allowed(machine.Looked{}) }
+
+// MayAnnounce says why nothing can be announced: a member would have to stop at it.
+func (n *store) MayAnnounce() error { return n.allowed(directory.Announce{}) }
+
+// MayEnter says why nobody can begin a session: a member would have to stop at it.
+func (n *store) MayEnter() error { return n.allowed(users.Enter{}) }
+
+// MayFeed says why no events are written and no webhooks called: they are paused, or a member knows none.
+func (n *store) MayFeed() error {
+	all, _, err := n.Events().All()
+	if err == nil && all.Paused {
+		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
+	}
+	return cmp.Or(err, n.allowed(events.Report{}))
+}
+
+// MayMirror says why not all members support mirrors.
+func (n *store) MayMirror() error { return n.allowed(catalog.Set{}) }
+
+// CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
+// and to move their queued mail.
+func (n *store) CheckDomainRetention() error { return n.allowed(directory.PurgeDomain{}) }
+
+// SendsOn reports whether all members know SendOn.
+func (n *store) SendsOn() bool { return n.all(machine.SendOn{}) }
+
+// Screens reports whether all members support the screened commands.
+func (n *store) Screens() bool { return n.all(machine.Screened[spool.Act]{}) }

@@ -1,10 +1,14 @@
 package cluster
 
 import (
+	"encoding/json"
 	"errors"
+	"io/fs"
+	"path"
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
@@ -15,7 +19,7 @@ import (
 // book is what the rows say of the members, for whoever cannot wait for them; or a file,
 // where that is newer.
 type book struct {
-	peers   *peers
+	peers   *datadir.Peers
 	filed   bool // it is the file's
 	members []membership.Member
 	by      map[string]membership.Member
@@ -35,7 +39,7 @@ type members struct {
 	*network
 	keys    keys
 	book    atomic.Pointer[book]
-	peers   atomic.Pointer[peers] // the file's; nil: there is none
+	peers   atomic.Pointer[datadir.Peers] // the file's; nil: there is none
 	moved   whereabouts
 	strange strange
 	look    chan struct{} // 1 deep: the steward is to look at once
@@ -65,15 +69,15 @@ func (n *members) loadRoster(applied uint64) {
 		return
 	}
 	if p := n.peers.Load(); p != nil && p.Applied > applied {
-		n.book.Store(p.book())
+		n.book.Store(bookFromPeers(p))
 		return
 	}
-	b := &book{by: map[string]membership.Member{}, peers: &peers{Applied: applied}}
+	b := &book{by: map[string]membership.Member{}, peers: &datadir.Peers{Applied: applied}}
 	var err, rerr error
 	b.members, err = n.Roster().Members()
 	for _, m := range b.members {
 		b.by[m.Node] = m
-		b.peers.Members = append(b.peers.Members, peer{m.Node, m.Address, m.Key, m.Learner})
+		b.peers.Members = append(b.peers.Members, datadir.Peer{Node: m.Node, Address: m.Address, Key: m.Key, Learner: m.Learner})
 	}
 	b.peers.Removed, b.peers.Revoked, rerr = n.Roster().Revoked()
 	b.revoked = pki.RevokedSet(b.peers.Removed, b.peers.Revoked)
@@ -83,7 +87,7 @@ func (n *members) loadRoster(applied uint64) {
 	}
 	if p := n.peers.Load(); p != nil && len(old.members) == 0 && (unread(err) || unread(rerr)) {
 		// At a start only the file has the members. An empty list would overwrite it, and prevent a resync.
-		old = p.book()
+		old = bookFromPeers(p)
 		n.book.Store(old)
 	}
 	if (unread(err) || unread(rerr)) && len(old.members) > 0 {
@@ -141,4 +145,46 @@ func (n *members) recheckLoop() {
 		}
 		n.link.Recheck()
 	}
+}
+
+// bookFromPeers returns the membership that a peers file records.
+func bookFromPeers(p *datadir.Peers) *book {
+	b := &book{by: map[string]membership.Member{}, revoked: pki.RevokedSet(p.Removed, p.Revoked), peers: p, filed: true}
+	for _, m := range p.Members {
+		b.members = append(b.members, membership.Member{Node: m.Node, Address: m.Address, Key: m.Key})
+		b.by[m.Node] = b.members[len(b.members)-1]
+	}
+	return b
+}
+
+// overtaken reports whether rows that are so far know better than the file.
+func (b *book) overtaken(applied uint64) bool { return b.filed && applied >= b.peers.Applied }
+
+// loadPeers reads the file, if there is one. Rows that catch up do without a damaged
+// one, so it stops nobody.
+func (n *members) loadPeers() {
+	text, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
+	p := &datadir.Peers{}
+	if err == nil {
+		err = json.Unmarshal(text, p)
+	}
+	switch {
+	case err == nil:
+		n.peers.Store(p)
+	case !errors.Is(err, fs.ErrNotExist):
+		n.log.Warn("cannot read the peers file; member addresses are unknown until there is a leader", "file", datadir.PeersName, "error", err)
+	}
+}
+
+// savePeers writes the file anew where the rows say something else.
+func (n *members) savePeers() error {
+	now, saved := n.book.Load().peers, n.peers.Load()
+	if now == saved {
+		return nil
+	}
+	err := now.Write(n.host, n.opts.Dir)
+	if err == nil {
+		n.peers.Store(now)
+	}
+	return err
 }

@@ -7,16 +7,11 @@ import (
 	"path"
 	"sync/atomic"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-)
-
-// Files of a data directory that hold keys; see also join.go.
-const (
-	keysName      = "node.pem" // the node's key and certificate: pki.Identity
-	authorityName = "ca.pem"   // the authority of a new cluster, until it stands in the rows
 )
 
 // keys are what this node shows of itself.
@@ -50,7 +45,7 @@ func (n *Node) openLink() error {
 // openKeys reads the node's key and certificate, and makes them where there were none:
 // of a cluster that has had one node, which had no need of them.
 func (n *members) openKeys() (*pki.Identity, error) {
-	name := path.Join(n.opts.Dir, keysName)
+	name := path.Join(n.opts.Dir, datadir.CertificateName)
 	text, err := host.ReadFile(n.host.FS, name, pki.MaxPEM)
 	if errors.Is(err, fs.ErrNotExist) {
 		return n.makeKeys()
@@ -91,15 +86,7 @@ func (n *members) makeKeys() (*pki.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	return id, writeKeys(n.host, n.opts.Dir, id)
-}
-
-func writeKeys(h host.Host, dir string, id *pki.Identity) error {
-	text, err := id.MarshalPEM()
-	if err != nil {
-		return err
-	}
-	return writeSecret(h.FS, path.Join(dir, keysName), text)
+	return id, datadir.WriteCertificate(n.host, n.opts.Dir, id)
 }
 
 // authority is the cluster's: of the rows, of the file of a start that did not come so
@@ -114,9 +101,9 @@ func (n *members) authority() (*pki.Authority, error) {
 	}
 	if n.identity.Joined {
 		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s; restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), "+
-			"move this directory aside and join again", n.opts.Dir, keysName, n.opts.Node))
+			"move this directory aside and join again", n.opts.Dir, datadir.CertificateName, n.opts.Node))
 	}
-	name := path.Join(n.opts.Dir, authorityName)
+	name := path.Join(n.opts.Dir, datadir.AuthorityName)
 	text, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)
 	if err == nil {
 		return pki.ParseAuthority(text, n.identity.Cluster)
@@ -131,5 +118,5 @@ func (n *members) authority() (*pki.Authority, error) {
 	if text, err = ca.MarshalPEM(); err != nil {
 		return nil, err
 	}
-	return ca, writeSecret(n.host.FS, name, text)
+	return ca, datadir.WriteSecret(n.host.FS, name, text)
 }

@@ -9,13 +9,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-
-	"github.com/hashicorp/raft"
 )
 
 // A certificate alone lets nobody in. What signs them stands on the disk of every node, so
@@ -51,7 +52,7 @@ func (s *strange) ask() {
 
 // telling is the answer to whoever asks who is a member.
 type telling struct {
-	peers
+	datadir.Peers
 	Kept bool `json:"kept"` // it stands in the file as well
 }
 
@@ -123,7 +124,7 @@ func (n *members) askMembers() {
 		t, err := n.callMembers(ctx, others[i])
 		switch {
 		case err == nil:
-			n.hearMembers(&t.peers)
+			n.hearMembers(&t.Peers)
 		case mail.KindOf(err) == mail.NotFound:
 			n.strange.lax.Store(time.Now().Add(laxTime).UnixNano())
 		}
@@ -132,18 +133,18 @@ func (n *members) askMembers() {
 }
 
 func (n *members) callMembers(ctx context.Context, node string) (t telling, err error) {
-	err = n.ask(ctx, node, pathMembers, nil, &t, maxPeersFile)
+	err = n.ask(ctx, node, pathMembers, nil, &t, datadir.MaxPeersFile)
 	return t, err
 }
 
 // hearMembers goes by what another node knows, if that is newer than the rows here, which
 // say more. A list without this node says nothing that it could use: whoever believes that
 // does not answer it.
-func (n *members) hearMembers(p *peers) {
-	if len(p.Members) > membership.MaxMembers || !p.lists(n.opts.Node, nil) {
+func (n *members) hearMembers(p *datadir.Peers) {
+	if len(p.Members) > membership.MaxMembers || !p.Lists(n.opts.Node, nil) {
 		return
 	}
-	b := p.book()
+	b := bookFromPeers(p)
 	for {
 		old := n.book.Load()
 		rows, err := machine.Load(n.db)
@@ -164,7 +165,7 @@ func (n *members) hearMembers(p *peers) {
 // tellMembers is what this node knows.
 func (n *members) tellMembers() telling {
 	b := n.book.Load()
-	return telling{peers: *b.peers, Kept: n.peers.Load() == b.peers}
+	return telling{Peers: *b.peers, Kept: n.peers.Load() == b.peers}
 }
 
 func (n *members) serveMembers(w http.ResponseWriter, _ *http.Request) {
@@ -190,7 +191,7 @@ func (n *members) acquainted(m membership.Member, conf raft.Configuration) bool 
 		if voters[i] != n.opts.Node {
 			t, err = n.callMembers(ctx, voters[i])
 		}
-		if err == nil && !(t.Kept && t.lists(m.Node, m.Key)) {
+		if err == nil && !(t.Kept && t.Lists(m.Node, m.Key)) {
 			err = errNotKnown
 		}
 		return err

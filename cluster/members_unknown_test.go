@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
@@ -186,15 +187,15 @@ func TestMostKnowANodeBeforeItVotes(t *testing.T) {
 	}
 	know := 0
 	for _, o := range s.nodes {
-		var p peers
-		text, err := host.ReadFile(host.MadeFS(o.disk), path.Join(o.opts.Dir, peersName), maxPeersFile)
+		var p datadir.Peers
+		text, err := host.ReadFile(host.MadeFS(o.disk), path.Join(o.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
 		if err == nil {
 			err = json.Unmarshal(text, &p)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o != n4 && p.lists("n4", me.Key) {
+		if o != n4 && p.Lists("n4", me.Key) {
 			know++
 		}
 	}

@@ -12,12 +12,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/clock"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/logadapter"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/migrate"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/delivery/ippool"
@@ -27,8 +32,6 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/hashicorp/raft"
 )
 
 // Options say how a Node runs. Zero values mean the default beside them.
@@ -176,16 +179,7 @@ func (o Options) withDefaults() Options {
 // answers proposals when WaitReady has returned.
 func Open(h host.Host, o Options) (*Node, error) {
 	n, err := open(h, o)
-	return n, barred(h, o.Dir, err)
-}
-
-// barred is err, or what to do where the directory belongs to another user: that is no
-// damage, and nothing is to be restored.
-func barred(h host.Host, dir string, err error) error {
-	if why := host.Barred(h.FS, dir, err); why != nil {
-		return &mail.Error{Kind: mail.Denied, Err: why}
-	}
-	return err
+	return n, datadir.ExplainPermissions(h, o.Dir, err)
 }
 
 func open(h host.Host, o Options) (*Node, error) {
@@ -245,7 +239,7 @@ func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (data
 	case fresh:
 		id, err = datadir.New(h, dir, node, now)
 	case id.Joined:
-		err = mustBeAdmitted(h, dir, id)
+		err = bootstrap.MustBeAdmitted(h, dir, id)
 	}
 	if err != nil {
 		return id, err
@@ -276,7 +270,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.encryption.bodies, n.safeTurn, n.keyed = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.network.store = &n.store
 	n.members.network, n.look, n.recheck, n.strange.met = &n.network, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	n.book.Store(&book{peers: &peers{}})
+	n.book.Store(&book{peers: &datadir.Peers{}})
 	n.lead.members, n.company = &n.members, company{leaving: make(chan struct{}), gone: make(chan struct{})}
 	n.clocks.lead = &n.lead
 	n.timed.Store(o.Listen == "")
@@ -317,7 +311,7 @@ func (n *Node) openStores() error {
 	if u, err := n.host.FS.GetDiskUsage(n.opts.Dir); err == nil && u.TotalBytes > 0 {
 		n.opts.LogBytes = min(n.opts.LogBytes, int64(u.TotalBytes/logPart))
 	}
-	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.dataKeys, n.identity.Ready, n.log, stateLogger{&n.ground})
+	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.dataKeys, n.identity.Ready, n.log, n.stateLogger())
 	if err != nil {
 		return err
 	}
@@ -325,7 +319,7 @@ func (n *Node) openStores() error {
 		return err
 	}
 	n.logs, err = raftlog.Open(raftlog.Options{
-		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: raftLogger(n.log),
+		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: logadapter.Raft(n.log),
 		Failed: n.Failed, Fail: n.fail, Cut: n.cutLog, Stored: n.metrics.stored,
 	})
 	if err != nil {
@@ -357,7 +351,7 @@ func (n *Node) openStores() error {
 	if err := n.checkContinuity(m.Applied()); err != nil {
 		return err
 	}
-	if err := n.flow.load(n.db, m.Now()); err != nil {
+	if err := n.flow.Load(n.db, m.Now()); err != nil {
 		return err
 	}
 	m.InLog = true
@@ -371,12 +365,12 @@ func (n *Node) openRows() (err error) {
 	if n.dropper.dropped, err = datadir.LoadDropped(n.host, n.opts.Dir); err != nil {
 		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
 	}
-	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, stateLogger{&n.ground}, kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
+	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, n.stateLogger(), kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
 		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, MustExist: n.identity.Ready, Damaged: n.stateDamaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}
-	if n.identity, err = datadir.Modernize(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
+	if n.identity, err = migrate.Modernize(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
 		return err
 	}
 	return n.followAtStart() // not before: the database's lock says that the directory is this process's

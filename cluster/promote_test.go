@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/pki"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/cluster/bootstrap"
+	"bsmtpd/cluster/pki"
 )
 
 // requestJoin asks the leader to admit a node, and does not start the node.
@@ -20,7 +21,7 @@ func (s *several) requestJoin(ctx context.Context, o *one) error {
 		return err
 	}
 	h, opts := s.options(o)
-	_, err = Join(ctx, h, JoinOptions{Dir: opts.Dir, Node: o.name, Address: l.address, Token: token.Text(), Advertise: opts.Listen, Version: "test"})
+	_, err = bootstrap.Join(ctx, h, bootstrap.JoinOptions{Dir: opts.Dir, Node: o.name, Address: l.address, Token: token.Text(), Advertise: opts.Listen, Version: "test"})
 	return err
 }
 
@@ -79,7 +80,7 @@ func TestJoinWaitsUntilNameLeavesRaftConfiguration(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	h, opts := s.options(o)
-	_, err := Join(ctx, h, JoinOptions{Dir: opts.Dir, Node: o.name, Address: l.address, Token: token.Text(), Advertise: opts.Listen, Version: "test"})
+	_, err := bootstrap.Join(ctx, h, bootstrap.JoinOptions{Dir: opts.Dir, Node: o.name, Address: l.address, Token: token.Text(), Advertise: opts.Listen, Version: "test"})
 	if err == nil {
 		t.Fatal("n2 was admitted while its name was in the Raft configuration")
 	}

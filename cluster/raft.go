@@ -5,19 +5,21 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/logadapter"
 	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/rafttransport"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-
-	"github.com/hashicorp/raft"
 )
 
 // Of raft among several nodes.
 const (
 	raftPool     = 3                     // idle streams to each of them
 	raftTimeout  = 10 * time.Second      // of one call of raft
-	commitTime   = 20 * time.Millisecond // after which followers are told what is committed, when nothing else is to be told; who proposed it hears it at once, see transport
+	commitTime   = 20 * time.Millisecond // after which followers are told what is committed, when nothing else is to be told; who proposed it hears it at once, see rafttransport
 	stillCommits = 10                    // so often in Election, where time is simulated
 	aloneCommit  = 50 * time.Millisecond // where there are none
 )
@@ -48,7 +50,7 @@ func (n *Node) startRaft() error {
 	n.shown.hadPeers.Store(len(n.raft.GetConfiguration().Configuration().Servers) > 1)
 	trans.start()
 	if n.trans != nil {
-		n.trans.start()
+		n.trans.Start()
 	}
 	n.work.Go(n.gather)
 	return nil
@@ -57,7 +59,7 @@ func (n *Node) startRaft() error {
 func (n *Node) raftConfig() *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(n.opts.Node)
-	conf.Logger = raftLogger(n.log)
+	conf.Logger = logadapter.Raft(n.log)
 	conf.NoSnapshotRestoreOnStart = true
 	conf.SnapshotThreshold = 1 << 62 // by bytes, see snapshotLoop
 	conf.SnapshotInterval = time.Hour
@@ -88,14 +90,14 @@ func (n *Node) transport() raft.Transport {
 		_, trans := raft.NewInmemTransport(raft.ServerAddress(n.opts.Node))
 		return trans
 	}
-	n.trans = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: n.link.Raft(), MaxPool: raftPool, Timeout: raftTimeout, Logger: raftLogger(n.log),
+	n.trans = rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: n.link.Raft(), MaxPool: raftPool, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
 		// With more than one raft may stop for good to send to a follower that has once
 		// refused, and to end (hashicorp/raft issue 612): its sender then waits for a
 		// reader that has gone.
 		MaxRPCsInFlight: 1,
 	}), n.meets)
-	return &raftPort{transport: n.trans, node: n}
+	return &raftPort{Transport: n.trans, node: n}
 }
 
 // forgetHalfStart makes a start that ended between raft's two first writes, the

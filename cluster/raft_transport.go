@@ -3,83 +3,16 @@ package cluster
 import (
 	"context"
 	"errors"
+	"io"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/cluster/rafttransport"
+	"bsmtpd/host"
 )
-
-// transport is raft's transport, and a second way by which a follower hears what is
-// committed. The leader tells that with its next entries, or commitTime later; but a
-// follower whose batch it has answered knows it already, and somebody waits for it.
-//
-// So the follower hands raft the call that its leader could have made: nothing after
-// the batch's entry, up to which all is committed. Raft checks it as any other: it
-// counts in the leader's term only, and only if the follower's log has that very entry,
-// by index and term, and so all that the leader's log has before it.
-type transport struct {
-	*raft.NetworkTransport
-	meets  func(raft.RPC) (answered bool) // sees what comes from other nodes before raft does
-	calls  chan raft.RPC
-	closed chan struct{}
-	once   sync.Once
-}
-
-var (
-	_ raft.Transport   = (*transport)(nil)
-	_ raft.WithClose   = (*transport)(nil)
-	_ raft.WithPreVote = (*transport)(nil)
-)
-
-func newTransport(other *raft.NetworkTransport, meets func(raft.RPC) bool) *transport {
-	return &transport{NetworkTransport: other, meets: meets, calls: make(chan raft.RPC), closed: make(chan struct{})}
-}
-
-// start begins to process requests from other nodes. The node's voting restrictions must be in place.
-func (t *transport) start() { go t.pass() }
-
-// pass gives raft what comes from other nodes.
-func (t *transport) pass() {
-	for {
-		select {
-		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.meets(rpc) {
-				t.give(context.Background(), rpc)
-			}
-		case <-t.closed:
-			return
-		}
-	}
-}
-
-func (t *transport) give(ctx context.Context, rpc raft.RPC) {
-	select {
-	case t.calls <- rpc:
-	case <-t.closed:
-	case <-ctx.Done():
-	}
-}
-
-// tell lets raft know of an entry that a leader has committed in its term.
-func (t *transport) tell(ctx context.Context, leader string, term, index uint64) {
-	name := []byte(leader)
-	t.give(ctx, raft.RPC{
-		Command: &raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name},
-			Term:      term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
-		},
-		RespChan: make(chan raft.RPCResponse, 1), // nobody asks for it
-	})
-}
-
-// Consumer implements raft.Transport.
-func (t *transport) Consumer() <-chan raft.RPC { return t.calls }
-
-// Close implements raft.WithClose.
-func (t *transport) Close() error {
-	t.once.Do(func() { close(t.closed) })
-	return t.NetworkTransport.Close()
-}
 
 // A leader whose disk is full, or stands still, orders nothing: raft waits for the disk,
 // and it looks at its lease and gives the lead away in the same goroutine. Its signs of
@@ -105,7 +38,7 @@ var errStalled = errors.New("this node's disk is stalled")
 // raftPort is raft's way to other nodes: the transport without the signs of life of a leader
 // that stands still.
 type raftPort struct {
-	*transport
+	*rafttransport.Transport
 	node *Node
 }
 
@@ -121,7 +54,7 @@ func (c *raftPort) AppendEntries(id raft.ServerID, target raft.ServerAddress, ar
 		return errStalled
 	}
 	key := c.node.keyOf(string(id))
-	err := c.transport.AppendEntries(id, target, args, resp)
+	err := c.Transport.AppendEntries(id, target, args, resp)
 	if err == nil {
 		c.node.answers.note(string(id))
 	}
@@ -130,4 +63,87 @@ func (c *raftPort) AppendEntries(id raft.ServerID, target raft.ServerAddress, ar
 		c.node.sent(string(id), key, args)
 	}
 	return err
+}
+
+// A follower that needs all rows and does not take them would be sent them again and
+// again, and for each try the leader looks at all of its rows. So after a failure the
+// goroutine that sends to this follower waits, and no other: until one answers that was
+// away, and longer each time where one refuses. The follower misses nothing meanwhile,
+// for without the rows it can take no entries.
+const (
+	refusedPause = 5 * time.Second
+	refusedMost  = 5 * time.Minute
+	refusedLook  = time.Second
+)
+
+// refused counts the tries to send all rows that failed, by node.
+type refused struct {
+	mu    sync.Mutex // guards times
+	times map[string]int
+}
+
+// count gives the pause after a try.
+func (r *refused) count(node string, failed bool) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !failed {
+		delete(r.times, node)
+		return 0
+	}
+	if r.times == nil {
+		r.times = map[string]int{}
+	}
+	r.times[node]++
+	return min(refusedPause<<min(r.times[node]-1, 10), refusedMost)
+}
+
+// InstallSnapshot implements raft.Transport.
+func (c *raftPort) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	err := c.Transport.InstallSnapshot(id, target, args, resp, data)
+	c.node.notePeer(string(id), false, err)
+	failed := err != nil || !resp.Success && resp.Term <= args.Term
+	pause := c.node.refused.count(string(id), failed)
+	if !failed {
+		return nil
+	}
+	if rows, ok := data.(io.Closer); ok { // or they would be kept on the disk meanwhile
+		rows.Close()
+	}
+	c.node.awaitTaker(string(id), args.Term, pause, err)
+	return err
+}
+
+// awaitTaker returns when it is worth to send all rows to a node again, or when this one
+// does not lead in the term any more, or the other was removed.
+func (n *lead) awaitTaker(node string, term uint64, pause time.Duration, why error) {
+	answers := func() bool {
+		ctx, cancel := context.WithTimeout(n.ctx, statusTime)
+		defer cancel()
+		_, err := n.askStatus(ctx, node)
+		return err == nil
+	}
+	away := !answers()
+	if away {
+		n.log.Info("a node is too far behind for the Raft log; it gets a snapshot when it is reachable", "node", node)
+	} else {
+		level := slog.LevelWarn // a connection may break
+		if pause > refusedPause {
+			level = slog.LevelError
+		}
+		n.log.Log(n.ctx, level, "a node needs a snapshot but does not accept it; check that node's log output", "node", node, "again_in", pause, "error", why)
+	}
+	for began := time.Now(); host.Sleep(n.ctx, refusedLook) == nil; {
+		leader, now := n.leader()
+		_, member := n.address(node)
+		switch {
+		case !member: // raft waits for this to end to forget it
+			return
+		case leader != n.opts.Node || now != term:
+			return
+		case away && answers():
+			return
+		case !away && time.Since(began) >= pause:
+			return
+		}
+	}
 }

@@ -4,150 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
-	"strconv"
-	"sync"
+	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
-
-type nothing struct{}
-
-func (nothing) Apply(*raft.Log) any                 { return nil }
-func (nothing) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
-func (nothing) Restore(r io.ReadCloser) error       { return r.Close() }
-
-// pipes carries raft between two ends in one process.
-type pipes struct {
-	name  raft.ServerAddress
-	calls chan net.Conn
-	all   map[raft.ServerAddress]*pipes
-	over  chan struct{}
-
-	mu   sync.Mutex
-	near []net.Conn // were dialled from here
-}
-
-func (p *pipes) Accept() (net.Conn, error) {
-	select {
-	case c := <-p.calls:
-		return c, nil
-	case <-p.over:
-		return nil, net.ErrClosed
-	}
-}
-
-func (p *pipes) Dial(a raft.ServerAddress, _ time.Duration) (net.Conn, error) {
-	near, far := net.Pipe()
-	select {
-	case p.all[a].calls <- far:
-		p.mu.Lock()
-		p.near = append(p.near, near)
-		p.mu.Unlock()
-		return near, nil
-	case <-p.all[a].over:
-		return nil, net.ErrClosed
-	}
-}
-
-func (p *pipes) Close() error {
-	close(p.over)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, c := range p.near {
-		c.Close()
-	}
-	return nil
-}
-
-func (p *pipes) Addr() net.Addr  { return p }
-func (p *pipes) Network() string { return "pipe" }
-func (p *pipes) String() string  { return string(p.name) }
-
-// A leader that never tells what it has committed, but with the next entry: its
-// follower believes what it is told of a batch of its own, and nothing that cannot be.
-func TestAFollowerIsToldThatItsBatchIsCommitted(t *testing.T) {
-	synctest.Test(t, followerIsTold)
-}
-
-func followerIsTold(t *testing.T) {
-	all := map[raft.ServerAddress]*pipes{}
-	var trans [2]*transport
-	var conf raft.Configuration
-	for i := range trans {
-		l := &pipes{name: raft.ServerAddress("node" + strconv.Itoa(i)), calls: make(chan net.Conn), all: all, over: make(chan struct{})}
-		all[l.name] = l
-		trans[i] = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: l, MaxPool: raftPool, Timeout: raftTimeout, MaxRPCsInFlight: 1, Logger: hclog.NewNullLogger()}), func(raft.RPC) bool { return false })
-		trans[i].start()
-		at := trans[i].LocalAddr()
-		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(at), Address: at})
-	}
-	var nodes [2]*raft.Raft
-	for i, tr := range trans {
-		c := raft.DefaultConfig()
-		c.LocalID, c.Logger = conf.Servers[i].ID, hclog.NewNullLogger()
-		c.CommitTimeout, c.LeaderLeaseTimeout = time.Hour, 50*time.Millisecond
-		c.HeartbeatTimeout, c.ElectionTimeout = 50*time.Millisecond, 50*time.Millisecond
-		if i == 1 { // it never stands for election
-			c.HeartbeatTimeout, c.ElectionTimeout = time.Hour, time.Hour
-		}
-		store := raft.NewInmemStore()
-		snaps := raft.NewDiscardSnapshotStore()
-		if err := raft.BootstrapCluster(c, store, store, snaps, tr, conf); err != nil {
-			t.Fatal(err)
-		}
-		r, err := raft.NewRaft(c, nothing{}, store, store, snaps, tr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			r.Shutdown().Error()
-			tr.Close()
-		}()
-		nodes[i] = r
-	}
-	leader, follower := nodes[0], nodes[1]
-	wait := func(what string, ok func() bool) {
-		t.Helper()
-		for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("not within a minute: %s", what)
-			}
-		}
-	}
-	wait("it leads", func() bool { return leader.State() == raft.Leader })
-	f := leader.Apply([]byte("a batch"), time.Minute)
-	if err := f.Error(); err != nil {
-		t.Fatal(err)
-	}
-	index, term := f.Index(), leader.CurrentTerm()
-	if follower.LastIndex() != index || follower.CommitIndex() >= index {
-		t.Fatalf("the follower has %d of %d entries and knows that %d are committed: this test shows nothing", follower.LastIndex(), index, follower.CommitIndex())
-	}
-	name := string(trans[0].LocalAddr())
-	for what, say := range map[string][2]uint64{"an entry of an earlier term": {term - 1, index}, "an entry that is not there": {term, index + 1}} {
-		trans[1].tell(t.Context(), name, say[0], say[1])
-		// raft takes one call after the other: the second says that the first is over.
-		trans[1].tell(t.Context(), name, term-1, index)
-		if follower.CommitIndex() >= index {
-			t.Error("the follower believes", what)
-		}
-	}
-	trans[1].tell(t.Context(), name, term, index)
-	wait("the follower has applied the batch", func() bool { return follower.AppliedIndex() >= index })
-
-	trans[1].Close()
-	over, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if trans[1].tell(over, name, term, index); over.Err() != nil {
-		t.Error("a notice waits for a transport that is closed")
-	}
-}
 
 // The leader's disk stands still, as a full one does while somebody makes room: for as
 // long as that takes. The others go on without it, and it comes back as one of them.
@@ -202,4 +64,75 @@ func TestANewLeaderDoesNotWaitForWhatWentToTheLastOne(t *testing.T) {
 		}
 		return errors.New("nobody has begun to")
 	})
+}
+
+// rowsSent is a copy of all rows that a follower cannot take.
+type rowsSent struct {
+	io.Reader
+	closed chan struct{}
+}
+
+func (r *rowsSent) Close() error {
+	close(r.closed)
+	return nil
+}
+
+// Each copy of all rows costs the leader a look at all of them. One that is refused is
+// not made again at once, and not kept either; and who does not lead any more sends none.
+func TestAFollowerThatRefusesTheRowsIsNotSentThemAgainAtOnce(t *testing.T) {
+	s := newSeveral(t, 2, nil)
+	l, f := s.leader(), s.followers()[0]
+	_, term := l.leader()
+	rows := &rowsSent{strings.NewReader("no rows"), make(chan struct{})}
+	req := raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(l.name), Addr: []byte(l.name)}, SnapshotVersion: 1, Term: term,
+		LastLogIndex: 1 << 40, LastLogTerm: term, Size: 7, Configuration: raft.EncodeConfiguration(l.raft.GetConfiguration().Configuration())}
+	sent := make(chan error, 1)
+	go func() {
+		var resp raft.InstallSnapshotResponse
+		sent <- (&raftPort{l.trans, l.Node}).InstallSnapshot(raft.ServerID(f.name), raft.ServerAddress(f.name), &req, &resp, rows)
+	}()
+	<-rows.closed
+	select {
+	case err := <-sent:
+		t.Fatalf("it would be sent again at once after %v", err)
+	case <-time.After(refusedPause / 10):
+	}
+	s.eventually("the other leads", func() error {
+		if _, now := l.leader(); now != term { // on a busy machine it may have come to that by itself
+			return nil
+		}
+		return l.Transfer(t.Context(), f.name)
+	})
+	if err := <-sent; err == nil || !strings.Contains(err.Error(), "unrecognized file format") {
+		t.Errorf("the reason is not known: %v", err)
+	}
+
+	var r refused
+	var pauses []time.Duration
+	for range 9 {
+		pauses = append(pauses, r.count("n2", true))
+	}
+	if pauses[0] != refusedPause || pauses[1] != 2*refusedPause || pauses[8] != refusedMost {
+		t.Errorf("it waits %v", pauses)
+	}
+	r.count("n2", false)
+	if again := r.count("n2", true); again != refusedPause {
+		t.Errorf("after one that was taken it waits %v", again)
+	}
+}
+
+// Else each would be asked every second for as long as this node leads.
+func TestANodeThatWasRemovedIsNotWaitedForWithTheRows(t *testing.T) {
+	l := newSeveral(t, 1, nil).leader()
+	_, term := l.leader()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		l.awaitTaker("n9", term, time.Hour, nil)
+	}()
+	select {
+	case <-done:
+	case <-time.After(time.Minute):
+		t.Error("it is waited for")
+	}
 }

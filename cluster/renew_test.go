@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/pki"
 )
 
@@ -144,7 +145,7 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 	b := *gone.book.Load() // as when it has applied its removal
 	b.by, b.removed = maps.Clone(b.by), true
 	delete(b.by, "n3")
-	b.peers = &peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{pki.Serial(gone.keys.identity.Load().Cert())}}
+	b.peers = &datadir.Peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{pki.Serial(gone.keys.identity.Load().Cert())}}
 	b.revoked = pki.RevokedSet(nil, b.peers.Revoked)
 	gone.book.Store(&b)
 	wall.wrong(60 * 24 * time.Hour)

@@ -67,7 +67,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 	if err := n.snaps.Promise(meta); err != nil {
 		return done, err
 	}
-	for _, name := range []string{keysName, authorityName, witnessName, peersName} {
+	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, witnessName, datadir.PeersName} {
 		if err := n.host.FS.Remove(path.Join(n.opts.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return done, err
 		}
@@ -142,7 +142,7 @@ func (n *Node) begin(applied uint64) (*raft.SnapshotMeta, error) {
 // openStill opens a data directory that no server uses and that was in use before, in
 // order to change it without taking part in its cluster. End with closeStores.
 func openStill(h host.Host, o Options) (n *Node, err error) {
-	defer func() { err = barred(h, o.Dir, err) }()
+	defer func() { err = datadir.ExplainPermissions(h, o.Dir, err) }()
 	o = o.withDefaults()
 	o.offline = true
 	id, _, err := datadir.Look(h, o.Dir, o.Node, false)

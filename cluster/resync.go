@@ -36,9 +36,9 @@ func canResync(h host.Host, dir, node string) bool { return len(otherVoters(h, d
 // otherVoters returns the other voters in a node's member list, or nil if the list is unreadable or
 // lacks the node itself.
 func otherVoters(h host.Host, dir, node string) (voters []string) {
-	var p peers
-	text, err := host.ReadFile(h.FS, path.Join(dir, peersName), maxPeersFile)
-	if err != nil || json.Unmarshal(text, &p) != nil || !p.lists(node, nil) {
+	var p datadir.Peers
+	text, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersFile)
+	if err != nil || json.Unmarshal(text, &p) != nil || !p.Lists(node, nil) {
 		return nil
 	}
 	for _, m := range p.Members {
@@ -159,7 +159,7 @@ func (n *Node) finishResync() error {
 		p := *b.peers
 		p.Applied = 0
 		n.peers.Store(&p)
-		n.book.Store(p.book())
+		n.book.Store(bookFromPeers(&p))
 		n.rosterChanged(n.place().applied)
 	}
 	<-n.turn

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/command"
@@ -157,7 +158,7 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 		return m
 	}
 	first := member().Serial
-	inTheWay := filepath.Join(s.real, l.name, keysName+".tmp")
+	inTheWay := filepath.Join(s.real, l.name, datadir.CertificateName+".tmp")
 	if err := os.MkdirAll(filepath.Join(inTheWay, "file"), 0o700); err != nil {
 		t.Fatal(err)
 	}

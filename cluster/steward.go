@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
@@ -93,7 +94,7 @@ func (n *steward) found() error {
 	if err != nil {
 		return err
 	}
-	name := path.Join(n.opts.Dir, authorityName)
+	name := path.Join(n.opts.Dir, datadir.AuthorityName)
 	if ok {
 		if err := n.host.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

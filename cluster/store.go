@@ -7,18 +7,26 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/traffic"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
 
@@ -33,7 +41,7 @@ type store struct {
 
 	turn  chan struct{} // 1 deep: holds a token while rows are changed, by entries or by writeOwn; no mutex, for it is held while the disk is waited for
 	shown shown
-	flow  flow
+	flow  traffic.Counter
 }
 
 // shown is what readers beside the log see of the machine.
@@ -118,6 +126,52 @@ func (n *store) Lists() lists.Reader { return lists.Reader{R: n.db} }
 
 // History reads what became of mail.
 func (n *store) History() history.Reader { return history.Reader{R: n.db} }
+
+// Access reads who may be reached on port 25, and the cases, as applied here.
+func (n *store) Access() port25.Reader { return port25.Reader{R: n.db} }
+
+// Watched reads the DNS findings for customers' domains.
+func (n *store) Watched() findings.Reader { return findings.Reader{R: n.db} }
+
+// Rulebook reads the operators' rules, as applied here.
+func (n *store) Rulebook() rulebook.Reader { return rulebook.Reader{R: n.db} }
+
+// RulesVersion changes when there may be other rules. A step back, which drops them, is a change of the members.
+func (n *store) RulesVersion() uint64 { return n.DirectoryVersion() + n.RosterVersion() }
+
+// Folders reads customers' folders, as applied here.
+func (n *store) Folders() folders.Reader { return folders.Reader{R: n.db} }
+
+// Events reads accounts' feeds and webhooks, as applied here.
+func (n *store) Events() events.Reader { return events.Reader{R: n.db} }
+
+// Mirrors reads which domains have encrypted copies, as applied here. DirectoryVersion changes with that, too.
+func (n *store) Mirrors() catalog.Reader { return catalog.Reader{R: n.db} }
+
+// mirroring is what HasMirrors has found in the rows of a DirectoryVersion.
+type mirroring struct {
+	version uint64
+	some    bool
+}
+
+// HasMirrors reports whether any domain has a mirror, or may have. It is asked for every message.
+func (n *store) HasMirrors() bool {
+	version := n.DirectoryVersion()
+	if k := n.shown.mirrors.Load(); k != nil && k.version == version {
+		return k.some
+	}
+	some, err := n.Mirrors().Any()
+	if err != nil {
+		return true
+	}
+	n.shown.mirrors.Store(&mirroring{version, some})
+	return some
+}
+
+// Flow returns the traffic of each minute of the last day, and the time of the first minute.
+func (n *store) Flow(now mail.Time) (from mail.Time, minutes []spool.Flow) {
+	return n.flow.Minutes(now)
+}
 
 // Rows gives all rows, for tests and verification.
 func (n *store) Rows() *kv.Store { return n.db }

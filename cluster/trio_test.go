@@ -14,14 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
+	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // several is a cluster on loopback whose disks are in memory, or below a folder.
@@ -135,7 +136,7 @@ func (s *several) join(name string) *one {
 			return err
 		})
 		h, opts := s.options(o)
-		if _, err := Join(s.t.Context(), h, JoinOptions{Dir: opts.Dir, Node: name, Address: m.address, Token: text, Advertise: opts.Listen, Version: "test"}); err != nil {
+		if _, err := bootstrap.Join(s.t.Context(), h, bootstrap.JoinOptions{Dir: opts.Dir, Node: name, Address: m.address, Token: text, Advertise: opts.Listen, Version: "test"}); err != nil {
 			s.t.Fatal(err)
 		}
 	}

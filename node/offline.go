@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/keysource"
@@ -29,27 +30,27 @@ type BackupInfo = dump.Info
 // Init makes the data directory of a new cluster's first node, and tells the cluster's
 // id. Exists where there is one.
 func Init(h host.Host, c config.Node) (datadir.Identity, error) {
-	return cluster.Init(inData(h, c), c.DataDir, c.Name, time.Now())
+	return bootstrap.Init(inData(h, c), c.DataDir, c.Name, time.Now())
 }
 
-// Join lets a member, at an address, admit this node: see cluster.Join.
-func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (cluster.Joined, error) {
-	return cluster.Join(ctx, inData(h, c), cluster.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.Reached(),
+// Join lets a member, at an address, admit this node: see bootstrap.Join.
+func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.Joined, error) {
+	return bootstrap.Join(ctx, inData(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.Reached(),
 		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version})
 }
 
 // IsMember reports whether the data directory is of a node that has nothing to join.
 func IsMember(h host.Host, c config.Node) (bool, error) {
-	return cluster.IsMember(h, c.DataDir, c.Name)
+	return bootstrap.IsMember(h, c.DataDir, c.Name)
 }
 
 // MustExist refuses a data directory that a server with a port for other nodes would
-// have to make: see cluster.MustExist.
+// have to make: see bootstrap.MustExist.
 func MustExist(h host.Host, c config.Node) error {
 	if c.Cluster.Listen == "" {
 		return nil
 	}
-	return cluster.MustExist(h, c.DataDir, c.Name)
+	return bootstrap.MustExist(h, c.DataDir, c.Name)
 }
 
 // Bounds of waiting for a member that cannot admit a node yet: it may be starting, too.
@@ -60,7 +61,7 @@ const (
 
 // JoinPatiently is Join for a start: what may pass is tried again for a while. told is
 // given the errors.
-func JoinPatiently(ctx context.Context, h host.Host, c config.Node, address, token, version string, told func(error)) (cluster.Joined, error) {
+func JoinPatiently(ctx context.Context, h host.Host, c config.Node, address, token, version string, told func(error)) (bootstrap.Joined, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()
 	for {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
@@ -93,7 +94,7 @@ func (n *Computer) TryEnter(door *Computer) error {
 	l := &life{computer: n, number: -n.joins, machine: n.w.Net.Machine(n.addr), disk: n.disk}
 	defer l.machine.Fail(false)
 	c := n.config()
-	_, err = cluster.Join(ctx, n.host(l), cluster.JoinOptions{Dir: dataDir, Node: c.Node.Name, Address: door.addr.String() + clusterPort, Token: token,
+	_, err = bootstrap.Join(ctx, n.host(l), bootstrap.JoinOptions{Dir: dataDir, Node: c.Node.Name, Address: door.addr.String() + clusterPort, Token: token,
 		Advertise: c.Node.Cluster.Reached(), Learner: n.learner, Version: "simulated", Wall: n.wall})
 	return err
 }

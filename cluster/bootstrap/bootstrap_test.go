@@ -1,4 +1,4 @@
-package cluster_test
+package bootstrap_test
 
 import (
 	"context"
@@ -12,15 +12,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/simtest"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // gate is a member that lets nodes in, and a new machine in front of it.
@@ -112,8 +113,8 @@ func (g *gate) join(_ context.Context, r pki.JoinRequest, _ netip.Addr) (pki.Joi
 	return pki.JoinReply{Certificate: cert.Raw, CA: g.ca.Cert.Raw, Members: []pki.Member{{Node: "n1", Address: "10.0.0.1:2600", Voter: true}}}, nil
 }
 
-func (g *gate) options(change ...func(*cluster.JoinOptions)) cluster.JoinOptions {
-	o := cluster.JoinOptions{Dir: "/data", Node: "n2", Address: g.addr, Token: g.token, Advertise: "10.0.0.9:2600", Site: "east", Version: "1.0",
+func (g *gate) options(change ...func(*bootstrap.JoinOptions)) bootstrap.JoinOptions {
+	o := bootstrap.JoinOptions{Dir: "/data", Node: "n2", Address: g.addr, Token: g.token, Advertise: "10.0.0.9:2600", Site: "east", Version: "1.0",
 		Wall: func() time.Time { return time.Now().Add(g.later) }}
 	for _, f := range change {
 		f(&o)
@@ -121,8 +122,8 @@ func (g *gate) options(change ...func(*cluster.JoinOptions)) cluster.JoinOptions
 	return o
 }
 
-func (g *gate) knock(change ...func(*cluster.JoinOptions)) (cluster.Joined, error) {
-	return cluster.Join(g.t.Context(), g.host, g.options(change...))
+func (g *gate) knock(change ...func(*bootstrap.JoinOptions)) (bootstrap.Joined, error) {
+	return bootstrap.Join(g.t.Context(), g.host, g.options(change...))
 }
 
 // powerFails is the disk after a power cut: of what was not synced nothing is left.
@@ -166,7 +167,7 @@ func TestANewNodeIsLetIn(t *testing.T) {
 		if id, err := pki.ParseIdentity(text); err != nil || id.Node != "n2" {
 			t.Error(id, err)
 		}
-		if member, err := cluster.IsMember(g.host, "/data", "n2"); !member || err != nil {
+		if member, err := bootstrap.IsMember(g.host, "/data", "n2"); !member || err != nil {
 			t.Error(member, err)
 		}
 		// A service that always starts with --join: nobody is asked again, though the
@@ -183,7 +184,7 @@ func TestANewNodeIsLetIn(t *testing.T) {
 func TestALostAnswerCostsNoToken(t *testing.T) {
 	atTheGate(t, func(g *gate) {
 		g.lose = true
-		if member, err := cluster.IsMember(g.host, "/data", "n2"); member || err != nil {
+		if member, err := bootstrap.IsMember(g.host, "/data", "n2"); member || err != nil {
 			t.Error(member, err)
 		}
 		if _, err := g.knock(); err == nil {
@@ -227,12 +228,12 @@ func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
 
 func TestADirectoryOfSomebodyElseIsRefused(t *testing.T) {
 	atTheGate(t, func(g *gate) {
-		if _, err := cluster.Init(g.host, "/data", "n2", time.Now()); err != nil {
+		if _, err := bootstrap.Init(g.host, "/data", "n2", time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		_, err := g.knock()
 		g.refused(err, mail.Denied, "of cluster", "the token is for cluster "+gateCluster, "--data")
-		_, err = g.knock(func(o *cluster.JoinOptions) { o.Node = "n3" })
+		_, err = g.knock(func(o *bootstrap.JoinOptions) { o.Node = "n3" })
 		g.refused(err, mail.Denied, `belongs to node "n2"`)
 		if err := g.host.FS.MkdirAll("/other", 0o755); err != nil {
 			t.Fatal(err)
@@ -240,27 +241,27 @@ func TestADirectoryOfSomebodyElseIsRefused(t *testing.T) {
 		if err := host.WriteFile(g.host.FS, "/other/photo.jpg", []byte("x")); err != nil {
 			t.Fatal(err)
 		}
-		_, err = g.knock(func(o *cluster.JoinOptions) { o.Dir = "/other" })
+		_, err = g.knock(func(o *bootstrap.JoinOptions) { o.Dir = "/other" })
 		g.refused(err, mail.Denied, "photo.jpg")
 		if g.asked != 0 {
 			t.Error("the member was asked")
 		}
-		_, err = cluster.Init(g.host, "/data", "n2", time.Now())
+		_, err = bootstrap.Init(g.host, "/data", "n2", time.Now())
 		g.refused(err, mail.Exists, "already belongs to node n2 of cluster")
 	})
 }
 
 func TestWhatCannotJoinSaysWhy(t *testing.T) {
 	atTheGate(t, func(g *gate) {
-		for words, change := range map[string]func(*cluster.JoinOptions){
-			"bsmtpd cluster token":      func(o *cluster.JoinOptions) { o.Token = "secret" },
-			"node name":                 func(o *cluster.JoinOptions) { o.Node = "n 2" },
-			"node.cluster.listen":       func(o *cluster.JoinOptions) { o.Advertise = "" },
-			"wildcard address":          func(o *cluster.JoinOptions) { o.Advertise = "[::]:2600" },
-			"member address":            func(o *cluster.JoinOptions) { o.Address = "n1" },
-			"site":                      func(o *cluster.JoinOptions) { o.Site = "a\nb" },
-			"expired at":                func(*cluster.JoinOptions) { g.later = 2 * time.Hour },
-			"the local time is 1999-12": func(*cluster.JoinOptions) { g.later = -3 * time.Hour },
+		for words, change := range map[string]func(*bootstrap.JoinOptions){
+			"bsmtpd cluster token":      func(o *bootstrap.JoinOptions) { o.Token = "secret" },
+			"node name":                 func(o *bootstrap.JoinOptions) { o.Node = "n 2" },
+			"node.cluster.listen":       func(o *bootstrap.JoinOptions) { o.Advertise = "" },
+			"wildcard address":          func(o *bootstrap.JoinOptions) { o.Advertise = "[::]:2600" },
+			"member address":            func(o *bootstrap.JoinOptions) { o.Address = "n1" },
+			"site":                      func(o *bootstrap.JoinOptions) { o.Site = "a\nb" },
+			"expired at":                func(*bootstrap.JoinOptions) { g.later = 2 * time.Hour },
+			"the local time is 1999-12": func(*bootstrap.JoinOptions) { g.later = -3 * time.Hour },
 		} {
 			_, err := g.knock(change)
 			g.later = 0

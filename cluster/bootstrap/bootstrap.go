@@ -1,7 +1,8 @@
-package cluster
+// Package bootstrap prepares the data directory of a new node before its first start. [Init] creates a cluster,
+// and [Join] joins an existing one.
+package bootstrap
 
 import (
-	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"errors"
@@ -18,12 +19,10 @@ import (
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // joinKeyName is the file with the key of a node that has not been let in yet; see also
-// members_keys.go.
+// datadir.CertificateName.
 const joinKeyName = "join.pem"
 
 // Init makes the data directory of the first node of a new cluster. An empty one, or
@@ -116,7 +115,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (Joined, error) {
 	if err := writeMembers(h, o.Dir, reply); err != nil {
 		return Joined{Identity: id}, err
 	}
-	if err := writeKeys(h, o.Dir, mine); err != nil {
+	if err := datadir.WriteCertificate(h, o.Dir, mine); err != nil {
 		return Joined{Identity: id}, err
 	}
 	return Joined{Identity: id, Members: reply.Members}, dropJoinKey(h, o.Dir)
@@ -127,7 +126,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (Joined, error) {
 func IsMember(h host.Host, dir, node string) (bool, error) {
 	id, fresh, err := datadir.Look(h, dir, node, true)
 	if err != nil {
-		return false, barred(h, dir, err)
+		return false, datadir.ExplainPermissions(h, dir, err)
 	}
 	return isAdmitted(h, dir, id, fresh)
 }
@@ -142,7 +141,7 @@ func MustExist(h host.Host, dir, node string) error {
 		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
 			dir, node))
 	}
-	return barred(h, dir, err)
+	return datadir.ExplainPermissions(h, dir, err)
 }
 
 func (o JoinOptions) check() (pki.Token, error) {
@@ -173,7 +172,7 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	if !id.Joined {
 		return true, nil
 	}
-	_, err := h.FS.Stat(path.Join(dir, keysName))
+	_, err := h.FS.Stat(path.Join(dir, datadir.CertificateName))
 	switch {
 	case err == nil:
 		return true, nil
@@ -182,7 +181,7 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	case id.Ready:
 		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks its key and certificate file %s; "+
 			"restore that file from a backup of this node, or run \"bsmtpd cluster remove %s\" on another node, move this directory aside and join again",
-			dir, id.Node, keysName, id.Node))
+			dir, id.Node, datadir.CertificateName, id.Node))
 	}
 	return false, nil
 }
@@ -209,7 +208,7 @@ func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	if text, err = pki.MarshalKey(key); err != nil {
 		return nil, err
 	}
-	return key, writeSecret(h.FS, name, text)
+	return key, datadir.WriteSecret(h.FS, name, text)
 }
 
 func dropJoinKey(h host.Host, dir string) error {
@@ -223,36 +222,29 @@ func dropJoinKey(h host.Host, dir string) error {
 	return host.SyncDir(h.FS, dir)
 }
 
-// writeSecret is host.WriteFile for what nobody else may read, at any time.
-func writeSecret(files host.FS, name string, data []byte) error {
-	tmp := name + ".tmp"
-	f, err := files.Create(tmp, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	err = files.Chmod(tmp, 0o600)
-	if err == nil {
-		_, err = f.Write(append([]byte(nil), data...))
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	err = cmp.Or(err, f.Close())
-	if err == nil {
-		err = files.Rename(tmp, name)
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	return host.SyncDir(files, files.PathDir(name))
-}
-
-// mustBeAdmitted refuses to start on a directory whose node was not let in yet.
-func mustBeAdmitted(h host.Host, dir string, id datadir.Identity) error {
+// MustBeAdmitted refuses to start on a directory whose node was not let in yet.
+func MustBeAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	admitted, err := isAdmitted(h, dir, id, false)
 	if err == nil && !admitted {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s has not finished joining cluster %s; "+
 			"run \"bsmtpd cluster join ADDR --token-file FILE\", or start it with --join ADDR --token-file FILE", id.Node, id.Cluster))
 	}
 	return err
+}
+
+// writeMembers writes the file of a node that was just let in. Members of older builds do
+// not say enough for it; then this one believes whoever has a certificate until its rows are
+// as far as its own (judge).
+func writeMembers(h host.Host, dir string, r pki.JoinReply) error {
+	p := datadir.Peers{Applied: r.Applied}
+	for _, m := range r.Members {
+		if len(m.Key) == 0 {
+			return nil
+		}
+		p.Members = append(p.Members, datadir.Peer{Node: m.Node, Address: m.Address, Key: m.Key})
+	}
+	if p.Applied == 0 {
+		return nil
+	}
+	return p.Write(h, dir)
 }

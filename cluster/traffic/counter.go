@@ -1,4 +1,5 @@
-package cluster
+// Package traffic counts the mail that entered and left the queues in each minute of the last day. See [Counter].
+package traffic
 
 import (
 	"encoding/binary"
@@ -16,7 +17,7 @@ const flowMinutes = 24 * 60
 
 const minute = mail.Time(60_000_000)
 
-// flow counts how much mail came and went in each minute of the last day, for people who look.
+// Counter counts how much mail came and went in each minute of the last day, for people who look.
 // Each replica applies all entries, so each can count by itself; the minute is that of the entry,
 // also when it is applied again after a start. What was counted is written in the same change of
 // the rows as the entries, so that none counts twice and none is missed. It costs a batch of
@@ -25,9 +26,9 @@ const minute = mail.Time(60_000_000)
 //	own/flow            the minute from which on all was counted
 //	own/flow<place, 2>  a minute: minute, in, out, kept, refused, as varints
 //
-// Rows that came from another node as a whole (install.go) say nothing of how they came about:
+// Rows that came from another node as a whole (cluster/install.go) say nothing of how they came about:
 // then it begins anew.
-type flow struct {
+type Counter struct {
 	mu    sync.Mutex // guards the rest
 	since int64      // minutes since 1970
 	all   [flowMinutes]flowMinute
@@ -40,8 +41,8 @@ type flowMinute struct {
 	spool.Flow
 }
 
-// load reads what was counted before a start.
-func (f *flow) load(r kv.Reader, now mail.Time) error {
+// Load reads what was counted before a start.
+func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all, f.fresh = [flowMinutes]flowMinute{}, nil
@@ -70,8 +71,8 @@ func (f *flow) load(r kv.Reader, now mail.Time) error {
 	return nil
 }
 
-// add counts what an entry of this time has moved.
-func (f *flow) add(now mail.Time, moved spool.Flow) {
+// Add counts what an entry of this time has moved.
+func (f *Counter) Add(now mail.Time, moved spool.Flow) {
 	at := int64(now / minute)
 	place := int(at % flowMinutes)
 	f.mu.Lock()
@@ -92,8 +93,8 @@ func (f *flow) add(now mail.Time, moved spool.Flow) {
 	}
 }
 
-// write puts into tx what was counted since the last call.
-func (f *flow) write(tx kv.Tx) error {
+// Write puts into tx what was counted since the last call.
+func (f *Counter) Write(tx kv.Tx) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.fresh) == 0 {
@@ -119,10 +120,9 @@ func (f *flow) write(tx kv.Tx) error {
 	return nil
 }
 
-// Flow tells how much mail came and went, minute by minute from a time on up to now: a day, or as
+// Minutes tells how much mail came and went, minute by minute from a time on up to now: a day, or as
 // long as this node has counted.
-func (n *store) Flow(now mail.Time) (from mail.Time, minutes []spool.Flow) {
-	f := &n.flow
+func (f *Counter) Minutes(now mail.Time) (from mail.Time, minutes []spool.Flow) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	last := int64(now / minute)

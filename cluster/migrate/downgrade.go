@@ -1,4 +1,4 @@
-package datadir
+package migrate
 
 import (
 	"bytes"
@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"path"
 
+	"github.com/hashicorp/raft"
+
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/raftlog"
@@ -14,8 +17,6 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/hashicorp/raft"
 )
 
 // FormatBefore is the form of data directories that the release before makes and reads.
@@ -23,8 +24,8 @@ const FormatBefore = 3
 
 // Downgrade brings a directory that no server uses to the form of before, if all that stands
 // in it can be read then, and says how many rows it has moved.
-func Downgrade(h host.Host, dir string, id Identity) (moved int, err error) {
-	db, err := OpenState(h.FS, dir, Quiet{}, kv.Options{FS: h.FS, MustExist: true})
+func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err error) {
+	db, err := datadir.OpenState(h.FS, dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true})
 	if err != nil {
 		return 0, err
 	}
@@ -35,7 +36,7 @@ func Downgrade(h host.Host, dir string, id Identity) (moved int, err error) {
 		return moved, err
 	}
 	id.Format, id.Protocol = FormatBefore, 0
-	return moved, WriteIdentity(h, dir, id)
+	return moved, datadir.WriteIdentity(h, dir, id)
 }
 
 // readBefore refuses a directory in which something stands that the release before does not
@@ -61,11 +62,11 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	} else if newer {
 		return refuse("some of this node's records")
 	}
-	metas, err := snapshots.In(h.FS, path.Join(dir, SnapshotDir)).List()
+	metas, err := snapshots.In(h.FS, path.Join(dir, datadir.SnapshotDir)).List()
 	if err != nil {
 		return err
 	}
-	log, err := raftlog.Check(h.FS, nil, path.Join(dir, LogDir), snapshots.Covered(metas), true)
+	log, err := raftlog.Check(h.FS, nil, path.Join(dir, datadir.LogDir), snapshots.Covered(metas), true)
 	if err != nil {
 		return err
 	}
@@ -99,13 +100,13 @@ func MoveBack(db *kv.Store) (moved int, err error) {
 
 func moveSomeBack(db *kv.Store) (n int, err error) {
 	tx := db.Begin()
-	err = tx.Delete([]byte(formKey))
+	err = tx.Delete([]byte(datadir.FormKey))
 	for k, v := range db.Scan([]byte(spool.OwnPrefix), kv.PrefixEnd([]byte(spool.OwnPrefix)), &err) {
-		if string(k) == formKey {
+		if string(k) == datadir.FormKey {
 			continue
 		}
 		var werr error
-		if !bytes.HasPrefix(k, []byte(FlowRows)) {
+		if !bytes.HasPrefix(k, []byte(datadir.FlowRows)) {
 			werr = tx.Set(spool.FormerKey(k), bytes.Clone(v))
 		}
 		if werr = errors.Join(werr, tx.Delete(bytes.Clone(k))); werr != nil {

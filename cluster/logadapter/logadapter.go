@@ -1,4 +1,5 @@
-package cluster
+// Package logadapter passes the log output of Pebble and Raft to slog.
+package logadapter
 
 import (
 	"context"
@@ -13,30 +14,33 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// stateLogger is where pebble's messages go. Its Fatalf must not return: pebble
+// Pebble is where pebble's messages go. Its Fatalf must not return: pebble
 // relies on that after an error that it cannot undo.
-type stateLogger struct{ *ground }
+type Pebble struct {
+	Log  *slog.Logger
+	Fail func(error) // receives a fatal error, and must stop the node
+}
 
-var _ pebble.Logger = stateLogger{}
+var _ pebble.Logger = Pebble{}
 
-func (s stateLogger) Infof(format string, args ...any) {
-	if s.log.Enabled(context.Background(), slog.LevelDebug) {
-		s.log.Debug("state: " + fmt.Sprintf(format, args...))
+func (s Pebble) Infof(format string, args ...any) {
+	if s.Log.Enabled(context.Background(), slog.LevelDebug) {
+		s.Log.Debug("state: " + fmt.Sprintf(format, args...))
 	}
 }
 
-func (s stateLogger) Errorf(format string, args ...any) {
-	s.log.Error("state: " + fmt.Sprintf(format, args...))
+func (s Pebble) Errorf(format string, args ...any) {
+	s.Log.Error("state: " + fmt.Sprintf(format, args...))
 }
 
-func (s stateLogger) Fatalf(format string, args ...any) {
+func (s Pebble) Fatalf(format string, args ...any) {
 	err := stateError{text: fmt.Sprintf("state store: "+format, args...)}
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
 			err.cause = cause
 		}
 	}
-	s.fail(err)
+	s.Fail(err)
 	runtime.Goexit()
 }
 
@@ -49,9 +53,9 @@ type stateError struct {
 func (e stateError) Error() string { return e.text }
 func (e stateError) Unwrap() error { return e.cause }
 
-// raftLogger gives hclog lines of raft and raft-wal to slog, errors only: what they say
+// Raft gives hclog lines of raft and raft-wal to slog, errors only: what they say
 // below is about elections. Of a node that is not reached raft tells at each try.
-func raftLogger(log *slog.Logger) hclog.Logger {
+func Raft(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.Error, DisableTime: true,
 		Output: slogWriter{log, rate.NewLimiter(rate.Every(raftLineEvery), raftLines)}})
 }

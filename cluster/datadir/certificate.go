@@ -1,0 +1,51 @@
+package datadir
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/cluster/pki"
+	"bsmtpd/host"
+)
+
+// Files of a data directory that hold TLS keys.
+const (
+	CertificateName = "node.pem" // the node's key and certificate: pki.Identity
+	AuthorityName   = "ca.pem"   // the CA of a new cluster, until it is in the replicated state
+)
+
+// WriteCertificate stores the node's key and certificate.
+func WriteCertificate(h host.Host, dir string, id *pki.Identity) error {
+	text, err := id.MarshalPEM()
+	if err != nil {
+		return err
+	}
+	return WriteSecret(h.FS, path.Join(dir, CertificateName), text)
+}
+
+// WriteSecret is host.WriteFile for what nobody else may read, at any time.
+func WriteSecret(files host.FS, name string, data []byte) error {
+	tmp := name + ".tmp"
+	f, err := files.Create(tmp, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	err = files.Chmod(tmp, 0o600)
+	if err == nil {
+		_, err = f.Write(append([]byte(nil), data...))
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	err = cmp.Or(err, f.Close())
+	if err == nil {
+		err = files.Rename(tmp, name)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return host.SyncDir(files, files.PathDir(name))
+}
