@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"bytes"
 	"fmt"
 	"iter"
 
@@ -64,23 +63,6 @@ func SetWarned(tx kv.Tx, login mail.Login, w Warned) error {
 		return tx.Delete(warnedKey(login))
 	}
 	return tx.Set(warnedKey(login), kv.Encode(w))
-}
-
-// ForgetWarned deletes at most so many of these rows, which the release before does not know.
-func ForgetWarned(tx kv.Tx, most int) (gone int, err error) {
-	var keys [][]byte
-	for k := range tx.Scan([]byte(warnedPrefix), kv.PrefixEnd([]byte(warnedPrefix)), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
-			break
-		}
-	}
-	for _, k := range keys {
-		if err != nil {
-			return 0, err
-		}
-		err = tx.Delete(k)
-	}
-	return len(keys), err
 }
 
 // Warned gives all accounts that stand at a mark.

@@ -266,11 +266,6 @@ func (ExpireAnnounced) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	return forgetAnnounced(tx, maxAnnouncements, func(a *Announcement) bool { return a.Over(now) })
 }
 
-// ForgetAnnounced removes so many, whatever their day.
-func ForgetAnnounced(tx kv.Tx, most int) (int, error) {
-	return forgetAnnounced(tx, most, func(*Announcement) bool { return true })
-}
-
 // forgetAnnounced removes damaged rows as well.
 func forgetAnnounced(tx kv.Tx, most int, which func(*Announcement) bool) (int, error) {
 	var keys [][]byte

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"unicode"
 
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -114,30 +113,4 @@ func (c PutDomains) Since() int {
 		return levelOfKinds
 	}
 	return 1
-}
-
-// FormerDomains makes pushed domains of at most so many others, for builds that know no kinds. The audit
-// keeps what each was.
-func FormerDomains(tx kv.Tx, now mail.Time, most int) (changed int, err error) {
-	var found []*Domain
-	for k, v := range tx.Scan([]byte(domainRows), kv.PrefixEnd([]byte(domainRows)), &err) {
-		if d, derr := domainTable.Decode(k, v); derr == nil && !d.Pushed() {
-			if found = append(found, d); len(found) == most {
-				break
-			}
-		}
-	}
-	log := auditLog{tx: tx, now: now, by: "cluster downgrade"}
-	for _, old := range found {
-		d := *old
-		d.SetKind(KindPush)
-		d.Changed, d.Version = now, d.Version+1
-		if err == nil {
-			err = tx.Set(domainKey(d.Name), kv.Encode(d))
-		}
-		if err == nil {
-			err = log.change("domain", string(d.Name), old, &d)
-		}
-	}
-	return len(found), err
 }

@@ -114,16 +114,6 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 	return accounts, domains, nil
 }
 
-// ForgetRouteSetters clears both marks in up to most records, because older builds cannot decode them.
-func ForgetRouteSetters(tx kv.Tx, most int) (changed int, err error) {
-	changed, err = clearMarks(tx, accountTable, most, func(a *Account) (*bool, *bool) { return &a.CustomerRoute, &a.PartnerRoute })
-	if err != nil || changed == most {
-		return changed, err
-	}
-	more, err := clearMarks(tx, domainTable, most-changed, func(d *Domain) (*bool, *bool) { return &d.CustomerRoute, &d.PartnerRoute })
-	return changed + more, err
-}
-
 func clearMarks[T any](tx kv.Tx, table kv.Table[T], most int, marks func(*T) (customer, partner *bool)) (changed int, err error) {
 	var keys, values [][]byte
 	for k, v := range tx.Scan([]byte(table.Prefix), kv.PrefixEnd([]byte(table.Prefix)), &err) {

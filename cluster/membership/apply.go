@@ -313,25 +313,6 @@ func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 	return m, tx.Set(memberKey(m.Node), after)
 }
 
-// Lower lets no member know commands above a level, until it says so again: see
-// cluster.StepBack.
-func Lower(tx kv.Tx, level int) error {
-	members, err := Reader{R: tx}.Members()
-	if passing(err) != nil {
-		return err
-	}
-	for _, m := range members {
-		if m.Speaks <= level {
-			continue
-		}
-		m.Speaks = level
-		if err := memberTable.Put(tx, memberKey(m.Node), m); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // checkVoters refuses a change after which nobody votes: node goes, or becomes a
 // learner.
 func checkVoters(tx kv.Tx, node string, goes bool) error {

@@ -71,15 +71,6 @@ func LeaveDomain(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) 
 	return b.close()
 }
 
-// Wipe forgets everything, at most so many rows of it. The release before does not know them.
-func Wipe(tx kv.Tx, most int) (int, error) {
-	b, err := open(tx, 0)
-	if err != nil {
-		return 0, err
-	}
-	return b.clear([]byte(Prefix), most)
-}
-
 // clear deletes the rows of a prefix, at most so many (0: all).
 func (b *book) clear(prefix []byte, most int) (int, error) {
 	keys, err := kv.Keys(b.tx, kv.Prefix(prefix), most)

@@ -36,11 +36,6 @@ func (c Put) MarkEnforced(tx kv.Tx, did Changed) (activated bool, err error) {
 	return true, tx.Set(key, nil)
 }
 
-// ForgetEnforced makes up to limit settings dormant for a downgrade, and returns their number.
-func ForgetEnforced(tx kv.Tx, limit int) (n int, err error) {
-	return kv.DeleteFirst(tx, kv.Prefix(enforcedPrefix), limit)
-}
-
 // ListEnforced reports whether recipients=listed applies to w without the filter. A domain that has no
 // recipients setting of its own follows its account. The activation record alone is not enough, because
 // an interrupted downgrade or a salvage can leave it without its setting.

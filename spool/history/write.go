@@ -147,9 +147,3 @@ func (w *Writer) Note(id mail.ID, c Note) error {
 	}
 	return nil
 }
-
-// Former drops at most so many rows, on the way to a release that knows no history, and says
-// how many.
-func (w *Writer) Former(most int) (int, error) {
-	return kv.DeleteFirst(w.Tx, kv.Range{From: []byte(accountRows), To: kv.PrefixEnd([]byte(sheetRows))}, most)
-}

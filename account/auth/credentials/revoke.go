@@ -1,8 +1,6 @@
 package credentials
 
 import (
-	"bytes"
-
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -28,21 +26,4 @@ func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (ser
 		servers = append(servers, s.Client.Server)
 	}
 	return servers, nil
-}
-
-// DeleteRevoked deletes up to limit revoked secrets for a downgrade, and returns their number.
-func DeleteRevoked(tx kv.Tx, limit int) (n int, err error) {
-	var keys [][]byte
-	for k, v := range tx.Scan([]byte(secretRows), kv.PrefixEnd([]byte(secretRows)), &err) {
-		var s Secret
-		if kv.Decode(v, &s) == nil && s.Revoked != 0 {
-			if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
-				break
-			}
-		}
-	}
-	if err == nil {
-		err = kv.DeleteKeys(tx, keys)
-	}
-	return len(keys), err
 }

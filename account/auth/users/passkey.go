@@ -1,7 +1,6 @@
 package users
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"iter"
@@ -178,24 +177,4 @@ func (c Enter) answered(tx kv.Tx, now mail.Time) error {
 	}
 	p.Asked, p.Used, p.Count = c.Asked, now, c.Count
 	return passkeyTable.Put(tx, passkeyKey(c.Passkey), *p)
-}
-
-// ForgetPasskeys removes so many of all, for a release that does not know them; it says how many.
-func ForgetPasskeys(tx kv.Tx, most int) (n int, err error) {
-	var gone [][]byte
-	for _, rows := range []string{passkeyRows, deviceRows} {
-		for k := range tx.Scan([]byte(rows), kv.PrefixEnd([]byte(rows)), &err) {
-			if len(gone) == most {
-				break
-			}
-			gone = append(gone, bytes.Clone(k))
-		}
-	}
-	for _, k := range gone {
-		if err := tx.Delete(k); err != nil {
-			return n, err
-		}
-		n++
-	}
-	return n, err
 }

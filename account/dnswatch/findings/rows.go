@@ -125,9 +125,6 @@ func Forget(tx kv.Tx, login mail.Login) error {
 	return kv.DeletePrefix(tx, Key{Login: login}.bytes())
 }
 
-// Wipe removes at most so many rows, for builds that know none of them.
-func Wipe(tx kv.Tx, most int) (int, error) { return kv.DeleteFirst(tx, kv.Prefix(allRows), most) }
-
 // Round is how far the way through all domains has come. The next leader goes on from there.
 type Round struct {
 	Began   mail.Time   `cbor:"1,keyasint,omitempty"` // 0: one is to begin

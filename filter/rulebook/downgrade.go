@@ -1,0 +1,23 @@
+package rulebook
+
+import (
+	"bytes"
+	"errors"
+
+	"bsmtpd/internal/kv"
+)
+
+// Wipe drops at most so many rows, on the way to a release that knows no rules, and says how many. What they hold
+// stays held, and their numbers stay taken.
+func Wipe(tx kv.Tx, most int) (n int, err error) {
+	var keys [][]byte
+	for k := range tx.Scan([]byte(allRows), kv.PrefixEnd([]byte(allRows)), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+			break
+		}
+	}
+	for _, k := range keys {
+		err = errors.Join(err, tx.Delete(k))
+	}
+	return len(keys), err
+}
