@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
@@ -79,11 +80,20 @@ type failingAfter struct {
 	batches int
 }
 
+// ProposeCommand implements command.Proposer.
+func (n *failingAfter) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case directory.PutAccounts:
+		return n.PutAccounts(ctx, cmd)
+	}
+	return n.Node.ProposeCommand(ctx, req)
+}
+
 func (n *failingAfter) PutAccounts(ctx context.Context, c directory.PutAccounts) ([]directory.Put, error) {
 	if n.batches--; n.batches < 0 {
 		return nil, mail.Fail(mail.Unavailable, "no leader")
 	}
-	return n.Node.PutAccounts(ctx, c)
+	return command.Propose(ctx, n.Node, c)
 }
 
 // accountsFile returns a table with n accounts.

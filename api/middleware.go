@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -100,7 +101,7 @@ func (s *Server) noteLook(ctx context.Context, c endpoint.Caller, op *huma.Opera
 	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.Looks, c.Account) || op.Metadata[endpoint.GlanceMeta] != nil {
 		return nil
 	}
-	if err := s.deps.People.Look(ctx, users.Look{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
+	if err := command.Do(ctx, s.deps.People, users.Look{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
 		return fmt.Errorf("cannot view account %s because the access cannot be recorded in the audit log: %w", c.Account, err)
 	}
 	return nil

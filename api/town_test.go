@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/client"
@@ -29,6 +30,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -112,6 +114,73 @@ func (quickDesk) Keep(_ context.Context, password string, _, _ bool) (pwhash.Has
 
 func testConfig() Config {
 	return Config{MaxConnections: 64, MaxImport: 8 << 20, ReadTimeout: time.Minute, WriteTimeout: time.Minute, ProbeTimeout: time.Minute}
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case relay.PutServer:
+		return nil, w.PutServer(ctx, cmd)
+	case relay.RemoveServer:
+		return nil, w.RemoveServer(ctx, cmd)
+	case relay.PutForward:
+		return nil, w.PutForward(ctx, cmd)
+	case relay.RemoveForward:
+		return nil, w.RemoveForward(ctx, cmd)
+	case credentials.Put:
+		return w.PutSecrets(ctx, cmd)
+	case credentials.Remove:
+		return nil, w.RemoveSecret(ctx, cmd)
+	case relay.PutDKIM:
+		return w.PutDKIM(ctx, cmd)
+	case relay.ChangeDKIM:
+		return nil, w.ChangeDKIM(ctx, cmd)
+	case relay.SetStatus:
+		return nil, w.SetStatus(ctx, cmd)
+	case directory.PutAccounts:
+		return w.PutAccounts(ctx, cmd)
+	case directory.PutDomains:
+		return w.PutDomains(ctx, cmd)
+	case directory.RemoveDomain:
+		return nil, w.RemoveDomain(ctx, cmd)
+	case directory.PurgeDomain:
+		return nil, w.PurgeDomain(ctx, cmd)
+	case spool.SetAges:
+		return nil, w.SetAges(ctx, cmd)
+	case learned.Change:
+		return w.ChangeRecipients(ctx, cmd)
+	case spool.Trigger:
+		return w.Trigger(ctx, cmd)
+	case directory.Announce:
+		return nil, w.Announce(ctx, cmd)
+	case directory.Withdraw:
+		return nil, w.Withdraw(ctx, cmd)
+	case lists.Put:
+		return w.PutLists(ctx, cmd)
+	case policy.Put:
+		return w.PutPolicy(ctx, cmd)
+	case users.Put:
+		return nil, w.PutPerson(ctx, cmd)
+	case users.Remove:
+		return nil, w.RemovePerson(ctx, cmd)
+	case users.Leave:
+		return w.Leave(ctx, cmd)
+	case users.Look:
+		return nil, w.Look(ctx, cmd)
+	case users.Open:
+		return nil, w.Open(ctx, cmd)
+	case users.Try:
+		return nil, w.TryFactor(ctx, cmd)
+	case users.PutFactor:
+		return nil, w.PutFactor(ctx, cmd)
+	case users.PutPasskey:
+		return nil, w.PutPasskey(ctx, cmd)
+	case users.RemovePasskey:
+		return nil, w.RemovePasskey(ctx, cmd)
+	case users.Bring:
+		return nil, w.Bring(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 func (w *town) PutServer(_ context.Context, c relay.PutServer) error {

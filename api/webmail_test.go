@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/webmail"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/server/mailbox"
@@ -62,6 +63,19 @@ func (k *clerk) SortMail(_ context.Context, c folders.Sort) (bool, error) {
 		return false, err
 	}
 	return applied(k.w, func(m *spool.Moves) (bool, error) { return c.Apply(m, a.Created) })
+}
+
+// ProposeCommand implements command.Proposer.
+func (k *clerk) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case folders.Arrange:
+		return nil, k.ArrangeFolders(ctx, cmd)
+	case folders.Flag:
+		return nil, k.FlagMail(ctx, cmd)
+	case folders.Transfer:
+		return k.TransferMail(ctx, cmd)
+	}
+	return k.Keeper.ProposeCommand(ctx, req)
 }
 
 func (k *clerk) ArrangeFolders(_ context.Context, c folders.Arrange) error { return k.w.apply(c.Apply) }

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -44,7 +45,7 @@ func BenchmarkEnqueue(b *testing.B) {
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprint(mail.Size(size)), func(b *testing.B) {
 			n := onDisk(b)
-			_, err := n.PutAccounts(b.Context(), directory.PutAccounts{Items: []directory.PutAccount{
+			_, err := command.Propose(b.Context(), n, directory.PutAccounts{Items: []directory.PutAccount{
 				{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
 			if err != nil {
 				b.Fatal(err)
@@ -76,7 +77,7 @@ func BenchmarkEnqueueOfThree(b *testing.B) {
 		o.Election, o.Log = 0, slog.New(slog.DiscardHandler)
 	}}
 	s.form(3)
-	if _, err := s.leader().PutAccounts(b.Context(), directory.PutAccounts{Items: []directory.PutAccount{
+	if _, err := command.Propose(b.Context(), s.leader(), directory.PutAccounts{Items: []directory.PutAccount{
 		{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}}); err != nil {
 		b.Fatal(err)
 	}
@@ -125,7 +126,7 @@ func BenchmarkBackup(b *testing.B) {
 	if err := n.WaitReady(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-	if _, err := n.PutAccounts(b.Context(), directory.PutAccounts{Items: []directory.PutAccount{
+	if _, err := command.Propose(b.Context(), n, directory.PutAccounts{Items: []directory.PutAccount{
 		{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}}); err != nil {
 		b.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 
-	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
@@ -11,11 +10,6 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/filter/learned"
-	"bsmtpd/filter/lists"
-	"bsmtpd/filter/policy"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -39,21 +33,6 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.Seen
 	return propose[directory.Seen](ctx, n, e, nil)
 }
 
-// PutAccounts adds or replaces accounts.
-func (n *proposer) PutAccounts(ctx context.Context, c directory.PutAccounts) ([]directory.Put, error) {
-	return propose[[]directory.Put](ctx, n, c, nil)
-}
-
-// PutDomains adds or replaces domains.
-func (n *proposer) PutDomains(ctx context.Context, c directory.PutDomains) ([]directory.Put, error) {
-	return propose[[]directory.Put](ctx, n, c, nil)
-}
-
-// PutPolicy changes what a customer wants of the filter.
-func (n *proposer) PutPolicy(ctx context.Context, c policy.Put) (policy.Changed, error) {
-	return propose[policy.Changed](ctx, n, c, nil)
-}
-
 // RemoveAccount removes an account that holds no mail and no domains. While there are older members
 // its usage leaves with it.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
@@ -61,22 +40,6 @@ func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount)
 	c.KeepsUsage = n.all(c)
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
-}
-
-// RemoveDomain removes a domain.
-func (n *proposer) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PutLists adds, changes and removes entries about whom somebody blocks or allows.
-func (n *proposer) PutLists(ctx context.Context, c lists.Put) ([]lists.Done, error) {
-	return propose[[]lists.Done](ctx, n, c, nil)
-}
-
-// ChangeRecipients changes a customer's list of recipients, or what is known of them.
-func (n *proposer) ChangeRecipients(ctx context.Context, c learned.Change) (learned.Changed, error) {
-	return propose[learned.Changed](ctx, n, c, nil)
 }
 
 // Note writes refused attempts into the history. While there are older members nobody does.
@@ -100,75 +63,9 @@ func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error)
 	return propose[int](ctx, n, c, nil)
 }
 
-// PutServer registers a server of a customer, which may send to the world.
-func (n *proposer) PutServer(ctx context.Context, c relay.PutServer) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// RemoveServer takes that right.
-func (n *proposer) RemoveServer(ctx context.Context, c relay.RemoveServer) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PutSecrets sets by what customers sign in.
-func (n *proposer) PutSecrets(ctx context.Context, c credentials.Put) ([]credentials.Done, error) {
-	return propose[[]credentials.Done](ctx, n, c, nil)
-}
-
-// RemoveSecret takes a secret away.
-func (n *proposer) RemoveSecret(ctx context.Context, c credentials.Remove) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// SetStatus says how far a customer's server is trusted.
-func (n *proposer) SetStatus(ctx context.Context, c relay.SetStatus) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
 // Accuse queues a letter about a server that is trusted less.
 func (n *proposer) Accuse(ctx context.Context, c machine.Accuse, body []byte) (spool.Enqueued, error) {
 	return propose[spool.Enqueued](ctx, n, c, body)
-}
-
-// PutForward sends mail for an address of a customer on to other places.
-func (n *proposer) PutForward(ctx context.Context, c relay.PutForward) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// RemoveForward ends that.
-func (n *proposer) RemoveForward(ctx context.Context, c relay.RemoveForward) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Found makes a cluster of this node: its authority and first member.
-func (n *proposer) Found(ctx context.Context, c membership.Found) error {
-	if err := c.Check(); err != nil {
-		return err
-	}
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PutDKIM gives a domain a new key that signs its mail, and says under which selector.
-func (n *proposer) PutDKIM(ctx context.Context, c relay.PutDKIM) (string, error) {
-	return propose[string](ctx, n, c, nil)
-}
-
-// ChangeDKIM lets a key sign, or removes it.
-func (n *proposer) ChangeDKIM(ctx context.Context, c relay.ChangeDKIM) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PurgeDomain destroys the retained data of a removed domain.
-func (n *proposer) PurgeDomain(ctx context.Context, c directory.PurgeDomain) error {
-	return n.plainly(ctx, c)
 }
 
 // ExpireDomains destroys the retained data of all domains whose retention has ended.
@@ -230,70 +127,11 @@ func (n *proposer) HookEnded(ctx context.Context, c events.Told, letter spool.En
 
 // Commands about who may look at the pages, and who is logged in.
 
-// PutPerson adds or changes somebody of the provider, or a partner.
-func (n *proposer) PutPerson(ctx context.Context, c users.Put) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// RemovePerson takes such a person away.
-func (n *proposer) RemovePerson(ctx context.Context, c users.Remove) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
 // Enter begins a session.
 func (n *proposer) Enter(ctx context.Context, c users.Enter) error {
 	if !n.all(c) {
 		c = c.WithoutCredential()
 	}
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Leave ends sessions, and says how many.
-func (n *proposer) Leave(ctx context.Context, c users.Leave) (int, error) {
-	return propose[int](ctx, n, c, nil)
-}
-
-// Look lets a session see the pages of an account.
-func (n *proposer) Look(ctx context.Context, c users.Look) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Open notes that somebody is about to read a message.
-func (n *proposer) Open(ctx context.Context, c users.Open) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// TryFactor counts a code that is about to be looked at.
-func (n *proposer) TryFactor(ctx context.Context, c users.Try) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PutFactor gives somebody a second factor, or takes it.
-func (n *proposer) PutFactor(ctx context.Context, c users.PutFactor) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// PutPasskey gives somebody another passkey.
-func (n *proposer) PutPasskey(ctx context.Context, c users.PutPasskey) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// RemovePasskey takes one, or all of somebody.
-func (n *proposer) RemovePasskey(ctx context.Context, c users.RemovePasskey) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Bring gives an account to a partner.
-func (n *proposer) Bring(ctx context.Context, c users.Bring) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
@@ -320,18 +158,6 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 }
 
 // Commands about addresses from which customers will get their mail.
-
-// Announce begins to tell customers of addresses.
-func (n *proposer) Announce(ctx context.Context, c directory.Announce) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Withdraw ends that for an address.
-func (n *proposer) Withdraw(ctx context.Context, c directory.Withdraw) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
 
 // Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
 func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
@@ -362,24 +188,8 @@ func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.En
 func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
 	all := machine.RemoveWatched{Remove: c}
 	if !n.all(all) {
-		return n.RemoveDomain(ctx, c)
+		return command.Do(ctx, n, c)
 	}
-	return n.plainly(ctx, all)
-}
-
-// Commands about operators' rules.
-
-// AddRule makes one.
-func (n *proposer) AddRule(ctx context.Context, c rulebook.Add) (rulebook.Rule, error) {
-	return propose[rulebook.Rule](ctx, n, c, nil)
-}
-
-// ExtendRule gives one another end.
-func (n *proposer) ExtendRule(ctx context.Context, c rulebook.Extend) (rulebook.Rule, error) {
-	return propose[rulebook.Rule](ctx, n, c, nil)
-}
-
-// RemoveRule ends one.
-func (n *proposer) RemoveRule(ctx context.Context, c rulebook.Remove) (rulebook.Rule, error) {
-	return propose[rulebook.Rule](ctx, n, c, nil)
+	_, err := propose[machine.None](ctx, n, all, nil)
+	return err
 }

@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -111,29 +112,14 @@ func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool
 	return propose[spool.Enqueued](ctx, n, c, body)
 }
 
-// Trigger makes a queue due at once.
-func (n *proposer) Trigger(ctx context.Context, c spool.Trigger) (spool.Triggered, error) {
-	return propose[spool.Triggered](ctx, n, c, nil)
-}
-
 // Ask makes a queue due for a customer who asks for his mail. While there are older members he may
 // have it tried as often as he likes.
 func (n *proposer) Ask(ctx context.Context, c spool.Ask) (spool.Asked, error) {
 	if !n.all(c) {
-		t, err := n.Trigger(ctx, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
+		t, err := command.Propose(ctx, n, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
 		return spool.Asked{Messages: t.Messages, Denial: t.Denial}, err
 	}
 	return propose[spool.Asked](ctx, n, c, nil)
-}
-
-// TakeOver asks for a queue to push over a connection that its customer has made.
-func (n *proposer) TakeOver(ctx context.Context, c spool.TakeOver) (spool.ClaimResult, error) {
-	return propose[spool.ClaimResult](ctx, n, c, nil)
-}
-
-// Sweep looks at one stretch of all queues.
-func (n *proposer) Sweep(ctx context.Context, c spool.Sweep) (spool.Swept, error) {
-	return propose[spool.Swept](ctx, n, c, nil)
 }
 
 // Expire does what the passing of time asks for. While there are older members, mail in a queue that is held goes back
@@ -214,15 +200,6 @@ func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
 	return err
 }
 
-// Waive drops an owed bounce that nobody can be told.
-func (n *proposer) Waive(ctx context.Context, c spool.Waive) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// SetAges says how long the mail of a domain waits.
-func (n *proposer) SetAges(ctx context.Context, c spool.SetAges) error { return n.plainly(ctx, c) }
-
 // Age tells of late mail of customers and returns what is too old. While there are older members all of it waits.
 func (n *proposer) Age(ctx context.Context, c spool.Age) (spool.Aged, error) {
 	if !n.all(c) {
@@ -250,28 +227,11 @@ func (n *Node) LeapUIDs(ctx context.Context) error {
 	return err
 }
 
-// ArrangeFolders changes which folders an account has.
-func (n *proposer) ArrangeFolders(ctx context.Context, c folders.Arrange) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// FlagMail changes the marks of messages.
-func (n *proposer) FlagMail(ctx context.Context, c folders.Flag) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
 // DeleteMail throws messages of a folder away.
 func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.Done, error) {
 	if !n.all(c) { // an older member cannot keep deleted mail
 		c.KeepLimit = 0
 	}
-	return propose[folders.Done](ctx, n, c, nil)
-}
-
-// TransferMail copies or moves messages to another folder.
-func (n *proposer) TransferMail(ctx context.Context, c folders.Transfer) (folders.Done, error) {
 	return propose[folders.Done](ctx, n, c, nil)
 }
 

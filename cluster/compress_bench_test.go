@@ -7,16 +7,17 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
-	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // BenchmarkCompression measures what each way leaves of the rows, the texts and a backup of
@@ -84,7 +85,7 @@ func backupOfFolder(b *testing.B, dir string) []byte {
 		b.Skip("MAIL_FOLDER is not set")
 	}
 	n := onDisk(b)
-	_, err := n.PutAccounts(b.Context(), directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
+	_, err := command.Propose(b.Context(), n, directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
 	if err == nil {
 		err = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {

@@ -218,7 +218,7 @@ func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
 	for i := range uint64(300) {
 		accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login("a" + randomText(i, 20))}})
 	}
-	if _, err := first.PutAccounts(t.Context(), accounts); err != nil {
+	if _, err := command.Propose(t.Context(), first, accounts); err != nil {
 		t.Fatal(err)
 	}
 	s.eventually("the node has its member record", func() error { // until then it assumes that it has peers

@@ -9,7 +9,7 @@ import (
 )
 
 // Next proposes the command that only the build with this tag knows: see machine.Next.
-func (n *proposer) Next(ctx context.Context, text string) error {
-	_, err := propose[machine.None](ctx, n, machine.Next{Text: text}, nil)
+func (n *Node) Next(ctx context.Context, text string) error {
+	_, err := propose[machine.None](ctx, &n.proposer, machine.Next{Text: text}, nil)
 	return err
 }

@@ -12,14 +12,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // world is a node on a disk in memory that can lose what was not synced.
@@ -69,7 +70,7 @@ func (w *world) crash(seed uint64) {
 
 func (w *world) account(login string, quota int64) {
 	w.t.Helper()
-	puts, err := w.node.PutAccounts(w.t.Context(), directory.PutAccounts{By: "test", Items: []directory.PutAccount{
+	puts, err := command.Propose(w.t.Context(), w.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{
 		{Account: directory.Account{Login: mail.Login(login), Quota: quota}}}})
 	if err != nil || puts[0].Err() != nil {
 		w.t.Fatal(err, puts)

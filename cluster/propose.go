@@ -227,12 +227,6 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 	return r, nil
 }
 
-// plainly proposes a command that only succeeds or fails.
-func (n *proposer) plainly(ctx context.Context, fields any) error {
-	_, err := propose[machine.None](ctx, n, fields, nil)
-	return err
-}
-
 // chunkPool keeps memory for bodies on their way into an entry. It is given back
 // only when a command was answered: then it has been copied into its entry.
 type chunkPool struct{ small, large sync.Pool }

@@ -8,14 +8,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.uber.org/goleak"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
-	"go.uber.org/goleak"
 )
 
 // slowFS lets no sync of a log segment return while it is stalled.
@@ -228,7 +229,7 @@ func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
 		t.Errorf("an action on %d messages: %v, want invalid", len(act.Items), err)
 	}
 	aliases := directory.Account{Login: "aliases", Aliases: make([]string, 1<<18)}
-	if _, err := w.node.PutAccounts(t.Context(), directory.PutAccounts{Items: []directory.PutAccount{{Account: aliases}}}); mail.KindOf(err) == mail.Other {
+	if _, err := command.Propose(t.Context(), w.node, directory.PutAccounts{Items: []directory.PutAccount{{Account: aliases}}}); mail.KindOf(err) == mail.Other {
 		t.Errorf("an account with %d aliases: %v", len(aliases.Aliases), err)
 	}
 	if err := w.node.Failed(); err != nil {

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
@@ -21,7 +22,7 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.shown.speaks.Store(nil) // no command has told of him
-	_, err := l.AddRule(t.Context(), rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "op", Reason: "spam"})
+	_, err := command.Propose(t.Context(), l, rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "op", Reason: "spam"})
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)
 	}

@@ -72,14 +72,14 @@ func (w *world) setQuota(login mail.Login, quota int64) {
 	a, err := w.node.Directory().Account(login)
 	w.ok(err)
 	a.Quota = quota
-	puts, err := w.node.PutAccounts(w.t.Context(), directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: *a, IfVersion: a.Version}}})
+	puts, err := command.Propose(w.t.Context(), w.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: *a, IfVersion: a.Version}}})
 	w.ok(err)
 	w.ok(puts[0].Err())
 }
 
 func (w *world) putDomain(d directory.Domain) {
 	w.t.Helper()
-	puts, err := w.node.PutDomains(w.t.Context(), directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: d}}})
+	puts, err := command.Propose(w.t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: d}}})
 	w.ok(err)
 	w.ok(puts[0].Err())
 }
@@ -97,7 +97,7 @@ func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
 		},
 		"A/": func(w *world, _ spool.Item) { w.setQuota("jansen", 1<<21) },
 		"D/": func(w *world, _ spool.Item) {
-			w.ok(w.node.RemoveDomain(t.Context(), directory.RemoveDomain{Name: "jansen.example", By: "test"}))
+			w.ok(command.Do(t.Context(), w.node, directory.RemoveDomain{Name: "jansen.example", By: "test"}))
 			w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
 		},
 	} {

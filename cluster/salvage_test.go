@@ -10,16 +10,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/test/tier"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // stock is a crashed node's disk, and what is on it.
@@ -50,7 +51,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 	start()
 	w.account("jansen", 1<<30)
 	w.account("former", 1<<30)
-	must(w.node.PutDomains(t.Context(), directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
+	must(command.Propose(t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
 	must(propose[bool](t.Context(), &w.node.proposer, folders.Sort{Login: "jansen", Cluster: "test", Most: 10}, nil))
 	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutQueue("remote.example")}
 	var before []string

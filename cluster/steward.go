@@ -225,3 +225,12 @@ func (n *steward) awaitRemoval(ctx context.Context, node string) error {
 		}
 	}
 }
+
+// Found makes a cluster of this node: its authority and first member.
+func (n *steward) Found(ctx context.Context, c membership.Found) error {
+	if err := c.Check(); err != nil {
+		return err
+	}
+	_, err := propose[machine.None](ctx, n.proposer, c, nil)
+	return err
+}

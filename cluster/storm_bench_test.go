@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -24,7 +25,7 @@ func BenchmarkStorm(b *testing.B) {
 		for j := i; j < min(b.N, i+500); j++ {
 			some.Items = append(some.Items, directory.PutAccount{Account: directory.Account{Login: login(j)}})
 		}
-		if _, err := n.PutAccounts(b.Context(), some); err != nil {
+		if _, err := command.Propose(b.Context(), n, some); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -265,7 +266,7 @@ func (s *several) equal() {
 func (s *several) account(o *one, login string) {
 	s.t.Helper()
 	s.eventually("account "+login, func() error { // the lead may change hands meanwhile
-		puts, err := o.PutAccounts(s.t.Context(), directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: mail.Login(login), Quota: 1 << 30}}}})
+		puts, err := command.Propose(s.t.Context(), o, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: mail.Login(login), Quota: 1 << 30}}}})
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -22,9 +23,8 @@ const (
 
 // Upkeep takes the housekeeper's commands.
 type Upkeep interface {
-	Sweep(ctx context.Context, c spool.Sweep) (spool.Swept, error)
+	command.Proposer
 	Expire(ctx context.Context, c spool.Expire) (spool.Expired, error)
-	Trigger(ctx context.Context, c spool.Trigger) (spool.Triggered, error)
 }
 
 // UpkeepRows are what the housekeeper reads.
@@ -158,7 +158,7 @@ func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 	after, due, repaired := spool.QueueName(""), 0, 0
 	for ctx.Err() == nil && h.active.Load() {
 		cctx, cancel := context.WithTimeout(ctx, keepTimeout)
-		got, err := h.upkeep.Sweep(cctx, spool.Sweep{After: after, Limit: sweepLimit, RepairOnly: repairOnly})
+		got, err := command.Propose(cctx, h.upkeep, spool.Sweep{After: after, Limit: sweepLimit, RepairOnly: repairOnly})
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -116,9 +117,18 @@ type counted struct {
 	sweeps, expires atomic.Int64
 }
 
+// ProposeCommand implements command.Proposer.
+func (c *counted) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case spool.Sweep:
+		return c.Sweep(ctx, cmd)
+	}
+	return c.Upkeep.ProposeCommand(ctx, req)
+}
+
 func (c *counted) Sweep(ctx context.Context, s spool.Sweep) (spool.Swept, error) {
 	c.sweeps.Add(1)
-	return c.Upkeep.Sweep(ctx, s)
+	return command.Propose(ctx, c.Upkeep, s)
 }
 
 func (c *counted) Expire(ctx context.Context, e spool.Expire) (spool.Expired, error) {

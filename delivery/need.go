@@ -1,17 +1,16 @@
 package delivery
 
 import (
-	"context"
-
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Spool commits the commands of the scheduler and its sessions.
 type Spool interface {
+	command.Proposer
 	session.Spool
-	TakeOver(ctx context.Context, c spool.TakeOver) (spool.ClaimResult, error)
 }
 
 // Rows is the queue state that the scheduler and its sessions read.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -73,7 +74,7 @@ func (h *Housekeeper) putOff(d spool.Due, set spool.Settings) bool {
 func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
-	if _, err := h.upkeep.Trigger(ctx, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
+	if _, err := command.Propose(ctx, h.upkeep, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
 		h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -161,6 +162,15 @@ func (m *townNode) Claim(ctx context.Context, c spool.Claim) (r spool.ClaimResul
 		m.town.mu.Unlock()
 	}
 	return r, err
+}
+
+// ProposeCommand implements command.Proposer.
+func (m *townNode) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case spool.TakeOver:
+		return m.TakeOver(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 func (m *townNode) TakeOver(ctx context.Context, c spool.TakeOver) (r spool.ClaimResult, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -77,7 +78,7 @@ func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 	for quiet := mail.Time(0); ; {
 		t.Asked = time.Now()
 		call, done := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
-		res, err := p.Spool.TakeOver(call, spool.TakeOver{Queue: t.queue, Node: p.Self.Node, Life: p.conf.Load().ClaimLife, Quiet: quiet})
+		res, err := command.Propose(call, p.Spool, spool.TakeOver{Queue: t.queue, Node: p.Self.Node, Life: p.conf.Load().ClaimLife, Quiet: quiet})
 		done()
 		if err != nil {
 			return err

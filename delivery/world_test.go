@@ -23,6 +23,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -205,6 +206,19 @@ func (w *world) Claim(_ context.Context, c spool.Claim) (r spool.ClaimResult, er
 func (w *world) Settle(_ context.Context, c spool.Settle) (r spool.Settled, err error) {
 	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case spool.TakeOver:
+		return w.TakeOver(ctx, cmd)
+	case spool.Sweep:
+		return w.Sweep(ctx, cmd)
+	case spool.Trigger:
+		return w.Trigger(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 func (w *world) TakeOver(_ context.Context, c spool.TakeOver) (r spool.ClaimResult, err error) {

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -38,7 +39,7 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 			d.Name, d.Login = mail.Domain(login)+".test", login
 			put.Items = append(put.Items, directory.PutDomain{Domain: d})
 		}
-		if _, err := n.cluster.PutDomains(t.Context(), put); err != nil {
+		if _, err := command.Propose(t.Context(), n.cluster, put); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.cluster.RemoveWatched(t.Context(), directory.RemoveDomain{Name: k.Domain, By: "op"}); err != nil {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -46,7 +47,7 @@ func write(t *testing.T, n *Node, to string, size int) error {
 func addDomains(t *testing.T, n *Node, domains ...directory.Domain) {
 	t.Helper()
 	for _, d := range domains {
-		puts, err := n.cluster.PutDomains(t.Context(), directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: d, IfVersion: directory.AnyVersion}}})
+		puts, err := command.Propose(t.Context(), n.cluster, directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: d, IfVersion: directory.AnyVersion}}})
 		if err != nil || puts[0].Err() != nil {
 			t.Fatal(puts, err)
 		}
@@ -84,7 +85,7 @@ func TestMailForBoxesIsKeptInTheMailbox(t *testing.T) {
 	addDomains(t, n, directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindBox, Addresses: []string{"info"}},
 		directory.Domain{Name: "all.example", Login: "jansen", Kind: directory.KindCatchAll})
 	for from, to := range map[mail.Address]mail.Address{"shop@box.example": "orders@all.example", "lost@push.example": "nobody@box.example"} {
-		if err := n.cluster.PutForward(t.Context(), relay.PutForward{By: "op", Login: "jansen", From: from, To: []mail.Address{to}, Most: 10}); err != nil {
+		if err := command.Do(t.Context(), n.cluster, relay.PutForward{By: "op", Login: "jansen", From: from, To: []mail.Address{to}, Most: 10}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -105,7 +106,7 @@ func TestTheFilterAsksNoServerAboutABox(t *testing.T) {
 	n, add := provider(t, "")
 	add(directory.Account{Login: "jansen", Filtered: true})
 	addDomains(t, n, directory.Domain{Name: "all.example", Login: "jansen", Kind: directory.KindCatchAll}, directory.Domain{Name: "push.example", Login: "jansen"})
-	if _, err := n.cluster.PutPolicy(t.Context(), policy.Put{By: "op", Whose: policy.Whose{Login: "jansen"}, Set: policy.Settings{"recipients": policy.Required, "greylist": "off"}}); err != nil {
+	if _, err := command.Propose(t.Context(), n.cluster, policy.Put{By: "op", Whose: policy.Whose{Login: "jansen"}, Set: policy.Settings{"recipients": policy.Required, "greylist": "off"}}); err != nil {
 		t.Fatal(err)
 	}
 	c := stranger(t, n)
@@ -128,7 +129,7 @@ func TestWhoFindsAnAccountFullHearsWhatFillsIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantRefused(t, write(t, n, to, 2000), "552", "5.2.2 "+words)
-		if _, err := n.cluster.PutAccounts(t.Context(), directory.PutAccounts{By: "op", Items: []directory.PutAccount{
+		if _, err := command.Propose(t.Context(), n.cluster, directory.PutAccounts{By: "op", Items: []directory.PutAccount{
 			{Account: directory.Account{Login: login, Quota: 1000}, IfVersion: directory.AnyVersion}}}); err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
@@ -43,7 +44,7 @@ func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) 
 	}
 	return n, func(a directory.Account) {
 		t.Helper()
-		if _, err := n.cluster.PutAccounts(ctx, directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: a}}}); err != nil {
+		if _, err := command.Propose(ctx, n.cluster, directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: a}}}); err != nil {
 			t.Fatal(err)
 		}
 	}

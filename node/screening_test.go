@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node/screening"
 	"bsmtpd/server/intake"
@@ -38,7 +39,7 @@ func (f holdFixture) check(err error) {
 }
 
 func (f holdFixture) addRule() {
-	_, err := f.AddRule(f.t.Context(), rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold, When: rulebook.Conditions{Subject: "invoice"}}, By: "op", Reason: "fraud"})
+	_, err := command.Propose(f.t.Context(), f, rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold, When: rulebook.Conditions{Subject: "invoice"}}, By: "op", Reason: "fraud"})
 	f.check(err)
 }
 

@@ -170,3 +170,6 @@ type Waive struct {
 	Key    OwedKey `cbor:"1,keyasint"`
 	Reason string  `cbor:"2,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Waive) NoResult() {}

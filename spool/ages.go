@@ -71,6 +71,9 @@ type SetAges struct {
 	KeepsMaxAge     bool `cbor:"5,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (SetAges) NoResult() {}
+
 // Apply does that for a domain that was made then and whose mail waits in q, and says what it had and has.
 func (c SetAges) Apply(m *Moves, q QueueName, made mail.Time) (was, is Ages, err error) {
 	row, err := Reader{R: m.Tx}.AgesOf(q, c.Domain, made)

@@ -60,6 +60,9 @@ type TakeOver struct {
 	Quiet mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (TakeOver) Result() (_ ClaimResult) { return }
+
 // Apply does it. Of an answer that says Taken, Until is how long the queue is kept for whoever
 // asks again with it.
 func (c TakeOver) Apply(m *Moves) (ClaimResult, error) {

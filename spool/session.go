@@ -168,6 +168,9 @@ type Trigger struct {
 	By    string    `cbor:"3,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (Trigger) Result() (_ Triggered) { return }
+
 // Triggered answers a Trigger.
 type Triggered struct {
 	Messages int64  `cbor:"1,keyasint,omitempty"`
@@ -183,6 +186,9 @@ type Sweep struct {
 	// RepairOnly leaves due times alone (the watchdog between sweeps).
 	RepairOnly bool `cbor:"3,keyasint,omitempty"`
 }
+
+// Result implements command.WithResult.
+func (Sweep) Result() (_ Swept) { return }
 
 // Swept answers a Sweep.
 type Swept struct {

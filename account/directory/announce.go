@@ -101,6 +101,9 @@ type Announce struct {
 	Reason    string       `cbor:"6,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Announce) NoResult() {}
+
 // Check says why it cannot be: a day that does not do is mail.Invalid, an address that customers have
 // heard of mail.Exists.
 func (c *Announce) Check(r Reader, now mail.Time) error {
@@ -178,6 +181,9 @@ type Withdraw struct {
 	By      string     `cbor:"2,keyasint"`
 	Reason  string     `cbor:"3,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Withdraw) NoResult() {}
 
 // Apply does it. mail.NotFound: it is not announced.
 func (c Withdraw) Apply(tx kv.Tx, now mail.Time) error {

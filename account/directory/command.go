@@ -19,6 +19,9 @@ type PutAccounts struct {
 	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
 }
 
+// Result implements command.WithResult.
+func (PutAccounts) Result() (_ []Put) { return }
+
 // PutAccount is one account to write. IfVersion 0: it must not exist yet;
 // otherwise it must have that version; AnyVersion: either.
 type PutAccount struct {
@@ -36,6 +39,9 @@ type PutDomains struct {
 
 	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
 }
+
+// Result implements command.WithResult.
+func (PutDomains) Result() (_ []Put) { return }
 
 // PutDomain is one domain to write.
 type PutDomain struct {
@@ -68,6 +74,9 @@ type RemoveDomain struct {
 	Name mail.Domain `cbor:"1,keyasint"`
 	By   string      `cbor:"2,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (RemoveDomain) NoResult() {}
 
 // Put says what became of an item of PutAccounts or PutDomains.
 type Put struct {

@@ -75,6 +75,9 @@ type PurgeDomain struct {
 	By     string        `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (PurgeDomain) NoResult() {}
+
 // ExpireDomains destroys the retained data of up to MaxExpiredDomains domains whose retention has ended.
 type ExpireDomains struct{}
 

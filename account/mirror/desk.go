@@ -40,7 +40,6 @@ type Cluster interface {
 	MayMirror() error // why not all nodes can
 	StageCopy(ctx context.Context, text io.Reader, about int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.Resent, spool.Arrive, io.Reader) (spool.Enqueued, error)
-	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
 
 	Mirrors() catalog.Reader
 	HasMirrors() bool // it is asked for each message

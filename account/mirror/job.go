@@ -304,7 +304,7 @@ func (j *job) push(ctx context.Context) {
 	if time.Since(j.pushed) < pushEvery {
 		return
 	}
-	_, err := j.Cluster.Trigger(ctx, spool.Trigger{Queue: spool.AccountQueue(j.mirror.Login), Cause: spool.CauseOperator})
+	_, err := command.Propose(ctx, j.Cluster, spool.Trigger{Queue: spool.AccountQueue(j.mirror.Login), Cause: spool.CauseOperator})
 	if !passes(err) {
 		j.pushed = time.Now()
 	}

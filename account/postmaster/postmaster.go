@@ -8,17 +8,18 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Mailbox manages the fallback account for postmaster mail.
 type Mailbox struct {
-	Node        string              // the name of this node, for the audit log
-	Address     func() mail.Address // returns smtpd.postmaster
-	Directory   directory.Reader
-	Spool       spool.Reader
-	PutAccounts func(context.Context, directory.PutAccounts) ([]directory.Put, error)
+	Node      string              // the name of this node, for the audit log
+	Address   func() mail.Address // returns smtpd.postmaster
+	Directory directory.Reader
+	Spool     spool.Reader
+	Proposer  command.Proposer
 }
 
 // Account is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
@@ -29,7 +30,7 @@ func (m *Mailbox) Account(ctx context.Context) (*directory.Account, error) {
 	if a, err := dir.Postmaster(); a != nil || err != nil {
 		return a, err
 	}
-	puts, err := m.PutAccounts(ctx, directory.PutAccounts{By: "node " + m.Node,
+	puts, err := command.Propose(ctx, m.Proposer, directory.PutAccounts{By: "node " + m.Node,
 		Items: []directory.PutAccount{{Account: directory.Account{Login: directory.Postmaster}}}})
 	if err != nil {
 		return nil, err

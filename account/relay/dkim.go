@@ -121,6 +121,9 @@ type PutDKIM struct {
 	By      string      `cbor:"5,keyasint"`
 }
 
+// Result implements command.WithResult.
+func (PutDKIM) Result() (_ string) { return }
+
 const (
 	maxSecret = 4096 // bytes
 	seedBytes = 32
@@ -165,6 +168,9 @@ type ChangeDKIM struct {
 	By       string      `cbor:"6,keyasint,omitempty"`
 	RSA      []byte      `cbor:"7,keyasint,omitempty"` // the beginning of the key that was looked at: a later one may have the selector
 }
+
+// NoResult implements command.WithoutResult.
+func (ChangeDKIM) NoResult() {}
 
 // KnownBy is so much of a secret as tells keys apart.
 func (k *DKIMKey) KnownBy() []byte {

@@ -116,6 +116,9 @@ type PutForward struct {
 	By       string         `cbor:"7,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (PutForward) NoResult() {}
+
 // RemoveForward ends a forward: mail for the address stays with the customer.
 type RemoveForward struct {
 	Login    mail.Login    `cbor:"1,keyasint"`
@@ -123,6 +126,9 @@ type RemoveForward struct {
 	Provider []mail.Domain `cbor:"3,keyasint,omitempty"`
 	By       string        `cbor:"4,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (RemoveForward) NoResult() {}
 
 // Apply does it; was is what there was before.
 func (c PutForward) Apply(tx kv.Tx, now mail.Time) (was, is *Forward, err error) {

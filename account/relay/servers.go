@@ -120,12 +120,18 @@ type PutServer struct {
 	By    string     `cbor:"5,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (PutServer) NoResult() {}
+
 // RemoveServer takes a server's right to send.
 type RemoveServer struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	Name  string     `cbor:"2,keyasint"`
 	By    string     `cbor:"3,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (RemoveServer) NoResult() {}
 
 const maxNote = 200 // bytes
 

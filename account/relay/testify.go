@@ -162,6 +162,9 @@ type SetStatus struct {
 	By     string `cbor:"4,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (SetStatus) NoResult() {}
+
 // Apply does it, and gives what was.
 func (c SetStatus) Apply(tx kv.Tx, now mail.Time) (was Status, err error) {
 	if c.Status > Unsafe || len(c.Reason) > maxNote {

@@ -22,6 +22,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -139,7 +140,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		return nil, err
 	}
 	mute := h.newContact(ctx, &acct) // a customer may be here before his domain is in DNS
-	puts, err := h.Node.PutAccounts(ctx, directory.PutAccounts{
+	puts, err := command.Propose(ctx, h.Node, directory.PutAccounts{
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putOut(puts, err)
 	if err == nil && mute != nil {
@@ -218,7 +219,7 @@ func (h *Handler) tryRoute(ctx context.Context, login mail.Login) {
 	name := spool.AccountQueue(login)
 	q, known, err := h.Node.Spool().Queue(name)
 	if err == nil && known && q.Messages > 0 {
-		_, err = h.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
+		_, err = command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
 	}
 	if err != nil {
 		h.Log.Warn("cannot retry delivery after the route change; waiting for the next scheduled retry", "queue", name, "error", err)

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -82,7 +83,7 @@ func (c *AgesChange) Write(ctx context.Context, n Node) error {
 	if c.new == c.old {
 		return nil
 	}
-	return n.SetAges(ctx, spool.SetAges{Domain: c.domain, Ages: c.new, By: endpoint.CallerOf(ctx).Name,
+	return command.Do(ctx, n, spool.SetAges{Domain: c.domain, Ages: c.new, By: endpoint.CallerOf(ctx).Name,
 		KeepsDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepsMaxAge: c.new.MaxAge == c.old.MaxAge})
 }
 

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -18,17 +19,10 @@ import (
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
-	PutAccounts(context.Context, directory.PutAccounts) ([]directory.Put, error)
-	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
+	command.Proposer
 	RemoveAccount(context.Context, directory.RemoveAccount) error
-	RemoveDomain(context.Context, directory.RemoveDomain) error
-	PurgeDomain(context.Context, directory.PurgeDomain) error
 	Reassign(context.Context, spool.Reassign) (spool.Reassigned, error)
-	CheckDomainRetention() error // returns an error if a member is too old for these two
-	SetAges(context.Context, spool.SetAges) error
-	ChangeRecipients(context.Context, learned.Change) (learned.Changed, error)
-	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
-	PutPolicy(context.Context, policy.Put) (policy.Changed, error)
+	CheckDomainRetention() error // returns an error if a member is too old for Reassign and directory.PurgeDomain
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -178,7 +179,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
 	}
 	restored := h.restoreNotice(&d)
-	puts, err := h.Node.PutDomains(ctx, directory.PutDomains{
+	puts, err := command.Propose(ctx, h.Node, directory.PutDomains{
 		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putOut(puts, err)
 	addWarning(out, restored)
@@ -246,5 +247,5 @@ func (h *DomainHandler) removeDomain(ctx context.Context, in *endpoint.DomainPat
 	if domaindns.DNSOff(h.DNS) == "" {
 		return nil, h.DNS.RemoveDomain(ctx, c)
 	}
-	return nil, h.Node.RemoveDomain(ctx, c)
+	return nil, command.Do(ctx, h.Node, c)
 }

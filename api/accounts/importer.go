@@ -10,13 +10,13 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
 // puts is where an importer writes: the node, or a trial.
 type puts interface {
-	PutAccounts(context.Context, directory.PutAccounts) ([]directory.Put, error)
-	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
+	command.Proposer
 	Directory() directory.Reader
 }
 
@@ -28,12 +28,15 @@ type trial struct {
 
 func (t trial) Directory() directory.Reader { return t.dir.Reader }
 
-func (t trial) PutAccounts(_ context.Context, c directory.PutAccounts) ([]directory.Put, error) {
-	return t.dir.PutAccounts(c, t.node.Now())
-}
-
-func (t trial) PutDomains(_ context.Context, c directory.PutDomains) ([]directory.Put, error) {
-	return t.dir.PutDomains(c, t.node.Now())
+// ProposeCommand implements command.Proposer.
+func (t trial) ProposeCommand(_ context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case directory.PutAccounts:
+		return t.dir.PutAccounts(cmd, t.node.Now())
+	case directory.PutDomains:
+		return t.dir.PutDomains(cmd, t.node.Now())
+	}
+	return nil, req.Unsupported()
 }
 
 // importer writes records in batches.
@@ -173,7 +176,7 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 		if len(recs) == 0 {
 			break
 		}
-		answers, err := m.to.PutAccounts(m.ctx, cmd)
+		answers, err := command.Propose(m.ctx, m.to, cmd)
 		if err == nil && len(answers) != len(recs) {
 			err = fmt.Errorf("the node returned %d results for %d items", len(answers), len(recs))
 		}
@@ -265,7 +268,7 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, er
 		olds[i], _ = m.to.Directory().Domain(it.Domain.Name) // PutDomains tells what is wrong with it
 		warnings[i] = dropFormerRoute(&items[i].Domain, olds[i])
 	}
-	answers, err := m.to.PutDomains(m.ctx, directory.PutDomains{Items: items, By: endpoint.CallerOf(m.ctx).Name})
+	answers, err := command.Propose(m.ctx, m.to, directory.PutDomains{Items: items, By: endpoint.CallerOf(m.ctx).Name})
 	if err == nil && len(answers) != len(items) {
 		err = fmt.Errorf("the node returned %d results for %d items", len(answers), len(items))
 	}

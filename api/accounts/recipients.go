@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/learned"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
@@ -158,7 +159,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 		}
 	}
 	c.By, c.Domain = endpoint.CallerOf(ctx).Name, d.Name
-	done, err := h.Node.ChangeRecipients(ctx, c)
+	done, err := command.Propose(ctx, h.Node, c)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -89,7 +90,7 @@ func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Node.PurgeDomain(ctx, directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: name}, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: name}, By: endpoint.CallerOf(ctx).Name})
 }
 
 // restoreNotice describes the retained data that writing d will restore. It is empty if there is none.

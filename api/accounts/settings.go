@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -170,7 +171,7 @@ func (h *SettingsHandler) putFilter(ctx context.Context, w policy.Whose, set wir
 	if err != nil || len(set) == 0 {
 		return err
 	}
-	_, err = h.Node.PutPolicy(ctx, policy.Put{Whose: w, Set: policy.Settings(set), By: endpoint.CallerOf(ctx).Name})
+	_, err = command.Propose(ctx, h.Node, policy.Put{Whose: w, Set: policy.Settings(set), By: endpoint.CallerOf(ctx).Name})
 	return err
 }
 
@@ -264,7 +265,7 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 	if m.DryRun {
 		return change, nil
 	}
-	_, err := m.node.PutPolicy(m.ctx, policy.Put{Whose: w, Set: changed, By: endpoint.CallerOf(m.ctx).Name})
+	_, err := command.Propose(m.ctx, m.node, policy.Put{Whose: w, Set: changed, By: endpoint.CallerOf(m.ctx).Name})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.NotFound || kind == mail.Invalid) {
 		m.refuse(w.String() + ": " + err.Error())
 		return nil, nil

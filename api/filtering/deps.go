@@ -3,17 +3,16 @@
 package filtering
 
 import (
-	"context"
-
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/lists"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
-	PutLists(context.Context, lists.Put) ([]lists.Done, error)
+	command.Proposer
 	Spool() spool.Reader
 	Lists() lists.Reader
 	Directory() directory.Reader

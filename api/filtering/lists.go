@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
@@ -184,7 +185,7 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 }
 
 func (h *ListHandler) putLists(ctx context.Context, it lists.Item) (*endpoint.Response[wire.ListDone], error) {
-	done, err := h.Node.PutLists(ctx, lists.Put{Items: []lists.Item{it}, By: endpoint.CallerOf(ctx).Name})
+	done, err := command.Propose(ctx, h.Node, lists.Put{Items: []lists.Item{it}, By: endpoint.CallerOf(ctx).Name})
 	if err == nil && len(done) != 1 {
 		err = fmt.Errorf("the node returned %d results for one entry", len(done))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/filter/lists"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
@@ -146,7 +147,7 @@ func (m *entryImporter) commit() (err error) {
 	if m.dryRun != nil {
 		done, err = m.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
 	} else {
-		done, err = node.PutLists(m.ctx, put)
+		done, err = command.Propose(m.ctx, node, put)
 	}
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", m.Done, err)}

@@ -12,16 +12,15 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Rules has the operators' rules; cluster.Node does.
 type Rules interface {
+	command.Proposer
 	Rulebook() rulebook.Reader
-	AddRule(context.Context, rulebook.Add) (rulebook.Rule, error)
-	ExtendRule(context.Context, rulebook.Extend) (rulebook.Rule, error)
-	RemoveRule(context.Context, rulebook.Remove) (rulebook.Rule, error)
 }
 
 // RuleHandler serves operator rules.
@@ -158,7 +157,7 @@ func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule
 		return nil, err
 	}
 	life, _ := rulebook.ParseLife(in.Body.For) // termsOf has read it
-	r, err := h.Rules.AddRule(ctx, rulebook.Add{Terms: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Life: life})
+	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Terms: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Life: life})
 	return &endpoint.Response[wire.Rule]{Body: h.ruleOut(&r)}, err
 }
 
@@ -189,7 +188,7 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	r, err := h.Rules.ExtendRule(ctx, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Life: life})
+	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Life: life})
 	if out.Until = r.Until.Std(); err == nil {
 		_ = h.countHeld(&out, 0) // it is done, whatever the count
 	}
@@ -212,7 +211,7 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	if suspends { // first: its mail goes at once
 		_ = h.countHeld(&out, countedFirst)
 	}
-	r, err := h.Rules.RemoveRule(ctx, rulebook.Remove{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	r, err := command.Propose(ctx, h.Rules, rulebook.Remove{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 	out.ID, out.Until, out.Ended = in.Rule, r.Until.Std(), true
 	if err == nil && !suspends {
 		_ = h.countHeld(&out, 0)

@@ -3,18 +3,16 @@
 package identity
 
 import (
-	"context"
-
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
-	PutSecrets(context.Context, credentials.Put) ([]credentials.Done, error)
-	RemoveSecret(context.Context, credentials.Remove) error
+	command.Proposer
 	Policy() policy.Reader
 	Directory() directory.Reader
 	Secrets() credentials.Reader

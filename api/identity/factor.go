@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -39,7 +40,7 @@ func (h *SessionHandler) prove(ctx context.Context, e *users.Enter, f *users.Fac
 
 // checkCode counts the attempt for the user on all nodes, and then compares the code.
 func (h *SessionHandler) checkCode(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
-	if err := h.People.TryFactor(ctx, users.Try{Who: e.Session.Who}); err != nil {
+	if err := command.Do(ctx, h.People, users.Try{Who: e.Session.Who}); err != nil {
 		return err
 	}
 	if e.Step = h.Gate.CodeStep(f.Secret, code, h.Node.Now().Std()); e.Step > f.Step {
@@ -99,7 +100,7 @@ func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.Pu
 	for _, code := range codes {
 		c.Spare = append(c.Spare, spareOf(code))
 	}
-	return &endpoint.Response[wire.SpareCodes]{Body: wire.SpareCodes{Codes: codes}}, h.People.PutFactor(ctx, c)
+	return &endpoint.Response[wire.SpareCodes]{Body: wire.SpareCodes{Codes: codes}}, command.Do(ctx, h.People, c)
 }
 
 func (h *SessionHandler) removeFactor(ctx context.Context, in *struct {
@@ -119,5 +120,5 @@ func (h *SessionHandler) removeFactor(ctx context.Context, in *struct {
 	if err := h.prove(ctx, &users.Enter{Session: users.Session{Who: one.Who}}, f, in.Code); err != nil {
 		return nil, err
 	}
-	return nil, h.People.PutFactor(ctx, users.PutFactor{Who: one.Who, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.PutFactor{Who: one.Who, By: string(one.Who)})
 }

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/account/auth/webauthn"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -216,7 +217,7 @@ func (h *SessionHandler) putPasskey(ctx context.Context, in *struct{ Body wire.P
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.People.PutPasskey(ctx, users.PutPasskey{Who: one.Who, Of: one.Of, ID: id, Key: b.Key, Name: name, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.PutPasskey{Who: one.Who, Of: one.Of, ID: id, Key: b.Key, Name: name, By: string(one.Who)})
 }
 
 func (h *SessionHandler) removePasskey(ctx context.Context, in *struct {
@@ -230,7 +231,7 @@ func (h *SessionHandler) removePasskey(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.People.RemovePasskey(ctx, users.RemovePasskey{Who: one.Who, Digest: d, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.RemovePasskey{Who: one.Who, Digest: d, By: string(one.Who)})
 }
 
 func (h *SessionHandler) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
@@ -272,5 +273,5 @@ func (h *SessionHandler) dropPasskeys(ctx context.Context, in *struct {
 		}
 		c.Digest = d
 	}
-	return nil, h.People.RemovePasskey(ctx, c)
+	return nil, command.Do(ctx, h.People, c)
 }

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -143,7 +144,7 @@ func (h *PasswordHandler) putSecret(ctx context.Context, who relay.Client, want 
 	if err != nil {
 		return nil, err
 	}
-	done, err := h.Node.PutSecrets(ctx, credentials.Put{Items: []credentials.Item{it}, By: endpoint.CallerOf(ctx).Name})
+	done, err := command.Propose(ctx, h.Node, credentials.Put{Items: []credentials.Item{it}, By: endpoint.CallerOf(ctx).Name})
 	if err == nil {
 		err = done[0].Err()
 	}
@@ -188,5 +189,5 @@ func (h *PasswordHandler) removePassword(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Node.RemoveSecret(ctx, credentials.Remove{Login: login, Turn: in.ATRN, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, credentials.Remove{Login: login, Turn: in.ATRN, By: endpoint.CallerOf(ctx).Name})
 }

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -178,7 +179,7 @@ func (m *passwordImporter) commit() error {
 		}
 		return m.Tell()
 	}
-	done, err := m.h.Node.PutSecrets(m.ctx, credentials.Put{Items: batch, By: endpoint.CallerOf(m.ctx).Name})
+	done, err := command.Propose(m.ctx, m.h.Node, credentials.Put{Items: batch, By: endpoint.CallerOf(m.ctx).Name})
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", m.Done, err)}
 	}

@@ -17,24 +17,16 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
 
 // People keeps who may look at the pages, and who is logged in. Errors are *mail.Error.
 type People interface {
+	command.Proposer
 	People() users.Reader
-	PutPerson(context.Context, users.Put) error
-	RemovePerson(context.Context, users.Remove) error
 	Enter(context.Context, users.Enter) error
-	Leave(context.Context, users.Leave) (int, error)
-	Look(context.Context, users.Look) error
-	Open(context.Context, users.Open) error
-	TryFactor(context.Context, users.Try) error
-	PutFactor(context.Context, users.PutFactor) error
-	PutPasskey(context.Context, users.PutPasskey) error
-	RemovePasskey(context.Context, users.RemovePasskey) error
-	Bring(context.Context, users.Bring) error
 
 	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
 	Ready() error
@@ -144,7 +136,7 @@ func (h *UserHandler) putPerson(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	return &newPassword{out}, h.People.PutPerson(ctx, c)
+	return &newPassword{out}, command.Do(ctx, h.People, c)
 }
 
 func (h *UserHandler) removePerson(ctx context.Context, in *struct {
@@ -154,7 +146,7 @@ func (h *UserHandler) removePerson(ctx context.Context, in *struct {
 	if err := notOneself(endpoint.CallerOf(ctx), in.Name, true); err != nil {
 		return nil, err
 	}
-	return nil, h.People.RemovePerson(ctx, users.Remove{Name: in.Name, By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	return nil, command.Do(ctx, h.People, users.Remove{Name: in.Name, By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }
 
 // notOneself keeps an operator from shutting himself out, and with him perhaps the last one. On the admin
@@ -197,7 +189,7 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 	if c.Hash, err = h.SignIn.Keep(ctx, in.Body.New, false, false); err != nil {
 		return nil, err
 	}
-	return nil, h.People.PutPerson(ctx, c)
+	return nil, command.Do(ctx, h.People, c)
 }
 
 // oldPassword tells of a wrong one in the words of who changes it.
@@ -221,7 +213,7 @@ func (h *UserHandler) dropFactor(ctx context.Context, in *struct {
 	Who    string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	return nil, h.People.PutFactor(ctx, users.PutFactor{Who: users.Who(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	return nil, command.Do(ctx, h.People, users.PutFactor{Who: users.Who(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }
 
 func (h *UserHandler) setPartner(ctx context.Context, in *struct {
@@ -232,5 +224,5 @@ func (h *UserHandler) setPartner(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.People.Bring(ctx, users.Bring{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.People, users.Bring{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
 }

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -83,7 +84,7 @@ func (h *SessionHandler) RecheckSession(ctx context.Context, one *users.Session,
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
-	if _, err := h.People.Leave(ctx, users.Leave{Digest: one.Digest}); err != nil {
+	if _, err := command.Propose(ctx, h.People, users.Leave{Digest: one.Digest}); err != nil {
 		h.Log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(one.Who), "error", err)
 	}
 	return NewPasswordSince()

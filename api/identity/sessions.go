@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -115,7 +116,7 @@ func digestOf(id string) (d users.Digest, err error) {
 }
 
 func (h *SessionHandler) leave(ctx context.Context, c users.Leave) error {
-	n, err := h.People.Leave(ctx, c)
+	n, err := command.Propose(ctx, h.People, c)
 	if err == nil && n == 0 {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
@@ -138,7 +139,7 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if in.ID == "" {
-		_, err = h.People.Leave(ctx, users.Leave{Who: one.Who, Digest: one.Digest})
+		_, err = command.Propose(ctx, h.People, users.Leave{Who: one.Who, Digest: one.Digest})
 		return nil, err
 	}
 	d, err := digestOf(in.ID)
@@ -186,7 +187,7 @@ func (h *SessionHandler) logOut(ctx context.Context, _ *struct{}) (*struct{}, er
 	if err != nil {
 		return nil, err
 	}
-	_, err = h.People.Leave(ctx, users.Leave{Digest: one.Digest})
+	_, err = command.Propose(ctx, h.People, users.Leave{Digest: one.Digest})
 	return nil, err
 }
 
@@ -202,7 +203,7 @@ func (h *SessionHandler) visit(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if err := h.People.Look(ctx, users.Look{Digest: one.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
+	if err := command.Do(ctx, h.People, users.Look{Digest: one.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
 		return nil, fmt.Errorf("cannot view account %s: %w", login, err)
 	}
 	return nil, nil

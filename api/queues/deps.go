@@ -5,9 +5,9 @@ package queues
 import (
 	"context"
 
-	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -16,11 +16,11 @@ import (
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
+	command.Proposer
 	// Act waits a while for messages that may be on the wire. What is busy even
 	// then is in Acted.Busy, beside an error.
 	Act(context.Context, spool.Act) (spool.Acted, error)
 	HoldQueue(context.Context, spool.HoldQueue) error
-	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
 	Suspend(context.Context, spool.Suspend) error
 	LetOut(context.Context, spool.LetOut) (spool.Acted, error)
 	SendsOn() bool // whether it can
@@ -37,11 +37,6 @@ type Node interface {
 // Forwarding is the part of sending.Forwarding that this package uses.
 type Forwarding interface {
 	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error)
-}
-
-// People is the part of identity.People that this package uses.
-type People interface {
-	Open(context.Context, users.Open) error
 }
 
 // Filter is the part of filtering.Filter that this package uses.

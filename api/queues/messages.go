@@ -15,6 +15,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -22,7 +23,7 @@ import (
 // MessageHandler lists messages and returns their content.
 type MessageHandler struct {
 	Node   Node
-	People People
+	People command.Proposer
 	Log    *slog.Logger
 
 	ReleaseGuard *ReleaseGuard
@@ -224,7 +225,7 @@ func (h *MessageHandler) noteOpening(ctx context.Context, rows []hit, headers bo
 	if c.Session == nil || c.Session.Who.Person() == "" && c.Session.Who.Issued() == "" {
 		return nil
 	}
-	err := h.People.Open(ctx, users.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
+	err := command.Do(ctx, h.People, users.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
 	if err != nil {
 		return fmt.Errorf("cannot open the message because the access cannot be recorded in the audit log: %w", err)
 	}

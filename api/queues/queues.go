@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -216,7 +217,7 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Resp
 		return nil, err
 	}
 	asked := h.Node.Now()
-	t, err := h.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
+	t, err := command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
 	if err == nil && t.Denial == spool.NotPushed {
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
 	}
@@ -288,7 +289,7 @@ func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []
 	g.SetLimit(triggersAtOnce)
 	for i, name := range names {
 		g.Go(func() (err error) {
-			results[i], err = h.Node.Trigger(gctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: by})
+			results[i], err = command.Propose(gctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: by})
 			return err
 		})
 	}

@@ -3,24 +3,18 @@
 package sending
 
 import (
-	"context"
 	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
-	PutServer(context.Context, relay.PutServer) error
-	RemoveServer(context.Context, relay.RemoveServer) error
-	PutForward(context.Context, relay.PutForward) error
-	RemoveForward(context.Context, relay.RemoveForward) error
-	PutDKIM(context.Context, relay.PutDKIM) (selector string, err error)
-	ChangeDKIM(context.Context, relay.ChangeDKIM) error
-	SetStatus(context.Context, relay.SetStatus) error
+	command.Proposer
 	Directory() directory.Reader
 	Relay() relay.Reader
 	Now() mail.Time // what times in rows are compared with

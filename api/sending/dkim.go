@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -137,7 +138,7 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := h.Node.PutDKIM(ctx, c); err != nil {
+	if _, err := command.Propose(ctx, h.Node, c); err != nil {
 		return nil, err
 	}
 	return h.dkimOut(ctx, login, domain, false)
@@ -157,7 +158,7 @@ func (h *DKIMHandler) signDKIM(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	return nil, h.Node.ChangeDKIM(ctx, c)
+	return nil, command.Do(ctx, h.Node, c)
 }
 
 // published makes sure that the records of a key are in DNS, and says which key that is.
@@ -196,5 +197,5 @@ func (h *DKIMHandler) removeDKIM(ctx context.Context, in *SelectorPath) (*struct
 	if in.Selector == allKeys {
 		c.Selector = ""
 	}
-	return nil, h.Node.ChangeDKIM(ctx, c)
+	return nil, command.Do(ctx, h.Node, c)
 }

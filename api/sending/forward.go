@@ -16,6 +16,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -120,7 +121,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	for i := range to {
 		to[i] = mail.Address(everybody(string(to[i])))
 	}
-	err = h.Node.PutForward(ctx, relay.PutForward{Login: login, From: from, To: to, Keep: in.Body.Keep,
+	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, Keep: in.Body.Keep,
 		Most: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
@@ -166,7 +167,7 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *FromPath) (*stru
 		if err != nil {
 			return err
 		}
-		return h.Node.RemoveForward(ctx, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
 	}
 	err := remove(in.From) // older builds have kept *@DOMAIN as one address
 	if all := everybody(in.From); all != in.From && mail.KindOf(err) == mail.NotFound {

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -86,7 +87,7 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Node.PutServer(ctx, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, Most: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, Most: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {
@@ -94,7 +95,7 @@ func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.Serv
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Node.RemoveServer(ctx, relay.RemoveServer{Login: login, Name: in.Server, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, relay.RemoveServer{Login: login, Name: in.Server, By: endpoint.CallerOf(ctx).Name})
 }
 
 // Relay is what the API needs to know of the desk for outgoing mail.

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -54,7 +55,7 @@ func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
 	if err := h.sends(who); err != nil {
 		return nil, err
 	}
-	return nil, h.Node.SetStatus(ctx, relay.SetStatus{Client: who, Status: status, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, relay.SetStatus{Client: who, Status: status, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 }
 
 // sends refuses a server that the account does not have: a typing error would leave the right one as

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -121,7 +122,7 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 	c.Customers = customers
 	out := announcementOut(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, Untold: but})
 	if !in.Body.DryRun {
-		err = h.Node.Announce(ctx, c)
+		err = command.Do(ctx, h.Node, c)
 	}
 	return &endpoint.Response[wire.Announcement]{Body: out}, err
 }
@@ -134,5 +135,5 @@ func (h *SourceHandler) withdraw(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", in.Address))
 	}
-	return nil, h.Node.Withdraw(ctx, directory.Withdraw{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	return nil, command.Do(ctx, h.Node, directory.Withdraw{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }

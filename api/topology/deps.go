@@ -7,16 +7,16 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
+	command.Proposer
 	// MayAnnounce says why the cluster can announce no addresses yet.
 	MayAnnounce() error
-	Announce(context.Context, directory.Announce) error
-	Withdraw(context.Context, directory.Withdraw) error
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // what times in rows are compared with

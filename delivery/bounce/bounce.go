@@ -18,6 +18,7 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -90,12 +91,12 @@ var _ Spool = spool.Reader{}
 
 // Queue takes notifications.
 type Queue interface {
+	// Proposer takes spool.Waive, which clears a pending DSN without sending it; mail.NotFound as for Enqueue.
+	command.Proposer
 	// Enqueue with Settles queues the notification and clears the owed row in
 	// one command. mail.NotFound: the row is not there any more. An answer
 	// with ID 0: the target refused it, and the row still stands.
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
-	// Waive clears the row without a notification; mail.NotFound as above.
-	Waive(ctx context.Context, w spool.Waive) error
 }
 
 // Resolver knows whose mail is kept here.

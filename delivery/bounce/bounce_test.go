@@ -18,6 +18,7 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -139,6 +140,15 @@ func (w *world) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spo
 	}
 	w.sent = append(w.sent, sentDSN{time.Now(), m.Targets[0].Queue, m, string(b)})
 	return spool.Enqueued{ID: mail.NewID(99, len(w.sent)), Targets: make([]spool.TargetResult, 1)}, nil
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case spool.Waive:
+		return nil, w.Waive(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 func (w *world) Waive(_ context.Context, c spool.Waive) error {

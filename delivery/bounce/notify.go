@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -67,7 +68,7 @@ func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []sp
 			others = append(others, o)
 			continue
 		}
-		if err := s.d.Queue.Waive(ctx, spool.Waive{Key: o.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := command.Do(ctx, s.d.Queue, spool.Waive{Key: o.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
 			return nil, fmt.Errorf("clear pending DSN for %s: %w", o.Key.ID, err)
 		}
 		s.mu.Lock()
@@ -161,7 +162,7 @@ func refusalText(queue spool.QueueName, got spool.Enqueued) string {
 }
 
 func (s *Server) waive(ctx context.Context, o spool.Owed, cause, reason string) error {
-	err := s.d.Queue.Waive(ctx, spool.Waive{Key: o.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxWordsBytes)], "")})
+	err := command.Do(ctx, s.d.Queue, spool.Waive{Key: o.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxWordsBytes)], "")})
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		return nil // another node was faster

@@ -27,6 +27,9 @@ type Change struct {
 	ForgetAll bool     `cbor:"7,keyasint,omitempty"` // and of all addresses, and how it answers
 }
 
+// Result implements command.WithResult.
+func (Change) Result() (_ Changed) { return }
+
 // Changed says what a Change has done.
 type Changed struct {
 	Added     int

@@ -15,6 +15,9 @@ type Put struct {
 	By    string `cbor:"2,keyasint"` // who, for the entries and the audit
 }
 
+// Result implements command.WithResult.
+func (Put) Result() (_ []Done) { return }
+
 // Item is one entry to write, or to remove.
 type Item struct {
 	Entry  Entry `cbor:"1,keyasint"`

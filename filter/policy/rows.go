@@ -36,6 +36,9 @@ type Put struct {
 	By    string   `cbor:"3,keyasint"`
 }
 
+// Result implements command.WithResult.
+func (Put) Result() (_ Changed) { return }
+
 // Since is the level of the builds that know all that it names.
 func (c Put) Since() (level int) {
 	for key := range c.Set { //deterministic: the greatest of them

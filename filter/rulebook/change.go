@@ -17,6 +17,9 @@ type Add struct {
 	Life   time.Duration `cbor:"4,keyasint,omitempty"` // 0: it does not end by itself
 }
 
+// Result implements command.WithResult.
+func (Add) Result() (_ Rule) { return }
+
 // Apply does it. mail.Exists: a rule in force says the same.
 func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	if err := c.Terms.possible(); err != nil {
@@ -77,6 +80,9 @@ type Extend struct {
 	Life time.Duration `cbor:"3,keyasint,omitempty"` // as in Add
 }
 
+// Result implements command.WithResult.
+func (Extend) Result() (_ Rule) { return }
+
 // Apply does it.
 func (c Extend) Apply(tx kv.Tx, now mail.Time) (was, is Rule, err error) {
 	if was, err = inForce(tx, c.ID, now); err != nil {
@@ -93,6 +99,9 @@ type Remove struct {
 	By     string `cbor:"2,keyasint"`
 	Reason string `cbor:"3,keyasint,omitempty"`
 }
+
+// Result implements command.WithResult.
+func (Remove) Result() (_ Rule) { return }
 
 // Apply does it. Of a damaged rule nobody knows what it was, so what it keeps stays.
 func (c Remove) Apply(tx kv.Tx, now mail.Time) (Rule, error) {

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -40,11 +41,11 @@ func (m *RouteMarker) markAs(ctx context.Context, setter directory.RouteSetter) 
 	m.done = m.done && len(accounts)+len(domains) == 0
 	by := "node " + m.Node
 	for items := range slices.Chunk(accounts, directory.MaxBatch) {
-		_, perr := cl.PutAccounts(ctx, directory.PutAccounts{Items: items, By: by, RouteBy: setter})
+		_, perr := command.Propose(ctx, cl, directory.PutAccounts{Items: items, By: by, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	for items := range slices.Chunk(domains, directory.MaxBatch) {
-		_, perr := cl.PutDomains(ctx, directory.PutDomains{Items: items, By: by, RouteBy: setter})
+		_, perr := command.Propose(ctx, cl, directory.PutDomains{Items: items, By: by, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	return err

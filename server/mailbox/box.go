@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
 )
@@ -129,7 +130,7 @@ func (b *Box) Newest(in folders.FolderID, below folders.UID, err *error) iter.Se
 // Arrange makes, renames or subscribes to a folder, with the errors of folders.Arrange. c.Login is set here.
 func (b *Box) Arrange(ctx context.Context, c folders.Arrange) error {
 	c.Login = b.Login
-	return b.keeper.ArrangeFolders(ctx, c)
+	return command.Do(ctx, b.keeper, c)
 }
 
 // Remove removes a folder with its mail.
@@ -161,7 +162,7 @@ func (b *Box) UIDs(f *folders.Folder) (all []folders.UID, err error) {
 // Flag changes the marks of messages.
 func (b *Box) Flag(ctx context.Context, in folders.FolderID, uids []folders.UID, how folders.How, marks folders.Marks) error {
 	for part := range slices.Chunk(uids, folders.MaxEntries) {
-		if err := b.keeper.FlagMail(ctx, folders.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
+		if err := command.Do(ctx, b.keeper, folders.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
 			return err
 		}
 	}
@@ -205,7 +206,7 @@ func (b *Box) transfer(ctx context.Context, uids []folders.UID, c folders.Transf
 				return folders.Done{}, err
 			}
 		}
-		return b.keeper.TransferMail(ctx, c)
+		return command.Propose(ctx, b.keeper, c)
 	})
 }
 

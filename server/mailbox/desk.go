@@ -33,10 +33,7 @@ import (
 type Keeper interface {
 	command.Proposer
 	SortMail(context.Context, folders.Sort) (done bool, err error)
-	ArrangeFolders(context.Context, folders.Arrange) error
-	FlagMail(context.Context, folders.Flag) error
 	DeleteMail(context.Context, folders.Delete) (folders.Done, error)
-	TransferMail(context.Context, folders.Transfer) (folders.Done, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
 	ReturnMail(context.Context, folders.Return) (taken int, err error)
 }

@@ -44,6 +44,9 @@ type Arrange struct {
 	Use   Use        `cbor:"5,keyasint,omitempty"` // of Create
 }
 
+// NoResult implements command.WithoutResult.
+func (Arrange) NoResult() {}
+
 // Name is a folder's name as rows have it: without a separator at its end, and INBOX in capitals.
 func Name(typed string) string {
 	name := strings.TrimSuffix(typed, string(Separator))

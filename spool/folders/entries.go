@@ -74,6 +74,9 @@ type Flag struct {
 	Marks Marks `cbor:"3,keyasint,omitzero"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Flag) NoResult() {}
+
 // Apply does it.
 func (g Flag) Apply(m *spool.Moves) error {
 	if g.How < Set || g.How > Clear {
@@ -218,6 +221,9 @@ type Transfer struct {
 	Move bool     `cbor:"3,keyasint,omitempty"`
 	By   string   `cbor:"4,keyasint,omitempty"` // for the history
 }
+
+// Result implements command.WithResult.
+func (Transfer) Result() (_ Done) { return }
 
 // Most is how many messages it may name.
 func (t *Transfer) Most() int {

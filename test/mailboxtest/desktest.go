@@ -27,6 +27,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
@@ -155,7 +156,7 @@ func (o *Office) Dial(door *mailbox.Door, secure bool) net.Conn {
 // Account adds or replaces one. A new one gets Password.
 func (o *Office) Account(a directory.Account) {
 	o.t.Helper()
-	puts, err := o.Node.PutAccounts(o.t.Context(), directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}, By: "test"})
+	puts, err := command.Propose(o.t.Context(), o.Node, directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}, By: "test"})
 	o.must(err)
 	if o.must(puts[0].Err()); puts[0].Created {
 		o.SetPassword(a.Login, Password)
@@ -167,7 +168,7 @@ func (o *Office) SetPassword(login mail.Login, password string) {
 	o.t.Helper()
 	hash, err := pwhash.NewScram(password, make([]byte, pwhash.SaltBytes), true)
 	o.must(err)
-	done, err := o.Node.PutSecrets(o.t.Context(), credentials.Put{Items: []credentials.Item{{Login: login, Hash: hash}}, By: "test"})
+	done, err := command.Propose(o.t.Context(), o.Node, credentials.Put{Items: []credentials.Item{{Login: login, Hash: hash}}, By: "test"})
 	o.must(err)
 	o.must(done[0].Err())
 }

@@ -24,6 +24,9 @@ type Put struct {
 	By    string `cbor:"2,keyasint"`
 }
 
+// Result implements command.WithResult.
+func (Put) Result() (_ []Done) { return }
+
 // Item is one secret to set.
 type Item struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
@@ -115,6 +118,9 @@ type Remove struct {
 	Turn   bool       `cbor:"3,keyasint,omitempty"` // the one that mail is collected by
 	By     string     `cbor:"4,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Remove) NoResult() {}
 
 // Apply does it; mail.NotFound: there is none.
 func (c Remove) Apply(tx kv.Tx) error {

@@ -43,6 +43,9 @@ type Try struct {
 	Who Who `cbor:"1,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Try) NoResult() {}
+
 // Apply counts it; mail.Limit: it is one too many.
 func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 	f, err := Reader{tx}.Factor(c.Who)
@@ -72,6 +75,9 @@ type PutFactor struct {
 	By     string            `cbor:"6,keyasint"`
 	Reason string            `cbor:"7,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (PutFactor) NoResult() {}
 
 // Apply does it; mail.NotFound: there is none to take. mail.Exists: he has one, whose spare codes somebody
 // has written down.

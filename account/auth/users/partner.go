@@ -29,6 +29,9 @@ type Bring struct {
 	By      string     `cbor:"3,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Bring) NoResult() {}
+
 // Apply does it; of is when the account was made. was is the partner that it had.
 func (c Bring) Apply(tx kv.Tx, now, of mail.Time) (was string, err error) {
 	old, err := Reader{tx}.Brought(c.Login)

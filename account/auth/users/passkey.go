@@ -73,6 +73,9 @@ type PutPasskey struct {
 	By   string    `cbor:"6,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (PutPasskey) NoResult() {}
+
 // Apply does it. mail.Exists: the passkey is known already; mail.Limit: he has too many.
 func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 	if err := c.Who.check(); err != nil {
@@ -114,6 +117,9 @@ type RemovePasskey struct {
 	By     string `cbor:"3,keyasint"`
 	Reason string `cbor:"4,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (RemovePasskey) NoResult() {}
 
 // Apply does it, and gives the names of those that went. mail.NotFound: there is none.
 func (c RemovePasskey) Apply(tx kv.Tx) (names []string, err error) {

@@ -20,6 +20,9 @@ type Put struct {
 	Reason string       `cbor:"7,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Put) NoResult() {}
+
 // Apply does it, and gives the person before and after; was is nil for a new one.
 func (c Put) Apply(tx kv.Tx, now mail.Time) (was, is *Person, err error) {
 	name, err := CheckName(c.Name)
@@ -82,6 +85,9 @@ type Remove struct {
 	By     string `cbor:"2,keyasint"`
 	Reason string `cbor:"3,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Remove) NoResult() {}
 
 // Apply does it; mail.NotFound: there is none.
 func (c Remove) Apply(tx kv.Tx) error {

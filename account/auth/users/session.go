@@ -177,6 +177,9 @@ type Leave struct {
 	By     string `cbor:"3,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (Leave) Result() (_ int) { return }
+
 // Apply does it, and says how many have ended.
 func (c Leave) Apply(tx kv.Tx) (int, error) {
 	if c.Who != "" {
@@ -216,6 +219,9 @@ type Look struct {
 	Reason string     `cbor:"4,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Look) NoResult() {}
+
 const maxLooks = 100 // accounts of one session; the first is looked at no more
 
 // Apply does it; news: he did not before.
@@ -239,6 +245,9 @@ type Open struct {
 	Message string `cbor:"2,keyasint"`           // queue and ID
 	Header  bool   `cbor:"3,keyasint,omitempty"` // only that
 }
+
+// NoResult implements command.WithoutResult.
+func (Open) NoResult() {}
 
 // Check refuses one that names nobody, or nothing.
 func (c Open) Check() error {
