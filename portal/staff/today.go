@@ -53,6 +53,7 @@ type reason struct {
 	Means string
 }
 
+// Dashboard serves the staff home page.
 func Dashboard(v *web.Request) error {
 	o, err := v.API.Overview(v.Ctx)
 	if err != nil {

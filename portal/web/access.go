@@ -131,6 +131,7 @@ func cut(pattern string) (method, path string) {
 	return method, path
 }
 
+// NotFound returns the error for a page that does not exist, or that the user's role cannot see.
 func NotFound() error { return mail.Fail(mail.NotFound, "page not found") }
 
 // ViewAsCustomerPage asks before somebody looks at a customer's pages.
@@ -148,6 +149,7 @@ const (
 // FormTime is how long a login must still be recent when a form is shown, to leave time to fill it in.
 const FormTime = 5 * time.Minute
 
+// HasRecentLogin reports whether the login will still count as recent after FormTime.
 func (v *Request) HasRecentLogin() bool { return time.Until(v.Me.RecentUntil) > FormTime }
 
 // RequireRecentLogin asks for the password again before a page whose form needs a new log-in.

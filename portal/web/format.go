@@ -26,6 +26,7 @@ type Formatter struct {
 	book i18n.Book
 }
 
+// Formatter returns the formatter for a language, in the portal's time zone.
 func (s *Site) Formatter(lang string) Formatter { return Formatter{lang, s.Zone, s.Catalogs[lang]} }
 
 func (f Formatter) funcs() template.FuncMap {
@@ -73,7 +74,7 @@ func (f Formatter) say(name string, with ...any) (string, error) {
 	return s, nil
 }
 
-// separators of thousands and of decimals.
+// Separators returns the thousands separator and the decimal mark.
 func (f Formatter) Separators() (thousands, point string) {
 	if f.Lang == Dutch {
 		return ".", ","
@@ -81,6 +82,7 @@ func (f Formatter) Separators() (thousands, point string) {
 	return ",", "."
 }
 
+// Number formats an integer with thousands separators.
 func (f Formatter) Number(n any) string {
 	i, ok := n.(int64)
 	if !ok {
@@ -122,6 +124,7 @@ func (f Formatter) size(bytes any) string {
 	return f.decimal(x) + " " + unit
 }
 
+// Int64Of converts a number or a decimal string to an int64. It returns 0 if v is neither.
 func Int64Of(v any) int64 {
 	switch x := v.(type) {
 	case int64:
@@ -154,6 +157,7 @@ func (f Formatter) Age(d time.Duration) string {
 // ago is the age of a moment.
 func (f Formatter) ago(t time.Time) string { return f.Age(time.Since(t)) }
 
+// Months holds the abbreviated month names, by language.
 var Months = map[string][]string{
 	English: {"Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"},
 	Dutch:   {"jan", "feb", "mrt", "apr", "mei", "jun", "jul", "aug", "sep", "okt", "nov", "dec"},
@@ -205,6 +209,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // zoneName is how the zone is called just now: CET.
 func (f Formatter) zoneName() string { return time.Now().In(f.zone).Format("MST") }
 
+// Percent formats part/of as a percentage, capped at 100.
 func Percent(part, of int64) string {
 	if of <= 0 {
 		return "0%"

@@ -49,10 +49,12 @@ func CaseNumber(v *Request) int {
 	return n
 }
 
+// Port25RequestForm reads the posted request for a port 25 exception.
 func Port25RequestForm(v *Request) wire.PutAccessRequest {
 	return wire.PutAccessRequest{Address: v.Form("address"), Ground: v.Form("ground"), Why: v.Form("why")}
 }
 
+// RelayTestForm reads the posted request for an open relay test.
 func RelayTestForm(v *Request) wire.PutAccessTest {
 	return wire.PutAccessTest{Address: v.Form("address"), QueueEmptied: v.Form("emptied") != ""}
 }

@@ -55,6 +55,7 @@ func (s *Site) begin(w http.ResponseWriter, r *http.Request) *Request {
 	return v
 }
 
+// IsStaff reports whether the user has the operator or help desk role.
 func (v *Request) IsStaff() bool { return v.Me.Role == "operator" || v.Me.Role == "helpdesk" }
 
 // serve runs a page. Where the other nodes are not reached, it shows what this one has: whoever looks
@@ -81,6 +82,7 @@ func (v *Request) named(name string) string {
 	return name
 }
 
+// Cookie returns the value of a cookie, or "" if the request does not have it.
 func (v *Request) Cookie(name string) string {
 	if c, err := v.HTTP.Cookie(v.named(name)); err == nil {
 		return c.Value
@@ -236,9 +238,11 @@ type errorPage struct {
 	Missing, Refused, Later bool
 }
 
-// Query is a value of the address; form one of a form.
+// Query returns a query parameter without surrounding spaces.
 func (v *Request) Query(name string) string { return strings.TrimSpace(v.HTTP.URL.Query().Get(name)) }
-func (v *Request) Form(name string) string  { return strings.TrimSpace(v.HTTP.PostFormValue(name)) }
+
+// Form returns a posted form value without surrounding spaces.
+func (v *Request) Form(name string) string { return strings.TrimSpace(v.HTTP.PostFormValue(name)) }
 
 // Login is whose pages these are.
 func (v *Request) Login() mail.Login { return v.Me.Account }
