@@ -34,55 +34,6 @@ func add(q url.Values, key, value string) {
 
 func esc(s string) string { return url.PathEscape(s) }
 
-// Status tells how the node is.
-func (c *Client) Status(ctx context.Context) (wire.Status, error) {
-	return call[wire.Status](ctx, c, http.MethodGet, "/status", nil, nil)
-}
-
-// Sources tells from which addresses mail is pushed.
-func (c *Client) Sources(ctx context.Context) (wire.Sources, error) {
-	return call[wire.Sources](ctx, c, http.MethodGet, "/delivery/sources", nil, nil)
-}
-
-// Announcements tells how far customers have heard of addresses to come.
-func (c *Client) Announcements(ctx context.Context) ([]wire.Announcement, error) {
-	return call[[]wire.Announcement](ctx, c, http.MethodGet, "/delivery/announcements", nil, nil)
-}
-
-// Announce tells all customers of some, or counts them.
-func (c *Client) Announce(ctx context.Context, a wire.PutAnnouncement) (wire.Announcement, error) {
-	return call[wire.Announcement](ctx, c, http.MethodPost, "/delivery/announcements", nil, a)
-}
-
-// Withdraw tells nobody more of one.
-func (c *Client) Withdraw(ctx context.Context, address, reason string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/delivery/announcements", url.Values{"address": {address}, "reason": {reason}}, nil)
-	return err
-}
-
-// Travel tells how mail for a domain in the world would travel.
-func (c *Client) Travel(ctx context.Context, d mail.Domain) (wire.Travel, error) {
-	return call[wire.Travel](ctx, c, http.MethodGet, "/delivery/travel/"+esc(string(d)), nil, nil)
-}
-
-// SendLogin tells a login event.
-func (c *Client) SendLogin(ctx context.Context, e wire.LoginEvent) (wire.LoginResult, error) {
-	return call[wire.LoginResult](ctx, c, http.MethodPost, "/logins", nil, e)
-}
-
-// Logins gives who is or was online; the cursor is a login.
-func (c *Client) Logins(ctx context.Context, online, double bool, p Page) iter.Seq2[wire.Presence, error] {
-	q := p.query()
-	q.Set("online", strconv.FormatBool(online))
-	q.Set("double", strconv.FormatBool(double))
-	return rows[wire.Presence](ctx, c, http.MethodGet, "/logins", q, nil)
-}
-
-// Login gives one login's sessions.
-func (c *Client) Login(ctx context.Context, login mail.Login) (wire.Presence, error) {
-	return call[wire.Presence](ctx, c, http.MethodGet, "/logins/"+esc(string(login)), nil, nil)
-}
-
 // AuditFilter chooses audit records. Fields that are given must all match.
 type AuditFilter struct {
 	Oldest bool // the oldest first; else the newest

@@ -2,6 +2,8 @@
 // errors are *mail.Error: Unavailable where no node answers, else the kind that
 // the node told. A call that the rate limit rejects waits and is repeated, for at
 // most two minutes and within its context; see [wire.RateLimited].
+//
+// Most methods are generated from the OpenAPI document and methods.txt, into the files *_gen.go.
 package client
 
 import (
@@ -97,6 +99,19 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 	return &Client{base: u.Scheme + "://" + u.Host, what: u.Host, token: token, http: &http.Client{Transport: tr,
 		// A token must not follow a redirection to somebody else.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}, nil
+}
+
+// Local calls a node in this process, through its handler for callers over TCP. from is the address
+// for which the call is made. This client does not wait for the rate limit.
+func Local(h http.Handler, token, from string) *Client {
+	return &Client{base: "http://here", what: "this node", token: token, noRetry: true, http: &http.Client{Transport: inside{h, from}}}
+}
+
+// For makes the calls of a client for one account: see wire.ForHeader.
+func (c *Client) For(login mail.Login) *Client {
+	out := *c
+	out.account = login
+	return &out
 }
 
 func isLoopback(name string) bool {

@@ -7,66 +7,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
-
-// Cluster gives the members, and how each of them is.
-func (c *Client) Cluster(ctx context.Context) (wire.Cluster, error) {
-	return call[wire.Cluster](ctx, c, http.MethodGet, "/cluster", nil, nil)
-}
-
-// ClusterTokens gives the tokens by which nodes can join.
-func (c *Client) ClusterTokens(ctx context.Context) ([]wire.ClusterToken, error) {
-	return call[[]wire.ClusterToken](ctx, c, http.MethodGet, "/cluster/tokens", nil, nil)
-}
-
-// MakeClusterToken makes a token.
-func (c *Client) MakeClusterToken(ctx context.Context, o wire.ClusterTokenOrder) (wire.ClusterToken, error) {
-	return call[wire.ClusterToken](ctx, c, http.MethodPost, "/cluster/tokens", nil, o)
-}
-
-// DropClusterToken withdraws a token.
-func (c *Client) DropClusterToken(ctx context.Context, id string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/cluster/tokens/"+esc(id), nil, nil)
-	return err
-}
-
-// RemoveMember removes a node from the cluster.
-func (c *Client) RemoveMember(ctx context.Context, node, reason string) (wire.ClusterRemoved, error) {
-	q := url.Values{}
-	add(q, "reason", reason)
-	return call[wire.ClusterRemoved](ctx, c, http.MethodDelete, "/cluster/members/"+esc(node), q, nil)
-}
-
-// Transfer lets another node lead; to empty: the best.
-func (c *Client) Transfer(ctx context.Context, to string) (wire.ClusterLeader, error) {
-	return call[wire.ClusterLeader](ctx, c, http.MethodPost, "/cluster/transfer", nil, wire.ClusterTransfer{To: to})
-}
-
-// Rotate gives the cluster another authority.
-func (c *Client) Rotate(ctx context.Context, reason string) (wire.ClusterRotated, error) {
-	return call[wire.ClusterRotated](ctx, c, http.MethodPost, "/cluster/rotate", nil, wire.ClusterRotate{Reason: reason})
-}
-
-// Downgrade lets the cluster do only what the release before knows.
-func (c *Client) Downgrade(ctx context.Context) (wire.ClusterDowngrade, error) {
-	return call[wire.ClusterDowngrade](ctx, c, http.MethodPost, "/cluster/downgrade", nil, nil)
-}
-
-// Snapshot cuts the node's log as far as can be.
-func (c *Client) Snapshot(ctx context.Context) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/cluster/snapshot", nil, nil)
-	return err
-}
-
-// ExchangeKey lets the node encrypt with the key that it is given now, and with a new data key.
-func (c *Client) ExchangeKey(ctx context.Context) (wire.Encryption, error) {
-	return call[wire.Encryption](ctx, c, http.MethodPost, "/key/exchange", nil, nil)
-}
 
 // Fetched is a backup that has come.
 type Fetched struct {

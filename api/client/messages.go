@@ -19,15 +19,6 @@ func (c *Client) Queues(ctx context.Context, ages, empty bool, p Page) iter.Seq2
 	return c.QueuesIn(ctx, "", ages, empty, p)
 }
 
-// QueuesIn is Queues for those of a state: wire.StateQuarantine, or "" for what Queues gives.
-func (c *Client) QueuesIn(ctx context.Context, state string, ages, empty bool, p Page) iter.Seq2[wire.QueueSummary, error] {
-	q := p.query()
-	add(q, "state", state)
-	q.Set("ages", strconv.FormatBool(ages))
-	q.Set("empty", strconv.FormatBool(empty))
-	return rows[wire.QueueSummary](ctx, c, http.MethodGet, "/queues", q, nil)
-}
-
 // Queue gives one queue, by its name: "account/jansen".
 func (c *Client) Queue(ctx context.Context, name string) (wire.QueueSummary, error) {
 	return call[wire.QueueSummary](ctx, c, http.MethodGet, queuePath(name), nil, nil)
@@ -119,19 +110,9 @@ func (c *Client) QuarantineRead(ctx context.Context, f wire.Filter, p Page) iter
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
 }
 
-// Quarantined gives one of them with its first words, once for each account.
-func (c *Client) Quarantined(ctx context.Context, id string) ([]wire.Quarantined, error) {
-	return call[[]wire.Quarantined](ctx, c, http.MethodGet, "/quarantine/"+esc(id), nil, nil)
-}
-
 // ActOnQuarantine releases or removes messages in quarantine, in the manner of Act.
 func (c *Client) ActOnQuarantine(ctx context.Context, a wire.Action, told func(wire.Progress)) (wire.Progress, error) {
 	return work(ctx, c, "/quarantine/actions", nil, a, told)
-}
-
-// Message gives all that is known of one message.
-func (c *Client) Message(ctx context.Context, id string) (wire.Message, error) {
-	return call[wire.Message](ctx, c, http.MethodGet, "/messages/"+esc(id), nil, nil)
 }
 
 // History gives attempts to send customers mail, the newest first; the cursor is ID:ACCOUNT.
@@ -154,11 +135,6 @@ func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter
 	return rows[wire.HistoryRow](ctx, c, http.MethodGet, "/history", q, nil)
 }
 
-// Way gives all that is known of one attempt.
-func (c *Client) Way(ctx context.Context, id string) (wire.History, error) {
-	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
-}
-
 // Body writes a message's text, or its headers alone, to w.
 func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool) error {
 	q := url.Values{}
@@ -171,26 +147,4 @@ func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool)
 // Act does an action to messages. At most wire.MaxIDs can be named in one call.
 func (c *Client) Act(ctx context.Context, a wire.Action, told func(wire.Progress)) (wire.Progress, error) {
 	return work(ctx, c, "/messages/actions", nil, a, told)
-}
-
-// CheckHeader tells whether a message has come through this system.
-func (c *Client) CheckHeader(ctx context.Context, f wire.HeaderFields) (wire.HeaderCheck, error) {
-	return call[wire.HeaderCheck](ctx, c, http.MethodPost, "/header/check", nil, f)
-}
-
-// Suspensions tells where delivery is suspended.
-func (c *Client) Suspensions(ctx context.Context) ([]wire.Suspension, error) {
-	return call[[]wire.Suspension](ctx, c, http.MethodGet, "/delivery/suspensions", nil, nil)
-}
-
-// Suspend suspends delivery.
-func (c *Client) Suspend(ctx context.Context, s wire.Suspension) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/delivery/suspensions", nil, s)
-	return err
-}
-
-// Resume ends a suspension.
-func (c *Client) Resume(ctx context.Context, scope string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/delivery/suspensions", url.Values{"scope": {scope}}, nil)
-	return err
 }

@@ -37,23 +37,11 @@ func (c *Client) Entries(ctx context.Context, f ListFilter) iter.Seq2[wire.ListE
 	return rows[wire.ListEntry](ctx, c, http.MethodGet, "/lists", f.query(), nil)
 }
 
-// PutEntry blocks or allows somebody.
-func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListDone, error) {
-	return call[wire.ListDone](ctx, c, http.MethodPost, "/lists", nil, p)
-}
-
 // RemoveEntry removes the one entry about f.Whom.
 func (c *Client) RemoveEntry(ctx context.Context, f ListFilter, reason string) (wire.ListDone, error) {
 	q := f.query()
 	add(q, "reason", reason)
 	return call[wire.ListDone](ctx, c, http.MethodDelete, "/lists", q, nil)
-}
-
-// Advice gives what a customer sets up on his side. An empty locale is the account's.
-func (c *Client) Advice(ctx context.Context, login mail.Login, locale string, dns bool) (wire.Advice, error) {
-	q := url.Values{"dns": {strconv.FormatBool(dns)}}
-	add(q, "locale", locale)
-	return call[wire.Advice](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
 }
 
 // TryFilter says what the filter would make of each message in a file. q leaves out what the

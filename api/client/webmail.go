@@ -29,27 +29,12 @@ func (p Place) path() string {
 	return fmt.Sprintf("%s/letters/%d", folderPath(p.Login, p.Folder), p.UID)
 }
 
-// Mailbox gives the folders of an account, and its room.
-func (c *Client) Mailbox(ctx context.Context, login mail.Login) (wire.Mailbox, error) {
-	return call[wire.Mailbox](ctx, c, http.MethodGet, mailPath(login), nil, nil)
-}
-
-// AddFolder makes a folder.
-func (c *Client) AddFolder(ctx context.Context, login mail.Login, name string) (wire.MailFolder, error) {
-	return call[wire.MailFolder](ctx, c, http.MethodPost, mailPath(login)+"/folders", nil, wire.NewFolder{Name: name})
-}
-
 // Letters gives a stretch of a folder, or what is found in one.
 func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, of wire.LetterQuery) (wire.Letters, error) {
 	q := url.Values{"before": {strconv.FormatInt(of.Before, 10)}, "limit": {strconv.Itoa(of.Limit)}}
 	add(q, "words", of.Words)
 	add(q, "in", of.In)
 	return call[wire.Letters](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
-}
-
-// ActOnLetters marks, moves or deletes messages of a folder.
-func (c *Client) ActOnLetters(ctx context.Context, login mail.Login, folder int64, a wire.LetterAction) (wire.LettersDone, error) {
-	return call[wire.LettersDone](ctx, c, http.MethodPost, folderPath(login, folder)+"/actions", nil, a)
 }
 
 // Letter gives a message as people read it. That does not mark it as seen.
@@ -91,9 +76,4 @@ func (c *Client) LetterFile(ctx context.Context, at Place, part int64) (Download
 func (c *Client) Draft(ctx context.Context, to Place, all bool) (wire.Draft, error) {
 	q := url.Values{"folder": {strconv.FormatInt(to.Folder, 10)}, "uid": {strconv.FormatInt(to.UID, 10)}, "all": {strconv.FormatBool(all)}}
 	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(to.Login)+"/draft", q, nil)
-}
-
-// SendLetter sends a message through the relay.
-func (c *Client) SendLetter(ctx context.Context, login mail.Login, d wire.Draft) (wire.LetterSent, error) {
-	return call[wire.LetterSent](ctx, c, http.MethodPost, mailPath(login)+"/send", nil, d)
 }

@@ -1,3 +1,5 @@
+// Code generated from methods.txt by "go test ./api -run TestGeneratedClient -update". DO NOT EDIT.
+
 package client
 
 import (
@@ -7,39 +9,39 @@ import (
 	"net/url"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/mail"
 )
 
-// LogIn begins a session.
+// LogIn calls POST /sessions to log in with a username and password or a login link, and get a temporary bearer token.
 func (c *Client) LogIn(ctx context.Context, in wire.LogIn) (wire.LoggedIn, error) {
 	return call[wire.LoggedIn](ctx, c, http.MethodPost, "/sessions", nil, in)
 }
 
-// SendLink sends somebody a letter with a link by which he can log in.
+// SendLink calls POST /sessions/links to send a login link by email.
 func (c *Client) SendLink(ctx context.Context, l wire.Link) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/sessions/links", nil, l)
 	return err
 }
 
-// Me says who makes the calls.
+// Me calls GET /me to get the caller's identity and permissions.
 func (c *Client) Me(ctx context.Context) (wire.Me, error) {
 	return call[wire.Me](ctx, c, http.MethodGet, "/me", nil, nil)
 }
 
-// LogOut ends the session by which the calls are made.
+// LogOut calls DELETE /me to log out of the current session.
 func (c *Client) LogOut(ctx context.Context) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me", nil, nil)
 	return err
 }
 
-// Sessions gives who is logged in; who is as in wire.SessionInfo, empty: everybody.
+// Sessions calls GET /sessions to list login sessions. who has the format used in [wire.SessionInfo]. If it is empty,
+// all sessions are listed.
 func (c *Client) Sessions(ctx context.Context, who string) iter.Seq2[wire.SessionInfo, error] {
 	q := url.Values{}
 	add(q, "who", who)
 	return rows[wire.SessionInfo](ctx, c, http.MethodGet, "/sessions", q, nil)
 }
 
-// EndSessions ends one session, or all of somebody.
+// EndSessions calls DELETE /sessions to revoke a session, or all sessions of a user.
 func (c *Client) EndSessions(ctx context.Context, id, who string) error {
 	q := url.Values{}
 	add(q, "id", id)
@@ -48,12 +50,13 @@ func (c *Client) EndSessions(ctx context.Context, id, who string) error {
 	return err
 }
 
-// OwnSessions gives where the caller is logged in.
+// OwnSessions calls GET /me/sessions to list your sessions.
 func (c *Client) OwnSessions(ctx context.Context) iter.Seq2[wire.SessionInfo, error] {
 	return rows[wire.SessionInfo](ctx, c, http.MethodGet, "/me/sessions", nil, nil)
 }
 
-// EndOwnSessions ends one of them; empty: all but that by which the call is made.
+// EndOwnSessions calls DELETE /me/sessions to revoke one of your sessions, or all except the current one. An empty id
+// selects all other sessions.
 func (c *Client) EndOwnSessions(ctx context.Context, id string) error {
 	q := url.Values{}
 	add(q, "id", id)
@@ -61,95 +64,103 @@ func (c *Client) EndOwnSessions(ctx context.Context, id string) error {
 	return err
 }
 
-// ChangePassword changes the caller's own; all his sessions end.
+// ChangePassword calls PUT /me/password to change your password and revoke all your sessions. Customers use PUT
+// /accounts/{login}/password.
 func (c *Client) ChangePassword(ctx context.Context, p wire.OwnPassword) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/me/password", nil, p)
 	return err
 }
 
-// AskIssuer says where somebody of the provider proves who he is to another server.
+// AskIssuer calls POST /sessions/issuer to get the OpenID Connect authorization URL for staff single sign-on.
 func (c *Client) AskIssuer(ctx context.Context, a wire.Ask) (wire.Asked, error) {
 	return call[wire.Asked](ctx, c, http.MethodPost, "/sessions/issuer", nil, a)
 }
 
-// Customers gives the accounts of a partner.
+// Customers calls GET /people/{name}/customers to list a partner's accounts.
 func (c *Client) Customers(ctx context.Context, partner string, p Page) iter.Seq2[wire.PartnerCustomer, error] {
 	return rows[wire.PartnerCustomer](ctx, c, http.MethodGet, "/people/"+esc(partner)+"/customers", p.query(), nil)
 }
 
-// NewFactor makes up a second factor for the caller.
+// NewFactor calls POST /me/factor to generate a 2FA secret; it takes effect once confirmed.
 func (c *Client) NewFactor(ctx context.Context) (wire.Factor, error) {
 	return call[wire.Factor](ctx, c, http.MethodPost, "/me/factor", nil, nil)
 }
 
-// PutFactor sets it up, and gives spare codes.
+// PutFactor calls PUT /me/factor to confirm 2FA setup with a code, and get recovery codes.
 func (c *Client) PutFactor(ctx context.Context, p wire.PutFactor) (wire.SpareCodes, error) {
 	return call[wire.SpareCodes](ctx, c, http.MethodPut, "/me/factor", nil, p)
 }
 
-// RemoveFactor takes the caller's second factor, by a code of it.
+// RemoveFactor calls DELETE /me/factor to disable your two-factor authentication; requires a code.
 func (c *Client) RemoveFactor(ctx context.Context, code string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/factor", url.Values{"code": {code}}, nil)
+	q := url.Values{}
+	q.Set("code", code)
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/factor", q, nil)
 	return err
 }
 
-// AskPasskey gets the question that a passkey answers, to log in with it.
+// AskPasskey calls POST /sessions/passkeys to get a WebAuthn challenge for logging in with a passkey.
 func (c *Client) AskPasskey(ctx context.Context) (wire.PasskeyQuestion, error) {
 	return call[wire.PasskeyQuestion](ctx, c, http.MethodPost, "/sessions/passkeys", nil, nil)
 }
 
-// OwnPasskeys gives those of the caller.
+// OwnPasskeys calls GET /me/passkeys to list your passkeys.
 func (c *Client) OwnPasskeys(ctx context.Context) iter.Seq2[wire.Passkey, error] {
 	return rows[wire.Passkey](ctx, c, http.MethodGet, "/me/passkeys", nil, nil)
 }
 
-// NewPasskey gets the question by which the caller's browser makes a passkey.
+// NewPasskey calls POST /me/passkeys to get a WebAuthn challenge for registering a passkey.
 func (c *Client) NewPasskey(ctx context.Context) (wire.NewPasskeyQuestion, error) {
 	return call[wire.NewPasskeyQuestion](ctx, c, http.MethodPost, "/me/passkeys", nil, nil)
 }
 
-// PutPasskey adds it.
+// PutPasskey calls PUT /me/passkeys to register a passkey with the browser's response to the challenge.
 func (c *Client) PutPasskey(ctx context.Context, p wire.PutPasskey) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/me/passkeys", nil, p)
 	return err
 }
 
-// RemovePasskey takes one of the caller's.
+// RemovePasskey calls DELETE /me/passkeys to remove one of your passkeys.
 func (c *Client) RemovePasskey(ctx context.Context, id string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/passkeys", url.Values{"id": {id}}, nil)
+	q := url.Values{}
+	q.Set("id", id)
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/passkeys", q, nil)
 	return err
 }
 
-// Passkeys gives those of somebody; who is as in wire.SessionInfo.
+// Passkeys calls GET /passkeys to list a user's passkeys. who has the format used in [wire.SessionInfo].
 func (c *Client) Passkeys(ctx context.Context, who string) iter.Seq2[wire.Passkey, error] {
-	return rows[wire.Passkey](ctx, c, http.MethodGet, "/passkeys", url.Values{"who": {who}}, nil)
+	q := url.Values{}
+	q.Set("who", who)
+	return rows[wire.Passkey](ctx, c, http.MethodGet, "/passkeys", q, nil)
 }
 
-// DropPasskeys takes one passkey of somebody who has lost it; with an empty id all.
+// DropPasskeys calls DELETE /passkeys to remove one or all of a user's passkeys. An empty id selects all passkeys.
 func (c *Client) DropPasskeys(ctx context.Context, who, id, reason string) error {
-	q := url.Values{"who": {who}}
+	q := url.Values{}
+	q.Set("who", who)
 	add(q, "id", id)
 	add(q, "reason", reason)
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/passkeys", q, nil)
 	return err
 }
 
-// People gives all who may log in to the pages for the provider, and partners.
+// People calls GET /people to list portal users (staff and partners).
 func (c *Client) People(ctx context.Context, p Page) iter.Seq2[wire.Person, error] {
 	return rows[wire.Person](ctx, c, http.MethodGet, "/people", p.query(), nil)
 }
 
-// Person is one of them.
+// Person calls GET /people/{name} to get a portal user.
 func (c *Client) Person(ctx context.Context, name string) (wire.Person, error) {
 	return call[wire.Person](ctx, c, http.MethodGet, "/people/"+esc(name), nil, nil)
 }
 
-// PutPerson adds or changes one of them.
+// PutPerson calls PUT /people/{name} to add or update a portal user.
 func (c *Client) PutPerson(ctx context.Context, name string, p wire.PutPerson) (wire.NewPassword, error) {
 	return call[wire.NewPassword](ctx, c, http.MethodPut, "/people/"+esc(name), nil, p)
 }
 
-// RemovePerson takes one away.
+// RemovePerson calls DELETE /people/{name} to remove a portal user and revoke their sessions.
 func (c *Client) RemovePerson(ctx context.Context, name, reason string) error {
 	q := url.Values{}
 	add(q, "reason", reason)
@@ -157,35 +168,12 @@ func (c *Client) RemovePerson(ctx context.Context, name, reason string) error {
 	return err
 }
 
-// DropFactor takes the second factor of somebody who has lost it; who is as in wire.SessionInfo.
+// DropFactor calls DELETE /factors to reset a user's two-factor authentication. who has the format used in
+// [wire.SessionInfo].
 func (c *Client) DropFactor(ctx context.Context, who, reason string) error {
-	q := url.Values{"who": {who}}
+	q := url.Values{}
+	q.Set("who", who)
 	add(q, "reason", reason)
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/factors", q, nil)
 	return err
-}
-
-// Visit lets the caller's session see the pages of an account as its customer does.
-func (c *Client) Visit(ctx context.Context, login mail.Login, reason string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/visits", nil, wire.Visit{Reason: reason})
-	return err
-}
-
-// SetPartner gives an account to a partner; empty: to nobody.
-func (c *Client) SetPartner(ctx context.Context, login mail.Login, partner string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/partner", nil, wire.SetPartner{Partner: partner})
-	return err
-}
-
-// Local calls a node in this process, through its handler for callers over TCP. from is the address
-// for which the call is made. This client does not wait for the rate limit.
-func Local(h http.Handler, token, from string) *Client {
-	return &Client{base: "http://here", what: "this node", token: token, noRetry: true, http: &http.Client{Transport: inside{h, from}}}
-}
-
-// For makes the calls of a client for one account: see wire.ForHeader.
-func (c *Client) For(login mail.Login) *Client {
-	out := *c
-	out.account = login
-	return &out
 }

@@ -1,0 +1,134 @@
+// Code generated from methods.txt by "go test ./api -run TestGeneratedClient -update". DO NOT EDIT.
+
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Accounts calls GET /accounts to list accounts. Accounts are sorted by login, which is also the cursor.
+func (c *Client) Accounts(ctx context.Context, p Page) iter.Seq2[wire.Account, error] {
+	return rows[wire.Account](ctx, c, http.MethodGet, "/accounts", p.query(), nil)
+}
+
+// FindCustomers calls GET /customers to search for customers, with a one-line status for each. The cursor is the Next
+// field of the previous response.
+func (c *Client) FindCustomers(ctx context.Context, text string, p Page) (wire.Customers, error) {
+	q := p.query()
+	add(q, "text", text)
+	return call[wire.Customers](ctx, c, http.MethodGet, "/customers", q, nil)
+}
+
+// Account calls GET /accounts/{login} to get an account with its domains and usage.
+func (c *Client) Account(ctx context.Context, login mail.Login) (wire.AccountInfo, error) {
+	return call[wire.AccountInfo](ctx, c, http.MethodGet, "/accounts/"+esc(string(login)), nil, nil)
+}
+
+// AddAccount calls POST /accounts to add an account. It fails if the account exists.
+func (c *Client) AddAccount(ctx context.Context, a wire.Account) (wire.Put, error) {
+	return call[wire.Put](ctx, c, http.MethodPost, "/accounts", nil, a)
+}
+
+// SetAccount calls PATCH /accounts/{login} to update fields of an account.
+func (c *Client) SetAccount(ctx context.Context, login mail.Login, p wire.AccountPatch) (wire.Put, error) {
+	return call[wire.Put](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login)), nil, p)
+}
+
+// RemoveAccount calls DELETE /accounts/{login} to remove an account that has no domains or mail.
+func (c *Client) RemoveAccount(ctx context.Context, login mail.Login) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/accounts/"+esc(string(login)), nil, nil)
+	return err
+}
+
+// AccountFilter calls GET /accounts/{login}/filter to get an account's spam filter settings, each with its value,
+// source and description.
+func (c *Client) AccountFilter(ctx context.Context, login mail.Login) (wire.FilterInForce, error) {
+	return call[wire.FilterInForce](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/filter", nil, nil)
+}
+
+// SendLogin calls POST /logins to report that a customer went online or offline.
+func (c *Client) SendLogin(ctx context.Context, e wire.LoginEvent) (wire.LoginResult, error) {
+	return call[wire.LoginResult](ctx, c, http.MethodPost, "/logins", nil, e)
+}
+
+// Logins calls GET /logins to list customers who are or were online. The cursor is a login.
+func (c *Client) Logins(ctx context.Context, online, double bool, p Page) iter.Seq2[wire.Presence, error] {
+	q := p.query()
+	q.Set("online", fmt.Sprint(online))
+	q.Set("double", fmt.Sprint(double))
+	return rows[wire.Presence](ctx, c, http.MethodGet, "/logins", q, nil)
+}
+
+// Login calls GET /logins/{login} to get the online sessions of a login.
+func (c *Client) Login(ctx context.Context, login mail.Login) (wire.Presence, error) {
+	return call[wire.Presence](ctx, c, http.MethodGet, "/logins/"+esc(string(login)), nil, nil)
+}
+
+// Offers calls GET /accounts/{login}/offers to list the paid upgrades available to a customer.
+func (c *Client) Offers(ctx context.Context, login mail.Login) ([]wire.Offer, error) {
+	return call[[]wire.Offer](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/offers", nil, nil)
+}
+
+// Order calls POST /accounts/{login}/orders to order an upgrade; it takes effect immediately, and the price is recorded
+// in the audit log.
+func (c *Client) Order(ctx context.Context, login mail.Login, o wire.PutOrder) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/orders", nil, o)
+	return err
+}
+
+// Passwords calls GET /accounts/{login}/passwords to list the credentials of an account and its sending accounts,
+// without secrets.
+func (c *Client) Passwords(ctx context.Context, login mail.Login) iter.Seq2[wire.PasswordInfo, error] {
+	return rows[wire.PasswordInfo](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/passwords", nil, nil)
+}
+
+// RemovePassword calls DELETE /accounts/{login}/password to remove an account's password, so that it can no longer be
+// used to log in. If atrn is true, the ATRN secret is removed instead.
+func (c *Client) RemovePassword(ctx context.Context, login mail.Login, atrn bool) error {
+	q := url.Values{}
+	q.Set("atrn", fmt.Sprint(atrn))
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/accounts/"+esc(string(login))+"/password", q, nil)
+	return err
+}
+
+// Visit calls POST /accounts/{login}/visits to view the portal as a customer for the rest of the session; this is
+// recorded in the account's audit log.
+func (c *Client) Visit(ctx context.Context, login mail.Login, reason string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/visits", nil, wire.Visit{Reason: reason})
+	return err
+}
+
+// SetPartner calls PUT /accounts/{login}/partner to assign an account to a partner, who gets the customer's view of it.
+// An empty partner removes the assignment.
+func (c *Client) SetPartner(ctx context.Context, login mail.Login, partner string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/partner", nil, wire.SetPartner{Partner: partner})
+	return err
+}
+
+// SetAccountRoute calls PUT /accounts/{login}/route to test a new route for an account, and save it if the server
+// accepts the account's mail.
+func (c *Client) SetAccountRoute(ctx context.Context, login mail.Login, r wire.RouteOrder) (wire.RouteTrial, error) {
+	return call[wire.RouteTrial](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/route", nil, r)
+}
+
+// PutEntry calls POST /lists to block or allow a sender, domain, client or network. The allowlist does not bypass
+// attachment, macro or virus checks; to allow file types, see set-domain-filter.
+func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListDone, error) {
+	return call[wire.ListDone](ctx, c, http.MethodPost, "/lists", nil, p)
+}
+
+// Advice calls GET /accounts/{login}/advice to get setup instructions for the customer, in the account's language. An
+// empty locale selects the account's language.
+func (c *Client) Advice(ctx context.Context, login mail.Login, locale string, dns bool) (wire.Advice, error) {
+	q := url.Values{}
+	q.Set("dns", fmt.Sprint(dns))
+	add(q, "locale", locale)
+	return call[wire.Advice](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
+}

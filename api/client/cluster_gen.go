@@ -1,0 +1,84 @@
+// Code generated from methods.txt by "go test ./api -run TestGeneratedClient -update". DO NOT EDIT.
+
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"bsmtpd/api/wire"
+)
+
+// Status calls GET /status to get the node's health and totals.
+func (c *Client) Status(ctx context.Context) (wire.Status, error) {
+	return call[wire.Status](ctx, c, http.MethodGet, "/status", nil, nil)
+}
+
+// Cluster calls GET /cluster to get the cluster members and their status.
+func (c *Client) Cluster(ctx context.Context) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, http.MethodGet, "/cluster", nil, nil)
+}
+
+// ClusterTokens calls GET /cluster/tokens to list join tokens, without their secrets.
+func (c *Client) ClusterTokens(ctx context.Context) ([]wire.ClusterToken, error) {
+	return call[[]wire.ClusterToken](ctx, c, http.MethodGet, "/cluster/tokens", nil, nil)
+}
+
+// MakeClusterToken calls POST /cluster/tokens to create a join token.
+func (c *Client) MakeClusterToken(ctx context.Context, o wire.ClusterTokenOrder) (wire.ClusterToken, error) {
+	return call[wire.ClusterToken](ctx, c, http.MethodPost, "/cluster/tokens", nil, o)
+}
+
+// DropClusterToken calls DELETE /cluster/tokens/{id} to revoke a join token.
+func (c *Client) DropClusterToken(ctx context.Context, id string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/cluster/tokens/"+esc(id), nil, nil)
+	return err
+}
+
+// RemoveMember calls DELETE /cluster/members/{node} to remove a node and revoke its certificates; rejoining requires an
+// empty data directory and a new token.
+func (c *Client) RemoveMember(ctx context.Context, node, reason string) (wire.ClusterRemoved, error) {
+	q := url.Values{}
+	add(q, "reason", reason)
+	return call[wire.ClusterRemoved](ctx, c, http.MethodDelete, "/cluster/members/"+esc(node), q, nil)
+}
+
+// Transfer calls POST /cluster/transfer to transfer leadership to another node. If to is empty, the best candidate is
+// chosen.
+func (c *Client) Transfer(ctx context.Context, to string) (wire.ClusterLeader, error) {
+	return call[wire.ClusterLeader](ctx, c, http.MethodPost, "/cluster/transfer", nil, wire.ClusterTransfer{To: to})
+}
+
+// Rotate calls POST /cluster/rotate to rotate the cluster CA.
+func (c *Client) Rotate(ctx context.Context, reason string) (wire.ClusterRotated, error) {
+	return call[wire.ClusterRotated](ctx, c, http.MethodPost, "/cluster/rotate", nil, wire.ClusterRotate{Reason: reason})
+}
+
+// Downgrade calls POST /cluster/downgrade to lower the protocol version so that nodes can be rolled back to the
+// previous release.
+func (c *Client) Downgrade(ctx context.Context) (wire.ClusterDowngrade, error) {
+	return call[wire.ClusterDowngrade](ctx, c, http.MethodPost, "/cluster/downgrade", nil, nil)
+}
+
+// Snapshot calls POST /cluster/snapshot to take a snapshot and compact this node's Raft log.
+func (c *Client) Snapshot(ctx context.Context) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/cluster/snapshot", nil, nil)
+	return err
+}
+
+// ExchangeKey calls POST /key/exchange to rotate this node's encryption key to the first key from its key file or
+// command, with a new data key; files are re-encrypted in the background.
+func (c *Client) ExchangeKey(ctx context.Context) (wire.Encryption, error) {
+	return call[wire.Encryption](ctx, c, http.MethodPost, "/key/exchange", nil, nil)
+}
+
+// Live calls GET /live to list the open SMTP sessions and traffic counters of all nodes.
+func (c *Client) Live(ctx context.Context) (wire.Live, error) {
+	return call[wire.Live](ctx, c, http.MethodGet, "/live", nil, nil)
+}
+
+// Overview calls GET /overview to get a system overview: problems and advice, queued mail by reason, traffic and nodes.
+func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
+	return call[wire.Overview](ctx, c, http.MethodGet, "/overview", nil, nil)
+}

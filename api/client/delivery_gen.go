@@ -1,0 +1,177 @@
+// Code generated from methods.txt by "go test ./api -run TestGeneratedClient -update". DO NOT EDIT.
+
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Sources calls GET /delivery/sources to list the source IPs used for delivery to customers, with sample server and
+// firewall configuration.
+func (c *Client) Sources(ctx context.Context) (wire.Sources, error) {
+	return call[wire.Sources](ctx, c, http.MethodGet, "/delivery/sources", nil, nil)
+}
+
+// Announcements calls GET /delivery/announcements to list source IP announcements and their progress.
+func (c *Client) Announcements(ctx context.Context) ([]wire.Announcement, error) {
+	return call[[]wire.Announcement](ctx, c, http.MethodGet, "/delivery/announcements", nil, nil)
+}
+
+// Announce calls POST /delivery/announcements to notify all customers by email of additional source IPs. A dry run only
+// counts the customers.
+func (c *Client) Announce(ctx context.Context, a wire.PutAnnouncement) (wire.Announcement, error) {
+	return call[wire.Announcement](ctx, c, http.MethodPost, "/delivery/announcements", nil, a)
+}
+
+// Withdraw calls DELETE /delivery/announcements to withdraw a source IP announcement.
+func (c *Client) Withdraw(ctx context.Context, address, reason string) error {
+	q := url.Values{}
+	q.Set("address", address)
+	q.Set("reason", reason)
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/delivery/announcements", q, nil)
+	return err
+}
+
+// Travel calls GET /delivery/travel/{domain} to check the route and TLS policy for a remote domain by connecting to its
+// mail servers.
+func (c *Client) Travel(ctx context.Context, d mail.Domain) (wire.Travel, error) {
+	return call[wire.Travel](ctx, c, http.MethodGet, "/delivery/travel/"+esc(string(d)), nil, nil)
+}
+
+// DKIM calls GET /domains/{domain}/dkim to get a domain's DKIM keys and the DNS records to publish.
+func (c *Client) DKIM(ctx context.Context, domain string) (wire.DKIM, error) {
+	return call[wire.DKIM](ctx, c, http.MethodGet, "/domains/"+esc(domain)+"/dkim", nil, nil)
+}
+
+// AddDKIM calls POST /domains/{domain}/dkim to generate a DKIM key; it becomes active once its DNS record is published.
+func (c *Client) AddDKIM(ctx context.Context, domain string, a wire.AddDKIM) (wire.DKIM, error) {
+	return call[wire.DKIM](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim", nil, a)
+}
+
+// SignDKIM calls POST /domains/{domain}/dkim/{selector}/sign to activate a DKIM key whose DNS record is published.
+func (c *Client) SignDKIM(ctx context.Context, domain, selector string, force bool) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim/"+esc(selector)+"/sign", nil, wire.SignDKIM{Force: force})
+	return err
+}
+
+// RemoveDKIM calls DELETE /domains/{domain}/dkim/{selector} to remove a DKIM key; the selector all removes every key of
+// the domain.
+func (c *Client) RemoveDKIM(ctx context.Context, domain, selector string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/domains/"+esc(domain)+"/dkim/"+esc(selector), nil, nil)
+	return err
+}
+
+// SPF calls GET /domains/{domain}/spf to get a domain's SPF record, its DNS lookup count and the recommended record.
+func (c *Client) SPF(ctx context.Context, domain string) (wire.SPF, error) {
+	return call[wire.SPF](ctx, c, http.MethodGet, "/domains/"+esc(domain)+"/spf", nil, nil)
+}
+
+// DKIMDomains calls GET /dkim to list domains with DKIM keys, without DNS lookups.
+func (c *Client) DKIMDomains(ctx context.Context) iter.Seq2[wire.DKIM, error] {
+	return rows[wire.DKIM](ctx, c, http.MethodGet, "/dkim", nil, nil)
+}
+
+// Suspensions calls GET /delivery/suspensions to list delivery suspensions.
+func (c *Client) Suspensions(ctx context.Context) ([]wire.Suspension, error) {
+	return call[[]wire.Suspension](ctx, c, http.MethodGet, "/delivery/suspensions", nil, nil)
+}
+
+// Suspend calls POST /delivery/suspensions to suspend delivery; mail is still accepted and queued.
+func (c *Client) Suspend(ctx context.Context, s wire.Suspension) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/delivery/suspensions", nil, s)
+	return err
+}
+
+// Resume calls DELETE /delivery/suspensions to resume suspended delivery.
+func (c *Client) Resume(ctx context.Context, scope string) error {
+	q := url.Values{}
+	q.Set("scope", scope)
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/delivery/suspensions", q, nil)
+	return err
+}
+
+// RelayServers calls GET /accounts/{login}/relay-servers to list an account's servers that may relay outbound mail.
+func (c *Client) RelayServers(ctx context.Context, login mail.Login, p Page) iter.Seq2[wire.RelayServer, error] {
+	return rows[wire.RelayServer](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/relay-servers", p.query(), nil)
+}
+
+// PutRelayServer calls PUT /accounts/{login}/relay-servers/{server} to register a sending server by IP address.
+func (c *Client) PutRelayServer(ctx context.Context, login mail.Login, server, note string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/relay-servers/"+esc(server), nil, wire.PutRelayServer{Note: note})
+	return err
+}
+
+// RemoveRelayServer calls DELETE /accounts/{login}/relay-servers/{server} to revoke a server's permission to relay.
+func (c *Client) RemoveRelayServer(ctx context.Context, login mail.Login, server string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/accounts/"+esc(string(login))+"/relay-servers/"+esc(server), nil, nil)
+	return err
+}
+
+// RelayPool calls GET /relay/pool to list the outbound source IPs and their status.
+func (c *Client) RelayPool(ctx context.Context) (wire.RelayPool, error) {
+	return call[wire.RelayPool](ctx, c, http.MethodGet, "/relay/pool", nil, nil)
+}
+
+// SetRelayStatus calls PUT /accounts/{login}/relay-servers/{server}/status to set a sending server's reputation status.
+// The server "-" is the account itself, authenticated by its password.
+func (c *Client) SetRelayStatus(ctx context.Context, login mail.Login, server string, to wire.SetRelayStatus) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/relay-servers/"+esc(server)+"/status", nil, to)
+	return err
+}
+
+// RelayLimits calls GET /accounts/{login}/relay-limits to get an account's sending limits and current usage.
+func (c *Client) RelayLimits(ctx context.Context, login mail.Login) (wire.RelayLimits, error) {
+	return call[wire.RelayLimits](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/relay-limits", nil, nil)
+}
+
+// ExplainRelayTo calls GET /relay/explain to diagnose an account's outbound mail, with a verdict and advice for each
+// check. It is [Client.ExplainRelay] with text for the customer in the language of locale.
+func (c *Client) ExplainRelayTo(ctx context.Context, of, locale string) (wire.RelayExplain, error) {
+	q := url.Values{}
+	q.Set("of", of)
+	add(q, "locale", locale)
+	return call[wire.RelayExplain](ctx, c, http.MethodGet, "/relay/explain", q, nil)
+}
+
+// Rules calls GET /rules to list active operator rules, and ended rules that still have mail on hold. If queue is not
+// empty, only rules that keep mail in that queue are listed.
+func (c *Client) Rules(ctx context.Context, queue string) ([]wire.Rule, error) {
+	q := url.Values{}
+	add(q, "queue", queue)
+	return call[[]wire.Rule](ctx, c, http.MethodGet, "/rules", q, nil)
+}
+
+// Rule calls GET /rules/{rule} to get a rule and its statistics.
+func (c *Client) Rule(ctx context.Context, id uint64) (wire.Rule, error) {
+	return call[wire.Rule](ctx, c, http.MethodGet, "/rules/"+esc(fmt.Sprint(id)), nil, nil)
+}
+
+// AddRule calls POST /rules to add a rule; hold and suspend rules also apply to mail that is already queued.
+func (c *Client) AddRule(ctx context.Context, r wire.NewRule) (wire.Rule, error) {
+	return call[wire.Rule](ctx, c, http.MethodPost, "/rules", nil, r)
+}
+
+// TryRule calls POST /rules/trials to dry-run a rule against the last 24 hours of history and the current queues.
+func (c *Client) TryRule(ctx context.Context, r wire.NewRule) (wire.RuleTrial, error) {
+	return call[wire.RuleTrial](ctx, c, http.MethodPost, "/rules/trials", nil, r)
+}
+
+// ExtendRule calls PATCH /rules/{rule} to change a rule's expiration time. life is the new duration, counted from now.
+func (c *Client) ExtendRule(ctx context.Context, id uint64, life string) (wire.Rule, error) {
+	return call[wire.Rule](ctx, c, http.MethodPatch, "/rules/"+esc(fmt.Sprint(id)), nil, wire.RuleLife{For: life})
+}
+
+// RemoveRule calls DELETE /rules/{rule} to end a rule; suspended mail resumes delivery, and held mail stays on hold
+// until released. The result reports how much mail the rule was keeping.
+func (c *Client) RemoveRule(ctx context.Context, id uint64, reason string) (wire.Rule, error) {
+	q := url.Values{}
+	add(q, "reason", reason)
+	return call[wire.Rule](ctx, c, http.MethodDelete, "/rules/"+esc(fmt.Sprint(id)), q, nil)
+}

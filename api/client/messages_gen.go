@@ -1,0 +1,81 @@
+// Code generated from methods.txt by "go test ./api -run TestGeneratedClient -update". DO NOT EDIT.
+
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// QueuesIn calls GET /queues to list queues with their age distribution, like qshape. state is [wire.StateQuarantine],
+// or empty for the same result as [Client.Queues].
+func (c *Client) QueuesIn(ctx context.Context, state string, ages, empty bool, p Page) iter.Seq2[wire.QueueSummary, error] {
+	q := p.query()
+	add(q, "state", state)
+	q.Set("ages", fmt.Sprint(ages))
+	q.Set("empty", fmt.Sprint(empty))
+	return rows[wire.QueueSummary](ctx, c, http.MethodGet, "/queues", q, nil)
+}
+
+// Quarantined calls GET /quarantine/{id} to get a quarantined message with a preview, once for each account that has it
+// in quarantine.
+func (c *Client) Quarantined(ctx context.Context, id string) ([]wire.Quarantined, error) {
+	return call[[]wire.Quarantined](ctx, c, http.MethodGet, "/quarantine/"+esc(id), nil, nil)
+}
+
+// Message calls GET /messages/{id} to get the details of a message.
+func (c *Client) Message(ctx context.Context, id string) (wire.Message, error) {
+	return call[wire.Message](ctx, c, http.MethodGet, "/messages/"+esc(id), nil, nil)
+}
+
+// Way calls GET /history/{id} to get a history entry with all its events.
+func (c *Client) Way(ctx context.Context, id string) (wire.History, error) {
+	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
+}
+
+// CheckHeader calls POST /header/check to check from its headers whether a message passed through this system.
+func (c *Client) CheckHeader(ctx context.Context, f wire.HeaderFields) (wire.HeaderCheck, error) {
+	return call[wire.HeaderCheck](ctx, c, http.MethodPost, "/header/check", nil, f)
+}
+
+// Find calls GET /find to search for customers and recent messages by email address, domain, login, IP address or queue
+// ID.
+func (c *Client) Find(ctx context.Context, text string) (wire.Found, error) {
+	q := url.Values{}
+	q.Set("q", text)
+	return call[wire.Found](ctx, c, http.MethodGet, "/find", q, nil)
+}
+
+// Select calls POST /messages/selections to preview the messages that an action would affect: count, owners and
+// subjects.
+func (c *Client) Select(ctx context.Context, a wire.Action) (wire.Selection, error) {
+	return call[wire.Selection](ctx, c, http.MethodPost, "/messages/selections", nil, a)
+}
+
+// Mailbox calls GET /accounts/{login}/mail to get an account's folders and storage usage.
+func (c *Client) Mailbox(ctx context.Context, login mail.Login) (wire.Mailbox, error) {
+	return call[wire.Mailbox](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mail", nil, nil)
+}
+
+// AddFolder calls POST /accounts/{login}/mail/folders to create a folder.
+func (c *Client) AddFolder(ctx context.Context, login mail.Login, name string) (wire.MailFolder, error) {
+	return call[wire.MailFolder](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/folders", nil, wire.NewFolder{Name: name})
+}
+
+// ActOnLetters calls POST /accounts/{login}/mail/folders/{folder}/actions to flag, move or delete messages in a folder;
+// a failed request may be partially applied.
+func (c *Client) ActOnLetters(ctx context.Context, login mail.Login, folder int64, a wire.LetterAction) (wire.LettersDone, error) {
+	return call[wire.LettersDone](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/folders/"+esc(fmt.Sprint(folder))+"/actions", nil, a)
+}
+
+// SendLetter calls POST /accounts/{login}/mail/send to send a message as an authenticated submission from the account,
+// to all recipients or none.
+func (c *Client) SendLetter(ctx context.Context, login mail.Login, d wire.Draft) (wire.LetterSent, error) {
+	return call[wire.LetterSent](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/send", nil, d)
+}
