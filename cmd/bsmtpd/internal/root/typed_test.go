@@ -40,7 +40,7 @@ func TestCommandsInDocumentsAreUnderstood(t *testing.T) {
 			t.Errorf("%s: bsmtpd %s: unknown subcommand", page, line)
 		}
 	}
-	for name, page := range docs.Pages(t, "../..") {
+	for name, page := range docs.Pages(t, "../../../..") {
 		for _, m := range inline.FindAllStringSubmatch(page, -1) {
 			check(name, m[1], false)
 		}
