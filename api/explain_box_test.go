@@ -52,7 +52,7 @@ func TestAPushThatWaitsForPOP3IsToldOf(t *testing.T) {
 	w := well(t)
 	w.mail("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)
 	run(t, w.apply(func(m *spool.Moves) error {
-		_, err := folders.Borrow{Login: "jansen", Node: "n1"}.Apply(m)
+		_, err := folders.AcquireLease{Login: "jansen", Node: "n1"}.Apply(m)
 		return err
 	}))
 	if c := w.told(t, "next-attempt"); !strings.Contains(c.Found, "POP3") || !strings.Contains(c.Says, "POP3") {

@@ -40,11 +40,11 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 	run(t, w.apply(func(m *spool.Moves) error {
 		for _, ago := range []time.Duration{2 * time.Hour, 16 * time.Minute, 8 * time.Minute, time.Minute} {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), Step: id}
-			if err := past.Arrived(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}); err != nil {
+			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
+			if err := past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}); err != nil {
 				return err
 			}
-			if err := past.Left("jansen", id, history.Event{At: m.Now.Add(-ago), What: history.Delivered}); err != nil {
+			if err := past.RecordEvent("jansen", id, history.Event{At: m.Now.Add(-ago), Kind: history.Delivered}); err != nil {
 				return err
 			}
 		}

@@ -19,8 +19,8 @@ func TestMailThatWasTurnedAwayIsTold(t *testing.T) {
 		t.Helper()
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-time.Hour), Step: id}
-			return past.Arrived(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason, Reply: reply})
+			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-time.Hour), CommandID: id}
+			return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason, Reply: reply})
 		}))
 	}
 	refuse("its words (12.0)", "550 5.7.1 the message looks like spam")

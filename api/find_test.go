@@ -19,8 +19,8 @@ func TestAMessageThatComesAgainHidesNoOther(t *testing.T) {
 	sent := func(to mail.Address, v history.Verdict, ago time.Duration) {
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), Step: id}
-			return past.Arrived(id, &history.Attempt{Login: "jansen", Sent: true, From: "jan@jansen.example", To: []mail.Address{to}, Verdict: v, Reply: "450 4.1.2 no such domain"})
+			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
+			return past.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: "jan@jansen.example", To: []mail.Address{to}, Verdict: v, Reply: "450 4.1.2 no such domain"})
 		}))
 	}
 	sent("anna@shop.example", history.Accept, time.Hour)

@@ -55,25 +55,25 @@ func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 func TestADeadForwardIsNamed(t *testing.T) {
 	w := well(t)
 	run(t, w.admin.PutForward(w.ctx(), "info@jansen.example", wire.PutForward{To: []mail.Address{"jan@gone.example"}}))
-	ends := func(what history.What, ago time.Duration, words string) {
+	ends := func(what history.EventKind, ago time.Duration, words string) {
 		t.Helper()
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), Step: id}
-			if err := past.Arrived(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"jan@gone.example", "info@jansen.example"}}); err != nil {
+			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
+			if err := past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"jan@gone.example", "info@jansen.example"}}); err != nil {
 				return err
 			}
-			if err := past.Left("jansen", id, history.Event{What: history.Forwarded, To: []mail.Address{"info@jansen.example"}, Words: "to jan@gone.example"}); err != nil {
+			if err := past.RecordEvent("jansen", id, history.Event{Kind: history.Forwarded, To: []mail.Address{"info@jansen.example"}, Text: "to jan@gone.example"}); err != nil {
 				return err
 			}
-			return past.Left("jansen", id, history.Event{What: what, To: []mail.Address{"jan@gone.example"}, Words: words})
+			return past.RecordEvent("jansen", id, history.Event{Kind: what, To: []mail.Address{"jan@gone.example"}, Text: words})
 		}))
 	}
 	ends(history.Delivered, 3*time.Hour, "250 taken")
 	if c := check(t, w.explain(), "forwards"); c.Verdict != wire.OK {
 		t.Errorf("it works: %+v", c)
 	}
-	ends(history.Returned, 2*time.Hour, "550 5.1.1 no such user")
+	ends(history.Bounced, 2*time.Hour, "550 5.1.1 no such user")
 	e := w.explain()
 	if c := check(t, e, "forwards"); c.Verdict != wire.Bad || !strings.HasPrefix(e.Summary, "mail for info@jansen.example is forwarded to jan@gone.example, where 1 message bounced") || !strings.HasSuffix(c.Found, ": 550 5.1.1 no such user") {
 		t.Errorf("%s\n%+v", e.Summary, c)

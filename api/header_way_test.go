@@ -25,8 +25,8 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 		for i := range 3 { // ten seconds after each other, to others
 			id := m.NewID()
 			sent = append(sent, id.String())
-			past := history.Writer{Tx: m.Tx, Now: mail.At(at.Add(time.Duration(i)*10*time.Second + 2*time.Second)), Step: id}
-			if err := past.Arrived(id, &history.Attempt{Login: "jansen", Sent: true, From: "x@jansen.example", To: []mail.Address{mail.Address(fmt.Sprintf("to%d@else.example", i))},
+			past := history.Writer{Tx: m.Tx, Now: mail.At(at.Add(time.Duration(i)*10*time.Second + 2*time.Second)), CommandID: id}
+			if err := past.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: "x@jansen.example", To: []mail.Address{mail.Address(fmt.Sprintf("to%d@else.example", i))},
 				Client: netip.MustParseAddr("192.0.2.10")}); err != nil {
 				return err
 			}
@@ -94,8 +94,8 @@ func TestAComplaintOfACustomerLeadsToTheCustomerWhoseServerItWas(t *testing.T) {
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)
 	run(t, w.apply(func(m *spool.Moves) error {
 		id := m.NewID()
-		past := history.Writer{Tx: m.Tx, Now: mail.At(at), Step: id}
-		return past.Arrived(id, &history.Attempt{Login: "jansen", From: "win@lucky.example", To: []mail.Address{"info@jansen.example"}, Client: netip.MustParseAddr("192.0.2.12")})
+		past := history.Writer{Tx: m.Tx, Now: mail.At(at), CommandID: id}
+		return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "win@lucky.example", To: []mail.Address{"info@jansen.example"}, Client: netip.MustParseAddr("192.0.2.12")})
 	}))
 	received := []string{"from pc ([192.0.2.12]) by mx1.provider.example with ESMTP; " + at.Format(time.RFC1123Z)}
 	got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: received})
@@ -112,8 +112,8 @@ func TestTheMessageBeforeIsNotBlamed(t *testing.T) {
 		w.account(string(login))
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: mail.At(at.Add(time.Duration(i)*time.Second + 300*time.Millisecond)), Step: id}
-			return past.Arrived(id, &history.Attempt{Login: login, Sent: true, From: mail.Address("x@" + string(login) + ".example"), To: []mail.Address{"a@else.example", "b@else.example"},
+			past := history.Writer{Tx: m.Tx, Now: mail.At(at.Add(time.Duration(i)*time.Second + 300*time.Millisecond)), CommandID: id}
+			return past.RecordArrival(id, &history.Attempt{Login: login, Outbound: true, From: mail.Address("x@" + string(login) + ".example"), To: []mail.Address{"a@else.example", "b@else.example"},
 				Client: netip.MustParseAddr("192.0.2.66")})
 		}))
 	}

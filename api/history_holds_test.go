@@ -21,8 +21,8 @@ func TestAWayTellsWhoHeldTheMessage(t *testing.T) {
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
 			ids = append(ids, id)
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: id}
-			return past.Arrived(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}})
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
+			return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}})
 		}))
 	}
 	did := func(action, object, after, reason string) {

@@ -24,16 +24,16 @@ func remembers(t *testing.T, hours int) (w *town, begin time.Time) {
 	run(t, w.apply(func(m *spool.Moves) error {
 		for i := range hours {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: mail.At(begin.Add(time.Duration(i) * time.Hour)), Step: id}
+			past := history.Writer{Tx: m.Tx, Now: mail.At(begin.Add(time.Duration(i) * time.Hour)), CommandID: id}
 			login := mail.Login([]string{"jansen", "pietersen"}[i%2])
 			a := history.Attempt{Login: login, From: mail.Address(fmt.Sprintf("from%d@shop.example", i)), To: []mail.Address{mail.Address("Info@" + login + ".example")},
 				Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Score: 735}
 			if i%3 == 0 {
-				a.Verdict, a.Reason, a.Times, a.Bits, a.Over = history.Reject, "no such user", 12, 24, 30_000_000
-				if err := past.Note(id, history.Note{Attempts: []history.Attempt{a}}); err != nil {
+				a.Verdict, a.Reason, a.Count, a.PrefixBits, a.Duration = history.Reject, "no such user", 12, 24, 30_000_000
+				if err := past.RecordRefusals(id, history.RecordRefusals{Attempts: []history.Attempt{a}}); err != nil {
 					return err
 				}
-			} else if err := past.Arrived(id, &a); err != nil {
+			} else if err := past.RecordArrival(id, &a); err != nil {
 				return err
 			}
 		}
@@ -115,8 +115,8 @@ func TestWhatWasRefusedWhileADomainWasAwayIsFound(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	run(t, w.apply(func(m *spool.Moves) error {
-		past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-		return past.Note(m.NewID(), history.Note{Attempts: []history.Attempt{{From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reply: "554 5.7.1 relay access denied"}}})
+		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reply: "554 5.7.1 relay access denied"}}})
 	}))
 	if got := collect(t, w.admin.History(w.ctx(), wire.HistoryFilter{To: "info@jansen.example"}, client.Page{})); len(got) != 1 {
 		t.Errorf("found: %+v", got)

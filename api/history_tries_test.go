@@ -18,8 +18,8 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 	for ago, from := range []mail.Address{"a@b.example", "a@b.example", "else@b.example", "a@b.example"} {
 		w.clock = -time.Duration(5-ago) * time.Hour
 		run(t, w.apply(func(m *spool.Moves) error {
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-			return past.Note(past.Step, history.Note{Attempts: []history.Attempt{{Login: "jansen", From: from, To: []mail.Address{"x@jansen.example"},
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+			return past.RecordRefusals(past.CommandID, history.RecordRefusals{Attempts: []history.Attempt{{Login: "jansen", From: from, To: []mail.Address{"x@jansen.example"},
 				Verdict: history.Defer, Reply: "451 4.7.1 the scanner is down"}}})
 		}))
 	}
@@ -30,8 +30,8 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 		for msg := range (spool.Reader{R: m.Tx}).Messages("account/jansen", 0, &err) {
 			id = msg.ID
 		}
-		past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-time.Hour), Step: id}
-		return past.Arrived(id, &history.Attempt{Login: "jansen", From: "a@b.example", To: []mail.Address{"x@jansen.example"}})
+		past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-time.Hour), CommandID: id}
+		return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "a@b.example", To: []mail.Address{"x@jansen.example"}})
 	}))
 	failedTimes(3)(w)
 	said := func() string {
@@ -47,8 +47,8 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 		t.Errorf("while it waits: %s", got)
 	}
 	run(t, w.apply(func(m *spool.Moves) error {
-		past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-		return past.Left("jansen", id, history.Event{What: history.Delivered, Before: m.Now.Add(-time.Minute), Why: "no route to host"})
+		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+		return past.RecordEvent("jansen", id, history.Event{Kind: history.Delivered, LastFailureAt: m.Now.Add(-time.Minute), LastFailure: "no route to host"})
 	}))
 	if got := said(); got != "put-off 3: 451 4.7.1 the scanner is down; tried 0: no route to host" {
 		t.Errorf("when it has left: %s", got)

@@ -75,11 +75,11 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 		run(t, w.apply(func(m *spool.Moves) error {
 			id = m.NewID()
 			a := history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{to}, Client: netip.MustParseAddr("192.0.2.1")}
-			if _, err := events.Tell(m.Tx, m.Now, events.All{}, "jansen", events.OfAttempt(history.Place{ID: id}, &a, 0)); err != nil {
+			if _, err := events.Tell(m.Tx, m.Now, events.All{}, "jansen", events.OfAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {
 				return err
 			}
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: id}
-			return past.Arrived(id, &a)
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
+			return past.RecordArrival(id, &a)
 		}))
 		return id
 	}

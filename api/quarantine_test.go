@@ -253,11 +253,11 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 // onward has mail for all addresses but x forwarded to another customer.
 type onward struct{ sending.NoForwarding }
 
-func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error) {
+func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	if r.Address == "x@jansen.example" {
-		return nil, nil, history.Passed{}, nil
+		return nil, nil, history.Forward{}, nil
 	}
-	return []spool.Target{{Queue: "account/piet", To: []mail.Recipient{{Address: "piet@piet.example"}}}}, []spool.Copy{{}}, history.Passed{Login: "jansen", From: r.Address}, nil
+	return []spool.Target{{Queue: "account/piet", To: []mail.Recipient{{Address: "piet@piet.example"}}}}, []spool.Copy{{}}, history.Forward{Login: "jansen", From: r.Address}, nil
 }
 
 // Of two addresses one has his mail forwarded. What is released goes both ways, and counts once;

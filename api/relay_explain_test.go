@@ -75,8 +75,8 @@ func TestAServerThatSendsToTheMXIsToldOf(t *testing.T) {
 	w.account("jansen", "192.0.2.10", "192.0.2.11")
 	refused := func(client string) string {
 		run(t, w.apply(func(m *spool.Moves) error {
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-			return past.Note(m.NewID(), history.Note{Attempts: []history.Attempt{{From: "info@jansen.example", To: []mail.Address{"anna@world.example"}, Client: netip.MustParseAddr(client),
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+			return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "info@jansen.example", To: []mail.Address{"anna@world.example"}, Client: netip.MustParseAddr(client),
 				Verdict: history.Reject, Reply: "554 5.7.1 <anna@world.example>: relay access denied"}}})
 		}))
 		e, err := w.admin.ExplainRelay(w.ctx(), "jansen")

@@ -45,8 +45,8 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 	}
 	run(t, w.apply(func(m *spool.Moves) error {
 		id := m.NewID()
-		past := history.Writer{Tx: m.Tx, Now: m.Now.Add(time.Second), Step: id}
-		return past.Arrived(id, &history.Attempt{Login: "jansen", Sent: true, From: refused.From, To: []mail.Address{refused.To}})
+		past := history.Writer{Tx: m.Tx, Now: m.Now.Add(time.Second), CommandID: id}
+		return past.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: refused.From, To: []mail.Address{refused.To}})
 	}))
 	if c := told(); c.Verdict != wire.OK || c.Said != "" {
 		t.Errorf("the message was taken, and he reads: %+v", c)

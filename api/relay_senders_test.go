@@ -26,13 +26,13 @@ func (w *town) sendsOut(c relay.Client, from string, n, returned int, ago time.D
 				return err
 			}
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: now, Step: id}
-			a := history.Attempt{Login: c.Login, From: "news@x.example", To: []mail.Address{"a@else.example", "b@else.example"}, Client: netip.MustParseAddr(from), Size: 100, Sent: true}
-			if err := past.Arrived(id, &a); err != nil {
+			past := history.Writer{Tx: m.Tx, Now: now, CommandID: id}
+			a := history.Attempt{Login: c.Login, From: "news@x.example", To: []mail.Address{"a@else.example", "b@else.example"}, Client: netip.MustParseAddr(from), Size: 100, Outbound: true}
+			if err := past.RecordArrival(id, &a); err != nil {
 				return err
 			}
 			if i < returned {
-				if err := past.Left(c.Login, id, history.Event{What: history.Returned, To: a.To[:1], Words: "550 spam"}); err != nil {
+				if err := past.RecordEvent(c.Login, id, history.Event{Kind: history.Bounced, To: a.To[:1], Text: "550 spam"}); err != nil {
 					return err
 				}
 			}
@@ -61,9 +61,9 @@ func TestWhoSendsTooMuchNow(t *testing.T) {
 	w.sendsOut(pietersen, "192.0.2.11", 8, 0, 4*time.Minute)
 	w.sendsOut(relay.Client{Login: "smit", Server: "scanner"}, "198.51.100.1", 1, 0, 3*time.Minute)
 	run(t, w.apply(func(m *spool.Moves) error { // what was over the limit is told of a network
-		past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-		return past.Note(m.NewID(), history.Note{Attempts: []history.Attempt{
-			{Login: "jansen", Sent: true, Client: netip.MustParseAddr("192.0.2.0"), Bits: 24, Times: 500, Verdict: history.Defer, Reason: "too many"}}})
+		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{
+			{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.0"), PrefixBits: 24, Count: 500, Verdict: history.Defer, Reason: "too many"}}})
 	}))
 	all, err := w.admin.RelaySenders(w.ctx(), time.Time{}, 0)
 	if err != nil {
@@ -90,8 +90,8 @@ func TestWhoWritesToOtherCustomersIsCounted(t *testing.T) {
 	for i, client := range []string{"192.0.2.10", "192.0.2.10", "198.51.100.9"} { // the last one is of the world
 		run(t, w.apply(func(m *spool.Moves) error {
 			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: id}
-			return past.Arrived(id, &history.Attempt{Login: "smit", From: "x@jansen.example", To: []mail.Address{mail.Address(fmt.Sprintf("to%d@smit.example", i))}, Client: netip.MustParseAddr(client)})
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
+			return past.RecordArrival(id, &history.Attempt{Login: "smit", From: "x@jansen.example", To: []mail.Address{mail.Address(fmt.Sprintf("to%d@smit.example", i))}, Client: netip.MustParseAddr(client)})
 		}))
 	}
 	all, err := w.admin.RelaySenders(w.ctx(), time.Time{}, 0)
@@ -114,8 +114,8 @@ func TestRefusalsDoNotAccuse(t *testing.T) {
 	}
 	refused := func(login string, times int64) {
 		run(t, w.apply(func(m *spool.Moves) error {
-			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-			return past.Note(m.NewID(), history.Note{Attempts: []history.Attempt{{Login: mail.Login(login), Sent: true, Client: netip.MustParseAddr(at[login]), Times: times, Verdict: history.Reject}}})
+			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+			return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{Login: mail.Login(login), Outbound: true, Client: netip.MustParseAddr(at[login]), Count: times, Verdict: history.Reject}}})
 		}))
 	}
 	refused("mulder", 927)
@@ -145,8 +145,8 @@ func TestAServerThatWasStoppedIsNotSafe(t *testing.T) {
 	run(t, w.admin.PutRelayServer(w.ctx(), "jansen", "192.0.2.10", ""))
 	run(t, w.admin.SetRelayStatus(w.ctx(), "jansen", "192.0.2.10", wire.SetRelayStatus{Status: "unsafe"}))
 	run(t, w.apply(func(m *spool.Moves) error {
-		past := history.Writer{Tx: m.Tx, Now: m.Now, Step: m.NewID()}
-		return past.Note(m.NewID(), history.Note{Attempts: []history.Attempt{{Login: "jansen", Sent: true, Client: netip.MustParseAddr("192.0.2.10"), Verdict: history.Reject}}})
+		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
+		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.10"), Verdict: history.Reject}}})
 	}))
 	all, err := w.admin.RelaySenders(w.ctx(), time.Time{}, 0)
 	if err != nil || len(all.Senders) != 1 || all.Senders[0].Status != "unsafe" || all.Senders[0].Refused != 1 {

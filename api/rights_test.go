@@ -241,10 +241,10 @@ func (w *town) letter(text string, queues ...string) string {
 		if out, err = m.Arrive(arriving(c), []byte(text)); err != nil {
 			return err
 		}
-		past := history.Writer{Tx: m.Tx, Now: m.Now, Step: out.ID}
+		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: out.ID}
 		for _, t := range c.Targets {
 			a := history.Attempt{Login: t.Queue.Login(), From: c.Envelope.From, To: []mail.Address{t.To[0].Address}, Size: c.Size}
-			if err := errors.Join(past.Arrived(out.ID, &a), past.Left(a.Login, out.ID, history.Event{What: history.Delivered, To: a.To, By: string(t.To[0].Address.Domain())})); err != nil {
+			if err := errors.Join(past.RecordArrival(out.ID, &a), past.RecordEvent(a.Login, out.ID, history.Event{Kind: history.Delivered, To: a.To, By: string(t.To[0].Address.Domain())})); err != nil {
 				return err
 			}
 		}

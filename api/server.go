@@ -259,15 +259,15 @@ func New(cfg Config, deps Deps) *Server {
 	s := &Server{stopping: make(chan struct{}),
 		deps: deps, log: deps.Log, started: time.Now(),
 		metrics: metrics{
-			requests: deps.Metrics.Counters("api_requests_total", "HTTP API requests, by listener (door) and status class.", "door", "status"),
-			refused: deps.Metrics.Counters("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
+			requests: deps.Metrics.CounterVec("api_requests_total", "HTTP API requests, by listener (door) and status class.", "door", "status"),
+			refused: deps.Metrics.CounterVec("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
 				"was evicted for a new one), no-token, wrong-token, scope or account (the token is restricted to an account).", "reason"),
 			panics: deps.Metrics.Counter("api_panics_total", "API requests that caused a panic. Each indicates a bug."),
-			logins: deps.Metrics.Counters("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (invalid "+
+			logins: deps.Metrics.CounterVec("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (invalid "+
 				"login or address) or failed.", "source", "outcome"),
-			doubles: deps.Metrics.Counters("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
+			doubles: deps.Metrics.CounterVec("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
 
-			rateLimited: deps.Metrics.Counters("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
+			rateLimited: deps.Metrics.CounterVec("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},
 	}
 	s.connectResources()

@@ -67,8 +67,8 @@ type town struct {
 
 	out *outside
 
-	passed []history.Passed // released mail that went on
-	behind bool             // a node knows no such mail
+	passed []history.Forward // released mail that went on
+	behind bool              // a node knows no such mail
 }
 
 var _ Node = (*town)(nil)
@@ -408,7 +408,7 @@ func (w *town) LetOut(_ context.Context, c spool.LetOut) (out spool.Acted, err e
 func (w *town) SendsOn() bool { return !w.behind }
 
 func (w *town) SendOn(_ context.Context, c spool.SendOn, h history.Arrival) (out spool.Enqueued, err error) {
-	w.passed = append(w.passed, h.Passed...)
+	w.passed = append(w.passed, h.Forwards...)
 	return out, w.apply(func(m *spool.Moves) error {
 		a, err := c.Kept(m)
 		if err == nil {

@@ -57,7 +57,7 @@ func applied[T any](w *town, f func(*spool.Moves) (T, error)) (out T, err error)
 	return out, err
 }
 
-func (k *clerk) SortMail(_ context.Context, c folders.Sort) (bool, error) {
+func (k *clerk) SortMail(_ context.Context, c folders.Index) (bool, error) {
 	a, err := k.w.Directory().Account(c.Login)
 	if err != nil {
 		return false, err
@@ -68,9 +68,9 @@ func (k *clerk) SortMail(_ context.Context, c folders.Sort) (bool, error) {
 // ProposeCommand implements command.Proposer.
 func (k *clerk) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
-	case folders.Arrange:
+	case folders.Manage:
 		return nil, k.ArrangeFolders(ctx, cmd)
-	case folders.Flag:
+	case folders.StoreFlags:
 		return nil, k.FlagMail(ctx, cmd)
 	case folders.Transfer:
 		return k.TransferMail(ctx, cmd)
@@ -78,14 +78,14 @@ func (k *clerk) ProposeCommand(ctx context.Context, req command.Request) (any, e
 	return k.Keeper.ProposeCommand(ctx, req)
 }
 
-func (k *clerk) ArrangeFolders(_ context.Context, c folders.Arrange) error { return k.w.apply(c.Apply) }
-func (k *clerk) FlagMail(_ context.Context, c folders.Flag) error          { return k.w.apply(c.Apply) }
+func (k *clerk) ArrangeFolders(_ context.Context, c folders.Manage) error { return k.w.apply(c.Apply) }
+func (k *clerk) FlagMail(_ context.Context, c folders.StoreFlags) error   { return k.w.apply(c.Apply) }
 
-func (k *clerk) DeleteMail(_ context.Context, c folders.Delete) (folders.Done, error) {
+func (k *clerk) DeleteMail(_ context.Context, c folders.Delete) (folders.EditResult, error) {
 	return applied(k.w, c.Apply)
 }
 
-func (k *clerk) TransferMail(_ context.Context, c folders.Transfer) (folders.Done, error) {
+func (k *clerk) TransferMail(_ context.Context, c folders.Transfer) (folders.EditResult, error) {
 	return applied(k.w, c.Apply)
 }
 

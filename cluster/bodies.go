@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Bodies stand in the log, and rows say where (spool/body/place.go). So more of the log is
+// Bodies stand in the log, and rows say where (spool/body/chunk.go). So more of the log is
 // kept than a restart needs, Options.LogBytes of it: mail that leaves before so much
 // came after it is never written a second time. When a segment of the log goes and most
 // of the mail in it still waits, its file is kept (cluster/bodystore). Otherwise what is still
@@ -163,7 +163,7 @@ func (n *bodies) bringHome(behind, through uint64, giveUp bool) error {
 func (n *bodies) bringParts(behind, through uint64, giveUp bool, bytes int) error {
 	lost := int64(0)
 	for done := uint64(0); ; {
-		s, err := n.Spool().Bodies().Strays(behind, through, done, bytes)
+		s, err := n.Spool().Bodies().LogChunks(behind, through, done, bytes)
 		if err != nil {
 			return err
 		}
@@ -171,23 +171,23 @@ func (n *bodies) bringParts(behind, through uint64, giveUp bool, bytes int) erro
 			return err
 		}
 		for _, c := range s.Chunks {
-			if !c.Gone && c.Bytes == nil {
-				lost += int64(c.Place.Len)
+			if !c.Stale && c.Bytes == nil {
+				lost += int64(c.Pos.Len)
 			}
 		}
-		if err := n.writeOwn(func(tx kv.Tx) error { return body.BringHome(tx, s) }); err != nil {
+		if err := n.writeOwn(func(tx kv.Tx) error { return body.CopyOut(tx, s) }); err != nil {
 			return err
 		}
 		if !s.More {
 			return n.allHome(behind, through, lost)
 		}
-		done = s.Done
+		done = s.LastIndex
 	}
 }
 
 // allHome looks again before those entries are thrown away: what was missed would be lost.
 func (n *bodies) allHome(behind, through uint64, lost int64) error {
-	left, err := n.Spool().Bodies().Waiting(behind, through)
+	left, err := n.Spool().Bodies().BytesInLog(behind, through)
 	if err == nil && left > lost {
 		err = &unreadError{fmt.Errorf("%d bytes of mail in entries %d to %d were not copied to the state store; please report this", left-lost, behind+1, through)}
 	}
@@ -197,14 +197,14 @@ func (n *bodies) allHome(behind, through uint64, lost int64) error {
 // fetch reads chunks from the log. What is not what was written never will be, and
 // is given up (damage is told by chunks). What the disk did not give is not, unless
 // giveUp says so: once its file is gone nobody can ask again.
-func (n *bodies) fetch(chunks []body.Stray, giveUp bool) error {
+func (n *bodies) fetch(chunks []body.LogChunk, giveUp bool) error {
 	for i := range chunks {
 		c := &chunks[i]
-		if c.Gone {
+		if c.Stale {
 			continue
 		}
 		var err error
-		c.Bytes, err = n.chunks.Chunk(c.Place)
+		c.Bytes, err = n.chunks.Chunk(c.Pos)
 		errno := syscall.Errno(0)
 		lost := kv.IsDamage(err) && !errors.As(err, &errno) && !errors.Is(err, raftlog.ErrHeader)
 		switch {

@@ -197,7 +197,7 @@ func TestMailWhoseFileWasClosedIsAskedForAgain(t *testing.T) {
 	w := newWorld(t)
 	n := w.node
 	n.chunks = bodystore.New(failingLog{fmt.Errorf("read: %w", os.ErrClosed)}, nil, nil)
-	stray := []body.Stray{{Body: 1, Place: body.Place{Index: 1, Len: 1}}}
+	stray := []body.LogChunk{{Body: 1, Pos: body.LogPos{Index: 1, Len: 1}}}
 	var unread *unreadError
 	if err := n.fetch(stray, false); !errors.As(err, &unread) {
 		t.Errorf("it is answered with %v", err)

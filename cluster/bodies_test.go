@@ -173,7 +173,7 @@ func TestNothingIsLeftBehindWhereMailComesHomeInManyParts(t *testing.T) {
 		if err := w.node.bringParts(part[0], part[1], false, 1); err != nil {
 			t.Fatal(err)
 		}
-		if waits, err := w.node.Spool().Bodies().Waiting(part[0], part[1]); waits != 0 || err != nil {
+		if waits, err := w.node.Spool().Bodies().BytesInLog(part[0], part[1]); waits != 0 || err != nil {
 			t.Errorf("%d bytes are still in entries %d to %d, %v", waits, part[0]+1, part[1], err)
 		}
 	}

@@ -44,7 +44,7 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 	}
 	key, _ := n.logs.Key(s)
 	f := bodystore.FileOf(s, info.Size(), key)
-	if waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max); err != nil || waits < f.Worth(tight) && !must {
+	if waits, err := n.Spool().Bodies().BytesInLog(f.Min-1, f.Max); err != nil || waits < f.Worth(tight) && !must {
 		return false, err
 	}
 	if err := n.shelf.Link(dir, f); err != nil { // no room for a name, or no links on this file system
@@ -85,7 +85,7 @@ func (n *bodies) tidy(tight bool) {
 	}
 	var later []bodystore.File // to bring mail home takes room, and the others give some
 	for _, f := range n.shelf.Some(look) {
-		waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max)
+		waits, err := n.Spool().Bodies().BytesInLog(f.Min-1, f.Max)
 		switch {
 		case err != nil:
 		case waits >= f.Worth(tight) && (tight || !n.HasMirrors()):
@@ -161,7 +161,7 @@ func (n *bodies) reclaimLoop() {
 		case <-n.waste:
 		}
 		// The texts themselves stand beside the tables and are not copied.
-		from, to := body.ChunkRows()
+		from, to := body.ChunkKeyRange()
 		if err := n.db.Compact(n.ctx, from, to); err != nil && n.ctx.Err() == nil {
 			n.log.Warn("cannot reclaim the disk space of deleted mail; retrying later", "error", err)
 		}

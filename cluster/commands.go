@@ -43,9 +43,9 @@ func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount)
 }
 
 // Note writes refused attempts into the history. While there are older members nobody does.
-func (n *proposer) Note(ctx context.Context, c history.Note) error {
+func (n *proposer) Note(ctx context.Context, c history.RecordRefusals) error {
 	if !n.all(c) {
-		c = c.Received()
+		c = c.InboundOnly()
 	}
 	if len(c.Attempts) == 0 || !n.all(c) {
 		return nil

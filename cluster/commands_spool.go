@@ -107,7 +107,7 @@ func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spo
 // Warn tells a customer that his quota fills up. While there are older members nobody is told.
 func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool.Enqueued, error) {
 	if !n.all(c) {
-		return spool.Enqueued{}, quota.NotNews(c.Login, c.Mark)
+		return spool.Enqueued{}, quota.NoWarningDueError(c.Login, c.Mark)
 	}
 	return propose[spool.Enqueued](ctx, n, c, body)
 }
@@ -211,7 +211,7 @@ func (n *proposer) Age(ctx context.Context, c spool.Age) (spool.Aged, error) {
 // The commands of customers who collect their mail. While a member is older they are refused.
 
 // SortMail takes the next step by which an account's folders come to show its mail.
-func (n *Node) SortMail(ctx context.Context, c folders.Sort) (done bool, err error) {
+func (n *Node) SortMail(ctx context.Context, c folders.Index) (done bool, err error) {
 	c.Cluster = n.Identity().Cluster
 	return propose[bool](ctx, &n.proposer, c, nil)
 }
@@ -219,8 +219,8 @@ func (n *Node) SortMail(ctx context.Context, c folders.Sort) (done bool, err err
 // LeapUIDs moves the numbers of all folders ahead if the rows are from a backup or a rescue. It is for
 // the start, before mail is taken. While a member is older no folder gets mail, and SortMail sees to it.
 func (n *Node) LeapUIDs(ctx context.Context) error {
-	c := folders.Restored{Cluster: n.Identity().Cluster}
-	foreign, err := n.Folders().Foreign(c.Cluster)
+	c := folders.SetCluster{Cluster: n.Identity().Cluster}
+	foreign, err := n.Folders().IsFromOtherCluster(c.Cluster)
 	if err == nil && foreign && n.all(c) {
 		_, err = propose[machine.None](ctx, &n.proposer, c, nil)
 	}
@@ -228,11 +228,11 @@ func (n *Node) LeapUIDs(ctx context.Context) error {
 }
 
 // DeleteMail throws messages of a folder away.
-func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.Done, error) {
+func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.EditResult, error) {
 	if !n.all(c) { // an older member cannot keep deleted mail
 		c.KeepLimit = 0
 	}
-	return propose[folders.Done](ctx, n, c, nil)
+	return propose[folders.EditResult](ctx, n, c, nil)
 }
 
 // AppendMail puts a message into a folder, whose text is read from body, exactly c.Size bytes.
@@ -252,7 +252,7 @@ func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Rea
 }
 
 // ReturnMail takes away what the client keeps, and the rest out of its hands.
-func (n *proposer) ReturnMail(ctx context.Context, c folders.Return) (taken int, err error) {
+func (n *proposer) ReturnMail(ctx context.Context, c folders.ReleaseLease) (taken int, err error) {
 	if !n.all(c) { // an older member cannot keep deleted mail
 		c.KeepLimit = 0
 	}

@@ -138,7 +138,7 @@ func (n *comparing) tell(d digest) {
 // digestRows is Hash without texts, and takes its time.
 func digestRows(ctx context.Context, rows kv.Reader) (sum [sha256.Size]byte, err error) {
 	h := sha256.New()
-	from, to := body.ChunkRows()
+	from, to := body.ChunkKeyRange()
 	began, count := time.Now(), 0
 	history := machine.HistoryKeys() // a replica may have dropped a damaged part of it
 	for _, part := range [][2][]byte{{{0}, history.From}, {history.To, from}, {to, {0xff}}} {

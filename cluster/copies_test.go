@@ -142,7 +142,7 @@ func TestRowsThatWereCopiedAreTheSameRows(t *testing.T) {
 			if err != nil || oerr != nil || m.Applied() != s.Head.Applied || m.Settings() != w.node.Settings() || o.Applied != s.Head.Applied {
 				t.Errorf("%+v, %+v, %v, %v", m, o, err, oerr)
 			}
-			if strays, err := there.Bodies().Strays(0, m.Applied(), 0, 1<<20); err != nil || len(strays.Chunks) != 0 {
+			if strays, err := there.Bodies().LogChunks(0, m.Applied(), 0, 1<<20); err != nil || len(strays.Chunks) != 0 {
 				t.Errorf("%d chunks are still to be brought home, %v", len(strays.Chunks), err)
 			}
 		})
@@ -264,7 +264,7 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 
 type failingLogs struct{}
 
-func (failingLogs) Chunk(p body.Place) ([]byte, error) {
+func (failingLogs) Chunk(p body.LogPos) ([]byte, error) {
 	return nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
 }
 

@@ -30,7 +30,7 @@ const (
 
 // dropper is a node's state for dropping damaged records.
 type dropper struct {
-	reports chan *kv.Damage
+	reports chan *kv.DamageError
 
 	badEntry    atomic.Uint64 // the highest log entry that was found damaged
 	noSuccessor atomic.Bool   // this node is damaged and could not give up leadership
@@ -41,7 +41,7 @@ type dropper struct {
 }
 
 // stateDamaged receives the read errors of the state store. It does not block.
-func (n *Node) stateDamaged(d *kv.Damage) {
+func (n *Node) stateDamaged(d *kv.DamageError) {
 	select {
 	case n.dropper.reports <- d:
 	default:
@@ -69,7 +69,7 @@ func (n *Node) damageLoop() {
 // dropDamage drops the expendable records that caused a read error. It reports whether that was all
 // the damage, so that the read is worth repeating. The caller must not hold the n.turn lock.
 func (n *Node) dropDamage(readErr error) bool {
-	d, ok := errors.AsType[*kv.Damage](readErr)
+	d, ok := errors.AsType[*kv.DamageError](readErr)
 	if !ok || d.Part != "" {
 		return false
 	}
@@ -114,7 +114,7 @@ func (n *Node) dropDamage(readErr error) bool {
 func (n *Node) hasPeers() bool { return n.link != nil && len(n.book.Load().members) != 1 }
 
 // dropRecords drops a range of records. It records that first, so that a crash cannot hide it.
-func (n *Node) dropRecords(e machine.Expendable, cause *kv.Damage) error {
+func (n *Node) dropRecords(e machine.Expendable, cause *kv.DamageError) error {
 	dropped := n.droppedSoFar()
 	dropped.Add(e, mail.At(n.opts.Wall()))
 	if err := dropped.Write(n.host, n.opts.Dir); err != nil {
@@ -223,7 +223,7 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 // verifyEntries returns an error unless the log entries from first to last are intact, and reports damage.
 func (n *Node) verifyEntries(first, last uint64) error {
 	bad, err := n.logs.Verify(first, last)
-	d, ok := errors.AsType[*kv.Damage](err)
+	d, ok := errors.AsType[*kv.DamageError](err)
 	if !ok || !kv.IsDamage(d.Retry()) { // Raft repeats the request after a transient error
 		return err
 	}

@@ -88,7 +88,7 @@ func randomText(seed uint64, size int) string {
 // noteAttempts adds history records of about a size.
 func noteAttempts(t testing.TB, n *Node, size int) {
 	t.Helper()
-	var note history.Note
+	var note history.RecordRefusals
 	for i := range uint64(100) {
 		note.Attempts = append(note.Attempts, history.Attempt{Login: "jansen", Verdict: history.Reject, Helo: randomText(i, size/3), Reason: randomText(i+100, size/3), Reply: randomText(i+200, size/3)})
 	}
@@ -98,7 +98,7 @@ func noteAttempts(t testing.TB, n *Node, size int) {
 }
 
 func expireHistory(t testing.TB, n *Node) error {
-	_, err := command.Propose(t.Context(), n, history.Expire{Life: time.Nanosecond, Limit: history.MaxExpired})
+	_, err := command.Propose(t.Context(), n, history.Expire{Retention: time.Nanosecond, Limit: history.MaxExpireBatch})
 	return err
 }
 

@@ -240,7 +240,7 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	envelope.To = nil
 	c := machine.Requeue{Hold: hold, Message: machine.Arrive{
 		Message: spool.Arrive{Copies: []spool.Copy{{Fields: m.Fields, Skip: m.Skip, Until: m.Expires, Room: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
-		History: history.Arrival{Parts: []history.Part{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
+		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
 	}}
 	plain := hold == nil && !n.all(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
 	if err := n.allowed(machine.Screened[machine.Requeue]{}); err != nil && !plain {
@@ -344,14 +344,14 @@ func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error
 }
 
 // advanceUIDs moves the IMAP UIDs of all folders past those that the old history may have assigned.
-// Otherwise a client would mistake a new message for one that it has seen. folders.Restored does that
+// Otherwise a client would mistake a new message for one that it has seen. folders.SetCluster does that
 // whenever the cluster ID changes.
 func (n *recovery) advanceUIDs(old *Node) error {
-	if done, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || done != nil || !n.all(folders.Restored{}) {
+	if done, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || done != nil || !n.all(folders.SetCluster{}) {
 		return err
 	}
 	for _, id := range []string{n.identity.Cluster, n.identity.Cluster + " diverged", n.identity.Cluster} {
-		if _, err := propose[machine.None](n.ctx, n.proposer, folders.Restored{Cluster: id}, nil); err != nil {
+		if _, err := propose[machine.None](n.ctx, n.proposer, folders.SetCluster{Cluster: id}, nil); err != nil {
 			return err
 		}
 	}

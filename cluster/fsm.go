@@ -104,7 +104,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 		if err := f.node.requireProtocol(f.machine.Protocol()); err != nil {
 			return nil, nil, err
 		}
-		if len(l.Data) > body.MinPlaced { // else no body can stand in it
+		if len(l.Data) > body.MinLogChunkBytes { // else no body can stand in it
 			f.node.chunks.Keep(l.Index, l.Data)
 		}
 		effects = append(effects, done[i].Effects...)

@@ -114,7 +114,7 @@ type damage struct {
 
 	mu     sync.Mutex // guards the rest
 	count  int64
-	last   *kv.Damage
+	last   *kv.DamageError
 	logged time.Time
 }
 
@@ -128,7 +128,7 @@ func salvageAdvice(dir string) string {
 }
 
 // damaged records a bad block, a missing file, or a body that cannot be read from the log.
-func (n *ground) damaged(d *kv.Damage) {
+func (n *ground) damaged(d *kv.DamageError) {
 	n.metrics.badReads.Inc()
 	now := time.Now()
 	n.damage.mu.Lock()

@@ -64,7 +64,7 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, mark
 		command = func() any { return c }
 		kind, unsupported = mail.Unavailable, "system maintenance in progress; try again later"
 	case c.From != nil:
-		c.Carry.History.By = "" // this command does not record the submitting account in the history
+		c.Carry.History.Submitter = "" // this command does not record the submitting account in the history
 		command = func() any { return machine.Collect{Carry: c.Carry, From: *c.From} }
 		kind, unsupported = mail.Unavailable, "not all nodes support local submission yet"
 	case c.Carry.Sent != nil:

@@ -42,10 +42,10 @@ func newMetrics(r *metric.Registry) metrics {
 	return metrics{
 		clock:          clock.NewMetrics(r),
 		damaged:        r.Counter("spool_damaged_rows_total", "Records that could not be decoded and were set aside or skipped. They need an operator's attention."),
-		entryCommands:  r.Sizes("log_entry_commands", "Commands per Raft log entry."),
+		entryCommands:  r.SizeHistogram("log_entry_commands", "Commands per Raft log entry."),
 		forwarded:      r.Counter("log_forwarded_commands_total", "Commands forwarded to the leader."),
-		syncEntries:    r.Sizes("log_sync_entries", "Raft log entries per fsync."),
-		syncSeconds:    r.Seconds("log_sync_seconds", "Time to write and fsync Raft log entries."),
+		syncEntries:    r.SizeHistogram("log_sync_entries", "Raft log entries per fsync."),
+		syncSeconds:    r.DurationHistogram("log_sync_seconds", "Time to write and fsync Raft log entries."),
 		applied:        r.Gauge("log_applied_index", "Index of the last Raft log entry applied to the state store."),
 		snapshots:      r.Counter("log_snapshots_total", "Snapshots taken. Each flushes the state store and truncates the Raft log."),
 		badReads:       r.Counter("state_damage_total", "State store reads that failed on a damaged block or a missing file."),

@@ -263,7 +263,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.patience = fulldisk.New(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})
 	n.identityTurn = make(chan struct{}, 1)
-	n.dropper.reports, n.dropper.files = make(chan *kv.Damage, maxDamageReports), map[string]bool{}
+	n.dropper.reports, n.dropper.files = make(chan *kv.DamageError, maxDamageReports), map[string]bool{}
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
 	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan error)
@@ -366,7 +366,7 @@ func (n *Node) openRows() (err error) {
 		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
 	}
 	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, n.stateLogger(), kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
-		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, MustExist: n.identity.Ready, Damaged: n.stateDamaged})
+		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, MustExist: n.identity.Ready, OnDamage: n.stateDamaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}

@@ -148,7 +148,7 @@ func TestAcknowledgedMailSurvivesPowerCuts(t *testing.T) {
 	for _, s := range ledger {
 		bytesHeld += int64(len(s.body))
 	}
-	u, err := w.node.Quota().Of("jansen")
+	u, err := w.node.Quota().Usage("jansen")
 	if err != nil || u.Bytes != bytesHeld || u.Messages != int64(len(ledger)) {
 		t.Errorf("usage %+v, %v; want %d bytes in %d messages", u, err, bytesHeld, len(ledger))
 	}
@@ -219,7 +219,7 @@ func TestQuotaIsExactHoweverManySend(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if u, _ := w.node.Quota().Of("jansen"); kept != 10 || u.Bytes != 9990 {
+	if u, _ := w.node.Quota().Usage("jansen"); kept != 10 || u.Bytes != 9990 {
 		t.Errorf("%d messages kept, usage %+v; want 10 of 999 bytes in 10,000", kept, u)
 	}
 }

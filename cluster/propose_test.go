@@ -98,7 +98,7 @@ func TestAProposalThatWaitsTooLongIsUnavailable(t *testing.T) {
 	if _, err := w.mail("surely", "jansen"); err != nil {
 		t.Errorf("the disk is back: %v", err)
 	}
-	if u, _ := w.node.Quota().Of("jansen"); u.Messages != 1 && u.Messages != 2 {
+	if u, _ := w.node.Quota().Usage("jansen"); u.Messages != 1 && u.Messages != 2 {
 		t.Errorf("%d messages are kept; one is sure, one is open", u.Messages)
 	}
 	if err := w.node.Close(); err != nil {

@@ -120,7 +120,7 @@ func (m *MemberStatus) healthy() bool {
 }
 
 // lastingDamage returns the damage that was found last, if reading it again fails too.
-func (n *Node) lastingDamage() *kv.Damage {
+func (n *Node) lastingDamage() *kv.DamageError {
 	n.damage.mu.Lock()
 	d := n.damage.last
 	n.damage.mu.Unlock()
@@ -246,9 +246,9 @@ func (n *Node) recordReason(k keptState) {
 // checkBodies returns an error if a body is unreadable. A leader sends a snapshot without the chunks that
 // it cannot read.
 func (n *Node) checkBodies() error {
-	from, to := body.ChunkRows()
+	from, to := body.ChunkKeyRange()
 	return kv.Each(n.db, kv.Range{From: from, To: to}, func(key, value []byte) error {
-		if _, placed := body.Placed(key, value); !placed || n.ctx.Err() != nil {
+		if _, placed := body.DecodeLogPos(key, value); !placed || n.ctx.Err() != nil {
 			return n.ctx.Err()
 		}
 		_, _, err := n.Spool().Canonical(key, value)
@@ -258,7 +258,7 @@ func (n *Node) checkBodies() error {
 		if now, getErr := n.db.Get(key); now == nil && getErr == nil { // deleted meanwhile
 			return nil
 		}
-		id, _ := body.ChunkOf(key)
+		id, _ := body.IDFromKey(key)
 		return fmt.Errorf("body %s is unreadable in its new state (%w)", id, err)
 	})
 }

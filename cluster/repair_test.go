@@ -98,7 +98,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	victim.Close()
 	damageInLog(t, victim.disk, text)
 	s.start(victim)
-	if _, err := victim.Spool().Bodies().Small(it.ID, int64(len(text))); !kv.IsDamage(err) {
+	if _, err := victim.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); !kv.IsDamage(err) {
 		t.Fatalf("reading the body: %v", err)
 	}
 	stopsForRepair("Raft log entry")
@@ -160,7 +160,7 @@ func TestARepairKeepsABodyThatIsDamagedOnTheLeader(t *testing.T) {
 	s.boot(leader)
 	victim = s.boot(victim)
 	s.keepsOnlyCopy(t, victim, it, text)
-	if got, err := victim.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil {
+	if got, err := victim.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); err == nil {
 		t.Errorf("the repaired node takes the leader's damaged body for intact: %.20q", got)
 	}
 }
@@ -224,7 +224,7 @@ func TestALeaderDoesNotReplicateADamagedEntry(t *testing.T) {
 	behind = s.boot(behind)
 	var got []byte
 	s.eventually("the follower has the message", func() (err error) {
-		if got, err = behind.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil && got == nil {
+		if got, err = behind.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); err == nil && got == nil {
 			return io.ErrNoProgress
 		}
 		return err

@@ -259,7 +259,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 				return machine.Position{Index: i, Term: 1}, entries[i-1], true
 			}
 			w.ok(errors.Join(s.Prepare(1), s.Finish(1)))
-			got, err := spool.Reader{R: db}.Bodies().Small(it.ID, 1)
+			got, err := spool.Reader{R: db}.Bodies().ReadSmall(it.ID, 1)
 			if err != nil || string(got) != "1" && !(c.loseBody && lost && got == nil) {
 				t.Errorf("the body is %q, %v; listed as lost: %t", got, err, lost)
 			}
@@ -381,7 +381,7 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 		var got []string
 		var err error
 		for c := range after.node.Mirrors().Copies(ref, &err) {
-			data, _ := after.node.Spool().Bodies().Small(c.Body, c.Size)
+			data, _ := after.node.Spool().Bodies().ReadSmall(c.Body, c.Size)
 			got = append(got, string(data))
 		}
 		state, serr := after.node.Mirrors().State(ref)

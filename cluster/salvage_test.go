@@ -52,7 +52,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 	w.account("jansen", 1<<30)
 	w.account("former", 1<<30)
 	must(command.Propose(t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
-	must(propose[bool](t.Context(), &w.node.proposer, folders.Sort{Login: "jansen", Cluster: "test", Most: 10}, nil))
+	must(propose[bool](t.Context(), &w.node.proposer, folders.Index{Login: "jansen", Cluster: "test", Limit: 10}, nil))
 	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutQueue("remote.example")}
 	var before []string
 	for round, count := range []int{100, 60, 10} {

@@ -30,7 +30,7 @@ func newMetrics(r *metric.Registry) *metrics {
 		waiting:   r.Gauge("delivery_waiting", "Queues on the scheduler's waiting list."),
 		running:   r.Gauge("delivery_running", "Active delivery sessions."),
 		elsewhere: r.Gauge("delivery_elsewhere", "Active delivery sessions on other nodes, as known to the leader."),
-		given: r.Counters("delivery_given_total",
+		given: r.CounterVec("delivery_given_total",
 			"Delivery sessions assigned to other nodes, by result: ended, refused (reassigned to another node) or lost (contact was lost; "+
 				"the stored claim still applies).", "answer"),
 		starting: r.Gauge("delivery_starting_limit", "Current limit on delivery sessions starting concurrently. It decreases while deliveries slow down incoming mail."),
@@ -39,6 +39,6 @@ func newMetrics(r *metric.Registry) *metrics {
 		repaired: r.Counter("delivery_repaired_total", "Queues that had mail but no scheduled attempt and were repaired by a sweep. Should be 0."),
 		sweeps:   r.Counter("delivery_sweeps_total", "Full sweeps over all queues."),
 		swept:    r.Counter("delivery_swept_total", "Queues scheduled for delivery by a sweep."),
-		expired:  r.Counters("delivery_expired_total", "Expired items, by kind: messages (bounced after the queue lifetime), claims, bodies (staged but unused), trash or holds.", "kind"),
+		expired:  r.CounterVec("delivery_expired_total", "Expired items, by kind: messages (bounced after the queue lifetime), claims, bodies (staged but unused), trash or holds.", "kind"),
 	}
 }

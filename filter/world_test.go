@@ -75,7 +75,7 @@ type stored struct {
 	queue spool.QueueName
 	to    []mail.Recipient
 	text  string
-	part  history.Part
+	part  history.Decision
 	copy  spool.Copy
 }
 
@@ -228,7 +228,7 @@ func (w *world) StoreMessage(_ context.Context, msg intake.Message, body io.Read
 			if w.keep {
 				c.text = a.Copies[i].Fields + text.String()[a.Copies[i].Skip:]
 			}
-			c.part, c.copy = seen.Parts[i], a.Copies[i]
+			c.part, c.copy = seen.Decisions[i], a.Copies[i]
 			w.explained(c.part.Verdict, c.part.Reason, "")
 		}
 		w.copies = append(w.copies, c)

@@ -79,7 +79,7 @@ func (e *Error) Error() string {
 func (e *Error) Unwrap() error { return e.Err }
 
 // KindOf is the Kind of the first Error in err's chain; Broken where there is none
-// but something in the chain says that it is Damaged, as kv.Damage does; else Other.
+// but something in the chain says that it is Damaged, as kv.DamageError does; else Other.
 func KindOf(err error) Kind {
 	var e *Error
 	if errors.As(err, &e) {

@@ -145,7 +145,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
-		Limits: replicated{cl}.limits, Refused: n.refusals.Refused, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
+		Limits: replicated{cl}.limits, Refused: n.refusals.RecordRefusal, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
 		Smarthost:  n.smarthost,

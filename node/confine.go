@@ -17,7 +17,7 @@ func (n *Node) confine() error {
 		return err
 	}
 	n.confined.Store(&c)
-	by := n.reg.Gauges("confined", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
+	by := n.reg.GaugeVec("confined", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
 		"If 0, see bsmtpd status.", "by")
 	for part, is := range map[string]bool{"privileges": c.Unprivileged, "landlock": c.Landlock, "seccomp": c.Seccomp} {
 		if g := by.WithLabelValues(part); is {

@@ -16,7 +16,7 @@ func NewLog(w io.Writer, c config.Log) (log *slog.Logger, level *slog.LevelVar, 
 	setLevel(level, c.Level)
 	opts := &slog.HandlerOptions{Level: level}
 	if c.Format == "json" {
-		opts.ReplaceAttr = metric.WithUnit
+		opts.ReplaceAttr = metric.AddDurationSeconds
 		return slog.New(slog.NewJSONHandler(lines, opts)), level, lines
 	}
 	return slog.New(slog.NewTextHandler(lines, opts)), level, lines

@@ -90,7 +90,7 @@ type Node struct {
 	space     *fulldisk.Monitor
 	figures   *queuemetrics.Collector
 	filter    *filter.Filter
-	refusals  *recorder.Gatherer
+	refusals  *recorder.Recorder
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
 	signin    *auth.Desk

@@ -67,14 +67,14 @@ func New(c Config, d Deps) *Server {
 		}
 	}
 	s := &Server{deps: d,
-		served: d.Metrics.Counters("portal_pages_total", "Portal pages served, by HTTP status class.", "status"),
-		took:   d.Metrics.Seconds("portal_page_seconds", "Portal response time, from request to last byte."),
+		served: d.Metrics.CounterVec("portal_pages_total", "Portal pages served, by HTTP status class.", "status"),
+		took:   d.Metrics.DurationHistogram("portal_page_seconds", "Portal response time, from request to last byte."),
 	}
 	s.SetConfig(c)
 	s.files = newFiles()
 	s.site = &web.Site{
 		Mux: http.NewServeMux(), API: d.API, Node: d.Node, Version: d.Version, Log: d.Log, Zone: zone,
-		Catalogs: map[string]i18n.Book{web.English: i18n.Parse(englishText), web.Dutch: i18n.Parse(dutchText)},
+		Catalogs: map[string]i18n.Catalog{web.English: i18n.Parse(englishText), web.Dutch: i18n.Parse(dutchText)},
 		Settings: func() *web.Settings { return &s.set.Load().Settings },
 	}
 	s.site.ParseTemplates(sources, s.files.names)

@@ -6,11 +6,11 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// ForgetWarned deletes at most so many of these rows, which the release before does not know.
-func ForgetWarned(tx kv.Tx, most int) (gone int, err error) {
+// DeleteWarnings deletes at most so many of these rows, which the release before does not know.
+func DeleteWarnings(tx kv.Tx, limit int) (deleted int, err error) {
 	var keys [][]byte
-	for k := range tx.Scan([]byte(warnedPrefix), kv.PrefixEnd([]byte(warnedPrefix)), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+	for k := range tx.Scan([]byte(warningPrefix), kv.PrefixEnd([]byte(warningPrefix)), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
 			break
 		}
 	}

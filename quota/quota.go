@@ -18,13 +18,13 @@ type Usage struct {
 	Messages int64 `cbor:"2,keyasint,omitempty"`
 }
 
-const prefix = "u/"
+const usagePrefix = "u/"
 
-func key(login mail.Login) []byte { return append([]byte(prefix), login...) }
+func usageKey(login mail.Login) []byte { return append([]byte(usagePrefix), login...) }
 
-// Of reads an account's usage; an account that holds nothing has no row.
-func Of(r kv.Reader, login mail.Login) (Usage, error) {
-	v, err := r.Get(key(login))
+// Get reads an account's usage; an account that holds nothing has no row.
+func Get(r kv.Reader, login mail.Login) (Usage, error) {
+	v, err := r.Get(usageKey(login))
 	if err != nil || v == nil {
 		return Usage{}, err
 	}
@@ -42,7 +42,7 @@ func Fits(u Usage, size, limit int64) bool { return size <= limit-u.Bytes }
 // Charge adds a message to an account's usage if it fits, and reports whether it
 // did. Nothing changes where it does not fit.
 func Charge(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
-	u, err := Of(tx, login)
+	u, err := Get(tx, login)
 	if err != nil {
 		return false, err
 	}
@@ -55,7 +55,7 @@ func Charge(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
 // Refund takes messages off an account's usage. Taking off more than there is
 // means that rows contradict each other: an error, and nothing changes.
 func Refund(tx kv.Tx, login mail.Login, bytes, messages int64) error {
-	u, err := Of(tx, login)
+	u, err := Get(tx, login)
 	if err != nil {
 		return err
 	}
@@ -74,27 +74,27 @@ func Set(tx kv.Tx, login mail.Login, u Usage) error { return put(tx, login, u) }
 
 func put(tx kv.Tx, login mail.Login, u Usage) error {
 	if u == (Usage{}) {
-		return tx.Delete(key(login))
+		return tx.Delete(usageKey(login))
 	}
-	return tx.Set(key(login), kv.Encode(u))
+	return tx.Set(usageKey(login), kv.Encode(u))
 }
 
 // Reader reads usage for those who decide nothing.
 type Reader struct{ R kv.Reader }
 
-// Of is the function Of on the reader's rows.
-func (r Reader) Of(login mail.Login) (Usage, error) { return Of(r.R, login) }
+// Usage is the function Of on the reader's rows.
+func (r Reader) Usage(login mail.Login) (Usage, error) { return Get(r.R, login) }
 
 // All gives the usage of every account that holds mail, in order of login. A row
 // that does not decode is passed over, and *err then says so at the end.
 func (r Reader) All(err *error) iter.Seq2[mail.Login, Usage] {
 	return func(yield func(mail.Login, Usage) bool) {
-		var broken error
-		for k, v := range r.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), err) {
-			login := mail.Login(k[len(prefix):])
+		var decodeErr error
+		for k, v := range r.R.Scan([]byte(usagePrefix), kv.PrefixEnd([]byte(usagePrefix)), err) {
+			login := mail.Login(k[len(usagePrefix):])
 			var u Usage
 			if derr := kv.Decode(v, &u); derr != nil {
-				broken = &mail.Error{Op: "quota.All", Kind: mail.Broken, Err: fmt.Errorf("usage of %s: %w", login, derr)}
+				decodeErr = &mail.Error{Op: "quota.All", Kind: mail.Broken, Err: fmt.Errorf("usage of %s: %w", login, derr)}
 				continue
 			}
 			if !yield(login, u) {
@@ -102,7 +102,7 @@ func (r Reader) All(err *error) iter.Seq2[mail.Login, Usage] {
 			}
 		}
 		if *err == nil {
-			*err = broken
+			*err = decodeErr
 		}
 	}
 }

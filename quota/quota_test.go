@@ -12,7 +12,7 @@ import (
 
 // Whatever comes and goes, usage is the sum of what is there, an account never
 // takes more than its limit of the moment, and what does not fit changes nothing.
-func TestUsageIsTheSumOfWhatIsHeld(t *testing.T) {
+func TestUsageIsSumOfStoredMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
@@ -20,9 +20,9 @@ func TestUsageIsTheSumOfWhatIsHeld(t *testing.T) {
 		}
 		defer db.Close()
 		logins := []mail.Login{"a", "aa", "b"}
-		held := map[mail.Login][]int64{}
+		stored := map[mail.Login][]int64{}
 		sum := func(l mail.Login) (n int64) {
-			for _, s := range held[l] {
+			for _, s := range stored[l] {
 				n += s
 			}
 			return n
@@ -45,38 +45,38 @@ func TestUsageIsTheSumOfWhatIsHeld(t *testing.T) {
 					t.Fatalf("%d bytes for %s, who holds %d of %d: %v, %v", size, l, sum(l), limit, ok, err)
 				}
 				if ok {
-					held[l] = append(held[l], size)
+					stored[l] = append(stored[l], size)
 				}
 			},
 			"refund": func(t *rapid.T) {
 				l := rapid.SampledFrom(logins).Draw(t, "login")
-				n := rapid.IntRange(0, len(held[l])).Draw(t, "messages")
+				n := rapid.IntRange(0, len(stored[l])).Draw(t, "messages")
 				var bytes int64
-				for _, s := range held[l][:n] {
+				for _, s := range stored[l][:n] {
 					bytes += s
 				}
 				if err := change(func(tx kv.Tx) error { return Refund(tx, l, bytes, int64(n)) }); err != nil {
 					t.Fatal(err)
 				}
-				held[l] = held[l][n:]
+				stored[l] = stored[l][n:]
 			},
 			"refund too much": func(t *rapid.T) {
 				l := rapid.SampledFrom(logins).Draw(t, "login")
-				more := rapid.SampledFrom([]Usage{{1, 0}, {0, 1}, {1, 1}}).Draw(t, "more")
+				excess := rapid.SampledFrom([]Usage{{1, 0}, {0, 1}, {1, 1}}).Draw(t, "more")
 				err := change(func(tx kv.Tx) error {
-					return Refund(tx, l, sum(l)+more.Bytes, int64(len(held[l]))+more.Messages)
+					return Refund(tx, l, sum(l)+excess.Bytes, int64(len(stored[l]))+excess.Messages)
 				})
 				if mail.KindOf(err) != mail.Broken {
-					t.Fatalf("a refund of %+v more than there is: %v", more, err)
+					t.Fatalf("a refund of %+v more than there is: %v", excess, err)
 				}
 			},
 			"": func(t *rapid.T) {
 				for _, l := range logins {
-					if u, err := (Reader{db}).Of(l); err != nil || u != (Usage{sum(l), int64(len(held[l]))}) {
-						t.Fatalf("%s holds %v: %+v, %v", l, held[l], u, err)
+					if u, err := (Reader{db}).Usage(l); err != nil || u != (Usage{sum(l), int64(len(stored[l]))}) {
+						t.Fatalf("%s holds %v: %+v, %v", l, stored[l], u, err)
 					}
-					if row, err := db.Get(key(l)); err != nil || (row == nil) != (len(held[l]) == 0) {
-						t.Fatalf("%s holds %d messages and has the row %x, %v", l, len(held[l]), row, err)
+					if row, err := db.Get(usageKey(l)); err != nil || (row == nil) != (len(stored[l]) == 0) {
+						t.Fatalf("%s holds %d messages and has the row %x, %v", l, len(stored[l]), row, err)
 					}
 				}
 			},
@@ -86,14 +86,14 @@ func TestUsageIsTheSumOfWhatIsHeld(t *testing.T) {
 
 func TestALimitIsInclusiveAndALowerOneTakesNothingAway(t *testing.T) {
 	for _, c := range []struct {
-		held, size, limit int64
-		want              bool
+		stored, size, limit int64
+		want                bool
 	}{
 		{0, 100, 100, true}, {0, 101, 100, false}, {99, 1, 100, true}, {100, 0, 100, true}, {100, 1, 100, false},
 		{200, 0, 100, false}, {200, 1, 100, false}, {0, 1 << 62, 1<<63 - 1, true}, {0, 1, 0, false}, {0, 0, 0, true},
 	} {
-		if got := Fits(Usage{Bytes: c.held, Messages: 1}, c.size, c.limit); got != c.want {
-			t.Errorf("%d bytes for an account that holds %d of %d: %v", c.size, c.held, c.limit, got)
+		if got := Fits(Usage{Bytes: c.stored, Messages: 1}, c.size, c.limit); got != c.want {
+			t.Errorf("%d bytes for an account that holds %d of %d: %v", c.size, c.stored, c.limit, got)
 		}
 	}
 }
@@ -105,11 +105,11 @@ func TestADamagedRowIsReported(t *testing.T) {
 	}
 	defer db.Close()
 	tx := db.Begin()
-	tx.Set(key("a"), []byte{0xff})
+	tx.Set(usageKey("a"), []byte{0xff})
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Of(db, "a"); mail.KindOf(err) != mail.Broken {
+	if _, err := Get(db, "a"); mail.KindOf(err) != mail.Broken {
 		t.Errorf("a damaged row: %v", err)
 	}
 }

@@ -101,7 +101,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		w.SleepUntil(2*time.Minute, "only another node leads", func() bool { return !deposed.life.node.Cluster().IsLeader() && w.cluster.leader() != nil })
 		leader, end := w.cluster.leader(), deposed.status().Last
 		for w.Sleep(time.Second); leader.status().Applied < end; w.Sleep(time.Second) {
-			_, err := command.Propose(w.t.Context(), leader.life.node.Cluster(), history.Expire{Life: time.Hour, Limit: 1})
+			_, err := command.Propose(w.t.Context(), leader.life.node.Cluster(), history.Expire{Retention: time.Hour, Limit: 1})
 			w.ok("append one entry", err)
 		}
 		if applied := leader.status().Applied; applied != end {

@@ -239,7 +239,7 @@ func (ck *checker) checkUsage() {
 			b, m, n := ck.sum(name)
 			bytes, messages, notices = bytes+b, messages+m, notices+n
 		}
-		u, err := n.Quota().Of(login)
+		u, err := n.Quota().Usage(login)
 		ck.ok("read the usage", err)
 		if u.Bytes != bytes || u.Messages != messages {
 			ck.breaks(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)

@@ -40,7 +40,7 @@ var plantedBugs = []plantedBug{
 	}},
 	{"refund quota twice", 3, func(c *town) {
 		c.sabotage(func(tx *kv.Batch, name string) {
-			u, err := c.w.cluster.Node().Cluster().Quota().Of(mail.Login(name))
+			u, err := c.w.cluster.Node().Cluster().Quota().Usage(mail.Login(name))
 			c.w.ok("read the usage", err)
 			if u.Messages > 1 {
 				tx.Set([]byte("u/"+name), kv.Encode(quota.Usage{Bytes: u.Bytes - 1, Messages: u.Messages - 1}))

@@ -44,7 +44,7 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 				t.Errorf("letter %d: %s", l.Number, l.Said())
 			}
 		}
-		u, err := w.cluster.Node().Cluster().Quota().Of("jansen")
+		u, err := w.cluster.Node().Cluster().Quota().Usage("jansen")
 		w.ok("read the usage", err)
 		if int(u.Messages) != taken || u.Bytes > quota || quota-u.Bytes > int64(least)+1000 {
 			t.Errorf("%d letters taken, usage %+v of %d, and a letter of %d bytes was refused", taken, u, quota, least)
@@ -52,7 +52,7 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 		w.Online("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
-		if u, _ := w.cluster.Node().Cluster().Quota().Of("jansen"); u.Bytes != 0 || u.Messages != 0 {
+		if u, _ := w.cluster.Node().Cluster().Quota().Usage("jansen"); u.Bytes != 0 || u.Messages != 0 {
 			t.Errorf("an empty account is charged %+v", u)
 		}
 		if n := len(w.Server("jansen").Got()); n != taken {

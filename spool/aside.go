@@ -14,7 +14,7 @@ import (
 // under asidePrefix as it is, for somebody to look at, and what it was the sum of
 // is counted anew (kv.SetAside). Every replica does so alike, for every replica has the same
 // bytes there: they came from the log. Bytes that only this disk lost are no such
-// row: they are a *kv.Damage, and the node stops (machine.Machine).
+// row: they are a *kv.DamageError, and the node stops (machine.Machine).
 //
 //	q/   made anew from the messages. Who was at work on it, and whether it was
 //	     held, is not known: it counts as claimed for lostClaim
@@ -35,7 +35,7 @@ const lostClaim = 10 * time.Minute
 const lostNode = "unknown, for the row of the queue was damaged"
 
 // Aside is a row that was set aside.
-type Aside = kv.Aside
+type Aside = kv.CorruptRecord
 
 // Aside gives the rows that were set aside, after a key.
 func (r Reader) Aside(from string, err *error) iter.Seq[Aside] {
@@ -47,7 +47,7 @@ func (r Reader) Aside(from string, err *error) iter.Seq[Aside] {
 		for k, v := range r.R.Scan(lower, upper, err) {
 			a := Aside{Key: string(k[len(asidePrefix):])}
 			if derr := kv.Decode(v, &a); derr != nil {
-				a.Why, a.Value = derr.Error(), bytes.Clone(v)
+				a.Reason, a.Value = derr.Error(), bytes.Clone(v)
 			}
 			if !yield(a) {
 				return

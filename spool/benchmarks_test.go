@@ -23,7 +23,7 @@ func benchMove(b *testing.B, prepare, move func(*Moves) error) {
 	for b.Loop() {
 		batch := w.db.Begin()
 		m := Moves{Tx: kv.NewOverlay(batch), Now: w.now, Set: w.set, Charge: charge, Refund: refund, NewID: newID,
-			Place: func(chunk []byte) body.Place { return body.Place{Index: 1000, Len: uint32(len(chunk))} }}
+			Place: func(chunk []byte) body.LogPos { return body.LogPos{Index: 1000, Len: uint32(len(chunk))} }}
 		if err := move(&m); err != nil {
 			b.Fatal(err)
 		}

@@ -9,18 +9,18 @@ import (
 )
 
 // bodies keeps the texts of messages for this command.
-func (m *Moves) bodies() body.Keeper {
-	return body.Keeper{Tx: m.Tx, Now: m.Now, NewID: m.NewID, Place: m.Place, StageLife: m.Set.StageLife}
+func (m *Moves) bodies() body.Writer {
+	return body.Writer{Tx: m.Tx, Now: m.Now, NewID: m.NewID, Locate: m.Place, StageTTL: m.Set.StageLife}
 }
 
 // Texts is bodies for other deciders that keep texts.
-func (m *Moves) Texts() body.Keeper { return m.bodies() }
+func (m *Moves) Texts() body.Writer { return m.bodies() }
 
 // share counts one more user of a body.
-func (m *Moves) share(id BodyID) error { return m.uncounted(m.bodies().Share(id)) }
+func (m *Moves) share(id BodyID) error { return m.uncounted(m.bodies().AddRef(id)) }
 
 // dropBody counts one user less; the last one takes the body along.
-func (m *Moves) dropBody(id BodyID) error { return m.uncounted(m.bodies().Drop(id)) }
+func (m *Moves) dropBody(id BodyID) error { return m.uncounted(m.bodies().Release(id)) }
 
 // uncounted tells of a body whose count is damaged. That keeps no message where it is.
 func (m *Moves) uncounted(err error) error {
@@ -64,7 +64,7 @@ type fielded struct {
 
 // Whole implements reading. The bytes are not to be changed.
 func (r Reader) Whole(m *Message) ([]byte, error) {
-	text, err := r.Bodies().Small(m.Body, m.BodySize())
+	text, err := r.Bodies().ReadSmall(m.Body, m.BodySize())
 	if err != nil || text == nil || m.Fields == "" {
 		return text, err
 	}

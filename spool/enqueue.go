@@ -203,7 +203,7 @@ func (c *Enqueue) validate(m *Moves, body []byte) error {
 	case c.Staged == 0:
 		return nil
 	}
-	size, err := m.bodies().Staged(c.Staged)
+	size, err := m.bodies().StagedSize(c.Staged)
 	if err == nil && size != c.Size {
 		err = invalid("body %s has %d bytes, expected %d", c.Staged, size, c.Size)
 	}
@@ -226,7 +226,7 @@ func (c *Enqueue) anyWants(t *Target) bool {
 // Later keeps nothing of a message whose sender has to wait, for reasons that are not the spool's.
 func (m *Moves) Later(a Arrive, why mail.Reply) (Enqueued, error) {
 	if id := a.Enqueue.Staged; id != 0 { // when the command comes twice, it may be the body of a message
-		if _, err := m.bodies().Staged(id); err != nil {
+		if _, err := m.bodies().StagedSize(id); err != nil {
 			return Enqueued{}, err
 		}
 	}
@@ -238,7 +238,7 @@ func (c *Enqueue) dropUnused(m *Moves) error {
 	if c.Staged == 0 {
 		return nil
 	}
-	return m.bodies().Drop(c.Staged)
+	return m.bodies().Release(c.Staged)
 }
 
 func (c *Enqueue) keepBody(m *Moves, body []byte, id mail.ID, refs int) (BodyID, error) {
@@ -251,9 +251,9 @@ func (c *Enqueue) keepBody(m *Moves, body []byte, id mail.ID, refs int) (BodyID,
 		return c.Shares, nil
 	}
 	if c.Staged == 0 {
-		return id, m.bodies().Keep(id, body, refs)
+		return id, m.bodies().Put(id, body, refs)
 	}
-	return c.Staged, m.bodies().KeepStaged(c.Staged, refs)
+	return c.Staged, m.bodies().CommitStaged(c.Staged, refs)
 }
 
 // message is the row of target i.

@@ -35,7 +35,7 @@ func (c Expire) Apply(m *Moves) (Expired, error) {
 
 // Expirable implements reading.
 func (r Reader) Expirable(now mail.Time) (bool, error) {
-	if found, err := r.Bodies().Expirable(now); found || err != nil {
+	if found, err := r.Bodies().HasExpired(now); found || err != nil {
 		return found, err
 	}
 	for _, prefix := range []string{expiryPrefix, trashExpiry} {
@@ -173,7 +173,7 @@ func expireStaged(m *Moves, limit int, out *Expired) (int, error) {
 	}
 	out.Bodies += done.Dropped
 	out.Damaged += len(done.Damaged)
-	return done.Rows, err
+	return done.Scanned, err
 }
 
 func (c *Expire) expireRules(m *Moves, limit int, out *Expired) (int, error) {

@@ -54,7 +54,7 @@ const (
 	agesPrefix    = "ag/"
 	troublePrefix = "qt/"
 	digestPrefix  = "qd/"
-	asidePrefix   = kv.AsidePrefix
+	asidePrefix   = kv.CorruptPrefix
 	sweepKey      = "w/sweep"
 	owedSeqKey    = "w/owed"
 

@@ -35,7 +35,7 @@ type Moves struct {
 
 	// Place says where in the log a chunk stands that the command has brought;
 	// nil: there is no log, and rows hold all chunks.
-	Place func(chunk []byte) body.Place
+	Place func(chunk []byte) body.LogPos
 
 	// Keeps: mail that is returned can be brought back, and what is removed stands below
 	// its queue. The commands of older builds did neither.

@@ -77,8 +77,8 @@ func (s Salvage) Prepare(others Needs) error {
 		return err
 	}
 	messagesCertain := !s.Gaps.Overlaps(kv.Prefix(messagePrefix))
-	err := bodies.Finish(func(id BodyID, _ int64) (body.Fate, error) {
-		if messagesCertain && s.Gaps.Overlaps(body.Keys(id)) && !s.Gaps.Overlaps(body.CountKeys()) { // its deletion was lost
+	err := bodies.Finish(func(id BodyID, _ int64) (body.OrphanAction, error) {
+		if messagesCertain && s.Gaps.Overlaps(body.Keys(id)) && !s.Gaps.Overlaps(body.RefCountKeys()) { // its deletion was lost
 			return body.Discard, nil
 		}
 		return body.Park, nil
@@ -95,7 +95,7 @@ func (s Salvage) Finish(others Needs) error {
 	if err := s.reindex(bodies, others, true); err != nil {
 		return err
 	}
-	err := bodies.Finish(func(id BodyID, size int64) (body.Fate, error) {
+	err := bodies.Finish(func(id BodyID, size int64) (body.OrphanAction, error) {
 		it := Item{Queue: SalvageQueue, ID: id}
 		s.found(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
 		return body.Adopted, s.index(s.placeholder(it, size))
@@ -233,7 +233,7 @@ func (s Salvage) hasOtherBody(id BodyID, chunk []byte, bodies body.Recount) bool
 	if _, ok, _ := bodies.Size(id); !ok {
 		return false
 	}
-	stored, _ := Reader{R: s.Tx}.Bodies().Small(id, int64(len(chunk)))
+	stored, _ := Reader{R: s.Tx}.Bodies().ReadSmall(id, int64(len(chunk)))
 	return !bytes.Equal(stored, chunk)
 }
 
@@ -285,7 +285,7 @@ func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
 	use := func(key []byte, msg *Message, what string) (bool, error) {
 		size, ok, err := bodies.Size(msg.Body)
 		if err != nil || !prune || ok && size == msg.BodySize() {
-			return err == nil, errors.Join(err, bodies.Use(msg.Body))
+			return err == nil, errors.Join(err, bodies.AddRef(msg.Body))
 		}
 		if deleted, err := s.deletedWithBody(key, msg.Body); deleted || err != nil {
 			return false, errors.Join(err, s.Tx.Delete(key))
@@ -319,7 +319,7 @@ func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
 		if have, ok, _ := bodies.Size(id); prune && (!ok || have != size) {
 			s.Report(Finding{Kind: FindingLost, Text: "the body of " + by + " is unreadable"})
 		}
-		useErr = errors.Join(useErr, bodies.Use(id))
+		useErr = errors.Join(useErr, bodies.AddRef(id))
 	})
 	if undecodable(oerr) {
 		oerr = nil
@@ -339,7 +339,7 @@ func (s Salvage) deletedWithBody(key []byte, id BodyID) (bool, error) {
 
 // Unlistable reports whether the gaps may hide a message without any trace.
 func Unlistable(gaps kv.Gaps) bool {
-	from, to := body.ChunkRows()
+	from, to := body.ChunkKeyRange()
 	return gaps.Overlaps(kv.Prefix(messagePrefix)) && gaps.Overlaps(kv.Prefix(wherePrefix)) && gaps.Overlaps(kv.Range{From: from, To: to})
 }
 

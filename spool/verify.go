@@ -259,7 +259,7 @@ const maxBodiesAtOnce = 1 << 19
 // verifyBodies compares each body with the messages, owed bounces and removed
 // messages that need it.
 func (v *verifier) verifyBodies(atOnce int) error {
-	bodies, bytes, err := v.Bodies().Verify(body.Check{Users: v.users, AtOnce: atOnce, Lost: v.lost, Odd: v.odd, Row: v.row})
+	bodies, bytes, err := v.Bodies().Verify(body.VerifyOptions{EachRef: v.users, BatchSize: atOnce, ReportLoss: v.lost, ReportLeak: v.odd, OnRecord: v.row})
 	v.seen.Bodies += bodies
 	v.seen.Bytes += bytes
 	return err

@@ -35,7 +35,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		{"a queue that does not decode", "queue account/jansen is damaged", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(queueKey(queue), []byte("nonsense")) }},
 		{"a queue without a row", "has 2 messages but no queue record", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
 		{"a body that is gone", "its body is missing", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(firstChunk(m.Body)) }},
-		{"a body that is too short", "its body has 3 bytes", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body), body.HomeRow([]byte("abc"))) }},
+		{"a body that is too short", "its body has 3 bytes", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body), body.EncodeInline([]byte("abc"))) }},
 		{"a message that is gone", "records 2 messages and 12 bytes, but holds 1 and 6", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
 		{"a message that is gone, seen in the index", "refers to missing message", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
 		{"held mail that is counted and not there", "records 2 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
@@ -50,7 +50,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		{"an empty queue that counts held mail", "records 1 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
 			tx.Set(queueKey(other), kv.Encode(&Queue{Name: other, Held: 1}))
 		}},
-		{"a body that nobody needs", "belongs to no message", false, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body+99), body.HomeRow([]byte("abc"))) }},
+		{"a body that nobody needs", "belongs to no message", false, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body+99), body.EncodeInline([]byte("abc"))) }},
 		{"a body that is counted too seldom", "it would be deleted too early", true, func(b *bench, m Message, tx kv.Tx) {
 			msg := m
 			msg.Queue = other

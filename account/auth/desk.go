@@ -90,10 +90,10 @@ type metrics struct {
 // New makes a desk.
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, checks: make(chan struct{}, c.Checks), chance: host.Bytes(d.Host.Rand("signin")), m: metrics{
-		asked: d.Metrics.CountersOf("signin_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
+		asked: d.Metrics.CounterVecWithValues("signin_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
 			"revoked), slowed (rate limited without a check) or failed (could not be checked).", "result", "right", "wrong", "closed", "slowed", "failed"),
 		checks:   d.Metrics.Counter("signin_checks_total", "Password checks that were not answered from the cache."),
-		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that password guessing triggered the rate limit, for one client address or for one account across many addresses.", "by", "address", "account"),
+		guessing: d.Metrics.CounterVecWithValues("signin_guessing_total", "Times that password guessing triggered the rate limit, for one client address or for one account across many addresses.", "by", "address", "account"),
 	}}
 	desk.attempts, desk.hashing = newSemaphores(maxAttempts), newSemaphores(max(1, c.Checks-1))
 	desk.memory.init(desk.draw(32))

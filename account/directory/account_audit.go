@@ -51,7 +51,7 @@ func accountAuditKey(login mail.Login, seq uint64) []byte {
 func CopyAudit(tx *kv.Overlay) error { return copyAudit(tx, MaxAccountAudit) }
 
 func copyAudit(tx *kv.Overlay, limit uint64) error {
-	keys := tx.Written(auditRows)
+	keys := tx.WrittenKeys(auditRows)
 	if len(keys) == 0 {
 		return nil
 	}

@@ -131,12 +131,12 @@ func (w *line) spoil(key []byte) {
 
 func (w *line) aside(key []byte) {
 	w.t.Helper()
-	v, err := w.tx.Get(append([]byte(kv.AsidePrefix), key...))
+	v, err := w.tx.Get(append([]byte(kv.CorruptPrefix), key...))
 	if err != nil || v == nil {
 		w.t.Fatalf("row %q was not set aside: %v", key, err)
 	}
-	var a kv.Aside
-	if err := kv.Decode(v, &a); err != nil || string(a.Value) != "\xff" || mail.Time(a.At) != w.now || a.Why == "" {
+	var a kv.CorruptRecord
+	if err := kv.Decode(v, &a); err != nil || string(a.Value) != "\xff" || mail.Time(a.At) != w.now || a.Reason == "" {
 		w.t.Errorf("%+v, %v", a, err)
 	}
 }

@@ -21,7 +21,7 @@ import (
 //	A/  refused: it is what somebody configured. It can be written anew as a whole
 //
 // Whoever only reads passes over p/ and is told of P/ and A/. Every replica has
-// the same bytes there. Bytes that only this disk lost are a *kv.Damage, and
+// the same bytes there. Bytes that only this disk lost are a *kv.DamageError, and
 // never set aside.
 
 // undecodable reports an error about a row that is there and says nothing.

@@ -65,14 +65,14 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	accounts["bert"] = bert
 	var rows []string
 	for _, r := range strings.Split(rowsOf(t, o.store), "\n") {
-		if !strings.HasPrefix(r, kv.AsidePrefix) {
+		if !strings.HasPrefix(r, kv.CorruptPrefix) {
 			rows = append(rows, r)
 		}
 	}
 	if got, want := strings.Join(rows, "\n"), rowsWanted(accounts, map[mail.Domain]mail.Login{"a.example": "anna"}); got != want {
 		t.Errorf("rows\n%s\nwanted\n%s", got, want)
 	}
-	if v, err := o.store.Get([]byte(kv.AsidePrefix + "A/anna")); err != nil || v == nil {
+	if v, err := o.store.Get([]byte(kv.CorruptPrefix + "A/anna")); err != nil || v == nil {
 		t.Errorf("nothing was set aside: %v", err)
 	}
 	if p := o.put(PutAccount{Account{Login: "anna"}, 1})[0]; mail.KindOf(p.Err()) != mail.Conflict {

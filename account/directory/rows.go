@@ -54,13 +54,13 @@ func join(prefix, rest string) []byte {
 }
 
 var (
-	accountTable      = kv.Table[Account]{Prefix: accountRows, Damaged: damagedRecord}
-	domainTable       = kv.Table[Domain]{Prefix: domainRows, Damaged: damagedRecord}
-	presenceTable     = kv.Table[Presence]{Prefix: presencePrefix, Damaged: damagedRecord}
-	accessServerTable = kv.Table[accessServer]{Prefix: serverPrefix, Damaged: damagedRecord}
-	announcementTable = kv.Table[Announcement]{Prefix: announcedRows, Damaged: damagedRecord}
-	auditTable        = kv.Table[AuditRecord]{Prefix: auditRows, Damaged: damagedRecord}
-	accountAuditTable = kv.Table[AuditRecord]{Prefix: accountAuditPrefix, Damaged: damagedRecord}
+	accountTable      = kv.Table[Account]{Prefix: accountRows, DecodeError: damagedRecord}
+	domainTable       = kv.Table[Domain]{Prefix: domainRows, DecodeError: damagedRecord}
+	presenceTable     = kv.Table[Presence]{Prefix: presencePrefix, DecodeError: damagedRecord}
+	accessServerTable = kv.Table[accessServer]{Prefix: serverPrefix, DecodeError: damagedRecord}
+	announcementTable = kv.Table[Announcement]{Prefix: announcedRows, DecodeError: damagedRecord}
+	auditTable        = kv.Table[AuditRecord]{Prefix: auditRows, DecodeError: damagedRecord}
+	accountAuditTable = kv.Table[AuditRecord]{Prefix: accountAuditPrefix, DecodeError: damagedRecord}
 )
 
 func damagedRecord(key []byte, err error) error {

@@ -35,10 +35,10 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		looks: r.CountersOf("dns_looks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
-		letters: r.CountersOf("dns_letters_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
+		looks: r.CounterVecWithValues("dns_looks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
+		letters: r.CounterVecWithValues("dns_letters_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
 			string(findings.Change), string(findings.Reminder), string(findings.Mended), string(findings.Removal)),
-		domains: r.Gauges("dns_domains", "Domains whose DNS is not verified as correct, by state: wrong, doubted (unconfirmed) or unknown. Reported by the leader only.", "state"),
+		domains: r.GaugeVec("dns_domains", "Domains whose DNS is not verified as correct, by state: wrong, doubted (unconfirmed) or unknown. Reported by the leader only.", "state"),
 		held:    r.Gauge("dns_letters_held", "DNS notifications held for operator review because the daily limit was exceeded. Reported by the leader only."),
 	}
 }

@@ -100,9 +100,9 @@ type Event struct {
 }
 
 // OfAttempt is the event of a row of the history, which tells of a time so much before now.
-func OfAttempt(p history.Place, a *history.Attempt, ago int64) Event {
-	e := Event{Kind: Accepted, Ago: ago, Message: p.String(), Sent: a.Sent, From: a.From, To: a.To, Size: a.Size,
-		Verdict: a.Verdict.String(), Score: a.Score, Reason: a.Reason, Reply: a.Reply, Times: a.Times}
+func OfAttempt(p history.AttemptID, a *history.Attempt, ago int64) Event {
+	e := Event{Kind: Accepted, Ago: ago, Message: p.String(), Sent: a.Outbound, From: a.From, To: a.To, Size: a.Size,
+		Verdict: a.Verdict.String(), Score: a.Score, Reason: a.Reason, Reply: a.Reply, Times: a.Count}
 	switch a.Verdict {
 	case history.Quarantine:
 		e.Kind = Quarantined
@@ -111,8 +111,8 @@ func OfAttempt(p history.Place, a *history.Attempt, ago int64) Event {
 	case history.Defer:
 		e.Kind = Deferred
 	}
-	if a.Times > 0 && a.Client.IsValid() {
-		e.Client = netip.PrefixFrom(a.Client, int(a.Bits)).Masked().String()
+	if a.Count > 0 && a.Client.IsValid() {
+		e.Client = netip.PrefixFrom(a.Client, int(a.PrefixBits)).Masked().String()
 	} else if a.Client.IsValid() {
 		e.Client = a.Client.String()
 	}
@@ -121,9 +121,9 @@ func OfAttempt(p history.Place, a *history.Attempt, ago int64) Event {
 
 // OfPassage is the event of what became of a message.
 func OfPassage(id mail.ID, p *history.Event) Event {
-	what := p.What
+	what := p.Kind
 	if what == history.Copied { // his own copy has events of its own
 		what = history.Forwarded
 	}
-	return Event{Kind: Kind(what.String()), Message: id.String(), To: p.To, By: p.By, Reason: p.Words}
+	return Event{Kind: Kind(what.String()), Message: id.String(), To: p.To, By: p.By, Reason: p.Text}
 }

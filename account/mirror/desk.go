@@ -88,7 +88,7 @@ type Desk struct {
 func New(cfg Config, deps Deps) *Desk {
 	d := &Desk{Deps: deps, chance: make(chan io.Reader, 1), hashing: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		jobs: make(chan *job, maxJobs), busy: make(chan struct{}, maxJobs),
-		copies: deps.Metrics.Counters("mirror_copies_total", "Attempts by this node to create an encrypted mirror copy, by result: made, no-key, no-room or failed. The message is accepted in all cases.", "result"),
+		copies: deps.Metrics.CounterVec("mirror_copies_total", "Attempts by this node to create an encrypted mirror copy, by result: made, no-key, no-room or failed. The message is accepted in all cases.", "result"),
 		resent: deps.Metrics.Counter("mirror_resent_total", "Messages that this node has resent from mirror copies.")}
 	d.chance <- host.Bytes(deps.Host.Rand("mirror"))
 	d.SetConfig(cfg)

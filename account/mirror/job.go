@@ -295,7 +295,7 @@ func (j *job) room() (free, leaving int64, err error) {
 	if q.Messages > q.Held {
 		leaving = q.Bytes
 	}
-	used, err := j.Cluster.Quota().Of(a.Login)
+	used, err := j.Cluster.Quota().Usage(a.Login)
 	return j.Limits().QuotaOf(a) - used.Bytes, leaving, err
 }
 

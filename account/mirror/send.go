@@ -125,7 +125,7 @@ func (j *job) fateOf(c *catalog.Copy) (f catalog.Fate, err error) {
 
 // eventsOf are those of a message. Where the history is damaged, it knows none.
 func (j *job) eventsOf(id mail.ID) (events []history.Event, err error) {
-	past, err := j.Cluster.History().Way(history.Place{ID: id}, j.mirror.Login)
+	past, err := j.Cluster.History().Lookup(history.AttemptID{ID: id}, j.mirror.Login)
 	if err != nil && !isBroken(err) {
 		return nil, err
 	}

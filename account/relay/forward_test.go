@@ -282,7 +282,7 @@ func TestALongSenderIsRememberedWhileItLeadsBack(t *testing.T) {
 func TestKeysStayAsLongAsWhatTheyHaveMade(t *testing.T) {
 	v := newVillage(t)
 	put := func(after uint32) error {
-		_, err := PutKey{Secret: []byte("sixteen characters"), After: after}.Apply(v.tx, v.now)
+		_, err := PutKey{Secret: []byte("sixteen characters"), PrevNumber: after}.Apply(v.tx, v.now)
 		return err
 	}
 	for i, days := range []int{0, 90, 10, 30, 90} {

@@ -9,7 +9,7 @@ import (
 
 // keys make the senders of forwarded mail, and know them again (srs). Older ones stay as long as there can
 // be something that they have made.
-var keys = keyring.Ring{Rows: "RK/", Life: srs.Life}
+var keys = keyring.Ring{Prefix: "RK/", Retention: srs.Life}
 
 // PutKey adds a key, which is used from now on.
 type PutKey keyring.Put
@@ -31,7 +31,7 @@ func (r Reader) SenderKeys() (srs.Keys, error) {
 	keys, err := r.Keys()
 	var out srs.Keys
 	for _, k := range keys {
-		if len(k.Secret) >= keyring.MinSecret {
+		if len(k.Secret) >= keyring.MinSecretBytes {
 			out = append(out, k.Secret)
 		}
 	}

@@ -92,7 +92,7 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	for _, d := range domains {
 		out.Domains = append(out.Domains, h.Settings.domainOut(&d))
 	}
-	use, err := h.Node.Quota().Of(login)
+	use, err := h.Node.Quota().Usage(login)
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func (h *AdviceHandler) Register(a huma.API) {
 
 // advising writes the advice for one account.
 type advising struct {
-	texts   i18n.Book
+	texts   i18n.Catalog
 	fill    *strings.Replacer
 	server  string // see wire.Advice
 	sources []wire.Snippet
@@ -201,7 +201,7 @@ func (a *advising) listed(addrs []netip.Addr, ahead []topology.SourceAhead) stri
 		all = append(all, addr.String())
 	}
 	for _, one := range ahead {
-		text, _ := a.texts.Say("address-ahead", "address", one.Addr.String(), "day", i18n.Day(a.out.Locale, one.From.Std()))
+		text, _ := a.texts.Translate("address-ahead", "address", one.Addr.String(), "day", i18n.FormatDate(a.out.Locale, one.From.Std()))
 		all = append(all, text)
 	}
 	return strings.Join(all, ", ")

@@ -91,7 +91,7 @@ func (h *FindHandler) customerOut(a *directory.Account, now time.Time) (wire.Cus
 	if p, err := node.Directory().Presence(a.Login, at, life); err == nil && p.LastEvent != 0 {
 		out.Heard, out.Online, out.Since = true, p.Online, p.Since.Std()
 	}
-	use, err := node.Quota().Of(a.Login)
+	use, err := node.Quota().Usage(a.Login)
 	if err != nil {
 		return out, err
 	}

@@ -141,7 +141,7 @@ func (e *explaining) read(login mail.Login) error {
 	if e.sus, err = node.Spool().Suspended(name, mail.At(e.now)); err != nil {
 		return err
 	}
-	if e.use, err = node.Quota().Of(login); err != nil {
+	if e.use, err = node.Quota().Usage(login); err != nil {
 		return err
 	}
 	if err := e.readMailbox(); err != nil {

@@ -33,9 +33,9 @@ func (e *explaining) readMailbox() error {
 		return err
 	}
 	e.inMailbox = box.Bytes
-	loan, err := e.h.Node.Folders().Loan(e.acct.Login)
-	if loan.Queue && loan.Until > mail.At(e.now) {
-		e.lent = loan.Since
+	loan, err := e.h.Node.Folders().Lease(e.acct.Login)
+	if loan.CoversQueue && loan.Expires > mail.At(e.now) {
+		e.lent = loan.Acquired
 	}
 	return err
 }

@@ -54,7 +54,7 @@ func (e *explaining) forwards() (c wire.Check, ok bool) {
 
 // findDead looks for the place that has refused mail last, and taken none since.
 func (e *explaining) findDead(all []relay.Forward) *dead {
-	q := &history.Query{Login: e.acct.Login, Way: history.Received, Since: mail.At(e.now).Add(-forwardsSince)}
+	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardsSince)}
 	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxForwarded)
 	if err != nil {
 		return nil // a hint; the history itself tells of its damage
@@ -63,10 +63,10 @@ func (e *explaining) findDead(all []relay.Forward) *dead {
 	for _, entry := range page.Entries {
 		for _, event := range entry.Events {
 			for _, to := range event.To {
-				switch event.What {
+				switch event.Kind {
 				case history.Delivered:
 					taken[to] = max(taken[to], event.At)
-				case history.Returned:
+				case history.Bounced:
 					f, from := forwardTo(all, entry.Events, to)
 					if f == nil {
 						continue
@@ -77,7 +77,7 @@ func (e *explaining) findDead(all []relay.Forward) *dead {
 						places[to] = d
 					}
 					if d.times++; event.At > d.last {
-						d.last, d.words = event.At, event.Words
+						d.last, d.words = event.At, event.Text
 					}
 				}
 			}
@@ -95,7 +95,7 @@ func (e *explaining) findDead(all []relay.Forward) *dead {
 // forwardTo is the forward that is still there by which a message went to a place, and the address that it was for.
 func forwardTo(all []relay.Forward, events []history.Event, to mail.Address) (*relay.Forward, mail.Address) {
 	for _, event := range events {
-		if event.What != history.Forwarded && event.What != history.Copied {
+		if event.Kind != history.Forwarded && event.Kind != history.Copied {
 			continue
 		}
 		for _, from := range event.To {

@@ -32,7 +32,7 @@ func (e *explaining) atWork() string {
 // sentSince counts what the history knows to be delivered since then. A session sends in order of
 // arrival, so the last of it stands first there.
 func (e *explaining) sentSince(since mail.Time) (sent int) {
-	q := &history.Query{Login: e.acct.Login, State: history.StateDelivered, Way: history.Received}
+	q := &history.Query{Login: e.acct.Login, State: history.StateDelivered, Direction: history.Inbound}
 	for at, more := (history.Cursor{}), true; more && sent < mostProgress; {
 		page, err := e.h.Node.History().Search(q, at, progressRows)
 		if err != nil {

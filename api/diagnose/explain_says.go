@@ -29,7 +29,7 @@ var explainNL string
 // and what he can do. The provider's people read them to him on the telephone.
 type telling struct {
 	*explaining
-	book i18n.Book
+	book i18n.Catalog
 
 	locale string
 }
@@ -109,7 +109,7 @@ func sayOut(checks []wire.Check, worst wire.Verdict, locale string) string {
 	return bookOf(locale)["out-well"]
 }
 
-func bookOf(locale string) i18n.Book {
+func bookOf(locale string) i18n.Catalog {
 	if locale == string(directory.LocaleNL) {
 		return i18n.Parse(explainNL)
 	}
@@ -135,10 +135,10 @@ func (t *telling) add(c *wire.Check, d *wire.DomainCheck) {
 	fill := []string{"count", strconv.Itoa(w.n), "age", t.age(w.age), "waiting", t.waiting(), "percent", strconv.Itoa(t.percent()),
 		"route", t.route.Host, "former", t.former(), "now", place(t.route), "port", strconv.Itoa(int(cmp.Or(t.route.Port, 25))), "domain", cmp.Or(w.domain, t.about(c, d)), "from", w.from, "to", w.to}
 	var ok bool
-	if c.Says, ok = t.book.Say(key, fill...); !ok {
+	if c.Says, ok = t.book.Translate(key, fill...); !ok {
 		c.Says = t.book["skip"]
 	}
-	c.Do, _ = t.book.Say(cmp.Or(w.do, key)+"-do", fill...)
+	c.Do, _ = t.book.Translate(cmp.Or(w.do, key)+"-do", fill...)
 	c.Said = w.said
 }
 
@@ -183,7 +183,7 @@ func (t *telling) waiting() string {
 	if t.turned.last != nil { // then something is lost to him, unless it is sent again
 		name = "waiting-less"
 	}
-	s, _ := t.book.Say(name, "count", strconv.FormatInt(t.queue.Messages, 10))
+	s, _ := t.book.Translate(name, "count", strconv.FormatInt(t.queue.Messages, 10))
 	return s
 }
 
@@ -204,7 +204,7 @@ func (t *telling) age(d time.Duration) string {
 	case d < 48*time.Hour:
 		name, n = "hours", int(d.Hours())
 	}
-	s, _ := t.book.Say(name, "n", strconv.Itoa(n))
+	s, _ := t.book.Translate(name, "n", strconv.Itoa(n))
 	return s
 }
 

@@ -27,7 +27,7 @@ const (
 // turnedAway tells of it; ok false: there was none. Spam that is refused, and mail for addresses that do not exist, is
 // no news.
 func (e *explaining) turnedAway() (c wire.Check, ok bool) {
-	q := &history.Query{Login: e.acct.Login, Way: history.Received, State: history.StateRefused, Since: mail.At(e.now).Add(-turnedSince)}
+	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, State: history.StateRefused, Since: mail.At(e.now).Add(-turnedSince)}
 	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxTurned)
 	if err != nil {
 		return c, false // a hint; the history itself tells of its damage
@@ -38,7 +38,7 @@ func (e *explaining) turnedAway() (c wire.Check, ok bool) {
 		if entry.Verdict != history.Reject || why != policy.CauseNoRoom && why != policy.CauseTooLarge && why != policy.CauseClosed {
 			continue
 		}
-		if e.turned.times += max(1, entry.Times); e.turned.last == nil {
+		if e.turned.times += max(1, entry.Count); e.turned.last == nil {
 			e.turned.last, e.turned.why = entry, why
 		}
 	}

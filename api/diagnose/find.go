@@ -84,7 +84,7 @@ func (h *FindHandler) sendsFrom(ctx context.Context, ip netip.Addr) bool {
 }
 
 func (f *seeking) any(text string) error {
-	if place, err := history.ParsePlace(strings.ToUpper(text)); err == nil {
+	if place, err := history.ParseAttemptID(strings.ToUpper(text)); err == nil {
 		f.looked("a message or rejected attempt with ID " + place.String())
 		if err := f.message(place); err != nil || len(f.Hits) > 0 {
 			return err
@@ -114,8 +114,8 @@ func (f *seeking) account(login mail.Login, why string) {
 }
 
 // message finds one in the history, or in the queues: letters of our own have no history.
-func (f *seeking) message(p history.Place) error {
-	rows, err := f.h.Node.History().Way(p, "")
+func (f *seeking) message(p history.AttemptID) error {
+	rows, err := f.h.Node.History().Lookup(p, "")
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (f *seeking) message(p history.Place) error {
 		f.attempt(tracking.HistoryOut(&rows[0]))
 		return nil
 	}
-	if p.N != 0 {
+	if p.Seq != 0 {
 		return nil
 	}
 	hits, err := f.h.Search.ByID(endpoint.Caller{}, p.ID)
@@ -146,7 +146,7 @@ func (f *seeking) attempt(row wire.HistoryRow) {
 
 // attempts gives the newest of a search, and looks no further than one stretch of the history.
 func (f *seeking) attempts(what string, q *history.Query) error {
-	q.All = q.Login == ""
+	q.AllAccounts = q.Login == ""
 	f.looked(what)
 	if err := f.h.History.Narrow(q); err != nil {
 		return err
@@ -227,7 +227,7 @@ func (f *seeking) domain(d mail.Domain) error {
 	if err := f.attempts("messages from @"+string(d), &history.Query{From: history.NewPattern("@" + string(d))}); err != nil {
 		return err
 	}
-	if err := f.attempts("outbound messages to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Way: history.Sent}); err != nil || len(f.Hits) > 0 {
+	if err := f.attempts("outbound messages to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Direction: history.Outbound}); err != nil || len(f.Hits) > 0 {
 		return err
 	}
 	return f.above(d)

@@ -101,7 +101,7 @@ func (h *SenderHandler) way(c endpoint.Caller, received []string) (*wire.History
 // taken is the message that was taken from a client soonest after a time. Only where there is none, a clock that is behind
 // may have put it before.
 func (h *SenderHandler) taken(c endpoint.Caller, step hop, to string, within time.Duration) (*wire.HistoryRow, error) {
-	q := &history.Query{All: c.Account == "", Login: c.Account, Client: netip.PrefixFrom(step.client, step.client.BitLen()),
+	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, Client: netip.PrefixFrom(step.client, step.client.BitLen()),
 		Since: mail.At(step.at.Add(-clocksDiffer)), Until: mail.At(step.at.Add(within))}
 	if to != "" {
 		q.To = history.NewPattern(to)
@@ -128,7 +128,7 @@ func (h *SenderHandler) doubt(hops []hop, row *wire.HistoryRow, out *wire.Header
 	if err != nil || slices.ContainsFunc(hops, func(step hop) bool { return slices.Contains(row.Recipients, step.to) }) {
 		return nil
 	}
-	page, err := h.Node.History().Search(&history.Query{All: true, Client: netip.PrefixFrom(from, from.BitLen()),
+	page, err := h.Node.History().Search(&history.Query{AllAccounts: true, Client: netip.PrefixFrom(from, from.BitLen()),
 		Since: mail.At(row.Time.Add(-clocksDiffer)), Until: mail.At(row.Time.Add(clocksDiffer))}, history.Cursor{}, maxNear)
 	if err != nil {
 		return endpoint.Passable(err)

@@ -257,7 +257,7 @@ func (e *outlook) turnedAway() iter.Seq[*history.Entry] {
 	return func(yield func(*history.Entry) bool) {
 		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
 		for _, d := range domains[:min(len(domains), maxNamed)] {
-			page, err := e.h.Node.History().Search(&history.Query{All: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
+			page, err := e.h.Node.History().Search(&history.Query{AllAccounts: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
 				Since: e.now.Add(-refusalsLast)}, history.Cursor{}, endpoint.PageRows)
 			if err != nil {
 				return
@@ -273,7 +273,7 @@ func (e *outlook) turnedAway() iter.Seq[*history.Entry] {
 
 // takenSince reports whether mail of that sender, and to that recipient if one was named, was taken after all.
 func (e *outlook) takenSince(r *relay.Refusal) bool {
-	q := &history.Query{Login: e.acct.Login, Way: history.Sent, Since: r.At, From: history.NewPattern(string(r.From)),
+	q := &history.Query{Login: e.acct.Login, Direction: history.Outbound, Since: r.At, From: history.NewPattern(string(r.From)),
 		Verdicts: 1<<history.Accept | 1<<history.Tag}
 	if r.To != "" {
 		q.To = history.NewPattern(string(r.To))

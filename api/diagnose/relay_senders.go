@@ -41,7 +41,7 @@ func (h *SenderHandler) relaySenders(ctx context.Context, in *struct {
 	if r.since >= now {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("since %s is not in the past", in.Since.Format(time.RFC3339)))
 	}
-	if err := cmp.Or(r.count(ctx, history.Sent), r.count(ctx, history.Received), r.held()); err != nil {
+	if err := cmp.Or(r.count(ctx, history.Outbound), r.count(ctx, history.Inbound), r.held()); err != nil {
 		return nil, err
 	}
 	out := wire.RelaySenders{Since: r.since.Std(), At: now.Std(), Senders: []wire.RelaySender{}, Partial: r.partial}
@@ -96,10 +96,10 @@ func (r *ranking) of(c relay.Client) *wire.RelaySender {
 }
 
 // count takes what left for the world, or what customers here have got from others' servers.
-func (r *ranking) count(ctx context.Context, way history.Way) error {
+func (r *ranking) count(ctx context.Context, way history.Direction) error {
 	rows := r.h.Node.History()
 	known := map[from]relay.Client{}
-	q := &history.Query{All: true, Way: way, Since: r.since}
+	q := &history.Query{AllAccounts: true, Direction: way, Since: r.since}
 	for at, n := (history.Cursor{}), 0; ctx.Err() == nil; {
 		page, err := rows.Search(q, at, endpoint.PageRows)
 		if err != nil {
@@ -110,8 +110,8 @@ func (r *ranking) count(ctx context.Context, way history.Way) error {
 			if e.Login == "" {
 				continue
 			}
-			k := from{e.Login, e.Client, e.Bits}
-			if way == history.Received {
+			k := from{e.Login, e.Client, e.PrefixBits}
+			if way == history.Inbound {
 				k.login = ""
 			}
 			if _, ok := known[k]; !ok {
@@ -178,28 +178,28 @@ func (r *ranking) add(c relay.Client, e *history.Entry) {
 	to := r.of(c)
 	if e.At.Std().After(to.Last) {
 		to.Last = e.At.Std()
-		if e.Client.IsValid() && e.Bits == 0 {
+		if e.Client.IsValid() && e.PrefixBits == 0 {
 			to.Client = e.Client.String()
 		}
 	}
 	if e.State == history.StateRefused {
-		to.Refused += max(1, e.Times)
+		to.Refused += max(1, e.Count)
 		return
 	}
 	to.Recipients += int64(len(e.To))
-	if r.seen[e.Place.ID] {
+	if r.seen[e.AttemptID.ID] {
 		return
 	}
-	r.seen[e.Place.ID] = true
+	r.seen[e.AttemptID.ID] = true
 	to.Messages++
 	to.Bytes += e.Size
-	if !e.Sent { // how its recipient has it is his business
+	if !e.Outbound { // how its recipient has it is his business
 		return
 	}
 	if e.State == history.StateWaiting {
 		to.Waiting++
 	}
-	if slices.ContainsFunc(e.Events, func(w history.Event) bool { return w.What == history.Returned }) {
+	if slices.ContainsFunc(e.Events, func(w history.Event) bool { return w.Kind == history.Bounced }) {
 		to.Returned++
 	}
 }

@@ -40,7 +40,7 @@ type routeTrial struct {
 	route   directory.Route
 	fence   *smtpclient.Fence // nil for an operator's route
 	done    func()
-	book    i18n.Book
+	book    i18n.Catalog
 	sources string
 	checks  []wire.Check
 }
@@ -77,9 +77,9 @@ func (h *RouteHandler) newRouteTrial(ctx context.Context, locale string, acct *d
 func (t *routeTrial) found(name string, v wire.Verdict, sentence, advice string, with ...string) {
 	with = append(with, "route", t.route.String(), "host", t.route.Host, "port", fmt.Sprint(t.route.Port), "sources", t.sources)
 	c := wire.Check{Name: name, Verdict: v}
-	c.Found, _ = t.book.Say(sentence, with...)
+	c.Found, _ = t.book.Translate(sentence, with...)
 	if v != wire.OK {
-		c.Advice, _ = t.book.Say(advice+"-do", with...)
+		c.Advice, _ = t.book.Translate(advice+"-do", with...)
 	}
 	t.checks = append(t.checks, c)
 }

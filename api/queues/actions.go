@@ -419,7 +419,7 @@ func (w *worker) count(items []spool.Item, out spool.Acted) {
 	}
 	for _, it := range items {
 		if !busy[it] {
-			w.h.MailLog.Operated(it.ID, string(it.Queue), w.cmd.Action.String(), w.cmd.By, w.cmd.Reason)
+			w.h.MailLog.OperatorAction(it.ID, string(it.Queue), w.cmd.Action.String(), w.cmd.By, w.cmd.Reason)
 		}
 	}
 }

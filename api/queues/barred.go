@@ -77,7 +77,7 @@ func (g *ReleaseGuard) BarredRow(c endpoint.Caller, e *history.Entry) (string, e
 	if c.Account == "" {
 		return "", nil
 	}
-	msg, ok, err := g.Node.Spool().Message(spool.QuarantineQueue(e.Login), e.Place.ID)
+	msg, ok, err := g.Node.Spool().Message(spool.QuarantineQueue(e.Login), e.AttemptID.ID)
 	if !ok || err != nil {
 		return "", endpoint.Passable(err)
 	}

@@ -36,7 +36,7 @@ type Node interface {
 
 // Forwarding is the part of sending.Forwarding that this package uses.
 type Forwarding interface {
-	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Passed, error)
+	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // Filter is the part of filtering.Filter that this package uses.

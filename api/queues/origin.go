@@ -14,7 +14,7 @@ import (
 // history knows it, and where that is switched off or over, the first Received field, which is ours.
 // message gives the row, if that is needed. What is damaged is told where it is read, and is nobody's here.
 func (s *Search) ClientOf(id mail.ID, message func() (*spool.Message, error)) (none netip.Addr, err error) {
-	from, err := s.Node.History().Client(id)
+	from, err := s.Node.History().ClientAddr(id)
 	if from.IsValid() || err != nil && mail.KindOf(err) != mail.Broken {
 		return from.Unmap(), err
 	}

@@ -139,7 +139,7 @@ type wayOn struct {
 	of      []mail.Address
 	targets []spool.Target
 	copies  []spool.Copy
-	passed  []history.Passed
+	passed  []history.Forward
 }
 
 // wayOn says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
@@ -151,7 +151,7 @@ func (r *releasing) wayOn(msg *spool.Message, to *spool.Recipient, d directory.D
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
-	return &wayOn{[]mail.Address{to.Address}, targets, copies, []history.Passed{passed}}, nil
+	return &wayOn{[]mail.Address{to.Address}, targets, copies, []history.Forward{passed}}, nil
 }
 
 // joined adds a way to others. Those that lead to the same people become one: they get the message once.
@@ -197,11 +197,11 @@ func (o *wayOn) add(other *wayOn) {
 
 // sendOn sends a message on.
 func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, on *spool.Acted) error {
-	h := history.Arrival{Passed: way.passed, Parts: make([]history.Part, len(way.targets))}
-	for i := range h.Parts {
-		h.Parts[i].Reason = "released by " + r.by
+	h := history.Arrival{Forwards: way.passed, Decisions: make([]history.Decision, len(way.targets))}
+	for i := range h.Decisions {
+		h.Decisions[i].Reason = "released by " + r.by
 	}
-	past, err := r.h.Node.History().Way(history.Place{ID: msg.ID}, msg.Queue.Login())
+	past, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
 	if err == nil && len(past) > 0 { // else nobody remembers who had brought it
 		h.Client, h.Helo = past[0].Client, past[0].Helo
 	}

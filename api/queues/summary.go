@@ -41,7 +41,7 @@ func (s *Summarizer) Summarize(q spool.Queue, ages bool, now time.Time) (*wire.Q
 		if err != nil {
 			return nil, err
 		}
-		use, err := s.Node.Quota().Of(out.Account)
+		use, err := s.Node.Quota().Usage(out.Account)
 		if err != nil {
 			return nil, err
 		}

@@ -88,7 +88,7 @@ func historyCursor(text string) (c history.Cursor, err error) {
 		return c, nil
 	}
 	place, login, _ := strings.Cut(text, queues.CursorSep)
-	if c.Place, err = history.ParsePlace(place); err == nil && login != "" {
+	if c.AttemptID, err = history.ParseAttemptID(place); err == nil && login != "" {
 		c.Login, err = mail.ParseLogin(login)
 	}
 	if err != nil {
@@ -99,7 +99,7 @@ func historyCursor(text string) (c history.Cursor, err error) {
 
 // historyQuery finds nothing but what the caller sees.
 func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
-	q := &history.Query{All: c.Account == "", Login: c.Account, From: history.NewPattern(idn.Address(endpoint.Pasted(f.From))), To: history.NewPattern(idn.Address(endpoint.Pasted(f.To))), Whom: history.NewPattern(idn.Address(endpoint.Pasted(f.Whom))),
+	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.Address(endpoint.Pasted(f.From))), To: history.NewPattern(idn.Address(endpoint.Pasted(f.To))), FromOrTo: history.NewPattern(idn.Address(endpoint.Pasted(f.Whom))),
 		Since: mail.At(f.Since), Until: mail.At(f.Until)}
 	if f.Account != "" {
 		login, err := endpoint.LoginOf(string(f.Account))
@@ -109,7 +109,7 @@ func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) 
 		if !c.Sees(login) {
 			return nil, c.NotHis()
 		}
-		q.All, q.Login = false, login
+		q.AllAccounts, q.Login = false, login
 		if err := queues.HasAccount(h.Node.Directory(), &wire.Filter{Account: login}); err != nil {
 			return nil, err
 		}
@@ -137,9 +137,9 @@ func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) 
 	}
 	switch f.Way {
 	case "received":
-		q.Way = history.Received
+		q.Direction = history.Inbound
 	case "sent":
-		q.Way = history.Sent
+		q.Direction = history.Outbound
 	}
 	return q, h.Narrow(q)
 }
@@ -160,7 +160,7 @@ func networkOf(text string) (netip.Prefix, error) {
 // Narrow looks with one account alone where a domain or an address says whose it is: that is
 // a thousandth of all.
 func (h *HistoryHandler) Narrow(q *history.Query) error {
-	if !q.All || q.Way == history.Sent {
+	if !q.AllAccounts || q.Direction == history.Outbound {
 		return nil
 	}
 	dir := h.Node.Directory()
@@ -169,10 +169,10 @@ func (h *HistoryHandler) Narrow(q *history.Query) error {
 		if err != nil || d == nil || h.newHere(d) {
 			return endpoint.Passable(err)
 		}
-		q.All, q.Login = false, d.Login
+		q.AllAccounts, q.Login = false, d.Login
 		return nil
 	}
-	if to := q.To.Whole(); to != "" {
+	if to := q.To.ExactAddress(); to != "" {
 		d, err := dir.Lookup(to)
 		if err != nil || d.Kind != directory.Customer && d.Kind != directory.Mailbox {
 			return endpoint.Passable(err)
@@ -180,7 +180,7 @@ func (h *HistoryHandler) Narrow(q *history.Query) error {
 		if at, err := dir.Domain(to.Domain()); err == nil && at != nil && h.newHere(at) {
 			return nil
 		}
-		q.All, q.Login = false, d.Account.Login
+		q.AllAccounts, q.Login = false, d.Account.Login
 	}
 	return nil
 }
@@ -194,11 +194,11 @@ func (h *HistoryHandler) newHere(d *directory.Domain) bool {
 func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	ID string `path:"id" doc:"ID of a message or a rejected attempt"`
 }) (*endpoint.Response[wire.History], error) {
-	place, err := history.ParsePlace(in.ID)
+	place, err := history.ParseAttemptID(in.ID)
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	rows, err := h.Node.History().Way(place, endpoint.CallerOf(ctx).Account)
+	rows, err := h.Node.History().Lookup(place, endpoint.CallerOf(ctx).Account)
 	if err != nil {
 		return nil, err
 	}
@@ -230,17 +230,17 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 // historyRow adds where a message is that is still here: the history does not tell a mailbox from a queue.
 func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
 	out := HistoryOut(e)
-	if e.State == history.StateWaiting && !e.Sent {
-		queues, err := h.Node.Spool().Where(e.Place.ID) // damage there keeps nobody from the history
+	if e.State == history.StateWaiting && !e.Outbound {
+		queues, err := h.Node.Spool().Where(e.AttemptID.ID) // damage there keeps nobody from the history
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
 	}
 	return out
 }
 
 func HistoryOut(e *history.Entry) wire.HistoryRow {
-	out := wire.HistoryRow{ID: e.Place.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Sent, Sender: string(e.From), Recipients: texts(e.To), Helo: e.Helo, Size: e.Size,
-		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: causeOf(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Times}
-	if e.From.IsNull() && e.Times == 0 {
+	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: texts(e.To), Helo: e.Helo, Size: e.Size,
+		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: causeOf(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
+	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender
 	}
 	if out.Recipients == nil {
@@ -249,15 +249,15 @@ func HistoryOut(e *history.Entry) wire.HistoryRow {
 	if e.Client.IsValid() {
 		out.Client = e.Client.String()
 	}
-	if e.Times > 0 {
-		first := (e.At - mail.Time(e.Over)).Std()
+	if e.Count > 0 {
+		first := (e.At - mail.Time(e.Duration)).Std()
 		out.First = &first
-		if net, err := e.Client.Prefix(int(e.Bits)); err == nil {
+		if net, err := e.Client.Prefix(int(e.PrefixBits)); err == nil {
 			out.Client = net.String()
 		}
 	}
 	for _, event := range e.Events {
-		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.What.String(), Recipients: texts(event.To), By: event.By, Words: event.Words})
+		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.Kind.String(), Recipients: texts(event.To), By: event.By, Words: event.Text})
 	}
 	return out
 }
@@ -280,7 +280,7 @@ func texts(all []mail.Address) (out []string) {
 // HidesEntry reports whether a history entry is hidden from the caller because its message went into the mailbox.
 // The entries of rejected and quarantined mail stay visible.
 func HidesEntry(dir directory.Reader, c endpoint.Caller, e *history.Entry) bool {
-	if c.Partner == "" || e.Sent || e.State == history.StateRefused || e.State == history.StateQuarantined || e.State == history.StateExpired {
+	if c.Partner == "" || e.Outbound || e.State == history.StateRefused || e.State == history.StateQuarantined || e.State == history.StateExpired {
 		return false
 	}
 	return allInMailbox(dir, e.To)

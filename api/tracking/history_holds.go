@@ -19,7 +19,7 @@ func (h *HistoryHandler) holds(e *history.Entry) (out []wire.HistoryEvent, err e
 	if e.State == history.StateRefused {
 		return nil, nil
 	}
-	id, queue := " "+e.Place.ID.String(), string(spool.AccountQueue(e.Login))
+	id, queue := " "+e.AttemptID.ID.String(), string(spool.AccountQueue(e.Login))
 	end := h.Node.Now()
 	if n := len(e.Events); n > 0 && e.State != history.StateWaiting {
 		end = e.Events[n-1].At
@@ -32,9 +32,9 @@ func (h *HistoryHandler) holds(e *history.Entry) (out []wire.HistoryEvent, err e
 		what := map[string]string{"queue hold": "held", "queue release": "let-go"}[r.Action]
 		own := slices.ContainsFunc(strings.Split(r.After, "\n"), func(item string) bool {
 			q, _, _ := strings.Cut(item, " ")
-			return strings.HasSuffix(item, id) && (e.Sent || q == queue)
+			return strings.HasSuffix(item, id) && (e.Outbound || q == queue)
 		})
-		if what == "" || !own && (e.Sent || r.Object != queue || r.At > end) {
+		if what == "" || !own && (e.Outbound || r.Object != queue || r.At > end) {
 			continue
 		}
 		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: what, By: r.By, Words: r.Reason})

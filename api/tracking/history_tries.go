@@ -21,7 +21,7 @@ const (
 // triesOf tells why a message is late: how often its sender had to come again, and how often it was tried since. Of what was
 // delivered only the last attempt before is kept.
 func (h *HistoryHandler) triesOf(ctx context.Context, e *history.Entry, row wire.HistoryRow) (out []wire.HistoryEvent, err error) {
-	if e.Times > 0 {
+	if e.Count > 0 {
 		return nil, nil
 	}
 	before, err := h.putOffs(e, row)
@@ -32,10 +32,10 @@ func (h *HistoryHandler) triesOf(ctx context.Context, e *history.Entry, row wire
 	if err != nil || e.State != history.StateWaiting {
 		return out, err
 	}
-	hits, err := h.Search.ByID(endpoint.CallerOf(ctx), e.Place.ID)
+	hits, err := h.Search.ByID(endpoint.CallerOf(ctx), e.AttemptID.ID)
 	for i := range hits {
 		match := &hits[i]
-		if match.QueueRecord == nil || !match.Queue.Pushed() || match.QueueRecord.LastAttempt < match.Arrived || !e.Sent && match.Queue.Login() != e.Login {
+		if match.QueueRecord == nil || !match.Queue.Pushed() || match.QueueRecord.LastAttempt < match.Arrived || !e.Outbound && match.Queue.Login() != e.Login {
 			continue
 		}
 		r := queues.RowOut(match)
@@ -53,12 +53,12 @@ func (h *HistoryHandler) triesOf(ctx context.Context, e *history.Entry, row wire
 // lateOf tells what kept those who have a message now. What kept several of them is told once.
 func lateOf(events []history.Event) (out []wire.HistoryEvent) {
 	for _, e := range events {
-		if e.Before == 0 {
+		if e.LastFailureAt == 0 {
 			continue
 		}
-		at := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.Before.Std()) && o.Words == e.Why })
+		at := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.LastFailureAt.Std()) && o.Words == e.LastFailure })
 		if at < 0 {
-			at, out = len(out), append(out, wire.HistoryEvent{Time: e.Before.Std(), What: "tried", Words: e.Why})
+			at, out = len(out), append(out, wire.HistoryEvent{Time: e.LastFailureAt.Std(), What: "tried", Words: e.LastFailure})
 		}
 		out[at].Recipients = append(out[at].Recipients, texts(e.To)...)
 	}
@@ -67,7 +67,7 @@ func lateOf(events []history.Event) (out []wire.HistoryEvent) {
 
 // putOffs are the attempts before this one at which its sender was asked to come again: each has a row of its own.
 func (h *HistoryHandler) putOffs(e *history.Entry, row wire.HistoryRow) (*wire.HistoryEvent, error) {
-	q := &history.Query{Login: e.Login, All: e.Login == "", From: history.NewPattern(cmp.Or(string(e.From), "<>")), Until: e.At, Since: e.At.Add(-putOffBefore), Verdicts: 1 << history.Defer}
+	q := &history.Query{Login: e.Login, AllAccounts: e.Login == "", From: history.NewPattern(cmp.Or(string(e.From), "<>")), Until: e.At, Since: e.At.Add(-putOffBefore), Verdicts: 1 << history.Defer}
 	page, err := h.Node.History().Search(q, history.Cursor{}, maxPutOffs)
 	if err != nil {
 		return nil, endpoint.Passable(err)

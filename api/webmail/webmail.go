@@ -134,7 +134,7 @@ func (h *Handler) folder(ctx context.Context, in FolderPath) (*mailbox.Box, fold
 }
 
 func folderOut(f folders.Folder) wire.MailFolder {
-	out := wire.MailFolder{ID: int64(f.ID), Name: f.Name, Use: strings.ToLower(string(f.Use)), Messages: f.Messages, Unseen: f.Unseen}
+	out := wire.MailFolder{ID: int64(f.ID), Name: f.Name, Use: strings.ToLower(string(f.SpecialUse)), Messages: f.Messages, Unseen: f.Unseen}
 	switch f.ID {
 	case folders.Inbox:
 		out.Use = wire.UseInbox
@@ -179,21 +179,21 @@ func (h *Handler) addFolder(ctx context.Context, in *struct {
 }
 
 // makeFolder makes one that his mail programs show, too.
-func makeFolder(ctx context.Context, box *mailbox.Box, name string, use folders.Use) (folders.Folder, error) {
-	if err := box.Arrange(ctx, folders.Arrange{Verb: folders.Create, Name: name, Use: use}); err != nil {
+func makeFolder(ctx context.Context, box *mailbox.Box, name string, use folders.SpecialUse) (folders.Folder, error) {
+	if err := box.Arrange(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
 		return folders.Folder{}, err
 	}
-	_ = box.Arrange(ctx, folders.Arrange{Verb: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
+	_ = box.Arrange(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
 	return box.Named(name)
 }
 
 // folderFor is the folder of a use. A mail program may have removed it: then it is made again.
-func folderFor(ctx context.Context, box *mailbox.Box, use folders.Use) (folders.Folder, error) {
+func folderFor(ctx context.Context, box *mailbox.Box, use folders.SpecialUse) (folders.Folder, error) {
 	all, err := box.Folders()
 	if err != nil {
 		return folders.Folder{}, err
 	}
-	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.Use == use }); i >= 0 {
+	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == use }); i >= 0 {
 		return all[i], nil
 	}
 	if f, err := box.Named(string(use)); mail.KindOf(err) != mail.NotFound {
@@ -221,9 +221,9 @@ func (h *Handler) actOnLetters(ctx context.Context, in *struct {
 	}
 	switch in.Body.Action {
 	case "seen":
-		err = box.Flag(ctx, f.ID, uids, folders.Add, folders.Marks{Flags: folders.Seen})
+		err = box.Flag(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
 	case "unseen":
-		err = box.Flag(ctx, f.ID, uids, folders.Clear, folders.Marks{Flags: folders.Seen})
+		err = box.Flag(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
 	case "delete":
 		uids, err = box.Delete(ctx, f.ID, uids, false)
 	default:

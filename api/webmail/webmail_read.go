@@ -38,8 +38,8 @@ type opened struct {
 
 // open gives what the folder knows of a message beside an error, too.
 func open(box *mailbox.Box, in folders.FolderID, e folders.Entry) (o opened, err error) {
-	o.head = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.Marks.Flags&folders.Seen != 0, Answered: e.Marks.Flags&folders.Answered != 0}
-	if !folders.IsStored(e.To) {
+	o.head = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
+	if !folders.IsPlaceholder(e.To) {
 		o.head.Recipient = e.To
 	}
 	l, err := box.Letter(e.Copy(in))

@@ -129,7 +129,7 @@ func (h *Handler) usualAuthor(box *mailbox.Box) string {
 // lastSent gives the headers of the newest sent mail, as far as they can be read.
 func lastSent(box *mailbox.Box, most int) (out []mimeparse.Header) {
 	all, err := box.Folders()
-	i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.Use == folders.Sent })
+	i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == folders.Sent })
 	if i < 0 {
 		return nil
 	}
@@ -182,10 +182,10 @@ func (h *Handler) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft,
 	defer cancel()
 	sent, err := folderFor(ctx, box, folders.Sent)
 	if err == nil {
-		_, err = box.Append(ctx, sent.ID, bytes.NewReader(w.Text), int64(len(w.Text)), 0, folders.Marks{Flags: folders.Seen})
+		_, err = box.Append(ctx, sent.ID, bytes.NewReader(w.Text), int64(len(w.Text)), 0, folders.FlagSet{Flags: folders.Seen})
 	}
 	if d.UID != 0 { // it may have been pushed or deleted meanwhile
-		_ = box.Flag(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.Add, folders.Marks{Flags: folders.Answered})
+		_ = box.Flag(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
 	}
 	if err == nil {
 		return ""

@@ -23,7 +23,7 @@ import (
 // milliseconds, and what a queue holds stands side by side.
 type Log struct {
 	log     logAndShelf
-	damaged func(*kv.Damage)
+	damaged func(*kv.DamageError)
 
 	mu    sync.Mutex // guards what follows
 	kept  map[uint64][]byte
@@ -46,7 +46,7 @@ var _ body.Log = (*Log)(nil)
 
 // New reads from a log, and from the files that were kept of it; kept nil: there are
 // none. damaged, which may be nil, is told what cannot be read.
-func New(log entries, kept *Shelf, damaged func(*kv.Damage)) *Log {
+func New(log entries, kept *Shelf, damaged func(*kv.DamageError)) *Log {
 	return &Log{log: logAndShelf{log, kept}, damaged: damaged, kept: map[uint64][]byte{}}
 }
 
@@ -96,7 +96,7 @@ func apart(entry, chunk []byte) []byte {
 }
 
 // Chunk implements body.Log. Damage is told and counted.
-func (c *Log) Chunk(p body.Place) ([]byte, error) {
+func (c *Log) Chunk(p body.LogPos) ([]byte, error) {
 	data, err := c.entry(p.Index)
 	switch {
 	case gone(err):
@@ -107,17 +107,17 @@ func (c *Log) Chunk(p body.Place) ([]byte, error) {
 	if fulldisk.Passes(err) { // a file on the shelf is opened when it is read
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: err}
 	}
-	end := uint64(p.At) + uint64(p.Len)
+	end := uint64(p.Offset) + uint64(p.Len)
 	switch {
 	case err != nil:
 	case end > uint64(len(data)):
 		err = fmt.Errorf("the entry has %d bytes, but a body should end at offset %d", len(data), end)
-	case !p.Has(data[p.At:end]):
+	case !p.Matches(data[p.Offset:end]):
 		err = errors.New("body checksum mismatch")
 	default:
-		return apart(data, data[p.At:end:end]), nil
+		return apart(data, data[p.Offset:end:end]), nil
 	}
-	d := &kv.Damage{Part: fmt.Sprintf("Raft log entry %d", p.Index), Err: err}
+	d := &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", p.Index), Err: err}
 	d.Retry = func() error {
 		_, err := New(c.log.log, c.log.kept, nil).Chunk(p)
 		return err

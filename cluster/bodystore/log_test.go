@@ -17,9 +17,9 @@ import (
 
 func TestABodyThatTheLogHasLostIsToldToItsReaderAlone(t *testing.T) {
 	log := entries1{1: []byte("0123456789")}
-	var told []*kv.Damage
-	c := New(log, nil, func(d *kv.Damage) { told = append(told, d) })
-	for _, p := range []body.Place{{Index: 1, At: 3, Len: 4, Sum: 1}, {Index: 1, At: 8, Len: 4}, {Index: 2, Len: 1}} {
+	var told []*kv.DamageError
+	c := New(log, nil, func(d *kv.DamageError) { told = append(told, d) })
+	for _, p := range []body.LogPos{{Index: 1, Offset: 3, Len: 4, Checksum: 1}, {Index: 1, Offset: 8, Len: 4}, {Index: 2, Len: 1}} {
 		if _, err := c.Chunk(p); !kv.IsDamage(err) || !strings.Contains(err.Error(), fmt.Sprintf("Raft log entry %d is damaged", p.Index)) {
 			t.Errorf("%+v is read with %v", p, err)
 		}
@@ -27,7 +27,7 @@ func TestABodyThatTheLogHasLostIsToldToItsReaderAlone(t *testing.T) {
 	if len(told) != 3 {
 		t.Errorf("damage was told %d times", len(told))
 	}
-	if _, err := c.Chunk(body.Place{Index: 3}); mail.KindOf(err) != mail.NotFound {
+	if _, err := c.Chunk(body.LogPos{Index: 3}); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("an entry that was cut: %v", err)
 	}
 }
@@ -63,8 +63,8 @@ func (e entries1) GetLog(index uint64, l *raft.Log) error {
 // while the node ends. Neither is damage.
 func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
 	for err, want := range map[error]mail.Kind{os.ErrClosed: mail.NotFound, raft.ErrLogNotFound: mail.NotFound, wal.ErrClosed: mail.Unavailable} {
-		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.Damage) { t.Errorf("%v is told as damage: %v", err, d) })
-		if _, got := c.Chunk(body.Place{Index: 1, Len: 1}); mail.KindOf(got) != want || kv.IsDamage(got) {
+		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.DamageError) { t.Errorf("%v is told as damage: %v", err, d) })
+		if _, got := c.Chunk(body.LogPos{Index: 1, Len: 1}); mail.KindOf(got) != want || kv.IsDamage(got) {
 			t.Errorf("%v is answered with %v", err, got)
 		}
 	}
@@ -75,7 +75,7 @@ func TestASmallBodyDoesNotHoldItsEntryInMemory(t *testing.T) {
 	entry := bytes.Repeat([]byte("x"), 100<<10)
 	c := New(entries1{1: entry}, nil, nil)
 	for length, shared := range map[int]bool{1 << 10: false, 90 << 10: true} {
-		b, err := c.Chunk(body.PlaceOf(1, 0, entry[:length]))
+		b, err := c.Chunk(body.NewLogPos(1, 0, entry[:length]))
 		if err != nil || len(b) != length {
 			t.Fatal(len(b), err)
 		}

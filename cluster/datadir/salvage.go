@@ -116,7 +116,7 @@ func (s *salvage) open() error {
 		return err
 	}
 	var stateErr error
-	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, Incomplete: true})
+	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, AllowIncomplete: true})
 	switch {
 	case errors.Is(stateErr, syscall.EAGAIN):
 		return mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))

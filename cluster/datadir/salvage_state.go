@@ -103,19 +103,19 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64)
 		if _, own := spool.Former(key, value); own || spool.Own(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
 			return nil
 		}
-		if id, ok := body.ChunkOf(key); ok {
+		if id, ok := body.IDFromKey(key); ok {
 			*stored = max(*stored, machine.IndexOf(id))
 		}
-		if at, ok := body.Placed(key, value); ok {
+		if at, ok := body.DecodeLogPos(key, value); ok {
 			value = nil
 			if chunk, err := chunks.Chunk(at); err == nil {
-				value = body.HomeRow(chunk)
+				value = body.EncodeInline(chunk)
 			}
 		}
 		return put(key, value)
 	}
 	err := s.state.Salvage(s.gaps, keep, func(key []byte) {
-		if _, ok := body.ChunkOf(key); ok {
+		if _, ok := body.IDFromKey(key); ok {
 			lostErr = errors.Join(lostErr, keep(key, nil))
 		} else {
 			s.addGap(key)

@@ -333,7 +333,7 @@ func (v *verification) aside(reader spool.Reader) {
 	c := Check{Name: "rows set aside"}
 	var err error
 	for a := range reader.Aside("", &err) {
-		c.fault(fmt.Sprintf("%s: %s", mail.Time(a.At).Std().Format(time.RFC3339), a.Why))
+		c.fault(fmt.Sprintf("%s: %s", mail.Time(a.At).Std().Format(time.RFC3339), a.Reason))
 	}
 	c.Found = "none"
 	if c.Count > 0 {
@@ -391,7 +391,7 @@ func (v *verification) quota(db *kv.Store, reader spool.Reader) {
 	var qerr error
 	for q := range reader.Queues("", &qerr) {
 		if login := q.Name.Login(); login != "" && !q.Name.IsQuarantine() && q.Messages > 0 {
-			if u, err := quota.Of(db, login); err == nil && u == (quota.Usage{}) {
+			if u, err := quota.Get(db, login); err == nil && u == (quota.Usage{}) {
 				c.fault(fmt.Sprintf("account %s has no quota usage, but queue %s holds %d messages", login, q.Name, q.Messages))
 			}
 		}

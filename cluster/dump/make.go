@@ -82,7 +82,7 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 	}
 	s.Head = Head{Format: format, Data: DataFormat, Cluster: from.Cluster, Node: from.Node, Applied: m.Applied(), Now: m.Now(), Term: from.Term}
 	s.Head.Data = max(DataFormat, m.Protocol())
-	for k, v := range from.Frozen.Sizes([]byte{0}, []byte{0xff}, body.PlaceBytes, &err) {
+	for k, v := range from.Frozen.ScanSizes([]byte{0}, []byte{0xff}, body.LogPosBytes, &err) {
 		if !s.takes(k) {
 			continue
 		}
@@ -111,8 +111,8 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 
 // probe reads the large values of the history, which Sizes skips. Damage that is found before the
 // stream begins can be dropped, and the stream made again.
-func (s *Copy) probe(key []byte, v kv.Sized) error {
-	if v.Len < kv.LargeValue || !machine.HistoryKeys().Contains(key) {
+func (s *Copy) probe(key []byte, v kv.SizedValue) error {
+	if v.Len < kv.MinBlobBytes || !machine.HistoryKeys().Contains(key) {
 		return nil
 	}
 	_, err := s.from.Frozen.Get(key)
@@ -135,9 +135,9 @@ func (s *Copy) Size() int64 {
 // inlined reports whether a row's chunk is fetched from the log for the stream. One
 // that is shorter than its place, which no command makes, could not be said to be
 // lost.
-func inlined(key, value []byte) (body.Place, bool) {
-	at, ok := body.Placed(key, value)
-	return at, ok && int(at.Len) >= body.PlaceBytes && at.Len < maxValue
+func inlined(key, value []byte) (body.LogPos, bool) {
+	at, ok := body.DecodeLogPos(key, value)
+	return at, ok && int(at.Len) >= body.LogPosBytes && at.Len < maxValue
 }
 
 // Read implements io.Reader.
@@ -212,7 +212,7 @@ func (s *Copy) row(k, v []byte) error {
 	case !placed:
 		s.buf = append(s.buf, v...)
 	case chunk != nil:
-		s.buf = append(s.buf, body.HomeRow(chunk)...)
+		s.buf = append(s.buf, body.EncodeInline(chunk)...)
 	default:
 		s.buf = append(s.buf, v...)
 		s.buf = append(s.buf, make([]byte, length-len(v))...)
@@ -224,7 +224,7 @@ func (s *Copy) row(k, v []byte) error {
 
 // fetch gives a chunk from the log, or from its row if it was brought home meanwhile;
 // nil: it cannot be read. Nobody may need it any more: then its row is gone by now.
-func (s *Copy) fetch(key []byte, at body.Place) ([]byte, error) {
+func (s *Copy) fetch(key []byte, at body.LogPos) ([]byte, error) {
 	chunk, err := s.from.Log.Chunk(at)
 	if err == nil || mail.KindOf(err) == mail.Unavailable { // the log is closed
 		return chunk, err
@@ -233,8 +233,8 @@ func (s *Copy) fetch(key []byte, at body.Place) ([]byte, error) {
 	if err != nil && !kv.IsDamage(err) {
 		return nil, err
 	}
-	chunk, ok := body.HomeChunk(key, v)
-	if !ok || !at.Has(chunk) {
+	chunk, ok := body.DecodeInline(key, v)
+	if !ok || !at.Matches(chunk) {
 		return nil, nil
 	}
 	return chunk, nil

@@ -140,7 +140,7 @@ func (in *Reader) next() (more bool, err error) {
 	}
 	if kind[0] == kindLost {
 		in.Lost++
-		in.value = in.value[:min(len(in.value), body.PlaceBytes)]
+		in.value = in.value[:min(len(in.value), body.LogPosBytes)]
 	}
 	return true, nil
 }

@@ -34,7 +34,7 @@ func TestADamagedUsageIsCountedAnew(t *testing.T) {
 		}
 		want := func(u quota.Usage, effects []spool.Effect) {
 			t.Helper()
-			if got, err := quota.Of(r.db, "a"); err != nil || got != u {
+			if got, err := quota.Get(r.db, "a"); err != nil || got != u {
 				t.Errorf("usage %+v, %v; want %+v", got, err, u)
 			}
 			told := 0

@@ -58,7 +58,7 @@ func BenchmarkApply(b *testing.B) {
 	counted := Carry{Message: noted.Message, History: noted.History}
 	filtered := noted
 	filtered.Message.Copies = []spool.Copy{{Fields: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
-	filtered.History.Parts = []history.Part{{Score: 120}}
+	filtered.History.Decisions = []history.Decision{{Score: 120}}
 	for _, c := range []struct {
 		name   string
 		fields any

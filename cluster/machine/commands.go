@@ -80,7 +80,7 @@ var commands = map[Kind]rule{
 	46: {1, 3, members, handle[membership.Rotate](applyRotate)},
 
 	arrive: {1, 4, rows, handleWithBody[Arrive]((*moves).arrive)},
-	51:     {2, 4, rows, handleNoReply[history.Note](recordHistory)},
+	51:     {2, 4, rows, handleNoReply[history.RecordRefusals](recordHistory)},
 	52:     {1, 4, rows, handle[history.Expire](expireHistory)},
 	53:     {1, 4, rows, handleNoReply[learned.Learn](applyLearn)},
 	54:     {1, 4, rows, onState(learned.Expire.Apply)},
@@ -139,16 +139,16 @@ var commands = map[Kind]rule{
 
 	126: {1, 9, rows, handle[SendOn]((*moves).sendOn)},
 
-	130: {1, 11, rows, handle[folders.Sort](applySort)},
-	131: {1, 11, rows, onSpoolNoReply(folders.Restored.Apply)},
-	132: {1, 11, rows, onSpoolNoReply(folders.Arrange.Apply)},
-	133: {1, 11, rows, onSpoolNoReply(folders.Flag.Apply)},
+	130: {1, 11, rows, handle[folders.Index](applySort)},
+	131: {1, 11, rows, onSpoolNoReply(folders.SetCluster.Apply)},
+	132: {1, 11, rows, onSpoolNoReply(folders.Manage.Apply)},
+	133: {1, 11, rows, onSpoolNoReply(folders.StoreFlags.Apply)},
 	134: {2, 11, rows, onSpool(folders.Delete.Apply)},
 	135: {1, 11, rows, handle[folders.Transfer](applyTransfer)},
 	136: {1, 11, rows, onSpoolWithBody(folders.Append.Apply)},
-	137: {1, 11, rows, handle[folders.Borrow](applyBorrow)},
-	138: {1, 11, rows, onSpool(folders.Renew.Apply)},
-	139: {2, 11, rows, onSpool(folders.Return.Apply)},
+	137: {1, 11, rows, handle[folders.AcquireLease](applyBorrow)},
+	138: {1, 11, rows, onSpool(folders.RenewLease.Apply)},
+	139: {2, 11, rows, onSpool(folders.ReleaseLease.Apply)},
 
 	140: {1, 12, accounts, handleNoReply[catalog.Set](setMirror)},
 	141: {1, 12, rows, handleWithBody[Mirrored]((*moves).mirrored)},
@@ -273,7 +273,7 @@ type None struct{}
 // command. The kinds are those that depend on rows alone, so every replica
 // answers alike. Broken is one of them: the bytes of a row that does not decode
 // came from the log, and are the same everywhere. Bytes that this disk alone lost
-// fail their checksum (kv.Damage) and stop the node before this is asked.
+// fail their checksum (kv.DamageError) and stop the node before this is asked.
 func isAnswer(err error) bool {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.NotFound, mail.Exists, mail.Conflict, mail.OverQuota, mail.Limit, mail.Denied, mail.Broken:

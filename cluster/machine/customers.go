@@ -60,7 +60,7 @@ func putPolicy(m *moves, c policy.Put) (policy.Changed, error) {
 }
 
 func removeAccount(m *moves, c directory.RemoveAccount) error {
-	u, err := quota.Of(m.Tx, c.Login)
+	u, err := quota.Get(m.Tx, c.Login)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
 			c.Login, kept.Messages, c.Login))
 	}
-	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login), m.PurgeDeleted(c.Login)); err != nil {
+	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.DeleteAccount(c.Login), folders.DeleteAccount(m.Tx, c.Login), m.PurgeDeleted(c.Login)); err != nil {
 		return err
 	}
 	newer := m.ifAllSpeak(12, func() error { return errors.Join(findings.Forget(m.Tx, c.Login), port25.Forget(m.Tx, c.Login)) })
@@ -108,7 +108,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 	if c.KeepsUsage {
 		forget = relay.Leave
 	}
-	return errors.Join(quota.SetWarned(m.Tx, c.Login, quota.Warned{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
+	return errors.Join(quota.SetWarning(m.Tx, c.Login, quota.Warning{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.

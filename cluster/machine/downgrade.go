@@ -99,19 +99,19 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	ofSpool := func(changes func(*spool.Moves, int) (int, error)) func(int) (int, error) {
 		return func(most int) (int, error) { return changes(m, most) }
 	}
-	tidy(c.Most, of(folders.Suspend))
+	tidy(c.Most, of(folders.Downgrade))
 	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
 	tidy(c.Most, ofSpool(catalog.TakeBack))
 	tidy(c.Most, ofSpool(spool.FormerTrash))
 	tidy(c.Most, of(spool.ForgetTroubles))
 	tidy(c.Most*wipedRows, of(spool.ForgetAccepted))
-	tidy(c.Most, of(quota.ForgetWarned))
+	tidy(c.Most, of(quota.DeleteWarnings))
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
 	tidy(c.Most, of(policy.ForgetEnforced))
 	tidy(c.Most, of(findings.Wipe))
 	tidy(c.Most, of(rulebook.Wipe))
-	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Former)
+	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Downgrade)
 	if err != nil {
 		return done, err
 	}

@@ -80,16 +80,16 @@ func (m *moves) event(login mail.Login, e events.Event) error {
 // listener makes events of what the history is told.
 type listener struct{ *moves }
 
-// Attempted implements history.Listener.
-func (l listener) Attempted(p history.Place, a history.Attempt, at mail.Time) error {
+// OnAttempt implements history.Observer.
+func (l listener) OnAttempt(p history.AttemptID, a history.Attempt, at mail.Time) error {
 	if !l.mayFeed(a.Login) {
 		return nil
 	}
 	return l.event(a.Login, events.OfAttempt(p, &a, int64(l.Now-at)))
 }
 
-// Passed implements history.Listener.
-func (l listener) Passed(login mail.Login, id mail.ID, e history.Event) error {
+// OnEvent implements history.Observer.
+func (l listener) OnEvent(login mail.Login, id mail.ID, e history.Event) error {
 	if !l.mayFeed(login) {
 		return nil
 	}

@@ -44,8 +44,8 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 	undone := directory.PutAccounts{Items: []directory.PutAccount{opened, closed.Items[0]}}
 	twice := directory.PutAccounts{Items: []directory.PutAccount{opened, opened}}
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), accountCmd("carla", 10_000), cmd(events.Switch{Login: "anna", On: true}), cmd(start), cmd(start), cmd(stop),
-		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "carla", Verdict: history.Reject}, {Login: "anna", Verdict: history.Defer}}}),
-		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "anna"}}}),
+		cmd(history.RecordRefusals{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "carla", Verdict: history.Reject}, {Login: "anna", Verdict: history.Defer}}}),
+		cmd(history.RecordRefusals{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "anna"}}}),
 		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(port25.Complain{Login: "anna", By: "op", Text: "spam"}),
 		cmd(relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op", Reason: "spam"}), cmd(closed), cmd(closed), cmd(undone), cmd(twice)))
 	want := "login logout refused deferred status:queue:held status:case:open status:server:unsafe status:account:inactive status:account:active"

@@ -31,13 +31,13 @@ func notedForward(from mail.Address, f *relay.Forward) string {
 
 // passedOn puts the addresses whose mail an account forwards among the recipients of an attempt: they are
 // those that it and the sender know.
-func passedOn(a *history.Attempt, all []history.Passed, kept bool) (events []history.Event) {
+func passedOn(a *history.Attempt, all []history.Forward, kept bool) (events []history.Event) {
 	for _, p := range all {
 		if p.Login != a.Login {
 			continue
 		}
 		what := history.Forwarded
-		if p.Kept {
+		if p.KeepCopy {
 			what = history.Copied // he is among the recipients as it is
 		} else {
 			a.To = append(a.To, p.From)
@@ -47,7 +47,7 @@ func passedOn(a *history.Attempt, all []history.Passed, kept bool) (events []his
 			for i := range to {
 				to[i] = string(p.To[i])
 			}
-			events = append(events, history.Event{What: what, To: []mail.Address{p.From}, Words: "to " + strings.Join(to, ", ")})
+			events = append(events, history.Event{Kind: what, To: []mail.Address{p.From}, Text: "to " + strings.Join(to, ", ")})
 		}
 	}
 	return events
@@ -56,20 +56,20 @@ func passedOn(a *history.Attempt, all []history.Passed, kept bool) (events []his
 // onlyPassed writes down a message for accounts that get nothing of it themselves, for they forward it
 // to other customers.
 func (m *moves) onlyPassed(c *Arrive, id mail.ID) error {
-	for i, p := range c.History.Passed {
-		if c.before(len(c.Message.Enqueue.Targets), p.Login) || slices.ContainsFunc(c.History.Passed[:i], func(o history.Passed) bool { return o.Login == p.Login }) {
+	for i, p := range c.History.Forwards {
+		if c.before(len(c.Message.Enqueue.Targets), p.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == p.Login }) {
 			continue
 		}
 		if there, err := m.has(p.Login, "out/"); err != nil || !there {
 			return err
 		}
 		a := history.Attempt{Login: p.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size}
-		events := passedOn(&a, c.History.Passed, true)
-		if err := m.history.Arrived(id, &a); err != nil {
+		events := passedOn(&a, c.History.Forwards, true)
+		if err := m.history.RecordArrival(id, &a); err != nil {
 			return err
 		}
 		for _, e := range events {
-			if err := m.history.Left(p.Login, id, e); err != nil {
+			if err := m.history.RecordEvent(p.Login, id, e); err != nil {
 				return err
 			}
 		}

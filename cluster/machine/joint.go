@@ -78,7 +78,7 @@ func (m *moves) charge(q spool.QueueName, size int64) (spool.TargetResult, error
 	if err != nil || ok {
 		return spool.TargetResult{}, err
 	}
-	u, err := quota.Of(m.Tx, login)
+	u, err := quota.Get(m.Tx, login)
 	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit}, err
 }
 
@@ -102,7 +102,7 @@ func (m *moves) chargeAnyway() {
 	}
 }
 
-// Warn tells a customer that his mail has reached a mark of his quota (quota.Mark), or notes that
+// Warn tells a customer that his mail has reached a mark of his quota (quota.Threshold), or notes that
 // there is room again: then there is no letter.
 type Warn struct {
 	Login  mail.Login    `cbor:"1,keyasint"`
@@ -119,23 +119,23 @@ func (c Warn) record(m *moves) (send bool, err error) {
 		return false, err
 	}
 	if a == nil {
-		return false, quota.NotNews(c.Login, c.Mark)
+		return false, quota.NoWarningDueError(c.Login, c.Mark)
 	}
-	use, err := quota.Of(m.Tx, c.Login)
+	use, err := quota.Get(m.Tx, c.Login)
 	if err != nil {
 		return false, err
 	}
-	was, err := quota.WarnedAt(m.Tx, c.Login)
+	was, err := quota.LastWarning(m.Tx, c.Login)
 	if err != nil {
 		return false, err
 	}
-	if mark := quota.Mark(use.Bytes, m.settings.Limits.QuotaOf(a), was.Mark); mark != c.Mark || mark == was.Mark {
-		return false, quota.NotNews(c.Login, c.Mark)
+	if mark := quota.Threshold(use.Bytes, m.settings.Limits.QuotaOf(a), was.Threshold); mark != c.Mark || mark == was.Threshold {
+		return false, quota.NoWarningDueError(c.Login, c.Mark)
 	}
 	if err := quotaMarked(m, c); err != nil {
 		return false, err
 	}
-	return c.Mark >= was.Mark, quota.SetWarned(m.Tx, c.Login, quota.Warned{Mark: c.Mark, At: m.Now})
+	return c.Mark >= was.Threshold, quota.SetWarning(m.Tx, c.Login, quota.Warning{Threshold: c.Mark, At: m.Now})
 }
 
 // refund gives room back. What it is for has left the rows before, so a damaged

@@ -157,7 +157,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
 	}
 	over := kv.NewOverlay(tx)
 	for i := range all {
-		past := history.Writer{Tx: over, Now: m.now, Step: mail.NewID(p.Index, i), Last: mail.NewID(p.Index, place) - 1}
+		past := history.Writer{Tx: over, Now: m.now, CommandID: mail.NewID(p.Index, i), LastID: mail.NewID(p.Index, place) - 1}
 		reply, mv, err := m.applyOne(over, p.Index, protocol, past, &all[i], newID)
 		if err != nil {
 			return Applied{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
@@ -197,8 +197,8 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past hist
 	}
 	mv := m.begin(tx, max(protocol, r.level), past, newID)
 	if m.InLog {
-		mv.Place = func(chunk []byte) body.Place {
-			return body.PlaceOf(index, uint32(c.at), chunk)
+		mv.Place = func(chunk []byte) body.LogPos {
+			return body.NewLogPos(index, uint32(c.at), chunk)
 		}
 	}
 	apply := r.apply
@@ -242,7 +242,7 @@ func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func(
 	settings := m.settings
 	mv := &moves{settings: &settings, history: past, feeds: m.feeds, fed: m.fed}
 	if m.feeds != nil {
-		mv.history.Listener = listener{mv}
+		mv.history.Observer = listener{mv}
 	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
 		Changed: mv.changed, Folders: folderIndex{mv}, Lent: mv.lent, Resumed: spareAged}

@@ -12,7 +12,7 @@ import (
 
 // changed is told by the spool of each message that comes, changes or goes.
 func (m *moves) changed(it spool.Item, msg *spool.Message) error {
-	return folders.Changed(&m.Moves, it, msg)
+	return folders.OnMessageChange(&m.Moves, it, msg)
 }
 
 // folderIndex implements spool.FolderIndex.
@@ -31,7 +31,7 @@ func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, d
 }
 
 // lent is asked by the spool before a push begins.
-func (m *moves) lent(q spool.QueueName) (mail.Time, error) { return folders.Lent(m.Tx, q) }
+func (m *moves) lent(q spool.QueueName) (mail.Time, error) { return folders.LeasedUntil(m.Tx, q) }
 
 // created is when an account was; mail.NotFound: there is none.
 func (m *moves) created(login mail.Login) (mail.Time, error) {
@@ -42,7 +42,7 @@ func (m *moves) created(login mail.Login) (mail.Time, error) {
 	return made, err
 }
 
-func applySort(m *moves, c folders.Sort) (bool, error) {
+func applySort(m *moves, c folders.Index) (bool, error) {
 	made, err := m.created(c.Login)
 	if err != nil {
 		return false, err
@@ -50,15 +50,15 @@ func applySort(m *moves, c folders.Sort) (bool, error) {
 	return c.Apply(&m.Moves, made)
 }
 
-func applyBorrow(m *moves, c folders.Borrow) (folders.Borrowed, error) {
+func applyBorrow(m *moves, c folders.AcquireLease) (folders.LeaseResult, error) {
 	if _, err := m.created(c.Login); err != nil {
-		return folders.Borrowed{}, err
+		return folders.LeaseResult{}, err
 	}
 	return c.Apply(&m.Moves)
 }
 
 // applyTransfer lets who is full move mail all the same: that is how mail programs delete it.
-func applyTransfer(m *moves, c folders.Transfer) (folders.Done, error) {
+func applyTransfer(m *moves, c folders.Transfer) (folders.EditResult, error) {
 	if c.Move {
 		m.chargeAnyway()
 	}

@@ -53,7 +53,7 @@ func opened(t *testing.T) *customer {
 // open sorts his mail in a cluster, one message at a time.
 func (c *customer) open(cluster string) {
 	c.t.Helper()
-	for !c.ask(folders.Sort{Login: "a", Cluster: cluster, Most: 1}).(bool) {
+	for !c.ask(folders.Index{Login: "a", Cluster: cluster, Limit: 1}).(bool) {
 	}
 }
 
@@ -117,10 +117,10 @@ func (c *customer) shows(in folders.FolderID, want string) {
 	c.t.Helper()
 	var all []string
 	var err error
-	for e := range c.Entries("a", in, folders.Span{From: 1, To: folders.LastUID}, &err) {
+	for e := range c.Entries("a", in, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
 		text := fmt.Sprintf("%d:%s", e.UID, e.To)
-		if e.Marks.Flags != 0 || len(e.Marks.Keywords) > 0 {
-			text += fmt.Sprint(e.Marks)
+		if e.FlagSet.Flags != 0 || len(e.FlagSet.Keywords) > 0 {
+			text += fmt.Sprint(e.FlagSet)
 		}
 		all = append(all, text)
 	}
@@ -133,13 +133,13 @@ func (c *customer) shows(in folders.FolderID, want string) {
 func (c *customer) named(want, subscribed string) {
 	c.t.Helper()
 	all, err := c.Folders("a")
-	b, berr := c.Box("a")
+	b, berr := c.Mailbox("a")
 	if err != nil || berr != nil {
 		c.t.Fatal(err, berr)
 	}
 	var names []string
 	for _, f := range all {
-		if f.ID <= folders.Waiting || f.Use != "" {
+		if f.ID <= folders.Waiting || f.SpecialUse != "" {
 			b.Subscribed = slices.DeleteFunc(b.Subscribed, func(name string) bool { return name == f.Name })
 		} else {
 			names = append(names, f.Name)
@@ -152,17 +152,17 @@ func (c *customer) named(want, subscribed string) {
 
 func (c *customer) uses(bytes int64) {
 	c.t.Helper()
-	if u, err := quota.Of(c.db, "a"); err != nil || u.Bytes != bytes {
+	if u, err := quota.Get(c.db, "a"); err != nil || u.Bytes != bytes {
 		c.t.Errorf("he uses %+v, %v; want %d bytes", u, err, bytes)
 	}
 }
 
-func some(in folders.FolderID, uids ...folders.UID) folders.Some {
-	return folders.Some{Login: "a", Folder: in, UIDs: uids}
+func some(in folders.FolderID, uids ...folders.UID) folders.Selection {
+	return folders.Selection{Login: "a", Folder: in, UIDs: uids}
 }
 
-func arrange(verb folders.Verb, name, to string) folders.Arrange {
-	return folders.Arrange{Login: "a", Verb: verb, Name: name, To: to}
+func arrange(verb folders.FolderOp, name, to string) folders.Manage {
+	return folders.Manage{Login: "a", Op: verb, Name: name, NewName: to}
 }
 
 func operator(action spool.Action, q spool.QueueName, id mail.ID) spool.Act {
@@ -187,21 +187,21 @@ func TestFoldersShowWhatWasThereAndWhatComesAndGoes(t *testing.T) {
 	c.gets(hisBox, 10, "old@a")
 	id := c.gets(hisQueue, 10, "x@a", "y@a", "x@a")
 	c.shows(folders.Inbox, "")
-	c.ask(folders.Sort{Login: "a", Cluster: "first", Most: 1})
-	c.refused(mail.Conflict, folders.Delete{Some: some(folders.Inbox, 1)})
+	c.ask(folders.Index{Login: "a", Cluster: "first", Limit: 1})
+	c.refused(mail.Conflict, folders.Delete{Selection: some(folders.Inbox, 1)})
 	c.gets(hisBox, 10, "meanwhile@a")
 	c.open("first")
 	c.shows(folders.Inbox, "1:old@a 2:meanwhile@a")
 	c.shows(folders.Waiting, "1:x@a 2:y@a")
-	before := c.folder(folders.Waiting).Changes
+	before := c.folder(folders.Waiting).ChangeSeq
 	if c.finish(c.claim(), id, "y@a"); !c.led(spool.EffectFolders) {
 		t.Error("nobody is told that a message has left")
 	}
 	c.shows(folders.Waiting, "1:x@a")
-	if f := c.folder(folders.Waiting); !slices.Equal(f.Since(before), []folders.Span{{From: 2, To: 2}}) {
-		t.Errorf("changes are said to be in %v", f.Since(before))
+	if f := c.folder(folders.Waiting); !slices.Equal(f.ChangedSince(before), []folders.UIDRange{{From: 2, To: 2}}) {
+		t.Errorf("changes are said to be in %v", f.ChangedSince(before))
 	}
-	c.refused(mail.NotFound, folders.Sort{Login: "nobody", Cluster: "first", Most: 1})
+	c.refused(mail.NotFound, folders.Index{Login: "nobody", Cluster: "first", Limit: 1})
 }
 
 func TestWhoIsFarBehindLooksAtTheWholeFolder(t *testing.T) {
@@ -210,8 +210,8 @@ func TestWhoIsFarBehindLooksAtTheWholeFolder(t *testing.T) {
 		c.gets(hisBox, 1, "x@a")
 	}
 	f := c.folder(folders.Inbox)
-	for changes, want := range map[uint64][]folders.Span{20: nil, 4: {{From: 5, To: 20}}, 3: {{From: 1, To: 20}}, 21: {{From: 1, To: 20}}} {
-		if got := f.Since(changes); !slices.Equal(got, want) {
+	for changes, want := range map[uint64][]folders.UIDRange{20: nil, 4: {{From: 5, To: 20}}, 3: {{From: 1, To: 20}}, 21: {{From: 1, To: 20}}} {
+		if got := f.ChangedSince(changes); !slices.Equal(got, want) {
 			t.Errorf("since change %d: %v, want %v", changes, got, want)
 		}
 	}
@@ -226,7 +226,7 @@ func TestAFolderNeedsANameThatIsFree(t *testing.T) {
 	for _, name := range []string{"Inbox", "Waiting", "Trash/", "INBOX/Überweisungen"} {
 		c.refused(mail.Exists, arrange(folders.Create, name, ""))
 	}
-	c.refused(mail.Invalid, folders.Arrange{Login: "a", Verb: folders.Create, Name: "All", Use: "All"})
+	c.refused(mail.Invalid, folders.Manage{Login: "a", Op: folders.Create, Name: "All", SpecialUse: "All"})
 	c.named("INBOX/Überweisungen", "")
 }
 
@@ -249,15 +249,15 @@ func TestAFolderIsRenamedWithAllBelowIt(t *testing.T) {
 func TestOnlyAnEmptyFolderIsRemovedAndTheNextOfItsNameIsAnother(t *testing.T) {
 	c := opened(t)
 	c.gets(hisBox, 10, "x@a")
-	c.ask(folders.Transfer{Some: some(folders.Inbox, 1), To: archive, Move: true})
+	c.ask(folders.Transfer{Selection: some(folders.Inbox, 1), To: archive, Move: true})
 	was := c.folder(archive)
 	c.refused(mail.Conflict, arrange(folders.Remove, "Archive", ""))
 	c.refused(mail.Denied, arrange(folders.Remove, "Waiting", ""))
-	c.ask(folders.Delete{Some: some(archive, 1)})
+	c.ask(folders.Delete{Selection: some(archive, 1)})
 	c.ask(arrange(folders.Remove, "Archive", ""))
 	c.ask(arrange(folders.Create, "Archive", ""))
-	c.refused(mail.NotFound, folders.Transfer{Some: some(folders.Inbox, 1), To: archive})
-	if is := c.folder(8); is.Name != was.Name || is.Use != folders.Archive || is.Validity <= was.Validity {
+	c.refused(mail.NotFound, folders.Transfer{Selection: some(folders.Inbox, 1), To: archive})
+	if is := c.folder(8); is.Name != was.Name || is.SpecialUse != folders.Archive || is.UIDValidity <= was.UIDValidity {
 		t.Errorf("%+v follows %+v", is, was)
 	}
 	c.uses(0)
@@ -266,26 +266,26 @@ func TestOnlyAnEmptyFolderIsRemovedAndTheNextOfItsNameIsAnother(t *testing.T) {
 func TestKeywordsCountOnceWhateverTheirCase(t *testing.T) {
 	c := opened(t)
 	c.gets(hisBox, 10, "x@a", "y@a")
-	flag := func(how folders.How, flags folders.Flags, keywords ...string) folders.Flag {
-		return folders.Flag{Some: some(folders.Inbox, 1, 9), How: how, Marks: folders.Marks{Flags: flags, Keywords: keywords}}
+	flag := func(how folders.FlagOp, flags folders.Flags, keywords ...string) folders.StoreFlags {
+		return folders.StoreFlags{Selection: some(folders.Inbox, 1, 9), Op: how, FlagSet: folders.FlagSet{Flags: flags, Keywords: keywords}}
 	}
-	c.ask(flag(folders.Add, folders.Seen, "$Junk", "work", "$JUNK"))
-	c.ask(flag(folders.Add, folders.Flagged, "Work"))
+	c.ask(flag(folders.FlagsAdd, folders.Seen, "$Junk", "work", "$JUNK"))
+	c.ask(flag(folders.FlagsAdd, folders.Flagged, "Work"))
 	c.shows(folders.Inbox, "1:x@a{5 [$Junk work]} 2:y@a")
-	if c.ask(flag(folders.Add, folders.Seen)); c.led(spool.EffectFolders) {
+	if c.ask(flag(folders.FlagsAdd, folders.Seen)); c.led(spool.EffectFolders) {
 		t.Error("nothing is news")
 	}
-	c.ask(flag(folders.Clear, folders.Flagged, "$junk"))
+	c.ask(flag(folders.FlagsClear, folders.Flagged, "$junk"))
 	c.shows(folders.Inbox, "1:x@a{1 [work]} 2:y@a")
 	many := make([]string, folders.MaxKeywords)
 	for i := range many {
 		many[i] = fmt.Sprint("k", i)
 	}
-	c.refused(mail.Limit, flag(folders.Add, 0, many...))
-	c.refused(mail.Invalid, flag(folders.Add, 0, `\Recent`))
+	c.refused(mail.Limit, flag(folders.FlagsAdd, 0, many...))
+	c.refused(mail.Invalid, flag(folders.FlagsAdd, 0, `\Recent`))
 	c.refused(mail.Invalid, flag(0, folders.Deleted))
-	c.ask(flag(folders.Set, folders.Deleted))
-	c.ask(folders.Delete{Some: some(folders.Inbox, 1, 2), Marked: true})
+	c.ask(flag(folders.FlagsSet, folders.Deleted))
+	c.ask(folders.Delete{Selection: some(folders.Inbox, 1, 2), OnlyFlagged: true})
 	c.shows(folders.Inbox, "2:y@a")
 	if f := c.folder(folders.Inbox); !slices.Equal(f.Keywords, []string{"$Junk", "work"}) {
 		t.Errorf("the folder tells of %q", f.Keywords)
@@ -296,13 +296,13 @@ func TestCopiesTakeRoomAndAreMadeAllOrNone(t *testing.T) {
 	c := opened(t)
 	c.gets(hisBox, 300, "x@a")
 	c.gets(hisBox, 300, "y@a")
-	c.ask(folders.Flag{Some: some(folders.Inbox, 2), How: folders.Set, Marks: folders.Marks{Flags: folders.Seen}})
-	c.refused(mail.OverQuota, folders.Transfer{Some: some(folders.Inbox, 1, 2), To: archive})
-	c.refused(mail.Denied, folders.Transfer{Some: some(folders.Inbox, 1), To: folders.Waiting})
+	c.ask(folders.StoreFlags{Selection: some(folders.Inbox, 2), Op: folders.FlagsSet, FlagSet: folders.FlagSet{Flags: folders.Seen}})
+	c.refused(mail.OverQuota, folders.Transfer{Selection: some(folders.Inbox, 1, 2), To: archive})
+	c.refused(mail.Denied, folders.Transfer{Selection: some(folders.Inbox, 1), To: folders.Waiting})
 	c.uses(600)
-	c.ask(folders.Transfer{Some: some(folders.Inbox, 2), To: archive})
+	c.ask(folders.Transfer{Selection: some(folders.Inbox, 2), To: archive})
 	c.uses(900)
-	c.ask(folders.Delete{Some: some(folders.Inbox, 1, 2)}) // the text of the copy stays
+	c.ask(folders.Delete{Selection: some(folders.Inbox, 1, 2)}) // the text of the copy stays
 	c.shows(archive, "1:y@a{1 []}")
 	c.uses(300)
 }
@@ -310,11 +310,11 @@ func TestCopiesTakeRoomAndAreMadeAllOrNone(t *testing.T) {
 func TestWhoIsFullMovesMailOutOfWaitingAllTheSame(t *testing.T) {
 	c := opened(t)
 	c.gets(hisQueue, 900, "x@a", "y@a")
-	c.refused(mail.OverQuota, folders.Transfer{Some: some(folders.Waiting, 1), To: archive})
-	c.ask(folders.Transfer{Some: some(folders.Waiting, 1), To: archive, Move: true})
+	c.refused(mail.OverQuota, folders.Transfer{Selection: some(folders.Waiting, 1), To: archive})
+	c.ask(folders.Transfer{Selection: some(folders.Waiting, 1), To: archive, Move: true})
 	c.shows(folders.Waiting, "2:y@a")
 	c.uses(1800)
-	c.ask(folders.Transfer{Some: some(folders.Waiting, 2), To: archive, Move: true})
+	c.ask(folders.Transfer{Selection: some(folders.Waiting, 2), To: archive, Move: true})
 	c.shows(archive, "1:x@a 2:y@a")
 	if c.uses(900); c.claim().Denial != spool.Empty {
 		t.Error("what he has moved is pushed")
@@ -325,10 +325,10 @@ func TestAMessageForManyTakesRoomOnceInTrash(t *testing.T) {
 	c := opened(t)
 	c.gets(hisQueue, 100, "x@a", "y@a", "z@a")
 	c.gets(hisQueue, 10, "x@a", "y@a")
-	c.ask(folders.Transfer{Some: some(folders.Waiting, 1, 2, 3, 4, 5), To: archive, Move: true})
+	c.ask(folders.Transfer{Selection: some(folders.Waiting, 1, 2, 3, 4, 5), To: archive, Move: true})
 	c.shows(archive, "1:x@a 2:y@a 3:z@a 4:x@a 5:y@a")
 	c.uses(110)
-	c.ask(folders.Delete{Some: some(archive, 1, 3, 4, 5)})
+	c.ask(folders.Delete{Selection: some(archive, 1, 3, 4, 5)})
 	c.shows(archive, "2:y@a")
 	c.uses(100)
 }
@@ -337,20 +337,20 @@ func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {
 	c := opened(t)
 	id := c.gets(hisQueue, 10, "x@a", "y@a")
 	push := c.claim()
-	expunge := folders.Delete{Some: some(folders.Waiting, 1, 2), Marked: true}
-	if c.ask(expunge).(folders.Done).Busy || c.led(spool.EffectStop) {
+	expunge := folders.Delete{Selection: some(folders.Waiting, 1, 2), OnlyFlagged: true}
+	if c.ask(expunge).(folders.EditResult).Busy || c.led(spool.EffectStop) {
 		t.Error("a push is ended for an expunge of nothing")
 	}
-	move := folders.Transfer{Some: some(folders.Waiting, 1, 2), To: archive, Move: true}
-	for _, command := range []any{folders.Delete{Some: move.Some}, move} {
-		if done := c.ask(command).(folders.Done); !done.Busy || len(done.UIDs) > 0 || !c.led(spool.EffectStop) {
+	move := folders.Transfer{Selection: some(folders.Waiting, 1, 2), To: archive, Move: true}
+	for _, command := range []any{folders.Delete{Selection: move.Selection}, move} {
+		if done := c.ask(command).(folders.EditResult); !done.Busy || len(done.UIDs) > 0 || !c.led(spool.EffectStop) {
 			t.Errorf("%T while it is pushed: %+v, %+v", command, done, c.effects)
 		}
 	}
 	if c.finish(push, id, "x@a"); c.claim().Denial != spool.Held {
 		t.Error("the next push comes before he has asked again")
 	}
-	if done := c.ask(move).(folders.Done); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.As, []folders.UID{1}) {
+	if done := c.ask(move).(folders.EditResult); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.As, []folders.UID{1}) {
 		t.Errorf("after the push: %+v", done)
 	}
 	c.shows(archive, "1:y@a")
@@ -358,11 +358,11 @@ func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {
 
 func TestWhatHeAppendsIsKeptWithItsDateAndMarks(t *testing.T) {
 	c := opened(t)
-	letter := folders.Append{Login: "a", Folder: sent, Size: 5, Date: 77, Marks: folders.Marks{Flags: folders.Seen, Keywords: []string{"k", "K"}}}
+	letter := folders.Append{Login: "a", Folder: sent, Size: 5, Date: 77, FlagSet: folders.FlagSet{Flags: folders.Seen, Keywords: []string{"k", "K"}}}
 	if r := c.try(letter, "hello"); r.Value != folders.UID(1) {
 		t.Fatalf("%+v", r)
 	}
-	if e, _, _ := c.Entry("a", sent, 1); e.Date != 77 || !folders.IsStored(e.To) {
+	if e, _, _ := c.Entry("a", sent, 1); e.Date != 77 || !folders.IsPlaceholder(e.To) {
 		t.Errorf("it stands there as %+v", e)
 	}
 	staged := c.try(spool.Stage{}, "in parts").Value.(spool.Staged)
@@ -383,8 +383,8 @@ func TestHeldMailIsOutOfSightAndComesBackAsNew(t *testing.T) {
 	id := c.gets(hisQueue, 10, "x@a")
 	c.ask(operator(spool.ActHold, hisQueue, id))
 	c.shows(folders.Waiting, "")
-	c.ask(folders.Delete{Some: some(folders.Waiting, 1)})
-	if c.borrow().Loan.Queue {
+	c.ask(folders.Delete{Selection: some(folders.Waiting, 1)})
+	if c.borrow().Loan.CoversQueue {
 		t.Error("a queue is lent that offers nothing")
 	}
 	c.ask(operator(spool.ActRelease, hisQueue, id))
@@ -394,9 +394,9 @@ func TestHeldMailIsOutOfSightAndComesBackAsNew(t *testing.T) {
 func TestFiledMailThatWasHeldComesBackToItsFolder(t *testing.T) {
 	c := opened(t)
 	id := c.gets(hisBox, 10, "x@a", "y@a")
-	c.ask(folders.Flag{Some: some(folders.Inbox, 1), How: folders.Set, Marks: folders.Marks{Flags: folders.Seen}})
-	c.ask(folders.Transfer{Some: some(folders.Inbox, 1), To: archive, Move: true})
-	c.ask(folders.Transfer{Some: some(folders.Inbox, 2), To: drafts, Move: true})
+	c.ask(folders.StoreFlags{Selection: some(folders.Inbox, 1), Op: folders.FlagsSet, FlagSet: folders.FlagSet{Flags: folders.Seen}})
+	c.ask(folders.Transfer{Selection: some(folders.Inbox, 1), To: archive, Move: true})
+	c.ask(folders.Transfer{Selection: some(folders.Inbox, 2), To: drafts, Move: true})
 	c.ask(operator(spool.ActHold, hisBox, id))
 	c.shows(archive, "")
 	c.ask(arrange(folders.Remove, "Drafts", ""))
@@ -408,12 +408,12 @@ func TestFiledMailThatWasHeldComesBackToItsFolder(t *testing.T) {
 func TestTheHistoryTellsThatHeCollectedOrDeletedMailHimself(t *testing.T) {
 	c := opened(t)
 	collected, deleted := c.gets(hisQueue, 10, "x@a"), c.gets(hisBox, 10, "y@a")
-	c.ask(folders.Return{Login: "a", Kept: []folders.Copy{{ID: collected, To: "x@a", Queued: true}}, By: "POP3 from 192.0.2.1"})
-	c.ask(folders.Delete{Some: some(folders.Inbox, 1), By: "IMAP from 192.0.2.1"})
+	c.ask(folders.ReleaseLease{Login: "a", Collected: []folders.Copy{{ID: collected, To: "x@a", Queued: true}}, By: "POP3 from 192.0.2.1"})
+	c.ask(folders.Delete{Selection: some(folders.Inbox, 1), By: "IMAP from 192.0.2.1"})
 	page, err := history.Reader{R: c.db}.Search(&history.Query{Login: "a"}, history.Cursor{}, 10)
 	got := map[mail.ID]string{}
 	for _, e := range page.Entries {
-		got[e.Place.ID] = fmt.Sprint(e.State, ": ", e.Events[0].What, " by ", e.Events[0].By)
+		got[e.AttemptID.ID] = fmt.Sprint(e.State, ": ", e.Events[0].Kind, " by ", e.Events[0].By)
 	}
 	if err != nil || got[collected] != "delivered: collected by POP3 from 192.0.2.1" || got[deleted] != "removed: deleted by IMAP from 192.0.2.1" {
 		t.Error(got, err)
@@ -424,7 +424,7 @@ func TestFoldersCatchUpWithWhatTheReleaseBeforeHasDone(t *testing.T) {
 	c := opened(t)
 	c.gets(hisBox, 10, "kept@a")
 	gone, half := c.gets(hisBox, 10, "gone@a"), c.gets(hisQueue, 10, "x@a", "y@a")
-	c.ask(folders.Transfer{Some: some(folders.Inbox, 1, 2), To: archive, Move: true})
+	c.ask(folders.Transfer{Selection: some(folders.Inbox, 1, 2), To: archive, Move: true})
 	c.borrow()
 	c.ask(StepBack{Most: BackRows})
 	before := c.rows("C")
@@ -434,7 +434,7 @@ func TestFoldersCatchUpWithWhatTheReleaseBeforeHasDone(t *testing.T) {
 	if after := c.rows("C"); !slices.Equal(before, after) {
 		t.Errorf("commands of older builds have changed %q to %q", before, after)
 	}
-	c.refused(mail.Conflict, folders.Delete{Some: some(archive, 1)})
+	c.refused(mail.Conflict, folders.Delete{Selection: some(archive, 1)})
 	c.open("first")
 	c.shows(archive, "1:kept@a")
 	c.shows(folders.Inbox, "3:r0@example.com")

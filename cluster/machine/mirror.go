@@ -97,7 +97,7 @@ func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 			return 0, nil
 		}
 		var err error
-		out, err = m.arrive(Arrive{Message: c.Message, History: history.Arrival{Parts: []history.Part{{Reason: "sent again from the mirror"}}}}, body)
+		out, err = m.arrive(Arrive{Message: c.Message, History: history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}}, body)
 		if err == nil && out.ID == 0 {
 			err = mail.Fail(mail.OverQuota, m.overQuota(out.Targets[0]))
 		}

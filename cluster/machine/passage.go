@@ -88,19 +88,19 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 			break
 		}
 	}
-	part, kept := c.History.Part(lead), targets[lead].Queue.IsQuarantine()
+	part, kept := c.History.Decision(lead), targets[lead].Queue.IsQuarantine()
 	a := history.Attempt{Login: login, From: e.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: e.Size,
 		Verdict: part.Verdict, Score: part.Score, Reason: part.Reason}
 	if kept {
 		a.Verdict = history.Quarantine
 	}
-	apart := passedOn(&a, c.History.Passed, out.ID != 0)
+	apart := passedOn(&a, c.History.Forwards, out.ID != 0)
 	for i := first; i < len(targets); i++ {
 		t, full := &targets[i], out.Targets[i]
 		if c.of(i) != login {
 			continue
 		}
-		a.Sent = a.Sent || t.Queue.IsOut() && !c.Message.Copies[i].Sender.Passed
+		a.Outbound = a.Outbound || t.Queue.IsOut() && !c.Message.Copies[i].Sender.Passed
 		from := len(a.To)
 		for _, r := range t.To {
 			a.To = append(a.To, r.Address)
@@ -112,16 +112,16 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 			a.Verdict, a.Reason = history.Reject, m.Wording("rejected because another recipient is over quota",
 				"the message was refused as a whole, for another recipient had no room")
 		case full.Refusal == spool.OverQuota:
-			apart = append(apart, history.Event{What: history.Returned, To: to, Words: m.overQuota(full)})
+			apart = append(apart, history.Event{Kind: history.Bounced, To: to, Text: m.overQuota(full)})
 		case t.Queue.IsQuarantine() && !kept:
-			apart = append(apart, history.Event{What: history.Quarantined, To: to, Words: c.History.Part(i).Reason})
+			apart = append(apart, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
 		}
 	}
-	if err := m.history.Arrived(id, &a); err != nil {
+	if err := m.history.RecordArrival(id, &a); err != nil {
 		return err
 	}
 	for _, e := range apart {
-		if err := m.history.Left(login, id, e); err != nil {
+		if err := m.history.RecordEvent(login, id, e); err != nil {
 			return err
 		}
 	}
@@ -133,8 +133,8 @@ func (m *moves) overQuota(r spool.TargetResult) string {
 }
 
 // whats are the spool's words as the history has them.
-var whats = [...]history.What{
-	spool.PassedOn: history.Delivered, spool.PassedBack: history.Returned, spool.PassedOut: history.Removed, spool.PassedIn: history.Restored,
+var whats = [...]history.EventKind{
+	spool.PassedOn: history.Delivered, spool.PassedBack: history.Bounced, spool.PassedOut: history.Removed, spool.PassedIn: history.Restored,
 	spool.PassedFree: history.Released, spool.PassedAway: history.Expired, spool.PassedForGood: history.Purged,
 	spool.PassedCollected: history.Collected, spool.PassedDeleted: history.Deleted,
 }
@@ -154,18 +154,18 @@ func (m *moves) passed(p spool.Passage) error {
 			return err
 		}
 	}
-	e := history.Event{What: whats[p.What], To: p.To, By: p.By, Words: p.Words, Before: p.Late.At, Why: p.Late.Words}
-	if err := m.history.Left(login, p.Item.ID, e); err != nil || p.What != spool.PassedIn || !p.Item.Queue.IsQuarantine() {
+	e := history.Event{Kind: whats[p.What], To: p.To, By: p.By, Text: p.Words, LastFailureAt: p.Late.At, LastFailure: p.Late.Words}
+	if err := m.history.RecordEvent(login, p.Item.ID, e); err != nil || p.What != spool.PassedIn || !p.Item.Queue.IsQuarantine() {
 		return err
 	}
-	return m.history.Left(login, p.Item.ID, history.Event{What: history.Quarantined, To: p.To}) // it is back there
+	return m.history.RecordEvent(login, p.Item.ID, history.Event{Kind: history.Quarantined, To: p.To}) // it is back there
 }
 
 // recordHistory writes down refused attempts. What was for an account that has gone since is nobody's.
-func recordHistory(m *moves, c history.Note) error {
+func recordHistory(m *moves, c history.RecordRefusals) error {
 	known := map[mail.Login]bool{"": true} // read by name only
 	for i := range c.Attempts {
-		m.Flow.Refused += max(1, c.Attempts[i].Times)
+		m.Flow.Refused += max(1, c.Attempts[i].Count)
 		login := c.Attempts[i].Login
 		there, asked := known[login]
 		if !asked {
@@ -180,7 +180,9 @@ func recordHistory(m *moves, c history.Note) error {
 			c.Attempts[i].Login = ""
 		}
 	}
-	return m.history.Note(m.NewID(), c)
+	return m.history.RecordRefusals(m.NewID(), c)
 }
 
-func expireHistory(m *moves, c history.Expire) (history.Dropped, error) { return m.history.Expire(c) }
+func expireHistory(m *moves, c history.Expire) (history.ExpireResult, error) {
+	return m.history.Expire(c)
+}

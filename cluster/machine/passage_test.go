@@ -52,7 +52,7 @@ func (d *desk) mail(queues ...spool.QueueName) spool.Enqueued {
 	for _, q := range queues {
 		c.Message.Enqueue.Targets = append(c.Message.Enqueue.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: to(q)}}})
 		c.Message.Copies = append(c.Message.Copies, spool.Copy{Until: d.at.Add(time.Hour), Room: 1000})
-		c.History.Parts = append(c.History.Parts, history.Part{Reason: "of " + string(q)})
+		c.History.Decisions = append(c.History.Decisions, history.Decision{Reason: "of " + string(q)})
 	}
 	command := cmd(c)
 	command.beside = []byte(body)
@@ -96,18 +96,18 @@ func (d *desk) act(a spool.Action, q spool.QueueName, id mail.ID) {
 func (d *desk) tells(id mail.ID, want string) {
 	d.t.Helper()
 	r := history.Reader{R: d.db}
-	all, err := r.Way(history.Place{ID: id}, "")
+	all, err := r.Lookup(history.AttemptID{ID: id}, "")
 	if id == 0 {
-		page, serr := r.Search(&history.Query{All: true}, history.Cursor{}, 100)
+		page, serr := r.Search(&history.Query{AllAccounts: true}, history.Cursor{}, 100)
 		all, err = page.Entries, serr
 	}
 	var out []string
 	for _, e := range all {
 		s := fmt.Sprintf("%s %s %s", e.Login, e.Verdict, e.State)
 		for _, e := range e.Events {
-			s += fmt.Sprintf(", %s %v by %q: %s", e.What, e.To, e.By, e.Words)
-			if e.Before != 0 {
-				s += fmt.Sprintf(", late: at %s %s", e.Before.Std().UTC().Format(time.TimeOnly), e.Why)
+			s += fmt.Sprintf(", %s %v by %q: %s", e.Kind, e.To, e.By, e.Text)
+			if e.LastFailureAt != 0 {
+				s += fmt.Sprintf(", late: at %s %s", e.LastFailureAt.Std().UTC().Format(time.TimeOnly), e.LastFailure)
 			}
 		}
 		out = append(out, s)
@@ -232,7 +232,7 @@ func TestTheHistoryLeavesWithTheAccount(t *testing.T) {
 
 func TestARefusalForAnAccountThatHasGoneIsNobodys(t *testing.T) {
 	d := newDesk(t)
-	d.do(cmd(history.Note{Attempts: []history.Attempt{{Login: "a", Verdict: history.Defer}, {Login: "gone", Verdict: history.Reject}}}))
+	d.do(cmd(history.RecordRefusals{Attempts: []history.Attempt{{Login: "a", Verdict: history.Defer}, {Login: "gone", Verdict: history.Reject}}}))
 	d.tells(0, " reject refused\na defer refused")
 }
 
@@ -280,7 +280,7 @@ func TestTheHistoryTellsThatMailToTheWorldWentBack(t *testing.T) {
 	const world = spool.QueueName("out/x.example")
 	c := cmd(Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "a@a.example"}, Size: 4,
 		Targets: []spool.Target{{Queue: world, To: []mail.Recipient{{Address: to(world)}}}}}, Copies: []spool.Copy{{Sender: &spool.Sender{Login: "a"}}}},
-		History: history.Arrival{Client: netip.MustParseAddr("192.0.2.1"), Parts: make([]history.Part, 1)}})
+		History: history.Arrival{Client: netip.MustParseAddr("192.0.2.1"), Decisions: make([]history.Decision, 1)}})
 	c.beside = []byte("text")
 	id := d.do(c).(spool.Enqueued).ID
 	d.tells(id, "a accept waiting")

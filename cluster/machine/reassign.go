@@ -104,13 +104,13 @@ func reassignMessage(m *moves, c *spool.Reassign, msg spool.Message, to spool.Qu
 	if err != nil || out.ID == 0 {
 		return 0, err
 	}
-	arrival := Arrive{Message: a, History: history.Arrival{Parts: []history.Part{{Reason: "moved with the domain from another account"}}}}
+	arrival := Arrive{Message: a, History: history.Arrival{Decisions: []history.Decision{{Reason: "moved with the domain from another account"}}}}
 	if err := m.arrived(&arrival, &out, 0, out.ID); err != nil {
 		return 0, err
 	}
-	moved := history.Event{What: history.Forwarded, Words: "with the domain to another account, as message " + out.ID.String()}
+	moved := history.Event{Kind: history.Forwarded, Text: "with the domain to another account, as message " + out.ID.String()}
 	for _, r := range a.Enqueue.Targets[0].To {
 		moved.To = append(moved.To, r.Address)
 	}
-	return out.ID, m.history.Left(c.From.Login(), msg.ID, moved)
+	return out.ID, m.history.RecordEvent(c.From.Login(), msg.ID, moved)
 }

@@ -46,28 +46,28 @@ func TestNumbersLeapWhenABackupIsRestoredAndFurtherTheSecondTime(t *testing.T) {
 		c := opened(t)
 		c.gets(hisBox, 10, "x@a")
 		was := c.folder(folders.Inbox)
-		if foreign, err := c.Foreign("other"); !foreign || err != nil {
+		if foreign, err := c.IsFromOtherCluster("other"); !foreign || err != nil {
 			t.Fatal("the rows are taken for those of this cluster", err)
 		}
 		c.at = c.at.Add(after)
-		c.ask(folders.Restored{Cluster: "other"})
+		c.ask(folders.SetCluster{Cluster: "other"})
 		is := c.folder(folders.Inbox)
-		c.ask(folders.Restored{Cluster: "other"}) // the next node starts
+		c.ask(folders.SetCluster{Cluster: "other"}) // the next node starts
 		c.gets(hisBox, 10, "y@a")
-		if _, ok, _ := c.Entry("a", folders.Inbox, is.Next); !ok || is.Validity != was.Validity || is.Next < 1_000_000 {
+		if _, ok, _ := c.Entry("a", folders.Inbox, is.UIDNext); !ok || is.UIDValidity != was.UIDValidity || is.UIDNext < 1_000_000 {
 			t.Errorf("%+v follows %+v", is, was)
 		}
-		return c, is.Next
+		return c, is.UIDNext
 	}
 	c, first := restored(time.Hour)
 	if _, second := restored(2 * time.Hour); second < first+3600 {
 		t.Errorf("numbers go on at %d, and an hour later at %d", first, second)
 	}
 	c.ask(arrange(folders.Create, "New", ""))
-	if f := c.folder(8); f.Next != 1 {
-		t.Errorf("a new folder begins at %d", f.Next)
+	if f := c.folder(8); f.UIDNext != 1 {
+		t.Errorf("a new folder begins at %d", f.UIDNext)
 	}
-	if c.open("third"); c.folder(8).Next < 1_000_000 {
+	if c.open("third"); c.folder(8).UIDNext < 1_000_000 {
 		t.Error("who opens his folders first finds them without the leap")
 	}
 }
@@ -77,16 +77,16 @@ func TestDamagedRowsStopNoMailAndHideNoneForGood(t *testing.T) {
 		t.Run(prefix, func(t *testing.T) {
 			c := opened(t)
 			c.gets(hisBox, 10, "filed@a")
-			c.ask(folders.Transfer{Some: some(folders.Inbox, 1), To: archive, Move: true})
+			c.ask(folders.Transfer{Selection: some(folders.Inbox, 1), To: archive, Move: true})
 			id := c.gets(hisQueue, 10, "x@a", "y@a")
-			c.ask(folders.Flag{Some: some(folders.Waiting, 1), How: folders.Set, Marks: folders.Marks{Flags: folders.Seen}})
+			c.ask(folders.StoreFlags{Selection: some(folders.Waiting, 1), Op: folders.FlagsSet, FlagSet: folders.FlagSet{Flags: folders.Seen}})
 			c.borrow()
 			c.spoil(prefix, []byte{0xff})
 			told := 0
 			if _, err := c.Verify(func(string) { told++ }); told == 0 || err != nil {
 				t.Errorf("verify tells of nothing: %v", err)
 			}
-			c.at = c.at.Add(folders.LoanLife)
+			c.at = c.at.Add(folders.LeaseTTL)
 			c.gets(hisBox, 10, "new@a")
 			c.finish(c.claim(), id, "x@a")
 			if m, _, _ := (spool.Reader{R: c.db}).Message(hisQueue, id); len(m.To) != 1 {
@@ -108,7 +108,7 @@ func TestDamagedRowsStopNoMailAndHideNoneForGood(t *testing.T) {
 func (c *customer) everything() (to []mail.Address) {
 	all, err := c.Folders("a")
 	for _, f := range all {
-		for e := range c.Newest("a", f.ID, 0, &err) {
+		for e := range c.NewestFirst("a", f.ID, 0, &err) {
 			to = append(to, e.To)
 		}
 	}

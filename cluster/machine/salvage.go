@@ -225,8 +225,8 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) er
 func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 	accounts := directory.Salvage{Tx: s.Tx, Now: now, Gaps: s.Gaps,
 		Created: func(login mail.Login) mail.Time {
-			box, _ := folders.Reader{R: s.Tx}.Box(login) // folders of another creation time are deleted
-			return box.Of
+			box, _ := folders.Reader{R: s.Tx}.Mailbox(login) // folders of another creation time are deleted
+			return box.AccountCreated
 		},
 		Recreated: func(login mail.Login, what string) {
 			s.uncertain[login] = true
@@ -247,7 +247,7 @@ func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 
 // envelope returns the sender and the recipients of a message from the history, if that has them.
 func (s *Salvage) envelope(it spool.Item) (from mail.Address, to []mail.Address) {
-	entries, _ := history.Reader{R: s.Tx}.Way(history.Place{ID: it.ID}, it.Queue.Login())
+	entries, _ := history.Reader{R: s.Tx}.Lookup(history.AttemptID{ID: it.ID}, it.Queue.Login())
 	for _, e := range entries {
 		for _, address := range e.To {
 			if !slices.Contains(to, address) && (!it.Queue.IsOut() || address.Domain() == it.Queue.Domain()) {

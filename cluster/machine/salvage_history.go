@@ -20,7 +20,7 @@ func (s *Salvage) untraced(known func(spool.Item) bool) (items []spool.Item) {
 	for _, state := range []history.State{history.StateWaiting, history.StateQuarantined} {
 		for page := (history.Page{More: true}); page.More; {
 			var err error
-			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{All: true, State: state}, page.Next, historyPage); err != nil {
+			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{AllAccounts: true, State: state}, page.Next, historyPage); err != nil {
 				break
 			}
 			for _, e := range page.Entries {
@@ -36,12 +36,12 @@ func (s *Salvage) untraced(known func(spool.Item) bool) (items []spool.Item) {
 // guessQueues returns a message in each queue that its recipients lead to.
 func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 	for _, to := range e.To {
-		it := spool.Item{Queue: spool.OutQueue(to.Domain()), ID: e.Place.ID}
+		it := spool.Item{Queue: spool.OutQueue(to.Domain()), ID: e.AttemptID.ID}
 		dest, _ := directory.Reader{R: s.Tx}.Lookup(to)
 		if dest.Kind == directory.Unknown { // the provider's domains are not in the state
 			dest, _ = directory.Reader{R: s.Tx, Provider: []mail.Domain{to.Domain()}}.Lookup(to)
 		}
-		if !e.Sent && dest.Account != nil && dest.Account.Login == e.Login {
+		if !e.Outbound && dest.Account != nil && dest.Account.Login == e.Login {
 			it.Queue = spool.QueueOf(e.Login, dest.InMailbox())
 		}
 		if !slices.Contains(items, it) {
@@ -55,10 +55,10 @@ func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 // guesses if the log no longer has the entry.
 func (s *Salvage) loggedQueues(e *history.Entry, guesses []spool.Item) (items []spool.Item) {
 	if r, ok := s.storeAgain(guesses[0]); ok {
-		queues, _ := r.Where(e.Place.ID)
+		queues, _ := r.Where(e.AttemptID.ID)
 		for _, q := range queues {
 			if q.IsOut() || q.Login() == e.Login {
-				items = append(items, spool.Item{Queue: q, ID: e.Place.ID})
+				items = append(items, spool.Item{Queue: q, ID: e.AttemptID.ID})
 			}
 		}
 	}

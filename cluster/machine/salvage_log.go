@@ -23,7 +23,7 @@ func (s *Salvage) original(it spool.Item) (*spool.Message, []byte) {
 	if err != nil || !ok || msg.Body != it.ID {
 		return nil, nil
 	}
-	chunk, err := r.Bodies().Small(msg.Body, msg.BodySize())
+	chunk, err := r.Bodies().ReadSmall(msg.Body, msg.BodySize())
 	if err != nil || chunk == nil {
 		return nil, nil
 	}

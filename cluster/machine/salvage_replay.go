@@ -40,7 +40,7 @@ func (r *replayRules) waiveLimit() bool {
 // shift like IDs, so nothing is expunged, moved or marked as deleted.
 func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 	mv.replay = r
-	mv.history.Last = mail.NewID(IndexOf(mv.history.Step), mail.MaxPlace) // includes the replaced IDs
+	mv.history.LastID = mail.NewID(IndexOf(mv.history.CommandID), mail.MaxPlace) // includes the replaced IDs
 	mv.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
 		res, err := mv.charge(q, size)
 		r.waived = r.waived || res.Refusal == spool.OverQuota
@@ -49,17 +49,17 @@ func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 	mv.chargeAnyway()
 	switch fields := c.payload().(type) {
 	case folders.Delete:
-		r.undeleted[spool.QueueOf(fields.Some.Login, fields.Some.Folder != folders.Waiting)] = true
-		return folders.Done{}, nil
+		r.undeleted[spool.QueueOf(fields.Selection.Login, fields.Selection.Folder != folders.Waiting)] = true
+		return folders.EditResult{}, nil
 	case folders.Transfer:
-		if fields.Move && fields.Some.Folder != folders.Waiting {
-			return folders.Done{}, nil
+		if fields.Move && fields.Selection.Folder != folders.Waiting {
+			return folders.EditResult{}, nil
 		}
 		fields.Move = false // a copy takes the IDs that the move took
 		return fields.Apply(&mv.Moves)
-	case folders.Flag:
-		if fields.How != folders.Clear {
-			fields.Marks.Flags &^= folders.Deleted
+	case folders.StoreFlags:
+		if fields.Op != folders.FlagsClear {
+			fields.FlagSet.Flags &^= folders.Deleted
 		}
 		return None{}, fields.Apply(&mv.Moves)
 	case folders.Append:

@@ -148,17 +148,17 @@ func TestSalvageDeletesNoMessageByUID(t *testing.T) {
 	add := func(folder folders.FolderID, body string) []logged {
 		return []logged{{folders.Append{Login: "small", Folder: folder, Size: 1}, body}}
 	}
-	uid := func(n folders.UID) folders.Some {
-		return folders.Some{Login: "small", Folder: folders.Inbox, UIDs: []folders.UID{n}}
+	uid := func(n folders.UID) folders.Selection {
+		return folders.Selection{Login: "small", Folder: folders.Inbox, UIDs: []folders.UID{n}}
 	}
-	r := replayed(t, []logged{{folders.Sort{Login: "small", Cluster: "test", Most: folders.MaxSorted}, ""}},
+	r := replayed(t, []logged{{folders.Index{Login: "small", Cluster: "test", Limit: folders.MaxIndexBatch}, ""}},
 		add(folders.Inbox, "a"), add(folders.Inbox, "b"), add(99, "c"),
-		[]logged{{folders.Delete{Some: uid(1), By: "test"}, ""}},
-		[]logged{{folders.Arrange{Login: "small", Verb: folders.Create, Name: "Other"}, ""}, {folders.Transfer{Some: uid(2), To: folders.Waiting + 1, Move: true}, ""}},
-		[]logged{{folders.Flag{Some: uid(2), How: folders.Add, Marks: folders.Marks{Flags: folders.Deleted | folders.Seen}}, ""}})
+		[]logged{{folders.Delete{Selection: uid(1), By: "test"}, ""}},
+		[]logged{{folders.Manage{Login: "small", Op: folders.Create, Name: "Other"}, ""}, {folders.Transfer{Selection: uid(2), To: folders.Waiting + 1, Move: true}, ""}},
+		[]logged{{folders.StoreFlags{Selection: uid(2), Op: folders.FlagsAdd, FlagSet: folders.FlagSet{Flags: folders.Deleted | folders.Seen}}, ""}})
 	checkQueue(t, r, spool.MailboxQueue("small"), "a", "b", "c")
-	if e, _, err := (folders.Reader{R: r.R}).Entry("small", folders.Inbox, 2); err != nil || e.Marks.Flags != folders.Seen {
-		t.Errorf("the flags are %v: %v", e.Marks.Flags, err)
+	if e, _, err := (folders.Reader{R: r.R}).Entry("small", folders.Inbox, 2); err != nil || e.FlagSet.Flags != folders.Seen {
+		t.Errorf("the flags are %v: %v", e.FlagSet.Flags, err)
 	}
 }
 

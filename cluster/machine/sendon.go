@@ -39,8 +39,8 @@ func (m *moves) sendOn(c SendOn) (spool.Enqueued, error) {
 		return out, err
 	}
 	// What becomes of it now is told by the message that others have in its place: this one waits nowhere.
-	gone := history.Event{What: history.Forwarded, To: append([]mail.Address{c.Release.Of}, c.Release.Also...), Words: "as message " + out.ID.String()}
-	if err := m.history.Left(c.Release.Item.Queue.Login(), c.Release.Item.ID, gone); err != nil {
+	gone := history.Event{Kind: history.Forwarded, To: append([]mail.Address{c.Release.Of}, c.Release.Also...), Text: "as message " + out.ID.String()}
+	if err := m.history.RecordEvent(c.Release.Item.Queue.Login(), c.Release.Item.ID, gone); err != nil {
 		return out, err
 	}
 	object := string(c.Release.Item.Queue) + " " + c.Release.Item.ID.String()

@@ -29,7 +29,7 @@ func TestWhoReleasesMailHearsNothingOfOthers(t *testing.T) {
 	if err := release("out/there.example"); err != nil {
 		t.Fatal(err)
 	}
-	if way, err := (history.Reader{R: d.db}).Way(history.Place{ID: kept.ID}, "a"); err != nil || len(way) != 1 || way[0].State != history.StateDelivered {
+	if way, err := (history.Reader{R: d.db}).Lookup(history.AttemptID{ID: kept.ID}, "a"); err != nil || len(way) != 1 || way[0].State != history.StateDelivered {
 		t.Errorf("%+v, %v", way, err)
 	}
 }

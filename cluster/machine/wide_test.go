@@ -23,7 +23,7 @@ func TestASortCountsTheRecipientsOfMessages(t *testing.T) {
 	for range 3 {
 		c.gets(hisBox, 1, everybody()[:100]...)
 	}
-	if c.ask(folders.Sort{Login: "a", Cluster: "first", Most: 10}).(bool) || c.folder(folders.Inbox).Messages != 100 {
+	if c.ask(folders.Index{Login: "a", Cluster: "first", Limit: 10}).(bool) || c.folder(folders.Inbox).Messages != 100 {
 		t.Errorf("one command has made %d entries", c.folder(folders.Inbox).Messages)
 	}
 	if c.open("first"); c.folder(folders.Inbox).Messages != 300 {
@@ -39,10 +39,10 @@ func TestManyCopiesOfAMessageLeaveByOneChangeOfItsRow(t *testing.T) {
 	for i, a := range everybody()[folders.MaxEntries:] {
 		kept, uids = append(kept, folders.Copy{ID: id, To: a}), append(uids, folders.UID(i+1))
 	}
-	if taken := c.ask(folders.Return{Login: "a", Kept: kept}).(int); taken != len(kept) || c.folder(folders.Inbox).Changes != 2 {
-		t.Errorf("%d were taken; the folder has had %d changes", taken, c.folder(folders.Inbox).Changes)
+	if taken := c.ask(folders.ReleaseLease{Login: "a", Collected: kept}).(int); taken != len(kept) || c.folder(folders.Inbox).ChangeSeq != 2 {
+		t.Errorf("%d were taken; the folder has had %d changes", taken, c.folder(folders.Inbox).ChangeSeq)
 	}
-	if done := c.ask(folders.Delete{Some: folders.Some{Login: "a", Folder: folders.Inbox, UIDs: uids}}).(folders.Done); len(done.UIDs) != len(uids) {
+	if done := c.ask(folders.Delete{Selection: folders.Selection{Login: "a", Folder: folders.Inbox, UIDs: uids}}).(folders.EditResult); len(done.UIDs) != len(uids) {
 		t.Errorf("%d were deleted", len(done.UIDs))
 	}
 	c.shows(folders.Inbox, "")
@@ -56,7 +56,7 @@ func TestManyCopiesOfAMessageAreMovedAtOnce(t *testing.T) {
 	for i := range folders.MaxEntries {
 		uids = append(uids, folders.UID(2*i+1))
 	}
-	done := c.ask(folders.Transfer{Some: some(folders.Inbox, uids...), To: archive, Move: true}).(folders.Done)
+	done := c.ask(folders.Transfer{Selection: some(folders.Inbox, uids...), To: archive, Move: true}).(folders.EditResult)
 	if n := int64(len(uids)); len(done.As) != len(uids) || c.folder(archive).Messages != n || c.folder(folders.Inbox).Messages != spool.MaxRecipients-n {
 		t.Errorf("%d were moved; the folders are %+v and %+v", len(done.As), c.folder(folders.Inbox), c.folder(archive))
 	}

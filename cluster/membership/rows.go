@@ -96,12 +96,12 @@ func tokenKey(id string) []byte       { return append([]byte(tokenRows), id...) 
 func revokedKey(serial string) []byte { return append([]byte(revokedRows), serial...) }
 
 var (
-	memberTable     = kv.Table[Member]{Prefix: memberRows, Damaged: damagedRecord}
-	tokenTable      = kv.Table[pki.TokenRecord]{Prefix: tokenRows, Damaged: damagedRecord}
+	memberTable     = kv.Table[Member]{Prefix: memberRows, DecodeError: damagedRecord}
+	tokenTable      = kv.Table[pki.TokenRecord]{Prefix: tokenRows, DecodeError: damagedRecord}
 	revocationTable = kv.Table[revocation]{
-		Prefix:  revokedRows,
-		FromKey: func(r *revocation, serial []byte) { r.Serial = string(serial) },
-		Damaged: damagedRecord,
+		Prefix:      revokedRows,
+		FromKey:     func(r *revocation, serial []byte) { r.Serial = string(serial) },
+		DecodeError: damagedRecord,
 	}
 )
 

@@ -14,7 +14,7 @@ import (
 var errChecksum = errors.New("its batch does not match its checksum")
 
 // Verify compares the entries from first to last with the checksums of their batches on disk. It skips
-// entries that GetLog returns from memory. The error is a *kv.Damage for the entry bad, or
+// entries that GetLog returns from memory. The error is a *kv.DamageError for the entry bad, or
 // raft.ErrLogNotFound if that entry has left the log.
 func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 	var checked *Reader
@@ -34,7 +34,7 @@ func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 		through, err = r.verifyBatch(file, index)
 		r.Release()
 		if err != nil {
-			return index, &kv.Damage{Part: fmt.Sprintf("Raft log entry %d", index), Err: err, Retry: func() error {
+			return index, &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", index), Err: err, Retry: func() error {
 				_, err := l.Verify(index, index)
 				return err
 			}}

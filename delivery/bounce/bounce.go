@@ -154,13 +154,13 @@ type metrics struct {
 // New makes a Server from a checked Config.
 func New(cfg Config, d Deps) *Server {
 	s := &Server{d: d, cfg: cfg, wake: make(chan struct{}, 1), known: map[spool.OwedKey]bool{}, rand: d.Host.Rand("bounce"), m: metrics{
-		queued: d.Metrics.Counters("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
-		waived: d.Metrics.Counters("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
+		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
+		waived: d.Metrics.CounterVec("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
 		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender reached the hourly bounce.per_sender limit, which delays further DSNs."),
 		retried: d.Metrics.Counter("bounce_retried_total", "Failed attempts to queue a DSN. Each is retried."),
 		panics:  d.Metrics.Counter("bounce_panics_total", "Panics while composing a DSN. Each indicates a bug and discards the DSN."),
-		delay:   d.Metrics.Seconds("bounce_delay_seconds", "Time from a DSN becoming pending until it is queued."),
+		delay:   d.Metrics.DurationHistogram("bounce_delay_seconds", "Time from a DSN becoming pending until it is queued."),
 	}}
 	s.leads.Store(!d.Follow)
 	return s

@@ -16,7 +16,7 @@ var english string
 var dutch string
 
 // sentences are those of each language, by name.
-var sentences = map[mailgen.Locale]i18n.Book{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+var sentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
 // explanation builds the human-readable part of a DSN.
 type explanation struct {

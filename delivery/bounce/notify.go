@@ -170,6 +170,6 @@ func (s *Server) waive(ctx context.Context, o spool.Owed, cause, reason string) 
 		return fmt.Errorf("discard DSN for %s: %w", o.Key.ID, err)
 	}
 	s.m.waived.WithLabelValues(cause).Inc()
-	s.d.Mail.Unbounced(o.Key.ID, reason)
+	s.d.Mail.BounceDropped(o.Key.ID, reason)
 	return nil
 }

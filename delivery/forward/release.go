@@ -17,7 +17,7 @@ import (
 // copy has, if he keeps one.
 //
 // Who has sent it is no longer known for certain, so the customer hears of a failure.
-func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) (targets []spool.Target, copies []spool.Copy, passed history.Passed, err error) {
+func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) (targets []spool.Target, copies []spool.Copy, passed history.Forward, err error) {
 	way, err := d.Way(r.Address, whose)
 	if way == nil || err != nil {
 		return nil, nil, passed, err
@@ -53,7 +53,7 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 			c = own
 		}
 		if end.To == r.Address {
-			passed.Kept = true
+			passed.KeepCopy = true
 		} else {
 			passed.To = append(passed.To, end.To)
 		}

@@ -14,7 +14,7 @@ const letterWidth = 72
 
 // Text is the part that people read.
 type Text struct {
-	Catalog i18n.Book
+	Catalog i18n.Catalog
 	Body    strings.Builder
 
 	// What the sentences may name, in braces.

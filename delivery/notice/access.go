@@ -23,7 +23,7 @@ var accessEN string
 //go:embed access_nl.txt
 var accessNL string
 
-var accessSentences = map[mailgen.Locale]i18n.Book{mailgen.English: i18n.Parse(accessEN), mailgen.Dutch: i18n.Parse(accessNL)}
+var accessSentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(accessEN), mailgen.Dutch: i18n.Parse(accessNL)}
 
 // AccessLetter is one about port 25, or about a case (A9).
 type AccessLetter struct {

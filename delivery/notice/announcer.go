@@ -105,7 +105,7 @@ func (a *Announcer) letter(who People, one *directory.Announcement) (spool.Enque
 		addrs = append(addrs, addr.String())
 	}
 	now := a.Now()
-	l := &mailgen.Text{Catalog: sentences[locale], Host: a.Hostname, Placeholders: []string{"{day}", i18n.Day(string(locale), one.From.Std())}}
+	l := &mailgen.Text{Catalog: sentences[locale], Host: a.Hostname, Placeholders: []string{"{day}", i18n.FormatDate(string(locale), one.From.Std())}}
 	subject, err := l.Sentence("subject-sources")
 	if err == nil {
 		err = l.Add(0, "sources-intro")

@@ -30,7 +30,7 @@ type WarnerDeps struct {
 	Hostname string
 	Quota    interface {
 		All(err *error) iter.Seq2[mail.Login, quota.Usage]
-		Warned(err *error) iter.Seq2[mail.Login, quota.Warned]
+		Warnings(err *error) iter.Seq2[mail.Login, quota.Warning]
 	}
 	Spool interface {
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
@@ -47,7 +47,7 @@ type WarnerDeps struct {
 	Follow bool // there are other nodes: nobody is told anything before Lead(true)
 }
 
-// Warner writes to customers whose mail fills their quota, once at each mark (quota.Mark). Only
+// Warner writes to customers whose mail fills their quota, once at each mark (quota.Threshold). Only
 // the leader's works.
 type Warner struct {
 	d     WarnerDeps
@@ -84,13 +84,13 @@ type fullness struct {
 func (w *Warner) look(ctx context.Context) {
 	var werr, err error
 	stood := map[mail.Login]int{}
-	for login, at := range w.d.Quota.Warned(&werr) {
-		stood[login] = at.Mark
+	for login, at := range w.d.Quota.Warnings(&werr) {
+		stood[login] = at.Threshold
 	}
 	var news []fullness
 	add := func(login mail.Login, used int64) {
 		f := fullness{login: login, used: used, limit: w.d.Limit(login), was: stood[login]}
-		if f.mark = quota.Mark(f.used, f.limit, f.was); f.mark != f.was && len(news) < maxWarnings {
+		if f.mark = quota.Threshold(f.used, f.limit, f.was); f.mark != f.was && len(news) < maxWarnings {
 			news = append(news, f)
 		}
 		delete(stood, login)

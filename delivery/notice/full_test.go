@@ -37,10 +37,10 @@ func (r *room) All(*error) iter.Seq2[ours.Login, quota.Usage] {
 	return maps.All(map[ours.Login]quota.Usage{"jansen": {Bytes: r.used, Messages: 1}})
 }
 
-func (r *room) Warned(*error) iter.Seq2[ours.Login, quota.Warned] {
+func (r *room) Warnings(*error) iter.Seq2[ours.Login, quota.Warning] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return maps.All(map[ours.Login]quota.Warned{"jansen": {Mark: r.was}})
+	return maps.All(map[ours.Login]quota.Warning{"jansen": {Threshold: r.was}})
 }
 
 func (r *room) Queue(name spool.QueueName) (spool.Queue, bool, error) {
@@ -141,7 +141,7 @@ func TestTheOperatorHearsOfCustomersWhomNobodyCanTell(t *testing.T) {
 	r := &room{used: 17 << 20}
 	w := NewWarner(WarnerDeps{Quota: r, Warn: r.warn, Limit: func(ours.Login) int64 { return 20 << 20 }, Owners: func(ours.Login) People { return People{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	w.look(t.Context())
-	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || r.was != quota.FirstMark {
+	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || r.was != quota.WarnPercent {
 		t.Errorf("at %d the log says %s", r.was, got)
 	}
 }

@@ -26,7 +26,7 @@ var english string
 var dutch string
 
 // sentences are those of each language, by name.
-var sentences = map[mailgen.Locale]i18n.Book{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+var sentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
 // People are who is told of a trouble, and where their mail goes.
 type People struct {

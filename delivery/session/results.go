@@ -44,7 +44,7 @@ func (rec *resultRecorder) result(j *job, to []spool.RecipientResult, remote str
 		if !bad {
 			words = rr.Reply.String()
 		}
-		leg := metric.Leg{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
+		leg := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
 		switch rr.Fate {
 		case spool.Sent:
 			sent++

@@ -304,5 +304,5 @@ func (s *Session) finish(end *Result) {
 			"queue", s.queue, "error", err)
 	}
 	end.Next = done.Next
-	s.deps.MailLog.Attempted(string(s.queue), s.cause.String(), n.remote, outcome.String(), n.sent, n.words, time.Since(s.start), done.Next.Std())
+	s.deps.MailLog.SessionEnded(string(s.queue), s.cause.String(), n.remote, outcome.String(), n.sent, n.words, time.Since(s.start), done.Next.Std())
 }

@@ -65,7 +65,7 @@ func (st *status) unanswered(j *job) {
 
 // hardError is err unless it is about a single damaged row, which is passed over:
 // the others must go out. A row that does not decode is set aside in the end; one in
-// a damaged file (kv.Damage) may be whole on another node.
+// a damaged file (kv.DamageError) may be whole on another node.
 func (st *status) hardError(err error) error {
 	if mail.KindOf(err) != mail.Broken {
 		return err

@@ -61,8 +61,8 @@ func broken(key []byte, err error) error {
 
 // Entries and list heads share one prefix; isEntry tells their keys apart.
 var (
-	entryTable = kv.Table[Entry]{Prefix: allRows, Damaged: broken}
-	headTable  = kv.Table[Head]{Prefix: allRows, Damaged: broken}
+	entryTable = kv.Table[Entry]{Prefix: allRows, DecodeError: broken}
+	headTable  = kv.Table[Head]{Prefix: allRows, DecodeError: broken}
 )
 
 // Reader reads the lists. Errors are those of the disk, or mail.Broken for a row that does not

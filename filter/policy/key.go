@@ -7,13 +7,13 @@ import (
 )
 
 // MinSecret is how many bytes the secret of a key has at least.
-const MinSecret = keyring.MinSecret
+const MinSecret = keyring.MinSecretBytes
 
 // Key signs the summary header of messages from its time on.
 type Key = keyring.Key
 
 // keys stay as long as there is room: a message is checked long after it came.
-var keys = keyring.Ring{Rows: keyRows}
+var keys = keyring.Ring{Prefix: keyRows}
 
 // PutKey adds a key, with which messages are signed from now on.
 type PutKey keyring.Put

@@ -87,7 +87,7 @@ func TestTheStrictestFindingDecides(t *testing.T) {
 }
 
 func TestASummaryIsGenuineForItsOwnMessageOnly(t *testing.T) {
-	old, now := Key{Number: 3, Secret: []byte("sixteen bytes old"), Since: 1}, Key{Number: 4, Secret: []byte("sixteen bytes new"), Since: 2}
+	old, now := Key{Number: 3, Secret: []byte("sixteen bytes old"), Created: 1}, Key{Number: 4, Secret: []byte("sixteen bytes new"), Created: 2}
 	keys := []Key{now, old}
 	id := Identity{MessageID: "<1@example.net>", Date: "Mon, 5 Jan 2026 08:00:00 +0100", From: "Anna <anna@example.net>"}
 	s := Summary{Verdict: Tag, Score: 7.25, Node: "mx1", At: mail.At(time.Unix(1767600000, 0)), Why: "what (a) \\fool; key=9\r\nX: y", For: "jansen.example"}
@@ -164,18 +164,18 @@ func TestRowsOfSettingsAndKeys(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", w, s, err, want)
 		}
 	}
-	for n := range uint32(keyring.Most + 3) {
+	for n := range uint32(keyring.MaxKeys + 3) {
 		do(func(tx kv.Tx) error {
-			_, err := PutKey{Secret: make([]byte, 16), After: n}.Apply(tx, mail.Time(n))
+			_, err := PutKey{Secret: make([]byte, 16), PrevNumber: n}.Apply(tx, mail.Time(n))
 			return err
 		})
 	}
-	if keys, err := (Reader{db}).Keys(); len(keys) != keyring.Most || keys[0].Number != keyring.Most+3 || err != nil {
+	if keys, err := (Reader{db}).Keys(); len(keys) != keyring.MaxKeys || keys[0].Number != keyring.MaxKeys+3 || err != nil {
 		t.Errorf("%d keys, the newest is %d, %v", len(keys), keys[0].Number, err)
 	}
 	tx := db.Begin()
 	defer tx.Discard()
-	if _, err := (PutKey{Secret: make([]byte, 16), After: 5}).Apply(tx, 1); mail.KindOf(err) != mail.Conflict {
+	if _, err := (PutKey{Secret: make([]byte, 16), PrevNumber: 5}).Apply(tx, 1); mail.KindOf(err) != mail.Conflict {
 		t.Errorf("a second leader put a key beside the first: %v", err)
 	}
 }

@@ -75,8 +75,8 @@ type asking struct {
 // NewBlockLists makes them. dns is asked where cfg names no server.
 func NewBlockLists(cfg Config, dns host.DNS, log *slog.Logger, m *metric.Registry) (*BlockLists, error) {
 	b := &BlockLists{dns: dns, log: log, changed: make(chan struct{}, 1),
-		answers: m.Counters("dnsbl_answers_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
-		off:     m.Gauges("dnsbl_off", "1 if the DNSBL is disabled because it failed its hourly test. See the log for the reason.", "list")}
+		answers: m.CounterVec("dnsbl_answers_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
+		off:     m.GaugeVec("dnsbl_off", "1 if the DNSBL is disabled because it failed its hourly test. See the log for the reason.", "list")}
 	return b, b.SetConfig(cfg)
 }
 

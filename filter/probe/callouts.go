@@ -139,7 +139,7 @@ type visit struct {
 // NewRecipients makes them; Run lets them ask.
 func NewRecipients(cfg CallOuts, deps RecipientDeps) *Recipients {
 	r := &Recipients{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[serverKey]*server{}, open: map[mail.Address]*visit{},
-		asked: deps.Metrics.Counters("callouts_total", "Recipient verification callouts to customer servers, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
+		asked: deps.Metrics.CounterVec("callouts_total", "Recipient verification callouts to customer servers, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
 	r.life, r.stop = context.WithCancel(context.Background())
 	r.SetConfig(cfg)
 	return r

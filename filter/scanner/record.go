@@ -22,9 +22,9 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
-		answers: r.Counters("engine_messages_total", "Messages submitted to spam and virus scanners, by result: answered, or the reason they were not scanned.", "engine", "result"),
-		seconds: r.Counters("engine_seconds_total", "Time spent in scanners, including failed scans.", "engine"),
-		works:   r.Gauges("engine_works", "1 if the scanner responded to the last request, otherwise 0.", "engine"),
+		answers: r.CounterVec("engine_messages_total", "Messages submitted to spam and virus scanners, by result: answered, or the reason they were not scanned.", "engine", "result"),
+		seconds: r.CounterVec("engine_seconds_total", "Time spent in scanners, including failed scans.", "engine"),
+		works:   r.GaugeVec("engine_works", "1 if the scanner responded to the last request, otherwise 0.", "engine"),
 	}
 }
 

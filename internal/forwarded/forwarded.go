@@ -18,7 +18,7 @@ import (
 // address ends the search at the proxy that passed it on.
 func Client(r *http.Request, proxies []netip.Prefix) (addr netip.Addr, tls bool) {
 	addr, tls = parseAddr(r.RemoteAddr), r.TLS != nil
-	if !trusted(addr, proxies) {
+	if !isTrusted(addr, proxies) {
 		return addr, tls
 	}
 	proto, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ",") // the first is the client's
@@ -29,7 +29,7 @@ func Client(r *http.Request, proxies []netip.Prefix) (addr netip.Addr, tls bool)
 		if !next.IsValid() {
 			break
 		}
-		if addr = next; !trusted(addr, proxies) {
+		if addr = next; !isTrusted(addr, proxies) {
 			break
 		}
 	}
@@ -46,6 +46,6 @@ func parseAddr(text string) netip.Addr {
 	return addr.WithZone("").Unmap()
 }
 
-func trusted(addr netip.Addr, proxies []netip.Prefix) bool {
+func isTrusted(addr netip.Addr, proxies []netip.Prefix) bool {
 	return addr.IsLoopback() || slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(addr) })
 }

@@ -13,48 +13,48 @@ import (
 
 // A cluster renews its keys for ten years. What a key has made is known for as long as that lives, a member
 // who did not know the newest one adds none, and the ring never grows without end.
-func TestAKeyStaysForAsLongAsWhatItHasMade(t *testing.T) {
+func TestRotationAndRetention(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	put := func(g Ring, now mail.Time, after uint32) (uint32, error) {
+	put := func(ring Ring, now mail.Time, prevNumber uint32) (uint32, error) {
 		tx := store.Begin()
-		n, err := g.Put(tx, now, Put{Secret: bytes.Repeat([]byte{byte(after)}, MinSecret), After: after})
+		n, err := ring.Put(tx, now, Put{Secret: bytes.Repeat([]byte{byte(prevNumber)}, MinSecretBytes), PrevNumber: prevNumber})
 		if err != nil {
 			tx.Discard()
 			return 0, err
 		}
 		return n, tx.Commit()
 	}
-	short, long := Ring{Rows: "s/", Life: 100 * 24 * time.Hour}, Ring{Rows: "l/"}
+	short, long := Ring{Prefix: "s/", Retention: 100 * 24 * time.Hour}, Ring{Prefix: "l/"}
 	now := mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
 	for n := uint32(0); n < 40; n++ {
-		for _, g := range []Ring{short, long} {
-			keys, err := g.Keys(store)
+		for _, ring := range []Ring{short, long} {
+			keys, err := ring.Keys(store)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if after, due := Next(keys, now); after != n || !due {
-				t.Fatalf("after %d keys the next one follows %d, due: %v", n, after, due)
+			if prevNumber, due := NextRotation(keys, now); prevNumber != n || !due {
+				t.Fatalf("after %d keys the next one follows %d, due: %v", n, prevNumber, due)
 			}
-			if got, err := put(g, now, n); err != nil || got != n+1 {
+			if got, err := put(ring, now, n); err != nil || got != n+1 {
 				t.Fatalf("key %d got number %d: %v", n+1, got, err)
 			}
-			if _, err := put(g, now, n); mail.KindOf(err) != mail.Conflict {
+			if _, err := put(ring, now, n); mail.KindOf(err) != mail.Conflict {
 				t.Fatalf("who did not know key %d has added one: %v", n+1, err)
 			}
 		}
-		now = now.Add(Renewed + time.Hour)
+		now = now.Add(RotationInterval + time.Hour)
 	}
 	for _, c := range []struct {
-		g    Ring
-		most int
-	}{{short, 3}, {long, Most}} {
-		keys, err := c.g.Keys(store)
-		if err != nil || len(keys) != c.most || keys[0].Number != 40 {
-			t.Errorf("%s has %d keys, want %d, the newest being 40: %+v %v", c.g.Rows, len(keys), c.most, keys, err)
+		ring Ring
+		want int
+	}{{short, 3}, {long, MaxKeys}} {
+		keys, err := c.ring.Keys(store)
+		if err != nil || len(keys) != c.want || keys[0].Number != 40 {
+			t.Errorf("%s has %d keys, want %d, the newest being 40: %+v %v", c.ring.Prefix, len(keys), c.want, keys, err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestBatchReadsItsOwnWrites(t *testing.T) {
 		committed := map[string]string{}
 		key := rapid.Map(rapid.IntRange(0, 12), func(i int) string { return fmt.Sprintf("k%02d", i) })
 		value := rapid.Custom(func(t *rapid.T) string {
-			n := rapid.SampledFrom([]int{0, 1, 20, maxTouched, maxTouched + 1, 5000}).Draw(t, "length")
+			n := rapid.SampledFrom([]int{0, 1, 20, maxCachedValueBytes, maxCachedValueBytes + 1, 5000}).Draw(t, "length")
 			return string(bytes.Repeat([]byte{byte('a' + rapid.IntRange(0, 25).Draw(t, "letter"))}, n))
 		})
 		for range rapid.IntRange(1, 5).Draw(t, "batches") {
@@ -118,8 +118,8 @@ func TestABatchOfKnownSizeDoesNotGrow(t *testing.T) {
 			t.Fatal(err)
 		}
 		large := db.BeginSized(100_000)
-		if room := cap(large.b.Repr()); room < 100_000 {
-			t.Errorf("batch %d has room for %d bytes", i, room)
+		if capacity := cap(large.b.Repr()); capacity < 100_000 {
+			t.Errorf("batch %d has room for %d bytes", i, capacity)
 		}
 		large.Discard()
 	}

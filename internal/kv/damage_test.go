@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fill makes a database of one file of rows and one of large values.
-func fill(t *testing.T) *vfs.MemFS {
+// newPopulatedFS makes a database of one file of rows and one of large values.
+func newPopulatedFS(t *testing.T) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewMem()
 	s, err := Open("db", Options{FS: fs})
@@ -37,8 +37,8 @@ func fill(t *testing.T) *vfs.MemFS {
 	return fs
 }
 
-// only is the one file with a suffix.
-func only(t *testing.T, fs vfs.FS, suffix string) string {
+// findFile is the one file with a suffix.
+func findFile(t *testing.T, fs vfs.FS, suffix string) string {
 	t.Helper()
 	names, err := fs.List("db")
 	if err != nil {
@@ -53,7 +53,7 @@ func only(t *testing.T, fs vfs.FS, suffix string) string {
 	return ""
 }
 
-func flip(t *testing.T, fs vfs.FS, name string, at int64) {
+func flipBit(t *testing.T, fs vfs.FS, name string, offset int64) {
 	t.Helper()
 	f, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -61,35 +61,35 @@ func flip(t *testing.T, fs vfs.FS, name string, at int64) {
 	}
 	defer f.Close()
 	var b [1]byte
-	if _, err := f.ReadAt(b[:], at); err != nil {
+	if _, err := f.ReadAt(b[:], offset); err != nil {
 		t.Fatal(err)
 	}
 	b[0] ^= 0x40
-	if _, err := f.WriteAt(b[:], at); err != nil {
+	if _, err := f.WriteAt(b[:], offset); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // A bad block costs the rows in it and not the process; nobody takes a row that
 // cannot be read for one that is not there.
-func TestADamagedFileIsToldAndTheRestIsRead(t *testing.T) {
+func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
 	for _, c := range []struct {
 		name, good string
 		damage     func(fs vfs.FS)
 	}{
-		{"a bad block of rows", "small/1999", func(fs vfs.FS) { flip(t, fs, only(t, fs, ".sst"), 20_000) }},
-		{"a bad block of large values", "large/0049", func(fs vfs.FS) { flip(t, fs, only(t, fs, ".blob"), 100) }},
+		{"a bad block of rows", "small/1999", func(fs vfs.FS) { flipBit(t, fs, findFile(t, fs, ".sst"), 20_000) }},
+		{"a bad block of large values", "large/0049", func(fs vfs.FS) { flipBit(t, fs, findFile(t, fs, ".blob"), 100) }},
 		{"a file of large values without its end", "small/1999", func(fs vfs.FS) {
-			name := only(t, fs, ".blob")
+			name := findFile(t, fs, ".blob")
 			info, _ := fs.Stat(name)
-			flip(t, fs, name, info.Size()-2)
+			flipBit(t, fs, name, info.Size()-2)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fs := fill(t)
+			fs := newPopulatedFS(t)
 			c.damage(fs)
-			heard := 0
-			s, err := Open("db", Options{FS: fs, MustExist: true, Damaged: func(*Damage) { heard++ }})
+			reports := 0
+			s, err := Open("db", Options{FS: fs, MustExist: true, OnDamage: func(*DamageError) { reports++ }})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -130,7 +130,7 @@ func TestADamagedFileIsToldAndTheRestIsRead(t *testing.T) {
 			if _, _, err := s.Last([]byte("a"), []byte(first+"\x00")); !IsDamage(err) {
 				t.Errorf("the last row up to a bad one: %v", err)
 			}
-			if heard == 0 {
+			if reports == 0 {
 				t.Error("nobody was told")
 			}
 		})
@@ -151,8 +151,8 @@ func TestALostFileIsSeenWhenTheDatabaseIsOpened(t *testing.T) {
 			},
 		} {
 			t.Run(name+" "+suffix, func(t *testing.T) {
-				fs := fill(t)
-				file := only(t, fs, suffix)
+				fs := newPopulatedFS(t)
+				file := findFile(t, fs, suffix)
 				if err := change(fs, file); err != nil {
 					t.Fatal(err)
 				}
@@ -170,20 +170,20 @@ func TestALostFileIsSeenWhenTheDatabaseIsOpened(t *testing.T) {
 }
 
 func TestAFileThatACompactionRemovesMeanwhileIsNotLost(t *testing.T) {
-	fs := fill(t)
-	file := path.Base(only(t, fs, ".blob"))
+	fs := newPopulatedFS(t)
+	file := path.Base(findFile(t, fs, ".blob"))
 	for name, c := range map[string]struct {
-		again map[string]uint64 // what is named when one was missed
-		lost  bool
+		secondListing map[string]uint64 // what is named when one was missed
+		lost          bool
 	}{
 		"removed by a compaction": {map[string]uint64{"000099.blob": 1}, false},
 		"lost":                    {map[string]uint64{"000001.blob": 1}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			asked := 0
-			named := func() map[string]uint64 {
-				if asked++; asked > 1 {
-					return c.again
+			calls := 0
+			listFiles := func() map[string]uint64 {
+				if calls++; calls > 1 {
+					return c.secondListing
 				}
 				info, err := fs.Stat("db/" + file)
 				if err != nil {
@@ -191,7 +191,7 @@ func TestAFileThatACompactionRemovesMeanwhileIsNotLost(t *testing.T) {
 				}
 				return map[string]uint64{"000001.blob": 1, file: uint64(info.Size())}
 			}
-			if err := allThere(named, fs, "db"); IsDamage(err) != c.lost {
+			if err := checkFilesExist(listFiles, fs, "db"); IsDamage(err) != c.lost {
 				t.Errorf("it says %v", err)
 			}
 		})

@@ -12,7 +12,7 @@ import (
 // document must say so.
 const releasedFormat = "024"
 
-func TestANewerPebbleDoesNotRaiseTheFormOfTheFiles(t *testing.T) {
+func TestPebbleFormatVersionIsPinned(t *testing.T) {
 	files := vfs.NewMem()
 	s, err := Open("db", Options{FS: files})
 	if err != nil {

@@ -70,7 +70,7 @@ func (g Gaps) merged() (out Gaps) {
 // Gaps reads all keys in all files, and returns the ranges that cannot be read, in order. It
 // does not read large values. The store must be read-only.
 func (s *Store) Gaps() (all Gaps, err error) {
-	runs, release := s.runs()
+	runs, release := s.sortedRuns()
 	defer release()
 	for _, t := range slices.Concat(runs...) {
 		gaps, err := t.gaps()
@@ -84,17 +84,17 @@ func (s *Store) Gaps() (all Gaps, err error) {
 
 // Locate returns the gaps that caused a read error. It returns none if the file is intact or no longer
 // in use, or if the error names neither a table nor a key.
-func (s *Store) Locate(d *Damage) (Gaps, error) {
+func (s *Store) Locate(d *DamageError) (Gaps, error) {
 	if d.Key != nil {
 		return s.unreadableValues(d)
 	}
-	runs, release := s.runs()
+	runs, release := s.sortedRuns()
 	defer release()
 	tables := slices.Concat(runs...)
 	var found Gaps
 	// Damage in another table at the border of a gap belongs to that gap.
 	wanted := func(t sortedTable) bool {
-		return t.file == d.File || slices.ContainsFunc(found, func(g Gap) bool { return !t.cuttable(g.Range) })
+		return t.file == d.File || slices.ContainsFunc(found, func(g Gap) bool { return !t.canExcise(g.Range) })
 	}
 	for i := slices.IndexFunc(tables, wanted); i >= 0; i = slices.IndexFunc(tables, wanted) {
 		gaps, err := tables[i].gaps()
@@ -107,7 +107,7 @@ func (s *Store) Locate(d *Damage) (Gaps, error) {
 }
 
 // unreadableValues returns the consecutive records, from the one that d names, whose large values cannot be read.
-func (s *Store) unreadableValues(d *Damage) (Gaps, error) {
+func (s *Store) unreadableValues(d *DamageError) (Gaps, error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: d.Key, UpperBound: PrefixEnd(d.Key[:1])})
 	if err != nil {
 		return nil, err
@@ -130,15 +130,15 @@ func (s *Store) unreadableValues(d *Damage) (Gaps, error) {
 // Drop durably deletes a range without reading it. It deletes all versions in all files, so no
 // older version of a record becomes visible. Open snapshots lose the range too.
 func (s *Store) Drop(r Range) error {
-	runs, release := s.runs()
+	runs, release := s.sortedRuns()
 	defer release()
 	for _, t := range slices.Concat(runs...) {
-		if !t.cuttable(r) {
-			return &Damage{File: t.file, Err: fmt.Errorf("the records next to the range from %q to %q cannot be read", r.From, r.To)}
+		if !t.canExcise(r) {
+			return &DamageError{File: t.file, Err: fmt.Errorf("the records next to the range from %q to %q cannot be read", r.From, r.To)}
 		}
 	}
 	if err := s.db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
-		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, told(err))
+		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, wrapDamage(err))
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// twoLayers makes a database in which a newer table overwrites and deletes records of an older one.
-func twoLayers(t *testing.T) (fs *vfs.MemFS, older, current map[string]string) {
+// newTwoLayerFS makes a database in which a newer table overwrites and deletes records of an older one.
+func newTwoLayerFS(t *testing.T) (fs *vfs.MemFS, older, current map[string]string) {
 	t.Helper()
 	fs, current = vfs.NewCrashableMem(), map[string]string{}
 	s := openOn(t, fs, Options{})
@@ -59,8 +59,8 @@ type testLogger struct{ *testing.T }
 func (testLogger) Infof(string, ...any)  {}
 func (testLogger) Errorf(string, ...any) {}
 
-// eachFlip calls check with copies of fs that have a bit flipped at two places of one file, for places in all parts of all files.
-func eachFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) {
+// forEachBitFlip calls check with copies of fs that have a bit flipped at two places of one file, for places in all parts of all files.
+func forEachBitFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) {
 	names, _ := fs.List("db")
 	for _, name := range names {
 		if ext := path.Ext(name); ext != ".sst" && ext != ".blob" {
@@ -69,11 +69,11 @@ func eachFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) 
 		name = "db/" + name
 		info, _ := fs.Stat(name)
 		size := info.Size()
-		for _, places := range [][]int64{{10}, {size / 2}, {size / 4, size * 3 / 4}, {size - 1500}, {size - 1000}, {size - 800}, {size - 2}} {
-			t.Run(fmt.Sprint(name, places), func(t *testing.T) {
+		for _, offsets := range [][]int64{{10}, {size / 2}, {size / 4, size * 3 / 4}, {size - 1500}, {size - 1000}, {size - 800}, {size - 2}} {
+			t.Run(fmt.Sprint(name, offsets), func(t *testing.T) {
 				damaged := fs.CrashClone(vfs.CrashCloneCfg{})
-				for _, at := range places {
-					flip(t, damaged, name, at)
+				for _, offset := range offsets {
+					flipBit(t, damaged, name, offset)
 				}
 				check(t, damaged)
 			})
@@ -82,8 +82,8 @@ func eachFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) 
 }
 
 func TestDroppingDamageKeepsTheRestAndRevivesNothing(t *testing.T) {
-	fs, _, current := twoLayers(t)
-	eachFlip(t, fs, func(t *testing.T, fs vfs.FS) {
+	fs, _, current := newTwoLayerFS(t)
+	forEachBitFlip(t, fs, func(t *testing.T, fs vfs.FS) {
 		s := openOn(t, fs, Options{})
 		defer s.Close()
 		var dropped Gaps
@@ -94,7 +94,7 @@ func TestDroppingDamageKeepsTheRestAndRevivesNothing(t *testing.T) {
 			if err == nil {
 				break
 			}
-			d, ok := errors.AsType[*Damage](err)
+			d, ok := errors.AsType[*DamageError](err)
 			if !ok {
 				t.Fatal(err)
 			}
@@ -121,11 +121,11 @@ func TestDroppingDamageKeepsTheRestAndRevivesNothing(t *testing.T) {
 }
 
 func TestDropRefusesARangeThatEndsInADamagedBlock(t *testing.T) {
-	fs := fill(t)
-	flip(t, fs, only(t, fs, ".sst"), 10_000)
+	fs := newPopulatedFS(t)
+	flipBit(t, fs, findFile(t, fs, ".sst"), 10_000)
 	s := openOn(t, fs, Options{})
 	defer s.Close()
-	gaps, err := s.Locate(&Damage{File: only(t, fs, ".sst")})
+	gaps, err := s.Locate(&DamageError{File: findFile(t, fs, ".sst")})
 	if err != nil || len(gaps) != 1 {
 		t.Fatal(gaps, err)
 	}
@@ -138,9 +138,9 @@ func TestDropRefusesARangeThatEndsInADamagedBlock(t *testing.T) {
 }
 
 func TestSalvageReadsEverythingOutsideTheGaps(t *testing.T) {
-	fs, older, current := twoLayers(t)
-	most := 0
-	eachFlip(t, fs, func(t *testing.T, fs vfs.FS) {
+	fs, older, current := newTwoLayerFS(t)
+	maxGaps := 0
+	forEachBitFlip(t, fs, func(t *testing.T, fs vfs.FS) {
 		s := openOn(t, fs, Options{ReadOnly: true})
 		defer s.Close()
 		gaps, err := s.Gaps()
@@ -150,7 +150,7 @@ func TestSalvageReadsEverythingOutsideTheGaps(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		most = max(most, len(gaps))
+		maxGaps = max(maxGaps, len(gaps))
 		for key := range older {
 			switch {
 			case got[key] == current[key], slices.Contains(lost, key):
@@ -161,8 +161,8 @@ func TestSalvageReadsEverythingOutsideTheGaps(t *testing.T) {
 			}
 		}
 	})
-	if most != 2 {
-		t.Errorf("two damaged blocks make %d gaps: the records between them are not read", most)
+	if maxGaps != 2 {
+		t.Errorf("two damaged blocks make %d gaps: the records between them are not read", maxGaps)
 	}
 }
 
@@ -175,15 +175,15 @@ func TestNoFileSpansASplit(t *testing.T) {
 		}
 		return err
 	}
-	check := func(how string, err error) {
-		var firsts []string
-		runs, release := s.runs()
+	check := func(op string, err error) {
+		var firstKeys []string
+		runs, release := s.sortedRuns()
 		defer release()
 		for _, table := range slices.Concat(runs...) {
-			firsts = append(firsts, string(table.keys.From))
+			firstKeys = append(firstKeys, string(table.keys.From))
 		}
-		if slices.Sort(firsts); err != nil || !slices.Equal(firsts, []string{"a1", "b", "c1"}) {
-			t.Errorf("after %s the files begin with %q: %v", how, firsts, err)
+		if slices.Sort(firstKeys); err != nil || !slices.Equal(firstKeys, []string{"a1", "b", "c1"}) {
+			t.Errorf("after %s the files begin with %q: %v", op, firstKeys, err)
 		}
 	}
 	check("a flush", errors.Join(fill(Direct{s}.Set), s.Flush()))

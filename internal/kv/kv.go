@@ -45,37 +45,37 @@ type Tx interface {
 
 // Options tune a Store. Zero values mean the defaults beside them.
 type Options struct {
-	FS            vfs.FS // required
-	CacheBytes    int64  // 64 MiB
-	MemTableBytes uint64 // 16 MiB
-	OpenFiles     int    // 1000; pebble keeps 64 at least
-	Logger        pebble.Logger
-	ReadOnly      bool
-	MustExist     bool // refuse to make a new database
-	Incomplete    bool // open it although files are missing or truncated, for Salvage
+	FS              vfs.FS // required
+	CacheBytes      int64  // 64 MiB
+	MemTableBytes   uint64 // 16 MiB
+	OpenFiles       int    // 1000; pebble keeps 64 at least
+	Logger          pebble.Logger
+	ReadOnly        bool
+	MustExist       bool // refuse to make a new database
+	AllowIncomplete bool // open it although files are missing or truncated, for Salvage
 
 	// Splits are sorted keys at which a new file begins, so that one damaged block never
 	// holds records from both sides.
 	Splits [][]byte
 
-	// Damaged is told of each bad block or lost file that a read or a compaction
+	// OnDamage is told of each bad block or lost file that a read or a compaction
 	// meets, which may be often. It must not block.
-	Damaged func(*Damage)
+	OnDamage func(*DamageError)
 }
 
-// memTables are the tables of changes in memory that may wait to be written to
+// maxMemTables are the tables of changes in memory that may wait to be written to
 // files; with that many, writes wait.
-const memTables = 4
+const maxMemTables = 4
 
-// tableBytes is the size of a table's rows and of the values kept beside them.
-const tableBytes = 64 << 20
+// targetTableBytes is the size of a table's rows and of the values kept beside them.
+const targetTableBytes = 64 << 20
 
-// LargeValue is the size in bytes from which a value is stored in a blob file, apart from its key.
-const LargeValue = 1 << 10
+// MinBlobBytes is the size in bytes from which a value is stored in a blob file, apart from its key.
+const MinBlobBytes = 1 << 10
 
-// format is pebble's form of the files. It is not that of a newer pebble unless something
+// formatVersion is pebble's form of the files. It is not that of a newer pebble unless something
 // needs it: the release before would refuse the data directory, and there is no way back.
-const format = pebble.FormatValueSeparation
+const formatVersion = pebble.FormatValueSeparation
 
 // compression leaves a third of rows and half of letters, and gives up at once on attachments (doc/design/storage.md).
 // Every release reads it.
@@ -83,12 +83,12 @@ func compression() *sstable.CompressionProfile { return sstable.SnappyCompressio
 
 // Store is a pebble database without its write-ahead log.
 type Store struct {
-	db      *pebble.DB
-	newest  newest
-	fs      vfs.FS
-	dir     string
-	splits  [][]byte
-	damaged func(*Damage) // nil: nobody is told
+	db       *pebble.DB
+	live     liveView
+	fs       vfs.FS
+	dir      string
+	splits   [][]byte
+	onDamage func(*DamageError) // nil: nobody is told
 }
 
 // Open opens the database in dir, making it where there is none.
@@ -108,38 +108,38 @@ func Open(dir string, o Options) (*Store, error) {
 	// Pebble takes the memory of its tables of changes out of the cache. Without
 	// theirs on top, a busy node had no cache at all and read the same few
 	// account rows from files for each recipient.
-	cache := pebble.NewCache(o.CacheBytes + memTables*int64(o.MemTableBytes))
+	cache := pebble.NewCache(o.CacheBytes + maxMemTables*int64(o.MemTableBytes))
 	defer cache.Unref()
-	var rewriteBlobs atomic.Bool // see blobFilesOpen
+	var rewriteBlobs atomic.Bool // see canOpenBlobFiles
 	db, err := pebble.Open(dir, pebbleOptions(o, cache, &rewriteBlobs))
 	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
 		return nil, fmt.Errorf("the state store in %s is in use by another bsmtpd process; stop it, or specify another data directory: %w", dir, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the state store in %s: %w", dir, told(err))
+		return nil, fmt.Errorf("open the state store in %s: %w", dir, wrapDamage(err))
 	}
-	if err := whole(db, o.FS, dir); err != nil && !o.Incomplete {
+	if err := checkBlobFiles(db, o.FS, dir); err != nil && !o.AllowIncomplete {
 		return nil, errors.Join(fmt.Errorf("open the state store in %s: %w", dir, err), db.Close())
 	}
-	s := &Store{db: db, newest: newest{db: db}, fs: o.FS, dir: dir, splits: o.Splits, damaged: o.Damaged}
-	rewriteBlobs.Store(!o.ReadOnly && s.blobFilesOpen())
+	s := &Store{db: db, live: liveView{db: db}, fs: o.FS, dir: dir, splits: o.Splits, onDamage: o.OnDamage}
+	rewriteBlobs.Store(!o.ReadOnly && s.canOpenBlobFiles())
 	return s, nil
 }
 
 func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *pebble.Options {
 	opts := &pebble.Options{
-		FS:                          marked{roomy{o.FS}},
+		FS:                          markerSyncFS{preallocFS{o.FS}},
 		Cache:                       cache,
 		DisableWAL:                  true,
 		MemTableSize:                o.MemTableBytes,
-		MemTableStopWritesThreshold: memTables,
+		MemTableStopWritesThreshold: maxMemTables,
 		MaxOpenFiles:                o.OpenFiles,
-		FormatMajorVersion:          format,
+		FormatMajorVersion:          formatVersion,
 		ReadOnly:                    o.ReadOnly,
 		ErrorIfNotExists:            o.MustExist,
 		Logger:                      o.Logger,
-		EventListener:               listener(o),
-		DisableConsistencyCheck:     o.Incomplete,
+		EventListener:               newEventListener(o),
+		DisableConsistencyCheck:     o.AllowIncomplete,
 	}
 	opts.Experimental.SpanPolicyFunc = func(key []byte) (pebble.SpanPolicy, []byte, error) {
 		return pebble.SpanPolicy{}, nextSplit(o.Splits, key), nil
@@ -149,21 +149,21 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	opts.Experimental.CompactionScheduler = newScheduler()
 	opts.CompactionConcurrencyRange = func() (lower, upper int) { return 1, 1 } // see newScheduler
-	// Bodies that were brought home from the log (spool/body/home.go) are large, written
+	// Bodies that were brought home from the log (spool/body/copyout.go) are large, written
 	// once and deleted once. Kept apart from the rows they are not rewritten by
 	// every compaction of the tree; with a small depth they were written once more
 	// as soon as their rows were compacted. What a large one costs is locality, and
 	// bodies are read one at a time.
 	opts.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		garbage := 1.0 // never
+		garbageRatio := 1.0 // never
 		if rewriteBlobs.Load() {
-			garbage = 0.3
+			garbageRatio = 0.3
 		}
 		return pebble.ValueSeparationPolicy{
 			Enabled:               true,
-			MinimumSize:           LargeValue,
+			MinimumSize:           MinBlobBytes,
 			MaxBlobReferenceDepth: 1000,
-			TargetGarbageRatio:    garbage,
+			TargetGarbageRatio:    garbageRatio,
 			RewriteMinimumAge:     0,
 		}
 	}
@@ -171,7 +171,7 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	// usual 2 MiB each flush of bodies made a dozen tables of a few rows, and an
 	// fsync for each of them.
 	for i := range opts.TargetFileSizes {
-		opts.TargetFileSizes[i] = tableBytes
+		opts.TargetFileSizes[i] = targetTableBytes
 	}
 	opts.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.UniformDBCompressionSettings(compression()) })
 	return opts
@@ -179,7 +179,7 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 
 // Close flushes nothing: what was not flushed is replayed from the log.
 func (s *Store) Close() (err error) {
-	defer leaked(&err)
+	defer recoverLeakPanic(&err)
 	return s.db.Close()
 }
 
@@ -203,22 +203,22 @@ var _ Reader = (*Store)(nil)
 
 // Get implements Reader on the newest committed state.
 func (s *Store) Get(key []byte) ([]byte, error) {
-	v, err := s.newest.get(key)
-	s.hear(err)
+	v, err := s.live.get(key)
+	s.reportDamage(err)
 	return v, err
 }
 
 // Scan implements Reader on the state at the first step.
 func (s *Store) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
-		scan(&s.newest, lower, upper, err)(yield)
-		s.hear(*err)
+		scan(&s.live, lower, upper, err)(yield)
+		s.reportDamage(*err)
 	}
 }
 
 // Last implements Reader.
 func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) {
-	return last(&s.newest, lower, upper)
+	return last(&s.live, lower, upper)
 }
 
 // Snapshot is one unchanging state of a Store; Close it soon, it keeps deleted
@@ -254,23 +254,23 @@ type Batch struct {
 	db      *pebble.DB
 	b       *pebble.Batch
 	indexed bool
-	touched map[string]touched
+	cache   map[string]cacheEntry
 }
 
-// touched is a row that a Batch has read or written.
-type touched struct {
-	value  []byte // nil: there is none
-	inside bool   // the value is large and only in the batch
-	owed   bool   // the value, or that there is none, is not in the batch yet
+// cacheEntry is a row that a Batch has read or written.
+type cacheEntry struct {
+	value     []byte // nil: there is none
+	batchOnly bool   // the value is large and only in the batch
+	dirty     bool   // the value, or that there is none, is not in the batch yet
 }
 
-// maxTouched bounds the values that a Batch keeps a second time.
-const maxTouched = 1 << 10
+// maxCachedValueBytes bounds the values that a Batch keeps a second time.
+const maxCachedValueBytes = 1 << 10
 
 var _ Tx = (*Batch)(nil)
 
-// maxKeptBatch is the memory of a batch that is kept for the next one.
-const maxKeptBatch = 2 << 20
+// maxRetainedBatchBytes is the memory of a batch that is kept for the next one.
+const maxRetainedBatchBytes = 2 << 20
 
 // Begin starts a change. End it with Commit or Discard.
 func (s *Store) Begin() *Batch { return s.BeginSized(0) }
@@ -280,171 +280,171 @@ func (s *Store) Begin() *Batch { return s.BeginSized(0) }
 // before, whose memory is kept however small it is: it has to be told to look, and
 // only powers of two let the next change use what this one leaves.
 func (s *Store) BeginSized(bytes int) *Batch {
-	room := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
-	b := s.db.NewBatchWithSize(room, pebble.WithMaxRetainedSizeBytes(maxKeptBatch))
-	return &Batch{db: s.db, b: b, touched: map[string]touched{}}
+	capacity := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
+	b := s.db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
+	return &Batch{db: s.db, b: b, cache: map[string]cacheEntry{}}
 }
 
-// index lets reads see the batch itself.
-func (t *Batch) index() error {
-	if t.indexed {
+// ensureIndexed lets reads see the batch itself.
+func (tx *Batch) ensureIndexed() error {
+	if tx.indexed {
 		return nil
 	}
-	if err := t.settle(); err != nil {
+	if err := tx.writeDirty(); err != nil {
 		return err
 	}
-	b := t.db.NewIndexedBatch()
-	if err := b.Apply(t.b, nil); err != nil {
+	b := tx.db.NewIndexedBatch()
+	if err := b.Apply(tx.b, nil); err != nil {
 		return fmt.Errorf("index a change: %w", err)
 	}
-	old := t.b
-	t.b, t.indexed = b, true
+	old := tx.b
+	tx.b, tx.indexed = b, true
 	return old.Close()
 }
 
 // Get implements Reader.
-func (t *Batch) Get(key []byte) ([]byte, error) {
-	r, ok := t.touched[string(key)]
-	if ok && !r.inside {
-		return bytes.Clone(r.value), nil
+func (tx *Batch) Get(key []byte) ([]byte, error) {
+	entry, ok := tx.cache[string(key)]
+	if ok && !entry.batchOnly {
+		return bytes.Clone(entry.value), nil
 	}
 	if !ok { // so the batch does not have it
-		v, err := get(t.db, key)
-		if err == nil && len(v) <= maxTouched {
-			t.touched[string(key)] = touched{value: bytes.Clone(v)}
+		v, err := get(tx.db, key)
+		if err == nil && len(v) <= maxCachedValueBytes {
+			tx.cache[string(key)] = cacheEntry{value: bytes.Clone(v)}
 		}
 		return v, err
 	}
-	if err := t.index(); err != nil {
+	if err := tx.ensureIndexed(); err != nil {
 		return nil, err
 	}
-	return get(t.b, key)
+	return get(tx.b, key)
 }
 
 // Scan implements Reader.
-func (t *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
-	if e := t.index(); e != nil {
+func (tx *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
+	if e := tx.ensureIndexed(); e != nil {
 		*err = e
 		return func(func(k, v []byte) bool) {}
 	}
-	return scan(t.b, lower, upper, err)
+	return scan(tx.b, lower, upper, err)
 }
 
 // Last implements Reader.
-func (t *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
-	if err := t.index(); err != nil {
+func (tx *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
+	if err := tx.ensureIndexed(); err != nil {
 		return nil, nil, err
 	}
-	return last(t.b, lower, upper)
+	return last(tx.b, lower, upper)
 }
 
 // Set implements Tx; it copies key and value.
-func (t *Batch) Set(key, value []byte) error {
-	if len(value) > maxTouched {
-		t.touched[string(key)] = touched{inside: true}
-		return t.b.Set(key, value, nil)
+func (tx *Batch) Set(key, value []byte) error {
+	if len(value) > maxCachedValueBytes {
+		tx.cache[string(key)] = cacheEntry{batchOnly: true}
+		return tx.b.Set(key, value, nil)
 	}
-	return t.touch(key, append([]byte{}, value...))
+	return tx.putCached(key, append([]byte{}, value...))
 }
 
 // Delete implements Tx.
-func (t *Batch) Delete(key []byte) error { return t.touch(key, nil) }
+func (tx *Batch) Delete(key []byte) error { return tx.putCached(key, nil) }
 
-func (t *Batch) touch(key, value []byte) error {
-	t.touched[string(key)] = touched{value: value, owed: !t.indexed}
-	if t.indexed {
-		return t.write(key, value)
+func (tx *Batch) putCached(key, value []byte) error {
+	tx.cache[string(key)] = cacheEntry{value: value, dirty: !tx.indexed}
+	if tx.indexed {
+		return tx.write(key, value)
 	}
 	return nil
 }
 
-func (t *Batch) write(key, value []byte) error {
+func (tx *Batch) write(key, value []byte) error {
 	if value == nil {
-		return t.b.Delete(key, nil)
+		return tx.b.Delete(key, nil)
 	}
-	return t.b.Set(key, value, nil)
+	return tx.b.Set(key, value, nil)
 }
 
-// settle writes what is owed, in order of keys: pebble takes that faster.
-func (t *Batch) settle() error {
-	keys := make([]string, 0, len(t.touched))
-	for k, r := range t.touched { // order does not matter: sorted below
-		if r.owed {
+// writeDirty writes what is owed, in order of keys: pebble takes that faster.
+func (tx *Batch) writeDirty() error {
+	keys := make([]string, 0, len(tx.cache))
+	for k, entry := range tx.cache { // order does not matter: sorted below
+		if entry.dirty {
 			keys = append(keys, k)
 		}
 	}
 	slices.Sort(keys)
 	for _, k := range keys {
-		r := t.touched[k]
-		if err := t.write([]byte(k), r.value); err != nil {
+		entry := tx.cache[k]
+		if err := tx.write([]byte(k), entry.value); err != nil {
 			return err
 		}
-		r.owed = false
-		t.touched[k] = r
+		entry.dirty = false
+		tx.cache[k] = entry
 	}
 	return nil
 }
 
 // Commit makes the change visible, all of it or nothing. It does not make it
 // durable: see Flush.
-func (t *Batch) Commit() error {
-	if err := t.settle(); err != nil {
+func (tx *Batch) Commit() error {
+	if err := tx.writeDirty(); err != nil {
 		return fmt.Errorf("write a change: %w", err)
 	}
-	if err := t.b.Commit(pebble.NoSync); err != nil {
+	if err := tx.b.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("commit to the state store: %w", err)
 	}
-	return t.b.Close()
+	return tx.b.Close()
 }
 
 // Discard drops the change.
-func (t *Batch) Discard() error { return t.b.Close() }
+func (tx *Batch) Discard() error { return tx.b.Close() }
 
 func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	defer func() {
-		if d, ok := err.(*Damage); ok { // from caught
+		if d, ok := err.(*DamageError); ok { // from caught
 			d.Key = bytes.Clone(key)
 		}
 	}()
-	defer caught(&err)
+	defer recoverBlobPanic(&err)
 	v, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read record %q: %w", key, told(err))
+		return nil, fmt.Errorf("read record %q: %w", key, wrapDamage(err))
 	}
 	out = bytes.Clone(v)
 	if out == nil {
 		out = []byte{} // an empty row is a row
 	}
 	if err := closer.Close(); err != nil { // what became of a large value is told here
-		return nil, fmt.Errorf("read record %q: %w", key, inValue(key, err))
+		return nil, fmt.Errorf("read record %q: %w", key, wrapValueDamage(key, err))
 	}
 	return out, nil
 }
 
-// ordered is what scan and last need of a pebble.Reader.
-type ordered interface {
+// iterSource is what scan and last need of a pebble.Reader.
+type iterSource interface {
 	NewIter(*pebble.IterOptions) (*pebble.Iterator, error)
 }
 
-func scan(r ordered, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte] {
+func scan(r iterSource, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 		if err != nil {
-			*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
+			*errp = fmt.Errorf("scan records from %q: %w", lower, wrapDamage(err))
 			return
 		}
 		defer func() {
 			if err := it.Close(); err != nil && *errp == nil {
-				*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
+				*errp = fmt.Errorf("scan records from %q: %w", lower, wrapDamage(err))
 			}
 		}()
 		for ok := it.First(); ok; ok = it.Next() {
 			v, err := valueOf(it)
 			if err != nil {
-				*errp = fmt.Errorf("read record %q: %w", it.Key(), told(err))
+				*errp = fmt.Errorf("read record %q: %w", it.Key(), wrapDamage(err))
 				return
 			}
 			if !yield(it.Key(), v) {
@@ -454,18 +454,18 @@ func scan(r ordered, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte]
 	}
 }
 
-func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
+func last(r iterSource, lower, upper []byte) ([]byte, []byte, error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the last record below %q: %w", upper, told(err))
+		return nil, nil, fmt.Errorf("read the last record below %q: %w", upper, wrapDamage(err))
 	}
 	defer it.Close()
 	if !it.Last() {
-		return nil, nil, told(it.Error())
+		return nil, nil, wrapDamage(it.Error())
 	}
 	v, err := valueOf(it)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read record %q: %w", it.Key(), told(err))
+		return nil, nil, fmt.Errorf("read record %q: %w", it.Key(), wrapDamage(err))
 	}
 	return bytes.Clone(it.Key()), bytes.Clone(v), nil
 }
@@ -473,8 +473,8 @@ func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
 // valueOf is the value at the iterator's place.
 func valueOf(it *pebble.Iterator) (v []byte, err error) {
 	key := it.Key()
-	defer func() { err = inValue(key, err) }()
-	defer caught(&err)
+	defer func() { err = wrapValueDamage(key, err) }()
+	defer recoverBlobPanic(&err)
 	return it.ValueAndErr()
 }
 

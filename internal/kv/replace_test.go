@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// rowsOf gives all rows as one text each.
-func rowsOf(t *testing.T, r Reader) []string {
+// dumpRecords gives all rows as one text each.
+func dumpRecords(t *testing.T, r Reader) []string {
 	t.Helper()
 	var err error
 	var out []string
@@ -28,13 +28,13 @@ func rowsOf(t *testing.T, r Reader) []string {
 	return out
 }
 
-// old writes rows of before: some in files, some in files of large values, some in
+// writeOldRecords writes rows of before: some in files, some in files of large values, some in
 // memory alone.
-func old(t *testing.T, s *Store, rows int) {
+func writeOldRecords(t *testing.T, s *Store, n int) {
 	t.Helper()
 	for part := range 3 {
 		b := s.Begin()
-		for i := range rows {
+		for i := range n {
 			b.Set(fmt.Appendf(nil, "k%04d", i*3+part), bytes.Repeat([]byte("o"), 10+part*900))
 		}
 		if err := b.Commit(); err != nil {
@@ -48,11 +48,11 @@ func old(t *testing.T, s *Store, rows int) {
 	}
 }
 
-func fillNew(put func(k, v []byte) error) error { return fillSome(500)(put) }
+func fillNew(put func(k, v []byte) error) error { return fillN(500)(put) }
 
-func fillSome(rows int) func(put func(k, v []byte) error) error {
+func fillN(n int) func(put func(k, v []byte) error) error {
 	return func(put func(k, v []byte) error) error {
-		for i := range rows {
+		for i := range n {
 			if err := put(fmt.Appendf(nil, "k%04d", i*2), bytes.Repeat([]byte("n"), i*7)); err != nil {
 				return err
 			}
@@ -61,17 +61,17 @@ func fillSome(rows int) func(put func(k, v []byte) error) error {
 	}
 }
 
-func TestAllRowsAreExchangedAtOnceAndMoreMayFollow(t *testing.T) {
+func TestReplaceSwapsAllRecords(t *testing.T) {
 	fs := vfs.NewMem()
-	s, err := Open("db", Options{FS: fs, Logger: quiet{}})
+	s, err := Open("db", Options{FS: fs, Logger: quietLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	old(t, s, 300)
+	writeOldRecords(t, s, 300)
 	if err := s.Replace("tables", fillNew); err != nil {
 		t.Fatal(err)
 	}
-	got := rowsOf(t, s)
+	got := dumpRecords(t, s)
 	if len(got) != 500 || got[0] != "k0000=0" || got[499] != "k0998=3493n" {
 		t.Errorf("%d rows, from %s to %s", len(got), got[0], got[len(got)-1])
 	}
@@ -81,7 +81,7 @@ func TestAllRowsAreExchangedAtOnceAndMoreMayFollow(t *testing.T) {
 	if err := errors.Join(b.Commit(), s.Flush(), s.CheckFiles()); err != nil {
 		t.Fatal(err)
 	}
-	if got := rowsOf(t, s); len(got) != 500 || got[1] != "k0001=5l" {
+	if got := dumpRecords(t, s); len(got) != 500 || got[1] != "k0001=5l" {
 		t.Errorf("%d rows, %s", len(got), got[:2])
 	}
 	if _, err := fs.Stat("tables"); err == nil {
@@ -92,15 +92,15 @@ func TestAllRowsAreExchangedAtOnceAndMoreMayFollow(t *testing.T) {
 	}
 }
 
-func TestRowsThatCannotBeExchangedStayAsTheyAre(t *testing.T) {
-	s, err := Open("db", Options{FS: vfs.NewMem(), Logger: quiet{}})
+func TestFailedReplaceKeepsRecords(t *testing.T) {
+	s, err := Open("db", Options{FS: vfs.NewMem(), Logger: quietLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	old(t, s, 300)
-	before := rowsOf(t, s)
-	for why, fill := range map[string]func(func(k, v []byte) error) error{
+	writeOldRecords(t, s, 300)
+	before := dumpRecords(t, s)
+	for wantErr, fill := range map[string]func(func(k, v []byte) error) error{
 		"the rows end too early": func(put func(k, v []byte) error) error {
 			return errors.Join(fillNew(put), errors.New("the rows end too early"))
 		},
@@ -108,58 +108,58 @@ func TestRowsThatCannotBeExchangedStayAsTheyAre(t *testing.T) {
 			return errors.Join(fillNew(put), put([]byte("a"), nil))
 		},
 	} {
-		if err := s.Replace("tables", fill); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%v; want %s", err, why)
+		if err := s.Replace("tables", fill); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%v; want %s", err, wantErr)
 		}
-		if got := rowsOf(t, s); fmt.Sprint(got) != fmt.Sprint(before) {
-			t.Errorf("%d rows after %s, %d before", len(got), why, len(before))
+		if got := dumpRecords(t, s); fmt.Sprint(got) != fmt.Sprint(before) {
+			t.Errorf("%d rows after %s, %d before", len(got), wantErr, len(before))
 		}
 	}
 }
 
 // A crash at any moment of an exchange leaves the rows of before or the new ones,
 // and the new ones once it was said to be done.
-func TestAPowerCutDuringAnExchange(t *testing.T) {
+func TestPowerCutDuringReplace(t *testing.T) {
 	for cut := int64(1); ; cut++ {
 		disk := vfs.NewCrashableMem()
-		var after atomic.Pointer[vfs.MemFS]
+		var crashed atomic.Pointer[vfs.MemFS]
 		crash := func() {
-			after.Store(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 1))}))
+			crashed.Store(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 1))}))
 		}
-		count := &changes{FS: disk, then: crash}
-		s, err := Open("db", Options{FS: count, Logger: quiet{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
+		counting := &countingFS{FS: disk, onTrigger: crash}
+		s, err := Open("db", Options{FS: counting, Logger: quietLogger{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
 		if err != nil {
 			t.Fatal(err)
 		}
-		old(t, s, 10)
+		writeOldRecords(t, s, 10)
 		if err := s.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		before := fmt.Sprint(rowsOf(t, s))
+		before := fmt.Sprint(dumpRecords(t, s))
 		b := s.Begin() // is in memory alone when the rows are exchanged
 		b.Set([]byte("k0002"), []byte("more"))
 		if err := b.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		more := fmt.Sprint(rowsOf(t, s))
-		count.when.Store(count.n.Load() + cut)
-		if err := s.Replace("tables", fillSome(20)); err != nil {
+		updated := fmt.Sprint(dumpRecords(t, s))
+		counting.triggerAt.Store(counting.n.Load() + cut)
+		if err := s.Replace("tables", fillN(20)); err != nil {
 			t.Fatal(err)
 		}
-		count.when.Store(-1)
-		done := after.Load() == nil
+		counting.triggerAt.Store(-1)
+		done := crashed.Load() == nil
 		if done {
 			crash()
 		}
-		now := fmt.Sprint(rowsOf(t, s))
+		current := fmt.Sprint(dumpRecords(t, s))
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s, err = Open("db", Options{FS: after.Load(), Logger: quiet{}, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
+		s, err = Open("db", Options{FS: crashed.Load(), Logger: quietLogger{}, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
 		if err != nil {
 			t.Fatalf("cut at change %d: %v", cut, err)
 		}
-		if got := fmt.Sprint(rowsOf(t, s)); got != now && (done || got != before && got != more) {
+		if got := fmt.Sprint(dumpRecords(t, s)); got != current && (done || got != before && got != updated) {
 			t.Errorf("cut at change %d: neither the old rows nor the new ones", cut)
 		}
 		if err := s.Close(); err != nil {
@@ -175,8 +175,8 @@ func TestAPowerCutDuringAnExchange(t *testing.T) {
 }
 
 func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
-	fs := fill(t)
-	s, err := Open("db", Options{FS: fs, Logger: quiet{}})
+	fs := newPopulatedFS(t)
+	s, err := Open("db", Options{FS: fs, Logger: quietLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
 	read := s.Metrics().FileCache.BlobFileCount
 	var serr error
 	total, short := 0, 0
-	for _, v := range sn.Sizes(firstKey, endKey, 100, &serr) {
+	for _, v := range sn.ScanSizes(firstKey, endKey, 100, &serr) {
 		total += v.Len
 		if v.Bytes != nil {
 			short++
@@ -200,88 +200,88 @@ func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
 	if serr != nil || total != 2000*100+49*20_000+4000 || short != 2000 {
 		t.Errorf("%d bytes, %d of the values short, %v", total, short, serr)
 	}
-	if now := s.Metrics().FileCache.BlobFileCount; now != read {
-		t.Errorf("%d files of large values were opened for it", now-read)
+	if current := s.Metrics().FileCache.BlobFileCount; current != read {
+		t.Errorf("%d files of large values were opened for it", current-read)
 	}
 }
 
-type quiet struct{}
+type quietLogger struct{}
 
-func (quiet) Infof(string, ...any)         {}
-func (quiet) Errorf(string, ...any)        {}
-func (quiet) Fatalf(f string, args ...any) { panic(fmt.Sprintf(f, args...)) }
+func (quietLogger) Infof(string, ...any)         {}
+func (quietLogger) Errorf(string, ...any)        {}
+func (quietLogger) Fatalf(f string, args ...any) { panic(fmt.Sprintf(f, args...)) }
 
-// changes counts what changes the disk, and calls back before one such change.
-type changes struct {
+// countingFS counts what changes the disk, and calls back before one such change.
+type countingFS struct {
 	vfs.FS
-	n, when atomic.Int64
-	then    func()
+	n, triggerAt atomic.Int64
+	onTrigger    func()
 }
 
-func (c *changes) change() {
-	if c.n.Add(1) == c.when.Load() {
-		c.then()
+func (c *countingFS) countOp() {
+	if c.n.Add(1) == c.triggerAt.Load() {
+		c.onTrigger()
 	}
 }
 
-func (c *changes) Create(name string, cat vfs.DiskWriteCategory) (vfs.File, error) {
-	c.change()
+func (c *countingFS) Create(name string, cat vfs.DiskWriteCategory) (vfs.File, error) {
+	c.countOp()
 	f, err := c.FS.Create(name, cat)
-	return &changedFile{f, c}, err
+	return &countingFile{f, c}, err
 }
 
-func (c *changes) Link(from, to string) error {
-	c.change()
+func (c *countingFS) Link(from, to string) error {
+	c.countOp()
 	return c.FS.Link(from, to)
 }
 
-func (c *changes) Remove(name string) error {
-	c.change()
+func (c *countingFS) Remove(name string) error {
+	c.countOp()
 	return c.FS.Remove(name)
 }
 
-type changedFile struct {
+type countingFile struct {
 	vfs.File
-	c *changes
+	c *countingFS
 }
 
-func (f *changedFile) Write(p []byte) (int, error) {
-	f.c.change()
+func (f *countingFile) Write(p []byte) (int, error) {
+	f.c.countOp()
 	return f.File.Write(p)
 }
 
-func (f *changedFile) Sync() error {
-	f.c.change()
+func (f *countingFile) Sync() error {
+	f.c.countOp()
 	return f.File.Sync()
 }
 
 // A node takes the rows of another while it answers senders. A row that is there before and after is there at all
 // times: else a customer's domain would be nobody's for a moment.
-func TestNobodyFindsTheRowsGoneDuringAnExchange(t *testing.T) {
-	row := []byte("k0002")
-	for name, finds := range map[string]func(*Store) (bool, error){
-		"Get":  func(s *Store) (bool, error) { v, err := s.Get(row); return v != nil, err },
+func TestRecordsStayVisibleDuringReplace(t *testing.T) {
+	key := []byte("k0002")
+	for name, lookup := range map[string]func(*Store) (bool, error){
+		"Get":  func(s *Store) (bool, error) { v, err := s.Get(key); return v != nil, err },
 		"Last": func(s *Store) (bool, error) { k, _, err := s.Last(firstKey, endKey); return k != nil, err },
 		"Scan": func(s *Store) (found bool, err error) {
-			for range s.Scan(row, endKey, &err) {
+			for range s.Scan(key, endKey, &err) {
 				found = true
 			}
 			return found, err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := Open("db", Options{FS: vfs.NewMem(), Logger: quiet{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
+			s, err := Open("db", Options{FS: vfs.NewMem(), Logger: quietLogger{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer s.Close()
-			old(t, s, 3)
-			var over atomic.Bool
+			writeOldRecords(t, s, 3)
+			var stop atomic.Bool
 			var readers sync.WaitGroup
 			for range 4 {
 				readers.Go(func() {
-					for ; !over.Load(); runtime.Gosched() {
-						if found, err := finds(s); !found || err != nil {
+					for ; !stop.Load(); runtime.Gosched() {
+						if found, err := lookup(s); !found || err != nil {
 							t.Errorf("the row is gone; error %v", err)
 							return
 						}
@@ -289,11 +289,11 @@ func TestNobodyFindsTheRowsGoneDuringAnExchange(t *testing.T) {
 				})
 			}
 			for i := 0; i < 40 && !t.Failed(); i++ {
-				if err := s.Replace("tables", fillSome(5)); err != nil {
+				if err := s.Replace("tables", fillN(5)); err != nil {
 					t.Error(err)
 				}
 			}
-			over.Store(true)
+			stop.Store(true)
 			readers.Wait()
 		})
 	}

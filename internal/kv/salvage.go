@@ -13,14 +13,14 @@ import (
 // known is the result of Gaps. Inside a gap, a record may be missing, outdated or already deleted.
 // Salvage fails at any other damage, which a failing disk may develop meanwhile. A record whose
 // large value cannot be read goes to lost instead of put.
-func (s *Store) Salvage(known Gaps, put func(key, value []byte) error, lost func(key []byte)) (err error) {
+func (s *Store) Salvage(knownGaps Gaps, put func(key, value []byte) error, onLost func(key []byte)) (err error) {
 	var cursors []*cursor // the newest run first
-	runs, release := s.runs()
+	runs, release := s.sortedRuns()
 	defer release()
 	for _, run := range runs {
 		c := &cursor{}
 		var stop func()
-		c.next, stop = iter.Pull(versions(run, known, &err))
+		c.next, stop = iter.Pull(versions(run, knownGaps, &err))
 		defer stop()
 		c.advance()
 		cursors = append(cursors, c)
@@ -39,10 +39,10 @@ func (s *Store) Salvage(known Gaps, put func(key, value []byte) error, lost func
 		key = append(key[:0], newest.key...)
 		if !newest.deleted {
 			switch value, verr := newest.value(); {
-			case transient(verr):
+			case isTransient(verr):
 				return verr
 			case verr != nil:
-				lost(key)
+				onLost(key)
 			default:
 				if err := put(key, value); err != nil {
 					return err
@@ -68,14 +68,14 @@ type cursor struct {
 func (c *cursor) advance() { c.version, c.valid = c.next() }
 
 // versions returns the readable records of a sorted run.
-func versions(run []sortedTable, known Gaps, errp *error) iter.Seq[version] {
+func versions(run []sortedTable, knownGaps Gaps, errp *error) iter.Seq[version] {
 	return func(yield func(version) bool) {
 		more := true
 		for i := 0; more && i < len(run); i++ {
 			gaps, err := run[i].walk(func(v version) bool { more = yield(v); return more })
 			for _, gap := range gaps {
-				if !slices.ContainsFunc(known, func(k Gap) bool { return k.Covers(gap.Range) }) {
-					err = &Damage{File: gap.File, Err: errors.New("a block has become unreadable during the salvage; copy the data directory to a healthy disk, and run the salvage again")}
+				if !slices.ContainsFunc(knownGaps, func(k Gap) bool { return k.Covers(gap.Range) }) {
+					err = &DamageError{File: gap.File, Err: errors.New("a block has become unreadable during the salvage; copy the data directory to a healthy disk, and run the salvage again")}
 				}
 			}
 			if err != nil {

@@ -31,10 +31,10 @@ type sortedTable struct {
 	blobs func() (*blob.ValueFetcher, sstable.TableBlobContext)
 }
 
-// runs returns the current tables, grouped into sorted runs. The tables of a run do not
+// sortedRuns returns the current tables, grouped into sorted runs. The tables of a run do not
 // overlap, and a key in one run overrides the same key in the later runs. The tables can be read
 // until release is called.
-func (s *Store) runs() (runs [][]sortedTable, release func()) {
+func (s *Store) sortedRuns() (runs [][]sortedTable, release func()) {
 	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
 	for level := range version.Levels {
 		var run []sortedTable
@@ -75,16 +75,16 @@ func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.Value
 	return r, func() { r.Close() }, nil
 }
 
-// blobFilesOpen reports whether all blob files have a readable footer. Pebble 2.1.7 panics in
+// canOpenBlobFiles reports whether all blob files have a readable footer. Pebble 2.1.7 panics in
 // the background when it rewrites one that has not, so it must then rewrite none.
-func (s *Store) blobFilesOpen() bool {
+func (s *Store) canOpenBlobFiles() bool {
 	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
 	defer release()
 	for f := range version.BlobFiles.All() {
 		_, done, err := newBlobOpener(s, f.Physical.FileNum).GetValueReader(context.Background(), f.Physical.FileNum)
 		if err == nil {
 			done()
-		} else if IsDamage(told(err)) {
+		} else if IsDamage(wrapDamage(err)) {
 			return false
 		}
 	}
@@ -103,8 +103,8 @@ func (s *Store) openFile(name string) (objstorage.Readable, error) {
 	return r, nil
 }
 
-// transient reports an error that says nothing about the content of a file.
-func transient(err error) bool {
+// isTransient reports an error that says nothing about the content of a file.
+func isTransient(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
@@ -153,7 +153,7 @@ type version struct {
 // false. It returns the gaps that it has passed.
 func (t sortedTable) walk(visit func(version) bool) (gaps []Gap, err error) {
 	r, err := t.open()
-	if transient(err) {
+	if isTransient(err) {
 		return nil, err
 	}
 	if err != nil {
@@ -173,7 +173,7 @@ func (t sortedTable) walk(visit func(version) bool) (gaps []Gap, err error) {
 				return gaps, nil
 			}
 		}
-		if err := r.Error(); err == nil || transient(err) {
+		if err := r.Error(); err == nil || isTransient(err) {
 			return gaps, err
 		}
 		gap := Gap{t.keys, t.file}
@@ -236,12 +236,12 @@ func (r *tableReader) separators() (all [][]byte) {
 // gaps reads all keys of the table and returns the ranges that cannot be read.
 func (t sortedTable) gaps() ([]Gap, error) { return t.walk(func(version) bool { return true }) }
 
-// cuttable reports whether the keys next to a range are readable in this table. Excise looks
+// canExcise reports whether the keys next to a range are readable in this table. Excise looks
 // them up, and pebble 2.1.7 takes a read error there for the end of the table: it would
 // silently drop all the rest.
-func (t sortedTable) cuttable(cut Range) bool {
-	before, behind := bytes.Compare(t.keys.From, cut.From) < 0, bytes.Compare(cut.To, t.keys.To) < 0
-	if !t.keys.Overlaps(cut) || !before && !behind {
+func (t sortedTable) canExcise(cut Range) bool {
+	before, after := bytes.Compare(t.keys.From, cut.From) < 0, bytes.Compare(cut.To, t.keys.To) < 0
+	if !t.keys.Overlaps(cut) || !before && !after {
 		return true
 	}
 	r, err := t.open()
@@ -249,5 +249,5 @@ func (t sortedTable) cuttable(cut Range) bool {
 		return false
 	}
 	defer r.close()
-	return (!before || r.SeekLT(cut.From, 0) != nil) && (!behind || r.SeekGE(cut.To, 0) != nil)
+	return (!before || r.SeekLT(cut.From, 0) != nil) && (!after || r.SeekGE(cut.To, 0) != nil)
 }

@@ -11,9 +11,9 @@ type Table[T any] struct {
 	// and may be nil.
 	FromKey func(record *T, name []byte)
 
-	// Damaged returns the error for a record that cannot be decoded. If Damaged is nil, such a record is treated
+	// DecodeError returns the error for a record that cannot be decoded. If Damaged is nil, such a record is treated
 	// as absent. Read errors of the store are always returned unchanged.
-	Damaged func(key []byte, cause error) error
+	DecodeError func(key []byte, cause error) error
 }
 
 // Get returns the record with the given key, or nil if there is none.
@@ -42,10 +42,10 @@ func (Table[T]) Put(tx Tx, key []byte, record T) error { return tx.Set(key, Enco
 func (t Table[T]) Decode(key, value []byte) (*T, error) {
 	record := new(T)
 	if err := Decode(value, record); err != nil {
-		if t.Damaged == nil {
+		if t.DecodeError == nil {
 			return nil, nil
 		}
-		return nil, t.Damaged(key, err)
+		return nil, t.DecodeError(key, err)
 	}
 	if t.FromKey != nil {
 		t.FromKey(record, key[len(t.Prefix):])
@@ -80,16 +80,16 @@ func (t Table[T]) List(r Reader) (records []T, err error) {
 // it already holds an error, such as a read error of the store.
 func ScanFunc[T any](r Reader, keys Range, err *error, decode func(key, value []byte) (*T, error)) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		var damaged error
+		var lastErr error
 		for key, value := range r.Scan(keys.From, keys.To, err) {
 			if record, decodeErr := decode(key, value); decodeErr != nil {
-				damaged = decodeErr
+				lastErr = decodeErr
 			} else if record != nil && !yield(*record) {
 				break
 			}
 		}
 		if *err == nil {
-			*err = damaged
+			*err = lastErr
 		}
 	}
 }

@@ -24,9 +24,9 @@ func newCounters(t *testing.T) (Table[counter], Tx) {
 	tx := s.Begin()
 	t.Cleanup(func() { tx.Discard(); s.Close() })
 	table := Table[counter]{
-		Prefix:  "c/",
-		FromKey: func(c *counter, name []byte) { c.Name = string(name) },
-		Damaged: func(key []byte, _ error) error { return fmt.Errorf("damaged %s", key) },
+		Prefix:      "c/",
+		FromKey:     func(c *counter, name []byte) { c.Name = string(name) },
+		DecodeError: func(key []byte, _ error) error { return fmt.Errorf("damaged %s", key) },
 	}
 	for i, key := range []string{"c", "c/a", "c/c", "c/e", "c0"} {
 		err = errors.Join(err, table.Put(tx, []byte(key), counter{Value: i}))
@@ -57,7 +57,7 @@ func TestTableGet(t *testing.T) {
 	expect(t, "{c 2}, <nil>")(table.GetOrZero(tx, []byte("c/c")))
 	expect(t, "{ 0}, damaged c/d")(table.GetOrZero(tx, []byte("c/d")))
 
-	table.Damaged = nil
+	table.DecodeError = nil
 	expect(t, "<nil>, <nil>")(table.Get(tx, []byte("c/b")))
 	expect(t, "{ 0}, <nil>")(table.GetOrZero(tx, []byte("c/b")))
 }
@@ -78,7 +78,7 @@ func TestTableScanSkipsDamagedRecords(t *testing.T) {
 	}
 	expect(t, "{c 2}, damaged c/b")(last, err)
 
-	table.Damaged = nil
+	table.DecodeError = nil
 	expect(t, "[{a 1} {c 2} {e 3}], <nil>")(table.List(tx))
 }
 

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// maxPendingLog bounds the log lines that wait to be written; past it whoever
+// maxPendingBytes bounds the log lines that wait to be written; past it whoever
 // logs waits too.
-const maxPendingLog = 1 << 20
+const maxPendingBytes = 1 << 20
 
-// logPatience is how long. Whatever reads the log may hang, as a journal or a container's log does, and a server that
+// writeTimeout is how long. Whatever reads the log may hang, as a journal or a container's log does, and a server that
 // waited for it would take no mail.
-const logPatience = 10 * time.Second
+const writeTimeout = 10 * time.Second
 
-// logRest is the least time between two writes of the log.
-const logRest = 5 * time.Millisecond
+// minWriteInterval is the least time between two writes of the log.
+const minWriteInterval = 5 * time.Millisecond
 
 // LineWriter hands lines to a writer from a goroutine of its own. Lines that come during
 // a write and the rest after it share the next: an idle node's line is written at once,
@@ -26,14 +26,14 @@ type LineWriter struct {
 	w    io.Writer
 	done chan struct{}
 
-	mu      sync.Mutex // guards the rest
-	more    *sync.Cond // pending has grown, or closed
-	less    *sync.Cond // pending was taken
-	pending []byte
-	closed  bool
-	over    bool      // closed, and all is written: nobody else writes
-	err     error     // of the last write
-	began   time.Time // the write that is under way; zero: none is
+	mu         sync.Mutex // guards the rest
+	notEmpty   *sync.Cond // pending has grown, or closed
+	notFull    *sync.Cond // pending was taken
+	pending    []byte
+	closed     bool
+	drained    bool      // closed, and all is written: nobody else writes
+	err        error     // of the last write
+	writeStart time.Time // the write that is under way; zero: none is
 }
 
 var _ io.WriteCloser = (*LineWriter)(nil)
@@ -41,43 +41,45 @@ var _ io.WriteCloser = (*LineWriter)(nil)
 // NewLineWriter starts writing to w; end it with Close.
 func NewLineWriter(w io.Writer) *LineWriter {
 	l := &LineWriter{w: w, done: make(chan struct{})}
-	l.more, l.less = sync.NewCond(&l.mu), sync.NewCond(&l.mu)
+	l.notEmpty, l.notFull = sync.NewCond(&l.mu), sync.NewCond(&l.mu)
 	go l.run()
 	return l
 }
 
 // Write implements io.Writer. After Close it writes at once. A line is lost where the write before has taken
-// logPatience; see Err.
+// writeTimeout; see Err.
 func (l *LineWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
-	for len(l.pending) >= maxPendingLog && !l.closed {
-		if l.hangs() {
+	for len(l.pending) >= maxPendingBytes && !l.closed {
+		if l.isStalled() {
 			l.mu.Unlock()
 			return len(p), nil
 		}
-		look := time.AfterFunc(logPatience, l.less.Broadcast)
-		l.less.Wait()
-		look.Stop()
+		timer := time.AfterFunc(writeTimeout, l.notFull.Broadcast)
+		l.notFull.Wait()
+		timer.Stop()
 	}
-	if l.over {
+	if l.drained {
 		l.mu.Unlock()
 		return l.w.Write(p)
 	}
 	l.pending = append(l.pending, p...)
-	l.more.Signal()
+	l.notEmpty.Signal()
 	l.mu.Unlock()
 	return len(p), nil
 }
 
-// hangs reports a write that takes too long; l.mu is held.
-func (l *LineWriter) hangs() bool { return !l.began.IsZero() && time.Since(l.began) >= logPatience }
+// isStalled reports a write that takes too long; l.mu is held.
+func (l *LineWriter) isStalled() bool {
+	return !l.writeStart.IsZero() && time.Since(l.writeStart) >= writeTimeout
+}
 
 // Err says why the last lines are lost, or soon will be; nil: they were written. The log cannot tell that.
 func (l *LineWriter) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.hangs() {
-		return fmt.Errorf("log output has been blocked for %s", time.Since(l.began).Round(time.Second))
+	if l.isStalled() {
+		return fmt.Errorf("log output has been blocked for %s", time.Since(l.writeStart).Round(time.Second))
 	}
 	return l.err
 }
@@ -86,14 +88,14 @@ func (l *LineWriter) Err() error {
 func (l *LineWriter) Close() error {
 	l.mu.Lock()
 	l.closed = true
-	l.more.Signal()
-	l.less.Broadcast()
+	l.notEmpty.Signal()
+	l.notFull.Broadcast()
 	l.mu.Unlock()
-	late := time.NewTimer(logPatience)
-	defer late.Stop()
+	timeout := time.NewTimer(writeTimeout)
+	defer timeout.Stop()
 	select {
 	case <-l.done:
-	case <-late.C:
+	case <-timeout.C:
 	}
 	return l.Err()
 }
@@ -104,22 +106,22 @@ func (l *LineWriter) run() {
 	for {
 		l.mu.Lock()
 		for len(l.pending) == 0 && !l.closed {
-			l.more.Wait()
+			l.notEmpty.Wait()
 		}
-		if l.over = len(l.pending) == 0; l.over {
+		if l.drained = len(l.pending) == 0; l.drained {
 			l.mu.Unlock()
 			return
 		}
 		lines := l.pending
 		l.pending = spare[:0]
-		l.began = time.Now()
-		l.less.Broadcast()
+		l.writeStart = time.Now()
+		l.notFull.Broadcast()
 		l.mu.Unlock()
 		_, err := l.w.Write(lines)
 		l.mu.Lock()
-		l.err, l.began = err, time.Time{}
+		l.err, l.writeStart = err, time.Time{}
 		l.mu.Unlock()
 		spare = lines
-		time.Sleep(logRest)
+		time.Sleep(minWriteInterval)
 	}
 }

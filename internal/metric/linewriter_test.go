@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// gate is a writer whose writes take until it is opened.
-type gate struct {
+// gatedWriter is a writer whose writes take until it is opened.
+type gatedWriter struct {
 	mu     sync.Mutex
 	got    bytes.Buffer
 	writes int
 	open   chan struct{}
 }
 
-func (g *gate) Write(p []byte) (int, error) {
+func (g *gatedWriter) Write(p []byte) (int, error) {
 	<-g.open
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -27,7 +27,7 @@ func (g *gate) Write(p []byte) (int, error) {
 	return g.got.Write(p)
 }
 
-func (g *gate) seen() (writes, lines int) {
+func (g *gatedWriter) counts() (writes, lines int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.writes, strings.Count(g.got.String(), "\n")
@@ -35,7 +35,7 @@ func (g *gate) seen() (writes, lines int) {
 
 func TestLinesShareAWriteWhileOneIsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &gatedWriter{open: make(chan struct{})}
 		l := NewLineWriter(g)
 		var want strings.Builder
 		for i := range 100 {
@@ -58,33 +58,33 @@ func TestLinesShareAWriteWhileOneIsUnderWay(t *testing.T) {
 	})
 }
 
-func TestABusyNodesLinesAreWrittenNowAndThen(t *testing.T) {
+func TestLinesAreBatchedUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &gatedWriter{open: make(chan struct{})}
 		close(g.open)
 		l := NewLineWriter(g)
 		for i := range 100 {
 			fmt.Fprintf(l, "line %d\n", i)
 			synctest.Wait()
 		}
-		if writes, _ := g.seen(); writes != 1 {
+		if writes, _ := g.counts(); writes != 1 {
 			t.Errorf("%d writes at once; want the first line only", writes)
 		}
-		time.Sleep(2 * logRest)
-		if writes, lines := g.seen(); writes != 2 || lines != 100 {
+		time.Sleep(2 * minWriteInterval)
+		if writes, lines := g.counts(); writes != 2 || lines != 100 {
 			t.Errorf("%d lines in %d writes; want 100 in 2", lines, writes)
 		}
 		l.Close()
 	})
 }
 
-func TestWhoeverLogsWaitsWhenTooMuchIsPending(t *testing.T) {
+func TestWriteBlocksWhenBufferIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &gatedWriter{open: make(chan struct{})}
 		l := NewLineWriter(g)
 		fmt.Fprint(l, "first\n")
 		synctest.Wait()
-		fmt.Fprint(l, strings.Repeat("x", maxPendingLog))
+		fmt.Fprint(l, strings.Repeat("x", maxPendingBytes))
 		wrote := make(chan struct{})
 		go func() {
 			fmt.Fprint(l, "last\n")
@@ -105,14 +105,14 @@ func TestWhoeverLogsWaitsWhenTooMuchIsPending(t *testing.T) {
 	})
 }
 
-// full is a disk without room, until somebody has made some.
-type full struct{ err error }
+// failingWriter is a disk without room, until somebody has made some.
+type failingWriter struct{ err error }
 
-func (f *full) Write(p []byte) (int, error) { return len(p), f.err }
+func (f *failingWriter) Write(p []byte) (int, error) { return len(p), f.err }
 
-func TestALogThatIsLostIsNotForgotten(t *testing.T) {
+func TestErrReportsFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &full{err: errors.New("no space left on device")}
+		w := &failingWriter{err: errors.New("no space left on device")}
 		l := NewLineWriter(w)
 		defer l.Close()
 		fmt.Fprintln(l, "lost")
@@ -120,7 +120,7 @@ func TestALogThatIsLostIsNotForgotten(t *testing.T) {
 		if l.Err() == nil {
 			t.Error("nobody can be told that lines are lost")
 		}
-		time.Sleep(logRest)
+		time.Sleep(minWriteInterval)
 		w.err = nil
 		fmt.Fprintln(l, "written")
 		synctest.Wait()
@@ -130,25 +130,25 @@ func TestALogThatIsLostIsNotForgotten(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsForALogThatHangs(t *testing.T) {
+func TestStalledOutputDropsLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &gatedWriter{open: make(chan struct{})}
 		l := NewLineWriter(g)
 		fmt.Fprint(l, "first\n")
 		synctest.Wait()
-		fmt.Fprint(l, strings.Repeat("x", maxPendingLog-1)+"\n")
-		began := time.Now()
+		fmt.Fprint(l, strings.Repeat("x", maxPendingBytes-1)+"\n")
+		start := time.Now()
 		for range 1000 {
 			fmt.Fprint(l, "lost\n")
 		}
-		if took := time.Since(began); took > 2*logPatience {
-			t.Errorf("a thousand lines took %s", took)
+		if elapsed := time.Since(start); elapsed > 2*writeTimeout {
+			t.Errorf("a thousand lines took %s", elapsed)
 		}
 		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has been blocked for") {
 			t.Errorf("nobody can be told: %v", err)
 		}
 		close(g.open)
-		time.Sleep(2 * logRest)
+		time.Sleep(2 * minWriteInterval)
 		fmt.Fprint(l, "last\n")
 		if err := l.Close(); err != nil || strings.Contains(g.got.String(), "lost") || !strings.HasSuffix(g.got.String(), "x\nlast\n") {
 			t.Errorf("it goes on with %.20q, %v", g.got.String()[max(0, g.got.Len()-20):], err)
@@ -157,9 +157,9 @@ func TestNobodyWaitsForALogThatHangs(t *testing.T) {
 }
 
 // Whoever reads the log hangs while the server ends, and its last parts still have something to say.
-func TestALogThatHangsHoldsUpNoEnd(t *testing.T) {
+func TestStalledOutputDoesNotBlockClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &gatedWriter{open: make(chan struct{})}
 		l := NewLineWriter(g)
 		fmt.Fprint(l, "first\n")
 		time.Sleep(time.Second)
@@ -167,9 +167,9 @@ func TestALogThatHangsHoldsUpNoEnd(t *testing.T) {
 			time.Sleep(time.Second)
 			fmt.Fprint(l, "while it closes\n")
 		}()
-		began := time.Now()
-		if err := l.Close(); err == nil || time.Since(began) > logPatience {
-			t.Errorf("closed after %s: %v", time.Since(began), err)
+		start := time.Now()
+		if err := l.Close(); err == nil || time.Since(start) > writeTimeout {
+			t.Errorf("closed after %s: %v", time.Since(start), err)
 		}
 		close(g.open)
 		<-l.done

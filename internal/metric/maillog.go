@@ -16,7 +16,7 @@ type MailLog struct{ log *slog.Logger }
 // NewMailLog writes to log, at level Info and above.
 func NewMailLog(log *slog.Logger) *MailLog { return &MailLog{log} }
 
-func (m *MailLog) line(level slog.Level, event string, id mail.ID, attrs ...slog.Attr) {
+func (m *MailLog) logEvent(level slog.Level, event string, id mail.ID, attrs ...slog.Attr) {
 	if m == nil || !m.log.Enabled(context.Background(), level) {
 		return
 	}
@@ -27,31 +27,31 @@ func (m *MailLog) line(level slog.Level, event string, id mail.ID, attrs ...slog
 
 // Queued: a message was committed. queues names where it waits, and why what keeps it in
 // quarantine; empty: it is in none.
-func (m *MailLog) Queued(id mail.ID, client string, env *mail.Envelope, size int64, queues []string, why string) {
+func (m *MailLog) Queued(id mail.ID, client string, env *mail.Envelope, size int64, queues []string, reason string) {
 	attrs := []slog.Attr{slog.String("client", client), slog.String("from", string(env.From)),
 		slog.Int("recipients", len(env.To)), slog.Int64("size", size), slog.Any("queues", queues)}
-	if why != "" {
-		attrs = append(attrs, slog.String("why", why))
+	if reason != "" {
+		attrs = append(attrs, slog.String("why", reason))
 	}
-	m.line(slog.LevelInfo, "queued", id, attrs...)
+	m.logEvent(slog.LevelInfo, "queued", id, attrs...)
 }
 
 // Refused: a command or message was refused before anything was stored. why is what the
 // client was not told; empty: it knows all.
-func (m *MailLog) Refused(client, stage string, from, to mail.Address, reply mail.Reply, why string) {
+func (m *MailLog) Refused(client, stage string, from, to mail.Address, reply mail.Reply, reason string) {
 	if m == nil {
 		return
 	}
 	attrs := []slog.Attr{slog.String("client", client), slog.String("stage", stage),
 		slog.String("from", string(from)), slog.String("to", string(to)), slog.String("reply", reply.String())}
-	if why != "" {
-		attrs = append(attrs, slog.String("why", why))
+	if reason != "" {
+		attrs = append(attrs, slog.String("why", reason))
 	}
 	m.log.LogAttrs(context.Background(), slog.LevelInfo, "refused", attrs...)
 }
 
-// Leg is a message's way to one of its recipients, as far as it has come.
-type Leg struct {
+// Delivery is a message's way to one of its recipients, as far as it has come.
+type Delivery struct {
 	ID       mail.ID
 	Queue    string
 	From, To mail.Address
@@ -60,35 +60,37 @@ type Leg struct {
 	Delay    time.Duration // since the message arrived
 }
 
-// leg writes all of it on one line, so that nobody needs a second one to know whose mail it was.
-func (m *MailLog) leg(event string, l *Leg, more ...slog.Attr) {
-	m.line(slog.LevelInfo, event, l.ID, append([]slog.Attr{slog.String("queue", l.Queue), slog.String("from", string(l.From)),
-		slog.String("to", string(l.To)), slog.String("remote", l.Remote), slog.String("reply", l.Reply.String()),
-		slog.Duration("delay", l.Delay)}, more...)...)
+// logDelivery writes all of it on one line, so that nobody needs a second one to know whose mail it was.
+func (m *MailLog) logDelivery(event string, d *Delivery, extra ...slog.Attr) {
+	m.logEvent(slog.LevelInfo, event, d.ID, append([]slog.Attr{slog.String("queue", d.Queue), slog.String("from", string(d.From)),
+		slog.String("to", string(d.To)), slog.String("remote", d.Remote), slog.String("reply", d.Reply.String()),
+		slog.Duration("delay", d.Delay)}, extra...)...)
 }
 
 // Sent: the next server took the message for a recipient.
-func (m *MailLog) Sent(l *Leg) { m.leg("sent", l) }
+func (m *MailLog) Sent(d *Delivery) { m.logDelivery("sent", d) }
 
 // Deferred: the next server said "later" for a recipient.
-func (m *MailLog) Deferred(l *Leg, next time.Time) { m.leg("deferred", l, slog.Time("next", next)) }
+func (m *MailLog) Deferred(d *Delivery, next time.Time) {
+	m.logDelivery("deferred", d, slog.Time("next", next))
+}
 
 // Failed: a recipient failed for good; a bounce is owed unless nobody wants it.
-func (m *MailLog) Failed(l *Leg) { m.leg("failed", l) }
+func (m *MailLog) Failed(d *Delivery) { m.logDelivery("failed", d) }
 
 // Bounced: the notification about a message was queued under its own ID.
 func (m *MailLog) Bounced(id, dsn mail.ID, to mail.Address, action string) {
-	m.line(slog.LevelInfo, "bounced", id, slog.String("dsn", dsn.String()), slog.String("to", string(to)), slog.String("action", action))
+	m.logEvent(slog.LevelInfo, "bounced", id, slog.String("dsn", dsn.String()), slog.String("to", string(to)), slog.String("action", action))
 }
 
 // Unbounced: a notification was owed and could not be given to anybody.
-func (m *MailLog) Unbounced(id mail.ID, reason string) {
-	m.line(slog.LevelWarn, "unbounced", id, slog.String("reason", reason))
+func (m *MailLog) BounceDropped(id mail.ID, reason string) {
+	m.logEvent(slog.LevelWarn, "unbounced", id, slog.String("reason", reason))
 }
 
 // Operated: an operator changed a message.
-func (m *MailLog) Operated(id mail.ID, queue, action, by, reason string) {
-	m.line(slog.LevelInfo, action, id, slog.String("queue", queue), slog.String("by", by), slog.String("reason", reason))
+func (m *MailLog) OperatorAction(id mail.ID, queue, action, actor, reason string) {
+	m.logEvent(slog.LevelInfo, action, id, slog.String("queue", queue), slog.String("by", actor), slog.String("reason", reason))
 }
 
 // Connected: a server takes mail of a queue. tls is the version and the cipher suite, or
@@ -101,13 +103,13 @@ func (m *MailLog) Connected(queue, remote, tls string) {
 }
 
 // Attempted: a push session to a queue ended.
-func (m *MailLog) Attempted(queue, cause, remote, outcome string, sent int, words string, took time.Duration, next time.Time) {
+func (m *MailLog) SessionEnded(queue, cause, remote, outcome string, sent int, replyText string, elapsed time.Duration, next time.Time) {
 	if m == nil {
 		return
 	}
 	attrs := []slog.Attr{slog.String("queue", queue), slog.String("cause", cause),
 		slog.String("remote", remote), slog.String("outcome", outcome), slog.Int("sent", sent),
-		slog.String("words", words), slog.Duration("took", took)}
+		slog.String("words", replyText), slog.Duration("took", elapsed)}
 	if !next.IsZero() { // zero: the queue is empty or held
 		attrs = append(attrs, slog.Time("next", next))
 	}

@@ -29,19 +29,19 @@ func (r *Registry) Counter(name, help string) prometheus.Counter {
 	return c
 }
 
-// Counters makes a counter with labels. Label values must come from a small,
+// CounterVec makes a counter with labels. Label values must come from a small,
 // fixed set, never from outside.
-func (r *Registry) Counters(name, help string, labels ...string) *prometheus.CounterVec {
+func (r *Registry) CounterVec(name, help string, labels ...string) *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: Namespace, Name: name, Help: help}, labels)
 	r.reg.MustRegister(c)
 	return c
 }
 
-// CountersOf makes a counter with one label, whose values are all there from the start. What an alert
+// CounterVecWithValues makes a counter with one label, whose values are all there from the start. What an alert
 // watches needs it: Prometheus sees no increase in a series that begins at 1, so nobody would hear of
 // the first time.
-func (r *Registry) CountersOf(name, help, label string, values ...string) *prometheus.CounterVec {
-	c := r.Counters(name, help, label)
+func (r *Registry) CounterVecWithValues(name, help, label string, values ...string) *prometheus.CounterVec {
+	c := r.CounterVec(name, help, label)
 	for _, v := range values {
 		c.WithLabelValues(v)
 	}
@@ -55,8 +55,8 @@ func (r *Registry) Gauge(name, help string) prometheus.Gauge {
 	return g
 }
 
-// Gauges makes a gauge with labels; see Counters for their values.
-func (r *Registry) Gauges(name, help string, labels ...string) *prometheus.GaugeVec {
+// GaugeVec makes a gauge with labels; see Counters for their values.
+func (r *Registry) GaugeVec(name, help string, labels ...string) *prometheus.GaugeVec {
 	g := prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: Namespace, Name: name, Help: help}, labels)
 	r.reg.MustRegister(g)
 	return g
@@ -67,16 +67,16 @@ func (r *Registry) GaugeFunc(name, help string, f func() float64) {
 	r.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: Namespace, Name: name, Help: help}, f))
 }
 
-// Seconds makes a histogram of durations in seconds, 0.5 ms to 16 minutes.
-func (r *Registry) Seconds(name, help string) prometheus.Histogram {
+// DurationHistogram makes a histogram of durations in seconds, 0.5 ms to 16 minutes.
+func (r *Registry) DurationHistogram(name, help string) prometheus.Histogram {
 	h := prometheus.NewHistogram(prometheus.HistogramOpts{Namespace: Namespace, Name: name, Help: help,
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 21)})
 	r.reg.MustRegister(h)
 	return h
 }
 
-// Sizes makes a histogram of counts, 1 to 65,536.
-func (r *Registry) Sizes(name, help string) prometheus.Histogram {
+// SizeHistogram makes a histogram of counts, 1 to 65,536.
+func (r *Registry) SizeHistogram(name, help string) prometheus.Histogram {
 	h := prometheus.NewHistogram(prometheus.HistogramOpts{Namespace: Namespace, Name: name, Help: help,
 		Buckets: prometheus.ExponentialBuckets(1, 2, 17)})
 	r.reg.MustRegister(h)

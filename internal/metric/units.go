@@ -2,9 +2,9 @@ package metric
 
 import "log/slog"
 
-// WithUnit is a slog.HandlerOptions.ReplaceAttr for logs in JSON, where a duration is a number
+// AddDurationSeconds is a slog.HandlerOptions.ReplaceAttr for logs in JSON, where a duration is a number
 // without a unit (of nanoseconds): beside "delay" it writes "delay_seconds".
-func WithUnit(_ []string, a slog.Attr) slog.Attr {
+func AddDurationSeconds(_ []string, a slog.Attr) slog.Attr {
 	if a.Value.Kind() != slog.KindDuration {
 		return a
 	}

@@ -11,7 +11,7 @@ import (
 // A program that reads the log in JSON finds each duration under its old name, and in seconds beside it.
 func TestDurationsHaveTheirUnit(t *testing.T) {
 	var out bytes.Buffer
-	log := slog.New(slog.NewJSONHandler(&out, &slog.HandlerOptions{ReplaceAttr: WithUnit}))
+	log := slog.New(slog.NewJSONHandler(&out, &slog.HandlerOptions{ReplaceAttr: AddDurationSeconds}))
 	log.With("took", 1500*time.Millisecond).Info("done", "delay", 2*time.Hour, "sent", 3, slog.Group("lag", "mean", time.Second))
 	var got struct {
 		Took        int64

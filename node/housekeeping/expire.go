@@ -15,10 +15,10 @@ import (
 
 // ExpireHistory drops what is older than it is to be kept.
 func ExpireHistory(ctx context.Context, cl *cluster.Node, life time.Duration) error {
-	if due, err := cl.History().Expirable(cl.Now(), life); err != nil || !due {
+	if due, err := cl.History().HasExpired(cl.Now(), life); err != nil || !due {
 		return err
 	}
-	for c := (history.Expire{Life: life, Limit: history.MaxExpired}); ; {
+	for c := (history.Expire{Retention: life, Limit: history.MaxExpireBatch}); ; {
 		done, err := command.Propose(ctx, cl, c)
 		if err != nil || !done.More {
 			return err

@@ -32,11 +32,11 @@ func (r KeyRotator) RotateSRSKey(ctx context.Context) error {
 
 // renew puts a new key in front of these if the newest is old.
 func (r KeyRotator) renew(keys []keyring.Key, err error, what string, put func(keyring.Put) error) error {
-	after, due := keyring.Next(keys, r.Cluster.Now())
+	after, due := keyring.NextRotation(keys, r.Cluster.Now())
 	if err != nil || !due {
 		return err
 	}
-	c := keyring.Put{Secret: make([]byte, 32), After: after}
+	c := keyring.Put{Secret: make([]byte, 32), PrevNumber: after}
 	chance := r.Host.Rand(what)
 	for i := range c.Secret {
 		c.Secret[i] = byte(chance.Uint32())

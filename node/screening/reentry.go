@@ -166,7 +166,7 @@ func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, b
 		return spool.Enqueued{}, err
 	}
 	var seen history.Arrival
-	if past, _ := q.cluster.History().Way(history.Place{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
+	if past, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
 		seen.Client, seen.Helo = past[0].Client, past[0].Helo
 	}
 	return q.cluster.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })

@@ -14,7 +14,7 @@ func addWatched(v *web.Request, out *domainView) {
 		if r.Topic == "host" && r.State != "wrong" { // a name that should not be there, and is not
 			continue
 		}
-		if why, known := v.Site.Catalogs[v.Lang].Say("dns." + r.Verdict); known && !slices.Contains(out.Why, why) {
+		if why, known := v.Site.Catalogs[v.Lang].Translate("dns." + r.Verdict); known && !slices.Contains(out.Why, why) {
 			out.Why = append(out.Why, why)
 		}
 		if r.Topic == "mx" && len(r.Wanted) > 0 {

@@ -13,7 +13,7 @@ import (
 
 func TestServerTextIsTranslated(t *testing.T) {
 	nl := i18n.Parse(readCatalog(t, web.Dutch))
-	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Book{web.Dutch: nl}}, Lang: web.Dutch}
+	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: nl}}, Lang: web.Dutch}
 	event := func(what, by, text string) string {
 		return eventText(v, &wire.HistoryEvent{What: what, By: by, Words: text})
 	}
@@ -50,9 +50,9 @@ func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Book{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
+	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
 	for _, key := range []string{"no-name", "silent", "broken"} {
-		found, _ := i18n.Parse(string(catalog)).Say(key, "words", "no response within the time limit")
+		found, _ := i18n.Parse(string(catalog)).Translate(key, "words", "no response within the time limit")
 		if got := routeResult(v, found); strings.Contains(got, "response") || !strings.HasSuffix(got, v.Text("diagnostic.timeout")) {
 			t.Errorf("%s: %s", key, got)
 		}

@@ -23,7 +23,7 @@ const (
 type Formatter struct {
 	Lang string
 	zone *time.Location
-	book i18n.Book
+	book i18n.Catalog
 }
 
 // Formatter returns the formatter for a language, in the portal's time zone.
@@ -39,7 +39,7 @@ func (f Formatter) funcs() template.FuncMap {
 // program names what a snippet is for. One that has no sentence of its own is called as the API does.
 func (f Formatter) program(name string) string {
 	key := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, ",", ""), " ", "-"))
-	if text, ok := f.book.Say("setup." + key); ok {
+	if text, ok := f.book.Translate("setup." + key); ok {
 		return text
 	}
 	return Plain(name)
@@ -67,7 +67,7 @@ func (f Formatter) say(name string, with ...any) (string, error) {
 			return "", fmt.Errorf("translation %s: argument %d has no name", name, i)
 		}
 	}
-	s, ok := f.book.Say(name, texts...)
+	s, ok := f.book.Translate(name, texts...)
 	if !ok {
 		return "", fmt.Errorf("missing translation %q for language %s", name, f.Lang)
 	}
@@ -237,5 +237,5 @@ func (f Formatter) Day(text string) string {
 	if err != nil {
 		return Plain(text)
 	}
-	return i18n.Day(f.Lang, t)
+	return i18n.FormatDate(f.Lang, t)
 }

@@ -24,8 +24,8 @@ type Site struct {
 	Version  string
 	Log      *slog.Logger
 	Zone     *time.Location
-	Catalogs map[string]i18n.Book // by language
-	Settings func() *Settings     // returns the current settings, which a reload replaces
+	Catalogs map[string]i18n.Catalog // by language
+	Settings func() *Settings        // returns the current settings, which a reload replaces
 
 	pages map[string]*template.Template // by language
 }

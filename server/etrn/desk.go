@@ -52,7 +52,7 @@ type Desk struct {
 
 // New makes a desk.
 func New(d Deps) *Desk {
-	return &Desk{d, d.Metrics.Counters("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
+	return &Desk{d, d.Metrics.CounterVec("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
 }
 
 // Customer says whose a client is by its address alone: that of an account, or of one of its

@@ -41,9 +41,9 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 			missed = true
 			continue
 		}
-		first := reads && e.Marks.Flags&folders.Seen == 0
+		first := reads && e.FlagSet.Flags&folders.Seen == 0
 		if first {
-			e.Marks.Flags |= folders.Seen
+			e.FlagSet.Flags |= folders.Seen
 		}
 		switch err := s.fetch(w, i, e, o, first); {
 		case mail.KindOf(err) == mail.NotFound:
@@ -64,7 +64,7 @@ func (s *session) markSeen(uids []folders.UID) {
 	if len(uids) == 0 || s.w.Flush() != nil || s.over != nil {
 		return
 	}
-	if err := s.box.Flag(s.ctx, s.view.folder, uids, folders.Add, folders.Marks{Flags: folders.Seen}); err != nil {
+	if err := s.box.Flag(s.ctx, s.view.folder, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen}); err != nil {
 		s.view.doubt = true
 		s.warn(err)
 	}
@@ -78,15 +78,15 @@ func (s *session) fetch(w *imapserver.FetchWriter, i int, e *folders.Entry, o *i
 		return err
 	}
 	if marked = marked || o.Flags; marked {
-		s.learn(e.Marks.Keywords)
-		s.view.slots[i].marks = digestOf(e.Marks)
+		s.learn(e.FlagSet.Keywords)
+		s.view.slots[i].marks = digestOf(e.FlagSet)
 	}
 	m := w.CreateMessage(uint32(i + 1))
 	if o.UID {
 		m.WriteUID(imap.UID(e.UID))
 	}
 	if marked {
-		m.WriteFlags(flagsOf(e.Marks))
+		m.WriteFlags(flagsOf(e.FlagSet))
 	}
 	if o.InternalDate {
 		m.WriteInternalDate(e.Date.Std().UTC())

@@ -20,7 +20,7 @@ func systemFlags() []imap.Flag {
 }
 
 // marksOf reads what a client wants to store.
-func marksOf(flags []imap.Flag) (m folders.Marks, err error) {
+func marksOf(flags []imap.Flag) (m folders.FlagSet, err error) {
 	for _, f := range flags {
 		switch i := slices.Index(systemFlags(), f); {
 		case i >= 0:
@@ -30,21 +30,21 @@ func marksOf(flags []imap.Flag) (m folders.Marks, err error) {
 			return m, bad("unknown flag %s", f)
 		case len(m.Keywords) > folders.MaxKeywords:
 			return m, no(imap.ResponseCodeLimit, "too many keywords; the limit is %d per message", folders.MaxKeywords)
-		case !m.Has(string(f)):
+		case !m.HasKeyword(string(f)):
 			m.Keywords = append(m.Keywords, string(f))
 		}
 	}
 	return m, nil
 }
 
-func hasFlag(m *folders.Marks, f imap.Flag) bool {
+func hasFlag(m *folders.FlagSet, f imap.Flag) bool {
 	if i := slices.Index(systemFlags(), f); i >= 0 {
 		return m.Flags&(1<<i) != 0
 	}
-	return m.Has(string(f))
+	return m.HasKeyword(string(f))
 }
 
-func flagsOf(m folders.Marks) (all []imap.Flag) {
+func flagsOf(m folders.FlagSet) (all []imap.Flag) {
 	for i, f := range systemFlags() {
 		if m.Flags&(1<<i) != 0 {
 			all = append(all, f)
@@ -58,7 +58,7 @@ func flagsOf(m folders.Marks) (all []imap.Flag) {
 
 // flags are those that messages of the folder may have, and those that the client can store.
 func (v *view) flags() (all, permanent []imap.Flag) {
-	all = flagsOf(folders.Marks{Flags: ^folders.Flags(0), Keywords: v.keywords})
+	all = flagsOf(folders.FlagSet{Flags: ^folders.Flags(0), Keywords: v.keywords})
 	if v.readOnly {
 		return all, nil
 	}
@@ -69,7 +69,7 @@ func (v *view) flags() (all, permanent []imap.Flag) {
 func (s *session) learn(keywords []string) {
 	v, known := s.view, len(s.view.keywords)
 	for _, k := range keywords {
-		if m := (folders.Marks{Keywords: v.keywords}); !m.Has(k) && len(v.keywords) < maxKeywords {
+		if m := (folders.FlagSet{Keywords: v.keywords}); !m.HasKeyword(k) && len(v.keywords) < maxKeywords {
 			v.keywords = append(v.keywords, k)
 		}
 	}
@@ -89,18 +89,18 @@ func joined(flags []imap.Flag) string {
 }
 
 func (s *session) tellMarks(i int, e *folders.Entry) {
-	s.learn(e.Marks.Keywords)
-	s.view.slots[i].marks = digestOf(e.Marks)
-	s.say("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joined(flagsOf(e.Marks)))
+	s.learn(e.FlagSet.Keywords)
+	s.view.slots[i].marks = digestOf(e.FlagSet)
+	s.say("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joined(flagsOf(e.FlagSet)))
 }
 
 func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.StoreFlags, _ *imap.StoreOptions) error {
-	v, how := s.view, folders.Set
+	v, how := s.view, folders.FlagsSet
 	switch flags.Op {
 	case imap.StoreFlagsAdd:
-		how = folders.Add
+		how = folders.FlagsAdd
 	case imap.StoreFlagsDel:
-		how = folders.Clear
+		how = folders.FlagsClear
 	}
 	runs, err := v.named(set)
 	if err != nil {
@@ -115,8 +115,8 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 	}
 	if flags.Silent { // he knows what he does, but not what others have done
 		for i, e := range s.entries(runs, &err) {
-			if e != nil && digestOf(e.Marks) == v.slots[i].marks {
-				v.slots[i].marks = digestOf(e.Marks.With(how, marks))
+			if e != nil && digestOf(e.FlagSet) == v.slots[i].marks {
+				v.slots[i].marks = digestOf(e.FlagSet.With(how, marks))
 			}
 		}
 	}

@@ -20,16 +20,16 @@ func (backend) Namespace() (*imap.NamespaceData, error) {
 	return &imap.NamespaceData{Personal: []imap.NamespaceDescriptor{{Delim: folders.Separator}}}, nil
 }
 
-func (s *session) arrange(c folders.Arrange) error { return s.refusal(s.box.Arrange(s.ctx, c)) }
+func (s *session) arrange(c folders.Manage) error { return s.refusal(s.box.Arrange(s.ctx, c)) }
 
 func (s backend) Create(name string, o *imap.CreateOptions) error {
-	c := folders.Arrange{Verb: folders.Create, Name: name}
+	c := folders.Manage{Op: folders.Create, Name: name}
 	for _, attr := range o.SpecialUse {
-		use := folders.Use(strings.TrimPrefix(string(attr), `\`))
-		if c.Use != "" || !slices.Contains([]folders.Use{folders.Archive, folders.Drafts, folders.Junk, folders.Sent, folders.Trash}, use) {
+		use := folders.SpecialUse(strings.TrimPrefix(string(attr), `\`))
+		if c.SpecialUse != "" || !slices.Contains([]folders.SpecialUse{folders.Archive, folders.Drafts, folders.Junk, folders.Sent, folders.Trash}, use) {
 			return no("USEATTR", `special use must be one of \Archive, \Drafts, \Junk, \Sent or \Trash`)
 		}
-		c.Use = use
+		c.SpecialUse = use
 	}
 	return s.arrange(c)
 }
@@ -37,26 +37,26 @@ func (s backend) Create(name string, o *imap.CreateOptions) error {
 func (s backend) Delete(name string) error { return s.refusal(s.box.Remove(s.ctx, name)) }
 
 func (s backend) Subscribe(name string) error {
-	return s.arrange(folders.Arrange{Verb: folders.Subscribe, Name: name})
+	return s.arrange(folders.Manage{Op: folders.Subscribe, Name: name})
 }
 
 func (s backend) Unsubscribe(name string) error {
-	return s.arrange(folders.Arrange{Verb: folders.Unsubscribe, Name: name})
+	return s.arrange(folders.Manage{Op: folders.Unsubscribe, Name: name})
 }
 
 // Rename of INBOX moves its mail to a new folder (RFC 3501 section 6.3.5).
 func (s backend) Rename(name, to string, _ *imap.RenameOptions) error {
-	if folders.Name(name) != folders.InboxName {
-		return s.arrange(folders.Arrange{Verb: folders.Rename, Name: name, To: to})
+	if folders.NormalizeName(name) != folders.InboxName {
+		return s.arrange(folders.Manage{Op: folders.Rename, Name: name, NewName: to})
 	}
-	if err := s.arrange(folders.Arrange{Verb: folders.Create, Name: to}); err != nil {
+	if err := s.arrange(folders.Manage{Op: folders.Create, Name: to}); err != nil {
 		return err
 	}
 	made, err := s.box.Named(to)
 	if err != nil {
 		return s.refusal(err)
 	}
-	uids, err := s.box.UIDs(&folders.Folder{ID: folders.Inbox, Next: folders.LastUID})
+	uids, err := s.box.UIDs(&folders.Folder{ID: folders.Inbox, UIDNext: folders.MaxUID})
 	if err == nil {
 		_, err = s.box.Move(s.ctx, folders.Inbox, uids, made.ID)
 	}
@@ -85,7 +85,7 @@ func offered(o *imap.StatusOptions) error {
 }
 
 func (s *session) status(f *folders.Folder) *imap.StatusData {
-	return &imap.StatusData{Mailbox: f.Name, UIDNext: imap.UID(f.Next), UIDValidity: f.Validity, NumMessages: new(uint32(f.Messages)),
+	return &imap.StatusData{Mailbox: f.Name, UIDNext: imap.UID(f.UIDNext), UIDValidity: f.UIDValidity, NumMessages: new(uint32(f.Messages)),
 		NumUnseen: new(uint32(f.Unseen)), NumRecent: new(uint32(0)), AppendLimit: new(uint32(s.conn.Desk().Largest()))}
 }
 
@@ -158,7 +158,7 @@ func (s backend) List(w *imapserver.ListWriter, reference string, patterns []str
 
 func (n node) selected(o *imap.ListOptions) bool {
 	switch {
-	case o.SelectSpecialUse && (n.folder == nil || n.folder.Use == ""):
+	case o.SelectSpecialUse && (n.folder == nil || n.folder.SpecialUse == ""):
 		return false
 	case o.SelectSubscribed:
 		return n.subscribed || o.SelectRecursiveMatch && n.hidden
@@ -186,7 +186,7 @@ func (s *session) listed(name string, n node, o *imap.ListOptions) *imap.ListDat
 		}
 	}
 	if n.folder != nil {
-		add(n.folder.Use != "", imap.MailboxAttr(`\`+n.folder.Use))
+		add(n.folder.SpecialUse != "", imap.MailboxAttr(`\`+n.folder.SpecialUse))
 		data.Status = s.status(n.folder)
 	}
 	return data
@@ -201,7 +201,7 @@ func matcher(reference string, patterns []string) (func(name string) bool, error
 			return nil, no(imap.ResponseCodeLimit, "LIST patterns exceed %d bytes", maxPatterns)
 		}
 		top, below, deeper := strings.Cut(reference+p, string(folders.Separator))
-		if p = folders.Name(top); deeper {
+		if p = folders.NormalizeName(top); deeper {
 			p += string(folders.Separator) + below
 		}
 		each = append(each, strings.NewReplacer(`\*`, ".*", "%", "[^/]*").Replace(regexp.QuoteMeta(p)))

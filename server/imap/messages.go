@@ -51,7 +51,7 @@ func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions
 	case text.err != nil && text.err != io.EOF:
 		s.lost(text.err)
 	}
-	return &imap.AppendData{UID: imap.UID(uid), UIDValidity: f.Validity}, s.refusal(err)
+	return &imap.AppendData{UID: imap.UID(uid), UIDValidity: f.UIDValidity}, s.refusal(err)
 }
 
 var errMore = errors.New("unexpected data after the APPEND message")
@@ -92,15 +92,15 @@ func (s backend) Expunge(_ *imapserver.ExpungeWriter, set *imap.UIDSet) (err err
 	}
 	var marked []folders.UID
 	if set == nil { // also those of which he has not heard yet
-		for e := range s.box.Entries(v.folder, folders.Span{From: 1, To: folders.LastUID}, &err) {
-			if e.Marks.Flags&folders.Deleted != 0 {
+		for e := range s.box.Entries(v.folder, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
+			if e.FlagSet.Flags&folders.Deleted != 0 {
 				marked = append(marked, e.UID)
 			}
 		}
 	} else {
 		runs, _ := v.runs(*set)
 		for _, e := range s.entries(runs, &err) {
-			if e != nil && e.Marks.Flags&folders.Deleted != 0 {
+			if e != nil && e.FlagSet.Flags&folders.Deleted != 0 {
 				marked = append(marked, e.UID)
 			}
 		}
@@ -153,10 +153,10 @@ func (s *session) transfer(set imap.NumSet, name string, do transferFunc) (*imap
 	if len(done.UIDs) == 0 {
 		return nil, s.refusal(err)
 	}
-	return &imap.CopyData{UIDValidity: to.Validity, SourceUIDs: setOf(done.UIDs), DestUIDs: setOf(done.As)}, s.refusal(err)
+	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: setOf(done.UIDs), DestUIDs: setOf(done.As)}, s.refusal(err)
 }
 
-type transferFunc func(b *mailbox.Box, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error)
+type transferFunc func(b *mailbox.Box, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)
 
 func setOf(uids []folders.UID) (set imap.UIDSet) {
 	for _, uid := range uids {

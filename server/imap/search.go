@@ -164,7 +164,7 @@ func (q *search) ofEntry(c *imap.SearchCriteria) (tests []test) {
 		in(set)
 	}
 	for i, f := range slices.Concat(c.Flag, c.NotFlag) {
-		tests = append(tests, func() bool { return hasFlag(&q.at.Marks, f) == (i < len(c.Flag)) })
+		tests = append(tests, func() bool { return hasFlag(&q.at.FlagSet, f) == (i < len(c.Flag)) })
 	}
 	if !c.Since.IsZero() || !c.Before.IsZero() {
 		tests = append(tests, func() bool { return between(q.at.Date.Std().UTC(), c.Since, c.Before) })

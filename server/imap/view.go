@@ -43,7 +43,7 @@ type digest uint32
 // gone is the digest of a message that has left. It keeps its number until the client may be told.
 const gone digest = 0
 
-func digestOf(m folders.Marks) digest {
+func digestOf(m folders.FlagSet) digest {
 	var sum uint32
 	for _, k := range m.Keywords {
 		sum += crc32.ChecksumIEEE([]byte(strings.ToLower(k)))
@@ -120,7 +120,7 @@ func (s *session) entries(runs []run, err *error) iter.Seq2[int, *folders.Entry]
 		for _, r := range runs {
 			for from := r.from; from < r.to; from += batchEntries {
 				to := min(from+batchEntries, r.to)
-				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, folders.Span{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
+				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, folders.UIDRange{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
 				for i, rest := from, batch; i < to; i++ {
 					if *err = cmp.Or(*err, s.over, s.ctx.Err()); *err != nil {
 						return
@@ -149,11 +149,11 @@ func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, e
 	if err != nil {
 		return nil, s.refusal(err)
 	}
-	v := &view{folder: f.ID, readOnly: o.ReadOnly, next: f.Next, changes: f.Changes, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
-	data := &imap.SelectData{UIDNext: imap.UID(f.Next), UIDValidity: f.Validity}
-	for e := range s.box.Entries(f.ID, folders.Span{From: 1, To: f.Next - 1}, &err) {
-		v.slots = append(v.slots, slot{e.UID, digestOf(e.Marks)})
-		if data.FirstUnseenSeqNum == 0 && e.Marks.Flags&folders.Seen == 0 {
+	v := &view{folder: f.ID, readOnly: o.ReadOnly, next: f.UIDNext, changes: f.ChangeSeq, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
+	data := &imap.SelectData{UIDNext: imap.UID(f.UIDNext), UIDValidity: f.UIDValidity}
+	for e := range s.box.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
+		v.slots = append(v.slots, slot{e.UID, digestOf(e.FlagSet)})
+		if data.FirstUnseenSeqNum == 0 && e.FlagSet.Flags&folders.Seen == 0 {
 			data.FirstUnseenSeqNum = uint32(len(v.slots))
 		}
 	}
@@ -185,9 +185,9 @@ func (s *session) update(expunge bool) {
 	}
 	f, err := s.box.Folder(v.folder)
 	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
-		f, err, v.doubt = folders.Folder{Next: v.next}, nil, true
+		f, err, v.doubt = folders.Folder{UIDNext: v.next}, nil, true
 	}
-	changed := err == nil && (f.Changes != v.changes || v.doubt)
+	changed := err == nil && (f.ChangeSeq != v.changes || v.doubt)
 	if changed {
 		err = s.compare(&f)
 	}
@@ -198,7 +198,7 @@ func (s *session) update(expunge bool) {
 		err = s.tellNew(&f)
 	}
 	if err == nil {
-		v.changes, v.doubt = f.Changes, false
+		v.changes, v.doubt = f.ChangeSeq, false
 	} else if s.over == nil && s.ctx.Err() == nil {
 		s.warn(err)
 	}
@@ -211,12 +211,12 @@ func (s *session) compare(f *folders.Folder) (err error) {
 	runs := []run{{0, len(v.slots)}}
 	if !v.doubt {
 		runs = nil
-		for _, span := range f.Since(v.changes) {
+		for _, span := range f.ChangedSince(v.changes) {
 			runs = append(runs, run{v.index(uint64(span.From)), v.index(uint64(span.To) + 1)})
 		}
 	}
 	for i, e := range s.entries(runs, &err) {
-		if e != nil && digestOf(e.Marks) != v.slots[i].marks {
+		if e != nil && digestOf(e.FlagSet) != v.slots[i].marks {
 			s.tellMarks(i, e)
 		}
 	}
@@ -238,8 +238,8 @@ func (s *session) tellGone() {
 
 func (s *session) tellNew(f *folders.Folder) (err error) {
 	v, known := s.view, len(s.view.slots)
-	for e := range s.box.Entries(v.folder, folders.Span{From: v.next, To: f.Next - 1}, &err) {
-		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.Marks)}), e.UID+1
+	for e := range s.box.Entries(v.folder, folders.UIDRange{From: v.next, To: f.UIDNext - 1}, &err) {
+		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.FlagSet)}), e.UID+1
 	}
 	if len(v.slots) > known {
 		s.say("* %d EXISTS", len(v.slots))

@@ -31,7 +31,7 @@ func (b *Box) Fits(size int64) error {
 	}
 	used, most, err := b.Room()
 	if err == nil && !quota.Fits(quota.Usage{Bytes: used}, size, most) {
-		err = folders.Full(used, most)
+		err = folders.QuotaError(used, most)
 	}
 	if err == nil {
 		err = b.fitsMore(1)
@@ -54,7 +54,7 @@ func (b *Box) fitsMore(n int) error {
 	if err != nil {
 		return err
 	}
-	u, err := b.desk.deps.Quota.Of(b.Login)
+	u, err := b.desk.deps.Quota.Usage(b.Login)
 	if most := max(room/roomOfMessage, leastMessages); err == nil && u.Messages+int64(n) > most {
 		err = mail.Fail(mail.OverQuota, fmt.Sprintf("limit of %d messages reached; delete some messages", most))
 	}
@@ -63,14 +63,14 @@ func (b *Box) fitsMore(n int) error {
 
 // Append puts a message into a folder, and gives its number. Exactly size bytes are read of text, unless
 // it does not fit; lines that end in LF alone get their CR. date 0 is now.
-func (b *Box) Append(ctx context.Context, in folders.FolderID, text io.Reader, size int64, date mail.Time, marks folders.Marks) (folders.UID, error) {
+func (b *Box) Append(ctx context.Context, in folders.FolderID, text io.Reader, size int64, date mail.Time, marks folders.FlagSet) (folders.UID, error) {
 	if size <= 0 {
 		return 0, mail.Fail(mail.Invalid, "the message is empty")
 	}
 	if err := b.Fits(size); err != nil {
 		return 0, err
 	}
-	c := folders.Append{Login: b.Login, Folder: in, Date: date, Marks: marks}
+	c := folders.Append{Login: b.Login, Folder: in, Date: date, FlagSet: marks}
 	var err error
 	if size <= inMemory {
 		var whole bytes.Buffer

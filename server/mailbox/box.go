@@ -46,9 +46,9 @@ func (v *Visit) Box(ctx context.Context) (*Box, error) {
 // sort lets the folders show all mail, unless they do.
 func (v *Visit) sort(ctx context.Context) error {
 	d := &v.desk.deps
-	done, err := d.Folders.Sorted(v.Login, v.made)
+	done, err := d.Folders.IsIndexed(v.Login, v.made)
 	for err == nil && !done {
-		done, err = d.Keeper.SortMail(ctx, folders.Sort{Login: v.Login, Most: folders.MaxSorted})
+		done, err = d.Keeper.SortMail(ctx, folders.Index{Login: v.Login, Limit: folders.MaxIndexBatch})
 	}
 	return notYet(err)
 }
@@ -59,7 +59,7 @@ func (b *Box) Valid() error {
 	if err := b.Visit.Valid(); err != nil {
 		return err
 	}
-	ok, err := b.rows.Sorted(b.Login, b.made)
+	ok, err := b.rows.IsIndexed(b.Login, b.made)
 	if err == nil && !ok {
 		err = mail.Fail(mail.Denied, "server maintenance in progress; log in again later")
 	}
@@ -93,7 +93,7 @@ func (b *Box) Folder(id folders.FolderID) (folders.Folder, error) { return b.row
 
 // Named is the folder of a name, or mail.NotFound.
 func (b *Box) Named(name string) (folders.Folder, error) {
-	if name = folders.Name(name); name == folders.InboxName {
+	if name = folders.NormalizeName(name); name == folders.InboxName {
 		return b.Folder(folders.Inbox)
 	}
 	all, err := b.Folders()
@@ -108,7 +108,7 @@ func (b *Box) Named(name string) (folders.Folder, error) {
 
 // Subscribed are the names that the customer wants to see, sorted.
 func (b *Box) Subscribed() ([]string, error) {
-	box, err := b.rows.Box(b.Login)
+	box, err := b.rows.Mailbox(b.Login)
 	return box.Subscribed, err
 }
 
@@ -118,17 +118,17 @@ func (b *Box) Entry(in folders.FolderID, uid folders.UID) (folders.Entry, bool, 
 }
 
 // Entries is folders.Reader's: do not wait for a client in its loop.
-func (b *Box) Entries(in folders.FolderID, s folders.Span, err *error) iter.Seq[folders.Entry] {
+func (b *Box) Entries(in folders.FolderID, s folders.UIDRange, err *error) iter.Seq[folders.Entry] {
 	return b.rows.Entries(b.Login, in, s, err)
 }
 
 // Newest is folders.Reader's.
 func (b *Box) Newest(in folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
-	return b.rows.Newest(b.Login, in, below, err)
+	return b.rows.NewestFirst(b.Login, in, below, err)
 }
 
-// Arrange makes, renames or subscribes to a folder, with the errors of folders.Arrange. c.Login is set here.
-func (b *Box) Arrange(ctx context.Context, c folders.Arrange) error {
+// Arrange makes, renames or subscribes to a folder, with the errors of folders.Manage. c.Login is set here.
+func (b *Box) Arrange(ctx context.Context, c folders.Manage) error {
 	c.Login = b.Login
 	return command.Do(ctx, b.keeper, c)
 }
@@ -148,62 +148,62 @@ func (b *Box) Remove(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	return b.Arrange(ctx, folders.Arrange{Verb: folders.Remove, Name: name})
+	return b.Arrange(ctx, folders.Manage{Op: folders.Remove, Name: name})
 }
 
 // UIDs are the numbers of the messages that are in a folder, and were when it was read.
 func (b *Box) UIDs(f *folders.Folder) (all []folders.UID, err error) {
-	for e := range b.Entries(f.ID, folders.Span{From: 1, To: f.Next - 1}, &err) {
+	for e := range b.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
 		all = append(all, e.UID)
 	}
 	return all, err
 }
 
 // Flag changes the marks of messages.
-func (b *Box) Flag(ctx context.Context, in folders.FolderID, uids []folders.UID, how folders.How, marks folders.Marks) error {
+func (b *Box) Flag(ctx context.Context, in folders.FolderID, uids []folders.UID, how folders.FlagOp, marks folders.FlagSet) error {
 	for part := range slices.Chunk(uids, folders.MaxEntries) {
-		if err := command.Do(ctx, b.keeper, folders.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
+		if err := command.Do(ctx, b.keeper, folders.StoreFlags{Selection: b.some(in, part), Op: how, FlagSet: marks}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (b *Box) some(in folders.FolderID, uids []folders.UID) folders.Some {
-	return folders.Some{Login: b.Login, Folder: in, UIDs: uids}
+func (b *Box) some(in folders.FolderID, uids []folders.UID) folders.Selection {
+	return folders.Selection{Login: b.Login, Folder: in, UIDs: uids}
 }
 
 // Delete throws messages away, and says which; marked: those of them that have the flag
 // Deleted. mail.Conflict: they are being pushed, and that does not end.
 func (b *Box) Delete(ctx context.Context, in folders.FolderID, uids []folders.UID, marked bool) ([]folders.UID, error) {
-	done, err := inParts(ctx, uids, folders.MaxEntries, func(part []folders.UID) (folders.Done, error) {
-		return b.keeper.DeleteMail(ctx, folders.Delete{Some: b.some(in, part), Marked: marked, By: b.by, KeepLimit: b.desk.keepLimit()})
+	done, err := inParts(ctx, uids, folders.MaxEntries, func(part []folders.UID) (folders.EditResult, error) {
+		return b.keeper.DeleteMail(ctx, folders.Delete{Selection: b.some(in, part), OnlyFlagged: marked, By: b.by, KeepLimit: b.desk.keepLimit()})
 	})
 	return done.UIDs, err
 }
 
 // Move moves messages to another folder. Those of Waiting are then not pushed any more. Done tells
 // which have moved, also beside an error.
-func (b *Box) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error) {
-	return b.transfer(ctx, uids, folders.Transfer{Some: b.some(from, nil), To: to, Move: true, By: b.by})
+func (b *Box) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
+	return b.transfer(ctx, uids, folders.Transfer{Selection: b.some(from, nil), To: to, Move: true, By: b.by})
 }
 
 // Copy copies messages to another folder. Where that fails, the copies that were made are taken back
 // (RFC 3501 section 6.4.7).
-func (b *Box) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error) {
-	done, err := b.transfer(ctx, uids, folders.Transfer{Some: b.some(from, nil), To: to})
+func (b *Box) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
+	done, err := b.transfer(ctx, uids, folders.Transfer{Selection: b.some(from, nil), To: to})
 	if err != nil {
 		_, derr := b.Delete(context.WithoutCancel(ctx), to, done.As, false)
-		return folders.Done{}, errors.Join(err, derr)
+		return folders.EditResult{}, errors.Join(err, derr)
 	}
 	return done, nil
 }
 
-func (b *Box) transfer(ctx context.Context, uids []folders.UID, c folders.Transfer) (folders.Done, error) {
-	return inParts(ctx, uids, c.Most(), func(part []folders.UID) (folders.Done, error) {
-		if c.Some.UIDs = part; !c.Move {
+func (b *Box) transfer(ctx context.Context, uids []folders.UID, c folders.Transfer) (folders.EditResult, error) {
+	return inParts(ctx, uids, c.MaxMessages(), func(part []folders.UID) (folders.EditResult, error) {
+		if c.Selection.UIDs = part; !c.Move {
 			if err := b.fitsMore(len(part)); err != nil {
-				return folders.Done{}, err
+				return folders.EditResult{}, err
 			}
 		}
 		return command.Propose(ctx, b.keeper, c)
@@ -211,7 +211,7 @@ func (b *Box) transfer(ctx context.Context, uids []folders.UID, c folders.Transf
 }
 
 // inParts does something with so many messages at a time, and asks again while they are being pushed.
-func inParts(ctx context.Context, uids []folders.UID, most int, do func([]folders.UID) (folders.Done, error)) (all folders.Done, err error) {
+func inParts(ctx context.Context, uids []folders.UID, most int, do func([]folders.UID) (folders.EditResult, error)) (all folders.EditResult, err error) {
 	for part := range slices.Chunk(uids, most) {
 		done, err := do(part)
 		for began, pause := time.Now(), pushPause; err == nil && done.Busy; pause = min(2*pause, time.Second) {

@@ -57,10 +57,10 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 		for _, line := range []int{0, 4094, 4095, 4096, 300_000} {
 			x := strings.Repeat("x", line)
 			text, want := x+"\r\n"+x+"\n\n\r\nlast", x+"\r\n"+x+"\r\n\r\n\r\nlast"
-			if _, err := b.Append(t.Context(), folders.Inbox, strings.NewReader(text), int64(len(text)+1), 0, folders.Marks{}); mail.KindOf(err) != mail.Invalid {
+			if _, err := b.Append(t.Context(), folders.Inbox, strings.NewReader(text), int64(len(text)+1), 0, folders.FlagSet{}); mail.KindOf(err) != mail.Invalid {
 				t.Errorf("a message without its last byte: %v", err)
 			}
-			uid, err := b.Append(t.Context(), folders.Inbox, iotest.HalfReader(strings.NewReader(text+"more")), int64(len(text)), 0, folders.Marks{})
+			uid, err := b.Append(t.Context(), folders.Inbox, iotest.HalfReader(strings.NewReader(text+"more")), int64(len(text)), 0, folders.FlagSet{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -82,8 +82,8 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 
 func TestACopyForWhichTheRoomEndsHalfWayLeavesNothing(t *testing.T) {
 	story(t, func(t *testing.T, o *mailboxtest.Office) {
-		const count, size = 3 * folders.MaxTwins, 1000
-		o.Account(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxTwins + 1) * size})
+		const count, size = 3 * folders.MaxCopies, 1000
+		o.Account(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxCopies + 1) * size})
 		for range count {
 			o.Mail(spool.MailboxQueue("jansen"), strings.Repeat("x", size), "jansen@example.net")
 		}
@@ -95,7 +95,7 @@ func TestACopyForWhichTheRoomEndsHalfWayLeavesNothing(t *testing.T) {
 			t.Errorf("the copy ends with %v", err)
 		}
 		archive, _ = b.Folder(archive.ID)
-		if used, _, _ := b.Room(); used != count*size || archive.Messages != 0 || archive.Next == 1 {
+		if used, _, _ := b.Room(); used != count*size || archive.Messages != 0 || archive.UIDNext == 1 {
 			t.Errorf("he holds %d bytes, and the folder is %+v", used, archive)
 		}
 	})

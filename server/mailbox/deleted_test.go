@@ -40,7 +40,7 @@ func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
 		check(err)
 		check(lease.Return(t.Context(), []folders.Copy{lease.Offers[0].Copy}))
 		wantKept(2)
-		if used, err := o.Node.Quota().Of("jansen"); err != nil || used.Bytes != 0 {
+		if used, err := o.Node.Quota().Usage("jansen"); err != nil || used.Bytes != 0 {
 			t.Errorf("quota use = %+v, %v; want none", used, err)
 		}
 

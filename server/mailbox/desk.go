@@ -32,10 +32,10 @@ import (
 // After an error of Kind Unavailable it is open whether one was made.
 type Keeper interface {
 	command.Proposer
-	SortMail(context.Context, folders.Sort) (done bool, err error)
-	DeleteMail(context.Context, folders.Delete) (folders.Done, error)
+	SortMail(context.Context, folders.Index) (done bool, err error)
+	DeleteMail(context.Context, folders.Delete) (folders.EditResult, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
-	ReturnMail(context.Context, folders.Return) (taken int, err error)
+	ReturnMail(context.Context, folders.ReleaseLease) (taken int, err error)
 }
 
 // Deps are what a Desk works with.
@@ -93,9 +93,9 @@ type metrics struct {
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, places: host.NewPlaces(c.MaxConnections, 0), grown: make(chan mail.Login, maxGrown),
 		visits: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, borrows: map[mail.Login]int{}, m: metrics{
-			connections: d.Metrics.Gauges("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
-			refused:     d.Metrics.CountersOf("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),
-			logins:      d.Metrics.CountersOf("mailbox_logins_total", "Successful POP3 and IMAP logins, by protocol. See signin_total for failures.", "protocol", "pop3", "imap"),
+			connections: d.Metrics.GaugeVec("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
+			refused:     d.Metrics.CounterVecWithValues("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),
+			logins:      d.Metrics.CounterVecWithValues("mailbox_logins_total", "Successful POP3 and IMAP logins, by protocol. See signin_total for failures.", "protocol", "pop3", "imap"),
 			collected:   d.Metrics.Counter("mailbox_collected_total", "Messages fetched and deleted by POP3, counted per recipient."),
 			panics:      d.Metrics.Counter("mailbox_panics_total", "POP3 and IMAP connections that ended in a panic."),
 		}}

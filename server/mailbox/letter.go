@@ -54,7 +54,7 @@ const (
 )
 
 func sizeFor(m *spool.Message, to mail.Address) int64 {
-	if folders.IsStored(to) {
+	if folders.IsPlaceholder(to) {
 		return m.Size
 	}
 	return m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
@@ -62,7 +62,7 @@ func sizeFor(m *spool.Message, to mail.Address) int64 {
 
 // envelope stands before the text, but for a message that its customer has stored himself.
 func (l *Letter) envelope() string {
-	if folders.IsStored(l.To) {
+	if folders.IsPlaceholder(l.To) {
 		return ""
 	}
 	to := string(l.To)

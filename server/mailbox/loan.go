@@ -18,8 +18,8 @@ import (
 
 // Times of a loan.
 const (
-	renewEvery = folders.LoanLife / 3
-	trustFor   = folders.LoanLife * 2 / 3 // from when it was asked for: clocks differ
+	renewEvery = folders.LeaseTTL / 3
+	trustFor   = folders.LeaseTTL * 2 / 3 // from when it was asked for: clocks differ
 
 	// A client that has hung up and calls again may be faster than the end of its loan.
 	inUseWait = 2 * time.Second
@@ -77,7 +77,7 @@ func (v *Visit) Borrow(ctx context.Context) (*Loan, error) {
 		var keep context.Context
 		keep, l.stop = context.WithCancel(context.WithoutCancel(ctx))
 		l.keeping.Go(func() { l.keep(keep) })
-		err = l.list(got.Loan.Queue)
+		err = l.list(got.Loan.CoversQueue)
 	}
 	if err != nil {
 		l.Return(ctx, nil)
@@ -87,15 +87,15 @@ func (v *Visit) Borrow(ctx context.Context) (*Loan, error) {
 }
 
 // borrow asks for the loan. It is counted in the desk's borrows if it is granted.
-func (l *Loan) borrow(ctx context.Context) (folders.Borrowed, error) {
+func (l *Loan) borrow(ctx context.Context) (folders.LeaseResult, error) {
 	d := l.desk
 	for began, pause := time.Now(), pushPause; ; pause *= 2 {
-		c := folders.Borrow{Login: l.Login, Node: d.deps.Node}
+		c := folders.AcquireLease{Login: l.Login, Node: d.deps.Node}
 		// One of this node that nobody here has is from before a restart, or its end was not committed. It
 		// is read first: whoever has it has been counted by then, and is until it is over.
-		was, err := d.deps.Folders.Loan(l.Login)
+		was, err := d.deps.Folders.Lease(l.Login)
 		if d.count(d.borrows, l.Login, 1) == 1 && err == nil && was.Node == d.deps.Node {
-			c.Ended = was.Session
+			c.StaleSession = was.Session
 		}
 		asked := time.Now()
 		got, err := command.Propose(ctx, d.deps.Keeper, c)
@@ -115,7 +115,7 @@ func (l *Loan) borrow(ctx context.Context) (folders.Borrowed, error) {
 }
 
 // outwait waits for the push that was asked to end, and does without the queue if it goes on.
-func (l *Loan) outwait(ctx context.Context) (folders.Borrowed, error) {
+func (l *Loan) outwait(ctx context.Context) (folders.LeaseResult, error) {
 	for began, pause := time.Now(), pushPause; time.Since(began) < lendWait && host.Sleep(ctx, pause) == nil; pause = min(2*pause, 100*time.Millisecond) {
 		if q, _, err := l.desk.deps.Spool.Queue(spool.AccountQueue(l.Login)); err != nil || q.Claim == nil {
 			break
@@ -131,7 +131,7 @@ func (l *Loan) outwait(ctx context.Context) (folders.Borrowed, error) {
 // list finds what is offered.
 func (l *Loan) list(queued bool) (err error) {
 	filed := map[folders.Copy]bool{}
-	for c := range l.desk.deps.Folders.Filed(l.Login, &err) {
+	for c := range l.desk.deps.Folders.FiledCopies(l.Login, &err) {
 		filed[c] = true
 	}
 	queues := []spool.QueueName{spool.MailboxQueue(l.Login)}
@@ -185,9 +185,9 @@ func (l *Loan) keep(ctx context.Context) {
 	}
 }
 
-func (l *Loan) renew(ctx context.Context, noQueue bool) (folders.Borrowed, error) {
+func (l *Loan) renew(ctx context.Context, noQueue bool) (folders.LeaseResult, error) {
 	asked := time.Now()
-	c := folders.Renew{Login: l.Login, Session: l.session, Silent: asked.Sub(time.Unix(0, l.heard.Load())), NoQueue: noQueue}
+	c := folders.RenewLease{Login: l.Login, Session: l.session, Idle: asked.Sub(time.Unix(0, l.heard.Load())), ReleaseQueue: noQueue}
 	got, err := command.Propose(ctx, l.desk.deps.Keeper, c)
 	if err != nil {
 		return got, notYet(err)
@@ -211,7 +211,7 @@ func (l *Loan) Letter(ctx context.Context, c folders.Copy) (*Letter, error) {
 			return nil, err
 		}
 	}
-	is, err := l.desk.deps.Folders.Loan(l.Login)
+	is, err := l.desk.deps.Folders.Lease(l.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -234,8 +234,8 @@ func (l *Loan) Return(ctx context.Context, kept []folders.Copy) error {
 	defer l.stop()
 	ctx = context.WithoutCancel(ctx) // a node that stops still does it
 	for {
-		c := folders.Return{Login: l.Login, Kept: kept[:min(len(kept), folders.MaxEntries)], By: l.by, KeepLimit: d.keepLimit()}
-		if kept = kept[len(c.Kept):]; len(kept) == 0 {
+		c := folders.ReleaseLease{Login: l.Login, Collected: kept[:min(len(kept), folders.MaxEntries)], By: l.by, KeepLimit: d.keepLimit()}
+		if kept = kept[len(c.Collected):]; len(kept) == 0 {
 			c.Session = l.session
 		}
 		l.Heard()

@@ -53,6 +53,6 @@ func (v *Visit) Room() (used, most int64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	u, err := v.desk.deps.Quota.Of(v.Login)
+	u, err := v.desk.deps.Quota.Usage(v.Login)
 	return u.Bytes, v.desk.deps.Limits().QuotaOf(a), err
 }

@@ -90,7 +90,7 @@ type Collector struct {
 // New makes a collector. c must have passed Check.
 func New(c Config, d Deps) *Collector {
 	k := &Collector{deps: d, dir: c.Dir, later: map[string]time.Time{},
-		files: d.Metrics.Counters("pickup_files_total", "Pickup files processed, by outcome: taken, refused (kept as NAME.refused; see the log) or later (deferred).", "outcome")}
+		files: d.Metrics.CounterVec("pickup_files_total", "Pickup files processed, by outcome: taken, refused (kept as NAME.refused; see the log) or later (deferred).", "outcome")}
 	k.SetConfig(c)
 	return k
 }

@@ -268,7 +268,7 @@ func (k *Collector) enqueue(ctx context.Context, file string, a spool.Arrive, se
 		Pickup:  &relay.Taken{Name: file, Gone: k.gone},
 	}
 	if sent != nil {
-		m.History.By = sent.Client.Login
+		m.History.Submitter = sent.Client.Login
 	}
 	return k.deps.Queue.StoreMessage(ctx, m, bytes.NewReader(body))
 }

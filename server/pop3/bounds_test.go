@@ -28,15 +28,15 @@ type leaderless struct {
 // ProposeCommand implements command.Proposer.
 func (k *leaderless) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
-	case folders.Renew:
+	case folders.RenewLease:
 		return k.RenewLoan(ctx, cmd)
 	}
 	return k.Keeper.ProposeCommand(ctx, req)
 }
 
-func (k *leaderless) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
+func (k *leaderless) RenewLoan(ctx context.Context, c folders.RenewLease) (folders.LeaseResult, error) {
 	if k.so.Load() {
-		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "there is no leader")
+		return folders.LeaseResult{}, mail.Fail(mail.Unavailable, "there is no leader")
 	}
 	return command.Propose(ctx, k.Keeper, c)
 }
@@ -88,11 +88,11 @@ func TestACustomerMakesNoMoreMessagesThanHisQuotaStandsFor(t *testing.T) {
 			o.t.Fatal(err)
 		}
 		one := func() error {
-			_, err := b.Append(ctx, folders.Inbox, strings.NewReader("x"), 1, 0, folders.Marks{})
+			_, err := b.Append(ctx, folders.Inbox, strings.NewReader("x"), 1, 0, folders.FlagSet{})
 			return err
 		}
 		double := func() error {
-			uids, _ := b.UIDs(&folders.Folder{ID: folders.Inbox, Next: folders.LastUID})
+			uids, _ := b.UIDs(&folders.Folder{ID: folders.Inbox, UIDNext: folders.MaxUID})
 			_, err := b.Copy(ctx, folders.Inbox, uids, folders.Inbox)
 			return err
 		}

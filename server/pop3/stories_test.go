@@ -55,7 +55,7 @@ func TestEachRecipientHasACopyOfHisOwnWhichLeavesAtQuit(t *testing.T) {
 		c.hear("+OK")
 		c.hear("+OK")
 		c.hear("+OK 2 messages deleted")
-		if use, err := o.Node.Quota().Of("jansen"); err != nil || use.Bytes != 0 || use.Messages != 0 {
+		if use, err := o.Node.Quota().Usage("jansen"); err != nil || use.Bytes != 0 || use.Messages != 0 {
 			t.Errorf("he still holds %+v, %v", use, err)
 		}
 	})
@@ -125,7 +125,7 @@ func TestThePushWaitsForTheClientAndBeginsWhenHeHasGone(t *testing.T) {
 			if res := o.push(); res.Denial != spool.Held {
 				t.Fatalf("a push beside the client: %+v", res)
 			}
-			time.Sleep(folders.LoanLife + time.Second)
+			time.Sleep(folders.LeaseTTL + time.Second)
 		}
 		o.push()
 		c.say("QUIT", "+OK")
@@ -192,7 +192,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 		time.Sleep(65 * time.Second)
 		o.enter()
 		began := time.Now()
-		if first.ended(); time.Since(began) > folders.LoanLife {
+		if first.ended(); time.Since(began) > folders.LeaseTTL {
 			t.Errorf("his connection has lasted %s more", time.Since(began))
 		}
 	})
@@ -200,7 +200,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 
 func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
 	story(t, mailboxtest.Options{}, func(o *office) {
-		if _, err := command.Propose(o.t.Context(), o.Node, folders.Borrow{Login: "jansen", Node: "node1"}); err != nil {
+		if _, err := command.Propose(o.t.Context(), o.Node, folders.AcquireLease{Login: "jansen", Node: "node1"}); err != nil {
 			t.Fatal(err)
 		}
 		o.enter()
@@ -216,20 +216,20 @@ type cutOff struct {
 // ProposeCommand implements command.Proposer.
 func (k cutOff) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
-	case folders.Renew:
+	case folders.RenewLease:
 		return k.RenewLoan(ctx, cmd)
 	}
 	return k.Keeper.ProposeCommand(ctx, req)
 }
 
-func (k cutOff) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
+func (k cutOff) RenewLoan(ctx context.Context, c folders.RenewLease) (folders.LeaseResult, error) {
 	if k.is.Load() {
-		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "node2 does not answer")
+		return folders.LeaseResult{}, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
 	return command.Propose(ctx, k.Keeper, c)
 }
 
-func (k cutOff) ReturnMail(ctx context.Context, c folders.Return) (int, error) {
+func (k cutOff) ReturnMail(ctx context.Context, c folders.ReleaseLease) (int, error) {
 	if k.is.Load() {
 		return 0, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
@@ -242,7 +242,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		c := o.enter()
 		cut.Store(true)
-		time.Sleep(folders.LoanLife)
+		time.Sleep(folders.LeaseTTL)
 		if said := c.say("RETR 1", "-ERR [SYS/TEMP]"); strings.Contains(said, "node2") {
 			t.Errorf("he hears %q", said)
 		}
@@ -256,7 +256,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		cut.Store(false)
 		c = o.enter()
 		cut.Store(true)
-		time.Sleep(folders.LoanLife + time.Second/2) // between two tries to renew it, each of which would end the connection
+		time.Sleep(folders.LeaseTTL + time.Second/2) // between two tries to renew it, each of which would end the connection
 		o.finish(o.push(), "")
 		cut.Store(false)
 		c.say("RETR 1", "-ERR [IN-USE]")
@@ -279,7 +279,7 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 			t.Fatal(err)
 		}
 		own := "Delivered-To: me@example.org\n\nas I have stored it\n"
-		if _, err := b.Append(ctx, folders.Inbox, strings.NewReader(own), int64(len(own)), 0, folders.Marks{}); err != nil {
+		if _, err := b.Append(ctx, folders.Inbox, strings.NewReader(own), int64(len(own)), 0, folders.FlagSet{}); err != nil {
 			t.Fatal(err)
 		}
 		o.Node.Act(ctx, spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: queue, ID: held}}})

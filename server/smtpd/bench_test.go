@@ -41,7 +41,7 @@ func (q *nullQueue) Lookup(mail.Address) (directory.Destination, error) {
 	return directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen"}}, nil
 }
 
-func (q *nullQueue) Of(mail.Login) (quota.Usage, error) { return quota.Usage{}, nil }
+func (q *nullQueue) Usage(mail.Login) (quota.Usage, error) { return quota.Usage{}, nil }
 
 func benchServer(b *testing.B) string {
 	q := &nullQueue{}

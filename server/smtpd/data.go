@@ -208,7 +208,7 @@ func (s *session) logQueued(m *spool.Enqueue, got spool.Enqueued, a *history.Arr
 			continue
 		}
 		queues = append(queues, string(t.Queue))
-		if reason := a.Part(i).Reason; t.Queue.IsQuarantine() && reason != "" && !slices.Contains(why, reason) {
+		if reason := a.Decision(i).Reason; t.Queue.IsQuarantine() && reason != "" && !slices.Contains(why, reason) {
 			why = append(why, reason)
 		}
 	}

@@ -23,7 +23,7 @@ var _ Directory = directory.Reader{}
 
 // Usage says what an account holds; quota.Reader does.
 type Usage interface {
-	Of(mail.Login) (quota.Usage, error)
+	Usage(mail.Login) (quota.Usage, error)
 }
 
 var _ Usage = quota.Reader{}
@@ -201,7 +201,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 		d.Elsewhere = true
 		return queue, d, nil
 	}
-	u, err := e.usage.Of(a.Login)
+	u, err := e.usage.Usage(a.Login)
 	if err != nil {
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
 		return "", d, err

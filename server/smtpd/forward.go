@@ -269,11 +269,11 @@ func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) e
 }
 
 // passOn adds the ends of a forward to the targets.
-func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Part, own spool.Copy) {
+func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Decision, own spool.Copy) {
 	if r.Original == "" { // the sender knows no other name (RFC 3461 section 5.2.4)
 		r.Original = "rfc822;" + string(r.Address)
 	}
-	passed := history.Passed{Login: o.login, From: r.Address}
+	passed := history.Forward{Login: o.login, From: r.Address}
 	for _, end := range o.way.Ends {
 		to, c := r, spool.Copy{}
 		to.Address = end.To
@@ -287,7 +287,7 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Part, own spoo
 			c = own
 		}
 		if end.To == passed.From {
-			passed.Kept = true
+			passed.KeepCopy = true
 		} else {
 			passed.To = append(passed.To, end.To)
 		}
@@ -299,5 +299,5 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Part, own spoo
 		}
 		f.add(queue, to, c, endPart)
 	}
-	f.arrival.Passed = append(f.arrival.Passed, passed)
+	f.arrival.Forwards = append(f.arrival.Forwards, passed)
 }

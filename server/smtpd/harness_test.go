@@ -269,7 +269,7 @@ func (w *world) directoryVersion() uint64 {
 
 type usage struct{ w *world }
 
-func (u usage) Of(l mail.Login) (quota.Usage, error) {
+func (u usage) Usage(l mail.Login) (quota.Usage, error) {
 	if l == "full" {
 		return quota.Usage{Bytes: 20 << 20, Messages: 9}, nil
 	}

@@ -74,7 +74,7 @@ func (s *session) looked() (sifted, *refusal) {
 	if s.client.IsValid() {
 		out.arrival.Client = s.client.WithZone("")
 	}
-	out.arrival.Helo, out.arrival.By = s.helo, s.tx.sender()
+	out.arrival.Helo, out.arrival.Submitter = s.helo, s.tx.sender()
 	n := out.fit()
 	s.tx.held += n
 	s.srv.bodies.beside.Add(n)

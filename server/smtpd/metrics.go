@@ -33,15 +33,15 @@ func newMetrics(r *metric.Registry, sessions, memory func() float64) *metrics {
 	r.GaugeFunc("smtpd_sessions", "Open SMTP connections.", sessions)
 	r.GaugeFunc("smtpd_body_memory_bytes", "Memory used by incoming messages.", memory)
 	return &metrics{
-		connections: r.Counters("smtpd_connections_total", "SMTP connections, by result.", "result"),
-		refused:     r.Counters("smtpd_refused_total", "Negative SMTP replies by reason and by the first digit of their code.", "reason", "class"),
+		connections: r.CounterVec("smtpd_connections_total", "SMTP connections, by result.", "result"),
+		refused:     r.CounterVec("smtpd_refused_total", "Negative SMTP replies by reason and by the first digit of their code.", "reason", "class"),
 		messages:    r.Counter("smtpd_messages_total", "Messages accepted."),
 		bytes:       r.Counter("smtpd_message_bytes_total", "Total size of accepted messages."),
 		bounces:     r.Counter("smtpd_partly_refused_total", "Messages accepted for some recipients and bounced for the others."),
 		spilled:     r.Counter("smtpd_spilled_total", "Messages buffered in a temporary file instead of memory."),
 		panics:      r.Counter("smtpd_panics_total", "SMTP sessions that ended in a panic. Please report these as bugs."),
-		tls:         r.Counters("smtpd_tls_handshakes_total", "STARTTLS handshakes by result.", "result"),
-		accept:      r.Seconds("smtpd_accept_seconds", "Time from the end of message data to the reply."),
+		tls:         r.CounterVec("smtpd_tls_handshakes_total", "STARTTLS handshakes by result.", "result"),
+		accept:      r.DurationHistogram("smtpd_accept_seconds", "Time from the end of message data to the reply."),
 	}
 }
 

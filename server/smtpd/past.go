@@ -25,7 +25,7 @@ func (s *session) remember(from, to mail.Address, r mail.Reply, why string) {
 	a := s.seen()
 	a.From = from
 	if who := s.tx.who; who != nil {
-		a.Login, a.Sent = who.Login, true
+		a.Login, a.Outbound = who.Login, true
 	}
 	if to != "" {
 		if known, err := s.recipient(string(to)); err == nil { // it is as the client wrote it
@@ -33,7 +33,7 @@ func (s *session) remember(from, to mail.Address, r mail.Reply, why string) {
 		}
 		a.To = []mail.Address{to}
 		if d, err := s.srv.deps.Directory.Lookup(to); err == nil && (d.Kind == directory.Customer || d.Kind == directory.Mailbox) {
-			a.Login, a.Sent = d.Account.Login, false
+			a.Login, a.Outbound = d.Account.Login, false
 		}
 	}
 	s.refusedAs(a, r, why)
@@ -53,7 +53,7 @@ func (s *session) rememberTarget(t *spool.Target, r mail.Reply, why string) {
 	a := s.seen()
 	a.Login, a.Size = t.Queue.Login(), s.tx.body.size
 	if who := s.tx.who; who != nil && t.Queue.IsOut() {
-		a.Login, a.Sent = who.Login, true
+		a.Login, a.Outbound = who.Login, true
 	}
 	for _, to := range t.To {
 		a.To = append(a.To, to.Address)

@@ -43,8 +43,8 @@ func TestSharedCopyHasTheLargestCapacity(t *testing.T) {
 		for _, second := range []history.Verdict{history.Quarantine, history.Reject} {
 			var f sifted
 			queue := spool.QuarantineQueue("jansen")
-			f.add(queue, mail.Recipient{Address: "a@one.example"}, spool.Copy{Room: capacities[0]}, history.Part{Verdict: history.Quarantine})
-			f.add(queue, mail.Recipient{Address: "b@two.example"}, spool.Copy{Room: capacities[1]}, history.Part{Verdict: second})
+			f.add(queue, mail.Recipient{Address: "a@one.example"}, spool.Copy{Room: capacities[0]}, history.Decision{Verdict: history.Quarantine})
+			f.add(queue, mail.Recipient{Address: "b@two.example"}, spool.Copy{Room: capacities[1]}, history.Decision{Verdict: second})
 			if got := f.copies[0].Room; got != 125 {
 				t.Errorf("%v, second verdict %v: capacity %d, want 125", capacities, second, got)
 			}

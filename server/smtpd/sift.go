@@ -136,21 +136,21 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 }
 
 // copyFor returns the copy and the history record that result from an outcome.
-func copyFor(o policy.Outcome) (spool.Copy, history.Part) {
+func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
 	return spool.Copy{Fields: o.Fields, Skip: o.Skip, Until: o.Until, Room: o.Room},
-		history.Part{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
+		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
 }
 
 // add names a recipient in a queue. A customer gets one copy: what one of his domains wants marked is
 // marked in it.
-func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, part history.Part) {
+func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, part history.Decision) {
 	verdict := part.Verdict
 	part.Verdict = min(verdict, history.Quarantine)
 	at := slices.IndexFunc(f.targets, func(t spool.Target) bool { return t.Queue == queue })
 	if at < 0 {
 		f.targets = append(f.targets, spool.Target{Queue: queue, To: []mail.Recipient{to}})
 		f.copies = append(f.copies, c)
-		f.arrival.Parts = append(f.arrival.Parts, part)
+		f.arrival.Decisions = append(f.arrival.Decisions, part)
 		return
 	}
 	t := &f.targets[at]
@@ -160,8 +160,8 @@ func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, par
 		t.To = append(t.To, to)
 	}
 	capacity := max(f.copies[at].Room, c.Room)
-	if verdict > f.arrival.Parts[at].Verdict {
-		f.copies[at], f.arrival.Parts[at] = c, part
+	if verdict > f.arrival.Decisions[at].Verdict {
+		f.copies[at], f.arrival.Decisions[at] = c, part
 	}
 	f.copies[at].Room = capacity
 }

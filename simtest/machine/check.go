@@ -139,7 +139,7 @@ func (t *town) checkLedger() {
 func (m *spoolModel) checkUsage(node *replica) {
 	for _, login := range logins {
 		bytes, messages := m.usage(login)
-		u, err := quota.Of(node.store, login)
+		u, err := quota.Get(node.store, login)
 		must(err)
 		if u.Bytes != bytes || u.Messages != messages {
 			fail(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)

@@ -26,7 +26,7 @@ type shown struct {
 	keywords string
 }
 
-func show(k copyKey, m folders.Marks) shown {
+func show(k copyKey, m folders.FlagSet) shown {
 	return shown{k, m.Flags, strings.Join(slices.Sorted(slices.Values(m.Keywords)), " ")}
 }
 
@@ -67,13 +67,13 @@ func (m *mailboxModel) look(node *replica) {
 // lookAt looks at one folder, and notes the copies in it.
 func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder, met map[copyKey]bool) {
 	f := c.folders[row.ID]
-	if f == nil || f.name != row.Name || row.Next < f.next || f.validity != row.Validity && (f.validity != 0 || row.Validity <= c.validity) {
+	if f == nil || f.name != row.Name || row.UIDNext < f.next || f.validity != row.UIDValidity && (f.validity != 0 || row.UIDValidity <= c.validity) {
 		fail(0, "a folder of %s is %+v, and must be %+v", login, row, f)
 	}
-	f.validity, c.validity = row.Validity, max(c.validity, row.Validity)
-	now, unseen := glance{row.Changes, map[folders.UID]shown{}}, int64(0)
+	f.validity, c.validity = row.UIDValidity, max(c.validity, row.UIDValidity)
+	now, unseen := glance{row.ChangeSeq, map[folders.UID]shown{}}, int64(0)
 	var err error
-	for e := range r.Entries(login, row.ID, folders.Span{From: 1, To: folders.LastUID}, &err) {
+	for e := range r.Entries(login, row.ID, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
 		k := copyKey{e.ID, e.Copy(row.ID).Item(login).Queue, e.To}
 		mine := c.entries[k]
 		if mine == nil && !c.sorted {
@@ -82,7 +82,7 @@ func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder
 		}
 		if mine != nil && mine.away && (mine.in != row.ID || mine.uid != e.UID) {
 			if mine.uid, mine.hidden = 0, false; row.ID == arrival(k) { // it may have left, and come back
-				mine.in, mine.marks, mine.date = row.ID, e.Marks, e.Date
+				mine.in, mine.marks, mine.date = row.ID, e.FlagSet, e.Date
 			}
 		}
 		if mine != nil && mine.uid == 0 && e.UID >= f.next {
@@ -91,19 +91,19 @@ func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder
 		if mine != nil && mine.date == 0 {
 			mine.date = e.Date
 		}
-		if mine == nil || mine.hidden || mine.date != e.Date || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.Next || show(k, mine.marks) != show(k, e.Marks) {
+		if mine == nil || mine.hidden || mine.date != e.Date || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.UIDNext || show(k, mine.marks) != show(k, e.FlagSet) {
 			fail(0, "folder %q of %s, whose numbers were below %d, has %+v; of that copy the model says %+v", row.Name, login, f.next, e, mine)
 		}
 		mine.away = mine.away && !c.sorted
-		met[k], now.entries[e.UID] = true, show(k, e.Marks)
-		if e.Marks.Flags&folders.Seen == 0 {
+		met[k], now.entries[e.UID] = true, show(k, e.FlagSet)
+		if e.FlagSet.Flags&folders.Seen == 0 {
 			unseen++
 		}
 	}
 	if must(err); row.Messages != int64(len(now.entries)) || row.Unseen != unseen {
 		fail(0, "folder %+v of %s has %d messages, %d unseen", row, login, len(now.entries), unseen)
 	}
-	f.next = row.Next
+	f.next = row.UIDNext
 	f.see(row, now)
 }
 
@@ -113,10 +113,10 @@ func (f *folder) see(row *folders.Folder, now glance) {
 		return
 	}
 	for _, was := range f.glances {
-		spans := row.Since(was.changes)
+		spans := row.ChangedSince(was.changes)
 		for _, entries := range []map[folders.UID]shown{was.entries, now.entries} {
 			for _, uid := range slices.Sorted(maps.Keys(entries)) {
-				if was.entries[uid] != now.entries[uid] && !slices.ContainsFunc(spans, func(s folders.Span) bool { return s.From <= uid && uid <= s.To }) {
+				if was.entries[uid] != now.entries[uid] && !slices.ContainsFunc(spans, func(s folders.UIDRange) bool { return s.From <= uid && uid <= s.To }) {
 					fail(0, "number %d of folder %+v is another since change %d, and not in %v", uid, row, was.changes, spans)
 				}
 			}
@@ -151,9 +151,9 @@ func (m *folderModel) checkFolders(node *replica) {
 			}
 			continue
 		}
-		sorted, err := r.Sorted(login, m.made[login])
+		sorted, err := r.IsIndexed(login, m.made[login])
 		must(err)
-		b, err := r.Box(login)
+		b, err := r.Mailbox(login)
 		if must(err); sorted != c.sorted || !slices.Equal(b.Subscribed, slices.Sorted(maps.Keys(c.subscribed))) {
 			fail(0, "the box of %s is %+v, sorted: %v; the model says %v and %v", login, b, sorted, c.subscribed, c.sorted)
 		}

@@ -46,30 +46,30 @@ func (g *mailboxGenerator) collecting(login mail.Login) proposal {
 	case n < 11:
 		return proposal{fields: g.lending(login)}
 	case n < 12:
-		return proposal{fields: folders.Restored{Cluster: pick(g.rng, "first", "second", "third")}}
+		return proposal{fields: folders.SetCluster{Cluster: pick(g.rng, "first", "second", "third")}}
 	case n < 13, (c == nil || !c.sorted) && n < 36:
-		return proposal{fields: folders.Sort{Login: login, Cluster: g.folders.cluster(), Most: pick(g.rng, 0, 1, 2, 4, 50, 50, 50)}}
+		return proposal{fields: folders.Index{Login: login, Cluster: g.folders.cluster(), Limit: pick(g.rng, 0, 1, 2, 4, 50, 50, 50)}}
 	case n < 18:
-		return proposal{fields: folders.Arrange{Login: login, Verb: pick(g.rng, folders.Create, folders.Verb(1+g.rng.IntN(5))), Name: pick(g.rng, folderNames...), To: pick(g.rng, folderNames...)}}
+		return proposal{fields: folders.Manage{Login: login, Op: pick(g.rng, folders.Create, folders.FolderOp(1+g.rng.IntN(5))), Name: pick(g.rng, folderNames...), NewName: pick(g.rng, folderNames...)}}
 	case n < 23:
-		return proposal{fields: folders.Flag{Some: g.some(login), How: pick(g.rng, folders.Set, folders.Add, folders.Clear), Marks: g.marks()}}
+		return proposal{fields: folders.StoreFlags{Selection: g.some(login), Op: pick(g.rng, folders.FlagsSet, folders.FlagsAdd, folders.FlagsClear), FlagSet: g.marks()}}
 	case n < 28:
-		return proposal{fields: folders.Delete{Some: g.some(login), Marked: g.rng.IntN(3) == 0, By: "IMAP", KeepLimit: g.keepLimit()}}
+		return proposal{fields: folders.Delete{Selection: g.some(login), OnlyFlagged: g.rng.IntN(3) == 0, By: "IMAP", KeepLimit: g.keepLimit()}}
 	case n < 30:
 		return g.removeOrRestore(login)
 	case n < 33:
 		return g.appending(login)
 	}
-	return proposal{fields: folders.Transfer{Some: g.some(login), To: folders.FolderID(1 + g.rng.IntN(8)), Move: g.rng.IntN(3) > 0, By: "IMAP"}}
+	return proposal{fields: folders.Transfer{Selection: g.some(login), To: folders.FolderID(1 + g.rng.IntN(8)), Move: g.rng.IntN(3) > 0, By: "IMAP"}}
 }
 
-func (g *mailboxGenerator) marks() folders.Marks {
-	return folders.Marks{Flags: folders.Flags(g.rng.IntN(32)), Keywords: pick(g.rng, nil, []string{"work"}, []string{"$Junk", "work"})}
+func (g *mailboxGenerator) marks() folders.FlagSet {
+	return folders.FlagSet{Flags: folders.Flags(g.rng.IntN(32)), Keywords: pick(g.rng, nil, []string{"work"}, []string{"$Junk", "work"})}
 }
 
 // some are mostly messages that are there.
-func (g *mailboxGenerator) some(login mail.Login) folders.Some {
-	s := folders.Some{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8))}
+func (g *mailboxGenerator) some(login mail.Login) folders.Selection {
+	s := folders.Selection{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8))}
 	c := g.folders.cabinets[login]
 	if c == nil || len(c.entries) == 0 {
 		return s
@@ -83,7 +83,7 @@ func (g *mailboxGenerator) some(login mail.Login) folders.Some {
 	}
 	s.UIDs = s.UIDs[:1+g.rng.IntN(len(s.UIDs))]
 	if g.rng.IntN(5) == 0 {
-		s.UIDs = append(s.UIDs, pick(g.rng, s.UIDs[0], s.UIDs[0]+1, folders.LastUID))
+		s.UIDs = append(s.UIDs, pick(g.rng, s.UIDs[0], s.UIDs[0]+1, folders.MaxUID))
 	}
 	return s
 }
@@ -91,7 +91,7 @@ func (g *mailboxGenerator) some(login mail.Login) folders.Some {
 func (g *mailboxGenerator) appending(login mail.Login) proposal {
 	g.number++
 	body := []byte(fmt.Sprintf("draft %d", g.number))
-	c := folders.Append{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8)), Size: int64(len(body)), Marks: g.marks()}
+	c := folders.Append{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8)), Size: int64(len(body)), FlagSet: g.marks()}
 	if id, s := g.spoolGen.stagedOne(); s != nil && g.rng.IntN(2) == 0 {
 		c.Staged, c.Size, body = id, int64(len(s.content)), nil
 	}
@@ -104,14 +104,14 @@ func (g *mailboxGenerator) lending(login mail.Login) any {
 	session := pick(g.rng, l.Session, l.Session, l.Session, 77)
 	switch n := g.rng.IntN(6); {
 	case n == 0 || l.Session == 0:
-		return folders.Borrow{Login: login, Node: "n1", Ended: pick(g.rng, 0, 0, session)}
+		return folders.AcquireLease{Login: login, Node: "n1", StaleSession: pick(g.rng, 0, 0, session)}
 	case n < 3:
-		return folders.Renew{Login: login, Session: session, Silent: pick(g.rng, 0, time.Second, folders.Silence), NoQueue: g.rng.IntN(6) == 0}
+		return folders.RenewLease{Login: login, Session: session, Idle: pick(g.rng, 0, time.Second, folders.MaxClientIdle), ReleaseQueue: g.rng.IntN(6) == 0}
 	}
-	c := folders.Return{Login: login, Session: pick(g.rng, session, session, 0), By: "POP3", KeepLimit: g.keepLimit()}
+	c := folders.ReleaseLease{Login: login, Session: pick(g.rng, session, session, 0), By: "POP3", KeepLimit: g.keepLimit()}
 	for _, k := range g.spool.offered(login) {
 		if g.rng.IntN(4) == 0 {
-			c.Kept = append(c.Kept, folders.Copy{ID: k.id, To: k.to, Queued: k.queue.IsAccount()})
+			c.Collected = append(c.Collected, folders.Copy{ID: k.id, To: k.to, Queued: k.queue.IsAccount()})
 		}
 	}
 	return c

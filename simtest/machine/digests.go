@@ -97,7 +97,7 @@ func (m *noticeModel) checkDigests(node *replica) {
 // mark is the one at which an account stands now.
 func (m *noticeModel) mark(login mail.Login) int {
 	used, _ := m.spool.usage(login)
-	return quota.Mark(used, m.set.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warned[login])
+	return quota.Threshold(used, m.set.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warned[login])
 }
 
 // warn: everybody hears once of each mark that he has reached.

@@ -38,7 +38,7 @@ type folder struct {
 type filing struct {
 	in     folders.FolderID
 	uid    folders.UID // 0: not seen yet
-	marks  folders.Marks
+	marks  folders.FlagSet
 	date   mail.Time // 0: not seen yet
 	here   bool      // it was in its queue after the last command
 	hidden bool      // it is held
@@ -155,15 +155,15 @@ func (m *folderModel) restored(cluster string) {
 	m.era = cluster
 }
 
-func (m *mailboxModel) sort(s folders.Sort, r machine.Reply) {
+func (m *mailboxModel) sort(s folders.Index, r machine.Reply) {
 	_, there := m.accounts[s.Login]
-	if refusedFor(r, why(!there, mail.NotFound), why(s.Most < 1, mail.Invalid)) {
+	if refusedFor(r, why(!there, mail.NotFound), why(s.Limit < 1, mail.Invalid)) {
 		return
 	}
 	m.folders.restored(s.Cluster)
 	c := m.folders.openCabinet(s.Login)
 	done := answer[bool](r)
-	if _, n := m.spool.usage(s.Login); !done && (c.sorted || int64(s.Most) > 2*n+int64(len(c.entries))) {
+	if _, n := m.spool.usage(s.Login); !done && (c.sorted || int64(s.Limit) > 2*n+int64(len(c.entries))) {
 		fail(0, "the %d messages of %s are not sorted by %+v", n, s.Login, s)
 	}
 	c.sorted = done
@@ -213,9 +213,9 @@ func (m *folderModel) inFolders(login mail.Login, r machine.Reply, do func(*cabi
 	}
 }
 
-func (c *cabinet) arrange(a folders.Arrange, r machine.Reply) {
+func (c *cabinet) arrange(a folders.Manage, r machine.Reply) {
 	id, odd := c.named(a.Name), strings.Contains(a.Name, "*")
-	switch a.Verb {
+	switch a.Op {
 	case folders.Create:
 		if !refusedFor(r, why(id != 0, mail.Exists), why(odd, mail.Invalid)) {
 			c.create(a.Name)
@@ -237,16 +237,16 @@ func (c *cabinet) arrange(a folders.Arrange, r machine.Reply) {
 	}
 }
 
-func (c *cabinet) rename(a folders.Arrange, r machine.Reply) {
+func (c *cabinet) rename(a folders.Manage, r machine.Reply) {
 	names, taken := map[*folder]string{}, false
 	for _, f := range c.folders {
 		if strings.HasPrefix(f.name+"/", a.Name+"/") {
-			names[f] = a.To + f.name[len(a.Name):]
+			names[f] = a.NewName + f.name[len(a.Name):]
 			taken = taken || c.named(names[f]) != 0
 		}
 	}
-	if refusedFor(r, why(a.Name == "INBOX" || a.Name == "Waiting", mail.Denied), why(c.named(a.To) != 0, mail.Exists),
-		why(strings.Contains(a.To, "*") || strings.HasPrefix(a.To, a.Name+"/"), mail.Invalid), why(taken, mail.Exists), why(len(names) == 0, mail.NotFound)) {
+	if refusedFor(r, why(a.Name == "INBOX" || a.Name == "Waiting", mail.Denied), why(c.named(a.NewName) != 0, mail.Exists),
+		why(strings.Contains(a.NewName, "*") || strings.HasPrefix(a.NewName, a.Name+"/"), mail.Invalid), why(taken, mail.Exists), why(len(names) == 0, mail.NotFound)) {
 		return
 	}
 	for f, name := range names {
@@ -258,37 +258,37 @@ func (c *cabinet) rename(a folders.Arrange, r machine.Reply) {
 	}
 }
 
-func (c *cabinet) flag(g folders.Flag, r machine.Reply) {
-	if refusedFor(r, why(c.folders[g.Some.Folder] == nil, mail.NotFound)) {
+func (c *cabinet) flag(g folders.StoreFlags, r machine.Reply) {
+	if refusedFor(r, why(c.folders[g.Selection.Folder] == nil, mail.NotFound)) {
 		return
 	}
-	for _, uid := range g.Some.UIDs {
-		_, e := c.at(g.Some.Folder, uid)
+	for _, uid := range g.Selection.UIDs {
+		_, e := c.at(g.Selection.Folder, uid)
 		if e == nil {
 			continue
 		}
-		others := slices.DeleteFunc(slices.Clone(e.marks.Keywords), func(k string) bool { return slices.Contains(g.Marks.Keywords, k) })
-		switch g.How {
-		case folders.Set:
-			e.marks = g.Marks
-		case folders.Add:
-			e.marks = folders.Marks{Flags: e.marks.Flags | g.Marks.Flags, Keywords: append(others, g.Marks.Keywords...)}
-		case folders.Clear:
-			e.marks = folders.Marks{Flags: e.marks.Flags &^ g.Marks.Flags, Keywords: others}
+		others := slices.DeleteFunc(slices.Clone(e.marks.Keywords), func(k string) bool { return slices.Contains(g.FlagSet.Keywords, k) })
+		switch g.Op {
+		case folders.FlagsSet:
+			e.marks = g.FlagSet
+		case folders.FlagsAdd:
+			e.marks = folders.FlagSet{Flags: e.marks.Flags | g.FlagSet.Flags, Keywords: append(others, g.FlagSet.Keywords...)}
+		case folders.FlagsClear:
+			e.marks = folders.FlagSet{Flags: e.marks.Flags &^ g.FlagSet.Flags, Keywords: others}
 		}
 	}
 }
 
 // throwAway: nothing leaves that may be on the wire (2).
 func (m *mailboxModel) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
-	if refusedFor(r, why(c.folders[d.Some.Folder] == nil, mail.NotFound)) {
+	if refusedFor(r, why(c.folders[d.Selection.Folder] == nil, mail.NotFound)) {
 		return
 	}
-	var mine folders.Done
+	var mine folders.EditResult
 	var all []copyKey
-	for _, uid := range d.Some.UIDs {
-		switch k, e := c.at(d.Some.Folder, uid); {
-		case e == nil || slices.Contains(all, k) || d.Marked && e.marks.Flags&folders.Deleted == 0:
+	for _, uid := range d.Selection.UIDs {
+		switch k, e := c.at(d.Selection.Folder, uid); {
+		case e == nil || slices.Contains(all, k) || d.OnlyFlagged && e.marks.Flags&folders.Deleted == 0:
 		case m.spool.live(k.queue):
 			mine.Busy = true
 		default:
@@ -299,17 +299,17 @@ func (m *mailboxModel) throwAway(c *cabinet, d folders.Delete, r machine.Reply) 
 	for _, k := range all {
 		delete(c.entries, k)
 	}
-	wantDone(d, answer[folders.Done](r), mine)
+	wantDone(d, answer[folders.EditResult](r), mine)
 }
 
-func wantDone(command any, got, mine folders.Done) {
+func wantDone(command any, got, mine folders.EditResult) {
 	if got.Busy != mine.Busy || !slices.Equal(got.UIDs, mine.UIDs) || !slices.Equal(got.As, mine.As) {
 		fail(2, "%+v was answered with %+v; expected %+v", command, got, mine)
 	}
 }
 
 // file gives a copy the next number of a folder.
-func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.Marks, date mail.Time) folders.UID {
+func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.FlagSet, date mail.Time) folders.UID {
 	f := c.folders[in]
 	c.entries[k] = &filing{in: in, uid: f.next, marks: marks, date: date}
 	f.next++
@@ -343,12 +343,12 @@ func (m *mailboxModel) join(c *cabinet, in folders.FolderID, k copyKey) copyKey 
 
 // transfer: copies need room, all or none (3). What is moved needs none.
 func (m *mailboxModel) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
-	login, from, made := t.Some.Login, t.Some.Folder, 0
+	login, from, made := t.Selection.Login, t.Selection.Folder, 0
 	if refusedFor(r, why(t.To == folders.Waiting, mail.Denied), why(c.folders[t.To] == nil || c.folders[from] == nil, mail.NotFound), why(!t.Move && !m.fits(c, t), mail.OverQuota)) {
 		return
 	}
-	var mine folders.Done
-	for _, uid := range t.Some.UIDs {
+	var mine folders.EditResult
+	for _, uid := range t.Selection.UIDs {
 		k, e := c.at(from, uid)
 		if e == nil {
 			continue
@@ -370,23 +370,23 @@ func (m *mailboxModel) transfer(c *cabinet, index uint64, t folders.Transfer, r 
 		}
 		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks, e.date))
 	}
-	wantDone(t, answer[folders.Done](r), mine)
+	wantDone(t, answer[folders.EditResult](r), mine)
 }
 
 // fits reports room for all copies. One that is made may be named, too.
 func (m *mailboxModel) fits(c *cabinet, t folders.Transfer) bool {
 	made, all := map[folders.UID]int64{}, int64(0)
-	for _, uid := range t.Some.UIDs {
+	for _, uid := range t.Selection.UIDs {
 		size := made[uid]
-		if k, e := c.at(t.Some.Folder, uid); e != nil {
+		if k, e := c.at(t.Selection.Folder, uid); e != nil {
 			size = m.spool.queues[k.item()].size()
 		}
-		if to := c.folders[t.To]; to != nil && t.To == t.Some.Folder && size > 0 {
+		if to := c.folders[t.To]; to != nil && t.To == t.Selection.Folder && size > 0 {
 			made[to.next+folders.UID(len(made))] = size
 		}
 		all += size
 	}
-	return all == 0 || m.spool.charge(spool.MailboxQueue(t.Some.Login), all) == spool.Accepted
+	return all == 0 || m.spool.charge(spool.MailboxQueue(t.Selection.Login), all) == spool.Accepted
 }
 
 func (m *mailboxModel) append(c *cabinet, index uint64, a folders.Append, body []byte, r machine.Reply) {
@@ -400,7 +400,7 @@ func (m *mailboxModel) append(c *cabinet, index uint64, a folders.Append, body [
 	}
 	delete(m.spool.staged, a.Staged)
 	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, cameAs: mail.NewID(index, 0), null: true}, mail.Address(a.Login)+"@stored.invalid")
-	if uid := c.file(k, a.Folder, a.Marks, m.now); uid != answer[folders.UID](r) {
+	if uid := c.file(k, a.Folder, a.FlagSet, m.now); uid != answer[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
 	}
 }
@@ -408,26 +408,26 @@ func (m *mailboxModel) append(c *cabinet, index uint64, a folders.Append, body [
 // collected is a command of those who come and get their mail.
 func (m *mailboxModel) collected(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
-	case folders.Sort:
+	case folders.Index:
 		m.sort(c, r)
-	case folders.Restored:
+	case folders.SetCluster:
 		want(r.Err, false, 0)
 		m.folders.restored(c.Cluster)
-	case folders.Arrange:
+	case folders.Manage:
 		m.folders.inFolders(c.Login, r, func(in *cabinet) { in.arrange(c, r) })
-	case folders.Flag:
-		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { in.flag(c, r) })
+	case folders.StoreFlags:
+		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { in.flag(c, r) })
 	case folders.Delete:
-		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
+		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
 	case folders.Transfer:
-		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
+		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
 	case folders.Append:
 		m.folders.inFolders(c.Login, r, func(in *cabinet) { m.append(in, index, c, p.beside, r) })
-	case folders.Borrow:
+	case folders.AcquireLease:
 		m.borrow(c, r)
-	case folders.Renew:
-		m.renew(c, answer[folders.Borrowed](r))
-	case folders.Return:
+	case folders.RenewLease:
+		m.renew(c, answer[folders.LeaseResult](r))
+	case folders.ReleaseLease:
 		m.giveBack(c, answer[int](r))
 	}
 }

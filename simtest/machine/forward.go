@@ -33,7 +33,7 @@ func (g *relayGenerator) forward() proposal {
 	if g.rng.IntN(4) == 0 {
 		c := relay.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, 16, 16, 16, 15))}
 		if keys := g.forwards.keys; len(keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
-			c.After = keys[0].Number
+			c.PrevNumber = keys[0].Number
 		}
 		return proposal{fields: c}
 	}
@@ -86,13 +86,13 @@ func (m *forwards) putForwardKey(c relay.PutKey, r machine.Reply) {
 	switch {
 	case len(c.Secret) < 16:
 		want(r.Err, true, mail.Invalid)
-	case c.After != newest:
+	case c.PrevNumber != newest:
 		want(r.Err, true, mail.Conflict)
 	default:
 		if got := answer[uint32](r); got != newest+1 {
 			fail(0, "the key behind number %d got number %d", newest, got)
 		}
-		m.keys = slices.Insert(m.keys, 0, keyring.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
+		m.keys = slices.Insert(m.keys, 0, keyring.Key{Number: newest + 1, Secret: c.Secret, Created: m.now})
 		m.keys = m.keys[:min(len(m.keys), 24)]
 	}
 }

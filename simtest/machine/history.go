@@ -82,7 +82,7 @@ func (m *historyModel) arrived(c spool.Arrive, r machine.Reply) {
 	}
 }
 
-func (m *historyModel) note(index uint64, c history.Note, r machine.Reply) {
+func (m *historyModel) note(index uint64, c history.RecordRefusals, r machine.Reply) {
 	want(r.Err, c.Check() != nil, mail.Invalid)
 	for _, a := range c.Attempts {
 		if _, there := m.accounts[a.Login]; !there {
@@ -96,14 +96,14 @@ func (m *historyModel) note(index uint64, c history.Note, r machine.Reply) {
 
 func (m *historyModel) expireHistory(c history.Expire, r machine.Reply) {
 	want(r.Err, c.Limit < 1, mail.Invalid)
-	if r.Err != nil || c.Limit < history.MaxExpired {
+	if r.Err != nil || c.Limit < history.MaxExpireBatch {
 		return
 	}
-	if answer[history.Dropped](r).More {
+	if answer[history.ExpireResult](r).More {
 		fail(0, "an expiry of %d rows of the history left some", c.Limit)
 	}
 	for a, row := range m.past {
-		if row.at <= m.now.Add(-c.Life) {
+		if row.at <= m.now.Add(-c.Retention) {
 			delete(m.past, a)
 		}
 	}
@@ -112,10 +112,10 @@ func (m *historyModel) expireHistory(c history.Expire, r machine.Reply) {
 // chronicle is what the history is told beside mail.
 func (g *spoolGenerator) chronicle() []proposal {
 	if g.rng.IntN(3) == 0 {
-		whole := proposal{fields: history.Expire{Life: 20 * time.Hour, Limit: history.MaxExpired}}
-		return []proposal{{fields: history.Expire{Life: 20 * time.Hour, Limit: g.rng.IntN(9)}}, whole}
+		whole := proposal{fields: history.Expire{Retention: 20 * time.Hour, Limit: history.MaxExpireBatch}}
+		return []proposal{{fields: history.Expire{Retention: 20 * time.Hour, Limit: g.rng.IntN(9)}}, whole}
 	}
-	c := history.Note{}
+	c := history.RecordRefusals{}
 	for i := range g.rng.IntN(4) {
 		c.Attempts = append(c.Attempts, history.Attempt{Login: pick(g.rng, append(logins, "")...), From: "refused@world.example", Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
 			Verdict: pick(g.rng, history.Reject, history.Defer, history.Defer, history.Defer, history.Accept)})
@@ -126,7 +126,7 @@ func (g *spoolGenerator) chronicle() []proposal {
 // checkHistory compares what the history tells with what happened.
 func (m *historyModel) checkHistory(node *replica) {
 	have, nameless := past{}, 0
-	q := history.Query{All: true}
+	q := history.Query{AllAccounts: true}
 	for at := (history.Cursor{}); ; {
 		page, err := history.Reader{R: node.store}.Search(&q, at, 50)
 		must(err)
@@ -134,11 +134,11 @@ func (m *historyModel) checkHistory(node *replica) {
 			fail(0, "%d rows of the history are damaged", page.Damaged)
 		}
 		for _, e := range page.Entries {
-			if _, ok := m.past[attempt{e.Place.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
+			if _, ok := m.past[attempt{e.AttemptID.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
 				nameless++ // nobody had room
 				continue
 			}
-			have.add(e.Place.ID, e.Login, e.At)
+			have.add(e.AttemptID.ID, e.Login, e.At)
 			m.checkEntry(&e)
 		}
 		if at = page.Next; !page.More {
@@ -164,30 +164,30 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 		return
 	}
 	for _, to := range e.To {
-		var last history.What
+		var last history.EventKind
 		for _, event := range e.Events {
 			if slices.Contains(event.To, to) {
-				last = event.What
+				last = event.Kind
 			}
 		}
 		f, kept := m.fateOf(e, to)
-		if joined, ok := m.spool.copies[copyKey{e.Place.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
+		if joined, ok := m.spool.copies[copyKey{e.AttemptID.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
 			f = joined // he has filed it with the same message for another address, and it went on from there
 		}
 		if f.hushed {
 			f.place = queued
 		}
 		failed := slices.Contains([]place{owed, told, waived, nobody}, f.place) && !f.sent
-		ok := map[history.What]bool{
+		ok := map[history.EventKind]bool{
 			0: f.place == queued && kept == (e.Verdict == history.Quarantine), history.Quarantined: f.place == queued && kept,
 			history.Restored: f.place == queued && !kept, history.Released: f.place == queued && !kept, history.Forwarded: f == fate{}, // by another ID
 			history.Expired:   f.place == gone && kept,
-			history.Delivered: f.sent, history.Returned: failed,
+			history.Delivered: f.sent, history.Bounced: failed,
 			history.Removed: f.place == removed || f.place == gone, history.Purged: f.place == gone || failed,
 			history.Collected: f.place == collected, history.Deleted: f.place == deleted,
 		}
 		if !ok[last] {
-			fail(0, "the history says that %s for %s was last %q, and it is %+v", e.Place, to, cmp.Or(last.String(), "queued"), f)
+			fail(0, "the history says that %s for %s was last %q, and it is %+v", e.AttemptID, to, cmp.Or(last.String(), "queued"), f)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 func (m *historyModel) fateOf(e *history.Entry, to mail.Address) (f fate, kept bool) {
 	his := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
 	for _, q := range slices.Concat(his, queues) { // what he has sent waits in those to the world
-		if f, ok := m.spool.copies[copyKey{e.Place.ID, q, to}]; ok && f.place != renamed {
+		if f, ok := m.spool.copies[copyKey{e.AttemptID.ID, q, to}]; ok && f.place != renamed {
 			return f, q.IsQuarantine()
 		}
 	}

@@ -85,7 +85,7 @@ func (c *crooked) Delete(key []byte) error {
 
 // usage writes an account's usage, wrongly where it becomes less.
 func (c *crooked) usage(key []byte, next quota.Usage) error {
-	before, err := quota.Of(c.Tx, mail.Login(key[2:]))
+	before, err := quota.Get(c.Tx, mail.Login(key[2:]))
 	must(err)
 	if next.Messages < before.Messages {
 		switch {

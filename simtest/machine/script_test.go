@@ -50,7 +50,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "queue":
 		return s.queue(spool.QueueName(d.CmdArgs[0].Key))
 	case "usage":
-		u, err := quota.Of(s.store, mail.Login(d.CmdArgs[0].Key))
+		u, err := quota.Get(s.store, mail.Login(d.CmdArgs[0].Key))
 		must(err)
 		return fmt.Sprintf("%d bytes in %d messages", u.Bytes, u.Messages)
 	case "owed":

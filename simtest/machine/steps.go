@@ -374,7 +374,7 @@ func (g *noticeGenerator) trouble() proposal {
 
 // warning tells somebody that his quota fills up: mostly who must hear of it, if there is one.
 func (g *noticeGenerator) warning() proposal {
-	c := machine.Warn{Login: pick(g.rng, logins...), Mark: pick(g.rng, 0, quota.FirstMark, quota.LastMark)}
+	c := machine.Warn{Login: pick(g.rng, logins...), Mark: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
 	for _, login := range logins {
 		if _, there := g.base.accounts[login]; there && g.notices.mark(login) != g.notices.warned[login] && g.rng.IntN(4) > 0 {
 			c.Login, c.Mark = login, g.notices.mark(login)

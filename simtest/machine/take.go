@@ -49,7 +49,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.clients.removeServer(c, r.Err)
 	case users.Put, users.Remove, users.Enter, users.Leave, users.Look, users.Try, users.PutFactor, users.Bring, users.Expire, users.Open, users.PutPasskey, users.RemovePasskey, machine.Invite:
 		m.visitors.visited(index, p, r)
-	case folders.Sort, folders.Restored, folders.Arrange, folders.Flag, folders.Delete, folders.Transfer, folders.Append, folders.Borrow, folders.Renew, folders.Return:
+	case folders.Index, folders.SetCluster, folders.Manage, folders.StoreFlags, folders.Delete, folders.Transfer, folders.Append, folders.AcquireLease, folders.RenewLease, folders.ReleaseLease:
 		m.mailbox.collected(index, p, r)
 	case catalog.Set, catalog.Keep, catalog.Try, catalog.Report, catalog.Confirm, catalog.Expire, machine.Mirrored, machine.Resend:
 		m.mirrors.mirrored(index, p, r)
@@ -75,7 +75,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.letOut(c, answer[spool.Acted](r))
 	case machine.SendOn:
 		m.limits.sendOn(index, c.Release, r)
-	case history.Note:
+	case history.RecordRefusals:
 		m.history.note(index, c, r)
 	case history.Expire:
 		m.history.expireHistory(c, r)

@@ -26,7 +26,7 @@ func newTrashMemory() trashMemory {
 // placement is the folder entry of a copy in the trash.
 type placement struct {
 	folder *folder // nil for the folder in which mail arrives
-	marks  folders.Marks
+	marks  folders.FlagSet
 	date   mail.Time
 }
 

@@ -35,7 +35,7 @@ func (g *filterGenerator) wish() proposal {
 	if g.rng.IntN(4) == 0 {
 		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, policy.MinSecret, policy.MinSecret, policy.MinSecret, policy.MinSecret-1))}
 		if len(g.wishes.keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
-			c.After = g.wishes.keys[0].Number
+			c.PrevNumber = g.wishes.keys[0].Number
 		}
 		return proposal{fields: c}
 	}
@@ -91,15 +91,15 @@ func (m *wishes) putKey(c policy.PutKey, r machine.Reply) {
 	case len(c.Secret) < policy.MinSecret:
 		want(r.Err, true, mail.Invalid)
 		return
-	case c.After != newest:
+	case c.PrevNumber != newest:
 		want(r.Err, true, mail.Conflict)
 		return
 	}
 	if got := answer[uint32](r); got != newest+1 {
 		fail(0, "the key after number %d has number %d", newest, got)
 	}
-	m.keys = slices.Insert(m.keys, 0, policy.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
-	m.keys = m.keys[:min(len(m.keys), keyring.Most)]
+	m.keys = slices.Insert(m.keys, 0, policy.Key{Number: newest + 1, Secret: c.Secret, Created: m.now})
+	m.keys = m.keys[:min(len(m.keys), keyring.MaxKeys)]
 }
 
 // leave: what was set for a domain or an account has left with it.

@@ -14,68 +14,68 @@ import (
 type Recount struct{ Tx kv.Tx }
 
 const (
-	incomplete = -1 // as the size of a body that lacks a chunk
+	sizeIncomplete = -1 // as the size of a body that lacks a chunk
 
-	// parked is the expiry of an unused body that is kept for the next Recount.
-	parked = mail.Time(1 << 62)
+	// parkedExpiry is the expiry of an unused body that is kept for the next Recount.
+	parkedExpiry = mail.Time(1 << 62)
 )
 
-// ChunkOf returns the body to which a record belongs, if it is a chunk.
-func ChunkOf(key []byte) (ID, bool) {
+// IDFromKey returns the body to which a record belongs, if it is a chunk.
+func IDFromKey(key []byte) (ID, bool) {
 	if !bytes.HasPrefix(key, []byte(chunkPrefix)) {
 		return 0, false
 	}
-	id, _, ok := cutChunkKey(key)
+	id, _, ok := parseChunkKey(key)
 	return id, ok
 }
 
 // Keys is the range of a body's chunks.
-func Keys(id ID) kv.Range { return kv.Prefix(string(u64([]byte(chunkPrefix), uint64(id)))) }
+func Keys(id ID) kv.Range { return kv.Prefix(string(appendUint64([]byte(chunkPrefix), uint64(id)))) }
 
-func (r Recount) put(id ID, c count) error { return r.Tx.Set(countKey(id), kv.Encode(c)) }
+func (r Recount) put(id ID, c refCount) error { return r.Tx.Set(refCountKey(id), kv.Encode(c)) }
 
 // Reset measures each body and sets its count to zero. A chunk that is not in its record counts as unreadable.
 func (r Recount) Reset() error {
-	err := kv.Each(r.Tx, kv.Prefix(countPrefix), func(key, value []byte) error {
-		var c count
-		if len(key) != len(countKey(0)) || kv.Decode(value, &c) != nil {
+	err := kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, value []byte) error {
+		var c refCount
+		if len(key) != len(refCountKey(0)) || kv.Decode(value, &c) != nil {
 			return r.Tx.Delete(key)
 		}
-		return r.Tx.Set(key, kv.Encode(count{Chunks: c.Chunks, Size: incomplete, Staged: c.Staged}))
+		return r.Tx.Set(key, kv.Encode(refCount{Chunks: c.Chunks, Size: sizeIncomplete, StagedUntil: c.StagedUntil}))
 	})
 	if err != nil {
 		return err
 	}
 	var id ID
-	var seen count
+	var measured refCount
 	store := func() error {
-		if seen.Chunks == 0 {
+		if measured.Chunks == 0 {
 			return nil
 		}
-		known, err := readCount(r.Tx, id)
-		if seen.Staged = known.Staged; known.Chunks > seen.Chunks {
-			seen.Chunks, seen.Size = known.Chunks, incomplete
+		stored, err := readRefCount(r.Tx, id)
+		if measured.StagedUntil = stored.StagedUntil; stored.Chunks > measured.Chunks {
+			measured.Chunks, measured.Size = stored.Chunks, sizeIncomplete
 		}
-		return errors.Join(err, r.put(id, seen))
+		return errors.Join(err, r.put(id, measured))
 	}
 	err = kv.Each(r.Tx, kv.Prefix(chunkPrefix), func(key, value []byte) error {
-		of, n, ok := cutChunkKey(key)
-		chunk, _, placed, derr := decodeChunk(value)
+		bodyID, n, ok := parseChunkKey(key)
+		chunk, _, logResident, derr := decodeChunk(value)
 		if !ok {
 			return r.Tx.Delete(key)
 		}
-		if of != id {
+		if bodyID != id {
 			if err := store(); err != nil {
 				return err
 			}
-			id, seen = of, count{}
+			id, measured = bodyID, refCount{}
 		}
-		if placed || derr != nil || n != seen.Chunks || seen.Size == incomplete {
-			seen.Size = incomplete
+		if logResident || derr != nil || n != measured.Chunks || measured.Size == sizeIncomplete {
+			measured.Size = sizeIncomplete
 		} else {
-			seen.Size += int64(len(chunk))
+			measured.Size += int64(len(chunk))
 		}
-		seen.Chunks = n + 1
+		measured.Chunks = n + 1
 		return nil
 	})
 	return errors.Join(err, store(), kv.DeleteAll(r.Tx, kv.Prefix(stagedPrefix)))
@@ -83,81 +83,81 @@ func (r Recount) Reset() error {
 
 // EachStaged passes the ID of each body that is waiting for its envelope to visit.
 func (r Recount) EachStaged(visit func(ID) error) error {
-	return kv.Each(r.Tx, kv.Prefix(countPrefix), func(key, value []byte) error {
-		var c count
-		if len(key) != len(countKey(0)) || kv.Decode(value, &c) != nil || c.Staged == 0 {
+	return kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, value []byte) error {
+		var c refCount
+		if len(key) != len(refCountKey(0)) || kv.Decode(value, &c) != nil || c.StagedUntil == 0 {
 			return nil
 		}
-		return visit(ID(binary.BigEndian.Uint64(key[len(countPrefix):])))
+		return visit(ID(binary.BigEndian.Uint64(key[len(refCountPrefix):])))
 	})
 }
 
 // Restore writes a lost chunk. It counts from the next Reset on.
 func (r Recount) Restore(id ID, n int, chunk []byte) error {
-	return r.Tx.Set(chunkKey(id, n), chunkRow(chunk))
+	return r.Tx.Set(chunkKey(id, n), encodeChunk(chunk))
 }
 
 // Size returns the size of a body, and whether it is there without a gap.
 func (r Recount) Size(id ID) (size int64, ok bool, err error) {
-	v, err := r.Tx.Get(countKey(id))
+	v, err := r.Tx.Get(refCountKey(id))
 	if err != nil || v == nil {
 		return 0, false, err
 	}
-	c, err := readCount(r.Tx, id)
-	return c.Size, err == nil && c.Size != incomplete, err
+	c, err := readRefCount(r.Tx, id)
+	return c.Size, err == nil && c.Size != sizeIncomplete, err
 }
 
-// Use counts one reference to a body.
-func (r Recount) Use(id ID) error {
-	v, err := r.Tx.Get(countKey(id))
+// AddRef counts one reference to a body.
+func (r Recount) AddRef(id ID) error {
+	v, err := r.Tx.Get(refCountKey(id))
 	if err != nil || v == nil {
 		return err
 	}
-	c, err := readCount(r.Tx, id)
-	c.Refs, c.Staged = c.Refs+1, 0
+	c, err := readRefCount(r.Tx, id)
+	c.Refs, c.StagedUntil = c.Refs+1, 0
 	return errors.Join(err, r.put(id, c))
 }
 
-// Fate is what becomes of a body without references.
-type Fate uint8
+// OrphanAction is what becomes of a body without references.
+type OrphanAction uint8
 
 // The fates.
 const (
-	Discard Fate = iota
-	Park         // keep it as a staged body until the next Recount
-	Adopted      // it has one reference now
+	Discard OrphanAction = iota
+	Park                 // keep it as a staged body until the next Recount
+	Adopted              // it has one reference now
 )
 
 // Finish puts the count records into their usual form. It calls unused for each complete body that
 // has no reference and is not waiting for its envelope. It discards unused incomplete bodies.
-func (r Recount) Finish(unused func(id ID, size int64) (Fate, error)) error {
-	keeper := Keeper{Tx: r.Tx}
-	return kv.Each(r.Tx, kv.Prefix(countPrefix), func(key, _ []byte) error {
-		id := ID(binary.BigEndian.Uint64(key[len(countPrefix):]))
-		c, err := readCount(r.Tx, id)
+func (r Recount) Finish(onOrphan func(id ID, size int64) (OrphanAction, error)) error {
+	w := Writer{Tx: r.Tx}
+	return kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, _ []byte) error {
+		id := ID(binary.BigEndian.Uint64(key[len(refCountPrefix):]))
+		c, err := readRefCount(r.Tx, id)
 		switch {
 		case err != nil:
 			return err
 		case c.Refs > 0:
-			return keeper.putCount(id, c)
-		case c.Size == incomplete:
-			return keeper.remove(id, c)
-		case c.Staged != 0 && c.Staged != parked:
-			return r.Tx.Set(stagedKey(c.Staged, id), nil)
+			return w.putRefCount(id, c)
+		case c.Size == sizeIncomplete:
+			return w.remove(id, c)
+		case c.StagedUntil != 0 && c.StagedUntil != parkedExpiry:
+			return r.Tx.Set(stagedKey(c.StagedUntil, id), nil)
 		}
-		switch fate, err := unused(id, c.Size); {
+		switch action, err := onOrphan(id, c.Size); {
 		case err != nil:
 			return err
-		case fate == Park:
-			c.Staged = parked
-		case fate == Adopted:
-			c.Refs, c.Staged = 1, 0
+		case action == Park:
+			c.StagedUntil = parkedExpiry
+		case action == Adopted:
+			c.Refs, c.StagedUntil = 1, 0
 		default:
-			return keeper.remove(id, c)
+			return w.remove(id, c)
 		}
-		return keeper.putCount(id, c)
+		return w.putRefCount(id, c)
 	})
 }
 
-// CountKeys is the range of all count records.
-func CountKeys() kv.Range { return kv.Prefix(countPrefix) }
+// RefCountKeys is the range of all count records.
+func RefCountKeys() kv.Range { return kv.Prefix(refCountPrefix) }

@@ -8,61 +8,61 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Check is what Verify must know of those who keep bodies.
-type Check struct {
-	// Users names every need of a body: the size that it is to have, and for people who
+// VerifyOptions is what Verify must know of those who keep bodies.
+type VerifyOptions struct {
+	// EachRef names every need of a body: the size that it is to have, and for people who
 	// needs it. It is asked several times; first: for the first time.
-	Users func(need func(id ID, size int64, by string), first bool) error
+	EachRef func(addRef func(id ID, size int64, owner string), first bool) error
 
-	// AtOnce bounds the bodies whose users are counted at once, and with them the memory of
+	// BatchSize bounds the bodies whose users are counted at once, and with them the memory of
 	// a Verify: some 60 bytes each.
-	AtOnce int
+	BatchSize int
 
-	Lost func(format string, args ...any) // tells that mail cannot be read, or will be dropped
-	Odd  func(format string, args ...any) // tells of what only takes room
-	Row  func()                           // is called for each row that is seen
+	ReportLoss func(format string, args ...any) // tells that mail cannot be read, or will be dropped
+	ReportLeak func(format string, args ...any) // tells of what only takes room
+	OnRecord   func()                           // is called for each row that is seen
 }
 
-// use is who needs a body.
-type use struct {
-	refs int32
-	size int64
-	by   string // one of them, for people; empty where it is not a message
+// bodyRefs is who needs a body.
+type bodyRefs struct {
+	refs  int32
+	size  int64
+	owner string // one of them, for people; empty where it is not a message
 }
 
 // Verify compares each body with who needs it, and says how many there are. It takes them in
 // order of ID, so many at a time that what is remembered of them stays bounded, and asks for
 // their users again for each lot.
-func (r Reader) Verify(c Check) (bodies, bytes int64, err error) {
-	v := &verifier{Reader: r, Check: c}
-	err = v.all()
+func (r Reader) Verify(opts VerifyOptions) (bodies, bytes int64, err error) {
+	v := &verifier{Reader: r, VerifyOptions: opts}
+	err = v.run()
 	return v.bodies, v.bytes, err
 }
 
 type verifier struct {
 	Reader
-	Check
+	VerifyOptions
 	bodies, bytes int64
 }
 
-func (v *verifier) all() error {
+func (v *verifier) run() error {
 	for from, more := ID(0), true; more; {
-		uses := map[ID]use{}
+		refsByID := map[ID]bodyRefs{}
 		below := ^ID(0)
-		err := v.Users(func(id ID, size int64, by string) {
+		err := v.EachRef(func(id ID, size int64, owner string) {
 			if id < from || id >= below {
 				return
 			}
-			u := uses[id]
-			uses[id] = use{u.refs + 1, size, by}
-			if len(uses) > 2*v.AtOnce {
-				below = halve(uses)
+			want := refsByID[id]
+			refsByID[id] = bodyRefs{want.refs + 1, size, owner}
+			if len(refsByID) > 2*v.BatchSize {
+				below = dropUpperHalf(refsByID)
 			}
 		}, from == 0)
 		if err != nil {
 			return err
 		}
-		if err := v.compareBodies(from, below, uses); err != nil {
+		if err := v.compareBodies(from, below, refsByID); err != nil {
 			return err
 		}
 		from, more = below, below != ^ID(0)
@@ -70,105 +70,105 @@ func (v *verifier) all() error {
 	return nil
 }
 
-// halve drops the bodies of the greater half and says where that begins.
-func halve(uses map[ID]use) ID {
-	ids := make([]ID, 0, len(uses))
-	for id := range uses { //deterministic: sorted below
+// dropUpperHalf drops the bodies of the greater half and says where that begins.
+func dropUpperHalf(refsByID map[ID]bodyRefs) ID {
+	ids := make([]ID, 0, len(refsByID))
+	for id := range refsByID { //deterministic: sorted below
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
 	ids = ids[len(ids)/2:]
 	for _, id := range ids {
-		delete(uses, id)
+		delete(refsByID, id)
 	}
 	return ids[0]
 }
 
-// kept is what is seen of one: the rows of its chunks follow each other.
-type kept struct {
-	id     ID
-	chunks int
-	size   int64
-	bad    error // why a chunk cannot be read
+// storedBody is what is seen of one: the rows of its chunks follow each other.
+type storedBody struct {
+	id      ID
+	chunks  int
+	size    int64
+	readErr error // why a chunk cannot be read
 }
 
 // compareBodies goes through the chunks of all bodies from one ID to below
 // another, and compares them with who needs them. What is left of uses at the end
 // has no chunks at all.
-func (v *verifier) compareBodies(from, below ID, uses map[ID]use) error {
-	lower, upper := u64([]byte(chunkPrefix), uint64(from)), kv.PrefixEnd([]byte(chunkPrefix))
+func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error {
+	lower, upper := appendUint64([]byte(chunkPrefix), uint64(from)), kv.PrefixEnd([]byte(chunkPrefix))
 	if below != ^ID(0) {
-		upper = u64([]byte(chunkPrefix), uint64(below))
+		upper = appendUint64([]byte(chunkPrefix), uint64(below))
 	}
-	var b kept
+	var b storedBody
 	var err error
 	for k, value := range v.R.Scan(lower, upper, &err) {
-		v.Row()
+		v.OnRecord()
 		k := k[len(chunkPrefix):]
 		if len(k) < 8 {
-			v.Odd("the key of a body chunk is damaged: %q", chunkPrefix+string(k))
+			v.ReportLeak("the key of a body chunk is damaged: %q", chunkPrefix+string(k))
 			continue
 		}
 		if id := ID(binary.BigEndian.Uint64(k)); id != b.id {
-			if err := v.compareBody(b, uses); err != nil {
+			if err := v.compareBody(b, refsByID); err != nil {
 				return err
 			}
-			b = kept{id: id}
+			b = storedBody{id: id}
 		}
-		have, err := v.readable(value)
+		size, err := v.checkChunk(value)
 		b.chunks++
-		b.size += have
-		if b.bad == nil {
-			b.bad = err
+		b.size += size
+		if b.readErr == nil {
+			b.readErr = err
 		}
 	}
-	if err := errors.Join(err, v.compareBody(b, uses)); err != nil {
+	if err := errors.Join(err, v.compareBody(b, refsByID)); err != nil {
 		return err
 	}
-	missing := make([]ID, 0, len(uses))
-	for id := range uses { //deterministic: sorted below
+	missing := make([]ID, 0, len(refsByID))
+	for id := range refsByID { //deterministic: sorted below
 		missing = append(missing, id)
 	}
 	slices.Sort(missing)
 	for _, id := range missing {
-		v.Lost("%s: its body is missing", uses[id].by)
+		v.ReportLoss("%s: its body is missing", refsByID[id].owner)
 	}
 	return nil
 }
 
 // compareBody compares one body with who needs it, and takes it out of uses.
-func (v *verifier) compareBody(b kept, uses map[ID]use) error {
+func (v *verifier) compareBody(b storedBody, refsByID map[ID]bodyRefs) error {
 	if b.chunks == 0 {
 		return nil
 	}
-	u, used := uses[b.id]
-	delete(uses, b.id)
+	want, referenced := refsByID[b.id]
+	delete(refsByID, b.id)
 	v.bodies++
 	v.bytes += b.size
-	row, err := readCount(v.R, b.id)
+	record, err := readRefCount(v.R, b.id)
 	switch {
 	case kv.IsDamage(err):
 		return err
-	case err != nil && used:
-		v.Lost("%s: %s", u.by, err)
+	case err != nil && referenced:
+		v.ReportLoss("%s: %s", want.owner, err)
 	case err != nil:
-		v.Odd("%s", err)
-	case b.bad != nil && used:
-		v.Lost("%s: its body cannot be read: %s", u.by, b.bad)
-	case b.bad != nil:
-		v.Odd("body %s cannot be read: %s", b.id, b.bad)
-	case used && (b.chunks != row.Chunks || b.size != u.size):
-		v.Lost("%s: its body has %d bytes in %d chunks instead of %d bytes in %d", u.by, b.size, b.chunks, u.size, row.Chunks)
-	case used && int(u.refs) > row.Refs:
-		v.Lost("%s: its body has %d references but a reference count of %d, so it would be deleted too early", u.by, u.refs, row.Refs)
-	case used && int(u.refs) < row.Refs:
-		v.Odd("the body of %s has a reference count of %d but %d references, so it would never be deleted", u.by, row.Refs, u.refs)
-	case !used && row.Staged == 0:
-		v.Odd("body %s of %d bytes belongs to no message", b.id, b.size)
-	case !used:
-		listed, err := v.R.Get(stagedKey(row.Staged, b.id))
+		v.ReportLeak("%s", err)
+	case b.readErr != nil && referenced:
+		v.ReportLoss("%s: its body cannot be read: %s", want.owner, b.readErr)
+	case b.readErr != nil:
+		v.ReportLeak("body %s cannot be read: %s", b.id, b.readErr)
+	case referenced && (b.chunks != record.Chunks || b.size != want.size):
+		v.ReportLoss("%s: its body has %d bytes in %d chunks instead of %d bytes in %d", want.owner, b.size, b.chunks, want.size, record.Chunks)
+	case referenced && int(want.refs) > record.Refs:
+		v.ReportLoss("%s: its body has %d references but a reference count of %d, so it would be deleted too early", want.owner, want.refs, record.Refs)
+	case referenced && int(want.refs) < record.Refs:
+		v.ReportLeak("the body of %s has a reference count of %d but %d references, so it would never be deleted", want.owner, record.Refs, want.refs)
+	case !referenced && record.StagedUntil == 0:
+		v.ReportLeak("body %s of %d bytes belongs to no message", b.id, b.size)
+	case !referenced:
+		listed, err := v.R.Get(stagedKey(record.StagedUntil, b.id))
 		if err == nil && listed == nil {
-			v.Odd("staged body %s of %d bytes has no envelope and would never be deleted", b.id, b.size)
+			v.ReportLeak("staged body %s of %d bytes has no envelope and would never be deleted", b.id, b.size)
 		}
 		return err
 	}

@@ -12,33 +12,33 @@ import (
 // Bounds of what is done with entries.
 const (
 	MaxEntries = 500 // of one command
-	MaxTwins   = 15  // of one that makes messages, each with an ID: see machine.MaxCommands
+	MaxCopies  = 15  // of one that makes messages, each with an ID: see machine.MaxCommands
 
 	MaxKeywords       = 32 // of one message
 	MaxKeywordBytes   = 100
 	maxFolderKeywords = 128 // that a folder tells of; its messages may have others
 )
 
-// Some are entries of one folder. Those that are not there any more are passed over.
-type Some struct {
+// Selection are entries of one folder. Those that are not there any more are passed over.
+type Selection struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Folder FolderID   `cbor:"2,keyasint"`
 	UIDs   []UID      `cbor:"3,keyasint"`
 }
 
 // each calls do with those that are there, if they are not more than most.
-func (s *Some) each(c *change, most int, do func(*touched, *Entry) error) error {
-	if len(s.UIDs) > most {
-		return fail(mail.Invalid, "%d messages in one command; at most %d", len(s.UIDs), most)
+func (s *Selection) each(u *update, limit int, fn func(*cachedFolder, *Entry) error) error {
+	if len(s.UIDs) > limit {
+		return errorf(mail.Invalid, "%d messages in one command; at most %d", len(s.UIDs), limit)
 	}
-	f, err := c.folder(s.Folder)
+	f, err := u.folder(s.Folder)
 	if err != nil {
 		return err
 	}
 	for _, uid := range s.UIDs {
-		e, ok, err := Reader{R: c.Tx}.Entry(s.Login, s.Folder, uid)
+		e, ok, err := Reader{R: u.Tx}.Entry(s.Login, s.Folder, uid)
 		if ok {
-			err = do(f, &e)
+			err = fn(f, &e)
 		}
 		if err != nil {
 			return err
@@ -47,8 +47,8 @@ func (s *Some) each(c *change, most int, do func(*touched, *Entry) error) error 
 	return nil
 }
 
-// Done says what became of Some.
-type Done struct {
+// EditResult says what became of Some.
+type EditResult struct {
 	UIDs []UID // those with which it was done
 	As   []UID // of a Transfer: their numbers in the other folder
 
@@ -57,76 +57,76 @@ type Done struct {
 	Busy bool
 }
 
-// How says what becomes of the marks that a message has; numbers are stored.
-type How uint8
+// FlagOp says what becomes of the marks that a message has; numbers are stored.
+type FlagOp uint8
 
 // The ways.
 const (
-	Set   How = 1
-	Add   How = 2
-	Clear How = 3
+	FlagsSet   FlagOp = 1
+	FlagsAdd   FlagOp = 2
+	FlagsClear FlagOp = 3
 )
 
-// Flag changes marks.
-type Flag struct {
-	Some  Some  `cbor:"1,keyasint"`
-	How   How   `cbor:"2,keyasint"`
-	Marks Marks `cbor:"3,keyasint,omitzero"`
+// StoreFlags changes marks.
+type StoreFlags struct {
+	Selection Selection `cbor:"1,keyasint"`
+	Op        FlagOp    `cbor:"2,keyasint"`
+	FlagSet   FlagSet   `cbor:"3,keyasint,omitzero"`
 }
 
 // NoResult implements command.WithoutResult.
-func (Flag) NoResult() {}
+func (StoreFlags) NoResult() {}
 
 // Apply does it.
-func (g Flag) Apply(m *spool.Moves) error {
-	if g.How < Set || g.How > Clear {
-		return fail(mail.Invalid, "unknown flag operation %d", g.How)
+func (cmd StoreFlags) Apply(tx *spool.Moves) error {
+	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
+		return errorf(mail.Invalid, "unknown flag operation %d", cmd.Op)
 	}
-	if err := g.Marks.check(); err != nil {
+	if err := cmd.FlagSet.validate(); err != nil {
 		return err
 	}
-	return edit(m, g.Some.Login, func(c *change) error {
-		return g.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
-			now := e.Marks.With(g.How, g.Marks)
-			if now.Flags == e.Marks.Flags && slices.Equal(now.Keywords, e.Marks.Keywords) {
+	return updateIndexed(tx, cmd.Selection.Login, func(u *update) error {
+		return cmd.Selection.each(u, MaxEntries, func(f *cachedFolder, e *Entry) error {
+			updated := e.FlagSet.With(cmd.Op, cmd.FlagSet)
+			if updated.Flags == e.FlagSet.Flags && slices.Equal(updated.Keywords, e.FlagSet.Keywords) {
 				return nil
 			}
-			if err := now.check(); err != nil {
+			if err := updated.validate(); err != nil {
 				return err
 			}
-			f.count(e, -1)
-			e.Marks = now
-			return c.put(f, e)
+			f.adjustCounts(e, -1)
+			e.FlagSet = updated
+			return u.putEntry(f, e)
 		})
 	})
 }
 
 // With is what becomes of marks.
-func (m Marks) With(how How, other Marks) Marks {
-	switch m.Keywords = slices.Clone(m.Keywords); how {
-	case Clear:
-		return Marks{m.Flags &^ other.Flags, slices.DeleteFunc(m.Keywords, other.Has)}
-	case Set:
-		m = Marks{}
+func (s FlagSet) With(op FlagOp, other FlagSet) FlagSet {
+	switch s.Keywords = slices.Clone(s.Keywords); op {
+	case FlagsClear:
+		return FlagSet{s.Flags &^ other.Flags, slices.DeleteFunc(s.Keywords, other.HasKeyword)}
+	case FlagsSet:
+		s = FlagSet{}
 	}
-	m.Flags |= other.Flags
+	s.Flags |= other.Flags
 	for _, k := range other.Keywords {
-		if !m.Has(k) {
-			m.Keywords = append(m.Keywords, k)
+		if !s.HasKeyword(k) {
+			s.Keywords = append(s.Keywords, k)
 		}
 	}
-	return m
+	return s
 }
 
-// check lets keywords pass that are atoms of IMAP.
-func (m *Marks) check() error {
-	if len(m.Keywords) > MaxKeywords {
-		return fail(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
+// validate lets keywords pass that are atoms of IMAP.
+func (s *FlagSet) validate() error {
+	if len(s.Keywords) > MaxKeywords {
+		return errorf(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
 	}
-	for _, k := range m.Keywords {
-		odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) }
-		if k == "" || len(k) > MaxKeywordBytes || strings.ContainsFunc(k, odd) {
-			return fail(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
+	for _, k := range s.Keywords {
+		isSpecial := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) }
+		if k == "" || len(k) > MaxKeywordBytes || strings.ContainsFunc(k, isSpecial) {
+			return errorf(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
 		}
 	}
 	return nil
@@ -134,17 +134,17 @@ func (m *Marks) check() error {
 
 // Delete throws messages away. One of Waiting is not pushed any more.
 type Delete struct {
-	Some   Some   `cbor:"1,keyasint"`
-	Marked bool   `cbor:"2,keyasint,omitempty"` // only those that have the flag Deleted
-	By     string `cbor:"3,keyasint"`           // for the history
+	Selection   Selection `cbor:"1,keyasint"`
+	OnlyFlagged bool      `cbor:"2,keyasint,omitempty"` // only those that have the flag Deleted
+	By          string    `cbor:"3,keyasint"`           // for the history
 
 	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.Taking
 }
 
 // Since returns the protocol version that the command needs.
-func (d Delete) Since() int { return sinceKeepLimit(d.KeepLimit) }
+func (d Delete) Since() int { return keepLimitVersion(d.KeepLimit) }
 
-func sinceKeepLimit(limit int64) int {
+func keepLimitVersion(limit int64) int {
 	if limit != 0 {
 		return 14
 	}
@@ -152,227 +152,227 @@ func sinceKeepLimit(limit int64) int {
 }
 
 // Apply does it.
-func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
-	err = edit(m, d.Some.Login, func(c *change) error {
-		how, of := spool.Taking{What: spool.PassedDeleted, By: d.By, KeepLimit: d.KeepLimit}, map[mail.ID][]Entry{}
+func (d Delete) Apply(tx *spool.Moves) (result EditResult, err error) {
+	err = updateIndexed(tx, d.Selection.Login, func(u *update) error {
+		removal, entriesByID := spool.Taking{What: spool.PassedDeleted, By: d.By, KeepLimit: d.KeepLimit}, map[mail.ID][]Entry{}
 		var messages []mail.ID
-		err := d.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
-			if d.Marked && e.Marks.Flags&Deleted == 0 || slices.Contains(done.UIDs, e.UID) {
+		err := d.Selection.each(u, MaxEntries, func(f *cachedFolder, e *Entry) error {
+			if d.OnlyFlagged && e.FlagSet.Flags&Deleted == 0 || slices.Contains(result.UIDs, e.UID) {
 				return nil
 			}
-			if err := c.makeWay(f.ID, &done); err != nil || done.Busy {
+			if err := u.preemptPush(f.ID, &result); err != nil || result.Busy {
 				return err
 			}
-			if of[e.ID] == nil {
+			if entriesByID[e.ID] == nil {
 				messages = append(messages, e.ID)
 			}
-			done.UIDs, of[e.ID], how.Words = append(done.UIDs, e.UID), append(of[e.ID], *e), "from folder "+f.Name
+			result.UIDs, entriesByID[e.ID], removal.Words = append(result.UIDs, e.UID), append(entriesByID[e.ID], *e), "from folder "+f.Name
 			return nil
 		})
 		for i := 0; err == nil && i < len(messages); i++ {
-			err = c.take(d.Some.Folder, of[messages[i]], how)
+			err = u.removeCopies(d.Selection.Folder, entriesByID[messages[i]], removal)
 		}
 		return err
 	})
-	return done, err
+	return result, err
 }
 
-// makeWay finds out whether mail can leave a folder now, when the first message is about to. Programs
+// preemptPush finds out whether mail can leave a folder now, when the first message is about to. Programs
 // expunge whenever they close one: that alone must not end a push.
-func (c *change) makeWay(from FolderID, done *Done) (err error) {
-	if from == Waiting && !done.Busy && len(done.UIDs) == 0 {
-		done.Busy, err = c.MakeWay(spool.AccountQueue(c.login))
+func (u *update) preemptPush(from FolderID, result *EditResult) (err error) {
+	if from == Waiting && !result.Busy && len(result.UIDs) == 0 {
+		result.Busy, err = u.MakeWay(spool.AccountQueue(u.login))
 	}
 	return err
 }
 
-// take takes the copies of entries of one message out of the spool, which tells of it.
-func (c *change) take(from FolderID, all []Entry, how spool.Taking) error {
-	it, to := all[0].Copy(from).Item(c.login), make([]mail.Address, len(all))
-	for i := range all {
-		to[i] = all[i].To
+// removeCopies takes the copies of entries of one message out of the spool, which tells of it.
+func (u *update) removeCopies(from FolderID, entries []Entry, removal spool.Taking) error {
+	it, to := entries[0].Copy(from).Item(u.login), make([]mail.Address, len(entries))
+	for i := range entries {
+		to[i] = entries[i].To
 	}
-	taken, err := c.Take(it, to, how)
-	for _, e := range all {
-		if err == nil && !slices.Contains(taken, e.To) { // it had lost its mail
-			err = c.forget(it, place{To: e.To, Folder: from, UID: e.UID})
+	removed, err := u.Take(it, to, removal)
+	for _, e := range entries {
+		if err == nil && !slices.Contains(removed, e.To) { // it had lost its mail
+			err = u.deleteEntryAndRef(it, entryRef{To: e.To, Folder: from, UID: e.UID})
 		}
 	}
 	return err
 }
 
-// forget drops an entry of a message, with its place.
-func (c *change) forget(it spool.Item, old place) error {
-	all, err := c.places(it)
+// deleteEntryAndRef drops an entry of a message, with its place.
+func (u *update) deleteEntryAndRef(it spool.Item, old entryRef) error {
+	refs, err := u.readRefs(it)
 	if err == nil {
-		err = c.drop(old)
+		err = u.deleteEntry(old)
 	}
 	if err != nil {
 		return err
 	}
-	return c.putPlaces(it, slices.DeleteFunc(all, func(p place) bool { return p == old }))
+	return u.putRefs(it, slices.DeleteFunc(refs, func(ref entryRef) bool { return ref == old }))
 }
 
 // Transfer copies or moves messages to another folder. A copy takes room as any message does; where
 // there is none the error is OverQuota, and nothing is done.
 type Transfer struct {
-	Some Some     `cbor:"1,keyasint"`
-	To   FolderID `cbor:"2,keyasint"`
-	Move bool     `cbor:"3,keyasint,omitempty"`
-	By   string   `cbor:"4,keyasint,omitempty"` // for the history
+	Selection Selection `cbor:"1,keyasint"`
+	To        FolderID  `cbor:"2,keyasint"`
+	Move      bool      `cbor:"3,keyasint,omitempty"`
+	By        string    `cbor:"4,keyasint,omitempty"` // for the history
 }
 
 // Result implements command.WithResult.
-func (Transfer) Result() (_ Done) { return }
+func (Transfer) Result() (_ EditResult) { return }
 
-// Most is how many messages it may name.
-func (t *Transfer) Most() int {
-	if t.Move && t.Some.Folder != Waiting {
+// MaxMessages is how many messages it may name.
+func (t *Transfer) MaxMessages() int {
+	if t.Move && t.Selection.Folder != Waiting {
 		return MaxEntries
 	}
-	return MaxTwins
+	return MaxCopies
 }
 
 // Apply does it.
-func (t Transfer) Apply(m *spool.Moves) (done Done, err error) {
-	err = edit(m, t.Some.Login, func(c *change) error {
-		to, err := c.target(t.To)
+func (t Transfer) Apply(tx *spool.Moves) (result EditResult, err error) {
+	err = updateIndexed(tx, t.Selection.Login, func(u *update) error {
+		to, err := u.targetFolder(t.To)
 		if err != nil {
 			return err
 		}
-		if t.Move && t.Some.Folder != Waiting {
-			return t.refile(c, &done)
+		if t.Move && t.Selection.Folder != Waiting {
+			return t.moveEntries(u, &result)
 		}
-		return t.Some.each(c, t.Most(), func(from *touched, e *Entry) error {
+		return t.Selection.each(u, t.MaxMessages(), func(from *cachedFolder, e *Entry) error {
 			if t.Move {
-				if err := c.makeWay(from.ID, &done); err != nil || done.Busy {
+				if err := u.preemptPush(from.ID, &result); err != nil || result.Busy {
 					return err
 				}
 			}
-			uid, err := t.twin(c, from, to, e)
+			uid, err := t.copyMessage(u, from, to, e)
 			if uid != 0 {
-				done.UIDs, done.As = append(done.UIDs, e.UID), append(done.As, uid)
+				result.UIDs, result.As = append(result.UIDs, e.UID), append(result.As, uid)
 			}
 			return err
 		})
 	})
-	return done, err
+	return result, err
 }
 
-// refile moves entries whose mail stays in the mailbox. The places of a message, which may be a thousand, are
+// moveEntries moves entries whose mail stays in the mailbox. The places of a message, which may be a thousand, are
 // written once.
-func (t *Transfer) refile(c *change, done *Done) error {
+func (t *Transfer) moveEntries(u *update, result *EditResult) error {
 	var messages []spool.Item
-	places := map[spool.Item][]place{}
-	err := t.Some.each(c, t.Most(), func(from *touched, e *Entry) (err error) {
-		it, old := e.Copy(from.ID).Item(c.login), place{To: e.To, Folder: from.ID, UID: e.UID}
-		all, known := places[it]
-		if !known {
-			if all, err = c.places(it); err != nil {
+	refsByItem := map[spool.Item][]entryRef{}
+	err := t.Selection.each(u, t.MaxMessages(), func(from *cachedFolder, e *Entry) (err error) {
+		it, old := e.Copy(from.ID).Item(u.login), entryRef{To: e.To, Folder: from.ID, UID: e.UID}
+		refs, cached := refsByItem[it]
+		if !cached {
+			if refs, err = u.readRefs(it); err != nil {
 				return err
 			}
 			messages = append(messages, it)
 		}
-		p, err := c.add(t.To, *e)
+		ref, err := u.addEntry(t.To, *e)
 		if err != nil {
 			return err
 		}
-		places[it] = append(slices.DeleteFunc(all, func(p place) bool { return p == old }), p)
-		done.UIDs, done.As = append(done.UIDs, e.UID), append(done.As, p.UID)
-		return c.drop(old)
+		refsByItem[it] = append(slices.DeleteFunc(refs, func(ref entryRef) bool { return ref == old }), ref)
+		result.UIDs, result.As = append(result.UIDs, e.UID), append(result.As, ref.UID)
+		return u.deleteEntry(old)
 	})
 	for i := 0; err == nil && i < len(messages); i++ {
-		err = c.putPlaces(messages[i], places[messages[i]])
+		err = u.putRefs(messages[i], refsByItem[messages[i]])
 	}
 	return err
 }
 
-// target is a folder into which mail is to be put.
-func (c *change) target(id FolderID) (*touched, error) {
+// targetFolder is a folder into which mail is to be put.
+func (u *update) targetFolder(id FolderID) (*cachedFolder, error) {
 	if id == Waiting {
-		return nil, fail(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
+		return nil, errorf(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
 	}
-	return c.folder(id)
+	return u.folder(id)
 }
 
-// twin copies an entry with its mail, or moves one out of the queue.
-func (t *Transfer) twin(c *change, from, to *touched, e *Entry) (UID, error) {
-	it := e.Copy(from.ID).Item(c.login)
-	msg, ok, err := spool.Reader{R: c.Tx}.Message(it.Queue, it.ID)
+// copyMessage copies an entry with its mail, or moves one out of the queue.
+func (t *Transfer) copyMessage(u *update, from, to *cachedFolder, e *Entry) (UID, error) {
+	it := e.Copy(from.ID).Item(u.login)
+	msg, ok, err := spool.Reader{R: u.Tx}.Message(it.Queue, it.ID)
 	if err != nil || !ok {
 		return 0, err
 	}
-	uid, err := c.bring(to.ID, *e, func() error {
+	uid, err := u.storeInFolder(to.ID, *e, func() error {
 		if t.Move {
-			if joined, err := c.join(to.ID, &msg, e.To); joined || err != nil {
+			if merged, err := u.mergeWithNewest(to.ID, &msg, e.To); merged || err != nil {
 				return err
 			}
 		}
-		res, err := c.Twin(msg, e.To)
-		return cmp.Or(err, refusal(res))
+		res, err := u.Twin(msg, e.To)
+		return cmp.Or(err, refusalError(res))
 	})
 	if err != nil || !t.Move {
 		return uid, err
 	}
-	return uid, c.take(from.ID, []Entry{*e}, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
+	return uid, u.removeCopies(from.ID, []Entry{*e}, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
 }
 
-// join lets a copy that leaves the queue share a message with the one that came into the folder before it. Else who
+// mergeWithNewest lets a copy that leaves the queue share a message with the one that came into the folder before it. Else who
 // deletes a message for five colleagues, by way of Trash, would need five times its room.
-func (c *change) join(in FolderID, msg *spool.Message, to mail.Address) (joined bool, err error) {
-	for last := range (Reader{R: c.Tx}).Newest(c.login, in, 0, &err) {
-		return c.Join(last.ID, msg, to)
+func (u *update) mergeWithNewest(folderID FolderID, msg *spool.Message, to mail.Address) (merged bool, err error) {
+	for last := range (Reader{R: u.Tx}).NewestFirst(u.login, folderID, 0, &err) {
+		return u.Join(last.ID, msg, to)
 	}
 	return false, err
 }
 
-func refusal(r spool.TargetResult) error {
+func refusalError(r spool.TargetResult) error {
 	switch r.Refusal {
 	case spool.Accepted:
 		return nil
 	case spool.OverQuota:
-		return Full(r.Usage, r.Quota)
+		return QuotaError(r.Usage, r.Quota)
 	}
-	return fail(mail.NotFound, "the account no longer exists")
+	return errorf(mail.NotFound, "the account no longer exists")
 }
 
-// Full is what a customer hears who has no room for one more message.
-func Full(usage, quota int64) error {
-	return fail(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
+// QuotaError is what a customer hears who has no room for one more message.
+func QuotaError(usage, quota int64) error {
+	return errorf(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
 }
 
 // Append puts a message into a folder that its customer brings himself. The text comes beside
 // the command, or was staged.
 type Append struct {
-	Login  mail.Login   `cbor:"1,keyasint"`
-	Folder FolderID     `cbor:"2,keyasint"`
-	Size   int64        `cbor:"3,keyasint"`
-	Staged spool.BodyID `cbor:"4,keyasint,omitempty"`
-	Date   mail.Time    `cbor:"5,keyasint,omitempty"` // 0: now
-	Marks  Marks        `cbor:"6,keyasint,omitzero"`
+	Login   mail.Login   `cbor:"1,keyasint"`
+	Folder  FolderID     `cbor:"2,keyasint"`
+	Size    int64        `cbor:"3,keyasint"`
+	Staged  spool.BodyID `cbor:"4,keyasint,omitempty"`
+	Date    mail.Time    `cbor:"5,keyasint,omitempty"` // 0: now
+	FlagSet FlagSet      `cbor:"6,keyasint,omitzero"`
 }
 
 // Apply gives its number.
-func (a Append) Apply(m *spool.Moves, body []byte) (uid UID, err error) {
-	if err := a.Marks.check(); err != nil {
+func (a Append) Apply(tx *spool.Moves, body []byte) (uid UID, err error) {
+	if err := a.FlagSet.validate(); err != nil {
 		return 0, err
 	}
-	to := mail.Recipient{Address: mail.Address(a.Login) + storedAt, Notify: mail.NotifyNever}
+	to := mail.Recipient{Address: mail.Address(a.Login) + placeholderDomain, Notify: mail.NotifyNever}
 	message := spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: a.Size, Staged: a.Staged,
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{to}}}}
-	err = edit(m, a.Login, func(c *change) (err error) {
-		if _, err := c.target(a.Folder); err != nil {
+	err = updateIndexed(tx, a.Login, func(u *update) (err error) {
+		if _, err := u.targetFolder(a.Folder); err != nil {
 			return err
 		}
-		flow := m.Flow // no mail has come
-		uid, err = c.bring(a.Folder, Entry{Date: cmp.Or(a.Date, m.Now), Marks: Marks{}.With(Set, a.Marks)}, func() error {
-			kept, err := m.Enqueue(message, body)
+		flow := tx.Flow // no mail has come
+		uid, err = u.storeInFolder(a.Folder, Entry{Date: cmp.Or(a.Date, tx.Now), FlagSet: FlagSet{}.With(FlagsSet, a.FlagSet)}, func() error {
+			res, err := tx.Enqueue(message, body)
 			if err != nil {
 				return err
 			}
-			return refusal(kept.Targets[0])
+			return refusalError(res.Targets[0])
 		})
-		m.Flow = flow
+		tx.Flow = flow
 		return err
 	})
 	return uid, err

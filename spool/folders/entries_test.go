@@ -9,10 +9,10 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-func (f *fixture) append(folder folders.FolderID, date mail.Time, marks folders.Marks) (folders.UID, error) {
+func (f *fixture) append(folder folders.FolderID, date mail.Time, flags folders.FlagSet) (folders.UID, error) {
 	f.t.Helper()
-	c := folders.Append{Login: login, Folder: folder, Size: messageSize, Date: date, Marks: marks}
-	return apply(f, func(m *spool.Moves) (folders.UID, error) { return c.Apply(m, []byte(messageData)) })
+	c := folders.Append{Login: login, Folder: folder, Size: messageSize, Date: date, FlagSet: flags}
+	return apply(f, func(tx *spool.Moves) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) })
 }
 
 func TestUIDsAreNeverReused(t *testing.T) {
@@ -46,8 +46,8 @@ func TestExpungeDeletesOnlyFlaggedMessages(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(3)
 	f.addFlags("INBOX", folders.Deleted, 2)
-	done := mustApply(f, folders.Delete{Some: f.selection("INBOX", 1, 2, 3), Marked: true}.Apply)
-	wantSlice(t, "expunged UIDs", done.UIDs, 2)
+	res := mustApply(f, folders.Delete{Selection: f.selection("INBOX", 1, 2, 3), OnlyFlagged: true}.Apply)
+	wantSlice(t, "expunged UIDs", res.UIDs, 2)
 	f.wantUIDs("INBOX", 1, 3)
 }
 
@@ -59,12 +59,12 @@ func TestMoveKeepsFlagsAndNeedsNoQuota(t *testing.T) {
 	before := f.entry("INBOX", 3)
 	f.advance(time.Hour)
 
-	done := f.move("INBOX", "Archive", 2, 99, 3)
+	res := f.move("INBOX", "Archive", 2, 99, 3)
 
-	wantSlice(t, "source UIDs", done.UIDs, 2, 3)
-	wantSlice(t, "target UIDs", done.As, 1, 2)
+	wantSlice(t, "source UIDs", res.UIDs, 2, 3)
+	wantSlice(t, "target UIDs", res.As, 1, 2)
 	f.wantUIDs("INBOX", 1)
-	if got := f.entry("Archive", 2); got.ID != before.ID || got.Date != before.Date || got.Marks.Flags != folders.Seen {
+	if got := f.entry("Archive", 2); got.ID != before.ID || got.Date != before.Date || got.FlagSet.Flags != folders.Seen {
 		t.Errorf("moved entry = %+v, was %+v", got, before)
 	}
 	f.wantStored(3)
@@ -74,13 +74,13 @@ func TestCopyIsIndependentOfOriginal(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(1)
 	f.addFlags("INBOX", folders.Flagged, 1)
-	done := mustApply(f, folders.Transfer{Some: f.selection("INBOX", 1), To: f.folder("Archive").ID}.Apply)
-	wantSlice(t, "target UIDs", done.As, 1)
+	res := mustApply(f, folders.Transfer{Selection: f.selection("INBOX", 1), To: f.folder("Archive").ID}.Apply)
+	wantSlice(t, "target UIDs", res.As, 1)
 	f.wantStored(2)
 
 	f.addFlags("INBOX", folders.Seen, 1)
 	f.delete("INBOX", 1)
-	if got := f.entry("Archive", 1).Marks.Flags; got != folders.Flagged {
+	if got := f.entry("Archive", 1).FlagSet.Flags; got != folders.Flagged {
 		t.Errorf("flags of the copy = %b, want only Flagged", got)
 	}
 	f.wantStored(1)
@@ -90,33 +90,33 @@ func TestCopyAndAppendEnforceQuota(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(2)
 	f.quota = 3 * messageSize
-	_, err := apply(f, folders.Transfer{Some: f.selection("INBOX", 1, 2), To: f.folder("Archive").ID}.Apply)
+	_, err := apply(f, folders.Transfer{Selection: f.selection("INBOX", 1, 2), To: f.folder("Archive").ID}.Apply)
 	wantKind(t, "copy two messages with quota for one", err, mail.OverQuota)
 
-	_, err = f.append(folders.Inbox, 0, folders.Marks{})
+	_, err = f.append(folders.Inbox, 0, folders.FlagSet{})
 	f.check(err)
-	_, err = f.append(folders.Inbox, 0, folders.Marks{})
+	_, err = f.append(folders.Inbox, 0, folders.FlagSet{})
 	wantKind(t, "append to a full account", err, mail.OverQuota)
 }
 
 func TestAppend(t *testing.T) {
 	f := newFixture(t)
 	drafts, date := f.folder("Drafts").ID, f.now.Add(-48*time.Hour)
-	uid, err := f.append(drafts, date, folders.Marks{Flags: folders.Draft, Keywords: []string{"Todo", "TODO"}})
+	uid, err := f.append(drafts, date, folders.FlagSet{Flags: folders.Draft, Keywords: []string{"Todo", "TODO"}})
 	f.check(err)
 	got := f.entry("Drafts", uid)
-	if got.Date != date || got.Marks.Flags != folders.Draft || !folders.IsStored(got.To) {
+	if got.Date != date || got.FlagSet.Flags != folders.Draft || !folders.IsPlaceholder(got.To) {
 		t.Errorf("appended entry = %+v, want date %d, flag Draft and a placeholder recipient", got, date)
 	}
-	wantSlice(t, "keywords", got.Marks.Keywords, "Todo")
+	wantSlice(t, "keywords", got.FlagSet.Keywords, "Todo")
 	f.wantUIDs("INBOX")
 
-	uid, err = f.append(drafts, 0, folders.Marks{})
+	uid, err = f.append(drafts, 0, folders.FlagSet{})
 	f.check(err)
 	if got := f.entry("Drafts", uid).Date; got != f.now {
 		t.Errorf("default date = %d, want the current time %d", got, f.now)
 	}
-	_, err = f.append(drafts, 0, folders.Marks{Keywords: []string{"two words"}})
+	_, err = f.append(drafts, 0, folders.FlagSet{Keywords: []string{"two words"}})
 	wantKind(t, "invalid keyword", err, mail.Invalid)
 }
 
@@ -124,11 +124,11 @@ func TestInvalidTargetFolder(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(1)
 	for target, want := range map[folders.FolderID]mail.Kind{folders.Waiting: mail.Denied, 999: mail.NotFound} {
-		_, err := apply(f, folders.Transfer{Some: f.selection("INBOX", 1), To: target}.Apply)
+		_, err := apply(f, folders.Transfer{Selection: f.selection("INBOX", 1), To: target}.Apply)
 		wantKind(t, "copy", err, want)
-		_, err = apply(f, folders.Transfer{Some: f.selection("INBOX", 1), To: target, Move: true}.Apply)
+		_, err = apply(f, folders.Transfer{Selection: f.selection("INBOX", 1), To: target, Move: true}.Apply)
 		wantKind(t, "move", err, want)
-		_, err = f.append(target, 0, folders.Marks{})
+		_, err = f.append(target, 0, folders.FlagSet{})
 		wantKind(t, "append", err, want)
 	}
 }
@@ -146,16 +146,16 @@ func TestMoveFromWaitingStoresSharedMessageOnce(t *testing.T) {
 }
 
 func TestWaitingMessageCannotLeaveDuringPush(t *testing.T) {
-	for name, remove := range map[string]func(*fixture) folders.Done{
-		"delete": func(f *fixture) folders.Done { return f.delete("Waiting", 1) },
-		"move":   func(f *fixture) folders.Done { return f.move("Waiting", "Trash", 1) },
+	for name, remove := range map[string]func(*fixture) folders.EditResult{
+		"delete": func(f *fixture) folders.EditResult { return f.delete("Waiting", 1) },
+		"move":   func(f *fixture) folders.EditResult { return f.move("Waiting", "Trash", 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			f.enqueue(queue, alice)
 			claim := f.startPush()
-			if done := remove(f); !done.Busy || len(done.UIDs) != 0 || !f.hasEffect(spool.EffectStop) {
-				t.Errorf("during the push: %+v, effects %+v; want Busy and a stop request", done, f.effects)
+			if res := remove(f); !res.Busy || len(res.UIDs) != 0 || !f.hasEffect(spool.EffectStop) {
+				t.Errorf("during the push: %+v, effects %+v; want Busy and a stop request", res, f.effects)
 			}
 			f.wantUIDs("Waiting", 1)
 
@@ -171,30 +171,32 @@ func TestEmptyExpungeDoesNotStopPush(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(queue, alice)
 	f.startPush()
-	if done := mustApply(f, folders.Delete{Some: f.selection("Waiting", 1), Marked: true}.Apply); done.Busy || f.hasEffect(spool.EffectStop) {
-		t.Errorf("expunge = %+v, effects %+v; want no effect on the push", done, f.effects)
+	if res := mustApply(f, folders.Delete{Selection: f.selection("Waiting", 1), OnlyFlagged: true}.Apply); res.Busy || f.hasEffect(spool.EffectStop) {
+		t.Errorf("expunge = %+v, effects %+v; want no effect on the push", res, f.effects)
 	}
 }
 
 func TestMessagesPerCommandLimit(t *testing.T) {
 	f := newFixture(t)
 	trash := f.folder("Trash").ID
-	transfer := func(move bool) func(folders.Some) error {
-		return func(s folders.Some) error {
-			_, err := apply(f, folders.Transfer{Some: s, To: trash, Move: move}.Apply)
+	transfer := func(move bool) func(folders.Selection) error {
+		return func(s folders.Selection) error {
+			_, err := apply(f, folders.Transfer{Selection: s, To: trash, Move: move}.Apply)
 			return err
 		}
 	}
 	for _, tc := range []struct {
 		name, folder string
 		limit        int
-		command      func(folders.Some) error
+		command      func(folders.Selection) error
 	}{
-		{"flag", "INBOX", folders.MaxEntries, func(s folders.Some) error { return f.run(folders.Flag{Some: s, How: folders.Set}.Apply) }},
-		{"delete", "INBOX", folders.MaxEntries, func(s folders.Some) error { _, err := apply(f, folders.Delete{Some: s}.Apply); return err }},
+		{"flag", "INBOX", folders.MaxEntries, func(s folders.Selection) error {
+			return f.run(folders.StoreFlags{Selection: s, Op: folders.FlagsSet}.Apply)
+		}},
+		{"delete", "INBOX", folders.MaxEntries, func(s folders.Selection) error { _, err := apply(f, folders.Delete{Selection: s}.Apply); return err }},
 		{"move", "INBOX", folders.MaxEntries, transfer(true)},
-		{"move from Waiting", "Waiting", folders.MaxTwins, transfer(true)},
-		{"copy", "INBOX", folders.MaxTwins, transfer(false)},
+		{"move from Waiting", "Waiting", folders.MaxCopies, transfer(true)},
+		{"copy", "INBOX", folders.MaxCopies, transfer(false)},
 	} {
 		uids := make([]folders.UID, tc.limit+1)
 		if err := tc.command(f.selection(tc.folder, uids[:tc.limit]...)); err != nil {

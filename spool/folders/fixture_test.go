@@ -65,25 +65,25 @@ func newFixture(t *testing.T) *fixture {
 func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) (T, error) {
 	f.t.Helper()
 	tx := f.store.Begin()
-	m := &spool.Moves{Tx: tx, Now: f.now, Set: spool.DefaultSettings()}
-	m.NewID = func() mail.ID { f.lastID++; return f.lastID }
-	m.Charge = func(_ spool.QueueName, size int64) (spool.TargetResult, error) {
+	txn := &spool.Moves{Tx: tx, Now: f.now, Set: spool.DefaultSettings()}
+	txn.NewID = func() mail.ID { f.lastID++; return f.lastID }
+	txn.Charge = func(_ spool.QueueName, size int64) (spool.TargetResult, error) {
 		if used := f.usage(tx); used+size > f.quota {
 			return spool.TargetResult{Refusal: spool.OverQuota, Usage: used, Quota: f.quota}, nil
 		}
 		return spool.TargetResult{}, nil
 	}
-	m.Refund = func(spool.QueueName, int64, int64) error { return nil } // usage is computed from the queues
-	m.Changed = func(it spool.Item, msg *spool.Message) error { return folders.Changed(m, it, msg) }
-	m.Folders = folderIndex{m, f.created}
-	m.Lent = func(q spool.QueueName) (mail.Time, error) { return folders.Lent(tx, q) }
-	result, err := command(m)
+	txn.Refund = func(spool.QueueName, int64, int64) error { return nil } // usage is computed from the queues
+	txn.Changed = func(it spool.Item, msg *spool.Message) error { return folders.OnMessageChange(txn, it, msg) }
+	txn.Folders = folderIndex{txn, f.created}
+	txn.Lent = func(q spool.QueueName) (mail.Time, error) { return folders.LeasedUntil(tx, q) }
+	result, err := command(txn)
 	if err != nil {
 		f.check(tx.Discard())
 		return result, err
 	}
 	f.check(tx.Commit())
-	f.effects = m.Effects
+	f.effects = txn.Effects
 	return result, nil
 }
 
@@ -98,7 +98,7 @@ func mustApply[T any](f *fixture, command func(*spool.Moves) (T, error)) T {
 // run is apply for a command without a result.
 func (f *fixture) run(command func(*spool.Moves) error) error {
 	f.t.Helper()
-	_, err := apply(f, func(m *spool.Moves) (struct{}, error) { return struct{}{}, command(m) })
+	_, err := apply(f, func(tx *spool.Moves) (struct{}, error) { return struct{}{}, command(tx) })
 	return err
 }
 
@@ -125,22 +125,22 @@ func (f *fixture) usage(r kv.Reader) (bytes int64) {
 // indexBatch applies one Sort command and reports whether the folders are up to date.
 func (f *fixture) indexBatch(size int) (bool, error) {
 	f.t.Helper()
-	return apply(f, func(m *spool.Moves) (bool, error) {
-		return folders.Sort{Login: login, Cluster: f.cluster, Most: size}.Apply(m, f.created)
+	return apply(f, func(tx *spool.Moves) (bool, error) {
+		return folders.Index{Login: login, Cluster: f.cluster, Limit: size}.Apply(tx, f.created)
 	})
 }
 
 // open creates the folders if necessary and indexes all messages, as a login does.
 func (f *fixture) open() {
 	f.t.Helper()
-	if done, err := f.indexBatch(folders.MaxSorted); !done || err != nil {
+	if done, err := f.indexBatch(folders.MaxIndexBatch); !done || err != nil {
 		f.t.Fatalf("Sort = %v, %v; want true", done, err)
 	}
 }
 
 func (f *fixture) isOpen() bool {
 	f.t.Helper()
-	open, err := f.reader.Sorted(login, f.created)
+	open, err := f.reader.IsIndexed(login, f.created)
 	f.check(err)
 	return open
 }
@@ -152,7 +152,7 @@ func (f *fixture) enqueue(q spool.QueueName, to ...mail.Address) mail.ID {
 		target.To = append(target.To, mail.Recipient{Address: address})
 	}
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.com"}, Size: messageSize, Targets: []spool.Target{target}}
-	result := mustApply(f, func(m *spool.Moves) (spool.Enqueued, error) { return m.Enqueue(c, []byte(messageData)) })
+	result := mustApply(f, func(tx *spool.Moves) (spool.Enqueued, error) { return tx.Enqueue(c, []byte(messageData)) })
 	if result.ID == 0 {
 		f.t.Fatalf("message rejected: %+v", result.Targets)
 	}
@@ -171,7 +171,7 @@ func (f *fixture) fillInbox(n int) {
 func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
 	c := spool.Act{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	if got := mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return c.Apply(m) }); got.Done != 1 {
+	if got := mustApply(f, func(tx *spool.Moves) (spool.Acted, error) { return c.Apply(tx) }); got.Done != 1 {
 		f.t.Fatalf("%s = %+v, want one message done", action, got)
 	}
 }
@@ -179,28 +179,28 @@ func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 // startPush claims the account's queue for a delivery session.
 func (f *fixture) startPush() spool.ClaimResult {
 	f.t.Helper()
-	return mustApply(f, func(m *spool.Moves) (spool.ClaimResult, error) {
-		return spool.Claim{Queue: queue, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseNew}.Apply(m)
+	return mustApply(f, func(tx *spool.Moves) (spool.ClaimResult, error) {
+		return spool.Claim{Queue: queue, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseNew}.Apply(tx)
 	})
 }
 
 // endPush ends a delivery session that delivered nothing.
 func (f *fixture) endPush(claim spool.ClaimResult) {
 	f.t.Helper()
-	mustApply(f, func(m *spool.Moves) (spool.Finished, error) {
-		return spool.Finish{Queue: queue, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now}.Apply(m)
+	mustApply(f, func(tx *spool.Moves) (spool.Finished, error) {
+		return spool.Finish{Queue: queue, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now}.Apply(tx)
 	})
 }
 
-func (f *fixture) arrange(verb folders.Verb, name, to string) error {
+func (f *fixture) manage(op folders.FolderOp, name, to string) error {
 	f.t.Helper()
-	return f.run(folders.Arrange{Login: login, Verb: verb, Name: name, To: to}.Apply)
+	return f.run(folders.Manage{Login: login, Op: op, Name: name, NewName: to}.Apply)
 }
 
 func (f *fixture) create(names ...string) {
 	f.t.Helper()
 	for _, name := range names {
-		f.check(f.arrange(folders.Create, name, ""))
+		f.check(f.manage(folders.Create, name, ""))
 	}
 }
 
@@ -229,24 +229,24 @@ func (f *fixture) folder(name string) folders.Folder {
 	return all[i]
 }
 
-func (f *fixture) selection(folder string, uids ...folders.UID) folders.Some {
+func (f *fixture) selection(folder string, uids ...folders.UID) folders.Selection {
 	f.t.Helper()
-	return folders.Some{Login: login, Folder: f.folder(folder).ID, UIDs: uids}
+	return folders.Selection{Login: login, Folder: f.folder(folder).ID, UIDs: uids}
 }
 
-func (f *fixture) move(from, to string, uids ...folders.UID) folders.Done {
+func (f *fixture) move(from, to string, uids ...folders.UID) folders.EditResult {
 	f.t.Helper()
-	return mustApply(f, folders.Transfer{Some: f.selection(from, uids...), To: f.folder(to).ID, Move: true}.Apply)
+	return mustApply(f, folders.Transfer{Selection: f.selection(from, uids...), To: f.folder(to).ID, Move: true}.Apply)
 }
 
-func (f *fixture) delete(folder string, uids ...folders.UID) folders.Done {
+func (f *fixture) delete(folder string, uids ...folders.UID) folders.EditResult {
 	f.t.Helper()
-	return mustApply(f, folders.Delete{Some: f.selection(folder, uids...)}.Apply)
+	return mustApply(f, folders.Delete{Selection: f.selection(folder, uids...)}.Apply)
 }
 
 func (f *fixture) addFlags(folder string, flags folders.Flags, uids ...folders.UID) {
 	f.t.Helper()
-	f.check(f.run(folders.Flag{Some: f.selection(folder, uids...), How: folders.Add, Marks: folders.Marks{Flags: flags}}.Apply))
+	f.check(f.run(folders.StoreFlags{Selection: f.selection(folder, uids...), Op: folders.FlagsAdd, FlagSet: folders.FlagSet{Flags: flags}}.Apply))
 }
 
 func (f *fixture) entry(folder string, uid folders.UID) folders.Entry {
@@ -262,7 +262,7 @@ func (f *fixture) wantUIDs(folder string, want ...folders.UID) {
 	f.t.Helper()
 	var got []folders.UID
 	var err error
-	for e := range f.reader.Entries(login, f.folder(folder).ID, folders.Span{From: 1, To: folders.LastUID}, &err) {
+	for e := range f.reader.Entries(login, f.folder(folder).ID, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
 		got = append(got, e.UID)
 	}
 	f.check(err)

@@ -10,33 +10,33 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-func marks(flags folders.Flags, keywords ...string) folders.Marks {
-	return folders.Marks{Flags: flags, Keywords: keywords}
+func flagSet(flags folders.Flags, keywords ...string) folders.FlagSet {
+	return folders.FlagSet{Flags: flags, Keywords: keywords}
 }
 
-// flag changes the flags and keywords of UID 1 in INBOX.
-func (f *fixture) flag(how folders.How, m folders.Marks) error {
+// storeFlags changes the flags and keywords of UID 1 in INBOX.
+func (f *fixture) storeFlags(op folders.FlagOp, flags folders.FlagSet) error {
 	f.t.Helper()
-	return f.run(folders.Flag{Some: f.selection("INBOX", 1), How: how, Marks: m}.Apply)
+	return f.run(folders.StoreFlags{Selection: f.selection("INBOX", 1), Op: op, FlagSet: flags}.Apply)
 }
 
-func TestFlag(t *testing.T) {
+func TestStoreFlags(t *testing.T) {
 	for _, tc := range []struct {
 		name         string
-		how          folders.How
-		change, want folders.Marks
+		op           folders.FlagOp
+		change, want folders.FlagSet
 		unseen       int64
 	}{
-		{"add", folders.Add, marks(folders.Draft, "WORK", "New"), marks(folders.Seen|folders.Flagged|folders.Draft, "Work", "Todo", "New"), 1},
-		{"clear", folders.Clear, marks(folders.Seen|folders.Draft, "work"), marks(folders.Flagged, "Todo"), 2},
-		{"set", folders.Set, marks(folders.Answered, "New"), marks(folders.Answered, "New"), 2},
+		{"add", folders.FlagsAdd, flagSet(folders.Draft, "WORK", "New"), flagSet(folders.Seen|folders.Flagged|folders.Draft, "Work", "Todo", "New"), 1},
+		{"clear", folders.FlagsClear, flagSet(folders.Seen|folders.Draft, "work"), flagSet(folders.Flagged, "Todo"), 2},
+		{"set", folders.FlagsSet, flagSet(folders.Answered, "New"), flagSet(folders.Answered, "New"), 2},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := newFixture(t)
 			f.fillInbox(2)
-			f.check(f.flag(folders.Set, marks(folders.Seen|folders.Flagged, "Work", "Todo")))
-			f.check(f.flag(tc.how, tc.change))
-			got := f.entry("INBOX", 1).Marks
+			f.check(f.storeFlags(folders.FlagsSet, flagSet(folders.Seen|folders.Flagged, "Work", "Todo")))
+			f.check(f.storeFlags(tc.op, tc.change))
+			got := f.entry("INBOX", 1).FlagSet
 			if got.Flags != tc.want.Flags {
 				t.Errorf("flags = %05b, want %05b", got.Flags, tc.want.Flags)
 			}
@@ -52,9 +52,9 @@ func TestRedundantFlagIsNotAChange(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(1)
 	f.addFlags("INBOX", folders.Seen, 1)
-	before := f.folder("INBOX").Changes
+	before := f.folder("INBOX").ChangeSeq
 	f.addFlags("INBOX", folders.Seen, 1)
-	if got := f.folder("INBOX").Changes; got != before || f.hasEffect(spool.EffectFolders) {
+	if got := f.folder("INBOX").ChangeSeq; got != before || f.hasEffect(spool.EffectFolders) {
 		t.Errorf("Changes = %d, effects %+v; want %d and none", got, f.effects, before)
 	}
 }
@@ -64,12 +64,12 @@ func TestFlagValidatesInput(t *testing.T) {
 	f.fillInbox(1)
 	longest := strings.Repeat("k", folders.MaxKeywordBytes)
 	for _, keyword := range []string{"", "a b", `\Seen`, "a(b", `a"b`, "a\r\n", "größe", longest + "k"} {
-		wantKind(t, fmt.Sprintf("keyword %q", keyword), f.flag(folders.Add, marks(0, keyword)), mail.Invalid)
+		wantKind(t, fmt.Sprintf("keyword %q", keyword), f.storeFlags(folders.FlagsAdd, flagSet(0, keyword)), mail.Invalid)
 	}
-	for _, how := range []folders.How{0, folders.Clear + 1} {
-		wantKind(t, fmt.Sprintf("operation %d", how), f.flag(how, marks(folders.Seen)), mail.Invalid)
+	for _, op := range []folders.FlagOp{0, folders.FlagsClear + 1} {
+		wantKind(t, fmt.Sprintf("operation %d", op), f.storeFlags(op, flagSet(folders.Seen)), mail.Invalid)
 	}
-	f.check(f.flag(folders.Add, marks(0, "$Forwarded", longest)))
+	f.check(f.storeFlags(folders.FlagsAdd, flagSet(0, "$Forwarded", longest)))
 	wantSlice(t, "folder keywords", f.folder("INBOX").Keywords, "$Forwarded", longest)
 }
 
@@ -77,7 +77,7 @@ func TestKeywordLimitCountsExistingKeywords(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(1)
 	for i := range folders.MaxKeywords {
-		f.check(f.flag(folders.Add, marks(0, fmt.Sprint("k", i))))
+		f.check(f.storeFlags(folders.FlagsAdd, flagSet(0, fmt.Sprint("k", i))))
 	}
-	wantKind(t, "one more keyword", f.flag(folders.Add, marks(0, "extra")), mail.Limit)
+	wantKind(t, "one more keyword", f.storeFlags(folders.FlagsAdd, flagSet(0, "extra")), mail.Limit)
 }

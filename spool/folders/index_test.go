@@ -9,10 +9,10 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// suspend stops the indexing of all accounts, as a downgrade does.
-func (f *fixture) suspend() {
+// downgrade stops the indexing of all accounts, as a downgrade does.
+func (f *fixture) downgrade() {
 	f.t.Helper()
-	mustApply(f, func(m *spool.Moves) (int, error) { return folders.Suspend(m.Tx, 100) })
+	mustApply(f, func(tx *spool.Moves) (int, error) { return folders.Downgrade(tx.Tx, 100) })
 }
 
 func TestUnopenedAccountHasNoFolders(t *testing.T) {
@@ -21,14 +21,14 @@ func TestUnopenedAccountHasNoFolders(t *testing.T) {
 	if f.isOpen() || len(f.names()) != 0 || f.hasEffect(spool.EffectDamaged) {
 		t.Errorf("Sorted = %v, folders %q, effects %+v; want no folder state", f.isOpen(), f.names(), f.effects)
 	}
-	wantKind(t, "create", f.arrange(folders.Create, "Work", ""), mail.Conflict)
+	wantKind(t, "create", f.manage(folders.Create, "Work", ""), mail.Conflict)
 }
 
 func TestExistingMailIsIndexedInBatches(t *testing.T) {
 	f := newUnopened(t)
 	f.fillInbox(3)
 	f.enqueue(queue, alice)
-	for _, size := range []int{0, folders.MaxSorted + 1} {
+	for _, size := range []int{0, folders.MaxIndexBatch + 1} {
 		_, err := f.indexBatch(size)
 		wantKind(t, "invalid batch size", err, mail.Invalid)
 	}
@@ -36,7 +36,7 @@ func TestExistingMailIsIndexedInBatches(t *testing.T) {
 		t.Fatalf("first batch = %v, %v; want unfinished", done, err)
 	}
 	f.wantUIDs("INBOX", 1, 2)
-	wantKind(t, "create while indexing", f.arrange(folders.Create, "Work", ""), mail.Conflict)
+	wantKind(t, "create while indexing", f.manage(folders.Create, "Work", ""), mail.Conflict)
 
 	f.fillInbox(1) // must be indexed exactly once
 	f.open()
@@ -56,7 +56,7 @@ func TestWaitingFollowsDelivery(t *testing.T) {
 
 	settle := spool.Settle{Queue: queue, Session: f.startPush().Session,
 		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{{Address: alice, Fate: spool.Sent}}}}}
-	mustApply(f, func(m *spool.Moves) (spool.Settled, error) { return settle.Apply(m) })
+	mustApply(f, func(tx *spool.Moves) (spool.Settled, error) { return settle.Apply(tx) })
 	f.wantUIDs("Waiting", 2)
 	if got := f.entry("Waiting", 2); got.ID != id || got.To != bob {
 		t.Errorf("remaining entry = %+v, want message %d for %s", got, id, bob)
@@ -74,7 +74,7 @@ func TestReleasedMessageReturnsToItsFolder(t *testing.T) {
 
 	f.act(spool.ActRelease, mailbox, id)
 	f.wantUIDs("Archive", 2)
-	if got := f.entry("Archive", 2).Marks.Flags; got != folders.Seen {
+	if got := f.entry("Archive", 2).FlagSet.Flags; got != folders.Seen {
 		t.Errorf("flags after release = %b, want Seen", got)
 	}
 }
@@ -84,20 +84,20 @@ func TestReleasedMessageOfRemovedFolderGoesToInbox(t *testing.T) {
 	id := f.enqueue(mailbox, alice)
 	f.move("INBOX", "Archive", 1)
 	f.act(spool.ActHold, mailbox, id)
-	f.check(f.arrange(folders.Remove, "Archive", ""))
+	f.check(f.manage(folders.Remove, "Archive", ""))
 	f.act(spool.ActRelease, mailbox, id)
 	f.wantUIDs("INBOX", 2)
 }
 
-func TestFoldersCatchUpAfterSuspend(t *testing.T) {
+func TestFoldersCatchUpAfterDowngrade(t *testing.T) {
 	f := newFixture(t)
 	removed := f.enqueue(mailbox, alice)
 	f.fillInbox(1)
 	f.move("INBOX", "Archive", 2)
 	f.acquire("node1")
 
-	f.suspend()
-	if f.isOpen() || f.lease() != (folders.Loan{}) {
+	f.downgrade()
+	if f.isOpen() || f.lease() != (folders.Lease{}) {
 		t.Errorf("after Suspend: Sorted = %v, lease %+v; want neither", f.isOpen(), f.lease())
 	}
 	f.act(spool.ActRemove, mailbox, removed)
@@ -109,11 +109,11 @@ func TestFoldersCatchUpAfterSuspend(t *testing.T) {
 	f.wantUIDs("Archive", 1)
 }
 
-func TestForgetDeletesFoldersAndLease(t *testing.T) {
+func TestDeleteAccountDeletesFoldersAndLease(t *testing.T) {
 	f := newFixture(t)
 	f.acquire("node1")
-	f.check(f.run(func(m *spool.Moves) error { return folders.Forget(m.Tx, login) }))
-	if f.isOpen() || len(f.names()) != 0 || f.lease() != (folders.Loan{}) {
+	f.check(f.run(func(tx *spool.Moves) error { return folders.DeleteAccount(tx.Tx, login) }))
+	if f.isOpen() || len(f.names()) != 0 || f.lease() != (folders.Lease{}) {
 		t.Errorf("after Forget: Sorted = %v, folders %q, lease %+v", f.isOpen(), f.names(), f.lease())
 	}
 }

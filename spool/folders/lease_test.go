@@ -9,12 +9,12 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-func (f *fixture) tryAcquire(node string) folders.Borrowed {
+func (f *fixture) tryAcquire(node string) folders.LeaseResult {
 	f.t.Helper()
-	return mustApply(f, folders.Borrow{Login: login, Node: node}.Apply)
+	return mustApply(f, folders.AcquireLease{Login: login, Node: node}.Apply)
 }
 
-func (f *fixture) acquire(node string) folders.Loan {
+func (f *fixture) acquire(node string) folders.Lease {
 	f.t.Helper()
 	got := f.tryAcquire(node)
 	if !got.Granted {
@@ -23,20 +23,20 @@ func (f *fixture) acquire(node string) folders.Loan {
 	return got.Loan
 }
 
-func (f *fixture) renew(lease folders.Loan, idle time.Duration) folders.Borrowed {
+func (f *fixture) renew(lease folders.Lease, idle time.Duration) folders.LeaseResult {
 	f.t.Helper()
-	return mustApply(f, folders.Renew{Login: login, Session: lease.Session, Silent: idle}.Apply)
+	return mustApply(f, folders.RenewLease{Login: login, Session: lease.Session, Idle: idle}.Apply)
 }
 
 // release ends a session's lease, deletes messages, and returns how many were deleted.
 func (f *fixture) release(session mail.ID, deleted ...folders.Copy) int {
 	f.t.Helper()
-	return mustApply(f, folders.Return{Login: login, Session: session, Kept: deleted}.Apply)
+	return mustApply(f, folders.ReleaseLease{Login: login, Session: session, Collected: deleted}.Apply)
 }
 
-func (f *fixture) lease() folders.Loan {
+func (f *fixture) lease() folders.Lease {
 	f.t.Helper()
-	lease, err := f.reader.Loan(login)
+	lease, err := f.reader.Lease(login)
 	f.check(err)
 	return lease
 }
@@ -44,7 +44,7 @@ func (f *fixture) lease() folders.Loan {
 func TestLeaseIsExclusiveUntilItExpires(t *testing.T) {
 	f := newFixture(t)
 	first := f.acquire("node1")
-	f.advance(folders.LoanLife - time.Microsecond)
+	f.advance(folders.LeaseTTL - time.Microsecond)
 	if got := f.tryAcquire("node2"); got.Granted || got.Loan != first {
 		t.Errorf("before expiry: %+v, want a refusal that names %+v", got, first)
 	}
@@ -63,10 +63,10 @@ func TestLeaseIsExclusiveUntilItExpires(t *testing.T) {
 }
 
 func TestRenewedLeaseIsLostOnlyByIdleClient(t *testing.T) {
-	for idle, wantGranted := range map[time.Duration]bool{folders.Silence - time.Microsecond: false, folders.Silence: true} {
+	for idle, wantGranted := range map[time.Duration]bool{folders.MaxClientIdle - time.Microsecond: false, folders.MaxClientIdle: true} {
 		f := newFixture(t)
 		lease := f.acquire("node1")
-		f.advance(2 * folders.Silence)
+		f.advance(2 * folders.MaxClientIdle)
 		if !f.renew(lease, idle).Granted {
 			t.Fatal("renewal refused")
 		}
@@ -79,14 +79,14 @@ func TestRenewedLeaseIsLostOnlyByIdleClient(t *testing.T) {
 func TestLeaseOfEndedSessionIsReplaced(t *testing.T) {
 	f := newFixture(t)
 	lease := f.acquire("node1")
-	if got := mustApply(f, folders.Borrow{Login: login, Node: "node1", Ended: lease.Session}.Apply); !got.Granted || got.Loan.Session == lease.Session {
+	if got := mustApply(f, folders.AcquireLease{Login: login, Node: "node1", StaleSession: lease.Session}.Apply); !got.Granted || got.Loan.Session == lease.Session {
 		t.Errorf("Borrow = %+v, want a new session", got)
 	}
 }
 
 func TestRenewWithoutLeaseIsRefused(t *testing.T) {
 	f := newFixture(t)
-	if got := f.renew(folders.Loan{}, 0); got.Granted {
+	if got := f.renew(folders.Lease{}, 0); got.Granted {
 		t.Errorf("Renew = %+v, want a refusal", got)
 	}
 }
@@ -123,7 +123,7 @@ func TestLeaseWithoutQueueDoesNotDelayPush(t *testing.T) {
 		},
 		"client gave up the queue": func(f *fixture) {
 			f.enqueue(queue, alice)
-			mustApply(f, folders.Renew{Login: login, Session: f.acquire("node1").Session, NoQueue: true}.Apply)
+			mustApply(f, folders.RenewLease{Login: login, Session: f.acquire("node1").Session, ReleaseQueue: true}.Apply)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestExpiredLeaseIsRenewableUnlessQueueWasPushed(t *testing.T) {
 		f := newFixture(t)
 		f.enqueue(queue, alice)
 		lease := f.acquire("node1")
-		f.advance(folders.LoanLife)
+		f.advance(folders.LeaseTTL)
 		if pushed {
 			f.endPush(f.startPush())
 		}
@@ -193,6 +193,6 @@ func TestDeletionInBatchesKeepsLease(t *testing.T) {
 	if deleted := f.release(0, folders.Copy{ID: id, To: alice}); deleted != 1 || f.lease() != lease {
 		t.Errorf("deleted %d messages, lease %+v; want 1 and %+v", deleted, f.lease(), lease)
 	}
-	_, err := apply(f, folders.Return{Login: login, Kept: make([]folders.Copy, folders.MaxEntries+1)}.Apply)
+	_, err := apply(f, folders.ReleaseLease{Login: login, Collected: make([]folders.Copy, folders.MaxEntries+1)}.Apply)
 	wantKind(t, "oversized batch", err, mail.Invalid)
 }

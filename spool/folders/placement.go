@@ -13,16 +13,16 @@ import (
 // It skips damaged records: such a copy is restored as new mail.
 func Placements(r kv.Reader, msg *spool.Message) ([]spool.Placement, error) {
 	it := spool.Item{Queue: msg.Queue, ID: msg.ID}
-	var places []place
-	if _, err := read(r, placeKey(it), &places); err != nil {
+	var refs []entryRef
+	if _, err := readRecord(r, refKey(it), &refs); err != nil {
 		return nil, ignoreUnusable(err)
 	}
 	var out []spool.Placement
-	for _, p := range places {
-		if !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool { return to.Address == p.To }) {
+	for _, ref := range refs {
+		if !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool { return to.Address == ref.To }) {
 			continue
 		}
-		saved, err := placementOf(Reader{R: r}, msg, p)
+		saved, err := placementOf(Reader{R: r}, msg, ref)
 		if ignoreUnusable(err) != nil {
 			return nil, err
 		}
@@ -34,23 +34,23 @@ func Placements(r kv.Reader, msg *spool.Message) ([]spool.Placement, error) {
 }
 
 // placementOf returns as much as it could read, also with an error.
-func placementOf(r Reader, msg *spool.Message, p place) (spool.Placement, error) {
-	login, out := msg.Queue.Login(), spool.Placement{To: p.To, Date: msg.Arrived}
-	e := p.Held
+func placementOf(r Reader, msg *spool.Message, ref entryRef) (spool.Placement, error) {
+	login, out := msg.Queue.Login(), spool.Placement{To: ref.To, Date: msg.Arrived}
+	e := ref.Held
 	if e == nil {
-		entry, ok, err := r.Entry(login, p.Folder, p.UID)
+		entry, ok, err := r.Entry(login, ref.Folder, ref.UID)
 		if !ok {
 			return out, err
 		}
 		e = &entry
 	}
-	out.Date, out.Flags, out.Keywords = e.Date, uint8(e.Marks.Flags), e.Marks.Keywords
-	if p.Folder <= Waiting {
+	out.Date, out.Flags, out.Keywords = e.Date, uint8(e.FlagSet.Flags), e.FlagSet.Keywords
+	if ref.Folder <= Waiting {
 		return out, nil
 	}
-	f, err := r.Folder(login, p.Folder)
+	f, err := r.Folder(login, ref.Folder)
 	if err == nil {
-		out.Folder, out.FolderID, out.Validity = f.Name, uint32(f.ID), f.Validity
+		out.Folder, out.FolderID, out.Validity = f.Name, uint32(f.ID), f.UIDValidity
 	}
 	return out, err
 }
@@ -58,7 +58,7 @@ func placementOf(r Reader, msg *spool.Message, p place) (spool.Placement, error)
 // ignoreUnusable returns nil for an error that must not keep mail from being moved: a damaged record, or
 // a folder that does not exist or cannot be created.
 func ignoreUnusable(err error) error {
-	if kind := mail.KindOf(err); undecodable(err) || kind == mail.NotFound || kind == mail.Limit || kind == mail.Invalid {
+	if kind := mail.KindOf(err); isCorrupt(err) || kind == mail.NotFound || kind == mail.Limit || kind == mail.Invalid {
 		return nil
 	}
 	return err
@@ -69,76 +69,76 @@ func ignoreUnusable(err error) error {
 //
 // created is the creation time of the account. deleted means that the customer deleted the message:
 // its \Deleted flag is then cleared, or the next EXPUNGE would delete it again.
-func RestorePlacements(m *spool.Moves, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
-	c := &change{Moves: m, login: it.Queue.Login()}
-	if err := c.ensureIndexed(created); err != nil {
+func RestorePlacements(tx *spool.Moves, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
+	u := &update{Moves: tx, login: it.Queue.Login()}
+	if err := u.ensureIndexed(created); err != nil {
 		return ignoreUnusable(err)
 	}
-	places, err := c.places(it)
+	refs, err := u.readRefs(it)
 	if err != nil {
 		return ignoreUnusable(err)
 	}
 	for _, s := range saved {
-		if slices.ContainsFunc(places, func(p place) bool { return p.To == s.To }) {
+		if slices.ContainsFunc(refs, func(ref entryRef) bool { return ref.To == s.To }) {
 			continue
 		}
-		in, err := c.restoreFolder(&s)
+		folderID, err := u.restoreFolder(&s)
 		if ignoreUnusable(err) != nil {
 			return err
 		}
-		if in == 0 {
-			in = arrival(it)
+		if folderID == 0 {
+			folderID = defaultFolder(it)
 		}
-		e := &Entry{ID: it.ID, To: s.To, Date: s.Date, Marks: Marks{Flags(s.Flags), s.Keywords}}
+		e := &Entry{ID: it.ID, To: s.To, Date: s.Date, FlagSet: FlagSet{Flags(s.Flags), s.Keywords}}
 		if deleted {
-			e.Marks.Flags &^= Deleted
+			e.FlagSet.Flags &^= Deleted
 		}
-		places = append(places, place{To: s.To, Folder: in, Held: e})
+		refs = append(refs, entryRef{To: s.To, Folder: folderID, Held: e})
 	}
-	return c.putPlaces(it, places)
+	return u.putRefs(it, refs)
 }
 
 // ensureIndexed creates the folders of an account that has none, such as one that was removed and added
 // again, and makes them track the spool. The next Sort indexes the account's other mail.
-func (c *change) ensureIndexed(created mail.Time) error {
-	k := key(progressPrefix, c.login)
-	if v, err := c.Tx.Get(k); err != nil || v != nil {
+func (u *update) ensureIndexed(created mail.Time) error {
+	k := accountKey(progressPrefix, u.login)
+	if v, err := u.Tx.Get(k); err != nil || v != nil {
 		return err
 	}
-	if err := found(c.Moves, c.login, created); err != nil {
+	if err := ensureFolders(u.Moves, u.login, created); err != nil {
 		return err
 	}
-	return c.Tx.Set(k, kv.Encode(progress{}))
+	return u.Tx.Set(k, kv.Encode(indexProgress{}))
 }
 
 // restoreFolder returns the folder of a placement: the original one even if it was renamed, otherwise the
 // one with its name, which is created if necessary. It returns 0 if the copy belongs where mail arrives.
-func (c *change) restoreFolder(s *spool.Placement) (FolderID, error) {
+func (u *update) restoreFolder(s *spool.Placement) (FolderID, error) {
 	if s.Folder == "" {
 		return 0, nil
 	}
-	r := Reader{R: c.Tx}
-	f, err := r.Folder(c.login, FolderID(s.FolderID))
+	r := Reader{R: u.Tx}
+	f, err := r.Folder(u.login, FolderID(s.FolderID))
 	if ignoreUnusable(err) != nil {
 		return 0, err
 	}
-	if err == nil && f.Validity == s.Validity {
+	if err == nil && f.UIDValidity == s.Validity {
 		return f.ID, nil
 	}
-	all, err := r.Folders(c.login)
+	folders, err := r.Folders(u.login)
 	if err != nil {
 		return 0, err
 	}
-	if f := named(all, s.Folder); f != nil {
+	if f := findByName(folders, s.Folder); f != nil {
 		return f.ID, nil
 	}
-	b, err := r.Box(c.login)
+	mb, err := r.Mailbox(u.login)
 	if err != nil {
 		return 0, err
 	}
-	if err := (&Arrange{Login: c.login, Name: s.Folder}).create(c.Moves, &b, all); err != nil {
+	if err := (&Manage{Login: u.login, Name: s.Folder}).create(u.Moves, &mb, folders); err != nil {
 		return 0, err
 	}
-	c.tell()
-	return b.Last, errors.Join(ignoreUnusable(b.subscribe(s.Folder)), c.Tx.Set(key(boxPrefix, c.login), kv.Encode(b)))
+	u.notify()
+	return mb.LastFolderID, errors.Join(ignoreUnusable(mb.subscribe(s.Folder)), u.Tx.Set(accountKey(mailboxPrefix, u.login), kv.Encode(mb)))
 }

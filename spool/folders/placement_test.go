@@ -13,16 +13,16 @@ import (
 
 // folderIndex connects the spool to the folders, as the state machine does.
 type folderIndex struct {
-	m       *spool.Moves
+	tx      *spool.Moves
 	created mail.Time
 }
 
 func (x folderIndex) Placements(msg *spool.Message) ([]spool.Placement, error) {
-	return folders.Placements(x.m.Tx, msg)
+	return folders.Placements(x.tx.Tx, msg)
 }
 
 func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, deleted bool) error {
-	return folders.RestorePlacements(x.m, it, x.created, saved, deleted)
+	return folders.RestorePlacements(x.tx, it, x.created, saved, deleted)
 }
 
 const (
@@ -36,25 +36,25 @@ var deletedMail = spool.DeletedQueue(login)
 func (f *fixture) appendOld(folder string) folders.Entry {
 	f.t.Helper()
 	c := folders.Append{Login: login, Folder: f.folder(folder).ID, Size: messageSize, Date: f.now.Add(-1000 * time.Hour),
-		Marks: folders.Marks{Flags: folders.Seen | folders.Flagged, Keywords: []string{"work"}}}
-	return f.entry(folder, mustApply(f, func(m *spool.Moves) (folders.UID, error) { return c.Apply(m, []byte(messageData)) }))
+		FlagSet: folders.FlagSet{Flags: folders.Seen | folders.Flagged, Keywords: []string{"work"}}}
+	return f.entry(folder, mustApply(f, func(tx *spool.Moves) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) }))
 }
 
-func (f *fixture) takeOut(action spool.Action, q spool.QueueName, id mail.ID) {
+func (f *fixture) moveToTrash(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
 	c := spool.TakeOut{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return c.Apply(m) })
+	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) { return c.Apply(tx) })
 }
 
 func (f *fixture) deleteKeeping(limit int64, folder string, uids ...folders.UID) {
 	f.t.Helper()
-	mustApply(f, folders.Delete{Some: f.selection(folder, uids...), KeepLimit: limit}.Apply)
+	mustApply(f, folders.Delete{Selection: f.selection(folder, uids...), KeepLimit: limit}.Apply)
 }
 
 // wantOnly checks that a folder holds one entry, which equals want except for its UID.
 func (f *fixture) wantOnly(folder string, want folders.Entry) {
 	f.t.Helper()
-	want.UID = f.folder(folder).Next - 1
+	want.UID = f.folder(folder).UIDNext - 1
 	f.wantUIDs(folder, want.UID)
 	if got := f.entry(folder, want.UID); !reflect.DeepEqual(got, want) {
 		f.t.Errorf("entry in %s = %+v, want %+v", folder, got, want)
@@ -78,14 +78,14 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 		folder    string
 	}{
 		"unchanged":      {func(*fixture) {}, "Projects"},
-		"folder renamed": {func(f *fixture) { f.check(f.arrange(folders.Rename, "Projects", "Old")); f.create("Projects") }, "Old"},
-		"folder deleted": {func(f *fixture) { f.check(f.arrange(folders.Remove, "Projects", "")) }, "Projects"},
+		"folder renamed": {func(f *fixture) { f.check(f.manage(folders.Rename, "Projects", "Old")); f.create("Projects") }, "Old"},
+		"folder deleted": {func(f *fixture) { f.check(f.manage(folders.Remove, "Projects", "")) }, "Projects"},
 		"folder replaced": {func(f *fixture) {
-			f.check(f.arrange(folders.Remove, "Projects", ""))
+			f.check(f.manage(folders.Remove, "Projects", ""))
 			f.create("Other", "Projects")
 		}, "Projects"},
 		"account added again": {func(f *fixture) {
-			f.check(f.run(func(m *spool.Moves) error { return folders.Forget(m.Tx, login) }))
+			f.check(f.run(func(tx *spool.Moves) error { return folders.DeleteAccount(tx.Tx, login) }))
 			f.advance(time.Hour)
 			f.created = f.now
 		}, "Projects"},
@@ -101,7 +101,7 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 					f.addFlags("INBOX", folders.Answered, 1)
 					e = f.entry("Projects", f.move("INBOX", "Projects", 1).As[0])
 				}
-				f.takeOut(action, mailbox, e.ID)
+				f.moveToTrash(action, mailbox, e.ID)
 				c.meanwhile(f)
 				f.act(spool.ActRequeue, mailbox, e.ID)
 				f.open()
@@ -116,7 +116,7 @@ func TestRequeueRestoresTheHold(t *testing.T) {
 	f := newFixture(t)
 	e := f.appendOld("Archive")
 	f.act(spool.ActHold, mailbox, e.ID)
-	f.takeOut(spool.ActRemove, mailbox, e.ID)
+	f.moveToTrash(spool.ActRemove, mailbox, e.ID)
 	f.act(spool.ActRequeue, mailbox, e.ID)
 	f.wantUIDs("Archive")
 	f.act(spool.ActRelease, mailbox, e.ID)
@@ -128,16 +128,16 @@ func TestProtocol13RequeuesIntoInboxWithoutHold(t *testing.T) {
 	e := f.appendOld("Archive")
 	f.act(spool.ActHold, mailbox, e.ID)
 	items := []spool.Item{{Queue: mailbox, ID: e.ID}}
-	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
-		m.Protocol = 13
-		return spool.TakeOut{Action: spool.ActRemove, Items: items}.Apply(m)
+	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) {
+		tx.Protocol = 13
+		return spool.TakeOut{Action: spool.ActRemove, Items: items}.Apply(tx)
 	})
 	if all, err := (spool.Reader{R: f.store}).RemovedByID(e.ID); err != nil || all[0].Placements != nil {
 		t.Errorf("trash record = %+v, %v; an older build cannot read placements", all, err)
 	}
-	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
-		m.Protocol = 13
-		return spool.Act{Action: spool.ActRequeue, Items: items}.Apply(m)
+	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) {
+		tx.Protocol = 13
+		return spool.Act{Action: spool.ActRequeue, Items: items}.Apply(tx)
 	})
 	f.wantUIDs("INBOX", 1)
 }
@@ -158,7 +158,7 @@ func TestCollectedMailIsRestoredIntoTheMailbox(t *testing.T) {
 	f := newFixture(t)
 	id := f.enqueue(queue, alice, bob)
 	for _, to := range []mail.Address{alice, bob} {
-		mustApply(f, folders.Return{Login: login, Kept: []folders.Copy{{ID: id, To: to, Queued: true}}, KeepLimit: deletedUnit}.Apply)
+		mustApply(f, folders.ReleaseLease{Login: login, Collected: []folders.Copy{{ID: id, To: to, Queued: true}}, KeepLimit: deletedUnit}.Apply)
 	}
 	f.act(spool.ActRequeue, deletedMail, id)
 	f.wantUIDs("INBOX", 1, 2)
@@ -187,24 +187,24 @@ func TestOldestDeletedMailIsEvicted(t *testing.T) {
 
 func TestDestroyedDeletedMailLeavesNoRecords(t *testing.T) {
 	for name, destroy := range map[string]func(*spool.Moves, mail.ID) error{
-		"purge": func(m *spool.Moves, id mail.ID) error {
-			_, err := spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}}.Apply(m)
+		"purge": func(tx *spool.Moves, id mail.ID) error {
+			_, err := spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}}.Apply(tx)
 			return err
 		},
-		"expiry": func(m *spool.Moves, _ mail.ID) error {
-			m.Now = m.Now.Add(m.Set.TrashLife)
-			_, err := spool.Expire{Limit: 10}.Apply(m)
+		"expiry": func(tx *spool.Moves, _ mail.ID) error {
+			tx.Now = tx.Now.Add(tx.Set.TrashLife)
+			_, err := spool.Expire{Limit: 10}.Apply(tx)
 			return err
 		},
-		"account removal": func(m *spool.Moves, _ mail.ID) error { return m.PurgeDeleted(login) },
-		"downgrade":       func(m *spool.Moves, _ mail.ID) error { _, err := spool.FormerTrash(m, 10); return err },
+		"account removal": func(tx *spool.Moves, _ mail.ID) error { return tx.PurgeDeleted(login) },
+		"downgrade":       func(tx *spool.Moves, _ mail.ID) error { _, err := spool.FormerTrash(tx, 10); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			id := f.enqueue(mailbox, alice)
 			f.deleteKeeping(noLimit, "INBOX", 1)
 			f.wantDeleted(id)
-			f.check(f.run(func(m *spool.Moves) error { return destroy(m, id) }))
+			f.check(f.run(func(tx *spool.Moves) error { return destroy(tx, id) }))
 			var err error
 			for _, prefix := range []string{"t", "b/", "B/"} {
 				for k := range f.store.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {

@@ -22,11 +22,11 @@ func TestEntryRanges(t *testing.T) {
 	f.enqueue(queue, alice) // its entry in Waiting directly follows those of INBOX in the store
 	f.delete("INBOX", 3)
 	var err error
-	wantSlice(t, "2:4", uidsOf(f.reader.Entries(login, folders.Inbox, folders.Span{From: 2, To: 4}, &err)), 2, 4)
-	wantSlice(t, "4:2", uidsOf(f.reader.Entries(login, folders.Inbox, folders.Span{From: 4, To: 2}, &err)))
-	wantSlice(t, "newest", uidsOf(f.reader.Newest(login, folders.Inbox, 0, &err)), 5, 4, 2, 1)
-	wantSlice(t, "newest below 4", uidsOf(f.reader.Newest(login, folders.Inbox, 4, &err)), 2, 1)
-	wantSlice(t, "newest in Waiting", uidsOf(f.reader.Newest(login, folders.Waiting, 0, &err)), 1)
+	wantSlice(t, "2:4", uidsOf(f.reader.Entries(login, folders.Inbox, folders.UIDRange{From: 2, To: 4}, &err)), 2, 4)
+	wantSlice(t, "4:2", uidsOf(f.reader.Entries(login, folders.Inbox, folders.UIDRange{From: 4, To: 2}, &err)))
+	wantSlice(t, "newest", uidsOf(f.reader.NewestFirst(login, folders.Inbox, 0, &err)), 5, 4, 2, 1)
+	wantSlice(t, "newest below 4", uidsOf(f.reader.NewestFirst(login, folders.Inbox, 4, &err)), 2, 1)
+	wantSlice(t, "newest in Waiting", uidsOf(f.reader.NewestFirst(login, folders.Waiting, 0, &err)), 1)
 	f.check(err)
 }
 
@@ -36,7 +36,7 @@ func TestFiledExcludesInboxAndWaiting(t *testing.T) {
 	id := f.enqueue(mailbox, alice, bob)
 	f.move("INBOX", "Drafts", 2)
 	var err error
-	wantSlice(t, "Filed", slices.Collect(f.reader.Filed(login, &err)), folders.Copy{ID: id, To: bob})
+	wantSlice(t, "Filed", slices.Collect(f.reader.FiledCopies(login, &err)), folders.Copy{ID: id, To: bob})
 	f.check(err)
 }
 
@@ -47,20 +47,20 @@ func TestLoginPrefixDoesNotMatchOtherAccount(t *testing.T) {
 	}
 }
 
-func TestSinceReturnsChangedRanges(t *testing.T) {
+func TestChangedSinceReturnsRanges(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(20)
-	start := f.folder("INBOX").Changes
+	start := f.folder("INBOX").ChangeSeq
 	f.addFlags("INBOX", folders.Seen, 9)
 	f.addFlags("INBOX", folders.Seen, 2, 3)
 	f.delete("INBOX", 4)
 	inbox := f.folder("INBOX")
-	for changes, want := range map[uint64][]folders.Span{
+	for changes, want := range map[uint64][]folders.UIDRange{
 		start + 3: nil,
 		start + 2: {{From: 4, To: 4}},
 		start:     {{From: 2, To: 4}, {From: 9, To: 9}},
 		1:         {{From: 1, To: 20}}, // older than the changes that the folder remembers
 	} {
-		wantSlice(t, fmt.Sprintf("Since(%d)", changes), inbox.Since(changes), want...)
+		wantSlice(t, fmt.Sprintf("Since(%d)", changes), inbox.ChangedSince(changes), want...)
 	}
 }

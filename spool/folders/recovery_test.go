@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// accountKey returns a key in the on-disk format that rows.go documents.
+// accountKey returns a key in the on-disk format that records.go documents.
 func accountKey(prefix string) []byte { return []byte(prefix + string(login) + "\x00") }
 
 func folderKey(id folders.FolderID) []byte {
@@ -28,7 +28,7 @@ func (f *fixture) corrupt(key []byte) {
 	if value, err := f.store.Get(key); value == nil {
 		f.t.Fatalf("no record %q (error %v)", key, err)
 	}
-	f.check(f.run(func(m *spool.Moves) error { return m.Tx.Set(key, []byte{0xff}) }))
+	f.check(f.run(func(tx *spool.Moves) error { return tx.Tx.Set(key, []byte{0xff}) }))
 }
 
 // A backup does not contain the UIDs that clients saw after it was made.
@@ -36,19 +36,19 @@ func TestUIDsSkipAheadAfterRestore(t *testing.T) {
 	uidAfterRestore := func(backupAge time.Duration) folders.UID {
 		f := newFixture(t)
 		f.fillInbox(1)
-		validity := f.folder("INBOX").Validity
+		validity := f.folder("INBOX").UIDValidity
 		f.advance(backupAge)
 		for cluster, want := range map[string]bool{f.cluster: false, "cluster2": true} {
-			if got, err := f.reader.Foreign(cluster); got != want || err != nil {
+			if got, err := f.reader.IsFromOtherCluster(cluster); got != want || err != nil {
 				t.Errorf("Foreign(%s) = %v, %v; want %v", cluster, got, err, want)
 			}
 		}
-		f.check(f.run(folders.Restored{Cluster: "cluster2"}.Apply))
-		next := f.folder("INBOX").Next
-		f.check(f.run(folders.Restored{Cluster: "cluster2"}.Apply)) // repeating it changes nothing
+		f.check(f.run(folders.SetCluster{Cluster: "cluster2"}.Apply))
+		next := f.folder("INBOX").UIDNext
+		f.check(f.run(folders.SetCluster{Cluster: "cluster2"}.Apply)) // repeating it changes nothing
 		f.fillInbox(2)
 		f.wantUIDs("INBOX", 1, next, next+1)
-		if got := f.folder("INBOX").Validity; got != validity {
+		if got := f.folder("INBOX").UIDValidity; got != validity {
 			t.Errorf("UIDVALIDITY = %d, want %d unchanged", got, validity)
 		}
 		return next
@@ -63,8 +63,8 @@ func TestExhaustedUIDsDoNotWrapOrRejectMail(t *testing.T) {
 	f := newUnopened(t)
 	f.open()
 	f.advance(70 * 365 * 24 * time.Hour) // makes the restore skip the whole UID range
-	f.check(f.run(folders.Restored{Cluster: "cluster2"}.Apply))
-	_, err := f.append(folders.Inbox, 0, folders.Marks{})
+	f.check(f.run(folders.SetCluster{Cluster: "cluster2"}.Apply))
+	_, err := f.append(folders.Inbox, 0, folders.FlagSet{})
 	wantKind(t, "append", err, mail.Limit)
 
 	f.fillInbox(1)
@@ -94,7 +94,7 @@ func TestCorruptRecordsAreRepairedWithoutLosingMail(t *testing.T) {
 			}
 
 			f.fillInbox(1) // delivery must not wait for the repair
-			f.suspend()    // makes the next Sort check every message
+			f.downgrade()  // makes the next Sort check every message
 			f.open()
 
 			wantSlice(t, "folders", f.names(), defaultNames...)
@@ -115,8 +115,8 @@ func TestCorruptFolderGetsNewNameAndUIDValidity(t *testing.T) {
 	f.corrupt(folderKey(old.ID))
 	f.open()
 	f.wantUIDs("Found 8", 1)
-	if got := f.folder("Found 8").Validity; got <= old.Validity {
-		t.Errorf("UIDVALIDITY = %d, want more than %d", got, old.Validity)
+	if got := f.folder("Found 8").UIDValidity; got <= old.UIDValidity {
+		t.Errorf("UIDVALIDITY = %d, want more than %d", got, old.UIDValidity)
 	}
 }
 
@@ -126,10 +126,10 @@ func TestVerifyReportsInconsistencies(t *testing.T) {
 		damage func(*spool.Moves) error
 		want   []string
 	}{
-		{"message without entry", func(m *spool.Moves) error { return m.Tx.Delete(inboxEntryKey(1)) }, []string{"records 1 messages", "is in no folder"}},
-		{"entry without message", func(m *spool.Moves) error {
-			m.Changed = nil
-			_, err := m.Take(spool.Item{Queue: mailbox, ID: 1}, []mail.Address{alice}, spool.Taking{What: spool.PassedDeleted})
+		{"message without entry", func(tx *spool.Moves) error { return tx.Tx.Delete(inboxEntryKey(1)) }, []string{"records 1 messages", "is in no folder"}},
+		{"entry without message", func(tx *spool.Moves) error {
+			tx.Changed = nil
+			_, err := tx.Take(spool.Item{Queue: mailbox, ID: 1}, []mail.Address{alice}, spool.Taking{What: spool.PassedDeleted})
 			return err
 		}, []string{"is missing"}},
 	} {

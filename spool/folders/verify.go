@@ -13,22 +13,22 @@ import (
 
 // Verify tells of rows that do not decode, and compares the folders that are sorted with the mail of their
 // accounts, which it counts. The error is the disk's.
-func (r Reader) Verify(fault func(text string)) (accounts int64, err error) {
-	v := verifier{r, fault}
-	err = errors.Join(decodes[era](v, eraKey), decodes[Box](v, boxPrefix), decodes[Folder](v, folderPrefix), decodes[Entry](v, entryPrefix),
-		decodes[[]place](v, placePrefix), decodes[progress](v, progressPrefix), decodes[Loan](v, loanPrefix))
+func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
+	v := verifier{r, report}
+	err = errors.Join(checkEncoding[uidEpoch](v, epochKey), checkEncoding[Mailbox](v, mailboxPrefix), checkEncoding[Folder](v, folderPrefix), checkEncoding[Entry](v, entryPrefix),
+		checkEncoding[[]entryRef](v, refPrefix), checkEncoding[indexProgress](v, progressPrefix), checkEncoding[Lease](v, leasePrefix))
 	if err != nil {
 		return 0, err
 	}
 	for k, value := range r.R.Scan([]byte(progressPrefix), kv.PrefixEnd([]byte(progressPrefix)), &err) {
-		var p progress
-		if decode(k, value, &p) != nil || p.Step < sorted {
+		var p indexProgress
+		if decode(k, value, &p) != nil || p.Phase < phaseDone {
 			continue
 		}
 		accounts++
 		login := mail.Login(bytes.TrimSuffix(k[len(progressPrefix):], []byte{0}))
-		for _, verr := range []error{v.folders(login), v.mail(spool.MailboxQueue(login)), v.mail(spool.AccountQueue(login))} {
-			if verr != nil && !undecodable(verr) { // of such a row it was told
+		for _, verr := range []error{v.checkFolders(login), v.checkQueue(spool.MailboxQueue(login)), v.checkQueue(spool.AccountQueue(login))} {
+			if verr != nil && !isCorrupt(verr) { // of such a row it was told
 				return accounts, verr
 			}
 		}
@@ -38,26 +38,26 @@ func (r Reader) Verify(fault func(text string)) (accounts int64, err error) {
 
 type verifier struct {
 	Reader
-	fault func(string)
+	report func(string)
 }
 
-// decodes looks at the rows of a prefix.
-func decodes[Row any](v verifier, prefix string) (err error) {
+// checkEncoding looks at the rows of a prefix.
+func checkEncoding[Row any](v verifier, prefix string) (err error) {
 	for k, value := range v.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
 		if derr := decode(k, value, new(Row)); derr != nil {
-			v.fault(derr.Error())
+			v.report(derr.Error())
 		}
 	}
 	return err
 }
 
-// folders looks for the mail of each entry.
-func (v verifier) folders(login mail.Login) error {
-	all, err := v.Folders(login)
-	for i := 0; err == nil && i < len(all); i++ {
-		f, counted := all[i], all[i]
-		for e := range v.Entries(login, f.ID, Span{1, LastUID}, &err) {
-			if err := v.entry(login, &f, &e); err != nil && !undecodable(err) {
+// checkFolders looks for the mail of each entry.
+func (v verifier) checkFolders(login mail.Login) error {
+	folders, err := v.Folders(login)
+	for i := 0; err == nil && i < len(folders); i++ {
+		f, counted := folders[i], folders[i]
+		for e := range v.Entries(login, f.ID, UIDRange{1, MaxUID}, &err) {
+			if err := v.checkEntry(login, &f, &e); err != nil && !isCorrupt(err) {
 				return err
 			}
 		}
@@ -65,51 +65,51 @@ func (v verifier) folders(login mail.Login) error {
 			return err
 		}
 		var last UID
-		if last, err = counted.recount(v.R, login); err == nil && (counted.Messages != f.Messages || counted.Unseen != f.Unseen || last >= f.Next) {
-			v.fault(fmt.Sprintf("folder %q of account %s records %d messages, %d unseen, next UID %d, but contains %d messages, %d unseen, highest UID %d",
-				f.Name, login, f.Messages, f.Unseen, f.Next, counted.Messages, counted.Unseen, last))
+		if last, err = counted.recount(v.R, login); err == nil && (counted.Messages != f.Messages || counted.Unseen != f.Unseen || last >= f.UIDNext) {
+			v.report(fmt.Sprintf("folder %q of account %s records %d messages, %d unseen, next UID %d, but contains %d messages, %d unseen, highest UID %d",
+				f.Name, login, f.Messages, f.Unseen, f.UIDNext, counted.Messages, counted.Unseen, last))
 		}
 	}
 	return err
 }
 
-func (v verifier) entry(login mail.Login, f *Folder, e *Entry) error {
+func (v verifier) checkEntry(login mail.Login, f *Folder, e *Entry) error {
 	it := e.Copy(f.ID).Item(login)
 	msg, _, err := spool.Reader{R: v.R}.Message(it.Queue, it.ID)
 	if err != nil {
 		return err
 	}
-	var all []place
-	if _, err = read(v.R, placeKey(it), &all); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(all, place{To: e.To, Folder: f.ID, UID: e.UID})) {
-		v.fault(fmt.Sprintf("UID %d in folder %q of account %s is orphaned: message %s for %s is missing or does not refer to it", e.UID, f.Name, login, e.ID, e.To))
+	var refs []entryRef
+	if _, err = readRecord(v.R, refKey(it), &refs); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(refs, entryRef{To: e.To, Folder: f.ID, UID: e.UID})) {
+		v.report(fmt.Sprintf("UID %d in folder %q of account %s is orphaned: message %s for %s is missing or does not refer to it", e.UID, f.Name, login, e.ID, e.To))
 	}
 	return err
 }
 
-// mail looks for the entries of each message.
-func (v verifier) mail(q spool.QueueName) (err error) {
+// checkQueue looks for the entries of each message.
+func (v verifier) checkQueue(q spool.QueueName) (err error) {
 	for msg := range (spool.Reader{R: v.R}).Messages(q, 0, &err) {
-		if err := v.message(&msg); err != nil && !undecodable(err) {
+		if err := v.checkMessage(&msg); err != nil && !isCorrupt(err) {
 			return err
 		}
 	}
 	return err
 }
 
-func (v verifier) message(msg *spool.Message) (err error) {
-	var all []place
-	if _, err := read(v.R, placeKey(spool.Item{Queue: msg.Queue, ID: msg.ID}), &all); err != nil {
+func (v verifier) checkMessage(msg *spool.Message) (err error) {
+	var refs []entryRef
+	if _, err := readRecord(v.R, refKey(spool.Item{Queue: msg.Queue, ID: msg.ID}), &refs); err != nil {
 		return err
 	}
 	for _, to := range msg.Offered() {
 		var e Entry
-		if i := slices.IndexFunc(all, func(p place) bool { return p.To == to }); i >= 0 {
-			if e, _, err = v.Entry(msg.Queue.Login(), all[i].Folder, all[i].UID); err != nil {
+		if i := slices.IndexFunc(refs, func(ref entryRef) bool { return ref.To == to }); i >= 0 {
+			if e, _, err = v.Entry(msg.Queue.Login(), refs[i].Folder, refs[i].UID); err != nil {
 				return err
 			}
 		}
 		if e.ID != msg.ID || e.To != to {
-			v.fault(fmt.Sprintf("message %s for %s in queue %s is in no folder", msg.ID, to, msg.Queue))
+			v.report(fmt.Sprintf("message %s for %s in queue %s is in no folder", msg.ID, to, msg.Queue))
 		}
 	}
 	return nil

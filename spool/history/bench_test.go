@@ -14,14 +14,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-type silent struct{}
+type quietLogger struct{}
 
-func (silent) Infof(string, ...any)      {}
-func (silent) Errorf(string, ...any)     {}
-func (silent) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
+func (quietLogger) Infof(string, ...any)      {}
+func (quietLogger) Errorf(string, ...any)     {}
+func (quietLogger) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 
 func openOnDisk(tb testing.TB) *kv.Store {
-	db, err := kv.Open(tb.TempDir(), kv.Options{FS: vfs.Default, Logger: silent{}})
+	db, err := kv.Open(tb.TempDir(), kv.Options{FS: vfs.Default, Logger: quietLogger{}})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -29,11 +29,11 @@ func openOnDisk(tb testing.TB) *kv.Store {
 	return db
 }
 
-// begin is the time of the first attempt in tests.
-var begin = mail.At(time.Date(2026, 12, 1, 8, 0, 0, 0, time.UTC))
+// startTime is the time of the first attempt in tests.
+var startTime = mail.At(time.Date(2026, 12, 1, 8, 0, 0, 0, time.UTC))
 
-// usual is an attempt as most are.
-func usual(i int, login mail.Login) Attempt {
+// typicalAttempt is an attempt as most are.
+func typicalAttempt(i int, login mail.Login) Attempt {
 	return Attempt{Login: login, From: mail.Address(fmt.Sprintf("sender%d@shop%d.example", i%5000, i%700)),
 		To: []mail.Address{mail.Address(fmt.Sprintf("info%d@%s.example", i%7, login))}, Client: netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}),
 		Helo: fmt.Sprintf("mail.shop%d.example", i%700), Size: 4096 + int64(i%1000), Score: int64(i % 300)}
@@ -41,25 +41,25 @@ func usual(i int, login mail.Login) Attempt {
 
 // fill writes so many messages, a command and an event each, 20 in an entry.
 func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
-	const together = 20
-	all := make([]Attempt, 10_000)
-	for i := range all {
-		all[i] = usual(i, "")
+	const batchSize = 20
+	attempts := make([]Attempt, 10_000)
+	for i := range attempts {
+		attempts[i] = typicalAttempt(i, "")
 	}
-	for i := 0; i < n; i += together {
+	for i := 0; i < n; i += batchSize {
 		tx := db.Begin()
-		over := kv.NewOverlay(tx)
-		for j := i; j < min(n, i+together); j++ {
-			w := Writer{Tx: over, Now: begin + mail.Time(i)*1000, Step: mail.NewID(uint64(i/together+1), j-i)}
-			a := all[j%len(all)]
+		overlay := kv.NewOverlay(tx)
+		for j := i; j < min(n, i+batchSize); j++ {
+			w := Writer{Tx: overlay, Now: startTime + mail.Time(i)*1000, CommandID: mail.NewID(uint64(i/batchSize+1), j-i)}
+			a := attempts[j%len(attempts)]
 			a.Login = login(j)
-			if err := w.Arrived(w.Step, &a); err != nil {
+			if err := w.RecordArrival(w.CommandID, &a); err != nil {
 				tb.Fatal(err)
 			}
-			if err := w.Left(a.Login, w.Step, Event{What: Delivered, By: "mail.customer.example", Words: "250 2.0.0 Ok: queued as 4F2A"}); err != nil {
+			if err := w.RecordEvent(a.Login, w.CommandID, Event{Kind: Delivered, By: "mail.customer.example", Text: "250 2.0.0 Ok: queued as 4F2A"}); err != nil {
 				tb.Fatal(err)
 			}
-			if err := over.Apply(); err != nil {
+			if err := overlay.Apply(); err != nil {
 				tb.Fatal(err)
 			}
 		}
@@ -69,8 +69,8 @@ func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
 	}
 }
 
-// used is the processor time of this process so far, pebble's work in the background included.
-func used(tb testing.TB) time.Duration {
+// cpuTime is the processor time of this process so far, pebble's work in the background included.
+func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		tb.Fatal(err)
@@ -78,28 +78,28 @@ func used(tb testing.TB) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-func some(i int) mail.Login { return mail.Login("customer" + strconv.Itoa(i*7919%1000)) }
+func sampleLogin(i int) mail.Login { return mail.Login("customer" + strconv.Itoa(i*7919%1000)) }
 
 // BenchmarkWrite is what each replica does for a message and its way.
 func BenchmarkWrite(b *testing.B) {
 	db := openOnDisk(b)
 	b.ReportAllocs()
 	b.ResetTimer()
-	before := used(b)
-	fill(b, db, b.N, some)
-	b.ReportMetric(float64((used(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+	before := cpuTime(b)
+	fill(b, db, b.N, sampleLogin)
+	b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 	b.StopTimer()
 	if err := db.Flush(); err != nil {
 		b.Fatal(err)
 	}
-	b.ReportMetric(float64(room(db))/float64(b.N), "disk-B/op")
+	b.ReportMetric(float64(diskUsage(db))/float64(b.N), "disk-B/op")
 }
 
-// room is what rows and large values take on disk.
-func room(db *kv.Store) int64 {
+// diskUsage is what rows and large values take on disk.
+func diskUsage(db *kv.Store) int64 {
 	m := db.Metrics()
-	all := m.Total()
-	return all.TablesSize + int64(m.BlobFiles.LiveSize)
+	total := m.Total()
+	return total.TablesSize + int64(m.BlobFiles.LiveSize)
 }
 
 // BenchmarkSearch looks through a million messages for one that is not there.
@@ -109,11 +109,11 @@ func BenchmarkSearch(b *testing.B) {
 		login func(int) mail.Login
 		q     Query
 	}{
-		"all":                   {some, Query{All: true, From: NewPattern("nobody@shop.example")}},
-		"all/part":              {some, Query{All: true, To: NewPattern("nobody")}},
-		"one of a thousand":     {some, Query{Login: some(7), From: NewPattern("nobody@shop.example")}},
+		"all":                   {sampleLogin, Query{AllAccounts: true, From: NewPattern("nobody@shop.example")}},
+		"all/part":              {sampleLogin, Query{AllAccounts: true, To: NewPattern("nobody")}},
+		"one of a thousand":     {sampleLogin, Query{Login: sampleLogin(7), From: NewPattern("nobody@shop.example")}},
 		"one account":           {func(int) mail.Login { return "jansen" }, Query{Login: "jansen", From: NewPattern("nobody@shop.example")}},
-		"one account, by state": {func(int) mail.Login { return "jansen" }, Query{Login: "jansen", State: StateReturned}},
+		"one account, by state": {func(int) mail.Login { return "jansen" }, Query{Login: "jansen", State: StateBounced}},
 	} {
 		b.Run(name, func(b *testing.B) {
 			db := openOnDisk(b)
@@ -121,23 +121,23 @@ func BenchmarkSearch(b *testing.B) {
 			if err := db.Flush(); err != nil {
 				b.Fatal(err)
 			}
-			before := used(b)
+			before := cpuTime(b)
 			for b.Loop() {
-				looked := 0
-				for at := (Cursor{}); ; looked++ {
-					p, err := Reader{db}.Search(&c.q, at, 100)
+				pages := 0
+				for cursor := (Cursor{}); ; pages++ {
+					p, err := Reader{db}.Search(&c.q, cursor, 100)
 					if err != nil || len(p.Entries) > 0 {
 						b.Fatal(p, err)
 					}
-					if at = p.Next; !p.More {
+					if cursor = p.Next; !p.More {
 						break
 					}
 				}
-				if looked < million/lookRows-1 && c.q.Login != some(7) {
-					b.Fatal(looked)
+				if pages < million/maxScanPerPage-1 && c.q.Login != sampleLogin(7) {
+					b.Fatal(pages)
 				}
 			}
-			b.ReportMetric(float64((used(b)-before).Milliseconds())/float64(b.N), "cpu-ms/op")
+			b.ReportMetric(float64((cpuTime(b)-before).Milliseconds())/float64(b.N), "cpu-ms/op")
 		})
 	}
 }

@@ -17,8 +17,8 @@ import (
 
 // Bounds of what one row keeps.
 const (
-	MaxWordsBytes = 300 // of a reason, a name or a server's words
-	MaxNamed      = 100 // recipients of a refused attempt that are kept by name
+	MaxTextBytes  = 300 // of a reason, a name or a server's words
+	MaxRecipients = 100 // recipients of a refused attempt that are kept by name
 )
 
 // Verdict is what was decided about an attempt; numbers are stored.
@@ -44,33 +44,33 @@ func ParseVerdict(s string) (Verdict, error) {
 	return Verdict(i), err
 }
 
-// Refused reports whether the sender kept the message.
-func (v Verdict) Refused() bool { return v == Reject || v == Defer }
+// IsRefusal reports whether the sender kept the message.
+func (v Verdict) IsRefusal() bool { return v == Reject || v == Defer }
 
-// What happened to an accepted message; numbers are stored.
-type What uint8
+// EventKind happened to an accepted message; numbers are stored.
+type EventKind uint8
 
 // What can happen.
 const (
-	Delivered   What = 1  // the customer's server took it
-	Returned    What = 2  // it was given up, and its sender told if he wants to be
-	Removed     What = 3  // an operator or the customer took it out of the queue
-	Restored    What = 4  // what was removed or returned is in the queue again
-	Released    What = 5  // it left the quarantine for the queue
-	Expired     What = 6  // its time in the quarantine was over
-	Purged      What = 7  // it was removed for good
-	Quarantined What = 8  // when it came, for some of its recipients alone
-	Forwarded   What = 9  // when it came, to others who are recipients, too
-	Copied      What = 10 // the same, and the customer got it as well
-	Collected   What = 11 // the customer has come and got it
-	Deleted     What = 12 // he has thrown it away, out of a folder
+	Delivered   EventKind = 1  // the customer's server took it
+	Bounced     EventKind = 2  // it was given up, and its sender told if he wants to be
+	Removed     EventKind = 3  // an operator or the customer took it out of the queue
+	Restored    EventKind = 4  // what was removed or returned is in the queue again
+	Released    EventKind = 5  // it left the quarantine for the queue
+	Expired     EventKind = 6  // its time in the quarantine was over
+	Purged      EventKind = 7  // it was removed for good
+	Quarantined EventKind = 8  // when it came, for some of its recipients alone
+	Forwarded   EventKind = 9  // when it came, to others who are recipients, too
+	Copied      EventKind = 10 // the same, and the customer got it as well
+	Collected   EventKind = 11 // the customer has come and got it
+	Deleted     EventKind = 12 // he has thrown it away, out of a folder
 )
 
-var whatNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
+var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
 	"collected", "deleted"}
 
 // String is its name in JSON.
-func (w What) String() string { return nameOf(whatNames[:], int(w)) }
+func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }
 
 // State is how an attempt stands now, for all of its recipients together.
 type State uint8
@@ -80,7 +80,7 @@ const (
 	AnyState         State = iota
 	StateWaiting           // in the customer's queue or mailbox
 	StateDelivered         //
-	StateReturned          // to its sender, as a whole or in part
+	StateBounced           // to its sender, as a whole or in part
 	StateRemoved           //
 	StateQuarantined       //
 	StateExpired           // in the quarantine
@@ -105,13 +105,13 @@ func nameOf(names []string, i int) string {
 	return "unknown"
 }
 
-func parseName(what string, names []string, s string) (int, error) {
+func parseName(label string, names []string, s string) (int, error) {
 	for i, n := range names {
 		if n == s {
 			return i, nil
 		}
 	}
-	return 0, mail.Fail(mail.Invalid, what+" "+strconv.Quote(s)+" is unknown; use "+strings.TrimPrefix(strings.Join(names, ", "), ", "))
+	return 0, mail.Fail(mail.Invalid, label+" "+strconv.Quote(s)+" is unknown; use "+strings.TrimPrefix(strings.Join(names, ", "), ", "))
 }
 
 // Attempt is one attempt to send an account a message, or of an account to send one to others, or, with Times, many of one kind.
@@ -127,89 +127,89 @@ type Attempt struct {
 	Reason  string         `cbor:"9,keyasint,omitempty"`  // our own words, for people
 	Reply   string         `cbor:"10,keyasint,omitempty"` // what the sender's server was told, if it was refused
 
-	// Ago is how long before the command it happened, the last of several.
-	Ago int64 `cbor:"11,keyasint,omitempty"` // µs
+	// Age is how long before the command it happened, the last of several.
+	Age int64 `cbor:"11,keyasint,omitempty"` // µs
 
 	// Times: so many attempts that were not written down one by one, for there were too many.
 	// They have Login, Verdict and Reason in common, and a Client within so many Bits.
-	Times int64 `cbor:"12,keyasint,omitempty"`
-	Bits  uint8 `cbor:"13,keyasint,omitempty"`
-	Over  int64 `cbor:"14,keyasint,omitempty"` // µs from the first to the last
+	Count      int64 `cbor:"12,keyasint,omitempty"`
+	PrefixBits uint8 `cbor:"13,keyasint,omitempty"`
+	Duration   int64 `cbor:"14,keyasint,omitempty"` // µs from the first to the last
 
-	Sent bool `cbor:"15,keyasint,omitempty"` // the account has sent it to others
+	Outbound bool `cbor:"15,keyasint,omitempty"` // the account has sent it to others
 }
 
 // Arrival is what is told of a message beside its envelope.
 type Arrival struct {
-	Client netip.Addr `cbor:"1,keyasint,omitempty"`
-	Helo   string     `cbor:"2,keyasint,omitempty"`
-	Parts  []Part     `cbor:"3,keyasint,omitempty"` // as the message's targets; none: it was accepted for all
+	Client    netip.Addr `cbor:"1,keyasint,omitempty"`
+	Helo      string     `cbor:"2,keyasint,omitempty"`
+	Decisions []Decision `cbor:"3,keyasint,omitempty"` // as the message's targets; none: it was accepted for all
 
-	Passed []Passed `cbor:"4,keyasint,omitempty"`
+	Forwards []Forward `cbor:"4,keyasint,omitempty"`
 
-	By mail.Login `cbor:"-"` // the customer who sends it, for the rules of the node that takes it
+	Submitter mail.Login `cbor:"-"` // the customer who sends it, for the rules of the node that takes it
 }
 
-// Passed is a recipient whose mail an account has forwarded.
-type Passed struct {
-	Login mail.Login     `cbor:"1,keyasint"`
-	From  mail.Address   `cbor:"2,keyasint"`
-	To    []mail.Address `cbor:"3,keyasint"`           // others
-	Kept  bool           `cbor:"4,keyasint,omitempty"` // he gets it, too
+// Forward is a recipient whose mail an account has forwarded.
+type Forward struct {
+	Login    mail.Login     `cbor:"1,keyasint"`
+	From     mail.Address   `cbor:"2,keyasint"`
+	To       []mail.Address `cbor:"3,keyasint"`           // others
+	KeepCopy bool           `cbor:"4,keyasint,omitempty"` // he gets it, too
 }
 
-// Part is what was decided for one target of a message.
-type Part struct {
+// Decision is what was decided for one target of a message.
+type Decision struct {
 	Verdict Verdict `cbor:"1,keyasint,omitempty"`
 	Score   int64   `cbor:"2,keyasint,omitempty"` // see Attempt
 	Reason  string  `cbor:"3,keyasint,omitempty"`
 }
 
-// Part is that of target i.
-func (a *Arrival) Part(i int) Part {
-	if i < len(a.Parts) {
-		return a.Parts[i]
+// Decision is that of target i.
+func (a *Arrival) Decision(i int) Decision {
+	if i < len(a.Decisions) {
+		return a.Decisions[i]
 	}
-	return Part{}
+	return Decision{}
 }
 
 // Event is what became of an accepted message, or of some of its recipients.
 type Event struct {
-	At    mail.Time
-	What  What
-	To    []mail.Address // nil: all
-	By    string         // the other server, or who did it
-	Words string         // of the server, or the reason
+	At   mail.Time
+	Kind EventKind
+	To   []mail.Address // nil: all
+	By   string         // the other server, or who did it
+	Text string         // of the server, or the reason
 
 	// What kept them until they were delivered: the last attempt that had failed, and what was said then.
-	Before mail.Time // 0: there was none
-	Why    string
+	LastFailureAt mail.Time // 0: there was none
+	LastFailure   string
 }
 
-// Place names an attempt: the command that wrote it down, and for one of a Note its number there.
-type Place struct {
-	ID mail.ID
-	N  uint16 // 0: a message, whose ID it is
+// AttemptID names an attempt: the command that wrote it down, and for one of a Note its number there.
+type AttemptID struct {
+	ID  mail.ID
+	Seq uint16 // 0: a message, whose ID it is
 }
 
 // String is the ID, and the number behind a hyphen: "000000000S002-3".
-func (p Place) String() string {
-	if p.N == 0 {
-		return p.ID.String()
+func (a AttemptID) String() string {
+	if a.Seq == 0 {
+		return a.ID.String()
 	}
-	return p.ID.String() + "-" + strconv.Itoa(int(p.N))
+	return a.ID.String() + "-" + strconv.Itoa(int(a.Seq))
 }
 
-// ParsePlace reads what String wrote.
-func ParsePlace(s string) (Place, error) {
-	text, number, more := strings.Cut(s, "-")
+// ParseAttemptID reads what String wrote.
+func ParseAttemptID(s string) (AttemptID, error) {
+	text, number, hasSeq := strings.Cut(s, "-")
 	id, err := mail.ParseID(text)
-	if err != nil || !more {
-		return Place{ID: id}, err
+	if err != nil || !hasSeq {
+		return AttemptID{ID: id}, err
 	}
 	n, err := strconv.ParseUint(number, 10, 16)
 	if err != nil || n == 0 {
-		return Place{}, mail.Fail(mail.Invalid, strconv.Quote(s)+" is not a history ID; use ID or ID-NUMBER")
+		return AttemptID{}, mail.Fail(mail.Invalid, strconv.Quote(s)+" is not a history ID; use ID or ID-NUMBER")
 	}
-	return Place{id, uint16(n)}, nil
+	return AttemptID{id, uint16(n)}, nil
 }

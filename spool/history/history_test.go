@@ -18,48 +18,48 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// book is a history in memory, with a clock and a log of its own.
-type book struct {
+// fixture is a history in memory, with a clock and a log of its own.
+type fixture struct {
 	t     *testing.T
 	db    *kv.Store
 	now   mail.Time
 	index uint64
 }
 
-func newBook(t *testing.T) *book {
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: silent{}})
+func newFixture(t *testing.T) *fixture {
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: quietLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	return &book{t: t, db: db, now: begin}
+	return &fixture{t: t, db: db, now: startTime}
 }
 
-// command lets one be applied; its ID.
-func (b *book) command(do func(w *Writer) error) mail.ID {
-	b.t.Helper()
-	b.index++
-	tx := b.db.Begin()
-	w := Writer{Tx: tx, Now: b.now, Step: mail.NewID(b.index, 0), Last: mail.NewID(b.index, 0) - 1}
-	if err := do(&w); err != nil {
-		b.t.Fatal(err)
+// apply lets one be applied; its ID.
+func (f *fixture) apply(fn func(w *Writer) error) mail.ID {
+	f.t.Helper()
+	f.index++
+	tx := f.db.Begin()
+	w := Writer{Tx: tx, Now: f.now, CommandID: mail.NewID(f.index, 0), LastID: mail.NewID(f.index, 0) - 1}
+	if err := fn(&w); err != nil {
+		f.t.Fatal(err)
 	}
 	if err := tx.Commit(); err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	return w.Step
+	return w.CommandID
 }
 
-func (b *book) arrived(a Attempt) mail.ID {
-	b.t.Helper()
-	return b.command(func(w *Writer) error { return w.Arrived(w.Step, &a) })
+func (f *fixture) recordArrival(a Attempt) mail.ID {
+	f.t.Helper()
+	return f.apply(func(w *Writer) error { return w.RecordArrival(w.CommandID, &a) })
 }
 
-func (b *book) left(login mail.Login, id mail.ID, all ...Event) {
-	b.t.Helper()
-	b.command(func(w *Writer) error {
-		for _, e := range all {
-			if err := w.Left(login, id, e); err != nil {
+func (f *fixture) recordEvents(login mail.Login, id mail.ID, events ...Event) {
+	f.t.Helper()
+	f.apply(func(w *Writer) error {
+		for _, e := range events {
+			if err := w.RecordEvent(login, id, e); err != nil {
 				return err
 			}
 		}
@@ -67,137 +67,137 @@ func (b *book) left(login mail.Login, id mail.ID, all ...Event) {
 	})
 }
 
-func (b *book) note(all ...Attempt) mail.ID {
-	b.t.Helper()
-	return b.command(func(w *Writer) error { return w.Note(w.Step, Note{all}) })
+func (f *fixture) recordRefusals(attempts ...Attempt) mail.ID {
+	f.t.Helper()
+	return f.apply(func(w *Writer) error { return w.RecordRefusals(w.CommandID, RecordRefusals{attempts}) })
 }
 
-func (b *book) pass(d time.Duration) { b.now = b.now.Add(d) }
+func (f *fixture) advance(d time.Duration) { f.now = f.now.Add(d) }
 
 // search gives all that a query finds, in pages of a few.
-func (b *book) search(q Query) (out []Entry) {
-	b.t.Helper()
-	for at := (Cursor{}); ; {
-		p, err := Reader{b.db}.Search(&q, at, 3)
+func (f *fixture) search(q Query) (out []Entry) {
+	f.t.Helper()
+	for cursor := (Cursor{}); ; {
+		p, err := Reader{f.db}.Search(&q, cursor, 3)
 		if err != nil || p.Damaged > 0 || len(p.Entries) > 3 {
-			b.t.Fatalf("%+v, %v", p, err)
+			f.t.Fatalf("%+v, %v", p, err)
 		}
 		out = append(out, p.Entries...)
-		if at = p.Next; !p.More {
+		if cursor = p.Next; !p.More {
 			return out
 		}
 	}
 }
 
-// told is what entries say, in short.
-func told(all []Entry) string {
+// formatEntries is what entries say, in short.
+func formatEntries(entries []Entry) string {
 	var out []string
-	for _, e := range all {
+	for _, e := range entries {
 		s := fmt.Sprintf("%s>%s %s", e.From.Local(), e.Login, e.State)
-		if e.Times > 0 {
-			s += fmt.Sprint(" x", e.Times)
+		if e.Count > 0 {
+			s += fmt.Sprint(" x", e.Count)
 		}
 		out = append(out, s)
 	}
 	return strings.Join(out, "; ")
 }
 
-func (b *book) finds(q Query, want string) {
-	b.t.Helper()
-	if got := told(b.search(q)); got != want {
-		b.t.Errorf("%+v finds\n%s\nwant\n%s", q, got, want)
+func (f *fixture) wantResults(q Query, want string) {
+	f.t.Helper()
+	if got := formatEntries(f.search(q)); got != want {
+		f.t.Errorf("%+v finds\n%s\nwant\n%s", q, got, want)
 	}
 }
 
-func (b *book) expire(life time.Duration, limit int) (rows int) {
-	b.t.Helper()
-	c := Expire{Life: life, Limit: limit}
+func (f *fixture) expire(retention time.Duration, limit int) (deleted int) {
+	f.t.Helper()
+	c := Expire{Retention: retention, Limit: limit}
 	for {
-		var got Dropped
-		b.command(func(w *Writer) (err error) { got, err = w.Expire(c); return err })
-		if rows += got.Rows; !got.More {
-			return rows
+		var got ExpireResult
+		f.apply(func(w *Writer) (err error) { got, err = w.Expire(c); return err })
+		if deleted += got.Rows; !got.More {
+			return deleted
 		}
 		c.After = got.After
 	}
 }
 
-func (b *book) rows() (n int) {
+func (f *fixture) countRecords() (n int) {
 	var err error
-	for range b.db.Scan([]byte("H"), []byte("I"), &err) {
+	for range f.db.Scan([]byte("H"), []byte("I"), &err) {
 		n++
 	}
 	if err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return n
 }
 
-func letter(from string, login mail.Login, to ...mail.Address) Attempt {
+func newAttempt(from string, login mail.Login, to ...mail.Address) Attempt {
 	if to == nil {
 		to = []mail.Address{mail.Address("info@" + login + ".example")}
 	}
 	return Attempt{Login: login, From: mail.Address(from + "@shop.example"), To: to, Client: netip.MustParseAddr("192.0.2.1"), Size: 100}
 }
 
-func TestADayAtTheHelpDesk(t *testing.T) {
-	b := newBook(t)
-	first := b.arrived(letter("anna", "jansen"))
-	b.pass(time.Second)
-	b.left("jansen", first, Event{What: Delivered, By: "mail.jansen.example", Words: "250 thanks"})
-	grey := letter("bert", "jansen")
-	grey.Verdict, grey.Reason, grey.Ago = Defer, "unknown server", 500_000
-	b.note(grey)
-	b.pass(5 * time.Minute)
-	b.arrived(letter("bert", "jansen"))
-	held := letter("carla", "devries", "Piet@DeVries.example")
+func TestSearchFiltersAndLookup(t *testing.T) {
+	f := newFixture(t)
+	first := f.recordArrival(newAttempt("anna", "jansen"))
+	f.advance(time.Second)
+	f.recordEvents("jansen", first, Event{Kind: Delivered, By: "mail.jansen.example", Text: "250 thanks"})
+	grey := newAttempt("bert", "jansen")
+	grey.Verdict, grey.Reason, grey.Age = Defer, "unknown server", 500_000
+	f.recordRefusals(grey)
+	f.advance(5 * time.Minute)
+	f.recordArrival(newAttempt("bert", "jansen"))
+	held := newAttempt("carla", "devries", "Piet@DeVries.example")
 	held.Verdict = Quarantine
-	kept := b.arrived(held)
-	b.finds(Query{Login: "jansen"}, "bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
-	b.finds(Query{All: true}, "carla>devries quarantined; bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
-	b.finds(Query{}, "") // what is nobody's
-	b.finds(Query{All: true, To: NewPattern("piet@devries.example")}, "carla>devries quarantined")
-	b.finds(Query{All: true, To: NewPattern("PIET")}, "carla>devries quarantined")
-	b.finds(Query{All: true, Whom: NewPattern("PIET")}, "carla>devries quarantined")
-	b.finds(Query{All: true, Whom: NewPattern("carla")}, "carla>devries quarantined")
-	b.finds(Query{All: true, Whom: NewPattern("carla"), To: NewPattern("jansen")}, "")
-	b.finds(Query{All: true, From: NewPattern("@shop.example"), Verdicts: 1 << Defer}, "bert>jansen refused")
-	b.finds(Query{All: true, Domain: "jansen.example", State: StateDelivered}, "anna>jansen delivered")
-	b.finds(Query{All: true, Until: begin.Add(time.Minute)}, "bert>jansen refused; anna>jansen delivered")
-	b.finds(Query{Login: "jansen", Since: begin.Add(time.Minute)}, "bert>jansen waiting")
-	b.finds(Query{All: true, Client: netip.MustParsePrefix("192.0.2.0/28"), State: StateRefused}, "bert>jansen refused")
-	b.finds(Query{All: true, Client: netip.MustParsePrefix("192.0.3.0/24")}, "")
-	b.pass(time.Hour)
-	b.left("devries", kept, Event{What: Released, By: "op"}, Event{What: Delivered, Words: "250 ok"})
-	way, err := Reader{b.db}.Way(Place{ID: kept}, "")
-	if err != nil || len(way) != 1 || way[0].State != StateDelivered || len(way[0].Events) != 2 ||
-		way[0].Events[0].What != Released || way[0].Events[0].By != "op" || way[0].Events[1].At != b.now || way[0].To[0] != "Piet@DeVries.example" {
-		t.Errorf("%+v, %v", way, err)
+	heldID := f.recordArrival(held)
+	f.wantResults(Query{Login: "jansen"}, "bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
+	f.wantResults(Query{AllAccounts: true}, "carla>devries quarantined; bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
+	f.wantResults(Query{}, "") // what is nobody's
+	f.wantResults(Query{AllAccounts: true, To: NewPattern("piet@devries.example")}, "carla>devries quarantined")
+	f.wantResults(Query{AllAccounts: true, To: NewPattern("PIET")}, "carla>devries quarantined")
+	f.wantResults(Query{AllAccounts: true, FromOrTo: NewPattern("PIET")}, "carla>devries quarantined")
+	f.wantResults(Query{AllAccounts: true, FromOrTo: NewPattern("carla")}, "carla>devries quarantined")
+	f.wantResults(Query{AllAccounts: true, FromOrTo: NewPattern("carla"), To: NewPattern("jansen")}, "")
+	f.wantResults(Query{AllAccounts: true, From: NewPattern("@shop.example"), Verdicts: 1 << Defer}, "bert>jansen refused")
+	f.wantResults(Query{AllAccounts: true, Domain: "jansen.example", State: StateDelivered}, "anna>jansen delivered")
+	f.wantResults(Query{AllAccounts: true, Until: startTime.Add(time.Minute)}, "bert>jansen refused; anna>jansen delivered")
+	f.wantResults(Query{Login: "jansen", Since: startTime.Add(time.Minute)}, "bert>jansen waiting")
+	f.wantResults(Query{AllAccounts: true, Client: netip.MustParsePrefix("192.0.2.0/28"), State: StateRefused}, "bert>jansen refused")
+	f.wantResults(Query{AllAccounts: true, Client: netip.MustParsePrefix("192.0.3.0/24")}, "")
+	f.advance(time.Hour)
+	f.recordEvents("devries", heldID, Event{Kind: Released, By: "op"}, Event{Kind: Delivered, Text: "250 ok"})
+	entries, err := Reader{f.db}.Lookup(AttemptID{ID: heldID}, "")
+	if err != nil || len(entries) != 1 || entries[0].State != StateDelivered || len(entries[0].Events) != 2 ||
+		entries[0].Events[0].Kind != Released || entries[0].Events[0].By != "op" || entries[0].Events[1].At != f.now || entries[0].To[0] != "Piet@DeVries.example" {
+		t.Errorf("%+v, %v", entries, err)
 	}
 }
 
 // One message has a row for each account that it goes to, and each its own end.
 func TestAMessageForTwoCustomers(t *testing.T) {
-	b := newBook(t)
-	id := b.command(func(w *Writer) error {
+	f := newFixture(t)
+	id := f.apply(func(w *Writer) error {
 		for _, login := range []mail.Login{"a", "ab"} {
-			a := letter("x", login)
-			if err := w.Arrived(w.Step, &a); err != nil {
+			a := newAttempt("x", login)
+			if err := w.RecordArrival(w.CommandID, &a); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	b.left("ab", id, Event{What: Returned, Words: "550 no such user"})
-	b.finds(Query{All: true}, "x>a waiting; x>ab returned")
-	b.finds(Query{Login: "a"}, "x>a waiting")
-	way, err := Reader{b.db}.Way(Place{ID: id}, "")
-	if got := told(way); got != "x>a waiting; x>ab returned" || err != nil {
+	f.recordEvents("ab", id, Event{Kind: Bounced, Text: "550 no such user"})
+	f.wantResults(Query{AllAccounts: true}, "x>a waiting; x>ab returned")
+	f.wantResults(Query{Login: "a"}, "x>a waiting")
+	entries, err := Reader{f.db}.Lookup(AttemptID{ID: id}, "")
+	if got := formatEntries(entries); got != "x>a waiting; x>ab returned" || err != nil {
 		t.Error(got, err)
 	}
 }
 
-func TestTheStateIsThatOfWhoHasMostToTell(t *testing.T) {
+func TestStatePriorityAcrossRecipients(t *testing.T) {
 	ann, bob := []mail.Address{"ann@a.example"}, []mail.Address{"bob@a.example"}
 	for _, c := range []struct {
 		verdict Verdict
@@ -205,154 +205,154 @@ func TestTheStateIsThatOfWhoHasMostToTell(t *testing.T) {
 		want    State
 	}{
 		{Accept, nil, StateWaiting},
-		{Tag, []Event{{What: Delivered}}, StateDelivered},
-		{Accept, []Event{{What: Delivered, To: ann}}, StateWaiting},
-		{Accept, []Event{{What: Delivered, To: ann}, {What: Returned, To: bob}}, StateReturned},
-		{Accept, []Event{{What: Delivered, To: ann}, {What: Removed}}, StateRemoved},
-		{Accept, []Event{{What: Removed}, {What: Restored}}, StateWaiting},
-		{Accept, []Event{{What: Delivered, To: ann}, {What: Returned}, {What: Restored}, {What: Delivered}}, StateDelivered},
-		{Accept, []Event{{What: Removed}, {What: Purged}}, StateRemoved},
+		{Tag, []Event{{Kind: Delivered}}, StateDelivered},
+		{Accept, []Event{{Kind: Delivered, To: ann}}, StateWaiting},
+		{Accept, []Event{{Kind: Delivered, To: ann}, {Kind: Bounced, To: bob}}, StateBounced},
+		{Accept, []Event{{Kind: Delivered, To: ann}, {Kind: Removed}}, StateRemoved},
+		{Accept, []Event{{Kind: Removed}, {Kind: Restored}}, StateWaiting},
+		{Accept, []Event{{Kind: Delivered, To: ann}, {Kind: Bounced}, {Kind: Restored}, {Kind: Delivered}}, StateDelivered},
+		{Accept, []Event{{Kind: Removed}, {Kind: Purged}}, StateRemoved},
 		{Quarantine, nil, StateQuarantined},
-		{Quarantine, []Event{{What: Released}}, StateWaiting},
-		{Quarantine, []Event{{What: Expired}}, StateExpired},
-		{Accept, []Event{{What: Quarantined, To: ann}, {What: Delivered, To: bob}}, StateQuarantined},
-		{Accept, []Event{{What: Quarantined, To: ann}, {What: Delivered, To: bob}, {What: Released, To: ann}, {What: Delivered, To: ann}}, StateDelivered},
+		{Quarantine, []Event{{Kind: Released}}, StateWaiting},
+		{Quarantine, []Event{{Kind: Expired}}, StateExpired},
+		{Accept, []Event{{Kind: Quarantined, To: ann}, {Kind: Delivered, To: bob}}, StateQuarantined},
+		{Accept, []Event{{Kind: Quarantined, To: ann}, {Kind: Delivered, To: bob}, {Kind: Released, To: ann}, {Kind: Delivered, To: ann}}, StateDelivered},
 		{Reject, nil, StateRefused},
 		{Defer, nil, StateRefused},
 	} {
-		b := newBook(t)
-		a := letter("x", "a", ann[0], bob[0])
+		f := newFixture(t)
+		a := newAttempt("x", "a", ann[0], bob[0])
 		a.Verdict = c.verdict
-		id := b.arrived(a)
-		b.left("a", id, c.events...)
+		id := f.recordArrival(a)
+		f.recordEvents("a", id, c.events...)
 		for s := StateWaiting; s <= StateRefused; s++ {
-			if n := len(b.search(Query{Login: "a", State: s})); n != 0 != (s == c.want) {
+			if n := len(f.search(Query{Login: "a", State: s})); n != 0 != (s == c.want) {
 				t.Errorf("%s, %+v: found %d as %s, want it %s", c.verdict, c.events, n, s, c.want)
 			}
 		}
 	}
 }
 
-func TestWhatIsOldLeavesAndNothingElse(t *testing.T) {
-	for _, limit := range []int{1, 7, MaxExpired} {
-		b := newBook(t)
+func TestExpireDeletesOnlyOldRecords(t *testing.T) {
+	for _, limit := range []int{1, 7, MaxExpireBatch} {
+		f := newFixture(t)
 		for i := range 60 {
 			login := mail.Login(fmt.Sprint("c", i%7))
-			id := b.arrived(letter(fmt.Sprint("m", i), login))
-			b.left(login, id, Event{What: Delivered})
-			refused := letter("r", login)
+			id := f.recordArrival(newAttempt(fmt.Sprint("m", i), login))
+			f.recordEvents(login, id, Event{Kind: Delivered})
+			refused := newAttempt("r", login)
 			refused.Verdict = Reject
-			b.note(refused, refused)
-			b.pass(time.Hour)
+			f.recordRefusals(refused, refused)
+			f.advance(time.Hour)
 		}
-		all := b.rows()
-		if ok, err := (Reader{b.db}).Expirable(b.now, 60*time.Hour+time.Second); ok || err != nil {
+		all := f.countRecords()
+		if ok, err := (Reader{f.db}).HasExpired(f.now, 60*time.Hour+time.Second); ok || err != nil {
 			t.Error("something is to expire:", err)
 		}
-		if n := b.expire(61*time.Hour, limit); n != 0 || b.rows() != all {
+		if n := f.expire(61*time.Hour, limit); n != 0 || f.countRecords() != all {
 			t.Errorf("%d rows left before their time", n)
 		}
-		b.expire(20*time.Hour, limit) // of the last 20 hours 20 are left: the one on the edge goes
-		if got := len(b.search(Query{All: true})); got != 3*19 || b.rows() != 7*19 {
-			t.Errorf("limit %d: %d attempts are left in %d rows, want %d in %d", limit, got, b.rows(), 3*19, 7*19)
+		f.expire(20*time.Hour, limit) // of the last 20 hours 20 are left: the one on the edge goes
+		if got := len(f.search(Query{AllAccounts: true})); got != 3*19 || f.countRecords() != 7*19 {
+			t.Errorf("limit %d: %d attempts are left in %d rows, want %d in %d", limit, got, f.countRecords(), 3*19, 7*19)
 		}
-		if b.expire(time.Microsecond, limit); b.rows() != 0 {
-			t.Errorf("limit %d: %d rows are left for ever", limit, b.rows())
+		if f.expire(time.Microsecond, limit); f.countRecords() != 0 {
+			t.Errorf("limit %d: %d rows are left for ever", limit, f.countRecords())
 		}
 	}
 }
 
-func TestTheHistoryLeavesWithItsAccount(t *testing.T) {
-	b := newBook(t)
-	id := b.arrived(letter("old", "jansen"))
-	b.left("jansen", id, Event{What: Delivered})
-	b.arrived(letter("other", "jansens"))
-	b.command(func(w *Writer) error { return w.Forget("jansen") })
-	b.command(func(w *Writer) error { return w.Forget("nobody") })
-	now := b.arrived(letter("new", "jansen")) // another customer
-	b.finds(Query{Login: "jansen"}, "new>jansen waiting")
-	b.finds(Query{All: true}, "new>jansen waiting; other>jansens waiting")
-	if way, err := (Reader{b.db}).Way(Place{ID: id}, ""); len(way) != 0 || err != nil {
-		t.Error(told(way), err)
+func TestHistoryIsDeletedWithAccount(t *testing.T) {
+	f := newFixture(t)
+	id := f.recordArrival(newAttempt("old", "jansen"))
+	f.recordEvents("jansen", id, Event{Kind: Delivered})
+	f.recordArrival(newAttempt("other", "jansens"))
+	f.apply(func(w *Writer) error { return w.DeleteAccount("jansen") })
+	f.apply(func(w *Writer) error { return w.DeleteAccount("nobody") })
+	newID := f.recordArrival(newAttempt("new", "jansen")) // another customer
+	f.wantResults(Query{Login: "jansen"}, "new>jansen waiting")
+	f.wantResults(Query{AllAccounts: true}, "new>jansen waiting; other>jansens waiting")
+	if entries, err := (Reader{f.db}).Lookup(AttemptID{ID: id}, ""); len(entries) != 0 || err != nil {
+		t.Error(formatEntries(entries), err)
 	}
-	if way, err := (Reader{b.db}).Way(Place{ID: now}, ""); len(way) != 1 || err != nil {
-		t.Error(told(way), err)
+	if entries, err := (Reader{f.db}).Lookup(AttemptID{ID: newID}, ""); len(entries) != 1 || err != nil {
+		t.Error(formatEntries(entries), err)
 	}
-	if ok, err := (Reader{b.db}).Expirable(b.now, time.Hour); !ok || err != nil {
+	if ok, err := (Reader{f.db}).HasExpired(f.now, time.Hour); !ok || err != nil {
 		t.Error("nobody is told to clean up:", err)
 	}
-	if b.expire(time.Hour, 1); b.rows() != 4 {
-		t.Errorf("%d rows are left; want two for each of two attempts", b.rows())
+	if f.expire(time.Hour, 1); f.countRecords() != 4 {
+		t.Errorf("%d rows are left; want two for each of two attempts", f.countRecords())
 	}
-	b.finds(Query{Login: "jansen"}, "new>jansen waiting")
+	f.wantResults(Query{Login: "jansen"}, "new>jansen waiting")
 }
 
 // A row that does not decode, or is lost, hides nothing but itself.
 func TestDamageHidesNothingElse(t *testing.T) {
-	b := newBook(t)
+	f := newFixture(t)
 	var ids []mail.ID
 	for i := range 9 {
-		ids = append(ids, b.arrived(letter(fmt.Sprint("m", i), "jansen")))
-		b.arrived(letter("x", "other"))
+		ids = append(ids, f.recordArrival(newAttempt(fmt.Sprint("m", i), "jansen")))
+		f.recordArrival(newAttempt("x", "other"))
 	}
-	b.command(func(w *Writer) error {
+	f.apply(func(w *Writer) error {
 		for _, i := range []int{0, 4, 5, 8} {
-			if err := w.Tx.Delete(attemptKey("jansen", Place{ID: ids[i]})); err != nil {
+			if err := w.Tx.Delete(attemptKey("jansen", AttemptID{ID: ids[i]})); err != nil {
 				return err
 			}
 		}
-		return w.Tx.Set(attemptKey("jansen", Place{ID: ids[2]}), []byte("rubbish"))
+		return w.Tx.Set(attemptKey("jansen", AttemptID{ID: ids[2]}), []byte("rubbish"))
 	})
-	p, err := Reader{b.db}.Search(&Query{Login: "jansen"}, Cursor{}, 100)
-	if got := told(p.Entries); err != nil || got != "m7>jansen waiting; m6>jansen waiting; m3>jansen waiting; m1>jansen waiting" || p.More {
+	p, err := Reader{f.db}.Search(&Query{Login: "jansen"}, Cursor{}, 100)
+	if got := formatEntries(p.Entries); err != nil || got != "m7>jansen waiting; m6>jansen waiting; m3>jansen waiting; m1>jansen waiting" || p.More {
 		t.Error(got, p.More, err)
 	}
 }
 
-func TestANoteIsBounded(t *testing.T) {
-	b := newBook(t)
-	for name, c := range map[string]Note{
+func TestRecordRefusalsLimits(t *testing.T) {
+	f := newFixture(t)
+	for name, c := range map[string]RecordRefusals{
 		"accepted": {[]Attempt{{Login: "a"}}},
 		"many":     {make([]Attempt, MaxAttempts+1)},
-		"named":    {[]Attempt{{Verdict: Reject, To: make([]mail.Address, MaxNamed+1)}}},
+		"named":    {[]Attempt{{Verdict: Reject, To: make([]mail.Address, MaxRecipients+1)}}},
 		"NUL":      {[]Attempt{{Verdict: Reject, Login: "a\x00b"}}},
 	} {
-		b.command(func(w *Writer) error {
-			if err := w.Note(w.Step, c); mail.KindOf(err) != mail.Invalid {
+		f.apply(func(w *Writer) error {
+			if err := w.RecordRefusals(w.CommandID, c); mail.KindOf(err) != mail.Invalid {
 				t.Errorf("%s: %v", name, err)
 			}
 			return nil
 		})
 	}
-	if b.rows() != 0 {
+	if f.countRecords() != 0 {
 		t.Error("something was written")
 	}
-	b.note(Attempt{Verdict: Reject, From: "x@a.example", Reason: strings.Repeat("é", 1000), Ago: -5}, Attempt{Verdict: Reject, From: "y@a.example", Ago: 1 << 60})
-	all := b.search(Query{})
-	if len(all) != 2 || len(all[1].Reason) != MaxWordsBytes || all[1].At != b.now || all[0].At != b.now-MaxAgo {
+	f.recordRefusals(Attempt{Verdict: Reject, From: "x@a.example", Reason: strings.Repeat("é", 1000), Age: -5}, Attempt{Verdict: Reject, From: "y@a.example", Age: 1 << 60})
+	all := f.search(Query{})
+	if len(all) != 2 || len(all[1].Reason) != MaxTextBytes || all[1].At != f.now || all[0].At != f.now-MaxAttemptAge {
 		t.Errorf("%+v", all)
 	}
 }
 
 // What is drawn at random is found as a plain search through a list finds it.
-func TestSearchesFindWhatAListHas(t *testing.T) {
+func TestSearchMatchesLinearScan(t *testing.T) {
 	tier.NoRace(t)
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		b := newBook(t)
+		f := newFixture(t)
 		var list []Entry
 		logins := []mail.Login{"", "a", "ab", "b", "c"}
 		for range 150 {
-			b.pass(time.Duration(rng.IntN(100)) * time.Second)
+			f.advance(time.Duration(rng.IntN(100)) * time.Second)
 			n := 1 + rng.IntN(3)
 			if rng.IntN(2) == 0 { // a message for some accounts
 				rng.Shuffle(len(logins), func(i, j int) { logins[i], logins[j] = logins[j], logins[i] })
-				b.command(func(w *Writer) error {
+				f.apply(func(w *Writer) error {
 					for _, login := range logins[:n] {
-						a := letter(fmt.Sprint("s", rng.IntN(4)), login)
+						a := newAttempt(fmt.Sprint("s", rng.IntN(4)), login)
 						a.Verdict = Verdict(rng.IntN(3))
-						list = append(list, Entry{Attempt: a, Place: Place{ID: w.Step}, At: b.now, State: beginning(a.Verdict)})
-						if err := w.Arrived(w.Step, &a); err != nil {
+						list = append(list, Entry{Attempt: a, AttemptID: AttemptID{ID: w.CommandID}, At: f.now, State: initialState(a.Verdict)})
+						if err := w.RecordArrival(w.CommandID, &a); err != nil {
 							return err
 						}
 					}
@@ -362,44 +362,44 @@ func TestSearchesFindWhatAListHas(t *testing.T) {
 			}
 			var all []Attempt
 			for range n {
-				a := letter(fmt.Sprint("s", rng.IntN(4)), logins[rng.IntN(len(logins))])
-				a.Verdict, a.Ago = Reject, rng.Int64N(MaxAgo)
+				a := newAttempt(fmt.Sprint("s", rng.IntN(4)), logins[rng.IntN(len(logins))])
+				a.Verdict, a.Age = Reject, rng.Int64N(MaxAttemptAge)
 				all = append(all, a)
 			}
-			id := b.note(all...)
+			id := f.recordRefusals(all...)
 			for i, a := range all {
-				list = append(list, Entry{Attempt: a, Place: Place{id, uint16(n - i)}, At: b.now - mail.Time(a.Ago), State: StateRefused})
+				list = append(list, Entry{Attempt: a, AttemptID: AttemptID{id, uint16(n - i)}, At: f.now - mail.Time(a.Age), State: StateRefused})
 			}
 		}
-		slices.SortFunc(list, func(a, b Entry) int {
-			return cmp.Or(cmp.Compare(b.Place.ID, a.Place.ID), cmp.Compare(a.Login, b.Login), cmp.Compare(a.Place.N, b.Place.N))
+		slices.SortFunc(list, func(a, f Entry) int {
+			return cmp.Or(cmp.Compare(f.AttemptID.ID, a.AttemptID.ID), cmp.Compare(a.Login, f.Login), cmp.Compare(a.AttemptID.Seq, f.AttemptID.Seq))
 		})
 		for range 60 {
-			q := Query{All: rng.IntN(2) == 0, Login: logins[rng.IntN(len(logins))], State: State(rng.IntN(3)) * StateWaiting}
+			q := Query{AllAccounts: rng.IntN(2) == 0, Login: logins[rng.IntN(len(logins))], State: State(rng.IntN(3)) * StateWaiting}
 			if rng.IntN(2) == 0 {
 				q.From = NewPattern(fmt.Sprintf("s%d@shop.example", rng.IntN(4)))
 			}
 			if rng.IntN(2) == 0 {
-				q.Since = begin.Add(time.Duration(rng.IntN(9000)) * time.Second)
+				q.Since = startTime.Add(time.Duration(rng.IntN(9000)) * time.Second)
 			}
 			if rng.IntN(2) == 0 {
-				q.Until = begin.Add(time.Duration(rng.IntN(9000)) * time.Second)
+				q.Until = startTime.Add(time.Duration(rng.IntN(9000)) * time.Second)
 			}
 			var want []Entry
 			for _, e := range list {
-				if (q.All || e.Login == q.Login) && (q.From.any() || q.From.Whole() == e.From) && e.At >= q.Since && (q.Until == 0 || e.At <= q.Until) && (q.State == AnyState || q.State == e.State) {
-					e.Ago = 0
+				if (q.AllAccounts || e.Login == q.Login) && (q.From.matchesAll() || q.From.ExactAddress() == e.From) && e.At >= q.Since && (q.Until == 0 || e.At <= q.Until) && (q.State == AnyState || q.State == e.State) {
+					e.Age = 0
 					want = append(want, e)
 				}
 			}
-			if got := b.search(q); !reflect.DeepEqual(got, want) {
-				t.Fatalf("seed %d: %+v finds\n%s\nwant\n%s", seed, q, told(got), told(want))
+			if got := f.search(q); !reflect.DeepEqual(got, want) {
+				t.Fatalf("seed %d: %+v finds\n%s\nwant\n%s", seed, q, formatEntries(got), formatEntries(want))
 			}
 		}
 	}
 }
 
-func TestAPatternIsWrittenAsPeopleWriteIt(t *testing.T) {
+func TestPatternSyntax(t *testing.T) {
 	for _, c := range []struct {
 		text, yes, no string
 	}{
@@ -415,48 +415,48 @@ func TestAPatternIsWrittenAsPeopleWriteIt(t *testing.T) {
 		{"MAILER-DAEMON", "", "mailer-daemon@a.example"},
 	} {
 		p := NewPattern(c.text)
-		if !p.any() && !p.match([]byte(c.yes)) || !p.any() && p.match([]byte(c.no)) {
+		if !p.matchesAll() && !p.match([]byte(c.yes)) || !p.matchesAll() && p.match([]byte(c.no)) {
 			t.Errorf("%q: matches %q: %v, and %q: %v", c.text, c.yes, p.match([]byte(c.yes)), c.no, p.match([]byte(c.no)))
 		}
 	}
 }
 
-func TestAPlaceIsReadAsItIsWritten(t *testing.T) {
-	for _, p := range []Place{{ID: 77}, {77, 1}, {mail.NewID(1<<40, 5), 65535}} {
-		if got, err := ParsePlace(strings.ToLower(p.String())); got != p || err != nil {
+func TestAttemptIDRoundTrip(t *testing.T) {
+	for _, p := range []AttemptID{{ID: 77}, {77, 1}, {mail.NewID(1<<40, 5), 65535}} {
+		if got, err := ParseAttemptID(strings.ToLower(p.String())); got != p || err != nil {
 			t.Errorf("%s: %v, %v", p, got, err)
 		}
 	}
 	for _, s := range []string{"", "x", "000000000S002-", "000000000S002-0", "000000000S002-65536", "000000000S002--1"} {
-		if p, err := ParsePlace(s); err == nil {
+		if p, err := ParseAttemptID(s); err == nil {
 			t.Errorf("%q is taken for %s", s, p)
 		}
 	}
 }
 
 func FuzzRow(f *testing.F) {
-	a := usual(3, "jansen")
-	f.Add(encode(&a, begin))
-	a.Times, a.Bits, a.Over = 7, 24, 9
-	f.Add(encode(&a, begin))
-	f.Add(append(encode(&a, begin)[:len(encode(&a, begin))-3], 1, 18, 24)) // stands for -1
-	f.Add(encodeEvent(&Event{At: begin, What: Delivered, To: a.To, Before: begin, Why: "no answer"}))
-	f.Add(encodeEvent(&Event{At: begin, What: Returned, To: a.To, By: "x", Words: "550 no"}))
-	f.Add([]byte{form, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
+	a := typicalAttempt(3, "jansen")
+	f.Add(encodeAttempt(&a, startTime))
+	a.Count, a.PrefixBits, a.Duration = 7, 24, 9
+	f.Add(encodeAttempt(&a, startTime))
+	f.Add(append(encodeAttempt(&a, startTime)[:len(encodeAttempt(&a, startTime))-3], 1, 18, 24)) // stands for -1
+	f.Add(encodeEvent(&Event{At: startTime, Kind: Delivered, To: a.To, LastFailureAt: startTime, LastFailure: "no answer"}))
+	f.Add(encodeEvent(&Event{At: startTime, Kind: Bounced, To: a.To, By: "x", Text: "550 no"}))
+	f.Add([]byte{formatVersion, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, v []byte) {
 		q := Query{To: NewPattern("x"), Domain: "a.example", Client: netip.MustParsePrefix("192.0.2.0/24")}
 		s := search{q: &q, domain: "a.example"}
 		s.match(v)
-		timeOf(v)
-		stateAtOnce(v, [][]byte{v})
-		if a, at, err := decode(v); err == nil {
-			if b, again, err := decode(encode(&a, at)); err != nil || again != at || !reflect.DeepEqual(a, b) {
-				t.Errorf("%+v came back as %+v, %v", a, b, err)
+		attemptTime(v)
+		peekState(v, [][]byte{v})
+		if a, at, err := decodeAttempt(v); err == nil {
+			if decoded, again, err := decodeAttempt(encodeAttempt(&a, at)); err != nil || again != at || !reflect.DeepEqual(a, decoded) {
+				t.Errorf("%+v came back as %+v, %v", a, decoded, err)
 			}
 		}
 		if e, err := decodeEvent(v); err == nil {
-			if b, err := decodeEvent(encodeEvent(&e)); err != nil || !reflect.DeepEqual(e, b) {
-				t.Errorf("%+v came back as %+v, %v", e, b, err)
+			if decoded, err := decodeEvent(encodeEvent(&e)); err != nil || !reflect.DeepEqual(e, decoded) {
+				t.Errorf("%+v came back as %+v, %v", e, decoded, err)
 			}
 		}
 	})
@@ -464,15 +464,15 @@ func FuzzRow(f *testing.F) {
 
 // A search reads events ahead, and an expiry takes as many of them as of attempts.
 func TestEachMessageHasItsOwnEvents(t *testing.T) {
-	b := newBook(t)
+	f := newFixture(t)
 	const messages = 700
 	for i := range messages {
-		id := b.arrived(letter(fmt.Sprint("m", i), "jansen"))
-		b.left("jansen", id, make([]Event, i%4*i%9)...)
+		id := f.recordArrival(newAttempt(fmt.Sprint("m", i), "jansen"))
+		f.recordEvents("jansen", id, make([]Event, i%4*i%9)...)
 	}
-	for _, q := range []Query{{All: true}, {All: true, State: StateWaiting}, {Login: "jansen", From: NewPattern("m*9@*")}} {
-		p, err := Reader{b.db}.Search(&q, Cursor{}, messages)
-		if err != nil || q.From.any() && len(p.Entries) != messages {
+	for _, q := range []Query{{AllAccounts: true}, {AllAccounts: true, State: StateWaiting}, {Login: "jansen", From: NewPattern("m*9@*")}} {
+		p, err := Reader{f.db}.Search(&q, Cursor{}, messages)
+		if err != nil || q.From.matchesAll() && len(p.Entries) != messages {
 			t.Fatalf("%+v finds %d, %v", q, len(p.Entries), err)
 		}
 		for _, e := range p.Entries {
@@ -482,8 +482,8 @@ func TestEachMessageHasItsOwnEvents(t *testing.T) {
 			}
 		}
 	}
-	b.pass(time.Hour)
-	if b.expire(time.Minute, 5); b.rows() != 0 {
-		t.Errorf("%d rows are left", b.rows())
+	f.advance(time.Hour)
+	if f.expire(time.Minute, 5); f.countRecords() != 0 {
+		t.Errorf("%d rows are left", f.countRecords())
 	}
 }

@@ -39,15 +39,15 @@ func NewPattern(s string) Pattern {
 	return Pattern{parts: []string{"", s, ""}}
 }
 
-// Whole is the address that a pattern stands for, or empty: it may match several.
-func (p *Pattern) Whole() mail.Address {
+// ExactAddress is the address that a pattern stands for, or empty: it may match several.
+func (p *Pattern) ExactAddress() mail.Address {
 	if len(p.parts) == 1 {
 		return mail.Address(p.parts[0])
 	}
 	return ""
 }
 
-func (p *Pattern) any() bool { return !p.null && p.parts == nil }
+func (p *Pattern) matchesAll() bool { return !p.null && p.parts == nil }
 
 // match wants an address in lower case.
 func (p *Pattern) match(s []byte) bool {

@@ -9,78 +9,78 @@ import (
 	"bsmtpd/mail"
 )
 
-// Way is all that is known of an attempt, for each account that it was about, or with only
+// Lookup is all that is known of an attempt, for each account that it was about, or with only
 // for that one. What others have is not even read then: nobody hears of its damage.
-func (r Reader) Way(p Place, only mail.Login) (out []Entry, err error) {
-	gone, err := r.gone()
+func (r Reader) Lookup(id AttemptID, login mail.Login) (out []Entry, err error) {
+	tombstones, err := r.tombstones()
 	if err != nil {
 		return nil, err
 	}
-	var broken error
-	events := events{r: r.R}
-	lower := appendID([]byte(indexRows), p.ID)
+	var decodeErr error
+	events := eventReader{r: r.R}
+	lower := appendID([]byte(attemptPrefix), id.ID)
 	for k, v := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
-		key, ok := cutKey(k)
-		if !ok || key.place != p || only != "" && key.login() != only {
+		key, ok := parseKey(k)
+		if !ok || key.attempt != id || login != "" && key.login() != login {
 			continue
 		}
-		if at, removed := gone[key.login()]; removed && string(appendID(nil, p.ID)) >= at {
+		if deletedAt, removed := tombstones[key.login()]; removed && string(appendID(nil, id.ID)) >= deletedAt {
 			continue
 		}
-		of, err := events.of(&key)
+		rawEvents, err := events.forAttempt(&key)
 		if err != nil {
 			return nil, err
 		}
-		e, err := entryOf(key.login(), p, v, of)
+		e, err := decodeEntry(key.login(), id, v, rawEvents)
 		if err != nil {
-			broken = err
+			decodeErr = err
 			continue
 		}
 		out = append(out, e)
 	}
 	if err == nil {
-		err = broken
+		err = decodeErr
 	}
 	return out, err
 }
 
-// Client is who has brought a message; not valid: that is not known, or no more.
-func (r Reader) Client(id mail.ID) (from netip.Addr, err error) {
-	lower := appendID([]byte(indexRows), id)
+// ClientAddr is who has brought a message; not valid: that is not known, or no more.
+func (r Reader) ClientAddr(id mail.ID) (addr netip.Addr, err error) {
+	lower := appendID([]byte(attemptPrefix), id)
 	for k, v := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
-		if key, ok := cutKey(k); !ok || key.place != (Place{ID: id}) {
+		if key, ok := parseKey(k); !ok || key.attempt != (AttemptID{ID: id}) {
 			continue
 		}
-		a, _, err := decode(v)
+		a, _, err := decodeAttempt(v)
 		return a.Client, err
 	}
-	return from, err
+	return addr, err
 }
 
-// placeOf reads what stands behind the name in a row of an account's list.
-func placeOf(rest []byte) (p Place, ok bool) {
-	if len(rest) != idBytes && len(rest) != idBytes+nBytes {
-		return p, false
+// decodeAttemptID reads what stands behind the name in a row of an account's list.
+func decodeAttemptID(rest []byte) (id AttemptID, ok bool) {
+	if len(rest) != idBytes && len(rest) != idBytes+seqBytes {
+		return id, false
 	}
-	p.ID = mail.ID(^binary.BigEndian.Uint64(rest))
+	id.ID = mail.ID(^binary.BigEndian.Uint64(rest))
 	if len(rest) > idBytes {
-		p.N = binary.BigEndian.Uint16(rest[idBytes:])
+		id.Seq = binary.BigEndian.Uint16(rest[idBytes:])
 	}
-	return p, true
+	return id, true
 }
 
-// entryOf puts an attempt together with its events.
-func entryOf(login mail.Login, p Place, v []byte, events [][]byte) (Entry, error) {
-	a, at, err := decode(v)
+// decodeEntry puts an attempt together with its events.
+func decodeEntry(login mail.Login, id AttemptID, v []byte, events [][]byte) (Entry, error) {
+	a, at, err := decodeAttempt(v)
 	if err != nil {
-		return Entry{}, brokenRow(attemptKey(login, p), err)
+		return Entry{}, corruptError(attemptKey(login, id), err)
 	}
 	a.Login = login
-	out := Entry{Attempt: a, Place: p, At: at}
+	out := Entry{Attempt: a, AttemptID: id, At: at}
 	for _, v := range events {
 		e, err := decodeEvent(v)
 		if err != nil {
-			return out, brokenRow(eventKey(login, p.ID), err)
+			return out, corruptError(eventKey(login, id.ID), err)
 		}
 		out.Events = append(out.Events, e)
 	}
@@ -88,65 +88,65 @@ func entryOf(login mail.Login, p Place, v []byte, events [][]byte) (Entry, error
 	return out, nil
 }
 
-// stateAtOnce is the state of an attempt, without decoding it. It is sure where there is one
+// peekState is the state of an attempt, without decoding it. It is sure where there is one
 // recipient.
-func stateAtOnce(v []byte, events [][]byte) (now State, sure bool) {
-	r := row{b: v}
+func peekState(v []byte, events [][]byte) (state State, exact bool) {
+	r := recordReader{b: v}
 	r.take(2)
-	now = beginning(Verdict(r.byte()))
+	state = initialState(Verdict(r.byte()))
 	r.time()
 	r.take(uint64(r.byte()))
 	r.text()
 	if r.uvarint() > 1 && len(events) > 0 || r.err != nil {
-		return now, false
+		return state, false
 	}
 	for _, e := range events {
 		if len(e) < 2 {
-			return now, false
+			return state, false
 		}
-		now = after(now, What(e[1]))
+		state = nextState(state, EventKind(e[1]))
 	}
-	return now, true
+	return state, true
 }
 
-// weights says which of several recipients' states is told: the first here.
-var weights = [...]State{StateQuarantined, StateWaiting, StateReturned, StateExpired, StateRemoved, StateDelivered}
+// statePriority says which of several recipients' states is told: the first here.
+var statePriority = [...]State{StateQuarantined, StateWaiting, StateBounced, StateExpired, StateRemoved, StateDelivered}
 
 // stateOf is the state of an attempt after all that happened to it.
 func stateOf(a *Attempt, events []Event) State {
-	now := beginning(a.Verdict)
-	if now == StateRefused {
-		return now
+	state := initialState(a.Verdict)
+	if state == StateRefused {
+		return state
 	}
 	if len(a.To) < 2 || len(events) == 0 { // mostly
 		for _, e := range events {
-			now = after(now, e.What)
+			state = nextState(state, e.Kind)
 		}
-		return now
+		return state
 	}
 	states := make([]State, len(a.To))
 	for i := range states {
-		states[i] = now
+		states[i] = state
 	}
 	for _, e := range events {
 		for i, to := range a.To {
 			if e.To == nil || slices.Contains(e.To, to) {
-				states[i] = after(states[i], e.What)
+				states[i] = nextState(states[i], e.Kind)
 			}
 		}
 	}
-	for _, s := range weights {
+	for _, s := range statePriority {
 		if slices.Contains(states, s) {
 			return s
 		}
 	}
-	return now
+	return state
 }
 
-// beginning is the state of an attempt to which nothing has happened yet.
-func beginning(v Verdict) State {
+// initialState is the state of an attempt to which nothing has happened yet.
+func initialState(v Verdict) State {
 	switch {
-	case v.Refused():
+	case v.IsRefusal():
 		return StateRefused
 	case v == Quarantine:
 		return StateQuarantined
@@ -154,26 +154,26 @@ func beginning(v Verdict) State {
 	return StateWaiting
 }
 
-// after is a recipient's state after something happened to all that were where it happens:
+// nextState is a recipient's state after something happened to all that were where it happens:
 // who was delivered to before is not removed.
-func after(s State, what What) State {
-	here := s == StateWaiting || s == StateQuarantined
+func nextState(s State, kind EventKind) State {
+	pending := s == StateWaiting || s == StateQuarantined
 	switch {
-	case what == Restored && !here && s != StateDelivered:
+	case kind == Restored && !pending && s != StateDelivered:
 		return StateWaiting
-	case what == Released && s == StateQuarantined:
+	case kind == Released && s == StateQuarantined:
 		return StateWaiting
-	case !here:
+	case !pending:
 		return s
-	case what == Delivered, what == Collected, what == Forwarded: // those to whom it went have states of their own
+	case kind == Delivered, kind == Collected, kind == Forwarded: // those to whom it went have states of their own
 		return StateDelivered
-	case what == Returned:
-		return StateReturned
-	case what == Removed, what == Purged, what == Deleted:
+	case kind == Bounced:
+		return StateBounced
+	case kind == Removed, kind == Purged, kind == Deleted:
 		return StateRemoved
-	case what == Expired:
+	case kind == Expired:
 		return StateExpired
-	case what == Quarantined:
+	case kind == Quarantined:
 		return StateQuarantined
 	}
 	return s

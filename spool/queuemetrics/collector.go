@@ -20,25 +20,25 @@ const updateInterval = 15 * time.Second
 
 // Collector updates the queue gauges.
 type Collector struct {
-	rows func() spool.Reader
-	now  func() mail.Time
-	log  *slog.Logger
+	reader func() spool.Reader
+	now    func() mail.Time
+	log    *slog.Logger
 
 	messages, bytes, queues *prometheus.GaugeVec
 	state                   *prometheus.GaugeVec
-	oldest, withoutNext     prometheus.Gauge
+	oldest, unscheduled     prometheus.Gauge
 }
 
 // New registers the gauges and returns their Collector.
-func New(rows func() spool.Reader, now func() mail.Time, log *slog.Logger, reg *metric.Registry) *Collector {
-	return &Collector{rows: rows, now: now, log: log,
-		messages: reg.Gauges("queue_messages", "Queued messages, by kind: account (awaiting push), mailbox (stored for POP3 or IMAP), quarantine, out (outbound).", "kind"),
-		bytes:    reg.Gauges("queue_bytes", "Size of queued messages in bytes, by kind.", "kind"),
-		queues:   reg.Gauges("queue_queues", "Non-empty queues, by kind.", "kind"),
-		state: reg.Gauges("queue_state", "Non-empty queues, by state: failing, held, active, refused (the server rejects all recipients, which indicates a "+
+func New(reader func() spool.Reader, now func() mail.Time, log *slog.Logger, reg *metric.Registry) *Collector {
+	return &Collector{reader: reader, now: now, log: log,
+		messages: reg.GaugeVec("queue_messages", "Queued messages, by kind: account (awaiting push), mailbox (stored for POP3 or IMAP), quarantine, out (outbound).", "kind"),
+		bytes:    reg.GaugeVec("queue_bytes", "Size of queued messages in bytes, by kind.", "kind"),
+		queues:   reg.GaugeVec("queue_queues", "Non-empty queues, by kind.", "kind"),
+		state: reg.GaugeVec("queue_state", "Non-empty queues, by state: failing, held, active, refused (the server rejects all recipients, which indicates a "+
 			"misconfigured route or server).", "state"),
 		oldest:      reg.Gauge("queue_oldest_seconds", "Age of the oldest message awaiting push, or 0 if there is none."),
-		withoutNext: reg.Gauge("queue_without_next", "Non-empty queues with no scheduled event. Should be 0; the sweep repairs them."),
+		unscheduled: reg.Gauge("queue_without_next", "Non-empty queues with no scheduled event. Should be 0; the sweep repairs them."),
 	}
 }
 
@@ -54,24 +54,24 @@ func (c *Collector) Run(ctx context.Context) error {
 
 func (c *Collector) update() {
 	now := c.now()
-	t, err := c.rows().Totals(now)
+	t, err := c.reader().Totals(now)
 	if err != nil {
 		c.log.Error("cannot collect queue statistics", "error", err)
 		return
 	}
 	for _, k := range []struct {
-		kind string
-		h    spool.Holding
+		kind   string
+		totals spool.Holding
 	}{{"account", t.Account}, {"mailbox", t.Mailbox}, {"quarantine", t.Quarantine}, {"out", t.Out}} {
-		c.messages.WithLabelValues(k.kind).Set(float64(k.h.Messages))
-		c.bytes.WithLabelValues(k.kind).Set(float64(k.h.Bytes))
-		c.queues.WithLabelValues(k.kind).Set(float64(k.h.Queues))
+		c.messages.WithLabelValues(k.kind).Set(float64(k.totals.Messages))
+		c.bytes.WithLabelValues(k.kind).Set(float64(k.totals.Bytes))
+		c.queues.WithLabelValues(k.kind).Set(float64(k.totals.Queues))
 	}
 	c.state.WithLabelValues("failing").Set(float64(t.Failing))
 	c.state.WithLabelValues("held").Set(float64(t.Held))
 	c.state.WithLabelValues("active").Set(float64(t.Active))
 	c.state.WithLabelValues("refused").Set(float64(t.Refused))
-	c.withoutNext.Set(float64(t.WithoutNext))
+	c.unscheduled.Set(float64(t.WithoutNext))
 	age := 0.0
 	if t.Oldest != 0 {
 		age = max(0, now.Sub(t.Oldest).Seconds())

@@ -259,27 +259,27 @@ func (r Reader) Factor(w Who) (*Factor, error) {
 
 var (
 	userTable = kv.Table[Person]{
-		Prefix:  personRows,
-		FromKey: func(p *Person, name []byte) { p.Name = string(name) },
-		Damaged: func(key []byte, err error) error { return damaged("user "+string(key[len(personRows):]), err) },
+		Prefix:      personRows,
+		FromKey:     func(p *Person, name []byte) { p.Name = string(name) },
+		DecodeError: func(key []byte, err error) error { return damaged("user "+string(key[len(personRows):]), err) },
 	}
 	sessionTable = kv.Table[Session]{
-		Prefix:  sessionRows,
-		Damaged: func(_ []byte, err error) error { return damaged("a session", err) },
+		Prefix:      sessionRows,
+		DecodeError: func(_ []byte, err error) error { return damaged("a session", err) },
 	}
 	passkeyTable = kv.Table[Passkey]{
-		Prefix:  passkeyRows,
-		Damaged: func(_ []byte, err error) error { return damaged("a passkey", err) },
+		Prefix:      passkeyRows,
+		DecodeError: func(_ []byte, err error) error { return damaged("a passkey", err) },
 	}
 	factorTable = kv.Table[Factor]{
 		Prefix: factorRows,
-		Damaged: func(key []byte, err error) error {
+		DecodeError: func(key []byte, err error) error {
 			return damaged("the second factor of "+string(key[len(factorRows):]), err)
 		},
 	}
 	referralTable = kv.Table[Brought]{
 		Prefix: broughtRows,
-		Damaged: func(key []byte, err error) error {
+		DecodeError: func(key []byte, err error) error {
 			return damaged("the partner of account "+string(key[len(broughtRows):]), err)
 		},
 	}

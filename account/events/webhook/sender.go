@@ -92,9 +92,9 @@ type addresses struct {
 func New(c Config, d Deps) (*Sender, error) {
 	s := &Sender{d: d, wake: make(chan struct{}, 1), ended: make(chan struct{}), well: make(chan struct{}, maxWell), ailing: make(chan struct{}, maxAiling),
 		news: map[mail.Login]bool{}, workers: map[events.Which]chan struct{}{}, waiting: map[mail.Login]*waiters{}, trials: map[mail.Login]bool{},
-		calls: d.Metrics.CountersOf("webhook_calls_total", "Webhook deliveries, by outcome: taken (2xx), refused (any other status), unanswered or barred (the address is not public).",
+		calls: d.Metrics.CounterVecWithValues("webhook_calls_total", "Webhook deliveries, by outcome: taken (2xx), refused (any other status), unanswered or barred (the address is not public).",
 			"outcome", "taken", "refused", "unanswered", "barred"),
-		hooks:  d.Metrics.Gauges("webhooks", "Webhooks, by state: active, failing, given-up or gone. Nonzero only on the leader.", "state"),
+		hooks:  d.Metrics.GaugeVec("webhooks", "Webhooks, by state: active, failing, given-up or gone. Nonzero only on the leader.", "state"),
 		behind: d.Metrics.Gauge("webhooks_behind_seconds", "Age of the oldest event pending for a healthy webhook. Nonzero only on the leader.")}
 	s.show(nil, 0)
 	s.leads.Store(!d.Follow)

@@ -50,7 +50,7 @@ func (a Ask) Choose(c *Copy, f Fate) Choice {
 		return SentBefore
 	case left && !then, !left && !a.has(c.At):
 		return Outside
-	case c.Sent > 0 && !has(f.Again, history.Returned): // a server that was just restored may not know its people yet
+	case c.Sent > 0 && !has(f.Again, history.Bounced): // a server that was just restored may not know its people yet
 		return SentBefore
 	case left:
 		return Send
@@ -67,13 +67,13 @@ func (a Ask) has(t mail.Time) bool { return a.Since <= t && t <= a.Until }
 // got reports whether the customer has got a message, and whether in the period.
 func (a Ask) got(events []history.Event) (ever, then bool) {
 	for _, e := range events {
-		if e.What == history.Delivered || e.What == history.Collected {
+		if e.Kind == history.Delivered || e.Kind == history.Collected {
 			ever, then = true, then || a.has(e.At)
 		}
 	}
 	return ever, then
 }
 
-func has(events []history.Event, some ...history.What) bool {
-	return slices.ContainsFunc(events, func(e history.Event) bool { return slices.Contains(some, e.What) })
+func has(events []history.Event, some ...history.EventKind) bool {
+	return slices.ContainsFunc(events, func(e history.Event) bool { return slices.Contains(some, e.Kind) })
 }

@@ -12,7 +12,7 @@ import (
 // The backup is of 02:00, and the disk was lost at 16:00.
 func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 	at := func(h mail.Time) mail.Time { return (100 + h) * hour }
-	did := func(what history.What, h mail.Time) history.Event { return history.Event{What: what, At: at(h)} }
+	did := func(what history.EventKind, h mail.Time) history.Event { return history.Event{Kind: what, At: at(h)} }
 	type events = []history.Event
 	for name, c := range map[string]struct {
 		came        mail.Time
@@ -30,8 +30,8 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 		"it waits for one of two":          {came: 9, events: events{did(history.Delivered, 9)}, here: true, want: Send, again: Send},
 		"he has asked before":              {came: 9, events: events{did(history.Delivered, 9)}, sent: 1, want: SentBefore, again: Send},
 		"and lost that, too":               {came: 1, events: events{did(history.Delivered, 1)}, sent: 1, then: events{did(history.Delivered, 9)}, want: SentBefore, again: Send},
-		"and his new server refused it":    {came: 9, events: events{did(history.Delivered, 9)}, sent: 1, then: events{did(history.Returned, 17)}, want: Send, again: Send},
-		"his broken server refused it":     {came: 15, events: events{did(history.Returned, 15)}, want: Send, again: Send},
+		"and his new server refused it":    {came: 9, events: events{did(history.Delivered, 9)}, sent: 1, then: events{did(history.Bounced, 17)}, want: Send, again: Send},
+		"his broken server refused it":     {came: 15, events: events{did(history.Bounced, 15)}, want: Send, again: Send},
 		"an operator removed it":           {came: 9, events: events{did(history.Removed, 9)}, want: Removed, again: Send},
 		"and brought it back":              {came: 9, events: events{did(history.Removed, 9), did(history.Restored, 9), did(history.Delivered, 10)}, want: Send, again: Send},
 		"he deleted it in his box":         {came: 9, events: events{did(history.Deleted, 10)}, want: Send, again: Send},

@@ -114,7 +114,7 @@ func (c Keep) Apply(m *spool.Moves) error {
 func (c *Made) Apply(m *spool.Moves, of mail.ID) error {
 	size, err := int64(0), error(nil)
 	if c.Body != 0 {
-		if size, err = m.Texts().Staged(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !undecodable(err) {
+		if size, err = m.Texts().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !undecodable(err) {
 			return err
 		}
 	}
@@ -124,9 +124,9 @@ func (c *Made) Apply(m *spool.Moves, of mail.ID) error {
 	case err != nil || !staged:
 		return err
 	case kept:
-		return m.Texts().KeepStaged(c.Body, 1)
+		return m.Texts().CommitStaged(c.Body, 1)
 	}
-	return m.Texts().Drop(c.Body)
+	return m.Texts().Release(c.Body)
 }
 
 func (c *Made) keep(m *spool.Moves, of mail.ID, staged bool, size int64) (bool, error) {
@@ -222,7 +222,7 @@ func dropCopy(m *spool.Moves, key []byte) error {
 	if !ok {
 		return nil
 	}
-	if err := m.Texts().Drop(p.Body); err != nil && !undecodable(err) {
+	if err := m.Texts().Release(p.Body); err != nil && !undecodable(err) {
 		return err
 	}
 	var c Copy

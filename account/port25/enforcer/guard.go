@@ -83,8 +83,8 @@ type findings struct {
 // New makes a guard.
 func New(c Config, d Deps) *Guard {
 	g := &Guard{d: d, wake: make(chan struct{}, 1), chance: d.Host.Rand("access"), jobs: jobs{at: map[job]bool{}},
-		tests:    d.Metrics.CountersOf("access_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
-		requests: d.Metrics.CountersOf("access_radius_total", "CoA and Disconnect requests by outcome: done, gone (no such session) or failed.", "outcome", "done", "gone", "failed")}
+		tests:    d.Metrics.CounterVecWithValues("access_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
+		requests: d.Metrics.CounterVecWithValues("access_radius_total", "CoA and Disconnect requests by outcome: done, gone (no such session) or failed.", "outcome", "done", "gone", "failed")}
 	g.found.Store(&findings{})
 	g.leads.Store(!d.Follow)
 	g.SetConfig(c)

@@ -69,7 +69,7 @@ type exit struct {
 // New makes a keeper. c must have passed Check.
 func New(c PoolConfig, d Deps) *Keeper {
 	k := &Keeper{deps: d, wake: make(chan struct{}, 1),
-		inUse: d.Metrics.Gauges("relay_exit_in_use", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
+		inUse: d.Metrics.GaugeVec("relay_exit_in_use", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
 	k.recall()
 	k.SetConfig(c)
 	return k

@@ -56,8 +56,8 @@ type Warden struct {
 // NewWarden makes a Warden.
 func NewWarden(d WardenDeps) *Warden {
 	w := &Warden{d: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held: d.Metrics.Counters("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
-		changes: d.Metrics.CountersOf("relay_trust_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
+		held: d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
+		changes: d.Metrics.CounterVecWithValues("relay_trust_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
 	w.leads.Store(!d.Follow)
 	return w

@@ -47,7 +47,7 @@ type refusal struct {
 // New makes a watch, which gathers before it runs, too.
 func New(book command.Proposer, log *slog.Logger, r *metric.Registry) *Watch {
 	return &Watch{book: book, log: log, wake: make(chan struct{}, 1), seen: map[relay.Evidence]int{}, refused: map[refusal]*relay.Refusal{},
-		evidence: r.Counters("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
+		evidence: r.CounterVec("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients), burst or block-list.", "offence"),
 	}
 }

@@ -65,7 +65,7 @@ type opened struct {
 // New makes a Desk.
 func New(deps Deps) *Desk {
 	d := &Desk{Deps: deps, changed: make(chan struct{}, 1), noted: make(chan struct{}, 1), refusals: map[rulebook.ID]int64{}, strays: map[spool.Item]rulebook.ID{},
-		matches: deps.Metrics.CountersOf("rule_matches_total", "Messages and recipients matched by operator rules on this node, by action. Limit rules also count mail within the limit.", "action",
+		matches: deps.Metrics.CounterVecWithValues("rule_matches_total", "Messages and recipients matched by operator rules on this node, by action. Limit rules also count mail within the limit.", "action",
 			string(rulebook.Hold), string(rulebook.Suspend), string(rulebook.Refuse), string(rulebook.Limit)),
 		ended: deps.Metrics.Gauge("rules_ended_holding", "Rules that have ended but still have mail on hold, waiting to be released or removed. Counted on the leader.")}
 	d.leads.Store(deps.Fresh == nil)

@@ -93,7 +93,7 @@ func TestForwardedMailIsHeldByTheAddressThatItCameFor(t *testing.T) {
 	a := spool.Arrive{Enqueue: spool.Enqueue{Size: text.Size(), Targets: []spool.Target{
 		{Queue: "account/bakker", To: []mail.Recipient{{Address: "info@bakker.example"}}},
 		{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
-	seen := history.Arrival{Passed: []history.Passed{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
+	seen := history.Arrival{Forwards: []history.Forward{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
 	s, err := d.Message(t.Context(), a, seen, text)
 	marks := s.Marks
 	if err != nil || len(marks) != 1 || len(marks[0].Targets) != 1 || marks[0].Targets[0] != 1 || text.Len() != int(text.Size()) {
@@ -107,7 +107,7 @@ func TestALimitCountsOnlyThoseWhomTheSenderNames(t *testing.T) {
 	}
 	d, _ := newDesk(t, limit("home.example"), limit("jansen.example"))
 	a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
-	seen := history.Arrival{Passed: []history.Passed{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
+	seen := history.Arrival{Forwards: []history.Forward{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
 	if s, err := d.Message(t.Context(), a, seen, nil); err != nil || len(s.Marks) != 1 || s.Marks[0].ID != 2 {
 		t.Errorf("%+v, %v", s, err)
 	}

@@ -104,7 +104,7 @@ func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival
 	if err != nil {
 		return rulebook.Screening{}, err
 	}
-	l := rulebook.Mail{By: seen.By, From: a.Enqueue.Envelope.From, Client: seen.Client, Helo: seen.Helo}
+	l := rulebook.Mail{By: seen.Submitter, From: a.Enqueue.Envelope.From, Client: seen.Client, Helo: seen.Helo}
 	if b.Subjects {
 		at, ok := text.(io.ReaderAt)
 		if !ok {
@@ -124,7 +124,7 @@ func (d *Desk) screen(b *rulebook.Book, l rulebook.Mail, a spool.Arrive, seen hi
 	if len(b.Rules) == 0 {
 		return s
 	}
-	each, now := d.recipients(l, a, seen.Passed, b.Routes), d.Cluster.Now()
+	each, now := d.recipients(l, a, seen.Forwards, b.Routes), d.Cluster.Now()
 	for _, r := range b.Rules {
 		if r.Terms.Action == rulebook.Refuse || r.Terms.Action == rulebook.Limit && !limits || !r.InForce(now) {
 			continue
@@ -133,7 +133,7 @@ func (d *Desk) screen(b *rulebook.Book, l rulebook.Mail, a spool.Arrive, seen hi
 		for i := range each {
 			all := each[i]
 			if r.Terms.Action == rulebook.Limit {
-				all = named(all, seen.Passed)
+				all = named(all, seen.Forwards)
 			}
 			if matchesOne(r, all) {
 				mark.Targets = append(mark.Targets, i)
@@ -158,14 +158,14 @@ func matchesOne(r *rulebook.Matcher, all []rulebook.Mail) bool {
 
 // named leaves out where mail is forwarded to. A full limit on that could not be told at RCPT, and would put the message
 // off for all its recipients.
-func named(all []rulebook.Mail, passed []history.Passed) (out []rulebook.Mail) {
+func named(all []rulebook.Mail, passed []history.Forward) (out []rulebook.Mail) {
 	for _, l := range all {
 		switch {
-		case slices.ContainsFunc(passed, func(p history.Passed) bool { return p.From == l.To }):
+		case slices.ContainsFunc(passed, func(p history.Forward) bool { return p.From == l.To }):
 			if l.Queue.Login() != l.For {
 				l.Queue, l.Hop = "", ""
 			}
-		case slices.ContainsFunc(passed, func(p history.Passed) bool { return slices.Contains(p.To, l.To) }):
+		case slices.ContainsFunc(passed, func(p history.Forward) bool { return slices.Contains(p.To, l.To) }):
 			continue
 		}
 		out = append(out, l)
@@ -174,7 +174,7 @@ func named(all []rulebook.Mail, passed []history.Passed) (out []rulebook.Mail) {
 }
 
 // recipients gives l for each recipient of each target. Who has his mail forwarded is one where it goes.
-func (d *Desk) recipients(l rulebook.Mail, a spool.Arrive, passed []history.Passed, hops bool) [][]rulebook.Mail {
+func (d *Desk) recipients(l rulebook.Mail, a spool.Arrive, passed []history.Forward, hops bool) [][]rulebook.Mail {
 	each := make([][]rulebook.Mail, len(a.Enqueue.Targets))
 	for i, t := range a.Enqueue.Targets {
 		for _, to := range t.To {

@@ -138,7 +138,7 @@ func hard(err error) error {
 func (d *Desk) keeps(r *rulebook.Matcher, m *spool.Message) bool {
 	c, l := &r.Terms.When, rulebook.Mail{From: m.From}
 	if c.Client+c.Helo != "" || c.Sender != "" && m.Sender != nil { // mail to the world may leave in another name
-		if way, _ := d.Cluster.History().Way(history.Place{ID: m.ID}, ""); len(way) > 0 {
+		if way, _ := d.Cluster.History().Lookup(history.AttemptID{ID: m.ID}, ""); len(way) > 0 {
 			l.From, l.Client, l.Helo = way[0].From, way[0].Client, way[0].Helo
 		}
 	}

@@ -18,7 +18,7 @@ func (d *Desk) ScreenAccepted(a spool.Arrive, seen history.Arrival, header []byt
 	if err != nil {
 		return rulebook.Screening{}, err
 	}
-	l := rulebook.Mail{By: seen.By, From: a.Enqueue.Envelope.From, Client: seen.Client, Helo: seen.Helo}
+	l := rulebook.Mail{By: seen.Submitter, From: a.Enqueue.Envelope.From, Client: seen.Client, Helo: seen.Helo}
 	if b.Subjects {
 		l.Subject = subjectOf(bytes.NewReader(header))
 	}

@@ -66,8 +66,8 @@ func unknown(t *rulebook.Terms) (all []string) {
 // tryHistory goes back from now. A message for several accounts has a row for each, one behind the other.
 func (d *Desk) tryHistory(ctx context.Context, r *rulebook.Matcher, t *rulebook.Trial) error {
 	var times []mail.Time
-	var seen, counted history.Place
-	q, end := history.Query{All: true, Since: t.Since}, time.Now().Add(trialPatience)
+	var seen, counted history.AttemptID
+	q, end := history.Query{AllAccounts: true, Since: t.Since}, time.Now().Add(trialPatience)
 	for page := (history.Page{More: true}); page.More; {
 		var err error
 		if page, err = d.Cluster.History().Search(&q, page.Next, trialPage); err != nil || ctx.Err() != nil {
@@ -75,19 +75,19 @@ func (d *Desk) tryHistory(ctx context.Context, r *rulebook.Matcher, t *rulebook.
 		}
 		for i := range page.Entries {
 			e := &page.Entries[i]
-			if e.Place != seen {
-				t.Looked, seen = t.Looked+max(1, e.Times), e.Place
+			if e.AttemptID != seen {
+				t.Looked, seen = t.Looked+max(1, e.Count), e.AttemptID
 			}
 			l, ok := d.matched(r, e)
-			if !ok || e.Place == counted {
+			if !ok || e.AttemptID == counted {
 				continue
 			}
-			if counted = e.Place; e.Verdict.Refused() {
-				t.Refused += max(1, e.Times)
+			if counted = e.AttemptID; e.Verdict.IsRefusal() {
+				t.Refused += max(1, e.Count)
 				continue
 			}
 			if t.Taken, times = t.Taken+1, append(times, e.At); t.Taken <= maxExamples {
-				t.Examples = append(t.Examples, rulebook.Example{ID: e.Place.ID, At: e.At, Mail: l})
+				t.Examples = append(t.Examples, rulebook.Example{ID: e.AttemptID.ID, At: e.At, Mail: l})
 			}
 		}
 		if n := len(page.Entries); page.More && n > 0 && (len(times) >= maxTried || time.Now().After(end)) {
@@ -117,7 +117,7 @@ func putOff(limit *rulebook.Terms, times []mail.Time) (n int64) {
 // matched gives the first recipient of an attempt whom the rule is about.
 func (d *Desk) matched(r *rulebook.Matcher, e *history.Entry) (rulebook.Mail, bool) {
 	l := rulebook.Mail{From: e.From, Client: e.Client, Helo: e.Helo}
-	if e.Sent {
+	if e.Outbound {
 		l.By = e.Login
 	} else {
 		l.For = e.Login

@@ -15,11 +15,11 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
-		ways: r.Counters("tls_connections_total",
+		ways: r.CounterVec("tls_connections_total",
 			"Connections to remote mail servers, by the recipient domain's TLS policy (tlsa, sts, no-policy-found) and result: "+
 				"encrypted, clear, refused (the server did not meet the policy) or unknown (DNS lookup failed).", "policy", "result"),
-		fetches: r.Counters("tls_policies_fetched_total", "MTA-STS policy fetches, by result: ok or failed.", "result"),
-		reports: r.Counters("tls_reports_total", "TLS reports (TLS-RPT) to remote domains, by result: ok or failed.", "result"),
+		fetches: r.CounterVec("tls_policies_fetched_total", "MTA-STS policy fetches, by result: ok or failed.", "result"),
+		reports: r.CounterVec("tls_reports_total", "TLS reports (TLS-RPT) to remote domains, by result: ok or failed.", "result"),
 	}
 }
 

@@ -7,23 +7,23 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// marked is a file system on which a marker never outlives what it points to. Pebble writes
+// markerSyncFS is a file system on which a marker never outlives what it points to. Pebble writes
 // a new list of its files and the marker that names it, and syncs the directory once, after
 // both. By the letter of POSIX a power cut before that may keep the marker and lose the
 // list, and then the database cannot be opened.
-type marked struct{ vfs.FS }
+type markerSyncFS struct{ vfs.FS }
 
 // Create implements vfs.FS.
-func (m marked) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (m markerSyncFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(m.PathBase(name), "marker.") {
-		if err := m.syncFolder(m.PathDir(name)); err != nil {
+		if err := m.syncDir(m.PathDir(name)); err != nil {
 			return nil, err
 		}
 	}
 	return m.FS.Create(name, c)
 }
 
-func (m marked) syncFolder(dir string) error {
+func (m markerSyncFS) syncDir(dir string) error {
 	d, err := m.OpenDir(dir)
 	if err != nil {
 		return err
@@ -32,4 +32,4 @@ func (m marked) syncFolder(dir string) error {
 }
 
 // Unwrap implements vfs.FS.
-func (m marked) Unwrap() vfs.FS { return m.FS }
+func (m markerSyncFS) Unwrap() vfs.FS { return m.FS }

@@ -10,9 +10,9 @@ var months = map[string][12]string{
 	"nl": {"januari", "februari", "maart", "april", "mei", "juni", "juli", "augustus", "september", "oktober", "november", "december"},
 }
 
-// Day is the day of a moment as people write it, in en or nl: 15 January 2027. In any other language it
+// FormatDate is the day of a moment as people write it, in en or nl: 15 January 2027. In any other language it
 // is the English one.
-func Day(lang string, t time.Time) string {
+func FormatDate(lang string, t time.Time) string {
 	names, ok := months[lang]
 	if !ok {
 		names = months["en"]

@@ -15,9 +15,9 @@ var defaultNames = []string{"INBOX", "Waiting", "Drafts", "Sent", "Archive", "Ju
 
 func (f *fixture) subscriptions() []string {
 	f.t.Helper()
-	box, err := f.reader.Box(login)
+	mb, err := f.reader.Mailbox(login)
 	f.check(err)
-	return box.Subscribed
+	return mb.Subscribed
 }
 
 func TestDefaultFolders(t *testing.T) {
@@ -28,22 +28,22 @@ func TestDefaultFolders(t *testing.T) {
 		t.Errorf("INBOX and Waiting do not have their fixed IDs: %+v", f.allFolders())
 	}
 	for _, name := range defaultNames[2:] {
-		if got := f.folder(name).Use; got != folders.Use(name) {
+		if got := f.folder(name).SpecialUse; got != folders.SpecialUse(name) {
 			t.Errorf("special use of %s = %q", name, got)
 		}
 	}
 }
 
 func TestNameNormalization(t *testing.T) {
-	for typed, want := range map[string]string{
+	for input, want := range map[string]string{
 		"inbox":       "INBOX",
 		"Inbox/Lists": "INBOX/Lists",
 		"Work/":       "Work",
 		"inboxes":     "inboxes",
 		"Work/inbox":  "Work/inbox",
 	} {
-		if got := folders.Name(typed); got != want {
-			t.Errorf("Name(%q) = %q, want %q", typed, got, want)
+		if got := folders.NormalizeName(input); got != want {
+			t.Errorf("Name(%q) = %q, want %q", input, got, want)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestCreateValidatesName(t *testing.T) {
 	f := newFixture(t)
 	longest, deepest := strings.Repeat("x", folders.MaxNameBytes), strings.Repeat("x/", folders.MaxDepth-1)+"x"
 	for _, name := range []string{"", "/a", "a//b", "a*", "a%", "a\r\nb", "a\xff", longest + "x", deepest + "/x"} {
-		wantKind(t, fmt.Sprintf("create %q", name), f.arrange(folders.Create, name, ""), mail.Invalid)
+		wantKind(t, fmt.Sprintf("create %q", name), f.manage(folders.Create, name, ""), mail.Invalid)
 	}
 	valid := []string{longest, deepest, "Büro & Co"}
 	f.create(valid...)
@@ -62,14 +62,14 @@ func TestCreateValidatesName(t *testing.T) {
 	}
 }
 
-func TestArrangeErrors(t *testing.T) {
+func TestManageErrors(t *testing.T) {
 	f := newFixture(t)
 	f.create("Work", "Work/2025", "Old/2025")
 	f.fillInbox(1)
 	f.move("INBOX", "Work", 1)
 	for _, tc := range []struct {
 		name       string
-		verb       folders.Verb
+		op         folders.FolderOp
 		folder, to string
 		want       mail.Kind
 	}{
@@ -89,23 +89,23 @@ func TestArrangeErrors(t *testing.T) {
 		{"subscribe to wildcard", folders.Subscribe, "*", "", mail.Invalid},
 		{"unknown verb", 99, "Work", "", mail.Invalid},
 	} {
-		wantKind(t, tc.name, f.arrange(tc.verb, tc.folder, tc.to), tc.want)
+		wantKind(t, tc.name, f.manage(tc.op, tc.folder, tc.to), tc.want)
 	}
 }
 
 func TestRenameKeepsChildrenMessagesAndSubscriptions(t *testing.T) {
 	f := newFixture(t)
 	f.create("Work", "Work/2025", "Workshop")
-	f.check(f.arrange(folders.Subscribe, "Work/2025", ""))
+	f.check(f.manage(folders.Subscribe, "Work/2025", ""))
 	f.fillInbox(1)
 	f.move("INBOX", "Work/2025", 1)
 	before := f.folder("Work/2025")
 
-	f.check(f.arrange(folders.Rename, "Work", "Job"))
+	f.check(f.manage(folders.Rename, "Work", "Job"))
 
 	wantSlice(t, "folders", f.names()[len(defaultNames):], "Job", "Job/2025", "Workshop")
 	f.wantUIDs("Job/2025", 1)
-	if after := f.folder("Job/2025"); after.ID != before.ID || after.Validity != before.Validity {
+	if after := f.folder("Job/2025"); after.ID != before.ID || after.UIDValidity != before.UIDValidity {
 		t.Errorf("rename changed the ID or UIDVALIDITY: %+v, was %+v", after, before)
 	}
 	wantSlice(t, "subscriptions", f.subscriptions(), "Archive", "Drafts", "INBOX", "Job/2025", "Junk", "Sent", "Trash", "Waiting")
@@ -115,7 +115,7 @@ func TestRemoveKeepsChildren(t *testing.T) {
 	f := newFixture(t)
 	f.create("Work", "Work/2025")
 	id := f.folder("Work").ID
-	f.check(f.arrange(folders.Remove, "Work", ""))
+	f.check(f.manage(folders.Remove, "Work", ""))
 	wantSlice(t, "folders", f.names()[len(defaultNames):], "Work/2025")
 	_, err := f.reader.Folder(login, id)
 	wantKind(t, "read removed folder", err, mail.NotFound)
@@ -126,32 +126,32 @@ func TestRecreatedFolderHasNewUIDValidity(t *testing.T) {
 	f := newFixture(t)
 	f.create("Work")
 	old := f.folder("Work")
-	f.check(f.arrange(folders.Remove, "Work", ""))
+	f.check(f.manage(folders.Remove, "Work", ""))
 	f.create("Work")
-	if got := f.folder("Work"); got.Validity <= old.Validity || got.ID == old.ID {
+	if got := f.folder("Work"); got.UIDValidity <= old.UIDValidity || got.ID == old.ID {
 		t.Errorf("recreated folder = %+v, want a new ID and a higher UIDVALIDITY than %+v", got, old)
 	}
 }
 
 func TestSpecialUse(t *testing.T) {
 	f := newFixture(t)
-	f.check(f.arrange(folders.Remove, "Trash", ""))
-	f.check(f.arrange(folders.Rename, "Junk", "Spam"))
+	f.check(f.manage(folders.Remove, "Trash", ""))
+	f.check(f.manage(folders.Rename, "Junk", "Spam"))
 	f.create("Trash", "Junk")
-	f.check(f.run(folders.Arrange{Login: login, Verb: folders.Create, Name: "2025", Use: folders.Archive}.Apply))
-	for name, want := range map[string]folders.Use{"Trash": folders.Trash, "Spam": folders.Junk, "Junk": "", "2025": folders.Archive} {
-		if got := f.folder(name).Use; got != want {
+	f.check(f.run(folders.Manage{Login: login, Op: folders.Create, Name: "2025", SpecialUse: folders.Archive}.Apply))
+	for name, want := range map[string]folders.SpecialUse{"Trash": folders.Trash, "Spam": folders.Junk, "Junk": "", "2025": folders.Archive} {
+		if got := f.folder(name).SpecialUse; got != want {
 			t.Errorf("special use of %s = %q, want %q", name, got, want)
 		}
 	}
-	wantKind(t, "unknown use", f.run(folders.Arrange{Login: login, Verb: folders.Create, Name: "All", Use: "All"}.Apply), mail.Invalid)
+	wantKind(t, "unknown use", f.run(folders.Manage{Login: login, Op: folders.Create, Name: "All", SpecialUse: "All"}.Apply), mail.Invalid)
 }
 
 func TestSubscriptionsAreIdempotent(t *testing.T) {
 	f := newFixture(t)
 	for range 2 {
-		f.check(f.arrange(folders.Subscribe, "Missing", "")) // RFC 3501 does not require the folder to exist
-		f.check(f.arrange(folders.Unsubscribe, "Junk", ""))
+		f.check(f.manage(folders.Subscribe, "Missing", "")) // RFC 3501 does not require the folder to exist
+		f.check(f.manage(folders.Unsubscribe, "Junk", ""))
 	}
 	wantSlice(t, "subscriptions", f.subscriptions(), "Archive", "Drafts", "INBOX", "Missing", "Sent", "Trash", "Waiting")
 }
@@ -163,14 +163,14 @@ func TestFolderLimit(t *testing.T) {
 	template := f.folder("Template")
 	record, err := f.store.Get(folderKey(template.ID))
 	f.check(err)
-	f.check(f.run(func(m *spool.Moves) error {
+	f.check(f.run(func(tx *spool.Moves) error {
 		for i := range folders.MaxFolders - len(f.names()) - 1 {
-			f.check(m.Tx.Set(folderKey(folders.FolderID(10000+i)), record))
+			f.check(tx.Tx.Set(folderKey(folders.FolderID(10000+i)), record))
 		}
 		return nil
 	}))
 	f.create("Last")
-	wantKind(t, "create beyond the limit", f.arrange(folders.Create, "Extra", ""), mail.Limit)
-	f.check(f.arrange(folders.Remove, "Last", ""))
+	wantKind(t, "create beyond the limit", f.manage(folders.Create, "Extra", ""), mail.Limit)
+	f.check(f.manage(folders.Remove, "Last", ""))
 	f.create("Extra")
 }

@@ -23,7 +23,7 @@ import (
 //	Cb/<login>\0               Box
 //	Cf/<login>\0<folder>       Folder
 //	Ce/<login>\0<folder><uid>  Entry
-//	Cp/<login>\0<queue><id>    []place: the entries of a message. queue is a byte, see placeKey
+//	Cp/<login>\0<queue><id>    []place: the entries of a message. queue is a byte, see refKey
 //	Cs/<login>\0               progress: the entries follow the spool, or are about to
 //	Cl/<login>\0               Loan
 //	C/                         era
@@ -31,41 +31,41 @@ import (
 // Commands that older builds know write here only for accounts with a row below Cs/, and read
 // only Cl/. There is none of either while such a build is a member (Suspend).
 const (
-	boxPrefix      = "Cb/"
+	mailboxPrefix  = "Cb/"
 	folderPrefix   = "Cf/"
 	entryPrefix    = "Ce/"
-	placePrefix    = "Cp/"
+	refPrefix      = "Cp/"
 	progressPrefix = "Cs/"
-	loanPrefix     = "Cl/"
-	eraKey         = "C/"
+	leasePrefix    = "Cl/"
+	epochKey       = "C/"
 )
 
-func key(prefix string, login mail.Login) []byte {
+func accountKey(prefix string, login mail.Login) []byte {
 	k := make([]byte, 0, len(prefix)+len(login)+10)
 	return append(append(append(k, prefix...), login...), 0)
 }
 
 func folderKey(login mail.Login, f FolderID) []byte {
-	return binary.BigEndian.AppendUint32(key(folderPrefix, login), uint32(f))
+	return binary.BigEndian.AppendUint32(accountKey(folderPrefix, login), uint32(f))
 }
 
 func entryKey(login mail.Login, f FolderID, uid UID) []byte {
-	return binary.BigEndian.AppendUint64(key(entryPrefix, login), uint64(f)<<32|uint64(uid))
+	return binary.BigEndian.AppendUint64(accountKey(entryPrefix, login), uint64(f)<<32|uint64(uid))
 }
 
-func placeKey(it spool.Item) []byte {
+func refKey(it spool.Item) []byte {
 	queue := byte('m')
 	if it.Queue.IsAccount() {
 		queue = 'q'
 	}
-	return binary.BigEndian.AppendUint64(append(key(placePrefix, it.Queue.Login()), queue), uint64(it.ID))
+	return binary.BigEndian.AppendUint64(append(accountKey(refPrefix, it.Queue.Login()), queue), uint64(it.ID))
 }
 
-// tail is the number at the end of a key of an entry or of places.
-func tail(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
+// keySuffix is the number at the end of a key of an entry or of places.
+func keySuffix(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
 
-// read decodes a row into v, and reports whether there is one.
-func read(r kv.Reader, k []byte, v any) (bool, error) {
+// readRecord decodes a row into v, and reports whether there is one.
+func readRecord(r kv.Reader, k []byte, v any) (bool, error) {
 	value, err := r.Get(k)
 	if err != nil || value == nil {
 		return false, err
@@ -80,14 +80,14 @@ func decode(k, value []byte, v any) error {
 	return nil
 }
 
-// undecodable reports an error about a row that is there and says nothing.
-func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+// isCorrupt reports an error about a row that is there and says nothing.
+func isCorrupt(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// wipe deletes rows of a prefix, at most so many unless that is 0.
-func wipe(tx kv.Tx, prefix []byte, most int) (n int, err error) {
+// deletePrefix deletes rows of a prefix, at most so many unless that is 0.
+func deletePrefix(tx kv.Tx, prefix []byte, limit int) (n int, err error) {
 	var keys [][]byte
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
 			break
 		}
 	}
@@ -97,26 +97,26 @@ func wipe(tx kv.Tx, prefix []byte, most int) (n int, err error) {
 	return len(keys), err
 }
 
-// Forget drops the rows of an account that is removed, and has no mail. Folders that do not follow
+// DeleteAccount drops the rows of an account that is removed, and has no mail. Folders that do not follow
 // the spool stay, as they do on a member of an older build; the next account of that name does not
 // get them (Sort).
-func Forget(tx kv.Tx, login mail.Login) error {
-	follows, err := tx.Get(key(progressPrefix, login))
-	if err == nil && follows != nil {
-		err = forgetFolders(tx, login)
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	tracked, err := tx.Get(accountKey(progressPrefix, login))
+	if err == nil && tracked != nil {
+		err = deleteFolders(tx, login)
 	}
-	return errors.Join(err, tx.Delete(key(loanPrefix, login)))
+	return errors.Join(err, tx.Delete(accountKey(leasePrefix, login)))
 }
 
-func forgetFolders(tx kv.Tx, login mail.Login) error {
-	for _, prefix := range []string{boxPrefix, folderPrefix, entryPrefix, placePrefix, progressPrefix} {
-		if _, err := wipe(tx, key(prefix, login), 0); err != nil {
+func deleteFolders(tx kv.Tx, login mail.Login) error {
+	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, refPrefix, progressPrefix} {
+		if _, err := deletePrefix(tx, accountKey(prefix, login), 0); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func fail(kind mail.Kind, format string, args ...any) error {
+func errorf(kind mail.Kind, format string, args ...any) error {
 	return mail.Fail(kind, fmt.Sprintf(format, args...))
 }

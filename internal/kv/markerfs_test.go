@@ -16,7 +16,7 @@ import (
 func TestAPowerCutDuringAStart(t *testing.T) {
 	tier.LongUnderRace(t)
 	disk := vfs.NewCrashableMem()
-	small := Options{Logger: quiet{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18}
+	small := Options{Logger: quietLogger{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18}
 	open := func(fs vfs.FS) *Store {
 		o := small
 		o.FS = fs
@@ -27,23 +27,23 @@ func TestAPowerCutDuringAStart(t *testing.T) {
 		return s
 	}
 	s := open(disk)
-	old(t, s, 10)
+	writeOldRecords(t, s, 10)
 	if err := s.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	want := fmt.Sprint(rowsOf(t, s))
+	want := fmt.Sprint(dumpRecords(t, s))
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for cut, done := int64(1), false; !done; cut++ {
 		for seed := range uint64(20) {
 			run := disk.CrashClone(vfs.CrashCloneCfg{})
-			var after atomic.Pointer[vfs.MemFS]
-			count := &changes{FS: run, then: func() {
-				after.Store(run.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), seed))}))
+			var crashed atomic.Pointer[vfs.MemFS]
+			counting := &countingFS{FS: run, onTrigger: func() {
+				crashed.Store(run.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), seed))}))
 			}}
-			count.when.Store(cut)
-			s := open(count)
+			counting.triggerAt.Store(cut)
+			s := open(counting)
 			b := s.Begin()
 			b.Set([]byte("k0002"), []byte("more"))
 			if err := b.Commit(); err != nil {
@@ -52,21 +52,21 @@ func TestAPowerCutDuringAStart(t *testing.T) {
 			if err := s.Flush(); err != nil {
 				t.Fatal(err)
 			}
-			count.when.Store(-1)
-			more := fmt.Sprint(rowsOf(t, s))
+			counting.triggerAt.Store(-1)
+			updated := fmt.Sprint(dumpRecords(t, s))
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if done = after.Load() == nil; done {
+			if done = crashed.Load() == nil; done {
 				break
 			}
 			o := small
-			o.FS, o.MustExist = after.Load(), true
+			o.FS, o.MustExist = crashed.Load(), true
 			s, err := Open("db", o)
 			if err != nil {
 				t.Fatalf("cut at change %d: %v", cut, err)
 			}
-			if got := fmt.Sprint(rowsOf(t, s)); got != want && got != more {
+			if got := fmt.Sprint(dumpRecords(t, s)); got != want && got != updated {
 				t.Errorf("cut at change %d: neither the old rows nor the new ones", cut)
 			}
 			if err := s.Close(); err != nil {

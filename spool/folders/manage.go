@@ -1,0 +1,223 @@
+package folders
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Bounds of an account's folders.
+const (
+	MaxFolders   = 2000
+	MaxNameBytes = 255
+	MaxDepth     = 12 // a list of all has each level of each name
+)
+
+// Separator stands between the name of a folder and that of the one above it.
+const Separator = '/'
+
+// FolderOp is what is done with a folder; numbers are stored.
+type FolderOp uint8
+
+// The verbs.
+const (
+	Create      FolderOp = 1
+	Rename      FolderOp = 2 // with all that are below it
+	Remove      FolderOp = 3 // an empty one; those below it stay
+	Subscribe   FolderOp = 4
+	Unsubscribe FolderOp = 5
+)
+
+// Manage changes which folders an account has. Its errors: Invalid for a name that none can have,
+// Exists, NotFound, Denied for Inbox and Waiting, Conflict for one that is not empty, Limit.
+type Manage struct {
+	Login      mail.Login `cbor:"1,keyasint"`
+	Op         FolderOp   `cbor:"2,keyasint"`
+	Name       string     `cbor:"3,keyasint"`
+	NewName    string     `cbor:"4,keyasint,omitempty"` // of Rename
+	SpecialUse SpecialUse `cbor:"5,keyasint,omitempty"` // of Create
+}
+
+// NoResult implements command.WithoutResult.
+func (Manage) NoResult() {}
+
+// NormalizeName is a folder's name as rows have it: without a separator at its end, and INBOX in capitals.
+func NormalizeName(input string) string {
+	name := strings.TrimSuffix(input, string(Separator))
+	if top, _, _ := strings.Cut(name, string(Separator)); len(top) == len(InboxName) && strings.EqualFold(top, InboxName) {
+		return InboxName + name[len(top):]
+	}
+	return name
+}
+
+func checkName(name string) error {
+	switch {
+	case len(name) > MaxNameBytes:
+		return errorf(mail.Invalid, "a folder path is limited to %d bytes", MaxNameBytes)
+	case strings.Count(name, string(Separator)) >= MaxDepth:
+		return errorf(mail.Invalid, "folders can be nested at most %d levels deep", MaxDepth)
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.ContainsAny(name, "*%"):
+		return errorf(mail.Invalid, "a folder name must be printable text without * or %%")
+	case slices.Contains(strings.Split(name, string(Separator)), ""):
+		return errorf(mail.Invalid, "a folder path must not contain an empty name")
+	}
+	return nil
+}
+
+// Apply does it.
+func (cmd Manage) Apply(tx *spool.Moves) error {
+	cmd.Name, cmd.NewName = NormalizeName(cmd.Name), NormalizeName(cmd.NewName)
+	return updateIndexed(tx, cmd.Login, func(c *update) error {
+		mb, err := Reader{R: tx.Tx}.Mailbox(cmd.Login)
+		if err != nil {
+			return err
+		}
+		folders, err := Reader{R: tx.Tx}.Folders(cmd.Login)
+		if err != nil {
+			return err
+		}
+		switch cmd.Op {
+		case Create:
+			err = cmd.create(tx, &mb, folders)
+		case Rename:
+			err = cmd.rename(tx, &mb, folders)
+		case Remove:
+			err = cmd.remove(tx, folders)
+		case Subscribe:
+			if err = checkName(cmd.Name); err == nil {
+				err = mb.subscribe(cmd.Name)
+			}
+		case Unsubscribe:
+			mb.unsubscribe(cmd.Name)
+		default:
+			err = errorf(mail.Invalid, "unknown folder operation %d", cmd.Op)
+		}
+		if err != nil {
+			return err
+		}
+		c.notify()
+		return tx.Tx.Set(accountKey(mailboxPrefix, cmd.Login), kv.Encode(mb))
+	})
+}
+
+func findByName(folders []Folder, name string) *Folder {
+	if i := slices.IndexFunc(folders, func(f Folder) bool { return f.Name == name }); i >= 0 {
+		return &folders[i]
+	}
+	return nil
+}
+
+// checkNewName says why no folder can get a name.
+func checkNewName(folders []Folder, name string) error {
+	if findByName(folders, name) != nil {
+		return errorf(mail.Exists, "folder %q already exists", name)
+	}
+	return checkName(name)
+}
+
+func (cmd *Manage) create(tx *spool.Moves, mb *Mailbox, folders []Folder) error {
+	switch err := checkNewName(folders, cmd.Name); {
+	case err != nil:
+		return err
+	case len(folders) >= MaxFolders:
+		return errorf(mail.Limit, "an account is limited to %d folders; delete one first", MaxFolders)
+	case cmd.SpecialUse != "" && !slices.Contains(specialUses(), cmd.SpecialUse):
+		return errorf(mail.Invalid, "unsupported special use %q", cmd.SpecialUse)
+	}
+	f := Folder{Name: cmd.Name, SpecialUse: cmd.SpecialUse}
+	// Who makes Trash again means it as Trash.
+	if use := SpecialUse(cmd.Name); cmd.SpecialUse == "" && slices.Contains(specialUses(), use) && !slices.ContainsFunc(folders, func(f Folder) bool { return f.SpecialUse == use }) {
+		f.SpecialUse = use
+	}
+	return mb.createFolder(tx, cmd.Login, f)
+}
+
+// createFolder writes a new folder.
+func (mb *Mailbox) createFolder(tx *spool.Moves, login mail.Login, f Folder) error {
+	mb.LastFolderID++
+	f.ID, f.UIDNext = mb.LastFolderID, 1
+	return mb.putWithNewValidity(tx, login, f)
+}
+
+// putWithNewValidity writes a folder with a new validity. That is the time, so that it is another after a backup was restored.
+func (mb *Mailbox) putWithNewValidity(tx *spool.Moves, login mail.Login, f Folder) error {
+	e, err := readEpoch(tx.Tx)
+	if err != nil {
+		return err
+	}
+	mb.LastUIDValidity = max(mb.LastUIDValidity+1, uint32(tx.Now.Std().Unix()))
+	f.UIDValidity, f.UIDOffset = mb.LastUIDValidity, e.UIDOffset
+	return tx.Tx.Set(folderKey(login, f.ID), kv.Encode(f))
+}
+
+func (cmd *Manage) rename(tx *spool.Moves, mb *Mailbox, folders []Folder) error {
+	if f := findByName(folders, cmd.Name); f != nil && f.ID <= Waiting {
+		return errorf(mail.Denied, "folder %q cannot be renamed", f.Name)
+	}
+	if err := checkNewName(folders, cmd.NewName); err != nil {
+		return err
+	}
+	if strings.HasPrefix(cmd.NewName, cmd.Name+string(Separator)) {
+		return errorf(mail.Invalid, "a folder cannot be moved into itself")
+	}
+	renamed := false
+	for _, f := range folders {
+		suffix, ok := strings.CutPrefix(f.Name, cmd.Name)
+		if !ok || suffix != "" && suffix[0] != Separator {
+			continue
+		}
+		oldName := f.Name
+		renamed, f.Name = true, cmd.NewName+suffix
+		err := checkNewName(folders, f.Name)
+		if err == nil && mb.unsubscribe(oldName) { // else programs that show only those would lose sight of it
+			err = mb.subscribe(f.Name)
+		}
+		if err = errors.Join(err, tx.Tx.Set(folderKey(cmd.Login, f.ID), kv.Encode(f))); err != nil {
+			return err
+		}
+	}
+	if !renamed {
+		return errorf(mail.NotFound, "there is no folder %q", cmd.Name)
+	}
+	return nil
+}
+
+func (cmd *Manage) remove(tx *spool.Moves, folders []Folder) error {
+	f := findByName(folders, cmd.Name)
+	switch {
+	case f == nil:
+		return errorf(mail.NotFound, "there is no folder %q", cmd.Name)
+	case f.ID <= Waiting:
+		return errorf(mail.Denied, "folder %q cannot be removed", f.Name)
+	case f.Messages > 0:
+		return errorf(mail.Conflict, "folder %q is not empty", f.Name)
+	}
+	return tx.Tx.Delete(folderKey(cmd.Login, f.ID))
+}
+
+func (mb *Mailbox) subscribe(name string) error {
+	i, exists := slices.BinarySearch(mb.Subscribed, name)
+	if exists {
+		return nil
+	}
+	if len(mb.Subscribed) >= MaxFolders {
+		return errorf(mail.Limit, "an account can subscribe to at most %d folders", MaxFolders)
+	}
+	mb.Subscribed = slices.Insert(mb.Subscribed, i, name)
+	return nil
+}
+
+// unsubscribe reports whether there was a subscription.
+func (mb *Mailbox) unsubscribe(name string) bool {
+	i, exists := slices.BinarySearch(mb.Subscribed, name)
+	if exists {
+		mb.Subscribed = slices.Delete(mb.Subscribed, i, i+1)
+	}
+	return exists
+}

@@ -1,0 +1,174 @@
+package folders
+
+import (
+	"fmt"
+	"slices"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A row that does not decode must keep no mail from its customer for good (C15). It is set aside, as
+// in package spool, and made anew of what is there. Mail does not wait for that: where its entry cannot
+// be written the account counts as not sorted, and the next Sort mends and catches up.
+//
+//	Cp/  made of the entries, by whoever needs it
+//	Ce/  by Sort: its message gets a new one, without marks
+//	Cf/  by Sort: made of the entries, with another validity and perhaps another name
+//	Cb/  by Sort: made of the folders, all subscribed
+//	Cs/  Sort begins anew
+//	Cl/  is no loan
+//	C/   by Restored: made of the folders, with a leap
+
+// reportDamage tells the operator of a row that is damaged.
+func reportDamage(tx *spool.Moves, login mail.Login, cause error) {
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: spool.MailboxQueue(login), Login: login, Text: cause.Error()})
+}
+
+func setAside(tx *spool.Moves, login mail.Login, k []byte, cause error) error {
+	reportDamage(tx, login, cause)
+	return kv.SetAside(tx.Tx, k, int64(tx.Now))
+}
+
+// repairRefs looks for the entries of a message in all folders.
+func (u *update) repairRefs(it spool.Item, cause error) (refs []entryRef, err error) {
+	prefix := accountKey(entryPrefix, u.login)
+	for k, v := range u.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		var e Entry
+		if folderID := FolderID(keySuffix(k) >> 32); decode(k, v, &e) == nil && e.Copy(folderID).Item(u.login) == it {
+			refs = append(refs, entryRef{To: e.To, Folder: folderID, UID: UID(keySuffix(k))})
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := setAside(u.Moves, u.login, refKey(it), cause); err != nil {
+		return nil, err
+	}
+	return refs, u.putRefs(it, refs)
+}
+
+// repairEntries forgets the places of a message at which no entry can be read.
+func (u *update) repairEntries(it spool.Item) error {
+	refs, err := u.readRefs(it)
+	if err != nil {
+		return err
+	}
+	for _, ref := range refs {
+		_, ok, err := Reader{R: u.Tx}.Entry(u.login, ref.Folder, ref.UID)
+		if err != nil && !isCorrupt(err) {
+			return err
+		}
+		if ok || ref.Held != nil {
+			continue
+		}
+		if err := u.deleteEntryAndRef(it, ref); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteDamagedEntry takes an entry out of its folder of which nobody knows whether it was seen.
+func (u *update) deleteDamagedEntry(f *cachedFolder, uid UID, cause error) error {
+	if err := setAside(u.Moves, u.login, entryKey(u.login, f.ID, uid), cause); err != nil {
+		return err
+	}
+	f.adjustCounts(&Entry{UID: uid}, 0)
+	_, err := f.recount(u.Tx, u.login)
+	return err
+}
+
+// recount counts the entries of a folder anew, and gives the number of the last.
+func (f *Folder) recount(r kv.Reader, login mail.Login) (last UID, err error) {
+	f.Messages, f.Unseen = 0, 0
+	for k, v := range r.Scan(entryKey(login, f.ID, 0), entryKey(login, f.ID, MaxUID), &err) {
+		var e Entry
+		last = UID(keySuffix(k))
+		if f.Messages++; decode(k, v, &e) != nil || e.FlagSet.Flags&Seen == 0 {
+			f.Unseen++
+		}
+	}
+	return last, err
+}
+
+// repairFolders makes an account's damaged folders anew.
+func repairFolders(tx *spool.Moves, login mail.Login, mb *Mailbox) (err error) {
+	var intact, damaged []Folder
+	prefix := accountKey(folderPrefix, login)
+	for k, v := range tx.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		f := Folder{ID: FolderID(keySuffix(k))}
+		if derr := decode(k, v, &f); derr != nil {
+			reportDamage(tx, login, derr)
+			damaged = append(damaged, Folder{ID: f.ID})
+		} else {
+			intact = append(intact, f)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for _, f := range damaged {
+		f.Name = fallbackName(f.ID, intact)
+		last, err := f.recount(tx.Tx, login)
+		if err == nil {
+			err = kv.SetAside(tx.Tx, folderKey(login, f.ID), int64(tx.Now))
+		}
+		if f.UIDNext = last + 1; err == nil {
+			err = mb.putWithNewValidity(tx, login, f)
+		}
+		if err != nil {
+			return err
+		}
+		_ = mb.subscribe(f.Name) // who has too many finds it in the list of all
+	}
+	return nil
+}
+
+// fallbackName is the name of a folder that has lost its own.
+func fallbackName(id FolderID, others []Folder) string {
+	switch id {
+	case Inbox:
+		return InboxName
+	case Waiting:
+		return WaitingName
+	}
+	name := fmt.Sprintf("Found %d", id)
+	for findByName(others, name) != nil {
+		name += "+"
+	}
+	return name
+}
+
+// repairMailbox makes the row of an account's box anew.
+func repairMailbox(tx *spool.Moves, login mail.Login, created mail.Time, cause error) (mb Mailbox, err error) {
+	mb.AccountCreated = created
+	prefix := accountKey(folderPrefix, login)
+	for k, v := range tx.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		var f Folder
+		if mb.LastFolderID = FolderID(keySuffix(k)); decode(k, v, &f) == nil {
+			mb.LastUIDValidity, mb.Subscribed = max(mb.LastUIDValidity, f.UIDValidity), append(mb.Subscribed, f.Name)
+		}
+	}
+	if slices.Sort(mb.Subscribed); err != nil {
+		return mb, err
+	}
+	return mb, setAside(tx, login, accountKey(mailboxPrefix, login), cause)
+}
+
+// repairEpoch gives an era that is as far ahead as any folder, and of no cluster that there is.
+func repairEpoch(tx *spool.Moves, cause error) (e uidEpoch, err error) {
+	e = uidEpoch{Cluster: "unknown", Since: tx.Now}
+	for k, v := range tx.Tx.Scan([]byte(folderPrefix), kv.PrefixEnd([]byte(folderPrefix)), &err) {
+		var f Folder
+		if decode(k, v, &f) == nil {
+			e.UIDOffset = max(e.UIDOffset, f.UIDOffset)
+		}
+	}
+	if err != nil {
+		return e, err
+	}
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectDamaged, Text: cause.Error()})
+	return e, kv.SetAside(tx.Tx, []byte(epochKey), int64(tx.Now))
+}

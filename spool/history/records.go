@@ -1,0 +1,313 @@
+package history
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"bsmtpd/mail"
+)
+
+// The rows of this package. IDs stand inverted, so that the newest come first.
+//
+//	Hi/<^id><login>\0          an accepted message: Attempt, as encode writes it
+//	Hi/<^id><login>\0<n, 2>    a refused attempt
+//	He/<^id><login>\0<step>    an Event of that message: 10 bytes, in order of time
+//	H/<login>\0<^id><n>        nothing: the attempts of an account
+//	Hg/<login>                 ID, inverted: the account was removed then, and what stands up
+//	                           to there is not its successor's. Expire takes it away
+//	Hs/<^id>                   a sheet: what searches look at of some thousand attempts, down to
+//	                           that ID
+//
+// All that is told of a time stands together. So it is written where the rows of a moment ago
+// are, searched in one walk, and leaves in one stretch. Events stand apart, for a search that
+// does not ask for a state needs none of them but those of what it finds.
+const (
+	accountPrefix   = "H/"
+	attemptPrefix   = "Hi/"
+	eventPrefix     = "He/" // as long as attemptPrefix
+	tombstonePrefix = "Hg/"
+	summaryPrefix   = "Hs/" // the last of all
+)
+
+const (
+	idBytes          = 8
+	seqBytes         = 2
+	eventSuffixBytes = 10
+	idEnd            = len(attemptPrefix) + idBytes // where the login begins
+)
+
+// accountKey begins the rows of an account.
+func accountKey(login mail.Login) []byte {
+	b := make([]byte, 0, len(accountPrefix)+len(login)+1+idBytes+seqBytes)
+	return append(append(append(b, accountPrefix...), login...), 0)
+}
+
+func appendID(b []byte, id mail.ID) []byte { return binary.BigEndian.AppendUint64(b, ^uint64(id)) }
+
+func appendSeq(b []byte, seq uint16) []byte {
+	if seq == 0 {
+		return b
+	}
+	return binary.BigEndian.AppendUint16(b, seq)
+}
+
+// accountIndexKey is the row by which an account finds an attempt.
+func accountIndexKey(login mail.Login, id AttemptID) []byte {
+	return appendSeq(appendID(accountKey(login), id.ID), id.Seq)
+}
+
+// eventKey begins the events of a message for one account.
+func eventKey(login mail.Login, id mail.ID) []byte {
+	return appendBaseKey(make([]byte, 0, idEnd+len(login)+1+eventSuffixBytes), eventPrefix, login, id)
+}
+
+func attemptKey(login mail.Login, id AttemptID) []byte {
+	return appendAttemptKey(make([]byte, 0, idEnd+len(login)+1+seqBytes), login, id)
+}
+
+func appendAttemptKey(b []byte, login mail.Login, id AttemptID) []byte {
+	return appendSeq(appendBaseKey(b, attemptPrefix, login, id.ID), id.Seq)
+}
+
+func appendBaseKey(b []byte, prefix string, login mail.Login, id mail.ID) []byte {
+	return append(append(appendID(append(b, prefix...), id), login...), 0)
+}
+
+func tombstoneKey(login mail.Login) []byte { return append([]byte(tombstonePrefix), login...) }
+
+// parsedKey is a key below attemptPrefix. Its parts share the key's memory.
+type parsedKey struct {
+	attempt AttemptID
+	base    []byte // the key up to the NUL behind the login
+}
+
+func (k *parsedKey) login() mail.Login { return mail.Login(k.base[idEnd : len(k.base)-1]) }
+
+// parseKey splits a key below attemptPrefix; not ok: it is damaged.
+func parseKey(key []byte) (out parsedKey, ok bool) {
+	if len(key) <= idEnd {
+		return out, false
+	}
+	n := bytes.IndexByte(key[idEnd:], 0)
+	if n < 0 {
+		return out, false
+	}
+	out.attempt.ID = mail.ID(^binary.BigEndian.Uint64(key[len(attemptPrefix):]))
+	out.base = key[:idEnd+n+1]
+	switch rest := key[len(out.base):]; len(rest) {
+	case 0:
+	case seqBytes:
+		out.attempt.Seq = binary.BigEndian.Uint16(rest)
+	default:
+		return out, false
+	}
+	return out, true
+}
+
+func corruptError(key []byte, err error) error {
+	return &mail.Error{Op: "history", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", key, err)}
+}
+
+var errTruncated = errors.New("the record is truncated")
+
+// formatVersion is the first byte of an Attempt and of an Event. What is added to either gets the
+// next one.
+const formatVersion = 1
+
+// Flags of an Attempt.
+const (
+	flagAggregate = 1 // Times, Bits and Over follow
+	flagOutbound  = 2
+)
+
+// encodeAttempt writes an attempt: first what searches look at. CBOR took five times as long.
+func encodeAttempt(a *Attempt, at mail.Time) []byte {
+	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply)
+	for _, to := range a.To {
+		n += len(to) + 2
+	}
+	flags := byte(0)
+	if a.Count > 0 {
+		flags |= flagAggregate
+	}
+	if a.Outbound {
+		flags |= flagOutbound
+	}
+	b := append(make([]byte, 0, n), formatVersion, flags, byte(a.Verdict))
+	b = binary.BigEndian.AppendUint64(b, uint64(at))
+	b = appendAddr(b, a.Client)
+	b = appendText(b, string(a.From))
+	b = binary.AppendUvarint(b, uint64(len(a.To)))
+	for _, to := range a.To {
+		b = appendText(b, string(to))
+	}
+	b = binary.AppendVarint(b, a.Size)
+	b = binary.AppendVarint(b, a.Score)
+	b = appendText(b, a.Helo)
+	b = appendText(b, a.Reason)
+	b = appendText(b, a.Reply)
+	if a.Count > 0 {
+		b = binary.AppendVarint(b, a.Count)
+		b = binary.AppendVarint(b, a.Duration)
+		b = append(b, a.PrefixBits)
+	}
+	return b
+}
+
+func appendText(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+func appendAddr(b []byte, a netip.Addr) []byte {
+	switch a = a.Unmap(); {
+	case a.Is4():
+		v4 := a.As4()
+		return append(append(b, 4), v4[:]...)
+	case a.Is6():
+		v6 := a.As16()
+		return append(append(b, 16), v6[:]...)
+	}
+	return append(b, 0)
+}
+
+// recordReader reads an Attempt or Event from the front. After an error all that follows is empty.
+type recordReader struct {
+	b   []byte
+	err error
+}
+
+func (r *recordReader) fail() { r.b, r.err = nil, errTruncated }
+
+func (r *recordReader) take(n uint64) []byte {
+	if n > uint64(len(r.b)) {
+		r.fail()
+		return nil
+	}
+	out := r.b[:n]
+	r.b = r.b[n:]
+	return out
+}
+
+func (r *recordReader) byte() byte {
+	if b := r.take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+func (r *recordReader) uvarint() uint64 {
+	v, n := binary.Uvarint(r.b)
+	if n <= 0 {
+		r.fail()
+		return 0
+	}
+	r.b = r.b[n:]
+	return v
+}
+
+func (r *recordReader) varint() int64 {
+	v, n := binary.Varint(r.b)
+	if n <= 0 {
+		r.fail()
+		return 0
+	}
+	r.b = r.b[n:]
+	return v
+}
+
+func (r *recordReader) text() []byte { return r.take(r.uvarint()) }
+
+func (r *recordReader) time() mail.Time {
+	if b := r.take(8); b != nil {
+		return mail.Time(binary.BigEndian.Uint64(b))
+	}
+	return 0
+}
+
+// addresses reads addresses; nil for none.
+func (r *recordReader) addresses() []mail.Address {
+	n := r.uvarint()
+	if n > uint64(len(r.b)) { // each has a byte at least
+		r.fail()
+	}
+	if n == 0 || r.err != nil {
+		return nil
+	}
+	out := make([]mail.Address, 0, n)
+	for range n {
+		out = append(out, mail.Address(r.text()))
+	}
+	return out
+}
+
+// checkVersion checks the form.
+func (r *recordReader) checkVersion() {
+	if f := r.byte(); f != formatVersion && r.err == nil {
+		r.b, r.err = nil, fmt.Errorf("the record has format %d, but this build supports %d; a newer build wrote it", f, formatVersion)
+	}
+}
+
+// decodeAttempt reads what encode wrote.
+func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
+	r := recordReader{b: v}
+	r.checkVersion()
+	flags := r.byte()
+	a.Outbound = flags&flagOutbound != 0
+	a.Verdict, at = Verdict(r.byte()), r.time()
+	a.Client, _ = netip.AddrFromSlice(r.take(uint64(r.byte())))
+	a.From = mail.Address(r.text())
+	a.To = r.addresses()
+	a.Size, a.Score = r.varint(), r.varint()
+	a.Helo, a.Reason, a.Reply = string(r.text()), string(r.text()), string(r.text())
+	if flags&flagAggregate != 0 {
+		a.Count, a.Duration, a.PrefixBits = r.varint(), r.varint(), r.byte()
+		if a.Count < 1 && r.err == nil {
+			r.err = fmt.Errorf("invalid attempt count %d", a.Count)
+		}
+	}
+	return a, at, r.err
+}
+
+func encodeEvent(e *Event) []byte {
+	n := 24 + len(e.By) + len(e.Text) + len(e.LastFailure) + 10
+	for _, to := range e.To {
+		n += len(to) + 2
+	}
+	b := append(make([]byte, 0, n), formatVersion, byte(e.Kind))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.At))
+	b = binary.AppendUvarint(b, uint64(len(e.To)))
+	for _, to := range e.To {
+		b = appendText(b, string(to))
+	}
+	b = appendText(appendText(b, e.By), e.Text)
+	if e.LastFailureAt == 0 { // builds of a level below 10 read up to here
+		return b
+	}
+	return appendText(binary.BigEndian.AppendUint64(b, uint64(e.LastFailureAt)), e.LastFailure)
+}
+
+func decodeEvent(v []byte) (e Event, err error) {
+	r := recordReader{b: v}
+	r.checkVersion()
+	e.Kind, e.At = EventKind(r.byte()), r.time()
+	e.To = r.addresses()
+	e.By, e.Text = string(r.text()), string(r.text())
+	if len(r.b) > 0 {
+		if failedAt, reason := r.time(), r.text(); failedAt != 0 { // no reason is written without its time
+			e.LastFailureAt, e.LastFailure = failedAt, string(reason)
+		}
+	}
+	return e, r.err
+}
+
+// truncate shortens others' words to what is kept.
+func truncate(s string) string {
+	if len(s) > MaxTextBytes {
+		s = strings.ToValidUTF8(s[:MaxTextBytes], "")
+	}
+	return s
+}
