@@ -22,7 +22,7 @@ func (w warder) Testable(netip.Addr) error { return nil }
 func (w warder) FilterName() string        { return "mail-closed" }
 
 func (w warder) Do(_ context.Context, c port25.Command) (done port25.Done, err error) {
-	err = w.apply(func(m *spool.Moves) (err error) {
+	err = w.apply(func(m *spool.Txn) (err error) {
 		done, err = c.Apply(m.Tx, m.Now)
 		return err
 	})

@@ -37,7 +37,7 @@ func TestTheListOfEverythingIsTheListsOfTheQueues(t *testing.T) {
 // A queue whose row is damaged is passed over, and the list says so at its end.
 func TestADamagedQueueDoesNotHideTheOthers(t *testing.T) {
 	w, _ := stocked(t)
-	run(t, w.apply(func(m *spool.Moves) error { return m.Tx.Set([]byte("q/account/jansen"), []byte{0xff}) }))
+	run(t, w.apply(func(m *spool.Txn) error { return m.Tx.Set([]byte("q/account/jansen"), []byte{0xff}) }))
 	n, failed := 0, error(nil)
 	for _, err := range w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}) {
 		if err != nil {

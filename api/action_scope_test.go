@@ -57,7 +57,7 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
 	w, stored := withStoredMail(t)
 	id, _ := mail.ParseID(stored)
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		_, err := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "mailbox/jansen", ID: id}}, By: "rule 1"}.Apply(m)
 		return err
 	}))
@@ -102,9 +102,9 @@ func (w *town) collected(login string) string {
 	to := "info@" + login + ".example"
 	text := w.mail("account/"+login, "anna@example.net", to, 100, 0)
 	id, _ := mail.ParseID(text)
-	if err := w.apply(func(m *spool.Moves) error {
-		_, err := m.Take(spool.Item{Queue: spool.AccountQueue(mail.Login(login)), ID: id}, []mail.Address{mail.Address(to)},
-			spool.Taking{What: spool.PassedCollected, By: "POP3", KeepLimit: 1 << 20})
+	if err := w.apply(func(m *spool.Txn) error {
+		_, err := m.RemoveCopies(spool.Item{Queue: spool.AccountQueue(mail.Login(login)), ID: id}, []mail.Address{mail.Address(to)},
+			spool.RemoveOptions{Kind: spool.DispositionFetched, By: "POP3", MaxTrashBytes: 1 << 20})
 		return err
 	}); err != nil {
 		w.t.Fatal(err)

@@ -59,7 +59,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Filtered: &yes, Locale: (*string)(&nl)}))
 	w.mail("account/jansen", "a@else.example", "info@jansen.example", 100, 0)
 	banner := "220 mail.jansen.example Microsoft ESMTP MAIL Service ready"
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		q := spool.AccountQueue("jansen")
 		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now + 1e6, Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err

@@ -126,7 +126,7 @@ func TestTwoWhoSetAnAgeEachAtOnceBothHaveTheirWay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := accounts.DomainAges(w, d); got != (spool.Ages{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
+	if got := accounts.DomainAges(w, d); got != (spool.Lifetimes{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -17,7 +17,7 @@ func BenchmarkSummary(b *testing.B) {
 	const accounts, each = 10_000, 10
 	for i := range accounts {
 		login := mail.Login(fmt.Sprintf("a%06d", i))
-		if err := w.apply(func(m *spool.Moves) error {
+		if err := w.apply(func(m *spool.Txn) error {
 			if _, err := (directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: login}}}}).Apply(m.Tx, m.Now); err != nil {
 				return err
 			}
@@ -66,7 +66,7 @@ func BenchmarkLooking(b *testing.B) {
 	w := newTown(b)
 	const accounts, each, batch = 100_000, 10, 500
 	for from := 0; from < accounts; from += batch {
-		if err := w.apply(func(m *spool.Moves) error {
+		if err := w.apply(func(m *spool.Txn) error {
 			for i := from; i < from+batch; i++ {
 				login := mail.Login(fmt.Sprintf("a%06d", i))
 				if _, err := (directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: login}}}}).Apply(m.Tx, m.Now); err != nil {

@@ -28,7 +28,7 @@ func (l lookout) Look(_ context.Context, _ *directory.Account, d *directory.Doma
 }
 
 func (l lookout) Decide(_ context.Context, c findings.Decide) error {
-	return l.w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return l.w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (l lookout) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
@@ -43,7 +43,7 @@ func (w *town) watches(login mail.Login, domain mail.Domain, v findings.Verdict)
 		found[0].Topic = findings.Host
 	}
 	row := findings.Watch{Login: login, Domain: domain}.After(found, 1, findings.Rules{}).After(found, 2, findings.Rules{})
-	w.must(nil, w.apply(func(m *spool.Moves) error { return findings.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
+	w.must(nil, w.apply(func(m *spool.Txn) error { return findings.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
 }
 
 func TestAHostPastTheFilterIsExplainedAndItsLetterCountedUntilItLeaves(t *testing.T) {

@@ -21,7 +21,7 @@ func (crier) Ready() error          { return nil }
 func (crier) Await(_ context.Context, _ mail.Login, look func() bool) { look() }
 
 func (c crier) Do(_ context.Context, cmd events.Command) (done events.Done, err error) {
-	err = c.w.apply(func(m *spool.Moves) (err error) {
+	err = c.w.apply(func(m *spool.Txn) (err error) {
 		done, err = cmd.Apply(m.Tx, m.Now)
 		return err
 	})
@@ -35,7 +35,7 @@ func (crier) Try(_ context.Context, _ *events.Hook, e *events.Event, by string) 
 // happens adds a login to a feed.
 func (w *town) happens(login mail.Login, by string) {
 	w.t.Helper()
-	w.must(nil, w.apply(func(m *spool.Moves) error {
+	w.must(nil, w.apply(func(m *spool.Txn) error {
 		_, err := events.Tell(m.Tx, m.Now, events.All{}, login, events.Event{Kind: events.Login, By: by})
 		return err
 	}))

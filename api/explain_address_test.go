@@ -21,7 +21,7 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 	whose := func(mail.Login, mail.Domain) (bool, error) { return true, nil }
 	heard := func(s learned.Standing) {
 		t.Helper()
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			return (&learned.Learn{Addresses: []learned.Address{{Login: "jansen", Domain: "jansen.example", Local: "kees",
 				Heard: learned.Heard{Standing: s, Since: m.Now, Last: m.Now.Add(time.Second), Words: "550 5.1.1 User unknown"}}}}).Apply(m.Tx, m.Now, whose)
 		}))

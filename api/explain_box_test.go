@@ -51,7 +51,7 @@ func TestWhoseMailboxIsFullIsToldToDelete(t *testing.T) {
 func TestAPushThatWaitsForPOP3IsToldOf(t *testing.T) {
 	w := well(t)
 	w.mail("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		_, err := folders.AcquireLease{Login: "jansen", Node: "n1"}.Apply(m)
 		return err
 	}))

@@ -19,7 +19,7 @@ var routeChanged = regexp.MustCompile(`^at [^,]+, \S+ changed the route `)
 func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	w := well(t)
 	w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
-	run(t, w.apply(func(m *spool.Moves) error { // all that came before was taken
+	run(t, w.apply(func(m *spool.Txn) error { // all that came before was taken
 		if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
@@ -71,8 +71,8 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	w.ahead += 15 * time.Minute
 	denied := mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "<x@jansen.example>: Relay access denied"}
 	answered(denied)(w)
-	run(t, w.apply(func(m *spool.Moves) error {
-		return spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}}.Apply(m)
+	run(t, w.apply(func(m *spool.Txn) error {
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}}.Apply(m)
 	}))
 	for _, again := range []bool{false, true} {
 		if again {

@@ -37,7 +37,7 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 	if got := found(); !strings.HasPrefix(got, "a delivery session on node n2 has been running for ") {
 		t.Errorf("nothing was sent yet: %s", got)
 	}
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		for _, ago := range []time.Duration{2 * time.Hour, 16 * time.Minute, 8 * time.Minute, time.Minute} {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}

@@ -222,8 +222,8 @@ func TestADomainIsChecked(t *testing.T) {
 
 // blamed is a push whose server refused everything.
 func blamed(w *town) {
-	if err := w.apply(func(m *spool.Moves) error {
-		return spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25",
+	if err := w.apply(func(m *spool.Txn) error {
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "Relay access denied"}}}.Apply(m)
 	}); err != nil {
 		w.t.Fatal(err)
@@ -232,8 +232,8 @@ func blamed(w *town) {
 
 // deserted is a push to a server that knows nobody.
 func deserted(w *town) {
-	if err := w.apply(func(m *spool.Moves) error {
-		return spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Everybody), Remote: "192.0.2.10:25",
+	if err := w.apply(func(m *spool.Txn) error {
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Everybody), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "User unknown in local recipient table"}}}.Apply(m)
 	}); err != nil {
 		w.t.Fatal(err)
@@ -247,15 +247,15 @@ func refusedLetter(w *town) { refusedOf(w, "") }
 
 func refusedOf(w *town, from string) {
 	w.mail("account/jansen", from, "typo@jansen.example", 100, time.Hour)
-	if err := w.apply(func(m *spool.Moves) error {
+	if err := w.apply(func(m *spool.Txn) error {
 		if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
 		var err error
 		for msg := range (spool.Reader{R: m.Tx}).Messages("account/jansen", 0, &err) {
 			if msg.To[0].Address == "typo@jansen.example" {
-				_, err = spool.Return{Queue: "account/jansen", Session: 7, Results: []spool.Result{{ID: msg.ID, To: []spool.RecipientResult{
-					{Address: "typo@jansen.example", Fate: spool.Failed, Reply: mail.Reply{Code: 550, Text: "no such user"}}}}}}.Apply(m)
+				_, err = spool.SettleWithTrash{Queue: "account/jansen", Session: 7, Results: []spool.Result{{ID: msg.ID, To: []spool.RecipientResult{
+					{Address: "typo@jansen.example", Status: spool.Failed, Reply: mail.Reply{Code: 550, Text: "no such user"}}}}}}.Apply(m)
 				break
 			}
 		}

@@ -17,7 +17,7 @@ func TestMailThatWasTurnedAwayIsTold(t *testing.T) {
 	w := well(t)
 	refuse := func(reason, reply string) {
 		t.Helper()
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-time.Hour), CommandID: id}
 			return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason, Reply: reply})

@@ -17,7 +17,7 @@ func TestAMessageThatComesAgainHidesNoOther(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	sent := func(to mail.Address, v history.Verdict, ago time.Duration) {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
 			return past.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: "jan@jansen.example", To: []mail.Address{to}, Verdict: v, Reply: "450 4.1.2 no such domain"})

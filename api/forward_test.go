@@ -57,7 +57,7 @@ func TestADeadForwardIsNamed(t *testing.T) {
 	run(t, w.admin.PutForward(w.ctx(), "info@jansen.example", wire.PutForward{To: []mail.Address{"jan@gone.example"}}))
 	ends := func(what history.EventKind, ago time.Duration, words string) {
 		t.Helper()
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
 			if err := past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"jan@gone.example", "info@jansen.example"}}); err != nil {

@@ -21,7 +21,7 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 	w.account("pietersen", "192.0.2.11")
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)
 	var sent []string
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		for i := range 3 { // ten seconds after each other, to others
 			id := m.NewID()
 			sent = append(sent, id.String())
@@ -92,7 +92,7 @@ func TestAComplaintOfACustomerLeadsToTheCustomerWhoseServerItWas(t *testing.T) {
 	w.account("vos", "192.0.2.12")
 	run(t, w.admin.PutRelayServer(w.ctx(), "vos", "192.0.2.12", ""))
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		id := m.NewID()
 		past := history.Writer{Tx: m.Tx, Now: mail.At(at), CommandID: id}
 		return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "win@lucky.example", To: []mail.Address{"info@jansen.example"}, Client: netip.MustParseAddr("192.0.2.12")})
@@ -110,7 +110,7 @@ func TestTheMessageBeforeIsNotBlamed(t *testing.T) {
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)
 	for i, login := range []mail.Login{"jansen", "bakker"} {
 		w.account(string(login))
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: mail.At(at.Add(time.Duration(i)*time.Second + 300*time.Millisecond)), CommandID: id}
 			return past.RecordArrival(id, &history.Attempt{Login: login, Outbound: true, From: mail.Address("x@" + string(login) + ".example"), To: []mail.Address{"a@else.example", "b@else.example"},

@@ -18,7 +18,7 @@ func TestAWayTellsWhoHeldTheMessage(t *testing.T) {
 	w := well(t)
 	var ids []mail.ID
 	arrive := func() {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			ids = append(ids, id)
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
@@ -27,7 +27,7 @@ func TestAWayTellsWhoHeldTheMessage(t *testing.T) {
 	}
 	did := func(action, object, after, reason string) {
 		w.ahead += time.Minute
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			return directory.AuditRecord{By: "root@admin.sock", Action: action, Object: object, After: after, Reason: reason}.Apply(m.Tx, m.Now)
 		}))
 	}

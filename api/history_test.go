@@ -21,7 +21,7 @@ func remembers(t *testing.T, hours int) (w *town, begin time.Time) {
 	w.account("jansen", "192.0.2.10")
 	w.account("pietersen", "192.0.2.11")
 	begin = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		for i := range hours {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: mail.At(begin.Add(time.Duration(i) * time.Hour)), CommandID: id}
@@ -114,7 +114,7 @@ func TestAWrongQuestionToTheHistoryIsTold(t *testing.T) {
 func TestWhatWasRefusedWhileADomainWasAwayIsFound(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reply: "554 5.7.1 relay access denied"}}})
 	}))

@@ -17,7 +17,7 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 	w := well(t)
 	for ago, from := range []mail.Address{"a@b.example", "a@b.example", "else@b.example", "a@b.example"} {
 		w.clock = -time.Duration(5-ago) * time.Hour
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 			return past.RecordRefusals(past.CommandID, history.RecordRefusals{Attempts: []history.Attempt{{Login: "jansen", From: from, To: []mail.Address{"x@jansen.example"},
 				Verdict: history.Defer, Reply: "451 4.7.1 the scanner is down"}}})
@@ -26,7 +26,7 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 	w.clock = 0
 	queuedFor(time.Hour)(w)
 	var id mail.ID
-	run(t, w.apply(func(m *spool.Moves) (err error) {
+	run(t, w.apply(func(m *spool.Txn) (err error) {
 		for msg := range (spool.Reader{R: m.Tx}).Messages("account/jansen", 0, &err) {
 			id = msg.ID
 		}
@@ -46,7 +46,7 @@ func TestAWayTellsWhyAMessageIsLate(t *testing.T) {
 	if got := said(); got != "put-off 3: 451 4.7.1 the scanner is down; tried 3: no route to host" {
 		t.Errorf("while it waits: %s", got)
 	}
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 		return past.RecordEvent("jansen", id, history.Event{Kind: history.Delivered, LastFailureAt: m.Now.Add(-time.Minute), LastFailure: "no route to host"})
 	}))

@@ -25,8 +25,8 @@ func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 	}{
 		"nothing": {func(*town) {}, wire.LoginResult{Triggered: true}, wire.Triggered{State: "due"}},
 		"a session": {func(w *town) {
-			run(t, w.apply(func(m *spool.Moves) error {
-				_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Life: time.Hour, Cause: spool.CauseTimer}.Apply(m)
+			run(t, w.apply(func(m *spool.Txn) error {
+				_, err := spool.Claim{Queue: "account/jansen", Node: "n2", TTL: time.Hour, Cause: spool.CauseTimer}.Apply(m)
 				return err
 			}))
 			time.Sleep(2 * time.Millisecond)
@@ -34,7 +34,7 @@ func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 		"a hold": {func(w *town) { run(t, w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"})) },
 			wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
 		"all is suspended": {func(w *town) {
-			run(t, w.apply(func(m *spool.Moves) error { return spool.Suspend{Scope: spool.ScopeAll, By: "me"}.Apply(m) }))
+			run(t, w.apply(func(m *spool.Txn) error { return spool.Suspend{Scope: spool.ScopeAll, By: "me"}.Apply(m) }))
 		}, wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -135,7 +135,7 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	w := newTown(t)
 	const n = endpoint.PageRows + 20
-	if err := w.apply(func(m *spool.Moves) error {
+	if err := w.apply(func(m *spool.Txn) error {
 		for i := range n {
 			rec := directory.AuditRecord{By: fmt.Sprint("by", i%2), Action: "queue hold", Object: fmt.Sprint("o", i%3)}
 			if err := rec.Apply(m.Tx, m.Now); err != nil {
@@ -163,7 +163,7 @@ func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	if got := fmt.Sprint(seqs(client.AuditFilter{Oldest: true, By: "by1", Object: "o2", Action: "queue"}, client.Page{After: "3", Limit: 2})); got != "[6 12]" {
 		t.Fatal(got)
 	}
-	if err := w.apply(func(m *spool.Moves) error {
+	if err := w.apply(func(m *spool.Txn) error {
 		rec := directory.AuditRecord{By: "person/marloes", Action: "account set", Object: "account/jansen"}
 		return rec.Apply(m.Tx, m.Now)
 	}); err != nil {
@@ -181,7 +181,7 @@ func TestAListThatIsNotWholeEndsWithItsProblem(t *testing.T) {
 	w := newTown(t)
 	w.account("a")
 	w.account("c")
-	if err := w.apply(func(m *spool.Moves) error { return m.Tx.Set([]byte("A/b"), []byte{0xff}) }); err != nil {
+	if err := w.apply(func(m *spool.Txn) error { return m.Tx.Set([]byte("A/b"), []byte{0xff}) }); err != nil {
 		t.Fatal(err)
 	}
 	var got []mail.Login

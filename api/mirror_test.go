@@ -23,7 +23,7 @@ func (g glass) Set(_ context.Context, c catalog.Set, password string) error {
 	if password != "" {
 		c.Key = &catalog.Key{ID: catalog.KeyID(len(password)), Public: "age1", Wrapped: []byte{1}}
 	}
-	return g.w.apply(func(m *spool.Moves) error {
+	return g.w.apply(func(m *spool.Txn) error {
 		_, _, err := c.Apply(m.Tx, m.Now)
 		return err
 	})

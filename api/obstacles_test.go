@@ -85,7 +85,7 @@ func failedTimes(n int) func(*town) {
 
 // claimedByAnother is a session of another node at work.
 func claimedByAnother(w *town) {
-	w.apply(func(m *spool.Moves) error {
+	w.apply(func(m *spool.Txn) error {
 		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer}.Apply(m)
 		return err
 	})
@@ -100,17 +100,17 @@ func answered(reply mail.Reply) func(*town) {
 		if reply.Permanent() {
 			fate = spool.Failed
 		}
-		if err := w.apply(func(m *spool.Moves) error {
+		if err := w.apply(func(m *spool.Txn) error {
 			if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 				return err
 			}
 			var results []spool.Result
 			var err error
 			for msg := range (spool.Reader{R: m.Tx}).Messages("account/jansen", 0, &err) {
-				results = append(results, spool.Result{ID: msg.ID, To: []spool.RecipientResult{{Address: msg.To[0].Address, Fate: fate, Reply: reply}}})
+				results = append(results, spool.Result{ID: msg.ID, To: []spool.RecipientResult{{Address: msg.To[0].Address, Status: fate, Reply: reply}}})
 			}
 			if err == nil {
-				_, err = spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Words: reply.String(),
+				_, err = spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Reason: reply.String(),
 					Remote: "192.0.2.10:25", Results: results, Cause: spool.CauseTimer}.Apply(m)
 			}
 			return err

@@ -118,7 +118,7 @@ func TestAnAttemptAtWorkDoesNotHideThatTheServerIsDead(t *testing.T) {
 	for ago := range 3 {
 		w.attempt("account/jansen", "connection timed out", time.Duration(3-ago)*time.Minute)
 	}
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		_, err := spool.Claim{Queue: "account/jansen", Node: "n1", Session: 8, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}))
@@ -221,7 +221,7 @@ func TestMailThatAServerLeavesIsToldOf(t *testing.T) {
 		w := newTown(t)
 		w.account("mulder")
 		w.mail("account/mulder", "a@b.example", "x@mulder.example", 100, c.age)
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			if _, err := (spool.Claim{Queue: "account/mulder", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 				return err
 			}
@@ -241,8 +241,8 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	w := newTown(t)
 	w.account("visser")
 	w.mail("account/visser", "a@b.example", "x@visser.example", 100, time.Hour)
-	run(t, w.apply(func(m *spool.Moves) error {
-		return spool.Blame{Queue: "account/visser", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}}.Apply(m)
+	run(t, w.apply(func(m *spool.Txn) error {
+		return spool.SetProblem{Queue: "account/visser", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}}.Apply(m)
 	}))
 	w.recount()
 	o, err := w.admin.Overview(w.ctx())

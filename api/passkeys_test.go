@@ -21,7 +21,7 @@ const pagesURL = "https://mail.provider.example"
 func (w *town) withPasskeys() {
 	w.t.Helper()
 	w.setDeps(func(d *Deps) { d.PagesURL = func() string { return pagesURL + "/" } })
-	w.must(nil, w.apply(func(m *spool.Moves) error {
+	w.must(nil, w.apply(func(m *spool.Txn) error {
 		_, err := policy.PutKey{Secret: []byte("0123456789abcdef0123456789abcdef")}.Apply(m.Tx, m.Now)
 		return err
 	}))

@@ -72,7 +72,7 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 	ctx := w.ctx()
 	w.must(w.admin.SetFeed(ctx, "jansen", true))
 	arrive := func(to mail.Address) (id mail.ID) {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id = m.NewID()
 			a := history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{to}, Client: netip.MustParseAddr("192.0.2.1")}
 			if _, err := events.Tell(m.Tx, m.Now, events.All{}, "jansen", events.OfAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {

@@ -36,8 +36,8 @@ func (w *town) keep(login string, sum policy.Summary, to ...mail.Address) string
 	if _, err := w.Policy().Keys(); err != nil {
 		w.t.Fatal(err)
 	}
-	var out spool.Enqueued
-	w.must(nil, w.apply(func(m *spool.Moves) (err error) {
+	var out spool.EnqueueResult
+	w.must(nil, w.apply(func(m *spool.Txn) (err error) {
 		keys, _ := policy.Reader{R: m.Tx}.Keys()
 		if len(keys) == 0 {
 			if _, err := (policy.PutKey{Secret: bytes.Repeat([]byte("k"), 32)}).Apply(m.Tx, m.Now); err != nil {
@@ -50,13 +50,13 @@ func (w *town) keep(login string, sum policy.Summary, to ...mail.Address) string
 		if sum.Node == "" {
 			line = ""
 		}
-		a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "flora@else.example"}, Size: int64(len(text)),
+		a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "flora@else.example"}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(mail.Login(login))}}},
-			Copies: []spool.Copy{{Fields: "X-Before: 1\r\n" + line + policy.SpamFlag + "X-Behind: 2\r\n", Until: m.Now.Add(14 * 24 * time.Hour), Room: 1 << 20}}}
+			Copies: []spool.Copy{{PrependHeaders: "X-Before: 1\r\n" + line + policy.SpamFlag + "X-Behind: 2\r\n", Expires: m.Now.Add(14 * 24 * time.Hour), QuarantineLimit: 1 << 20}}}
 		for _, a1 := range to {
 			a.Enqueue.Targets[0].To = append(a.Enqueue.Targets[0].To, mail.Recipient{Address: a1})
 		}
-		out, err = m.Arrive(a, []byte(text))
+		out, err = m.EnqueueFiltered(a, []byte(text))
 		return err
 	}))
 	if out.ID == 0 {
@@ -192,8 +192,8 @@ func TestReleasedMailIsNoLongerMarkedAsSpam(t *testing.T) {
 		n, err := mail.ParseID(id)
 		run(t, err)
 		m, ok, err := w.Spool().Message("account/jansen", n)
-		if err != nil || !ok || strings.Contains(m.Fields, "X-Spam-Flag") || !strings.HasPrefix(m.Fields, "X-Before: 1\r\n") || !strings.HasSuffix(m.Fields, "\r\nX-Behind: 2\r\n") {
-			t.Errorf("in front of %s stands %q, %v", id, m.Fields, err)
+		if err != nil || !ok || strings.Contains(m.PrependHeaders, "X-Spam-Flag") || !strings.HasPrefix(m.PrependHeaders, "X-Before: 1\r\n") || !strings.HasSuffix(m.PrependHeaders, "\r\nX-Behind: 2\r\n") {
+			t.Errorf("in front of %s stands %q, %v", id, m.PrependHeaders, err)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func TestMessagesAreFoundByWhatIsKnownOfThem(t *testing.T) {
 	if _, err := w.admin.Act(w.ctx(), wire.Action{Action: "hold", IDs: []string{ids["b"]}}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.apply(func(m *spool.Moves) error {
+	if err := w.apply(func(m *spool.Txn) error {
 		_, err := spool.Claim{Queue: "out/far.example", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
 		return err
 	}); err != nil {
@@ -241,7 +241,7 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	if p := act("bounce", "a"); p.Done != 1 || state("a") != "not-found" {
 		t.Fatal(p, state("a"))
 	}
-	owed, err := w.Spool().Owed(spool.OwedKey{}, 10)
+	owed, err := w.Spool().PendingDSNs(spool.DSNKey{}, 10)
 	if err != nil || len(owed) != 1 || owed[0].From != "alice@news.example" {
 		t.Fatal(owed, err)
 	}
@@ -262,9 +262,9 @@ type hasty struct {
 
 func (h hasty) Now() mail.Time { return h.town.Now().Add(h.by) }
 
-func (h hasty) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) {
-	return out, h.apply(func(m *spool.Moves) error {
-		m.Keeps = true // as all nodes do by now
+func (h hasty) Act(_ context.Context, c spool.Act) (out spool.ActResult, err error) {
+	return out, h.apply(func(m *spool.Txn) error {
+		m.TrashBounced = true // as all nodes do by now
 		out, err = c.Apply(m)
 		return err
 	})
@@ -310,7 +310,7 @@ func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.
 	const n = 2*queues.MaxActedOn/spool.MaxRecipients + 1
 	var ids []string
 	for range n {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			kept, err := m.Enqueue(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: "account/jansen", To: everybody}}}, []byte("x"))
 			ids = append(ids, kept.ID.String())
 			return err
@@ -330,7 +330,7 @@ type actsCounted struct {
 	acts atomic.Int64
 }
 
-func (n *actsCounted) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+func (n *actsCounted) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	n.acts.Add(1)
 	return n.Node.Act(ctx, c)
 }

@@ -18,11 +18,11 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	w.account("smit")
-	var out spool.Enqueued
+	var out spool.EnqueueResult
 	sent := func(id string) {
 		text := "From: info@jansen.example\r\nMessage-ID: " + id + "\r\n\r\nhello"
-		run(t, w.apply(func(m *spool.Moves) (err error) {
-			out, err = m.Arrive(spool.Arrive{Copies: []spool.Copy{{Sender: &spool.Sender{Login: "jansen"}}},
+		run(t, w.apply(func(m *spool.Txn) (err error) {
+			out, err = m.EnqueueFiltered(spool.EnqueueFiltered{Copies: []spool.Copy{{Sender: &spool.Sender{Login: "jansen"}}},
 				Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "info@jansen.example"}, Size: int64(len(text)),
 					Targets: []spool.Target{{Queue: "out/else.example", To: []mail.Recipient{{Address: "a@else.example"}}}}}}, []byte(text))
 			return err
@@ -37,7 +37,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 		}
 	}
 	// Nobody answers there, so its turn never came; and what others heard is no news of it.
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		_, err := relay.Testify{Refused: []relay.Refusal{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Times: 1,
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
 		return err
@@ -55,7 +55,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 		t.Errorf("of the account: %+v, %v", e, err)
 	}
 	// That we have stopped it ourselves is no fault of the other server.
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		return spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"}.Apply(m)
 	}))
 	for _, of := range []string{out.ID.String(), "jansen"} {
@@ -74,7 +74,7 @@ func TestAServerThatSendsToTheMXIsToldOf(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen", "192.0.2.10", "192.0.2.11")
 	refused := func(client string) string {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 			return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "info@jansen.example", To: []mail.Address{"anna@world.example"}, Client: netip.MustParseAddr(client),
 				Verdict: history.Reject, Reply: "554 5.7.1 <anna@world.example>: relay access denied"}}})

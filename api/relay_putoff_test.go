@@ -21,7 +21,7 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 	refused := relay.Refusal{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Times: 3,
 		Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}}
 	heard := func() {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			_, err := relay.Testify{Refused: []relay.Refusal{refused}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
 			return err
 		}))
@@ -43,7 +43,7 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "received this reply") {
 		t.Errorf("while it goes on he reads: %+v", c)
 	}
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		id := m.NewID()
 		past := history.Writer{Tx: m.Tx, Now: m.Now.Add(time.Second), CommandID: id}
 		return past.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: refused.From, To: []mail.Address{refused.To}})
@@ -100,7 +100,7 @@ func TestASuspectServersLimitIsNotDenied(t *testing.T) {
 	w := well(t)
 	w.setDeps(func(d *Deps) { d.Relay = doubtful{} })
 	run(t, w.admin.SetRelayStatus(w.ctx(), "jansen", "-", wire.SetRelayStatus{Status: "suspect", Reason: "it has sent a virus"}))
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		for range 20 {
 			sent := relay.Sent{Client: relay.Client{Login: "jansen"}, To: 1, Ours: "jansen.example", Plan: doubtful{}.Plan(nil)}
 			if _, err := sent.Charge(m.Tx, w.Now(), 100); err != nil {

@@ -18,7 +18,7 @@ import (
 // the first of them, as far as returned says.
 func (w *town) sendsOut(c relay.Client, from string, n, returned int, ago time.Duration) {
 	w.t.Helper()
-	err := w.apply(func(m *spool.Moves) error {
+	err := w.apply(func(m *spool.Txn) error {
 		now := w.Now().Add(-ago)
 		for i := range n {
 			sent := relay.Sent{Client: c, To: 2, Ours: "x.example", Bursts: relay.Bursts{Least: 250, Times: 5}}
@@ -60,7 +60,7 @@ func TestWhoSendsTooMuchNow(t *testing.T) {
 	w.sendsOut(jansen, "192.0.2.10", 40, 30, 5*time.Minute)
 	w.sendsOut(pietersen, "192.0.2.11", 8, 0, 4*time.Minute)
 	w.sendsOut(relay.Client{Login: "smit", Server: "scanner"}, "198.51.100.1", 1, 0, 3*time.Minute)
-	run(t, w.apply(func(m *spool.Moves) error { // what was over the limit is told of a network
+	run(t, w.apply(func(m *spool.Txn) error { // what was over the limit is told of a network
 		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{
 			{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.0"), PrefixBits: 24, Count: 500, Verdict: history.Defer, Reason: "too many"}}})
@@ -88,7 +88,7 @@ func TestWhoWritesToOtherCustomersIsCounted(t *testing.T) {
 	run(t, w.admin.PutRelayServer(w.ctx(), "jansen", "192.0.2.10", ""))
 	w.sendsOut(relay.Client{Login: "jansen", Server: "192.0.2.10"}, "192.0.2.10", 2, 0, time.Minute)
 	for i, client := range []string{"192.0.2.10", "192.0.2.10", "198.51.100.9"} { // the last one is of the world
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			id := m.NewID()
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
 			return past.RecordArrival(id, &history.Attempt{Login: "smit", From: "x@jansen.example", To: []mail.Address{mail.Address(fmt.Sprintf("to%d@smit.example", i))}, Client: netip.MustParseAddr(client)})
@@ -113,7 +113,7 @@ func TestRefusalsDoNotAccuse(t *testing.T) {
 		w.sendsOut(relay.Client{Login: mail.Login(login), Server: at[login]}, at[login], n, 0, time.Minute)
 	}
 	refused := func(login string, times int64) {
-		run(t, w.apply(func(m *spool.Moves) error {
+		run(t, w.apply(func(m *spool.Txn) error {
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 			return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{Login: mail.Login(login), Outbound: true, Client: netip.MustParseAddr(at[login]), Count: times, Verdict: history.Reject}}})
 		}))
@@ -144,7 +144,7 @@ func TestAServerThatWasStoppedIsNotSafe(t *testing.T) {
 	w.account("jansen")
 	run(t, w.admin.PutRelayServer(w.ctx(), "jansen", "192.0.2.10", ""))
 	run(t, w.admin.SetRelayStatus(w.ctx(), "jansen", "192.0.2.10", wire.SetRelayStatus{Status: "unsafe"}))
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
 		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.10"), Verdict: history.Reject}}})
 	}))

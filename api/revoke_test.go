@@ -114,7 +114,7 @@ func TestAFormerPartnersSecretIsListedAsRevoked(t *testing.T) {
 	w.must(nil, w.admin.PutRelayServer(w.ctx(), "jansen", "office", ""))
 	w.must(w.admin.SetPassword(w.ctx(), "jansen", "office", wire.SetPassword{}))
 	before := collect(t, w.admin.Passwords(w.ctx(), "jansen"))[0]
-	w.must(nil, w.apply(func(m *spool.Moves) error {
+	w.must(nil, w.apply(func(m *spool.Txn) error {
 		_, err := credentials.RevokeIssued(m.Tx, m.Now, "jansen", before.By)
 		return err
 	}))

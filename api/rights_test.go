@@ -236,9 +236,9 @@ func (w *town) letter(text string, queues ...string) string {
 		_, name, _ := strings.Cut(q, "/")
 		c.Targets = append(c.Targets, spool.Target{Queue: spool.QueueName(q), To: []mail.Recipient{{Address: mail.Address("x@" + name + ".example")}}})
 	}
-	var out spool.Enqueued
-	w.must(nil, w.apply(func(m *spool.Moves) (err error) {
-		if out, err = m.Arrive(arriving(c), []byte(text)); err != nil {
+	var out spool.EnqueueResult
+	w.must(nil, w.apply(func(m *spool.Txn) (err error) {
+		if out, err = m.EnqueueFiltered(arriving(c), []byte(text)); err != nil {
 			return err
 		}
 		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: out.ID}
@@ -398,7 +398,7 @@ func TestNobodySeesWhatIsAnothers(t *testing.T) {
 			w, jansen, other := neighbours(t)
 			for key := range w.rowsWith(zebra) {
 				if strings.Contains(key, zebra) {
-					run(t, w.apply(func(m *spool.Moves) error { return m.Tx.Set([]byte(key), []byte("no zebra wrote this")) }))
+					run(t, w.apply(func(m *spool.Txn) error { return m.Tx.Set([]byte(key), []byte("no zebra wrote this")) }))
 				}
 			}
 			w.walk(op, jansen, other)

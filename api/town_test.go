@@ -145,7 +145,7 @@ func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, er
 		return nil, w.RemoveDomain(ctx, cmd)
 	case directory.PurgeDomain:
 		return nil, w.PurgeDomain(ctx, cmd)
-	case spool.SetAges:
+	case spool.SetLifetimes:
 		return nil, w.SetAges(ctx, cmd)
 	case learned.Change:
 		return w.ChangeRecipients(ctx, cmd)
@@ -184,23 +184,23 @@ func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, er
 }
 
 func (w *town) PutServer(_ context.Context, c relay.PutServer) error {
-	return w.apply(func(m *spool.Moves) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
+	return w.apply(func(m *spool.Txn) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) RemoveServer(_ context.Context, c relay.RemoveServer) error {
-	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx); return err })
+	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx); return err })
 }
 
 func (w *town) PutForward(_ context.Context, c relay.PutForward) error {
-	return w.apply(func(m *spool.Moves) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
+	return w.apply(func(m *spool.Txn) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) RemoveForward(_ context.Context, c relay.RemoveForward) error {
-	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx); return err })
+	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx); return err })
 }
 
 func (w *town) PutSecrets(_ context.Context, c credentials.Put) (done []credentials.Done, err error) {
-	err = w.apply(func(m *spool.Moves) error {
+	err = w.apply(func(m *spool.Txn) error {
 		done, err = c.Apply(m.Tx, m.Now, func(c relay.Client) (mail.Time, error) {
 			a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 			if a == nil {
@@ -214,21 +214,21 @@ func (w *town) PutSecrets(_ context.Context, c credentials.Put) (done []credenti
 }
 
 func (w *town) RemoveSecret(_ context.Context, c credentials.Remove) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx) })
 }
 
 func (w *town) Secrets() credentials.Reader { return credentials.Reader{R: w.store} }
 
 func (w *town) PutDKIM(_ context.Context, c relay.PutDKIM) (selector string, err error) {
-	return selector, w.apply(func(m *spool.Moves) error { selector, err = c.Apply(m.Tx, m.Now); return err })
+	return selector, w.apply(func(m *spool.Txn) error { selector, err = c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) ChangeDKIM(_ context.Context, c relay.ChangeDKIM) error {
-	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx, m.Now, 5*24*time.Hour); return err })
+	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx, m.Now, 5*24*time.Hour); return err })
 }
 
 func (w *town) SetStatus(_ context.Context, c relay.SetStatus) error {
-	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx, m.Now); return err })
+	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) Relay() relay.Reader { return relay.Reader{R: w.store} }
@@ -236,7 +236,7 @@ func (w *town) Relay() relay.Reader { return relay.Reader{R: w.store} }
 func (w *town) ctx() context.Context { return w.t.Context() }
 
 // apply runs a command in one batch.
-func (w *town) apply(f func(m *spool.Moves) error) error {
+func (w *town) apply(f func(m *spool.Txn) error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.fail != nil {
@@ -244,7 +244,7 @@ func (w *town) apply(f func(m *spool.Moves) error) error {
 	}
 	batch := w.store.Begin()
 	tx := kv.NewOverlay(batch)
-	m := &spool.Moves{Tx: tx, Now: mail.At(time.Now().Add(w.clock + w.ahead)), Set: spool.DefaultSettings(),
+	m := &spool.Txn{Tx: tx, Now: mail.At(time.Now().Add(w.clock + w.ahead)), Settings: spool.DefaultSettings(),
 		NewID: func() mail.ID { w.ids++; return mail.NewID(w.ids, 0) }}
 	m.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
 		login := q.Login()
@@ -278,30 +278,30 @@ func (w *town) apply(f func(m *spool.Moves) error) error {
 }
 
 func (w *town) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.Put, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m.Tx, m.Now); return err })
+	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) PutDomains(_ context.Context, c directory.PutDomains) (out []directory.Put, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m.Tx, m.Now); return err })
+	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) RemoveAccount(_ context.Context, c directory.RemoveAccount) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) RemoveDomain(_ context.Context, c directory.RemoveDomain) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 // The tests in cluster/machine and the stories in cmd/bsmtpd cover these three.
 func (w *town) CheckDomainRetention() error                              { return nil }
 func (w *town) PurgeDomain(context.Context, directory.PurgeDomain) error { return nil }
-func (w *town) Reassign(context.Context, spool.Reassign) (spool.Reassigned, error) {
-	return spool.Reassigned{}, nil
+func (w *town) Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error) {
+	return spool.ReassignResult{}, nil
 }
 
-func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
-	return w.apply(func(m *spool.Moves) error {
+func (w *town) SetAges(_ context.Context, c spool.SetLifetimes) error {
+	return w.apply(func(m *spool.Txn) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {
 			_, _, err = c.Apply(m, spool.AccountQueue(d.Login), d.Created)
@@ -313,7 +313,7 @@ func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
 func (w *town) Remembered() learned.Reader { return learned.Reader{R: w.store} }
 
 func (w *town) ChangeRecipients(_ context.Context, c learned.Change) (done learned.Changed, err error) {
-	return done, w.apply(func(m *spool.Moves) error {
+	return done, w.apply(func(m *spool.Txn) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {
 			done, err = c.Apply(m.Tx, m.Now, d.Login)
@@ -323,7 +323,7 @@ func (w *town) ChangeRecipients(_ context.Context, c learned.Change) (done learn
 }
 
 func (w *town) Login(_ context.Context, e directory.Event) (out directory.Seen, err error) {
-	return out, w.apply(func(m *spool.Moves) error {
+	return out, w.apply(func(m *spool.Txn) error {
 		if out, err = e.Apply(m.Tx, m.Now, 0); err != nil || !out.Triggers {
 			return err
 		}
@@ -332,8 +332,8 @@ func (w *town) Login(_ context.Context, e directory.Event) (out directory.Seen, 
 	})
 }
 
-func (w *town) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) {
-	err = w.apply(func(m *spool.Moves) error {
+func (w *town) Act(_ context.Context, c spool.Act) (out spool.ActResult, err error) {
+	err = w.apply(func(m *spool.Txn) error {
 		var busy []spool.Item
 		var free []spool.Item
 		for _, it := range c.Items {
@@ -358,29 +358,29 @@ func (w *town) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) 
 }
 
 func (w *town) HoldQueue(_ context.Context, c spool.HoldQueue) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m) })
 }
 
-func (w *town) Trigger(_ context.Context, c spool.Trigger) (out spool.Triggered, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m); return err })
+func (w *town) Trigger(_ context.Context, c spool.Trigger) (out spool.TriggerResult, err error) {
+	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m); return err })
 }
 
 func (w *town) Suspend(_ context.Context, c spool.Suspend) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m) })
 }
 
 func (w *town) MayAnnounce() error { return nil }
 
 func (w *town) Announce(_ context.Context, c directory.Announce) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) Withdraw(_ context.Context, c directory.Withdraw) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err error) {
-	return out, w.apply(func(m *spool.Moves) error {
+	return out, w.apply(func(m *spool.Txn) error {
 		out, err = c.Apply(m.Tx, m.Now, func(login mail.Login, _ mail.Domain) error {
 			a, err := directory.Reader{R: m.Tx}.Account(login)
 			_, err = endpoint.Found(a, err, "account", login)
@@ -391,7 +391,7 @@ func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err e
 }
 
 func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.Changed, err error) {
-	return out, w.apply(func(m *spool.Moves) error {
+	return out, w.apply(func(m *spool.Txn) error {
 		if out, err = c.Apply(m.Tx); err == nil && !w.behind {
 			_, err = c.MarkEnforced(m.Tx, out)
 		}
@@ -401,21 +401,21 @@ func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.Changed, e
 
 func (w *town) Policy() policy.Reader { return policy.Reader{R: w.store} }
 
-func (w *town) LetOut(_ context.Context, c spool.LetOut) (out spool.Acted, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m); return err })
+func (w *town) LetOut(_ context.Context, c spool.ReleaseQuarantine) (out spool.ActResult, err error) {
+	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m); return err })
 }
 
 func (w *town) SendsOn() bool { return !w.behind }
 
-func (w *town) SendOn(_ context.Context, c spool.SendOn, h history.Arrival) (out spool.Enqueued, err error) {
+func (w *town) SendOn(_ context.Context, c spool.ForwardQuarantined, h history.Arrival) (out spool.EnqueueResult, err error) {
 	w.passed = append(w.passed, h.Forwards...)
-	return out, w.apply(func(m *spool.Moves) error {
-		a, err := c.Kept(m)
+	return out, w.apply(func(m *spool.Txn) error {
+		a, err := c.Prepare(m)
 		if err == nil {
-			out, err = m.Arrive(a, nil)
+			out, err = m.EnqueueFiltered(a, nil)
 		}
 		if err == nil {
-			err = c.SentOn(m, out.ID)
+			err = c.Complete(m, out.ID)
 		}
 		return err
 	})
@@ -471,9 +471,9 @@ func (w *town) postText(queue, text string) string {
 
 func (w *town) post(queue, from, to, text string) string {
 	w.t.Helper()
-	var out spool.Enqueued
-	if err := w.apply(func(m *spool.Moves) (err error) {
-		out, err = m.Arrive(arriving(spool.Enqueue{Envelope: mail.Envelope{From: mail.Address(from)}, Size: int64(len(text)),
+	var out spool.EnqueueResult
+	if err := w.apply(func(m *spool.Txn) (err error) {
+		out, err = m.EnqueueFiltered(arriving(spool.Enqueue{Envelope: mail.Envelope{From: mail.Address(from)}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QueueName(queue), To: []mail.Recipient{{Address: mail.Address(to)}}}}}), []byte(text))
 		return err
 	}); err != nil {
@@ -486,10 +486,10 @@ func (w *town) post(queue, from, to, text string) string {
 }
 
 // arriving is a message that the filter has let in: where it is kept from somebody, for a year.
-func arriving(m spool.Enqueue) spool.Arrive {
-	a := spool.Arrive{Enqueue: m}
+func arriving(m spool.Enqueue) spool.EnqueueFiltered {
+	a := spool.EnqueueFiltered{Enqueue: m}
 	for range m.Targets {
-		a.Copies = append(a.Copies, spool.Copy{Until: mail.At(time.Now().AddDate(1, 0, 0)), Room: 1 << 30})
+		a.Copies = append(a.Copies, spool.Copy{Expires: mail.At(time.Now().AddDate(1, 0, 0)), QuarantineLimit: 1 << 30})
 	}
 	return a
 }
@@ -500,11 +500,11 @@ func (w *town) attempt(queue, words string, ago time.Duration) {
 	w.clock = -ago
 	defer func() { w.clock = 0 }()
 	q := spool.QueueName(queue)
-	if err := w.apply(func(m *spool.Moves) error {
+	if err := w.apply(func(m *spool.Txn) error {
 		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
-		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeFailed, Began: m.Now, Words: words, Remote: "192.0.2.10:25", Cause: spool.CauseTimer}.Apply(m)
+		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeFailed, Began: m.Now, Reason: words, Remote: "192.0.2.10:25", Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}); err != nil {
 		w.t.Fatal(err)

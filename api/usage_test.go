@@ -35,7 +35,7 @@ func (w *town) on(day string) {
 // sends counts mail that an account sends in the name of a domain.
 func (w *town) sends(login mail.Login, domain mail.Domain, size int64) {
 	w.t.Helper()
-	w.must(nil, w.apply(func(m *spool.Moves) error {
+	w.must(nil, w.apply(func(m *spool.Txn) error {
 		s := relay.Sent{Client: relay.Client{Login: login}, Ours: domain, To: 1}
 		_, err := s.Charge(m.Tx, m.Now, size)
 		return err
@@ -80,7 +80,7 @@ func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
 	w.sends("jansen", "", 250_000_000)
 	w.sends("devries", "devries.example", 900_000_000)
 	w.sends("pietersen", "pietersen.example", 5000)
-	run(t, w.apply(func(m *spool.Moves) error { return relay.Got(m.Tx, m.Now, "zwart", "zwart.example", 700) }))
+	run(t, w.apply(func(m *spool.Txn) error { return relay.Got(m.Tx, m.Now, "zwart", "zwart.example", 700) }))
 	w.on("2026-12-02")
 	w.sends("jansen", "jansen.example", 77)
 	w.plan("jansen", "free")
@@ -88,7 +88,7 @@ func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
 	w.account("new")
 	w.plan("new", "paid")
 	run(t, w.admin.RemoveDomain(w.ctx(), "pietersen.example"))
-	run(t, w.apply(func(m *spool.Moves) error {
+	run(t, w.apply(func(m *spool.Txn) error {
 		return directory.RemoveAccount{Login: "pietersen", By: "op"}.Apply(m.Tx, m.Now)
 	}))
 

@@ -25,23 +25,23 @@ var _ identity.People = (*town)(nil)
 func (w *town) People() users.Reader { return users.Reader{R: w.store} }
 
 func (w *town) PutPerson(_ context.Context, c users.Put) error {
-	return w.apply(func(m *spool.Moves) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
+	return w.apply(func(m *spool.Txn) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
 }
 
 func (w *town) RemovePerson(_ context.Context, c users.Remove) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx) })
 }
 
 func (w *town) Enter(_ context.Context, c users.Enter) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) Leave(_ context.Context, c users.Leave) (n int, err error) {
-	return n, w.apply(func(m *spool.Moves) error { n, err = c.Apply(m.Tx); return err })
+	return n, w.apply(func(m *spool.Txn) error { n, err = c.Apply(m.Tx); return err })
 }
 
 func (w *town) Look(_ context.Context, c users.Look) error {
-	return w.apply(func(m *spool.Moves) error {
+	return w.apply(func(m *spool.Txn) error {
 		news, err := c.Apply(m.Tx, m.Now)
 		if err != nil || !news {
 			return err
@@ -51,29 +51,29 @@ func (w *town) Look(_ context.Context, c users.Look) error {
 }
 
 func (w *town) Open(_ context.Context, c users.Open) error {
-	return w.apply(func(m *spool.Moves) error {
+	return w.apply(func(m *spool.Txn) error {
 		return directory.AuditRecord{By: c.By, Action: "message open", Object: c.Message}.Apply(m.Tx, m.Now)
 	})
 }
 
 func (w *town) TryFactor(_ context.Context, c users.Try) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) PutFactor(_ context.Context, c users.PutFactor) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) PutPasskey(_ context.Context, c users.PutPasskey) error {
-	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
+	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
 func (w *town) RemovePasskey(_ context.Context, c users.RemovePasskey) error {
-	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx); return err })
+	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx); return err })
 }
 
 func (w *town) Bring(_ context.Context, c users.Bring) error {
-	return w.apply(func(m *spool.Moves) error {
+	return w.apply(func(m *spool.Txn) error {
 		a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 		if a, err = endpoint.Found(a, err, "account", c.Login); err == nil {
 			_, err = c.Apply(m.Tx, m.Now, a.Created)

@@ -52,8 +52,8 @@ func (k *clerk) submit(_ mail.Login, _ netip.Addr, _ mail.Address, _ []mail.Addr
 	return mail.NewID(7, 0), k.refuses
 }
 
-func applied[T any](w *town, f func(*spool.Moves) (T, error)) (out T, err error) {
-	err = w.apply(func(m *spool.Moves) (err error) { out, err = f(m); return err })
+func applied[T any](w *town, f func(*spool.Txn) (T, error)) (out T, err error) {
+	err = w.apply(func(m *spool.Txn) (err error) { out, err = f(m); return err })
 	return out, err
 }
 
@@ -62,7 +62,7 @@ func (k *clerk) SortMail(_ context.Context, c folders.Index) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return applied(k.w, func(m *spool.Moves) (bool, error) { return c.Apply(m, a.Created) })
+	return applied(k.w, func(m *spool.Txn) (bool, error) { return c.Apply(m, a.Created) })
 }
 
 // ProposeCommand implements command.Proposer.
@@ -91,7 +91,7 @@ func (k *clerk) TransferMail(_ context.Context, c folders.Transfer) (folders.Edi
 
 func (k *clerk) AppendMail(_ context.Context, c folders.Append, body io.Reader) (folders.UID, error) {
 	text, err := io.ReadAll(body)
-	uid, aerr := applied(k.w, func(m *spool.Moves) (folders.UID, error) { return c.Apply(m, text) })
+	uid, aerr := applied(k.w, func(m *spool.Txn) (folders.UID, error) { return c.Apply(m, text) })
 	return uid, cmp.Or(err, aerr)
 }
 

@@ -165,7 +165,7 @@ func (w *world) mostAreRead(bodies map[mail.ID]string) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		got, err := w.node.Spool().Whole(&m)
+		got, err := w.node.Spool().ReadSmall(&m)
 		switch {
 		case err == nil && string(got) == body:
 			good++

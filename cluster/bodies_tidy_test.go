@@ -16,7 +16,7 @@ func (w *world) delivered(ids ...mail.ID) {
 	w.t.Helper()
 	var all []spool.Result
 	for _, id := range ids {
-		all = append(all, spool.Result{ID: id, To: []spool.RecipientResult{{Address: "info@jansen.example", Fate: spool.Sent}}})
+		all = append(all, spool.Result{ID: id, To: []spool.RecipientResult{{Address: "info@jansen.example", Status: spool.Sent}}})
 	}
 	if _, err := w.node.Settle(w.t.Context(), spool.Settle{Queue: "account/jansen", Results: all}); err != nil {
 		w.t.Fatal(err)

@@ -64,8 +64,8 @@ func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error)
 }
 
 // Accuse queues a letter about a server that is trusted less.
-func (n *proposer) Accuse(ctx context.Context, c machine.Accuse, body []byte) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, c, body)
+func (n *proposer) Accuse(ctx context.Context, c machine.Accuse, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // ExpireDomains destroys the retained data of all domains whose retention has ended.
@@ -85,22 +85,22 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 
 // NoteLists notes which block lists have a customer's server, and tells him the first time.
 // mail.NotFound: it is known.
-func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Listed{Note: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
 	}
-	return propose[spool.Enqueued](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, all, body)
 }
 
 // NotePublished notes whether a domain's record lets this server send, and tells the customer the
 // first time that it does not. mail.NotFound: it is known.
-func (n *proposer) NotePublished(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (n *proposer) NotePublished(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Unpublished{Note: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
 	}
-	return propose[spool.Enqueued](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, all, body)
 }
 
 // ChangeAccess proposes a port 25 command.
@@ -110,7 +110,7 @@ func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.D
 
 // Notify queues a letter that a dossier owes. mail.NotFound: it was written before.
 func (n *proposer) Notify(ctx context.Context, c port25.Told, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.Enqueued](ctx, n, machine.Notify{Told: c, Letter: letter}, body)
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.Notify{Told: c, Letter: letter}, body)
 	return err
 }
 
@@ -121,7 +121,7 @@ func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.D
 
 // HookEnded queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
 func (n *proposer) HookEnded(ctx context.Context, c events.Told, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.Enqueued](ctx, n, machine.HookEnded{Told: c, Letter: letter}, body)
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.HookEnded{Told: c, Letter: letter}, body)
 	return err
 }
 
@@ -137,16 +137,16 @@ func (n *proposer) Enter(ctx context.Context, c users.Enter) error {
 }
 
 // Invite queues a letter with a link by which somebody can log in.
-func (n *proposer) Invite(ctx context.Context, c machine.Invite, body []byte) (spool.Enqueued, error) {
+func (n *proposer) Invite(ctx context.Context, c machine.Invite, body []byte) (spool.EnqueueResult, error) {
 	if !n.all(c) {
 		c.Enter = c.Enter.WithoutCredential()
 	}
-	return propose[spool.Enqueued](ctx, n, c, body)
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // Order changes an account for a price.
-func (n *proposer) Order(ctx context.Context, c machine.Order, body []byte) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, c, body)
+func (n *proposer) Order(ctx context.Context, c machine.Order, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // ExpirePeople removes sessions that have ended. While there are older members there are none.
@@ -160,12 +160,12 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 // Commands about addresses from which customers will get their mail.
 
 // Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
-func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Inform{Step: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
 	}
-	return propose[spool.Enqueued](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, all, body)
 }
 
 // ExpireAnnounced removes announcements whose day is long past. While there are older members they stay.
@@ -180,8 +180,8 @@ func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
 // Commands about the DNS of customers' domains.
 
 // NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
-func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
+func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
 }
 
 // RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.

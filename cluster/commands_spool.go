@@ -20,29 +20,29 @@ import (
 
 // Claim asks for a queue to push.
 func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error) {
-	c.Ends = c.Queue.IsOut() && n.all(spool.Claim{Ends: true})
+	c.RecordEnd = c.Queue.IsOutbound() && n.all(spool.Claim{RecordEnd: true})
 	return propose[spool.ClaimResult](ctx, n, c, nil)
 }
 
 // Settle reports results of a push session.
-func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.Settled, error) {
+func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
 	if !n.all(c) {
 		c.Results = spool.WithoutGrace(c.Results)
 	}
 	if !n.all(c) {
-		c.Tried = 0
+		c.PrevAttempt = 0
 	}
-	if returns(c.Results) && n.all(spool.Return{}) {
-		return propose[spool.Settled](ctx, n, spool.Return(c), nil)
+	if returns(c.Results) && n.all(spool.SettleWithTrash{}) {
+		return propose[spool.SettleResult](ctx, n, spool.SettleWithTrash(c), nil)
 	}
-	return propose[spool.Settled](ctx, n, c, nil)
+	return propose[spool.SettleResult](ctx, n, c, nil)
 }
 
 // returns reports whether mail goes back to its sender.
 func returns(results []spool.Result) bool {
 	for i := range results {
 		for _, to := range results[i].To {
-			if to.Fate == spool.Failed {
+			if to.Status == spool.Failed {
 				return true
 			}
 		}
@@ -51,29 +51,29 @@ func returns(results []spool.Result) bool {
 }
 
 // Finish ends a push session.
-func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.Finished, error) {
+func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	if !n.all(c) {
 		c.Results = spool.WithoutGrace(c.Results)
 	}
 	if len(c.Results) == 0 || !n.all(c) {
-		c.Tried = 0
+		c.PrevAttempt = 0
 	}
-	if returns(c.Results) && n.all(spool.Return{}) {
-		settled, err := n.Settle(ctx, spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results, Tried: c.Tried})
+	if returns(c.Results) && n.all(spool.SettleWithTrash{}) {
+		settled, err := n.Settle(ctx, spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results, PrevAttempt: c.PrevAttempt})
 		if err != nil {
-			return spool.Finished{}, err
+			return spool.FinishResult{}, err
 		}
-		c.Results, c.Tried = nil, 0
-		done, err := propose[spool.Finished](ctx, n, c, nil)
+		c.Results, c.PrevAttempt = nil, 0
+		done, err := propose[spool.FinishResult](ctx, n, c, nil)
 		done.Settled = settled
 		return done, err
 	}
-	return propose[spool.Finished](ctx, n, c, nil)
+	return propose[spool.FinishResult](ctx, n, c, nil)
 }
 
 // Blame notes what a session learned of a queue's server. While there are older members it
 // is not noted.
-func (n *proposer) Blame(ctx context.Context, c spool.Blame) error {
+func (n *proposer) Blame(ctx context.Context, c spool.SetProblem) error {
 	if !n.all(c) {
 		return nil
 	}
@@ -82,13 +82,13 @@ func (n *proposer) Blame(ctx context.Context, c spool.Blame) error {
 }
 
 // Tell queues a letter about queues whose server takes nothing.
-func (n *proposer) Tell(ctx context.Context, c spool.Tell, body []byte) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, c, body)
+func (n *proposer) Tell(ctx context.Context, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // Overdue tells senders that their mail is late. While there are older members they hear only
 // when it fails.
-func (n *proposer) Overdue(ctx context.Context, c spool.Overdue) (told int, err error) {
+func (n *proposer) Overdue(ctx context.Context, c spool.WarnDelayed) (told int, err error) {
 	if !n.all(c) {
 		return 0, nil
 	}
@@ -97,41 +97,41 @@ func (n *proposer) Overdue(ctx context.Context, c spool.Overdue) (told int, err 
 
 // Digest queues a letter that tells an account what is in its quarantine. While there are older
 // members nobody is told.
-func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.Enqueued, error) {
+func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	if !n.all(c) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
 	}
-	return propose[spool.Enqueued](ctx, n, c, body)
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // Warn tells a customer that his quota fills up. While there are older members nobody is told.
-func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool.Enqueued, error) {
+func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool.EnqueueResult, error) {
 	if !n.all(c) {
-		return spool.Enqueued{}, quota.NoWarningDueError(c.Login, c.Mark)
+		return spool.EnqueueResult{}, quota.NoWarningDueError(c.Login, c.Mark)
 	}
-	return propose[spool.Enqueued](ctx, n, c, body)
+	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // Ask makes a queue due for a customer who asks for his mail. While there are older members he may
 // have it tried as often as he likes.
-func (n *proposer) Ask(ctx context.Context, c spool.Ask) (spool.Asked, error) {
+func (n *proposer) Ask(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
 	if !n.all(c) {
 		t, err := command.Propose(ctx, n, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
-		return spool.Asked{Messages: t.Messages, Denial: t.Denial}, err
+		return spool.RequestResult{Messages: t.Messages, Denial: t.Denial}, err
 	}
-	return propose[spool.Asked](ctx, n, c, nil)
+	return propose[spool.RequestResult](ctx, n, c, nil)
 }
 
 // Expire does what the passing of time asks for. While there are older members, mail in a queue that is held goes back
 // like any other.
-func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.Expired, error) {
-	if e := (spool.Elapse{Limit: c.Limit}); n.all(e) {
-		return propose[spool.Expired](ctx, n, e, nil)
+func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error) {
+	if e := (spool.ExpireWithGrace{Limit: c.Limit}); n.all(e) {
+		return propose[spool.ExpireResult](ctx, n, e, nil)
 	}
 	if !n.all(c) {
 		c = spool.Expire{Limit: c.Limit}
 	}
-	return propose[spool.Expired](ctx, n, c, nil)
+	return propose[spool.ExpireResult](ctx, n, c, nil)
 }
 
 // Bounds of waiting for push sessions to end for an operator's change.
@@ -142,10 +142,10 @@ const (
 
 // Act does an operator's action. Messages that a session may have on the wire are
 // waited for: the session is asked to end, then the action is proposed again.
-func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, busyWait)
 	defer cancel()
-	var total spool.Acted
+	var total spool.ActResult
 	for {
 		acted, err := n.act(ctx, c)
 		if err != nil {
@@ -165,47 +165,47 @@ func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
 	}
 }
 
-func (n *proposer) act(ctx context.Context, c spool.Act) (spool.Acted, error) {
-	if (c.Action == spool.ActRemove || c.Action == spool.ActBounce) && n.all(spool.TakeOut{}) {
-		return propose[spool.Acted](ctx, n, spool.TakeOut(c), nil)
+func (n *proposer) act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
+	if (c.Action == spool.ActRemove || c.Action == spool.ActBounce) && n.all(spool.ActWithTrash{}) {
+		return propose[spool.ActResult](ctx, n, spool.ActWithTrash(c), nil)
 	}
 	if c.Action == spool.ActRelease && n.all(spool.Release{}) {
-		return propose[spool.Acted](ctx, n, spool.Release(c), nil)
+		return propose[spool.ActResult](ctx, n, spool.Release(c), nil)
 	}
-	return propose[spool.Acted](ctx, n, c, nil)
+	return propose[spool.ActResult](ctx, n, c, nil)
 }
 
 // LetOut releases messages from quarantines. The command has no marker for command.Propose, because callers
 // must go through the wrapper that adds rule holds and mirror copies.
-func (n *proposer) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
-	return propose[spool.Acted](ctx, n, c, nil)
+func (n *proposer) LetOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
+	return propose[spool.ActResult](ctx, n, c, nil)
 }
 
 // SendOn releases a recipient's mail from a quarantine to where it is forwarded.
-func (n *proposer) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
-	return propose[spool.Enqueued](ctx, n, machine.SendOn{Release: c, History: h}, nil)
+func (n *proposer) SendOn(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.SendOn{Release: c, History: h}, nil)
 }
 
 // HoldQueue holds a whole queue, or lifts that.
 func (n *proposer) HoldQueue(ctx context.Context, c spool.HoldQueue) error {
-	c.Ends = n.all(spool.HoldQueue{Ends: true})
+	c.RecordEnd = n.all(spool.HoldQueue{RecordEnd: true})
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // Suspend stops delivery by a rule, or resumes it.
 func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
-	c.Ends = n.all(spool.Suspend{Ends: true})
+	c.RecordEnd = n.all(spool.Suspend{RecordEnd: true})
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // Age tells of late mail of customers and returns what is too old. While there are older members all of it waits.
-func (n *proposer) Age(ctx context.Context, c spool.Age) (spool.Aged, error) {
+func (n *proposer) Age(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
 	if !n.all(c) {
-		return spool.Aged{}, nil
+		return spool.EnforceResult{}, nil
 	}
-	return propose[spool.Aged](ctx, n, c, nil)
+	return propose[spool.EnforceResult](ctx, n, c, nil)
 }
 
 // The commands of customers who collect their mail. While a member is older they are refused.

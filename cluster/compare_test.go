@@ -85,7 +85,7 @@ func TestADigestLooksAtWhatReplicasShare(t *testing.T) {
 		}
 		return sum
 	}
-	if set(spool.OwnPrefix+"x") != before || set("b/x") != before {
+	if set(spool.LocalPrefix+"x") != before || set("b/x") != before {
 		t.Error("what is this node's own counts")
 	}
 	if set("a/x") == before || set("l/x") == before {

@@ -129,7 +129,7 @@ func TestRowsThatWereCopiedAreTheSameRows(t *testing.T) {
 				if err != nil || !ok {
 					t.Fatalf("message %s: %v", id, err)
 				}
-				r, err := there.Body(m.Body)
+				r, err := there.OpenBody(m.Body)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -250,7 +250,7 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := there.Whole(&m)
+		got, err := there.ReadSmall(&m)
 		if err == nil && string(got) == text(n, 1000) {
 			good++
 		} else if mail.KindOf(err) != mail.Broken {

@@ -36,8 +36,8 @@ const (
 	recoveryOpenFiles  = 64
 
 	// Records that the recovery adds to the old state.
-	recoveredPrefix = spool.OwnPrefix + "recovered/" // followed by ID and queue: wasRequeued or wasPresent
-	uidsAdvancedKey = spool.OwnPrefix + "recovered-uids"
+	recoveredPrefix = spool.LocalPrefix + "recovered/" // followed by ID and queue: wasRequeued or wasPresent
+	uidsAdvancedKey = spool.LocalPrefix + "recovered-uids"
 	wasRequeued     = "requeued"
 	wasPresent      = "present"
 )
@@ -239,14 +239,14 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	target := spool.Target{Queue: m.Queue, To: envelope.To}
 	envelope.To = nil
 	c := machine.Requeue{Hold: hold, Message: machine.Arrive{
-		Message: spool.Arrive{Copies: []spool.Copy{{Fields: m.Fields, Skip: m.Skip, Until: m.Expires, Room: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
+		Message: spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
 		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
 	}}
 	plain := hold == nil && !n.all(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
 	if err := n.allowed(machine.Screened[machine.Requeue]{}); err != nil && !plain {
 		return err
 	}
-	stored, err := old.Spool().Body(m.Body)
+	stored, err := old.Spool().OpenBody(m.Body)
 	if err != nil {
 		return err
 	}
@@ -254,11 +254,11 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeader)))
 	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
 	header = bytes.Clone(header)
-	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
 		if c.Message.Message.Enqueue = e; plain {
-			return propose[spool.Enqueued](n.ctx, n.proposer, c.Message, beside)
+			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, beside)
 		}
-		return proposeScreened[spool.Enqueued](n.ctx, n.proposer, c, beside, func() (rulebook.Screening, error) {
+		return proposeScreened[spool.EnqueueResult](n.ctx, n.proposer, c, beside, func() (rulebook.Screening, error) {
 			if n.opts.Screen == nil {
 				return rulebook.Screening{}, nil
 			}
@@ -301,7 +301,7 @@ func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
 	if rulebook.Holder(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
 		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At}, nil
 	}
-	if m.Hold != nil || !m.Queue.Pushed() {
+	if m.Hold != nil || !m.Queue.IsPushed() {
 		return m.Hold, nil
 	}
 	was, err := queueHold(old.Spool(), m.Queue, n.Now())
@@ -321,7 +321,7 @@ func queueHold(r spool.Reader, name spool.QueueName, now mail.Time) (*spool.Hold
 	if err != nil || q.Hold != nil && (q.Hold.Until == 0 || q.Hold.Until > now) {
 		return q.Hold, err
 	}
-	s, err := r.Suspended(name, now)
+	s, err := r.ActiveSuspension(name, now)
 	if err != nil || s == nil {
 		return nil, err
 	}
@@ -330,8 +330,8 @@ func queueHold(r spool.Reader, name spool.QueueName, now mail.Time) (*spool.Hold
 
 // countPendingDSNs reports the failed messages whose sender has not been notified. They are not requeued.
 func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error {
-	for key := (spool.OwedKey{ID: after}); ; {
-		pending, err := old.Spool().Owed(key, recoveryFlush)
+	for key := (spool.DSNKey{ID: after}); ; {
+		pending, err := old.Spool().PendingDSNs(key, recoveryFlush)
 		if err != nil || len(pending) == 0 {
 			return err
 		}

@@ -70,9 +70,9 @@ func (s *several) fork(accept func(*one)) (holder, off, rolledBack *one) {
 
 func (o *one) store(t *testing.T, queue spool.QueueName, body string) spool.Item {
 	t.Helper()
-	c := machine.Arrive{Message: spool.Arrive{
+	c := machine.Arrive{Message: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)), Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@example.com"}}}}},
-		Copies:  []spool.Copy{{Fields: "X: y\r\n", Until: o.Now().Add(time.Hour), Room: 1 << 30}},
+		Copies:  []spool.Copy{{PrependHeaders: "X: y\r\n", Expires: o.Now().Add(time.Hour), QuarantineLimit: 1 << 30}},
 	}}
 	out, err := o.StoreMessage(t.Context(), intake.Message{Mail: c.Message, History: c.History}, strings.NewReader(body), nil)
 	if err != nil || out.ID == 0 {

@@ -118,7 +118,7 @@ func (w *world) noFormer() {
 	w.t.Helper()
 	var err error
 	for k, v := range w.node.Rows().Scan([]byte("l/"), []byte("l0"), &err) {
-		if _, own := spool.Former(k, v); own {
+		if _, own := spool.FromLegacyLocalKey(k, v); own {
 			w.t.Errorf("row %q was not moved", k)
 		}
 	}
@@ -163,7 +163,7 @@ func TestAPowerCutWhileRowsAreMovedLosesNothing(t *testing.T) {
 		}
 		for range steps {
 			tx := db.Begin()
-			if _, err := spool.MoveOwn(tx, db, 3); err != nil {
+			if _, err := spool.MigrateLocal(tx, db, 3); err != nil {
 				t.Fatal(err)
 			}
 			if err := tx.Commit(); err != nil {
@@ -228,7 +228,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for k := range db.Scan([]byte(spool.OwnPrefix), kv.PrefixEnd([]byte(spool.OwnPrefix)), &err) {
+		for k := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
 			t.Errorf("row %q is not where the build before looks", k)
 		}
 		if err := errors.Join(err, db.Close()); err != nil {
@@ -263,8 +263,8 @@ func TestADirectoryOfBeforeTheFilterOpensWhole(t *testing.T) {
 		if aerr != nil || got.Done != 1 || len(w.body(r.Message.Queue, r.Message.ID)) < 300 {
 			t.Errorf("message %s does not come back: %+v, %v", r.Message.ID, got, aerr)
 		}
-		if len(r.Returned) == 0 {
-			owed, oerr := rows.Owed(spool.OwedKey{}, 10)
+		if len(r.Bounced) == 0 {
+			owed, oerr := rows.PendingDSNs(spool.DSNKey{}, 10)
 			if oerr != nil || len(owed) != 1 || owed[0].From != "sender@example.net" {
 				t.Errorf("owed is %+v, %v", owed, oerr)
 			}

@@ -24,7 +24,7 @@ import (
 //
 // rescreen is called to replace m.Rules if a new rule is committed ahead of the message. It is nil for mail that is
 // exempt from rules and mirrors.
-func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen Screen) (spool.Enqueued, error) {
+func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen Screen) (spool.EnqueueResult, error) {
 	if m.Pickup != nil {
 		m.Pickup.Node = n.opts.Node
 	}
@@ -44,15 +44,15 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		retry = true
 		return m.Rules, nil
 	}
-	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
 		c.Carry.Message.Enqueue = e
-		return proposeScreened[spool.Enqueued](ctx, n, c, beside, screen)
+		return proposeScreened[spool.EnqueueResult](ctx, n, c, beside, screen)
 	})
 }
 
 // storeUnscreened proposes the simplest command from before protocol version 14 that has all parts of the message.
 // If a member does not support that command, the message is deferred before its body, which may be large, is read.
-func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, marks []rulebook.Mark, body io.Reader) (spool.Enqueued, error) {
+func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, marks []rulebook.Mark, body io.Reader) (spool.EnqueueResult, error) {
 	var command func() any
 	var kind mail.Kind
 	var unsupported string
@@ -74,7 +74,7 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, mark
 		return n.storeInbound(ctx, c.Carry.Message, c.Carry.History, body)
 	}
 	if n.allowed(command()) != nil {
-		return spool.Enqueued{}, mail.Fail(kind, unsupported)
+		return spool.EnqueueResult{}, mail.Fail(kind, unsupported)
 	}
 	return n.keep(ctx, c.Carry.Message.Enqueue, body, func(e spool.Enqueue) any {
 		c.Carry.Message.Enqueue = e
@@ -84,11 +84,11 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, mark
 
 // storeInbound stores a message that has none of the optional parts. While a member does not support the filter, the
 // message is queued as if it had not been filtered.
-func (n *proposer) storeInbound(ctx context.Context, m spool.Arrive, seen history.Arrival, body io.Reader) (spool.Enqueued, error) {
+func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, seen history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 	c := machine.Arrive{Message: m, History: seen}
 	counted := n.all(machine.Carry{})
 	if !counted && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
+		return spool.EnqueueResult{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
 	}
 	if !counted && !n.all(c) {
 		plain, answer := c.Plain()
@@ -160,7 +160,7 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 				return 0, errors.New("too many large messages are waiting to be stored")
 			}
 		}
-		s, err := propose[spool.Staged](ctx, n, spool.Stage{Body: id, N: number}, (*chunk)[:size])
+		s, err := propose[spool.StageResult](ctx, n, spool.Stage{Body: id, N: number}, (*chunk)[:size])
 		if err != nil {
 			return 0, err
 		}
@@ -171,7 +171,7 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 }
 
 // Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
-func (n *proposer) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+func (n *proposer) Resend(ctx context.Context, of catalog.Resent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m
 		return machine.Resend{Of: of, Message: a}
@@ -202,41 +202,41 @@ func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, beside []b
 }
 
 // ScreenedResend is Resend with rule holds.
-func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen Screen) (spool.Enqueued, error) {
-	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen Screen) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
 		c.Message.Enqueue = m
-		return proposeScreened[spool.Enqueued](ctx, n, c, beside, screen)
+		return proposeScreened[spool.EnqueueResult](ctx, n, c, beside, screen)
 	})
 }
 
 // ScreenedEnqueue is Enqueue with rule holds.
-func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen Screen) (spool.Enqueued, error) {
-	return n.withBody(ctx, c, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
-		return proposeScreened[spool.Enqueued](ctx, n, m, beside, screen)
+func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen Screen) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
+		return proposeScreened[spool.EnqueueResult](ctx, n, m, beside, screen)
 	})
 }
 
 // ScreenedRequeue is Act for spool.ActRequeue, with rule holds.
-func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen Screen) (spool.Acted, error) {
-	return proposeScreened[spool.Acted](ctx, n, c, nil, screen)
+func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen Screen) (spool.ActResult, error) {
+	return proposeScreened[spool.ActResult](ctx, n, c, nil, screen)
 }
 
 // ScreenedLetOut is LetOut with rule holds and mirror copies.
-func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredLetOut, screen Screen) (spool.Acted, error) {
-	return proposeScreened[spool.Acted](ctx, n, c, nil, screen)
+func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredLetOut, screen Screen) (spool.ActResult, error) {
+	return proposeScreened[spool.ActResult](ctx, n, c, nil, screen)
 }
 
 // ScreenedSendOn is SendOn with rule holds and mirror copies.
-func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredSendOn, screen Screen) (spool.Enqueued, error) {
-	return proposeScreened[spool.Enqueued](ctx, n, c, nil, screen)
+func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredSendOn, screen Screen) (spool.EnqueueResult, error) {
+	return proposeScreened[spool.EnqueueResult](ctx, n, c, nil, screen)
 }
 
 // ScreenedReassign moves queued mail to a domain's new owner. It waits for an active delivery session to end.
-func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReassign, screen Screen) (spool.Reassigned, error) {
+func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReassign, screen Screen) (spool.ReassignResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, busyWait)
 	defer cancel()
 	for {
-		done, err := proposeScreened[spool.Reassigned](ctx, n, c, nil, screen)
+		done, err := proposeScreened[spool.ReassignResult](ctx, n, c, nil, screen)
 		if err != nil || !done.Busy {
 			return done, err
 		}

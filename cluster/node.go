@@ -74,7 +74,7 @@ type Options struct {
 
 	// Screen matches a message that is recovered from diverged state against the operators' rules.
 	// header is the beginning of the message. If Screen is nil, there must be no rules.
-	Screen func(ctx context.Context, a spool.Arrive, header []byte) (rulebook.Screening, error)
+	Screen func(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error)
 
 	// Confined gives what this process has given up; likewise.
 	Confined func() *host.Confinement

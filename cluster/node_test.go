@@ -77,7 +77,7 @@ func (w *world) account(login string, quota int64) {
 	}
 }
 
-func (w *world) mail(body string, logins ...string) (spool.Enqueued, error) {
+func (w *world) mail(body string, logins ...string) (spool.EnqueueResult, error) {
 	m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body))}
 	for _, l := range logins {
 		m.Targets = append(m.Targets, spool.Target{Queue: spool.AccountQueue(mail.Login(l)),
@@ -92,7 +92,7 @@ func (w *world) body(queue spool.QueueName, id mail.ID) string {
 	if err != nil || !ok {
 		w.t.Fatalf("message %s is not in queue %s: %v", id, queue, err)
 	}
-	r, err := w.node.Spool().Body(m.Body)
+	r, err := w.node.Spool().OpenBody(m.Body)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -258,24 +258,24 @@ func (p *chunkPool) put(b *[]byte) {
 // Enqueue keeps a message whose body is read from body, exactly m.Size bytes. It
 // returns after the message was committed and applied. A large body is staged in
 // chunks first.
-func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	return n.keep(ctx, m, body, func(m spool.Enqueue) any { return m })
 }
 
 // keep proposes a message; command makes what is proposed, when it is known where the body is.
-func (n *proposer) keep(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.Enqueued, error) {
-	return n.withBody(ctx, m, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
-		return propose[spool.Enqueued](ctx, n, command(m), beside)
+func (n *proposer) keep(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, m, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
+		return propose[spool.EnqueueResult](ctx, n, command(m), beside)
 	})
 }
 
 // withBody reads or stages a message's body, then calls store to propose the message. beside is nil if the body is staged.
-func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, beside []byte) (spool.Enqueued, error)) (spool.Enqueued, error) {
+func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
 	m.Staged = 0
 	if m.Size <= spool.ChunkBytes {
 		whole := n.pool.get(int(m.Size))
 		if _, err := io.ReadFull(body, *whole); err != nil {
-			return spool.Enqueued{}, fmt.Errorf("read the message: %w", err)
+			return spool.EnqueueResult{}, fmt.Errorf("read the message: %w", err)
 		}
 		defer n.arrivals.begin(1)()
 		kept, err := store(m, *whole)
@@ -286,7 +286,7 @@ func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader
 	}
 	staged, err := n.stage(ctx, m.Size, body)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	m.Staged = staged
 	defer n.arrivals.begin(1)()
@@ -309,7 +309,7 @@ func (n *proposer) stage(ctx context.Context, size int64, body io.Reader) (spool
 			return 0, fmt.Errorf("read the message: %w", err)
 		}
 		size -= int64(len(*chunk))
-		s, err := propose[spool.Staged](ctx, n, spool.Stage{Body: id, N: number}, *chunk)
+		s, err := propose[spool.StageResult](ctx, n, spool.Stage{Body: id, N: number}, *chunk)
 		if err != nil {
 			return 0, err
 		}

@@ -249,7 +249,7 @@ func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
 	}
 	act := spool.Act{Action: spool.ActHold, By: "op", Filter: "sender=@spam.example"}
 	var err error
-	for m := range w.node.Spool().Across(spool.Item{}, &err) {
+	for m := range w.node.Spool().AllMessages(spool.Item{}, &err) {
 		act.Items = append(act.Items, spool.Item{Queue: m.Queue, ID: m.ID})
 	}
 	if _, aerr := w.node.Act(t.Context(), act); aerr != nil || err != nil {
@@ -275,13 +275,13 @@ func TestWordsInLatin1DoNotStopTheNode(t *testing.T) {
 	if _, err := w.node.Claim(t.Context(), spool.Claim{Queue: "account/jansen", Session: 1, Until: mail.At(time.Now().Add(time.Hour))}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.node.Finish(t.Context(), spool.Finish{Queue: "account/jansen", Session: 1, Outcome: spool.OutcomeFailed, Words: "bo\xeete pleine"}); err != nil {
+	if _, err := w.node.Finish(t.Context(), spool.Finish{Queue: "account/jansen", Session: 1, Outcome: spool.OutcomeFailed, Reason: "bo\xeete pleine"}); err != nil {
 		t.Fatal(err)
 	}
 	w.crash(1)
 	w.start(false)
-	if q, _, err := w.node.Spool().Queue("account/jansen"); err != nil || q.LastWords != "bo\xeete pleine" {
-		t.Errorf("the words are %q, %v", q.LastWords, err)
+	if q, _, err := w.node.Spool().Queue("account/jansen"); err != nil || q.LastReason != "bo\xeete pleine" {
+		t.Errorf("the words are %q, %v", q.LastReason, err)
 	}
 	w.node.Close()
 }

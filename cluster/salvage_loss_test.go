@@ -240,7 +240,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 				done, err := m.Apply(tx, machine.Position{Index: uint64(i + 1), Term: 1}, entry)
 				w.ok(err)
 				if entries = append(entries, entry); i == 1 {
-					it = spool.Item{Queue: queue, ID: done.Replies[2].Value.(spool.Enqueued).ID}
+					it = spool.Item{Queue: queue, ID: done.Replies[2].Value.(spool.EnqueueResult).ID}
 				}
 			}
 			var gaps kv.Gaps
@@ -404,7 +404,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	arrive := func(body string) mail.ID {
 		m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-		out, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.Arrive{Enqueue: m}}, strings.NewReader(body), nil)
+		out, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.EnqueueFiltered{Enqueue: m}}, strings.NewReader(body), nil)
 		w.ok(err)
 		return out.ID
 	}

@@ -53,7 +53,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 	w.account("former", 1<<30)
 	must(command.Propose(t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
 	must(propose[bool](t.Context(), &w.node.proposer, folders.Index{Login: "jansen", Cluster: "test", Limit: 10}, nil))
-	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutQueue("remote.example")}
+	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutboundQueue("remote.example")}
 	var before []string
 	for round, count := range []int{100, 60, 10} {
 		for _, body := range before {
@@ -71,7 +71,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 			m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 				Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
 			out, err := w.node.keep(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
-				return machine.Arrive{Message: spool.Arrive{Enqueue: e, Copies: []spool.Copy{{Until: 1 << 60, Room: 1 << 30}}}}
+				return machine.Arrive{Message: spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}
 			})
 			must(nil, err)
 			s.bodies[body] = spool.Item{Queue: queue, ID: out.ID}

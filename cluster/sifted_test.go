@@ -26,11 +26,11 @@ func TestWhatTheFilterLetsInAndKeepsApartIsThereAgain(t *testing.T) {
 	want := map[spool.Item]string{}
 	for n, size := range []int{10, 300, spool.ChunkBytes * 5 / 2} {
 		text := text(n, size)
-		got, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.Arrive{
+		got, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.EnqueueFiltered{
 			Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(text)), Targets: []spool.Target{
 				{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}},
 				{Queue: "quarantine/devries", To: []mail.Recipient{{Address: "info@devries.example"}}}}},
-			Copies: []spool.Copy{{Fields: fields, Skip: skip}, {Until: w.node.Now().Add(time.Hour), Room: 1 << 30}},
+			Copies: []spool.Copy{{PrependHeaders: fields, SkipBytes: skip}, {Expires: w.node.Now().Add(time.Hour), QuarantineLimit: 1 << 30}},
 		}, History: history.Arrival{Helo: "shop.example"}}, strings.NewReader(text), nil)
 		if err != nil || got.ID == 0 {
 			t.Fatal(got, err)

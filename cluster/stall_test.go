@@ -26,7 +26,7 @@ func TestWhatNobodyWaitsForAnyMoreStillCountsAndIsNotKept(t *testing.T) {
 		var clients sync.WaitGroup
 		for range wave {
 			clients.Go(func() {
-				_, err := propose[spool.Staged](t.Context(), &w.node.proposer, spool.Stage{}, chunk)
+				_, err := propose[spool.StageResult](t.Context(), &w.node.proposer, spool.Stage{}, chunk)
 				if k := mail.KindOf(err); k != mail.Unavailable && k != mail.Limit {
 					t.Errorf("on a disk that stands still: %v", err)
 				}

@@ -63,12 +63,12 @@ func BenchmarkStorm(b *testing.B) {
 		if _, err := n.Login(b.Context(), directory.Event{Kind: directory.EventStart, Login: login(i), NAS: "nas1", Session: "s", Source: "radius"}); err != nil {
 			return err
 		}
-		c, err := n.Claim(b.Context(), spool.Claim{Queue: q, Node: "n1", Life: time.Minute, Cause: spool.CauseLogin})
+		c, err := n.Claim(b.Context(), spool.Claim{Queue: q, Node: "n1", TTL: time.Minute, Cause: spool.CauseLogin})
 		if err != nil || c.Denial != spool.Granted {
 			return fmt.Errorf("%v %v", c.Denial, err)
 		}
-		_, err = n.Finish(b.Context(), spool.Finish{Queue: q, Session: c.Session, Cause: spool.CauseLogin, Sent: 1, SeenTo: ids[i],
-			Results: []spool.Result{{ID: ids[i], To: []spool.RecipientResult{{Address: "info@" + mail.Address(login(i)) + ".example", Fate: spool.Sent}}}}})
+		_, err = n.Finish(b.Context(), spool.Finish{Queue: q, Session: c.Session, Cause: spool.CauseLogin, Sent: 1, LastSeenID: ids[i],
+			Results: []spool.Result{{ID: ids[i], To: []spool.RecipientResult{{Address: "info@" + mail.Address(login(i)) + ".example", Status: spool.Sent}}}}})
 		return err
 	})
 	b.ReportMetric(float64((processorTime()-used).Microseconds())/float64(b.N), "cpu-µs/op")

@@ -277,7 +277,7 @@ func (s *several) account(o *one, login string) {
 	}
 }
 
-func (o *one) mail(ctx context.Context, body, login string) (spool.Enqueued, error) {
+func (o *one) mail(ctx context.Context, body, login string) (spool.EnqueueResult, error) {
 	return o.Enqueue(ctx, spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.AccountQueue(mail.Login(login)), To: []mail.Recipient{{Address: mail.Address("info@" + login + ".example")}}}}}, strings.NewReader(body))
 }

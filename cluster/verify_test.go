@@ -42,7 +42,7 @@ func TestVerifyTellsOfRowsThatWereSetAside(t *testing.T) {
 		t.Fatal(err)
 	}
 	tx := db.Begin()
-	row := spool.Aside{At: 1_767_600_000_000_000, Reason: "message 42 in queue account/jansen is damaged", Value: []byte{0xff}}
+	row := spool.DamagedRecord{At: 1_767_600_000_000_000, Reason: "message 42 in queue account/jansen is damaged", Value: []byte{0xff}}
 	for _, key := range []string{"br/m/account/jansen\x00garbled", "br/q/account/devries"} {
 		if err := tx.Set([]byte(key), kv.Encode(row)); err != nil {
 			t.Fatal(err)

@@ -41,7 +41,7 @@ func TestBodyThatEndsEarlyCostsOnlyItsOwnMessage(t *testing.T) {
 				w.pusher.Pause(false)
 				w.pass(5 * time.Minute)
 				left := w.left(jansensQueue, 1)
-				if m.bodies() != "1 2 4" || left[0].ID != bad || !strings.Contains(left[0].To[0].Last.Text, "is truncated") {
+				if m.bodies() != "1 2 4" || left[0].ID != bad || !strings.Contains(left[0].To[0].LastReply.Text, "is truncated") {
 					t.Fatalf("%s %+v", m.bodies(), left)
 				}
 				if n := w.metric("delivery_duplicates_possible_total"); n != 0 {
@@ -72,9 +72,9 @@ type countedRows struct {
 	bodies atomic.Int64
 }
 
-func (c *countedRows) Whole(m *spool.Message) ([]byte, error) {
+func (c *countedRows) ReadSmall(m *spool.Message) ([]byte, error) {
 	c.bodies.Add(1)
-	return c.Rows.Whole(m)
+	return c.Rows.ReadSmall(m)
 }
 
 func TestBodiesAreReadAheadOnceAConnectionStands(t *testing.T) {
@@ -135,7 +135,7 @@ func TestEachCopyGoesOutWithItsOwnFields(t *testing.T) {
 					m := w.jansen(&mx{offers: mode.offers})
 					w.pusher.Pause(true)
 					rest := "To: info@jansen.example\r\n\r\n" + strings.Repeat(strings.Repeat("x", 70)+"\r\n", size/72+1)
-					w.copies = []spool.Copy{{Fields: fields, Skip: int64(len(was))}}
+					w.copies = []spool.Copy{{PrependHeaders: fields, SkipBytes: int64(len(was))}}
 					w.mail("jansen", was+rest)
 					w.pusher.Pause(false)
 					w.pass(time.Minute)
@@ -154,7 +154,7 @@ func TestEachCopyGoesOutWithItsOwnFields(t *testing.T) {
 func TestOurFieldsMakeNoMessageTooLarge(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
 		m := w.jansen(&mx{offers: []string{"SIZE 1000", "PIPELINING"}})
-		w.copies = []spool.Copy{{Fields: "X-Spam-Flag: YES\r\n"}}
+		w.copies = []spool.Copy{{PrependHeaders: "X-Spam-Flag: YES\r\n"}}
 		w.mail("jansen", strings.Repeat("x", 900)+"\r\n")
 		w.mail("jansen", strings.Repeat("y", 990)+"\r\n")
 		w.mail("jansen", strings.Repeat("z", 1000)+"\r\n")

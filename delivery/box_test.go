@@ -13,10 +13,10 @@ import (
 	"bsmtpd/spool"
 )
 
-func (w *world) Enqueue(_ context.Context, c spool.Enqueue, body io.Reader) (r spool.Enqueued, err error) {
+func (w *world) Enqueue(_ context.Context, c spool.Enqueue, body io.Reader) (r spool.EnqueueResult, err error) {
 	text, err := io.ReadAll(body)
 	if err == nil {
-		err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Enqueue(c, text); return })
+		err = w.move(c, func(m *spool.Txn) (err error) { r, err = m.Enqueue(c, text); return })
 	}
 	return r, err
 }
@@ -27,12 +27,12 @@ type shyMailboxes struct {
 	asked atomic.Int64
 }
 
-func (s *shyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+func (s *shyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	switch s.asked.Add(1) {
 	case 1:
-		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "no leader")
+		return spool.EnqueueResult{}, mail.Fail(mail.Unavailable, "no leader")
 	case 2:
-		return spool.Enqueued{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
+		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
 	}
 	return s.world.Enqueue(ctx, c, body)
 }
@@ -52,7 +52,7 @@ func TestMailForADomainThatHasBecomeABoxIsKeptThere(t *testing.T) {
 		w.pass(time.Hour)
 		w.left("out/world.example", 0)
 		kept := w.left(spool.MailboxQueue("jansen"), 1)[0]
-		text, err := spool.Reader{R: w.db}.Whole(&kept)
+		text, err := spool.Reader{R: w.db}.ReadSmall(&kept)
 		if err != nil || string(text) != "x\r\n" || kept.From != "sender@example.net" || kept.To[0].Address != mail.Address("info@world.example") {
 			t.Errorf("the mailbox has %+v with %q: %v", kept, text, err)
 		}

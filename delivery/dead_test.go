@@ -25,7 +25,7 @@ func (w *world) domains(n int, name string, at func(i int) []string) (all []spoo
 			w.dns.mx[d] = append(w.dns.mx[d], &net.MX{Host: host + ".", Pref: uint16(10 * k)})
 			w.dns.addrs[host] = addrs(a)
 		}
-		all = append(all, spool.OutQueue(mail.Domain(d)))
+		all = append(all, spool.OutboundQueue(mail.Domain(d)))
 	}
 	return all
 }
@@ -69,7 +69,7 @@ func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
 		}
 		w.pass(time.Minute)
 		for _, q := range dead {
-			if row := w.row(q); !row.Failing || row.Messages != 1 || !strings.Contains(row.LastWords, ":25 timed out after") {
+			if row := w.row(q); !row.Failing || row.Messages != 1 || !strings.Contains(row.LastReason, ":25 timed out after") {
 				t.Fatalf("%+v", row)
 			}
 		}
@@ -107,7 +107,7 @@ func TestDeadServersAreSetAsideForAllTheirDomains(t *testing.T) {
 			t.Errorf("%d connections were tried, want at most %d", n, firstWindow)
 		}
 		for _, q := range all {
-			if row := w.row(q); !row.Failing || !strings.Contains(row.LastWords, "connection to "+server+" timed out") {
+			if row := w.row(q); !row.Failing || !strings.Contains(row.LastReason, "connection to "+server+" timed out") {
 				t.Fatalf("%s: %+v", q, row)
 			}
 		}

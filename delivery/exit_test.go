@@ -16,7 +16,7 @@ import (
 func (w *world) exits() {
 	w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.Exit {
 		return func(s *spool.Sender) smtpclient.Exit {
-			if s != nil && s.Passed {
+			if s != nil && s.Forwarded {
 				return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}
 			}
 			return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.1"), Name: "out.example.net"}}
@@ -29,8 +29,8 @@ func (w *world) sent(q spool.QueueName, s *spool.Sender, body string) {
 	w.t.Helper()
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "info@" + mail.Address(q.Domain())}}}}}
-	if err := w.move(nil, func(m *spool.Moves) error {
-		_, err := m.Arrive(spool.Arrive{Enqueue: c, Copies: []spool.Copy{{Sender: s}}}, []byte(body))
+	if err := w.move(nil, func(m *spool.Txn) error {
+		_, err := m.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{Sender: s}}}, []byte(body))
 		return err
 	}); err != nil {
 		w.t.Fatal(err)
@@ -42,7 +42,7 @@ func TestForwardsLeaveFromAnotherAddressThanCustomersOwnMail(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
 		w.exits()
 		w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.51")}
-		for _, s := range []*spool.Sender{{Login: "jansen"}, {Login: "jansen", Passed: true}, {Login: "jansen"}, {Login: "pietersen", Passed: true}, nil} {
+		for _, s := range []*spool.Sender{{Login: "jansen"}, {Login: "jansen", Forwarded: true}, {Login: "jansen"}, {Login: "pietersen", Forwarded: true}, nil} {
 			w.sent(q, s, "x\r\n")
 		}
 		w.pass(time.Second)

@@ -122,11 +122,11 @@ type laggards struct {
 	err  error
 }
 
-func (l *laggards) Whole(m *spool.Message) ([]byte, error) {
+func (l *laggards) ReadSmall(m *spool.Message) ([]byte, error) {
 	if l.lags.Load() {
 		return nil, l.err
 	}
-	return l.Rows.Whole(m)
+	return l.Rows.ReadSmall(m)
 }
 
 func (l *laggards) Open(m *spool.Message) (io.ReadCloser, error) {
@@ -150,7 +150,7 @@ func TestABodyThatIsNotHereYetIsNobodysFault(t *testing.T) {
 			w.mail("jansen", strings.Repeat("2", session.SmallBody+1)+"\r\n")
 			w.pass(time.Minute)
 			for _, msg := range w.left(jansensQueue, 2) {
-				if msg.Attempts != 0 || msg.To[0].Last.Text != "" || msg.RetryAt != 0 {
+				if msg.Attempts != 0 || msg.To[0].LastReply.Text != "" || msg.RetryAt != 0 {
 					t.Fatalf("it was put on the message's account: %+v", msg)
 				}
 			}

@@ -78,7 +78,7 @@ func TestStopDuringTheSearchForAServerSaysNothingAboutIt(t *testing.T) {
 		w.pass(time.Second)
 		w.stop()
 		w.dueNow(1)
-		if q := w.queue("jansen"); before.Failures != 3 || q.Failures != 3 || !q.Failing || q.LastAttempt == before.LastAttempt || q.LastWords != before.LastWords {
+		if q := w.queue("jansen"); before.Failures != 3 || q.Failures != 3 || !q.Failing || q.LastAttempt == before.LastAttempt || q.LastReason != before.LastReason {
 			t.Fatalf("%+v", q)
 		}
 	})
@@ -103,16 +103,16 @@ type slowLog struct {
 	takes time.Duration
 }
 
-func (l *slowLog) Settle(ctx context.Context, c spool.Settle) (spool.Settled, error) {
+func (l *slowLog) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
 	if err := host.Sleep(ctx, l.takes); err != nil {
-		return spool.Settled{}, err
+		return spool.SettleResult{}, err
 	}
 	return l.world.Settle(ctx, c)
 }
 
-func (l *slowLog) Finish(ctx context.Context, c spool.Finish) (spool.Finished, error) {
+func (l *slowLog) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	if err := host.Sleep(ctx, l.takes); err != nil {
-		return spool.Finished{}, err
+		return spool.FinishResult{}, err
 	}
 	return l.world.Finish(ctx, c)
 }
@@ -141,7 +141,7 @@ type lateMail struct {
 	once sync.Once
 }
 
-func (l *lateMail) Finish(ctx context.Context, c spool.Finish) (spool.Finished, error) {
+func (l *lateMail) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	r, err := l.world.Finish(ctx, c)
 	l.once.Do(func() {
 		l.mail("jansen", "late\r\n")

@@ -17,8 +17,8 @@ func (w *world) keptAfter(d time.Duration, outcome spool.Outcome, words string) 
 	w.pass(d)
 	w.left(jansensQueue, 1)
 	q := w.queue("jansen")
-	if q.LastOutcome != outcome || !strings.Contains(q.LastWords, words) {
-		w.t.Fatalf("outcome %s, words %q; want %s, %q", q.LastOutcome, q.LastWords, outcome, words)
+	if q.LastOutcome != outcome || !strings.Contains(q.LastReason, words) {
+		w.t.Fatalf("outcome %s, words %q; want %s, %q", q.LastOutcome, q.LastReason, outcome, words)
 	}
 	if q.Claim != nil {
 		w.t.Fatal("the session is still at work")
@@ -151,8 +151,8 @@ func TestLoginPushesAtOnce(t *testing.T) {
 		}
 		w.pass(5 * time.Minute)
 		w.left(jansensQueue, 3)
-		if q := w.queue("jansen"); q.LastWords != "connect to 192.0.2.10:25: connection refused" {
-			t.Fatal(q.LastWords)
+		if q := w.queue("jansen"); q.LastReason != "connect to 192.0.2.10:25: connection refused" {
+			t.Fatal(q.LastReason)
 		}
 		m2 := w.serve(jansensServer, &mx{offers: allOffers})
 		w.login("jansen")
@@ -185,10 +185,10 @@ func TestConnectionLostInTheMiddle(t *testing.T) {
 			w.pusher.Pause(false)
 			w.pass(time.Minute)
 			left := w.left(jansensQueue, 1)
-			if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeDone || !strings.Contains(q.LastWords, "connection lost") || m.connections() != 2 {
+			if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeDone || !strings.Contains(q.LastReason, "connection lost") || m.connections() != 2 {
 				t.Fatalf("%+v", q)
 			}
-			if r := left[0].To[0].Last; r.Code != 0 || !strings.Contains(r.Text, "connection lost") || left[0].Attempts != 1 {
+			if r := left[0].To[0].LastReply; r.Code != 0 || !strings.Contains(r.Text, "connection lost") || left[0].Attempts != 1 {
 				t.Fatalf("%+v", left)
 			}
 			if n := w.metric("delivery_duplicates_possible_total"); n < 1 || n > 4 {

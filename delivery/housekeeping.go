@@ -24,13 +24,13 @@ const (
 // Upkeep takes the housekeeper's commands.
 type Upkeep interface {
 	command.Proposer
-	Expire(ctx context.Context, c spool.Expire) (spool.Expired, error)
+	Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error)
 }
 
 // UpkeepRows are what the housekeeper reads.
 type UpkeepRows interface {
 	LastSweep() (mail.Time, error)
-	Expirable(now mail.Time) (bool, error)
+	HasExpired(now mail.Time) (bool, error)
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 	DueAfter(after spool.Due, now mail.Time, limit int) ([]spool.Due, error)
 }
@@ -148,7 +148,7 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 	}
 	// A clock that was set back must not put the sweep off for ever.
 	at := h.now()
-	if at >= last.Add(h.settings().SweepEvery) || last > at.Add(h.settings().SweepEvery) {
+	if at >= last.Add(h.settings().SweepInterval) || last > at.Add(h.settings().SweepInterval) {
 		h.sweep(ctx, false)
 	}
 }
@@ -193,12 +193,12 @@ func (h *Housekeeper) expire(ctx context.Context) {
 	if !h.active.Load() {
 		return
 	}
-	if due, err := h.rows.Expirable(h.now()); err == nil && !due {
+	if due, err := h.rows.HasExpired(h.now()); err == nil && !due {
 		return
 	}
 	for ctx.Err() == nil && h.active.Load() {
 		cctx, cancel := context.WithTimeout(ctx, keepTimeout)
-		got, err := h.upkeep.Expire(cctx, spool.Expire{Limit: expireLimit, SparesHeld: true, Tells: true})
+		got, err := h.upkeep.Expire(cctx, spool.Expire{Limit: expireLimit, SkipHeld: true, ReportBounces: true})
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
@@ -206,7 +206,7 @@ func (h *Housekeeper) expire(ctx context.Context) {
 			}
 			return
 		}
-		for kind, n := range map[string]int{"messages": got.Messages, "bodies": got.Bodies, "trash": got.Trash, "holds": got.Holds} {
+		for kind, n := range map[string]int{"messages": got.Messages, "bodies": got.Bodies, "trash": got.Trash, "holds": got.Suspensions} {
 			h.metrics.expired.WithLabelValues(kind).Add(float64(n))
 		}
 		if !got.More {

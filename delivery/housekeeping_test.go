@@ -99,7 +99,7 @@ func TestLostScheduleRowIsRepaired(t *testing.T) {
 		if err := b.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		if n, _ := (spool.Reader{R: w.db}).WithoutNext(); n != 1 {
+		if n, _ := (spool.Reader{R: w.db}).CountUnscheduled(); n != 1 {
 			t.Fatal("the row is still there", keys)
 		}
 		w.net.silence(jansensServer, false)
@@ -126,12 +126,12 @@ func (c *counted) ProposeCommand(ctx context.Context, req command.Request) (any,
 	return c.Upkeep.ProposeCommand(ctx, req)
 }
 
-func (c *counted) Sweep(ctx context.Context, s spool.Sweep) (spool.Swept, error) {
+func (c *counted) Sweep(ctx context.Context, s spool.Sweep) (spool.SweepResult, error) {
 	c.sweeps.Add(1)
 	return command.Propose(ctx, c.Upkeep, s)
 }
 
-func (c *counted) Expire(ctx context.Context, e spool.Expire) (spool.Expired, error) {
+func (c *counted) Expire(ctx context.Context, e spool.Expire) (spool.ExpireResult, error) {
 	c.expires.Add(1)
 	return c.Upkeep.Expire(ctx, e)
 }

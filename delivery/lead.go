@@ -153,7 +153,7 @@ func (p *Pusher) adopt(std time.Time) {
 	}
 }
 
-func (p *Pusher) adoptOne(q spool.QueueName, c *spool.Claimed, std time.Time) {
+func (p *Pusher) adoptOne(q spool.QueueName, c *spool.ActiveClaim, std time.Time) {
 	at, _ := p.site(q)
 	p.plan.Adopt(item{Queue: q, Cause: c.Cause, Site: at})
 	p.others.add(q, &away{node: c.Node, begun: true, lost: std})

@@ -25,7 +25,7 @@ import (
 )
 
 // failedWith fails the test unless one bounce is owed with a status.
-func (w *world) failedWith(status string) spool.OwedRecipient {
+func (w *world) failedWith(status string) spool.DSNRecipient {
 	w.t.Helper()
 	w.left(jansensQueue, 0)
 	o := w.owed()
@@ -288,7 +288,7 @@ func TestTLSPolicies(t *testing.T) {
 				}
 				if tc.words != "" {
 					w.left(jansensQueue, 1)
-					if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeFailed || !strings.Contains(q.LastWords, tc.words) {
+					if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeFailed || !strings.Contains(q.LastReason, tc.words) {
 						t.Fatalf("%+v", q)
 					}
 					return

@@ -25,7 +25,7 @@ const (
 // claimed is a queue and the session that has it by the rows.
 type claimed struct {
 	queue spool.QueueName
-	spool.Claimed
+	spool.ActiveClaim
 }
 
 // question asks a node's loop which of some queues it pushes.
@@ -82,9 +82,9 @@ func (p *Pusher) inquire(node string, claims []claimed) {
 
 func (p *Pusher) endOrphans(ctx context.Context, node string, claims []claimed) {
 	queues := make([]spool.QueueName, len(claims))
-	by := make(map[spool.QueueName]spool.Claimed, len(claims))
+	by := make(map[spool.QueueName]spool.ActiveClaim, len(claims))
 	for i, c := range claims {
-		queues[i], by[c.queue] = c.queue, c.Claimed
+		queues[i], by[c.queue] = c.queue, c.ActiveClaim
 	}
 	gone, why, err := p.gone(ctx, node, queues)
 	if err != nil {
@@ -123,10 +123,10 @@ func (p *Pusher) gone(ctx context.Context, node string, queues []spool.QueueName
 
 // endClaim ends a session's claim in its place, and makes the queue due. If it is not that
 // session's any more nothing happens.
-func (p *Pusher) endClaim(ctx context.Context, name spool.QueueName, c spool.Claimed, words string) error {
+func (p *Pusher) endClaim(ctx context.Context, name spool.QueueName, c spool.ActiveClaim, words string) error {
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
 	_, err := p.Spool.Finish(ctx, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
-		Cause: c.Cause, SeenTo: 1, Words: words})
+		Cause: c.Cause, LastSeenID: 1, Reason: words})
 	return err
 }

@@ -85,7 +85,7 @@ func TestAClaimThatNobodyHasIsEnded(t *testing.T) {
 		w.t.Helper()
 		w.pusher.Pause(true)
 		w.mail("c1", "1\r\n")
-		r, err := w.Claim(w.t.Context(), spool.Claim{Queue: spool.AccountQueue("c1"), Node: node, Life: 10 * time.Minute, Cause: spool.CauseNew})
+		r, err := w.Claim(w.t.Context(), spool.Claim{Queue: spool.AccountQueue("c1"), Node: node, TTL: 10 * time.Minute, Cause: spool.CauseNew})
 		if err != nil || r.Denial != spool.Granted {
 			w.t.Fatal(r, err)
 		}

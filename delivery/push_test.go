@@ -151,7 +151,7 @@ func TestSuspendingAllDeliveryEndsEverySessionAfterTheMessageInFlight(t *testing
 		w.pusher.Pause(false)
 		w.pass(time.Second)
 		stop := spool.Suspend{Scope: spool.ScopeAll, By: "op"}
-		if err := w.move(stop, func(m *spool.Moves) error { return stop.Apply(m) }); err != nil {
+		if err := w.move(stop, func(m *spool.Txn) error { return stop.Apply(m) }); err != nil {
 			t.Fatal(err)
 		}
 		w.pass(5 * time.Minute)
@@ -189,8 +189,8 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 		}
 		w.pusher.Pause(false)
 		w.pass(time.Second)
-		steal := func(m *spool.Moves) error { // as if this node had slept past its claim
-			if _, err := (spool.Finish{Queue: jansensQueue, Session: w.queue("jansen").Claim.Session, Outcome: spool.OutcomeDone, SeenTo: 1}).Apply(m); err != nil {
+		steal := func(m *spool.Txn) error { // as if this node had slept past its claim
+			if _, err := (spool.Finish{Queue: jansensQueue, Session: w.queue("jansen").Claim.Session, Outcome: spool.OutcomeDone, LastSeenID: 1}).Apply(m); err != nil {
 				return err
 			}
 			_, err := spool.Claim{Queue: jansensQueue, Node: "n2", Session: 7, Until: mail.At(time.Now().Add(time.Hour))}.Apply(m)
@@ -408,11 +408,11 @@ func (b *brokenRows) Messages(q spool.QueueName, after mail.ID, err *error) iter
 	return b.Rows.Messages(q, after, err)
 }
 
-func (b *brokenRows) Whole(m *spool.Message) ([]byte, error) {
+func (b *brokenRows) ReadSmall(m *spool.Message) ([]byte, error) {
 	if b.body != nil {
 		return nil, b.body
 	}
-	return b.Rows.Whole(m)
+	return b.Rows.ReadSmall(m)
 }
 
 func (b *brokenRows) Open(m *spool.Message) (io.ReadCloser, error) {
@@ -454,7 +454,7 @@ func TestBodyThatCannotBeReadDefersItsMessageOnly(t *testing.T) {
 		w.mail("jansen", "x\r\n")
 		w.pass(time.Second)
 		left := w.left(jansensQueue, 1)
-		if !strings.Contains(left[0].To[0].Last.Text, "a bad sector") || left[0].RetryAt == 0 {
+		if !strings.Contains(left[0].To[0].LastReply.Text, "a bad sector") || left[0].RetryAt == 0 {
 			t.Fatalf("%+v", left)
 		}
 	})

@@ -23,7 +23,7 @@ func (w *world) google(n int, m *mx) (all []spool.QueueName) {
 	for i := range n {
 		d := fmt.Sprintf("world%d.example", i)
 		w.dns.mx[d] = []*net.MX{{Host: "aspmx.l.google.com.", Pref: 1}, {Host: fmt.Sprintf("alt%d.aspmx.l.google.com.", i%4), Pref: 5}}
-		all = append(all, spool.OutQueue(mail.Domain(d)))
+		all = append(all, spool.OutboundQueue(mail.Domain(d)))
 	}
 	w.serve("192.0.2.60:25", m)
 	return all
@@ -46,7 +46,7 @@ func TestAReceiverThatWantsNothingForHoursIsLeftAlone(t *testing.T) {
 			t.Errorf("%d connections", n)
 		}
 		for _, q := range all {
-			if row := w.row(q); row.Messages != 1 || !strings.Contains(row.LastWords, "TSS04") {
+			if row := w.row(q); row.Messages != 1 || !strings.Contains(row.LastReason, "TSS04") {
 				t.Fatalf("%+v", row)
 			}
 		}
@@ -73,7 +73,7 @@ func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 		left := w.left(q, 1)
 		mu.Lock()
 		defer mu.Unlock()
-		if len(w.owed()) != 0 || left[0].To[0].Last.Code != 550 || len(heard) != 1 || heard[0].Receiver != "google" || heard[0].Source.String() != "198.51.100.1" {
+		if len(w.owed()) != 0 || left[0].To[0].LastReply.Code != 550 || len(heard) != 1 || heard[0].Receiver != "google" || heard[0].Source.String() != "198.51.100.1" {
 			t.Errorf("left %+v, heard %+v", left, heard)
 		}
 	})
@@ -146,7 +146,7 @@ func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 	}{
 		{"a large receiver", "aspmx.l.google.com", jansen, "info@jansen.example", 20},
 		{"anybody", "mx.world.example", jansen, "info@jansen.example", mostComplaints},
-		{"what he forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Passed: true}, "x@else.example", 0},
+		{"what he forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
 		{"what he returns", "aspmx.l.google.com", jansen, mail.Null, 0},
 	} {
 		t.Run(c.story, func(t *testing.T) {

@@ -260,7 +260,7 @@ type lateRows struct {
 	behind atomic.Uint64
 }
 
-func (r *lateRows) Whole(*spool.Message) ([]byte, error) { return nil, nil }
+func (r *lateRows) ReadSmall(*spool.Message) ([]byte, error) { return nil, nil }
 
 func (r *lateRows) Open(m *spool.Message) (io.ReadCloser, error) {
 	if id := r.behind.Load(); id != 0 && uint64(m.ID) > id {

@@ -91,7 +91,7 @@ func TestADeferredRequireTLSMessageDoesNotAffectOtherMail(t *testing.T) {
 		w.pass(time.Minute)
 		w.toWorld(mail.TLSAsUsual, "second")
 		w.pass(time.Second)
-		if left := w.left(outWorld, 1); left[0].To[0].Last.Code != 451 || len(servers[0].got()) != 2 {
+		if left := w.left(outWorld, 1); left[0].To[0].LastReply.Code != 451 || len(servers[0].got()) != 2 {
 			t.Errorf("queued: %+v; the preferred host received %q", left, servers[0].bodies())
 		}
 		backup := w.serve("192.0.2.11:25", servers[1])

@@ -68,7 +68,7 @@ func (h *Housekeeper) putOff(d spool.Due, set spool.Settings) bool {
 	if err != nil || !ok || q.Claim != nil || q.Hold != nil {
 		return false // a session that is to push the queue reports a row that cannot be read
 	}
-	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.RetryAccount(set, q.LastAttempt, 0)
+	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.NextAccountRetry(set, q.LastAttempt, 0)
 }
 
 func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {

@@ -13,7 +13,7 @@ import (
 
 func (w *world) suspend(s spool.Suspend) {
 	w.t.Helper()
-	if err := w.move(s, func(m *spool.Moves) error { return s.Apply(m) }); err != nil {
+	if err := w.move(s, func(m *spool.Txn) error { return s.Apply(m) }); err != nil {
 		w.t.Fatal(err)
 	}
 }

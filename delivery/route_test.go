@@ -121,16 +121,16 @@ func TestPushesLeaveFromTheConfiguredAddressesInTurn(t *testing.T) {
 // soon after, or "" if none is.
 func (w *world) out(domain, reply string) {
 	w.t.Helper()
-	w.enqueue(spool.OutQueue(mail.Domain(domain)), mail.Envelope{From: "sender@example.net"}, "x\r\n", "info@"+domain)
+	w.enqueue(spool.OutboundQueue(mail.Domain(domain)), mail.Envelope{From: "sender@example.net"}, "x\r\n", "info@"+domain)
 	w.pass(time.Second)
 	o := w.owed()
 	switch {
 	case reply == "" && len(o) == 0:
 	case reply != "" && len(o) == 1 && strings.HasPrefix(o[0].To[0].Reply.String(), reply):
-		w.left(spool.OutQueue(mail.Domain(domain)), 0)
+		w.left(spool.OutboundQueue(mail.Domain(domain)), 0)
 	default:
-		q, _, _ := spool.Reader{R: w.db}.Queue(spool.OutQueue(mail.Domain(domain)))
-		w.t.Fatalf("owed %+v, last words %q", o, q.LastWords)
+		q, _, _ := spool.Reader{R: w.db}.Queue(spool.OutboundQueue(mail.Domain(domain)))
+		w.t.Fatalf("owed %+v, last words %q", o, q.LastReason)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestMailToTheWorld(t *testing.T) {
 			w.serve("10.1.2.3:25", m)
 			w.out("world.example", "")
 			w.left(q, 1)
-			if row, _, _ := (spool.Reader{R: w.db}).Queue(q); m.connections() != 0 || !strings.Contains(row.LastWords, "own_networks") {
+			if row, _, _ := (spool.Reader{R: w.db}).Queue(q); m.connections() != 0 || !strings.Contains(row.LastReason, "own_networks") {
 				t.Fatalf("%d connections, %+v", m.connections(), row)
 			}
 		})
@@ -223,7 +223,7 @@ func TestMailToTheWorld(t *testing.T) {
 			w.out("world.example", "")
 			w.left(q, 1)
 			row, _, _ := spool.Reader{R: w.db}.Queue(q)
-			if row.LastOutcome != spool.OutcomeFailed || !strings.Contains(row.LastWords, "MX lookup for world.example failed") || row.Next.Sub(row.LastAttempt) != 5*time.Minute {
+			if row.LastOutcome != spool.OutcomeFailed || !strings.Contains(row.LastReason, "MX lookup for world.example failed") || row.Next.Sub(row.LastAttempt) != 5*time.Minute {
 				t.Fatalf("%+v", row)
 			}
 			w.pass(5 * time.Minute)

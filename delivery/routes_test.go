@@ -36,7 +36,7 @@ func TestADamagedMessageLeavesItsQueue(t *testing.T) {
 		}
 		n := 0
 		var err error
-		for range (spool.Reader{R: w.db}).Aside("", &err) {
+		for range (spool.Reader{R: w.db}).DamagedRecords("", &err) {
 			n++
 		}
 		if n != 1 || err != nil {

@@ -135,7 +135,7 @@ func TestAServerThatCannotHaveAMessageDoesNotSpeakForTheFirst(t *testing.T) {
 		w.enqueue(worldQueue, mail.Envelope{From: "sender@example.net"}, strings.Repeat("x", 200)+"\r\n", "info@world.example")
 		w.pass(time.Minute)
 		left := w.left(worldQueue, 1)
-		if o := w.owed(); len(o) != 0 || left[0].To[0].Last.Code != 451 {
+		if o := w.owed(); len(o) != 0 || left[0].To[0].LastReply.Code != 451 {
 			t.Fatalf("returned %+v, left %+v", o, left)
 		}
 	})
@@ -162,7 +162,7 @@ func TestAMessageIsDeferredWhenNoServerTakesIt(t *testing.T) {
 				if second != nil {
 					want = "452 4.3.1 full, too"
 				}
-				if r := left[0].To; first.bodies() != "1 2" || len(r) != 1 || r[0].Last.String() != want || left[0].Attempts != 1 || len(w.owed()) != 0 {
+				if r := left[0].To; first.bodies() != "1 2" || len(r) != 1 || r[0].LastReply.String() != want || left[0].Attempts != 1 || len(w.owed()) != 0 {
 					t.Errorf("%q arrived; left: %+v", first.bodies(), left)
 				}
 				if q, _, _ := w.pusher.Rows.Queue(worldQueue); q.Failing || q.LastOutcome != spool.OutcomeDone {

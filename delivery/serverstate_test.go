@@ -58,9 +58,9 @@ func knowing(names ...string) func(*mxConn, string) (string, bool) {
 	}
 }
 
-func (w *world) trouble(q spool.QueueName) *spool.Trouble {
+func (w *world) trouble(q spool.QueueName) *spool.DeliveryProblem {
 	w.t.Helper()
-	t, ok, err := spool.Reader{R: w.db}.Trouble(q)
+	t, ok, err := spool.Reader{R: w.db}.Problem(q)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestAStrangersServerReturnsNoMail(t *testing.T) {
 		if said := m.said(); len(w.owed()) != 0 || strings.Contains(said, "BDAT") || strings.Contains(said, "DATA") {
 			t.Fatalf("%d returned; the server was told:\n%.1000s", len(w.owed()), said)
 		}
-		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Found.About) != replyclass.Relay || f.Found.Reply.Code != 550 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Rejection.Category) != replyclass.Relay || f.Rejection.Reply.Code != 550 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)
@@ -122,7 +122,7 @@ func TestAStrangerWhoSaysLaterIsToldToo(t *testing.T) {
 		w.mail("jansen", "2\r\n")
 		w.pass(time.Minute)
 		w.left(jansensQueue, 2)
-		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Found.About) != replyclass.Relay || f.Found.Reply.Code != 454 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Rejection.Category) != replyclass.Relay || f.Rejection.Reply.Code != 454 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)
@@ -178,7 +178,7 @@ func TestANewServerWithoutUsersReturnsNothing(t *testing.T) {
 		}
 		w.pass(24 * time.Hour)
 		w.left(jansensQueue, 12)
-		if f := w.trouble(jansensQueue); len(w.owed()) != 0 || f == nil || f.Found.Reply.Code != 550 {
+		if f := w.trouble(jansensQueue); len(w.owed()) != 0 || f == nil || f.Rejection.Reply.Code != 550 {
 			t.Fatalf("%d returned, trouble %+v", len(w.owed()), f)
 		}
 		peopled.Store(true)
@@ -693,7 +693,7 @@ func TestWhatWasSentIsRecordedBeforeTheServerIsPraised(t *testing.T) {
 		mended.Store(true)
 		left := -1
 		w.hook = func(command any) {
-			if b, ok := command.(spool.Blame); ok && b.Found == nil {
+			if b, ok := command.(spool.SetProblem); ok && b.Rejection == nil {
 				left = len(w.messages(jansensQueue))
 			}
 		}

@@ -22,7 +22,7 @@ func TestNewMailIsPushedAtOnce(t *testing.T) {
 			t.Fatalf("%+v", got)
 		}
 		if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeDone || q.LastRemote != jansensServer || q.LastBanner != "mail.jansen.example ESMTP" ||
-			q.LastWords != "250 2.0.0 ok 1" || q.LastSuccess == 0 {
+			q.LastReason != "250 2.0.0 ok 1" || q.LastSuccess == 0 {
 			t.Fatalf("%+v", q)
 		}
 	})
@@ -126,7 +126,7 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 		}
 		left := w.left(jansensQueue, 2)
 		for _, l := range left {
-			if len(l.To) != 1 || l.To[0].Address != "later@jansen.example" || l.To[0].Last.Code != 451 || l.To[0].Last.Text != "try later" {
+			if len(l.To) != 1 || l.To[0].Address != "later@jansen.example" || l.To[0].LastReply.Code != 451 || l.To[0].LastReply.Text != "try later" {
 				t.Fatalf("%+v", l)
 			}
 		}

@@ -59,7 +59,7 @@ func TestAServerThatFindsOutTooLateWhoExists(t *testing.T) {
 		w.pass(time.Minute)
 		w.mail("jansen", "to four\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example", "els@jansen.example")
 		w.pass(time.Minute)
-		if left := w.left(jansensQueue, 1); !strings.HasPrefix(left[0].To[0].Last.Text, session.AfterText) || len(w.owed()) != 0 {
+		if left := w.left(jansensQueue, 1); !strings.HasPrefix(left[0].To[0].LastReply.Text, session.AfterText) || len(w.owed()) != 0 {
 			t.Fatalf("%+v", left)
 		}
 		w.pass(25 * time.Minute)

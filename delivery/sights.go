@@ -51,7 +51,7 @@ func newSights() sights {
 // site is where the servers of a queue stand, as far as that is known. To a smarthost goes as
 // much as there is.
 func (p *Pusher) site(q spool.QueueName) (s Site, known bool) {
-	if !q.IsOut() {
+	if !q.IsOutbound() {
 		return Site{Network: networkOf(p.Directory, q)}, true
 	}
 	if p.conf.Load().Smarthost != "" {

@@ -42,7 +42,7 @@ func (p *Pusher) newSession(hard context.Context, it item, t *turned) *localSess
 	smtp := p.smtpClient(set)
 	smtp.Fences = p.Fences
 	req := session.Request{Queue: it.Queue, Cause: it.Cause, Lanes: it.Lanes, Aside: it.Aside}
-	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOut() {
+	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOutbound() {
 		req.Exit = p.Exits(it.Queue.Domain())
 	}
 	if t != nil {

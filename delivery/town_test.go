@@ -180,21 +180,21 @@ func (m *townNode) TakeOver(ctx context.Context, c spool.TakeOver) (r spool.Clai
 	return m.town.world.TakeOver(ctx, c)
 }
 
-func (m *townNode) Settle(ctx context.Context, c spool.Settle) (r spool.Settled, err error) {
+func (m *townNode) Settle(ctx context.Context, c spool.Settle) (r spool.SettleResult, err error) {
 	if m.cut.Load() {
 		return r, errParted
 	}
 	return m.town.world.Settle(ctx, c)
 }
 
-func (m *townNode) Finish(ctx context.Context, c spool.Finish) (r spool.Finished, err error) {
+func (m *townNode) Finish(ctx context.Context, c spool.Finish) (r spool.FinishResult, err error) {
 	if m.cut.Load() {
 		return r, errParted
 	}
 	return m.town.world.Finish(ctx, c)
 }
 
-func (m *townNode) Blame(ctx context.Context, c spool.Blame) error {
+func (m *townNode) Blame(ctx context.Context, c spool.SetProblem) error {
 	if m.cut.Load() {
 		return errParted
 	}

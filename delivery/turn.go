@@ -78,7 +78,7 @@ func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 	for quiet := mail.Time(0); ; {
 		t.Asked = time.Now()
 		call, done := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
-		res, err := command.Propose(call, p.Spool, spool.TakeOver{Queue: t.queue, Node: p.Self.Node, Life: p.conf.Load().ClaimLife, Quiet: quiet})
+		res, err := command.Propose(call, p.Spool, spool.TakeOver{Queue: t.queue, Node: p.Self.Node, TTL: p.conf.Load().ClaimLife, ReservedUntil: quiet})
 		done()
 		if err != nil {
 			return err
@@ -89,7 +89,7 @@ func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 			return nil
 		case spool.Held:
 			return mail.Fail(mail.Conflict, "the provider has put delivery on hold; try again later")
-		case spool.Taken:
+		case spool.AlreadyClaimed:
 			quiet = res.Until
 		default:
 			return mail.Fail(mail.NotFound, "no mail queued")
@@ -125,7 +125,7 @@ func (p *Pusher) visit(t *turned, c net.Conn, stop <-chan struct{}) {
 		}
 	}
 	words := "the node could not deliver over the ATRN connection"
-	if err := p.endClaim(context.Background(), t.queue, spool.Claimed{Session: t.Claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, words); err != nil {
+	if err := p.endClaim(context.Background(), t.queue, spool.ActiveClaim{Session: t.Claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, words); err != nil {
 		p.Log.Warn(words+", and could not release its claim; the queue is retried when the claim expires", "queue", t.queue, "error", err)
 	}
 }

@@ -147,7 +147,7 @@ func TestAnEmptyServerGetsFiveDays(t *testing.T) {
 		w.restart()
 		w.skip(session.EmptyDomainGrace - time.Hour)
 		want := "no such user (deferred until " + until + " UTC: the server has not accepted any other user in this domain since the first rejection)"
-		if got := w.left(jansensQueue, 1)[0].To[0].Last.Text; got != want {
+		if got := w.left(jansensQueue, 1)[0].To[0].LastReply.Text; got != want {
 			t.Errorf("stored reply %q, want %q", got, want)
 		}
 		if w.trouble(jansensQueue) == nil || w.queue("jansen").Failing {

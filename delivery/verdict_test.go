@@ -42,7 +42,7 @@ func TestAServerThatIsSetWrongReturnsNoMail(t *testing.T) {
 				}
 				w.pass(time.Hour)
 				w.left(jansensQueue, 5)
-				if q := w.queue("jansen"); len(w.owed()) != 0 || !strings.Contains(q.LastWords, answer[:3]) {
+				if q := w.queue("jansen"); len(w.owed()) != 0 || !strings.Contains(q.LastReason, answer[:3]) {
 					t.Fatalf("%d returned, queue %+v", len(w.owed()), q)
 				}
 				mended.Store(true)
@@ -77,7 +77,7 @@ func TestAKeptMessageBlocksNobody(t *testing.T) {
 		w.mail("jansen", "4\r\n")
 		w.pass(time.Minute)
 		left := w.left(jansensQueue, 1)
-		if q := w.queue("jansen"); m.bodies() != "1 2 3 4" || len(w.owed()) != 0 || q.Failing || left[0].To[0].Last.Code != 550 {
+		if q := w.queue("jansen"); m.bodies() != "1 2 3 4" || len(w.owed()) != 0 || q.Failing || left[0].To[0].LastReply.Code != 550 {
 			t.Fatal(m.bodies(), len(w.owed()), left)
 		}
 	})
@@ -85,7 +85,7 @@ func TestAKeptMessageBlocksNobody(t *testing.T) {
 
 // The world is believed as RFC 5321 has it; a smarthost is one's own, and can be set wrong.
 func TestASmarthostThatWantsALoginKeepsTheMail(t *testing.T) {
-	out := spool.OutQueue("[192.0.2.20]")
+	out := spool.OutboundQueue("[192.0.2.20]")
 	for _, smart := range []bool{true, false} {
 		story(t, func(t *testing.T, w *world) {
 			w.serve("192.0.2.20:25", &mx{offers: allOffers, script: func(c *mxConn, line string) (string, bool) {

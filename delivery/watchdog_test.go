@@ -14,9 +14,9 @@ type stuckRows struct {
 	free chan struct{}
 }
 
-func (s *stuckRows) Whole(m *spool.Message) ([]byte, error) {
+func (s *stuckRows) ReadSmall(m *spool.Message) ([]byte, error) {
 	<-s.free
-	return s.Rows.Whole(m)
+	return s.Rows.ReadSmall(m)
 }
 
 func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
@@ -38,7 +38,7 @@ func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
 		}
 		close(rows.free)
 		w.pass(time.Second)
-		if q := w.queue("jansen"); q.Claim != nil || q.LastWords != "the push session moved nothing for 11m0s and was terminated" {
+		if q := w.queue("jansen"); q.Claim != nil || q.LastReason != "the push session moved nothing for 11m0s and was terminated" {
 			t.Fatalf("%+v", q)
 		}
 		w.pass(20 * time.Minute)

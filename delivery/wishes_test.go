@@ -29,8 +29,8 @@ func (w *world) toWorld(tls mail.TLS, body string) {
 	w.t.Helper()
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "jan@jansen.example"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: outWorld, To: []mail.Recipient{{Address: "info@world.example"}}}}}
-	if err := w.move(nil, func(m *spool.Moves) error {
-		_, err := m.Arrive(spool.Arrive{Enqueue: c, Copies: []spool.Copy{{TLS: tls}}}, []byte(body))
+	if err := w.move(nil, func(m *spool.Txn) error {
+		_, err := m.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{TLS: tls}}}, []byte(body))
 		return err
 	}); err != nil {
 		w.t.Fatal(err)
@@ -45,8 +45,8 @@ func TestWhatIsWrongWithTLSKeepsMailBackButForWhoWantsItSent(t *testing.T) {
 		w.toWorld(mail.TLSAsUsual, "a secret")
 		w.pass(time.Minute)
 		w.left(outWorld, 1)
-		if q, _, _ := (spool.Reader{R: w.db}).Queue(outWorld); !strings.Contains(q.LastWords, "the MTA-STS policy of world.example") {
-			t.Errorf("the queue says %q", q.LastWords)
+		if q, _, _ := (spool.Reader{R: w.db}).Queue(outWorld); !strings.Contains(q.LastReason, "the MTA-STS policy of world.example") {
+			t.Errorf("the queue says %q", q.LastReason)
 		}
 		w.toWorld(mail.TLSOptional, "your TLS is broken")
 		w.toWorld(mail.TLSRequired, "a greater secret")
@@ -56,7 +56,7 @@ func TestWhatIsWrongWithTLSKeepsMailBackButForWhoWantsItSent(t *testing.T) {
 			t.Errorf("%q has left", got)
 		}
 		for _, left := range w.left(outWorld, 2) {
-			if said := left.To[0].Last; said.Code != 451 || !strings.Contains(said.Text, "does not offer STARTTLS") {
+			if said := left.To[0].LastReply; said.Code != 451 || !strings.Contains(said.Text, "does not offer STARTTLS") {
 				t.Errorf("a message that waits says %v", said)
 			}
 		}
@@ -86,7 +86,7 @@ func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 		w.serve("192.0.2.10:25", &mx{offers: append(slices.Clone(allOffers), "REQUIRETLS"), tls: conf})
 		w.toWorld(mail.TLSRequired, "a secret")
 		w.pass(time.Minute)
-		if left := w.left(outWorld, 1); len(w.owed()) > 0 || !strings.Contains(left[0].To[0].Last.Text, "cannot fetch the domain's MTA-STS policy: no answer") {
+		if left := w.left(outWorld, 1); len(w.owed()) > 0 || !strings.Contains(left[0].To[0].LastReply.Text, "cannot fetch the domain's MTA-STS policy: no answer") {
 			t.Errorf("%+v, owed %v", left, w.owed())
 		}
 		policy.mended.Store(true)

@@ -158,7 +158,7 @@ func (w *world) close() {
 }
 
 // move applies one command and hands out its effects, as the cluster does.
-func (w *world) move(command any, f func(*spool.Moves) error) error {
+func (w *world) move(command any, f func(*spool.Txn) error) error {
 	w.mu.Lock()
 	if w.hook != nil {
 		w.hook(command)
@@ -170,7 +170,7 @@ func (w *world) move(command any, f func(*spool.Moves) error) error {
 	w.index++
 	place := 0
 	b := w.db.Begin()
-	m := &spool.Moves{Tx: b, Now: w.now(), Set: spool.DefaultSettings(),
+	m := &spool.Txn{Tx: b, Now: w.now(), Settings: spool.DefaultSettings(),
 		NewID:  func() mail.ID { place++; return mail.NewID(w.index, place) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 		Refund: func(spool.QueueName, int64, int64) error { return nil }}
@@ -199,12 +199,12 @@ func (w *world) move(command any, f func(*spool.Moves) error) error {
 }
 
 func (w *world) Claim(_ context.Context, c spool.Claim) (r spool.ClaimResult, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
-func (w *world) Settle(_ context.Context, c spool.Settle) (r spool.Settled, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+func (w *world) Settle(_ context.Context, c spool.Settle) (r spool.SettleResult, err error) {
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
@@ -222,31 +222,31 @@ func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, e
 }
 
 func (w *world) TakeOver(_ context.Context, c spool.TakeOver) (r spool.ClaimResult, err error) {
-	err = w.move(c, func(m *spool.Moves) error { r, err = c.Apply(m); return err })
+	err = w.move(c, func(m *spool.Txn) error { r, err = c.Apply(m); return err })
 	return r, err
 }
 
-func (w *world) Blame(_ context.Context, c spool.Blame) error {
-	return w.move(c, func(m *spool.Moves) error { return c.Apply(m) })
+func (w *world) Blame(_ context.Context, c spool.SetProblem) error {
+	return w.move(c, func(m *spool.Txn) error { return c.Apply(m) })
 }
 
-func (w *world) Finish(_ context.Context, c spool.Finish) (r spool.Finished, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+func (w *world) Finish(_ context.Context, c spool.Finish) (r spool.FinishResult, err error) {
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
-func (w *world) Sweep(_ context.Context, c spool.Sweep) (r spool.Swept, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+func (w *world) Sweep(_ context.Context, c spool.Sweep) (r spool.SweepResult, err error) {
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
-func (w *world) Expire(_ context.Context, c spool.Expire) (r spool.Expired, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+func (w *world) Expire(_ context.Context, c spool.Expire) (r spool.ExpireResult, err error) {
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
-func (w *world) Trigger(_ context.Context, c spool.Trigger) (r spool.Triggered, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
+func (w *world) Trigger(_ context.Context, c spool.Trigger) (r spool.TriggerResult, err error) {
+	err = w.move(c, func(m *spool.Txn) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
@@ -292,12 +292,12 @@ func (w *world) enqueue(q spool.QueueName, env mail.Envelope, body string, to ..
 	for _, a := range to {
 		target.To = append(target.To, mail.Recipient{Address: mail.Address(a), Notify: notifyOf(env)})
 	}
-	var got spool.Enqueued
+	var got spool.EnqueueResult
 	var staged spool.BodyID
 	if len(body) > spool.ChunkBytes {
 		for i := 0; i*spool.ChunkBytes < len(body); i++ {
 			chunk := body[i*spool.ChunkBytes : min(len(body), (i+1)*spool.ChunkBytes)]
-			if err := w.move(nil, func(m *spool.Moves) error {
+			if err := w.move(nil, func(m *spool.Txn) error {
 				s, err := spool.Stage{Body: staged, N: i}.Apply(m, []byte(chunk))
 				staged = s.Body
 				return err
@@ -306,12 +306,12 @@ func (w *world) enqueue(q spool.QueueName, env mail.Envelope, body string, to ..
 			}
 		}
 	}
-	err := w.move(nil, func(m *spool.Moves) (err error) {
+	err := w.move(nil, func(m *spool.Txn) (err error) {
 		inline := []byte(body)
 		if staged != 0 {
 			inline = nil
 		}
-		got, err = m.Arrive(spool.Arrive{Enqueue: spool.Enqueue{Envelope: env, Targets: []spool.Target{target}, Size: int64(len(body)), Staged: staged}, Copies: w.copies}, inline)
+		got, err = m.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: env, Targets: []spool.Target{target}, Size: int64(len(body)), Staged: staged}, Copies: w.copies}, inline)
 		return
 	})
 	if err != nil || got.ID == 0 {
@@ -329,7 +329,7 @@ func notifyOf(env mail.Envelope) mail.Notify {
 
 func (w *world) login(login string) {
 	w.t.Helper()
-	if err := w.move(nil, func(m *spool.Moves) error {
+	if err := w.move(nil, func(m *spool.Txn) error {
 		_, _, err := m.LoginTrigger(spool.AccountQueue(mail.Login(login)))
 		return err
 	}); err != nil {
@@ -339,14 +339,14 @@ func (w *world) login(login string) {
 
 func (w *world) trigger(q spool.QueueName, c spool.Cause) {
 	w.t.Helper()
-	if err := w.move(nil, func(m *spool.Moves) error { _, err := spool.Trigger{Queue: q, Cause: c}.Apply(m); return err }); err != nil {
+	if err := w.move(nil, func(m *spool.Txn) error { _, err := spool.Trigger{Queue: q, Cause: c}.Apply(m); return err }); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) act(a spool.Act) (r spool.Acted) {
+func (w *world) act(a spool.Act) (r spool.ActResult) {
 	w.t.Helper()
-	if err := w.move(a, func(m *spool.Moves) (err error) { r, err = a.Apply(m); return }); err != nil {
+	if err := w.move(a, func(m *spool.Txn) (err error) { r, err = a.Apply(m); return }); err != nil {
 		w.t.Fatal(err)
 	}
 	return r
@@ -379,9 +379,9 @@ func (w *world) messages(q spool.QueueName) (out []spool.Message) {
 	return out
 }
 
-func (w *world) owed() []spool.Owed {
+func (w *world) owed() []spool.PendingDSN {
 	w.t.Helper()
-	o, err := spool.Reader{R: w.db}.Owed(spool.OwedKey{}, 1000)
+	o, err := spool.Reader{R: w.db}.PendingDSNs(spool.DSNKey{}, 1000)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -394,11 +394,11 @@ func (w *world) left(q spool.QueueName, n int) []spool.Message {
 	got := w.messages(q)
 	if len(got) != n {
 		row, _, _ := spool.Reader{R: w.db}.Queue(q)
-		w.t.Fatalf("%d messages left in %s, want %d; last words %q", len(got), q, n, row.LastWords)
+		w.t.Fatalf("%d messages left in %s, want %d; last words %q", len(got), q, n, row.LastReason)
 	}
 	now := w.db.Snapshot() // a session may be at work
 	defer now.Close()
-	if without, err := (spool.Reader{R: now}).WithoutNext(); without != 0 || err != nil {
+	if without, err := (spool.Reader{R: now}).CountUnscheduled(); without != 0 || err != nil {
 		w.t.Fatalf("%d queues without a next event, %v", without, err)
 	}
 	return got

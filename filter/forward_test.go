@@ -69,7 +69,7 @@ func TestForwardedMailLeavesInAnotherName(t *testing.T) {
 		w.dns.txt["world.example"] = "v=spf1 ip4:203.0.113.0/24 -all"
 		w.sends(stranger, anna, letter, jansen, "250")
 		c := w.one()
-		if went([]stored{c}) != "out/else.example jan@else.example" || c.to[0].Original != "rfc822;info@jansen.example" || c.copy.Sender == nil || c.copy.Sender.Login != "jansen" || !c.copy.Sender.Passed {
+		if went([]stored{c}) != "out/else.example jan@else.example" || c.to[0].Original != "rfc822;info@jansen.example" || c.copy.Sender == nil || c.copy.Sender.Login != "jansen" || !c.copy.Sender.Forwarded {
 			t.Errorf("the copy is %+v", c)
 		}
 		if !strings.HasSuffix(c.text, letter) || !strings.HasPrefix(c.text, "Delivered-To: info@jansen.example\r\n") {
@@ -184,8 +184,8 @@ func TestALongSenderLeavesWithAName(t *testing.T) {
 		w.dns.txt["mail.newsletter.example"] = "v=spf1 ip4:203.0.113.0/24 -all"
 		long := mail.Address(fmt.Sprintf("bounce-%s@mail.newsletter.example", strings.Repeat("0123456789", 5)))
 		w.sends(stranger, long, letter, jansen, "250")
-		if c := w.one(); c.copy.Behind != long || len(c.copy.From.Local()) > srs.MaxLocal {
-			t.Errorf("it leaves in the name of %s, for %s", c.copy.From, c.copy.Behind)
+		if c := w.one(); c.copy.OriginalFrom != long || len(c.copy.From.Local()) > srs.MaxLocal {
+			t.Errorf("it leaves in the name of %s, for %s", c.copy.From, c.copy.OriginalFrom)
 		}
 	})
 }

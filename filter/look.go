@@ -223,7 +223,7 @@ func (l *look) room() int {
 			copies++
 		}
 	}
-	return min(spool.MaxFields, maxMarks/copies)
+	return min(spool.MaxPrependBytes, maxMarks/copies)
 }
 
 // mark writes what goes in front of a copy. What engines want to add has the room that is left.

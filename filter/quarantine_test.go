@@ -26,8 +26,8 @@ func TestUninspectedMailHasMoreQuarantineCapacity(t *testing.T) {
 			"padded program":      {attach("setup.exe", program+padding), share},
 		} {
 			w.sends(stranger, anna, tt.text, jansen, "250")
-			if c := w.one(); !c.queue.IsQuarantine() || c.copy.Room != tt.want {
-				t.Errorf("%s: queue %s with capacity %d, want the quarantine with %d", name, c.queue, c.copy.Room, tt.want)
+			if c := w.one(); !c.queue.IsQuarantine() || c.copy.QuarantineLimit != tt.want {
+				t.Errorf("%s: queue %s with capacity %d, want the quarantine with %d", name, c.queue, c.copy.QuarantineLimit, tt.want)
 			}
 		}
 	})

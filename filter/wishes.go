@@ -80,7 +80,7 @@ func (f *Filter) Barred(m *spool.Message) (policy.Barred, error) {
 	for _, r := range m.To {
 		to = append(to, r.Address)
 	}
-	return f.deps.Policy.Barred(m.Queue.Login(), to, m.Fields, f.Defaults())
+	return f.deps.Policy.Barred(m.Queue.Login(), to, m.PrependHeaders, f.Defaults())
 }
 
 // fit forgets what belongs to an older version.

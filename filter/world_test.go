@@ -210,7 +210,7 @@ func (w *world) Learn(_ context.Context, l learned.Learn) error {
 	return nil
 }
 
-func (w *world) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+func (w *world) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
 	a, seen := msg.Mail, msg.History
 	var text bytes.Buffer
 	kept := io.Writer(&text)
@@ -226,14 +226,14 @@ func (w *world) StoreMessage(_ context.Context, msg intake.Message, body io.Read
 		c := stored{queue: target.Queue, to: target.To, text: text.String()}
 		if len(a.Copies) > 0 {
 			if w.keep {
-				c.text = a.Copies[i].Fields + text.String()[a.Copies[i].Skip:]
+				c.text = a.Copies[i].PrependHeaders + text.String()[a.Copies[i].SkipBytes:]
 			}
 			c.part, c.copy = seen.Decisions[i], a.Copies[i]
 			w.explained(c.part.Verdict, c.part.Reason, "")
 		}
 		w.copies = append(w.copies, c)
 	}
-	return spool.Enqueued{ID: mail.NewID(uint64(len(w.copies)), 0), Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, nil
+	return spool.EnqueueResult{ID: mail.NewID(uint64(len(w.copies)), 0), Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, nil
 }
 
 // opinions end with a score, and engines have words of their own: of these alone customers hear no other reason

@@ -31,7 +31,7 @@ func (n *Node) noticeRouter() notice.Router {
 		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.Back(a) }}
 }
 
-func (r replicated) accuse(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (r replicated) accuse(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return r.Node.Accuse(ctx, machine.Accuse{Client: c, Since: since, Letter: letter}, body)
 }
 
@@ -44,7 +44,7 @@ func (r replicated) limit(login mail.Login) int64 {
 	return r.Node.Settings().Limits.QuotaOf(acct)
 }
 
-func (r replicated) warn(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (r replicated) warn(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return r.Node.Warn(ctx, machine.Warn{Login: login, Mark: mark, Letter: letter}, body)
 }
 
@@ -64,7 +64,7 @@ func (r replica) AsOf() wire.AsOf {
 }
 
 // returned writes the notification about mail that was never queued.
-func (n *Node) returned(o spool.Owed, original io.Reader) ([]byte, error) {
+func (n *Node) returned(o spool.PendingDSN, original io.Reader) ([]byte, error) {
 	dsn, err := n.bounce.Return(o, original)
 	return dsn.Body, err
 }

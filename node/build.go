@@ -144,7 +144,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	n.forward.SetNames(providerNames(c))
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
+		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().UsageBreakdown,
 		Limits: replicated{cl}.limits, Refused: n.refusals.RecordRefusal, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
@@ -182,7 +182,7 @@ func (n *Node) buildDelivery(b *building) {
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
 		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
-		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().Filling,
+		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().UsageBreakdown,
 	})
 	n.alarm = notice.NewAlarm(notice.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
 		People: n.noticeRouter().ForQueue})

@@ -37,7 +37,7 @@ func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
 }
 
 // screenRecovered implements cluster.Options.Screen. It waits until the node is ready.
-func (n *Node) screenRecovered(ctx context.Context, a spool.Arrive, header []byte) (rulebook.Screening, error) {
+func (n *Node) screenRecovered(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error) {
 	select {
 	case <-n.begin:
 		return n.enforce.ScreenAccepted(a, history.Arrival{}, header)

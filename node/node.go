@@ -321,11 +321,11 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.delivery.Stop(e.Queue)
 		case spool.EffectResumed:
 			n.house.Resumed()
-		case spool.EffectOwed:
+		case spool.EffectPendingDSN:
 			owed = true
-		case spool.EffectTrust:
+		case spool.EffectReputation:
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
-		case spool.EffectAccess:
+		case spool.EffectPort25:
 			n.access.Wake()
 		case spool.EffectEvents:
 			n.webhooks.Changed(e.Login)
@@ -335,7 +335,7 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.mirror.Load().Wake()
 		case spool.EffectRules:
 			n.enforce.Changed()
-		case spool.EffectGrown:
+		case spool.EffectMailboxGrowth:
 			n.mailbox.Grown(e.Login)
 		}
 	}

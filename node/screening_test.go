@@ -65,10 +65,10 @@ func targetsIn(q spool.QueueName) []spool.Target {
 	return []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "info@jansen.example"}}}}
 }
 
-func arrivalFor(q spool.QueueName, text string) spool.Arrive {
-	a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "billing@evil.example"}, Targets: targetsIn(q), Size: int64(len(text))}}
+func arrivalFor(q spool.QueueName, text string) spool.EnqueueFiltered {
+	a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "billing@evil.example"}, Targets: targetsIn(q), Size: int64(len(text))}}
 	if q.IsQuarantine() {
-		a.Copies = []spool.Copy{{Until: 1 << 60, Room: 1 << 20}}
+		a.Copies = []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 20}}
 	}
 	return a
 }
@@ -112,12 +112,12 @@ func TestAHoldRuleAppliesOnEveryPathIntoAQueue(t *testing.T) {
 	f.wantHeld("restored to the mailbox", mailbox, restored.ID, false)
 
 	first, second := f.store(quarantine, harmless), f.store(quarantine, invoice)
-	_, err := f.LetOut(ctx, spool.LetOut{By: "op", Items: []spool.LetOutItem{{Item: first, Targets: targetsIn(mailbox)}, {Item: second, Targets: targetsIn(mailbox)}}})
+	_, err := f.LetOut(ctx, spool.ReleaseQuarantine{By: "op", Items: []spool.ReleaseItem{{Item: first, Targets: targetsIn(mailbox)}, {Item: second, Targets: targetsIn(mailbox)}}})
 	f.check(err)
 	f.wantHeld("released, not matching", mailbox, first.ID, false)
 	f.wantHeld("released", mailbox, second.ID, true)
 
-	out, err := f.SendOn(ctx, spool.SendOn{Item: f.store(quarantine, invoice), Of: "info@jansen.example", Targets: targetsIn(mailbox), By: "op"}, history.Arrival{})
+	out, err := f.SendOn(ctx, spool.ForwardQuarantined{Item: f.store(quarantine, invoice), Recipient: "info@jansen.example", Targets: targetsIn(mailbox), By: "op"}, history.Arrival{})
 	f.check(err)
 	f.wantHeld("released and forwarded", mailbox, out.ID, true)
 
@@ -129,9 +129,9 @@ func TestAHoldRuleAppliesOnEveryPathIntoAQueue(t *testing.T) {
 
 func TestALargeReleaseIsSplitIntoCommands(t *testing.T) {
 	f := newHoldFixture(t)
-	c := spool.LetOut{By: "op"}
+	c := spool.ReleaseQuarantine{By: "op"}
 	for range 12 { // more than one command can carry
-		c.Items = append(c.Items, spool.LetOutItem{Item: f.store("quarantine/jansen", invoice), Targets: targetsIn("mailbox/jansen"), Fields: strings.Repeat("X-A: 123\r\n", 6000)})
+		c.Items = append(c.Items, spool.ReleaseItem{Item: f.store("quarantine/jansen", invoice), Targets: targetsIn("mailbox/jansen"), PrependHeaders: strings.Repeat("X-A: 123\r\n", 6000)})
 	}
 	if out, err := f.LetOut(t.Context(), c); err != nil || out.Done != len(c.Items) {
 		t.Errorf("%+v, %v", out, err)

@@ -53,9 +53,9 @@ func (q tlsReportQueue) sendReport(ctx context.Context, from, to mail.Address, t
 		return err
 	}
 	if !here {
-		place.Queue = spool.OutQueue(to.Domain())
+		place.Queue = spool.OutboundQueue(to.Domain())
 	}
-	out, err := q.cluster.StoreMessage(ctx, intake.Message{Mail: spool.Arrive{
+	out, err := q.cluster.StoreMessage(ctx, intake.Message{Mail: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{{TLS: mail.TLSOptional}},

@@ -23,9 +23,9 @@ type checker struct {
 	ledger  *ledger
 
 	watch   watch
-	mu      sync.Mutex                   // guards removed
-	removed map[mail.ID]time.Time        // when; the zero time: it was brought back
-	binned  map[spool.Item]spool.Removed // what was seen in the trash, also after its time there
+	mu      sync.Mutex                      // guards removed
+	removed map[mail.ID]time.Time           // when; the zero time: it was brought back
+	binned  map[spool.Item]spool.TrashEntry // what was seen in the trash, also after its time there
 }
 
 // Check checks all promises. Every story ends with it.
@@ -335,7 +335,7 @@ func (ck *checker) checkLoginAttempts() {
 // checkNextEvents: every queue that holds mail has a next event (B24).
 func (ck *checker) checkNextEvents() {
 	ck.t.Helper()
-	n, err := ck.cluster.rows().WithoutNext()
+	n, err := ck.cluster.rows().CountUnscheduled()
 	ck.ok("read the schedule", err)
 	if n > 0 {
 		ck.breaks(6, "%d queues hold mail and have no next event", n)

@@ -20,10 +20,10 @@ func (w *World) keeps(login mail.Login, subject string) {
 	w.t.Helper()
 	text := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
 	until := mail.At(time.Now().Add(30 * 24 * time.Hour))
-	got, err := w.cluster.Node().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.Arrive{
+	got, err := w.cluster.Node().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(login), To: []mail.Recipient{{Address: "info@" + mail.Address(login) + ".example", Notify: mail.NotifyNever}}}}},
-		Copies: []spool.Copy{{Until: until, Room: 1 << 20}}}}, strings.NewReader(text), nil)
+		Copies: []spool.Copy{{Expires: until, QuarantineLimit: 1 << 20}}}}, strings.NewReader(text), nil)
 	if err != nil || got.ID == 0 {
 		w.Fatalf("keep a message: %+v, %v", got, err)
 	}
@@ -82,8 +82,8 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 					t.Errorf("jansen has %d letters: %q", len(all), all)
 				}
 				for login, want := range map[mail.Login]bool{"jansen": true, "pietersen": true} {
-					if d, err := w.cluster.rows().Digested(spool.QuarantineQueue(login)); err != nil || (d.Upto != 0) != want {
-						t.Errorf("%s was told up to %s, %v", login, d.Upto, err)
+					if d, err := w.cluster.rows().DigestPosition(spool.QuarantineQueue(login)); err != nil || (d.UpTo != 0) != want {
+						t.Errorf("%s was told up to %s, %v", login, d.UpTo, err)
 					}
 				}
 				if n := len(w.digests("mailbox/pietersen")); n != 0 {

@@ -428,7 +428,7 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 		var order []string
 		var err error
 		for m := range w.cluster.rows().Messages(spool.AccountQueue("jansen"), 0, &err) {
-			text, err := w.cluster.rows().Whole(&m)
+			text, err := w.cluster.rows().ReadSmall(&m)
 			w.ok("read a message", err)
 			_, subject, _ := strings.Cut(string(text), "Subject: ")
 			order = append(order, strings.Fields(subject)[0])

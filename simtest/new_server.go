@@ -37,7 +37,7 @@ func (ck *checker) checkNewServersBounceNothing() {
 			check(ck.cluster.body(m.Body))
 		}
 	}
-	pending, err := ck.cluster.rows().Owed(spool.OwedKey{}, 1<<20)
+	pending, err := ck.cluster.rows().PendingDSNs(spool.DSNKey{}, 1<<20)
 	ck.ok("read the pending DSNs", err)
 	for _, o := range pending {
 		for _, to := range o.To {

@@ -178,8 +178,8 @@ func TestARouteThatLeadsBackHere(t *testing.T) {
 		if n := w.Waiting("account/jansen"); n != 1 {
 			t.Errorf("%d letters wait", n)
 		}
-		if q := w.Queue("jansen"); !strings.Contains(q.LastWords, "loops back") || q.LastOutcome != spool.OutcomeFailed {
-			t.Errorf("the queue says %s, %q", q.LastOutcome, q.LastWords)
+		if q := w.Queue("jansen"); !strings.Contains(q.LastReason, "loops back") || q.LastOutcome != spool.OutcomeFailed {
+			t.Errorf("the queue says %s, %q", q.LastOutcome, q.LastReason)
 		}
 		w.must("account set jansen --route", setRoute("jansen", w.Server("jansen").addr.String()))
 		w.Retry("account/jansen")

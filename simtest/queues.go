@@ -35,7 +35,7 @@ func (w *World) Delivered(name string, letters ...*Letter) {
 		want = append(want, l.Number)
 	}
 	if got := w.Server(name).Letters(); !slices.Equal(got, want) {
-		w.Errorf("%s has messages %v; expected %v; the queue's last reply: %q", name, got, want, w.Queue(name).LastWords)
+		w.Errorf("%s has messages %v; expected %v; the queue's last reply: %q", name, got, want, w.Queue(name).LastReason)
 	}
 }
 
@@ -61,11 +61,11 @@ func (w *World) Drains(limit time.Duration) {
 func (ck *checker) allInDoubt() bool {
 	var err error
 	for q := range ck.cluster.rows().Queues("", &err) {
-		if !q.Name.Pushed() || q.Hold != nil {
+		if !q.Name.IsPushed() || q.Hold != nil {
 			continue
 		}
 		for m := range ck.cluster.rows().Messages(q.Name, 0, &err) {
-			if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return !r.Last.Permanent() }) {
+			if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return !r.LastReply.Permanent() }) {
 				return false
 			}
 		}
@@ -78,8 +78,8 @@ func (ck *checker) full() []string {
 	var out []string
 	var err error
 	for q := range ck.cluster.rows().Queues("", &err) {
-		if q.Messages > 0 && q.Name.Pushed() && q.Hold == nil {
-			out = append(out, fmt.Sprintf("%s: %d messages, last %s %q, next at %s", q.Name, q.Messages, q.LastOutcome, q.LastWords, day(q.Next.Std())))
+		if q.Messages > 0 && q.Name.IsPushed() && q.Hold == nil {
+			out = append(out, fmt.Sprintf("%s: %d messages, last %s %q, next at %s", q.Name, q.Messages, q.LastOutcome, q.LastReason, day(q.Next.Std())))
 		}
 	}
 	ck.ok("read the queues", err)

@@ -52,7 +52,7 @@ func (ck *checker) survey() *survey {
 			s.kept[part{numberOf(string(m.From)), string(to.Address)}]++
 		}
 	}
-	owed, err := rows.Owed(spool.OwedKey{}, 1<<20)
+	owed, err := rows.PendingDSNs(spool.DSNKey{}, 1<<20)
 	ck.ok("read the pending DSNs", err)
 	for _, o := range owed {
 		for _, to := range o.To {
@@ -63,7 +63,7 @@ func (ck *checker) survey() *survey {
 	}
 	for _, r := range ck.discarded() {
 		for _, to := range r.Message.To {
-			if slices.Contains(r.Returned, to.Address) { // its sender was told
+			if slices.Contains(r.Bounced, to.Address) { // its sender was told
 				continue
 			}
 			s.trashed[part{numberOf(string(r.Message.From)), string(to.Address)}]++
@@ -74,11 +74,11 @@ func (ck *checker) survey() *survey {
 
 // discarded is what was removed: it is in the trash, or was seen there and its time
 // there has passed. What left the trash sooner is not discarded.
-func (ck *checker) discarded() []spool.Removed {
+func (ck *checker) discarded() []spool.TrashEntry {
 	ck.t.Helper()
 	there := ck.lookIntoTrash()
 	now := ck.cluster.Node().Cluster().Now()
-	var out []spool.Removed
+	var out []spool.TrashEntry
 	for item, r := range ck.binned {
 		if there[item] || r.Until <= now {
 			out = append(out, r)
@@ -102,7 +102,7 @@ func (ck *checker) lookIntoTrash() map[spool.Item]bool {
 
 // fetched forgets that a message was in the trash.
 func (ck *checker) fetched(id mail.ID) {
-	maps.DeleteFunc(ck.binned, func(i spool.Item, _ spool.Removed) bool { return i.ID == id })
+	maps.DeleteFunc(ck.binned, func(i spool.Item, _ spool.TrashEntry) bool { return i.ID == id })
 }
 
 // Summary is what happened, in one line.
@@ -144,7 +144,7 @@ func (ns *nodeSet) messages() func(yield func(spool.Message) bool) {
 }
 
 func (ns *nodeSet) body(id spool.BodyID) []byte {
-	r, err := ns.rows().Body(id)
+	r, err := ns.rows().OpenBody(id)
 	ns.ok("open a body", err)
 	defer r.Close()
 	b, err := io.ReadAll(r)

@@ -57,7 +57,7 @@ func (w *World) steal() (l loot) {
 	rows := catalog.Reader{R: db}
 	for m := range rows.Mirrors("", nil, &err) {
 		for c := range rows.Copies(m.Ref(), &err) {
-			r, err := spool.Reader{R: db}.Body(c.Body)
+			r, err := spool.Reader{R: db}.OpenBody(c.Body)
 			w.ok("open a copy", err)
 			text, err := io.ReadAll(r)
 			w.ok("read a copy", err)

@@ -78,7 +78,7 @@ func (w *World) restored(backup io.Reader) map[mail.ID][]byte {
 	rows := spool.Reader{R: db}
 	for q := range rows.Queues("", &err) {
 		for m := range rows.Messages(q.Name, 0, &err) {
-			body, berr := rows.Body(m.Body)
+			body, berr := rows.OpenBody(m.Body)
 			w.ok("open a restored body", berr)
 			out[m.ID], berr = io.ReadAll(body)
 			w.ok("read a restored body", berr)

@@ -111,7 +111,7 @@ func newWorld(t testing.TB, seed uint64, nodes int) *World {
 	w.checker = &checker{testRun: run, config: w.Config, cluster: w.cluster, peers: w.peers, ledger: &w.ledger,
 		watch:   watch{attended: map[string]attention{}},
 		removed: map[mail.ID]time.Time{},
-		binned:  map[spool.Item]spool.Removed{},
+		binned:  map[spool.Item]spool.TrashEntry{},
 	}
 	for range nodes {
 		w.buy()

@@ -21,8 +21,8 @@ import (
 const (
 	acceptedPrefix = "qa/"
 
-	// AcceptedLife is how long a recipient counts as accepted after the last delivery.
-	AcceptedLife = 90 * 24 * time.Hour
+	// AcceptedTTL is how long a recipient counts as accepted after the last delivery.
+	AcceptedTTL = 90 * 24 * time.Hour
 	// acceptedRefresh is the least time between two updates of a recipient's record.
 	acceptedRefresh = 24 * time.Hour
 	// acceptedProtocol is the protocol version that introduced these records and Recipient.UnknownSince.
@@ -37,19 +37,19 @@ const (
 
 // Acceptance is what earlier deliveries show about a recipient and its domain.
 type Acceptance struct {
-	Known  bool         // mail for the recipient was delivered within AcceptedLife
+	Known  bool         // mail for the recipient was delivered within AcceptedTTL
 	Last   mail.Address // the domain's most recently accepted recipient, except postmaster and abuse; empty if there is none
 	LastAt mail.Time
 }
 
-func acceptedKeys(q QueueName) []byte { return []byte(acceptedPrefix + string(q) + "\x00") }
+func acceptedKeyPrefix(q QueueName) []byte { return []byte(acceptedPrefix + string(q) + "\x00") }
 
 func acceptedKey(q QueueName, kind byte, name string) []byte {
 	h := fnv.New32a()
 	h.Write([]byte(name))
 	sum := h.Sum32()
 	sum ^= sum >> 16
-	return append(acceptedKeys(q), kind, byte(sum>>8), byte(sum))
+	return append(acceptedKeyPrefix(q), kind, byte(sum>>8), byte(sum))
 }
 
 // recipientKey ignores ASCII case and a +tag, because most servers do.
@@ -80,7 +80,7 @@ func (r Reader) Acceptance(q QueueName, to mail.Address, now mail.Time) (Accepta
 	if err != nil {
 		return Acceptance{}, err
 	}
-	a := Acceptance{Known: at != 0 && now.Sub(at) < AcceptedLife+acceptedRefresh}
+	a := Acceptance{Known: at != 0 && now.Sub(at) < AcceptedTTL+acceptedRefresh}
 	lastAt, last, err := r.readAccepted(acceptedKey(q, domainRecord, string(to.Domain())))
 	if last.Domain() == to.Domain() {
 		a.Last, a.LastAt = last, lastAt
@@ -89,40 +89,40 @@ func (r Reader) Acceptance(q QueueName, to mail.Address, now mail.Time) (Accepta
 }
 
 // recordAccepted records a delivery to a customer's server.
-func (m *Moves) recordAccepted(q QueueName, to mail.Address) error {
-	if !m.Since(acceptedProtocol) || !q.IsAccount() || to.IsOffice() {
+func (txn *Txn) recordAccepted(q QueueName, to mail.Address) error {
+	if !txn.Since(acceptedProtocol) || !q.IsAccount() || to.IsOffice() {
 		return nil
 	}
 	key := recipientKey(q, to)
-	at, _, err := Reader{R: m.Tx}.readAccepted(key)
-	if err == nil && (at == 0 || m.Now.Sub(at) >= acceptedRefresh) {
-		err = m.Tx.Set(key, u64(nil, uint64(m.Now)))
+	at, _, err := Reader{R: txn.Tx}.readAccepted(key)
+	if err == nil && (at == 0 || txn.Now.Sub(at) >= acceptedRefresh) {
+		err = txn.Tx.Set(key, appendU64(nil, uint64(txn.Now)))
 	}
-	return errors.Join(err, m.Tx.Set(acceptedKey(q, domainRecord, string(to.Domain())), append(u64(nil, uint64(m.Now)), to...)))
+	return errors.Join(err, txn.Tx.Set(acceptedKey(q, domainRecord, string(to.Domain())), append(appendU64(nil, uint64(txn.Now)), to...)))
 }
 
-// forgetAcceptedOf deletes the records of a queue whose account is being removed.
-func (m *Moves) forgetAcceptedOf(q QueueName) error {
-	if !m.Since(acceptedProtocol) {
+// deleteAccepted deletes the records of a queue whose account is being removed.
+func (txn *Txn) deleteAccepted(q QueueName) error {
+	if !txn.Since(acceptedProtocol) {
 		return nil
 	}
-	_, err := forgetAll(m.Tx, string(acceptedKeys(q)), math.MaxInt)
+	_, err := deletePrefix(txn.Tx, string(acceptedKeyPrefix(q)), math.MaxInt)
 	return err
 }
 
-// inGrace reports whether any recipient has an UnknownSince, which older builds cannot decode.
-func (m *Message) inGrace() bool {
+// hasGracePeriod reports whether any recipient has an UnknownSince, which older builds cannot decode.
+func (m *Message) hasGracePeriod() bool {
 	return slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 })
 }
 
-// sinceResults returns the protocol version that a command with these values requires.
-func sinceResults(results []Result, tried mail.Time) int {
+// resultsVersion returns the protocol version that a command with these values requires.
+func resultsVersion(results []Result, prevAttempt mail.Time) int {
 	for i := range results {
 		if slices.ContainsFunc(results[i].To, func(r RecipientResult) bool { return r.StartsGrace }) {
 			return acceptedProtocol
 		}
 	}
-	return sinceTried(tried)
+	return prevAttemptVersion(prevAttempt)
 }
 
 // WithoutGrace returns a copy of results without StartsGrace, for a cluster that has an older member.

@@ -9,22 +9,22 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// benchMove times one move of a message of 4 KiB, whose body stays in the log, on the same
+// benchmarkTxn times one move of a message of 4 KiB, whose body stays in the log, on the same
 // rows each time: nothing is written.
-func benchMove(b *testing.B, prepare, move func(*Moves) error) {
-	w := newBench(b)
-	defer w.close()
-	w.limits["jansen"] = 1 << 40
-	w.must(prepare)
+func benchmarkTxn(b *testing.B, prepare, apply func(*Txn) error) {
+	fx := newFixture(b)
+	defer fx.close()
+	fx.limits["jansen"] = 1 << 40
+	fx.mustApply(prepare)
 	charge := func(QueueName, int64) (TargetResult, error) { return TargetResult{}, nil }
 	refund := func(QueueName, int64, int64) error { return nil }
 	newID := func() mail.ID { return mail.NewID(1000, 0) }
 	b.ReportAllocs()
 	for b.Loop() {
-		batch := w.db.Begin()
-		m := Moves{Tx: kv.NewOverlay(batch), Now: w.now, Set: w.set, Charge: charge, Refund: refund, NewID: newID,
-			Place: func(chunk []byte) body.LogPos { return body.LogPos{Index: 1000, Len: uint32(len(chunk))} }}
-		if err := move(&m); err != nil {
+		batch := fx.db.Begin()
+		txn := Txn{Tx: kv.NewOverlay(batch), Now: fx.now, Settings: fx.settings, Charge: charge, Refund: refund, NewID: newID,
+			LocateChunk: func(chunk []byte) body.LogPos { return body.LogPos{Index: 1000, Len: uint32(len(chunk))} }}
+		if err := apply(&txn); err != nil {
 			b.Fatal(err)
 		}
 		if err := batch.Discard(); err != nil {
@@ -33,32 +33,32 @@ func benchMove(b *testing.B, prepare, move func(*Moves) error) {
 	}
 }
 
-func enqueue4K(queues ...QueueName) func(*Moves) error {
+func enqueue4K(queues ...QueueName) func(*Txn) error {
 	body := make([]byte, 4096)
 	c := Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body))}
 	for _, q := range queues {
 		c.Targets = append(c.Targets, Target{Queue: q, To: []mail.Recipient{{Address: "r@example.com"}}})
 	}
-	return func(m *Moves) error {
-		_, err := m.Enqueue(c, body)
+	return func(txn *Txn) error {
+		_, err := txn.Enqueue(c, body)
 		return err
 	}
 }
 
 func BenchmarkEnqueue(b *testing.B) {
-	benchMove(b, enqueue4K("account/jansen"), enqueue4K("account/jansen"))
+	benchmarkTxn(b, enqueue4K("account/jansen"), enqueue4K("account/jansen"))
 }
 
 // BenchmarkEnqueueForTwo: the body is counted.
 func BenchmarkEnqueueForTwo(b *testing.B) {
 	two := enqueue4K("account/jansen", "out/example.org")
-	benchMove(b, two, two)
+	benchmarkTxn(b, two, two)
 }
 
 func BenchmarkSettle(b *testing.B) {
-	st := Settle{Queue: "account/jansen", Results: []Result{{ID: mail.NewID(1, 0), To: []RecipientResult{{Address: "r@example.com", Fate: Sent}}}}}
-	benchMove(b, enqueue4K("account/jansen"), func(m *Moves) error {
-		out, err := st.Apply(m)
+	st := Settle{Queue: "account/jansen", Results: []Result{{ID: mail.NewID(1, 0), To: []RecipientResult{{Address: "r@example.com", Status: Sent}}}}}
+	benchmarkTxn(b, enqueue4K("account/jansen"), func(txn *Txn) error {
+		out, err := st.Apply(txn)
 		if err == nil && out.Removed != 1 {
 			b.Fatal("the message did not leave")
 		}
@@ -67,27 +67,27 @@ func BenchmarkSettle(b *testing.B) {
 }
 
 func BenchmarkReadBody(b *testing.B) {
-	w := newBench(b)
-	defer w.close()
-	w.limits["jansen"] = 1 << 40
-	w.must(enqueue4K("account/jansen"))
-	id, r := mail.NewID(1, 0), w.reader()
+	fx := newFixture(b)
+	defer fx.close()
+	fx.limits["jansen"] = 1 << 40
+	fx.mustApply(enqueue4K("account/jansen"))
+	id, r := mail.NewID(1, 0), fx.reader()
 	b.Run("whole", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if text, err := r.Whole(&Message{Body: id, Size: 4096}); err != nil || len(text) != 4096 {
-				b.Fatal(len(text), err)
+			if data, err := r.ReadSmall(&Message{Body: id, Size: 4096}); err != nil || len(data) != 4096 {
+				b.Fatal(len(data), err)
 			}
 		}
 	})
 	b.Run("by pieces", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			text, err := r.Body(id)
+			data, err := r.OpenBody(id)
 			if err != nil {
 				b.Fatal(err)
 			}
-			if n, err := io.Copy(io.Discard, text); err != nil || n != 4096 {
+			if n, err := io.Copy(io.Discard, data); err != nil || n != 4096 {
 				b.Fatal(n, err)
 			}
 		}

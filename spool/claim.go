@@ -7,218 +7,218 @@ import (
 
 // Apply gives a queue to a session until a time. A claim whose time has passed
 // is nobody's: the session that had it has died or hangs.
-func (c Claim) Apply(m *Moves) (ClaimResult, error) {
-	if c.claimEnd(m) <= m.Now {
-		return ClaimResult{}, invalid("the claim of queue %s needs a positive duration", c.Queue)
+func (c Claim) Apply(txn *Txn) (ClaimResult, error) {
+	if c.expiry(txn) <= txn.Now {
+		return ClaimResult{}, invalidf("the claim of queue %s needs a positive duration", c.Queue)
 	}
-	q, err := m.queue(c.Queue)
+	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
 		return ClaimResult{}, err
 	}
-	return c.claim(m, q)
+	return c.claim(txn, q)
 }
 
-func (c *Claim) claim(m *Moves, q *Queue) (ClaimResult, error) {
-	own := c.Session != 0 && q.Claim != nil && q.Claim.Session == c.Session && q.Claim.Node == c.Node
-	denial, retry, err := m.denial(q, own)
+func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
+	renewal := c.Session != 0 && q.Claim != nil && q.Claim.Session == c.Session && q.Claim.Node == c.Node
+	denial, retry, err := txn.checkClaimable(q, renewal)
 	if err != nil {
 		return ClaimResult{}, err
 	}
 	if denial != Granted {
-		if q.claimed(m.Now) || q.Next == 0 && retry == 0 { // somebody's, whose schedule row stays; or nothing to change
+		if q.isClaimed(txn.Now) || q.Next == 0 && retry == 0 { // somebody's, whose schedule row stays; or nothing to change
 			return ClaimResult{Denial: denial}, nil
 		}
-		if err := m.schedule(q, retry, q.Cause); err != nil {
+		if err := txn.schedule(q, retry, q.Cause); err != nil {
 			return ClaimResult{}, err
 		}
-		return ClaimResult{Denial: denial}, m.putQueue(q)
+		return ClaimResult{Denial: denial}, txn.putQueue(q)
 	}
 	cause := c.Cause
-	if q.Next != 0 && q.Next <= m.Now && !own {
-		cause = urgent(q.Cause, cause)
+	if q.Next != 0 && q.Next <= txn.Now && !renewal {
+		cause = moreUrgent(q.Cause, cause)
 	}
-	since := m.Now
+	since := txn.Now
 	switch {
-	case own:
+	case renewal:
 		since, cause = q.Claim.Since, q.Claim.Cause
 	case q.Claim != nil:
 		q.LastOutcome = OutcomeExpired
-		q.LastWords = "the push session on node " + q.Claim.Node + m.Wording(" did not report a result", " was never heard of again")
+		q.LastReason = "the push session on node " + q.Claim.Node + txn.Wording(" did not report a result", " was never heard of again")
 	}
-	if c.Ends {
-		if err := m.holdEnds().beginDay(q, own); err != nil {
+	if c.RecordEnd {
+		if err := txn.holdEnds().startGrace(q, renewal); err != nil {
 			return ClaimResult{}, err
 		}
 	}
-	tried := q.LastAttempt
-	if !own {
-		q.LastAttempt, q.LastCause, q.Again = m.Now, cause, CauseNone
+	prevAttempt := q.LastAttempt
+	if !renewal {
+		q.LastAttempt, q.LastCause, q.PendingCause = txn.Now, cause, CauseNone
 	}
 	if c.Session == 0 {
-		c.Session = uint64(m.NewID())
+		c.Session = uint64(txn.NewID())
 	}
-	if !q.held(m.Now) {
+	if !q.isHeld(txn.Now) {
 		q.Hold = nil // it has passed
 	}
-	until := c.claimEnd(m)
-	q.Claim = &Claimed{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
-	if err := m.schedule(q, until, CauseTimer); err != nil {
+	until := c.expiry(txn)
+	q.Claim = &ActiveClaim{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
+	if err := txn.schedule(q, until, CauseTimer); err != nil {
 		return ClaimResult{}, err
 	}
-	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin, Tried: tried}, m.putQueue(q)
+	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin, PrevAttempt: prevAttempt}, txn.putQueue(q)
 }
 
-func (c *Claim) claimEnd(m *Moves) mail.Time {
+func (c *Claim) expiry(txn *Txn) mail.Time {
 	until := c.Until
-	if c.Life != 0 {
-		until = m.Now.Add(c.Life)
+	if c.TTL != 0 {
+		until = txn.Now.Add(c.TTL)
 	}
-	return min(until, m.Now.Add(MaxClaimLife))
+	return min(until, txn.Now.Add(MaxClaimTTL))
 }
 
-// denial says why q cannot be claimed, and when to ask again (0: an event will
+// checkClaimable says why q cannot be claimed, and when to ask again (0: an event will
 // bring it back).
-func (m *Moves) denial(q *Queue, own bool) (Denial, mail.Time, error) {
+func (txn *Txn) checkClaimable(q *Queue, renewal bool) (Denial, mail.Time, error) {
 	switch {
-	case !q.Name.Pushed():
+	case !q.Name.IsPushed():
 		return NotPushed, 0, nil
 	case q.Messages == 0:
 		return Empty, 0, nil
-	case own && q.claimed(m.Now):
+	case renewal && q.isClaimed(txn.Now):
 		// Also of a session that was asked to end, by an operator's change or hold: a
 		// large message may stay on the wire for longer than a claim lasts, and nobody
 		// may touch it while it does.
 		return Granted, 0, nil
-	case q.held(m.Now):
+	case q.isHeld(txn.Now):
 		return Held, q.Hold.Until, nil
-	case q.claimed(m.Now):
-		return Taken, 0, nil
-	case q.Quiet > m.Now:
-		return Held, q.Quiet, nil
+	case q.isClaimed(txn.Now):
+		return AlreadyClaimed, 0, nil
+	case q.ReservedUntil > txn.Now:
+		return Held, q.ReservedUntil, nil
 	}
-	if m.Lent != nil && q.Name.IsAccount() {
-		if until, err := m.Lent(q.Name); err != nil || until > m.Now {
+	if txn.LeasedUntil != nil && q.Name.IsAccount() {
+		if until, err := txn.LeasedUntil(q.Name); err != nil || until > txn.Now {
 			return Held, until, err
 		}
 	}
-	s, err := Reader{R: m.Tx}.Suspended(q.Name, m.Now)
+	s, err := Reader{R: txn.Tx}.ActiveSuspension(q.Name, txn.Now)
 	if err != nil {
 		return Granted, 0, err
 	}
 	if s == nil {
 		return Granted, 0, nil
 	}
-	again := m.Now.Add(m.Set.Retry)
+	retryAt := txn.Now.Add(txn.Settings.Retry)
 	if s.Hold.Until != 0 {
-		again = min(again, s.Hold.Until)
+		retryAt = min(retryAt, s.Hold.Until)
 	}
-	return Held, again, nil
+	return Held, retryAt, nil
 }
 
 // Apply ends a session and says when the queue is next tried. What the session
 // reports with it counts first, and as if it had come before.
-func (c Finish) Apply(m *Moves) (Finished, error) {
-	q, err := m.queue(c.Queue)
+func (c Finish) Apply(txn *Txn) (FinishResult, error) {
+	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
-		return Finished{}, err
+		return FinishResult{}, err
 	}
-	var settled Settled
+	var settled SettleResult
 	if len(c.Results) > 0 {
-		if settled, err = (Settle{Session: c.Session, Results: c.Results, Tried: c.Tried}).settleAll(m, q); err != nil {
-			return Finished{}, err
+		if settled, err = (Settle{Session: c.Session, Results: c.Results, PrevAttempt: c.PrevAttempt}).settleAll(txn, q); err != nil {
+			return FinishResult{}, err
 		}
 	}
 	if c.Damaged {
-		if err := m.mend(q); err != nil {
-			return Finished{}, err
+		if err := txn.repairQueue(q); err != nil {
+			return FinishResult{}, err
 		}
 	}
-	if !q.worked(c.Session) {
+	if !q.isClaimedBy(c.Session) {
 		if c.Damaged || len(c.Results) > 0 {
-			if err := m.arrange(q); err != nil {
-				return Finished{}, err
+			if err := txn.reschedule(q); err != nil {
+				return FinishResult{}, err
 			}
-			if err := m.putQueue(q); err != nil {
-				return Finished{}, err
+			if err := txn.putQueue(q); err != nil {
+				return FinishResult{}, err
 			}
 		}
-		return Finished{Stale: true, Next: q.Next, Left: q.Messages, Settled: settled}, nil
+		return FinishResult{Stale: true, Next: q.Next, Remaining: q.Messages, Settled: settled}, nil
 	}
 	// A node's clock may be behind the machine's time, which never goes back: by
 	// that clock every next attempt would be due already, again and again.
-	if behind := q.Claim.Since - c.Began; behind > 0 {
-		c.Began += behind
+	if skew := q.Claim.Since - c.Began; skew > 0 {
+		c.Began += skew
 		// What is still ahead was said by a clock that had caught up meanwhile.
-		if c.EarliestRetry != 0 && c.EarliestRetry <= m.Now {
-			c.EarliestRetry += behind
-			if q.Name.IsOut() { // it may have caught up in part: no server has to wait longer than this
-				c.EarliestRetry = min(c.EarliestRetry, m.Now.Add(m.Set.OutRetryMax))
+		if c.EarliestRetry != 0 && c.EarliestRetry <= txn.Now {
+			c.EarliestRetry += skew
+			if q.Name.IsOutbound() { // it may have caught up in part: no server has to wait longer than this
+				c.EarliestRetry = min(c.EarliestRetry, txn.Now.Add(txn.Settings.OutboundRetryMax))
 			}
 		}
 	}
 	q.Claim = nil
-	c.Began = min(c.Began, m.Now) // or ahead
+	c.Began = min(c.Began, txn.Now) // or ahead
 	q.LastAttempt, q.LastCause = c.Began, c.Cause
-	if !q.Failing || !c.Outcome.LearnedNothing() {
-		q.LastOutcome, q.LastWords, q.LastRemote, q.LastBanner = c.Outcome, clip(c.Words), clip(c.Remote), clip(c.Banner)
+	if !q.Failing || !c.Outcome.IsInconclusive() {
+		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
 	}
 	if c.Sent > 0 {
-		q.LastSuccess = m.Now
+		q.LastSuccess = txn.Now
 	}
 	switch {
-	case c.Outcome.failed():
+	case c.Outcome.isFailure():
 		q.Failing = true
 		q.Failures++
-	case !c.Outcome.LearnedNothing():
+	case !c.Outcome.IsInconclusive():
 		q.Failing, q.Failures = false, 0
 	}
-	if err := c.scheduleAfter(m, q); err != nil {
-		return Finished{}, err
+	if err := c.scheduleNext(txn, q); err != nil {
+		return FinishResult{}, err
 	}
-	q.Again = CauseNone
-	if q.Next != 0 && q.Next <= m.Now {
-		m.effect(EffectDue, q.Name, q.Cause)
+	q.PendingCause = CauseNone
+	if q.Next != 0 && q.Next <= txn.Now {
+		txn.addEffect(EffectDue, q.Name, q.Cause)
 	}
-	return Finished{Next: q.Next, Left: q.Messages, Settled: settled}, m.putQueue(q)
+	return FinishResult{Next: q.Next, Remaining: q.Messages, Settled: settled}, txn.putQueue(q)
 }
 
-func (c *Finish) scheduleAfter(m *Moves, q *Queue) error {
+func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 	if q.Messages == 0 {
-		return m.schedule(q, 0, CauseNone)
+		return txn.schedule(q, 0, CauseNone)
 	}
-	if q.held(m.Now) {
-		return m.schedule(q, q.Hold.Until, CauseOperator)
+	if q.isHeld(txn.Now) {
+		return txn.schedule(q, q.Hold.Until, CauseOperator)
 	}
-	late, err := cameAfter(m.Tx, q.Name, c.SeenTo)
+	hasNew, err := hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
 	if err != nil {
 		return err
 	}
-	failed := c.Outcome.failed()
+	failed := c.Outcome.isFailure()
 	switch {
-	case q.Quiet > m.Now:
-		return m.schedule(q, q.Quiet, urgent(q.Again, CauseTimer))
-	case q.Again != CauseNone && (failed || q.Again.Urgent()):
+	case q.ReservedUntil > txn.Now:
+		return txn.schedule(q, q.ReservedUntil, moreUrgent(q.PendingCause, CauseTimer))
+	case q.PendingCause != CauseNone && (failed || q.PendingCause.IsUrgent()):
 		// A trigger came while the session was at work, and it did not see to
 		// everything: a login must not wait for the timer, nor a message that an
 		// operator released or brought back when the session had passed it.
-		return m.schedule(q, m.Now, q.Again)
+		return txn.schedule(q, txn.Now, q.PendingCause)
 	case failed:
-		return m.schedule(q, retryQueue(m.Set, q, m.Now), CauseTimer)
-	case late:
-		return m.schedule(q, m.Now, CauseNew)
+		return txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer)
+	case hasNew:
+		return txn.schedule(q, txn.Now, CauseNew)
 	case c.EarliestRetry != 0:
-		at := max(c.EarliestRetry, m.Now)
+		at := max(c.EarliestRetry, txn.Now)
 		if q.Name.IsAccount() { // B3, however long a message is deferred
-			at = min(at, RetryAccount(m.Set, c.Began, m.Now))
+			at = min(at, NextAccountRetry(txn.Settings, c.Began, txn.Now))
 		}
-		return m.schedule(q, at, CauseTimer)
+		return txn.schedule(q, at, CauseTimer)
 	}
-	return m.schedule(q, RetryAccount(m.Set, c.Began, m.Now), CauseTimer)
+	return txn.schedule(q, NextAccountRetry(txn.Settings, c.Began, txn.Now), CauseTimer)
 }
 
-// cameAfter reports whether a queue has mail above an ID. A damaged row does not
+// hasMessageAfter reports whether a queue has mail above an ID. A damaged row does not
 // count: no session will ever see it.
-func cameAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
+func hasMessageAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
 	if id == 0 {
 		return false, nil
 	}
@@ -226,7 +226,7 @@ func cameAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
 	for range (Reader{R: tx}).Messages(name, id, &err) {
 		return true, nil
 	}
-	if undecodable(err) {
+	if isUndecodable(err) {
 		err = nil
 	}
 	return false, err

@@ -12,45 +12,45 @@ import (
 type Digest struct {
 	Queue  QueueName `cbor:"1,keyasint"`           // the account's quarantine
 	After  mail.ID   `cbor:"2,keyasint,omitempty"` // up to where the account had been told when the letter was written
-	Upto   mail.ID   `cbor:"3,keyasint"`
-	Letter Enqueue   `cbor:"4,keyasint"` // without Targets: there is nothing that is worth a letter
+	UpTo   mail.ID   `cbor:"3,keyasint"`
+	Notice Enqueue   `cbor:"4,keyasint"` // without Targets: there is nothing that is worth a letter
 }
 
-// Digested is up to which message of its quarantine an account was told, and when. What an
+// DigestPosition is up to which message of its quarantine an account was told, and when. What an
 // operator brings back there, and is older, counts as told.
-type Digested struct {
-	Upto mail.ID   `cbor:"1,keyasint"`
+type DigestPosition struct {
+	UpTo mail.ID   `cbor:"1,keyasint"`
 	At   mail.Time `cbor:"2,keyasint"`
 }
 
 // Apply does it. If the account was told of anything since the letter was written, nobody gets
 // that: mail.NotFound. It has no Settles. Where nobody has taken the letter (ID 0) the account
 // was not told.
-func (c Digest) Apply(m *Moves, body []byte) (Enqueued, error) {
-	if !c.Queue.Valid() || !c.Queue.IsQuarantine() || c.Upto <= c.After || c.Letter.Settles != nil {
-		return Enqueued{}, invalid("invalid digest of %q from %s to %s: it must cover a quarantine, and cannot settle a pending DSN", c.Queue, c.After, c.Upto)
+func (c Digest) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
+	if !c.Queue.Valid() || !c.Queue.IsQuarantine() || c.UpTo <= c.After || c.Notice.SettlesDSN != nil {
+		return EnqueueResult{}, invalidf("invalid digest of %q from %s to %s: it must cover a quarantine, and cannot settle a pending DSN", c.Queue, c.After, c.UpTo)
 	}
-	was, err := Reader{R: m.Tx}.Digested(c.Queue)
+	prev, err := Reader{R: txn.Tx}.DigestPosition(c.Queue)
 	if err != nil {
-		return Enqueued{}, err
+		return EnqueueResult{}, err
 	}
-	if was.Upto != c.After {
-		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("%s has already received a quarantine digest up to %s", c.Queue.Login(), was.Upto)}
+	if prev.UpTo != c.After {
+		return EnqueueResult{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("%s has already received a quarantine digest up to %s", c.Queue.Login(), prev.UpTo)}
 	}
-	out, err := m.EnqueueNotice(c.Letter, body)
-	if err != nil || out.ID == 0 && len(c.Letter.Targets) > 0 {
+	out, err := txn.EnqueueNotice(c.Notice, body)
+	if err != nil || out.ID == 0 && len(c.Notice.Targets) > 0 {
 		return out, err
 	}
-	return out, m.Tx.Set(digestKey(c.Queue), kv.Encode(Digested{Upto: c.Upto, At: m.Now}))
+	return out, txn.Tx.Set(digestKey(c.Queue), kv.Encode(DigestPosition{UpTo: c.UpTo, At: txn.Now}))
 }
 
-// Digested implements reading. A row that does not decode counts as none: an account that hears
+// DigestPosition implements reading. A row that does not decode counts as none: an account that hears
 // twice is better off than one that does not hear.
-func (r Reader) Digested(queue QueueName) (Digested, error) {
+func (r Reader) DigestPosition(queue QueueName) (DigestPosition, error) {
 	v, err := r.R.Get(digestKey(queue))
-	var d Digested
+	var d DigestPosition
 	if err != nil || v == nil || kv.Decode(v, &d) != nil {
-		return Digested{}, err
+		return DigestPosition{}, err
 	}
 	return d, nil
 }

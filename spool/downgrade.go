@@ -8,32 +8,32 @@ import (
 	"bsmtpd/mail"
 )
 
-// FormerTrash puts what is in the trash where builds look that do not know binPrefix, at
+// DowngradeTrash puts what is in the trash where builds look that do not know trashPrefix, at
 // most so many messages at a time, and says how many. They do not know that mail was
 // returned either: brought back, it is mail that was removed, and no sender hears again that
 // it failed.
-func FormerTrash(m *Moves, most int) (moved int, err error) {
-	type binned struct {
-		key []byte
-		r   Removed
-		bad error
+func DowngradeTrash(txn *Txn, limit int) (moved int, err error) {
+	type entry struct {
+		key       []byte
+		r         TrashEntry
+		decodeErr error
 	}
-	var all []binned
-	lower, upper := prefixRange([]byte(binPrefix))
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
-		r, derr := decodeBinned(k, v)
-		if all = append(all, binned{bytes.Clone(k), r, derr}); len(all) == most {
+	var all []entry
+	lower, upper := prefixRange([]byte(trashPrefix))
+	for k, v := range txn.Tx.Scan(lower, upper, &err) {
+		r, derr := decodeTrash(k, v)
+		if all = append(all, entry{bytes.Clone(k), r, derr}); len(all) == limit {
 			break
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	for _, b := range all {
-		if b.bad != nil {
-			err = m.setAsideRemoved(b.key, b.r.item(), b.bad)
+	for _, e := range all {
+		if e.decodeErr != nil {
+			err = txn.setAsideTrash(e.key, e.r.item(), e.decodeErr)
 		} else {
-			err = formerTrash(m, b.key, b.r)
+			err = downgradeTrashEntry(txn, e.key, e.r)
 		}
 		if err != nil {
 			return 0, err
@@ -42,158 +42,162 @@ func FormerTrash(m *Moves, most int) (moved int, err error) {
 	return len(all), nil
 }
 
-// ForgetTroubles removes what is noted of queues whose server takes nothing, at most so many
+// DeleteAllProblems removes what is noted of queues whose server takes nothing, at most so many
 // at a time, and says how many: it is found again.
-func ForgetTroubles(tx kv.Tx, most int) (gone int, err error) {
-	return forgetAll(tx, troublePrefix, most)
+func DeleteAllProblems(tx kv.Tx, limit int) (deleted int, err error) {
+	return deletePrefix(tx, problemPrefix, limit)
 }
 
-func formerTrash(m *Moves, key []byte, r Removed) error {
+func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 	it := r.item()
 	if it.Queue.IsDeleted() { // an older build would push it, or show it to a later account
-		return errors.Join(m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+		return errors.Join(txn.deleteTrash(key, it, r.Until), txn.releaseBody(r.Message.Body))
 	}
 	for i := range r.Message.To {
 		to := &r.Message.To[i]
-		for _, told := range r.Returned {
-			if told == to.Address && to.Notify.OnFailure() {
-				to.neverAgain()
+		for _, bounced := range r.Bounced {
+			if bounced == to.Address && to.Notify.OnFailure() {
+				to.suppressFailureDSN()
 			}
 		}
 	}
-	r.Returned, r.Placements = nil, nil
-	r.Message.former()
+	r.Bounced, r.Placements = nil, nil
+	r.Message.downgrade()
 	queue := it.Queue
 	if queue.IsQuarantine() {
 		queue, r.Message.Expires = AccountQueue(queue.Login()), 0
 	}
 	id := it.ID
-	waits, err := m.Tx.Get(messageKey(queue, id))
+	queued, err := txn.Tx.Get(messageKey(queue, id))
 	if err != nil {
 		return err
 	}
-	if waits != nil { // brought back by those builds, this part would take the place of what waits
-		id = m.NewID()
+	if queued != nil { // brought back by those builds, this part would take the place of what waits
+		id = txn.NewID()
 	}
-	there := trashKey(id, queue)
-	v, err := m.Tx.Get(there)
+	legacyKey := legacyTrashKey(id, queue)
+	v, err := txn.Tx.Get(legacyKey)
 	if err != nil {
 		return err
 	}
-	if before, derr := decodeRemoved(v, id, queue); v != nil && derr == nil { // another part of the message
-		r.Message.To = append(before.Message.To, r.Message.To...)
-		if err := errors.Join(m.dropTrash(there, Item{Queue: queue, ID: id}, before.Until), m.dropBody(before.Message.Body)); err != nil {
+	if existing, derr := decodeTrashValue(v, id, queue); v != nil && derr == nil { // another part of the message
+		r.Message.To = append(existing.Message.To, r.Message.To...)
+		if err := errors.Join(txn.deleteTrash(legacyKey, Item{Queue: queue, ID: id}, existing.Until), txn.releaseBody(existing.Message.Body)); err != nil {
 			return err
 		}
 	}
-	return errors.Join(m.dropTrash(key, it, r.Until),
-		m.Tx.Set(timedKey(trashExpiry, r.Until, id, queue), nil), m.Tx.Set(there, kv.Encode(r)))
+	return errors.Join(txn.deleteTrash(key, it, r.Until),
+		txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, id, queue), nil), txn.Tx.Set(legacyKey, kv.Encode(r)))
 }
 
-// neverAgain: the sender was told that mail to this recipient failed.
-func (r *Recipient) neverAgain() {
+// suppressFailureDSN: the sender was told that mail to this recipient failed.
+func (r *Recipient) suppressFailureDSN() {
 	if r.Notify &= mail.NotifySuccess; r.Notify == 0 {
 		r.Notify = mail.NotifyNever
 	}
 }
 
-// former makes a row of m that builds can read which do not know the filter.
-func (m *Message) former() {
+// downgrade makes a row of m that builds can read which do not know the filter.
+func (m *Message) downgrade() {
 	m.Size = m.BodySize()
-	m.Fields, m.Skip, m.Noted, m.Sender, m.TLS, m.Overdue = "", 0, false, nil, 0, false
+	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
 		m.To[i].UnknownSince = 0
 	}
 }
 
-// FormerCopies puts messages as builds have them that know neither Message.Fields and Noted
+// DowngradeMessages puts messages as builds have them that know neither Message.Fields and Noted
 // nor the quarantine: without those fields, and what is in quarantine in the trash of the account's
 // queue. It looks at so many messages after one. last is the last of them; its zero value:
 // there are no more.
-func FormerCopies(m *Moves, after Item, most int) (changed int, last Item, err error) {
+func DowngradeMessages(txn *Txn, after Item, limit int) (changed int, last Item, err error) {
 	lower, upper := prefixRange([]byte(messagePrefix))
 	if after != (Item{}) {
 		lower = append(messageKey(after.Queue, after.ID), 0)
 	}
 	var all []Message
 	n := 0
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
+	for k, v := range txn.Tx.Scan(lower, upper, &err) {
 		queue, rest, _ := bytes.Cut(k[len(messagePrefix):], []byte{0})
 		id, _, kerr := cutU64(rest)
 		if kerr != nil {
 			continue
 		}
 		last = Item{Queue: QueueName(queue), ID: mail.ID(id)}
-		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && (msg.Fields != "" || msg.Noted || msg.Sender != nil || msg.TLS != 0 || msg.Overdue || msg.inGrace() || last.Queue.IsQuarantine()) {
+		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && (msg.PrependHeaders != "" || msg.Tracked || msg.Sender != nil || msg.TLS != 0 || msg.DelayWarned || msg.hasGracePeriod() || last.Queue.IsQuarantine()) {
 			all = append(all, msg)
 		}
-		if n++; n == most {
+		if n++; n == limit {
 			break
 		}
 	}
-	if n < most {
+	if n < limit {
 		last = Item{}
 	}
 	for i := range all {
-		err = errors.Join(err, formerCopy(m, &all[i]))
+		err = errors.Join(err, downgradeMessage(txn, &all[i]))
 	}
 	return len(all), last, err
 }
 
-func formerCopy(m *Moves, msg *Message) error {
-	q, err := m.queue(msg.Queue)
+func downgradeMessage(txn *Txn, msg *Message) error {
+	q, err := txn.loadQueue(msg.Queue)
 	if err != nil {
 		return err
 	}
 	if !msg.Queue.IsQuarantine() {
-		more := msg.Size - msg.BodySize()
-		msg.former()
-		q.Bytes -= more
-		return errors.Join(m.refund(msg.Queue, more, 0), m.putMessage(msg), m.putQueue(q))
+		extraBytes := msg.Size - msg.BodySize()
+		msg.downgrade()
+		q.Bytes -= extraBytes
+		return errors.Join(txn.refund(msg.Queue, extraBytes, 0), txn.putMessage(msg), txn.putQueue(q))
 	}
-	if err := m.takeOut(q, msg); err != nil {
+	if err := txn.dequeue(q, msg); err != nil {
 		return err
 	}
-	if err := m.putQueue(q); err != nil {
+	if err := txn.putQueue(q); err != nil {
 		return err
 	}
-	r := Removed{Message: *msg, At: m.Now, By: "cluster downgrade", Reason: "it was in quarantine", Until: m.Now.Add(m.Set.TrashLife)}
-	return formerTrash(m, binKey(msg.Queue, msg.ID), r)
+	r := TrashEntry{Message: *msg, At: txn.Now, By: "cluster downgrade", Reason: "it was in quarantine", Until: txn.Now.Add(txn.Settings.TrashRetention)}
+	return downgradeTrashEntry(txn, trashKey(msg.Queue, msg.ID), r)
 }
 
-// ForgetAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
-func ForgetAccepted(tx kv.Tx, most int) (gone int, err error) {
-	return forgetAll(tx, acceptedPrefix, most)
+// DeleteAllAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
+func DeleteAllAccepted(tx kv.Tx, limit int) (deleted int, err error) {
+	return deletePrefix(tx, acceptedPrefix, limit)
 }
 
-// ForgetAllAges drops those of all domains, at most so many.
-func ForgetAllAges(tx kv.Tx, most int) (gone int, err error) { return forgetAll(tx, agesPrefix, most) }
+// DeleteAllLifetimes drops those of all domains, at most so many.
+func DeleteAllLifetimes(tx kv.Tx, limit int) (deleted int, err error) {
+	return deletePrefix(tx, lifetimesPrefix, limit)
+}
 
-// ForgetDigests removes what is noted of digests, at most so many rows at a time, and says how
+// DeleteAllDigestPositions removes what is noted of digests, at most so many rows at a time, and says how
 // many. The release before would leave them behind when an account goes; and what was in
 // quarantine is in the trash then.
-func ForgetDigests(tx kv.Tx, most int) (gone int, err error) {
-	return forgetAll(tx, digestPrefix, most)
+func DeleteAllDigestPositions(tx kv.Tx, limit int) (deleted int, err error) {
+	return deletePrefix(tx, digestPrefix, limit)
 }
 
-// ForgetEnds drops all, at most so many: the release before does not keep them.
-func ForgetEnds(tx kv.Tx, most int) (gone int, err error) { return forgetAll(tx, endPrefix, most) }
+// DeleteAllHoldEnds drops all, at most so many: the release before does not keep them.
+func DeleteAllHoldEnds(tx kv.Tx, limit int) (deleted int, err error) {
+	return deletePrefix(tx, holdEndPrefix, limit)
+}
 
-// ForgetOverdue drops what senders are still to hear about late mail, at most so many rows of it:
+// DeleteAllDelayDSNs drops what senders are still to hear about late mail, at most so many rows of it:
 // the release before has no such news.
-func ForgetOverdue(m *Moves, most int) (gone int, err error) {
-	var keys []OwedKey
-	lower, upper := prefixRange([]byte(owedPrefix))
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
-		if o, derr := decodeOwed(k, v); derr == nil && o.aboutDelay() {
-			if keys = append(keys, o.Key); len(keys) == most {
+func DeleteAllDelayDSNs(txn *Txn, limit int) (deleted int, err error) {
+	var keys []DSNKey
+	lower, upper := prefixRange([]byte(dsnPrefix))
+	for k, v := range txn.Tx.Scan(lower, upper, &err) {
+		if dsn, derr := decodeDSN(k, v); derr == nil && dsn.isDelayWarning() {
+			if keys = append(keys, dsn.Key); len(keys) == limit {
 				break
 			}
 		}
 	}
 	for _, k := range keys {
 		if err == nil {
-			err = m.clearOwed(k)
+			err = txn.deleteDSN(k)
 		}
 	}
 	return len(keys), err

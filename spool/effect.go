@@ -9,7 +9,7 @@ type Effect struct {
 	Queue QueueName
 	Cause Cause
 	Login mail.Login
-	Text  string // of EffectDamaged: what is damaged, and how; of EffectTrust: which server of Login
+	Text  string // of EffectDamaged: what is damaged, and how; of EffectReputation: which server of Login
 }
 
 // EffectKind is what is to be done.
@@ -17,21 +17,21 @@ type EffectKind uint8
 
 // The effects.
 const (
-	EffectDue     EffectKind = iota // Queue is due now, or has new mail for the session at work
-	EffectOwed                      // a bounce is owed
-	EffectStop                      // the session at work on Queue is to end after the message in flight
-	EffectResumed                   // delivery is not suspended any more: what was put off may be tried
+	EffectDue        EffectKind = iota // Queue is due now, or has new mail for the session at work
+	EffectPendingDSN                   // a bounce is owed
+	EffectStop                         // the session at work on Queue is to end after the message in flight
+	EffectResumed                      // delivery is not suspended any more: what was put off may be tried
 
 	// A row did not decode and was set aside, or is passed over: somebody is to
 	// look at it (Reader.Aside).
 	EffectDamaged
 
-	EffectTrust // how far a customer's server is trusted is another now: see package relay
+	EffectReputation // how far a customer's server is trusted is another now: see package relay
 
-	EffectAccess // what is open or blocked for a customer may be another: see package port25
+	EffectPort25 // what is open or blocked for a customer may be another: see package port25
 
-	EffectFolders // something is another in the folders of Login: see package spool/folders
-	EffectGrown   // the mailbox of Login has another GrownBy messages
+	EffectFolders       // something is another in the folders of Login: see package spool/folders
+	EffectMailboxGrowth // the mailbox of Login has another MailboxGrowthStep messages
 
 	EffectMirror // a mirror has a new key, or none any more: see package account/mirror/catalog
 
@@ -40,5 +40,5 @@ const (
 	EffectEvents // Login has a new event, or something is otherwise with its webhooks: see package events
 )
 
-// GrownBy is of how many messages in a mailbox there is one EffectGrown.
-const GrownBy = 1000
+// MailboxGrowthStep is of how many messages in a mailbox there is one EffectMailboxGrowth.
+const MailboxGrowthStep = 1000

@@ -10,25 +10,25 @@ import (
 )
 
 // Enqueue is Arrive for a message that nobody has looked at, and that is for no quarantine.
-func (m *Moves) Enqueue(c Enqueue, body []byte) (Enqueued, error) {
+func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
 	for _, t := range c.Targets {
-		if err := t.Queue.check(); err != nil {
-			return Enqueued{}, err
+		if err := t.Queue.checkDeliverable(); err != nil {
+			return EnqueueResult{}, err
 		}
 	}
-	return m.Arrive(Arrive{Enqueue: c}, body)
+	return txn.EnqueueFiltered(EnqueueFiltered{Enqueue: c}, body)
 }
 
 // EnqueueNotice queues a generated message. It does nothing if the message has no targets, so that a command can record
 // a fact even when there is nobody to notify.
-func (m *Moves) EnqueueNotice(c Enqueue, body []byte) (Enqueued, error) {
+func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 	if len(c.Targets) == 0 {
-		return Enqueued{}, nil
+		return EnqueueResult{}, nil
 	}
-	return m.Enqueue(c, body)
+	return txn.Enqueue(c, body)
 }
 
-// Arrive keeps a message: a row in each target's queue, one body for all. A
+// EnqueueFiltered keeps a message: a row in each target's queue, one body for all. A
 // target that has no room is refused; where another one was accepted, its
 // recipients are owed a bounce, and where none was, nothing is kept at all.
 //
@@ -37,181 +37,181 @@ func (m *Moves) EnqueueNotice(c Enqueue, body []byte) (Enqueued, error) {
 // owed, and nothing is dropped of which nobody wants one. A quarantine is full only there.
 //
 // body is the whole body, unless the command names a staged one.
-func (m *Moves) Arrive(a Arrive, body []byte) (Enqueued, error) {
-	c := &a.Enqueue
-	if err := errors.Join(c.validate(m, body), a.check()); err != nil {
-		return Enqueued{}, err
+func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult, error) {
+	c := &ef.Enqueue
+	if err := errors.Join(c.validate(txn, body), ef.validate()); err != nil {
+		return EnqueueResult{}, err
 	}
-	out := Enqueued{Targets: make([]TargetResult, len(c.Targets))}
+	out := EnqueueResult{Targets: make([]TargetResult, len(c.Targets))}
 	accepted, refused := 0, 0
 	for i := range c.Targets {
 		t := &c.Targets[i]
 		if t.Queue.Login() != "" {
-			res, err := m.Charge(t.Queue, a.size(i))
+			res, err := txn.Charge(t.Queue, ef.sizeFor(i))
 			if err != nil {
-				return Enqueued{}, err
+				return EnqueueResult{}, err
 			}
 			out.Targets[i] = res
 		}
 		switch {
 		case out.Targets[i].Refusal == Accepted:
 			accepted++
-		case !t.Queue.IsQuarantine() && c.anyWants(t):
+		case !t.Queue.IsQuarantine() && c.wantsFailureDSN(t):
 			refused++
 		}
 	}
 	if accepted > 0 {
-		if none, err := a.nobodyGets(m, &out); err != nil {
-			return Enqueued{}, err
-		} else if none {
+		if rejected, err := ef.rejectQuarantineOnly(txn, &out); err != nil {
+			return EnqueueResult{}, err
+		} else if rejected {
 			accepted = 0
 		}
 	}
 	if accepted == 0 {
-		return out, c.dropUnused(m) // a bounce that it would settle stays owed
+		return out, c.dropStaged(txn) // a bounce that it would settle stays owed
 	}
-	if c.Settles != nil {
-		if err := m.clearOwed(*c.Settles); err != nil {
-			return Enqueued{}, err
+	if c.SettlesDSN != nil {
+		if err := txn.deleteDSN(*c.SettlesDSN); err != nil {
+			return EnqueueResult{}, err
 		}
 	}
-	out.ID = m.NewID()
-	id, err := c.keepBody(m, body, out.ID, accepted+refused)
+	out.ID = txn.NewID()
+	id, err := c.storeBody(txn, body, out.ID, accepted+refused)
 	if err != nil {
-		return Enqueued{}, err
+		return EnqueueResult{}, err
 	}
 	for i := range c.Targets {
 		t := &c.Targets[i]
-		msg := a.message(i, out.ID, id, m.Now)
+		msg := ef.messageFor(i, out.ID, id, txn.Now)
 		if out.Targets[i].Refusal != Accepted {
 			if t.Queue.IsQuarantine() {
 				continue
 			}
-			if err := m.oweRefused(&msg, out.Targets[i].Refusal); err != nil {
-				return Enqueued{}, err
+			if err := txn.addRefusalDSN(&msg, out.Targets[i].Refusal); err != nil {
+				return EnqueueResult{}, err
 			}
 			continue
 		}
 		switch {
-		case t.Queue.IsOut():
-			msg.Expires = m.Now.Add(m.Set.OutLife)
+		case t.Queue.IsOutbound():
+			msg.Expires = txn.Now.Add(txn.Settings.OutboundLifetime)
 		case t.Queue.IsQuarantine():
-			msg.Expires = max(a.copy(i).Until, m.Now)
+			msg.Expires = max(ef.copyFor(i).Expires, txn.Now)
 		}
-		if err := m.insert(&msg); err != nil {
-			return Enqueued{}, err
+		if err := txn.insert(&msg); err != nil {
+			return EnqueueResult{}, err
 		}
 		if t.Queue.IsQuarantine() {
-			m.Flow.Kept++
+			txn.Flow.Quarantined++
 		} else {
-			m.Flow.In++
+			txn.Flow.In++
 		}
 	}
 	return out, nil
 }
 
-// copy is what target i gets beside the body.
-func (a *Arrive) copy(i int) Copy {
-	if len(a.Copies) == 0 {
+// copyFor is what target i gets beside the body.
+func (ef *EnqueueFiltered) copyFor(i int) Copy {
+	if len(ef.Copies) == 0 {
 		return Copy{}
 	}
-	return a.Copies[i]
+	return ef.Copies[i]
 }
 
-// size is how many bytes the message has for target i.
-func (a *Arrive) size(i int) int64 {
-	c := a.copy(i)
-	return a.Enqueue.Size + int64(len(c.Fields)) - c.Skip
+// sizeFor is how many bytes the message has for target i.
+func (ef *EnqueueFiltered) sizeFor(i int) int64 {
+	c := ef.copyFor(i)
+	return ef.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
 }
 
-func (a *Arrive) check() error {
-	if len(a.Copies) != 0 && len(a.Copies) != len(a.Enqueue.Targets) {
-		return invalid("%d copies for %d queues", len(a.Copies), len(a.Enqueue.Targets))
+func (ef *EnqueueFiltered) validate() error {
+	if len(ef.Copies) != 0 && len(ef.Copies) != len(ef.Enqueue.Targets) {
+		return invalidf("%d copies for %d queues", len(ef.Copies), len(ef.Enqueue.Targets))
 	}
-	for _, c := range a.Copies {
-		if err := c.check(a.Enqueue.Size); err != nil {
+	for _, c := range ef.Copies {
+		if err := c.validate(ef.Enqueue.Size); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Copy) check(body int64) error {
-	if c.Skip < 0 || c.Skip > body || c.Skip > int64(len(c.Fields)) {
-		return invalid("cannot skip %d of %d message bytes for %d bytes of prepended headers", c.Skip, body, len(c.Fields))
+func (c *Copy) validate(bodySize int64) error {
+	if c.SkipBytes < 0 || c.SkipBytes > bodySize || c.SkipBytes > int64(len(c.PrependHeaders)) {
+		return invalidf("cannot skip %d of %d message bytes for %d bytes of prepended headers", c.SkipBytes, bodySize, len(c.PrependHeaders))
 	}
-	if len(c.Fields) > MaxFields || c.Fields != "" && !strings.HasSuffix(c.Fields, "\r\n") {
-		return invalid("invalid prepended headers: %d bytes (limit %d); each must end with CRLF", len(c.Fields), MaxFields)
+	if len(c.PrependHeaders) > MaxPrependBytes || c.PrependHeaders != "" && !strings.HasSuffix(c.PrependHeaders, "\r\n") {
+		return invalidf("invalid prepended headers: %d bytes (limit %d); each must end with CRLF", len(c.PrependHeaders), MaxPrependBytes)
 	}
 	return nil
 }
 
-// nobodyGets reports a message that goes to quarantines alone, and is to be refused: none of
+// rejectQuarantineOnly reports a message that goes to quarantines alone, and is to be refused: none of
 // them has room, or another target misses it.
-func (a *Arrive) nobodyGets(m *Moves, out *Enqueued) (bool, error) {
-	refused, missed := slices.Clone(out.Targets), false
-	for i, t := range a.Enqueue.Targets {
-		missed = missed || refused[i].Refusal != Accepted && !t.Queue.IsQuarantine()
+func (ef *EnqueueFiltered) rejectQuarantineOnly(txn *Txn, out *EnqueueResult) (bool, error) {
+	results, otherRejected := slices.Clone(out.Targets), false
+	for i, t := range ef.Enqueue.Targets {
+		otherRejected = otherRejected || results[i].Refusal != Accepted && !t.Queue.IsQuarantine()
 	}
-	for i, t := range a.Enqueue.Targets {
-		if refused[i].Refusal != Accepted {
+	for i, t := range ef.Enqueue.Targets {
+		if results[i].Refusal != Accepted {
 			continue
 		}
 		if !t.Queue.IsQuarantine() {
 			return false, nil
 		}
-		q, err := m.queue(t.Queue)
+		q, err := txn.loadQueue(t.Queue)
 		if err != nil {
 			return false, err
 		}
-		room := a.copy(i).Room
+		maxBytes := ef.copyFor(i).QuarantineLimit
 		switch {
-		case q.Bytes+a.size(i) > room:
-			refused[i] = TargetResult{Refusal: OverQuota, Usage: q.Bytes, Quota: room}
-		case missed:
-			refused[i].Refusal = ForAnother
+		case q.Bytes+ef.sizeFor(i) > maxBytes:
+			results[i] = TargetResult{Refusal: OverQuota, Usage: q.Bytes, Quota: maxBytes}
+		case otherRejected:
+			results[i].Refusal = OtherTargetRefused
 		default:
 			return false, nil
 		}
 	}
-	out.Targets = refused
+	out.Targets = results
 	return true, nil
 }
 
-func (c *Enqueue) validate(m *Moves, body []byte) error {
+func (c *Enqueue) validate(txn *Txn, body []byte) error {
 	n := 0
 	seen := make(map[QueueName]bool, len(c.Targets))
 	for _, t := range c.Targets {
 		switch {
 		case !t.Queue.Valid():
-			return invalid("%q is not a queue", t.Queue)
+			return invalidf("%q is not a queue", t.Queue)
 		case len(t.To) == 0:
-			return invalid("the message has no recipient in queue %s", t.Queue)
+			return invalidf("the message has no recipient in queue %s", t.Queue)
 		case seen[t.Queue]:
-			return invalid("queue %s is named twice", t.Queue)
+			return invalidf("queue %s is named twice", t.Queue)
 		}
 		seen[t.Queue] = true
 		n += len(t.To)
 	}
 	switch {
 	case n == 0 || n > MaxRecipients:
-		return invalid("the message has %d recipients; expected 1 to %d", n, MaxRecipients)
-	case c.Shares != 0:
+		return invalidf("the message has %d recipients; expected 1 to %d", n, MaxRecipients)
+	case c.SharedBody != 0:
 		return nil
 	case c.Staged == 0 && (int64(len(body)) != c.Size || len(body) > ChunkBytes):
-		return invalid("the body has %d bytes and a declared size of %d; bodies above %d bytes must be staged", len(body), c.Size, ChunkBytes)
+		return invalidf("the body has %d bytes and a declared size of %d; bodies above %d bytes must be staged", len(body), c.Size, ChunkBytes)
 	case c.Staged == 0:
 		return nil
 	}
-	size, err := m.bodies().StagedSize(c.Staged)
+	size, err := txn.bodies().StagedSize(c.Staged)
 	if err == nil && size != c.Size {
-		err = invalid("body %s has %d bytes, expected %d", c.Staged, size, c.Size)
+		err = invalidf("body %s has %d bytes, expected %d", c.Staged, size, c.Size)
 	}
 	return err
 }
 
-// anyWants reports whether the sender is to be told that a target was refused.
-func (c *Enqueue) anyWants(t *Target) bool {
+// wantsFailureDSN reports whether the sender is to be told that a target was refused.
+func (c *Enqueue) wantsFailureDSN(t *Target) bool {
 	if c.Envelope.From.IsNull() {
 		return false
 	}
@@ -223,58 +223,58 @@ func (c *Enqueue) anyWants(t *Target) bool {
 	return false
 }
 
-// Later keeps nothing of a message whose sender has to wait, for reasons that are not the spool's.
-func (m *Moves) Later(a Arrive, why mail.Reply) (Enqueued, error) {
-	if id := a.Enqueue.Staged; id != 0 { // when the command comes twice, it may be the body of a message
-		if _, err := m.bodies().StagedSize(id); err != nil {
-			return Enqueued{}, err
+// DeferEnqueue keeps nothing of a message whose sender has to wait, for reasons that are not the spool's.
+func (txn *Txn) DeferEnqueue(ef EnqueueFiltered, reply mail.Reply) (EnqueueResult, error) {
+	if id := ef.Enqueue.Staged; id != 0 { // when the command comes twice, it may be the body of a message
+		if _, err := txn.bodies().StagedSize(id); err != nil {
+			return EnqueueResult{}, err
 		}
 	}
-	return Enqueued{Later: &why}, a.Enqueue.dropUnused(m)
+	return EnqueueResult{Deferral: &reply}, ef.Enqueue.dropStaged(txn)
 }
 
-// dropUnused drops the staged body of a message that nobody has room for.
-func (c *Enqueue) dropUnused(m *Moves) error {
+// dropStaged drops the staged body of a message that nobody has room for.
+func (c *Enqueue) dropStaged(txn *Txn) error {
 	if c.Staged == 0 {
 		return nil
 	}
-	return m.bodies().Release(c.Staged)
+	return txn.bodies().Release(c.Staged)
 }
 
-func (c *Enqueue) keepBody(m *Moves, body []byte, id mail.ID, refs int) (BodyID, error) {
-	if c.Shares != 0 {
+func (c *Enqueue) storeBody(txn *Txn, body []byte, id mail.ID, refs int) (BodyID, error) {
+	if c.SharedBody != 0 {
 		for range refs {
-			if err := m.share(c.Shares); err != nil {
+			if err := txn.retainBody(c.SharedBody); err != nil {
 				return 0, err
 			}
 		}
-		return c.Shares, nil
+		return c.SharedBody, nil
 	}
 	if c.Staged == 0 {
-		return id, m.bodies().Put(id, body, refs)
+		return id, txn.bodies().Put(id, body, refs)
 	}
-	return c.Staged, m.bodies().CommitStaged(c.Staged, refs)
+	return c.Staged, txn.bodies().CommitStaged(c.Staged, refs)
 }
 
-// message is the row of target i.
-func (a *Arrive) message(i int, id mail.ID, body BodyID, now mail.Time) Message {
-	e, t := &a.Enqueue.Envelope, &a.Enqueue.Targets[i]
+// messageFor is the row of target i.
+func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.Time) Message {
+	e, t := &ef.Enqueue.Envelope, &ef.Enqueue.Targets[i]
 	msg := Message{ID: id, Queue: t.Queue, From: e.From, Return: e.Return, EnvID: e.EnvID, UTF8: e.UTF8,
-		EightBit: e.EightBit, Size: a.size(i), Arrived: now, Body: body, Fields: a.copy(i).Fields, Skip: a.copy(i).Skip, Noted: a.Noted, To: make([]Recipient, len(t.To))}
+		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: now, Body: body, PrependHeaders: ef.copyFor(i).PrependHeaders, SkipBytes: ef.copyFor(i).SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
 	for i, r := range t.To {
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
 	}
-	if c := a.copy(i); t.Queue.IsOut() {
+	if c := ef.copyFor(i); t.Queue.IsOutbound() {
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
-	msg.Hold = a.copy(i).Hold
+	msg.Hold = ef.copyFor(i).Hold
 	return msg
 }
 
-// HoldEntered holds a message that the current command has put into its queue. Unlike ActHold, it does not
+// HoldEnqueued holds a message that the current command has put into its queue. Unlike ActHold, it does not
 // wait for a delivery session to end, because no session can have read what this command has added.
-func (m *Moves) HoldEntered(msg *Message, h *Hold) error {
-	q, err := m.queue(msg.Queue)
+func (txn *Txn) HoldEnqueued(msg *Message, h *Hold) error {
+	q, err := txn.loadQueue(msg.Queue)
 	if err != nil {
 		return err
 	}
@@ -282,5 +282,5 @@ func (m *Moves) HoldEntered(msg *Message, h *Hold) error {
 		q.Held++
 	}
 	msg.Hold = h
-	return errors.Join(m.putMessage(msg), m.putQueue(q))
+	return errors.Join(txn.putMessage(msg), txn.putQueue(q))
 }

@@ -8,24 +8,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// heldLook is when mail that is past its life and held is looked at again. Once it is released, it
+// expiryGrace is when mail that is past its life and held is looked at again. Once it is released, it
 // has that long to be delivered: see Release.
-const heldLook = 24 * time.Hour
+const expiryGrace = 24 * time.Hour
 
 // Apply does what the passing of time asks for, at most c.Limit rows of it.
-func (c Expire) Apply(m *Moves) (Expired, error) {
+func (c Expire) Apply(txn *Txn) (ExpireResult, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
-		return Expired{}, invalid("cannot expire %d records at once; use 1 to %d", c.Limit, MaxItems)
+		return ExpireResult{}, invalidf("cannot expire %d records at once; use 1 to %d", c.Limit, MaxItems)
 	}
-	var out Expired
-	left := c.Limit
-	steps := []func(*Moves, int, *Expired) (int, error){c.expireMessages, expireStaged, expireTrash, c.expireRules}
+	var out ExpireResult
+	remaining := c.Limit
+	steps := []func(*Txn, int, *ExpireResult) (int, error){c.expireMessages, expireStaged, expireTrash, c.expireSuspensions}
 	for _, step := range steps {
-		n, err := step(m, left, &out)
+		n, err := step(txn, remaining, &out)
 		if err != nil {
-			return Expired{}, err
+			return ExpireResult{}, err
 		}
-		if left -= n; left <= 0 {
+		if remaining -= n; remaining <= 0 {
 			out.More = true
 			break
 		}
@@ -33,22 +33,22 @@ func (c Expire) Apply(m *Moves) (Expired, error) {
 	return out, nil
 }
 
-// Expirable implements reading.
-func (r Reader) Expirable(now mail.Time) (bool, error) {
+// HasExpired implements reading.
+func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	if found, err := r.Bodies().HasExpired(now); found || err != nil {
 		return found, err
 	}
-	for _, prefix := range []string{expiryPrefix, trashExpiry} {
+	for _, prefix := range []string{expiryPrefix, trashExpiryPrefix} {
 		var err error
-		for range r.R.Scan([]byte(prefix), u64([]byte(prefix), uint64(now)+1), &err) {
+		for range r.R.Scan([]byte(prefix), appendU64([]byte(prefix), uint64(now)+1), &err) {
 			return true, nil
 		}
 		if err != nil {
 			return false, err
 		}
 	}
-	rules, err := r.Suspensions()
-	for _, s := range rules {
+	suspensions, err := r.Suspensions()
+	for _, s := range suspensions {
 		if s.Hold.Until != 0 && s.Hold.Until <= now {
 			return true, nil
 		}
@@ -57,11 +57,11 @@ func (r Reader) Expirable(now mail.Time) (bool, error) {
 }
 
 // expiredKeys collects the keys of a prefix whose time has come, at most limit.
-func expiredKeys(m *Moves, prefix string, limit int) ([][]byte, error) {
+func expiredKeys(txn *Txn, prefix string, limit int) ([][]byte, error) {
 	var keys [][]byte
 	var err error
-	upper := u64([]byte(prefix), uint64(m.Now)+1)
-	for k := range m.Tx.Scan([]byte(prefix), upper, &err) {
+	upper := appendU64([]byte(prefix), uint64(txn.Now)+1)
+	for k := range txn.Tx.Scan([]byte(prefix), upper, &err) {
 		keys = append(keys, append([]byte(nil), k...))
 		if len(keys) == limit {
 			break
@@ -70,28 +70,28 @@ func expiredKeys(m *Moves, prefix string, limit int) ([][]byte, error) {
 	return keys, err
 }
 
-func (c *Expire) expireMessages(m *Moves, limit int, out *Expired) (int, error) {
-	keys, err := expiredKeys(m, expiryPrefix, limit)
+func (c *Expire) expireMessages(txn *Txn, limit int, out *ExpireResult) (int, error) {
+	keys, err := expiredKeys(txn, expiryPrefix, limit)
 	if err != nil {
 		return 0, err
 	}
 	for _, k := range keys {
-		if err := m.Tx.Delete(k); err != nil {
+		if err := txn.Tx.Delete(k); err != nil {
 			return 0, err
 		}
-		_, id, name, err := cutTimed(expiryPrefix, k)
+		_, id, name, err := parseTimedKey(expiryPrefix, k)
 		if err != nil {
 			continue // no message has such a key
 		}
-		msg, ok, err := Reader{R: m.Tx}.Message(name, id)
+		msg, ok, err := Reader{R: txn.Tx}.Message(name, id)
 		switch {
-		case undecodable(err):
-			err = m.mendQueue(name)
+		case isUndecodable(err):
+			err = txn.repairQueueByName(name)
 			out.Damaged++
-		case err == nil && ok && c.SparesHeld && name.IsOut() && msg.Hold != nil:
-			err = m.expireLater(&msg, m.Now.Add(heldLook))
+		case err == nil && ok && c.SkipHeld && name.IsOutbound() && msg.Hold != nil:
+			err = txn.postponeExpiry(&msg, txn.Now.Add(expiryGrace))
 		case err == nil && ok:
-			err = c.expireMessage(m, &msg, out)
+			err = c.expireMessage(txn, &msg, out)
 		}
 		if err != nil {
 			return 0, err
@@ -100,104 +100,104 @@ func (c *Expire) expireMessages(m *Moves, limit int, out *Expired) (int, error) 
 	return len(keys), nil
 }
 
-func (c *Expire) expireMessage(m *Moves, msg *Message, out *Expired) error {
-	q, err := m.queue(msg.Queue)
+func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error {
+	q, err := txn.loadQueue(msg.Queue)
 	if err != nil {
 		return err
 	}
-	if c.SparesQueues && msg.Queue.IsOut() {
-		until, err := m.holdEnds().respite(q, msg)
+	if c.SkipStoppedQueues && msg.Queue.IsOutbound() {
+		until, err := txn.holdEnds().graceUntil(q, msg)
 		if err != nil {
 			return err
 		}
-		if until > m.Now {
-			return m.expireLater(msg, until)
+		if until > txn.Now {
+			return txn.postponeExpiry(msg, until)
 		}
 	}
-	if q.claimed(m.Now) { // it may be on the wire: ask again when the session must have ended
-		return m.expireLater(msg, q.Claim.Until)
+	if q.isClaimed(txn.Now) { // it may be on the wire: ask again when the session must have ended
+		return txn.postponeExpiry(msg, q.Claim.Until)
 	}
 	if msg.Queue.IsQuarantine() {
 		out.Quarantined++
-		return errors.Join(m.pass(msg, PassedAway, msg.To, "", ""), m.takeOut(q, msg), m.dropBody(msg.Body), m.putQueue(q))
+		return errors.Join(txn.reportDisposition(msg, DispositionExpired, msg.To, "", ""), txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.putQueue(q))
 	}
-	if c.Tells {
-		if err := m.pass(msg, PassedBack, msg.To, "", q.LastWords); err != nil {
+	if c.ReportBounces {
+		if err := txn.reportDisposition(msg, DispositionBounced, msg.To, "", q.LastReason); err != nil {
 			return err
 		}
 	}
-	age := m.Now.Sub(msg.Arrived)
-	err = m.giveUp(q, msg, FailExpired, func(r *Recipient) mail.Reply {
-		if r.Last.Code != 0 {
-			return r.Last
+	age := txn.Now.Sub(msg.Arrived)
+	err = txn.bounce(q, msg, FailExpired, func(r *Recipient) mail.Reply {
+		if r.LastReply.Code != 0 {
+			return r.LastReply
 		}
-		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, q.LastWords)}
+		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, q.LastReason)}
 	})
 	if err != nil {
 		return err
 	}
 	out.Messages++
-	if err := m.arrange(q); err != nil {
+	if err := txn.reschedule(q); err != nil {
 		return err
 	}
-	return m.putQueue(q)
+	return txn.putQueue(q)
 }
 
-// mendQueue is mend where nobody holds the queue's row.
-func (m *Moves) mendQueue(name QueueName) error {
-	q, err := m.queue(name)
+// repairQueueByName is mend where nobody holds the queue's row.
+func (txn *Txn) repairQueueByName(name QueueName) error {
+	q, err := txn.loadQueue(name)
 	if err != nil {
 		return err
 	}
-	if err := m.mend(q); err != nil {
+	if err := txn.repairQueue(q); err != nil {
 		return err
 	}
-	if err := m.arrange(q); err != nil {
+	if err := txn.reschedule(q); err != nil {
 		return err
 	}
-	return m.putQueue(q)
+	return txn.putQueue(q)
 }
 
-func (m *Moves) expireLater(msg *Message, at mail.Time) error {
+func (txn *Txn) postponeExpiry(msg *Message, at mail.Time) error {
 	msg.Expires = at
-	if err := m.Tx.Set(timedKey(expiryPrefix, at, msg.ID, msg.Queue), nil); err != nil {
+	if err := txn.Tx.Set(timedKey(expiryPrefix, at, msg.ID, msg.Queue), nil); err != nil {
 		return err
 	}
-	return m.putMessage(msg)
+	return txn.putMessage(msg)
 }
 
-func expireStaged(m *Moves, limit int, out *Expired) (int, error) {
-	done, err := m.bodies().Expire(limit)
-	for _, why := range done.Damaged {
-		m.report("", why)
+func expireStaged(txn *Txn, limit int, out *ExpireResult) (int, error) {
+	res, err := txn.bodies().Expire(limit)
+	for _, decodeErr := range res.Damaged {
+		txn.reportDamage("", decodeErr)
 	}
-	out.Bodies += done.Dropped
-	out.Damaged += len(done.Damaged)
-	return done.Scanned, err
+	out.Bodies += res.Dropped
+	out.Damaged += len(res.Damaged)
+	return res.Scanned, err
 }
 
-func (c *Expire) expireRules(m *Moves, limit int, out *Expired) (int, error) {
-	rules, err := Reader{R: m.Tx}.Suspensions()
+func (c *Expire) expireSuspensions(txn *Txn, limit int, out *ExpireResult) (int, error) {
+	suspensions, err := Reader{R: txn.Tx}.Suspensions()
 	if err != nil {
 		return 0, err
 	}
 	n := 0
-	for _, s := range rules {
+	for _, s := range suspensions {
 		if n == limit {
 			break
 		}
-		if s.Hold.Until == 0 || s.Hold.Until > m.Now {
+		if s.Hold.Until == 0 || s.Hold.Until > txn.Now {
 			continue
 		}
-		if c.SparesQueues {
-			if err := m.holdEnds().keepEnd(s.Scope, &s.Hold); err != nil {
+		if c.SkipStoppedQueues {
+			if err := txn.holdEnds().recordEnd(s.Scope, &s.Hold); err != nil {
 				return n, err
 			}
 		}
-		if err := m.Tx.Delete(suspendKey(s.Scope)); err != nil {
+		if err := txn.Tx.Delete(suspendKey(s.Scope)); err != nil {
 			return n, err
 		}
-		out.Holds++
+		out.Suspensions++
 		n++
 	}
 	return n, nil

@@ -10,64 +10,64 @@ import (
 	"bsmtpd/mail"
 )
 
-// rows is everything that the rows say, read without the code under test.
-type rows struct {
-	queues   map[QueueName]Queue
-	sched    map[QueueName][]mail.Time
-	messages map[Item]Message
-	where    map[Item]bool
-	expiry   map[Item]mail.Time
-	owed     map[OwedKey]Owed
-	trash    map[Item]Removed
-	trashEnd map[Item]mail.Time
-	binned   map[Item]bool // that older builds did not remove
-	bodies   map[BodyID]bodyRow
-	staged   map[BodyID]mail.Time
-	chunks   map[BodyID][]int
+// state is everything that the rows say, read without the code under test.
+type state struct {
+	queues      map[QueueName]Queue
+	sched       map[QueueName][]mail.Time
+	messages    map[Item]Message
+	idIndex     map[Item]bool
+	expiry      map[Item]mail.Time
+	dsns        map[DSNKey]PendingDSN
+	trash       map[Item]TrashEntry
+	trashExpiry map[Item]mail.Time
+	trashIndex  map[Item]bool // that older builds did not remove
+	bodies      map[BodyID]bodyRecord
+	staged      map[BodyID]mail.Time
+	chunks      map[BodyID][]int
 }
 
-// bodyRow is what a row below B/ says of a body; where there is none it has one chunk and one
+// bodyRecord is what a row below B/ says of a body; where there is none it has one chunk and one
 // user.
-type bodyRow struct {
+type bodyRecord struct {
 	Refs   int       `cbor:"1,keyasint,omitempty"`
 	Chunks int       `cbor:"2,keyasint"`
 	Size   int64     `cbor:"3,keyasint,omitempty"`
 	Staged mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
-// firstChunk is the key of the row in which a body begins.
-func firstChunk(id BodyID) []byte { return append(u64([]byte("b/"), uint64(id)), 0, 0, 0, 0) }
+// firstChunkKey is the key of the row in which a body begins.
+func firstChunkKey(id BodyID) []byte { return append(appendU64([]byte("b/"), uint64(id)), 0, 0, 0, 0) }
 
-func (b *bench) read() *rows {
-	b.Helper()
-	r := &rows{map[QueueName]Queue{}, map[QueueName][]mail.Time{}, map[Item]Message{}, map[Item]bool{}, map[Item]mail.Time{},
-		map[OwedKey]Owed{}, map[Item]Removed{}, map[Item]mail.Time{}, map[Item]bool{}, map[BodyID]bodyRow{}, map[BodyID]mail.Time{}, map[BodyID][]int{}}
+func (fx *fixture) readState() *state {
+	fx.Helper()
+	r := &state{map[QueueName]Queue{}, map[QueueName][]mail.Time{}, map[Item]Message{}, map[Item]bool{}, map[Item]mail.Time{},
+		map[DSNKey]PendingDSN{}, map[Item]TrashEntry{}, map[Item]mail.Time{}, map[Item]bool{}, map[BodyID]bodyRecord{}, map[BodyID]mail.Time{}, map[BodyID][]int{}}
 	var err error
-	for k, v := range b.db.Scan([]byte{0}, []byte{0xff}, &err) {
+	for k, v := range fx.db.Scan([]byte{0}, []byte{0xff}, &err) {
 		kind, rest, ok := bytes.Cut(k, []byte("/"))
 		if !ok {
-			b.Fatalf("a row %q without a prefix", k)
+			fx.Fatalf("a row %q without a prefix", k)
 		}
-		b.readRow(r, string(kind), slices.Clone(rest), v)
+		fx.readRecord(r, string(kind), slices.Clone(rest), v)
 	}
 	if err != nil {
-		b.Fatalf("scan: %v", err)
+		fx.Fatalf("scan: %v", err)
 	}
 	return r
 }
 
-func (b *bench) readRow(r *rows, kind string, k, v []byte) {
-	b.Helper()
+func (fx *fixture) readRecord(r *state, kind string, k, v []byte) {
+	fx.Helper()
 	num := func() (n uint64) {
 		if len(k) < 8 {
-			b.Fatalf("a key of kind %s is too short: %q", kind, k)
+			fx.Fatalf("a key of kind %s is too short: %q", kind, k)
 		}
 		n, k, _ = cutU64(k)
 		return n
 	}
 	decode := func(to any) {
 		if err := kv.Decode(v, to); err != nil {
-			b.Fatalf("row %s/%q: %v", kind, k, err)
+			fx.Fatalf("row %s/%q: %v", kind, k, err)
 		}
 	}
 	switch kind {
@@ -78,8 +78,8 @@ func (b *bench) readRow(r *rows, kind string, k, v []byte) {
 	case "s":
 		at := mail.Time(num())
 		r.sched[QueueName(k)] = append(r.sched[QueueName(k)], at)
-		if q := b.queue(QueueName(k)); q.Next == at && (len(v) != 1 || Cause(v[0]) != q.Cause) {
-			b.Errorf("schedule row of %s has cause %v, the queue %v", k, v, q.Cause)
+		if q := fx.queue(QueueName(k)); q.Next == at && (len(v) != 1 || Cause(v[0]) != q.Cause) {
+			fx.Errorf("schedule row of %s has cause %v, the queue %v", k, v, q.Cause)
 		}
 	case "m":
 		name, id, _ := bytes.Cut(k, []byte{0})
@@ -89,19 +89,19 @@ func (b *bench) readRow(r *rows, kind string, k, v []byte) {
 		r.messages[Item{m.Queue, m.ID}] = m
 	case "i":
 		id := mail.ID(num())
-		r.where[Item{QueueName(k), id}] = true
+		r.idIndex[Item{QueueName(k), id}] = true
 	case "e", "te":
 		at, id := mail.Time(num()), mail.ID(num())
 		to, it := r.expiry, Item{QueueName(k), id}
 		if kind == "te" {
-			to = r.trashEnd
+			to = r.trashExpiry
 		}
-		if _, twice := to[it]; twice {
-			b.Errorf("%s/ has two rows for %v", kind, it)
+		if _, dup := to[it]; dup {
+			fx.Errorf("%s/ has two rows for %v", kind, it)
 		}
 		to[it] = at
 	case "B":
-		var body bodyRow
+		var body bodyRecord
 		decode(&body)
 		r.bodies[BodyID(num())] = body
 	case "b":
@@ -111,61 +111,61 @@ func (b *bench) readRow(r *rows, kind string, k, v []byte) {
 		at, id := mail.Time(num()), BodyID(num())
 		r.staged[id] = at
 	case "o":
-		key := OwedKey{ID: mail.ID(num()), Seq: num()}
+		key := DSNKey{ID: mail.ID(num()), Seq: num()}
 		key.Queue = QueueName(k)
-		var o Owed
-		decode(&o)
-		r.owed[key] = o
+		var dsn PendingDSN
+		decode(&dsn)
+		r.dsns[key] = dsn
 	case "tr":
 		it := Item{ID: mail.ID(num())}
 		it.Queue = QueueName(k)
-		var rem Removed
-		decode(&rem)
-		r.trash[it] = rem
+		var entry TrashEntry
+		decode(&entry)
+		r.trash[it] = entry
 	case "tq":
 		name, id, _ := bytes.Cut(k, []byte{0})
 		k = id
 		it := Item{Queue: QueueName(name), ID: mail.ID(num())}
-		var rem Removed
-		decode(&rem)
-		if _, twice := r.trash[it]; twice {
-			b.Errorf("%v is in the trash twice", it)
+		var entry TrashEntry
+		decode(&entry)
+		if _, dup := r.trash[it]; dup {
+			fx.Errorf("%v is in the trash twice", it)
 		}
-		r.trash[it] = rem
+		r.trash[it] = entry
 	case "ti":
 		id := mail.ID(num())
-		r.binned[Item{QueueName(k), id}] = true
+		r.trashIndex[Item{QueueName(k), id}] = true
 	case "qt":
-		var t Trouble
+		var t DeliveryProblem
 		decode(&t)
 	case "ag":
-		decode(new(DomainAges))
+		decode(new(DomainLifetimes))
 	case "qd":
-		decode(new(Digested))
+		decode(new(DigestPosition))
 	case "x", "xe", "w", "br", "qa":
 	default:
-		b.Errorf("a row of unknown kind %s/%q", kind, k)
+		fx.Errorf("a row of unknown kind %s/%q", kind, k)
 	}
 }
 
-// check holds the rows against what must be true of them after every move.
-func (b *bench) check() *rows {
-	b.Helper()
-	r := b.read()
-	b.checkQueues(r)
-	b.checkSchedule(r)
-	b.checkIndexes(r)
-	b.checkBodies(r)
-	b.verified()
-	if n, err := b.reader().WithoutNext(); n != 0 || err != nil {
-		b.Errorf("%d queues with mail have no next event (B24), %v", n, err)
+// checkInvariants holds the rows against what must be true of them after every move.
+func (fx *fixture) checkInvariants() *state {
+	fx.Helper()
+	r := fx.readState()
+	fx.checkQueues(r)
+	fx.checkSchedule(r)
+	fx.checkIndexes(r)
+	fx.checkBodies(r)
+	fx.checkVerify()
+	if n, err := fx.reader().CountUnscheduled(); n != 0 || err != nil {
+		fx.Errorf("%d queues with mail have no next event (B24), %v", n, err)
 	}
 	return r
 }
 
 // checkQueues: counts and usage are those of the messages.
-func (b *bench) checkQueues(r *rows) {
-	b.Helper()
+func (fx *fixture) checkQueues(r *state) {
+	fx.Helper()
 	count := map[QueueName]usage{}
 	used := map[mail.Login]usage{}
 	held := map[QueueName]int64{}
@@ -179,148 +179,148 @@ func (b *bench) checkQueues(r *rows) {
 			held[it.Queue]++
 		}
 		if len(m.To) == 0 {
-			b.Errorf("message %v is queued for nobody", it)
+			fx.Errorf("message %v is queued for nobody", it)
 		}
 		if _, ok := r.queues[it.Queue]; !ok {
-			b.Errorf("message %v stands in a queue without a row", it)
+			fx.Errorf("message %v stands in a queue without a row", it)
 		}
 	}
 	for name, q := range r.queues {
 		if (usage{q.Bytes, q.Messages}) != count[name] {
-			b.Errorf("queue %s counts %d messages of %d bytes; its messages are %+v", name, q.Messages, q.Bytes, count[name])
+			fx.Errorf("queue %s counts %d messages of %d bytes; its messages are %+v", name, q.Messages, q.Bytes, count[name])
 		}
 		if q.Held != held[name] {
-			b.Errorf("queue %s counts %d messages with a hold; there are %d", name, q.Held, held[name])
+			fx.Errorf("queue %s counts %d messages with a hold; there are %d", name, q.Held, held[name])
 		}
-		if name.IsOut() && q.Messages == 0 && q.Hold == nil && (q.Claim == nil || q.Next == 0) { // else the planner comes to it
-			b.Errorf("the row of the empty queue %s is still there", name)
+		if name.IsOutbound() && q.Messages == 0 && q.Hold == nil && (q.Claim == nil || q.Next == 0) { // else the planner comes to it
+			fx.Errorf("the row of the empty queue %s is still there", name)
 		}
 	}
 	delete(used, "") // out queues
-	for login := range b.limits {
-		if used[login] != b.used[login] {
-			b.Errorf("account %s was charged %+v; its messages are %+v", login, b.used[login], used[login])
+	for login := range fx.limits {
+		if used[login] != fx.used[login] {
+			fx.Errorf("account %s was charged %+v; its messages are %+v", login, fx.used[login], used[login])
 		}
 	}
 }
 
 // checkSchedule: a queue with mail has one next event, and one row for it.
-func (b *bench) checkSchedule(r *rows) {
-	b.Helper()
+func (fx *fixture) checkSchedule(r *state) {
+	fx.Helper()
 	for name, at := range r.sched {
 		if q, ok := r.queues[name]; !ok || len(at) != 1 || at[0] != q.Next {
-			b.Errorf("queue %s (row: %v) is to be tried at %d but has schedule rows at %v", name, ok, q.Next, at)
+			fx.Errorf("queue %s (row: %v) is to be tried at %d but has schedule rows at %v", name, ok, q.Next, at)
 		}
 	}
 	for name, q := range r.queues {
 		switch {
 		case q.Next != 0 && len(r.sched[name]) != 1:
-			b.Errorf("queue %s is to be tried at %d and has no schedule row", name, q.Next)
-		case q.Next != 0 && !name.Pushed():
-			b.Errorf("queue %s, which is never pushed, is to be tried", name)
-		case q.claimed(b.now) && q.Next != q.Claim.Until:
-			b.Errorf("queue %s is claimed until %d but on the schedule at %d: nobody would see the session die", name, q.Claim.Until, q.Next)
-		case q.Next == 0 && q.Messages > 0 && name.Pushed() && !(q.held(b.now) && q.Hold.Until == 0):
-			b.Errorf("queue %s holds %d messages and has no next event", name, q.Messages)
+			fx.Errorf("queue %s is to be tried at %d and has no schedule row", name, q.Next)
+		case q.Next != 0 && !name.IsPushed():
+			fx.Errorf("queue %s, which is never pushed, is to be tried", name)
+		case q.isClaimed(fx.now) && q.Next != q.Claim.Until:
+			fx.Errorf("queue %s is claimed until %d but on the schedule at %d: nobody would see the session die", name, q.Claim.Until, q.Next)
+		case q.Next == 0 && q.Messages > 0 && name.IsPushed() && !(q.isHeld(fx.now) && q.Hold.Until == 0):
+			fx.Errorf("queue %s holds %d messages and has no next event", name, q.Messages)
 		case q.Next != 0 && q.Messages == 0 && q.Claim == nil:
-			b.Errorf("queue %s is empty and to be tried at %d", name, q.Next)
-		case name.IsAccount() && q.Messages > 0 && !q.claimed(b.now) && !q.held(b.now) && q.Next > b.now.Add(b.set.Retry):
-			b.Errorf("queue %s is tried only in %v, later than the %v of B3", name, q.Next.Sub(b.now), b.set.Retry)
+			fx.Errorf("queue %s is empty and to be tried at %d", name, q.Next)
+		case name.IsAccount() && q.Messages > 0 && !q.isClaimed(fx.now) && !q.isHeld(fx.now) && q.Next > fx.now.Add(fx.settings.Retry):
+			fx.Errorf("queue %s is tried only in %v, later than the %v of B3", name, q.Next.Sub(fx.now), fx.settings.Retry)
 		}
 	}
 }
 
 // checkIndexes: the rows beside the messages are those of the messages.
-func (b *bench) checkIndexes(r *rows) {
-	b.Helper()
+func (fx *fixture) checkIndexes(r *state) {
+	fx.Helper()
 	for it, m := range r.messages {
-		if !r.where[it] {
-			b.Errorf("message %v is not in the index of where messages stand", it)
+		if !r.idIndex[it] {
+			fx.Errorf("message %v is not in the index of where messages stand", it)
 		}
 		if m.Expires != r.expiry[it] {
-			b.Errorf("message %v expires at %d; its expiry row says %d", it, m.Expires, r.expiry[it])
+			fx.Errorf("message %v expires at %d; its expiry row says %d", it, m.Expires, r.expiry[it])
 		}
 	}
-	for it := range r.where {
+	for it := range r.idIndex {
 		if _, ok := r.messages[it]; !ok {
-			b.Errorf("the index says that message %v stands there; it does not", it)
+			fx.Errorf("the index says that message %v stands there; it does not", it)
 		}
 	}
 	for it := range r.expiry {
 		if _, ok := r.messages[it]; !ok {
-			b.Errorf("there is an expiry row for %v, which is not there", it)
+			fx.Errorf("there is an expiry row for %v, which is not there", it)
 		}
 	}
-	for it, rem := range r.trash {
-		if r.trashEnd[it] != rem.Until {
-			b.Errorf("removed message %v is kept until %d; its expiry row says %d", it, rem.Until, r.trashEnd[it])
+	for it, entry := range r.trash {
+		if r.trashExpiry[it] != entry.Until {
+			fx.Errorf("removed message %v is kept until %d; its expiry row says %d", it, entry.Until, r.trashExpiry[it])
 		}
 		if rest, ok := r.messages[it]; ok {
 			for _, to := range rest.To {
-				if slices.ContainsFunc(rem.Message.To, func(r Recipient) bool { return r.Address == to.Address }) {
-					b.Errorf("message %v for %s is queued and removed at once", it, to.Address)
+				if slices.ContainsFunc(entry.Message.To, func(r Recipient) bool { return r.Address == to.Address }) {
+					fx.Errorf("message %v for %s is queued and removed at once", it, to.Address)
 				}
 			}
 		}
 	}
-	for it := range r.binned {
+	for it := range r.trashIndex {
 		if _, ok := r.trash[it]; !ok {
-			b.Errorf("the index says that message %v is in the trash; it is not", it)
+			fx.Errorf("the index says that message %v is in the trash; it is not", it)
 		}
 	}
-	if len(r.trashEnd) != len(r.trash) {
-		b.Errorf("%d removed messages, %d expiry rows of such", len(r.trash), len(r.trashEnd))
+	if len(r.trashExpiry) != len(r.trash) {
+		fx.Errorf("%d removed messages, %d expiry rows of such", len(r.trash), len(r.trashExpiry))
 	}
 }
 
 // checkBodies: each body is counted as often as it is used, and none is left over.
-func (b *bench) checkBodies(r *rows) {
-	b.Helper()
+func (fx *fixture) checkBodies(r *state) {
+	fx.Helper()
 	refs := map[BodyID]int{}
 	size := map[BodyID]int64{}
 	for _, m := range r.messages {
 		refs[m.Body]++
 		size[m.Body] = m.BodySize()
 	}
-	for _, o := range r.owed {
-		refs[o.Body]++
-		size[o.Body] = o.Size
+	for _, dsn := range r.dsns {
+		refs[dsn.Body]++
+		size[dsn.Body] = dsn.Size
 	}
-	for _, rem := range r.trash {
-		refs[rem.Message.Body]++
-		size[rem.Message.Body] = rem.Message.BodySize()
+	for _, entry := range r.trash {
+		refs[entry.Message.Body]++
+		size[entry.Message.Body] = entry.Message.BodySize()
 	}
 	for id, n := range refs {
-		row, ok := r.bodies[id]
+		record, ok := r.bodies[id]
 		if !ok {
-			row = bodyRow{Refs: 1, Chunks: 1}
+			record = bodyRecord{Refs: 1, Chunks: 1}
 		}
-		if row.Refs != n || row.Staged != 0 {
-			b.Errorf("body %s is used %d times: %+v", id, n, row)
+		if record.Refs != n || record.Staged != 0 {
+			fx.Errorf("body %s is used %d times: %+v", id, n, record)
 		}
-		if !slices.Equal(r.chunks[id], upTo(row.Chunks)) {
-			b.Errorf("body %s has chunks %v; its row says %d", id, r.chunks[id], row.Chunks)
+		if !slices.Equal(r.chunks[id], upTo(record.Chunks)) {
+			fx.Errorf("body %s has chunks %v; its row says %d", id, r.chunks[id], record.Chunks)
 		}
-		if got := len(b.body(id)); int64(got) != size[id] {
-			b.Errorf("body %s has %d bytes, its message says %d", id, got, size[id])
+		if got := len(fx.readBody(id)); int64(got) != size[id] {
+			fx.Errorf("body %s has %d bytes, its message says %d", id, got, size[id])
 		}
 	}
-	for id, row := range r.bodies {
+	for id, record := range r.bodies {
 		if refs[id] > 0 {
 			continue
 		}
-		if at, ok := r.staged[id]; !ok || row.Refs != 0 || row.Staged != at || !slices.Equal(r.chunks[id], upTo(row.Chunks)) {
-			b.Errorf("nobody uses body %s, staged until %d: %+v with chunks %v", id, at, row, r.chunks[id])
+		if at, ok := r.staged[id]; !ok || record.Refs != 0 || record.Staged != at || !slices.Equal(r.chunks[id], upTo(record.Chunks)) {
+			fx.Errorf("nobody uses body %s, staged until %d: %+v with chunks %v", id, at, record, r.chunks[id])
 		}
 	}
 	for id := range r.chunks {
 		if _, ok := r.bodies[id]; !ok && refs[id] == 0 {
-			b.Errorf("body %s was left behind", id)
+			fx.Errorf("body %s was left behind", id)
 		}
 	}
 	for id := range r.staged {
-		if row := r.bodies[id]; row.Staged == 0 {
-			b.Errorf("there is an expiry row for body %s, which is not staged", id)
+		if record := r.bodies[id]; record.Staged == 0 {
+			fx.Errorf("there is an expiry row for body %s, which is not staged", id)
 		}
 	}
 }
@@ -332,27 +332,27 @@ func upTo(n int) (out []int) {
 	return out
 }
 
-func (b *bench) body(id BodyID) string {
-	b.Helper()
-	r, err := b.reader().Body(id)
+func (fx *fixture) readBody(id BodyID) string {
+	fx.Helper()
+	r, err := fx.reader().OpenBody(id)
 	if err != nil {
-		b.Fatalf("body %s: %v", id, err)
+		fx.Fatalf("body %s: %v", id, err)
 	}
 	got, err := io.ReadAll(r)
 	if err != nil {
-		b.Errorf("body %s: %v", id, err)
+		fx.Errorf("body %s: %v", id, err)
 	}
 	var copied bytes.Buffer
-	r, _ = b.reader().Body(id)
+	r, _ = fx.reader().OpenBody(id)
 	if _, err := io.Copy(&copied, r); err != nil || copied.String() != string(got) {
-		b.Errorf("body %s: copied %q, %v; read %q", id, copied.String(), err, got)
+		fx.Errorf("body %s: copied %q, %v; read %q", id, copied.String(), err, got)
 	}
-	whole, _ := b.db.Get(firstChunk(id))
-	switch small, err := b.reader().Whole(&Message{Body: id, Size: int64(len(got))}); {
+	whole, _ := fx.db.Get(firstChunkKey(id))
+	switch small, err := fx.reader().ReadSmall(&Message{Body: id, Size: int64(len(got))}); {
 	case err != nil, (small != nil) != (len(whole) == 1+len(got)), small != nil && string(small) != string(got):
-		b.Errorf("body %s: as a small one %q, %v; read %q", id, small, err, got)
+		fx.Errorf("body %s: as a small one %q, %v; read %q", id, small, err, got)
 	}
 	return string(got)
 }
 
-const someDays = 30 * 24 * time.Hour
+const month = 30 * 24 * time.Hour

@@ -8,10 +8,10 @@ import (
 // Bounds of what one message may be. smtpd refuses more with 452 or 552; the
 // spool answers mail.Invalid.
 const (
-	MaxRecipients = 1000
-	ChunkBytes    = body.ChunkBytes // of a body in one row and one command
-	MaxWordsBytes = 1024            // of another server's words that are kept
-	MaxBodyBytes  = body.MaxBytes
+	MaxRecipients     = 1000
+	ChunkBytes        = body.ChunkBytes // of a body in one row and one command
+	MaxReplyTextBytes = 1024            // of another server's words that are kept
+	MaxBodyBytes      = body.MaxBytes
 )
 
 // BodyID names a stored body.
@@ -40,33 +40,33 @@ type Message struct {
 	// What is another for this queue, though all that have the message share its body:
 	// header fields, each with its CRLF, that stand before it, and how many bytes of its
 	// beginning are left out, for Fields has them otherwise.
-	Fields string `cbor:"14,keyasint,omitempty"`
-	Skip   int64  `cbor:"15,keyasint,omitempty"`
-	Noted  bool   `cbor:"16,keyasint,omitempty"` // Moves.Pass is told what becomes of it
+	PrependHeaders string `cbor:"14,keyasint,omitempty"`
+	SkipBytes      int64  `cbor:"15,keyasint,omitempty"`
+	Tracked        bool   `cbor:"16,keyasint,omitempty"` // Moves.Pass is told what becomes of it
 
 	Sender *Sender `cbor:"17,keyasint,omitempty"` // nil: it is sent on nobody's behalf
 
 	TLS mail.TLS `cbor:"21,keyasint,omitempty"` // of mail to the world
 
-	Overdue bool `cbor:"22,keyasint,omitempty"` // its sender was told that it is late
+	DelayWarned bool `cbor:"22,keyasint,omitempty"` // its sender was told that it is late
 }
 
 // Sender is the customer on whose behalf a message goes to the world.
 type Sender struct {
-	Login  mail.Login `cbor:"1,keyasint"`
-	Server string     `cbor:"2,keyasint,omitempty"` // of his, that has sent it: see relay.Client
-	Passed bool       `cbor:"3,keyasint,omitempty"` // it came to an address of his, and is passed on to another
+	Login     mail.Login `cbor:"1,keyasint"`
+	Server    string     `cbor:"2,keyasint,omitempty"` // of his, that has sent it: see relay.Client
+	Forwarded bool       `cbor:"3,keyasint,omitempty"` // it came to an address of his, and is passed on to another
 }
 
 // BodySize is how many bytes the message's body has.
-func (m *Message) BodySize() int64 { return m.Size - int64(len(m.Fields)) + m.Skip }
+func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
 
 // Recipient is one recipient that is still to be reached.
 type Recipient struct {
-	Address  mail.Address `cbor:"1,keyasint"`
-	Original string       `cbor:"2,keyasint,omitempty"`
-	Notify   mail.Notify  `cbor:"3,keyasint,omitempty"`
-	Last     mail.Reply   `cbor:"4,keyasint,omitempty"` // what was last said about it
+	Address   mail.Address `cbor:"1,keyasint"`
+	Original  string       `cbor:"2,keyasint,omitempty"`
+	Notify    mail.Notify  `cbor:"3,keyasint,omitempty"`
+	LastReply mail.Reply   `cbor:"4,keyasint,omitempty"` // what was last said about it
 
 	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
 }
@@ -83,13 +83,13 @@ func (m *Message) Envelope() mail.Envelope {
 // Enqueue asks to keep one message. The body comes beside it: whole, or as a
 // staged one.
 type Enqueue struct {
-	Envelope mail.Envelope `cbor:"1,keyasint"` // its To is empty: the recipients stand in Targets
-	Targets  []Target      `cbor:"2,keyasint"`
-	Size     int64         `cbor:"3,keyasint"`           // of the body
-	Staged   BodyID        `cbor:"4,keyasint,omitempty"` // the staged body; 0: the body is beside the command
-	Settles  *OwedKey      `cbor:"5,keyasint,omitempty"` // this is the notification for that owed bounce
+	Envelope   mail.Envelope `cbor:"1,keyasint"` // its To is empty: the recipients stand in Targets
+	Targets    []Target      `cbor:"2,keyasint"`
+	Size       int64         `cbor:"3,keyasint"`           // of the body
+	Staged     BodyID        `cbor:"4,keyasint,omitempty"` // the staged body; 0: the body is beside the command
+	SettlesDSN *DSNKey       `cbor:"5,keyasint,omitempty"` // this is the notification for that owed bounce
 
-	Shares BodyID `cbor:"-"` // of a message that is here; 0: the body comes with this one. The command that stores it finds out
+	SharedBody BodyID `cbor:"-"` // of a message that is here; 0: the body comes with this one. The command that stores it finds out
 }
 
 // Target is the part of a message that goes to one queue.
@@ -98,40 +98,40 @@ type Target struct {
 	To    []mail.Recipient `cbor:"2,keyasint"`
 }
 
-// Arrive is an Enqueue of a message that the filter has looked at.
-type Arrive struct {
+// EnqueueFiltered is an Enqueue of a message that the filter has looked at.
+type EnqueueFiltered struct {
 	Enqueue Enqueue `cbor:"1,keyasint"`
 	Copies  []Copy  `cbor:"2,keyasint,omitempty"` // as Enqueue.Targets, or none
-	Noted   bool    `cbor:"3,keyasint,omitempty"` // see Message
+	Tracked bool    `cbor:"3,keyasint,omitempty"` // see Message
 }
 
 // Copy is what is another for each target, though all have one body.
 type Copy struct {
-	Fields string `cbor:"1,keyasint,omitempty"` // as in Message
-	Skip   int64  `cbor:"4,keyasint,omitempty"`
+	PrependHeaders string `cbor:"1,keyasint,omitempty"` // as in Message
+	SkipBytes      int64  `cbor:"4,keyasint,omitempty"`
 
 	// Of a quarantine: when the message leaves it for good, and how many bytes it may hold.
-	Until mail.Time `cbor:"2,keyasint,omitempty"`
-	Room  int64     `cbor:"3,keyasint,omitempty"`
+	Expires         mail.Time `cbor:"2,keyasint,omitempty"`
+	QuarantineLimit int64     `cbor:"3,keyasint,omitempty"`
 
 	// Of mail to the world. From is its sender where that is another than the message's.
 	// Behind is whom From stands for, if it does not say so itself.
-	From   mail.Address `cbor:"5,keyasint,omitempty"`
-	Sender *Sender      `cbor:"6,keyasint,omitempty"`
-	TLS    mail.TLS     `cbor:"11,keyasint,omitempty"`
-	Behind mail.Address `cbor:"7,keyasint,omitempty"`
+	From         mail.Address `cbor:"5,keyasint,omitempty"`
+	Sender       *Sender      `cbor:"6,keyasint,omitempty"`
+	TLS          mail.TLS     `cbor:"11,keyasint,omitempty"`
+	OriginalFrom mail.Address `cbor:"7,keyasint,omitempty"`
 
 	Hold *Hold `cbor:"-"` // it is held from the beginning: the command that stores it finds out
 }
 
-// MaxFields bounds the bytes of Copy.Fields.
-const MaxFields = 64 << 10
+// MaxPrependBytes bounds the bytes of Copy.Fields.
+const MaxPrependBytes = 64 << 10
 
-// Enqueued says what became of an Enqueue. With ID 0 nothing was kept.
-type Enqueued struct {
-	ID      mail.ID        `cbor:"1,keyasint,omitempty"`
-	Targets []TargetResult `cbor:"2,keyasint"`           // as in the Enqueue
-	Later   *mail.Reply    `cbor:"3,keyasint,omitempty"` // why none was asked: its sender has to wait
+// EnqueueResult says what became of an Enqueue. With ID 0 nothing was kept.
+type EnqueueResult struct {
+	ID       mail.ID        `cbor:"1,keyasint,omitempty"`
+	Targets  []TargetResult `cbor:"2,keyasint"`           // as in the Enqueue
+	Deferral *mail.Reply    `cbor:"3,keyasint,omitempty"` // why none was asked: its sender has to wait
 }
 
 // Refusal says why a target's part was not queued.
@@ -141,8 +141,8 @@ type Refusal uint8
 const (
 	Accepted Refusal = iota
 	OverQuota
-	NoAccount  // the account has gone since RCPT
-	ForAnother // there was room, in a quarantine: the message is refused as a whole
+	NoAccount          // the account has gone since RCPT
+	OtherTargetRefused // there was room, in a quarantine: the message is refused as a whole
 )
 
 // TargetResult is what became of one target. Where another target was accepted,
@@ -160,7 +160,7 @@ type Stage struct {
 	N    int    `cbor:"2,keyasint"`           // the chunk's number, from 0
 }
 
-// Staged names the body that a chunk belongs to.
-type Staged struct {
+// StageResult names the body that a chunk belongs to.
+type StageResult struct {
 	Body BodyID `cbor:"1,keyasint"`
 }

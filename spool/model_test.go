@@ -24,9 +24,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// place says where a recipient's copy is: in a queue, owed to the sender as a
+// location says where a recipient's copy is: in a queue, owed to the sender as a
 // bounce, or removed and still to be brought back.
-type place struct {
+type location struct {
 	kind string
 	item Item
 }
@@ -34,22 +34,22 @@ type place struct {
 // model is what must be true, without rows: where each recipient that was
 // accepted is, who works on which queue, and what is held.
 type model struct {
-	*bench
+	*fixture
 	t *rapid.T
 
-	rcpts    map[mail.Address]mail.Recipient
-	null     map[mail.ID]bool // the sender is null
-	content  map[mail.ID]string
-	size     map[mail.ID]int64
-	places   map[mail.Address]place // a recipient that is gone has none
-	expires  map[Item]mail.Time     // of mail to the world
-	trashEnd map[Item]mail.Time
-	claims   map[QueueName]Claimed
-	holds    map[QueueName]Hold
-	rules    map[Scope]Hold
-	staged   map[BodyID]string
-	stageEnd map[BodyID]mail.Time
-	trigger  map[QueueName]mail.Time // the last login that found mail and was not debounced
+	rcpts       map[mail.Address]mail.Recipient
+	nullSender  map[mail.ID]bool // the sender is null
+	content     map[mail.ID]string
+	size        map[mail.ID]int64
+	locations   map[mail.Address]location // a recipient that is gone has none
+	expires     map[Item]mail.Time        // of mail to the world
+	trashExpiry map[Item]mail.Time
+	claims      map[QueueName]ActiveClaim
+	holds       map[QueueName]Hold
+	suspensions map[Scope]Hold
+	staged      map[BodyID]string
+	stageExpiry map[BodyID]mail.Time
+	lastTrigger map[QueueName]mail.Time // the last login that found mail and was not debounced
 
 	serial int
 }
@@ -61,13 +61,13 @@ var (
 	steps = []time.Duration{0, time.Microsecond, time.Second, time.Minute, 19 * time.Minute, 20 * time.Minute, 2 * time.Hour, 30 * time.Hour}
 )
 
-func TestTheMovesKeepTheirPromises(t *testing.T) {
+func TestCommandsMatchModel(t *testing.T) {
 	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
 		defer m.close()
 		m.limits["a"], m.limits["b"] = 120, 1<<20
-		m.set.OutLife, m.set.TrashLife = 29*time.Hour, 2*time.Hour // so that they pass within a run
+		m.settings.OutboundLifetime, m.settings.TrashRetention = 29*time.Hour, 2*time.Hour // so that they pass within a run
 		t.Repeat(map[string]func(*rapid.T){
 			"":            m.verify,
 			"advance":     m.advance,
@@ -87,17 +87,17 @@ func TestTheMovesKeepTheirPromises(t *testing.T) {
 			"act2":        m.act,
 			"hold queue":  m.holdQueue,
 			"suspend":     m.suspend,
-			"waive":       m.waive,
-			"change room": m.changeRoom,
+			"waive":       m.discardDSN,
+			"change room": m.changeQuota,
 		})
 	})
 }
 
 func newModel(t *rapid.T) *model {
-	return &model{bench: newBench(t), t: t, rcpts: map[mail.Address]mail.Recipient{}, null: map[mail.ID]bool{},
-		content: map[mail.ID]string{}, size: map[mail.ID]int64{}, places: map[mail.Address]place{}, expires: map[Item]mail.Time{},
-		trashEnd: map[Item]mail.Time{}, claims: map[QueueName]Claimed{}, holds: map[QueueName]Hold{}, rules: map[Scope]Hold{},
-		staged: map[BodyID]string{}, stageEnd: map[BodyID]mail.Time{}, trigger: map[QueueName]mail.Time{}}
+	return &model{fixture: newFixture(t), t: t, rcpts: map[mail.Address]mail.Recipient{}, nullSender: map[mail.ID]bool{},
+		content: map[mail.ID]string{}, size: map[mail.ID]int64{}, locations: map[mail.Address]location{}, expires: map[Item]mail.Time{},
+		trashExpiry: map[Item]mail.Time{}, claims: map[QueueName]ActiveClaim{}, holds: map[QueueName]Hold{}, suspensions: map[Scope]Hold{},
+		staged: map[BodyID]string{}, stageExpiry: map[BodyID]mail.Time{}, lastTrigger: map[QueueName]mail.Time{}}
 }
 
 func draw[V any](t *rapid.T, label string, from ...V) V {
@@ -107,48 +107,48 @@ func draw[V any](t *rapid.T, label string, from ...V) V {
 // verify holds the rows against the model: everybody is in one place, and it is
 // the right one.
 func (m *model) verify(t *rapid.T) {
-	r := m.check()
-	got := map[mail.Address]place{}
-	put := func(a mail.Address, p place) {
-		if was, twice := got[a]; twice {
-			t.Errorf("%s is in %v and in %v", a, was, p)
+	r := m.checkInvariants()
+	got := map[mail.Address]location{}
+	put := func(a mail.Address, p location) {
+		if prev, dup := got[a]; dup {
+			t.Errorf("%s is in %v and in %v", a, prev, p)
 		}
 		got[a] = p
 	}
 	for it, msg := range r.messages {
 		for _, to := range msg.To {
-			put(to.Address, place{"queue", it})
+			put(to.Address, location{"queue", it})
 		}
-		if b := m.body(msg.Body); b != m.content[it.ID] {
+		if b := m.readBody(msg.Body); b != m.content[it.ID] {
 			t.Errorf("the body of %v has changed from %q to %q", it, m.content[it.ID], b)
 		}
 		if msg.Expires != m.expires[it] {
 			t.Errorf("%v expires at %d, want %d", it, msg.Expires, m.expires[it])
 		}
 	}
-	for k, o := range r.owed {
-		for _, to := range o.To {
-			put(to.Address, place{"owed", Item{k.Queue, k.ID}})
+	for k, dsn := range r.dsns {
+		for _, to := range dsn.To {
+			put(to.Address, location{"owed", Item{k.Queue, k.ID}})
 		}
-		if b := m.body(o.Body); b != m.content[k.ID] {
+		if b := m.readBody(dsn.Body); b != m.content[k.ID] {
 			t.Errorf("the body of the bounce %v has changed", k)
 		}
-		if o.From.IsNull() {
+		if dsn.From.IsNull() {
 			t.Errorf("a bounce is owed to nobody: %v", k)
 		}
 	}
-	for it, rem := range r.trash {
-		for _, to := range rem.Message.To {
-			put(to.Address, place{"trash", it})
+	for it, entry := range r.trash {
+		for _, to := range entry.Message.To {
+			put(to.Address, location{"trash", it})
 		}
 	}
-	for a, p := range m.places {
+	for a, p := range m.locations {
 		if got[a] != p {
 			t.Errorf("%s is in %v, want %v", a, got[a], p)
 		}
 	}
 	for a, p := range got {
-		if m.places[a] == (place{}) {
+		if m.locations[a] == (location{}) {
 			t.Errorf("%s should be gone and is in %v", a, p)
 		}
 	}
@@ -167,20 +167,20 @@ func (m *model) verify(t *rapid.T) {
 
 func (m *model) advance(t *rapid.T) { m.now = m.now.Add(draw(t, "for", steps...)) }
 
-func (m *model) changeRoom(t *rapid.T) {
+func (m *model) changeQuota(t *rapid.T) {
 	m.limits["a"] = draw[int64](t, "limit", 0, 60, 120, 1000)
 }
 
-func (m *model) live(q QueueName) bool { return m.claims[q].Until > m.now }
+func (m *model) isClaimed(q QueueName) bool { return m.claims[q].Until > m.now }
 
-func (m *model) held(q QueueName) bool {
+func (m *model) isHeld(q QueueName) bool {
 	h, ok := m.holds[q]
 	return ok && (h.Until == 0 || h.Until > m.now)
 }
 
-// in gives the recipients in a place, in order.
-func (m *model) in(p place) (out []mail.Address) {
-	for a, at := range m.places {
+// recipientsAt gives the recipients in a place, in order.
+func (m *model) recipientsAt(p location) (out []mail.Address) {
+	for a, at := range m.locations {
 		if at == p {
 			out = append(out, a)
 		}
@@ -192,7 +192,7 @@ func (m *model) in(p place) (out []mail.Address) {
 // items gives the messages that are in some place of a kind, in order; q empty:
 // of all queues.
 func (m *model) items(kind string, q QueueName) (out []Item) {
-	for _, p := range m.places {
+	for _, p := range m.locations {
 		if p.kind == kind && (q == "" || p.item.Queue == q) && !slices.Contains(out, p.item) {
 			out = append(out, p.item)
 		}
@@ -203,24 +203,24 @@ func (m *model) items(kind string, q QueueName) (out []Item) {
 	return out
 }
 
-// leave is what becomes of a recipient that failed for good: his sender is told
+// failRecipient is what becomes of a recipient that failed for good: his sender is told
 // if he wants to be.
-func (m *model) leave(a mail.Address, it Item) {
-	if !m.null[it.ID] && m.rcpts[a].Notify.OnFailure() {
-		m.places[a] = place{"owed", it}
+func (m *model) failRecipient(a mail.Address, it Item) {
+	if !m.nullSender[it.ID] && m.rcpts[a].Notify.OnFailure() {
+		m.locations[a] = location{"owed", it}
 	} else {
-		delete(m.places, a)
+		delete(m.locations, a)
 	}
 }
 
-// left forgets what is known about a message that left its queue.
-func (m *model) left(it Item) {
-	if len(m.in(place{"queue", it})) == 0 {
+// pruneExpiry forgets what is known about a message that left its queue.
+func (m *model) pruneExpiry(it Item) {
+	if len(m.recipientsAt(location{"queue", it})) == 0 {
 		delete(m.expires, it)
 	}
 }
 
-func (m *model) targets(t *rapid.T) (out []Target) {
+func (m *model) drawTargets(t *rapid.T) (out []Target) {
 	names := append(slices.Clone(queueNames), "account/gone")
 	for _, q := range rapid.SliceOfNDistinct(rapid.SampledFrom(names), 1, 3, rapid.ID).Draw(t, "queues") {
 		target := Target{Queue: q}
@@ -236,13 +236,13 @@ func (m *model) targets(t *rapid.T) (out []Target) {
 }
 
 func (m *model) enqueue(t *rapid.T) {
-	c := Enqueue{Targets: m.targets(t)}
+	c := Enqueue{Targets: m.drawTargets(t)}
 	if rapid.Bool().Draw(t, "with a sender") {
 		c.Envelope.From = "sender@example.net"
 	}
 	m.serial++
 	body := strings.Repeat(string(rune('a'+m.serial%26)), draw(t, "size", 0, 1, 30, 60))
-	wrong := false
+	wrongSize := false
 	if ids := slices.Sorted(maps.Keys(m.staged)); len(ids) > 0 && rapid.Bool().Draw(t, "staged") {
 		c.Staged = draw(t, "body", ids...)
 		body = m.staged[c.Staged]
@@ -250,42 +250,42 @@ func (m *model) enqueue(t *rapid.T) {
 	c.Size = int64(len(body))
 	if draw(t, "mistake", 0, 0, 0, 0, 1) == 1 {
 		c.Size++
-		wrong = true
+		wrongSize = true
 	}
 	var settles []mail.Address
-	if owed := slices.SortedFunc(maps.Keys(m.read().owed), func(a, b OwedKey) int { return int(a.Seq) - int(b.Seq) }); len(owed) > 0 && rapid.Bool().Draw(t, "is a bounce") {
-		key := draw(t, "owed", owed...)
-		c.Settles, c.Envelope.From = &key, mail.Null
-		for _, to := range m.read().owed[key].To {
+	if dsns := slices.SortedFunc(maps.Keys(m.readState().dsns), func(a, b DSNKey) int { return int(a.Seq) - int(b.Seq) }); len(dsns) > 0 && rapid.Bool().Draw(t, "is a bounce") {
+		key := draw(t, "owed", dsns...)
+		c.SettlesDSN, c.Envelope.From = &key, mail.Null
+		for _, to := range m.readState().dsns[key].To {
 			settles = append(settles, to.Address)
 		}
 	} else if draw(t, "paid before", 0, 0, 0, 0, 0, 1) == 1 {
-		c.Settles = &OwedKey{ID: 1, Queue: "account/a", Seq: 1 << 40}
+		c.SettlesDSN = &DSNKey{ID: 1, Queue: "account/a", Seq: 1 << 40}
 	}
 	inline := []byte(body)
 	if c.Staged != 0 {
 		inline = nil
 	}
-	var out Enqueued
-	err := m.do(func(mv *Moves) (err error) { out, err = mv.Enqueue(c, inline); return err })
-	unpaid := c.Settles != nil && settles == nil
+	var out EnqueueResult
+	err := m.apply(func(txn *Txn) (err error) { out, err = txn.Enqueue(c, inline); return err })
+	unknownDSN := c.SettlesDSN != nil && settles == nil
 	if err != nil {
-		if !wrong && !(unpaid && mail.KindOf(err) == mail.NotFound) {
+		if !wrongSize && !(unknownDSN && mail.KindOf(err) == mail.NotFound) {
 			t.Fatalf("enqueue: %v", err)
 		}
 		return
 	}
-	if wrong || unpaid && out.ID != 0 {
+	if wrongSize || unknownDSN && out.ID != 0 {
 		t.Fatalf("enqueued %+v in spite of a mistake", c)
 	}
-	m.enqueued(t, c, out, body, settles)
+	m.recordEnqueue(t, c, out, body, settles)
 }
 
-// enqueued brings an Enqueue that was answered into the model.
-func (m *model) enqueued(t *rapid.T, c Enqueue, out Enqueued, body string, settles []mail.Address) {
+// recordEnqueue brings an Enqueue that was answered into the model.
+func (m *model) recordEnqueue(t *rapid.T, c Enqueue, out EnqueueResult, body string, settles []mail.Address) {
 	if c.Staged != 0 {
 		delete(m.staged, c.Staged)
-		delete(m.stageEnd, c.Staged)
+		delete(m.stageExpiry, c.Staged)
 	}
 	if out.ID == 0 {
 		for i, res := range out.Targets {
@@ -295,10 +295,10 @@ func (m *model) enqueued(t *rapid.T, c Enqueue, out Enqueued, body string, settl
 		}
 		return
 	}
-	if _, again := m.content[out.ID]; again {
+	if _, dup := m.content[out.ID]; dup {
 		t.Fatalf("ID %s was given twice", out.ID)
 	}
-	m.null[out.ID], m.content[out.ID], m.size[out.ID] = c.Envelope.From.IsNull(), body, c.Size
+	m.nullSender[out.ID], m.content[out.ID], m.size[out.ID] = c.Envelope.From.IsNull(), body, c.Size
 	accepted := 0
 	for i, target := range c.Targets {
 		it := Item{target.Queue, out.ID}
@@ -307,34 +307,34 @@ func (m *model) enqueued(t *rapid.T, c Enqueue, out Enqueued, body string, settl
 		}
 		for _, to := range target.To {
 			if out.Targets[i].Refusal == Accepted {
-				m.places[to.Address] = place{"queue", it}
+				m.locations[to.Address] = location{"queue", it}
 			} else {
-				m.leave(to.Address, it)
+				m.failRecipient(to.Address, it)
 			}
 		}
 		if out.Targets[i].Refusal == Accepted {
 			accepted++
-			if it.Queue.IsOut() {
-				m.expires[it] = m.now.Add(m.set.OutLife)
+			if it.Queue.IsOutbound() {
+				m.expires[it] = m.now.Add(m.settings.OutboundLifetime)
 			}
-			m.wantTried(t, it.Queue)
+			m.wantDueNow(t, it.Queue)
 		}
 	}
 	if accepted == 0 {
 		t.Fatalf("%s was kept for nobody", out.ID)
 	}
 	for _, a := range settles {
-		delete(m.places, a)
+		delete(m.locations, a)
 	}
 }
 
-// wantTried: new mail is tried at once, unless something stands against it (B1).
-func (m *model) wantTried(t *rapid.T, name QueueName) {
+// wantDueNow: new mail is tried at once, unless something stands against it (B1).
+func (m *model) wantDueNow(t *rapid.T, name QueueName) {
 	q := m.queue(name)
-	if !name.Pushed() || m.held(name) || m.live(name) || q.Failing || q.Quiet > m.now {
+	if !name.IsPushed() || m.isHeld(name) || m.isClaimed(name) || q.Failing || q.ReservedUntil > m.now {
 		return
 	}
-	if q.Next > m.now || q.Next == 0 || !m.dueEffect(name) {
+	if q.Next > m.now || q.Next == 0 || !m.hasDueEffect(name) {
 		t.Fatalf("new mail in %s is not tried at once: next %d, now %d", name, q.Next, m.now)
 	}
 }
@@ -344,13 +344,13 @@ func (m *model) stage(t *rapid.T) {
 	c := Stage{}
 	if ids := slices.Sorted(maps.Keys(m.staged)); len(ids) > 0 && rapid.Bool().Draw(t, "go on") {
 		c.Body = draw(t, "body", ids...)
-		c.N = m.read().bodies[c.Body].Chunks + draw(t, "off by", 0, 0, 0, -1, 1)
+		c.N = m.readState().bodies[c.Body].Chunks + draw(t, "off by", 0, 0, 0, -1, 1)
 	} else if draw(t, "unknown", 0, 0, 0, 1) == 1 {
 		c.Body = 12345
 	}
-	var out Staged
-	err := m.do(func(mv *Moves) (err error) { out, err = c.Apply(mv, []byte(chunk)); return err })
-	chunks := m.read().bodies[c.Body].Chunks
+	var out StageResult
+	err := m.apply(func(txn *Txn) (err error) { out, err = c.Apply(txn, []byte(chunk)); return err })
+	chunks := m.readState().bodies[c.Body].Chunks
 	switch {
 	case err != nil:
 		if _, known := m.staged[c.Body]; mail.KindOf(err) != mail.Invalid || c.Body == 0 || known && c.N <= chunks {
@@ -358,10 +358,10 @@ func (m *model) stage(t *rapid.T) {
 		}
 	case c.Body == 0:
 		m.staged[out.Body] = chunk
-		m.stageEnd[out.Body] = m.now.Add(m.set.StageLife)
+		m.stageExpiry[out.Body] = m.now.Add(m.settings.StageTTL)
 	case c.N == chunks-1 && len(m.stagedChunks(c.Body)) > len(m.staged[c.Body]):
 		m.staged[c.Body] += chunk
 	}
 }
 
-func (m *model) stagedChunks(id BodyID) string { return m.body(id) }
+func (m *model) stagedChunks(id BodyID) string { return m.readBody(id) }

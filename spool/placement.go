@@ -15,9 +15,9 @@ type Placement struct {
 	Keywords []string     `cbor:"4,keyasint,omitempty"`
 
 	// The folder's name, ID and UIDVALIDITY. An empty name means the folder in which mail arrives.
-	Folder   string `cbor:"5,keyasint,omitempty"`
-	FolderID uint32 `cbor:"6,keyasint,omitempty"`
-	Validity uint32 `cbor:"7,keyasint,omitempty"`
+	Folder      string `cbor:"5,keyasint,omitempty"`
+	FolderID    uint32 `cbor:"6,keyasint,omitempty"`
+	UIDValidity uint32 `cbor:"7,keyasint,omitempty"`
 }
 
 // FolderIndex saves and restores the folder entries of messages that pass through the trash.
@@ -31,35 +31,35 @@ type FolderIndex interface {
 }
 
 // recordPlacements saves the placements of r's recipients. They must still be in their queue.
-func (r *Removed) recordPlacements(m *Moves) error {
-	if m.Folders == nil || !r.Message.Queue.Collected() || !m.Since(14) {
+func (e *TrashEntry) recordPlacements(txn *Txn) error {
+	if txn.Folders == nil || !e.Message.Queue.IsFetchable() || !txn.Since(14) {
 		return nil
 	}
 	var err error
-	r.Placements, err = m.Folders.Placements(&r.Message)
+	e.Placements, err = txn.Folders.Placements(&e.Message)
 	return err
 }
 
 // restorePlacements prepares the folder entries of a message that is restored into queue q.
-func (r *Removed) restorePlacements(m *Moves, q QueueName) error {
-	if m.Folders == nil || len(r.Placements) == 0 || !m.Since(14) {
+func (e *TrashEntry) restorePlacements(txn *Txn, q QueueName) error {
+	if txn.Folders == nil || len(e.Placements) == 0 || !txn.Since(14) {
 		return nil
 	}
-	return m.Folders.RestorePlacements(Item{Queue: q, ID: r.Message.ID}, r.Placements, r.Message.Queue.IsDeleted())
+	return txn.Folders.RestorePlacements(Item{Queue: q, ID: e.Message.ID}, e.Placements, e.Message.Queue.IsDeleted())
 }
 
 // merge adds an earlier trash record of the same message to r.
-func (r *Removed) merge(earlier *Removed, keepHold bool) {
-	if r.Message.Queue.IsDeleted() { // an address can be added to a mailbox message again after it was deleted
-		again := addressSet(r.Message.To)
-		earlier.Message.To = slices.DeleteFunc(earlier.Message.To, func(to Recipient) bool { return again[to.Address] })
-		earlier.Placements = slices.DeleteFunc(earlier.Placements, func(p Placement) bool { return again[p.To] })
+func (e *TrashEntry) merge(earlier *TrashEntry, keepHold bool) {
+	if e.Message.Queue.IsDeleted() { // an address can be added to a mailbox message again after it was deleted
+		present := addressSet(e.Message.To)
+		earlier.Message.To = slices.DeleteFunc(earlier.Message.To, func(to Recipient) bool { return present[to.Address] })
+		earlier.Placements = slices.DeleteFunc(earlier.Placements, func(p Placement) bool { return present[p.To] })
 	}
-	r.Message.To = append(earlier.Message.To, r.Message.To...)
-	r.Returned = append(earlier.Returned, r.Returned...)
-	r.Placements = append(earlier.Placements, r.Placements...)
-	if keepHold && r.Message.Hold == nil {
-		r.Message.Hold = earlier.Message.Hold
+	e.Message.To = append(earlier.Message.To, e.Message.To...)
+	e.Bounced = append(earlier.Bounced, e.Bounced...)
+	e.Placements = append(earlier.Placements, e.Placements...)
+	if keepHold && e.Message.Hold == nil {
+		e.Message.Hold = earlier.Message.Hold
 	}
 }
 

@@ -7,100 +7,100 @@ import (
 	"bsmtpd/mail"
 )
 
-// LetOut takes messages out of quarantines, into the queues where they would have gone.
-type LetOut struct {
-	Items  []LetOutItem `cbor:"1,keyasint"`
-	By     string       `cbor:"2,keyasint"`
-	Reason string       `cbor:"3,keyasint,omitempty"`
+// ReleaseQuarantine takes messages out of quarantines, into the queues where they would have gone.
+type ReleaseQuarantine struct {
+	Items  []ReleaseItem `cbor:"1,keyasint"`
+	By     string        `cbor:"2,keyasint"`
+	Reason string        `cbor:"3,keyasint,omitempty"`
 }
 
-// LetOutItem is one message. Which of its recipients belong to which queue is the
+// ReleaseItem is one message. Which of its recipients belong to which queue is the
 // directory's to say. A recipient whom no target names stays in the quarantine.
-type LetOutItem struct {
+type ReleaseItem struct {
 	Item    Item     `cbor:"1,keyasint"`
 	Targets []Target `cbor:"2,keyasint"`
 
 	// In the place of those that it had, as in Message.
-	Fields string `cbor:"3,keyasint,omitempty"`
-	Skip   int64  `cbor:"4,keyasint,omitempty"`
+	PrependHeaders string `cbor:"3,keyasint,omitempty"`
+	SkipBytes      int64  `cbor:"4,keyasint,omitempty"`
 }
 
 // Apply releases messages. One that its account has no room for stays where it is, and
 // Refused tells why.
-func (c LetOut) Apply(m *Moves) (Acted, error) {
+func (c ReleaseQuarantine) Apply(txn *Txn) (ActResult, error) {
 	if len(c.Items) > MaxItems {
-		return Acted{}, invalid("%d messages in one command; at most %d", len(c.Items), MaxItems)
+		return ActResult{}, invalidf("%d messages in one command; at most %d", len(c.Items), MaxItems)
 	}
-	var out Acted
+	var out ActResult
 	for i := range c.Items {
-		if err := c.letOut(m, &c.Items[i], &out); err != nil {
-			return Acted{}, err
+		if err := c.releaseOne(txn, &c.Items[i], &out); err != nil {
+			return ActResult{}, err
 		}
 	}
 	return out, nil
 }
 
-func (of *LetOut) letOut(m *Moves, c *LetOutItem, out *Acted) error {
-	if !c.Item.Queue.IsQuarantine() {
-		return invalid("%s is not a quarantine", c.Item.Queue)
+func (c *ReleaseQuarantine) releaseOne(txn *Txn, ri *ReleaseItem, out *ActResult) error {
+	if !ri.Item.Queue.IsQuarantine() {
+		return invalidf("%s is not a quarantine", ri.Item.Queue)
 	}
-	msg, ok, err := Reader{R: m.Tx}.Message(c.Item.Queue, c.Item.ID)
+	msg, ok, err := Reader{R: txn.Tx}.Message(ri.Item.Queue, ri.Item.ID)
 	switch {
-	case undecodable(err):
-		out.Refused = append(out.Refused, fmt.Sprintf("%s: %v; it was set aside", c.Item.ID, err))
-		return m.mendQueue(c.Item.Queue)
+	case isUndecodable(err):
+		out.Refused = append(out.Refused, fmt.Sprintf("%s: %v; it was set aside", ri.Item.ID, err))
+		return txn.repairQueueByName(ri.Item.Queue)
 	case err != nil:
 		return err
 	case !ok:
 		out.Missing++
 		return nil
 	}
-	if err := (&Copy{Fields: c.Fields, Skip: c.Skip}).check(msg.BodySize()); err != nil {
+	if err := (&Copy{PrependHeaders: ri.PrependHeaders, SkipBytes: ri.SkipBytes}).validate(msg.BodySize()); err != nil {
 		return err
 	}
 	rest := slices.Clone(msg.To)
-	for i := range c.Targets {
-		free, why, err := c.freed(m, &msg, rest, &c.Targets[i])
+	for i := range ri.Targets {
+		released, refusal, err := ri.releaseTo(txn, &msg, rest, &ri.Targets[i])
 		if err != nil {
 			return err
 		}
-		if why != "" {
-			out.Refused = append(out.Refused, msg.ID.String()+": "+why)
+		if refusal != "" {
+			out.Refused = append(out.Refused, msg.ID.String()+": "+refusal)
 			continue
 		}
-		if err := m.pass(&msg, PassedFree, free, of.By, of.Reason); err != nil {
+		if err := txn.reportDisposition(&msg, DispositionReleased, released, c.By, c.Reason); err != nil {
 			return err
 		}
 		rest = slices.DeleteFunc(rest, func(r Recipient) bool {
-			return slices.ContainsFunc(free, func(f Recipient) bool { return f.Address == r.Address })
+			return slices.ContainsFunc(released, func(f Recipient) bool { return f.Address == r.Address })
 		})
 	}
 	if len(rest) == len(msg.To) {
 		return nil
 	}
 	out.Done++
-	q, err := m.queue(msg.Queue)
+	q, err := txn.loadQueue(msg.Queue)
 	if err != nil {
 		return err
 	}
 	if len(rest) > 0 {
 		msg.To = rest
-		return m.putMessage(&msg)
+		return txn.putMessage(&msg)
 	}
-	if err := m.takeOut(q, &msg); err != nil {
+	if err := txn.dequeue(q, &msg); err != nil {
 		return err
 	}
-	if err := m.dropBody(msg.Body); err != nil {
+	if err := txn.releaseBody(msg.Body); err != nil {
 		return err
 	}
-	return m.putQueue(q)
+	return txn.putQueue(q)
 }
 
-// freed puts a quarantined message into the queue of those of its recipients whom a target
+// releaseTo puts a quarantined message into the queue of those of its recipients whom a target
 // names, or says why it cannot. rest are those that are left.
-func (c *LetOutItem) freed(m *Moves, msg *Message, rest []Recipient, t *Target) (to []Recipient, why string, err error) {
+func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Target) (to []Recipient, refusal string, err error) {
 	if !t.Queue.Valid() || t.Queue.IsQuarantine() || t.Queue.Login() != msg.Queue.Login() {
-		return nil, "", invalid("a message in %s cannot be released to queue %q", msg.Queue, t.Queue)
+		return nil, "", invalidf("a message in %s cannot be released to queue %q", msg.Queue, t.Queue)
 	}
 	for _, r := range rest {
 		if slices.ContainsFunc(t.To, func(want mail.Recipient) bool { return want.Address == r.Address }) {
@@ -110,38 +110,38 @@ func (c *LetOutItem) freed(m *Moves, msg *Message, rest []Recipient, t *Target) 
 	if len(to) == 0 {
 		return nil, "", nil
 	}
-	free := *msg
-	free.Queue, free.To, free.Fields, free.Skip, free.Expires = t.Queue, to, c.Fields, c.Skip, 0
-	free.Size = msg.BodySize() - c.Skip + int64(len(c.Fields))
-	there, ok, err := Reader{R: m.Tx}.Message(free.Queue, free.ID)
-	if undecodable(err) { // its place is taken
-		err = m.mendQueue(free.Queue)
+	released := *msg
+	released.Queue, released.To, released.PrependHeaders, released.SkipBytes, released.Expires = t.Queue, to, ri.PrependHeaders, ri.SkipBytes, 0
+	released.Size = msg.BodySize() - ri.SkipBytes + int64(len(ri.PrependHeaders))
+	existing, ok, err := Reader{R: txn.Tx}.Message(released.Queue, released.ID)
+	if isUndecodable(err) { // its place is taken
+		err = txn.repairQueueByName(released.Queue)
 	}
 	if err != nil {
 		return nil, "", err
 	}
 	if ok { // others of its recipients have it there
-		there.To, there.RetryAt = append(there.To, to...), 0
-		if err := m.putMessage(&there); err != nil {
+		existing.To, existing.RetryAt = append(existing.To, to...), 0
+		if err := txn.putMessage(&existing); err != nil {
 			return nil, "", err
 		}
-		return to, "", tryFreed(m, free.Queue)
+		return to, "", triggerReleased(txn, released.Queue)
 	}
-	if why, err = m.noRoom(Item{Queue: free.Queue, ID: free.ID}, free.Size); err != nil || why != "" {
-		return nil, why, err
+	if refusal, err = txn.tryCharge(Item{Queue: released.Queue, ID: released.ID}, released.Size); err != nil || refusal != "" {
+		return nil, refusal, err
 	}
-	if err := m.share(free.Body); err != nil {
+	if err := txn.retainBody(released.Body); err != nil {
 		return nil, "", err
 	}
-	if err := m.insert(&free); err != nil {
+	if err := txn.insert(&released); err != nil {
 		return nil, "", err
 	}
-	return to, "", tryFreed(m, free.Queue)
+	return to, "", triggerReleased(txn, released.Queue)
 }
 
-// tryFreed: a session at work may have passed the place of the message, which is that of its
+// triggerReleased: a session at work may have passed the place of the message, which is that of its
 // arrival, and somebody waits for it.
-func tryFreed(m *Moves, q QueueName) error {
-	_, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(m)
+func triggerReleased(txn *Txn, q QueueName) error {
+	_, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(txn)
 	return err
 }

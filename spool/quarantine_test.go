@@ -12,27 +12,27 @@ import (
 	"bsmtpd/mail"
 )
 
-const suspects = QueueName("quarantine/jansen")
+const quarantineQueue = QueueName("quarantine/jansen")
 
 // addressIn is whom a message is for that goes to a queue.
 func addressIn(q QueueName) mail.Address {
 	return mail.Address(strings.Replace(string(q), "/", "@", 1) + ".example")
 }
 
-// sifted brings a message of 100 bytes that the filter has sent to these queues.
-func (s *story) sifted(copies map[QueueName]Copy) Enqueued {
+// enqueueFiltered brings a message of 100 bytes that the filter has sent to these queues.
+func (s *scenario) enqueueFiltered(copies map[QueueName]Copy) EnqueueResult {
 	s.Helper()
-	a := Arrive{Enqueue: Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 100}}
-	for _, q := range []QueueName{jansen, suspects, "account/devries"} {
+	a := EnqueueFiltered{Enqueue: Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 100}}
+	for _, q := range []QueueName{jansen, quarantineQueue, "account/devries"} {
 		if c, ok := copies[q]; ok {
 			a.Enqueue.Targets = append(a.Enqueue.Targets, Target{Queue: q, To: []mail.Recipient{{Address: addressIn(q)}}})
 			a.Copies = append(a.Copies, c)
 		}
 	}
-	return make1(s.bench, func(m *Moves) (Enqueued, error) { return m.Arrive(a, bytes.Repeat([]byte("x"), 100)) })
+	return mustResult(s.fixture, func(txn *Txn) (EnqueueResult, error) { return txn.EnqueueFiltered(a, bytes.Repeat([]byte("x"), 100)) })
 }
 
-func (s *story) text(q QueueName, id mail.ID) string {
+func (s *scenario) messageData(q QueueName, id mail.ID) string {
 	s.Helper()
 	m, ok, err := s.reader().Message(q, id)
 	if err != nil || !ok {
@@ -43,7 +43,7 @@ func (s *story) text(q QueueName, id mail.ID) string {
 		s.Fatalf("open: %v", err)
 	}
 	all, err := io.ReadAll(r)
-	small, serr := s.reader().Whole(&m)
+	small, serr := s.reader().ReadSmall(&m)
 	if err != nil || serr != nil || int64(len(all)) != m.Size || !bytes.Equal(all, small) {
 		s.Fatalf("message %s in %s has %d bytes and says %d; %v, %v", id, q, len(all), m.Size, err, serr)
 	}
@@ -51,31 +51,31 @@ func (s *story) text(q QueueName, id mail.ID) string {
 }
 
 // F6: one text, and for each customer the fields that are his.
-func TestEachCustomerHasHisOwnFieldsInFrontOfOneText(t *testing.T) {
-	s := newStory(t)
+func TestCopiesShareBodyWithSeparateHeaders(t *testing.T) {
+	s := newScenario(t)
 	s.limits["devries"] = 1000
-	got := s.sifted(map[QueueName]Copy{jansen: {Fields: "X-For: jansen\r\n"}, "account/devries": {}})
-	text := string(bytes.Repeat([]byte("x"), 100))
-	if one, other := s.text(jansen, got.ID), s.text("account/devries", got.ID); one != "X-For: jansen\r\n"+text || other != text {
+	got := s.enqueueFiltered(map[QueueName]Copy{jansen: {PrependHeaders: "X-For: jansen\r\n"}, "account/devries": {}})
+	data := string(bytes.Repeat([]byte("x"), 100))
+	if one, other := s.messageData(jansen, got.ID), s.messageData("account/devries", got.ID); one != "X-For: jansen\r\n"+data || other != data {
 		t.Errorf("they are %q and %q", one, other)
 	}
-	if short := s.sifted(map[QueueName]Copy{jansen: {Fields: "Subject: [spam] x\r\n", Skip: 10}}); s.text(jansen, short.ID) != "Subject: [spam] x\r\n"+text[10:] {
-		t.Errorf("it is %q", s.text(jansen, short.ID))
+	if short := s.enqueueFiltered(map[QueueName]Copy{jansen: {PrependHeaders: "Subject: [spam] x\r\n", SkipBytes: 10}}); s.messageData(jansen, short.ID) != "Subject: [spam] x\r\n"+data[10:] {
+		t.Errorf("it is %q", s.messageData(jansen, short.ID))
 	}
 	if s.used["jansen"].bytes != 115+109 || s.used["devries"].bytes != 100 {
 		t.Errorf("the fields count for whom they are: %+v", s.used)
 	}
 }
 
-func TestTheQuarantineHasRoomAndLifeOfItsOwn(t *testing.T) {
-	s := newStory(t)
-	kept := Copy{Until: s.now.Add(24 * time.Hour), Room: 250}
+func TestQuarantineHasOwnLimitAndRetention(t *testing.T) {
+	s := newScenario(t)
+	kept := Copy{Expires: s.now.Add(24 * time.Hour), QuarantineLimit: 250}
 	for range 2 {
-		if got := s.sifted(map[QueueName]Copy{suspects: kept}); got.ID == 0 {
+		if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept}); got.ID == 0 {
 			t.Fatalf("refused: %+v", got)
 		}
 	}
-	if got := s.sifted(map[QueueName]Copy{suspects: kept}); got.ID != 0 || got.Targets[0].Refusal != OverQuota || got.Targets[0].Quota != 250 {
+	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept}); got.ID != 0 || got.Targets[0].Refusal != OverQuota || got.Targets[0].Quota != 250 {
 		t.Errorf("a full quarantine took more: %+v", got)
 	}
 	if u := s.used["jansen"]; u.bytes != 0 {
@@ -83,82 +83,82 @@ func TestTheQuarantineHasRoomAndLifeOfItsOwn(t *testing.T) {
 	}
 	// Nobody who may be innocent hears of mail that others got.
 	s.limits["devries"] = 1000
-	if got := s.sifted(map[QueueName]Copy{suspects: kept, "account/devries": {}}); got.ID == 0 || got.Targets[0].Refusal != Accepted || len(s.owed()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.owed())
+	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}}); got.ID == 0 || got.Targets[0].Refusal != Accepted || len(s.pendingDSNs()) != 0 {
+		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
 	}
-	s.Wait(25 * time.Hour)
-	done := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
-	if q, _, err := s.reader().Queue(suspects); done.Quarantined != 3 || done.Messages != 0 || q.Messages != 0 || err != nil || len(s.owed()) != 0 {
-		t.Errorf("after its time: %+v, queue %+v, %v, owed %v", done, q, err, s.owed())
+	s.Advance(25 * time.Hour)
+	done := mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
+	if q, _, err := s.reader().Queue(quarantineQueue); done.Quarantined != 3 || done.Messages != 0 || q.Messages != 0 || err != nil || len(s.pendingDSNs()) != 0 {
+		t.Errorf("after its time: %+v, queue %+v, %v, owed %v", done, q, err, s.pendingDSNs())
 	}
 }
 
 // A sender who may be somebody else must hear it from whoever sends in his name, or not at all.
-func TestNobodyIsToldLaterOfMailThatOnlyAQuarantineTook(t *testing.T) {
-	s := newStory(t)
-	kept := Copy{Until: s.now.Add(time.Hour), Room: 1000}
+func TestNoDSNForQuarantineOnlyMail(t *testing.T) {
+	s := newScenario(t)
+	kept := Copy{Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}
 	s.limits["devries"] = 50
-	got := s.sifted(map[QueueName]Copy{suspects: kept, "account/devries": {}})
-	if got.ID != 0 || got.Targets[0].Refusal != ForAnother || got.Targets[1].Refusal != OverQuota || len(s.owed()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.owed())
+	got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}})
+	if got.ID != 0 || got.Targets[0].Refusal != OtherTargetRefused || got.Targets[1].Refusal != OverQuota || len(s.pendingDSNs()) != 0 {
+		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
 	}
 	delete(s.limits, "devries")
-	if got := s.sifted(map[QueueName]Copy{suspects: kept, "account/devries": {}}); got.ID != 0 || len(s.owed()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.owed())
+	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}}); got.ID != 0 || len(s.pendingDSNs()) != 0 {
+		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
 	}
-	if q := s.queue(suspects); q.Messages != 0 {
+	if q := s.queue(quarantineQueue); q.Messages != 0 {
 		t.Errorf("%+v", q)
 	}
 }
 
 // Where nobody could be told at all, whoever sends must hear it all the more: a notification is
 // for two of a customer's recipients, and one of them wants it.
-func TestMailWithoutASenderIsNotDroppedWhereOnlyTheQuarantineHasRoom(t *testing.T) {
-	s := newStory(t)
+func TestNullSenderMailIsRejectedIfOnlyQuarantineHasSpace(t *testing.T) {
+	s := newScenario(t)
 	s.limits["jansen"] = 50
-	a := Arrive{Enqueue: Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: 100, Targets: []Target{
-		{Queue: jansen, To: []mail.Recipient{{Address: "wants@jansen.example"}}}, {Queue: suspects, To: []mail.Recipient{{Address: "wary@jansen.example"}}}}},
-		Copies: []Copy{{}, {Until: s.now.Add(time.Hour), Room: 1000}}}
+	a := EnqueueFiltered{Enqueue: Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: 100, Targets: []Target{
+		{Queue: jansen, To: []mail.Recipient{{Address: "wants@jansen.example"}}}, {Queue: quarantineQueue, To: []mail.Recipient{{Address: "wary@jansen.example"}}}}},
+		Copies: []Copy{{}, {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}}}
 	for _, from := range []mail.Address{mail.Null, "quiet@example.net"} {
 		a.Enqueue.Envelope.From, a.Enqueue.Targets[0].To[0].Notify = from, mail.NotifyNever
-		got := make1(s.bench, func(m *Moves) (Enqueued, error) { return m.Arrive(a, bytes.Repeat([]byte("x"), 100)) })
-		if got.ID != 0 || got.Targets[0].Refusal != OverQuota || got.Targets[1].Refusal != ForAnother {
+		got := mustResult(s.fixture, func(txn *Txn) (EnqueueResult, error) { return txn.EnqueueFiltered(a, bytes.Repeat([]byte("x"), 100)) })
+		if got.ID != 0 || got.Targets[0].Refusal != OverQuota || got.Targets[1].Refusal != OtherTargetRefused {
 			t.Errorf("mail from %q was taken, and one of its recipients gets nothing: %+v", from, got)
 		}
 	}
 }
 
-func (s *story) letOut(id mail.ID) Acted {
+func (s *scenario) releaseQuarantine(id mail.ID) ActResult {
 	s.Helper()
-	return make1(s.bench, func(m *Moves) (Acted, error) {
-		return LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Fields: "X-Released: yes\r\n",
-			Targets: []Target{{Queue: jansen, To: []mail.Recipient{{Address: addressIn(suspects)}}}}}}}.Apply(m)
+	return mustResult(s.fixture, func(txn *Txn) (ActResult, error) {
+		return ReleaseQuarantine{By: "op", Items: []ReleaseItem{{Item: Item{quarantineQueue, id}, PrependHeaders: "X-Released: yes\r\n",
+			Targets: []Target{{Queue: jansen, To: []mail.Recipient{{Address: addressIn(quarantineQueue)}}}}}}}.Apply(txn)
 	})
 }
 
 func TestReleasedMailIsPushedAtOnce(t *testing.T) {
-	s := newStory(t)
-	got := s.sifted(map[QueueName]Copy{suspects: {Fields: "X-Verdict: spam\r\n", Until: s.now.Add(time.Hour), Room: 1000}})
+	s := newScenario(t)
+	got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {PrependHeaders: "X-Verdict: spam\r\n", Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
 	s.limits["jansen"] = 50
-	if a := s.letOut(got.ID); a.Done != 0 || len(a.Refused) != 1 {
+	if a := s.releaseQuarantine(got.ID); a.Done != 0 || len(a.Refused) != 1 {
 		t.Fatalf("a full account: %+v", a)
 	}
 	s.limits["jansen"] = 1000
-	if a := s.letOut(got.ID); a.Done != 1 {
+	if a := s.releaseQuarantine(got.ID); a.Done != 1 {
 		t.Fatalf("%+v", a)
 	}
-	if text := s.text(jansen, got.ID); text != "X-Released: yes\r\n"+string(bytes.Repeat([]byte("x"), 100)) {
-		t.Errorf("it is %q", text)
+	if data := s.messageData(jansen, got.ID); data != "X-Released: yes\r\n"+string(bytes.Repeat([]byte("x"), 100)) {
+		t.Errorf("it is %q", data)
 	}
 	s.WantNext(jansen, 0, CauseOperator)
-	marked := s.sifted(map[QueueName]Copy{suspects: {Fields: "Subject: [spam] x\r\n", Skip: 10, Until: s.now.Add(time.Hour), Room: 1000}})
-	if a := s.letOut(marked.ID); a.Done != 1 || s.text(jansen, marked.ID) != "X-Released: yes\r\n"+string(bytes.Repeat([]byte("x"), 100)) {
-		t.Errorf("what the filter had left out is missing: %+v, %q", a, s.text(jansen, marked.ID))
+	marked := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {PrependHeaders: "Subject: [spam] x\r\n", SkipBytes: 10, Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
+	if a := s.releaseQuarantine(marked.ID); a.Done != 1 || s.messageData(jansen, marked.ID) != "X-Released: yes\r\n"+string(bytes.Repeat([]byte("x"), 100)) {
+		t.Errorf("what the filter had left out is missing: %+v, %q", a, s.messageData(jansen, marked.ID))
 	}
-	if q, _, _ := s.reader().Queue(suspects); q.Messages != 0 || s.letOut(got.ID).Missing != 1 {
+	if q, _, _ := s.reader().Queue(quarantineQueue); q.Messages != 0 || s.releaseQuarantine(got.ID).Missing != 1 {
 		t.Errorf("it is still in quarantine: %+v", q)
 	}
-	if s.Online("jansen") != 2 {
+	if s.AttemptOnline("jansen") != 2 {
 		t.Error("it was not handed over")
 	}
 	if s.used["jansen"].bytes != 0 {
@@ -168,34 +168,34 @@ func TestReleasedMailIsPushedAtOnce(t *testing.T) {
 
 // It stands where it would have stood by its arrival, which a session may have passed.
 func TestReleasedMailDoesNotWaitForTheTimer(t *testing.T) {
-	kept := Copy{Until: mail.At(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)), Room: 1000}
+	kept := Copy{Expires: mail.At(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)), QuarantineLimit: 1000}
 	for name, others := range map[string]Copy{"alone": kept, "beside a recipient who has it in his queue": {}} {
 		t.Run(name, func(t *testing.T) {
-			s := newStory(t)
-			copies := map[QueueName]Copy{suspects: kept}
+			s := newScenario(t)
+			copies := map[QueueName]Copy{quarantineQueue: kept}
 			if others == (Copy{}) {
 				copies[jansen] = others
 			}
-			id := s.sifted(copies).ID
-			last := s.Mail("jansen")
-			if s.Start(jansen, CauseNew) != Granted {
+			id := s.enqueueFiltered(copies).ID
+			last := s.Enqueue("jansen")
+			if s.StartSession(jansen, CauseNew) != Granted {
 				t.Fatal("no session")
 			}
-			if a := s.letOut(id); a.Done != 1 {
+			if a := s.releaseQuarantine(id); a.Done != 1 {
 				t.Fatalf("%+v", a)
 			}
-			s.End(jansen, OutcomeDone, func(f *Finish) { f.SeenTo, f.EarliestRetry = last, s.now.Add(time.Hour) })
+			s.EndSession(jansen, OutcomeDone, func(f *Finish) { f.LastSeenID, f.EarliestRetry = last, s.now.Add(time.Hour) })
 			s.WantNext(jansen, 0, CauseOperator)
 		})
 	}
 }
 
 func TestARecipientIsReleasedOnce(t *testing.T) {
-	s := newStory(t)
-	id := s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(time.Hour), Room: 1000}}).ID
-	to := []mail.Recipient{{Address: addressIn(suspects)}}
-	a := make1(s.bench, func(m *Moves) (Acted, error) {
-		return LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Targets: []Target{{jansen, to}, {jansen, to}, {"mailbox/jansen", to}}}}}.Apply(m)
+	s := newScenario(t)
+	id := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}}).ID
+	to := []mail.Recipient{{Address: addressIn(quarantineQueue)}}
+	a := mustResult(s.fixture, func(m *Txn) (ActResult, error) {
+		return ReleaseQuarantine{By: "op", Items: []ReleaseItem{{Item: Item{quarantineQueue, id}, Targets: []Target{{jansen, to}, {jansen, to}, {"mailbox/jansen", to}}}}}.Apply(m)
 	})
 	m, _, err := s.reader().Message(jansen, id)
 	if a.Done != 1 || len(m.To) != 1 || err != nil || s.queue("mailbox/jansen").Messages != 0 {
@@ -204,18 +204,18 @@ func TestARecipientIsReleasedOnce(t *testing.T) {
 }
 
 // A node of the release before answers so: another answer here, and their rows would differ.
-func TestAQuarantineIsNoQueueForWhatOlderBuildsDo(t *testing.T) {
-	s := newStory(t)
-	for what, move := range map[string]func(*Moves) error{
-		"hold":    func(m *Moves) error { return HoldQueue{Queue: suspects, By: "op"}.Apply(m) },
-		"suspend": func(m *Moves) error { return Suspend{Scope: Scope(suspects), By: "op"}.Apply(m) },
-		"blame":   func(m *Moves) error { return Blame{Queue: suspects, Found: &Found{}}.Apply(m) },
-		"enqueue": func(m *Moves) error {
-			_, err := m.Enqueue(Enqueue{Targets: []Target{{Queue: suspects, To: []mail.Recipient{{Address: "a@b.example"}}}}}, nil)
+func TestLegacyCommandsRejectQuarantine(t *testing.T) {
+	s := newScenario(t)
+	for what, apply := range map[string]func(*Txn) error{
+		"hold":    func(txn *Txn) error { return HoldQueue{Queue: quarantineQueue, By: "op"}.Apply(txn) },
+		"suspend": func(txn *Txn) error { return Suspend{Scope: Scope(quarantineQueue), By: "op"}.Apply(txn) },
+		"blame":   func(txn *Txn) error { return SetProblem{Queue: quarantineQueue, Rejection: &Rejection{}}.Apply(txn) },
+		"enqueue": func(txn *Txn) error {
+			_, err := txn.Enqueue(Enqueue{Targets: []Target{{Queue: quarantineQueue, To: []mail.Recipient{{Address: "a@b.example"}}}}}, nil)
 			return err
 		},
 	} {
-		if err := s.do(move); mail.KindOf(err) != mail.Invalid {
+		if err := s.apply(apply); mail.KindOf(err) != mail.Invalid {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -224,12 +224,12 @@ func TestAQuarantineIsNoQueueForWhatOlderBuildsDo(t *testing.T) {
 	}
 }
 
-func TestQuarantinedMailIsNeitherReturnedNorHeld(t *testing.T) {
-	s := newStory(t)
-	got := s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(48 * time.Hour), Room: 1000}})
-	act := func(a Action) Acted {
-		return make1(s.bench, func(m *Moves) (Acted, error) {
-			return Act{Action: a, Items: []Item{{suspects, got.ID}}, By: "op"}.Apply(m)
+func TestQuarantinedMailIsNeitherBouncedNorHeld(t *testing.T) {
+	s := newScenario(t)
+	got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {Expires: s.now.Add(48 * time.Hour), QuarantineLimit: 1000}})
+	act := func(a Action) ActResult {
+		return mustResult(s.fixture, func(m *Txn) (ActResult, error) {
+			return Act{Action: a, Items: []Item{{quarantineQueue, got.ID}}, By: "op"}.Apply(m)
 		})
 	}
 	for _, a := range []Action{ActHold, ActRelease, ActRetry, ActBounce} {
@@ -243,20 +243,20 @@ func TestQuarantinedMailIsNeitherReturnedNorHeld(t *testing.T) {
 	if done := act(ActRequeue); done.Done != 1 {
 		t.Errorf("requeue: %+v", done)
 	}
-	if m, ok, err := s.reader().Message(suspects, got.ID); !ok || err != nil || m.Expires != s.now.Add(48*time.Hour) {
+	if m, ok, err := s.reader().Message(quarantineQueue, got.ID); !ok || err != nil || m.Expires != s.now.Add(48*time.Hour) {
 		t.Errorf("it came back as %+v, %v", m, err)
 	}
 }
 
-func TestWhatComesBackIntoQuarantineStaysForADay(t *testing.T) {
-	s := newStory(t)
-	it := Item{suspects, s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(time.Minute), Room: 1000}}).ID}
+func TestRequeuedQuarantinedMailStaysForADay(t *testing.T) {
+	s := newScenario(t)
+	it := Item{quarantineQueue, s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {Expires: s.now.Add(time.Minute), QuarantineLimit: 1000}}).ID}
 	for _, a := range []Action{ActRemove, ActRequeue} {
-		if done := make1(s.bench, func(m *Moves) (Acted, error) { return Act{Action: a, Items: []Item{it}, By: "op"}.Apply(m) }); done.Done != 1 {
+		if done := mustResult(s.fixture, func(txn *Txn) (ActResult, error) { return Act{Action: a, Items: []Item{it}, By: "op"}.Apply(txn) }); done.Done != 1 {
 			t.Fatalf("%s: %+v", a, done)
 		}
-		s.Wait(12 * time.Hour)
-		make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
+		s.Advance(12 * time.Hour)
+		mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 	}
 	if _, ok, err := s.reader().Message(it.Queue, it.ID); !ok || err != nil {
 		t.Errorf("somebody wanted it back, and it was gone before he could look: %v", err)
@@ -264,30 +264,30 @@ func TestWhatComesBackIntoQuarantineStaysForADay(t *testing.T) {
 }
 
 // The release before knows neither fields nor quarantine.
-func TestTheWayBackLeavesNoFieldsAndNoQuarantine(t *testing.T) {
-	s := newStory(t)
-	both := s.sifted(map[QueueName]Copy{jansen: {Fields: "X-For: jansen\r\n"}, suspects: {Fields: "X-Bad: yes\r\n", Until: s.now.Add(time.Hour), Room: 1000}})
-	plain := s.Mail("jansen")
+func TestDowngradeRemovesHeadersAndQuarantine(t *testing.T) {
+	s := newScenario(t)
+	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {PrependHeaders: "X-For: jansen\r\n"}, quarantineQueue: {PrependHeaders: "X-Bad: yes\r\n", Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
+	plain := s.Enqueue("jansen")
 	for last := (Item{}); ; {
-		did := make1(s.bench, func(m *Moves) (Item, error) { _, next, err := FormerCopies(m, last, 1); return next, err })
-		if last = did; did == (Item{}) {
+		cursor := mustResult(s.fixture, func(m *Txn) (Item, error) { _, next, err := DowngradeMessages(m, last, 1); return next, err })
+		if last = cursor; cursor == (Item{}) {
 			break
 		}
 	}
-	if m, _, err := s.reader().Message(jansen, both.ID); err != nil || m.Fields != "" || m.Size != 100 {
+	if m, _, err := s.reader().Message(jansen, both.ID); err != nil || m.PrependHeaders != "" || m.Size != 100 {
 		t.Errorf("%+v, %v", m, err)
 	}
 	var names []QueueName
 	for _, r := range s.trash() {
 		names = append(names, r.Message.Queue)
-		if r.Message.Fields != "" || r.Message.Size != 100 {
+		if r.Message.PrependHeaders != "" || r.Message.Size != 100 {
 			t.Errorf("%+v", r)
 		}
 	}
 	if !slices.Equal(names, []QueueName{jansen}) {
 		t.Errorf("in the trash is mail of %v", names)
 	}
-	for k := range s.db.Scan([]byte("m/"+string(suspects)), kv.PrefixEnd([]byte("m/"+string(suspects))), new(error)) {
+	for k := range s.db.Scan([]byte("m/"+string(quarantineQueue)), kv.PrefixEnd([]byte("m/"+string(quarantineQueue))), new(error)) {
 		t.Errorf("row %q is left", k)
 	}
 	if _, err := s.reader().Verify(func(f Fault) { t.Errorf("%+v", f) }, nil); err != nil {
@@ -300,24 +300,24 @@ func TestTheWayBackLeavesNoFieldsAndNoQuarantine(t *testing.T) {
 
 // A message for two people of a customer, of whom one waits for it: if the other's part had
 // the same name in the trash, that release would put it in the place of what waits.
-func TestTheWayBackKeepsPartsOfAMessageApart(t *testing.T) {
-	s := newStory(t)
-	both := s.sifted(map[QueueName]Copy{jansen: {}, suspects: {Until: s.now.Add(time.Hour), Room: 1000}})
-	returned := s.mailFor("a@x.example", "b@x.example")
-	s.refuse(returned, "a@x.example")
-	s.must(func(m *Moves) error {
-		_, err := FormerTrash(m, 100)
+func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
+	s := newScenario(t)
+	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {}, quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
+	bounced := s.enqueueFor("a@x.example", "b@x.example")
+	s.rejectRecipients(bounced, "a@x.example")
+	s.mustApply(func(txn *Txn) error {
+		_, err := DowngradeTrash(txn, 100)
 		return err
 	})
-	s.must(func(m *Moves) error {
-		_, _, err := FormerCopies(m, Item{}, 100)
+	s.mustApply(func(txn *Txn) error {
+		_, _, err := DowngradeMessages(txn, Item{}, 100)
 		return err
 	})
 	if all := s.trash(); len(all) != 2 {
 		t.Errorf("in the trash is %+v", all)
 	}
 	for _, r := range s.trash() {
-		if id := r.Message.ID; id == both.ID || id == returned || r.Message.Queue != jansen {
+		if id := r.Message.ID; id == both.ID || id == bounced || r.Message.Queue != jansen {
 			t.Errorf("%s stands in the trash of %s, and in the queue", id, r.Message.Queue)
 		}
 		if a := s.requeue(r.Message.ID); a.Done != 1 {
@@ -331,17 +331,17 @@ func TestTheWayBackKeepsPartsOfAMessageApart(t *testing.T) {
 
 // What is released takes nothing's place: a row that cannot be read is kept for whoever mends it.
 func TestReleasedMailDoesNotOverwriteADamagedPart(t *testing.T) {
-	b := newBench(t)
-	defer b.close()
-	s := &story{bench: b}
+	fx := newFixture(t)
+	defer fx.close()
+	s := &scenario{fixture: fx}
 	s.limits["jansen"] = 1000
-	id := s.sifted(map[QueueName]Copy{jansen: {}, suspects: {Until: s.now.Add(time.Hour), Room: 1000}}).ID
-	s.must(func(m *Moves) error { return m.Tx.Set(messageKey(jansen, id), []byte("damaged")) })
-	if a := s.letOut(id); a.Done != 1 {
+	id := s.enqueueFiltered(map[QueueName]Copy{jansen: {}, quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}}).ID
+	s.mustApply(func(txn *Txn) error { return txn.Tx.Set(messageKey(jansen, id), []byte("damaged")) })
+	if a := s.releaseQuarantine(id); a.Done != 1 {
 		t.Fatalf("%+v", a)
 	}
 	kept, err := 0, error(nil)
-	for range s.reader().Aside("", &err) {
+	for range s.reader().DamagedRecords("", &err) {
 		kept++
 	}
 	if q := s.queue(jansen); q.Messages != 1 || s.used["jansen"].messages != 1 || kept != 1 || err != nil {

@@ -34,7 +34,7 @@ const (
 	accountPrefix    = "account/"
 	mailboxPrefix    = "mailbox/"
 	quarantinePrefix = "quarantine/"
-	outPrefix        = "out/"
+	outboundPrefix   = "out/"
 )
 
 // AccountQueue is the queue of mail waiting to be pushed to an account's server.
@@ -43,8 +43,8 @@ func AccountQueue(login mail.Login) QueueName { return QueueName(accountPrefix +
 // MailboxQueue is the account's own mail.
 func MailboxQueue(login mail.Login) QueueName { return QueueName(mailboxPrefix + string(login)) }
 
-// QueueOf is the one of these two that mail goes to; see directory.Destination.InMailbox.
-func QueueOf(login mail.Login, inMailbox bool) QueueName {
+// InboundQueue is the one of these two that mail goes to; see directory.Destination.InMailbox.
+func InboundQueue(login mail.Login, inMailbox bool) QueueName {
 	if inMailbox {
 		return MailboxQueue(login)
 	}
@@ -54,8 +54,8 @@ func QueueOf(login mail.Login, inMailbox bool) QueueName {
 // QuarantineQueue is what the filter keeps from an account.
 func QuarantineQueue(login mail.Login) QueueName { return QueueName(quarantinePrefix + string(login)) }
 
-// OutQueue is the queue of mail to a domain elsewhere.
-func OutQueue(domain mail.Domain) QueueName { return QueueName(outPrefix + string(domain)) }
+// OutboundQueue is the queue of mail to a domain elsewhere.
+func OutboundQueue(domain mail.Domain) QueueName { return QueueName(outboundPrefix + string(domain)) }
 
 // Login is the account that the queue belongs to; empty for an out queue.
 func (q QueueName) Login() mail.Login {
@@ -69,18 +69,18 @@ func (q QueueName) Login() mail.Login {
 
 // Domain is the domain of an out queue, else empty.
 func (q QueueName) Domain() mail.Domain {
-	if s, ok := strings.CutPrefix(string(q), outPrefix); ok {
+	if s, ok := strings.CutPrefix(string(q), outboundPrefix); ok {
 		return mail.Domain(s)
 	}
 	return ""
 }
 
-// Pushed reports a queue whose mail is sent to somebody's server. What is in any other
+// IsPushed reports a queue whose mail is sent to somebody's server. What is in any other
 // stays until it is taken out: nothing is due there, and there is nothing to hold.
-func (q QueueName) Pushed() bool { return q.IsAccount() || q.IsOut() }
+func (q QueueName) IsPushed() bool { return q.IsAccount() || q.IsOutbound() }
 
-// Collected reports a queue whose mail its customer may come and get.
-func (q QueueName) Collected() bool { return q.IsAccount() || q.IsMailbox() }
+// IsFetchable reports a queue whose mail its customer may come and get.
+func (q QueueName) IsFetchable() bool { return q.IsAccount() || q.IsMailbox() }
 
 // IsMailbox reports a customer's own mail.
 func (q QueueName) IsMailbox() bool { return strings.HasPrefix(string(q), mailboxPrefix) }
@@ -92,11 +92,11 @@ func (q QueueName) IsQuarantine() bool { return strings.HasPrefix(string(q), qua
 // IsAccount reports a queue that is pushed to a customer's server.
 func (q QueueName) IsAccount() bool { return strings.HasPrefix(string(q), accountPrefix) }
 
-// IsOut reports a queue to the world.
-func (q QueueName) IsOut() bool { return strings.HasPrefix(string(q), outPrefix) }
+// IsOutbound reports a queue to the world.
+func (q QueueName) IsOutbound() bool { return strings.HasPrefix(string(q), outboundPrefix) }
 
-// expires reports a queue whose mail is there for a time.
-func (q QueueName) expires() bool { return q.IsOut() || q.IsQuarantine() }
+// hasExpiry reports a queue whose mail is there for a time.
+func (q QueueName) hasExpiry() bool { return q.IsOutbound() || q.IsQuarantine() }
 
 // Valid reports whether q has one of the four forms, and nothing in it that would
 // make the key of a row ambiguous or a line of a log two.
@@ -104,15 +104,15 @@ func (q QueueName) Valid() bool {
 	return (q.Login() != "" || q.Domain() != "") && !q.IsDeleted() && !strings.ContainsFunc(string(q), unicode.IsControl)
 }
 
-// check refuses what is no queue. In a quarantine nothing is pushed: there is nothing to hold,
+// checkDeliverable refuses what is no queue. In a quarantine nothing is pushed: there is nothing to hold,
 // suspend or blame. Builds that know no quarantine say the same, so that all replicas agree
 // while some run them.
-func (q QueueName) check() error {
+func (q QueueName) checkDeliverable() error {
 	if !q.Valid() {
-		return invalid("%q is not a queue", q)
+		return invalidf("%q is not a queue", q)
 	}
 	if q.IsQuarantine() {
-		return invalid("%s is a quarantine and is never delivered; release or remove its messages", q)
+		return invalidf("%s is a quarantine and is never delivered; release or remove its messages", q)
 	}
 	return nil
 }
@@ -139,8 +139,8 @@ var causeNames = map[Cause]string{CauseNone: "", CauseLogin: "login", CauseOpera
 // String is the cause in logs and JSON.
 func (c Cause) String() string { return causeNames[c] }
 
-// Urgent causes try every message, also one whose own retry time has not come.
-func (c Cause) Urgent() bool { return c != CauseNone && c != CauseNew }
+// IsUrgent causes try every message, also one whose own retry time has not come.
+func (c Cause) IsUrgent() bool { return c != CauseNone && c != CauseNew }
 
 // Queue is the row of one queue.
 type Queue struct {
@@ -151,14 +151,14 @@ type Queue struct {
 	Next  mail.Time `cbor:"3,keyasint,omitempty"` // when the next attempt is due; 0: none is (empty, held, never pushed)
 	Cause Cause     `cbor:"4,keyasint,omitempty"` // of that attempt
 
-	Claim    *Claimed `cbor:"5,keyasint,omitempty"` // the session that works on it now
-	Failing  bool     `cbor:"6,keyasint,omitempty"` // an attempt failed since the last success or login
-	Failures int      `cbor:"7,keyasint,omitempty"` // failed attempts in a row
+	Claim    *ActiveClaim `cbor:"5,keyasint,omitempty"` // the session that works on it now
+	Failing  bool         `cbor:"6,keyasint,omitempty"` // an attempt failed since the last success or login
+	Failures int          `cbor:"7,keyasint,omitempty"` // failed attempts in a row
 
 	LastAttempt mail.Time `cbor:"8,keyasint,omitempty"` // when the last attempt began
 	LastCause   Cause     `cbor:"9,keyasint,omitempty"`
 	LastOutcome Outcome   `cbor:"10,keyasint,omitempty"`
-	LastWords   string    `cbor:"11,keyasint,omitempty"` // the other side's own words, or the network's
+	LastReason  string    `cbor:"11,keyasint,omitempty"` // the other side's own words, or the network's
 	LastRemote  string    `cbor:"12,keyasint,omitempty"` // address and port that was tried
 	LastSuccess mail.Time `cbor:"13,keyasint,omitempty"` // when a message was last handed over
 	LastBanner  string    `cbor:"14,keyasint,omitempty"`
@@ -169,12 +169,12 @@ type Queue struct {
 
 	Hold *Hold `cbor:"18,keyasint,omitempty"` // the whole queue is held
 
-	// Again is the most urgent trigger that came while a session was at work.
+	// PendingCause is the most urgent trigger that came while a session was at work.
 	// If the session fails, the queue is tried again at once for it.
-	Again Cause `cbor:"19,keyasint,omitempty"`
+	PendingCause Cause `cbor:"19,keyasint,omitempty"`
 	// Quiet: no claim before this time. An operator's change waits for the
 	// session at work to end, and none may begin in between.
-	Quiet mail.Time `cbor:"20,keyasint,omitempty"`
+	ReservedUntil mail.Time `cbor:"20,keyasint,omitempty"`
 
 	Held int64 `cbor:"21,keyasint,omitempty"` // of Messages, those with a hold of their own
 }
@@ -187,9 +187,9 @@ type Hold struct {
 	Until  mail.Time `cbor:"4,keyasint,omitempty"` // 0: until somebody lifts it
 }
 
-// Claimed is the session that a queue is given to. Its mail may be given to
+// ActiveClaim is the session that a queue is given to. Its mail may be given to
 // nobody else before Until.
-type Claimed struct {
+type ActiveClaim struct {
 	Node    string    `cbor:"1,keyasint"`
 	Session uint64    `cbor:"2,keyasint"`
 	Since   mail.Time `cbor:"3,keyasint"`
@@ -202,20 +202,20 @@ type Outcome uint8
 
 // The outcomes; numbers are stored, never change them.
 const (
-	OutcomeNone    Outcome = 0
-	OutcomeDone    Outcome = 1 // connected, and every message got an answer
-	OutcomeFailed  Outcome = 2 // the other side could not be reached, or would not talk to us
-	OutcomeLost    Outcome = 3 // the connection broke off in the middle
-	OutcomeNothing Outcome = 4 // nothing was sent: all is held or waits, or the session was stopped before
-	OutcomeExpired Outcome = 5 // the session was never heard of again: its claim ran out
+	OutcomeNone        Outcome = 0
+	OutcomeDone        Outcome = 1 // connected, and every message got an answer
+	OutcomeFailed      Outcome = 2 // the other side could not be reached, or would not talk to us
+	OutcomeLost        Outcome = 3 // the connection broke off in the middle
+	OutcomeNothingSent Outcome = 4 // nothing was sent: all is held or waits, or the session was stopped before
+	OutcomeExpired     Outcome = 5 // the session was never heard of again: its claim ran out
 )
 
-// failed reports an attempt that says that the other side cannot be reached.
-func (o Outcome) failed() bool { return o == OutcomeFailed || o == OutcomeLost }
+// isFailure reports an attempt that says that the other side cannot be reached.
+func (o Outcome) isFailure() bool { return o == OutcomeFailed || o == OutcomeLost }
 
-// LearnedNothing reports an attempt after which as much is known of the other side
+// IsInconclusive reports an attempt after which as much is known of the other side
 // as before it: whether it can be reached, and its last words.
-func (o Outcome) LearnedNothing() bool { return o == OutcomeNothing || o == OutcomeExpired }
+func (o Outcome) IsInconclusive() bool { return o == OutcomeNothingSent || o == OutcomeExpired }
 
 var outcomeNames = [...]string{"", "done", "failed", "lost", "nothing", "expired"}
 
@@ -230,26 +230,26 @@ func (o Outcome) String() string {
 // Settings are the numbers by which the spool decides, part of the replicated
 // settings: all nodes decide by the same ones.
 type Settings struct {
-	Retry         time.Duration `cbor:"1,keyasint"` // B3: 20 min after a failed attempt
-	SweepEvery    time.Duration `cbor:"2,keyasint"` // B4: 4 h
-	LoginWindow   time.Duration `cbor:"3,keyasint"` // B6: 20 min
-	OutRetryFirst time.Duration `cbor:"4,keyasint"` // back-off to the world begins here, and doubles
-	OutRetryMax   time.Duration `cbor:"5,keyasint"`
-	OutLife       time.Duration `cbor:"6,keyasint"` // 5 days
-	StageLife     time.Duration `cbor:"7,keyasint"` // a body without its envelope is dropped after this
-	TrashLife     time.Duration `cbor:"8,keyasint"` // removed mail can be brought back so long
+	Retry            time.Duration `cbor:"1,keyasint"` // B3: 20 min after a failed attempt
+	SweepInterval    time.Duration `cbor:"2,keyasint"` // B4: 4 h
+	LoginWindow      time.Duration `cbor:"3,keyasint"` // B6: 20 min
+	OutboundRetryMin time.Duration `cbor:"4,keyasint"` // back-off to the world begins here, and doubles
+	OutboundRetryMax time.Duration `cbor:"5,keyasint"`
+	OutboundLifetime time.Duration `cbor:"6,keyasint"` // 5 days
+	StageTTL         time.Duration `cbor:"7,keyasint"` // a body without its envelope is dropped after this
+	TrashRetention   time.Duration `cbor:"8,keyasint"` // removed mail can be brought back so long
 }
 
 // DefaultSettings are the numbers that are promised (doc/reference/guarantees.md).
 func DefaultSettings() Settings {
 	return Settings{
-		Retry:         20 * time.Minute,
-		SweepEvery:    4 * time.Hour,
-		LoginWindow:   20 * time.Minute,
-		OutRetryFirst: 5 * time.Minute,
-		OutRetryMax:   4 * time.Hour,
-		OutLife:       5 * 24 * time.Hour,
-		StageLife:     time.Hour,
-		TrashLife:     72 * time.Hour,
+		Retry:            20 * time.Minute,
+		SweepInterval:    4 * time.Hour,
+		LoginWindow:      20 * time.Minute,
+		OutboundRetryMin: 5 * time.Minute,
+		OutboundRetryMax: 4 * time.Hour,
+		OutboundLifetime: 5 * 24 * time.Hour,
+		StageTTL:         time.Hour,
+		TrashRetention:   72 * time.Hour,
 	}
 }

@@ -23,7 +23,7 @@ func (r Reader) Queue(name QueueName) (Queue, bool, error) {
 func decodeQueue(name QueueName, v []byte) (Queue, error) {
 	var q Queue
 	if err := kv.Decode(v, &q); err != nil {
-		return Queue{Name: name}, brokenRow(fmt.Sprintf("queue %s", name), err)
+		return Queue{Name: name}, damagedError(fmt.Sprintf("queue %s", name), err)
 	}
 	q.Name = name
 	return q, nil
@@ -34,13 +34,13 @@ func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 	return func(yield func(Queue) bool) {
 		lower, upper := prefixRange([]byte(queuePrefix))
 		if from != "" {
-			lower = after(queueKey(from))
+			lower = keyAfter(queueKey(from))
 		}
-		var broken error
+		var decodeErr error
 		for k, v := range r.R.Scan(lower, upper, err) {
 			q, derr := decodeQueue(QueueName(k[len(queuePrefix):]), v)
 			if derr != nil {
-				broken = derr
+				decodeErr = derr
 				continue
 			}
 			if !yield(q) {
@@ -48,7 +48,7 @@ func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 			}
 		}
 		if *err == nil {
-			*err = broken
+			*err = decodeErr
 		}
 	}
 }
@@ -66,7 +66,7 @@ func (r Reader) Message(queue QueueName, id mail.ID) (Message, bool, error) {
 func decodeMessage(queue QueueName, id mail.ID, v []byte) (Message, error) {
 	var m Message
 	if err := kv.Decode(v, &m); err != nil {
-		return m, brokenRow(fmt.Sprintf("message %s in queue %s", id, queue), err)
+		return m, damagedError(fmt.Sprintf("message %s in queue %s", id, queue), err)
 	}
 	m.ID, m.Queue = id, queue
 	return m, nil
@@ -75,21 +75,21 @@ func decodeMessage(queue QueueName, id mail.ID, v []byte) (Message, error) {
 // Messages implements reading.
 func (r Reader) Messages(queue QueueName, from mail.ID, err *error) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
-		prefix := messagesKey(queue)
+		prefix := messageKeyPrefix(queue)
 		lower, upper := prefixRange(prefix)
 		if from != 0 {
-			lower = after(messageKey(queue, from))
+			lower = keyAfter(messageKey(queue, from))
 		}
-		var broken error
+		var decodeErr error
 		for k, v := range r.R.Scan(lower, upper, err) {
 			id, _, derr := cutU64(k[len(prefix):])
 			if derr != nil {
-				broken = brokenRow(fmt.Sprintf("the key of a message in queue %s", queue), derr)
+				decodeErr = damagedError(fmt.Sprintf("the key of a message in queue %s", queue), derr)
 				continue
 			}
 			m, derr := decodeMessage(queue, mail.ID(id), v)
 			if derr != nil {
-				broken = derr
+				decodeErr = derr
 				continue
 			}
 			if !yield(m) {
@@ -97,25 +97,25 @@ func (r Reader) Messages(queue QueueName, from mail.ID, err *error) iter.Seq[Mes
 			}
 		}
 		if *err == nil {
-			*err = broken
+			*err = decodeErr
 		}
 	}
 }
 
-// Newest gives the messages of a queue that came before one (0: all), the last to arrive first. Each
+// NewestFirst gives the messages of a queue that came before one (0: all), the last to arrive first. Each
 // step looks for its row anew: this is for the first page of a list.
-func (r Reader) Newest(queue QueueName, before mail.ID, err *error) iter.Seq[Message] {
+func (r Reader) NewestFirst(queue QueueName, before mail.ID, err *error) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
-		prefix := messagesKey(queue)
+		prefix := messageKeyPrefix(queue)
 		lower, upper := prefixRange(prefix)
 		if before != 0 {
 			upper = messageKey(queue, before)
 		}
-		var broken error
+		var decodeErr error
 		for {
 			k, v, lerr := r.R.Last(lower, upper)
 			if lerr != nil || k == nil {
-				*err = cmp.Or(*err, lerr, broken)
+				*err = cmp.Or(*err, lerr, decodeErr)
 				return
 			}
 			upper = slices.Clone(k)
@@ -125,21 +125,21 @@ func (r Reader) Newest(queue QueueName, before mail.ID, err *error) iter.Seq[Mes
 				m, derr = decodeMessage(queue, mail.ID(id), v)
 			}
 			if derr != nil {
-				broken = derr
+				decodeErr = derr
 				continue
 			}
 			if !yield(m) {
-				*err = cmp.Or(*err, broken)
+				*err = cmp.Or(*err, decodeErr)
 				return
 			}
 		}
 	}
 }
 
-// Where implements reading.
-func (r Reader) Where(id mail.ID) ([]QueueName, error) {
-	prefix := u64([]byte(wherePrefix), uint64(id))
-	lower, upper := prefix, u64([]byte(wherePrefix), uint64(id)+1)
+// QueuesContaining implements reading.
+func (r Reader) QueuesContaining(id mail.ID) ([]QueueName, error) {
+	prefix := appendU64([]byte(idIndexPrefix), uint64(id))
+	lower, upper := prefix, appendU64([]byte(idIndexPrefix), uint64(id)+1)
 	var out []QueueName
 	var err error
 	for k := range r.R.Scan(lower, upper, &err) {
@@ -150,16 +150,16 @@ func (r Reader) Where(id mail.ID) ([]QueueName, error) {
 
 // Due implements reading.
 func (r Reader) Due(now mail.Time, limit int) ([]Due, error) {
-	return r.due([]byte(schedPrefix), now, limit)
+	return r.scanDue([]byte(schedPrefix), now, limit)
 }
 
 // DueAfter implements reading.
 func (r Reader) DueAfter(from Due, now mail.Time, limit int) ([]Due, error) {
-	return r.due(after(schedKey(from.At, from.Queue)), now, limit)
+	return r.scanDue(keyAfter(schedKey(from.At, from.Queue)), now, limit)
 }
 
-func (r Reader) due(lower []byte, now mail.Time, limit int) ([]Due, error) {
-	upper := u64([]byte(schedPrefix), uint64(now)+1)
+func (r Reader) scanDue(lower []byte, now mail.Time, limit int) ([]Due, error) {
+	upper := appendU64([]byte(schedPrefix), uint64(now)+1)
 	if string(lower) >= string(upper) {
 		return nil, nil
 	}
@@ -184,7 +184,7 @@ func decodeDue(k, v []byte) (Due, error) {
 		err = fmt.Errorf("a cause of %d bytes", len(v))
 	}
 	if err != nil {
-		return Due{}, brokenRow("a schedule record", err)
+		return Due{}, damagedError("a schedule record", err)
 	}
 	return Due{Queue: QueueName(rest), At: mail.Time(at), Cause: Cause(v[0])}, nil
 }
@@ -201,46 +201,46 @@ func (r Reader) NextDue() (mail.Time, error) {
 	return 0, err
 }
 
-// Owed implements reading.
-func (r Reader) Owed(from OwedKey, limit int) ([]Owed, error) {
-	lower, upper := prefixRange([]byte(owedPrefix))
-	if from != (OwedKey{}) {
-		lower = after(owedKey(from))
+// PendingDSNs implements reading.
+func (r Reader) PendingDSNs(from DSNKey, limit int) ([]PendingDSN, error) {
+	lower, upper := prefixRange([]byte(dsnPrefix))
+	if from != (DSNKey{}) {
+		lower = keyAfter(dsnKey(from))
 	}
-	var out []Owed
-	var err, broken error
+	var out []PendingDSN
+	var err, decodeErr error
 	for k, v := range r.R.Scan(lower, upper, &err) {
-		o, derr := decodeOwed(k, v)
+		dsn, derr := decodeDSN(k, v)
 		if derr != nil {
-			broken = derr
+			decodeErr = derr
 			continue
 		}
-		out = append(out, o)
+		out = append(out, dsn)
 		if len(out) == limit {
 			break
 		}
 	}
 	if err == nil && len(out) == 0 {
-		err = broken
+		err = decodeErr
 	}
 	return out, err
 }
 
-func decodeOwed(k, v []byte) (Owed, error) {
-	var o Owed
-	id, rest, err := cutU64(k[len(owedPrefix):])
+func decodeDSN(k, v []byte) (PendingDSN, error) {
+	var dsn PendingDSN
+	id, rest, err := cutU64(k[len(dsnPrefix):])
 	if err == nil {
-		o.Key.ID = mail.ID(id)
-		o.Key.Seq, rest, err = cutU64(rest)
+		dsn.Key.ID = mail.ID(id)
+		dsn.Key.Seq, rest, err = cutU64(rest)
 	}
 	if err == nil {
-		o.Key.Queue = QueueName(rest)
-		err = kv.Decode(v, &o)
+		dsn.Key.Queue = QueueName(rest)
+		err = kv.Decode(v, &dsn)
 	}
 	if err != nil {
-		return o, brokenRow("a pending DSN", err)
+		return dsn, damagedError("a pending DSN", err)
 	}
-	return o, nil
+	return dsn, nil
 }
 
 // Suspensions implements reading.
@@ -254,8 +254,8 @@ func (r Reader) Suspensions() ([]Suspension, error) {
 	return out, err
 }
 
-// Suspended implements reading.
-func (r Reader) Suspended(queue QueueName, now mail.Time) (*Suspension, error) {
+// ActiveSuspension implements reading.
+func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error) {
 	for _, scope := range []Scope{ScopeAll, Scope(queue)} {
 		h, err := r.suspension(scope)
 		if err != nil {
@@ -297,12 +297,12 @@ func (r Reader) LastSweep() (mail.Time, error) {
 	return mail.Time(at), err
 }
 
-// WithoutNext implements reading.
-func (r Reader) WithoutNext() (int, error) {
+// CountUnscheduled implements reading.
+func (r Reader) CountUnscheduled() (int, error) {
 	n := 0
 	var err error
 	for q := range r.Queues("", &err) {
-		if !q.needsNext() {
+		if !q.needsSchedule() {
 			continue
 		}
 		if q.Next == 0 {

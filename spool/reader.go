@@ -26,7 +26,7 @@ type Due struct {
 
 // Each method's errors are those of the disk, or mail.Broken for a row that does
 // not decode.
-type reading interface {
+type readerAPI interface {
 	// Queue reads one queue's row; ok false: nothing was ever queued there.
 	Queue(name QueueName) (q Queue, ok bool, err error)
 	// Queues gives all queue rows after a name, in order of name.
@@ -36,14 +36,14 @@ type reading interface {
 	// Messages gives a queue's messages after an ID, in order of arrival. A row
 	// that does not decode is passed over, and *err then says so at the end.
 	Messages(queue QueueName, after mail.ID, err *error) iter.Seq[Message]
-	// Where gives the queues in which a message stands.
-	Where(id mail.ID) ([]QueueName, error)
+	// QueuesContaining gives the queues in which a message stands.
+	QueuesContaining(id mail.ID) ([]QueueName, error)
 	// Open opens a message as it is sent from its queue: so many bytes as its Size says.
 	Open(m *Message) (io.ReadCloser, error)
-	// Whole gives a small message whole, with one look at the disk, or nil if only Open can.
-	Whole(m *Message) ([]byte, error)
-	// Body opens a body, which several queues may share: without the Fields of a message.
-	Body(id BodyID) (io.ReadCloser, error)
+	// ReadSmall gives a small message whole, with one look at the disk, or nil if only Open can.
+	ReadSmall(m *Message) ([]byte, error)
+	// OpenBody opens a body, which several queues may share: without the Fields of a message.
+	OpenBody(id BodyID) (io.ReadCloser, error)
 	// Due gives at most limit queues that are due at now or before, the most
 	// overdue first.
 	Due(now mail.Time, limit int) ([]Due, error)
@@ -51,33 +51,33 @@ type reading interface {
 	DueAfter(after Due, now mail.Time, limit int) ([]Due, error)
 	// NextDue is when the next queue is due; 0: none is.
 	NextDue() (mail.Time, error)
-	// Owed gives at most limit owed bounces after a key, the oldest first.
-	Owed(after OwedKey, limit int) ([]Owed, error)
+	// PendingDSNs gives at most limit owed bounces after a key, the oldest first.
+	PendingDSNs(after DSNKey, limit int) ([]PendingDSN, error)
 	// Trash gives removed and returned messages after one, queue by queue; last those that
 	// an older build removed, by ID. Item{Queue: q} stands before the first of q.
-	Trash(after Item, err *error) iter.Seq[Removed]
+	Trash(after Item, err *error) iter.Seq[TrashEntry]
 	// Deleted returns the mail that customers have deleted, account by account. Trash omits it.
-	Deleted(after Item, err *error) iter.Seq[Removed]
-	// TrashOf gives those of one queue after an ID, in order of arrival.
-	TrashOf(queue QueueName, after mail.ID, err *error) iter.Seq[Removed]
-	// RemovedByID gives all of a message that is in the trash.
-	RemovedByID(id mail.ID) ([]Removed, error)
+	Deleted(after Item, err *error) iter.Seq[TrashEntry]
+	// QueueTrash gives those of one queue after an ID, in order of arrival.
+	QueueTrash(queue QueueName, after mail.ID, err *error) iter.Seq[TrashEntry]
+	// TrashByID gives all of a message that is in the trash.
+	TrashByID(id mail.ID) ([]TrashEntry, error)
 	// Suspensions gives all rules in force.
 	Suspensions() ([]Suspension, error)
-	// Suspended gives the rule that stops a queue, or nil.
-	Suspended(queue QueueName, now mail.Time) (*Suspension, error)
-	// Trouble gives what keeps a queue's server from taking anything; ok false: nothing does.
-	Trouble(queue QueueName) (t Trouble, ok bool, err error)
-	// Troubles gives those of all queues.
-	Troubles(err *error) iter.Seq[Trouble]
-	// Digested gives up to which message of its quarantine an account was told.
-	Digested(queue QueueName) (Digested, error)
-	// Expirable reports whether an Expire at now would find anything.
-	Expirable(now mail.Time) (bool, error)
+	// ActiveSuspension gives the rule that stops a queue, or nil.
+	ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error)
+	// Problem gives what keeps a queue's server from taking anything; ok false: nothing does.
+	Problem(queue QueueName) (t DeliveryProblem, ok bool, err error)
+	// Problems gives those of all queues.
+	Problems(err *error) iter.Seq[DeliveryProblem]
+	// DigestPosition gives up to which message of its quarantine an account was told.
+	DigestPosition(queue QueueName) (DigestPosition, error)
+	// HasExpired reports whether an Expire at now would find anything.
+	HasExpired(now mail.Time) (bool, error)
 	// LastSweep is when the last full sweep began.
 	LastSweep() (mail.Time, error)
-	// WithoutNext counts queues with mail that have no next event (B24): 0.
-	WithoutNext() (int, error)
+	// CountUnscheduled counts queues with mail that have no next event (B24): 0.
+	CountUnscheduled() (int, error)
 }
 
-var _ reading = Reader{}
+var _ readerAPI = Reader{}

@@ -11,7 +11,7 @@ import (
 )
 
 // SalvageQueue holds the readable bodies of which neither envelope nor queue is known.
-const SalvageQueue QueueName = outPrefix + "salvage.invalid"
+const SalvageQueue QueueName = outboundPrefix + "salvage.invalid"
 
 // unknownRecipient replaces the recipients of a lost envelope.
 const unknownRecipient mail.Address = "unknown@salvage.invalid"
@@ -37,14 +37,14 @@ const (
 // Salvage makes the spool consistent after records were lost. It keeps every message whose body is
 // readable, and rebuilds the indexes and counts. Its Tx must write through (kv.Direct).
 type Salvage struct {
-	*Moves
+	*Txn
 	Report func(Finding)
 
 	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
 	Gaps kv.Gaps
 
-	// Outdated reports whether the damage may hide the newest version of a record.
-	Outdated func(key []byte) bool
+	// IsOutdated reports whether the damage may hide the newest version of a record.
+	IsOutdated func(key []byte) bool
 
 	// Envelope returns what the history knows of a message.
 	Envelope func(Item) (from mail.Address, to []mail.Address)
@@ -62,18 +62,18 @@ type Salvage struct {
 // HideMessage deletes the record of a message and nothing else. It is for a Tx that is discarded.
 func HideMessage(tx kv.Tx, it Item) error { return tx.Delete(messageKey(it.Queue, it.ID)) }
 
-func (s Salvage) found(kind FindingKind, it Item, format string, args ...any) {
+func (s Salvage) reportf(kind FindingKind, it Item, format string, args ...any) {
 	s.Report(Finding{kind, it.ID.String(), it.Queue, fmt.Sprintf(format, args...)})
 }
 
 // Prepare makes the records fit for applying the rest of the log. It deletes no message as lost yet,
 // because the log may show that it was delivered.
-func (s Salvage) Prepare(others Needs) error {
+func (s Salvage) Prepare(externalRefs BodyRefs) error {
 	bodies := body.Recount{Tx: s.Tx}
 	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.indexUntraced(), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
 		return err
 	}
-	if err := s.reindex(bodies, others, false); err != nil {
+	if err := s.reindex(bodies, externalRefs, false); err != nil {
 		return err
 	}
 	messagesCertain := !s.Gaps.Overlaps(kv.Prefix(messagePrefix))
@@ -87,17 +87,17 @@ func (s Salvage) Prepare(others Needs) error {
 }
 
 // Finish removes the messages whose body is unreadable, and holds the bodies that belong to no message.
-func (s Salvage) Finish(others Needs) error {
+func (s Salvage) Finish(externalRefs BodyRefs) error {
 	bodies := body.Recount{Tx: s.Tx}
 	if err := bodies.Reset(); err != nil {
 		return err
 	}
-	if err := s.reindex(bodies, others, true); err != nil {
+	if err := s.reindex(bodies, externalRefs, true); err != nil {
 		return err
 	}
 	err := bodies.Finish(func(id BodyID, size int64) (body.OrphanAction, error) {
 		it := Item{Queue: SalvageQueue, ID: id}
-		s.found(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
+		s.reportf(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
 		return body.Adopted, s.index(s.placeholder(it, size))
 	})
 	return errors.Join(err, s.recountQueues(), s.holdOutdatedQueues())
@@ -119,10 +119,10 @@ func (s Salvage) eachMessage(visit func(key []byte, it Item, value []byte) error
 // The index by ID shows which these are.
 func (s Salvage) dropDelivered() error {
 	return s.eachMessage(func(key []byte, it Item, _ []byte) error {
-		if !s.Gaps.Contains(key) || s.Gaps.Contains(whereKey(it.ID, it.Queue)) {
+		if !s.Gaps.Contains(key) || s.Gaps.Contains(idIndexKey(it.ID, it.Queue)) {
 			return nil
 		}
-		indexed, err := s.Tx.Get(whereKey(it.ID, it.Queue))
+		indexed, err := s.Tx.Get(idIndexKey(it.ID, it.Queue))
 		if err != nil || indexed != nil {
 			return err
 		}
@@ -133,14 +133,14 @@ func (s Salvage) dropDelivered() error {
 // holdOutdated holds the queued messages whose newest record is unreadable, because that may have had a hold.
 func (s Salvage) holdOutdated() error {
 	return s.eachMessage(func(key []byte, it Item, value []byte) error {
-		if !it.Queue.Pushed() || !s.Outdated(key) {
+		if !it.Queue.IsPushed() || !s.IsOutdated(key) {
 			return nil
 		}
 		msg, err := decodeMessage(it.Queue, it.ID, value)
 		if err != nil || msg.Hold != nil && msg.Hold.Until == 0 {
 			return nil
 		}
-		s.found(FindingHeld, it, "its envelope may be outdated: it may have been on hold, and some recipients may have it already")
+		s.reportf(FindingHeld, it, "its envelope may be outdated: it may have been on hold, and some recipients may have it already")
 		s.hold(&msg)
 		return s.Tx.Set(key, kv.Encode(msg))
 	})
@@ -149,12 +149,12 @@ func (s Salvage) holdOutdated() error {
 // holdOutdatedQueues does the same for the queues that have mail.
 func (s Salvage) holdOutdatedQueues() error {
 	return kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
-		q, err := s.queue(QueueName(key[len(queuePrefix):]))
-		if err != nil || !q.Name.Pushed() || q.Messages == 0 || q.Hold != nil && q.Hold.Until == 0 || !s.Outdated(key) {
+		q, err := s.loadQueue(QueueName(key[len(queuePrefix):]))
+		if err != nil || !q.Name.IsPushed() || q.Messages == 0 || q.Hold != nil && q.Hold.Until == 0 || !s.IsOutdated(key) {
 			return err
 		}
 		s.Report(Finding{Kind: FindingHeld, Queue: q.Name, Text: "the queue's record is unreadable, and it may have been on hold; if not, release the queue"})
-		return HoldQueue{Queue: q.Name, By: "salvage", Reason: "its record was lost to disk damage; it may have been on hold"}.Apply(s.Moves)
+		return HoldQueue{Queue: q.Name, By: "salvage", Reason: "its record was lost to disk damage; it may have been on hold"}.Apply(s.Txn)
 	})
 }
 
@@ -175,7 +175,7 @@ func (s Salvage) restoreBodies(bodies body.Recount) error {
 // indexUntraced restores the index records of messages whose record is lost too, for restoreEnvelopes.
 // In a small spool, one block holds both.
 func (s Salvage) indexUntraced() error {
-	if !s.Gaps.Overlaps(kv.Prefix(messagePrefix)) || !s.Gaps.Overlaps(kv.Prefix(wherePrefix)) {
+	if !s.Gaps.Overlaps(kv.Prefix(messagePrefix)) || !s.Gaps.Overlaps(kv.Prefix(idIndexPrefix)) {
 		return nil
 	}
 	perAccount := func(it Item) Item { // a message moves between the queues of an account
@@ -190,7 +190,7 @@ func (s Salvage) indexUntraced() error {
 		return nil
 	})
 	for _, it := range s.Untraced(func(it Item) bool { return known[perAccount(it)] }) {
-		if key := whereKey(it.ID, it.Queue); err == nil && s.Gaps.Contains(key) {
+		if key := idIndexKey(it.ID, it.Queue); err == nil && s.Gaps.Contains(key) {
 			err = s.Tx.Set(key, nil)
 		}
 	}
@@ -199,8 +199,8 @@ func (s Salvage) indexUntraced() error {
 
 // restoreEnvelopes finds the lost message records through the index by ID.
 func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
-	return kv.Each(s.Tx, kv.Prefix(wherePrefix), func(key, _ []byte) error {
-		id, queue, err := cutU64(key[len(wherePrefix):])
+	return kv.Each(s.Tx, kv.Prefix(idIndexPrefix), func(key, _ []byte) error {
+		id, queue, err := cutU64(key[len(idIndexPrefix):])
 		it := Item{Queue: QueueName(queue), ID: mail.ID(id)}
 		if err != nil || !s.Gaps.Contains(messageKey(it.Queue, it.ID)) {
 			return nil
@@ -209,20 +209,20 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 			return err
 		}
 		if msg, chunk := s.Original(it); msg != nil && !s.hasOtherBody(msg.Body, chunk, bodies) {
-			s.found(FindingHeld, it, "its envelope was restored from the log; some recipients may have it already")
+			s.reportf(FindingHeld, it, "its envelope was restored from the log; some recipients may have it already")
 			s.hold(msg)
 			return errors.Join(bodies.Restore(msg.Body, 0, chunk), s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg)))
 		}
 		size, ok, err := bodies.Size(it.ID) // a body of one chunk has the ID of its message
 		if err != nil || !ok {
-			s.found(FindingLost, it, "its envelope is unreadable; if its body is readable, that is in queue %s", SalvageQueue)
+			s.reportf(FindingLost, it, "its envelope is unreadable; if its body is readable, that is in queue %s", SalvageQueue)
 			return err
 		}
 		msg := s.placeholder(it, size)
 		if msg.To[0].Address == unknownRecipient {
-			s.found(FindingHeld, it, "its envelope is unreadable, and its sender and recipients are unknown")
+			s.reportf(FindingHeld, it, "its envelope is unreadable, and its sender and recipients are unknown")
 		} else {
-			s.found(FindingHeld, it, "its envelope was restored from the history; some recipients may have it already")
+			s.reportf(FindingHeld, it, "its envelope was restored from the history; some recipients may have it already")
 		}
 		return s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg))
 	})
@@ -244,15 +244,15 @@ func (s Salvage) placeholder(it Item, size int64) *Message {
 	if it.Queue != SalvageQueue {
 		msg.From, to = s.Envelope(it)
 	}
-	if msg.Noted = len(to) > 0; !msg.Noted {
+	if msg.Tracked = len(to) > 0; !msg.Tracked {
 		to = []mail.Address{unknownRecipient}
 	}
 	for _, address := range to {
 		msg.To = append(msg.To, Recipient{Address: address})
 	}
 	s.hold(msg)
-	if it.Queue.expires() {
-		msg.Expires = s.Now.Add(s.Set.OutLife)
+	if it.Queue.hasExpiry() {
+		msg.Expires = s.Now.Add(s.Settings.OutboundLifetime)
 	}
 	return msg
 }
@@ -266,7 +266,7 @@ func (s Salvage) hold(msg *Message) {
 
 // index writes a message and its index records.
 func (s Salvage) index(msg *Message) error {
-	err := errors.Join(s.Tx.Set(messageKey(msg.Queue, msg.ID), kv.Encode(msg)), s.Tx.Set(whereKey(msg.ID, msg.Queue), nil))
+	err := errors.Join(s.Tx.Set(messageKey(msg.Queue, msg.ID), kv.Encode(msg)), s.Tx.Set(idIndexKey(msg.ID, msg.Queue), nil))
 	if err != nil || msg.Expires == 0 {
 		return err
 	}
@@ -275,8 +275,8 @@ func (s Salvage) index(msg *Message) error {
 
 // reindex rebuilds the indexes and counts the references to bodies. With prune it deletes the records
 // whose body is unreadable.
-func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
-	for _, prefix := range []string{wherePrefix, expiryPrefix, binWhere, trashExpiry, deletedIndexPrefix, deletedBytesPrefix} {
+func (s Salvage) reindex(bodies body.Recount, externalRefs BodyRefs, prune bool) error {
+	for _, prefix := range []string{idIndexPrefix, expiryPrefix, trashIndexPrefix, trashExpiryPrefix, deletedIndexPrefix, deletedBytesPrefix} {
 		if err := kv.DeleteAll(s.Tx, kv.Prefix(prefix)); err != nil {
 			return err
 		}
@@ -290,14 +290,14 @@ func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
 		if deleted, err := s.deletedWithBody(key, msg.Body); deleted || err != nil {
 			return false, errors.Join(err, s.Tx.Delete(key))
 		}
-		s.found(FindingLost, Item{Queue: msg.Queue, ID: msg.ID}, "the body of this %s is unreadable: from <%s>%s, %d bytes, arrived %s",
+		s.reportf(FindingLost, Item{Queue: msg.Queue, ID: msg.ID}, "the body of this %s is unreadable: from <%s>%s, %d bytes, arrived %s",
 			what, msg.From, firstRecipient(msg), msg.Size, msg.Arrived.Std().Format("2006-01-02 15:04:05 MST"))
 		return false, s.Tx.Delete(key)
 	}
 	err := s.eachMessage(func(key []byte, it Item, value []byte) error {
 		msg, err := decodeMessage(it.Queue, it.ID, value)
 		if err != nil {
-			s.found(FindingLost, it, "its envelope does not decode; if its body is readable, that is in queue %s", SalvageQueue)
+			s.reportf(FindingLost, it, "its envelope does not decode; if its body is readable, that is in queue %s", SalvageQueue)
 			return s.setAside(key, it.Queue, err)
 		}
 		if keep, err := use(key, &msg, "message"); !keep {
@@ -305,9 +305,9 @@ func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
 		}
 		return s.index(&msg)
 	})
-	err = errors.Join(err, s.reindexTrash(binPrefix, decodeBinned, use), s.reindexTrash(trashPrefix, decodeTrash, use))
-	err = errors.Join(err, kv.Each(s.Tx, kv.Prefix(owedPrefix), func(key, value []byte) error {
-		o, err := decodeOwed(key, value)
+	err = errors.Join(err, s.reindexTrash(trashPrefix, decodeTrash, use), s.reindexTrash(legacyTrashPrefix, decodeLegacyTrash, use))
+	err = errors.Join(err, kv.Each(s.Tx, kv.Prefix(dsnPrefix), func(key, value []byte) error {
+		o, err := decodeDSN(key, value)
 		if err != nil {
 			return s.setAside(key, "", err)
 		}
@@ -315,13 +315,13 @@ func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
 		return err
 	}))
 	var useErr error
-	oerr := others(func(id BodyID, size int64, by string) {
+	oerr := externalRefs(func(id BodyID, size int64, owner string) {
 		if have, ok, _ := bodies.Size(id); prune && (!ok || have != size) {
-			s.Report(Finding{Kind: FindingLost, Text: "the body of " + by + " is unreadable"})
+			s.Report(Finding{Kind: FindingLost, Text: "the body of " + owner + " is unreadable"})
 		}
 		useErr = errors.Join(useErr, bodies.AddRef(id))
 	})
-	if undecodable(oerr) {
+	if isUndecodable(oerr) {
 		oerr = nil
 	}
 	return errors.Join(err, oerr, useErr)
@@ -337,10 +337,10 @@ func (s Salvage) deletedWithBody(key []byte, id BodyID) (bool, error) {
 	return last == nil, err
 }
 
-// Unlistable reports whether the gaps may hide a message without any trace.
-func Unlistable(gaps kv.Gaps) bool {
+// CanHideMessages reports whether the gaps may hide a message without any trace.
+func CanHideMessages(gaps kv.Gaps) bool {
 	from, to := body.ChunkKeyRange()
-	return gaps.Overlaps(kv.Prefix(messagePrefix)) && gaps.Overlaps(kv.Prefix(wherePrefix)) && gaps.Overlaps(kv.Range{From: from, To: to})
+	return gaps.Overlaps(kv.Prefix(messagePrefix)) && gaps.Overlaps(kv.Prefix(idIndexPrefix)) && gaps.Overlaps(kv.Range{From: from, To: to})
 }
 
 func firstRecipient(msg *Message) string {
@@ -353,7 +353,7 @@ func firstRecipient(msg *Message) string {
 	return fmt.Sprintf(" to <%s> and %d more", msg.To[0].Address, len(msg.To)-1)
 }
 
-func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (Removed, error), use func([]byte, *Message, string) (bool, error)) error {
+func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (TrashEntry, error), use func([]byte, *Message, string) (bool, error)) error {
 	return kv.Each(s.Tx, kv.Prefix(prefix), func(key, value []byte) error {
 		r, err := decode(key, value)
 		if err != nil {
@@ -363,10 +363,10 @@ func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (Removed, 
 		if keep, err := use(key, &r.Message, "removed message"); !keep {
 			return err
 		}
-		if prefix == binPrefix {
-			err = errors.Join(s.Tx.Set(binWhereKey(it.ID, it.Queue), nil), s.deletedIndex().add(&r, value))
+		if prefix == trashPrefix {
+			err = errors.Join(s.Tx.Set(trashIndexKey(it.ID, it.Queue), nil), s.deletedIndex().add(&r, value))
 		}
-		return errors.Join(err, s.Tx.Set(timedKey(trashExpiry, r.Until, it.ID, it.Queue), nil))
+		return errors.Join(err, s.Tx.Set(timedKey(trashExpiryPrefix, r.Until, it.ID, it.Queue), nil))
 	})
 }
 
@@ -387,14 +387,14 @@ func (s Salvage) recountQueues() error {
 		return err
 	}
 	err = kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
-		q, err := s.queue(QueueName(key[len(queuePrefix):]))
+		q, err := s.loadQueue(QueueName(key[len(queuePrefix):]))
 		if err != nil {
 			return err
 		}
-		return errors.Join(s.count(q), s.schedule(q, q.Next, q.Cause), s.arrange(q), s.putQueue(q))
+		return errors.Join(s.recount(q), s.schedule(q, q.Next, q.Cause), s.reschedule(q), s.putQueue(q))
 	})
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(troublePrefix), func(key, _ []byte) error {
-		if v, err := s.Tx.Get(queueKey(QueueName(key[len(troublePrefix):]))); err != nil || v != nil {
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(problemPrefix), func(key, _ []byte) error {
+		if v, err := s.Tx.Get(queueKey(QueueName(key[len(problemPrefix):]))); err != nil || v != nil {
 			return err
 		}
 		return s.Tx.Delete(key)

@@ -10,9 +10,9 @@ import (
 
 // The unreadable version of the record may have had a hold without an end.
 func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	queue := AccountQueue("jansen")
-	id := s.Mail("jansen")
+	id := s.Enqueue("jansen")
 	msg, _, _ := s.reader().Message(queue, id)
 	msg.Hold = &Hold{By: "test", At: s.now, Until: s.now.Add(time.Hour)}
 
@@ -21,7 +21,7 @@ func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	var findings []Finding
-	salvage := Salvage{Moves: &Moves{Tx: tx, Now: s.now}, Outdated: func([]byte) bool { return true }, Report: func(f Finding) { findings = append(findings, f) }}
+	salvage := Salvage{Txn: &Txn{Tx: tx, Now: s.now}, IsOutdated: func([]byte) bool { return true }, Report: func(f Finding) { findings = append(findings, f) }}
 	if err := salvage.holdOutdated(); err != nil {
 		t.Fatal(err)
 	}
@@ -32,16 +32,16 @@ func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
 }
 
 func TestSalvageRestoresEachAccountsCopyOfAMessage(t *testing.T) {
-	s := newStory(t)
-	id := s.Mail("jansen")
+	s := newScenario(t)
+	id := s.Enqueue("jansen")
 	moved, lost := Item{Queue: QuarantineQueue("jansen"), ID: id}, Item{Queue: AccountQueue("devries"), ID: id}
 	tx := kv.NewOverlay(kv.Direct{Store: s.db}) // never applied
-	salvage := Salvage{Moves: &Moves{Tx: tx}, Gaps: kv.Gaps{{Range: kv.Prefix(wherePrefix)}, {Range: kv.Prefix(messagePrefix)}},
+	salvage := Salvage{Txn: &Txn{Tx: tx}, Gaps: kv.Gaps{{Range: kv.Prefix(idIndexPrefix)}, {Range: kv.Prefix(messagePrefix)}},
 		Untraced: func(known func(Item) bool) []Item { return slices.DeleteFunc([]Item{moved, lost}, known) }}
 	if err := salvage.indexUntraced(); err != nil {
 		t.Fatal(err)
 	}
-	queues, err := Reader{R: tx}.Where(id)
+	queues, err := Reader{R: tx}.QueuesContaining(id)
 	if want := []QueueName{lost.Queue, AccountQueue("jansen")}; err != nil || !slices.Equal(queues, want) {
 		t.Errorf("the index has %v, want %v: %v", queues, want, err)
 	}

@@ -8,19 +8,19 @@ import (
 
 // Totals sums up what a spool holds.
 type Totals struct {
-	Account, Mailbox, Quarantine, Out Holding // by kind of queue
+	Account, Mailbox, Quarantine, Outbound QueueTotals // by kind of queue
 
 	Failing     int // queues whose last attempt failed
 	Held        int // queues held as a whole
 	Active      int // queues that a session works on
-	Refused     int // queues whose server takes nothing
-	WithoutNext int // queues with mail and no next event (B24): 0
+	Rejecting   int // queues whose server takes nothing
+	Unscheduled int // queues with mail and no next event (B24): 0
 
 	Oldest mail.Time // arrival of the oldest message that waits to be pushed; 0: none does
 }
 
-// Holding is what queues of one kind hold together.
-type Holding struct {
+// QueueTotals is what queues of one kind hold together.
+type QueueTotals struct {
 	Queues   int // with mail
 	Messages int64
 	Bytes    int64
@@ -39,60 +39,60 @@ func (r Reader) Totals(now mail.Time) (Totals, error) {
 		return t, err
 	}
 	err = nil
-	for range r.Troubles(&err) {
-		t.Refused++
+	for range r.Problems(&err) {
+		t.Rejecting++
 	}
 	if err != nil {
 		return t, err
 	}
-	t.Oldest, err = r.oldest()
+	t.Oldest, err = r.oldestArrival()
 	return t, err
 }
 
 func (t *Totals) add(q *Queue, now mail.Time) {
-	h := &t.Account
+	sum := &t.Account
 	switch {
 	case q.Name.IsMailbox():
-		h = &t.Mailbox
+		sum = &t.Mailbox
 	case q.Name.IsQuarantine():
-		h = &t.Quarantine
-	case q.Name.IsOut():
-		h = &t.Out
+		sum = &t.Quarantine
+	case q.Name.IsOutbound():
+		sum = &t.Outbound
 	}
-	h.Queues++
-	h.Messages += q.Messages
-	h.Bytes += q.Bytes
+	sum.Queues++
+	sum.Messages += q.Messages
+	sum.Bytes += q.Bytes
 	if q.Failing {
 		t.Failing++
 	}
-	if q.held(now) {
+	if q.isHeld(now) {
 		t.Held++
 	}
-	if q.claimed(now) {
+	if q.isClaimed(now) {
 		t.Active++
 	}
-	if q.Stranded() {
-		t.WithoutNext++
+	if q.IsUnscheduled() {
+		t.Unscheduled++
 	}
 }
 
-// Stranded reports mail that nobody is going to try (B24): a sweep finds it.
-func (q *Queue) Stranded() bool { return q.Next == 0 && q.needsNext() }
+// IsUnscheduled reports mail that nobody is going to try (B24): a sweep finds it.
+func (q *Queue) IsUnscheduled() bool { return q.Next == 0 && q.needsSchedule() }
 
-// maxOldestLook bounds the search for the oldest message past those that are never pushed:
+// maxOldestScan bounds the search for the oldest message past those that are never pushed:
 // mailboxes may keep theirs for years, and quarantines have any number.
-const maxOldestLook = 10_000
+const maxOldestScan = 10_000
 
-// oldest finds the arrival of the oldest message that is to be pushed. IDs grow with
+// oldestArrival finds the arrival of the oldest message that is to be pushed. IDs grow with
 // time, so it is the first in the index.
-func (r Reader) oldest() (mail.Time, error) {
+func (r Reader) oldestArrival() (mail.Time, error) {
 	var err error
-	look := 0
-	for id, q := range r.wheres(&err) {
-		if look++; look > maxOldestLook {
-			return r.oldestOfQueues()
+	scanned := 0
+	for id, q := range r.scanIDIndex(&err) {
+		if scanned++; scanned > maxOldestScan {
+			return r.oldestArrivalByQueue()
 		}
-		if !q.Pushed() {
+		if !q.IsPushed() {
 			continue
 		}
 		m, ok, err := r.Message(q, id)
@@ -104,10 +104,10 @@ func (r Reader) oldest() (mail.Time, error) {
 	return 0, err
 }
 
-// oldestOfQueues is oldest by a look into each queue.
-func (r Reader) oldestOfQueues() (oldest mail.Time, err error) {
+// oldestArrivalByQueue is oldest by a look into each queue.
+func (r Reader) oldestArrivalByQueue() (oldest mail.Time, err error) {
 	for q := range r.Queues("", &err) {
-		if q.Messages == 0 || !q.Name.Pushed() {
+		if q.Messages == 0 || !q.Name.IsPushed() {
 			continue
 		}
 		var merr error
@@ -127,12 +127,12 @@ func (r Reader) oldestOfQueues() (oldest mail.Time, err error) {
 	return oldest, err
 }
 
-// wheres gives the index of messages in order of their IDs.
-func (r Reader) wheres(err *error) iter.Seq2[mail.ID, QueueName] {
+// scanIDIndex gives the index of messages in order of their IDs.
+func (r Reader) scanIDIndex(err *error) iter.Seq2[mail.ID, QueueName] {
 	return func(yield func(mail.ID, QueueName) bool) {
-		lower, upper := prefixRange([]byte(wherePrefix))
+		lower, upper := prefixRange([]byte(idIndexPrefix))
 		for k := range r.R.Scan(lower, upper, err) {
-			id, rest, kerr := cutU64(k[len(wherePrefix):])
+			id, rest, kerr := cutU64(k[len(idIndexPrefix):])
 			if kerr == nil && !yield(mail.ID(id), QueueName(rest)) {
 				return
 			}

@@ -13,123 +13,123 @@ import (
 // The trash holds what left a queue without being delivered: what an operator removed,
 // and what was returned to its sender. Both can be brought back for Settings.TrashLife.
 
-// Removed is a message in the trash, or the part of it that was returned.
-type Removed struct {
+// TrashEntry is a message in the trash, or the part of it that was returned.
+type TrashEntry struct {
 	Message Message   `cbor:"1,keyasint"`
 	At      mail.Time `cbor:"2,keyasint"`
 	By      string    `cbor:"3,keyasint"` // an operator, or the server that refused it
 	Reason  string    `cbor:"4,keyasint,omitempty"`
 	Until   mail.Time `cbor:"5,keyasint"`
 
-	// Returned are those of Message.To whose sender was told that it failed, or is to be.
-	Returned []mail.Address `cbor:"6,keyasint,omitempty"`
+	// Bounced are those of Message.To whose sender was told that it failed, or is to be.
+	Bounced []mail.Address `cbor:"6,keyasint,omitempty"`
 
 	Placements []Placement `cbor:"7,keyasint,omitempty"`
 }
 
-func (r *Removed) item() Item { return Item{Queue: r.Message.Queue, ID: r.Message.ID} }
+func (e *TrashEntry) item() Item { return Item{Queue: e.Message.Queue, ID: e.Message.ID} }
 
-// Return is a Settle of which some results are failures: what is returned is kept in the
+// SettleWithTrash is a Settle of which some results are failures: what is returned is kept in the
 // trash.
-type Return Settle
+type SettleWithTrash Settle
 
 // Since is the level of builds that know all that it says.
-func (c Return) Since() int { return sinceResults(c.Results, c.Tried) }
+func (c SettleWithTrash) Since() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
 // Apply records what a session learned.
-func (c Return) Apply(m *Moves) (Settled, error) {
-	m.Keeps = true
-	return Settle(c).Apply(m)
+func (c SettleWithTrash) Apply(txn *Txn) (SettleResult, error) {
+	txn.TrashBounced = true
+	return Settle(c).Apply(txn)
 }
 
-// TakeOut is an Act that removes or bounces messages, and keeps them in the trash below
+// ActWithTrash is an Act that removes or bounces messages, and keeps them in the trash below
 // their queue.
-type TakeOut Act
+type ActWithTrash Act
 
 // Apply does the action.
-func (c TakeOut) Apply(m *Moves) (Acted, error) {
+func (c ActWithTrash) Apply(txn *Txn) (ActResult, error) {
 	if c.Action != ActRemove && c.Action != ActBounce {
-		return Acted{}, invalid("action %q is neither remove nor bounce", c.Action)
+		return ActResult{}, invalidf("action %q is neither remove nor bounce", c.Action)
 	}
-	m.Keeps = true
-	return Act(c).Apply(m)
+	txn.TrashBounced = true
+	return Act(c).Apply(txn)
 }
 
-// trash takes a message out and keeps it where requeue finds it.
-func (c *Act) trash(m *Moves, q *Queue, msg *Message) error {
-	r := Removed{Message: *msg, At: m.Now, By: c.By, Reason: c.Reason, Until: m.Now.Add(m.Set.TrashLife)}
-	if err := r.recordPlacements(m); err != nil {
+// moveToTrash takes a message out and keeps it where requeue finds it.
+func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
+	r := TrashEntry{Message: *msg, At: txn.Now, By: c.By, Reason: c.Reason, Until: txn.Now.Add(txn.Settings.TrashRetention)}
+	if err := r.recordPlacements(txn); err != nil {
 		return err
 	}
-	if err := m.takeOut(q, msg); err != nil {
+	if err := txn.dequeue(q, msg); err != nil {
 		return err
 	}
-	if m.Keeps || msg.Queue.IsQuarantine() { // whoever looks elsewhere knows no quarantine
-		return m.bin(r)
+	if txn.TrashBounced || msg.Queue.IsQuarantine() { // whoever looks elsewhere knows no quarantine
+		return txn.putTrash(r)
 	}
 	r.Placements = nil
-	r.Message.former() // older builds read it there, and StepBack does not look
-	if err := m.Tx.Set(timedKey(trashExpiry, r.Until, msg.ID, msg.Queue), nil); err != nil {
+	r.Message.downgrade() // older builds read it there, and StepBack does not look
+	if err := txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, msg.ID, msg.Queue), nil); err != nil {
 		return err
 	}
-	return m.Tx.Set(trashKey(msg.ID, msg.Queue), kv.Encode(r))
+	return txn.Tx.Set(legacyTrashKey(msg.ID, msg.Queue), kv.Encode(r))
 }
 
-// keepReturned keeps the part of a message that is being returned. A notification that
+// trashBounced keeps the part of a message that is being returned. A notification that
 // nobody wants back is not worth its room.
-func (m *Moves) keepReturned(msg *Message, to []Recipient, by string) error {
+func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string) error {
 	if msg.From.IsNull() && !msg.Queue.IsAccount() {
 		return nil
 	}
-	if err := m.share(msg.Body); err != nil {
+	if err := txn.retainBody(msg.Body); err != nil {
 		return err
 	}
-	r := Removed{Message: *msg, At: m.Now, By: by, Reason: clip(to[0].Last.String()), Until: m.Now.Add(m.Set.TrashLife)}
+	r := TrashEntry{Message: *msg, At: txn.Now, By: by, Reason: truncateText(to[0].LastReply.String()), Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	r.Message.To = to
 	for i := range to {
-		r.Returned = append(r.Returned, to[i].Address)
+		r.Bounced = append(r.Bounced, to[i].Address)
 	}
-	if err := r.recordPlacements(m); err != nil {
+	if err := r.recordPlacements(txn); err != nil {
 		return err
 	}
-	return m.bin(r)
+	return txn.putTrash(r)
 }
 
-// bin writes a row of the trash, whose use of the body the caller has counted. Recipients
+// putTrash writes a row of the trash, whose use of the body the caller has counted. Recipients
 // of one message fail one by one: they share a row.
-func (m *Moves) bin(r Removed) error {
+func (txn *Txn) putTrash(r TrashEntry) error {
 	it := r.item()
-	key := binKey(it.Queue, it.ID)
-	v, err := m.Tx.Get(key)
+	key := trashKey(it.Queue, it.ID)
+	v, err := txn.Tx.Get(key)
 	if err != nil {
 		return err
 	}
 	if v != nil {
-		before, derr := decodeRemoved(v, it.ID, it.Queue)
+		existing, derr := decodeTrashValue(v, it.ID, it.Queue)
 		if derr != nil {
-			if err := m.setAsideRemoved(key, it, derr); err != nil {
+			if err := txn.setAsideTrash(key, it, derr); err != nil {
 				return err
 			}
 		} else {
-			r.merge(&before, m.Since(14))
-			if err := errors.Join(m.dropTrash(key, it, before.Until), m.dropBody(before.Message.Body)); err != nil {
+			r.merge(&existing, txn.Since(14))
+			if err := errors.Join(txn.deleteTrash(key, it, existing.Until), txn.releaseBody(existing.Message.Body)); err != nil {
 				return err
 			}
 		}
 	}
-	if err := m.Tx.Set(timedKey(trashExpiry, r.Until, it.ID, it.Queue), nil); err != nil {
+	if err := txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, it.ID, it.Queue), nil); err != nil {
 		return err
 	}
-	if err := m.Tx.Set(binWhereKey(it.ID, it.Queue), nil); err != nil {
+	if err := txn.Tx.Set(trashIndexKey(it.ID, it.Queue), nil); err != nil {
 		return err
 	}
 	record := kv.Encode(r)
-	return errors.Join(m.deletedIndex().add(&r, record), m.Tx.Set(key, record))
+	return errors.Join(txn.deletedIndex().add(&r, record), txn.Tx.Set(key, record))
 }
 
-// binned finds a message in the trash; a nil value: it is not there.
-func (r Reader) binned(it Item) (key, v []byte, err error) {
-	for _, key = range [][]byte{binKey(it.Queue, it.ID), trashKey(it.ID, it.Queue)} {
+// findTrash finds a message in the trash; a nil value: it is not there.
+func (r Reader) findTrash(it Item) (key, v []byte, err error) {
+	for _, key = range [][]byte{trashKey(it.Queue, it.ID), legacyTrashKey(it.ID, it.Queue)} {
 		if v, err = r.R.Get(key); err != nil || v != nil {
 			return key, v, err
 		}
@@ -137,8 +137,8 @@ func (r Reader) binned(it Item) (key, v []byte, err error) {
 	return key, nil, nil
 }
 
-func (c *Act) actOnRemoved(m *Moves, q *Queue, it Item, out *Acted) error {
-	key, v, err := Reader{R: m.Tx}.binned(it)
+func (c *Act) actOnTrash(txn *Txn, q *Queue, it Item, out *ActResult) error {
+	key, v, err := Reader{R: txn.Tx}.findTrash(it)
 	if err != nil {
 		return err
 	}
@@ -146,80 +146,80 @@ func (c *Act) actOnRemoved(m *Moves, q *Queue, it Item, out *Acted) error {
 		out.Missing++
 		return nil
 	}
-	r, err := decodeRemoved(v, it.ID, it.Queue)
+	r, err := decodeTrashValue(v, it.ID, it.Queue)
 	if err != nil {
 		out.Refused = append(out.Refused, fmt.Sprintf("%s: %v; it was set aside", it.ID, err))
-		return m.setAsideRemoved(key, it, err)
+		return txn.setAsideTrash(key, it, err)
 	}
 	if c.Action == ActPurge {
 		out.Done++
 		if !it.Queue.IsDeleted() { // the history of deleted mail ends with what the customer did
-			err = m.pass(&r.Message, PassedForGood, r.Message.To, c.By, c.Reason)
+			err = txn.reportDisposition(&r.Message, DispositionPurged, r.Message.To, c.By, c.Reason)
 		}
-		return errors.Join(err, m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+		return errors.Join(err, txn.deleteTrash(key, it, r.Until), txn.releaseBody(r.Message.Body))
 	}
-	return c.requeue(m, q, key, &r, out)
+	return c.requeue(txn, q, key, &r, out)
 }
 
-// leastBack is how long mail stays that comes back into a quarantine: somebody wants to look at
+// minRequeuedLifetime is how long mail stays that comes back into a quarantine: somebody wants to look at
 // it, or to release it, and its life may have been over when it was removed.
-const leastBack = 24 * time.Hour
+const minRequeuedLifetime = 24 * time.Hour
 
 // requeue brings a message back into its queue, or to the rest of it that is still there.
-func (c *Act) requeue(m *Moves, q *Queue, key []byte, r *Removed, out *Acted) error {
+func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActResult) error {
 	it := Item{Queue: q.Name, ID: r.Message.ID}
-	rest, there, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
-	if err != nil && !undecodable(err) {
+	existing, exists, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
+	if err != nil && !isUndecodable(err) {
 		return err
 	}
-	if !there {
-		if why, err := m.noRoom(it, r.Message.Size); err != nil || why != "" {
-			if why != "" {
-				out.Refused = append(out.Refused, it.ID.String()+": "+why)
+	if !exists {
+		if refusal, err := txn.tryCharge(it, r.Message.Size); err != nil || refusal != "" {
+			if refusal != "" {
+				out.Refused = append(out.Refused, it.ID.String()+": "+refusal)
 			}
 			return err
 		}
 	}
-	if err := errors.Join(m.dropTrash(key, r.item(), r.Until), r.untell(m), r.restorePlacements(m, q.Name)); err != nil {
+	if err := errors.Join(txn.deleteTrash(key, r.item(), r.Until), r.cancelBounces(txn), r.restorePlacements(txn, q.Name)); err != nil {
 		return err
 	}
 	msg := r.Message
 	msg.Queue, msg.RetryAt = q.Name, 0
-	if err := m.pass(&msg, PassedIn, msg.To, c.By, c.Reason); err != nil {
+	if err := txn.reportDisposition(&msg, DispositionRequeued, msg.To, c.By, c.Reason); err != nil {
 		return err
 	}
 	out.Done++
-	if !m.Since(14) {
+	if !txn.Since(14) {
 		msg.Hold = nil
 	}
 	for i := range msg.To { // the grace period for unknown users starts again; the field is zero before version 14
 		msg.To[i].UnknownSince = 0
 	}
-	if there {
-		if rest.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message
-			rest.Hold = msg.Hold
+	if exists {
+		if existing.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message
+			existing.Hold = msg.Hold
 			q.Held++
 		}
-		if q.Name.IsMailbox() && m.Since(14) { // the customer may have moved another copy into this message
-			present := addressSet(rest.To)
+		if q.Name.IsMailbox() && txn.Since(14) { // the customer may have moved another copy into this message
+			present := addressSet(existing.To)
 			msg.To = slices.DeleteFunc(msg.To, func(to Recipient) bool { return present[to.Address] })
 		}
-		rest.To, rest.RetryAt = append(rest.To, msg.To...), 0
-		return errors.Join(m.putMessage(&rest), m.dropBody(msg.Body))
+		existing.To, existing.RetryAt = append(existing.To, msg.To...), 0
+		return errors.Join(txn.putMessage(&existing), txn.releaseBody(msg.Body))
 	}
 	if msg.Expires != 0 { // what was left of its life, or all of it
-		msg.Expires = max(m.Now+msg.Expires-r.At, m.Now.Add(leastBack))
-		if it.Queue.IsOut() {
-			msg.Expires = m.Now.Add(m.Set.OutLife)
+		msg.Expires = max(txn.Now+msg.Expires-r.At, txn.Now.Add(minRequeuedLifetime))
+		if it.Queue.IsOutbound() {
+			msg.Expires = txn.Now.Add(txn.Settings.OutboundLifetime)
 		}
 	}
-	if err := m.putQueue(q); err != nil { // insert reads the row anew
+	if err := txn.putQueue(q); err != nil { // insert reads the row anew
 		return err
 	}
-	if err := m.insert(&msg); err != nil {
+	if err := txn.insert(&msg); err != nil {
 		return err
 	}
-	fresh, err := m.queue(q.Name)
+	fresh, err := txn.loadQueue(q.Name)
 	if err != nil {
 		return err
 	}
@@ -227,15 +227,15 @@ func (c *Act) requeue(m *Moves, q *Queue, key []byte, r *Removed, out *Acted) er
 	return nil
 }
 
-// noRoom charges an account for a message that comes back, or says why it cannot.
-func (m *Moves) noRoom(it Item, size int64) (string, error) {
+// tryCharge charges an account for a message that comes back, or says why it cannot.
+func (txn *Txn) tryCharge(it Item, size int64) (string, error) {
 	login := it.Queue.Login()
 	if login == "" {
 		return "", nil
 	}
-	res, err := m.Charge(it.Queue, size)
+	res, err := txn.Charge(it.Queue, size)
 	switch {
-	case undecodable(err):
+	case isUndecodable(err):
 		return err.Error(), nil
 	case err != nil:
 		return "", err
@@ -248,119 +248,119 @@ func (m *Moves) noRoom(it Item, size int64) (string, error) {
 	return "", nil
 }
 
-// untell takes back what the sender has not been told yet. Whoever was told that his
+// cancelBounces takes back what the sender has not been told yet. Whoever was told that his
 // message failed is not told so again.
-func (r *Removed) untell(m *Moves) error {
-	if len(r.Returned) == 0 || r.Message.From.IsNull() {
+func (e *TrashEntry) cancelBounces(txn *Txn) error {
+	if len(e.Bounced) == 0 || e.Message.From.IsNull() {
 		return nil
 	}
-	untold, err := r.dropOwed(m)
+	canceled, err := e.removeFromDSNs(txn)
 	if err != nil {
 		return err
 	}
-	for i := range r.Message.To {
-		to := &r.Message.To[i]
-		if slices.Contains(r.Returned, to.Address) && !slices.Contains(untold, to.Address) && to.Notify.OnFailure() {
-			to.neverAgain()
+	for i := range e.Message.To {
+		to := &e.Message.To[i]
+		if slices.Contains(e.Bounced, to.Address) && !slices.Contains(canceled, to.Address) && to.Notify.OnFailure() {
+			to.suppressFailureDSN()
 		}
 	}
 	return nil
 }
 
-// dropOwed takes returned recipients out of the bounces that are owed for their message.
+// removeFromDSNs takes returned recipients out of the bounces that are owed for their message.
 // What is left of one is owed anew: somebody may be writing the old one.
-func (r *Removed) dropOwed(m *Moves) (untold []mail.Address, err error) {
-	var owed []Owed
-	lower := u64([]byte(owedPrefix), uint64(r.Message.ID))
-	for k, v := range m.Tx.Scan(lower, kv.PrefixEnd(lower), &err) {
-		if o, derr := decodeOwed(k, v); derr == nil && o.Key.Queue == r.Message.Queue {
-			owed = append(owed, o)
+func (e *TrashEntry) removeFromDSNs(txn *Txn) (canceled []mail.Address, err error) {
+	var dsns []PendingDSN
+	lower := appendU64([]byte(dsnPrefix), uint64(e.Message.ID))
+	for k, v := range txn.Tx.Scan(lower, kv.PrefixEnd(lower), &err) {
+		if dsn, derr := decodeDSN(k, v); derr == nil && dsn.Key.Queue == e.Message.Queue {
+			dsns = append(dsns, dsn)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	for _, o := range owed {
-		before := len(untold)
-		rest := slices.DeleteFunc(slices.Clone(o.To), func(to OwedRecipient) bool {
-			mine := to.Action == NotifyFailed && slices.Contains(r.Returned, to.Address)
-			if mine {
-				untold = append(untold, to.Address)
+	for _, dsn := range dsns {
+		before := len(canceled)
+		rest := slices.DeleteFunc(slices.Clone(dsn.To), func(to DSNRecipient) bool {
+			match := to.Action == NotifyFailed && slices.Contains(e.Bounced, to.Address)
+			if match {
+				canceled = append(canceled, to.Address)
 			}
-			return mine
+			return match
 		})
-		if len(untold) == before {
+		if len(canceled) == before {
 			continue
 		}
 		if len(rest) > 0 {
-			if err := m.oweKeeping(&r.Message, rest); err != nil {
+			if err := txn.addDSNRetainingBody(&e.Message, rest); err != nil {
 				return nil, err
 			}
 		}
-		if err := m.clearOwed(o.Key); err != nil {
+		if err := txn.deleteDSN(dsn.Key); err != nil {
 			return nil, err
 		}
 	}
-	return untold, nil
+	return canceled, nil
 }
 
-func (m *Moves) dropTrash(key []byte, it Item, until mail.Time) error {
-	return errors.Join(m.deletedIndex().remove(it, until),
-		m.Tx.Delete(timedKey(trashExpiry, until, it.ID, it.Queue)), m.Tx.Delete(binWhereKey(it.ID, it.Queue)), m.Tx.Delete(key))
+func (txn *Txn) deleteTrash(key []byte, it Item, until mail.Time) error {
+	return errors.Join(txn.deletedIndex().remove(it, until),
+		txn.Tx.Delete(timedKey(trashExpiryPrefix, until, it.ID, it.Queue)), txn.Tx.Delete(trashIndexKey(it.ID, it.Queue)), txn.Tx.Delete(key))
 }
 
-func decodeRemoved(v []byte, id mail.ID, q QueueName) (Removed, error) {
-	var r Removed
+func decodeTrashValue(v []byte, id mail.ID, q QueueName) (TrashEntry, error) {
+	var r TrashEntry
 	if err := kv.Decode(v, &r); err != nil {
-		return r, brokenRow(fmt.Sprintf("removed message %s", id), err)
+		return r, damagedError(fmt.Sprintf("removed message %s", id), err)
 	}
 	r.Message.ID, r.Message.Queue = id, q
 	return r, nil
 }
 
-// setAsideRemoved is setAside for a message in the trash.
-func (m *Moves) setAsideRemoved(key []byte, it Item, why error) error {
-	if err := errors.Join(m.setAside(key, it.Queue, why), m.Tx.Delete(binWhereKey(it.ID, it.Queue))); err != nil {
+// setAsideTrash is setAside for a message in the trash.
+func (txn *Txn) setAsideTrash(key []byte, it Item, decodeErr error) error {
+	if err := errors.Join(txn.setAside(key, it.Queue, decodeErr), txn.Tx.Delete(trashIndexKey(it.ID, it.Queue))); err != nil {
 		return err
 	}
-	return dropKeys(m.Tx, trashExpiry, func(k []byte) bool {
-		_, id, name, err := cutTimed(trashExpiry, k)
+	return deleteKeysFunc(txn.Tx, trashExpiryPrefix, func(k []byte) bool {
+		_, id, name, err := parseTimedKey(trashExpiryPrefix, k)
 		return err == nil && id == it.ID && name == it.Queue
 	})
 }
 
-func expireTrash(m *Moves, limit int, out *Expired) (int, error) {
-	keys, err := expiredKeys(m, trashExpiry, limit)
+func expireTrash(txn *Txn, limit int, out *ExpireResult) (int, error) {
+	keys, err := expiredKeys(txn, trashExpiryPrefix, limit)
 	if err != nil {
 		return 0, err
 	}
 	for _, k := range keys {
-		at, id, name, err := cutTimed(trashExpiry, k)
+		at, id, name, err := parseTimedKey(trashExpiryPrefix, k)
 		if err != nil { // no message has such a key
-			if err := m.Tx.Delete(k); err != nil {
+			if err := txn.Tx.Delete(k); err != nil {
 				return 0, err
 			}
 			continue
 		}
 		it := Item{Queue: name, ID: id}
-		key, v, err := Reader{R: m.Tx}.binned(it)
+		key, v, err := Reader{R: txn.Tx}.findTrash(it)
 		if err != nil {
 			return 0, err
 		}
-		r, derr := decodeRemoved(v, id, name)
+		r, derr := decodeTrashValue(v, id, name)
 		if derr != nil && v != nil { // its body is left over
-			if err := m.setAside(key, name, derr); err != nil {
+			if err := txn.setAside(key, name, derr); err != nil {
 				return 0, err
 			}
 			out.Damaged++
 		}
-		if err := m.dropTrash(key, it, at); err != nil {
+		if err := txn.deleteTrash(key, it, at); err != nil {
 			return 0, err
 		}
 		if derr != nil {
 			continue
 		}
-		if err := m.dropBody(r.Message.Body); err != nil {
+		if err := txn.releaseBody(r.Message.Body); err != nil {
 			return 0, err
 		}
 		out.Trash++
@@ -368,34 +368,34 @@ func expireTrash(m *Moves, limit int, out *Expired) (int, error) {
 	return len(keys), nil
 }
 
-// trashExpiries looks for rows of the trash's end that are about nothing.
-func (v *verifier) trashExpiries() error {
-	return v.each(trashExpiry, func(key, _ []byte) error {
-		_, id, name, err := cutTimed("", key)
+// verifyTrashExpiry looks for rows of the trash's end that are about nothing.
+func (v *verifier) verifyTrashExpiry() error {
+	return v.each(trashExpiryPrefix, func(key, _ []byte) error {
+		_, id, name, err := parseTimedKey("", key)
 		if err != nil {
-			v.odd("a key below %q is damaged: %q", trashExpiry, key)
+			v.warnf("a key below %q is damaged: %q", trashExpiryPrefix, key)
 			return nil
 		}
-		_, row, err := v.binned(Item{Queue: name, ID: id})
-		if err == nil && row == nil {
-			v.odd("a record under %q refers to missing message %s in queue %s", trashExpiry, id, name)
+		_, record, err := v.findTrash(Item{Queue: name, ID: id})
+		if err == nil && record == nil {
+			v.warnf("a record under %q refers to missing message %s in queue %s", trashExpiryPrefix, id, name)
 		}
 		return err
 	})
 }
 
-// removed names the bodies that the trash needs.
-func (v *verifier) removed(need func(id BodyID, size int64, by string), tell bool) error {
-	each := func(prefix string, decode func(k, v []byte) (Removed, error)) error {
+// trashBodyRefs names the bodies that the trash needs.
+func (v *verifier) trashBodyRefs(addRef func(id BodyID, size int64, owner string), report bool) error {
+	each := func(prefix string, decode func(k, v []byte) (TrashEntry, error)) error {
 		return v.each(prefix, func(key, value []byte) error {
 			r, err := decode(append([]byte(prefix), key...), value)
 			if err == nil {
-				need(r.Message.Body, r.Message.BodySize(), fmt.Sprintf("removed message %s", r.Message.ID))
-			} else if tell {
-				v.odd("a removed message cannot be read: %s", err)
+				addRef(r.Message.Body, r.Message.BodySize(), fmt.Sprintf("removed message %s", r.Message.ID))
+			} else if report {
+				v.warnf("a removed message cannot be read: %s", err)
 			}
 			return nil
 		})
 	}
-	return errors.Join(each(binPrefix, decodeBinned), each(trashPrefix, decodeTrash))
+	return errors.Join(each(trashPrefix, decodeTrash), each(legacyTrashPrefix, decodeLegacyTrash))
 }

@@ -10,22 +10,22 @@ import (
 )
 
 // Trash implements reading.
-func (r Reader) Trash(from Item, err *error) iter.Seq[Removed] {
-	return func(yield func(Removed) bool) {
-		lower, upper := prefixRange([]byte(binPrefix))
-		old, oldEnd := prefixRange([]byte(trashPrefix))
+func (r Reader) Trash(from Item, err *error) iter.Seq[TrashEntry] {
+	return func(yield func(TrashEntry) bool) {
+		lower, upper := prefixRange([]byte(trashPrefix))
+		legacy, legacyEnd := prefixRange([]byte(legacyTrashPrefix))
 		if from != (Item{}) {
-			lower = after(binKey(from.Queue, from.ID))
+			lower = keyAfter(trashKey(from.Queue, from.ID))
 			// One that an older build removed stands behind all others.
-			v, gerr := r.R.Get(trashKey(from.ID, from.Queue))
+			v, gerr := r.R.Get(legacyTrashKey(from.ID, from.Queue))
 			if *err = gerr; gerr != nil {
 				return
 			}
 			if v != nil {
-				lower, old = upper, after(trashKey(from.ID, from.Queue))
+				lower, legacy = upper, keyAfter(legacyTrashKey(from.ID, from.Queue))
 			}
 		}
-		skipFrom, skipTo := prefixRange([]byte(binPrefix + deletedPrefix))
+		skipFrom, skipTo := prefixRange([]byte(trashPrefix + deletedPrefix))
 		if !r.scanTrash(lower, skipFrom, err, yield) {
 			return
 		}
@@ -35,8 +35,8 @@ func (r Reader) Trash(from Item, err *error) iter.Seq[Removed] {
 		if !r.scanTrash(lower, upper, err, yield) {
 			return
 		}
-		for k, v := range r.R.Scan(old, oldEnd, err) {
-			if rem, derr := decodeTrash(k, v); derr == nil && !yield(rem) {
+		for k, v := range r.R.Scan(legacy, legacyEnd, err) {
+			if entry, derr := decodeLegacyTrash(k, v); derr == nil && !yield(entry) {
 				return
 			}
 		}
@@ -44,96 +44,96 @@ func (r Reader) Trash(from Item, err *error) iter.Seq[Removed] {
 }
 
 // scanTrash yields the readable trash records in a key range. It returns false if the iteration must stop.
-func (r Reader) scanTrash(lower, upper []byte, err *error, yield func(Removed) bool) bool {
+func (r Reader) scanTrash(lower, upper []byte, err *error, yield func(TrashEntry) bool) bool {
 	if bytes.Compare(lower, upper) >= 0 {
 		return true
 	}
 	for k, v := range r.R.Scan(lower, upper, err) {
-		if rem, derr := decodeBinned(k, v); derr == nil && !yield(rem) {
+		if entry, derr := decodeTrash(k, v); derr == nil && !yield(entry) {
 			return false
 		}
 	}
 	return *err == nil
 }
 
-// TrashOf implements reading.
-func (r Reader) TrashOf(q QueueName, from mail.ID, err *error) iter.Seq[Removed] {
-	return func(yield func(Removed) bool) {
-		var old []Removed // of older builds: they are gone some days after the upgrade
-		lower, upper := prefixRange([]byte(trashPrefix))
+// QueueTrash implements reading.
+func (r Reader) QueueTrash(q QueueName, from mail.ID, err *error) iter.Seq[TrashEntry] {
+	return func(yield func(TrashEntry) bool) {
+		var legacy []TrashEntry // of older builds: they are gone some days after the upgrade
+		lower, upper := prefixRange([]byte(legacyTrashPrefix))
 		if from != 0 {
-			lower = trashKey(from+1, "")
+			lower = legacyTrashKey(from+1, "")
 		}
 		for k, v := range r.R.Scan(lower, upper, err) {
-			if string(k[min(len(k), len(trashPrefix)+8):]) != string(q) {
+			if string(k[min(len(k), len(legacyTrashPrefix)+8):]) != string(q) {
 				continue
 			}
-			if rem, derr := decodeTrash(k, v); derr == nil {
-				old = append(old, rem)
+			if entry, derr := decodeLegacyTrash(k, v); derr == nil {
+				legacy = append(legacy, entry)
 			}
 		}
 		if *err != nil {
 			return
 		}
-		lower, upper = prefixRange(binKey(q, 0)[:len(binPrefix)+len(q)+1])
+		lower, upper = prefixRange(trashKey(q, 0)[:len(trashPrefix)+len(q)+1])
 		if from != 0 {
-			lower = after(binKey(q, from))
+			lower = keyAfter(trashKey(q, from))
 		}
 		for k, v := range r.R.Scan(lower, upper, err) {
-			rem, derr := decodeBinned(k, v)
+			entry, derr := decodeTrash(k, v)
 			if derr != nil {
 				continue
 			}
-			for len(old) > 0 && old[0].Message.ID < rem.Message.ID {
-				if !yield(old[0]) {
+			for len(legacy) > 0 && legacy[0].Message.ID < entry.Message.ID {
+				if !yield(legacy[0]) {
 					return
 				}
-				old = old[1:]
+				legacy = legacy[1:]
 			}
-			if !yield(rem) {
+			if !yield(entry) {
 				return
 			}
 		}
-		for _, rem := range old {
-			if *err != nil || !yield(rem) {
+		for _, entry := range legacy {
+			if *err != nil || !yield(entry) {
 				return
 			}
 		}
 	}
 }
 
-func decodeBinned(k, v []byte) (Removed, error) {
-	rest := k[len(binPrefix):]
+func decodeTrash(k, v []byte) (TrashEntry, error) {
+	rest := k[len(trashPrefix):]
 	if len(rest) < 9 || rest[len(rest)-9] != 0 {
-		return Removed{}, brokenRow("the key of a removed message", fmt.Errorf("%q is not QUEUE, NUL and ID", k))
+		return TrashEntry{}, damagedError("the key of a removed message", fmt.Errorf("%q is not QUEUE, NUL and ID", k))
 	}
 	id, _, err := cutU64(rest[len(rest)-8:])
 	if err != nil {
-		return Removed{}, err
+		return TrashEntry{}, err
 	}
-	return decodeRemoved(v, mail.ID(id), QueueName(rest[:len(rest)-9]))
+	return decodeTrashValue(v, mail.ID(id), QueueName(rest[:len(rest)-9]))
 }
 
-func decodeTrash(k, v []byte) (Removed, error) {
-	id, rest, err := cutU64(k[len(trashPrefix):])
+func decodeLegacyTrash(k, v []byte) (TrashEntry, error) {
+	id, rest, err := cutU64(k[len(legacyTrashPrefix):])
 	if err != nil {
-		return Removed{}, brokenRow("the key of a removed message", err)
+		return TrashEntry{}, damagedError("the key of a removed message", err)
 	}
-	return decodeRemoved(v, mail.ID(id), QueueName(rest))
+	return decodeTrashValue(v, mail.ID(id), QueueName(rest))
 }
 
-// RemovedByID implements reading.
-func (r Reader) RemovedByID(id mail.ID) (out []Removed, err error) {
-	for _, prefix := range []string{binWhere, trashPrefix} {
-		lower := u64([]byte(prefix), uint64(id))
+// TrashByID implements reading.
+func (r Reader) TrashByID(id mail.ID) (out []TrashEntry, err error) {
+	for _, prefix := range []string{trashIndexPrefix, legacyTrashPrefix} {
+		lower := appendU64([]byte(prefix), uint64(id))
 		for k := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
 			it := Item{Queue: QueueName(k[len(lower):]), ID: id}
-			_, v, gerr := r.binned(it)
+			_, v, gerr := r.findTrash(it)
 			if gerr != nil {
 				return out, gerr
 			}
-			if rem, derr := decodeRemoved(v, id, it.Queue); v != nil && derr == nil {
-				out = append(out, rem)
+			if entry, derr := decodeTrashValue(v, id, it.Queue); v != nil && derr == nil {
+				out = append(out, entry)
 			}
 		}
 	}

@@ -11,49 +11,49 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// mailFor brings one message for several recipients of jansen.
-func (s *story) mailFor(to ...mail.Address) mail.ID {
+// enqueueFor brings one message for several recipients of jansen.
+func (s *scenario) enqueueFor(to ...mail.Address) mail.ID {
 	s.Helper()
 	t := Target{Queue: jansen}
 	for _, a := range to {
 		t.To = append(t.To, mail.Recipient{Address: a})
 	}
-	return make1(s.bench, func(m *Moves) (Enqueued, error) {
-		return m.Enqueue(Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 10, Targets: []Target{t}}, make([]byte, 10))
+	return mustResult(s.fixture, func(txn *Txn) (EnqueueResult, error) {
+		return txn.Enqueue(Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 10, Targets: []Target{t}}, make([]byte, 10))
 	}).ID
 }
 
-// refuse makes an attempt in which the server refuses some recipients of a message.
-func (s *story) refuse(id mail.ID, to ...mail.Address) {
+// rejectRecipients makes an attempt in which the server refuses some recipients of a message.
+func (s *scenario) rejectRecipients(id mail.ID, to ...mail.Address) {
 	s.Helper()
-	s.Start(jansen, CauseNew)
+	s.StartSession(jansen, CauseNew)
 	r := Result{ID: id, Remote: "mail.jansen.example"}
 	for _, a := range to {
-		r.To = append(r.To, RecipientResult{Address: a, Fate: Failed, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user"}})
+		r.To = append(r.To, RecipientResult{Address: a, Status: Failed, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user"}})
 	}
-	make1(s.bench, func(m *Moves) (Settled, error) {
-		return Return{Queue: jansen, Session: s.session, Results: []Result{r}}.Apply(m)
+	mustResult(s.fixture, func(txn *Txn) (SettleResult, error) {
+		return SettleWithTrash{Queue: jansen, Session: s.session, Results: []Result{r}}.Apply(txn)
 	})
-	s.End(jansen, OutcomeDone)
+	s.EndSession(jansen, OutcomeDone)
 }
 
-func (s *story) requeue(id mail.ID) Acted {
+func (s *scenario) requeue(id mail.ID) ActResult {
 	s.Helper()
-	return make1(s.bench, func(m *Moves) (Acted, error) {
-		return Act{Action: ActRequeue, Items: []Item{{jansen, id}}, By: "op"}.Apply(m)
+	return mustResult(s.fixture, func(txn *Txn) (ActResult, error) {
+		return Act{Action: ActRequeue, Items: []Item{{jansen, id}}, By: "op"}.Apply(txn)
 	})
 }
 
-func (s *story) owed() []Owed {
+func (s *scenario) pendingDSNs() []PendingDSN {
 	s.Helper()
-	o, err := s.reader().Owed(OwedKey{}, 100)
+	dsns, err := s.reader().PendingDSNs(DSNKey{}, 100)
 	if err != nil {
 		s.Fatalf("owed: %v", err)
 	}
-	return o
+	return dsns
 }
 
-func (s *story) trash() (out []Removed) {
+func (s *scenario) trash() (out []TrashEntry) {
 	s.Helper()
 	var err error
 	for r := range s.reader().Trash(Item{}, &err) {
@@ -65,46 +65,46 @@ func (s *story) trash() (out []Removed) {
 	return out
 }
 
-func TestReturnedMailThatComesBackInTimeIsNotBounced(t *testing.T) {
-	s := newStory(t)
-	id := s.mailFor("anna@x.example", "piet@x.example")
-	s.refuse(id, "anna@x.example", "piet@x.example")
-	if r := s.trash(); len(r) != 1 || r[0].Reason != "550 5.1.1 no such user" || r[0].By != "mail.jansen.example" || len(s.owed()) != 1 {
-		t.Fatalf("%+v, owed %+v", r, s.owed())
+func TestRequeueCancelsPendingDSN(t *testing.T) {
+	s := newScenario(t)
+	id := s.enqueueFor("anna@x.example", "piet@x.example")
+	s.rejectRecipients(id, "anna@x.example", "piet@x.example")
+	if r := s.trash(); len(r) != 1 || r[0].Reason != "550 5.1.1 no such user" || r[0].By != "mail.jansen.example" || len(s.pendingDSNs()) != 1 {
+		t.Fatalf("%+v, owed %+v", r, s.pendingDSNs())
 	}
-	if got := s.requeue(id); got.Done != 1 || len(s.owed()) != 0 || len(s.trash()) != 0 {
-		t.Fatalf("%+v; owed %+v", got, s.owed())
+	if got := s.requeue(id); got.Done != 1 || len(s.pendingDSNs()) != 0 || len(s.trash()) != 0 {
+		t.Fatalf("%+v; owed %+v", got, s.pendingDSNs())
 	}
 	s.WantNext(jansen, 0, CauseOperator)
-	s.refuse(id, "anna@x.example") // in earnest
-	if o := s.owed(); len(o) != 1 || len(o[0].To) != 1 {
-		t.Fatalf("the sender was never told, and is not: %+v", o)
+	s.rejectRecipients(id, "anna@x.example") // in earnest
+	if dsns := s.pendingDSNs(); len(dsns) != 1 || len(dsns[0].To) != 1 {
+		t.Fatalf("the sender was never told, and is not: %+v", dsns)
 	}
-	if s.Online("jansen") != 1 {
+	if s.AttemptOnline("jansen") != 1 {
 		t.Fatal("the rest was not delivered")
 	}
 }
 
-func TestNobodyIsToldTwiceThatTheSameMailFailed(t *testing.T) {
-	s := newStory(t)
-	id := s.mailFor("anna@x.example")
-	s.refuse(id, "anna@x.example")
-	s.must(func(m *Moves) error { return Waive{Key: s.owed()[0].Key}.Apply(m) }) // or a notification was queued
+func TestFailureDSNIsSentOnce(t *testing.T) {
+	s := newScenario(t)
+	id := s.enqueueFor("anna@x.example")
+	s.rejectRecipients(id, "anna@x.example")
+	s.mustApply(func(txn *Txn) error { return DiscardDSN{Key: s.pendingDSNs()[0].Key}.Apply(txn) }) // or a notification was queued
 	s.requeue(id)
-	s.refuse(id, "anna@x.example")
-	if o := s.owed(); len(o) != 0 || len(s.trash()) != 1 {
-		t.Fatalf("owed again: %+v", o)
+	s.rejectRecipients(id, "anna@x.example")
+	if dsns := s.pendingDSNs(); len(dsns) != 0 || len(s.trash()) != 1 {
+		t.Fatalf("owed again: %+v", dsns)
 	}
-	if s.requeue(id); s.Online("jansen") != 1 {
+	if s.requeue(id); s.AttemptOnline("jansen") != 1 {
 		t.Fatal("it was not delivered in the end")
 	}
 }
 
-func TestAPartThatWasReturnedComesBackToTheRest(t *testing.T) {
-	s := newStory(t)
-	id := s.mailFor("anna@x.example", "piet@x.example", "jan@x.example")
-	s.refuse(id, "anna@x.example")
-	s.refuse(id, "piet@x.example")
+func TestRequeueMergesBouncedRecipients(t *testing.T) {
+	s := newScenario(t)
+	id := s.enqueueFor("anna@x.example", "piet@x.example", "jan@x.example")
+	s.rejectRecipients(id, "anna@x.example")
+	s.rejectRecipients(id, "piet@x.example")
 	if r := s.trash(); len(r) != 1 || len(r[0].Message.To) != 2 {
 		t.Fatalf("%+v", r)
 	}
@@ -112,92 +112,92 @@ func TestAPartThatWasReturnedComesBackToTheRest(t *testing.T) {
 	if m, _, err := s.reader().Message(jansen, id); err != nil || len(m.To) != 3 {
 		t.Fatalf("%+v, %v", m, err)
 	}
-	if len(s.owed()) != 0 {
-		t.Fatalf("owed: %+v", s.owed())
+	if len(s.pendingDSNs()) != 0 {
+		t.Fatalf("owed: %+v", s.pendingDSNs())
 	}
 }
 
 // Builds before this one put removed mail by its ID. It is found, comes back and ends.
 func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	var ids []mail.ID
 	for i := range 6 {
-		id := s.mailFor("anna@x.example")
+		id := s.enqueueFor("anna@x.example")
 		ids = append(ids, id)
 		a := Act{Action: ActRemove, Items: []Item{{jansen, id}}, By: "op"}
 		if i%2 == 0 {
-			make1(s.bench, func(m *Moves) (Acted, error) { return a.Apply(m) })
+			mustResult(s.fixture, func(txn *Txn) (ActResult, error) { return a.Apply(txn) })
 		} else {
-			make1(s.bench, func(m *Moves) (Acted, error) { return TakeOut(a).Apply(m) })
+			mustResult(s.fixture, func(txn *Txn) (ActResult, error) { return ActWithTrash(a).Apply(txn) })
 		}
 	}
-	paged := func(next func(last Removed) (Removed, bool)) (got []mail.ID) {
-		for r, ok := next(Removed{}); ok && len(got) < 10; r, ok = next(r) {
+	paged := func(next func(last TrashEntry) (TrashEntry, bool)) (got []mail.ID) {
+		for r, ok := next(TrashEntry{}); ok && len(got) < 10; r, ok = next(r) {
 			got = append(got, r.Message.ID)
 		}
 		return got
 	}
 	var err error
-	all := paged(func(last Removed) (Removed, bool) {
+	all := paged(func(last TrashEntry) (TrashEntry, bool) {
 		for r := range s.reader().Trash(last.item(), &err) {
 			return r, true
 		}
-		return Removed{}, false
+		return TrashEntry{}, false
 	})
-	of := paged(func(last Removed) (Removed, bool) {
-		for r := range s.reader().TrashOf(jansen, last.Message.ID, &err) {
+	byQueue := paged(func(last TrashEntry) (TrashEntry, bool) {
+		for r := range s.reader().QueueTrash(jansen, last.Message.ID, &err) {
 			return r, true
 		}
-		return Removed{}, false
+		return TrashEntry{}, false
 	})
 	slices.Sort(all)
-	if err != nil || !slices.Equal(all, ids) || !slices.Equal(of, ids) {
-		t.Fatalf("%v and %v instead of %v, %v", all, of, ids, err)
+	if err != nil || !slices.Equal(all, ids) || !slices.Equal(byQueue, ids) {
+		t.Fatalf("%v and %v instead of %v, %v", all, byQueue, ids, err)
 	}
 	for _, id := range ids[:4] {
-		if r, err := s.reader().RemovedByID(id); len(r) != 1 || err != nil {
+		if r, err := s.reader().TrashByID(id); len(r) != 1 || err != nil {
 			t.Fatalf("%v, %v", r, err)
 		}
 		if got := s.requeue(id); got.Done != 1 {
 			t.Fatalf("%s does not come back: %+v", id, got)
 		}
 	}
-	s.Wait(s.set.TrashLife + time.Second)
-	if got := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) }); got.Trash != 2 || len(s.trash()) != 0 {
+	s.Advance(s.settings.TrashRetention + time.Second)
+	if got := mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) }); got.Trash != 2 || len(s.trash()) != 0 {
 		t.Fatalf("%+v", got)
 	}
 }
 
 // Whatever happens to a message, its rows, room and body are in order (bench.check).
-func TestRandomReturnsLeaveTheRowsInOrder(t *testing.T) {
+func TestRandomBouncesKeepInvariants(t *testing.T) {
 	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
-		b := newBench(t)
-		defer b.close()
-		b.limits["jansen"] = 50
-		s := &story{bench: b}
-		people := []mail.Address{"a@x.example", "b@x.example", "c@x.example"}
+		fx := newFixture(t)
+		defer fx.close()
+		fx.limits["jansen"] = 50
+		s := &scenario{fixture: fx}
+		recipients := []mail.Address{"a@x.example", "b@x.example", "c@x.example"}
 		var ids []mail.ID
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
-			s.Wait(time.Duration(rapid.IntRange(0, 30).Draw(t, "hours")) * time.Hour)
+			s.Advance(time.Duration(rapid.IntRange(0, 30).Draw(t, "hours")) * time.Hour)
 			if len(ids) == 0 || rapid.IntRange(0, 5).Draw(t, "new") == 0 {
-				ids = append(ids, s.mailFor(people...))
+				ids = append(ids, s.enqueueFor(recipients...))
 				continue
 			}
 			id := rapid.SampledFrom(ids).Draw(t, "id")
-			switch what := rapid.IntRange(0, 6).Draw(t, "what"); what {
+			switch op := rapid.IntRange(0, 6).Draw(t, "what"); op {
 			case 0, 1:
-				s.refuse(id, rapid.SampledFrom(people).Draw(t, "who"))
+				s.rejectRecipients(id, rapid.SampledFrom(recipients).Draw(t, "who"))
 			case 2, 3, 4:
-				a := Act{Action: []Action{ActRequeue, ActPurge, ActRequeue}[what-2], Items: []Item{{jansen, id}}, By: "op"}
-				make1(b, func(m *Moves) (Acted, error) { return a.Apply(m) })
+				a := Act{Action: []Action{ActRequeue, ActPurge, ActRequeue}[op-2], Items: []Item{{jansen, id}}, By: "op"}
+				mustResult(fx, func(txn *Txn) (ActResult, error) { return a.Apply(txn) })
 			case 5:
-				a := TakeOut{Action: rapid.SampledFrom([]Action{ActRemove, ActBounce}).Draw(t, "act"), Items: []Item{{jansen, id}}, By: "op"}
-				make1(b, func(m *Moves) (Acted, error) { return a.Apply(m) })
+				a := ActWithTrash{Action: rapid.SampledFrom([]Action{ActRemove, ActBounce}).Draw(t, "act"), Items: []Item{{jansen, id}}, By: "op"}
+				mustResult(fx, func(txn *Txn) (ActResult, error) { return a.Apply(txn) })
 			case 6:
-				make1(b, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
+				mustResult(fx, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 			}
-			b.check()
+			fx.checkInvariants()
 		}
 	})
 }

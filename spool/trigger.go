@@ -1,88 +1,88 @@
 package spool
 
 // Apply makes a queue due at once (B7).
-func (c Trigger) Apply(m *Moves) (Triggered, error) {
-	q, err := m.queue(c.Queue)
+func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
+	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
-		return Triggered{}, err
+		return TriggerResult{}, err
 	}
-	denial, err := m.due(q, c.Cause)
+	denial, err := txn.makeDue(q, c.Cause)
 	if err != nil || denial == NotPushed || denial == Empty {
-		return Triggered{Messages: q.Messages, Denial: denial}, err
+		return TriggerResult{Messages: q.Messages, Denial: denial}, err
 	}
-	return Triggered{Messages: q.Messages, Denial: denial}, m.putQueue(q)
+	return TriggerResult{Messages: q.Messages, Denial: denial}, txn.putQueue(q)
 }
 
 // LoginTrigger is told that a customer came online. At most one login in
 // Settings.LoginWindow starts an attempt (B6); the window begins with a login
 // that found mail to push: what is held does not count. Any other login that is not debounced still means
 // that the server can be reached again: new mail is tried at once.
-func (m *Moves) LoginTrigger(name QueueName) (debounced bool, messages int64, err error) {
-	q, err := m.queue(name)
+func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, err error) {
+	q, err := txn.loadQueue(name)
 	if err != nil {
 		return false, 0, err
 	}
-	q.LastLogin = m.Now
-	if q.LastLoginTrigger != 0 && m.Now < q.LastLoginTrigger.Add(m.Set.LoginWindow) {
+	q.LastLogin = txn.Now
+	if q.LastLoginTrigger != 0 && txn.Now < q.LastLoginTrigger.Add(txn.Settings.LoginWindow) {
 		q.Debounced++
-		return true, q.Messages, m.putQueue(q)
+		return true, q.Messages, txn.putQueue(q)
 	}
 	q.Failing, q.Failures = false, 0
 	if q.Messages <= q.Held { // nothing that an attempt could push
-		return false, q.Messages, m.putQueue(q)
+		return false, q.Messages, txn.putQueue(q)
 	}
-	denial, err := m.due(q, CauseLogin)
+	denial, err := txn.makeDue(q, CauseLogin)
 	if err != nil {
 		return false, 0, err
 	}
-	if denial == Granted || denial == Taken {
-		q.LastLoginTrigger, q.Debounced = m.Now, 0
+	if denial == Granted || denial == AlreadyClaimed {
+		q.LastLoginTrigger, q.Debounced = txn.Now, 0
 	}
-	return false, q.Messages, m.putQueue(q)
+	return false, q.Messages, txn.putQueue(q)
 }
 
 // Apply looks at one stretch of all queues (B4).
-func (c Sweep) Apply(m *Moves) (Swept, error) {
+func (c Sweep) Apply(txn *Txn) (SweepResult, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
-		return Swept{}, invalid("cannot sweep %d queues at once; use 1 to %d", c.Limit, MaxItems)
+		return SweepResult{}, invalidf("cannot sweep %d queues at once; use 1 to %d", c.Limit, MaxItems)
 	}
 	if c.After == "" && !c.RepairOnly {
-		if err := m.Tx.Set([]byte(sweepKey), u64(nil, uint64(m.Now))); err != nil {
-			return Swept{}, err
+		if err := txn.Tx.Set([]byte(sweepKey), appendU64(nil, uint64(txn.Now))); err != nil {
+			return SweepResult{}, err
 		}
 	}
 	if c.After == "" {
-		if err := m.mendOwed(); err != nil {
-			return Swept{}, err
+		if err := txn.repairDSNs(); err != nil {
+			return SweepResult{}, err
 		}
 	}
-	var out Swept
-	queues, err := c.stretch(m, &out)
+	var out SweepResult
+	queues, err := c.loadBatch(txn, &out)
 	if err != nil {
-		return Swept{}, err
+		return SweepResult{}, err
 	}
 	for i := range queues {
-		if err := sweepOne(m, &queues[i], c.RepairOnly, &out); err != nil {
-			return Swept{}, err
+		if err := sweepOne(txn, &queues[i], c.RepairOnly, &out); err != nil {
+			return SweepResult{}, err
 		}
 	}
 	return out, nil
 }
 
-// stretch reads the queues that a sweep is about, and makes damaged rows anew.
-func (c *Sweep) stretch(m *Moves, out *Swept) ([]Queue, error) {
+// loadBatch reads the queues that a sweep is about, and makes damaged rows anew.
+func (c *Sweep) loadBatch(txn *Txn, out *SweepResult) ([]Queue, error) {
 	lower, upper := prefixRange([]byte(queuePrefix))
 	if c.After != "" {
-		lower = after(queueKey(c.After))
+		lower = keyAfter(queueKey(c.After))
 	}
 	var queues []Queue
 	var damaged []QueueName
-	var why []error
+	var decodeErrs []error
 	var err error
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
+	for k, v := range txn.Tx.Scan(lower, upper, &err) {
 		name := QueueName(k[len(queuePrefix):])
 		if q, derr := decodeQueue(name, v); derr != nil {
-			damaged, why = append(damaged, name), append(why, derr)
+			damaged, decodeErrs = append(damaged, name), append(decodeErrs, derr)
 		} else {
 			queues = append(queues, q)
 		}
@@ -93,45 +93,45 @@ func (c *Sweep) stretch(m *Moves, out *Swept) ([]Queue, error) {
 	}
 	for i := 0; err == nil && i < len(damaged); i++ {
 		out.Damaged++
-		_, err = m.rebuild(damaged[i], why[i])
+		_, err = txn.rebuildQueue(damaged[i], decodeErrs[i])
 	}
 	return queues, err
 }
 
-func sweepOne(m *Moves, q *Queue, repairOnly bool, out *Swept) error {
-	if !q.needsNext() {
+func sweepOne(txn *Txn, q *Queue, repairOnly bool, out *SweepResult) error {
+	if !q.needsSchedule() {
 		return nil
 	}
-	lost := q.Next == 0
-	if !lost {
-		v, err := m.Tx.Get(schedKey(q.Next, q.Name))
+	unscheduled := q.Next == 0
+	if !unscheduled {
+		v, err := txn.Tx.Get(schedKey(q.Next, q.Name))
 		if err != nil {
 			return err
 		}
-		lost = len(v) != 1 // see decodeDue
+		unscheduled = len(v) != 1 // see decodeDue
 	}
 	switch {
-	case lost:
+	case unscheduled:
 		out.Repaired++
-		at := m.Now
-		if q.claimed(m.Now) {
+		at := txn.Now
+		if q.isClaimed(txn.Now) {
 			at = q.Claim.Until
-		} else if q.held(m.Now) {
+		} else if q.isHeld(txn.Now) {
 			at = q.Hold.Until
 		}
-		if err := m.schedule(q, at, CauseSweep); err != nil {
+		if err := txn.schedule(q, at, CauseSweep); err != nil {
 			return err
 		}
-	case repairOnly || q.Next <= m.Now || !q.Name.IsAccount() || q.claimed(m.Now) || q.held(m.Now) || q.Quiet > m.Now:
+	case repairOnly || q.Next <= txn.Now || !q.Name.IsAccount() || q.isClaimed(txn.Now) || q.isHeld(txn.Now) || q.ReservedUntil > txn.Now:
 		return nil
 	default:
 		out.Due++
-		if err := m.schedule(q, m.Now, CauseSweep); err != nil {
+		if err := txn.schedule(q, txn.Now, CauseSweep); err != nil {
 			return err
 		}
 	}
-	if q.Next <= m.Now {
-		m.effect(EffectDue, q.Name, CauseSweep)
+	if q.Next <= txn.Now {
+		txn.addEffect(EffectDue, q.Name, CauseSweep)
 	}
-	return m.putQueue(q)
+	return txn.putQueue(q)
 }

@@ -9,15 +9,15 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// verified holds Verify to the rows that the moves have made: it finds no fault
+// checkVerify holds Verify to the rows that the moves have made: it finds no fault
 // there, also where it has to go through the bodies in many lots.
-func (b *bench) verified() {
-	b.Helper()
-	for _, atOnce := range []int{1, maxBodiesAtOnce} {
-		v := &verifier{Reader: b.reader(), fault: func(f Fault) { b.Errorf("verify: %s", f.Text) }}
-		for _, err := range []error{v.messages(), v.queues(), v.others(), v.verifyBodies(atOnce)} {
+func (fx *fixture) checkVerify() {
+	fx.Helper()
+	for _, batchSize := range []int{1, maxBodyBatch} {
+		v := &verifier{Reader: fx.reader(), fault: func(f Fault) { fx.Errorf("verify: %s", f.Text) }}
+		for _, err := range []error{v.verifyMessages(), v.verifyQueues(), v.verifyIndexes(), v.verifyBodies(batchSize)} {
 			if err != nil {
-				b.Errorf("verify: %v", err)
+				fx.Errorf("verify: %v", err)
 			}
 		}
 	}
@@ -29,61 +29,65 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		lost       bool
-		damage     func(b *bench, m Message, tx kv.Tx)
+		damage     func(fx *fixture, m Message, tx kv.Tx)
 	}{
-		{"a message that does not decode", "in queue account/jansen is damaged", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(messageKey(queue, m.ID), []byte{0xff}) }},
-		{"a queue that does not decode", "queue account/jansen is damaged", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(queueKey(queue), []byte("nonsense")) }},
-		{"a queue without a row", "has 2 messages but no queue record", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
-		{"a body that is gone", "its body is missing", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(firstChunk(m.Body)) }},
-		{"a body that is too short", "its body has 3 bytes", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body), body.EncodeInline([]byte("abc"))) }},
-		{"a message that is gone", "records 2 messages and 12 bytes, but holds 1 and 6", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
-		{"a message that is gone, seen in the index", "refers to missing message", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
-		{"held mail that is counted and not there", "records 2 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
-			q := b.queue(queue)
+		{"a message that does not decode", "in queue account/jansen is damaged", true, func(fx *fixture, m Message, tx kv.Tx) { tx.Set(messageKey(queue, m.ID), []byte{0xff}) }},
+		{"a queue that does not decode", "queue account/jansen is damaged", true, func(fx *fixture, m Message, tx kv.Tx) { tx.Set(queueKey(queue), []byte("nonsense")) }},
+		{"a queue without a row", "has 2 messages but no queue record", true, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
+		{"a body that is gone", "its body is missing", true, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(firstChunkKey(m.Body)) }},
+		{"a body that is too short", "its body has 3 bytes", true, func(fx *fixture, m Message, tx kv.Tx) {
+			tx.Set(firstChunkKey(m.Body), body.EncodeInline([]byte("abc")))
+		}},
+		{"a message that is gone", "records 2 messages and 12 bytes, but holds 1 and 6", false, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
+		{"a message that is gone, seen in the index", "refers to missing message", false, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
+		{"held mail that is counted and not there", "records 2 held messages, but has 0", false, func(fx *fixture, m Message, tx kv.Tx) {
+			q := fx.queue(queue)
 			q.Held = 2
 			tx.Set(queueKey(queue), kv.Encode(&q))
 		}},
-		{"held mail that is not counted", "records 0 held messages, but has 1", false, func(b *bench, m Message, tx kv.Tx) {
+		{"held mail that is not counted", "records 0 held messages, but has 1", false, func(fx *fixture, m Message, tx kv.Tx) {
 			m.Hold = &Hold{By: "anna"}
 			tx.Set(messageKey(queue, m.ID), kv.Encode(&m))
 		}},
-		{"an empty queue that counts held mail", "records 1 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
+		{"an empty queue that counts held mail", "records 1 held messages, but has 0", false, func(fx *fixture, m Message, tx kv.Tx) {
 			tx.Set(queueKey(other), kv.Encode(&Queue{Name: other, Held: 1}))
 		}},
-		{"a body that nobody needs", "belongs to no message", false, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body+99), body.EncodeInline([]byte("abc"))) }},
-		{"a body that is counted too seldom", "it would be deleted too early", true, func(b *bench, m Message, tx kv.Tx) {
+		{"a body that nobody needs", "belongs to no message", false, func(fx *fixture, m Message, tx kv.Tx) {
+			tx.Set(firstChunkKey(m.Body+99), body.EncodeInline([]byte("abc")))
+		}},
+		{"a body that is counted too seldom", "it would be deleted too early", true, func(fx *fixture, m Message, tx kv.Tx) {
 			msg := m
 			msg.Queue = other
 			tx.Set(messageKey(other, m.ID), kv.Encode(&msg))
 		}},
-		{"no schedule", "missing from the schedule", false, func(b *bench, m Message, tx kv.Tx) {
-			q := b.queue(queue)
+		{"no schedule", "missing from the schedule", false, func(fx *fixture, m Message, tx kv.Tx) {
+			q := fx.queue(queue)
 			tx.Delete(schedKey(q.Next, queue))
 		}},
-		{"no index", "not in the index by ID", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(whereKey(m.ID, queue)) }},
-		{"an owed bounce that does not decode", "a pending DSN is damaged", true, func(b *bench, m Message, tx kv.Tx) {
-			tx.Set(owedKey(OwedKey{ID: m.ID, Queue: queue, Seq: 1}), []byte{0xff})
+		{"no index", "not in the index by ID", false, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(idIndexKey(m.ID, queue)) }},
+		{"an owed bounce that does not decode", "a pending DSN is damaged", true, func(fx *fixture, m Message, tx kv.Tx) {
+			tx.Set(dsnKey(DSNKey{ID: m.ID, Queue: queue, Seq: 1}), []byte{0xff})
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := newBench(t)
-			defer b.close()
-			b.limits["jansen"], b.limits["devries"] = 1000, 1000
+			fx := newFixture(t)
+			defer fx.close()
+			fx.limits["jansen"], fx.limits["devries"] = 1000, 1000
 			var id mail.ID
 			for range 2 {
-				got := make1(b, func(m *Moves) (Enqueued, error) {
+				got := mustResult(fx, func(m *Txn) (EnqueueResult, error) {
 					return m.Enqueue(Enqueue{Size: 6, Targets: []Target{{Queue: queue, To: []mail.Recipient{{Address: "a@jansen.example"}}}}}, []byte("a body"))
 				})
 				id = got.ID
 			}
-			b.check()
-			msg, ok, err := b.reader().Message(queue, id)
+			fx.checkInvariants()
+			msg, ok, err := fx.reader().Message(queue, id)
 			if err != nil || !ok {
 				t.Fatal(err)
 			}
-			b.must(func(m *Moves) error { c.damage(b, msg, m.Tx); return nil })
+			fx.mustApply(func(m *Txn) error { c.damage(fx, msg, m.Tx); return nil })
 			found := false
-			_, err = b.reader().Verify(func(f Fault) {
+			_, err = fx.reader().Verify(func(f Fault) {
 				if strings.Contains(f.Text, c.want) && f.Lost == c.lost {
 					found = true
 				}

@@ -49,7 +49,7 @@ type Keeper interface {
 	// MayWatch says why the cluster takes none of them yet.
 	MayWatch() error
 	// NoteDNS writes the row and queues the letter, both or neither.
-	NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 }
 
 // Deps are what a Watcher works with.

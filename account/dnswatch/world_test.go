@@ -197,7 +197,7 @@ func (w *world) MayWatch() error {
 	return nil
 }
 
-func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	w.commands.Add(1)
 	w.logBytes.Add(int64(len(kv.Encode(machine.Looked{Note: c, Letter: letter})) + len(body)))
 	err := w.apply(func(tx kv.Tx) error {
@@ -213,7 +213,7 @@ func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue
 	if err == nil && len(body) > 0 && w.loses.Add(-1) >= 0 {
 		err = mail.Fail(mail.Unavailable, "the leader was lost")
 	}
-	return spool.Enqueued{ID: 1}, err
+	return spool.EnqueueResult{ID: 1}, err
 }
 
 // ProposeCommand implements command.Proposer.

@@ -21,7 +21,7 @@ const copyTime = time.Minute
 // command that keeps the message keeps them. What goes to a quarantine is copied when it leaves there: see Release.
 //
 // It never fails: a copy that cannot be made has no Body. text must be an io.ReaderAt, and is left as it is.
-func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []catalog.Made {
+func (d *Desk) Copies(ctx context.Context, a spool.EnqueueFiltered, text io.Reader) []catalog.Made {
 	if !d.Cluster.HasMirrors() {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []cat
 	})
 }
 
-// Release is Copies for a message that is about to leave a quarantine for some targets. own is as spool.Arrive.Copies.
+// Release is Copies for a message that is about to leave a quarantine for some targets. own is as spool.EnqueueFiltered.Copies.
 func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) []catalog.Made {
 	if !d.Cluster.HasMirrors() {
 		return nil
@@ -44,8 +44,8 @@ func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Targe
 	if !ok { // the release reports why
 		return nil
 	}
-	a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: msg.Envelope(), Targets: targets, Size: msg.BodySize()}, Copies: own}
-	return d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(msg.Body) })
+	a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: msg.Envelope(), Targets: targets, Size: msg.BodySize()}, Copies: own}
+	return d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().OpenBody(msg.Body) })
 }
 
 // ReleaseSeparately is Release for a cluster below protocol version 14, whose release commands carry no copies. Call
@@ -69,7 +69,7 @@ func (d *Desk) ReleaseSeparately(ctx context.Context, it spool.Item, targets []s
 	}
 }
 
-func (d *Desk) copiesOf(ctx context.Context, a spool.Arrive, open func() (io.ReadCloser, error)) (made []catalog.Made) {
+func (d *Desk) copiesOf(ctx context.Context, a spool.EnqueueFiltered, open func() (io.ReadCloser, error)) (made []catalog.Made) {
 	limit := copyTime
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end)/2)
@@ -77,7 +77,7 @@ func (d *Desk) copiesOf(ctx context.Context, a spool.Arrive, open func() (io.Rea
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for i, t := range a.Enqueue.Targets {
-		if !t.Queue.Collected() {
+		if !t.Queue.IsFetchable() {
 			continue
 		}
 		for _, to := range byDomain(t.To) {
@@ -91,7 +91,7 @@ func (d *Desk) copiesOf(ctx context.Context, a spool.Arrive, open func() (io.Rea
 			}
 			head := catalog.Head{Envelope: a.Enqueue.Envelope, Size: a.Enqueue.Size}
 			if head.Envelope.To = to; len(a.Copies) > i {
-				head.Fields, head.Skip = a.Copies[i].Fields, a.Copies[i].Skip
+				head.Fields, head.Skip = a.Copies[i].PrependHeaders, a.Copies[i].SkipBytes
 			}
 			one, result := d.copyOf(ctx, m, &head, open)
 			d.copies.WithLabelValues(result).Inc()

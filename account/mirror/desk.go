@@ -39,7 +39,7 @@ type Cluster interface {
 	Barrier(context.Context) error
 	MayMirror() error // why not all nodes can
 	StageCopy(ctx context.Context, text io.Reader, about int64) (spool.BodyID, error)
-	Resend(context.Context, catalog.Resent, spool.Arrive, io.Reader) (spool.Enqueued, error)
+	Resend(context.Context, catalog.Resent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 
 	Mirrors() catalog.Reader
 	HasMirrors() bool // it is asked for each message

@@ -169,7 +169,7 @@ func (j *job) try(ctx context.Context, c *catalog.Copy) error {
 		return unreadError{errors.New("the hourly key for this copy has been destroyed")}
 	}
 	p = p.from(c.Hour)
-	sealed, err := j.Cluster.Spool().Body(c.Body)
+	sealed, err := j.Cluster.Spool().OpenBody(c.Body)
 	if err != nil {
 		return unreadError{err}
 	}
@@ -213,14 +213,14 @@ func (m marked) Read(p []byte) (int, error) {
 
 // message is a copy as it is queued, where the domain's mail goes now. Its sender was answered long ago, and hears
 // nothing of it. It has no targets if all its recipients get it anyway.
-func (j *job) message(c *catalog.Copy, head *catalog.Head) (spool.Arrive, error) {
+func (j *job) message(c *catalog.Copy, head *catalog.Head) (spool.EnqueueFiltered, error) {
 	login := j.mirror.Login
 	domain, err := j.Cluster.Directory().Domain(j.mirror.Domain)
 	if err != nil {
-		return spool.Arrive{}, err
+		return spool.EnqueueFiltered{}, err
 	}
 	if domain == nil {
-		return spool.Arrive{}, catalog.None(j.mirror.Domain)
+		return spool.EnqueueFiltered{}, catalog.None(j.mirror.Domain)
 	}
 	var waiting []spool.Recipient
 	for _, q := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
@@ -236,12 +236,12 @@ func (j *job) message(c *catalog.Copy, head *catalog.Head) (spool.Arrive, error)
 		}
 	}
 	if len(to) == 0 {
-		return spool.Arrive{}, nil
+		return spool.EnqueueFiltered{}, nil
 	}
 	e := head.Envelope
 	e.To = nil
-	target := spool.Target{Queue: spool.QueueOf(login, domain.Kind != directory.KindPush), To: to}
-	return spool.Arrive{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: head.Size}, Copies: []spool.Copy{{Fields: head.Fields, Skip: head.Skip}}}, nil
+	target := spool.Target{Queue: spool.InboundQueue(login, domain.Kind != directory.KindPush), To: to}
+	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: head.Size}, Copies: []spool.Copy{{PrependHeaders: head.Fields, SkipBytes: head.Skip}}}, nil
 }
 
 // waitForRoom returns when a message can be queued and leaves room for new mail. Only into an empty queue may it

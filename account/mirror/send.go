@@ -118,8 +118,8 @@ func (j *job) fateOf(c *catalog.Copy) (f catalog.Fate, err error) {
 	if err != nil {
 		return f, err
 	}
-	queues, err := j.Cluster.Spool().Where(c.Of)
-	f.Here = slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.Login() == j.mirror.Login && q.Collected() })
+	queues, err := j.Cluster.Spool().QueuesContaining(c.Of)
+	f.Here = slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.Login() == j.mirror.Login && q.IsFetchable() })
 	return f, err
 }
 

@@ -15,9 +15,9 @@ import (
 )
 
 // DomainAges are none where they cannot be read.
-func DomainAges(n Node, d *directory.Domain) spool.Ages {
-	row, _ := n.Spool().AgesOf(spool.AccountQueue(d.Login), d.Name, d.Created)
-	return row.Ages
+func DomainAges(n Node, d *directory.Domain) spool.Lifetimes {
+	row, _ := n.Spool().Lifetimes(spool.AccountQueue(d.Login), d.Name, d.Created)
+	return row.Lifetimes
 }
 
 func ageText(d time.Duration) string {
@@ -46,7 +46,7 @@ func readAge(age *time.Duration, name string, said *string) (err error) {
 // AgesChange is what becomes of a domain's ages.
 type AgesChange struct {
 	domain         mail.Domain
-	old, new       spool.Ages
+	old, new       spool.Lifetimes
 	returns, bytes int64 // what waits and is older than a greatest age that is new, or lower
 }
 
@@ -64,7 +64,7 @@ func PlanAges(n Node, d *directory.Domain, said directory.AgesText, at mail.Time
 		return c, err
 	}
 	if age := c.new.MaxAge; age != 0 && (c.old.MaxAge == 0 || age < c.old.MaxAge) {
-		c.returns, c.bytes, err = n.Spool().Older(spool.AccountQueue(d.Login), d.Name, age, at)
+		c.returns, c.bytes, err = n.Spool().CountOlderThan(spool.AccountQueue(d.Login), d.Name, age, at)
 	}
 	return c, err
 }
@@ -83,8 +83,8 @@ func (c *AgesChange) Write(ctx context.Context, n Node) error {
 	if c.new == c.old {
 		return nil
 	}
-	return command.Do(ctx, n, spool.SetAges{Domain: c.domain, Ages: c.new, By: endpoint.CallerOf(ctx).Name,
-		KeepsDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepsMaxAge: c.new.MaxAge == c.old.MaxAge})
+	return command.Do(ctx, n, spool.SetLifetimes{Domain: c.domain, Lifetimes: c.new, By: endpoint.CallerOf(ctx).Name,
+		KeepDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepMaxAge: c.new.MaxAge == c.old.MaxAge})
 }
 
 // countLife is how long the count of a dry run can be agreed to. In a busy queue more mail reaches the age all the time.

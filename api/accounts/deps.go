@@ -21,7 +21,7 @@ import (
 type Node interface {
 	command.Proposer
 	RemoveAccount(context.Context, directory.RemoveAccount) error
-	Reassign(context.Context, spool.Reassign) (spool.Reassigned, error)
+	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
 	CheckDomainRetention() error // returns an error if a member is too old for Reassign and directory.PurgeDomain
 	Spool() spool.Reader
 	Policy() policy.Reader

@@ -48,7 +48,7 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 	}
 	var scanErr, err error
 	for msg := range h.queuedForAccounts(&scanErr) {
-		if msg.Queue.Login() == owner || len(msg.Reassignable(domain)) == 0 {
+		if msg.Queue.Login() == owner || len(msg.ReassignableRecipients(domain)) == 0 {
 			continue
 		}
 		if msg.Queue != batch.From || len(batch.IDs) == spool.MaxReassign {
@@ -78,7 +78,7 @@ func (h *DomainHandler) queuedForAccounts(errp *error) iter.Seq[spool.Message] {
 		if after != nil {
 			from = spool.Item{Queue: after.Queue, ID: after.ID}
 		}
-		return h.Node.Spool().Across(from, err)
+		return h.Node.Spool().AllMessages(from, err)
 	}, errp)
 	return func(yield func(spool.Message) bool) {
 		for msg := range all {

@@ -177,8 +177,8 @@ func inertRoute(d *directory.Domain) string {
 }
 
 // inertAges explains that a domain's delay warning and queue lifetime have no effect, or is empty.
-func inertAges(d *directory.Domain, ages spool.Ages) string {
-	if d.Pushed() || ages == (spool.Ages{}) {
+func inertAges(d *directory.Domain, ages spool.Lifetimes) string {
+	if d.Pushed() || ages == (spool.Lifetimes{}) {
 		return ""
 	}
 	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))

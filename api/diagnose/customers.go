@@ -104,16 +104,16 @@ func (h *FindHandler) customerOut(a *directory.Account, now time.Time) (wire.Cus
 	if err != nil || !known {
 		return out, endpoint.Passable(err)
 	}
-	sus, err := node.Spool().Suspended(name, mail.At(now))
+	sus, err := node.Spool().ActiveSuspension(name, mail.At(now))
 	if err != nil {
 		return out, err
 	}
 	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, sus != nil || queues.InForce(q.Hold, mail.At(now))
 	if q.Failures > 0 {
-		out.Words = q.LastWords
+		out.Words = q.LastReason
 	}
-	if t, ok, err := node.Spool().Trouble(name); err == nil && ok {
-		out.Refuses, out.Words = true, t.Found.Reply.String()
+	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
+		out.Refuses, out.Words = true, t.Rejection.Reply.String()
 	}
 	return out, nil
 }

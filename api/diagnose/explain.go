@@ -68,7 +68,7 @@ type explaining struct {
 	set      spool.Settings
 	online   directory.Presence
 	probe    *probe
-	trouble  *spool.Trouble // its server takes nothing
+	trouble  *spool.DeliveryProblem // its server takes nothing
 	left     leftover
 	dead     *dead  // a forward that leads nowhere
 	moved    *moved // the route was changed, and nothing was taken since
@@ -135,10 +135,10 @@ func (e *explaining) read(login mail.Login) error {
 	if e.queue, e.known, err = node.Spool().Queue(name); err != nil {
 		return err
 	}
-	if t, ok, err := node.Spool().Trouble(name); err == nil && ok {
+	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
 		e.trouble = &t
 	}
-	if e.sus, err = node.Spool().Suspended(name, mail.At(e.now)); err != nil {
+	if e.sus, err = node.Spool().ActiveSuspension(name, mail.At(e.now)); err != nil {
 		return err
 	}
 	if e.use, err = node.Quota().Usage(login); err != nil {

@@ -148,11 +148,11 @@ func (e *explaining) banner() wire.Check {
 
 // outcomes are what became of an attempt, in words.
 var outcomes = map[spool.Outcome]string{
-	spool.OutcomeDone:    "completed with a reply for every message",
-	spool.OutcomeFailed:  "failed",
-	spool.OutcomeLost:    "connection lost",
-	spool.OutcomeNothing: "nothing was sent",
-	spool.OutcomeExpired: "the session expired without reporting a result",
+	spool.OutcomeDone:        "completed with a reply for every message",
+	spool.OutcomeFailed:      "failed",
+	spool.OutcomeLost:        "connection lost",
+	spool.OutcomeNothingSent: "nothing was sent",
+	spool.OutcomeExpired:     "the session expired without reporting a result",
 }
 
 // causes are what an attempt is made for, in words.
@@ -183,7 +183,7 @@ func (e *explaining) lastAttempt() wire.Check {
 		return e.underWay()
 	}
 	text := fmt.Sprintf("last attempt %s (%s)", e.since(q.LastAttempt), orUnknown(causes[q.LastCause]))
-	if q.LastRemote != "" && !strings.Contains(q.LastWords, q.LastRemote) {
+	if q.LastRemote != "" && !strings.Contains(q.LastReason, q.LastRemote) {
 		text += ", to " + q.LastRemote
 	}
 	text += ": " + e.ending()
@@ -195,7 +195,7 @@ func (e *explaining) lastAttempt() wire.Check {
 		return endpoint.Verdict("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed:
 		return endpoint.Verdict("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
-	case q.LastWords != "" && (q.LastWords[0] == '4' || q.LastWords[0] == '5'):
+	case q.LastReason != "" && (q.LastReason[0] == '4' || q.LastReason[0] == '5'):
 		return endpoint.Verdict("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
 	}
 	return endpoint.Verdict("last-attempt", wire.OK, "", "%s", text)
@@ -230,8 +230,8 @@ func (e *explaining) ending() string {
 	if q.Failures > 1 {
 		text += fmt.Sprintf(" (%d consecutive failures)", q.Failures)
 	}
-	if q.LastWords != "" {
-		text += ": " + q.LastWords
+	if q.LastReason != "" {
+		text += ": " + q.LastReason
 	}
 	return text
 }

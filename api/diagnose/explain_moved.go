@@ -123,7 +123,7 @@ func (e *explaining) movedAway() wire.Check {
 	}
 	text := fmt.Sprintf("at %s, %s changed the route from %s to %s; no mail has been delivered since", clockOf(m.at), m.by, m.from, e.route)
 	if d := e.foreign(); d != "" {
-		text += fmt.Sprintf("; the new server does not accept mail for %s: %s", d, e.trouble.Found.Reply)
+		text += fmt.Sprintf("; the new server does not accept mail for %s: %s", d, e.trouble.Rejection.Reply)
 	}
 	if m.taken != 0 {
 		text += fmt.Sprintf("; the last successful delivery was to %s at %s", m.from, clockOf(m.taken))

@@ -225,10 +225,10 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 			return words{key: "server-foreign", age: t.ago(t.left.since), said: t.left.reply.String(), do: "server-relay", domain: string(t.left.domain)}
 		}
 		if t.trouble == nil && c.Verdict == wire.Warn {
-			return words{key: "server-unknown", to: string(t.left.unknown.Address), said: t.left.unknown.Last.String()}
+			return words{key: "server-unknown", to: string(t.left.unknown.Address), said: t.left.unknown.LastReply.String()}
 		}
 		if t.trouble != nil && c.Verdict == wire.Bad {
-			w := words{age: t.ago(t.trouble.Since), said: t.trouble.Found.Reply.String(), do: "server-" + aboutOf(t.trouble.Found)}
+			w := words{age: t.ago(t.trouble.Since), said: t.trouble.Rejection.Reply.String(), do: "server-" + aboutOf(t.trouble.Rejection)}
 			if w.domain = string(t.foreign()); w.domain != "" {
 				w.key = "server-foreign"
 			}
@@ -247,7 +247,7 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		if t.moved != nil && wrong {
 			w := words{key: "route-moved", age: t.ago(t.moved.at), domain: string(t.foreign())}
 			if w.domain != "" {
-				w.key, w.do, w.said = "route-foreign", "route-moved", t.trouble.Found.Reply.String()
+				w.key, w.do, w.said = "route-foreign", "route-moved", t.trouble.Rejection.Reply.String()
 			}
 			return w
 		}
@@ -365,7 +365,7 @@ func (t *telling) ofProbe(c *wire.Check) words {
 }
 
 func (t *telling) ofAttempt(wrong bool) words {
-	w, said := words{age: t.ago(t.queue.LastAttempt)}, t.queue.LastWords
+	w, said := words{age: t.ago(t.queue.LastAttempt)}, t.queue.LastReason
 	answered := reply(said, '4') || reply(said, '5')
 	if wrong {
 		w.said = said
@@ -418,8 +418,8 @@ func (t *telling) ofWaiting(c *wire.Check) words {
 }
 
 // aboutOf is how sentences call what a server that takes nothing says that about.
-func aboutOf(f spool.Found) string {
-	if a := replyclass.Reason(replyclass.About(f.About), f.Reply); remedies[a] != "" {
+func aboutOf(f spool.Rejection) string {
+	if a := replyclass.Reason(replyclass.About(f.Category), f.Reply); remedies[a] != "" {
 		return a.String()
 	}
 	return replyclass.Everybody.String()

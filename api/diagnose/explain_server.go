@@ -40,12 +40,12 @@ func (e *explaining) server() wire.Check {
 	if t == nil {
 		return endpoint.Verdict("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
-	advice := e.remedy(replyclass.About(t.Found.About), t.Found.Reply)
+	advice := e.remedy(replyclass.About(t.Rejection.Category), t.Rejection.Reply)
 	if t.Since < e.acct.Changed {
 		return endpoint.Verdict("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
-			"the customer's server refused all mail before the account was last changed: %s", t.Found.Reply)
+			"the customer's server refused all mail before the account was last changed: %s", t.Rejection.Reply)
 	}
-	found := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.lasting(t.Since), t.Found.Remote, t.Found.Reply)
+	found := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.lasting(t.Since), t.Rejection.Remote, t.Rejection.Reply)
 	if d := e.foreign(); d != "" {
 		found += fmt.Sprintf("; it does not accept mail for %s", d)
 	}
@@ -58,7 +58,7 @@ func (e *explaining) server() wire.Check {
 // unknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
 // includes the reason and the deadline.
 func (e *explaining) unknownUser() string {
-	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.left.unknown.Address, e.left.unknown.Last)
+	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.left.unknown.Address, e.left.unknown.LastReply)
 }
 
 // remedy is what to do about a refusal.
@@ -90,15 +90,15 @@ func (e *explaining) readLeftover() {
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
-			if to.Last.Code == 0 {
+			if to.LastReply.Code == 0 {
 				continue
 			}
-			e.left.refused, e.left.permanent = true, e.left.permanent || to.Last.Permanent()
-			if e.left.unknown.Address == "" && to.UnknownSince != 0 && to.Last.Permanent() {
+			e.left.refused, e.left.permanent = true, e.left.permanent || to.LastReply.Permanent()
+			if e.left.unknown.Address == "" && to.UnknownSince != 0 && to.LastReply.Permanent() {
 				e.left.unknown = to
 			}
-			if e.left.domain == "" && replyclass.Stranger(to.Last) {
-				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.Last
+			if e.left.domain == "" && replyclass.Stranger(to.LastReply) {
+				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.LastReply
 			}
 		}
 		if n++; n == maxLeftover {
@@ -112,7 +112,7 @@ func (e *explaining) foreign() mail.Domain {
 	switch {
 	case e.partly():
 		return e.left.domain
-	case e.trouble == nil || !replyclass.Stranger(e.trouble.Found.Reply):
+	case e.trouble == nil || !replyclass.Stranger(e.trouble.Rejection.Reply):
 		return ""
 	case e.left.domain == "" && len(e.out.Domains) > 0:
 		return e.out.Domains[0].Domain
@@ -126,10 +126,10 @@ const maxReturned = 10_000
 // returned counts what went back to its senders and can still be brought back.
 func (e *explaining) returned() (wire.Check, error) {
 	var err error
-	n, last := 0, spool.Removed{}
-	letters, lastLetter := 0, spool.Removed{}
-	for r := range e.h.Node.Spool().TrashOf(spool.AccountQueue(e.acct.Login), 0, &err) {
-		if len(r.Returned) == 0 || queues.RemovedBefore(e.acct, &r) {
+	n, last := 0, spool.TrashEntry{}
+	letters, lastLetter := 0, spool.TrashEntry{}
+	for r := range e.h.Node.Spool().QueueTrash(spool.AccountQueue(e.acct.Login), 0, &err) {
+		if len(r.Bounced) == 0 || queues.RemovedBefore(e.acct, &r) {
 			continue
 		}
 		if r.Message.From.IsNull() { // nobody is told of these, nor would anybody notice
@@ -150,7 +150,7 @@ func (e *explaining) returned() (wire.Check, error) {
 		return wire.Check{}, err
 	case n == 0 && letters > 0:
 		return endpoint.Verdict("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
-			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(letters, "message"), ago(e.set.TrashLife), e.since(lastLetter.At), lastLetter.Reason), nil
+			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(letters, "message"), ago(e.set.TrashRetention), e.since(lastLetter.At), lastLetter.Reason), nil
 	case n == 0:
 		return endpoint.Verdict("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
 	}
@@ -160,5 +160,5 @@ func (e *explaining) returned() (wire.Check, error) {
 		count = fmt.Sprintf("at least %d messages", n)
 	}
 	return endpoint.Verdict("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
-		"%s bounced in the last %s, most recently %s: %s", count, ago(e.set.TrashLife), e.since(last.At), last.Reason), nil
+		"%s bounced in the last %s, most recently %s: %s", count, ago(e.set.TrashRetention), e.since(last.At), last.Reason), nil
 }

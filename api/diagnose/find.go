@@ -219,7 +219,7 @@ func (f *seeking) domain(d mail.Domain) error {
 		}
 	}
 	f.looked("queued mail for " + string(d))
-	if q, ok, err := f.h.Node.Spool().Queue(spool.OutQueue(d)); err != nil {
+	if q, ok, err := f.h.Node.Spool().Queue(spool.OutboundQueue(d)); err != nil {
 		return err
 	} else if ok && q.Messages > 0 {
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitQueue, Name: string(q.Name), Text: endpoint.Plural(int(q.Messages), "message")})

@@ -160,8 +160,8 @@ func (h *OverviewHandler) flow() wire.Flow {
 	out.From = from.Std()
 	for _, m := range minutes {
 		out.In, out.Out = append(out.In, m.In), append(out.Out, m.Out)
-		out.Kept += m.Kept
-		out.Refused += m.Refused
+		out.Kept += m.Quarantined
+		out.Refused += m.Rejected
 	}
 	return out
 }

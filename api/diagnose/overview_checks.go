@@ -227,7 +227,7 @@ func (l *look) queues() {
 			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(left[0]))
 	}
 	set, _ := l.h.Node.Settings()
-	if late := l.now.Sub(l.around.sweep); l.around.sweep != 0 && set.SweepEvery > 0 && late > sweepsMissed*set.SweepEvery+time.Hour {
+	if late := l.now.Sub(l.around.sweep); l.around.sweep != 0 && set.SweepInterval > 0 && late > sweepsMissed*set.SweepInterval+time.Hour {
 		l.say("sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", ago(late)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
 	} else {
 		l.fine("sweeps")

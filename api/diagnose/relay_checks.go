@@ -44,7 +44,7 @@ func (e *outlook) focus() ([]wire.Check, error) {
 				m.To[0].Address, w.paused.By, e.lasting(w.paused.At), w.paused.Reason), w.paused.Reason))
 		default:
 			out = append(out, quoting(endpoint.Verdict("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
-				m.To[0].Address, e.lasting(m.Arrived), endpoint.Plural(w.tried(m), "attempt"), w.words()), cmp.Or(w.last.String(), w.LastWords)))
+				m.To[0].Address, e.lasting(m.Arrived), endpoint.Plural(w.tried(m), "attempt"), w.words()), cmp.Or(w.last.String(), w.LastReason)))
 		}
 	}
 	return out, nil
@@ -349,7 +349,7 @@ func (e *outlook) waiting() ([]wire.Check, error) {
 				found, w.paused.By, e.lasting(w.paused.At), cmp.Or(w.paused.Reason, "no reason given")), string(w.Name[len("out/"):])))
 		case w.Failing || w.last.Code != 0:
 			out = append(out, quoting(endpoint.Verdict("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(w.Name), "%s; last result: %s", found, w.words()),
-				strings.TrimSuffix(string(w.Name[len("out/"):])+": "+cmp.Or(w.last.String(), w.LastWords), ": ")))
+				strings.TrimSuffix(string(w.Name[len("out/"):])+": "+cmp.Or(w.last.String(), w.LastReason), ": ")))
 		default:
 			out = append(out, endpoint.Verdict("queue", wire.OK, "", "%s; awaiting delivery", found))
 		}

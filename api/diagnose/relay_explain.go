@@ -185,7 +185,7 @@ func (e *outlook) owner() (mail.Login, error) {
 	if err != nil {
 		return "", nil
 	}
-	names, err := node.Spool().Where(id)
+	names, err := node.Spool().QueuesContaining(id)
 	for _, q := range names {
 		m, ok, merr := node.Spool().Message(q, id)
 		if merr == nil && ok && queues.SenderOf(e.h.Node.Directory(), &m) != "" {
@@ -212,11 +212,11 @@ const maxHeaders = 2000
 func (e *outlook) byMessageID() (login mail.Login, err error) {
 	rows, want, n := e.h.Node.Spool(), strings.Trim(e.of, "<>"), 0
 	looked := 0 // at rows; a text costs more
-	for q := range rows.Queues(spool.OutQueue(""), &err) {
-		if !q.Name.IsOut() {
+	for q := range rows.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() {
 			break
 		}
-		for m := range rows.Newest(q.Name, 0, &err) {
+		for m := range rows.NewestFirst(q.Name, 0, &err) {
 			if looked++; looked > maxLookedAt {
 				return "", err
 			}
@@ -252,8 +252,8 @@ func (e *outlook) walk() error {
 	rows := e.h.Node.Spool()
 	n := 0
 	var err error
-	for q := range rows.Queues(spool.OutQueue(""), &err) {
-		if !q.Name.IsOut() || n > maxLookedAt {
+	for q := range rows.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() || n > maxLookedAt {
 			break
 		}
 		w := waitingIn{Queue: q}
@@ -273,8 +273,8 @@ func (e *outlook) walk() error {
 				e.ruled[rulebook.Holder(m.Hold)]++
 			}
 			for _, to := range m.To {
-				if to.Last.Code != 0 {
-					w.last = to.Last
+				if to.LastReply.Code != 0 {
+					w.last = to.LastReply
 				}
 			}
 			if m.ID == e.id {
@@ -282,7 +282,7 @@ func (e *outlook) walk() error {
 			}
 		}
 		if w.messages > 0 {
-			if sus, serr := rows.Suspended(q.Name, e.now); serr == nil && sus != nil {
+			if sus, serr := rows.ActiveSuspension(q.Name, e.now); serr == nil && sus != nil {
 				w.paused, w.resumes = &sus.Hold, "bsmtpd delivery resume "+string(sus.Scope)
 			} else if queues.InForce(q.Hold, e.now) {
 				w.paused, w.resumes = q.Hold, "bsmtpd queue release "+string(q.Name)
@@ -307,5 +307,5 @@ func (w *waitingIn) tried(m *spool.Message) int {
 
 // words are what the other server said last.
 func (w *waitingIn) words() string {
-	return cmp.Or(w.last.String(), w.LastWords, "not attempted yet")
+	return cmp.Or(w.last.String(), w.LastReason, "not attempted yet")
 }

@@ -208,8 +208,8 @@ func (r *ranking) add(c relay.Client, e *history.Entry) {
 func (r *ranking) held() (err error) {
 	rows := r.h.Node.Spool()
 	n, seen := 0, map[mail.ID]bool{} // a message waits once for each domain
-	for q := range rows.Queues(spool.OutQueue(""), &err) {
-		if !q.Name.IsOut() {
+	for q := range rows.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() {
 			break
 		}
 		if q.Held == 0 && !queues.InForce(q.Hold, r.now) {
@@ -220,7 +220,7 @@ func (r *ranking) held() (err error) {
 				r.partial = true
 				return nil
 			}
-			if m.Sender == nil || m.Sender.Passed || m.Arrived < r.since || seen[m.ID] || !queues.InForce(m.Hold, r.now) && !queues.InForce(q.Hold, r.now) {
+			if m.Sender == nil || m.Sender.Forwarded || m.Arrived < r.since || seen[m.ID] || !queues.InForce(m.Hold, r.now) && !queues.InForce(q.Hold, r.now) {
 				continue
 			}
 			seen[m.ID] = true

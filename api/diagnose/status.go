@@ -85,7 +85,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		return nil, err
 	}
 	err = nil
-	for range h.Node.Spool().Troubles(&err) {
+	for range h.Node.Spool().Problems(&err) {
 		out.Refused++
 	}
 	if err != nil {
@@ -123,7 +123,7 @@ func (h *StatusHandler) addRules(out *wire.Status) error {
 // heldIn counts the messages of a queue that are held, as a list of them would.
 func (h *StatusHandler) heldIn(q *spool.Queue, rules queues.Suspensions, now mail.Time) (int64, error) {
 	switch {
-	case !q.Name.Pushed():
+	case !q.Name.IsPushed():
 		return 0, nil
 	case queues.InForce(q.Hold, now) || rules.Of(q.Name, now) != nil:
 		return q.Messages, nil

@@ -75,7 +75,7 @@ func (h *OverviewHandler) CountWaiting(stop <-chan struct{}) (*waiting, error) {
 		if serr != nil {
 			return nil, serr
 		}
-		if q.Stranded() {
+		if q.IsUnscheduled() {
 			out.stranded++
 		}
 		if sum.Refuses != "" && !q.Name.IsAccount() {
@@ -110,7 +110,7 @@ func (w *waiting) add(row wire.QueueAge) {
 	}
 	t := &w.Total
 	t.Add(&row)
-	if spool.QueueName(row.Name).Pushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
+	if spool.QueueName(row.Name).IsPushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
 		t.Oldest, t.OldestQueue, t.OldestFails = row.Oldest, row.Name, nil
 		if row.Failures > 0 {
 			t.OldestFails = &wire.Failing{Times: row.Failures, Since: row.Since, Words: row.Words, Trying: row.Trying}
@@ -196,7 +196,7 @@ func reply(words string, class byte) bool {
 
 // CountSenders sums up waiting mail by the domains that it is from.
 func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*waiting, error) {
-	return h.countLetters(stop, func(l *spool.Letter) (string, error) {
+	return h.countLetters(stop, func(l *spool.MessageSummary) (string, error) {
 		if len(l.From) == 0 {
 			return wire.NullSender, nil
 		}
@@ -205,14 +205,14 @@ func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*waiting, error) {
 }
 
 // countLetters sums up waiting mail by a name for each message.
-func (h *OverviewHandler) countLetters(stop <-chan struct{}, nameOf func(*spool.Letter) (string, error)) (*waiting, error) {
+func (h *OverviewHandler) countLetters(stop <-chan struct{}, nameOf func(*spool.MessageSummary) (string, error)) (*waiting, error) {
 	now := h.Node.Now()
 	out := &waiting{at: time.Now()}
 	by := map[string]*wire.QueueAge{}
 	rd := h.Node.Spool()
 	var err error
 	n := 0
-	for m := range rd.Senders(&err) {
+	for m := range rd.Summaries(&err) {
 		if m.Queue > queues.FirstQuarantine {
 			break
 		}
@@ -334,7 +334,7 @@ func (h *OverviewHandler) listWaiting(ctx context.Context, in *wire.QueuesView) 
 
 // countClients sums up waiting mail by who has brought it.
 func (h *OverviewHandler) countClients(stop <-chan struct{}) (*waiting, error) {
-	return h.countLetters(stop, func(l *spool.Letter) (string, error) {
+	return h.countLetters(stop, func(l *spool.MessageSummary) (string, error) {
 		from, err := h.Search.ClientOf(l.ID, func() (*spool.Message, error) {
 			m, ok, err := h.Node.Spool().Message(l.Queue, l.ID)
 			if !ok {

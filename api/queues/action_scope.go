@@ -32,7 +32,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	case !scope.onlyDeleted:
 	case !c.SeesDeleted():
 		return scope, deletedDenied()
-	case !scope.action.OfRemoved():
+	case !scope.action.AppliesToTrash():
 		return scope, mail.Fail(mail.Invalid, "deleted mail can only be requeued or purged")
 	case state != "" && state != wire.StateTrash && state != wire.StateDeleted:
 		return scope, mail.Fail(mail.Invalid, fmt.Sprintf("deleted cannot be combined with the state %q", state))
@@ -45,7 +45,7 @@ func (a actionScope) covers(h *hit) bool {
 	if h.state == wire.StateDeleted {
 		return a.onlyDeleted || a.action == spool.ActPurge
 	}
-	return !a.onlyDeleted && (h.removed != nil) == a.action.OfRemoved()
+	return !a.onlyDeleted && (h.removed != nil) == a.action.AppliesToTrash()
 }
 
 // applyScope completes the matcher of a bulk action.

@@ -141,7 +141,7 @@ func (h *ActionHandler) actionFilter(c endpoint.Caller, req *wire.Action, now ti
 	if req.Filter != nil {
 		f = *req.Filter
 	}
-	removed := actions[req.Action].OfRemoved()
+	removed := actions[req.Action].AppliesToTrash()
 	switch {
 	case req.Deleted:
 		f.State = wire.StateDeleted
@@ -343,7 +343,7 @@ func (w *worker) do(items []spool.Item) error {
 	if w.kept && cmd.Action == spool.ActRelease {
 		act = w.h.letOut
 	}
-	out, err := w.patiently(items, func() (spool.Acted, error) { return act(w.ctx, cmd) })
+	out, err := w.patiently(items, func() (spool.ActResult, error) { return act(w.ctx, cmd) })
 	w.count(items, out)
 	if err != nil && len(out.Busy) == 0 {
 		return w.stopped(err)
@@ -358,7 +358,7 @@ func (w *worker) do(items []spool.Item) error {
 const silence = 2 * time.Second
 
 // patiently tells the caller for what an action waits, if it does not end soon.
-func (w *worker) patiently(items []spool.Item, act func() (spool.Acted, error)) (out spool.Acted, err error) {
+func (w *worker) patiently(items []spool.Item, act func() (spool.ActResult, error)) (out spool.ActResult, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -398,7 +398,7 @@ func (w *worker) stopped(err error) error {
 
 // count adds one answer, and writes the mail log where it is certain what
 // happened to each message.
-func (w *worker) count(items []spool.Item, out spool.Acted) {
+func (w *worker) count(items []spool.Item, out spool.ActResult) {
 	w.Done += int64(out.Done)
 	w.scope.count(&w.MailboxCounts, items, out.Done)
 	w.Missing += int64(out.Missing)

@@ -44,7 +44,7 @@ func (g *ReleaseGuard) barred(c endpoint.Caller, msg *spool.Message) (string, er
 	for i, r := range msg.To {
 		to[i] = r.Address
 	}
-	b, err := g.Node.Policy().Barred(msg.Queue.Login(), to, msg.Fields, g.Defaults())
+	b, err := g.Node.Policy().Barred(msg.Queue.Login(), to, msg.PrependHeaders, g.Defaults())
 	return barredWords[b], err
 }
 
@@ -101,7 +101,7 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		if ruled && w.cmd.Action.OfRemoved() {
+		if ruled && w.cmd.Action.AppliesToTrash() {
 			if msg.Hold, err = w.h.ReleaseGuard.removedHold(it); err != nil {
 				return nil, err
 			}
@@ -128,7 +128,7 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 
 // removedHold is the hold that a message had when it was removed.
 func (g *ReleaseGuard) removedHold(it spool.Item) (*spool.Hold, error) {
-	all, err := g.Node.Spool().RemovedByID(it.ID)
+	all, err := g.Node.Spool().TrashByID(it.ID)
 	for i := range all {
 		if all[i].Message.Queue == it.Queue {
 			return all[i].Message.Hold, err

@@ -50,7 +50,7 @@ func (h *SuspensionHandler) scope(text string) (spool.Scope, error) {
 	if mail.KindOf(err) == mail.Invalid {
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("scope %q: use all, account/LOGIN or out/DOMAIN", text))
 	}
-	if err == nil && !q.Pushed() {
+	if err == nil && !q.IsPushed() {
 		err = mail.Fail(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed")
 	}
 	return spool.Scope(q), err

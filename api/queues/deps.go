@@ -19,12 +19,12 @@ type Node interface {
 	command.Proposer
 	// Act waits a while for messages that may be on the wire. What is busy even
 	// then is in Acted.Busy, beside an error.
-	Act(context.Context, spool.Act) (spool.Acted, error)
+	Act(context.Context, spool.Act) (spool.ActResult, error)
 	HoldQueue(context.Context, spool.HoldQueue) error
 	Suspend(context.Context, spool.Suspend) error
-	LetOut(context.Context, spool.LetOut) (spool.Acted, error)
+	LetOut(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
 	SendsOn() bool // whether it can
-	SendOn(context.Context, spool.SendOn, history.Arrival) (spool.Enqueued, error)
+	SendOn(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader

@@ -224,7 +224,7 @@ func globMatch(parts []string, s string) bool {
 type hit struct {
 	spool.Message
 	QueueRecord *spool.Queue // nil for trash
-	removed     *spool.Removed
+	removed     *spool.TrashEntry
 	state       string
 }
 
@@ -354,7 +354,7 @@ func (s *Search) findIn(m *Matcher, q *spool.Queue, from mail.ID, rules Suspensi
 		return rd.Messages(q.Name, last.ID, err)
 	}, errp)
 	if m.newest {
-		messages = rd.Newest(q.Name, from, errp)
+		messages = rd.NewestFirst(q.Name, from, errp)
 	}
 	for msg := range messages {
 		if !m.wants(&msg) || !s.cameFrom(m, &msg, errp) {
@@ -377,9 +377,9 @@ func (s *Search) findAcross(m *Matcher, after Cursor, rules Suspensions, errp *e
 	rd := s.Node.Spool()
 	messages := endpoint.Pages(endpoint.PageRows, func(last *spool.Message, err *error) iter.Seq[spool.Message] {
 		if last == nil {
-			return rd.Across(after, err)
+			return rd.AllMessages(after, err)
 		}
-		return rd.Across(spool.Item{Queue: last.Queue, ID: last.ID}, err)
+		return rd.AllMessages(spool.Item{Queue: last.Queue, ID: last.ID}, err)
 	}, errp)
 	return func(yield func(hit) bool) {
 		var queues *beside[spool.Queue]
@@ -426,7 +426,7 @@ func before(q spool.QueueName) spool.QueueName { return q[:len(q)-1] }
 func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 	now := s.Node.Now()
 	rd := s.Node.Spool()
-	queues, err := rd.Where(id)
+	queues, err := rd.QueuesContaining(id)
 	if err != nil {
 		return nil, err
 	}
@@ -446,7 +446,7 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 		if err != nil {
 			return nil, err
 		}
-		sus, err := rd.Suspended(name, now)
+		sus, err := rd.ActiveSuspension(name, now)
 		if err != nil {
 			return nil, err
 		}
@@ -455,7 +455,7 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 	if c.Address != "" {
 		return out, nil
 	}
-	removed, err := rd.RemovedByID(id)
+	removed, err := rd.TrashByID(id)
 	for _, r := range removed {
 		if q := r.Message.Queue; c.SeesMailIn(q) && !s.hidesQuarantined(c, &r.Message) && (c.SeesDeleted() || !q.IsDeleted() && !s.isFormer(&r)) {
 			out = append(out, trashHit(&r))

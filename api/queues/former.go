@@ -12,13 +12,13 @@ import (
 // provider only. See doc/design/api.md.
 
 // RemovedBefore reports whether a trash record belongs to a former account with the login of a.
-func RemovedBefore(a *directory.Account, r *spool.Removed) bool {
+func RemovedBefore(a *directory.Account, r *spool.TrashEntry) bool {
 	return a.CreatedAfter(r.Message.Arrived) && r.At <= a.Created
 }
 
 // isFormer reports whether a trash record belongs to a former account whose login is in use again.
 // If the account cannot be read, it assumes so.
-func (s *Search) isFormer(r *spool.Removed) bool {
+func (s *Search) isFormer(r *spool.TrashEntry) bool {
 	login := r.Message.Queue.Login()
 	if login == "" {
 		return false

@@ -111,14 +111,14 @@ func RowOut(h *hit) wire.QueueRow {
 			out.NextAttempt = max(h.QueueRecord.Next, h.RetryAt).Std().Unix()
 		}
 		if h.QueueRecord.Failing {
-			words = h.QueueRecord.LastWords
+			words = h.QueueRecord.LastReason
 			if h.Arrived <= h.QueueRecord.LastAttempt {
 				out.Failures = h.QueueRecord.Failures
 			}
 		}
 	}
 	for _, r := range h.To {
-		reason := r.Last.String()
+		reason := r.LastReply.String()
 		if reason == "" {
 			reason = words // nothing was said about it: why its queue waits
 		}
@@ -138,7 +138,7 @@ func infoOut(h *hit) wire.MessageInfo {
 	}
 	if r := h.removed; r != nil {
 		out.Removed = &wire.Hold{By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std()}
-		for _, to := range r.Returned {
+		for _, to := range r.Bounced {
 			out.Returned = append(out.Returned, string(to))
 		}
 	}

@@ -23,6 +23,6 @@ func (s *Summarizer) Pushing(name spool.QueueName, asked mail.Time) (node string
 	if q.Messages > 0 && q.Messages <= q.Held || q.Hold != nil && (q.Hold.Until == 0 || q.Hold.Until > now) {
 		return "", true, nil
 	}
-	suspended, err := rows.Suspended(name, now)
+	suspended, err := rows.ActiveSuspension(name, now)
 	return "", suspended != nil, err
 }

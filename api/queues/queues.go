@@ -52,9 +52,9 @@ func (h *Handler) queue(in QueuePath) (spool.QueueName, error) {
 
 func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 	switch {
-	case q.IsOut():
+	case q.IsOutbound():
 		d, err := endpoint.DomainNameOf(string(q.Domain()))
-		return spool.OutQueue(d), err
+		return spool.OutboundQueue(d), err
 	case q.Valid():
 		login, err := endpoint.LoginOf(string(q.Login()))
 		if err != nil {
@@ -194,7 +194,7 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if !name.Pushed() {
+	if !name.IsPushed() {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be put on hold", name))
 	}
 	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
@@ -224,9 +224,9 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Resp
 	if err != nil {
 		return nil, err
 	}
-	state := map[spool.Denial]string{spool.Granted: "due", spool.Taken: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
+	state := map[spool.Denial]string{spool.Granted: "due", spool.AlreadyClaimed: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
 	out := wire.Triggered{Messages: t.Messages, State: state}
-	if t.Denial == spool.Granted || t.Denial == spool.Taken {
+	if t.Denial == spool.Granted || t.Denial == spool.AlreadyClaimed {
 		node, held, err := h.Summarizer.Pushing(name, asked)
 		if err != nil {
 			return nil, err
@@ -265,7 +265,7 @@ func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRe
 		var err error
 		var some []spool.QueueName
 		for q := range AllQueues(h.Node.Spool(), "", &err) {
-			if q.Messages == 0 || !q.Name.Pushed() {
+			if q.Messages == 0 || !q.Name.IsPushed() {
 				continue
 			}
 			if some = append(some, q.Name); len(some) == endpoint.PageRows {
@@ -284,7 +284,7 @@ func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRe
 
 func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []spool.QueueName) error {
 	by := endpoint.CallerOf(ctx).Name
-	results := make([]spool.Triggered, len(names))
+	results := make([]spool.TriggerResult, len(names))
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(triggersAtOnce)
 	for i, name := range names {
@@ -299,7 +299,7 @@ func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []
 	for i, r := range results {
 		p.Seen++
 		switch r.Denial {
-		case spool.Granted, spool.Taken:
+		case spool.Granted, spool.AlreadyClaimed:
 			p.Done++
 		case spool.Held:
 			p.Fail(fmt.Sprintf("queue %s is on hold or suspended", names[i]))

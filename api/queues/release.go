@@ -21,13 +21,13 @@ import (
 const maxFreedFields = 1 << 20
 
 // letOut releases messages from quarantines to where they would have gone at first.
-func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.Acted, error) {
+func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	keys, err := h.Node.Policy().Keys()
 	if err != nil {
-		return spool.Acted{}, err
+		return spool.ActResult{}, err
 	}
 	r := releasing{h: h, keys: keys, by: c.By, reason: c.Reason, reader: endpoint.CallerOf(ctx).Address}
-	cmd, size := spool.LetOut{By: c.By, Reason: c.Reason}, 0
+	cmd, size := spool.ReleaseQuarantine{By: c.By, Reason: c.Reason}, 0
 	propose := func() error {
 		if len(cmd.Items) == 0 {
 			return nil
@@ -46,7 +46,7 @@ func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.Acted, e
 			continue
 		}
 		cmd.Items = append(cmd.Items, *item)
-		if size += len(item.Fields); size > maxFreedFields {
+		if size += len(item.PrependHeaders); size > maxFreedFields {
 			if err := propose(); err != nil {
 				return r.total, err
 			}
@@ -63,10 +63,10 @@ type releasing struct {
 	by, reason string
 	reader     mail.Address // the only recipient who gets them; empty: all do
 
-	total spool.Acted
+	total spool.ActResult
 }
 
-func (r *releasing) add(a spool.Acted) {
+func (r *releasing) add(a spool.ActResult) {
 	r.total.Done += a.Done
 	r.total.Missing += a.Missing
 	r.total.Refused = append(r.total.Refused, slices.Compact(a.Refused)...) // both queues of a full account say the same
@@ -75,8 +75,8 @@ func (r *releasing) add(a spool.Acted) {
 // message sends a message on for those whose mail is forwarded, and says where it goes for the others,
 // and what its header tells from then on; nil: there are none. Of one that has gone, or is damaged, the
 // command says so.
-func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.LetOutItem, error) {
-	out := &spool.LetOutItem{Item: it}
+func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.ReleaseItem, error) {
+	out := &spool.ReleaseItem{Item: it}
 	msg, ok, err := r.h.Node.Spool().Message(it.Queue, it.ID)
 	if !ok || mail.KindOf(err) == mail.Broken {
 		return out, nil
@@ -84,8 +84,8 @@ func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.LetOutIt
 	if err != nil {
 		return nil, err
 	}
-	out.Skip = msg.Skip
-	if out.Fields, err = r.h.vouched(&msg, r.keys, r.by); err != nil {
+	out.SkipBytes = msg.SkipBytes
+	if out.PrependHeaders, err = r.h.vouched(&msg, r.keys, r.by); err != nil {
 		return nil, err
 	}
 	var ways []*wayOn
@@ -106,7 +106,7 @@ func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.LetOutIt
 			out.Targets = targeted(out.Targets, it.Queue.Login(), to.Address, d)
 		}
 	}
-	var on spool.Acted
+	var on spool.ActResult
 	for _, way := range ways {
 		if err := r.sendOn(ctx, &msg, way, &on); err != nil {
 			return nil, err
@@ -125,7 +125,7 @@ func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.LetOutIt
 // somebody else's now: mail that waits stays with the account, and so does this.
 func targeted(all []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
 	anothers := d.Domain != nil && d.Domain.Login != login // whose kind says nothing of this account
-	q := spool.QueueOf(login, d.InMailbox() && !anothers || d.Kind == directory.NoSuchMailbox)
+	q := spool.InboundQueue(login, d.InMailbox() && !anothers || d.Kind == directory.NoSuchMailbox)
 	to := mail.Recipient{Address: a}
 	if i := slices.IndexFunc(all, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
 		all[i].To = append(all[i].To, to)
@@ -143,11 +143,11 @@ type wayOn struct {
 }
 
 // wayOn says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
-func (r *releasing) wayOn(msg *spool.Message, to *spool.Recipient, d directory.Destination, own *spool.LetOutItem) (*wayOn, error) {
+func (r *releasing) wayOn(msg *spool.Message, to *spool.Recipient, d directory.Destination, own *spool.ReleaseItem) (*wayOn, error) {
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SendsOn() {
 		return nil, nil
 	}
-	targets, copies, passed, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{Fields: own.Fields, Skip: own.Skip}, r.h.headerOf(msg))
+	targets, copies, passed, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{PrependHeaders: own.PrependHeaders, SkipBytes: own.SkipBytes}, r.h.headerOf(msg))
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
@@ -196,7 +196,7 @@ func (o *wayOn) add(other *wayOn) {
 }
 
 // sendOn sends a message on.
-func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, on *spool.Acted) error {
+func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, on *spool.ActResult) error {
 	h := history.Arrival{Forwards: way.passed, Decisions: make([]history.Decision, len(way.targets))}
 	for i := range h.Decisions {
 		h.Decisions[i].Reason = "released by " + r.by
@@ -205,7 +205,7 @@ func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, 
 	if err == nil && len(past) > 0 { // else nobody remembers who had brought it
 		h.Client, h.Helo = past[0].Client, past[0].Helo
 	}
-	_, err = r.h.Node.SendOn(ctx, spool.SendOn{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Of: way.of[0], Also: way.of[1:], Targets: way.targets, Copies: way.copies,
+	_, err = r.h.Node.SendOn(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: way.of[0], OtherRecipients: way.of[1:], Targets: way.targets, Copies: way.copies,
 		By: r.by, Reason: r.reason}, h)
 	var said *mail.Error
 	switch kind := mail.KindOf(err); {
@@ -242,7 +242,7 @@ const (
 // vouched are a message's fields with a summary that lets it pass at the customer's server, too,
 // and says who wanted that. Without the mark nothing there puts it aside once more.
 func (h *ActionHandler) vouched(msg *spool.Message, keys []policy.Key, by string) (string, error) {
-	fields := policy.Unmarked(msg.Fields)
+	fields := policy.Unmarked(msg.PrependHeaders)
 	sum, before, after, found := policy.CutSummary(fields)
 	if !found || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecret {
 		return fields, nil

@@ -162,7 +162,7 @@ func (sel *selecting) add(h *hit) {
 func (sel *selecting) end() wire.Selection {
 	sel.Queues, sel.Subjects = []wire.Chosen{}, []wire.Subject{}
 	set, _ := sel.h.Node.Settings()
-	sel.Kept = int64(set.TrashLife / time.Second)
+	sel.Kept = int64(set.TrashRetention / time.Second)
 	for _, q := range sel.by {
 		sel.Queues = append(sel.Queues, *q)
 	}

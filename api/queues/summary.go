@@ -21,12 +21,12 @@ type Summarizer struct {
 // Summarize tells one queue.
 func (s *Summarizer) Summarize(q spool.Queue, ages bool, now time.Time) (*wire.QueueSummary, error) {
 	at := mail.At(now)
-	sus, err := s.Node.Spool().Suspended(q.Name, at)
+	sus, err := s.Node.Spool().ActiveSuspension(q.Name, at)
 	if err != nil {
 		return nil, err
 	}
 	out := summaryOut(&q, sus, at)
-	if t, ok, err := s.Node.Spool().Trouble(q.Name); err == nil && ok {
+	if t, ok, err := s.Node.Spool().Problem(q.Name); err == nil && ok {
 		addTrouble(out, &t)
 	}
 	var failed error
@@ -57,7 +57,7 @@ func summaryOut(q *spool.Queue, sus *spool.Suspension, now mail.Time) *wire.Queu
 	out := &wire.QueueSummary{
 		Queue: string(q.Name), Account: q.Name.Login(), Messages: q.Messages, Bytes: q.Bytes,
 		NextAttempt: q.Next.Std(), NextCause: q.Cause.String(), Failing: q.Failing, Failures: q.Failures,
-		LastAttempt: q.LastAttempt.Std(), LastCause: q.LastCause.String(), LastOutcome: q.LastOutcome.String(), LastWords: q.LastWords,
+		LastAttempt: q.LastAttempt.Std(), LastCause: q.LastCause.String(), LastOutcome: q.LastOutcome.String(), LastWords: q.LastReason,
 		LastRemote: q.LastRemote, LastBanner: q.LastBanner, LastSuccess: q.LastSuccess.Std(), LastLogin: q.LastLogin.Std(),
 		LastTrigger: q.LastLoginTrigger.Std(), Debounced: q.Debounced, Hold: holdOut(q.Hold),
 	}
@@ -161,7 +161,7 @@ type summaries struct {
 	now      mail.Time
 	rules    Suspensions
 	limits   directory.Limits
-	troubles map[spool.QueueName]spool.Trouble
+	troubles map[spool.QueueName]spool.DeliveryProblem
 	section  string // "account/" or "mailbox/": what beside was opened for
 	ages     *beside[queueAges]
 	accounts *beside[directory.Account]
@@ -180,8 +180,8 @@ func (s *Summarizer) NewSummaries(now mail.Time) (*summaries, error) {
 		return nil, err
 	}
 	_, limits := s.Node.Settings()
-	troubles := map[spool.QueueName]spool.Trouble{}
-	for t := range s.Node.Spool().Troubles(&err) {
+	troubles := map[spool.QueueName]spool.DeliveryProblem{}
+	for t := range s.Node.Spool().Problems(&err) {
 		troubles[t.Queue] = t
 	}
 	return &summaries{s: s, now: now, rules: rules, limits: limits, troubles: troubles}, err
@@ -304,6 +304,6 @@ func holdOut(h *spool.Hold) *wire.Hold {
 	return &wire.Hold{By: h.By, Reason: h.Reason, At: h.At.Std(), Until: h.Until.Std()}
 }
 
-func addTrouble(out *wire.QueueSummary, t *spool.Trouble) {
-	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.About(t.Found.About).String(), t.Found.Reply.String(), t.Since.Std()
+func addTrouble(out *wire.QueueSummary, t *spool.DeliveryProblem) {
+	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.About(t.Rejection.Category).String(), t.Rejection.Reply.String(), t.Since.Std()
 }

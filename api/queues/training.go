@@ -12,7 +12,7 @@ import (
 
 // TeachStored reads the text as it came: without the fields that the filter has put in front.
 func TeachStored(ctx context.Context, rd spool.Reader, filter Filter, l policy.Lesson, m *spool.Message) error {
-	b, err := rd.Body(m.Body)
+	b, err := rd.OpenBody(m.Body)
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func deletedDenied() error {
 
 // trashHit returns a trash record as a search result. Deleted mail is shown with the
 // mailbox into which it would be restored.
-func trashHit(r *spool.Removed) hit {
+func trashHit(r *spool.TrashEntry) hit {
 	h := hit{Message: r.Message, removed: r, state: wire.StateTrash}
 	if h.Queue.IsDeleted() {
 		h.Queue, h.state = h.Queue.RestoreTarget(), wire.StateDeleted
@@ -74,7 +74,7 @@ func trashHit(r *spool.Removed) hit {
 }
 
 func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
-	var sources []iter.Seq[spool.Removed]
+	var sources []iter.Seq[spool.TrashEntry]
 	if m.State != wire.StateDeleted {
 		sources = append(sources, s.trash(m.queues, after, errp))
 	}
@@ -84,7 +84,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] 
 	return func(yield func(hit) bool) {
 		for _, source := range sources {
 			for r := range source {
-				if m.State == wire.StateReturned && len(r.Returned) == 0 || m.hideFormer && s.isFormer(&r) {
+				if m.State == wire.StateReturned && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
 				if h := trashHit(&r); m.wants(&h.Message) && s.cameFrom(m, &h.Message, errp) && !yield(h) {
@@ -96,7 +96,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] 
 }
 
 // deleted returns the deleted mail of the mailboxes among queues, or of all mailboxes if queues is nil.
-func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.Removed] {
+func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	if after.Queue != "" {
 		after.Queue = spool.DeletedQueue(after.Queue.Login())
 	}
@@ -110,7 +110,7 @@ func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) it
 		return s.trash(names, after, errp)
 	}
 	rd := s.Node.Spool()
-	return endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+	return endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 		if last == nil {
 			return rd.Deleted(after, err)
 		}
@@ -119,17 +119,17 @@ func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) it
 }
 
 // trash gives what is in the trash, of some queues in order or, with nil, of all.
-func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.Removed] {
+func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	rd := s.Node.Spool()
 	if queues == nil {
-		return endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+		return endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 			if last == nil {
 				return rd.Trash(after, err)
 			}
 			return rd.Trash(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
 		}, errp)
 	}
-	return func(yield func(spool.Removed) bool) {
+	return func(yield func(spool.TrashEntry) bool) {
 		for _, q := range queues {
 			from := mail.ID(0)
 			if q == after.Queue {
@@ -138,11 +138,11 @@ func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter
 			if q < after.Queue {
 				continue
 			}
-			of := endpoint.Pages(endpoint.PageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+			of := endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 				if last == nil {
-					return rd.TrashOf(q, from, err)
+					return rd.QueueTrash(q, from, err)
 				}
-				return rd.TrashOf(q, last.Message.ID, err)
+				return rd.QueueTrash(q, last.Message.ID, err)
 			}, errp)
 			for r := range of {
 				if !yield(r) {

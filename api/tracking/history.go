@@ -231,7 +231,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
 	out := HistoryOut(e)
 	if e.State == history.StateWaiting && !e.Outbound {
-		queues, err := h.Node.Spool().Where(e.AttemptID.ID) // damage there keeps nobody from the history
+		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // damage there keeps nobody from the history
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
 	}
 	return out

@@ -35,7 +35,7 @@ func (h *HistoryHandler) triesOf(ctx context.Context, e *history.Entry, row wire
 	hits, err := h.Search.ByID(endpoint.CallerOf(ctx), e.AttemptID.ID)
 	for i := range hits {
 		match := &hits[i]
-		if match.QueueRecord == nil || !match.Queue.Pushed() || match.QueueRecord.LastAttempt < match.Arrived || !e.Outbound && match.Queue.Login() != e.Login {
+		if match.QueueRecord == nil || !match.Queue.IsPushed() || match.QueueRecord.LastAttempt < match.Arrived || !e.Outbound && match.Queue.Login() != e.Login {
 			continue
 		}
 		r := queues.RowOut(match)

@@ -60,7 +60,7 @@ type opened struct {
 }
 
 const (
-	shelfPrefix  = spool.OwnPrefix + "shelf/"
+	shelfPrefix  = spool.LocalPrefix + "shelf/"
 	maxShelfOpen = 16 // files that stay open for their next reader
 )
 
@@ -92,7 +92,7 @@ func (s File) Worth(tight bool) int64 {
 func OpenShelf(files host.FS, keys *atrest.Keys, dir string, rows kv.Reader) (*Shelf, error) {
 	s := &Shelf{fs: files, keys: keys, Dir: dir}
 	var err error
-	for k, v := range spool.ScanOwn(rows, []byte(shelfPrefix), &err) {
+	for k, v := range spool.ScanLocal(rows, []byte(shelfPrefix), &err) {
 		var f File
 		if derr := kv.Decode(v, &f); derr != nil {
 			return s, fmt.Errorf("retained segment record %q: %w", k, derr)

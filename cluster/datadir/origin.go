@@ -15,11 +15,11 @@ type Origin struct {
 	Applied uint64 `cbor:"4,keyasint"` // the rows held the entries up to this one
 }
 
-const originKey = spool.OwnPrefix + "stream"
+const originKey = spool.LocalPrefix + "stream"
 
 // LoadOrigin reads it from its row.
 func LoadOrigin(r kv.Reader) (o Origin, err error) {
-	v, err := spool.GetOwn(r, []byte(originKey))
+	v, err := spool.GetLocal(r, []byte(originKey))
 	if err != nil || v == nil {
 		return o, err
 	}

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// The rows of this replica alone stand below own/ (spool/own.go), beside those of the
+// The rows of this replica alone stand below own/ (spool/local.go), beside those of the
 // spool these:
 //
 //	own/form           what was done to the rows of a directory of an earlier form: OwnForm
@@ -17,13 +17,13 @@ import (
 
 // FormKey holds OwnForm once the node-local records have been migrated; see package migrate.
 const (
-	FormKey = spool.OwnPrefix + "form"
+	FormKey = spool.LocalPrefix + "form"
 	OwnForm = "1"
 )
 
 // FlowRows begins the keys of what package traffic keeps. A release to which a
 // directory goes back has no use for them.
-const FlowRows = spool.OwnPrefix + "flow"
+const FlowRows = spool.LocalPrefix + "flow"
 
 // OwnRows are those of a replica that has just taken its rows from a stream.
 func OwnRows(o Origin) iter.Seq2[[]byte, []byte] {

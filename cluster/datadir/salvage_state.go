@@ -100,7 +100,7 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64)
 		if count++; count%progressRecords == 0 {
 			s.opts.Progress("records", count)
 		}
-		if _, own := spool.Former(key, value); own || spool.Own(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
+		if _, own := spool.FromLegacyLocalKey(key, value); own || spool.IsLocalKey(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
 			return nil
 		}
 		if id, ok := body.IDFromKey(key); ok {
@@ -191,7 +191,7 @@ func (s *salvage) reportGaps(gaps kv.Gaps) {
 		}
 		s.report(spool.Finding{Kind: spool.FindingCheck, Text: text})
 	}
-	if spool.Unlistable(gaps) {
+	if spool.CanHideMessages(gaps) {
 		s.report(spool.Finding{Kind: spool.FindingLost, Text: "messages, their index and bodies are all damaged, so lost messages may be missing from this list"})
 	}
 }

@@ -332,7 +332,7 @@ func (v *verification) end(c Check, lost bool) {
 func (v *verification) aside(reader spool.Reader) {
 	c := Check{Name: "rows set aside"}
 	var err error
-	for a := range reader.Aside("", &err) {
+	for a := range reader.DamagedRecords("", &err) {
 		c.fault(fmt.Sprintf("%s: %s", mail.Time(a.At).Std().Format(time.RFC3339), a.Reason))
 	}
 	c.Found = "none"

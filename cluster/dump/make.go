@@ -124,7 +124,7 @@ func (s *Copy) Info() Info { return s.Head.info(s.rows, s.given, s.lost) }
 
 // takes reports whether a row is part of the stream.
 func (s *Copy) takes(key []byte) bool {
-	return !spool.Own(key) && !slices.ContainsFunc(s.without, func(p string) bool { return bytes.HasPrefix(key, []byte(p)) })
+	return !spool.IsLocalKey(key) && !slices.ContainsFunc(s.without, func(p string) bool { return bytes.HasPrefix(key, []byte(p)) })
 }
 
 // Size is the length of the whole stream in bytes.

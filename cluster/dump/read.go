@@ -197,7 +197,7 @@ func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte
 		rows iter.Seq2[[]byte, []byte]
 	}{
 		{directory.LocalRows, func(yield func(k, v []byte) bool) { locals.Rows()(yield) }},
-		{spool.OwnPrefix, own},
+		{spool.LocalPrefix, own},
 	}
 	until := func(key string) error {
 		for ; len(more) > 0 && more[0].at < key; more = more[1:] {

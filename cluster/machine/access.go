@@ -8,7 +8,7 @@ import (
 // accessing is the deed of a command of package port25, which writes its own lines in the audit.
 func accessing[C port25.Command]() deed {
 	return handleWithBody(func(m *moves, c C, _ []byte) (port25.Done, error) {
-		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectAccess})
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectPort25})
 		return applyAccess(m, c)
 	})
 }

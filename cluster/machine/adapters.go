@@ -40,16 +40,16 @@ func handleNoReply[C any](apply func(*moves, C) error) deed {
 	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(m, c) })
 }
 
-func onSpool[C, R any](apply func(C, *spool.Moves) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (R, error) { return apply(c, &m.Moves) })
+func onSpool[C, R any](apply func(C, *spool.Txn) (R, error)) deed {
+	return handleWithBody(func(m *moves, c C, _ []byte) (R, error) { return apply(c, &m.Txn) })
 }
 
-func onSpoolNoReply[C any](apply func(C, *spool.Moves) error) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(c, &m.Moves) })
+func onSpoolNoReply[C any](apply func(C, *spool.Txn) error) deed {
+	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(c, &m.Txn) })
 }
 
-func onSpoolWithBody[C, R any](apply func(C, *spool.Moves, []byte) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, body []byte) (R, error) { return apply(c, &m.Moves, body) })
+func onSpoolWithBody[C, R any](apply func(C, *spool.Txn, []byte) (R, error)) deed {
+	return handleWithBody(func(m *moves, c C, body []byte) (R, error) { return apply(c, &m.Txn, body) })
 }
 
 func onState[C, R any](apply func(C, kv.Tx, mail.Time) (R, error)) deed {

@@ -11,7 +11,7 @@ import (
 
 // The ages of a domain's mail. The spool does not know whose a domain is.
 
-func setAges(m *moves, c spool.SetAges) error {
+func setAges(m *moves, c spool.SetLifetimes) error {
 	d, err := m.domain(c.Domain)
 	if err != nil {
 		return err
@@ -19,11 +19,11 @@ func setAges(m *moves, c spool.SetAges) error {
 	if d == nil {
 		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
 	}
-	before, after, err := c.Apply(&m.Moves, spool.AccountQueue(d.Login), d.Created)
+	before, after, err := c.Apply(&m.Txn, spool.AccountQueue(d.Login), d.Created)
 	if err != nil || before == after {
 		return err
 	}
-	words := func(a spool.Ages) string {
+	words := func(a spool.Lifetimes) string {
 		f := map[string]any{}
 		if a.DelayAfter != 0 {
 			f["delay_after"] = mail.FormatDuration(a.DelayAfter)
@@ -36,22 +36,22 @@ func setAges(m *moves, c spool.SetAges) error {
 	return m.note(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: words(before), After: words(after)})
 }
 
-func applyAge(m *moves, c spool.Age) (spool.Aged, error) {
-	return c.Apply(&m.Moves, func(a *spool.DomainAges) (bool, error) {
+func applyAge(m *moves, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
+	return c.Apply(&m.Txn, func(a *spool.DomainLifetimes) (bool, error) {
 		d, err := m.domain(a.Domain)
-		return d != nil && d.Login == a.Queue.Login() && d.Created == a.Made, err
+		return d != nil && d.Login == a.Queue.Login() && d.Created == a.DomainCreated, err
 	})
 }
 
 // spareAged is for a queue with mail that may be tried again from now on, however old it is.
-func spareAged(s *spool.Moves, q spool.QueueName) error {
-	return (&moves{Moves: *s}).ifAllSpeak(13, func() error { return s.SpareAged(q) })
+func spareAged(s *spool.Txn, q spool.QueueName) error {
+	return (&moves{Txn: *s}).ifAllSpeak(13, func() error { return s.ExtendGrace(q) })
 }
 
 // applyFinish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
-func applyFinish(m *moves, c spool.Finish) (spool.Finished, error) {
-	done, err := c.Apply(&m.Moves)
-	if err != nil || done.Stale || done.Left == 0 || !c.Outcome.LearnedNothing() || !c.Queue.IsAccount() {
+func applyFinish(m *moves, c spool.Finish) (spool.FinishResult, error) {
+	done, err := c.Apply(&m.Txn)
+	if err != nil || done.Stale || done.Remaining == 0 || !c.Outcome.IsInconclusive() || !c.Queue.IsAccount() {
 		return done, err
 	}
 	return done, m.ifAllSpeak(13, func() error { return m.AwaitAttempt(c.Queue) })
@@ -75,5 +75,5 @@ func sparingAged[R any](m *moves, change func() (R, error)) (out R, err error) {
 	if out, err = change(); err != nil || wereNew {
 		return out, err
 	}
-	return out, m.ifAllSpeak(13, m.SpareAllAged)
+	return out, m.ifAllSpeak(13, m.ExtendGraceAll)
 }

@@ -26,8 +26,8 @@ func newAged(t *testing.T) *aged {
 	t.Cleanup(a.close)
 	a.run(accountCmd("anna", 10_000))
 	a.do(directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "example.com", Login: "anna"}}}})
-	a.do(spool.SetAges{Domain: "example.com", Ages: spool.Ages{MaxAge: 24 * time.Hour}, By: "op"})
-	a.item = spool.Item{Queue: "account/anna", ID: a.run(mailCmd("text", "account/anna")).(spool.Enqueued).ID}
+	a.do(spool.SetLifetimes{Domain: "example.com", Lifetimes: spool.Lifetimes{MaxAge: 24 * time.Hour}, By: "op"})
+	a.item = spool.Item{Queue: "account/anna", ID: a.run(mailCmd("text", "account/anna")).(spool.EnqueueResult).ID}
 	return a
 }
 
@@ -48,9 +48,9 @@ func (a *aged) tries(hours int, o spool.Outcome) (back bool) {
 	a.t.Helper()
 	for range hours {
 		a.now = a.now.Add(time.Hour)
-		a.do(spool.Claim{Queue: a.item.Queue, Node: "n1", Session: 7, Life: time.Minute})
+		a.do(spool.Claim{Queue: a.item.Queue, Node: "n1", Session: 7, TTL: time.Minute})
 		a.do(spool.Finish{Queue: a.item.Queue, Session: 7, Outcome: o, Began: a.now})
-		if len(a.do(spool.Age{Return: []spool.Item{a.item}}).(spool.Aged).Returned) > 0 {
+		if len(a.do(spool.EnforceLifetimes{Bounce: []spool.Item{a.item}}).(spool.EnforceResult).Bounced) > 0 {
 			return true
 		}
 	}
@@ -87,7 +87,7 @@ func TestMailThatIsReleasedBesideAnOlderMemberHasADayOfAttempts(t *testing.T) {
 
 func TestASessionThatLearnedNothingIsNoFailedAttempt(t *testing.T) {
 	a := newAged(t)
-	if a.tries(23, spool.OutcomeFailed) || a.tries(1, spool.OutcomeNothing) || a.tries(1, spool.OutcomeExpired) || !a.tries(1, spool.OutcomeFailed) {
+	if a.tries(23, spool.OutcomeFailed) || a.tries(1, spool.OutcomeNothingSent) || a.tries(1, spool.OutcomeExpired) || !a.tries(1, spool.OutcomeFailed) {
 		t.Error("it does not go back with the first attempt that fails")
 	}
 }

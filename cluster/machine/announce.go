@@ -11,7 +11,7 @@ type Inform struct {
 	Letter spool.Enqueue    `cbor:"2,keyasint"` // without Targets: nobody gets one
 }
 
-func applyInform(m *moves, c Inform, body []byte) (out spool.Enqueued, err error) {
+func applyInform(m *moves, c Inform, body []byte) (out spool.EnqueueResult, err error) {
 	n, err := newNotice(c.Letter, "an announcement")
 	if err != nil {
 		return out, err

@@ -22,7 +22,7 @@ func TestADamagedUsageIsCountedAnew(t *testing.T) {
 	for range 2 {
 		r := newReplica(t, vfs.NewMem())
 		replies, _ := r.apply(1, entryOf(at, accountCmd("a", 1000)), entryOf(at, mailCmd("12345678", "account/a"), mailCmd("123", "mailbox/a")))
-		id := replies[1][0].Value.(spool.Enqueued).ID
+		id := replies[1][0].Value.(spool.EnqueueResult).ID
 		spoil := func() {
 			tx := r.db.Begin()
 			if err := tx.Set([]byte("u/a"), []byte{0xff}); err != nil {

@@ -20,41 +20,41 @@ func (m *moves) audit(by, action, object, after, reason string) error {
 	return directory.AuditRecord{At: m.Now, By: by, Action: action, Object: object, After: after, Reason: reason}.Apply(m.Tx, m.Now)
 }
 
-func applyTrigger(m *moves, c spool.Trigger) (spool.Triggered, error) {
-	t, err := c.Apply(&m.Moves)
+func applyTrigger(m *moves, c spool.Trigger) (spool.TriggerResult, error) {
+	t, err := c.Apply(&m.Txn)
 	if err == nil && c.By != "" {
 		err = m.audit(c.By, "queue retry", string(c.Queue), "", "")
 	}
 	return t, err
 }
 
-func applyAct(m *moves, c spool.Act) (spool.Acted, error) {
-	acted, err := c.Apply(&m.Moves)
+func applyAct(m *moves, c spool.Act) (spool.ActResult, error) {
+	acted, err := c.Apply(&m.Txn)
 	if err == nil && c.Action == spool.ActRequeue && m.Since(14) {
 		err = m.reopenRules(c.Items)
 	}
 	return auditAction(m, c, acted, err)
 }
 
-func takeOut(m *moves, c spool.TakeOut) (spool.Acted, error) {
-	acted, err := c.Apply(&m.Moves)
+func takeOut(m *moves, c spool.ActWithTrash) (spool.ActResult, error) {
+	acted, err := c.Apply(&m.Txn)
 	return auditAction(m, spool.Act(c), acted, err)
 }
 
-func applyRelease(m *moves, c spool.Release) (spool.Acted, error) {
-	acted, err := c.Apply(&m.Moves)
+func applyRelease(m *moves, c spool.Release) (spool.ActResult, error) {
+	acted, err := c.Apply(&m.Txn)
 	return auditAction(m, spool.Act(c), acted, err)
 }
 
-func letOut(m *moves, c spool.LetOut) (spool.Acted, error) {
-	out, err := c.Apply(&m.Moves)
+func letOut(m *moves, c spool.ReleaseQuarantine) (spool.ActResult, error) {
+	out, err := c.Apply(&m.Txn)
 	if err != nil || out.Done == 0 {
 		return out, err
 	}
 	var ids []string
 	for _, it := range c.Items {
 		ids = append(ids, string(it.Item.Queue)+" "+it.Item.ID.String())
-		if err := spareAged(&m.Moves, spool.AccountQueue(it.Item.Queue.Login())); err != nil {
+		if err := spareAged(&m.Txn, spool.AccountQueue(it.Item.Queue.Login())); err != nil {
 			return out, err
 		}
 	}
@@ -66,7 +66,7 @@ func letOut(m *moves, c spool.LetOut) (spool.Acted, error) {
 }
 
 // auditAction leaves a line in the audit.
-func auditAction(m *moves, c spool.Act, acted spool.Acted, err error) (spool.Acted, error) {
+func auditAction(m *moves, c spool.Act, acted spool.ActResult, err error) (spool.ActResult, error) {
 	if err != nil || acted.Done == 0 {
 		return acted, err
 	}
@@ -90,7 +90,7 @@ func auditAction(m *moves, c spool.Act, acted spool.Acted, err error) (spool.Act
 }
 
 func holdQueue(m *moves, c spool.HoldQueue) error {
-	if err := c.Apply(&m.Moves); err != nil {
+	if err := c.Apply(&m.Txn); err != nil {
 		return err
 	}
 	if err := queueHeld(m, c); err != nil {
@@ -125,7 +125,7 @@ func applyLearn(m *moves, c learned.Learn) error {
 }
 
 func applySuspend(m *moves, c spool.Suspend) error {
-	if err := c.Apply(&m.Moves); err != nil {
+	if err := c.Apply(&m.Txn); err != nil {
 		return err
 	}
 	action := "delivery suspend"

@@ -54,10 +54,10 @@ func BenchmarkApply(b *testing.B) {
 	const together = 20
 	letter := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: 4096,
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-	noted := Arrive{Message: spool.Arrive{Enqueue: letter}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net"}}
+	noted := Arrive{Message: spool.EnqueueFiltered{Enqueue: letter}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net"}}
 	counted := Carry{Message: noted.Message, History: noted.History}
 	filtered := noted
-	filtered.Message.Copies = []spool.Copy{{Fields: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
+	filtered.Message.Copies = []spool.Copy{{PrependHeaders: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
 	filtered.History.Decisions = []history.Decision{{Score: 120}}
 	for _, c := range []struct {
 		name   string

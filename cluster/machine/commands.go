@@ -52,13 +52,13 @@ var commands = map[Kind]rule{
 	9:       {3, 1, rows, handle[spool.Act](applyAct)},
 	10:      {2, 1, rows, handleNoReply[spool.HoldQueue](holdQueue)},
 	11:      {2, 1, rows, handleNoReply[spool.Suspend](applySuspend)},
-	12:      {1, 1, rows, onSpoolNoReply(spool.Waive.Apply)},
-	14:      {2, 2, rows, onSpool(spool.Return.Apply)},
-	15:      {1, 2, rows, handle[spool.TakeOut](takeOut)},
-	16:      {1, 2, rows, onSpoolNoReply(spool.Blame.Apply)},
-	17:      {1, 2, rows, handleWithBody[spool.Tell](applyTell)},
+	12:      {1, 1, rows, onSpoolNoReply(spool.DiscardDSN.Apply)},
+	14:      {2, 2, rows, onSpool(spool.SettleWithTrash.Apply)},
+	15:      {1, 2, rows, handle[spool.ActWithTrash](takeOut)},
+	16:      {1, 2, rows, onSpoolNoReply(spool.SetProblem.Apply)},
+	17:      {1, 2, rows, handleWithBody[spool.NotifyProblems](applyTell)},
 	18:      {1, 8, rows, handle[spool.Release](applyRelease)},
-	19:      {1, 8, rows, onSpool(spool.Elapse.Apply)},
+	19:      {1, 8, rows, onSpool(spool.ExpireWithGrace.Apply)},
 
 	20: {2, 1, rows, handle[directory.Event](applyLogin)},
 	21: {2, 1, accounts, handle[directory.PutAccounts](putAccounts)},
@@ -86,7 +86,7 @@ var commands = map[Kind]rule{
 	54:     {1, 4, rows, onState(learned.Expire.Apply)},
 	55:     {1, 4, accounts, handle[lists.Put](putLists)},
 	56:     {2, 4, accounts, handle[policy.Put](putPolicy)},
-	57:     {1, 4, rows, handle[spool.LetOut](letOut)},
+	57:     {1, 4, rows, handle[spool.ReleaseQuarantine](letOut)},
 	58:     {1, 4, accounts, onState(policy.PutKey.Apply)},
 	59:     {1, 4, accounts, onState(lists.Expire.Apply)},
 	60:     {1, 4, rows, handle[learned.Change](changeRecipients)},
@@ -108,9 +108,9 @@ var commands = map[Kind]rule{
 	84:    {1, 6, accounts, handleNoReply[relay.RemoveForward](removeForward)},
 	85:    {1, 6, accounts, onState(relay.PutKey.Apply)},
 	86:    {1, 6, rows, notifying[Listed]()},
-	90:    {1, 6, rows, onSpool(spool.Ask.Apply)},
+	90:    {1, 6, rows, onSpool(spool.RequestDelivery.Apply)},
 	91:    {1, 6, rows, onSpool(spool.TakeOver.Apply)},
-	92:    {1, 7, rows, onSpool(spool.Overdue.Apply)},
+	92:    {1, 7, rows, onSpool(spool.WarnDelayed.Apply)},
 	93:    {1, 7, rows, onState(relay.Expire.Apply)},
 	94:    {1, 6, rows, handleWithBody[Collect]((*moves).collect)},
 	95:    {1, 7, rows, notifying[Unpublished]()},
@@ -200,8 +200,8 @@ var commands = map[Kind]rule{
 	198: {1, 13, rows, notifying[HookEnded]()},
 	199: {1, 13, feeds, feeding[events.Pause]()},
 
-	200: {1, 13, rows, handleNoReply[spool.SetAges](setAges)},
-	201: {1, 13, rows, handle[spool.Age](applyAge)},
+	200: {1, 13, rows, handleNoReply[spool.SetLifetimes](setAges)},
+	201: {1, 13, rows, handle[spool.EnforceLifetimes](applyAge)},
 	202: {1, 13, rows, handleNoReply[Traced](applyTraced)},
 
 	210: {1, 14, rows, screened((*moves).screenedIntake)},
@@ -258,7 +258,7 @@ var kinds = func() map[reflect.Type]Kind {
 // moves is the room in which one command is applied.
 // Its methods are the operations that commands share; a command's handler is a function that takes it.
 type moves struct {
-	spool.Moves
+	spool.Txn
 	settings *Settings
 	history  history.Writer
 	feeds    *events.All         // nil: no events are written

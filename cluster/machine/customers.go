@@ -90,7 +90,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 		return err
 	}
 	if m.Since(14) {
-		if _, err := purgeRemovedDomains(&m.Moves, c.Login, math.MaxInt); err != nil {
+		if _, err := purgeRemovedDomains(&m.Txn, c.Login, math.MaxInt); err != nil {
 			return err
 		}
 	}
@@ -100,7 +100,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 		}
 	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
-		if err := m.Forget(q); err != nil {
+		if err := m.DeleteQueue(q); err != nil {
 			return err
 		}
 	}
@@ -195,7 +195,7 @@ func leaveDomain(m *moves, d *directory.Domain) error {
 	}
 	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.LeaveDomain(m.Tx, d.Login, d.Name), leaveMirror(m, d),
-		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),
+		m.ifAllSpeak(13, func() error { return m.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
 		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
 

@@ -31,7 +31,7 @@ func putDKIM(m *moves, c relay.PutDKIM) (string, error) {
 }
 
 func changeDKIM(m *moves, c relay.ChangeDKIM) error {
-	changed, err := c.Apply(m.Tx, m.Now, m.settings.Spool.OutLife)
+	changed, err := c.Apply(m.Tx, m.Now, m.settings.Spool.OutboundLifetime)
 	if err != nil || !changed {
 		return err
 	}

@@ -79,12 +79,12 @@ func applyStepBack(m *moves, c StepBack) (SteppedBack, error) {
 			return SteppedBack{}, err
 		}
 	}
-	return tidyBack(&m.Moves, c)
+	return tidyBack(&m.Txn, c)
 }
 
 // tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
 // folders, feeds, webhooks and the dossiers of package port25: that release passes over them, and customers find them again after the next upgrade.
-func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
+func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
 	tidy := func(most int, changes func(int) (int, error)) {
 		if err == nil {
 			n := 0
@@ -96,15 +96,15 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	of := func(changes func(kv.Tx, int) (int, error)) func(int) (int, error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
-	ofSpool := func(changes func(*spool.Moves, int) (int, error)) func(int) (int, error) {
+	ofSpool := func(changes func(*spool.Txn, int) (int, error)) func(int) (int, error) {
 		return func(most int) (int, error) { return changes(m, most) }
 	}
 	tidy(c.Most, of(folders.Downgrade))
 	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
 	tidy(c.Most, ofSpool(catalog.TakeBack))
-	tidy(c.Most, ofSpool(spool.FormerTrash))
-	tidy(c.Most, of(spool.ForgetTroubles))
-	tidy(c.Most*wipedRows, of(spool.ForgetAccepted))
+	tidy(c.Most, ofSpool(spool.DowngradeTrash))
+	tidy(c.Most, of(spool.DeleteAllProblems))
+	tidy(c.Most*wipedRows, of(spool.DeleteAllAccepted))
 	tidy(c.Most, of(quota.DeleteWarnings))
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
@@ -123,13 +123,13 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 		done.Changed += changed
 	}
 	if done.Last == "" {
-		changed, done.Copies, err = spool.FormerCopies(m, c.Copies, c.Most)
+		changed, done.Copies, err = spool.DowngradeMessages(m, c.Copies, c.Most)
 		done.Changed += changed
 	}
-	tidy(c.Most, of(spool.ForgetDigests))
-	tidy(c.Most, ofSpool(spool.ForgetOverdue))
-	tidy(c.Most, of(spool.ForgetEnds))
-	tidy(c.Most, of(spool.ForgetAllAges))
+	tidy(c.Most, of(spool.DeleteAllDigestPositions))
+	tidy(c.Most, ofSpool(spool.DeleteAllDelayDSNs))
+	tidy(c.Most, of(spool.DeleteAllHoldEnds))
+	tidy(c.Most, of(spool.DeleteAllLifetimes))
 	tidy(c.Most, of(users.ForgetPasskeys))
 	tidy(c.Most, of(directory.ForgetAnnounced))
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})
@@ -150,7 +150,7 @@ func (m *Machine) HasNewer(tx kv.Tx) (bool, error) {
 	over, made := kv.NewOverlay(tx), 0
 	newID := func() mail.ID { made++; return mail.NewID(m.applied+1, made-1) }
 	for c := (StepBack{Most: BackRows}); ; {
-		did, err := tidyBack(&m.begin(over, m.protocol, history.Writer{}, newID).Moves, c)
+		did, err := tidyBack(&m.begin(over, m.protocol, history.Writer{}, newID).Txn, c)
 		if err != nil || did.Changed > 0 || !did.More {
 			return did.Changed > 0, err
 		}

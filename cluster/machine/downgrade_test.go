@@ -17,10 +17,10 @@ import (
 // the quarantine.
 func siftedCmd(login mail.Login) Command {
 	to := func(who mail.Address) []mail.Recipient { return []mail.Recipient{{Address: who + "@example.com"}} }
-	c := cmd(Arrive{Message: spool.Arrive{
+	c := cmd(Arrive{Message: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: 4, Targets: []spool.Target{
 			{Queue: spool.AccountQueue(login), To: to("one")}, {Queue: spool.QuarantineQueue(login), To: to("other")}}},
-		Copies: []spool.Copy{{Fields: "X-Verdict: good\r\n"}, {Fields: "X-Verdict: bad\r\n", Until: mail.At(time.Now().AddDate(100, 0, 0)), Room: 1000}},
+		Copies: []spool.Copy{{PrependHeaders: "X-Verdict: good\r\n"}, {PrependHeaders: "X-Verdict: bad\r\n", Expires: mail.At(time.Now().AddDate(100, 0, 0)), QuarantineLimit: 1000}},
 	}})
 	c.beside = []byte("text")
 	return c
@@ -46,7 +46,7 @@ func TestWhatTheFilterWroteIsTakenBackBeforeTheOlderBuildReadsIt(t *testing.T) {
 	if !newer() {
 		t.Fatal("the older build would be let in to what it does not read")
 	}
-	told := cmd(spool.Digest{Queue: "quarantine/anna", Upto: mail.NewID(2, 0), Letter: spool.Enqueue{Size: 4, Targets: []spool.Target{
+	told := cmd(spool.Digest{Queue: "quarantine/anna", UpTo: mail.NewID(2, 0), Notice: spool.Enqueue{Size: 4, Targets: []spool.Target{
 		{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}})
 	told.beside = []byte("look")
 	if replies, _ := r.apply(3, entryOf(2500, told)); replies[0][0].Err != nil {
@@ -71,7 +71,7 @@ func TestWhatTheFilterWroteIsTakenBackBeforeTheOlderBuildReadsIt(t *testing.T) {
 	if newer() {
 		t.Errorf("something newer is left after %d parts", parts)
 	}
-	if d, err := (spool.Reader{R: r.db}).Digested("quarantine/anna"); err != nil || d.Upto != 0 {
+	if d, err := (spool.Reader{R: r.db}).DigestPosition("quarantine/anna"); err != nil || d.UpTo != 0 {
 		t.Errorf("the older build would leave behind what anna was told: %+v, %v", d, err)
 	}
 	if all, err := (directory.Reader{R: r.db}).Announcements(); err != nil || len(all) != 0 {
@@ -96,8 +96,8 @@ func TestWhatIsRemovedAmidAStepBackCanBeReadByTheOlderBuild(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000)))
-	marked := cmd(Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: 4, Targets: []spool.Target{
-		{Queue: "account/anna", To: []mail.Recipient{{Address: "one@example.com"}}}}}, Copies: []spool.Copy{{Fields: "X-Verdict: good\r\n"}}}})
+	marked := cmd(Arrive{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: 4, Targets: []spool.Target{
+		{Queue: "account/anna", To: []mail.Recipient{{Address: "one@example.com"}}}}}, Copies: []spool.Copy{{PrependHeaders: "X-Verdict: good\r\n"}}}})
 	marked.beside = []byte("text")
 	r.apply(2, entryOf(2000, marked))
 	remove := spool.Act{Action: spool.ActRemove, By: "op", Items: []spool.Item{{Queue: "account/anna", ID: mail.NewID(2, 0)}}}
@@ -105,7 +105,7 @@ func TestWhatIsRemovedAmidAStepBackCanBeReadByTheOlderBuild(t *testing.T) {
 	n := 0
 	var err error
 	for m := range (spool.Reader{R: r.db}).Trash(spool.Item{}, &err) {
-		if n++; m.Message.Fields != "" || m.Message.Noted || m.Message.Size != 4 {
+		if n++; m.Message.PrependHeaders != "" || m.Message.Tracked || m.Message.Size != 4 {
 			t.Errorf("in the trash there is %+v", m.Message)
 		}
 	}

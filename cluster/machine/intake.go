@@ -14,7 +14,7 @@ import (
 
 // storeMessage stores new mail. If a limit defers the message or no target accepts it, the result has no ID and the
 // mirror copies are dropped. c.Rules is used only if applyRules is set.
-func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.Enqueued, err error) {
+func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
 	// 1. Apply the operator rules, which may hold or defer the message.
 	var ruling rulebook.Ruling
 	if applyRules {
@@ -23,7 +23,7 @@ func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (ou
 		}
 	}
 	if ruling.Over != nil {
-		if out, err = m.Later(c.Mail, ruling.Over.Refusal()); err != nil {
+		if out, err = m.DeferEnqueue(c.Mail, ruling.Over.Refusal()); err != nil {
 			return out, err
 		}
 		return out, m.keepCopies(c.MirrorCopies, &out)
@@ -46,7 +46,7 @@ func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (ou
 
 	// 4. Queue the message and write its history.
 	if deferral != nil {
-		out, err = m.Later(c.Mail, *deferral)
+		out, err = m.DeferEnqueue(c.Mail, *deferral)
 	} else {
 		out, err = m.arrive(Arrive{Message: c.Mail, History: c.History}, body)
 	}
@@ -74,18 +74,18 @@ func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (ou
 }
 
 // evaluateRules adds the holds of the marked rules to a, and checks their rate limits.
-func (m *moves) evaluateRules(marks []rulebook.Mark, a *spool.Arrive) (rulebook.Ruling, error) {
-	ruling, err := rulebook.Judge(&m.Moves, marks, a)
+func (m *moves) evaluateRules(marks []rulebook.Mark, a *spool.EnqueueFiltered) (rulebook.Ruling, error) {
+	ruling, err := rulebook.Judge(&m.Txn, marks, a)
 	for err == nil && ruling.Over != nil && m.replay.waiveLimit() { // the other rules still apply
 		marks = slices.DeleteFunc(marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
-		ruling, err = rulebook.Judge(&m.Moves, marks, a)
+		ruling, err = rulebook.Judge(&m.Txn, marks, a)
 	}
 	return ruling, err
 }
 
 // chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is suspect.
 // If a limit is exceeded, it returns the reply that defers the message.
-func (m *moves) chargeSender(sent *relay.Sent, a *spool.Arrive) (deferral *mail.Reply, err error) {
+func (m *moves) chargeSender(sent *relay.Sent, a *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
 	charged, err := sent.Charge(m.Tx, m.Now, a.Enqueue.Size)
 	if err != nil {
 		return nil, err
@@ -104,10 +104,10 @@ func (m *moves) chargeSender(sent *relay.Sent, a *spool.Arrive) (deferral *mail.
 
 // recordTraffic records the original senders of a queued message's forwarded copies, and counts the message in the
 // usage of its recipient domains.
-func (m *moves) recordTraffic(a *spool.Arrive, out *spool.Enqueued) error {
+func (m *moves) recordTraffic(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 	for _, one := range a.Copies {
-		if one.Behind != "" {
-			if err := relay.Remember(m.Tx, m.Now, one.From, one.Behind); err != nil {
+		if one.OriginalFrom != "" {
+			if err := relay.Remember(m.Tx, m.Now, one.From, one.OriginalFrom); err != nil {
 				return err
 			}
 		}
@@ -116,11 +116,11 @@ func (m *moves) recordTraffic(a *spool.Arrive, out *spool.Enqueued) error {
 }
 
 // held gives the copies of a message of which none leaves for the world.
-func (m *moves) held(a *spool.Arrive, why string) []spool.Copy {
+func (m *moves) held(a *spool.EnqueueFiltered, why string) []spool.Copy {
 	copies := make([]spool.Copy, len(a.Enqueue.Targets))
 	copy(copies, a.Copies)
 	for i, t := range a.Enqueue.Targets {
-		if t.Queue.IsOut() && rulebook.Passing(copies[i].Hold) {
+		if t.Queue.IsOutbound() && rulebook.Passing(copies[i].Hold) {
 			copies[i].Hold = &spool.Hold{By: relay.Holder, Reason: why, At: m.Now}
 		}
 	}
@@ -128,7 +128,7 @@ func (m *moves) held(a *spool.Arrive, why string) []spool.Copy {
 }
 
 // got counts a message for the domains of customers that it has come for.
-func (m *moves) got(a *spool.Arrive, out *spool.Enqueued) error {
+func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 	for i, t := range a.Enqueue.Targets {
 		login := t.Queue.Login()
 		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
@@ -153,9 +153,9 @@ func (m *moves) got(a *spool.Arrive, out *spool.Enqueued) error {
 
 // Carry is Arrive for a message that also counts for what customers send.
 type Carry struct {
-	Message spool.Arrive    `cbor:"1,keyasint"`
-	History history.Arrival `cbor:"2,keyasint"`
-	Sent    *relay.Sent     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
+	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
+	History history.Arrival       `cbor:"2,keyasint"`
+	Sent    *relay.Sent           `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
 }
 
 // Collect is Carry for mail that a local program has left in a file.
@@ -187,27 +187,27 @@ func (c *Mirrored) message() intake.Message {
 	return msg
 }
 
-func (m *moves) carry(c Carry, body []byte) (spool.Enqueued, error) {
+func (m *moves) carry(c Carry, body []byte) (spool.EnqueueResult, error) {
 	return m.storeMessage(c.message(), false, body)
 }
 
-func (m *moves) collect(c Collect, body []byte) (spool.Enqueued, error) {
+func (m *moves) collect(c Collect, body []byte) (spool.EnqueueResult, error) {
 	msg := c.Carry.message()
 	msg.Pickup = &c.From
 	return m.storeMessage(msg, false, body)
 }
 
-func (m *moves) mirrored(c Mirrored, body []byte) (spool.Enqueued, error) {
+func (m *moves) mirrored(c Mirrored, body []byte) (spool.EnqueueResult, error) {
 	return m.storeMessage(c.message(), false, body)
 }
 
-func (m *moves) ruled(c Ruled, body []byte) (spool.Enqueued, error) {
+func (m *moves) ruled(c Ruled, body []byte) (spool.EnqueueResult, error) {
 	msg := c.Message.message()
 	msg.Rules.Marks = c.Marks
 	return m.storeMessage(msg, true, body)
 }
 
-func (m *moves) screenedIntake(c Mirrored, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
+func (m *moves) screenedIntake(c Mirrored, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	msg := c.message()
 	msg.Rules, msg.MirrorCopies = *rules, catalog.WithMissing(c.Copies, msg.Mail.Enqueue.Targets)
 	return m.storeMessage(msg, len(rules.Marks) > 0, body)

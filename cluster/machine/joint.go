@@ -20,13 +20,13 @@ import (
 
 // Arrive is a message that the filter has let in.
 type Arrive struct {
-	Message spool.Arrive    `cbor:"1,keyasint"`
-	History history.Arrival `cbor:"2,keyasint"`
+	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
+	History history.Arrival       `cbor:"2,keyasint"`
 }
 
 // Plain is the message as builds take it that know no filter: to the customer, and not into
 // his quarantine. answer makes of the reply to it one for the targets of c.
-func (c *Arrive) Plain() (m spool.Enqueue, answer func(spool.Enqueued) spool.Enqueued) {
+func (c *Arrive) Plain() (m spool.Enqueue, answer func(spool.EnqueueResult) spool.EnqueueResult) {
 	m = c.Message.Enqueue
 	m.Targets = nil
 	at := make([]int, len(c.Message.Enqueue.Targets)) // in m.Targets
@@ -41,7 +41,7 @@ func (c *Arrive) Plain() (m spool.Enqueue, answer func(spool.Enqueued) spool.Enq
 			m.Targets = append(m.Targets, t)
 		}
 	}
-	return m, func(out spool.Enqueued) spool.Enqueued {
+	return m, func(out spool.EnqueueResult) spool.EnqueueResult {
 		each := make([]spool.TargetResult, len(at))
 		for i := range each {
 			if at[i] < len(out.Targets) {
@@ -84,9 +84,9 @@ func (m *moves) charge(q spool.QueueName, size int64) (spool.TargetResult, error
 
 // applyTell queues a letter to people whose queues are stuck, and perhaps full: their room is
 // charged and not asked for.
-func applyTell(m *moves, c spool.Tell, body []byte) (spool.Enqueued, error) {
+func applyTell(m *moves, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
 	m.chargeAnyway()
-	return c.Apply(&m.Moves, body)
+	return c.Apply(&m.Txn, body)
 }
 
 // chargeAnyway lets what comes in full accounts, too.
@@ -154,7 +154,7 @@ func (m *moves) refund(q spool.QueueName, bytes, messages int64) error {
 
 // recount makes the usage of an account anew from its messages.
 func (m *moves) recount(login mail.Login, why error) error {
-	bytes, messages, err := spool.Reader{R: m.Tx}.Holds(login)
+	bytes, messages, err := spool.Reader{R: m.Tx}.Usage(login)
 	if err != nil {
 		return err
 	}
@@ -193,14 +193,14 @@ func recordLogin(m *moves, e interface {
 
 // applyDigest tells an account what is kept from it. Its room is charged and not asked for: who has
 // no room left needs to know all the same.
-func applyDigest(m *moves, c spool.Digest, body []byte) (spool.Enqueued, error) {
+func applyDigest(m *moves, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	a, err := directory.Reader{R: m.Tx}.Account(c.Queue.Login())
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	if a == nil {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("account %s no longer exists", c.Queue.Login()))
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("account %s no longer exists", c.Queue.Login()))
 	}
 	m.chargeAnyway()
-	return c.Apply(&m.Moves, body)
+	return c.Apply(&m.Txn, body)
 }

@@ -26,7 +26,7 @@ import (
 //	7  senders are told that their mail is late, and customers that their SPF record is wrong; what
 //	   is held has no end; usage is kept for two years, also of accounts that were removed
 //	8  people who look at the pages, their sessions and passkeys; held mail that is released is tried for a
-//	   day at least (spool.Release), and mail in a queue that is held has no end (spool.Elapse); the
+//	   day at least (spool.Release), and mail in a queue that is held has no end (spool.ExpireWithGrace); the
 //	   last backup is remembered; customers are told of addresses from which they will get mail
 //	   (directory.Announce)
 //	9  mail that is released from a quarantine goes where it is forwarded (SendOn)
@@ -39,7 +39,7 @@ import (
 //	    rules apply on every path into a queue; accepted recipients and Raft terms are recorded
 //	15  a new account inherits nothing, and has its own audit log; sessions record their credential; secrets
 //	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
-//	16  stored reasons and replies are reworded (spool.Moves.Wording)
+//	16  stored reasons and replies are reworded (spool.Txn.Wording)
 const Speaks = 16 + newer
 
 // Level is that of builds that know a command as it is proposed now.

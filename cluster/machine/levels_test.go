@@ -22,7 +22,7 @@ func TestEveryKindSaysSinceWhen(t *testing.T) {
 	for _, s := range policy.All() {
 		newest = max(newest, s.Since)
 	}
-	newest = max(newest, Level(spool.Finish{Tried: 1}), Level(domainOfKind("a.example", directory.KindBox)))
+	newest = max(newest, Level(spool.Finish{PrevAttempt: 1}), Level(domainOfKind("a.example", directory.KindBox)))
 	newest = max(newest, Level(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
 	newest = max(newest, spool.WordingVersion)
 	if newest != Speaks {
@@ -39,7 +39,7 @@ func TestASettingOfLaterWaitsForAllNodes(t *testing.T) {
 		level   int
 		version uint64
 	}{{spam, 4, 1}, {macros, 5, 2}, {directory.RemoveAccount{Login: "jansen"}, 1, 1}, {directory.RemoveAccount{Login: "jansen", KeepsUsage: true}, 7, 2},
-		{spool.Claim{}, 1, 2}, {spool.Claim{Ends: true}, 8, 3}, {spool.HoldQueue{}, 1, 1}, {spool.HoldQueue{Ends: true}, 8, 2}, {spool.Suspend{}, 1, 1}, {spool.Suspend{Ends: true}, 8, 2}} {
+		{spool.Claim{}, 1, 2}, {spool.Claim{RecordEnd: true}, 8, 3}, {spool.HoldQueue{}, 1, 1}, {spool.HoldQueue{RecordEnd: true}, 8, 2}, {spool.Suspend{}, 1, 1}, {spool.Suspend{RecordEnd: true}, 8, 2}} {
 		cmd, err := New(c.fields, nil)
 		if level := Level(c.fields); err != nil || level != c.level || cmd.version != c.version {
 			t.Errorf("%v has level %d and version %d: %v", c.fields, level, cmd.version, err)
@@ -78,7 +78,7 @@ func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
 	for _, c := range []struct {
 		fields any
 		above  bool
-	}{{spool.Claim{}, false}, {spool.Claim{Ends: true}, true}, {spool.Expire{Limit: 1}, false}, {spool.Expire{Limit: 1, Tells: true}, true}, {spool.Elapse{Limit: 1}, true}, {spool.Trigger{}, false}} {
+	}{{spool.Claim{}, false}, {spool.Claim{RecordEnd: true}, true}, {spool.Expire{Limit: 1}, false}, {spool.Expire{Limit: 1, ReportBounces: true}, true}, {spool.ExpireWithGrace{Limit: 1}, true}, {spool.Trigger{}, false}} {
 		cmd, err := New(c.fields, nil)
 		if err != nil {
 			t.Fatal(err)

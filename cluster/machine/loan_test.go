@@ -21,7 +21,7 @@ func TestAPushWaitsForALoanAndBeginsWhenItEnds(t *testing.T) {
 	c := newCustomer(t)
 	id := c.gets(hisQueue, 10, "x@a", "y@a")
 	loan := c.borrow()
-	if c.claim().Denial != spool.Held || c.ask(spool.TakeOver{Queue: hisQueue, Node: "n", Life: time.Minute}).(spool.ClaimResult).Denial != spool.Held {
+	if c.claim().Denial != spool.Held || c.ask(spool.TakeOver{Queue: hisQueue, Node: "n", TTL: time.Minute}).(spool.ClaimResult).Denial != spool.Held {
 		t.Error("mail is pushed that a client has")
 	}
 	x := folders.Copy{ID: id, To: "x@a", Queued: true}

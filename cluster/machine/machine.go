@@ -197,7 +197,7 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past hist
 	}
 	mv := m.begin(tx, max(protocol, r.level), past, newID)
 	if m.InLog {
-		mv.Place = func(chunk []byte) body.LogPos {
+		mv.LocateChunk = func(chunk []byte) body.LogPos {
 			return body.NewLogPos(index, uint32(c.at), chunk)
 		}
 	}
@@ -244,7 +244,7 @@ func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func(
 	if m.feeds != nil {
 		mv.history.Observer = listener{mv}
 	}
-	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
-		Changed: mv.changed, Folders: folderIndex{mv}, Lent: mv.lent, Resumed: spareAged}
+	mv.Txn = spool.Txn{Tx: tx, Now: m.now, Settings: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, OnDisposition: mv.passed,
+		OnChange: mv.changed, Folders: folderIndex{mv}, LeasedUntil: mv.lent, OnResume: spareAged}
 	return mv
 }

@@ -143,7 +143,7 @@ func script(seed uint64, n int) [][]byte {
 			return cmd(spool.Claim{Queue: queue(), Node: "n1", Session: rng.Uint64N(3), Until: at.Add(time.Minute), Cause: spool.CauseNew})
 		case 4, 5:
 			return cmd(spool.Settle{Queue: queue(), Session: rng.Uint64N(3), Results: []spool.Result{{ID: someID(),
-				To: []spool.RecipientResult{{Address: "r0@example.com", Fate: spool.Fate(1 + rng.IntN(3)), Reply: mail.Reply{Code: 550, Text: "non \xe9"}}}}}})
+				To: []spool.RecipientResult{{Address: "r0@example.com", Status: spool.DeliveryStatus(1 + rng.IntN(3)), Reply: mail.Reply{Code: 550, Text: "non \xe9"}}}}}})
 		case 6:
 			return cmd(spool.Finish{Queue: queue(), Session: rng.Uint64N(3), Outcome: spool.OutcomeFailed, Began: at})
 		case 7:
@@ -159,7 +159,7 @@ func script(seed uint64, n int) [][]byte {
 		case 13:
 			return cmd(spool.Suspend{Scope: spool.Scope(queue()), Resume: rng.IntN(3) > 0, By: "op"})
 		case 14:
-			return cmd(spool.Waive{Key: spool.OwedKey{ID: someID(), Queue: queue(), Seq: rng.Uint64N(5)}})
+			return cmd(spool.DiscardDSN{Key: spool.DSNKey{ID: someID(), Queue: queue(), Seq: rng.Uint64N(5)}})
 		case 15:
 			return cmd(directory.Event{Kind: directory.EventKind(rng.IntN(7)), Login: "a", Source: "http", NAS: "nas", Session: fmt.Sprint(rng.IntN(3))})
 		case 16:
@@ -316,7 +316,7 @@ func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 	at := mail.At(time.Now())
 	// It has taken room and a place in the queue before it finds that the
 	// bounce it would settle is not owed.
-	half := spool.Enqueue{Size: 4, Settles: &spool.OwedKey{ID: 1, Queue: "account/a", Seq: 1},
+	half := spool.Enqueue{Size: 4, SettlesDSN: &spool.DSNKey{ID: 1, Queue: "account/a", Seq: 1},
 		Targets: []spool.Target{{Queue: "account/a", To: []mail.Recipient{{Address: "r@example.com"}}}}}
 	bad := cmd(half)
 	bad.beside = []byte("body")
@@ -332,7 +332,7 @@ func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 	if got[0].Err != nil || mail.KindOf(got[1].Err) != mail.NotFound || got[2].Err != nil {
 		t.Fatalf("replies: %+v", got)
 	}
-	if a, b := got[0].Value.(spool.Enqueued).ID, got[2].Value.(spool.Enqueued).ID; a == b {
+	if a, b := got[0].Value.(spool.EnqueueResult).ID, got[2].Value.(spool.EnqueueResult).ID; a == b {
 		t.Error("two messages have one ID")
 	}
 	if !slices.Equal(effects, wantEffects) {

@@ -12,7 +12,7 @@ import (
 
 // changed is told by the spool of each message that comes, changes or goes.
 func (m *moves) changed(it spool.Item, msg *spool.Message) error {
-	return folders.OnMessageChange(&m.Moves, it, msg)
+	return folders.OnMessageChange(&m.Txn, it, msg)
 }
 
 // folderIndex implements spool.FolderIndex.
@@ -27,7 +27,7 @@ func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, d
 	if err != nil {
 		return err
 	}
-	return folders.RestorePlacements(&x.m.Moves, it, created, saved, deleted)
+	return folders.RestorePlacements(&x.m.Txn, it, created, saved, deleted)
 }
 
 // lent is asked by the spool before a push begins.
@@ -47,14 +47,14 @@ func applySort(m *moves, c folders.Index) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return c.Apply(&m.Moves, made)
+	return c.Apply(&m.Txn, made)
 }
 
 func applyBorrow(m *moves, c folders.AcquireLease) (folders.LeaseResult, error) {
 	if _, err := m.created(c.Login); err != nil {
 		return folders.LeaseResult{}, err
 	}
-	return c.Apply(&m.Moves)
+	return c.Apply(&m.Txn)
 }
 
 // applyTransfer lets who is full move mail all the same: that is how mail programs delete it.
@@ -62,5 +62,5 @@ func applyTransfer(m *moves, c folders.Transfer) (folders.EditResult, error) {
 	if c.Move {
 		m.chargeAnyway()
 	}
-	return c.Apply(&m.Moves)
+	return c.Apply(&m.Txn)
 }

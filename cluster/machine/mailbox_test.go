@@ -92,11 +92,11 @@ func (c *customer) gets(q spool.QueueName, size int, to ...mail.Address) mail.ID
 		target.To = append(target.To, mail.Recipient{Address: a})
 	}
 	e := spool.Enqueue{Envelope: mail.Envelope{From: "s@world.example"}, Size: int64(size), Targets: []spool.Target{target}}
-	r := c.try(Arrive{Message: spool.Arrive{Enqueue: e}}, strings.Repeat("x", size))
-	if r.Err != nil || r.Value.(spool.Enqueued).ID == 0 {
+	r := c.try(Arrive{Message: spool.EnqueueFiltered{Enqueue: e}}, strings.Repeat("x", size))
+	if r.Err != nil || r.Value.(spool.EnqueueResult).ID == 0 {
 		c.t.Fatalf("mail was not taken: %+v", r)
 	}
-	return r.Value.(spool.Enqueued).ID
+	return r.Value.(spool.EnqueueResult).ID
 }
 
 func (c *customer) led(to spool.EffectKind) bool {
@@ -170,14 +170,14 @@ func operator(action spool.Action, q spool.QueueName, id mail.ID) spool.Act {
 }
 
 func (c *customer) claim() spool.ClaimResult {
-	return c.ask(spool.Claim{Queue: hisQueue, Node: "n", Cause: spool.CauseNew, Life: 10 * time.Minute}).(spool.ClaimResult)
+	return c.ask(spool.Claim{Queue: hisQueue, Node: "n", Cause: spool.CauseNew, TTL: 10 * time.Minute}).(spool.ClaimResult)
 }
 
 // finish ends a push that has brought a message to these recipients.
 func (c *customer) finish(push spool.ClaimResult, id mail.ID, to ...mail.Address) {
 	r := spool.Result{ID: id}
 	for _, a := range to {
-		r.To = append(r.To, spool.RecipientResult{Address: a, Fate: spool.Sent})
+		r.To = append(r.To, spool.RecipientResult{Address: a, Status: spool.Sent})
 	}
 	c.ask(spool.Finish{Queue: hisQueue, Session: push.Session, Outcome: spool.OutcomeDone, Results: []spool.Result{r}})
 }
@@ -365,7 +365,7 @@ func TestWhatHeAppendsIsKeptWithItsDateAndMarks(t *testing.T) {
 	if e, _, _ := c.Entry("a", sent, 1); e.Date != 77 || !folders.IsPlaceholder(e.To) {
 		t.Errorf("it stands there as %+v", e)
 	}
-	staged := c.try(spool.Stage{}, "in parts").Value.(spool.Staged)
+	staged := c.try(spool.Stage{}, "in parts").Value.(spool.StageResult)
 	draft := folders.Append{Login: "a", Folder: drafts, Size: 8, Staged: staged.Body}
 	c.ask(draft)
 	c.refused(mail.Invalid, draft) // its text is a message's now

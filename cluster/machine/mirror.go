@@ -58,13 +58,13 @@ func leaveMirror(m *moves, d *directory.Domain) error {
 }
 
 // keepCopies keeps those whose target has got the message, and drops the others.
-func (m *moves) keepCopies(copies []catalog.Made, out *spool.Enqueued) (err error) {
+func (m *moves) keepCopies(copies []catalog.Made, out *spool.EnqueueResult) (err error) {
 	for i := 0; i < len(copies) && err == nil; i++ {
 		one, of := &copies[i], out.ID
 		if one.Target < 0 || one.Target >= len(out.Targets) || out.Targets[one.Target].Refusal != spool.Accepted {
 			of = 0
 		}
-		err = one.Apply(&m.Moves, of)
+		err = one.Apply(&m.Txn, of)
 	}
 	return err
 }
@@ -82,14 +82,14 @@ func reportSending(m *moves, c catalog.Report) error {
 
 // Resend queues what a copy holds, for one account. Without targets it only notes that nobody needs that.
 type Resend struct {
-	Of      catalog.Resent `cbor:"1,keyasint"`
-	Message spool.Arrive   `cbor:"2,keyasint"`
+	Of      catalog.Resent        `cbor:"1,keyasint"`
+	Message spool.EnqueueFiltered `cbor:"2,keyasint"`
 }
 
 // resend does it as a whole or not at all. It does not count as mail that the account has got.
-func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
+func (m *moves) resend(c Resend, body []byte) (out spool.EnqueueResult, err error) {
 	e := &c.Message.Enqueue
-	if len(e.Targets) > 1 || e.Settles != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Of.Ref.Login || !e.Targets[0].Queue.Collected()) {
+	if len(e.Targets) > 1 || e.SettlesDSN != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Of.Ref.Login || !e.Targets[0].Queue.IsFetchable()) {
 		return out, mail.Fail(mail.Invalid, "a mirrored copy must be sent to its own account, and cannot settle a pending DSN")
 	}
 	err = c.Of.Apply(m.Tx, m.Now, func() (mail.ID, error) {
@@ -115,5 +115,5 @@ func expireCopies(m *moves, c catalog.Expire) (int, error) {
 	for _, one := range members {
 		nodes = append(nodes, one.Node)
 	}
-	return c.Apply(&m.Moves, nodes)
+	return c.Apply(&m.Txn, nodes)
 }

@@ -19,13 +19,13 @@ type noticeCommand interface {
 
 // notifying adapts a noticeCommand to the command table.
 func notifying[C noticeCommand]() deed {
-	return handleWithBody(func(m *moves, c C, body []byte) (spool.Enqueued, error) {
+	return handleWithBody(func(m *moves, c C, body []byte) (spool.EnqueueResult, error) {
 		n, err := c.notice()
 		if err != nil {
-			return spool.Enqueued{}, err
+			return spool.EnqueueResult{}, err
 		}
 		if send, err := c.record(m); err != nil || !send {
-			return spool.Enqueued{}, err
+			return spool.EnqueueResult{}, err
 		}
 		return n.enqueue(m, body)
 	})
@@ -39,14 +39,14 @@ type notice struct {
 
 // newNotice validates a notice. description names it in the error.
 func newNotice(message spool.Enqueue, description string) (notice, error) {
-	if message.Settles != nil {
+	if message.SettlesDSN != nil {
 		return notice{}, mail.Fail(mail.Invalid, description+" cannot settle a pending DSN")
 	}
 	return notice{message: message}, nil
 }
 
 // enqueue queues the notice, even for accounts that are over quota.
-func (n notice) enqueue(m *moves, body []byte) (spool.Enqueued, error) {
+func (n notice) enqueue(m *moves, body []byte) (spool.EnqueueResult, error) {
 	m.chargeAnyway()
 	if n.required {
 		return m.Enqueue(n.message, body)

@@ -16,7 +16,7 @@ type Order struct {
 }
 
 func (c Order) notice() (notice, error) {
-	if len(c.Put.Items) != 1 || c.Offer == "" || c.Letter.Settles != nil {
+	if len(c.Put.Items) != 1 || c.Offer == "" || c.Letter.SettlesDSN != nil {
 		return notice{}, mail.Fail(mail.Invalid, "an order needs one offer and one account, and cannot settle a pending DSN")
 	}
 	return notice{message: c.Letter}, nil

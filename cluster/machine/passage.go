@@ -14,15 +14,15 @@ import (
 // becomes of it.
 
 // arrive keeps a message and writes it down.
-func (m *moves) arrive(c Arrive, body []byte) (spool.Enqueued, error) {
-	c.Message.Noted = true
-	out, err := m.Arrive(c.Message, body)
+func (m *moves) arrive(c Arrive, body []byte) (spool.EnqueueResult, error) {
+	c.Message.Tracked = true
+	out, err := m.EnqueueFiltered(c.Message, body)
 	if err != nil {
 		return out, err
 	}
 	id := out.ID
 	if id == 0 { // nobody has room for it, and that is worth a row
-		m.Flow.Refused++
+		m.Flow.Rejected++
 		id = m.NewID()
 	}
 	for i := range c.Message.Enqueue.Targets {
@@ -46,7 +46,7 @@ func (m *moves) arrive(c Arrive, body []byte) (spool.Enqueued, error) {
 // has reports whether an account is there to which mail in a queue belongs. Its own queues leave with
 // it; what it has sent goes on, and is nobody's then.
 func (m *moves) has(login mail.Login, q spool.QueueName) (bool, error) {
-	if !q.IsOut() {
+	if !q.IsOutbound() {
 		return true, nil
 	}
 	a, err := directory.Reader{R: m.Tx}.Account(login)
@@ -78,7 +78,7 @@ func (c *Arrive) before(i int, login mail.Login) bool {
 // arrived writes down what an account gets of a message, or sends to others: target first, and those
 // behind it. Its queue, mailbox and quarantine share a row. Whoever fares worse than the others there has an
 // event of his own.
-func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) error {
+func (m *moves) arrived(c *Arrive, out *spool.EnqueueResult, first int, id mail.ID) error {
 	e, targets := &c.Message.Enqueue, c.Message.Enqueue.Targets
 	login := c.of(first)
 	lead := first // the verdict is that of who gets it, if anybody does
@@ -100,7 +100,7 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 		if c.of(i) != login {
 			continue
 		}
-		a.Outbound = a.Outbound || t.Queue.IsOut() && !c.Message.Copies[i].Sender.Passed
+		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Message.Copies[i].Sender.Forwarded
 		from := len(a.To)
 		for _, r := range t.To {
 			a.To = append(a.To, r.Address)
@@ -108,7 +108,7 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 		switch to := a.To[from:len(a.To):len(a.To)]; {
 		case full.Refusal == spool.OverQuota && out.ID == 0:
 			a.Verdict, a.Reason = history.Reject, m.overQuota(full)
-		case full.Refusal == spool.ForAnother && a.Verdict != history.Reject:
+		case full.Refusal == spool.OtherTargetRefused && a.Verdict != history.Reject:
 			a.Verdict, a.Reason = history.Reject, m.Wording("rejected because another recipient is over quota",
 				"the message was refused as a whole, for another recipient had no room")
 		case full.Refusal == spool.OverQuota:
@@ -134,28 +134,28 @@ func (m *moves) overQuota(r spool.TargetResult) string {
 
 // whats are the spool's words as the history has them.
 var whats = [...]history.EventKind{
-	spool.PassedOn: history.Delivered, spool.PassedBack: history.Bounced, spool.PassedOut: history.Removed, spool.PassedIn: history.Restored,
-	spool.PassedFree: history.Released, spool.PassedAway: history.Expired, spool.PassedForGood: history.Purged,
-	spool.PassedCollected: history.Collected, spool.PassedDeleted: history.Deleted,
+	spool.DispositionDelivered: history.Delivered, spool.DispositionBounced: history.Bounced, spool.DispositionRemoved: history.Removed, spool.DispositionRequeued: history.Restored,
+	spool.DispositionReleased: history.Released, spool.DispositionExpired: history.Expired, spool.DispositionPurged: history.Purged,
+	spool.DispositionFetched: history.Collected, spool.DispositionDeleted: history.Deleted,
 }
 
 // passed is told by the spool what becomes of messages.
-func (m *moves) passed(p spool.Passage) error {
-	login := p.Of
+func (m *moves) passed(p spool.Disposition) error {
+	login := p.Owner
 	if login == "" {
 		return nil // a letter of our own to the world
 	}
 	if there, err := m.has(login, p.Item.Queue); err != nil || !there {
 		return err
 	}
-	if m.Since(15) && (p.Item.Queue.IsOut() || p.What == spool.PassedForGood) { // such mail outlives its account
+	if m.Since(15) && (p.Item.Queue.IsOutbound() || p.Kind == spool.DispositionPurged) { // such mail outlives its account
 		a, err := directory.Reader{R: m.Tx}.Account(login)
 		if err = unlessUndecodable(err); err != nil || a.CreatedAfter(p.Arrived) {
 			return err
 		}
 	}
-	e := history.Event{Kind: whats[p.What], To: p.To, By: p.By, Text: p.Words, LastFailureAt: p.Late.At, LastFailure: p.Late.Words}
-	if err := m.history.RecordEvent(login, p.Item.ID, e); err != nil || p.What != spool.PassedIn || !p.Item.Queue.IsQuarantine() {
+	e := history.Event{Kind: whats[p.Kind], To: p.To, By: p.By, Text: p.Reason, LastFailureAt: p.LastFailure.At, LastFailure: p.LastFailure.Reason}
+	if err := m.history.RecordEvent(login, p.Item.ID, e); err != nil || p.Kind != spool.DispositionRequeued || !p.Item.Queue.IsQuarantine() {
 		return err
 	}
 	return m.history.RecordEvent(login, p.Item.ID, history.Event{Kind: history.Quarantined, To: p.To}) // it is back there
@@ -165,7 +165,7 @@ func (m *moves) passed(p spool.Passage) error {
 func recordHistory(m *moves, c history.RecordRefusals) error {
 	known := map[mail.Login]bool{"": true} // read by name only
 	for i := range c.Attempts {
-		m.Flow.Refused += max(1, c.Attempts[i].Count)
+		m.Flow.Rejected += max(1, c.Attempts[i].Count)
 		login := c.Attempts[i].Login
 		there, asked := known[login]
 		if !asked {

@@ -44,49 +44,49 @@ func (d *desk) do(c Command) any {
 }
 
 // mail brings a message for queues, each with one recipient who has its name.
-func (d *desk) mail(queues ...spool.QueueName) spool.Enqueued {
+func (d *desk) mail(queues ...spool.QueueName) spool.EnqueueResult {
 	d.t.Helper()
 	body := "a message of 26 characters"
-	c := Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "s@world.example"}, Size: int64(len(body))}},
+	c := Arrive{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "s@world.example"}, Size: int64(len(body))}},
 		History: history.Arrival{Client: netip.MustParseAddr("192.0.2.1"), Helo: "world.example"}}
 	for _, q := range queues {
 		c.Message.Enqueue.Targets = append(c.Message.Enqueue.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: to(q)}}})
-		c.Message.Copies = append(c.Message.Copies, spool.Copy{Until: d.at.Add(time.Hour), Room: 1000})
+		c.Message.Copies = append(c.Message.Copies, spool.Copy{Expires: d.at.Add(time.Hour), QuarantineLimit: 1000})
 		c.History.Decisions = append(c.History.Decisions, history.Decision{Reason: "of " + string(q)})
 	}
 	command := cmd(c)
 	command.beside = []byte(body)
-	return d.do(command).(spool.Enqueued)
+	return d.do(command).(spool.EnqueueResult)
 }
 
 func to(q spool.QueueName) mail.Address {
 	return mail.Address(strings.ReplaceAll(string(q), "/", "@") + ".example")
 }
 
-func (d *desk) settle(q spool.QueueName, id mail.ID, fate spool.Fate, words string) {
+func (d *desk) settle(q spool.QueueName, id mail.ID, fate spool.DeliveryStatus, words string) {
 	d.t.Helper()
-	claim := d.do(cmd(spool.Claim{Queue: q, Node: "n", Cause: spool.CauseOperator, Life: time.Minute})).(spool.ClaimResult)
+	claim := d.do(cmd(spool.Claim{Queue: q, Node: "n", Cause: spool.CauseOperator, TTL: time.Minute})).(spool.ClaimResult)
 	session := claim.Session
-	results := []spool.Result{{ID: id, Remote: "mx.a.example", To: []spool.RecipientResult{{Address: to(q), Fate: fate, Reply: mail.Reply{Code: 250, Text: words}}}}}
+	results := []spool.Result{{ID: id, Remote: "mx.a.example", To: []spool.RecipientResult{{Address: to(q), Status: fate, Reply: mail.Reply{Code: 250, Text: words}}}}}
 	if fate == spool.Failed {
-		d.do(cmd(spool.Return{Queue: q, Session: session, Results: results}))
+		d.do(cmd(spool.SettleWithTrash{Queue: q, Session: session, Results: results}))
 		results = nil
 	}
-	d.do(cmd(spool.Finish{Queue: q, Session: session, Outcome: spool.OutcomeDone, Began: d.at, Results: results, Tried: claim.Tried}))
+	d.do(cmd(spool.Finish{Queue: q, Session: session, Outcome: spool.OutcomeDone, Began: d.at, Results: results, PrevAttempt: claim.PrevAttempt}))
 }
 
 // fail lets an attempt find no server.
 func (d *desk) fail(q spool.QueueName, words string) {
 	d.t.Helper()
-	claim := d.do(cmd(spool.Claim{Queue: q, Node: "n", Cause: spool.CauseTimer, Life: time.Minute})).(spool.ClaimResult)
-	d.do(cmd(spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: d.at, Words: words}))
+	claim := d.do(cmd(spool.Claim{Queue: q, Node: "n", Cause: spool.CauseTimer, TTL: time.Minute})).(spool.ClaimResult)
+	d.do(cmd(spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: d.at, Reason: words}))
 }
 
 func (d *desk) act(a spool.Action, q spool.QueueName, id mail.ID) {
 	d.t.Helper()
 	c := spool.Act{Action: a, By: "op", Reason: "asked", Items: []spool.Item{{Queue: q, ID: id}}}
 	if a == spool.ActRemove || a == spool.ActBounce {
-		d.do(cmd(spool.TakeOut(c)))
+		d.do(cmd(spool.ActWithTrash(c)))
 	} else {
 		d.do(cmd(c))
 	}
@@ -159,7 +159,7 @@ func TestTheHistoryTellsOfTheQuarantine(t *testing.T) {
 	const kept = spool.QueueName("quarantine/a")
 	id := d.mail(kept).ID
 	d.tells(id, "a quarantine quarantined")
-	d.do(cmd(spool.LetOut{By: "op", Items: []spool.LetOutItem{{Item: spool.Item{Queue: kept, ID: id},
+	d.do(cmd(spool.ReleaseQuarantine{By: "op", Items: []spool.ReleaseItem{{Item: spool.Item{Queue: kept, ID: id},
 		Targets: []spool.Target{{Queue: "account/a", To: []mail.Recipient{{Address: to(kept)}}}}}}}))
 	d.tells(id, `a quarantine waiting, released [quarantine@a.example] by "op": `)
 
@@ -191,7 +191,7 @@ func TestTheHistoryTellsWhoHadNoRoom(t *testing.T) {
 // and those write what they always wrote.
 func TestOlderCommandsLeaveNoHistory(t *testing.T) {
 	d := newDesk(t)
-	out := d.do(mailCmd("a letter", "account/a")).(spool.Enqueued)
+	out := d.do(mailCmd("a letter", "account/a")).(spool.EnqueueResult)
 	d.act(spool.ActRemove, "account/a", out.ID)
 	var err error
 	for k := range d.db.Scan([]byte("H"), []byte("I"), &err) {
@@ -240,7 +240,7 @@ func TestARefusalForAnAccountThatHasGoneIsNobodys(t *testing.T) {
 func TestASuccessorsHistoryBeginsWithHim(t *testing.T) {
 	d := newDesk(t)
 	letter := func() Command {
-		c := cmd(Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Size: 20, Targets: []spool.Target{
+		c := cmd(Arrive{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Size: 20, Targets: []spool.Target{
 			{Queue: "account/bb", To: []mail.Recipient{{Address: "to@bb.example"}}}}}}})
 		c.beside = []byte("20 characters, or so")
 		return c
@@ -258,7 +258,7 @@ func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
 		}
 		return out
 	}
-	c := Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Size: 4, Targets: []spool.Target{
+	c := Arrive{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Size: 4, Targets: []spool.Target{
 		{Queue: "account/anna", To: to("one")}, {Queue: "quarantine/anna", To: to("other")}, {Queue: "quarantine/berta", To: to("third")}}}}}
 	m, answer := c.Plain()
 	if got := fmt.Sprint(m.Targets); got != fmt.Sprint([]spool.Target{{Queue: "account/anna", To: to("one", "other")}, {Queue: "account/berta", To: to("third")}}) {
@@ -268,7 +268,7 @@ func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
 		t.Error("the message itself was changed")
 	}
 	full := spool.TargetResult{Refusal: spool.OverQuota}
-	if got := answer(spool.Enqueued{ID: 7, Targets: []spool.TargetResult{{}, full}}); got.ID != 7 || fmt.Sprint(got.Targets) != fmt.Sprint([]spool.TargetResult{{}, {}, full}) {
+	if got := answer(spool.EnqueueResult{ID: 7, Targets: []spool.TargetResult{{}, full}}); got.ID != 7 || fmt.Sprint(got.Targets) != fmt.Sprint([]spool.TargetResult{{}, {}, full}) {
 		t.Errorf("the answer is %+v", got)
 	}
 }
@@ -278,13 +278,13 @@ func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
 func TestTheHistoryTellsThatMailToTheWorldWentBack(t *testing.T) {
 	d := newDesk(t)
 	const world = spool.QueueName("out/x.example")
-	c := cmd(Arrive{Message: spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "a@a.example"}, Size: 4,
+	c := cmd(Arrive{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "a@a.example"}, Size: 4,
 		Targets: []spool.Target{{Queue: world, To: []mail.Recipient{{Address: to(world)}}}}}, Copies: []spool.Copy{{Sender: &spool.Sender{Login: "a"}}}},
 		History: history.Arrival{Client: netip.MustParseAddr("192.0.2.1"), Decisions: make([]history.Decision, 1)}})
 	c.beside = []byte("text")
-	id := d.do(c).(spool.Enqueued).ID
+	id := d.do(c).(spool.EnqueueResult).ID
 	d.tells(id, "a accept waiting")
 	d.at = d.at.Add(6 * 24 * time.Hour)
-	d.do(cmd(spool.Expire{Limit: 100, Tells: true}))
+	d.do(cmd(spool.Expire{Limit: 100, ReportBounces: true}))
 	d.tells(id, `a accept returned, returned [out@x.example.example] by "": `)
 }

@@ -95,7 +95,7 @@ type Invite struct {
 func (c Invite) Since() int { return c.Enter.Since() }
 
 func (c Invite) notice() (notice, error) {
-	if !c.Enter.Session.Link || c.Letter.Settles != nil {
+	if !c.Enter.Session.Link || c.Letter.SettlesDSN != nil {
 		return notice{}, mail.Fail(mail.Invalid, "an invitation needs a link, and cannot settle a pending DSN")
 	}
 	return notice{message: c.Letter, required: true}, nil

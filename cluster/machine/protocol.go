@@ -10,7 +10,7 @@ import (
 )
 
 // Every log entry carries the protocol version that all members supported when it was proposed, and its
-// commands are applied by the rules of that version (spool.Moves.Since). Old entries therefore replay
+// commands are applied by the rules of that version (spool.Txn.Since). Old entries therefore replay
 // as they were first applied, and an older build stops at a newer entry instead of applying it differently.
 //
 // The state records the highest version that all members have supported: the active version. It is a

@@ -17,7 +17,7 @@ type MirroredReassign struct {
 	Copies   []catalog.Made `cbor:"2,keyasint,omitempty"`
 }
 
-func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _ []byte) (spool.Reassigned, error) {
+func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _ []byte) (spool.ReassignResult, error) {
 	out, entered, err := reassign(m, c.Reassign)
 	if err != nil || out.Busy { // the copies stay staged for the retry
 		return out, err
@@ -33,7 +33,7 @@ func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _
 		}
 		targets[i] = spool.Target{Queue: it.Queue, To: msg.Envelope().To}
 		// A rule that has ended may be scanning for the message under its old ID.
-		if err := rulebook.Reopen(&m.Moves, msg.Hold); err != nil {
+		if err := rulebook.Reopen(&m.Txn, msg.Hold); err != nil {
 			return out, err
 		}
 	}
@@ -42,16 +42,16 @@ func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _
 		if made.Target >= 0 && made.Target < len(entered) {
 			of = entered[made.Target].ID
 		}
-		if err := made.Apply(&m.Moves, of); err != nil {
+		if err := made.Apply(&m.Txn, of); err != nil {
 			return out, err
 		}
 	}
-	return out, rules.Hold(&m.Moves, entered)
+	return out, rules.Hold(&m.Txn, entered)
 }
 
 // reassign moves queued mail for a domain to the domain's current owner. entered is parallel to c.IDs,
 // with the zero Item for each message that was not moved.
-func reassign(m *moves, c spool.Reassign) (out spool.Reassigned, entered []spool.Item, err error) {
+func reassign(m *moves, c spool.Reassign) (out spool.ReassignResult, entered []spool.Item, err error) {
 	if len(c.IDs) > spool.MaxReassign || !c.From.Valid() || !c.From.IsAccount() || c.From.Login() == c.To {
 		return out, nil, mail.Fail(mail.Invalid, fmt.Sprintf("one command moves at most %d messages, from the queue of another account", spool.MaxReassign))
 	}
@@ -62,17 +62,17 @@ func reassign(m *moves, c spool.Reassign) (out spool.Reassigned, entered []spool
 	if d == nil || d.Login != c.To {
 		return out, nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.To, c.Domain))
 	}
-	if out.Busy, err = m.MakeWay(c.From); err != nil || out.Busy {
+	if out.Busy, err = m.PreemptDelivery(c.From); err != nil || out.Busy {
 		return out, nil, err
 	}
-	to := spool.QueueOf(d.Login, !d.Pushed())
+	to := spool.InboundQueue(d.Login, !d.Pushed())
 	out.NewIDs, entered = make([]mail.ID, len(c.IDs)), make([]spool.Item, len(c.IDs))
 	for i, id := range c.IDs {
 		msg, err := m.queued(spool.Item{Queue: c.From, ID: id})
 		if err != nil {
 			return out, nil, err
 		}
-		if len(msg.Reassignable(c.Domain)) == 0 {
+		if len(msg.ReassignableRecipients(c.Domain)) == 0 {
 			continue
 		}
 		if out.NewIDs[i], err = reassignMessage(m, &c, msg, to); err != nil {

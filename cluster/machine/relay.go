@@ -13,7 +13,7 @@ import (
 
 // trust tells of a server whose status is another now.
 func (m *moves) trust(c relay.Client, is relay.Status, by, why string) error {
-	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectTrust, Login: c.Login, Text: c.Server})
+	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectReputation, Login: c.Login, Text: c.Server})
 	if err := m.status(c.Login, "server", c.String(), is.String()); err != nil {
 		return err
 	}

@@ -20,9 +20,9 @@ import (
 func retainDomain(m *moves, d directory.AccountDomain) error {
 	earlier, err := directory.Reader{R: m.Tx}.RemovedDomain(d)
 	if err == nil && earlier != nil {
-		err = purgeRetained(&m.Moves, *earlier)
+		err = purgeRetained(&m.Txn, *earlier)
 	}
-	if err != nil || m.Set.TrashLife == 0 {
+	if err != nil || m.Settings.TrashRetention == 0 {
 		return err
 	}
 	created, err := m.made(d.Login)
@@ -53,7 +53,7 @@ func retainDomain(m *moves, d directory.AccountDomain) error {
 	if err != nil || !mirror && len(filter)+len(sending.Records)+len(recipients) == 0 {
 		return err
 	}
-	removed := directory.RemovedDomain{AccountDomain: d, AccountCreated: created, Removed: m.Now, Until: m.Now.Add(m.Set.TrashLife),
+	removed := directory.RemovedDomain{AccountDomain: d, AccountCreated: created, Removed: m.Now, Until: m.Now.Add(m.Settings.TrashRetention),
 		Filter: filter, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards, Recipients: len(recipients), Mirror: mirror}
 	return removed.Retain(m.Tx, directory.RetainedData{Records: sending.Records, Recipients: recipients})
 }
@@ -90,7 +90,7 @@ func restoreDomain(m *moves, d directory.AccountDomain) error {
 		return err
 	}
 	if !removed.Restorable(created, m.Now) {
-		return purgeRetained(&m.Moves, *removed)
+		return purgeRetained(&m.Txn, *removed)
 	}
 	data, err := dir.RetainedData(d)
 	if err != nil {
@@ -153,7 +153,7 @@ func purgeDomain(m *moves, c directory.PurgeDomain) error {
 	if removed == nil {
 		return mail.Fail(mail.NotFound, fmt.Sprintf("no data of domain %s is kept for account %s", c.Domain.Name, c.Domain.Login))
 	}
-	if err := purgeRetained(&m.Moves, *removed); err != nil {
+	if err := purgeRetained(&m.Txn, *removed); err != nil {
 		return err
 	}
 	return m.audit(c.By, "domain purge", "account/"+string(removed.Login), noted(map[string]any{"domain": removed.Name}), "")
@@ -164,12 +164,12 @@ func expireDomains(m *moves, _ directory.ExpireDomains) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return len(expired), purgeRetained(&m.Moves, expired...)
+	return len(expired), purgeRetained(&m.Txn, expired...)
 }
 
 // purgeRemovedDomains destroys the retained data of up to limit domains of an account, or of all accounts
 // if login is empty. It returns their number.
-func purgeRemovedDomains(m *spool.Moves, login mail.Login, limit int) (n int, err error) {
+func purgeRemovedDomains(m *spool.Txn, login mail.Login, limit int) (n int, err error) {
 	var all []directory.RemovedDomain
 	for d := range (directory.Reader{R: m.Tx}).RemovedDomains(login, nil, &err) {
 		if all = append(all, d); len(all) == limit {
@@ -183,7 +183,7 @@ func purgeRemovedDomains(m *spool.Moves, login mail.Login, limit int) (n int, er
 }
 
 // purgeRetained destroys the retained data of removed domains.
-func purgeRetained(m *spool.Moves, domains ...directory.RemovedDomain) error {
+func purgeRetained(m *spool.Txn, domains ...directory.RemovedDomain) error {
 	if err := directory.DeleteRemoved(m.Tx, domains...); err != nil {
 		return err
 	}

@@ -120,14 +120,14 @@ func TestDomainDataIsRestoredToTheSameAccount(t *testing.T) {
 
 func TestRetainedDomainDataIsDestroyed(t *testing.T) {
 	remove := directory.RemoveDomain{Name: "a.example"}
-	later := func(f *domainFixture) { f.at = f.at.Add(DefaultSettings().Spool.TrashLife) }
+	later := func(f *domainFixture) { f.at = f.at.Add(DefaultSettings().Spool.TrashRetention) }
 	for name, destroy := range map[string]func(*domainFixture){
 		"on expiry":              func(f *domainFixture) { f.run(remove); later(f); f.run(directory.ExpireDomains{}) },
 		"when added too late":    func(f *domainFixture) { f.run(remove); later(f); f.run(assign("a")) },
 		"with the account":       func(f *domainFixture) { f.run(remove, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000)) },
 		"by a downgrade":         func(f *domainFixture) { f.run(remove, StepBack{Most: BackRows}) },
 		"under protocol 13":      func(f *domainFixture) { f.run(remove) },
-		"with a trash life of 0": func(f *domainFixture) { s := DefaultSettings(); s.Spool.TrashLife = 0; f.run(s, remove) },
+		"with a trash life of 0": func(f *domainFixture) { s := DefaultSettings(); s.Spool.TrashRetention = 0; f.run(s, remove) },
 		"by an operator's choice": func(f *domainFixture) {
 			f.run(remove, directory.PurgeDomain{Domain: directory.AccountDomain{Login: "a", Name: "a.example"}})
 		},
@@ -156,12 +156,12 @@ func (f *domainFixture) enqueue(notice bool, to ...mail.Address) mail.ID {
 	for _, a := range to {
 		e.Targets[0].To = append(e.Targets[0].To, mail.Recipient{Address: a})
 	}
-	c := cmd(Arrive{Message: spool.Arrive{Enqueue: e}})
+	c := cmd(Arrive{Message: spool.EnqueueFiltered{Enqueue: e}})
 	if notice {
 		c = cmd(e)
 	}
 	c.beside = []byte(body)
-	return f.run(c).(spool.Enqueued).ID
+	return f.run(c).(spool.EnqueueResult).ID
 }
 
 func (f *domainFixture) wantQueued(q spool.QueueName, want ...string) {
@@ -189,12 +189,12 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 		f.enqueue(false, "1@a.example", "1@other.example"), f.enqueue(false, "2@a.example"), f.enqueue(true, "postmaster@a.example"), f.enqueue(false, "3@other.example")}}
 	f.run(operator(spool.ActHold, "account/a", c.IDs[1]), assign("bb"))
 
-	if got := f.run(c).(spool.Reassigned); got.Moved != 1 || got.OverQuota != 1 { // the quota of bb has room for one
+	if got := f.run(c).(spool.ReassignResult); got.Moved != 1 || got.OverQuota != 1 { // the quota of bb has room for one
 		t.Errorf("%+v", got)
 	}
 	f.wantQueued("account/a", "1@other.example", "2@a.example held", "postmaster@a.example", "3@other.example")
 
-	if got := f.run(accountCmd("bb", 1000), c).(spool.Reassigned); got.Moved != 1 || got.OverQuota != 0 {
+	if got := f.run(accountCmd("bb", 1000), c).(spool.ReassignResult); got.Moved != 1 || got.OverQuota != 0 {
 		t.Errorf("repeated: %+v", got)
 	}
 	f.wantQueued("account/a", "1@other.example", "postmaster@a.example", "3@other.example")
@@ -204,7 +204,7 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 func TestReassignLeavesASuspensionBehind(t *testing.T) {
 	f := newDomainFixture(t, 14)
 	id := f.enqueue(false, "1@a.example", "1@other.example")
-	suspended := (&rulebook.Rule{ID: 1, Terms: rulebook.Terms{Action: rulebook.Suspend}}).Hold(&spool.Moves{})
+	suspended := (&rulebook.Rule{ID: 1, Terms: rulebook.Terms{Action: rulebook.Suspend}}).Hold(&spool.Txn{})
 	hold := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "account/a", ID: id}}, By: suspended.By, Reason: suspended.Reason}
 	f.run(hold, assign("bb"), spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
 	f.wantQueued("account/a", "1@other.example held")

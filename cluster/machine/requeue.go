@@ -15,10 +15,10 @@ type Requeue struct {
 
 // requeue ignores the quota, because the message has been acknowledged already. It never bounces:
 // if the account does not exist, it returns mail.NotFound and changes nothing.
-func requeue(m *moves, c Requeue, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
+func requeue(m *moves, c Requeue, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	a := &c.Message.Message
-	if len(a.Enqueue.Targets) != 1 || len(a.Copies) != 1 || a.Enqueue.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a requeued message has one queue, and is not a pending DSN")
+	if len(a.Enqueue.Targets) != 1 || len(a.Copies) != 1 || a.Enqueue.SettlesDSN != nil {
+		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, "a requeued message has one queue, and is not a pending DSN")
 	}
 	a.Copies[0].Hold = c.Hold
 	m.chargeAnyway()
@@ -29,5 +29,5 @@ func requeue(m *moves, c Requeue, rules *rulebook.Screening, body []byte) (spool
 	if out.ID == 0 {
 		return out, mail.Fail(mail.NotFound, "queue "+string(a.Enqueue.Targets[0].Queue)+" does not accept the message")
 	}
-	return out, rules.Hold(&m.Moves, accepted(a.Enqueue.Targets, &out))
+	return out, rules.Hold(&m.Txn, accepted(a.Enqueue.Targets, &out))
 }

@@ -61,10 +61,10 @@ func TestAFormerAccountsMailWritesNoEventsForTheNewAccount(t *testing.T) {
 	f := newDomainFixture(t, 15)
 	queue := spool.AccountQueue("a")
 	items := []spool.Item{{Queue: queue, ID: f.enqueue(false, mail.Address("x@a.example"))}}
-	f.run(spool.TakeOut{Action: spool.ActRemove, Items: items}, directory.RemoveDomain{Name: "a.example"},
+	f.run(spool.ActWithTrash{Action: spool.ActRemove, Items: items}, directory.RemoveDomain{Name: "a.example"},
 		directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000))
 	before := len(f.records("He/"))
-	if done := f.run(spool.Act{Action: spool.ActPurge, Items: items}).(spool.Acted).Done; done != 1 {
+	if done := f.run(spool.Act{Action: spool.ActPurge, Items: items}).(spool.ActResult).Done; done != 1 {
 		t.Fatalf("%d purged", done)
 	}
 	if after := len(f.records("He/")); after != before {

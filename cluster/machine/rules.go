@@ -53,7 +53,7 @@ func advanceRule(m *moves, c rulebook.Advance) error {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
 		return nil
 	}
-	does, about := r.Terms.Audited(&m.Moves)
+	does, about := r.Terms.Audited(&m.Txn)
 	did := map[string]any{"does": does, "about": about, "matched": t.Matched}
 	if r.Terms.Action == rulebook.Limit {
 		did["put_off"] = t.PutOff
@@ -77,7 +77,7 @@ func noteRule(m *moves, id rulebook.ID, line directory.AuditRecord) error {
 }
 
 func notedRule(m *moves, r *rulebook.Rule) string {
-	does, about := r.Terms.Audited(&m.Moves)
+	does, about := r.Terms.Audited(&m.Txn)
 	all := map[string]any{"does": does, "about": about, "until": "never"}
 	if r.Until != 0 {
 		all["until"] = r.Until.Std().Format(time.RFC3339)

@@ -104,7 +104,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 		return err
 	}
 	for i, reply := range done.Replies {
-		out, _ := reply.Value.(spool.Enqueued)
+		out, _ := reply.Value.(spool.EnqueueResult)
 		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
 		if s.mayDiffer() && all[i].kind == KindOf(directory.RemoveAccount{}) && mail.KindOf(reply.Err) != mail.NotFound {
 			if login := all[i].payload().(directory.RemoveAccount).Login; reply.Err != nil {
@@ -134,7 +134,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 // storesMail reports whether a command stores a message or a part of one.
 func (c *Command) storesMail() bool {
 	reply := commands[c.kind].reply
-	return reply == reflect.TypeFor[spool.Enqueued]() || reply == reflect.TypeFor[spool.Staged]() || c.kind == KindOf(folders.Append{})
+	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{})
 }
 
 // Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.
@@ -148,7 +148,7 @@ func (s *Salvage) Finish(now mail.Time) error {
 			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: "the settings of " + what + " may be outdated; check the route, then release the queue"})
 		}
 	})
-	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Moves)); err != nil {
+	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Txn)); err != nil {
 		return err
 	}
 	for _, queue := range slices.Sorted(maps.Keys(s.undeleted)) {
@@ -159,7 +159,7 @@ func (s *Salvage) Finish(now mail.Time) error {
 	}
 	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
-		if err := hold.Apply(&s.moves(now).Moves); err != nil {
+		if err := hold.Apply(&s.moves(now).Txn); err != nil {
 			return err
 		}
 	}
@@ -185,11 +185,11 @@ func (s *Salvage) moves(now mail.Time) *moves {
 	if mv.Now == 0 {
 		mv.Now = now
 	}
-	mv.Changed, mv.Pass = nil, nil // folders.Salvage catches up
+	mv.OnChange, mv.OnDisposition = nil, nil // folders.Salvage catches up
 	return mv
 }
 
-func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) error) error {
+func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs) error) error {
 	mv := s.moves(now)
 	var err error
 	for login := range (quota.Reader{R: s.Tx}).All(&err) {
@@ -200,7 +200,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) er
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Outdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody,
+	queues := spool.Salvage{Txn: &mv.Txn, Gaps: s.Gaps, IsOutdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody,
 		Untraced: s.untraced}
 	if err := step(queues, catalog.Reader{R: s.Tx}.Needs); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
@@ -210,9 +210,9 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) er
 	}
 	err = nil
 	for a := range (directory.Reader{R: s.Tx}).Accounts("", &err) {
-		bytes, messages, err := spool.Reader{R: s.Tx}.Holds(a.Login)
+		bytes, messages, err := spool.Reader{R: s.Tx}.Usage(a.Login)
 		if err == nil {
-			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&mv.Moves, a.Login, a.Created, s.Gaps))
+			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&mv.Txn, a.Login, a.Created, s.Gaps))
 		}
 		if err != nil {
 			return fmt.Errorf("repair the quota and folders of account %s: %w", a.Login, err)
@@ -250,7 +250,7 @@ func (s *Salvage) envelope(it spool.Item) (from mail.Address, to []mail.Address)
 	entries, _ := history.Reader{R: s.Tx}.Lookup(history.AttemptID{ID: it.ID}, it.Queue.Login())
 	for _, e := range entries {
 		for _, address := range e.To {
-			if !slices.Contains(to, address) && (!it.Queue.IsOut() || address.Domain() == it.Queue.Domain()) {
+			if !slices.Contains(to, address) && (!it.Queue.IsOutbound() || address.Domain() == it.Queue.Domain()) {
 				from, to = e.From, append(to, address)
 			}
 		}

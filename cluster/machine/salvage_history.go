@@ -36,13 +36,13 @@ func (s *Salvage) untraced(known func(spool.Item) bool) (items []spool.Item) {
 // guessQueues returns a message in each queue that its recipients lead to.
 func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 	for _, to := range e.To {
-		it := spool.Item{Queue: spool.OutQueue(to.Domain()), ID: e.AttemptID.ID}
+		it := spool.Item{Queue: spool.OutboundQueue(to.Domain()), ID: e.AttemptID.ID}
 		dest, _ := directory.Reader{R: s.Tx}.Lookup(to)
 		if dest.Kind == directory.Unknown { // the provider's domains are not in the state
 			dest, _ = directory.Reader{R: s.Tx, Provider: []mail.Domain{to.Domain()}}.Lookup(to)
 		}
 		if !e.Outbound && dest.Account != nil && dest.Account.Login == e.Login {
-			it.Queue = spool.QueueOf(e.Login, dest.InMailbox())
+			it.Queue = spool.InboundQueue(e.Login, dest.InMailbox())
 		}
 		if !slices.Contains(items, it) {
 			items = append(items, it)
@@ -55,9 +55,9 @@ func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 // guesses if the log no longer has the entry.
 func (s *Salvage) loggedQueues(e *history.Entry, guesses []spool.Item) (items []spool.Item) {
 	if r, ok := s.storeAgain(guesses[0]); ok {
-		queues, _ := r.Where(e.AttemptID.ID)
+		queues, _ := r.QueuesContaining(e.AttemptID.ID)
 		for _, q := range queues {
-			if q.IsOut() || q.Login() == e.Login {
+			if q.IsOutbound() || q.Login() == e.Login {
 				items = append(items, spool.Item{Queue: q, ID: e.AttemptID.ID})
 			}
 		}

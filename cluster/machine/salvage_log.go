@@ -48,7 +48,7 @@ func (s *Salvage) storeAgain(it spool.Item) (spool.Reader, bool) {
 func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
 	_, all, _ := decode(entry)
 	for i, reply := range replies {
-		out, enqueued := reply.Value.(spool.Enqueued)
+		out, enqueued := reply.Value.(spool.EnqueueResult)
 		if out.ID == id {
 			break
 		}

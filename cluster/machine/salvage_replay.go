@@ -49,24 +49,24 @@ func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 	mv.chargeAnyway()
 	switch fields := c.payload().(type) {
 	case folders.Delete:
-		r.undeleted[spool.QueueOf(fields.Selection.Login, fields.Selection.Folder != folders.Waiting)] = true
+		r.undeleted[spool.InboundQueue(fields.Selection.Login, fields.Selection.Folder != folders.Waiting)] = true
 		return folders.EditResult{}, nil
 	case folders.Transfer:
 		if fields.Move && fields.Selection.Folder != folders.Waiting {
 			return folders.EditResult{}, nil
 		}
 		fields.Move = false // a copy takes the IDs that the move took
-		return fields.Apply(&mv.Moves)
+		return fields.Apply(&mv.Txn)
 	case folders.StoreFlags:
 		if fields.Op != folders.FlagsClear {
 			fields.FlagSet.Flags &^= folders.Deleted
 		}
-		return None{}, fields.Apply(&mv.Moves)
+		return None{}, fields.Apply(&mv.Txn)
 	case folders.Append:
 		if _, err := (folders.Reader{R: mv.Tx}).Folder(fields.Login, fields.Folder); mail.KindOf(err) == mail.NotFound {
 			fields.Folder, r.waived = folders.Inbox, true
 		}
-		return fields.Apply(&mv.Moves, c.beside)
+		return fields.Apply(&mv.Txn, c.beside)
 	}
 	return commands[c.kind].apply(mv, c)
 }
@@ -115,7 +115,7 @@ func (s *Salvage) planIDs(p Position, entry []byte, all []Command) (*replayRules
 	queuesOf := make([][]spool.QueueName, min(rules.used, unnamedPlaces))
 	count := map[spool.QueueName]int{}
 	for place := range queuesOf {
-		if queuesOf[place], err = (spool.Reader{R: over}).Where(mail.NewID(p.Index, place)); err != nil {
+		if queuesOf[place], err = (spool.Reader{R: over}).QueuesContaining(mail.NewID(p.Index, place)); err != nil {
 			return nil, nil, err
 		}
 		for _, queue := range queuesOf[place] {
@@ -141,10 +141,10 @@ func (s *Salvage) planBodies(index uint64, all []Command, replies []Reply, rules
 	var begun []int
 	shifted = rules.waived
 	for i, reply := range replies {
-		out, enqueued := reply.Value.(spool.Enqueued)
+		out, enqueued := reply.Value.(spool.EnqueueResult)
 		takesIDs := all[i].storesMail() || all[i].kind == KindOf(folders.Transfer{})
 		shifted = shifted || reply.Err != nil && takesIDs || enqueued && out.ID == 0 && len(out.Targets) > 0
-		if staged, ok := reply.Value.(spool.Staged); ok && IndexOf(staged.Body) == index {
+		if staged, ok := reply.Value.(spool.StageResult); ok && IndexOf(staged.Body) == index {
 			begun = append(begun, placeOf(staged.Body))
 		}
 	}
@@ -233,9 +233,9 @@ func (s *Salvage) holdRenumbered(items []spool.Item) error {
 		}
 		f := spool.Finding{Kind: spool.FindingCheck, ID: it.ID.String(), Queue: it.Queue,
 			Text: "its original ID is uncertain, so it has a new one; it may have been rejected, delivered, held or removed already"}
-		if it.Queue.Pushed() && (msg.Hold == nil || msg.Hold.Until != 0) {
+		if it.Queue.IsPushed() && (msg.Hold == nil || msg.Hold.Until != 0) {
 			f.Kind = spool.FindingHeld
-			if err := mv.HoldEntered(&msg, &spool.Hold{By: "salvage", Reason: f.Text, At: mv.Now}); err != nil {
+			if err := mv.HoldEnqueued(&msg, &spool.Hold{By: "salvage", Reason: f.Text, At: mv.Now}); err != nil {
 				return err
 			}
 		}

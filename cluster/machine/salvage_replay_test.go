@@ -109,7 +109,7 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 					{spool.Stage{}, "d"}, {spool.Stage{}, "e"}, {spool.Stage{}, "f"}},
 				[]logged{{remove, ""}, {spool.Stage{Body: id(3), N: 1}, "D"}, {spool.Stage{Body: id(5), N: 1}, "F"}},
 				[]logged{{enqueueFor(outQueue, 2, id(3)), ""}},
-				[]logged{{Arrive{Message: spool.Arrive{Enqueue: enqueueFor(outQueue, 1, id(4))}}, ""}},
+				[]logged{{Arrive{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, id(4))}}, ""}},
 				[]logged{{enqueueFor(outQueue, 2, id(5)), ""}})
 			checkQueue(t, r, outQueue, "a held", "b held", "c held", "dD", "e", "fF")
 		})
@@ -118,7 +118,7 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 
 func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
 	carry := func(sent *relay.Sent) Carry {
-		return Carry{Message: spool.Arrive{Enqueue: enqueueFor(outQueue, 1, 0)}, Sent: sent}
+		return Carry{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, Sent: sent}
 	}
 	sent := carry(&relay.Sent{Client: relay.Client{Login: "small"}, To: 1, Ours: "small.example", Plan: relay.Plan{Messages: 1}})
 	ruled := Ruled{Message: Mirrored{Carry: carry(nil)}, Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}}}

@@ -30,8 +30,8 @@ func screened[C, R any](apply func(*moves, C, *rulebook.Screening, []byte) (R, e
 // MirroredLetOut releases messages from quarantines and stores their mirror copies. Copies and rule marks index the
 // targets of all items, counted in order.
 type MirroredLetOut struct {
-	LetOut spool.LetOut   `cbor:"1,keyasint"`
-	Copies []catalog.Made `cbor:"2,keyasint,omitempty"`
+	LetOut spool.ReleaseQuarantine `cbor:"1,keyasint"`
+	Copies []catalog.Made          `cbor:"2,keyasint,omitempty"`
 }
 
 // MirroredSendOn is a SendOn that stores the mirror copies of the forwarded message.
@@ -41,25 +41,25 @@ type MirroredSendOn struct {
 }
 
 // screenedEnqueue stores outbound mail whose domain has become a mailbox domain here.
-func (m *moves) screenedEnqueue(c spool.Enqueue, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
+func (m *moves) screenedEnqueue(c spool.Enqueue, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	out, err := m.Enqueue(c, body)
 	if err != nil {
 		return out, err
 	}
-	return out, rules.Hold(&m.Moves, accepted(c.Targets, &out))
+	return out, rules.Hold(&m.Txn, accepted(c.Targets, &out))
 }
 
-func (m *moves) screenedSendOn(c MirroredSendOn, rules *rulebook.Screening, _ []byte) (spool.Enqueued, error) {
+func (m *moves) screenedSendOn(c MirroredSendOn, rules *rulebook.Screening, _ []byte) (spool.EnqueueResult, error) {
 	out, err := m.sendOn(c.SendOn)
 	if err != nil {
 		return out, err
 	}
 	targets := c.SendOn.Release.Targets
-	return out, errors.Join(rules.Hold(&m.Moves, accepted(targets, &out)), m.keepCopies(catalog.WithMissing(c.Copies, targets), &out))
+	return out, errors.Join(rules.Hold(&m.Txn, accepted(targets, &out)), m.keepCopies(catalog.WithMissing(c.Copies, targets), &out))
 }
 
 // screenedResend queues a mirror copy. It inherits the hold of the original message, whose rule may have ended.
-func (m *moves) screenedResend(c Resend, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
+func (m *moves) screenedResend(c Resend, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	out, err := m.resend(c, body)
 	if err != nil || out.ID == 0 {
 		return out, err
@@ -74,11 +74,11 @@ func (m *moves) screenedResend(c Resend, rules *rulebook.Screening, body []byte)
 		if err != nil {
 			return out, err
 		}
-		if err := errors.Join(m.HoldEntered(&msg, hold), rulebook.Reopen(&m.Moves, hold)); err != nil {
+		if err := errors.Join(m.HoldEnqueued(&msg, hold), rulebook.Reopen(&m.Txn, hold)); err != nil {
 			return out, err
 		}
 	}
-	return out, rules.Hold(&m.Moves, entered)
+	return out, rules.Hold(&m.Txn, entered)
 }
 
 // originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.
@@ -87,7 +87,7 @@ func (m *moves) originalHold(c *catalog.Resent) (hold *spool.Hold, err error) {
 	if err != nil {
 		return nil, err
 	}
-	removed, err := spool.Reader{R: m.Tx}.RemovedByID(id)
+	removed, err := spool.Reader{R: m.Tx}.TrashByID(id)
 	if err != nil {
 		return nil, err
 	}
@@ -108,18 +108,18 @@ func (m *moves) originalHold(c *catalog.Resent) (hold *spool.Hold, err error) {
 	return hold, nil
 }
 
-func (m *moves) screenedRequeue(c spool.Act, rules *rulebook.Screening, _ []byte) (spool.Acted, error) {
+func (m *moves) screenedRequeue(c spool.Act, rules *rulebook.Screening, _ []byte) (spool.ActResult, error) {
 	if c.Action != spool.ActRequeue {
-		return spool.Acted{}, mail.Fail(mail.Invalid, "only a requeue is matched against the rules")
+		return spool.ActResult{}, mail.Fail(mail.Invalid, "only a requeue is matched against the rules")
 	}
-	out, entered, err := m.entering(c.Items, func() (spool.Acted, error) { return applyAct(m, c) })
+	out, entered, err := m.entering(c.Items, func() (spool.ActResult, error) { return applyAct(m, c) })
 	if err != nil {
 		return out, err
 	}
-	return out, rules.Hold(&m.Moves, entered)
+	return out, rules.Hold(&m.Txn, entered)
 }
 
-func (m *moves) screenedLetOut(c MirroredLetOut, rules *rulebook.Screening, _ []byte) (spool.Acted, error) {
+func (m *moves) screenedLetOut(c MirroredLetOut, rules *rulebook.Screening, _ []byte) (spool.ActResult, error) {
 	var items []spool.Item
 	var targets []spool.Target
 	for _, it := range c.LetOut.Items {
@@ -127,7 +127,7 @@ func (m *moves) screenedLetOut(c MirroredLetOut, rules *rulebook.Screening, _ []
 			items, targets = append(items, spool.Item{Queue: t.Queue, ID: it.Item.ID}), append(targets, t)
 		}
 	}
-	out, entered, err := m.entering(items, func() (spool.Acted, error) { return letOut(m, c.LetOut) })
+	out, entered, err := m.entering(items, func() (spool.ActResult, error) { return letOut(m, c.LetOut) })
 	if err != nil {
 		return out, err
 	}
@@ -136,16 +136,16 @@ func (m *moves) screenedLetOut(c MirroredLetOut, rules *rulebook.Screening, _ []
 		if one.Target >= 0 && one.Target < len(entered) {
 			of = entered[one.Target].ID
 		}
-		if err := one.Apply(&m.Moves, of); err != nil {
+		if err := one.Apply(&m.Txn, of); err != nil {
 			return out, err
 		}
 	}
-	return out, rules.Hold(&m.Moves, entered)
+	return out, rules.Hold(&m.Txn, entered)
 }
 
 // entering applies a change and returns those of items that it has queued or given more recipients. The others are
 // replaced by the zero Item.
-func (m *moves) entering(items []spool.Item, change func() (spool.Acted, error)) (out spool.Acted, entered []spool.Item, err error) {
+func (m *moves) entering(items []spool.Item, change func() (spool.ActResult, error)) (out spool.ActResult, entered []spool.Item, err error) {
 	before := make([]int, len(items))
 	for i, it := range items {
 		msg, err := m.queued(it)
@@ -171,7 +171,7 @@ func (m *moves) entering(items []spool.Item, change func() (spool.Acted, error))
 }
 
 // accepted returns the new message in the queue of each target, or the zero Item where the target was refused.
-func accepted(targets []spool.Target, out *spool.Enqueued) []spool.Item {
+func accepted(targets []spool.Target, out *spool.EnqueueResult) []spool.Item {
 	items := make([]spool.Item, len(targets))
 	for i, t := range targets {
 		if out.ID != 0 && out.Targets[i].Refusal == spool.Accepted {
@@ -187,7 +187,7 @@ func (m *moves) reopenRules(requeued []spool.Item) error {
 		it.Queue = it.Queue.RestoreTarget()
 		msg, err := m.queued(it)
 		if err == nil {
-			err = rulebook.Reopen(&m.Moves, msg.Hold)
+			err = rulebook.Reopen(&m.Txn, msg.Hold)
 		}
 		if err != nil {
 			return err

@@ -16,8 +16,8 @@ func TestWhoReleasesMailHearsNothingOfOthers(t *testing.T) {
 	kept := spool.Item{Queue: "quarantine/a", ID: d.mail("quarantine/a").ID}
 	release := func(q spool.QueueName) error {
 		d.at, d.next = d.at+1, d.next+1
-		c := spool.SendOn{Item: kept, Of: to(kept.Queue), By: "account/a", Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "x@there.example"}}}},
-			Copies: []spool.Copy{{Sender: &spool.Sender{Login: "a", Passed: true}}}}
+		c := spool.ForwardQuarantined{Item: kept, Recipient: to(kept.Queue), By: "account/a", Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "x@there.example"}}}},
+			Copies: []spool.Copy{{Sender: &spool.Sender{Login: "a", Forwarded: true}}}}
 		replies, _ := d.apply(d.next-1, entryOf(d.at, cmd(SendOn{Release: c})))
 		return replies[0][0].Err
 	}

@@ -31,9 +31,9 @@ func DefaultSettings() Settings {
 func firstSettings() Settings {
 	return Settings{
 		Spool: spool.Settings{
-			Retry: 20 * time.Minute, SweepEvery: 4 * time.Hour, LoginWindow: 20 * time.Minute,
-			OutRetryFirst: 5 * time.Minute, OutRetryMax: 4 * time.Hour, OutLife: 5 * 24 * time.Hour,
-			StageLife: time.Hour, TrashLife: 72 * time.Hour,
+			Retry: 20 * time.Minute, SweepInterval: 4 * time.Hour, LoginWindow: 20 * time.Minute,
+			OutboundRetryMin: 5 * time.Minute, OutboundRetryMax: 4 * time.Hour, OutboundLifetime: 5 * 24 * time.Hour,
+			StageTTL: time.Hour, TrashRetention: 72 * time.Hour,
 		},
 		Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30},
 	}
@@ -47,13 +47,13 @@ func (s Settings) Check() error {
 		value, least int64
 	}{
 		{"retry", int64(s.Spool.Retry), 1},
-		{"sweep", int64(s.Spool.SweepEvery), 1},
+		{"sweep", int64(s.Spool.SweepInterval), 1},
 		{"login_window", int64(s.Spool.LoginWindow), 0},
-		{"out_retry_first", int64(s.Spool.OutRetryFirst), 1},
-		{"out_retry_max", int64(s.Spool.OutRetryMax), int64(s.Spool.OutRetryFirst)},
-		{"out_life", int64(s.Spool.OutLife), 1},
-		{"stage_life", int64(s.Spool.StageLife), 1},
-		{"trash_life", int64(s.Spool.TrashLife), 0},
+		{"out_retry_first", int64(s.Spool.OutboundRetryMin), 1},
+		{"out_retry_max", int64(s.Spool.OutboundRetryMax), int64(s.Spool.OutboundRetryMin)},
+		{"out_life", int64(s.Spool.OutboundLifetime), 1},
+		{"stage_life", int64(s.Spool.StageTTL), 1},
+		{"trash_life", int64(s.Spool.TrashRetention), 0},
 		{"quota", s.Limits.Quota, 1},
 		{"quota_filtered", s.Limits.QuotaFiltered, 1},
 		{"session_life", int64(s.Limits.SessionLife), 0},

@@ -101,13 +101,13 @@ func MoveBack(db *kv.Store) (moved int, err error) {
 func moveSomeBack(db *kv.Store) (n int, err error) {
 	tx := db.Begin()
 	err = tx.Delete([]byte(datadir.FormKey))
-	for k, v := range db.Scan([]byte(spool.OwnPrefix), kv.PrefixEnd([]byte(spool.OwnPrefix)), &err) {
+	for k, v := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
 		if string(k) == datadir.FormKey {
 			continue
 		}
 		var werr error
 		if !bytes.HasPrefix(k, []byte(datadir.FlowRows)) {
-			werr = tx.Set(spool.FormerKey(k), bytes.Clone(v))
+			werr = tx.Set(spool.LegacyLocalKey(k), bytes.Clone(v))
 		}
 		if werr = errors.Join(werr, tx.Delete(bytes.Clone(k))); werr != nil {
 			err = werr

@@ -33,7 +33,7 @@ func Modernize(h host.Host, dir string, id datadir.Identity, db *kv.Store, log *
 	}
 	for more := true; more; {
 		err := change(db, func(tx kv.Tx) (err error) {
-			more, err = spool.MoveOwn(tx, db, moveRows)
+			more, err = spool.MigrateLocal(tx, db, moveRows)
 			return err
 		})
 		if err != nil {

@@ -62,7 +62,7 @@ func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 			continue
 		}
 		if n[0] >= 0 {
-			f.all[n[0]%flowMinutes] = flowMinute{n[0], spool.Flow{In: n[1], Out: n[2], Kept: n[3], Refused: n[4]}}
+			f.all[n[0]%flowMinutes] = flowMinute{n[0], spool.Flow{In: n[1], Out: n[2], Quarantined: n[3], Rejected: n[4]}}
 		}
 	}
 	if err != nil && !kv.IsDamage(err) { // the counts behind a damaged block start again
@@ -109,7 +109,7 @@ func (f *Counter) Write(tx kv.Tx) error {
 	for _, place := range f.fresh {
 		m := &f.all[place]
 		v := make([]byte, 0, 24)
-		for _, n := range [...]int64{m.at, m.In, m.Out, m.Kept, m.Refused} {
+		for _, n := range [...]int64{m.at, m.In, m.Out, m.Quarantined, m.Rejected} {
 			v = binary.AppendVarint(v, n)
 		}
 		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.FlowRows), uint16(place)), v); err != nil {

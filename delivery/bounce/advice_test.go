@@ -9,7 +9,7 @@ import (
 )
 
 func TestASenderHearsWhatHeCanDoAboutARefusal(t *testing.T) {
-	o := spool.Owed{From: "anna@jansen.example", To: []spool.OwedRecipient{{Address: "info@world.example", Action: spool.NotifyFailed, Cause: spool.FailRemote,
+	o := spool.PendingDSN{From: "anna@jansen.example", To: []spool.DSNRecipient{{Address: "info@world.example", Action: spool.NotifyFailed, Cause: spool.FailRemote,
 		Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 26}, Text: "unauthenticated"}, Remote: "mx.google.com"}}}
 	n, err := Compose(o, nil, Options{Hostname: "mx.provider.example", Boundary: "x", Advice: func(host string, said mail.Reply) string {
 		if host != "mx.google.com" || said.Code != 550 {

@@ -16,11 +16,11 @@ import (
 // Turn is called every now and then, by one goroutine; most calls do nothing.
 type Ager struct {
 	Rows interface {
-		Aging(now mail.Time, err *error) iter.Seq[spool.Aging]
+		AgingMessages(now mail.Time, err *error) iter.Seq[spool.AgingMessage]
 		owedRows
 	}
 	To interface {
-		Age(ctx context.Context, c spool.Age) (spool.Aged, error)
+		Age(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error)
 	}
 	Now       func() mail.Time
 	PerSender func() int // the setting of that name
@@ -39,18 +39,18 @@ func (a *Ager) Turn(ctx context.Context) error {
 	if err := a.pace.begin(a.Rows, now, a.PerSender()); err != nil {
 		return err
 	}
-	var c spool.Age
+	var c spool.EnforceLifetimes
 	var err error
 	heard := 0
 	send := func() error {
 		did, err := a.To.Age(ctx, c)
-		for _, it := range did.Returned {
+		for _, it := range did.Bounced {
 			a.Log.Info("message bounced: domain queue lifetime exceeded", "id", it.ID.String(), "queue", string(it.Queue))
 		}
-		heard, c = heard+len(did.Late), spool.Age{}
+		heard, c = heard+len(did.Delayed), spool.EnforceLifetimes{}
 		return err
 	}
-	for msg := range a.Rows.Aging(now, &err) {
+	for msg := range a.Rows.AgingMessages(now, &err) {
 		if a.add(&c, &msg); c.Len() >= remindBatch {
 			if err := send(); err != nil {
 				return err
@@ -64,28 +64,28 @@ func (a *Ager) Turn(ctx context.Context) error {
 	return err
 }
 
-func (a *Ager) add(c *spool.Age, msg *spool.Aging) {
-	if msg.Look {
-		c.Look = append(c.Look, msg.Queue)
+func (a *Ager) add(c *spool.EnforceLifetimes, msg *spool.AgingMessage) {
+	if msg.NeedsCheck {
+		c.Check = append(c.Check, msg.Queue)
 	}
 	it := spool.Item{Queue: msg.Queue, ID: msg.ID}
 	// The sender of spam is forged and must not be written to. But the mark may be wrong, so it cannot leave in silence.
-	spam := strings.Contains(msg.Fields, policy.SpamFlag)
+	spam := strings.Contains(msg.PrependHeaders, policy.SpamFlag)
 	switch {
-	case msg.Over && !spam: // of those recipients nobody hears any more that they are late
+	case msg.Expired && !spam: // of those recipients nobody hears any more that they are late
 		if a.pace.allows(&msg.Message) {
-			c.Return = append(c.Return, it)
+			c.Bounce = append(c.Bounce, it)
 		}
-	case !msg.Late:
+	case !msg.Delayed:
 	case !spam && a.tells(msg.From):
-		c.Tell = append(c.Tell, it)
+		c.Warn = append(c.Warn, it)
 	default:
-		c.Quiet = append(c.Quiet, it)
+		c.Suppress = append(c.Suppress, it)
 	}
 }
 
 type owedRows interface {
-	Owed(after spool.OwedKey, limit int) ([]spool.Owed, error)
+	PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
 }
 
 // PerSender is the setting of that name.
@@ -115,8 +115,8 @@ func (p *pace) begin(rows owedRows, now mail.Time, perSender int) error {
 	if p.gone == nil || past(p.since, now) {
 		p.since, p.gone = now, map[mail.Address]int{}
 	}
-	for after := (spool.OwedKey{}); ; {
-		page, err := rows.Owed(after, pageRows)
+	for after := (spool.DSNKey{}); ; {
+		page, err := rows.PendingDSNs(after, pageRows)
 		if err != nil && mail.KindOf(err) != mail.Broken { // else only damaged rows are left
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 // tooOld is mail that has reached its greatest age, and what is owed for that which went back.
 type tooOld struct {
 	now  mail.Time
-	mail []spool.Aging
-	owed []spool.Owed
+	mail []spool.AgingMessage
+	owed []spool.PendingDSN
 	gone map[mail.Address]int
 }
 
@@ -26,28 +26,28 @@ func newTooOld() *tooOld { return &tooOld{now: noon, gone: map[mail.Address]int{
 func (o *tooOld) waits(n int, msg spool.Message) {
 	for range n {
 		msg.ID, msg.To = mail.NewID(uint64(len(o.mail)+1), 0), []spool.Recipient{{Address: "x@a.example"}}
-		o.mail = append(o.mail, spool.Aging{Message: msg, Over: true})
+		o.mail = append(o.mail, spool.AgingMessage{Message: msg, Expired: true})
 	}
 }
 
-func (o *tooOld) Aging(mail.Time, *error) iter.Seq[spool.Aging] {
+func (o *tooOld) AgingMessages(mail.Time, *error) iter.Seq[spool.AgingMessage] {
 	return slices.Values(slices.Clone(o.mail))
 }
 
-func (o *tooOld) Owed(spool.OwedKey, int) ([]spool.Owed, error) { return o.owed, nil }
+func (o *tooOld) PendingDSNs(spool.DSNKey, int) ([]spool.PendingDSN, error) { return o.owed, nil }
 
-func (o *tooOld) Age(_ context.Context, c spool.Age) (spool.Aged, error) {
-	o.mail = slices.DeleteFunc(o.mail, func(m spool.Aging) bool {
-		back := slices.Contains(c.Return, spool.Item{ID: m.ID})
+func (o *tooOld) Age(_ context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
+	o.mail = slices.DeleteFunc(o.mail, func(m spool.AgingMessage) bool {
+		back := slices.Contains(c.Bounce, spool.Item{ID: m.ID})
 		if back {
 			o.gone[m.From]++
 		}
 		if back && !m.From.IsNull() {
-			o.owed = append(o.owed, spool.Owed{From: m.From, Size: m.Size})
+			o.owed = append(o.owed, spool.PendingDSN{From: m.From, Size: m.Size})
 		}
 		return back
 	})
-	return spool.Aged{Returned: c.Return}, nil
+	return spool.EnforceResult{Bounced: c.Bounce}, nil
 }
 
 // leader gives the rounds of one that knows nothing yet.
@@ -90,7 +90,7 @@ func TestAnotherLeaderReturnsNothingWhileEnoughIsOwed(t *testing.T) {
 
 func TestMailThatIsMarkedAsSpamDoesNotGoBack(t *testing.T) {
 	o := newTooOld()
-	o.waits(1, spool.Message{From: "forged@example.org", Fields: policy.SpamFlag})
+	o.waits(1, spool.Message{From: "forged@example.org", PrependHeaders: policy.SpamFlag})
 	if o.leader(t)(); len(o.mail) != 1 {
 		t.Errorf("back went: %v", o.gone)
 	}

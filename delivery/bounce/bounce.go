@@ -74,7 +74,7 @@ func (c Config) Check() error {
 	}
 	if c.From != "" {
 		o := Options{Hostname: "localhost", From: c.From, Boundary: "x"}
-		if err := check(&spool.Owed{From: "a@b", To: make([]spool.OwedRecipient, 1)}, &o); err != nil {
+		if err := check(&spool.PendingDSN{From: "a@b", To: make([]spool.DSNRecipient, 1)}, &o); err != nil {
 			errs = append(errs, fmt.Errorf("from: %q is not a valid From header; use a value such as Mail Delivery System <postmaster@example.net>", c.From))
 		}
 	}
@@ -83,20 +83,20 @@ func (c Config) Check() error {
 
 // Spool is what is owed, and the bodies that are kept for it.
 type Spool interface {
-	Owed(after spool.OwedKey, limit int) ([]spool.Owed, error)
-	Body(id spool.BodyID) (io.ReadCloser, error)
+	PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
+	OpenBody(id spool.BodyID) (io.ReadCloser, error)
 }
 
 var _ Spool = spool.Reader{}
 
 // Queue takes notifications.
 type Queue interface {
-	// Proposer takes spool.Waive, which clears a pending DSN without sending it; mail.NotFound as for Enqueue.
+	// Proposer takes spool.DiscardDSN, which clears a pending DSN without sending it; mail.NotFound as for Enqueue.
 	command.Proposer
 	// Enqueue with Settles queues the notification and clears the owed row in
 	// one command. mail.NotFound: the row is not there any more. An answer
 	// with ID 0: the target refused it, and the row still stands.
-	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // Resolver knows whose mail is kept here.
@@ -121,7 +121,7 @@ type Deps struct {
 	Follow   bool                                      // there are other nodes: nobody is told anything before Lead(true)
 
 	// Filling says what fills an account that is full; nil: nobody is told.
-	Filling func(mail.Login) (spool.Filling, error)
+	Filling func(mail.Login) (spool.UsageBreakdown, error)
 }
 
 // Server notifies senders. Wake, Lead and SetConfig may be called at any time; Run
@@ -139,7 +139,7 @@ type Server struct {
 	mu    sync.Mutex // guards the rest; nothing waits under it
 	cfg   Config
 	rand  *rand.Rand
-	known map[spool.OwedKey]bool // rows that were told with another, and are still to be cleared
+	known map[spool.DSNKey]bool // rows that were told with another, and are still to be cleared
 }
 
 type metrics struct {
@@ -153,7 +153,7 @@ type metrics struct {
 
 // New makes a Server from a checked Config.
 func New(cfg Config, d Deps) *Server {
-	s := &Server{d: d, cfg: cfg, wake: make(chan struct{}, 1), known: map[spool.OwedKey]bool{}, rand: d.Host.Rand("bounce"), m: metrics{
+	s := &Server{d: d, cfg: cfg, wake: make(chan struct{}, 1), known: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), m: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
 		waived: d.Metrics.CounterVec("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
@@ -234,10 +234,10 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) pass(ctx context.Context) (left, young int) {
 	now, limit := mail.At(time.Now()), s.config().PerSender
 	s.restraint.begin(now)
-	var after spool.OwedKey
-	var rest []spool.Owed // of the last page: perhaps not all that is owed about its message
+	var after spool.DSNKey
+	var rest []spool.PendingDSN // of the last page: perhaps not all that is owed about its message
 	for ctx.Err() == nil && s.leads.Load() {
-		page, err := s.d.Spool.Owed(after, pageRows)
+		page, err := s.d.Spool.PendingDSNs(after, pageRows)
 		if err != nil {
 			s.d.Log.Error("cannot read pending DSNs; will retry", "error", err)
 			if mail.KindOf(err) == mail.Broken {
@@ -249,7 +249,7 @@ func (s *Server) pass(ctx context.Context) (left, young int) {
 		if !last {
 			after = page[len(page)-1].Key
 		}
-		var letters [][]spool.Owed
+		var letters [][]spool.PendingDSN
 		if limit == 0 {
 			for i := range page {
 				letters = append(letters, page[i:i+1])
@@ -271,7 +271,7 @@ func (s *Server) pass(ctx context.Context) (left, young int) {
 
 // byMessage puts together what is owed about one message: such rows follow each other.
 // Unless they are the last there are, those of the last message are given back.
-func byMessage(rows []spool.Owed, last bool) (letters [][]spool.Owed, rest []spool.Owed) {
+func byMessage(rows []spool.PendingDSN, last bool) (letters [][]spool.PendingDSN, rest []spool.PendingDSN) {
 	start := 0
 	for i := range rows {
 		if i+1 < len(rows) && rows[i+1].Key.ID == rows[i].Key.ID && rows[i+1].From == rows[i].From {
@@ -287,7 +287,7 @@ func byMessage(rows []spool.Owed, last bool) (letters [][]spool.Owed, rest []spo
 }
 
 // restrain leaves what is to be told now; young: so many are next looked at in a moment.
-func (s *Server) restrain(ctx context.Context, letters [][]spool.Owed, now mail.Time, limit int) (told [][]spool.Owed, young int) {
+func (s *Server) restrain(ctx context.Context, letters [][]spool.PendingDSN, now mail.Time, limit int) (told [][]spool.PendingDSN, young int) {
 	for _, rows := range letters {
 		switch s.restraint.decide(rows, now, limit) {
 		case tell:
@@ -307,7 +307,7 @@ func (s *Server) restrain(ctx context.Context, letters [][]spool.Owed, now mail.
 		}
 		from := rows[0].From
 		for _, k := range s.restraint.drop(from) {
-			if err := s.waive(ctx, spool.Owed{Key: k}, waivedFlood, "too many DSNs pending for "+string(from)); err != nil {
+			if err := s.waive(ctx, spool.PendingDSN{Key: k}, waivedFlood, "too many DSNs pending for "+string(from)); err != nil {
 				s.d.Log.Warn("cannot discard pending DSN; will retry", "error", err)
 			}
 		}
@@ -317,7 +317,7 @@ func (s *Server) restrain(ctx context.Context, letters [][]spool.Owed, now mail.
 
 // page deals with some letters, each of which is one or more rows about one message.
 // down: all failed for a reason that lies with the node and not with them.
-func (s *Server) page(ctx context.Context, letters [][]spool.Owed) (failed int, down bool) {
+func (s *Server) page(ctx context.Context, letters [][]spool.PendingDSN) (failed int, down bool) {
 	errs := make([]error, len(letters))
 	var g errgroup.Group
 	g.SetLimit(max(1, s.config().Parallel))
@@ -348,7 +348,7 @@ func (s *Server) page(ctx context.Context, letters [][]spool.Owed) (failed int, 
 }
 
 // compose opens the original and composes. A panic is an error of this row.
-func (s *Server) compose(o spool.Owed, l mailgen.Locale) (n Notice, err error) {
+func (s *Server) compose(o spool.PendingDSN, l mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.m.panics.Inc()
@@ -357,7 +357,7 @@ func (s *Server) compose(o spool.Owed, l mailgen.Locale) (n Notice, err error) {
 		}
 	}()
 	opt := s.options(l)
-	body, err := s.d.Spool.Body(o.Body)
+	body, err := s.d.Spool.OpenBody(o.Body)
 	if err != nil {
 		s.d.Log.Error("cannot read original message; sending DSN without it", "id", o.Key.ID.String(), "error", err)
 		return Compose(o, nil, opt)
@@ -382,7 +382,7 @@ func (s *Server) options(l mailgen.Locale) Options {
 }
 
 // Return composes the notification about mail that was never queued.
-func (s *Server) Return(o spool.Owed, original io.Reader) (Notice, error) {
+func (s *Server) Return(o spool.PendingDSN, original io.Reader) (Notice, error) {
 	return Compose(o, original, s.options(""))
 }
 

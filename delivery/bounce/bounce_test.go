@@ -30,9 +30,9 @@ type world struct {
 	s *Server
 
 	mu     sync.Mutex
-	rows   []spool.Owed
+	rows   []spool.PendingDSN
 	sent   []sentDSN
-	waived []spool.Waive
+	waived []spool.DiscardDSN
 	trouble
 	places map[mail.Address]mailgen.Destination
 	seq    uint64 // of rows that fails has added
@@ -67,7 +67,7 @@ func newWorld(t *testing.T) *world {
 // Owes adds a row for a sender and wakes the server.
 func (w *world) Owes(from mail.Address) {
 	w.mu.Lock()
-	o := owed(func(o *spool.Owed) { o.From, o.Since = from, mail.At(time.Now()) })
+	o := owed(func(o *spool.PendingDSN) { o.From, o.Created = from, mail.At(time.Now()) })
 	o.Key.Seq = uint64(len(w.rows) + len(w.sent) + len(w.waived) + 1)
 	w.rows = append(w.rows, o)
 	w.mu.Unlock()
@@ -80,7 +80,7 @@ func (w *world) Left() int {
 	return len(w.rows)
 }
 
-func (w *world) clear(k spool.OwedKey) error {
+func (w *world) clear(k spool.DSNKey) error {
 	for i, r := range w.rows {
 		if r.Key == k {
 			w.rows = append(w.rows[:i:i], w.rows[i+1:]...)
@@ -90,10 +90,10 @@ func (w *world) clear(k spool.OwedKey) error {
 	return mail.Fail(mail.NotFound, "not owed any more")
 }
 
-func (w *world) Owed(after spool.OwedKey, limit int) ([]spool.Owed, error) {
+func (w *world) PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var out []spool.Owed
+	var out []spool.PendingDSN
 	for _, r := range w.rows {
 		if r.Key.Seq > after.Seq && len(out) < limit {
 			out = append(out, r)
@@ -102,7 +102,7 @@ func (w *world) Owed(after spool.OwedKey, limit int) ([]spool.Owed, error) {
 	return out, nil
 }
 
-func (w *world) Body(spool.BodyID) (io.ReadCloser, error) {
+func (w *world) OpenBody(spool.BodyID) (io.ReadCloser, error) {
 	if w.body != nil {
 		return w.body()
 	}
@@ -121,7 +121,7 @@ func (w *world) count() (told, dropped int) {
 	return len(w.sent), len(w.waived)
 }
 
-func (w *world) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+func (w *world) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	b, err := io.ReadAll(body)
 	if err != nil || int64(len(b)) != m.Size {
 		w.t.Errorf("%d bytes of %d, %v", len(b), m.Size, err)
@@ -130,28 +130,28 @@ func (w *world) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spo
 	defer w.mu.Unlock()
 	to := m.Targets[0].To[0].Address
 	if err := w.enqueue[to]; err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	if why := w.refuse[to]; why != spool.Accepted {
-		return spool.Enqueued{Targets: []spool.TargetResult{{Refusal: why, Usage: 21 << 20, Quota: 20 << 20}}}, nil
+		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: why, Usage: 21 << 20, Quota: 20 << 20}}}, nil
 	}
-	if err := w.clear(*m.Settles); err != nil {
-		return spool.Enqueued{}, err
+	if err := w.clear(*m.SettlesDSN); err != nil {
+		return spool.EnqueueResult{}, err
 	}
 	w.sent = append(w.sent, sentDSN{time.Now(), m.Targets[0].Queue, m, string(b)})
-	return spool.Enqueued{ID: mail.NewID(99, len(w.sent)), Targets: make([]spool.TargetResult, 1)}, nil
+	return spool.EnqueueResult{ID: mail.NewID(99, len(w.sent)), Targets: make([]spool.TargetResult, 1)}, nil
 }
 
 // ProposeCommand implements command.Proposer.
 func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
-	case spool.Waive:
+	case spool.DiscardDSN:
 		return nil, w.Waive(ctx, cmd)
 	}
 	return nil, req.Unsupported()
 }
 
-func (w *world) Waive(_ context.Context, c spool.Waive) error {
+func (w *world) Waive(_ context.Context, c spool.DiscardDSN) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	err := w.clear(c.Key)

@@ -53,7 +53,7 @@ type Notice struct {
 // original) the result is a well-formed multipart/report. An error means that
 // the row cannot be reported to anybody, ever, or is an *OriginalError or an
 // *OptionsError.
-func Compose(o spool.Owed, original io.Reader, opt Options) (Notice, error) {
+func Compose(o spool.PendingDSN, original io.Reader, opt Options) (Notice, error) {
 	if !opt.Locale.Valid() {
 		opt.Locale = mailgen.English
 	}
@@ -84,7 +84,7 @@ func Compose(o spool.Owed, original io.Reader, opt Options) (Notice, error) {
 
 // withoutNotes leaves out why an operator returned a message, which is no stranger's
 // business; the log and the audit have it.
-func withoutNotes(to []spool.OwedRecipient) []spool.OwedRecipient {
+func withoutNotes(to []spool.DSNRecipient) []spool.DSNRecipient {
 	const (
 		byOperator    = "delivery canceled by the administrator"
 		oldByOperator = "returned by the operator" // stored by older protocol versions
@@ -98,7 +98,7 @@ func withoutNotes(to []spool.OwedRecipient) []spool.OwedRecipient {
 	return out
 }
 
-func check(o *spool.Owed, opt *Options) error {
+func check(o *spool.PendingDSN, opt *Options) error {
 	if o.From.IsNull() {
 		// RFC 5321 section 6.1: a notification must never be answered with another.
 		return errors.New("DSNs are never sent to the null sender")
@@ -144,7 +144,7 @@ func checkOptions(opt *Options) error {
 	return nil
 }
 
-func assemble(o *spool.Owed, opt Options, subject, about string, parts []mailgen.Part) Notice {
+func assemble(o *spool.PendingDSN, opt Options, subject, about string, parts []mailgen.Part) Notice {
 	boundary := opt.Boundary
 	for used(parts, boundary) {
 		boundary += "x"

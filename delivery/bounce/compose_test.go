@@ -37,20 +37,20 @@ func options() Options {
 }
 
 // owed is one failed recipient of Els's message.
-func owed(change ...func(*spool.Owed)) spool.Owed {
-	o := spool.Owed{
-		Key:     spool.OwedKey{ID: mail.NewID(7, 1), Queue: "account/jansen", Seq: 3},
+func owed(change ...func(*spool.PendingDSN)) spool.PendingDSN {
+	o := spool.PendingDSN{
+		Key:     spool.DSNKey{ID: mail.NewID(7, 1), Queue: "account/jansen", Seq: 3},
 		From:    "els@example.org",
 		EnvID:   "QQ314159",
 		Arrived: noon.Add(-2 * time.Hour),
-		Since:   noon,
+		Created: noon,
 		Size:    int64(len(original)),
 		Body:    mail.NewID(7, 1),
-		To: []spool.OwedRecipient{{
+		To: []spool.DSNRecipient{{
 			Address: "jansen@klant.example", Original: "rfc822;Jansen@klant.example",
 			Action: spool.NotifyFailed, Cause: spool.FailRemote,
 			Reply:  mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user here"},
-			Remote: "mail.klant.example", Last: noon.Add(-time.Minute),
+			Remote: "mail.klant.example", LastAttempt: noon.Add(-time.Minute),
 		}},
 	}
 	for _, f := range change {
@@ -59,8 +59,8 @@ func owed(change ...func(*spool.Owed)) spool.Owed {
 	return o
 }
 
-func cause(action spool.NotifyAction, c spool.FailCause, r mail.Reply, remote string) func(*spool.Owed) {
-	return func(o *spool.Owed) {
+func cause(action spool.NotifyAction, c spool.FailCause, r mail.Reply, remote string) func(*spool.PendingDSN) {
+	return func(o *spool.PendingDSN) {
 		t := &o.To[0]
 		t.Action, t.Cause, t.Reply, t.Remote = action, c, r, remote
 	}
@@ -74,18 +74,18 @@ func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
 	again := owed().To[0]
 	again.Address, again.Original, again.Action, again.Cause = "piet@klant.example", "", spool.NotifyDelayed, spool.FailRemote
 	again.Reply = reply(451, mail.Status{4, 3, 2}, "come back later")
-	cases := map[string]spool.Owed{
+	cases := map[string]spool.PendingDSN{
 		"remote":   owed(),
 		"policy":   owed(cause(spool.NotifyFailed, spool.FailRemote, reply(554, mail.Status{5, 7, 1}, "we do not like you\nsee https://example.com/why"), "mail.klant.example")),
 		"quota":    owed(cause(spool.NotifyFailed, spool.FailQuota, reply(552, mail.Status{5, 2, 2}, "the mailbox is full"), "")),
 		"expired":  owed(cause(spool.NotifyFailed, spool.FailExpired, reply(0, mail.Status{}, "connect to mail.klant.example: connection refused"), "")),
 		"operator": owed(cause(spool.NotifyFailed, spool.FailOperator, mail.Reply{}, "")),
 		"account":  owed(cause(spool.NotifyFailed, spool.FailAccount, reply(550, mail.Status{5, 1, 1}, "the account no longer exists"), "")),
-		"delayed":  owed(cause(spool.NotifyDelayed, spool.FailRemote, reply(450, mail.Status{4, 2, 0}, "greylisted"), "mail.klant.example"), func(o *spool.Owed) { o.To[0].Until = noon.Add(5 * 24 * time.Hour) }),
+		"delayed":  owed(cause(spool.NotifyDelayed, spool.FailRemote, reply(450, mail.Status{4, 2, 0}, "greylisted"), "mail.klant.example"), func(o *spool.PendingDSN) { o.To[0].RetryUntil = noon.Add(5 * 24 * time.Hour) }),
 		"relayed":  owed(cause(spool.NotifyRelayed, spool.FailRelayed, reply(250, mail.Status{2, 0, 0}, "ok"), "mail.klant.example")),
-		"full":     owed(func(o *spool.Owed) { o.Return = mail.ReturnFull }),
-		"mixed":    owed(func(o *spool.Owed) { o.To = append(o.To, again, owed().To[0]) }),
-		"utf8": owed(func(o *spool.Owed) {
+		"full":     owed(func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }),
+		"mixed":    owed(func(o *spool.PendingDSN) { o.To = append(o.To, again, owed().To[0]) }),
+		"utf8": owed(func(o *spool.PendingDSN) {
 			o.UTF8, o.From, o.To[0].Address, o.To[0].Original = true, "élise@exemple.example", "józef@klant.example", "utf-8;józef@klant.example"
 		}),
 	}
@@ -128,26 +128,26 @@ func TestRETDecidesWhatIsReturned(t *testing.T) {
 	long := strings.Repeat("x", 999)
 	for _, c := range []struct {
 		name     string
-		change   func(*spool.Owed)
+		change   func(*spool.PendingDSN)
 		original string
 		max      int64
 		want     string // media type of the third part
 	}{
-		{"not asked", func(*spool.Owed) {}, original, 1 << 20, "text/rfc822-headers"},
-		{"headers", func(o *spool.Owed) { o.Return = mail.ReturnHeaders }, original, 1 << 20, "text/rfc822-headers"},
-		{"full", func(o *spool.Owed) { o.Return = mail.ReturnFull }, original, 1 << 20, "message/rfc822"},
-		{"exactly as large as allowed", func(o *spool.Owed) { o.Return = mail.ReturnFull }, original, int64(len(original)), "message/rfc822"},
-		{"a byte too large", func(o *spool.Owed) { o.Return = mail.ReturnFull }, original, int64(len(original)) - 1, "text/rfc822-headers"},
-		{"larger than its row says", func(o *spool.Owed) { o.Return, o.Size = mail.ReturnFull, 1 }, original, 100, "text/rfc822-headers"},
-		{"a full account", func(o *spool.Owed) { o.Return, o.To[0].Cause = mail.ReturnFull, spool.FailQuota }, original, 1 << 20, "text/rfc822-headers"},
-		{"a delay", func(o *spool.Owed) { o.Return, o.To[0].Action = mail.ReturnFull, spool.NotifyDelayed }, original, 1 << 20, "text/rfc822-headers"},
-		{"an over-long line", func(o *spool.Owed) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n" + long + "\r\n", 1 << 20, "text/rfc822-headers"},
-		{"a bare CR", func(o *spool.Owed) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\na\rb\r\n", 1 << 20, "text/rfc822-headers"},
-		{"international headers", func(o *spool.Owed) { o.UTF8 = true }, "Subject: été\r\n\r\n", 1 << 20, "message/global-headers"},
-		{"an international message", func(o *spool.Owed) { o.UTF8, o.Return = true, mail.ReturnFull }, "Subject: été\r\n\r\nx\r\n", 1 << 20, "message/global"},
-		{"illegal 8-bit headers", func(*spool.Owed) {}, "Subject: \xe9t\xe9\r\n\r\n", 1 << 20, "text/rfc822-headers"},
-		{"an 8-bit body", func(o *spool.Owed) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n\xe9t\xe9\r\n", 1 << 20, "message/rfc822"},
-		{"nothing", func(*spool.Owed) {}, "", 1 << 20, ""},
+		{"not asked", func(*spool.PendingDSN) {}, original, 1 << 20, "text/rfc822-headers"},
+		{"headers", func(o *spool.PendingDSN) { o.Return = mail.ReturnHeaders }, original, 1 << 20, "text/rfc822-headers"},
+		{"full", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, 1 << 20, "message/rfc822"},
+		{"exactly as large as allowed", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, int64(len(original)), "message/rfc822"},
+		{"a byte too large", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, int64(len(original)) - 1, "text/rfc822-headers"},
+		{"larger than its row says", func(o *spool.PendingDSN) { o.Return, o.Size = mail.ReturnFull, 1 }, original, 100, "text/rfc822-headers"},
+		{"a full account", func(o *spool.PendingDSN) { o.Return, o.To[0].Cause = mail.ReturnFull, spool.FailQuota }, original, 1 << 20, "text/rfc822-headers"},
+		{"a delay", func(o *spool.PendingDSN) { o.Return, o.To[0].Action = mail.ReturnFull, spool.NotifyDelayed }, original, 1 << 20, "text/rfc822-headers"},
+		{"an over-long line", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n" + long + "\r\n", 1 << 20, "text/rfc822-headers"},
+		{"a bare CR", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\na\rb\r\n", 1 << 20, "text/rfc822-headers"},
+		{"international headers", func(o *spool.PendingDSN) { o.UTF8 = true }, "Subject: été\r\n\r\n", 1 << 20, "message/global-headers"},
+		{"an international message", func(o *spool.PendingDSN) { o.UTF8, o.Return = true, mail.ReturnFull }, "Subject: été\r\n\r\nx\r\n", 1 << 20, "message/global"},
+		{"illegal 8-bit headers", func(*spool.PendingDSN) {}, "Subject: \xe9t\xe9\r\n\r\n", 1 << 20, "text/rfc822-headers"},
+		{"an 8-bit body", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n\xe9t\xe9\r\n", 1 << 20, "message/rfc822"},
+		{"nothing", func(*spool.PendingDSN) {}, "", 1 << 20, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := owed(c.change)
@@ -184,7 +184,7 @@ func TestANotificationNamesItsMessage(t *testing.T) {
 		"X-Message-ID: <1@pc>\r\n":                     "",
 	} {
 		for _, whole := range []bool{false, true} {
-			o := owed(func(o *spool.Owed) {
+			o := owed(func(o *spool.PendingDSN) {
 				if whole {
 					o.Return = mail.ReturnFull
 				}
@@ -238,7 +238,7 @@ func TestStatusFitsTheAction(t *testing.T) {
 		{spool.NotifyDelayed, spool.FailRemote, mail.Status{5, 2, 0}, "4.4.7"},
 		{spool.NotifyRelayed, spool.FailRelayed, mail.Status{2, 0, 0}, "2.1.9"},
 	} {
-		got := statusOf(spool.OwedRecipient{Action: c.action, Cause: c.cause, Reply: mail.Reply{Status: c.said}})
+		got := statusOf(spool.DSNRecipient{Action: c.action, Cause: c.cause, Reply: mail.Reply{Status: c.said}})
 		if got.String() != c.want {
 			t.Errorf("action %d cause %d said %s: %s, want %s", c.action, c.cause, c.said, got, c.want)
 		}
@@ -248,12 +248,12 @@ func TestStatusFitsTheAction(t *testing.T) {
 func TestWhatCannotBeReportedIsAnError(t *testing.T) {
 	broken := errors.New("disk on fire")
 	for name, c := range map[string]struct {
-		o   spool.Owed
+		o   spool.PendingDSN
 		opt func(*Options)
 	}{
-		"null sender":   {owed(func(o *spool.Owed) { o.From = mail.Null }), nil},
-		"no address":    {owed(func(o *spool.Owed) { o.From = "a\r\nBcc: x@y" }), nil},
-		"no recipient":  {owed(func(o *spool.Owed) { o.To = nil }), nil},
+		"null sender":   {owed(func(o *spool.PendingDSN) { o.From = mail.Null }), nil},
+		"no address":    {owed(func(o *spool.PendingDSN) { o.From = "a\r\nBcc: x@y" }), nil},
+		"no recipient":  {owed(func(o *spool.PendingDSN) { o.To = nil }), nil},
 		"no host name":  {owed(), func(o *Options) { o.Hostname = "" }},
 		"bad boundary":  {owed(), func(o *Options) { o.Boundary = "a b" }},
 		"bad from line": {owed(), func(o *Options) { o.From = "x\r\ny" }},
@@ -282,7 +282,7 @@ func FuzzCompose(f *testing.F) {
 	f.Add("\xff\u2028\x00--dsn4f1x\r\n", "\"a b\"@b", "é@f", "utf-8;é", "\r\n\r\n", "\t", "--dsn4f1x--\r\n\r\n--dsn4f1x", uint8(7), 0)
 	f.Add(strings.Repeat("w", 3000), strings.Repeat("é", 600), "e@f", strings.Repeat("a", 999)+";"+strings.Repeat("\n", 999), "", "", "A: b\r\n\tc\r\n\r\n", uint8(64), 0)
 	f.Fuzz(func(t *testing.T, words, addr, from, orcpt, envid, remote, orig string, bits uint8, code int) {
-		o := owed(func(o *spool.Owed) {
+		o := owed(func(o *spool.PendingDSN) {
 			o.From, o.EnvID, o.UTF8 = mail.Address(from), envid, bits&1 != 0
 			o.Return, o.Size = mail.Return(bits>>1&3), int64(len(orig))
 			r := &o.To[0]
@@ -318,7 +318,7 @@ var (
 )
 
 // mustBeWellFormed reads a notification as a stranger would.
-func mustBeWellFormed(t *testing.T, o *spool.Owed, n Notice) []readPart {
+func mustBeWellFormed(t *testing.T, o *spool.PendingDSN, n Notice) []readPart {
 	t.Helper()
 	if !mailgen.IsClean(n.Body) {
 		t.Fatalf("a line is too long, or not ended by CRLF: %q", n.Body)
@@ -370,7 +370,7 @@ func mustBeWellFormed(t *testing.T, o *spool.Owed, n Notice) []readPart {
 	return parts
 }
 
-func statusMustBeWellFormed(t *testing.T, o *spool.Owed, b []byte) {
+func statusMustBeWellFormed(t *testing.T, o *spool.PendingDSN, b []byte) {
 	t.Helper()
 	if !utf8.Valid(b) {
 		t.Errorf("the status part is not UTF-8: %q", b)

@@ -24,7 +24,7 @@ type explanation struct {
 	advice func(host string, said mail.Reply) string // nil if there is no advice
 }
 
-func newExplanation(l mailgen.Locale, o *spool.Owed, hostname string) *explanation {
+func newExplanation(l mailgen.Locale, o *spool.PendingDSN, hostname string) *explanation {
 	return &explanation{Text: mailgen.Text{
 		Catalog: sentences[l], Host: hostname, ID: o.Key.ID.String(), Arrived: mailgen.DisplayTime(o.Arrived),
 	}}
@@ -32,12 +32,12 @@ func newExplanation(l mailgen.Locale, o *spool.Owed, hostname string) *explanati
 
 // write composes the whole text. returned names what is attached: "full",
 // "headers" or nothing.
-func (l *explanation) write(o *spool.Owed, returned string) (string, error) {
+func (l *explanation) write(o *spool.PendingDSN, returned string) (string, error) {
 	if err := l.Add(0, "greeting"); err != nil {
 		return "", err
 	}
 	for _, action := range reported {
-		var to []spool.OwedRecipient
+		var to []spool.DSNRecipient
 		for _, r := range o.To {
 			if actionOf(r) == action {
 				to = append(to, r)
@@ -70,7 +70,7 @@ func (l *explanation) write(o *spool.Owed, returned string) (string, error) {
 	return l.Body.String(), err
 }
 
-func (l *explanation) recipient(r spool.OwedRecipient) error {
+func (l *explanation) recipient(r spool.DSNRecipient) error {
 	l.Paragraph(2, "<"+mailgen.Printable(string(r.Address), true)+">")
 	cause := causeName(r)
 	if err := l.Add(4, "cause-"+cause); err != nil {
@@ -93,15 +93,15 @@ func (l *explanation) recipient(r spool.OwedRecipient) error {
 			return nil
 		}
 	}
-	if causeName(r) == "delayed" && r.Until != 0 {
-		l.Placeholders = []string{"{until}", mailgen.DisplayTime(r.Until)}
+	if causeName(r) == "delayed" && r.RetryUntil != 0 {
+		l.Placeholders = []string{"{until}", mailgen.DisplayTime(r.RetryUntil)}
 		return l.Add(4, "do-delayed-until")
 	}
 	return l.Add(4, "do-"+advice(r))
 }
 
 // causeName is the end of a sentence's name.
-func causeName(r spool.OwedRecipient) string {
+func causeName(r spool.DSNRecipient) string {
 	switch actionOf(r) {
 	case spool.NotifyDelayed:
 		return "delayed"
@@ -126,7 +126,7 @@ func causeName(r spool.OwedRecipient) string {
 // advice is the end of the name of the sentence that says what to do. For a
 // refusal by the other side its enhanced status code (RFC 3463) tells more than
 // that it refused.
-func advice(r spool.OwedRecipient) string {
+func advice(r spool.DSNRecipient) string {
 	cause := causeName(r)
 	if cause == "unknown" {
 		return "remote"

@@ -10,9 +10,11 @@ import (
 
 func TestANotificationSaysWhatFillsAFullAccount(t *testing.T) {
 	w := newWorld(t)
-	w.s.d.Filling = func(mail.Login) (spool.Filling, error) { return spool.Filling{Queue: 1 << 20, Mailbox: 19 << 20}, nil }
+	w.s.d.Filling = func(mail.Login) (spool.UsageBreakdown, error) {
+		return spool.UsageBreakdown{Queue: 1 << 20, Mailbox: 19 << 20}, nil
+	}
 	w.Owes("els@example.org")
-	w.rows[0].To = []spool.OwedRecipient{{Address: "jansen@klant.example", Action: spool.NotifyFailed, Cause: spool.FailQuota,
+	w.rows[0].To = []spool.DSNRecipient{{Address: "jansen@klant.example", Action: spool.NotifyFailed, Cause: spool.FailQuota,
 		Reply: mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}}}
 	if told, err := w.s.tell(t.Context(), w.rows[0]); !told || err != nil {
 		t.Fatal(told, err)

@@ -18,7 +18,7 @@ import (
 // notify deals with all that is owed about one message. An error: it still stands, try later.
 // One command queues the notification and clears the first row. Should the process die
 // before the others are cleared, the sender is told of those once more.
-func (s *Server) notify(ctx context.Context, rows []spool.Owed) error {
+func (s *Server) notify(ctx context.Context, rows []spool.PendingDSN) error {
 	rows, err := s.clearKnown(ctx, rows)
 	if err != nil || len(rows) == 0 {
 		return err
@@ -42,7 +42,7 @@ func (s *Server) notify(ctx context.Context, rows []spool.Owed) error {
 }
 
 // together is one row that has the recipients of all.
-func together(rows []spool.Owed) spool.Owed {
+func together(rows []spool.PendingDSN) spool.PendingDSN {
 	o := rows[0]
 	for _, r := range rows[1:] {
 		o.To = append(o.To[:len(o.To):len(o.To)], r.To...)
@@ -50,7 +50,7 @@ func together(rows []spool.Owed) spool.Owed {
 	return o
 }
 
-func (s *Server) know(rows []spool.Owed) {
+func (s *Server) know(rows []spool.PendingDSN) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, o := range rows {
@@ -59,7 +59,7 @@ func (s *Server) know(rows []spool.Owed) {
 }
 
 // clearKnown clears the rows whose sender was told, and returns the others.
-func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []spool.Owed, err error) {
+func (s *Server) clearKnown(ctx context.Context, rows []spool.PendingDSN) (others []spool.PendingDSN, err error) {
 	for _, o := range rows {
 		s.mu.Lock()
 		known := s.known[o.Key]
@@ -68,7 +68,7 @@ func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []sp
 			others = append(others, o)
 			continue
 		}
-		if err := command.Do(ctx, s.d.Queue, spool.Waive{Key: o.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := command.Do(ctx, s.d.Queue, spool.DiscardDSN{Key: o.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
 			return nil, fmt.Errorf("clear pending DSN for %s: %w", o.Key.ID, err)
 		}
 		s.mu.Lock()
@@ -79,7 +79,7 @@ func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []sp
 }
 
 // tell queues a notification; told: its first row is cleared with it.
-func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) {
+func (s *Server) tell(ctx context.Context, o spool.PendingDSN) (told bool, err error) {
 	if o.From.IsNull() {
 		return false, s.waive(ctx, o, waivedPoison, "DSNs are never sent to the null sender")
 	}
@@ -93,7 +93,7 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	case place.Since > o.Arrived:
 		return false, s.waive(ctx, o, waivedSender, "the account that now has the sender's address is newer than the message")
 	case !here:
-		place.Queue = spool.OutQueue(o.From.Domain())
+		place.Queue = spool.OutboundQueue(o.From.Domain())
 	}
 	n, err := s.compose(s.withFilling(o), place.Locale)
 	var wrong *OptionsError
@@ -106,10 +106,10 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 		return false, s.waive(ctx, o, waivedPoison, err.Error())
 	}
 	got, err := s.d.Queue.Enqueue(ctx, spool.Enqueue{
-		Envelope: mail.Envelope{From: mail.Null, UTF8: n.UTF8, EightBit: n.EightBit},
-		Targets:  []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: o.From, Notify: mail.NotifyNever}}}},
-		Size:     int64(len(n.Body)),
-		Settles:  &o.Key,
+		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8, EightBit: n.EightBit},
+		Targets:    []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: o.From, Notify: mail.NotifyNever}}}},
+		Size:       int64(len(n.Body)),
+		SettlesDSN: &o.Key,
 	}, bytes.NewReader(n.Body))
 	switch kind := mail.KindOf(err); {
 	case kind == mail.NotFound:
@@ -125,14 +125,14 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	}
 	action := actionName(worst(&o))
 	s.m.queued.WithLabelValues(action).Inc()
-	s.m.delay.Observe(max(0, mail.At(time.Now()).Sub(o.Since).Seconds()))
+	s.m.delay.Observe(max(0, mail.At(time.Now()).Sub(o.Created).Seconds()))
 	s.d.Mail.Bounced(o.Key.ID, got.ID, o.From, action)
 	return true, nil
 }
 
 // withFilling adds what fills a full account. The row does not say: replicas of older builds write it, too.
-func (s *Server) withFilling(o spool.Owed) spool.Owed {
-	isFull := func(r spool.OwedRecipient) bool { return r.Cause == spool.FailQuota }
+func (s *Server) withFilling(o spool.PendingDSN) spool.PendingDSN {
+	isFull := func(r spool.DSNRecipient) bool { return r.Cause == spool.FailQuota }
 	if s.d.Filling == nil || !slices.ContainsFunc(o.To, isFull) {
 		return o
 	}
@@ -143,13 +143,13 @@ func (s *Server) withFilling(o spool.Owed) spool.Owed {
 	o.To = slices.Clone(o.To)
 	for i, r := range o.To {
 		if isFull(r) {
-			o.To[i].Reply.Text = of.Tell(r.Reply.Text)
+			o.To[i].Reply.Text = of.Annotate(r.Reply.Text)
 		}
 	}
 	return o
 }
 
-func refusalText(queue spool.QueueName, got spool.Enqueued) string {
+func refusalText(queue spool.QueueName, got spool.EnqueueResult) string {
 	for _, t := range got.Targets {
 		switch t.Refusal {
 		case spool.OverQuota:
@@ -161,8 +161,8 @@ func refusalText(queue spool.QueueName, got spool.Enqueued) string {
 	return fmt.Sprintf("queue %s rejected the DSN", queue)
 }
 
-func (s *Server) waive(ctx context.Context, o spool.Owed, cause, reason string) error {
-	err := command.Do(ctx, s.d.Queue, spool.Waive{Key: o.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxWordsBytes)], "")})
+func (s *Server) waive(ctx context.Context, o spool.PendingDSN, cause, reason string) error {
+	err := command.Do(ctx, s.d.Queue, spool.DiscardDSN{Key: o.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")})
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		return nil // another node was faster

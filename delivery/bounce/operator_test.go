@@ -43,7 +43,7 @@ func TestBounceHidesOperatorReason(t *testing.T) {
 }
 
 // bounceByOperator queues a message, bounces it at the given protocol version and returns the pending DSN.
-func bounceByOperator(t *testing.T, protocol int, reason string) spool.Owed {
+func bounceByOperator(t *testing.T, protocol int, reason string) spool.PendingDSN {
 	t.Helper()
 	db, err := kv.Open("/db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 256 << 10})
 	if err != nil {
@@ -54,7 +54,7 @@ func bounceByOperator(t *testing.T, protocol int, reason string) spool.Owed {
 	defer tx.Discard()
 
 	ids := 0
-	m := &spool.Moves{Tx: tx, Now: noon, Set: spool.DefaultSettings(), Protocol: protocol,
+	m := &spool.Txn{Tx: tx, Now: noon, Settings: spool.DefaultSettings(), Protocol: protocol,
 		NewID:  func() mail.ID { ids++; return mail.NewID(1, ids) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 		Refund: func(spool.QueueName, int64, int64) error { return nil },
@@ -71,7 +71,7 @@ func bounceByOperator(t *testing.T, protocol int, reason string) spool.Owed {
 	if _, err := (spool.Act{Action: spool.ActBounce, Items: []spool.Item{{Queue: queue, ID: queued.ID}}, By: "ann", Reason: reason}).Apply(m); err != nil {
 		t.Fatal(err)
 	}
-	pending, err := spool.Reader{R: tx}.Owed(spool.OwedKey{}, 2)
+	pending, err := spool.Reader{R: tx}.PendingDSNs(spool.DSNKey{}, 2)
 	if err != nil || len(pending) != 1 {
 		t.Fatalf("%d pending DSNs, error %v; want 1", len(pending), err)
 	}

@@ -45,7 +45,7 @@ func (r returned) withID(text []byte) returned {
 // message only where a failure is reported, the sender asked for it, and it is
 // not too large. For a full account it is always the headers: the sender would
 // get back many large messages that nobody wants twice.
-func giveBack(o *spool.Owed, original io.Reader, maxReturn int64) (returned, error) {
+func giveBack(o *spool.PendingDSN, original io.Reader, maxReturn int64) (returned, error) {
 	if original == nil {
 		return returned{}, nil
 	}

@@ -19,10 +19,10 @@ const (
 // now and then, by one goroutine; most calls do nothing.
 type Reminder struct {
 	Rows interface {
-		Overdue(now mail.Time, age time.Duration, err *error) iter.Seq[spool.Message]
+		DelayedMessages(now mail.Time, age time.Duration, err *error) iter.Seq[spool.Message]
 	}
 	To interface {
-		Overdue(ctx context.Context, c spool.Overdue) (told int, err error)
+		Overdue(ctx context.Context, c spool.WarnDelayed) (told int, err error)
 	}
 	Now   func() mail.Time
 	After func() time.Duration // mail that waits so long is late; 0: nobody is told
@@ -73,28 +73,28 @@ func (r *Reminder) Remind(ctx context.Context) error {
 	if age == 0 || !r.begin(now) {
 		return nil
 	}
-	var c spool.Overdue
+	var c spool.WarnDelayed
 	var err error
 	heard := 0
 	send := func() error {
 		n, err := r.To.Overdue(ctx, c)
-		heard, c = heard+n, spool.Overdue{}
+		heard, c = heard+n, spool.WarnDelayed{}
 		return err
 	}
-	for msg := range r.Rows.Overdue(now, age, &err) {
+	for msg := range r.Rows.DelayedMessages(now, age, &err) {
 		it := spool.Item{Queue: msg.Queue, ID: msg.ID}
 		if r.tells(msg.From) {
-			c.Tell = append(c.Tell, it)
+			c.Warn = append(c.Warn, it)
 		} else {
-			c.Quiet = append(c.Quiet, it)
+			c.Suppress = append(c.Suppress, it)
 		}
-		if len(c.Tell)+len(c.Quiet) == remindBatch {
+		if len(c.Warn)+len(c.Suppress) == remindBatch {
 			if err := send(); err != nil {
 				return err
 			}
 		}
 	}
-	if err == nil && len(c.Tell)+len(c.Quiet) > 0 {
+	if err == nil && len(c.Warn)+len(c.Suppress) > 0 {
 		err = send()
 	}
 	r.end(now, heard, err)

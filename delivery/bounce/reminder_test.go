@@ -23,11 +23,11 @@ type slow struct {
 	older bool // a member knows no such news
 }
 
-func (s *slow) Overdue(now mail.Time, age time.Duration, _ *error) iter.Seq[spool.Message] {
+func (s *slow) DelayedMessages(now mail.Time, age time.Duration, _ *error) iter.Seq[spool.Message] {
 	s.looks++
 	return func(yield func(spool.Message) bool) {
 		for _, m := range s.mail {
-			if now.Sub(m.Arrived) >= age && !m.Overdue && !yield(m) {
+			if now.Sub(m.Arrived) >= age && !m.DelayWarned && !yield(m) {
 				return
 			}
 		}
@@ -37,7 +37,7 @@ func (s *slow) Overdue(now mail.Time, age time.Duration, _ *error) iter.Seq[spoo
 // tells is what takes the command.
 type tells struct{ *slow }
 
-func (s tells) Overdue(_ context.Context, c spool.Overdue) (int, error) {
+func (s tells) Overdue(_ context.Context, c spool.WarnDelayed) (int, error) {
 	if s.fails != nil {
 		return 0, s.fails
 	}
@@ -47,20 +47,20 @@ func (s tells) Overdue(_ context.Context, c spool.Overdue) (int, error) {
 	mark := func(it spool.Item) mail.Address {
 		for i := range s.mail {
 			if s.mail[i].ID == it.ID {
-				s.mail[i].Overdue = true
+				s.mail[i].DelayWarned = true
 				return s.mail[i].From
 			}
 		}
 		return ""
 	}
-	for _, it := range c.Tell {
+	for _, it := range c.Warn {
 		s.told[mark(it)]++
 	}
-	for _, it := range c.Quiet {
+	for _, it := range c.Suppress {
 		mark(it)
 		s.quiet++
 	}
-	return len(c.Tell), nil
+	return len(c.Warn), nil
 }
 
 func newSlow(age *time.Duration) (*slow, *Reminder) {
@@ -143,8 +143,8 @@ func TestNewsOfADelayDoesNotWaitBehindOthers(t *testing.T) {
 			w.fails(i+1, "els@example.org", "jansen")
 		}
 		w.mu.Lock()
-		o := owed(func(o *spool.Owed) { o.From, o.Since = "els@example.org", mail.At(time.Now()) })
-		o.Key, o.To[0].Action = spool.OwedKey{ID: mail.NewID(9, 0), Queue: "out/example.org", Seq: 100}, spool.NotifyDelayed
+		o := owed(func(o *spool.PendingDSN) { o.From, o.Created = "els@example.org", mail.At(time.Now()) })
+		o.Key, o.To[0].Action = spool.DSNKey{ID: mail.NewID(9, 0), Queue: "out/example.org", Seq: 100}, spool.NotifyDelayed
 		w.rows = append(w.rows, o)
 		w.mu.Unlock()
 		w.s.Wake()

@@ -41,7 +41,7 @@ type hour struct {
 type wait struct {
 	since mail.Time
 	size  int64
-	rows  []spool.OwedKey
+	rows  []spool.DSNKey
 }
 
 // begin is called before each pass over what is owed.
@@ -77,9 +77,9 @@ const (
 )
 
 // decide is asked about each message in turn. rows are what is owed about it.
-func (r *restraint) decide(rows []spool.Owed, now mail.Time, limit int) choice {
+func (r *restraint) decide(rows []spool.PendingDSN, now mail.Time, limit int) choice {
 	o := &rows[0]
-	if age := now.Sub(o.Since); 0 <= age && age < gather {
+	if age := now.Sub(o.Created); 0 <= age && age < gather {
 		return soon
 	}
 	h := r.senders[o.From]
@@ -98,7 +98,7 @@ func (r *restraint) decide(rows []spool.Owed, now mail.Time, limit int) choice {
 	if onlyDelays(rows) {
 		return never
 	}
-	w := wait{since: o.Since, size: o.Size}
+	w := wait{since: o.Created, size: o.Size}
 	for i := range rows {
 		w.rows = append(w.rows, rows[i].Key)
 	}
@@ -111,16 +111,16 @@ func (r *restraint) decide(rows []spool.Owed, now mail.Time, limit int) choice {
 	return over
 }
 
-func onlyDelays(rows []spool.Owed) bool {
-	return !slices.ContainsFunc(rows, func(o spool.Owed) bool {
-		return slices.ContainsFunc(o.To, func(r spool.OwedRecipient) bool { return actionOf(r) != spool.NotifyDelayed })
+func onlyDelays(rows []spool.PendingDSN) bool {
+	return !slices.ContainsFunc(rows, func(o spool.PendingDSN) bool {
+		return slices.ContainsFunc(o.To, func(r spool.DSNRecipient) bool { return actionOf(r) != spool.NotifyDelayed })
 	})
 }
 
 // drop gives back what is too much for a sender to wait: what has waited longest, so that
 // forgeries do not keep a later failure of the sender's own mail from being told. Rows are
 // read in the order of their messages, and one that was tried for days is new here.
-func (r *restraint) drop(from mail.Address) (rows []spool.OwedKey) {
+func (r *restraint) drop(from mail.Address) (rows []spool.DSNKey) {
 	h := r.senders[from]
 	for h != nil && (len(h.waiting) > waitingRows || h.size > waitingSize && len(h.waiting) > 1) {
 		first := 0
@@ -137,7 +137,7 @@ func (r *restraint) drop(from mail.Address) (rows []spool.OwedKey) {
 }
 
 // failed takes back that a sender was told.
-func (r *restraint) failed(o *spool.Owed) {
+func (r *restraint) failed(o *spool.PendingDSN) {
 	delete(r.told, o.Key.ID)
 	if h := r.senders[o.From]; h != nil {
 		h.told--

@@ -15,9 +15,9 @@ import (
 func (w *world) fails(number int, from mail.Address, customers ...string) {
 	w.mu.Lock()
 	for _, c := range customers {
-		o := owed(func(o *spool.Owed) { o.From, o.Since = from, mail.At(time.Now()) })
+		o := owed(func(o *spool.PendingDSN) { o.From, o.Created = from, mail.At(time.Now()) })
 		w.seq++
-		o.Key = spool.OwedKey{ID: mail.NewID(uint64(number), 0), Queue: spool.QueueName("account/" + c), Seq: w.seq}
+		o.Key = spool.DSNKey{ID: mail.NewID(uint64(number), 0), Queue: spool.QueueName("account/" + c), Seq: w.seq}
 		o.To = o.To[:1]
 		o.To[0].Address = mail.Address("info@" + c + ".example")
 		w.rows = append(w.rows, o)
@@ -131,7 +131,7 @@ func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 		last := len(w.rows) - 1
 		old := w.rows[last]
 		old.Key.Seq = 1
-		w.rows = append([]spool.Owed{old}, w.rows[:last]...)
+		w.rows = append([]spool.PendingDSN{old}, w.rows[:last]...)
 		w.mu.Unlock()
 		time.Sleep(2 * time.Minute)
 		if n := count(t, w.s.m.waived.WithLabelValues(waivedFlood)); n != 101 || w.Left() != waitingRows ||
@@ -168,7 +168,7 @@ func TestAFailureToTellDoesNotCount(t *testing.T) {
 }
 
 func TestTheOperatorsNoteIsNotTold(t *testing.T) {
-	o := owed(func(o *spool.Owed) {
+	o := owed(func(o *spool.PendingDSN) {
 		o.To = o.To[:1]
 		o.To[0].Cause = spool.FailOperator
 		o.To[0].Reply = mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: "returned by the operator: bill not paid"}

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	foldWidth     = 76                      // where the lines of words are broken
-	maxWordBytes  = 900                     // a longer word is broken too: with the field's name a line stays below 998
-	maxFieldBytes = 2 * spool.MaxWordsBytes // the rest is cut off
+	foldWidth     = 76                          // where the lines of words are broken
+	maxWordBytes  = 900                         // a longer word is broken too: with the field's name a line stays below 998
+	maxFieldBytes = 2 * spool.MaxReplyTextBytes // the rest is cut off
 )
 
 // reported are the actions, the worst first.
 var reported = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed}
 
 // actionOf takes an action that this build does not know for a failure.
-func actionOf(r spool.OwedRecipient) spool.NotifyAction {
+func actionOf(r spool.DSNRecipient) spool.NotifyAction {
 	if r.Action == spool.NotifyDelayed || r.Action == spool.NotifyRelayed {
 		return r.Action
 	}
@@ -39,7 +39,7 @@ func actionName(a spool.NotifyAction) string {
 }
 
 // worst is the action that the subject tells.
-func worst(o *spool.Owed) spool.NotifyAction {
+func worst(o *spool.PendingDSN) spool.NotifyAction {
 	for _, a := range reported {
 		for _, r := range o.To {
 			if actionOf(r) == a {
@@ -53,7 +53,7 @@ func worst(o *spool.Owed) spool.NotifyAction {
 // statusPart is the part that programs read (RFC 3464 section 2). With
 // international addresses it is the one of RFC 6533 section 4, which may carry
 // them as they are.
-func statusPart(o *spool.Owed, hostname string) mailgen.Part {
+func statusPart(o *spool.PendingDSN, hostname string) mailgen.Part {
 	global := false
 	for _, r := range o.To {
 		global = global || r.Address.NeedsUTF8()
@@ -110,7 +110,7 @@ func (s *status) write(name, value string, width int) {
 	s.b.WriteString(name + ": " + strings.Join(lines, crlf+"\t") + crlf)
 }
 
-func (s *status) recipient(r spool.OwedRecipient) {
+func (s *status) recipient(r spool.DSNRecipient) {
 	if kind, addr, ok := strings.Cut(r.Original, ";"); ok && kind != "" && addr != "" {
 		if !s.global {
 			addr = xtext(addr)
@@ -134,17 +134,17 @@ func (s *status) recipient(r spool.OwedRecipient) {
 		// Not words of SMTP: a name or route could not be reached.
 		s.words("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
 	}
-	if r.Last != 0 {
-		s.field("Last-Attempt-Date", mailgen.HeaderDate(r.Last))
+	if r.LastAttempt != 0 {
+		s.field("Last-Attempt-Date", mailgen.HeaderDate(r.LastAttempt))
 	}
-	if r.Until != 0 && actionOf(r) == spool.NotifyDelayed {
-		s.field("Will-Retry-Until", mailgen.HeaderDate(r.Until))
+	if r.RetryUntil != 0 && actionOf(r) == spool.NotifyDelayed {
+		s.field("Will-Retry-Until", mailgen.HeaderDate(r.RetryUntil))
 	}
 }
 
 // statusOf is the Status field: the other side's code where it fits the action,
 // else one that says the cause (RFC 3464 section 2.3.4).
-func statusOf(r spool.OwedRecipient) mail.Status {
+func statusOf(r spool.DSNRecipient) mail.Status {
 	said := r.Reply.Status
 	switch actionOf(r) {
 	case spool.NotifyRelayed:

@@ -44,10 +44,10 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 		to, c := mail.Recipient{Address: end.To, Original: original, Notify: r.Notify}, spool.Copy{}
 		var queue spool.QueueName
 		if end.Whose.Kind == directory.Unknown {
-			queue, to.Notify = spool.OutQueue(end.To.Domain()), from.Notify(r.Notify)
-			c = spool.Copy{Fields: way.Marks(), From: from.From, Behind: from.Behind, Sender: &spool.Sender{Login: login, Passed: true}}
+			queue, to.Notify = spool.OutboundQueue(end.To.Domain()), from.Notify(r.Notify)
+			c = spool.Copy{PrependHeaders: way.Marks(), From: from.From, OriginalFrom: from.Behind, Sender: &spool.Sender{Login: login, Forwarded: true}}
 		} else {
-			queue = spool.QueueOf(end.Whose.Account.Login, end.Whose.InMailbox())
+			queue = spool.InboundQueue(end.Whose.Account.Login, end.Whose.InMailbox())
 		}
 		if queue.Login() == login {
 			c = own

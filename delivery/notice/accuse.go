@@ -20,7 +20,7 @@ type AccuserDeps struct {
 	// People are the operator and the contact of an account.
 	People func(operator mail.Address, login mail.Login) People
 	// Accuse queues a letter and notes that people were told; mail.NotFound: they were before.
-	Accuse func(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	Accuse func(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now    func() mail.Time
 	Log    *slog.Logger
 }

@@ -24,11 +24,11 @@ const alarmAfter = 30 * time.Minute
 type AlarmDeps struct {
 	Hostname string
 	Spool    interface {
-		Troubles(err *error) iter.Seq[spool.Trouble]
+		Problems(err *error) iter.Seq[spool.DeliveryProblem]
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
 	}
 	// Tell queues a letter and notes that people were told; mail.NotFound: they were before.
-	Tell func(ctx context.Context, t spool.Tell, body []byte) (spool.Enqueued, error)
+	Tell func(ctx context.Context, t spool.NotifyProblems, body []byte) (spool.EnqueueResult, error)
 	// People are those who can mend a queue's server, beside the operator.
 	People func(operator mail.Address, q spool.QueueName) People
 	Now    func() mail.Time
@@ -74,18 +74,18 @@ func (a *Alarm) Run(ctx context.Context) error {
 func (a *Alarm) look(ctx context.Context) {
 	var err error
 	var out []spool.QueueName // to the world: all of them go through one smarthost
-	var first spool.Trouble
+	var first spool.DeliveryProblem
 	before := a.d.Now().Add(-alarmAfter)
-	for t := range a.d.Spool.Troubles(&err) {
+	for t := range a.d.Spool.Problems(&err) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case t.Told != 0 || t.Since > before:
-		case !t.Queue.IsOut():
+		case t.NotifiedAt != 0 || t.Since > before:
+		case !t.Queue.IsOutbound():
 			if q, _, err := a.d.Spool.Queue(t.Queue); err != nil || q.Messages > 0 { // the next message that waits tells
 				a.write(ctx, t, t.Queue)
 			}
-		case len(out) < spool.MaxTold:
+		case len(out) < spool.MaxNotifyQueues:
 			if len(out) == 0 {
 				first = t
 			}
@@ -101,10 +101,10 @@ func (a *Alarm) look(ctx context.Context) {
 }
 
 // write queues the letter about a trouble that some queues have.
-func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueName) {
+func (a *Alarm) write(ctx context.Context, t spool.DeliveryProblem, of ...spool.QueueName) {
 	operator := a.Operator()
 	who := a.d.People(operator, t.Queue)
-	c := spool.Tell{Of: of}
+	c := spool.NotifyProblems{Queues: of}
 	var body []byte
 	if len(who.To) > 0 {
 		var err error
@@ -112,7 +112,7 @@ func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueNam
 			a.d.Log.Error("cannot compose server failure notification; please report this bug", "queue", t.Queue, "error", err)
 			return
 		}
-		c.Letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
+		c.Notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
 	}
 	got, err := a.d.Tell(ctx, c, body)
 	switch {
@@ -128,7 +128,7 @@ func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueNam
 }
 
 // alarmLetter is a whole message in plain text.
-func alarmLetter(t *spool.Trouble, who People, hostname string, now mail.Time) ([]byte, error) {
+func alarmLetter(t *spool.DeliveryProblem, who People, hostname string, now mail.Time) ([]byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
 		locale = mailgen.English
@@ -140,12 +140,12 @@ func alarmLetter(t *spool.Trouble, who People, hostname string, now mail.Time) (
 			account = "andere domeinen"
 		}
 	}
-	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Arrived: mailgen.DisplayTime(t.Since), Remote: mailgen.Printable(t.Found.Remote, true), Account: mailgen.Printable(account, true)}
+	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Arrived: mailgen.DisplayTime(t.Since), Remote: mailgen.Printable(t.Rejection.Remote, true), Account: mailgen.Printable(account, true)}
 	subject, err := l.Sentence("subject-trouble")
 	if err != nil {
 		return nil, err
 	}
-	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.Reason(replyclass.About(t.Found.About), t.Found.Reply).String(), "trouble-kept"} {
+	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.Reason(replyclass.About(t.Rejection.Category), t.Rejection.Reply).String(), "trouble-kept"} {
 		if i > 0 {
 			l.BlankLine()
 		}
@@ -153,7 +153,7 @@ func alarmLetter(t *spool.Trouble, who People, hostname string, now mail.Time) (
 			return nil, err
 		}
 		if paragraph == "trouble-words" {
-			l.Paragraph(4, mailgen.Printable(t.Found.Reply.String(), true))
+			l.Paragraph(4, mailgen.Printable(t.Rejection.Reply.String(), true))
 		}
 	}
 	return buildMessage(l, locale, who, subject, fmt.Sprintf("<trouble.%d.%s@%s>", t.Since, mail.ID(now), hostname), now), nil

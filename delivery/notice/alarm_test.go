@@ -25,14 +25,14 @@ type troubles struct {
 	log     bytes.Buffer
 	unread  bool // nobody gets the operator's mail
 	empty   bool // nothing waits
-	all     map[spool.QueueName]*spool.Trouble
+	all     map[spool.QueueName]*spool.DeliveryProblem
 	letters []string
 	about   [][]spool.QueueName
 	down    error
 }
 
-func (w *troubles) Troubles(*error) iter.Seq[spool.Trouble] {
-	return func(yield func(spool.Trouble) bool) {
+func (w *troubles) Problems(*error) iter.Seq[spool.DeliveryProblem] {
+	return func(yield func(spool.DeliveryProblem) bool) {
 		for _, q := range []spool.QueueName{"account/jansen", "out/a.example", "out/b.example"} {
 			w.mu.Lock()
 			t := w.all[q]
@@ -53,17 +53,17 @@ func (w *troubles) Queue(q spool.QueueName) (spool.Queue, bool, error) {
 	return spool.Queue{Name: q, Messages: 1}, true, nil
 }
 
-func (w *troubles) tell(_ context.Context, t spool.Tell, body []byte) (spool.Enqueued, error) {
+func (w *troubles) tell(_ context.Context, t spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down != nil {
-		return spool.Enqueued{}, w.down
+		return spool.EnqueueResult{}, w.down
 	}
-	for _, q := range t.Of {
-		w.all[q].Told = 1
+	for _, q := range t.Queues {
+		w.all[q].NotifiedAt = 1
 	}
-	w.letters, w.about = append(w.letters, string(body)), append(w.about, t.Of)
-	return spool.Enqueued{}, nil
+	w.letters, w.about = append(w.letters, string(body)), append(w.about, t.Queues)
+	return spool.EnqueueResult{}, nil
 }
 
 // passes lets time go by, in which the alarm is at work.
@@ -76,7 +76,7 @@ func (w *troubles) passes(d time.Duration) {
 
 func alarmed(t *testing.T, locale mailgen.Locale, tell func(w *troubles)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &troubles{all: map[spool.QueueName]*spool.Trouble{}}
+		w := &troubles{all: map[spool.QueueName]*spool.DeliveryProblem{}}
 		a := NewAlarm(AlarmDeps{Hostname: "mx.example.net", Spool: w, Tell: w.tell, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&w.log, nil)),
 			People: func(operator ours.Address, q spool.QueueName) People {
 				p := People{Locale: locale, To: []spool.Target{{Queue: "out/provider.example", To: []ours.Recipient{{Address: operator}}}}}
@@ -100,7 +100,7 @@ func alarmed(t *testing.T, locale mailgen.Locale, tell func(w *troubles)) {
 }
 
 func (w *troubles) begins(q spool.QueueName, about replyclass.About) {
-	w.all[q] = &spool.Trouble{Queue: q, Since: ours.At(time.Now()), Found: spool.Found{About: uint8(about), Remote: "mail.jansen.example:25",
+	w.all[q] = &spool.DeliveryProblem{Queue: q, Since: ours.At(time.Now()), Rejection: spool.Rejection{Category: uint8(about), Remote: "mail.jansen.example:25",
 		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
 }
 

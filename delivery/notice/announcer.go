@@ -24,7 +24,7 @@ type Announcer struct {
 	Rows     func() directory.Reader
 	// Inform queues the letter and notes that its customer was told, both or neither; mail.NotFound: he
 	// was, or need not be any more.
-	Inform func(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	Inform func(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Expire func(context.Context) (int, error)
 	// Contact is where an account's contact gets mail.
 	Contact func(mail.Login) People

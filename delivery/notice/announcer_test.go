@@ -58,7 +58,7 @@ func (b *bureau) customer(login, contact string, locale directory.Locale) {
 	}
 }
 
-func (b *bureau) inform(_ context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (out spool.Enqueued, err error) {
+func (b *bureau) inform(_ context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (out spool.EnqueueResult, err error) {
 	before, after := b.fails(len(b.letters))
 	if before != nil {
 		return out, before

@@ -32,9 +32,9 @@ type DigesterDeps struct {
 	Spool    interface {
 		Queues(after spool.QueueName, err *error) iter.Seq[spool.Queue]
 		Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
-		Digested(queue spool.QueueName) (spool.Digested, error)
+		DigestPosition(queue spool.QueueName) (spool.DigestPosition, error)
 		Open(m *spool.Message) (io.ReadCloser, error)
-		TrashOf(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.Removed]
+		QueueTrash(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.TrashEntry]
 	}
 	// Wants reports whether an account is to be told.
 	Wants func(mail.Login) (bool, error)
@@ -45,7 +45,7 @@ type DigesterDeps struct {
 	// Reader is who reads what an account is told.
 	Reader func(mail.Login) People
 	// Digest queues a letter and notes up to where it tells; mail.NotFound: that was told before.
-	Digest  func(ctx context.Context, c spool.Digest, body []byte) (spool.Enqueued, error)
+	Digest  func(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error)
 	Now     func() mail.Time
 	Zone    *time.Location // of the time of day, and of the times in letters
 	Log     *slog.Logger
@@ -98,7 +98,7 @@ func (g *Digester) Run(ctx context.Context) error {
 // untold is an account that has not heard of all that is kept from it.
 type untold struct {
 	queue spool.QueueName
-	told  spool.Digested
+	told  spool.DigestPosition
 	since mail.Time // of the first message
 }
 
@@ -172,8 +172,8 @@ func (g *Digester) untoldOf() (all []untold, err error) {
 		}
 		u := untold{queue: q.Name}
 		var rerr error
-		if u.told, rerr = g.d.Spool.Digested(q.Name); rerr == nil {
-			for m := range g.d.Spool.Messages(q.Name, u.told.Upto, &rerr) {
+		if u.told, rerr = g.d.Spool.DigestPosition(q.Name); rerr == nil {
+			for m := range g.d.Spool.Messages(q.Name, u.told.UpTo, &rerr) {
 				u.since = m.Arrived
 				break
 			}
@@ -195,7 +195,7 @@ func (g *Digester) write(ctx context.Context, u *untold, who People) {
 		}
 		return
 	}
-	c, body := spool.Digest{Queue: u.queue, After: u.told.Upto, Upto: news.upto}, []byte(nil)
+	c, body := spool.Digest{Queue: u.queue, After: u.told.UpTo, UpTo: news.upto}, []byte(nil)
 	echo := g.echoes(news)
 	if !echo {
 		compose := g.letter
@@ -207,7 +207,7 @@ func (g *Digester) write(ctx context.Context, u *untold, who People) {
 			g.d.Log.Error("cannot compose quarantine digest; please report this bug", "account", login, "error", err)
 			return
 		}
-		c.Letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
+		c.Notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
 	}
 	got, err := g.d.Digest(ctx, c, body)
 	switch {
@@ -256,9 +256,9 @@ type kept struct {
 func (g *Digester) gather(u *untold) (*news, error) {
 	out := &news{}
 	var err error
-	for m := range g.d.Spool.Messages(u.queue, u.told.Upto, &err) {
+	for m := range g.d.Spool.Messages(u.queue, u.told.UpTo, &err) {
 		k := kept{Message: m}
-		k.said, _, _, _ = policy.CutSummary(m.Fields)
+		k.said, _, _, _ = policy.CutSummary(m.PrependHeaders)
 		of := &out.spam
 		switch k.said.Apart {
 		case policy.PlainSpam:

@@ -129,8 +129,8 @@ func (g *Digester) bare(login mail.Login, n *news, who People) ([]byte, error) {
 func (g *Digester) refused(to []spool.Target) string {
 	for _, t := range to {
 		var err error // of one row: then the letter is as usual
-		for r := range g.d.Spool.TrashOf(t.Queue, 0, &err) {
-			if len(r.Returned) == 0 || !r.Message.From.IsNull() {
+		for r := range g.d.Spool.QueueTrash(t.Queue, 0, &err) {
+			if len(r.Bounced) == 0 || !r.Message.From.IsNull() {
 				continue
 			}
 			if digest, came := g.isDigest(&r.Message); digest && !came {

@@ -12,11 +12,11 @@ import (
 	"bsmtpd/spool"
 )
 
-func (c *cellar) TrashOf(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spool.Removed] {
+func (c *cellar) QueueTrash(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spool.TrashEntry] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	refused := c.refused
-	return func(yield func(spool.Removed) bool) {
+	return func(yield func(spool.TrashEntry) bool) {
 		for _, r := range refused {
 			if r.Message.Queue == q && !yield(r) {
 				return
@@ -34,7 +34,7 @@ func TestWhatAStrangerCallsALetterIsNone(t *testing.T) {
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 		c.texts[1000] = "Received: from bulk.example (bulk.example [192.0.2.1])\r\n\tby mx.example.net with ESMTP id 1; Mon, 1 Jan 2001 00:00:00 +0000\r\n" + c.letters[0]
-		c.refused = append(c.refused, spool.Removed{Message: spool.Message{ID: 1000, Queue: "mailbox/jansen"}, Returned: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
+		c.refused = append(c.refused, spool.TrashEntry{Message: spool.Message{ID: 1000, Queue: "mailbox/jansen"}, Bounced: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
 		c.comes(policy.PlainSpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
 		c.until("07:10")
 		c.wantLetters(2, "on the next day")
@@ -58,7 +58,7 @@ func TestALetterThatWasRefusedForItsWordsIsFollowedByOneWithout(t *testing.T) {
 			// His server sends that back, and somebody's notification.
 			c.texts[1000], c.texts[1001] = "Message-ID: <1@else.example>\r\n\r\n", c.letters[0]
 			for id := ours.ID(1000); id <= 1001; id++ {
-				c.refused = append(c.refused, spool.Removed{Message: spool.Message{ID: id, Queue: "mailbox/jansen"}, Returned: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
+				c.refused = append(c.refused, spool.TrashEntry{Message: spool.Message{ID: id, Queue: "mailbox/jansen"}, Bounced: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
 			}
 			c.comes(policy.PlainSpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
 			c.comes(policy.ForFile, "x.bat is a batch file", "Subject: lottery numbers\r\n\r\nx\r\n")

@@ -32,7 +32,7 @@ type cellar struct {
 	nodes   [2]*Digester
 	kept    []spool.Message
 	texts   map[ours.ID]string
-	told    spool.Digested
+	told    spool.DigestPosition
 	off     bool
 	nobody  bool
 	strict  bool // his provider alone releases mail
@@ -40,7 +40,7 @@ type cellar struct {
 	down    error // of the log
 	lost    bool  // the answer, not the command
 	letters []string
-	refused []spool.Removed
+	refused []spool.TrashEntry
 	log     bytes.Buffer
 }
 
@@ -68,7 +68,7 @@ func (c *cellar) Messages(q spool.QueueName, after ours.ID, _ *error) iter.Seq[s
 	}
 }
 
-func (c *cellar) Digested(spool.QueueName) (spool.Digested, error) {
+func (c *cellar) DigestPosition(spool.QueueName) (spool.DigestPosition, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.told, nil
@@ -81,30 +81,30 @@ func (c *cellar) Open(m *spool.Message) (io.ReadCloser, error) {
 		panic("a bug in the reading of messages")
 	}
 	if text, ok := c.texts[m.ID]; ok {
-		return io.NopCloser(strings.NewReader(m.Fields + text)), nil
+		return io.NopCloser(strings.NewReader(m.PrependHeaders + text)), nil
 	}
 	return nil, ours.Fail(ours.Broken, "the text is damaged")
 }
 
 // digest is the command: its rules are those of spool.Digest.
-func (c *cellar) digest(_ context.Context, d spool.Digest, body []byte) (spool.Enqueued, error) {
+func (c *cellar) digest(_ context.Context, d spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.down != nil {
-		return spool.Enqueued{}, c.down
+		return spool.EnqueueResult{}, c.down
 	}
-	if d.After != c.told.Upto {
-		return spool.Enqueued{}, ours.Fail(ours.NotFound, "told before")
+	if d.After != c.told.UpTo {
+		return spool.EnqueueResult{}, ours.Fail(ours.NotFound, "told before")
 	}
-	c.told = spool.Digested{Upto: d.Upto, At: ours.At(time.Now())}
-	if len(d.Letter.Targets) == 0 {
-		return spool.Enqueued{}, nil
+	c.told = spool.DigestPosition{UpTo: d.UpTo, At: ours.At(time.Now())}
+	if len(d.Notice.Targets) == 0 {
+		return spool.EnqueueResult{}, nil
 	}
 	c.letters = append(c.letters, string(body))
 	if c.lost {
-		return spool.Enqueued{}, ours.Fail(ours.Unavailable, "the leader has gone")
+		return spool.EnqueueResult{}, ours.Fail(ours.Unavailable, "the leader has gone")
 	}
-	return spool.Enqueued{ID: 1}, nil
+	return spool.EnqueueResult{ID: 1}, nil
 }
 
 // begin starts a node, as after a crash.
@@ -112,7 +112,7 @@ func (c *cellar) begin(ctx context.Context, i int) {
 	c.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: c, Digest: c.digest, Now: func() ours.Time { return ours.At(time.Now()) },
 		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&c.log, nil)), Metrics: metric.New(), Follow: true,
 		Barred: func(m *spool.Message) (policy.Barred, error) {
-			if c.strict || strings.Contains(m.Fields, "apart=virus") {
+			if c.strict || strings.Contains(m.PrependHeaders, "apart=virus") {
 				return policy.ForProviders, nil
 			}
 			return policy.NotBarred, nil
@@ -147,7 +147,7 @@ func (c *cellar) comes(apart policy.Apart, why, text string) ours.ID {
 	line := policy.Summary{Verdict: policy.Quarantine, Apart: apart, Why: why}.Line(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecret)}, policy.Identity{})
 	now := ours.At(time.Now())
 	c.kept = append(c.kept, spool.Message{ID: id, Queue: "quarantine/jansen", From: "bounce@bulk.example", To: []spool.Recipient{{Address: "info@jansen.example"}},
-		Arrived: now, Expires: now.Add(30 * 24 * time.Hour), Fields: line})
+		Arrived: now, Expires: now.Add(30 * 24 * time.Hour), PrependHeaders: line})
 	c.texts[id] = text
 	return id
 }
@@ -328,8 +328,8 @@ func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
 				at = i
 			}
 		}
-		if c.told.Upto != c.kept[9999].ID {
-			t.Errorf("told up to %s", c.told.Upto)
+		if c.told.UpTo != c.kept[9999].ID {
+			t.Errorf("told up to %s", c.told.UpTo)
 		}
 	})
 }

@@ -41,7 +41,7 @@ type WarnerDeps struct {
 	// Owners are the account's mailbox and contact.
 	Owners func(mail.Login) People
 	// Warn queues a letter and notes the mark; mail.NotFound: it is not so any more, or was told.
-	Warn   func(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	Warn   func(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now    func() mail.Time
 	Log    *slog.Logger
 	Follow bool // there are other nodes: nobody is told anything before Lead(true)

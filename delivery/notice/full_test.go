@@ -59,16 +59,16 @@ func (r *room) Messages(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spool.M
 	}
 }
 
-func (r *room) warn(_ context.Context, _ ours.Login, mark int, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (r *room) warn(_ context.Context, _ ours.Login, mark int, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.down != nil {
-		return spool.Enqueued{}, r.down
+		return spool.EnqueueResult{}, r.down
 	}
 	if r.was = mark; len(letter.Targets) > 0 {
 		r.letters = append(r.letters, string(body))
 	}
-	return spool.Enqueued{}, nil
+	return spool.EnqueueResult{}, nil
 }
 
 func (r *room) uses(bytes int64) {

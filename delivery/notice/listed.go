@@ -17,7 +17,7 @@ import (
 
 // Queue stores a notice for delivery.
 type Queue interface {
-	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // ListedDeps are the parts that a Listed stands on.
@@ -27,9 +27,9 @@ type ListedDeps struct {
 	Operator func() People
 	Owners   func(mail.Login) People // see WarnerDeps
 	// Note notes what lists say, and queues the letter if it is the first time.
-	Note func(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	Note func(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	// Published is the same for a domain's record.
-	Published func(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
+	Published func(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now       func() mail.Time
 }
 

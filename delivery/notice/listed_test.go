@@ -21,22 +21,22 @@ type outbox struct {
 	noted   []relay.NoteLists
 }
 
-func (o *outbox) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+func (o *outbox) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	b, err := io.ReadAll(body)
 	o.letters = append(o.letters, string(b))
-	return spool.Enqueued{ID: 1}, err
+	return spool.EnqueueResult{ID: 1}, err
 }
 
-func (o *outbox) note(_ context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (o *outbox) note(_ context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	o.noted = append(o.noted, c)
 	if letter.Size != int64(len(body)) || (len(letter.Targets) > 0) != (len(body) > 0) {
 		panic("the letter and its envelope do not fit together")
 	}
 	o.letters = append(o.letters, string(body))
-	return spool.Enqueued{}, nil
+	return spool.EnqueueResult{}, nil
 }
 
-func (o *outbox) published(_ context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (o *outbox) published(_ context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return o.note(context.Background(), relay.NoteLists{Login: c.Login, Name: string(c.Domain)}, letter, body)
 }
 

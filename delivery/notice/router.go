@@ -42,7 +42,7 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	case directory.NoSuchMailbox:
 		return mailgen.Destination{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
 	}
-	place := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.QueueOf(d.Account.Login, d.InMailbox())}
+	place := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}
 	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
 		place.Since = d.Account.Created
 	}
@@ -73,7 +73,7 @@ func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) People {
 			continue
 		}
 		if !here {
-			place.Queue = spool.OutQueue(to.Domain())
+			place.Queue = spool.OutboundQueue(to.Domain())
 		}
 		if place.Queue == q {
 			continue
@@ -117,7 +117,7 @@ func (rt Router) Owners(login mail.Login) People {
 		case here:
 			add(place.Queue, acct.Contact)
 		default:
-			add(spool.OutQueue(acct.Contact.Domain()), acct.Contact)
+			add(spool.OutboundQueue(acct.Contact.Domain()), acct.Contact)
 		}
 	}
 	return out
@@ -138,7 +138,7 @@ func (rt Router) ForAddress(to mail.Address) (People, error) {
 		return People{}, err
 	}
 	if !here {
-		place.Queue = spool.OutQueue(to.Domain())
+		place.Queue = spool.OutboundQueue(to.Domain())
 	}
 	return People{To: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
 }
@@ -178,7 +178,7 @@ func (rt Router) ForDNS(n *findings.Notice) (People, error) {
 	add := func(q spool.QueueName, to mail.Address) {
 		// An account is removed when it has no mail. So a closed one gets none, and one that may be on its way
 		// out only where mail for its other domains has to be waited for as well.
-		fills := func(d directory.Domain) bool { return spool.QueueOf(w.Login, !d.Pushed()) == q }
+		fills := func(d directory.Domain) bool { return spool.InboundQueue(w.Login, !d.Pushed()) == q }
 		hinders := q.Login() == w.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(left, fills))
 		if !hinders && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
 			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}})
@@ -203,7 +203,7 @@ func (rt Router) ForDNS(n *findings.Notice) (People, error) {
 		case here:
 			add(place.Queue, to)
 		default:
-			add(spool.OutQueue(to.Domain()), to)
+			add(spool.OutboundQueue(to.Domain()), to)
 		}
 	}
 	if len(dir.Provider) > 0 {

@@ -43,7 +43,7 @@ func (t *ATRN) greet(ctx context.Context, s *Session) (*conn, *smtpclient.Refusa
 		}
 		s.status.note(func(n *notes) {
 			n.remote, n.banner = ref.Remote, ref.Banner
-			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxWordsBytes)
+			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxReplyTextBytes)
 		})
 	default:
 		ref = &smtpclient.Refusal{Err: errors.New("the customer's ATRN connection has closed")}
@@ -57,8 +57,8 @@ func (t *ATRN) leaves(f *spool.Finish) {
 	if t.Row.Claim != nil || t.Row.Next <= f.Began {
 		return // it was due
 	}
-	if f.Outcome == spool.OutcomeNothing {
-		f.SeenTo = math.MaxUint64
+	if f.Outcome == spool.OutcomeNothingSent {
+		f.LastSeenID = math.MaxUint64
 	} else if t.Domains == nil {
 		return
 	}

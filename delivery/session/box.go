@@ -15,7 +15,7 @@ import (
 
 // box is the account whose mailbox gets the mail of the session's queue; empty: it is for a server.
 func (s *Session) box() mail.Login {
-	if !s.queue.IsOut() {
+	if !s.queue.IsOutbound() {
 		return ""
 	}
 	d, err := s.deps.Directory.Domain(s.queue.Domain())
@@ -53,14 +53,14 @@ func (l *lane) keep(login mail.Login) {
 }
 
 // store is not broken off: nobody would know whether it has happened.
-func (s *Session) store(j *job, login mail.Login) (spool.Enqueued, error) {
+func (s *Session) store(j *job, login mail.Login) (spool.EnqueueResult, error) {
 	m := j.msg
 	m.To = j.to
 	c := spool.Enqueue{Envelope: m.Envelope(), Size: m.Size}
 	c.Targets, c.Envelope.To = []spool.Target{{Queue: spool.MailboxQueue(login), To: c.Envelope.To}}, nil
 	body, err := s.deps.Rows.Open(&m)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	defer body.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.control.ctx), reportPatience)

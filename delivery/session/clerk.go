@@ -119,9 +119,9 @@ func (k *clerk) settle(batch []spool.Result) {
 		return
 	}
 	k.metrics.batches.Observe(float64(len(batch)))
-	var got spool.Settled
+	var got spool.SettleResult
 	err := k.retry(func(ctx context.Context) (err error) {
-		got, err = k.spool.Settle(ctx, spool.Settle{Queue: k.queue, Session: k.session, Results: batch, Tried: k.tried})
+		got, err = k.spool.Settle(ctx, spool.Settle{Queue: k.queue, Session: k.session, Results: batch, PrevAttempt: k.tried})
 		return err
 	})
 	switch {
@@ -141,7 +141,7 @@ var errStale = mail.Fail(mail.Conflict, "the queue was reassigned to another ses
 func (k *clerk) giveUp(batch []spool.Result) {
 	for _, r := range batch {
 		for _, to := range r.To {
-			if to.Fate == spool.Sent {
+			if to.Status == spool.Sent {
 				k.metrics.possible.Inc()
 				break
 			}
@@ -184,12 +184,12 @@ func (k *clerk) extend() {
 	ctx, cancel := context.WithTimeout(k.ctx, CallTimeout)
 	defer cancel()
 	asked := time.Now()
-	res, err := k.spool.Claim(ctx, spool.Claim{Queue: k.queue, Node: k.node, Session: k.session, Life: k.cfg.ClaimLife, Cause: k.cause})
+	res, err := k.spool.Claim(ctx, spool.Claim{Queue: k.queue, Node: k.node, Session: k.session, TTL: k.cfg.ClaimLife, Cause: k.cause})
 	switch {
 	case err != nil:
 	case res.Denial == spool.Granted:
 		k.granted(asked, res.Until)
-	case res.Denial == spool.Taken:
+	case res.Denial == spool.AlreadyClaimed:
 		k.stale.Store(true)
 		k.abort(errStale)
 	}
@@ -249,20 +249,20 @@ func (k *clerk) settled() bool {
 
 // finish ends the session in the spool, with its last results. One that has lost its
 // claim only reports them: what was sent is believed.
-func (k *clerk) finish(f spool.Finish) (spool.Finished, error) {
+func (k *clerk) finish(f spool.Finish) (spool.FinishResult, error) {
 	if k.stale.Load() {
 		k.settle(k.rest)
-		return spool.Finished{}, nil
+		return spool.FinishResult{}, nil
 	}
 	if k.lost.Load() {
 		k.giveUp(k.rest)
-		return spool.Finished{}, k.why
+		return spool.FinishResult{}, k.why
 	}
 	if f.Results = k.rest; len(k.rest) > 0 {
-		f.Tried = k.tried
+		f.PrevAttempt = k.tried
 		k.metrics.batches.Observe(float64(len(k.rest)))
 	}
-	var got spool.Finished
+	var got spool.FinishResult
 	err := k.retry(func(ctx context.Context) (err error) {
 		got, err = k.spool.Finish(ctx, f)
 		return err

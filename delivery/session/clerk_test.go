@@ -20,19 +20,19 @@ type reports struct {
 	total int
 }
 
-func (r *reports) Settle(_ context.Context, s spool.Settle) (spool.Settled, error) {
+func (r *reports) Settle(_ context.Context, s spool.Settle) (spool.SettleResult, error) {
 	n := 0
 	for i := range s.Results {
 		n += resultBytes(&s.Results[i])
 	}
 	r.bytes = append(r.bytes, n)
 	r.total += len(s.Results)
-	return spool.Settled{}, nil
+	return spool.SettleResult{}, nil
 }
 
-func (r *reports) Finish(ctx context.Context, f spool.Finish) (spool.Finished, error) {
+func (r *reports) Finish(ctx context.Context, f spool.Finish) (spool.FinishResult, error) {
 	s, err := r.Settle(ctx, spool.Settle{Results: f.Results})
-	return spool.Finished{Settled: s}, err
+	return spool.FinishResult{Settled: s}, err
 }
 
 // A hundred messages to a thousand recipients each, with a long refusal for
@@ -45,13 +45,13 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 		k := &clerk{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog),
 			done: make(chan struct{}), abort: func(err error) { t.Error(err) }}
 		go k.run()
-		words := strings.Repeat("x", spool.MaxWordsBytes)
+		words := strings.Repeat("x", spool.MaxReplyTextBytes)
 		largest := 0
 		for id := range 100 {
 			r := spool.Result{ID: mail.ID(id + 1)}
 			for i := range spool.MaxRecipients {
 				r.To = append(r.To, spool.RecipientResult{Address: mail.Address(fmt.Sprintf("user%d@customer.example", i)),
-					Fate: spool.Failed, Reply: mail.Reply{Code: 550, Text: words}})
+					Status: spool.Failed, Reply: mail.Reply{Code: 550, Text: words}})
 			}
 			largest = max(largest, resultBytes(&r))
 			k.report(r)
@@ -99,10 +99,10 @@ type slowSpool struct {
 	sizes *[]int
 }
 
-func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.Settled, error) {
+func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.SettleResult, error) {
 	*s.sizes = append(*s.sizes, len(c.Results))
 	time.Sleep(time.Second)
-	return spool.Settled{}, nil
+	return spool.SettleResult{}, nil
 }
 
 // While the whole machine sleeps the monotonic clock stands still, and the spool's

@@ -97,7 +97,7 @@ func SplitHost(s string, port int) (string, uint16, error) {
 // seek runs a search for a server. Customers' servers are few, and some have to be dialled by
 // their router first: who looks for one keeps his place, and is not hurried.
 func (s *Session) seek(search func()) {
-	if !s.queue.IsOut() {
+	if !s.queue.IsOutbound() {
 		search()
 		return
 	}

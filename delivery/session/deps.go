@@ -72,25 +72,25 @@ type Deps struct {
 // means not committed, or unknown.
 type Spool interface {
 	Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error)
-	Settle(ctx context.Context, c spool.Settle) (spool.Settled, error)
-	Finish(ctx context.Context, c spool.Finish) (spool.Finished, error)
-	Blame(ctx context.Context, c spool.Blame) error
+	Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error)
+	Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error)
+	Blame(ctx context.Context, c spool.SetProblem) error
 }
 
 // Rows are what sessions read.
 type Rows interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
-	Trouble(name spool.QueueName) (spool.Trouble, bool, error)
+	Problem(name spool.QueueName) (spool.DeliveryProblem, bool, error)
 	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
 	Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
 	Open(m *spool.Message) (io.ReadCloser, error)
-	Whole(m *spool.Message) ([]byte, error) // nil: ask Open
-	Suspended(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
+	ReadSmall(m *spool.Message) ([]byte, error) // nil: ask Open
+	ActiveSuspension(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
 }
 
 // Mailboxes take mail for the world whose domain has become a box here.
 type Mailboxes interface {
-	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // Learner hears what the servers of customers with the filter say of their recipients.

@@ -95,7 +95,7 @@ func (f *feed) page() (page []spool.Message, more bool, err error) {
 		f.s.plan.head = nil
 		return h.messages, h.more, nil
 	}
-	sus, err := f.s.deps.Rows.Suspended(f.s.queue, f.s.deps.Now())
+	sus, err := f.s.deps.Rows.ActiveSuspension(f.s.queue, f.s.deps.Now())
 	if err != nil || sus != nil {
 		f.s.control.halt()
 		return nil, false, err
@@ -110,7 +110,7 @@ func (s *Session) page(after mail.ID) (page []spool.Message, more bool, err erro
 	for m := range s.deps.Rows.Messages(s.queue, after, &rerr) {
 		page = append(page, m)
 		for _, r := range m.To {
-			size += len(r.Address) + len(r.Last.Text) + 200
+			size += len(r.Address) + len(r.LastReply.Text) + 200
 		}
 		if more = len(page) == PageMessages || size > messagesBytes; more {
 			break
@@ -133,7 +133,7 @@ func (f *feed) message(m *spool.Message) bool {
 	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
 	case f.s.deps.Stops != nil && f.s.deps.Stops(m):
 		f.s.status.stays(now.Add(stoppedLook))
-	case m.RetryAt > now && !f.s.cause.Urgent():
+	case m.RetryAt > now && !f.s.cause.IsUrgent():
 		f.s.status.stays(m.RetryAt)
 	case allUnknown(m), // servers slow down or disconnect after a few unknown users, so other mail goes first
 		m.Attempts >= lostAttempts && (brokeOff(m) || f.s.policy.serverState.cut && turnedDown(m)) && len(f.postponed) < MaxPostponed:
@@ -151,7 +151,7 @@ func (f *feed) message(m *spool.Message) bool {
 // words without a reply code.
 func brokeOff(m *spool.Message) bool {
 	for _, r := range m.To {
-		if r.Last.Code == 0 && r.Last.Text != "" {
+		if r.LastReply.Code == 0 && r.LastReply.Text != "" {
 			return true
 		}
 	}
@@ -161,14 +161,14 @@ func brokeOff(m *spool.Message) bool {
 // turnedDown reports whether the last try of a message was refused for good, and it is kept all the same. Servers hang
 // up after a few such refusals, and what is behind them would never have its turn.
 func turnedDown(m *spool.Message) bool {
-	return slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Last.Permanent() })
+	return slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.LastReply.Permanent() })
 }
 
 // onRoute returns the recipients of a message that belong to this pass, and schedules a pass for each other
 // route. A pass starts at the message that scheduled it, so the first call for each message must be in order
 // of arrival, even if the message is postponed. ok is false if the routes cannot be read.
 func (f *feed) onRoute(m *spool.Message) (to []spool.Recipient, ok bool) {
-	if f.s.queue.IsOut() {
+	if f.s.queue.IsOutbound() {
 		if p := f.s.plan.outboundPass(m); !p.sameWay(f.p) {
 			f.s.plan.found(p, m.ID)
 			return nil, true
@@ -282,7 +282,7 @@ func (f *feed) readAhead(j *job) {
 	if !f.flows.Load() || n > SmallBody || f.ahead.Load()+n > AheadBytes {
 		return
 	}
-	if b, err := f.s.deps.Rows.Whole(&j.msg); err == nil && b != nil {
+	if b, err := f.s.deps.Rows.ReadSmall(&j.msg); err == nil && b != nil {
 		j.small, j.ahead = b, n
 		f.ahead.Add(n)
 	}

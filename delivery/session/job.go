@@ -239,17 +239,17 @@ func (j *job) fates(dsn bool) []spool.RecipientResult {
 		default:
 			reply = j.data
 		}
-		out[i] = spool.RecipientResult{Address: r.Address, Fate: fateOf(reply), Reply: reply}
+		out[i] = spool.RecipientResult{Address: r.Address, Status: fateOf(reply), Reply: reply}
 		// RFC 3461 section 5.2.2: handed to a server without DSN, so a sender
 		// who asked for success is told "relayed".
-		out[i].Relayed = out[i].Fate == spool.Sent && !dsn && r.Notify.OnSuccess()
+		out[i].Relayed = out[i].Status == spool.Sent && !dsn && r.Notify.OnSuccess()
 	}
 	return out
 }
 
 // fateOf is what a reply means for a recipient. A 503 says that the server and
 // we are out of step; that is no reason to give a message up.
-func fateOf(r mail.Reply) spool.Fate {
+func fateOf(r mail.Reply) spool.DeliveryStatus {
 	switch {
 	case r.Positive():
 		return spool.Sent
@@ -260,10 +260,10 @@ func fateOf(r mail.Reply) spool.Fate {
 }
 
 // all gives every recipient of the job the same result.
-func (j *job) all(fate spool.Fate, reply mail.Reply) []spool.RecipientResult {
+func (j *job) all(fate spool.DeliveryStatus, reply mail.Reply) []spool.RecipientResult {
 	out := make([]spool.RecipientResult, len(j.to))
 	for i, r := range j.to {
-		out[i] = spool.RecipientResult{Address: r.Address, Fate: fate, Reply: reply}
+		out[i] = spool.RecipientResult{Address: r.Address, Status: fate, Reply: reply}
 	}
 	return out
 }

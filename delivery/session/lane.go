@@ -73,7 +73,7 @@ func (s *Session) lanes(f *feed) {
 		if s.req.ATRN != nil {
 			return
 		}
-		if s.queue.IsOut() {
+		if s.queue.IsOutbound() {
 			wg.Go(func() { f.invite(s.req.Lanes-1, further, over) })
 			return
 		}
@@ -96,7 +96,7 @@ func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smt
 }
 
 func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.Refusal) {
-	if s.queue.IsOut() {
+	if s.queue.IsOutbound() {
 		if t, ref, ours := s.moved(); ours {
 			return t, ref
 		}
@@ -214,7 +214,7 @@ func (l *lane) done(j *job, c *conn) {
 	j.hears(to)
 	l.answered.Add(1)
 	// An unknown user counts as progress even if it is deferred, so that junk cannot make the session fail.
-	if slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate != spool.Deferred }) || l.s.policy.hasUnknownUser(now, fates) {
+	if slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred }) || l.s.policy.hasUnknownUser(now, fates) {
 		l.moved.Add(1)
 	}
 	if l.another(c) {
@@ -312,11 +312,11 @@ func (l *lane) hear(c *conn, why error) {
 // was at none.
 func (l *lane) lost(c *conn, err error) (again bool) {
 	s := l.s
-	words := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxWordsBytes)
+	words := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
 	var bye *hangup
 	if errors.As(err, &bye) {
-		words = smtpclient.Printable(bye.reply.String(), spool.MaxWordsBytes)
-		if s.queue.IsOut() {
+		words = smtpclient.Printable(bye.reply.String(), spool.MaxReplyTextBytes)
+		if s.queue.IsOutbound() {
 			s.feedback.slows(s.feedback.replies.Look(c.Host, bye.reply), c.Host, c.Local, bye.reply)
 		}
 	}
@@ -385,7 +385,7 @@ func (l *lane) refused(ref *smtpclient.Refusal) {
 	s.status.note(func(n *notes) { // of all lanes, one at a time
 		f.p.failed = f.p.failed || !final
 		n.remote, n.banner, n.bad = ref.Remote, ref.Banner, true
-		n.words = smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)
+		n.words = smtpclient.Printable(ref.Error(), spool.MaxReplyTextBytes)
 		n.failed = n.failed || !final
 	})
 	for final && l.ready() {

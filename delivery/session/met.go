@@ -34,17 +34,17 @@ const lookAgain = time.Minute
 
 // meets notes servers that cannot be used.
 func (fb *remoteFeedback) meets(ref *smtpclient.Refusal) {
-	if ref.Final || !fb.queue.IsOut() || fb.ours {
+	if ref.Final || !fb.queue.IsOutbound() || fb.ours {
 		return
 	}
 	if ref.Reply.Code != 0 {
 		fb.slows(fb.replies.Look(ref.Host, ref.Reply), ref.Host, ref.Local, ref.Reply)
 	}
-	words := smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)
+	words := smtpclient.Printable(ref.Error(), spool.MaxReplyTextBytes)
 	fb.status.note(func(n *notes) {
 		switch {
 		case ref.Unreached:
-			n.met = Met{How: Unreached, Words: words, For: min(lookAgain, fb.settings.OutRetryFirst/2)}
+			n.met = Met{How: Unreached, Words: words, For: min(lookAgain, fb.settings.OutboundRetryMin/2)}
 		case ref.Reply.Code != 0 && n.met.How == Unmet:
 			n.met = Met{How: Slowed, Words: words}
 		}
@@ -77,7 +77,7 @@ func (s *Session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bo
 // met is what the planner is to know of the servers that the session went to.
 func (fb *remoteFeedback) met(n *notes) Met {
 	switch {
-	case !fb.queue.IsOut() || fb.ours || n.met.How != Unmet:
+	case !fb.queue.IsOutbound() || fb.ours || n.met.How != Unmet:
 		return n.met
 	case n.answered > 0:
 		return Met{How: Served}

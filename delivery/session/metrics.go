@@ -42,7 +42,7 @@ func NewMetrics(r *metric.Registry) *Metrics {
 	}
 }
 
-func (m *Metrics) fate(f spool.Fate) {
+func (m *Metrics) fate(f spool.DeliveryStatus) {
 	switch f {
 	case spool.Sent:
 		m.results.WithLabelValues("sent").Inc()
@@ -57,7 +57,7 @@ func denialName(d spool.Denial) string {
 	switch d {
 	case spool.Granted:
 		return "granted"
-	case spool.Taken:
+	case spool.AlreadyClaimed:
 		return "taken"
 	case spool.Empty:
 		return "empty"

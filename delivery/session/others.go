@@ -71,7 +71,7 @@ func (l *lane) tell(j *job) (all bool) {
 func (j *job) putOff(asked []spool.Recipient, to []spool.RecipientResult, remote string) (sure []spool.RecipientResult) {
 	j.remote = remote
 	for i, r := range to {
-		if r.Fate == spool.Deferred {
+		if r.Status == spool.Deferred {
 			j.off, j.said = append(j.off, asked[i]), append(j.said, r)
 		} else {
 			sure = append(sure, r)

@@ -26,7 +26,7 @@ func (p *pipe) prepare(j *job) bool {
 	j.seven = nil // another server may need it otherwise
 	if m := &j.msg; e.SizeLimit > 0 && m.Size > e.SizeLimit && m.BodySize() <= e.SizeLimit {
 		// It was not too large when it came: better without our fields than returned.
-		m.Size, m.Fields, m.Skip, j.small = m.BodySize(), "", 0, nil
+		m.Size, m.PrependHeaders, m.SkipBytes, j.small = m.BodySize(), "", 0, nil
 	}
 	if e.SizeLimit > 0 && j.msg.Size > e.SizeLimit {
 		p.refuse(j, j.all(spool.Failed, mail.Reply{Code: 552, Status: mail.Status{5, 3, 4},
@@ -63,17 +63,17 @@ func (p *pipe) prepare(j *job) bool {
 // eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
 // message is then converted to 7-bit, whatever the server advertises.
 func (j *job) eightBitRefused() bool {
-	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.Last) })
+	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.LastReply) })
 }
 
 // retryAsSevenBit turns the first rejection of 8-bit data into a deferral. The reply is stored with
 // the recipient, so the next attempt converts the message, also after a restart or on another node.
 func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string) {
-	if rr.Fate != spool.Failed || remote == "" || !replyclass.OfForm(rr.Reply) {
+	if rr.Status != spool.Failed || remote == "" || !replyclass.OfForm(rr.Reply) {
 		return
 	}
-	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Address == rr.Address && replyclass.OfForm(r.Last) }) {
-		rr.Fate = spool.Deferred
+	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Address == rr.Address && replyclass.OfForm(r.LastReply) }) {
+		rr.Status = spool.Deferred
 	}
 }
 
@@ -133,7 +133,7 @@ func (p *pipe) without(j *job, reply mail.Reply, bad func(*spool.Recipient) bool
 	var out []spool.RecipientResult
 	for i := range j.to {
 		if bad(&j.to[i]) {
-			out = append(out, spool.RecipientResult{Address: j.to[i].Address, Fate: spool.Failed, Reply: reply})
+			out = append(out, spool.RecipientResult{Address: j.to[i].Address, Status: spool.Failed, Reply: reply})
 		} else {
 			keep = append(keep, j.to[i])
 		}
@@ -167,7 +167,7 @@ func openBody(rows Rows, j *job) (bodyReader, error) {
 		return io.NopCloser(bytes.NewReader(j.small)), nil
 	}
 	if j.msg.Size <= SmallBody {
-		b, err := rows.Whole(&j.msg)
+		b, err := rows.ReadSmall(&j.msg)
 		if err != nil {
 			return nil, err
 		}

@@ -45,7 +45,7 @@ type remoteFeedback struct {
 // reacts does what a refusal asks for beside what becomes of the mail: see package providers. It
 // gives how long the recipient's mail is to wait at least.
 func (fb *remoteFeedback) reacts(j *job, rr *spool.RecipientResult, host string) (later time.Duration) {
-	if rr.Fate == spool.Sent || host == "" || !fb.queue.IsOut() || fb.cfg.Smarthost != "" {
+	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || fb.cfg.Smarthost != "" {
 		return 0
 	}
 	m, r := &j.msg, fb.replies.Look(host, rr.Reply)
@@ -58,7 +58,7 @@ func (fb *remoteFeedback) reacts(j *job, rr *spool.RecipientResult, host string)
 	// IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed temporarily.
 	retry := r.Listed || r.IPv4 && j.source.Is6()
 	if r.Source || retry && (m.Attempts == 0 || fb.now().Sub(m.Arrived) < listedFor) {
-		rr.Fate = spool.Deferred
+		rr.Status = spool.Deferred
 	}
 	return r.Later
 }
@@ -66,7 +66,7 @@ func (fb *remoteFeedback) reacts(j *job, rr *spool.RecipientResult, host string)
 // accuses tells whose mail was called spam. What a customer only passes on, or returns, was written by
 // others: it says nothing of his server.
 func (fb *remoteFeedback) accuses(m *spool.Message, rr *spool.RecipientResult, host string) {
-	if fb.saw == nil || m.Sender == nil || m.Sender.Passed || m.From.IsNull() {
+	if fb.saw == nil || m.Sender == nil || m.Sender.Forwarded || m.From.IsNull() {
 		return
 	}
 	if a, _ := fb.dir.Account(m.Sender.Login); a.CreatedAfter(m.Arrived) { // sent by a former account with this login
@@ -80,7 +80,7 @@ func (fb *remoteFeedback) accuses(m *spool.Message, rr *spool.RecipientResult, h
 
 // slows notes what a reply means for other mail to the same servers.
 func (fb *remoteFeedback) slows(r providers.Reaction, host string, source netip.Addr, reply mail.Reply) {
-	words := smtpclient.Printable(reply.String(), spool.MaxWordsBytes)
+	words := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
 	if r.Source && fb.blocked != nil {
 		name := fb.replies.Of(host)
 		if name == "" {

@@ -40,12 +40,12 @@ func (rec *resultRecorder) result(j *job, to []spool.RecipientResult, remote str
 		rr := &to[i]
 		later := rec.feedback.reacts(j, rr, remote)
 		retryAsSevenBit(&j.msg, rr, remote)
-		rec.count(rr.Fate)
+		rec.count(rr.Status)
 		if !bad {
 			words = rr.Reply.String()
 		}
 		leg := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
-		switch rr.Fate {
+		switch rr.Status {
 		case spool.Sent:
 			sent++
 			rec.mailLog.Sent(&leg)
@@ -64,7 +64,7 @@ func (rec *resultRecorder) result(j *job, to []spool.RecipientResult, remote str
 		n.answered++
 		n.sent += sent
 		if !n.failed && !n.lost && (bad || !n.bad) {
-			n.words, n.bad = smtpclient.Printable(words, spool.MaxWordsBytes), bad
+			n.words, n.bad = smtpclient.Printable(words, spool.MaxReplyTextBytes), bad
 		}
 	})
 	if r.RetryAt != 0 {
@@ -74,10 +74,10 @@ func (rec *resultRecorder) result(j *job, to []spool.RecipientResult, remote str
 }
 
 func (rec *resultRecorder) retryAt(m *spool.Message, now mail.Time) mail.Time {
-	if rec.queue.IsOut() {
-		return now.Add(spool.RetryOut(*rec.settings, m.Attempts+1))
+	if rec.queue.IsOutbound() {
+		return now.Add(spool.OutboundBackoff(*rec.settings, m.Attempts+1))
 	}
-	return spool.RetryAccount(*rec.settings, now, now)
+	return spool.NextAccountRetry(*rec.settings, now, now)
 }
 
 // later leaves a message whose body is not here as it was.
@@ -94,10 +94,10 @@ func (rec *resultRecorder) spoil(j *job, err error) {
 		return
 	}
 	rec.local(j, j.all(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
-		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxWordsBytes)}))
+		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxReplyTextBytes)}))
 }
 
-func (rec *resultRecorder) count(f spool.Fate) {
+func (rec *resultRecorder) count(f spool.DeliveryStatus) {
 	rec.metrics.fate(f)
 	switch f {
 	case spool.Sent:

@@ -32,7 +32,7 @@ type serverState struct {
 
 	// From earlier sessions.
 	success mail.Time // when mail was last delivered
-	trouble *spool.Trouble
+	trouble *spool.DeliveryProblem
 	cut     bool // the last session ended with a lost connection
 
 	// From this session.
@@ -53,7 +53,7 @@ type serverState struct {
 	texts int  // such refusals after DATA
 	sure  bool // the server refuses mail for every recipient
 
-	noUsers *spool.Found // see refusalPolicy.checkUsers
+	noUsers *spool.Rejection // see refusalPolicy.checkUsers
 }
 
 type serverDomain struct {
@@ -103,7 +103,7 @@ func (r *refusal) probe() probe {
 }
 
 // refusedBefore reports whether the previous attempt for the recipient was refused permanently too.
-func (r *refusal) refusedBefore() bool { return r.stored().Last.Permanent() }
+func (r *refusal) refusedBefore() bool { return r.stored().LastReply.Permanent() }
 
 // often reports whether the message has had maxTries attempts. Each of its shares counts as an attempt.
 func (r *refusal) often() bool {
@@ -116,7 +116,7 @@ func (k *serverState) read(rows Rows, q spool.QueueName) {
 	if row, ok, err := rows.Queue(q); err == nil && ok {
 		k.success, k.cut = row.LastSuccess, row.LastOutcome == spool.OutcomeLost
 	}
-	if t, ok, err := rows.Trouble(q); err == nil && ok {
+	if t, ok, err := rows.Problem(q); err == nil && ok {
 		k.trouble = &t
 	}
 }
@@ -271,14 +271,14 @@ func (k *serverState) refuses() bool {
 }
 
 // news returns the trouble to store, or nil if the server works again. ok is false if the stored record is current.
-func (k *serverState) news(changed mail.Time) (found *spool.Found, ok bool) {
+func (k *serverState) news(changed mail.Time) (found *spool.Rejection, ok bool) {
 	switch {
 	case k.refuses():
-		found = &spool.Found{About: uint8(k.about), Reply: k.blame.to.Reply, Remote: k.blame.server}
+		found = &spool.Rejection{Category: uint8(k.about), Reply: k.blame.to.Reply, Remote: k.blame.server}
 	case k.noUsers != nil && k.takes == "":
 		found = k.noUsers
 	default:
 		return nil, k.trouble != nil && (k.takes != "" || k.speaks)
 	}
-	return found, k.trouble == nil || k.old(changed) || !k.trouble.Found.Same(*found)
+	return found, k.trouble == nil || k.old(changed) || !k.trouble.Rejection.HasSameCause(*found)
 }

@@ -135,13 +135,13 @@ func (s *Session) run(reports context.Context) Result {
 	}
 	s.deps.Metrics.claims.WithLabelValues(denialName(res.Denial)).Inc()
 	if res.Denial != spool.Granted {
-		end.Claimed = res.Denial == spool.Taken
+		end.Claimed = res.Denial == spool.AlreadyClaimed
 		return end
 	}
 	s.cause, s.id, s.row = res.Cause, res.Session, res
 	s.policy.serverState.read(s.deps.Rows, s.queue)
 	s.clerk = &clerk{spool: s.deps.Spool, ctx: reports, queue: s.queue, node: s.deps.Node, session: s.id,
-		cause: s.cause, tried: res.Tried, cfg: s.cfg, stands: s.deps.Stands, touch: s.deps.Touch, began: s.start,
+		cause: s.cause, tried: res.PrevAttempt, cfg: s.cfg, stands: s.deps.Stands, touch: s.deps.Touch, began: s.start,
 		metrics: s.deps.Metrics, in: make(chan spool.Result, reportBacklog), done: make(chan struct{}),
 		abort: func(err error) { s.control.cancel(err) }}
 	s.results.clerk = s.clerk
@@ -164,7 +164,7 @@ func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, Life: s.cfg.ClaimLife, Cause: s.cause})
+	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimLife, Cause: s.cause})
 }
 
 func (s *Session) work() {
@@ -196,7 +196,7 @@ var errTooLong = errors.New("the session ran longer than session_limit plus mess
 func (s *Session) broken(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
 	s.status.note(func(n *notes) {
-		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
+		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxReplyTextBytes)
 	})
 }
 
@@ -205,7 +205,7 @@ func (s *Session) broken(err error) {
 func (s *Session) firstPass() error {
 	switch {
 	case s.plan.exit != nil:
-	case s.queue.IsOut():
+	case s.queue.IsOutbound():
 		s.plan.passes = []*pass{{pending: true}}
 		return nil
 	default:
@@ -270,7 +270,7 @@ func (s *Session) outcome(n *notes) spool.Outcome {
 	case n.failed || s.policy.serverState.refuses():
 		return spool.OutcomeFailed
 	case n.answered == 0:
-		return spool.OutcomeNothing
+		return spool.OutcomeNothingSent
 	}
 	return spool.OutcomeDone
 }
@@ -286,10 +286,10 @@ func (s *Session) finish(end *Result) {
 		}
 	}
 	outcome := s.outcome(&n)
-	end.Idle = outcome == spool.OutcomeNothing
+	end.Idle = outcome == spool.OutcomeNothingSent
 	end.Met = s.feedback.met(&n)
-	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.began, Words: n.words, Remote: n.remote,
-		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliest, SeenTo: max(n.seen, 1), Cause: s.cause}
+	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.began, Reason: n.words, Remote: n.remote,
+		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliest, LastSeenID: max(n.seen, 1), Cause: s.cause}
 	if f.Sent > 0 && s.policy.strays() {
 		f.Sent = 0
 	}

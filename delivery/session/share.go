@@ -41,12 +41,12 @@ func lateWords(n int) string {
 // timesLate is how often in a row a recipient was refused behind the text.
 func timesLate(r *spool.Recipient) (n int) {
 	switch {
-	case !r.Last.Permanent():
+	case !r.LastReply.Permanent():
 		return 0
-	case strings.HasPrefix(r.Last.Text, AfterText):
+	case strings.HasPrefix(r.LastReply.Text, AfterText):
 		return 1
 	}
-	if _, err := fmt.Sscanf(r.Last.Text, afterTexts, &n); err != nil || n < 0 {
+	if _, err := fmt.Sscanf(r.LastReply.Text, afterTexts, &n); err != nil || n < 0 {
 		return 0
 	}
 	return min(n, MaxShared)

@@ -28,7 +28,7 @@ func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
 		{550, "rejected after the text: user unknown", 0},
 		{450, "after the text: try again later", 0},
 	} {
-		if got := timesLate(&spool.Recipient{Last: mail.Reply{Code: c.code, Text: c.text}}); got != c.want {
+		if got := timesLate(&spool.Recipient{LastReply: mail.Reply{Code: c.code, Text: c.text}}); got != c.want {
 			t.Errorf("timesLate(%d %q) = %d, want %d", c.code, c.text, got, c.want)
 		}
 	}

@@ -49,7 +49,7 @@ func (rp *refusalPolicy) isUnknownUser(stage replyclass.Stage, reply mail.Reply)
 // hasUnknownUser reports whether any result of an answered job is an unknown user.
 func (rp *refusalPolicy) hasUnknownUser(j *job, to []spool.RecipientResult) bool {
 	for i := range to {
-		if to[i].Fate == spool.Failed && rp.isUnknownUser(j.stage(i), to[i].Reply) {
+		if to[i].Status == spool.Failed && rp.isUnknownUser(j.stage(i), to[i].Reply) {
 			return true
 		}
 	}
@@ -120,14 +120,14 @@ func (rp *refusalPolicy) awaitsUsers(r *spool.Recipient) bool {
 // The report does not delay the queue.
 func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
 	k, p := &rp.serverState, r.probe()
-	found := spool.Found{Reply: r.to.Reply, Remote: r.server}
+	found := spool.Rejection{Reply: r.to.Reply, Remote: r.server}
 	switch {
 	case !k.probes[p].Permanent():
 		return
 	case p.to.IsOffice() && k.success <= rp.plan.changed(): // the route probably leads to the wrong host
-		found.About = uint8(replyclass.Relay)
+		found.Category = uint8(replyclass.Relay)
 	case !p.to.IsOffice() && r.history.Known && idle: // the server has lost its users
-		found.About = uint8(replyclass.Everybody)
+		found.Category = uint8(replyclass.Everybody)
 	default:
 		return
 	}
@@ -138,7 +138,7 @@ func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
 // the recipient, so every view of the queue shows them.
 func withDeadline(text, reason string, until mail.Time) string {
 	note := fmt.Sprintf(" (deferred until %s: %s)", until.Std().UTC().Format("2006-01-02 15:04 UTC"), reason)
-	if most := spool.MaxWordsBytes - len(note) - len(lateWords(MaxShared)); len(text) > most {
+	if most := spool.MaxReplyTextBytes - len(note) - len(lateWords(MaxShared)); len(text) > most {
 		text = strings.ToValidUTF8(text[:most], "")
 	}
 	return text + note
@@ -146,5 +146,5 @@ func withDeadline(text, reason string, until mail.Time) string {
 
 // allUnknown reports whether the last attempt found every recipient of a message unknown.
 func allUnknown(m *spool.Message) bool {
-	return !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.UnknownSince == 0 || !r.Last.Permanent() })
+	return !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.UnknownSince == 0 || !r.LastReply.Permanent() })
 }

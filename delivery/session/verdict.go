@@ -58,13 +58,13 @@ func (rp *refusalPolicy) judged(j *job, c *conn, to []spool.RecipientResult) (su
 		return to, j.to
 	}
 	k := &rp.serverState
-	if rp.plan.routes != nil && slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate == spool.Failed }) {
+	if rp.plan.routes != nil && slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Status == spool.Failed }) {
 		rp.plan.routes.recall(k.success)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, rr := range to {
-		if rr.Fate != spool.Sent {
+		if rr.Status != spool.Sent {
 			continue
 		}
 		if rp.plan.routes != nil && rr.Address.IsOffice() { // that comes with a server, its users when somebody adds them
@@ -76,10 +76,10 @@ func (rp *refusalPolicy) judged(j *job, c *conn, to []spool.RecipientResult) (su
 	}
 	for i, rr := range to {
 		d := refusal{job: &job{msg: j.msg, shares: j.shares}, stage: j.stage(i), shared: j.accepted() > 1, to: rr, server: c.server(), host: c.Host}
-		if rr.Fate == spool.Deferred && replyclass.Stranger(rr.Reply) {
+		if rr.Status == spool.Deferred && replyclass.Stranger(rr.Reply) {
 			k.suspect(&d, replyclass.Relay, rp.plan.changed())
 		}
-		if rr.Fate == spool.Failed {
+		if rr.Status == spool.Failed {
 			if d.unknownUser = rp.isUnknownUser(d.stage, rr.Reply); d.unknownUser {
 				d.history = rp.acceptance(rr.Address)
 			}
@@ -88,7 +88,7 @@ func (rp *refusalPolicy) judged(j *job, c *conn, to []spool.RecipientResult) (su
 				continue
 			}
 			rr = d.to
-			if rr.Fate == spool.Deferred && (d.shared || j.shares > 0) && rp.findsLate(&d) {
+			if rr.Status == spool.Deferred && (d.shared || j.shares > 0) && rp.findsLate(&d) {
 				rr.Reply.Text = lateWords(d.lateAfter()) + rr.Reply.Text
 			}
 		}
@@ -110,7 +110,7 @@ func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
 	case what == replyclass.Ask && !final:
 		return false
 	case what != replyclass.Return:
-		r.to.Fate = spool.Deferred
+		r.to.Status = spool.Deferred
 	case r.stage == replyclass.Rcpt && replyclass.NoSuchUser(r.to.Reply):
 		rp.teaches(r.to)
 	}
@@ -211,9 +211,9 @@ func (s *Session) tell(ctx context.Context) {
 	defer cancel()
 	if found != nil {
 		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
-			"about", replyclass.About(found.About), "remote", found.Remote, "words", found.Reply.String())
+			"about", replyclass.About(found.Category), "remote", found.Remote, "words", found.Reply.String())
 	}
-	if err := s.deps.Spool.Blame(ctx, spool.Blame{Queue: s.queue, Found: found, Anew: s.policy.serverState.old(s.plan.changed())}); err != nil {
+	if err := s.deps.Spool.Blame(ctx, spool.SetProblem{Queue: s.queue, Rejection: found, Reset: s.policy.serverState.old(s.plan.changed())}); err != nil {
 		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
 	}
 }

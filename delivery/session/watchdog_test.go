@@ -31,27 +31,29 @@ func (*oneMessage) Account(mail.Login) (*directory.Account, error) { return nil,
 
 func (*oneMessage) Queue(spool.QueueName) (q spool.Queue, ok bool, err error) { return }
 
-func (*oneMessage) Trouble(spool.QueueName) (t spool.Trouble, ok bool, err error) { return }
+func (*oneMessage) Problem(spool.QueueName) (t spool.DeliveryProblem, ok bool, err error) { return }
 
-func (*oneMessage) Suspended(spool.QueueName, mail.Time) (*spool.Suspension, error) { return nil, nil }
+func (*oneMessage) ActiveSuspension(spool.QueueName, mail.Time) (*spool.Suspension, error) {
+	return nil, nil
+}
 
-func (*oneMessage) Whole(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
+func (*oneMessage) ReadSmall(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
 
 func (*oneMessage) Messages(spool.QueueName, mail.ID, *error) iter.Seq[spool.Message] {
 	return slices.Values([]spool.Message{{ID: 1, Size: 3, To: []spool.Recipient{{Address: "info@jansen.example"}}}})
 }
 
 func (*oneMessage) Claim(_ context.Context, c spool.Claim) (spool.ClaimResult, error) {
-	return spool.ClaimResult{Denial: spool.Granted, Session: 1, Until: mail.At(time.Now().Add(c.Life))}, nil
+	return spool.ClaimResult{Denial: spool.Granted, Session: 1, Until: mail.At(time.Now().Add(c.TTL))}, nil
 }
 
-func (*oneMessage) Settle(context.Context, spool.Settle) (spool.Settled, error) {
-	return spool.Settled{}, nil
+func (*oneMessage) Settle(context.Context, spool.Settle) (spool.SettleResult, error) {
+	return spool.SettleResult{}, nil
 }
 
-func (o *oneMessage) Finish(context.Context, spool.Finish) (spool.Finished, error) {
+func (o *oneMessage) Finish(context.Context, spool.Finish) (spool.FinishResult, error) {
 	o.finished.Store(true)
-	return spool.Finished{}, nil
+	return spool.FinishResult{}, nil
 }
 
 // acceptSlowly is an SMTP server that takes ten seconds to accept each message.
@@ -87,7 +89,7 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		go acceptSlowly(remote, &accepted)
 
 		store, log := &oneMessage{}, slog.New(slog.DiscardHandler)
-		claim, _ := store.Claim(t.Context(), spool.Claim{Life: cfg.ClaimLife})
+		claim, _ := store.Claim(t.Context(), spool.Claim{TTL: cfg.ClaimLife})
 		atrn := &ATRN{Asked: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
 		atrn.Conn <- local
 		now := func() mail.Time { return mail.At(time.Now()) }

@@ -28,7 +28,7 @@ func (p *pipe) fitting(j *job) bool {
 // quiet reports a queue in which there is nothing but mail that may tell of broken TLS. Connections for
 // that are not reported, or two servers write to each other for ever (RFC 8460 section 3).
 func (s *Session) quiet() bool {
-	if !s.queue.IsOut() {
+	if !s.queue.IsOutbound() {
 		return false
 	}
 	var err error
@@ -52,7 +52,7 @@ func (l *lane) loosen(ref *smtpclient.Refusal) bool {
 	for m := range l.s.deps.Rows.Messages(l.s.queue, 0, &err) {
 		if m.TLS == mail.TLSOptional && m.Hold == nil && m.RetryAt <= now {
 			l.t.Lax = true
-			l.unsafe = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)}
+			l.unsafe = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpclient.Printable(ref.Error(), spool.MaxReplyTextBytes)}
 			return true
 		}
 		if looked++; looked == maxLooked {

@@ -183,10 +183,10 @@ func readRoute(s string) (string, error) {
 	wrong := fmt.Errorf("invalid route %q; use account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the destination host", s)
 	q := spool.QueueName(s)
 	switch {
-	case q.IsOut():
+	case q.IsOutbound():
 		d, err := readDomain(string(q.Domain()))
-		return string(spool.OutQueue(mail.Domain(d))), err
-	case q.Collected():
+		return string(spool.OutboundQueue(mail.Domain(d))), err
+	case q.IsFetchable():
 		if _, err := mail.ParseLogin(tamed(string(q.Login()))); err != nil {
 			return "", wrong
 		}

@@ -23,7 +23,7 @@ type Ruling struct {
 
 // Judge gives the copies of a message their holds. A rule that holds comes before one that suspends, and the older
 // before the newer. A limit without room counts that.
-func Judge(m *spool.Moves, marks []Mark, a *spool.Arrive) (Ruling, error) {
+func Judge(m *spool.Txn, marks []Mark, a *spool.EnqueueFiltered) (Ruling, error) {
 	tx, now := m.Tx, m.Now
 	var out Ruling
 	targets := a.Enqueue.Targets
@@ -78,17 +78,17 @@ type Catch struct {
 }
 
 // Result implements command.WithResult.
-func (Catch) Result() (_ spool.Acted) { return }
+func (Catch) Result() (_ spool.ActResult) { return }
 
 // Apply does it, as spool.Act.Apply does.
-func (c Catch) Apply(m *spool.Moves) (spool.Acted, error) {
+func (c Catch) Apply(m *spool.Txn) (spool.ActResult, error) {
 	r, ok, err := there(m.Tx, c.ID)
 	if !ok || !r.InForce(m.Now) || !r.Terms.Action.Keeps() {
-		return spool.Acted{}, err
+		return spool.ActResult{}, err
 	}
 	items, err := those(m.Tx, c.Items, r.Takes)
 	if err != nil {
-		return spool.Acted{}, err
+		return spool.ActResult{}, err
 	}
 	h := r.Hold(m)
 	done, err := spool.Act{Action: spool.ActHold, Items: items, By: h.By, Reason: h.Reason}.Apply(m)
@@ -105,17 +105,17 @@ type Free struct {
 }
 
 // Result implements command.WithResult.
-func (Free) Result() (_ spool.Acted) { return }
+func (Free) Result() (_ spool.ActResult) { return }
 
 // Apply does it, as spool.Release.Apply does.
-func (c Free) Apply(m *spool.Moves) (spool.Acted, error) {
+func (c Free) Apply(m *spool.Txn) (spool.ActResult, error) {
 	r, ok, err := there(m.Tx, c.ID)
 	if !ok || r.Stage != Ended || r.Terms.Action != Suspend {
-		return spool.Acted{}, err
+		return spool.ActResult{}, err
 	}
 	items, err := those(m.Tx, c.Items, func(h *spool.Hold) bool { return Holder(h) == c.ID })
 	if err != nil {
-		return spool.Acted{}, err
+		return spool.ActResult{}, err
 	}
 	return spool.Release{Action: spool.ActRelease, Items: items, By: c.ID.String()}.Apply(m)
 }

@@ -147,7 +147,7 @@ func (t *Terms) Verb() string {
 }
 
 // Audited returns the action and the conditions as the audit log stores them.
-func (t *Terms) Audited(m *spool.Moves) (does, about string) {
+func (t *Terms) Audited(m *spool.Txn) (does, about string) {
 	return t.Does(), m.Wording(t.When.String(), t.When.describe("brought by"))
 }
 
@@ -201,7 +201,7 @@ const (
 )
 
 // Hold is what a message has that the rule keeps from now on.
-func (r *Rule) Hold(m *spool.Moves) *spool.Hold {
+func (r *Rule) Hold(m *spool.Txn) *spool.Hold {
 	if r.Terms.Action == Suspend {
 		return &spool.Hold{By: r.ID.String(), Reason: suspendedWords, At: m.Now}
 	}
@@ -230,5 +230,5 @@ func (r *Rule) Takes(h *spool.Hold) bool {
 // Reaches reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
 // too; there is no delivery to suspend.
 func (r *Rule) Reaches(q spool.QueueName) bool {
-	return q.Pushed() || r.Terms.Action == Hold && q.IsMailbox()
+	return q.IsPushed() || r.Terms.Action == Hold && q.IsMailbox()
 }

@@ -172,8 +172,8 @@ func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 	Add{Terms: Terms{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
 	Add{Terms: Terms{Action: Hold}, Reason: "x", Life: time.Hour}.Apply(tx, noon)
 	for now, want := range map[mail.Time][3]ID{noon: {2, 2, 0}, noon.Add(time.Hour): {1, 0, 0}} {
-		a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/a.example"}, {Queue: "mailbox/anna"}, {Queue: "quarantine/anna"}}}}
-		if _, err := Judge(&spool.Moves{Tx: tx, Now: now}, []Mark{{1, []int{0, 1, 2}}, {2, []int{0, 1, 2}}}, &a); err != nil {
+		a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/a.example"}, {Queue: "mailbox/anna"}, {Queue: "quarantine/anna"}}}}
+		if _, err := Judge(&spool.Txn{Tx: tx, Now: now}, []Mark{{1, []int{0, 1, 2}}, {2, []int{0, 1, 2}}}, &a); err != nil {
 			t.Fatal(err)
 		}
 		if got := [3]ID{Holder(a.Copies[0].Hold), Holder(a.Copies[1].Hold), Holder(a.Copies[2].Hold)}; got != want {

@@ -29,7 +29,7 @@ func (s *Screening) Check(r kv.Reader) error {
 
 // Hold gives messages the holds of the marked rules that are still in force. entered is indexed by Mark.Targets.
 // It names the messages that the current command has queued, and has a zero Item for each that it has not.
-func (s *Screening) Hold(m *spool.Moves, entered []spool.Item) error {
+func (s *Screening) Hold(m *spool.Txn, entered []spool.Item) error {
 	for _, mark := range s.Marks {
 		r, ok, err := there(m.Tx, mark.ID)
 		if err != nil {
@@ -49,12 +49,12 @@ func (s *Screening) Hold(m *spool.Moves, entered []spool.Item) error {
 	return nil
 }
 
-func (r *Rule) holdEntered(m *spool.Moves, it spool.Item) error {
+func (r *Rule) holdEntered(m *spool.Txn, it spool.Item) error {
 	msg, ok, err := spool.Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if err != nil || !ok || !r.Takes(msg.Hold) {
 		return err
 	}
-	return errors.Join(m.HoldEntered(&msg, r.Hold(m)), tally(m.Tx, r.ID, func(t *Tally) { t.Matched, t.Last = t.Matched+1, m.Now }))
+	return errors.Join(m.HoldEnqueued(&msg, r.Hold(m)), tally(m.Tx, r.ID, func(t *Tally) { t.Matched, t.Last = t.Matched+1, m.Now }))
 }
 
 // RecreatedReason is the Reason of a rule that Reopen has recreated.
@@ -63,7 +63,7 @@ const RecreatedReason = "its mail was queued again after the rule had ended; the
 // Reopen records that a message has entered a queue with a hold that it had before. If that is the hold of a rule
 // that has ended, the leader must scan the queues again: to release the message if the rule suspended it, or else to
 // keep the rule listed. A deleted rule is recreated as an ended rule without conditions.
-func Reopen(m *spool.Moves, h *spool.Hold) error {
+func Reopen(m *spool.Txn, h *spool.Hold) error {
 	id, rules := Holder(h), Reader{R: m.Tx}
 	if id == 0 {
 		return nil

@@ -299,9 +299,9 @@ func (h History) Check() error {
 // Settings are the values as the spool takes them.
 func (s Spool) Settings() spool.Settings {
 	return spool.Settings{
-		Retry: s.Retry, SweepEvery: s.Sweep, LoginWindow: s.LoginWindow,
-		OutRetryFirst: s.OutRetryFirst, OutRetryMax: s.OutRetryMax, OutLife: s.OutLife,
-		StageLife: s.StageLife, TrashLife: s.TrashLife,
+		Retry: s.Retry, SweepInterval: s.Sweep, LoginWindow: s.LoginWindow,
+		OutboundRetryMin: s.OutRetryFirst, OutboundRetryMax: s.OutRetryMax, OutboundLifetime: s.OutLife,
+		StageTTL: s.StageLife, TrashRetention: s.TrashLife,
 	}
 }
 

@@ -29,7 +29,7 @@ func New(cl *cluster.Node, rules *enforce.Desk, mirror func() *mirror.Desk) *Que
 }
 
 // StoreMessage stores new mail. It implements smtpd.Queue and pickup.Queue. body must also be an io.ReaderAt.
-func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (out spool.Enqueued, err error) {
+func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (out spool.EnqueueResult, err error) {
 	began := time.Now()
 	if m.Rules, err = q.rules.Message(ctx, m.Mail, m.History, body); err != nil {
 		return out, err

@@ -9,24 +9,24 @@ import (
 )
 
 // Reassign implements api.Node. The new owner's rules and mirror apply to the moved mail.
-func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassigned, error) {
+func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignResult, error) {
 	d, err := q.cluster.Directory().Domain(c.Domain)
 	if err != nil {
-		return spool.Reassigned{}, err
+		return spool.ReassignResult{}, err
 	}
-	to := spool.QueueOf(c.To, d != nil && !d.Pushed())
+	to := spool.InboundQueue(c.To, d != nil && !d.Pushed())
 	command := machine.MirroredReassign{Reassign: c}
 	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
 	for i, id := range c.IDs {
 		msg, ok, err := q.cluster.Spool().Message(c.From, id)
 		if err != nil && !rulebook.Undecodable(err) {
-			return spool.Reassigned{}, err
+			return spool.ReassignResult{}, err
 		}
 		if err != nil || !ok {
 			continue
 		}
-		target := spool.Target{Queue: to, To: msg.Reassignable(c.Domain)}
-		for _, made := range q.mirror().Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{Fields: msg.Fields, Skip: msg.Skip}}) {
+		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain)}
+		for _, made := range q.mirror().Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
 			made.Target = i
 			command.Copies = append(command.Copies, made)
 		}

@@ -20,7 +20,7 @@ import (
 // one machine.Screened command. Below protocol version 14 each uses the older command, to which rules do not apply.
 
 // Act implements api.Node.
-func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	if c.Action != spool.ActRequeue || !q.cluster.Screens() {
 		return q.cluster.Act(ctx, c)
 	}
@@ -32,7 +32,7 @@ func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
 // requeued returns the removed message that a requeue will restore. It returns nil for a message that the customer
 // already had in their mailbox, because rules leave stored mail alone.
 func (q *Queue) requeued(it spool.Item) (*spool.Message, error) {
-	all, err := q.cluster.Spool().RemovedByID(it.ID)
+	all, err := q.cluster.Spool().TrashByID(it.ID)
 	for i := range all {
 		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.RestoreTarget().IsMailbox() || msg.Hold != nil) {
 			return msg, err
@@ -48,13 +48,13 @@ const (
 )
 
 // LetOut implements api.Node.
-func (q *Queue) LetOut(ctx context.Context, c spool.LetOut) (total spool.Acted, err error) {
+func (q *Queue) LetOut(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
 	if !q.cluster.Screens() {
 		return q.letOutSeparately(ctx, c)
 	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
 		c.Items = nextRelease(rest)
-		var out spool.Acted
+		var out spool.ActResult
 		out, err = q.letOut(ctx, c)
 		total.Done, total.Missing, total.Refused = total.Done+out.Done, total.Missing+out.Missing, append(total.Refused, out.Refused...)
 	}
@@ -62,10 +62,10 @@ func (q *Queue) LetOut(ctx context.Context, c spool.LetOut) (total spool.Acted, 
 }
 
 // nextRelease returns the first items, as many as fit into one command.
-func nextRelease(items []spool.LetOutItem) []spool.LetOutItem {
+func nextRelease(items []spool.ReleaseItem) []spool.ReleaseItem {
 	size := 0
 	for i, it := range items {
-		size += len(it.Fields)
+		size += len(it.PrependHeaders)
 		for _, t := range it.Targets {
 			size += len(t.To) * recipientBytes
 		}
@@ -76,7 +76,7 @@ func nextRelease(items []spool.LetOutItem) []spool.LetOutItem {
 	return items
 }
 
-func (q *Queue) letOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
 	command := machine.MirroredLetOut{LetOut: c}
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
@@ -110,11 +110,11 @@ func (q *Queue) quarantined(it spool.Item) (*spool.Message, error) {
 	return &msg, err
 }
 
-func releasedCopies(it *spool.LetOutItem) []spool.Copy {
-	return slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets))
+func releasedCopies(it *spool.ReleaseItem) []spool.Copy {
+	return slices.Repeat([]spool.Copy{{PrependHeaders: it.PrependHeaders, SkipBytes: it.SkipBytes}}, len(it.Targets))
 }
 
-func (q *Queue) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
 	done := make([]func(mail.ID) bool, len(c.Items))
 	for i, it := range c.Items {
 		done[i] = q.mirror().ReleaseSeparately(ctx, it.Item, it.Targets, releasedCopies(&it))
@@ -129,7 +129,7 @@ func (q *Queue) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.Act
 }
 
 // SendOn implements api.Node.
-func (q *Queue) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
+func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
 	if !q.cluster.Screens() {
 		done := q.mirror().ReleaseSeparately(ctx, c.Item, c.Targets, c.Copies)
 		out, err := q.cluster.SendOn(ctx, c, h)
@@ -138,12 +138,12 @@ func (q *Queue) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (
 	}
 	msg, err := q.quarantined(c.Item)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
-	a, header := spool.Arrive{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
+	a, header := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
 	if msg != nil {
 		a.Enqueue.Envelope.From = msg.From
-		if body, err := q.cluster.Spool().Body(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
+		if body, err := q.cluster.Spool().OpenBody(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
 			header, _, _ = peekHeader(body)
 			body.Close()
 		}
@@ -153,17 +153,17 @@ func (q *Queue) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (
 }
 
 // Resend implements mirror.Cluster.
-func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	if !q.cluster.Screens() {
 		return q.cluster.Resend(ctx, of, a, body)
 	}
 	header, body, err := peekHeader(body)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	original, err := q.cluster.Mirrors().Original(of.Ref, of.Copy)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	var seen history.Arrival
 	if past, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
@@ -173,16 +173,16 @@ func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, b
 }
 
 // Enqueue implements session.Mailboxes.
-func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	if !q.cluster.Screens() {
 		return q.cluster.Enqueue(ctx, c, body)
 	}
 	header, body, err := peekHeader(body)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	return q.cluster.ScreenedEnqueue(ctx, c, body, func() (rulebook.Screening, error) {
-		return q.rules.ScreenAccepted(spool.Arrive{Enqueue: c}, history.Arrival{}, header)
+		return q.rules.ScreenAccepted(spool.EnqueueFiltered{Enqueue: c}, history.Arrival{}, header)
 	})
 }
 

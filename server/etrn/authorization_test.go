@@ -12,7 +12,7 @@ import (
 
 func TestCustomerByAddress(t *testing.T) {
 	f := newFixture(t)
-	apply(f, func(m *spool.Moves) (*relay.Server, error) {
+	apply(f, func(m *spool.Txn) (*relay.Server, error) {
 		_, server, err := relay.PutServer{Login: "bob", Name: "198.51.100.7", Most: 1, By: "test"}.Apply(m.Tx, m.Now)
 		return server, err
 	})

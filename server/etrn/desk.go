@@ -21,7 +21,7 @@ import (
 
 // Queue makes queues due; cluster.Node does.
 type Queue interface {
-	Ask(ctx context.Context, c spool.Ask) (spool.Asked, error)
+	Ask(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error)
 }
 
 // Rows are the queues as this node knows them.
@@ -124,12 +124,12 @@ func (d *Desk) Collect(ctx context.Context, login mail.Login, names string) (fun
 }
 
 func (d *Desk) ask(ctx context.Context, login mail.Login, cause spool.Cause) (waiting int64, err error) {
-	got, err := d.Queue.Ask(ctx, spool.Ask{Queue: spool.AccountQueue(login), Cause: cause})
+	got, err := d.Queue.Ask(ctx, spool.RequestDelivery{Queue: spool.AccountQueue(login), Cause: cause})
 	result := "started"
 	switch {
-	case got.Joined:
+	case got.Coalesced:
 		result = "joined"
-	case got.Denial == spool.Taken:
+	case got.Denial == spool.AlreadyClaimed:
 		result = "at_work"
 	case got.Denial == spool.Empty:
 		result = "nothing"

@@ -50,7 +50,7 @@ func TestStartDuringDelivery(t *testing.T) {
 func TestStartWithHeldQueue(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(aliceQueue, "info@example.org")
-	apply(f, func(m *spool.Moves) (any, error) {
+	apply(f, func(m *spool.Txn) (any, error) {
 		return nil, spool.HoldQueue{Queue: aliceQueue, By: "operator"}.Apply(m)
 	})
 	_, err := f.service.Start(t.Context(), "alice", "example.org")

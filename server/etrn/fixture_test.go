@@ -71,11 +71,11 @@ func (f *fixture) check(err error) {
 }
 
 // apply commits one command, which must succeed.
-func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) T {
+func apply[T any](f *fixture, command func(*spool.Txn) (T, error)) T {
 	f.t.Helper()
 	tx := f.store.Begin()
-	result, err := command(&spool.Moves{
-		Tx: tx, Now: f.now, Set: spool.DefaultSettings(),
+	result, err := command(&spool.Txn{
+		Tx: tx, Now: f.now, Settings: spool.DefaultSettings(),
 		NewID:  func() mail.ID { f.lastID++; return f.lastID },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 	})
@@ -85,11 +85,11 @@ func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) T {
 }
 
 // Ask implements etrn.Queue.
-func (f *fixture) Ask(_ context.Context, c spool.Ask) (spool.Asked, error) {
+func (f *fixture) Ask(_ context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
 	if f.askErr != nil {
-		return spool.Asked{}, f.askErr
+		return spool.RequestResult{}, f.askErr
 	}
-	return apply(f, func(m *spool.Moves) (spool.Asked, error) { return c.Apply(m) }), nil
+	return apply(f, func(m *spool.Txn) (spool.RequestResult, error) { return c.Apply(m) }), nil
 }
 
 // push is an etrn.Push that records its arguments.
@@ -107,11 +107,11 @@ func (f *fixture) addAccount(login mail.Login, addresses []string, domains ...ma
 	for _, address := range addresses {
 		account.Addresses = append(account.Addresses, netip.MustParseAddr(address))
 	}
-	f.check(apply(f, func(m *spool.Moves) ([]directory.Put, error) {
+	f.check(apply(f, func(m *spool.Txn) ([]directory.Put, error) {
 		return directory.PutAccounts{Items: []directory.PutAccount{{Account: account}}, By: "test"}.Apply(m.Tx, m.Now)
 	})[0].Err())
 	for _, name := range domains {
-		f.check(apply(f, func(m *spool.Moves) ([]directory.Put, error) {
+		f.check(apply(f, func(m *spool.Txn) ([]directory.Put, error) {
 			return directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: login}}}, By: "test"}.Apply(m.Tx, m.Now)
 		})[0].Err())
 	}
@@ -124,13 +124,13 @@ func (f *fixture) enqueue(q spool.QueueName, to mail.Address) {
 	data := []byte("Subject: test\r\n\r\nbody\r\n")
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.com"}, Size: int64(len(data)),
 		Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: to}}}}}
-	apply(f, func(m *spool.Moves) (spool.Enqueued, error) { return m.Enqueue(c, data) })
+	apply(f, func(m *spool.Txn) (spool.EnqueueResult, error) { return m.Enqueue(c, data) })
 }
 
 func (f *fixture) startDelivery(q spool.QueueName) spool.ClaimResult {
 	f.t.Helper()
-	return apply(f, func(m *spool.Moves) (spool.ClaimResult, error) {
-		return spool.Claim{Queue: q, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseTimer}.Apply(m)
+	return apply(f, func(m *spool.Txn) (spool.ClaimResult, error) {
+		return spool.Claim{Queue: q, Node: "node1", TTL: 5 * time.Minute, Cause: spool.CauseTimer}.Apply(m)
 	})
 }
 
@@ -138,7 +138,7 @@ func (f *fixture) startDelivery(q spool.QueueName) spool.ClaimResult {
 func (f *fixture) failDelivery(q spool.QueueName) {
 	f.t.Helper()
 	claim := f.startDelivery(q)
-	apply(f, func(m *spool.Moves) (spool.Finished, error) {
+	apply(f, func(m *spool.Txn) (spool.FinishResult, error) {
 		return spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now, Cause: claim.Cause}.Apply(m)
 	})
 }

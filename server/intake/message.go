@@ -14,8 +14,8 @@ import (
 // Message is new mail, without its body, and everything that is recorded in the same transaction. Only Mail is
 // required.
 type Message struct {
-	Mail    spool.Arrive    // the envelope, the target queues and the headers added to each copy
-	History history.Arrival // the client and the filter results, for the message history
+	Mail    spool.EnqueueFiltered // the envelope, the target queues and the headers added to each copy
+	History history.Arrival       // the client and the filter results, for the message history
 
 	// Sent charges outbound mail to a customer's sending limits. It is nil for other mail.
 	Sent *relay.Sent

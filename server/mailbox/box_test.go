@@ -40,11 +40,11 @@ func open(t *testing.T, o *mailboxtest.Office) *mailbox.Box {
 func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
 	story(t, func(t *testing.T, o *mailboxtest.Office) {
 		go o.Desk.Run(t.Context())
-		for range spool.GrownBy {
+		for range spool.MailboxGrowthStep {
 			o.Mail(spool.MailboxQueue("jansen"), "Subject: one of many\r\n\r\n", "jansen@example.net")
 		}
 		synctest.Wait()
-		if f, err := o.Node.Folders().Folder("jansen", folders.Inbox); err != nil || f.Messages != spool.GrownBy {
+		if f, err := o.Node.Folders().Folder("jansen", folders.Inbox); err != nil || f.Messages != spool.MailboxGrowthStep {
 			t.Errorf("the inbox has %d, %v", f.Messages, err)
 		}
 	})

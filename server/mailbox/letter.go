@@ -73,7 +73,7 @@ func (l *Letter) envelope() string {
 // may be read slowly. Where it cannot give all of Size it ends with an error, not with io.EOF: mail.NotFound
 // if the message has left meanwhile.
 func (l *Letter) Open() (io.Reader, error) {
-	whole, err := l.spool.Whole(&l.message)
+	whole, err := l.spool.ReadSmall(&l.message)
 	var stored io.Reader = bytes.NewReader(whole)
 	if err == nil && whole == nil {
 		stored, err = l.spool.Open(&l.message)

@@ -148,7 +148,7 @@ func (l *Loan) list(queued bool) (err error) {
 			if len(l.Offers) >= most {
 				break
 			}
-			for _, to := range m.Offered() {
+			for _, to := range m.VisibleRecipients() {
 				if to != last {
 					last = to
 				}

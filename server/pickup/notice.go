@@ -52,7 +52,7 @@ func (k *Collector) giveBack(ctx context.Context, name string, by *host.Dropped,
 	if err != nil {
 		return nil
 	}
-	m := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}, Size: int64(len(letter))}}
+	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}, Size: int64(len(letter))}}
 	m.Enqueue.Envelope.UTF8, m.Enqueue.Envelope.EightBit = to.NeedsUTF8(), true
 	_, err = k.enqueue(ctx, note, m, nil, letter)
 	switch {
@@ -70,15 +70,15 @@ func (k *Collector) giveBack(ctx context.Context, name string, by *host.Dropped,
 }
 
 // owed is what the sender hears.
-func (k *Collector) owed(from mail.Address, to []string, why string, body []byte) spool.Owed {
+func (k *Collector) owed(from mail.Address, to []string, why string, body []byte) spool.PendingDSN {
 	now := mail.At(time.Now())
-	o := spool.Owed{From: from, Arrived: now, Since: now, Size: int64(len(body)), EightBit: true}
+	o := spool.PendingDSN{From: from, Arrived: now, Created: now, Size: int64(len(body)), EightBit: true}
 	for _, text := range to {
 		a, err := (&parcel{Collector: k}).parse(text)
 		if err != nil {
 			a = mail.Address(text)
 		}
-		o.To = append(o.To, spool.OwedRecipient{Address: a, Action: spool.NotifyFailed, Reply: mail.Reply{Text: why}, Last: now})
+		o.To = append(o.To, spool.DSNRecipient{Address: a, Action: spool.NotifyFailed, Reply: mail.Reply{Text: why}, LastAttempt: now})
 		o.UTF8 = o.UTF8 || a.NeedsUTF8()
 	}
 	return o

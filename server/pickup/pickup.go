@@ -44,7 +44,7 @@ const dirMode = uint32(fs.ModeSticky | 0o733)
 // Queue keeps messages.
 type Queue interface {
 	// StoreMessage keeps the mail of a file. mail.Exists: it was kept before.
-	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.Enqueued, error)
+	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // Deps are what a Collector works with.
@@ -66,7 +66,7 @@ type Deps struct {
 	Rulebook func(context.Context, rulebook.Mail) error
 
 	// Return writes the notification about mail that nobody takes.
-	Return  func(o spool.Owed, original io.Reader) (text []byte, err error)
+	Return  func(o spool.PendingDSN, original io.Reader) (text []byte, err error)
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }

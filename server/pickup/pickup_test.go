@@ -36,7 +36,7 @@ type machine struct {
 	full     bool
 	homeless error        // of the postmaster
 	boss     mail.Address // smtpd.postmaster
-	kept     []spool.Arrive
+	kept     []spool.EnqueueFiltered
 	texts    []string
 	*Collector
 }
@@ -63,26 +63,26 @@ func (s *stubborn) Remove(name string) error {
 	return s.FS.Remove(name)
 }
 
-func (m *machine) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+func (m *machine) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
 	a, from := msg.Mail, *msg.Pickup
 	if m.fail != nil {
-		return spool.Enqueued{}, m.fail
+		return spool.EnqueueResult{}, m.fail
 	}
 	if m.full {
-		return spool.Enqueued{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
+		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
 	}
 	b := m.db.Begin()
 	from.Node = "n1"
 	if err := from.Apply(b); err != nil {
 		b.Discard()
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	text, err := io.ReadAll(body)
 	if err != nil || int64(len(text)) != a.Enqueue.Size {
 		m.t.Errorf("the message has %d bytes, and is said to have %d: %v", len(text), a.Enqueue.Size, err)
 	}
 	m.kept, m.texts = append(m.kept, a), append(m.texts, string(text))
-	return spool.Enqueued{ID: 1, Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, b.Commit()
+	return spool.EnqueueResult{ID: 1, Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, b.Commit()
 }
 
 // start starts the node anew: what it had in memory is lost.
@@ -93,7 +93,7 @@ func (m *machine) start(c Config) {
 			return &directory.Account{Login: "postmaster"}, m.homeless
 		}, Forged: func(f []byte) bool { return bytes.HasPrefix(f, []byte("X-Ours:")) },
 		Admit: func() error { return nil }, Log: slog.New(slog.NewTextHandler(m.t.Output(), nil)), Metrics: metric.New(),
-		Return: func(o spool.Owed, _ io.Reader) ([]byte, error) {
+		Return: func(o spool.PendingDSN, _ io.Reader) ([]byte, error) {
 			return fmt.Appendf(nil, "<%s>, your mail to %s is not taken: %s\r\n", o.From, o.To[0].Address, o.To[0].Reply.Text), nil
 		}})
 	if err := m.MakeFolder(); err != nil {

@@ -38,7 +38,7 @@ func nextOf(name string) string {
 func (p *parcel) without(to mail.Address, why *refusal) {
 	for i := range p.targets {
 		t := &p.targets[i]
-		t.To = slices.DeleteFunc(t.To, func(r mail.Recipient) bool { return t.Queue.IsOut() && r.Address == to })
+		t.To = slices.DeleteFunc(t.To, func(r mail.Recipient) bool { return t.Queue.IsOutbound() && r.Address == to })
 	}
 	p.targets = slices.DeleteFunc(p.targets, func(t spool.Target) bool { return len(t.To) == 0 })
 	if why.final {

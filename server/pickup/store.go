@@ -89,7 +89,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	})
 	p.text = append([]byte(received(k.deps.Hostname, strings.TrimSuffix(name, maildrop.Suffix), by, time.Now())+p.missing(l.Name, body)), body...)
 	p.env.EightBit = eight
-	m := spool.Arrive{Enqueue: spool.Enqueue{Envelope: p.env, Targets: p.targets, Size: int64(len(p.text))}}
+	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: p.env, Targets: p.targets, Size: int64(len(p.text))}}
 	sent, err := p.onBehalf(ctx, &m)
 	if err != nil {
 		return refused(err)
@@ -101,8 +101,8 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	switch {
 	case err != nil:
 		return refused(err)
-	case got.Later != nil:
-		return &refusal{got.Later.String(), false}
+	case got.Deferral != nil:
+		return &refusal{got.Deferral.String(), false}
 	case got.ID == 0 && slices.ContainsFunc(got.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
 		return &refusal{"the recipient's account is over quota", false}
 	case got.ID == 0:
@@ -149,7 +149,7 @@ func (p *parcel) address(ctx context.Context, l *maildrop.Letter) (err error) {
 		}
 		p.targets[at].To = append(p.targets[at].To, r)
 		p.env.UTF8 = p.env.UTF8 || to.NeedsUTF8()
-		if queue.IsOut() {
+		if queue.IsOutbound() {
 			p.out = append(p.out, to)
 		}
 	}
@@ -166,7 +166,7 @@ func (p *parcel) byRulebook(ctx context.Context, to mail.Address, queue spool.Qu
 		return nil
 	}
 	l := rulebook.Mail{From: p.env.From, To: to, Queue: queue, Helo: "localhost"}
-	if queue.IsOut() {
+	if queue.IsOutbound() {
 		l.By = mail.Login(p.set.Account)
 	}
 	return refused(p.deps.Rulebook(ctx, l))
@@ -208,7 +208,7 @@ func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.
 		if d.Account.Inactive != "" {
 			return "", "", never("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
 		}
-		return to, spool.QueueOf(d.Account.Login, d.InMailbox()), nil
+		return to, spool.InboundQueue(d.Account.Login, d.InMailbox()), nil
 	case d.Kind == directory.NoSuchMailbox:
 		return "", "", never("%s: no such mailbox", to)
 	case strings.HasPrefix(string(to.Domain()), "["):
@@ -216,11 +216,11 @@ func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.
 	case !own && p.set.Account == "" && !p.set.sends(p.by.UID, p.by.User):
 		return "", "", never("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, p.by.User, p.by.UID)
 	}
-	return to, spool.OutQueue(to.Domain()), nil
+	return to, spool.OutboundQueue(to.Domain()), nil
 }
 
 // onBehalf lets the desk look at what leaves for the world in the name of an account; nil: none does.
-func (p *parcel) onBehalf(ctx context.Context, m *spool.Arrive) (*relay.Sent, error) {
+func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Sent, error) {
 	if p.set.Account == "" || len(p.out) == 0 {
 		return nil, nil
 	}
@@ -252,15 +252,15 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.Arrive) (*relay.Sent, er
 	}
 	m.Copies = make([]spool.Copy, len(m.Enqueue.Targets))
 	for i, t := range m.Enqueue.Targets {
-		if t.Queue.IsOut() {
-			m.Copies[i] = spool.Copy{Fields: leaving.Fields, Sender: &spool.Sender{Login: l.Client.Login}}
+		if t.Queue.IsOutbound() {
+			m.Copies[i] = spool.Copy{PrependHeaders: leaving.Fields, Sender: &spool.Sender{Login: l.Client.Login}}
 		}
 	}
 	return &leaving.Sent, nil
 }
 
 // enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
-func (k *Collector) enqueue(ctx context.Context, file string, a spool.Arrive, sent *relay.Sent, body []byte) (spool.Enqueued, error) {
+func (k *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, sent *relay.Sent, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:    a,
 		History: history.Arrival{Helo: "localhost"},

@@ -48,7 +48,7 @@ func (o *office) holds(q spool.QueueName) string {
 	var all []string
 	var err error
 	for m := range o.Node.Spool().Messages(q, 0, &err) {
-		all = append(all, fmt.Sprint(m.Offered()))
+		all = append(all, fmt.Sprint(m.VisibleRecipients()))
 	}
 	if err != nil {
 		o.t.Fatal(err)
@@ -66,7 +66,7 @@ func (o *office) wantHolds(q spool.QueueName, want string) {
 // push is the beginning of one.
 func (o *office) push() spool.ClaimResult {
 	o.t.Helper()
-	res, err := o.Node.Claim(context.Background(), spool.Claim{Queue: queue, Node: "node1", Life: 10 * time.Minute, Cause: spool.CauseNew})
+	res, err := o.Node.Claim(context.Background(), spool.Claim{Queue: queue, Node: "node1", TTL: 10 * time.Minute, Cause: spool.CauseNew})
 	if err != nil {
 		o.t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func (o *office) push() spool.ClaimResult {
 func (o *office) finish(push spool.ClaimResult, to mail.Address, sent ...mail.ID) {
 	f := spool.Finish{Queue: queue, Session: push.Session, Outcome: spool.OutcomeDone, Began: o.Node.Now()}
 	for _, id := range sent {
-		f.Results = append(f.Results, spool.Result{ID: id, To: []spool.RecipientResult{{Address: to, Fate: spool.Sent}}})
+		f.Results = append(f.Results, spool.Result{ID: id, To: []spool.RecipientResult{{Address: to, Status: spool.Sent}}})
 	}
 	if _, err := o.Node.Finish(context.Background(), f); err != nil {
 		o.t.Error(err)

@@ -29,12 +29,12 @@ func BenchmarkSessions(b *testing.B) {
 
 type nullQueue struct{ n atomic.Uint64 }
 
-func (q *nullQueue) StoreMessage(_ context.Context, msg intake.Message, r io.Reader) (spool.Enqueued, error) {
+func (q *nullQueue) StoreMessage(_ context.Context, msg intake.Message, r io.Reader) (spool.EnqueueResult, error) {
 	m := msg.Mail
 	if n, err := io.Copy(io.Discard, r); n != m.Enqueue.Size || err != nil {
-		return spool.Enqueued{}, fmt.Errorf("read %d of %d: %w", n, m.Enqueue.Size, err)
+		return spool.EnqueueResult{}, fmt.Errorf("read %d of %d: %w", n, m.Enqueue.Size, err)
 	}
-	return spool.Enqueued{ID: mail.NewID(q.n.Add(1), 0), Targets: make([]spool.TargetResult, 1)}, nil
+	return spool.EnqueueResult{ID: mail.NewID(q.n.Add(1), 0), Targets: make([]spool.TargetResult, 1)}, nil
 }
 
 func (q *nullQueue) Lookup(mail.Address) (directory.Destination, error) {

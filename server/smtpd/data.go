@@ -171,13 +171,13 @@ func (s *session) store() (mail.ID, *refusal) {
 	m := spool.Enqueue{Envelope: t.env, Targets: found.targets, Size: t.body.size}
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
-	a := spool.Arrive{Enqueue: m, Copies: found.copies}
+	a := spool.EnqueueFiltered{Enqueue: m, Copies: found.copies}
 	got, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: found.arrival, Sent: found.sent}, t.body.reader())
 	if err != nil {
 		return 0, s.notStored(err)
 	}
-	if got.Later != nil {
-		return 0, refuse(reasonLimit, got.Later.Code, got.Later.Status, got.Later.Text)
+	if got.Deferral != nil {
+		return 0, refuse(reasonLimit, got.Deferral.Code, got.Deferral.Status, got.Deferral.Text)
 	}
 	if got.ID == 0 {
 		r := s.srv.refusalOfTargets(&m, got)
@@ -200,7 +200,7 @@ func (s *session) notStored(err error) *refusal {
 	return r
 }
 
-func (s *session) logQueued(m *spool.Enqueue, got spool.Enqueued, a *history.Arrival) {
+func (s *session) logQueued(m *spool.Enqueue, got spool.EnqueueResult, a *history.Arrival) {
 	queues := make([]string, 0, len(m.Targets))
 	var why []string
 	for i, t := range m.Targets {
@@ -219,7 +219,7 @@ func (s *session) logQueued(m *spool.Enqueue, got spool.Enqueued, a *history.Arr
 		if t.Refusal == spool.Accepted || i >= len(m.Targets) {
 			continue
 		}
-		one := s.srv.refusalOfTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.Enqueued{Targets: got.Targets[i : i+1]})
+		one := s.srv.refusalOfTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: got.Targets[i : i+1]})
 		for _, r := range m.Targets[i].To {
 			s.srv.mailLog.Refused(s.name, "data", m.Envelope.From, r.Address, one.Reply, one.why)
 		}

@@ -80,7 +80,7 @@ func (w *world) prepare(d *datadriven.TestData) string {
 		case "admit":
 			w.refuse = err
 		case "targets":
-			w.answer = &spool.Enqueued{}
+			w.answer = &spool.EnqueueResult{}
 			for _, v := range a.Vals {
 				r := map[string]spool.Refusal{"ok": spool.Accepted, "quota": spool.OverQuota, "gone": spool.NoAccount}[v]
 				w.answer.Targets = append(w.answer.Targets, spool.TargetResult{Refusal: r, Usage: 19 << 20, Quota: 20 << 20})

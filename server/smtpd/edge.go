@@ -196,7 +196,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	if !d.Configured && !d.Takes(to) {
 		return "", d, noMailbox(to).because("the address is not on the list for mailbox domain %s", to.Domain())
 	}
-	queue := spool.QueueOf(a.Login, d.InMailbox())
+	queue := spool.InboundQueue(a.Login, d.InMailbox())
 	if on != nil && !on.keeps() {
 		d.Elsewhere = true
 		return queue, d, nil

@@ -80,7 +80,7 @@ func (e edge) forwards(s *session, to mail.Address, d directory.Destination) (*o
 		return nil, oneByOne()
 	}
 	for _, end := range way.Ends {
-		if end.Whose.Kind == directory.Unknown && s.tx.taken(spool.OutQueue(end.To.Domain()), o.login) {
+		if end.Whose.Kind == directory.Unknown && s.tx.taken(spool.OutboundQueue(end.To.Domain()), o.login) {
 			return nil, oneByOne()
 		}
 	}
@@ -112,7 +112,7 @@ func (t *transaction) taken(q spool.QueueName, login mail.Login) bool {
 			continue
 		}
 		if o.login != login && slices.ContainsFunc(o.way.Ends, func(e relay.End) bool {
-			return e.Whose.Kind == directory.Unknown && spool.OutQueue(e.To.Domain()) == q
+			return e.Whose.Kind == directory.Unknown && spool.OutboundQueue(e.To.Domain()) == q
 		}) {
 			return true
 		}
@@ -134,12 +134,12 @@ func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err
 		// Whoever knows such an address could reach by it whom he likes.
 		return "", refuse(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to))
 	}
-	queue = spool.OutQueue(origin.Domain())
+	queue = spool.OutboundQueue(origin.Domain())
 	switch d, err := e.dir.Lookup(origin); {
 	case err != nil:
 		return "", err
 	case d.Account != nil:
-		queue = spool.QueueOf(d.Account.Login, d.InMailbox())
+		queue = spool.InboundQueue(d.Account.Login, d.InMailbox())
 	case d.Kind == directory.NoSuchMailbox:
 		return "", refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: the originating mailbox no longer exists", to))
 	}
@@ -162,12 +162,12 @@ func (t *transaction) judged(i int) bool {
 	if o := t.onward[t.to[i].Address]; o != nil && o.way == nil {
 		return false
 	}
-	return !t.queues[i].IsOut()
+	return !t.queues[i].IsOutbound()
 }
 
 // elsewhere reports whether a customer has named a recipient who is not here.
 func (t *transaction) elsewhere(i int) bool {
-	return t.queues[i].IsOut() && t.onward[t.to[i].Address] == nil
+	return t.queues[i].IsOutbound() && t.onward[t.to[i].Address] == nil
 }
 
 // sendOn makes the message ready for those whose mail is forwarded, and to whom the filter lets it
@@ -176,7 +176,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 	var m *forwarded
 	for i := range s.tx.to {
 		o := s.tx.onward[s.tx.to[i].Address]
-		if o == nil || o.way == nil && !s.tx.queues[i].IsOut() || outcomes[i].Verdict != policy.Accept {
+		if o == nil || o.way == nil && !s.tx.queues[i].IsOutbound() || outcomes[i].Verdict != policy.Accept {
 			continue
 		}
 		var err error
@@ -198,7 +198,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		case from.NoSender && (o.way == nil || m.seen.TempError): // no customer can keep it, or a retry may prove the author
 			return noSender()
 		case o.way == nil: // a bounce on its way back
-			o.copy = spool.Copy{From: from.From, Behind: from.Behind}
+			o.copy = spool.Copy{From: from.From, OriginalFrom: from.Behind}
 			continue
 		case from.NoSender:
 			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
@@ -208,7 +208,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 			return err
 		}
 		o.leaves = true
-		o.copy = spool.Copy{Fields: o.way.Marks() + m.seen.Seal, From: from.From, Behind: from.Behind, Sender: &spool.Sender{Login: o.login, Passed: true}, TLS: s.tx.tls}
+		o.copy = spool.Copy{PrependHeaders: o.way.Marks() + m.seen.Seal, From: from.From, OriginalFrom: from.Behind, Sender: &spool.Sender{Login: o.login, Forwarded: true}, TLS: s.tx.tls}
 		o.notify = from.Notify
 	}
 	return nil
@@ -277,11 +277,11 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Decision, own 
 	for _, end := range o.way.Ends {
 		to, c := r, spool.Copy{}
 		to.Address = end.To
-		queue := spool.OutQueue(end.To.Domain())
+		queue := spool.OutboundQueue(end.To.Domain())
 		if end.Whose.Kind == directory.Unknown {
 			c, to.Notify = o.copy, o.notify(r.Notify)
 		} else {
-			queue = spool.QueueOf(end.Whose.Account.Login, end.Whose.InMailbox())
+			queue = spool.InboundQueue(end.Whose.Account.Login, end.Whose.InMailbox())
 		}
 		if end.Whose.Account != nil && end.Whose.Account.Login == o.login {
 			c = own

@@ -109,10 +109,10 @@ type world struct {
 
 	mu      sync.Mutex
 	mails   []stored
-	fail    error           // of the next Enqueue
-	answer  *spool.Enqueued // to the next Enqueue
-	hold    chan struct{}   // Enqueue waits for it, when not nil
-	refuse  error           // of Admit
+	fail    error                // of the next Enqueue
+	answer  *spool.EnqueueResult // to the next Enqueue
+	hold    chan struct{}        // Enqueue waits for it, when not nil
+	refuse  error                // of Admit
 	usage   map[mail.Login]int64
 	behind  bool                        // no domain is known yet
 	blank   bool                        // and none at all
@@ -175,7 +175,7 @@ func (l lockedWriter) Write(p []byte) (int, error) {
 	return l.w.log.Write(p)
 }
 
-func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
 	a := msg.Mail
 	m := a.Enqueue
 	if m.Envelope.From == "panic@world.example" {
@@ -187,7 +187,7 @@ func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Re
 	}
 	if err != nil {
 		w.t.Error(err)
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	w.mu.Lock()
 	hold := w.hold
@@ -196,14 +196,14 @@ func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Re
 		select {
 		case <-hold:
 		case <-ctx.Done():
-			return spool.Enqueued{}, &mail.Error{Kind: mail.Unavailable, Err: ctx.Err()}
+			return spool.EnqueueResult{}, &mail.Error{Kind: mail.Unavailable, Err: ctx.Err()}
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.fail; err != nil {
 		w.fail = nil
-		return spool.Enqueued{}, err
+		return spool.EnqueueResult{}, err
 	}
 	if a := w.answer; a != nil {
 		w.answer = nil
@@ -212,10 +212,10 @@ func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Re
 	id := mail.NewID(uint64(len(w.mails)+1), 0)
 	fields := ""
 	if len(a.Copies) > 0 {
-		fields = a.Copies[0].Fields
+		fields = a.Copies[0].PrependHeaders
 	}
 	w.mails = append(w.mails, stored{m, id, fields + string(b), a.Copies})
-	return spool.Enqueued{ID: id, Targets: make([]spool.TargetResult, len(m.Targets))}, nil
+	return spool.EnqueueResult{ID: id, Targets: make([]spool.TargetResult, len(m.Targets))}, nil
 }
 
 // Lookup implements Directory: customer.example and the international domain

@@ -24,7 +24,7 @@ func (anywhere) connect(netip.Addr) error { return nil }
 func (anywhere) mail(*session, *mail.Envelope) error { return nil }
 
 func (anywhere) rcpt(_ *session, to mail.Address) (spool.QueueName, error) {
-	return spool.OutQueue(to.Domain()), nil
+	return spool.OutboundQueue(to.Domain()), nil
 }
 
 func (r anywhere) data(s *session) (sifted, error) {
@@ -35,7 +35,7 @@ func (r anywhere) data(s *session) (sifted, error) {
 	return out, s.look(func(ctx context.Context, m *message) error {
 		fields, err := r.look(ctx, m)
 		for range out.targets {
-			out.copies = append(out.copies, spool.Copy{Fields: fields})
+			out.copies = append(out.copies, spool.Copy{PrependHeaders: fields})
 		}
 		return err
 	})

@@ -157,9 +157,9 @@ func TestWhatIsAddedAreHeaderFields(t *testing.T) {
 func TestFieldsForHundredsOfCustomersFitIntoACommand(t *testing.T) {
 	f := sifted{copies: make([]spool.Copy, 1000)}
 	for i := range f.copies {
-		f.copies[i] = spool.Copy{Fields: strings.Repeat("A: b\r\n", 2000), Skip: 100, Room: 7}
+		f.copies[i] = spool.Copy{PrependHeaders: strings.Repeat("A: b\r\n", 2000), SkipBytes: 100, QuarantineLimit: 7}
 	}
-	first, last := f.copies[0], spool.Copy{Room: 7}
+	first, last := f.copies[0], spool.Copy{QuarantineLimit: 7}
 	if n := f.fit(); n == 0 || n > allFields || f.copies[0] != first || f.copies[999] != last {
 		t.Errorf("%d octets are left; the last copy is %+v", n, f.copies[999])
 	}

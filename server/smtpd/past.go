@@ -52,7 +52,7 @@ func (s *session) rememberAll(r mail.Reply, why string) {
 func (s *session) rememberTarget(t *spool.Target, r mail.Reply, why string) {
 	a := s.seen()
 	a.Login, a.Size = t.Queue.Login(), s.tx.body.size
-	if who := s.tx.who; who != nil && t.Queue.IsOut() {
+	if who := s.tx.who; who != nil && t.Queue.IsOutbound() {
 		a.Login, a.Outbound = who.Login, true
 	}
 	for _, to := range t.To {

@@ -17,7 +17,7 @@ func TestFullQuarantineDefers(t *testing.T) {
 		return spool.TargetResult{Refusal: spool.OverQuota, Usage: usage, Quota: quota}
 	}
 	fullQueue, tooSmall := target{spool.AccountQueue("a"), over(90, 100)}, target{spool.QuarantineQueue("b"), over(0, 25)}
-	full, free := target{spool.QuarantineQueue("c"), over(120, 125)}, target{spool.QuarantineQueue("d"), spool.TargetResult{Refusal: spool.ForAnother}}
+	full, free := target{spool.QuarantineQueue("c"), over(120, 125)}, target{spool.QuarantineQueue("d"), spool.TargetResult{Refusal: spool.OtherTargetRefused}}
 	for name, tt := range map[string]struct {
 		targets []target
 		want    string
@@ -28,7 +28,7 @@ func TestFullQuarantineDefers(t *testing.T) {
 		"one of three may fit later":  {[]target{fullQueue, tooSmall, full}, "4.2.2"},
 		"full queue, free quarantine": {[]target{fullQueue, free}, "4.2.2"},
 	} {
-		m, got := spool.Enqueue{Size: 28}, spool.Enqueued{}
+		m, got := spool.Enqueue{Size: 28}, spool.EnqueueResult{}
 		for _, one := range tt.targets {
 			m.Targets, got.Targets = append(m.Targets, spool.Target{Queue: one.queue}), append(got.Targets, one.result)
 		}
@@ -43,9 +43,9 @@ func TestSharedCopyHasTheLargestCapacity(t *testing.T) {
 		for _, second := range []history.Verdict{history.Quarantine, history.Reject} {
 			var f sifted
 			queue := spool.QuarantineQueue("jansen")
-			f.add(queue, mail.Recipient{Address: "a@one.example"}, spool.Copy{Room: capacities[0]}, history.Decision{Verdict: history.Quarantine})
-			f.add(queue, mail.Recipient{Address: "b@two.example"}, spool.Copy{Room: capacities[1]}, history.Decision{Verdict: second})
-			if got := f.copies[0].Room; got != 125 {
+			f.add(queue, mail.Recipient{Address: "a@one.example"}, spool.Copy{QuarantineLimit: capacities[0]}, history.Decision{Verdict: history.Quarantine})
+			f.add(queue, mail.Recipient{Address: "b@two.example"}, spool.Copy{QuarantineLimit: capacities[1]}, history.Decision{Verdict: second})
+			if got := f.copies[0].QuarantineLimit; got != 125 {
 				t.Errorf("%v, second verdict %v: capacity %d, want 125", capacities, second, got)
 			}
 		}

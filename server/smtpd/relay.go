@@ -100,7 +100,7 @@ func (r relaying) stranger(s *session) error {
 // leaves reports whether a message goes to the world alone. What it says in the name of this server
 // deceives nobody there: a customer may pass on what he got from here, and that stays as it is.
 func (s *session) leaves() bool {
-	return s.tx.who != nil && !slices.ContainsFunc(s.tx.queues, func(q spool.QueueName) bool { return !q.IsOut() })
+	return s.tx.who != nil && !slices.ContainsFunc(s.tx.queues, func(q spool.QueueName) bool { return !q.IsOutbound() })
 }
 
 // letter is the message as far as it is known.
@@ -136,13 +136,13 @@ func (r relaying) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
 	if queue != "" || err != nil {
 		return queue, err
 	}
-	if s.tx.taken(spool.OutQueue(to.Domain()), "") {
+	if s.tx.taken(spool.OutboundQueue(to.Domain()), "") {
 		return "", oneByOne()
 	}
 	if err := r.relay.Recipient(s.srv.looks, r.letter(s, s.tx.env.From), to); err != nil {
 		return "", passing(err)
 	}
-	return spool.OutQueue(to.Domain()), nil
+	return spool.OutboundQueue(to.Domain()), nil
 }
 
 // unknown takes what strangers may bring. One who is refused may be a customer's server that this node
@@ -192,9 +192,9 @@ func (r relaying) data(s *session) (sifted, error) {
 	}
 	out.sent = &leaving.Sent
 	for i := range out.targets {
-		if out.targets[i].Queue.IsOut() && out.copies[i].Sender == nil { // others are passed on for a customer
-			out.copies[i].Fields, out.copies[i].TLS = leaving.Fields, s.tx.wish(leaving.TLS)
-			out.copies[i].From, out.copies[i].Behind = as.From, as.Behind
+		if out.targets[i].Queue.IsOutbound() && out.copies[i].Sender == nil { // others are passed on for a customer
+			out.copies[i].PrependHeaders, out.copies[i].TLS = leaving.Fields, s.tx.wish(leaving.TLS)
+			out.copies[i].From, out.copies[i].OriginalFrom = as.From, as.Behind
 			out.copies[i].Sender = &spool.Sender{Login: l.Client.Login, Server: l.Client.Server}
 			for to := range out.targets[i].To {
 				if as.Quiet {

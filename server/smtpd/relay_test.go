@@ -174,10 +174,10 @@ func TestMailOfASenderWhomNobodyCanAnswerLeavesInItsCustomersName(t *testing.T) 
 		}
 		for n, target := range all[i].Targets {
 			want := tt.want
-			if !target.Queue.IsOut() {
+			if !target.Queue.IsOutbound() {
 				want = "" // here he is known
 			}
-			if c := all[i].Copies[n]; c.From != want || (c.Behind != "") != (want != "") {
+			if c := all[i].Copies[n]; c.From != want || (c.OriginalFrom != "") != (want != "") {
 				t.Errorf("%s: in %s it has %+v", tt.from, target.Queue, c)
 			}
 		}
@@ -204,7 +204,7 @@ func TestThePostmasterHearsNothingOfMailThatOnlyLeavesInHisName(t *testing.T) {
 		}
 		for _, target := range all[i].Targets {
 			want := mail.NotifyFailure
-			if from == "quiet" && target.Queue.IsOut() {
+			if from == "quiet" && target.Queue.IsOutbound() {
 				want = mail.NotifyNever
 			}
 			if got := target.To[0].Notify; got != want {

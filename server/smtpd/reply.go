@@ -157,7 +157,7 @@ func causeText(err error) string {
 }
 
 // refusalOfTargets is for a message of which no part was queued.
-func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal {
+func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.EnqueueResult) *refusal {
 	if r := quarantineDeferral(m, got); r != nil {
 		return r
 	}
@@ -176,12 +176,12 @@ func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal
 
 // quarantineDeferral returns a temporary reply if a recipient's quarantine could accept the message later, or else nil.
 // Quarantined mail may be legitimate, and one large uninspected message can fill a quarantine.
-func quarantineDeferral(m *spool.Enqueue, got spool.Enqueued) *refusal {
+func quarantineDeferral(m *spool.Enqueue, got spool.EnqueueResult) *refusal {
 	for i, t := range got.Targets[:min(len(got.Targets), len(m.Targets))] {
 		queue := m.Targets[i].Queue
 		var why string
 		switch {
-		case t.Refusal == spool.ForAnother:
+		case t.Refusal == spool.OtherTargetRefused:
 			why = "has space, but another recipient's account is full or no longer exists"
 		case t.Refusal == spool.OverQuota && queue.IsQuarantine() && m.Size <= t.Quota:
 			why = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))
@@ -203,7 +203,7 @@ func (s *Server) full(who mail.Address, login mail.Login, size, usage, quota int
 		return refuse(reasonQuota, 552, mail.Status{5, 2, 3}, named(who, "message is larger than the entire mailbox quota")).
 			because("account %s has a quota of %s, and the message size is %s", login, mail.Size(quota), mail.Size(size))
 	}
-	var of spool.Filling
+	var of spool.UsageBreakdown
 	shares := ""
 	if s.deps.Filling != nil {
 		var err error
@@ -211,7 +211,7 @@ func (s *Server) full(who mail.Address, login mail.Login, size, usage, quota int
 			shares = fmt.Sprintf(", %s in the queue and %s in the mailbox", mail.Size(of.Queue), mail.Size(of.Mailbox))
 		}
 	}
-	return refuse(reasonQuota, 552, mail.Status{5, 2, 2}, named(who, of.Tell("mailbox full"))).
+	return refuse(reasonQuota, 552, mail.Status{5, 2, 2}, named(who, of.Annotate("mailbox full"))).
 		because("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(usage), mail.Size(quota), shares)
 }
 

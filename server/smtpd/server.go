@@ -38,7 +38,7 @@ import (
 type Queue interface {
 	// StoreMessage reads exactly m.Mail.Enqueue.Size bytes of body and returns when the outcome is
 	// committed and applied. Errors are *mail.Error.
-	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.Enqueued, error)
+	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // Deps is what a Server works with.
@@ -64,7 +64,7 @@ type Deps struct {
 	Rulebook func(context.Context, rulebook.Mail) error
 
 	// Filling says what fills an account that is full; nil: nobody is told.
-	Filling func(mail.Login) (spool.Filling, error)
+	Filling func(mail.Login) (spool.UsageBreakdown, error)
 
 	// DirectoryVersion is greater after each change of the directory that Lookup sees. Whose
 	// domain it is that mail comes for is remembered until then.

@@ -137,7 +137,7 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 
 // copyFor returns the copy and the history record that result from an outcome.
 func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
-	return spool.Copy{Fields: o.Fields, Skip: o.Skip, Until: o.Until, Room: o.Room},
+	return spool.Copy{PrependHeaders: o.Fields, SkipBytes: o.Skip, Expires: o.Until, QuarantineLimit: o.Room},
 		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
 }
 
@@ -159,11 +159,11 @@ func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, par
 	} else {
 		t.To = append(t.To, to)
 	}
-	capacity := max(f.copies[at].Room, c.Room)
+	capacity := max(f.copies[at].QuarantineLimit, c.QuarantineLimit)
 	if verdict > f.arrival.Decisions[at].Verdict {
 		f.copies[at], f.arrival.Decisions[at] = c, part
 	}
-	f.copies[at].Room = capacity
+	f.copies[at].QuarantineLimit = capacity
 }
 
 // fit leaves fields out where there is no room for those of all copies, or where they are shorter
@@ -172,10 +172,10 @@ func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, par
 func (f *sifted) fit() (all int64) {
 	for i := range f.copies {
 		c := &f.copies[i]
-		if n := int64(len(c.Fields)); all+n > allFields || c.Skip > n {
-			c.Fields, c.Skip = "", 0
+		if n := int64(len(c.PrependHeaders)); all+n > allFields || c.SkipBytes > n {
+			c.PrependHeaders, c.SkipBytes = "", 0
 		}
-		all += int64(len(c.Fields))
+		all += int64(len(c.PrependHeaders))
 	}
 	return all
 }
@@ -184,7 +184,7 @@ func (f *sifted) fit() (all int64) {
 // them.
 func (f *sifted) check() error {
 	for _, c := range f.copies {
-		if len(c.Fields) > maxFields || !areFields(c.Fields) {
+		if len(c.PrependHeaders) > maxFields || !areFields(c.PrependHeaders) {
 			return fmt.Errorf("headers added by the filter are malformed or exceed %d octets", maxFields)
 		}
 	}

@@ -106,10 +106,10 @@ func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 				to = append(to, r.Address.Local())
 			}
 			c := got.copies[i]
-			if c.Until != 7 || c.Room != 8 {
-				t.Errorf("%s: a copy stays until %d in a room of %d", tt.verdicts, c.Until, c.Room)
+			if c.Expires != 7 || c.QuarantineLimit != 8 {
+				t.Errorf("%s: a copy stays until %d in a room of %d", tt.verdicts, c.Expires, c.QuarantineLimit)
 			}
-			parts = append(parts, fmt.Sprintf("%s:%s %s", target.Queue, strings.Join(to, ","), strings.TrimSuffix(strings.TrimPrefix(c.Fields, "X-Said: "), "\r\n")))
+			parts = append(parts, fmt.Sprintf("%s:%s %s", target.Queue, strings.Join(to, ","), strings.TrimSuffix(strings.TrimPrefix(c.PrependHeaders, "X-Said: "), "\r\n")))
 		}
 		said := strings.Join(parts, "; ")
 		if r := (*policy.Refusal)(nil); errors.As(err, &r) {
@@ -124,19 +124,19 @@ func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 // A message is better unmarked than refused, and it goes out whole.
 func TestFieldsThatDoNotFitAreLeftOut(t *testing.T) {
 	long := "X-Long: " + strings.Repeat("x", maxFields-10) + "\r\n"
-	f := sifted{copies: []spool.Copy{{Fields: "Subject: x\r\n", Skip: 900}}}
+	f := sifted{copies: []spool.Copy{{PrependHeaders: "Subject: x\r\n", SkipBytes: 900}}}
 	for range 2 * allFields / maxFields {
-		f.copies = append(f.copies, spool.Copy{Fields: long, Skip: 5})
+		f.copies = append(f.copies, spool.Copy{PrependHeaders: long, SkipBytes: 5})
 	}
 	sum := f.fit()
-	if c := f.copies[0]; c.Fields != "" || c.Skip != 0 {
+	if c := f.copies[0]; c.PrependHeaders != "" || c.SkipBytes != 0 {
 		t.Errorf("the spool would not take %+v", c)
 	}
-	if c := f.copies[1]; c.Fields != long || c.Skip != 5 {
-		t.Errorf("the first copy that fits has %d bytes of fields", len(c.Fields))
+	if c := f.copies[1]; c.PrependHeaders != long || c.SkipBytes != 5 {
+		t.Errorf("the first copy that fits has %d bytes of fields", len(c.PrependHeaders))
 	}
-	if c := f.copies[len(f.copies)-1]; sum > allFields || c.Fields != "" || c.Skip != 0 {
-		t.Errorf("%d bytes of fields are in one command; the last copy leaves out %d", sum, c.Skip)
+	if c := f.copies[len(f.copies)-1]; sum > allFields || c.PrependHeaders != "" || c.SkipBytes != 0 {
+		t.Errorf("%d bytes of fields are in one command; the last copy leaves out %d", sum, c.SkipBytes)
 	}
 }
 

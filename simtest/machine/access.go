@@ -158,7 +158,7 @@ func (m *blocks) notified(index uint64, c machine.Notify, body []byte, r machine
 		fail(0, "%s gets port 25 notification %d twice", letter.login, letter.number)
 	}
 	m.told[letter], m.spool.anyway = true, true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }
 

@@ -22,29 +22,29 @@ func (g *spoolGenerator) aging() proposal {
 		return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
 			Domain: directory.Domain{Name: agedDomain, Login: pick(g.rng, logins...)}}}}}
 	}
-	if g.spool.ages == (spool.Ages{}) || g.rng.IntN(4) == 0 {
-		return proposal{fields: spool.SetAges{Domain: agedDomain, By: "op",
-			Ages: spool.Ages{DelayAfter: pick(g.rng, 0, time.Hour), MaxAge: pick(g.rng, 0, time.Hour, 24*time.Hour, 24*time.Hour)}}}
+	if g.spool.ages == (spool.Lifetimes{}) || g.rng.IntN(4) == 0 {
+		return proposal{fields: spool.SetLifetimes{Domain: agedDomain, By: "op",
+			Lifetimes: spool.Lifetimes{DelayAfter: pick(g.rng, 0, time.Hour), MaxAge: pick(g.rng, 0, time.Hour, 24*time.Hour, 24*time.Hour)}}}
 	}
 	all := items(g.spool.queues)
 	all = all[:min(len(all), spool.MaxItems/3)]
-	return proposal{fields: spool.Age{Look: []spool.QueueName{pick(g.rng, queues...)}, Tell: all, Return: all}}
+	return proposal{fields: spool.EnforceLifetimes{Check: []spool.QueueName{pick(g.rng, queues...)}, Warn: all, Bounce: all}}
 }
 
-func (m *spoolModel) setAges(c spool.SetAges, err error) {
+func (m *spoolModel) setAges(c spool.SetLifetimes, err error) {
 	switch {
 	case m.domains[c.Domain] == "":
 		want(err, true, mail.NotFound)
-	case c.Ages.MaxAge == time.Hour:
+	case c.Lifetimes.MaxAge == time.Hour:
 		want(err, true, mail.Invalid)
 	default:
 		want(err, false, 0)
-		m.ages = c.Ages
+		m.ages = c.Lifetimes
 	}
 }
 
 func (m *spoolModel) aged(r machine.Reply) {
-	did := answer[spool.Aged](r)
+	did := answer[spool.EnforceResult](r)
 	old := func(it spool.Item, age time.Duration) *message {
 		msg := m.queues[it]
 		if msg == nil || age == 0 || it.Queue != spool.AccountQueue(m.domains[agedDomain]) || msg.arrived.Add(age) > m.now ||
@@ -53,7 +53,7 @@ func (m *spoolModel) aged(r machine.Reply) {
 		}
 		return msg
 	}
-	for _, it := range did.Returned {
+	for _, it := range did.Bounced {
 		msg := old(it, m.ages.MaxAge)
 		msg.to = slices.DeleteFunc(msg.to, func(to mail.Recipient) bool {
 			if to.Address.Domain() != agedDomain {
@@ -67,7 +67,7 @@ func (m *spoolModel) aged(r machine.Reply) {
 			delete(m.queues, it)
 		}
 	}
-	for _, it := range did.Late {
+	for _, it := range did.Delayed {
 		msg := old(it, m.ages.DelayAfter)
 		if msg.late || msg.null {
 			fail(0, "the sender of %v got a notification that should have been suppressed", it)

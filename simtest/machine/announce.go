@@ -134,7 +134,7 @@ func (m *announcementModel) inform(index uint64, c machine.Inform, body []byte, 
 	}
 	o.told[o.upto] = true
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }
 

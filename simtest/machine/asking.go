@@ -11,11 +11,11 @@ import (
 // asks is a customer who wants his mail now, or to have it over a connection of his own though a
 // session is at work.
 func (d *deliverySimulator) asks() proposal {
-	all := slices.DeleteFunc(d.working(), func(s *session) bool { return s.queue.IsOut() })
+	all := slices.DeleteFunc(d.working(), func(s *session) bool { return s.queue.IsOutbound() })
 	if len(all) > 0 && d.rng.IntN(3) == 0 {
-		return proposal{fields: spool.TakeOver{Queue: pick(d.rng, all...).queue, Node: "n1", Life: claimLife, Quiet: pick(d.rng, 0, d.clock)}}
+		return proposal{fields: spool.TakeOver{Queue: pick(d.rng, all...).queue, Node: "n1", TTL: claimLife, ReservedUntil: pick(d.rng, 0, d.clock)}}
 	}
-	return proposal{fields: spool.Ask{Queue: pick(d.rng, queues...), Cause: pick(d.rng, spool.CauseWakeup, spool.CauseETRN)}}
+	return proposal{fields: spool.RequestDelivery{Queue: pick(d.rng, queues...), Cause: pick(d.rng, spool.CauseWakeup, spool.CauseETRN)}}
 }
 
 // claiming is how a session that the planner wants gets its queue, or one on a customer's connection.
@@ -23,16 +23,16 @@ func (d *deliverySimulator) claiming(q spool.QueueName, cause spool.Cause) propo
 	if q.IsAccount() && d.upgraded() && d.rng.IntN(5) == 0 {
 		row, _, err := d.node.spool().Queue(q)
 		must(err)
-		return proposal{fields: spool.TakeOver{Queue: q, Node: "n1", Life: claimLife, Quiet: row.Quiet}}
+		return proposal{fields: spool.TakeOver{Queue: q, Node: "n1", TTL: claimLife, ReservedUntil: row.ReservedUntil}}
 	}
-	return proposal{fields: spool.Claim{Queue: q, Node: "n1", Life: claimLife, Cause: cause}}
+	return proposal{fields: spool.Claim{Queue: q, Node: "n1", TTL: claimLife, Cause: cause}}
 }
 
-func (m *spoolModel) asked(c spool.Ask, got spool.Asked) {
-	if c.Queue.Pushed() && got.Messages != m.waiting(c.Queue) {
+func (m *spoolModel) asked(c spool.RequestDelivery, got spool.RequestResult) {
+	if c.Queue.IsPushed() && got.Messages != m.waiting(c.Queue) {
 		fail(0, "the request for %s reports %d messages; there are %d", c.Queue, got.Messages, m.waiting(c.Queue))
 	}
-	if got.Joined && (got.Messages == 0 || m.live(c.Queue) || m.held(c.Queue)) {
+	if got.Coalesced && (got.Messages == 0 || m.live(c.Queue) || m.held(c.Queue)) {
 		fail(3, "who asks for %s is to wait for an attempt that will not come: %+v", c.Queue, got)
 	}
 }
@@ -41,8 +41,8 @@ func (m *spoolModel) takeOver(c spool.TakeOver, got spool.ClaimResult) {
 	if got.Denial == spool.Granted && got.Cause != spool.CauseATRN {
 		fail(0, "a customer's own connection to %s is taken for %s", c.Queue, got.Cause)
 	}
-	if got.Denial == spool.Taken && got.Until <= m.now {
+	if got.Denial == spool.AlreadyClaimed && got.Until <= m.now {
 		fail(0, "%s is not claimed for the customer who requested it: %+v", c.Queue, got)
 	}
-	m.claim(spool.Claim{Queue: c.Queue, Node: c.Node, Life: c.Life, Cause: spool.CauseATRN}, got)
+	m.claim(spool.Claim{Queue: c.Queue, Node: c.Node, TTL: c.TTL, Cause: spool.CauseATRN}, got)
 }

@@ -64,13 +64,13 @@ func (m *spoolModel) checkCopies(node *replica) {
 	must(err)
 	for r := range rows.Trash(spool.Item{}, &err) {
 		for _, to := range r.Message.To {
-			if !slices.Contains(r.Returned, to.Address) { // its sender is told, or was
+			if !slices.Contains(r.Bounced, to.Address) { // its sender is told, or was
 				note(r.Message.ID, r.Message.Queue, to.Address, removed)
 			}
 		}
 	}
 	must(err)
-	owes, err := rows.Owed(spool.OwedKey{}, 1<<20)
+	owes, err := rows.PendingDSNs(spool.DSNKey{}, 1<<20)
 	must(err)
 	for _, o := range owes {
 		for _, to := range o.To {
@@ -112,7 +112,7 @@ func (k copyKey) compare(o copyKey) int {
 // checkTroubles: none is about a queue that has gone.
 func (t *town) checkTroubles() {
 	var err error
-	for trouble := range t.node.spool().Troubles(&err) {
+	for trouble := range t.node.spool().Problems(&err) {
 		if _, ok, qerr := t.node.spool().Queue(trouble.Queue); qerr != nil || !ok {
 			fail(0, "queue %s has a trouble and no row", trouble.Queue)
 		}
@@ -181,7 +181,7 @@ func (m *spoolModel) checkSchedule(node *replica) {
 		until, heldUp := m.holds[q.Name]
 		limit := now + mail.Time(m.retry) + quietSlack
 		switch {
-		case q.Messages == 0 || !q.Name.Pushed():
+		case q.Messages == 0 || !q.Name.IsPushed():
 			continue
 		case m.live(q.Name):
 			limit = m.claims[q.Name].Until
@@ -190,7 +190,7 @@ func (m *spoolModel) checkSchedule(node *replica) {
 		case heldUp:
 			limit = max(limit, until)
 		}
-		if q.Name.IsOut() {
+		if q.Name.IsOutbound() {
 			limit = max(limit, now+outSlack)
 		}
 		if q.Next == 0 || q.Next > limit {
@@ -230,7 +230,7 @@ func (t *town) checkBodies() {
 		needed[r.Message.Body] = true
 	}
 	must(err)
-	owes, err := rows.Owed(spool.OwedKey{}, 1<<20)
+	owes, err := rows.PendingDSNs(spool.DSNKey{}, 1<<20)
 	must(err)
 	for _, o := range owes {
 		needed[o.Body] = true

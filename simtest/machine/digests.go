@@ -22,10 +22,10 @@ func (g *noticeGenerator) digest() proposal {
 			login = it.Queue.Login()
 		}
 	}
-	c := spool.Digest{Queue: spool.QuarantineQueue(login), After: g.notices.digested[login], Upto: g.notices.digested[login]}
+	c := spool.Digest{Queue: spool.QuarantineQueue(login), After: g.notices.digested[login], UpTo: g.notices.digested[login]}
 	for _, it := range items(g.spool.queues) {
 		if it.Queue == c.Queue {
-			c.Upto = max(c.Upto, it.ID)
+			c.UpTo = max(c.UpTo, it.ID)
 		}
 	}
 	switch g.rng.IntN(8) {
@@ -35,10 +35,10 @@ func (g *noticeGenerator) digest() proposal {
 		c.Queue = pick(g.rng, c.Queue, spool.AccountQueue(login))
 	}
 	body := []byte(fmt.Sprintf("this is kept from you %d", g.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(g.rng, spool.MailboxQueue(login), "out/x.example"),
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(g.rng, spool.MailboxQueue(login), "out/x.example"),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example", Notify: mail.NotifyNever}}}}}
 	if g.rng.IntN(8) == 0 { // nothing is worth a letter
-		c.Letter, body = spool.Enqueue{}, nil
+		c.Notice, body = spool.Enqueue{}, nil
 	}
 	return proposal{c, body}
 }
@@ -68,28 +68,28 @@ func (m *noticeModel) digest(index uint64, c spool.Digest, body []byte, r machin
 	switch {
 	case !there:
 		want(r.Err, true, mail.NotFound)
-	case !c.Queue.IsQuarantine() || c.Upto <= c.After:
+	case !c.Queue.IsQuarantine() || c.UpTo <= c.After:
 		want(r.Err, true, mail.Invalid)
 	case c.After != m.digested[login]:
 		want(r.Err, true, mail.NotFound)
-	case len(c.Letter.Targets) == 0:
+	case len(c.Notice.Targets) == 0:
 		want(r.Err, false, 0)
-		m.digested[login] = c.Upto
+		m.digested[login] = c.UpTo
 	default:
 		m.spool.anyway = true
-		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 		m.spool.anyway = false
-		m.digested[login] = c.Upto
+		m.digested[login] = c.UpTo
 	}
 }
 
 // checkDigests: what customers were told is noted, and nothing of those who have gone.
 func (m *noticeModel) checkDigests(node *replica) {
 	for _, login := range logins {
-		d, err := node.spool().Digested(spool.QuarantineQueue(login))
+		d, err := node.spool().DigestPosition(spool.QuarantineQueue(login))
 		must(err)
-		if d.Upto != m.digested[login] {
-			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, m.digested[login], d.Upto)
+		if d.UpTo != m.digested[login] {
+			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, m.digested[login], d.UpTo)
 		}
 	}
 }
@@ -114,6 +114,6 @@ func (m *noticeModel) warn(index uint64, c machine.Warn, body []byte, r machine.
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }

@@ -114,7 +114,7 @@ func (m *dkimModel) changeDKIM(c relay.ChangeDKIM, err error) {
 		want(err, false, 0)
 		for i := range keys {
 			if keys[i].signs && keys[i].until == 0 {
-				keys[i].until = m.now.Add(m.set.Spool.OutLife + 2*24*time.Hour)
+				keys[i].until = m.now.Add(m.set.Spool.OutboundLifetime + 2*24*time.Hour)
 			}
 		}
 		keys[at].signs = true

@@ -127,6 +127,6 @@ func (m *watches) looked(index uint64, c machine.Looked, body []byte, r machine.
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }

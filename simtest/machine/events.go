@@ -127,7 +127,7 @@ func (m *webhookModel) fed(index uint64, p proposal, r machine.Reply) {
 			break
 		}
 		h.owed, m.spool.anyway = false, true
-		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, p.beside, r)
 		m.spool.anyway = false
 	}
 }

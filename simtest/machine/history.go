@@ -61,8 +61,8 @@ func newHistoryModel(base *baseModel, spoolState *spoolModel) *historyModel {
 }
 
 // arrived: a message that came by Arrive has a row for each account that it was for.
-func (m *historyModel) arrived(c spool.Arrive, r machine.Reply) {
-	out, ok := r.Value.(spool.Enqueued)
+func (m *historyModel) arrived(c spool.EnqueueFiltered, r machine.Reply) {
+	out, ok := r.Value.(spool.EnqueueResult)
 	if !ok || r.Err != nil || out.ID == 0 { // its row has an ID that nobody is told
 		if r.Err == nil {
 			m.nameless++

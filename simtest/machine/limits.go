@@ -15,13 +15,13 @@ import (
 // nobody has to keep small.
 
 // sent is what is said of a message that leaves, by plans that are soon full.
-func (g *relayGenerator) sent(a *spool.Arrive) *relay.Sent {
+func (g *relayGenerator) sent(a *spool.EnqueueFiltered) *relay.Sent {
 	login := pick(g.rng, logins...)
 	s := &relay.Sent{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, Holds: g.rng.IntN(2) == 0, Known: g.rng.IntN(3) == 0,
 		Ours: pick(g.rng, "", mail.Domain(login)+".example"), Meets: pick(g.rng, nil, []relay.Person{1, 2, 65}),
 		Plan: relay.Plan{Volume: pick[int64](g.rng, 0, 1500), PerInbound: 2, Messages: pick(g.rng, 0, 4), Unknown: pick(g.rng, 0, 2), Suspect: pick(g.rng, 0, 1), To: pick(g.rng, 0, 4), ToUnknown: pick(g.rng, 0, 2)}}
 	for _, target := range a.Enqueue.Targets {
-		if target.Queue.IsOut() {
+		if target.Queue.IsOutbound() {
 			s.To += len(target.To)
 		}
 	}
@@ -156,7 +156,7 @@ func (m *limits) carry(index uint64, c machine.Carry, body []byte, r machine.Rep
 	}
 	m.spool.arrive(index, c.Message, body, r)
 	m.history.arrived(c.Message, r)
-	if out, ok := r.Value.(spool.Enqueued); r.Err == nil && ok && out.ID != 0 {
+	if out, ok := r.Value.(spool.EnqueueResult); r.Err == nil && ok && out.ID != 0 {
 		m.count(&c, &out)
 	}
 }
@@ -168,7 +168,7 @@ func (m *spoolModel) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
 		}
 		return
 	}
-	if out := answer[spool.Enqueued](r); out.ID != 0 || out.Later == nil || out.Later.Code != code {
+	if out := answer[spool.EnqueueResult](r); out.ID != 0 || out.Deferral == nil || out.Deferral.Code != code {
 		fail(0, "a message over a limit was answered with %+v; expected %d", out, code)
 	}
 	delete(m.staged, e.Staged)
@@ -200,12 +200,12 @@ func (m *limits) refuses(now mail.Time, s *relay.Sent, size int64) int {
 }
 
 // count: a message that was kept counts for who has sent it, and for whose domains it is.
-func (m *limits) count(c *machine.Carry, out *spool.Enqueued) {
+func (m *limits) count(c *machine.Carry, out *spool.EnqueueResult) {
 	l, size, month := m, c.Message.Enqueue.Size, relay.MonthOf(m.now)
 	if s := c.Sent; s != nil {
 		status := l.of(s.Client).at(m.now)
 		for i, t := range c.Message.Enqueue.Targets {
-			if msg := m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOut() {
+			if msg := m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOutbound() {
 				msg.held = true
 			} else if msg == nil && out.Targets[i].Refusal == spool.Accepted {
 				fail(0, "%s has no message for %s", t.Queue, out.ID)
@@ -283,7 +283,7 @@ func (m *limits) accuse(index uint64, c machine.Accuse, body []byte, r machine.R
 		return
 	}
 	t.news, m.spool.anyway = false, true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }
 

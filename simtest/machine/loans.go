@@ -97,7 +97,7 @@ func (m *folderModel) checkLoans(node *replica) {
 		}
 		q, _, err := node.spool().Queue(name)
 		must(err)
-		limit := max(m.now, q.Quiet)
+		limit := max(m.now, q.ReservedUntil)
 		if l.CoversQueue {
 			limit = max(limit, l.Expires)
 		}

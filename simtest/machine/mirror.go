@@ -126,10 +126,10 @@ func (g *ruleGenerator) mirror() proposal {
 	return proposal{machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: []catalog.Made{made}}, body}
 }
 
-func (g *ruleGenerator) forAnna() (spool.Arrive, []byte) {
+func (g *ruleGenerator) forAnna() (spool.EnqueueFiltered, []byte) {
 	g.number++
 	body := []byte("for anna, who keeps copies")
-	return spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: int64(len(body)),
+	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.AccountQueue("anna"), To: []mail.Recipient{{Address: "info@example.com"}}}}}}, body
 }
 
@@ -139,7 +139,7 @@ func (m *reflections) mirrored(index uint64, p proposal, r machine.Reply) {
 		m.setMirror(c, r.Err)
 	case machine.Mirrored:
 		m.limits.carry(index, c.Carry, p.beside, r)
-		m.keepCopy(c.Copies[0], answer[spool.Enqueued](r).ID)
+		m.keepCopy(c.Copies[0], answer[spool.EnqueueResult](r).ID)
 	case catalog.Keep:
 		want(r.Err, false, 0)
 		m.keepCopy(c.Copies[0], c.Of)

@@ -17,7 +17,7 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	own := c.Session != 0 && was.Session == c.Session && was.Node == c.Node
 	expect := spool.Granted
 	switch {
-	case !c.Queue.Pushed():
+	case !c.Queue.IsPushed():
 		expect = spool.NotPushed
 	case m.waiting(c.Queue) == 0:
 		expect = spool.Empty
@@ -25,7 +25,7 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	case m.held(c.Queue):
 		expect = spool.Held
 	case m.live(c.Queue):
-		expect = spool.Taken
+		expect = spool.AlreadyClaimed
 	case m.folders.lent(c.Queue), m.suspended(c.Queue):
 		expect = spool.Held
 	}
@@ -37,8 +37,8 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 		return
 	}
 	m.folders.pushes(c.Queue, !own || !m.live(c.Queue))
-	if got.Until != m.now.Add(c.Life) || c.Session != 0 && got.Session != c.Session || m.numbers[got.Session] && !own {
-		fail(2, "a claim of %s for %s was answered with %+v", c.Queue, c.Life, got)
+	if got.Until != m.now.Add(c.TTL) || c.Session != 0 && got.Session != c.Session || m.numbers[got.Session] && !own {
+		fail(2, "a claim of %s for %s was answered with %+v", c.Queue, c.TTL, got)
 	}
 	m.numbers[got.Session] = true
 	if !own && got.Cause == spool.CauseLogin && c.Queue.IsAccount() {
@@ -47,10 +47,10 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 			fail(5, "account %s was tried for a login %d times, and %d logins can be the reason", login, m.tries[login], m.triggers[login])
 		}
 	}
-	if c.Ends && !own {
+	if c.RecordEnd && !own {
 		m.stops.begins(m, c.Queue)
 	}
-	m.claims[c.Queue] = spool.Claimed{Node: c.Node, Session: got.Session, Until: got.Until}
+	m.claims[c.Queue] = spool.ActiveClaim{Node: c.Node, Session: got.Session, Until: got.Until}
 	if !m.held(c.Queue) {
 		delete(m.holds, c.Queue)
 	}
@@ -65,7 +65,7 @@ func (m *spoolModel) stale(q spool.QueueName, session uint64, told bool) {
 	}
 }
 
-func (m *spoolModel) settle(c spool.Settle, out spool.Settled, keeps bool) {
+func (m *spoolModel) settle(c spool.Settle, out spool.SettleResult, keeps bool) {
 	m.stale(c.Queue, c.Session, out.Stale)
 	left, debts := 0, 0
 	for _, res := range c.Results {
@@ -76,11 +76,11 @@ func (m *spoolModel) settle(c spool.Settle, out spool.Settled, keeps bool) {
 		}
 		for _, rr := range res.To {
 			i := slices.IndexFunc(msg.to, func(r mail.Recipient) bool { return r.Address == rr.Address })
-			if i < 0 || out.Stale && rr.Fate != spool.Sent || rr.Fate == spool.Deferred {
+			if i < 0 || out.Stale && rr.Status != spool.Sent || rr.Status == spool.Deferred {
 				continue
 			}
 			k := copyKey{it.ID, it.Queue, rr.Address}
-			if rr.Fate == spool.Failed {
+			if rr.Status == spool.Failed {
 				m.failed(it, msg, msg.to[i])
 				if keeps {
 					m.keep(it, msg, msg.to[i])
@@ -100,12 +100,12 @@ func (m *spoolModel) settle(c spool.Settle, out spool.Settled, keeps bool) {
 			left++
 		}
 	}
-	if out.Removed != left || out.Owed != debts {
+	if out.Removed != left || out.PendingDSNs != debts {
 		fail(1, "a report about %s was answered with %+v; expected %d messages less and %d more to tell", c.Queue, out, left, debts)
 	}
 }
 
-func (m *spoolModel) finish(c spool.Finish, out spool.Finished) {
+func (m *spoolModel) finish(c spool.Finish, out spool.FinishResult) {
 	if len(c.Results) > 0 {
 		m.settle(spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results}, out.Settled, false)
 	}
@@ -113,8 +113,8 @@ func (m *spoolModel) finish(c spool.Finish, out spool.Finished) {
 	if out.Stale {
 		return
 	}
-	if out.Left != m.waiting(c.Queue) {
-		fail(1, "queue %s is said to hold %d messages after a session; it holds %d", c.Queue, out.Left, m.waiting(c.Queue))
+	if out.Remaining != m.waiting(c.Queue) {
+		fail(1, "queue %s is said to hold %d messages after a session; it holds %d", c.Queue, out.Remaining, m.waiting(c.Queue))
 	}
 	delete(m.claims, c.Queue)
 	m.folders.pushes(c.Queue, false)
@@ -122,8 +122,8 @@ func (m *spoolModel) finish(c spool.Finish, out spool.Finished) {
 
 func (m *spoolModel) sweep(c spool.Sweep, r machine.Reply) {
 	want(r.Err, c.Limit < 1, mail.Invalid)
-	if r.Err == nil && answer[spool.Swept](r).Repaired != 0 {
-		fail(6, "a sweep found %d queues without a next event", answer[spool.Swept](r).Repaired)
+	if r.Err == nil && answer[spool.SweepResult](r).Repaired != 0 {
+		fail(6, "a sweep found %d queues without a next event", answer[spool.SweepResult](r).Repaired)
 	}
 }
 
@@ -136,7 +136,7 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 	if c.Limit != wholeExpiry {
 		return
 	}
-	if answer[spool.Expired](r).More {
+	if answer[spool.ExpireResult](r).More {
 		fail(0, "an expiry of %d rows left some", c.Limit)
 	}
 	for _, it := range items(m.queues) {
@@ -145,14 +145,14 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 		case it.Queue.IsQuarantine(): // without a word
 			m.put(it, msg, gone)
 			delete(m.queues, it)
-		case c.SparesHeld && msg.held: // whoever is at work on the queue passes it over
+		case c.SkipHeld && msg.held: // whoever is at work on the queue passes it over
 			msg.expires = m.now.Add(24 * time.Hour)
-		case c.SparesQueues && m.stops.spare(m, it, msg) > m.now:
+		case c.SkipStoppedQueues && m.stops.spare(m, it, msg) > m.now:
 			msg.expires = m.stops.spare(m, it, msg)
 		case m.live(it.Queue): // it may be on the wire
 			msg.expires = m.claims[it.Queue].Until
 		default:
-			if m.giveUp(it, msg); !c.Tells {
+			if m.giveUp(it, msg); !c.ReportBounces {
 				m.hush(it, msg)
 			}
 		}
@@ -196,8 +196,8 @@ func (m *spoolModel) purge(it spool.Item) {
 	m.forgetTrash(it)
 }
 
-func (m *spoolModel) act(c spool.Act, out spool.Acted, keeps bool) {
-	var mine spool.Acted
+func (m *spoolModel) act(c spool.Act, out spool.ActResult, keeps bool) {
+	var mine spool.ActResult
 	for _, it := range c.Items {
 		if c.Action == spool.ActRequeue {
 			m.requeue(it, &mine)
@@ -252,7 +252,7 @@ func (m *spoolModel) act(c spool.Act, out spool.Acted, keeps bool) {
 				msg.to = append(msg.to, before.to...)
 				msg.inheritHold(before)
 			}
-			m.trash[it], m.trashEnd[it] = msg, m.now.Add(m.set.Spool.TrashLife)
+			m.trash[it], m.trashEnd[it] = msg, m.now.Add(m.set.Spool.TrashRetention)
 		}
 	}
 	if out.Done != mine.Done || out.Missing != mine.Missing || len(out.Refused) != len(mine.Refused) || !slices.Equal(out.Busy, mine.Busy) {
@@ -266,7 +266,7 @@ func (m *spoolModel) put(it spool.Item, msg *message, p place) {
 	}
 }
 
-func (m *spoolModel) requeue(it spool.Item, out *spool.Acted) {
+func (m *spoolModel) requeue(it spool.Item, out *spool.ActResult) {
 	msg := m.trash[it]
 	if msg == nil {
 		out.Missing++
@@ -291,8 +291,8 @@ func (m *spoolModel) requeue(it spool.Item, out *spool.Acted) {
 	}
 	msg.moved = true
 	switch {
-	case it.Queue.IsOut():
-		msg.expires = m.now.Add(m.set.Spool.OutLife)
+	case it.Queue.IsOutbound():
+		msg.expires = m.now.Add(m.set.Spool.OutboundLifetime)
 	case it.Queue.IsQuarantine():
 		msg.expires = max(m.now+msg.rest, m.now.Add(24*time.Hour))
 	}
@@ -313,7 +313,7 @@ func (m *spoolModel) keep(it spool.Item, msg *message, to mail.Recipient) {
 		kept.held, kept.rule, kept.suspended = true, msg.rule, msg.suspended
 	}
 	m.folders.savePlacement(copyKey{it.ID, it.Queue, to.Address}, msg, it.Queue)
-	m.trash[it], m.trashEnd[it] = kept, m.now.Add(m.set.Spool.TrashLife)
+	m.trash[it], m.trashEnd[it] = kept, m.now.Add(m.set.Spool.TrashRetention)
 	m.returned[copyKey{it.ID, it.Queue, to.Address}] = true
 }
 
@@ -348,7 +348,7 @@ func (m *spoolModel) holdQueue(c spool.HoldQueue, err error) {
 	want(err, c.Queue.IsQuarantine(), mail.Invalid) // there is nothing to hold
 	switch {
 	case err != nil:
-	case c.Release, c.Ends && c.Until != 0 && c.Until <= m.now: // it is over already
+	case c.Release, c.RecordEnd && c.Until != 0 && c.Until <= m.now: // it is over already
 		delete(m.holds, c.Queue)
 	default:
 		m.holds[c.Queue] = c.Until

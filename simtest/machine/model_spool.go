@@ -86,18 +86,18 @@ type spoolModel struct {
 	book    *book
 	folders *folderModel
 
-	anyway   bool       // a letter is queued whatever the quota
-	ages     spool.Ages // of agedDomain
+	anyway   bool            // a letter is queued whatever the quota
+	ages     spool.Lifetimes // of agedDomain
 	copies   map[copyKey]fate
 	queues   map[spool.Item]*message
 	trash    map[spool.Item]*message
 	trashEnd map[spool.Item]mail.Time
 	returned map[copyKey]bool // what is in the trash because it failed
-	claims   map[spool.QueueName]spool.Claimed
+	claims   map[spool.QueueName]spool.ActiveClaim
 	holds    map[spool.QueueName]mail.Time // 0: for ever
 	rules    map[spool.Scope]mail.Time
 	staged   map[spool.BodyID]*stagedBody
-	debts    map[spool.OwedKey]debt   // those that were read for a Settles or Waive
+	debts    map[spool.DSNKey]debt    // those that were read for a Settles or Waive
 	windows  map[mail.Login]mail.Time // when a login last found mail
 	triggers map[mail.Login]int       // such logins
 	tries    map[mail.Login]int       // claims that were granted for a login
@@ -117,11 +117,11 @@ func newSpoolModel(base *baseModel, book *book, folderState *folderModel) *spool
 		trash:     map[spool.Item]*message{},
 		trashEnd:  map[spool.Item]mail.Time{},
 		returned:  map[copyKey]bool{},
-		claims:    map[spool.QueueName]spool.Claimed{},
+		claims:    map[spool.QueueName]spool.ActiveClaim{},
 		holds:     map[spool.QueueName]mail.Time{},
 		rules:     map[spool.Scope]mail.Time{},
 		staged:    map[spool.BodyID]*stagedBody{},
-		debts:     map[spool.OwedKey]debt{},
+		debts:     map[spool.DSNKey]debt{},
 		windows:   map[mail.Login]mail.Time{},
 		triggers:  map[mail.Login]int{},
 		tries:     map[mail.Login]int{},
@@ -188,7 +188,7 @@ func (m *spoolModel) charge(q spool.QueueName, size int64) spool.Refusal {
 }
 
 // arrive is a message that comes. copyOf gives what a target has for itself.
-func (m *spoolModel) arrive(index uint64, a spool.Arrive, body []byte, r machine.Reply) {
+func (m *spoolModel) arrive(index uint64, a spool.EnqueueFiltered, body []byte, r machine.Reply) {
 	c := a.Enqueue
 	content, bad := string(body), int64(len(body)) != c.Size
 	if c.Staged != 0 {
@@ -206,12 +206,12 @@ func (m *spoolModel) arrive(index uint64, a spool.Arrive, body []byte, r machine
 	}
 	refusals := m.refusals(a)
 	accepted := slices.Contains(refusals, spool.Accepted)
-	if c.Settles != nil && accepted {
-		if m.pay(*c.Settles, told, r.Err); r.Err != nil {
+	if c.SettlesDSN != nil && accepted {
+		if m.pay(*c.SettlesDSN, told, r.Err); r.Err != nil {
 			return
 		}
 	}
-	out := answer[spool.Enqueued](r)
+	out := answer[spool.EnqueueResult](r)
 	for i, res := range out.Targets {
 		if res.Refusal != refusals[i] {
 			promise := 0
@@ -235,9 +235,9 @@ func (m *spoolModel) arrive(index uint64, a spool.Arrive, body []byte, r machine
 		if m.queues[it] != nil {
 			fail(0, "the ID %s was given twice", out.ID)
 		}
-		msg := &message{fields: copyOf(a, i).Fields, skip: copyOf(a, i).Skip, body: content, cameAs: out.ID, arrived: m.now, null: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
+		msg := &message{fields: copyOf(a, i).PrependHeaders, skip: copyOf(a, i).SkipBytes, body: content, cameAs: out.ID, arrived: m.now, null: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
 		if by := copyOf(a, i).Sender; by != nil {
-			msg.passed = by.Passed
+			msg.passed = by.Forwarded
 		}
 		m.put(it, msg, queued)
 		switch {
@@ -247,17 +247,17 @@ func (m *spoolModel) arrive(index uint64, a spool.Arrive, body []byte, r machine
 		case refusals[i] != spool.Accepted:
 			m.giveUp(it, msg)
 			continue
-		case t.Queue.IsOut():
-			msg.expires = m.now.Add(m.set.Spool.OutLife)
+		case t.Queue.IsOutbound():
+			msg.expires = m.now.Add(m.set.Spool.OutboundLifetime)
 		case t.Queue.IsQuarantine():
-			msg.expires = max(copyOf(a, i).Until, m.now)
+			msg.expires = max(copyOf(a, i).Expires, m.now)
 		}
 		m.queues[it] = msg
 	}
 }
 
 // refusals says which targets of a message have no room.
-func (m *spoolModel) refusals(a spool.Arrive) (out []spool.Refusal) {
+func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 	room := map[mail.Login]int64{} // what targets before took
 	for i, t := range a.Enqueue.Targets {
 		login, size := t.Queue.Login(), sizeOf(a, i)
@@ -288,7 +288,7 @@ func (m *spoolModel) failed(it spool.Item, msg *message, to mail.Recipient) {
 }
 
 // knows notes an owed bounce that somebody has read.
-func (m *spoolModel) knows(o spool.Owed) {
+func (m *spoolModel) knows(o spool.PendingDSN) {
 	if _, ok := m.debts[o.Key]; ok {
 		return
 	}
@@ -302,7 +302,7 @@ func (m *spoolModel) knows(o spool.Owed) {
 }
 
 // pay: an owed bounce is queued, or dropped.
-func (m *spoolModel) pay(k spool.OwedKey, to place, err error) {
+func (m *spoolModel) pay(k spool.DSNKey, to place, err error) {
 	d, known := m.debts[k]
 	want(err, !known || d.paid, mail.NotFound)
 	if err != nil {
@@ -325,10 +325,10 @@ func (m *spoolModel) stage(c spool.Stage, chunk []byte, r machine.Reply) {
 	if bad {
 		return
 	}
-	id := answer[spool.Staged](r).Body
+	id := answer[spool.StageResult](r).Body
 	switch {
 	case c.Body == 0:
-		m.staged[id] = &stagedBody{string(chunk), 1, m.now.Add(m.set.Spool.StageLife)}
+		m.staged[id] = &stagedBody{string(chunk), 1, m.now.Add(m.set.Spool.StageTTL)}
 	case c.N == s.chunks:
 		s.content += string(chunk)
 		s.chunks++

@@ -30,7 +30,7 @@ func (m *model) order(index uint64, c machine.Order, body []byte, r machine.Repl
 	m.putAccounts(c.Put, []directory.Put{{}})
 	if len(c.Letter.Targets) > 0 {
 		m.spool.anyway = true
-		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 		m.spool.anyway = false
 	}
 }

@@ -13,39 +13,39 @@ import (
 
 // overdue names what the leader finds, and sometimes what has left meanwhile or was told of before.
 func (g *spoolGenerator) overdue() proposal {
-	var c spool.Overdue
+	var c spool.WarnDelayed
 	var err error
-	for m := range g.node.spool().Overdue(g.clock, pick(g.rng, 0, time.Hour), &err) {
+	for m := range g.node.spool().DelayedMessages(g.clock, pick(g.rng, 0, time.Hour), &err) {
 		it := spool.Item{Queue: m.Queue, ID: m.ID}
 		if msg := g.spool.queues[it]; msg == nil || msg.late || msg.null {
 			fail(0, "%v was selected, but its sender must not be notified", it)
 		}
 		if g.rng.IntN(4) == 0 {
-			c.Quiet = append(c.Quiet, it)
+			c.Suppress = append(c.Suppress, it)
 		} else {
-			c.Tell = append(c.Tell, it)
+			c.Warn = append(c.Warn, it)
 		}
 	}
 	must(err)
 	if all := items(g.spool.queues); len(all) > 0 {
-		c.Tell = append(c.Tell, pick(g.rng, all...))
+		c.Warn = append(c.Warn, pick(g.rng, all...))
 	}
 	return proposal{fields: c}
 }
 
 // overdue: a sender hears of each message once, and the message stays.
-func (m *spoolModel) overdue(c spool.Overdue, r machine.Reply) {
-	if len(c.Tell)+len(c.Quiet) == 0 {
+func (m *spoolModel) overdue(c spool.WarnDelayed, r machine.Reply) {
+	if len(c.Warn)+len(c.Suppress) == 0 {
 		want(r.Err, true, mail.Invalid)
 		return
 	}
-	for _, it := range c.Quiet {
+	for _, it := range c.Suppress {
 		if msg := m.queues[it]; msg != nil && msg.hearsOfDelay(it.Queue) {
 			msg.late = true
 		}
 	}
 	told := 0
-	for _, it := range c.Tell {
+	for _, it := range c.Warn {
 		if msg := m.queues[it]; msg != nil && msg.hearsOfDelay(it.Queue) {
 			msg.late = true
 			told++
@@ -57,5 +57,5 @@ func (m *spoolModel) overdue(c spool.Overdue, r machine.Reply) {
 }
 
 func (m *message) hearsOfDelay(q spool.QueueName) bool {
-	return q.IsOut() && !m.late && !m.null && !m.held && !m.passed && slices.ContainsFunc(m.to, func(r mail.Recipient) bool { return r.Notify.OnDelay() })
+	return q.IsOutbound() && !m.late && !m.null && !m.held && !m.passed && slices.ContainsFunc(m.to, func(r mail.Recipient) bool { return r.Notify.OnDelay() })
 }

@@ -295,7 +295,7 @@ func (m *visitors) visited(index uint64, p proposal, r machine.Reply) {
 		m.enter(c.Enter, r.Err)
 		if r.Err == nil {
 			m.spool.anyway = true
-			m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+			m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, p.beside, r)
 			m.spool.anyway = false
 		}
 	}

@@ -46,7 +46,7 @@ func (m *pickupModel) collect(index uint64, c machine.Collect, body []byte, r ma
 	for _, name := range c.From.Gone {
 		delete(m.taken, name)
 	}
-	if out, _ := r.Value.(spool.Enqueued); out.ID != 0 {
+	if out, _ := r.Value.(spool.EnqueueResult); out.ID != 0 {
 		m.taken[c.From.Name] = true
 	}
 }

@@ -66,7 +66,7 @@ func (c *crooked) Set(key, value []byte) error {
 		q.LastAttempt = q.LastAttempt.Add(time.Duration(c.replica[0]) * time.Microsecond) // how their clocks differ
 		return c.Tx.Set(key, kv.Encode(&q))
 	case c.bugs.hideRow && hasPrefix(key, "z/"):
-		return c.Tx.Set([]byte(spool.OwnPrefix+string(key[2:])), value)
+		return c.Tx.Set([]byte(spool.LocalPrefix+string(key[2:])), value)
 	case hasPrefix(key, "u/"):
 		var next quota.Usage
 		must(kv.Decode(value, &next))
@@ -114,7 +114,7 @@ func (p *planted) settle(c *spool.Settle, rows spool.Reader, handed func(mail.ID
 		}
 		r := spool.Result{ID: m.ID}
 		for _, to := range m.To {
-			r.To = append(r.To, spool.RecipientResult{Address: to.Address, Fate: spool.Sent})
+			r.To = append(r.To, spool.RecipientResult{Address: to.Address, Status: spool.Sent})
 		}
 		c.Results = append(c.Results, r)
 		break

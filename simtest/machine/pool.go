@@ -46,6 +46,6 @@ func (m *relayClientModel) list(index uint64, c machine.Listed, body []byte, r m
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }

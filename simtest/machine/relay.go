@@ -22,7 +22,7 @@ type relayGenerator struct {
 }
 
 // carried is a message as newer nodes propose it, or as older ones do.
-func (g *relayGenerator) carried(a spool.Arrive, body []byte) proposal {
+func (g *relayGenerator) carried(a spool.EnqueueFiltered, body []byte) proposal {
 	sent := slices.ContainsFunc(a.Copies, func(c spool.Copy) bool { return c.Sender != nil })
 	if g.rng.IntN(3) == 0 && !sent {
 		return proposal{machine.Arrive{Message: a}, body}

@@ -87,10 +87,10 @@ func newOwnershipModel(base *baseModel, book *book, spoolState *spoolModel, hist
 // retain saves a domain's data before leaveDomain forgets it.
 func (m *ownershipModel) retain(name mail.Domain) {
 	login := m.domains[name]
-	if login == "" || m.set.Spool.TrashLife == 0 {
+	if login == "" || m.set.Spool.TrashRetention == 0 {
 		return
 	}
-	r := retainedDomain{until: m.now.Add(m.set.Spool.TrashLife), keys: m.keys.signing[signer{login, name}], forwards: maps.Clone(m.forwards.of[login]),
+	r := retainedDomain{until: m.now.Add(m.set.Spool.TrashRetention), keys: m.keys.signing[signer{login, name}], forwards: maps.Clone(m.forwards.of[login]),
 		filter: m.wishes.of[policy.Whose{Login: login, Domain: name}], recipients: m.filter.lists[name], mirror: m.mirrors.of[name]}
 	maps.DeleteFunc(r.forwards, func(from mail.Address, _ relay.PutForward) bool { return from.Domain() != name })
 	if r.mirror != nil || len(r.keys)+len(r.forwards)+len(r.filter)+len(r.recipients) > 0 {
@@ -154,7 +154,7 @@ func (m *ownershipModel) reassign(index uint64, c spool.Reassign, r machine.Repl
 	if want(r.Err, c.To == "" || m.domains[c.Domain] != c.To, mail.NotFound); r.Err != nil {
 		return
 	}
-	out := answer[spool.Reassigned](r)
+	out := answer[spool.ReassignResult](r)
 	if out.Busy != m.spool.live(c.From) || out.Busy && out.Moved > 0 {
 		fail(2, "%+v was answered with %+v", c, out)
 	}

@@ -9,13 +9,13 @@ import (
 // requeue proposes a message as if it had been recovered from a diverged node.
 func (g *ruleGenerator) requeue() proposal {
 	c, body := g.spoolGen.write()
-	c.Targets, c.Settles = c.Targets[:1], nil
-	command := machine.Requeue{Message: machine.Arrive{Message: spool.Arrive{Enqueue: c, Copies: []spool.Copy{{}}}}}
+	c.Targets, c.SettlesDSN = c.Targets[:1], nil
+	command := machine.Requeue{Message: machine.Arrive{Message: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}}}
 	return proposal{machine.Screened[machine.Requeue]{Command: command, Rules: g.screening()}, body}
 }
 
 // requeueRecovered stores the message regardless of the quota, if its account exists.
-func (m *screeningModel) requeueRecovered(index uint64, a spool.Arrive, body []byte, r machine.Reply) {
+func (m *screeningModel) requeueRecovered(index uint64, a spool.EnqueueFiltered, body []byte, r machine.Reply) {
 	m.spool.anyway = true
 	defer func() { m.spool.anyway = false }()
 	if mail.KindOf(r.Err) != mail.Invalid && m.spool.refusals(a)[0] != spool.Accepted {

@@ -16,16 +16,16 @@ func (e *environment) says(fields any) any {
 	}
 	switch c := fields.(type) {
 	case spool.Claim:
-		c.Ends = c.Queue.IsOut()
+		c.RecordEnd = c.Queue.IsOutbound()
 		return c
 	case spool.HoldQueue:
-		c.Ends = true
+		c.RecordEnd = true
 		return c
 	case spool.Suspend:
-		c.Ends = true
+		c.RecordEnd = true
 		return c
 	case spool.Expire:
-		return spool.Elapse{Limit: c.Limit}
+		return spool.ExpireWithGrace{Limit: c.Limit}
 	}
 	return fields
 }
@@ -43,7 +43,7 @@ func newStops() stops {
 // note is done before each command: whatever stops a queue has done so until now, or until it was over.
 func (s *stops) note(m *spoolModel) {
 	for _, q := range queues {
-		if !q.IsOut() {
+		if !q.IsOutbound() {
 			continue
 		}
 		stop := func(until mail.Time, there bool) {
@@ -64,7 +64,7 @@ func (s *stops) note(m *spoolModel) {
 // begins is for a session that begins. If nobody has tried the queue for long, its mail has a day from now on.
 func (s *stops) begins(m *spoolModel, q spool.QueueName) {
 	last := s.to[q]
-	if s.attempts[q] >= last || m.now <= last.Add(m.set.Spool.OutRetryMax) {
+	if s.attempts[q] >= last || m.now <= last.Add(m.set.Spool.OutboundRetryMax) {
 		return
 	}
 	for it, msg := range m.queues {
@@ -78,7 +78,7 @@ func (s *stops) begins(m *spoolModel, q spool.QueueName) {
 func (s *stops) spare(m *spoolModel, it spool.Item, msg *message) mail.Time {
 	last := s.to[it.Queue]
 	switch {
-	case !it.Queue.IsOut() || msg.arrived > last:
+	case !it.Queue.IsOutbound() || msg.arrived > last:
 		return 0
 	case s.attempts[it.Queue] < last: // nobody has tried it since
 		last = m.now
@@ -89,7 +89,7 @@ func (s *stops) spare(m *spoolModel, it spool.Item, msg *message) mail.Time {
 // lasts: mail to the world that is released has a day at least.
 func (m *spoolModel) lasts(c spool.Release) {
 	for _, it := range c.Items {
-		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOut() {
+		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOutbound() {
 			msg.expires = max(msg.expires, m.now.Add(24*time.Hour))
 		}
 	}

@@ -57,7 +57,7 @@ func (g *ruleGenerator) ruling() proposal {
 	ids := slices.Sorted(maps.Keys(g.book.rules))
 	some := func() rulebook.ID { return pick(g.rng, append(ids, ids[len(ids)-1], g.book.last+1)...) }
 	n, queued := g.rng.IntN(20), items(g.spool.queues)
-	queued = slices.DeleteFunc(queued, func(it spool.Item) bool { return !it.Queue.Pushed() || g.rng.IntN(3) == 0 })
+	queued = slices.DeleteFunc(queued, func(it spool.Item) bool { return !it.Queue.IsPushed() || g.rng.IntN(3) == 0 })
 	switch {
 	case n < 3 || len(ids) == 0:
 		c := rulebook.Add{By: "op", Reason: "a step", Life: pick(g.rng, 0, time.Hour, 48*time.Hour), Terms: rulebook.Terms{
@@ -80,8 +80,8 @@ func (g *ruleGenerator) ruling() proposal {
 		return proposal{fields: rulebook.Free{ID: some(), Items: queued}}
 	}
 	letter, body := g.spoolGen.write()
-	letter.Settles = nil
-	c := machine.Ruled{Message: machine.Mirrored{Carry: machine.Carry{Message: spool.Arrive{Enqueue: letter}}}}
+	letter.SettlesDSN = nil
+	c := machine.Ruled{Message: machine.Mirrored{Carry: machine.Carry{Message: spool.EnqueueFiltered{Enqueue: letter}}}}
 	for _, id := range append(ids, g.book.last+1) {
 		if g.rng.IntN(3) > 0 {
 			c.Marks = append(c.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(3)}})
@@ -134,7 +134,7 @@ func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 	case rulebook.Catch:
 		rule := m.book.ruleInForce(c.ID)
 		act := spool.Act{Action: spool.ActHold, Items: m.those(c.Items, func(msg *message) bool { return rule != nil && msg.takenBy(rule) })}
-		m.spool.act(act, answer[spool.Acted](r), false)
+		m.spool.act(act, answer[spool.ActResult](r), false)
 		for _, it := range act.Items {
 			if !m.spool.live(it.Queue) {
 				m.spool.queues[it].keptBy(rule)
@@ -145,7 +145,7 @@ func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 		over := rule != nil && rule.Stage == rulebook.Ended && rule.Terms.Action == rulebook.Suspend
 		act := spool.Act{Action: spool.ActRelease, Items: m.those(c.Items, func(msg *message) bool { return over && msg.held && msg.rule == c.ID })}
 		m.spool.lasts(spool.Release(act))
-		m.spool.act(act, answer[spool.Acted](r), false)
+		m.spool.act(act, answer[spool.ActResult](r), false)
 	case machine.Ruled:
 		m.ruledLetter(index, c, p.beside, r)
 	}
@@ -220,7 +220,7 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.Ruled, body []byte,
 		}
 	}
 	m.limits.carry(index, c.Message.Carry, body, r)
-	out, _ := r.Value.(spool.Enqueued)
+	out, _ := r.Value.(spool.EnqueueResult)
 	if out.ID == 0 {
 		return
 	}
@@ -230,7 +230,7 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.Ruled, body []byte,
 	for _, mark := range c.Marks {
 		for i, t := range e.Targets {
 			rule, msg := m.book.ruleInForce(mark.ID), m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
-			if rule != nil && msg != nil && slices.Contains(mark.Targets, i) && msg.takenBy(rule) && (t.Queue.Pushed() || rule.Terms.Action == rulebook.Hold) {
+			if rule != nil && msg != nil && slices.Contains(mark.Targets, i) && msg.takenBy(rule) && (t.Queue.IsPushed() || rule.Terms.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
 		}

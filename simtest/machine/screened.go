@@ -48,7 +48,7 @@ func (g *ruleGenerator) screened() proposal {
 		a.Enqueue.Targets[0].Queue = spool.MailboxQueue("anna")
 		return proposal{machine.Screened[spool.Enqueue]{Command: a.Enqueue, Rules: g.screening()}, body}
 	case 2:
-		c := machine.MirroredLetOut{LetOut: g.spoolGen.letOut().fields.(spool.LetOut), Copies: copies}
+		c := machine.MirroredLetOut{LetOut: g.spoolGen.letOut().fields.(spool.ReleaseQuarantine), Copies: copies}
 		return proposal{fields: machine.Screened[machine.MirroredLetOut]{Command: c, Rules: g.screening()}}
 	case 3:
 		c := machine.MirroredSendOn{SendOn: g.spoolGen.sendOn().fields.(machine.SendOn), Copies: copies}
@@ -72,7 +72,7 @@ type screeningModel struct {
 
 // takeScreened applies a screened command to the model. It reports false for any other command.
 func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply) bool {
-	stored, _ := r.Value.(spool.Enqueued)
+	stored, _ := r.Value.(spool.EnqueueResult)
 	switch c := p.fields.(type) {
 	case machine.Screened[machine.Mirrored]:
 		if m.book.upToDate(c.Rules, r) {
@@ -85,7 +85,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 		}
 	case machine.Screened[spool.Enqueue]:
 		if m.book.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, nil, under(c.Command.Targets, stored.ID), func() { m.spool.arrive(index, spool.Arrive{Enqueue: c.Command}, p.beside, r) })
+			m.enterQueues(c.Rules, nil, under(c.Command.Targets, stored.ID), func() { m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Command}, p.beside, r) })
 		}
 	case machine.Screened[machine.Requeue]:
 		if a := c.Command.Message.Message; m.book.upToDate(c.Rules, r) {
@@ -93,7 +93,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 		}
 	case machine.Screened[spool.Act]:
 		if m.book.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.spool.act(c.Command, answer[spool.Acted](r), false) })
+			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.spool.act(c.Command, answer[spool.ActResult](r), false) })
 		}
 	case machine.Screened[machine.MirroredLetOut]:
 		var all []spool.Item
@@ -101,7 +101,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 			all = append(all, under(it.Targets, it.Item.ID)...)
 		}
 		if m.book.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.spool.letOut(c.Command.LetOut, answer[spool.Acted](r)) })
+			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.spool.letOut(c.Command.LetOut, answer[spool.ActResult](r)) })
 		}
 	case machine.Screened[machine.MirroredSendOn]:
 		release, copies := c.Command.SendOn.Release, c.Command.Copies
@@ -168,7 +168,7 @@ func (m *screeningModel) enterQueues(s rulebook.Screening, copies []catalog.Made
 			if rule == nil || i >= len(all) || after[i] == before[i] {
 				continue
 			}
-			if q, msg := all[i].Queue, m.spool.queues[all[i]]; msg.takenBy(rule) && (q.Pushed() || q.IsMailbox() && rule.Terms.Action == rulebook.Hold) {
+			if q, msg := all[i].Queue, m.spool.queues[all[i]]; msg.takenBy(rule) && (q.IsPushed() || q.IsMailbox() && rule.Terms.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
 		}

@@ -87,7 +87,7 @@ func (s *script) submit(p proposal) string {
 	s.log = append(s.log, e)
 	replies, effects := s.apply(uint64(len(s.log)), e)
 	r := replies[0]
-	if out, ok := r.Value.(spool.Enqueued); ok && out.ID != 0 {
+	if out, ok := r.Value.(spool.EnqueueResult); ok && out.ID != 0 {
 		s.ids = append(s.ids, out.ID)
 	}
 	text := fmt.Sprintf("entry %d: %s", len(s.log), s.reply(r))
@@ -112,7 +112,7 @@ func (s *script) reply(r machine.Reply) string {
 			return "granted for " + v.Cause.String()
 		}
 		return []string{"", "taken", "empty", "held", "not pushed"}[v.Denial]
-	case spool.Enqueued:
+	case spool.EnqueueResult:
 		var parts []string
 		for _, t := range v.Targets {
 			parts = append(parts, []string{"accepted", "over quota", "no account", "refused with the others"}[t.Refusal])
@@ -121,11 +121,11 @@ func (s *script) reply(r machine.Reply) string {
 			return strings.Join(parts, ", ") + ": nothing is kept"
 		}
 		return strings.Join(parts, ", ") + " as " + v.ID.String()
-	case spool.Finished:
+	case spool.FinishResult:
 		if v.Stale {
 			return "stale"
 		}
-		return fmt.Sprintf("%d left, next %s", v.Left, s.time(v.Next))
+		return fmt.Sprintf("%d left, next %s", v.Remaining, s.time(v.Next))
 	case directory.Seen:
 		return fmt.Sprintf("%s, %d queued", v.Outcome(), v.Queued)
 	case []directory.Put:
@@ -185,8 +185,8 @@ func (s *script) queue(name spool.QueueName) string {
 		text += fmt.Sprintf("\n%s", m.ID)
 		for _, to := range m.To {
 			text += fmt.Sprintf(" <%s>", to.Address)
-			if to.Last.Code != 0 {
-				text += fmt.Sprintf(" %d", to.Last.Code)
+			if to.LastReply.Code != 0 {
+				text += fmt.Sprintf(" %d", to.LastReply.Code)
 			}
 		}
 		if m.RetryAt != 0 {
@@ -201,7 +201,7 @@ func (s *script) queue(name spool.QueueName) string {
 }
 
 func (s *script) owed() string {
-	all, err := s.spool().Owed(spool.OwedKey{}, 100)
+	all, err := s.spool().PendingDSNs(spool.DSNKey{}, 100)
 	must(err)
 	var b strings.Builder
 	for _, o := range all {
@@ -221,7 +221,7 @@ func (s *script) schedule() string {
 	for _, d := range all {
 		fmt.Fprintf(&b, "%s %s %s\n", s.time(d.At), d.Queue, d.Cause)
 	}
-	n, err := s.spool().WithoutNext()
+	n, err := s.spool().CountUnscheduled()
 	must(err)
 	if n > 0 {
 		fmt.Fprintf(&b, "%d queues without a next event\n", n)

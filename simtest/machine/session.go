@@ -118,7 +118,7 @@ func (d *deliverySimulator) begin(it delivery.PlanItem) {
 	}
 	s.cause, s.id, s.until = got.Cause, got.Session, got.Until
 	if s.id%2 == 0 { // the others are of an older build
-		s.tried = got.Tried
+		s.tried = got.PrevAttempt
 	}
 	d.sessions[s.queue] = s
 }
@@ -179,7 +179,7 @@ func (d *deliverySimulator) consider(s *session, m *spool.Message) {
 	s.seen = max(s.seen, m.ID)
 	switch {
 	case m.Hold != nil:
-	case m.RetryAt > d.clock && !s.cause.Urgent():
+	case m.RetryAt > d.clock && !s.cause.IsUrgent():
 		s.stays(m.RetryAt)
 	default:
 		d.hand(s, m)
@@ -205,12 +205,12 @@ func (d *deliverySimulator) hand(s *session, m *spool.Message) {
 	d.tried[it] = true
 	r := spool.Result{ID: m.ID, Remote: "mx.example"}
 	for _, to := range m.To {
-		rr := spool.RecipientResult{Address: to.Address, Fate: spool.Sent, Reply: mail.Reply{Code: 250, Text: "ok"}, Relayed: d.rng.IntN(4) == 0}
+		rr := spool.RecipientResult{Address: to.Address, Status: spool.Sent, Reply: mail.Reply{Code: 250, Text: "ok"}, Relayed: d.rng.IntN(4) == 0}
 		switch {
 		case d.happens(8):
-			rr.Fate, rr.Reply.Code = spool.Failed, 550
+			rr.Status, rr.Reply.Code = spool.Failed, 550
 		case d.happens(5):
-			rr.Fate, rr.Reply.Code = spool.Deferred, 451
+			rr.Status, rr.Reply.Code = spool.Deferred, 451
 			rr.StartsGrace = s.queue.IsAccount() && len(m.To) > 1
 			r.RetryAt = d.clock + mail.Time(d.rng.Int64N(3*3600*1_000_000))
 			s.stays(r.RetryAt)
@@ -242,7 +242,7 @@ func (d *deliverySimulator) arrives(k copyKey) {
 func (d *deliverySimulator) excuse(q spool.QueueName, results []spool.Result) {
 	for _, r := range results {
 		for _, rr := range r.To {
-			if rr.Fate == spool.Sent {
+			if rr.Status == spool.Sent {
 				d.excused[copyKey{r.ID, q, rr.Address}]++
 			}
 		}
@@ -251,11 +251,11 @@ func (d *deliverySimulator) excuse(q spool.QueueName, results []spool.Result) {
 
 // report reports what the session has learned; false: the power failed.
 func (d *deliverySimulator) report(s *session) bool {
-	c := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results, Tried: s.tried}
+	c := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results, PrevAttempt: s.tried}
 	d.bugs.settle(&c, d.node.spool(), func(id mail.ID) bool { return id <= s.after })
 	p := proposal{fields: c}
 	if d.upgraded() {
-		p.fields = spool.Return(c)
+		p.fields = spool.SettleWithTrash(c)
 	}
 	if _, ok := d.submit(p); !ok {
 		return false
@@ -268,7 +268,7 @@ func (d *deliverySimulator) report(s *session) bool {
 func (d *deliverySimulator) reported(s *session) {
 	for _, r := range s.results { // what the record does not say any more may be sent again: it was removed meanwhile
 		for _, rr := range r.To {
-			if k := (copyKey{r.ID, s.queue, rr.Address}); rr.Fate == spool.Sent && !d.spool.copies[k].sent {
+			if k := (copyKey{r.ID, s.queue, rr.Address}); rr.Status == spool.Sent && !d.spool.copies[k].sent {
 				d.excused[k]++
 			}
 		}
@@ -277,7 +277,7 @@ func (d *deliverySimulator) reported(s *session) {
 }
 
 func (d *deliverySimulator) extend(s *session) {
-	replies, ok := d.submit(proposal{fields: spool.Claim{Queue: s.queue, Node: "n1", Session: s.id, Life: claimLife, Cause: s.cause}})
+	replies, ok := d.submit(proposal{fields: spool.Claim{Queue: s.queue, Node: "n1", Session: s.id, TTL: claimLife, Cause: s.cause}})
 	if !ok {
 		return
 	}
@@ -292,18 +292,18 @@ func (d *deliverySimulator) finish(s *session) {
 	if len(s.results) > 0 && d.happens(2) && !d.report(s) {
 		return
 	}
-	c := spool.Finish{Queue: s.queue, Session: s.id, Outcome: spool.OutcomeDone, Began: s.began, Words: "bye", Sent: s.sent,
-		EarliestRetry: s.retry, Cause: s.cause, SeenTo: max(s.seen, 1)}
+	c := spool.Finish{Queue: s.queue, Session: s.id, Outcome: spool.OutcomeDone, Began: s.began, Reason: "bye", Sent: s.sent,
+		EarliestRetry: s.retry, Cause: s.cause, LastSeenID: max(s.seen, 1)}
 	switch {
 	case s.lost:
 		c.Outcome = []spool.Outcome{spool.OutcomeFailed, spool.OutcomeLost}[d.rng.IntN(2)]
 	case s.seen == 0:
-		c.Outcome = spool.OutcomeNothing
+		c.Outcome = spool.OutcomeNothingSent
 	}
 	if len(s.results) > 0 {
 		last := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results}
 		d.bugs.settle(&last, d.node.spool(), func(id mail.ID) bool { return id <= s.after })
-		c.Results, c.Tried = last.Results, s.tried
+		c.Results, c.PrevAttempt = last.Results, s.tried
 	}
 	if _, ok := d.submit(proposal{fields: c}); ok {
 		d.reported(s)

@@ -14,7 +14,7 @@ import (
 // sifted is a letter that the filter has looked at.
 func (g *spoolGenerator) sifted() proposal {
 	c, body := g.write()
-	a := spool.Arrive{Enqueue: c}
+	a := spool.EnqueueFiltered{Enqueue: c}
 	targets := &a.Enqueue.Targets
 	taken := func(q spool.QueueName) bool {
 		return slices.ContainsFunc(*targets, func(o spool.Target) bool { return o.Queue == q })
@@ -36,18 +36,18 @@ func (g *spoolGenerator) sifted() proposal {
 		return g.relayGen.carried(a, body)
 	}
 	for _, target := range *targets {
-		c := spool.Copy{Fields: pick(g.rng, "", "X-Verdict: good\r\n", fmt.Sprintf("X-For: %s\r\nX-Number: %d\r\n", target.Queue, g.number))}
+		c := spool.Copy{PrependHeaders: pick(g.rng, "", "X-Verdict: good\r\n", fmt.Sprintf("X-For: %s\r\nX-Number: %d\r\n", target.Queue, g.number))}
 		if g.rng.IntN(40) == 0 {
-			c.Fields = "X-Cut: of"
+			c.PrependHeaders = "X-Cut: of"
 		}
 		if g.rng.IntN(4) == 0 { // Fields have the beginning of the text otherwise
-			c.Skip = int64(g.rng.IntN(len(c.Fields) + 1 + g.rng.IntN(2)))
+			c.SkipBytes = int64(g.rng.IntN(len(c.PrependHeaders) + 1 + g.rng.IntN(2)))
 		}
 		if target.Queue.IsQuarantine() {
-			c.Until, c.Room = g.clock+mail.Time(g.rng.Int64N(60*3600*1_000_000)-3600*1_000_000), pick[int64](g.rng, 300, 3000)
+			c.Expires, c.QuarantineLimit = g.clock+mail.Time(g.rng.Int64N(60*3600*1_000_000)-3600*1_000_000), pick[int64](g.rng, 300, 3000)
 		}
-		if target.Queue.IsOut() && g.rng.IntN(2) == 0 {
-			c.Sender = &spool.Sender{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1"), Passed: g.rng.IntN(4) == 0}
+		if target.Queue.IsOutbound() && g.rng.IntN(2) == 0 {
+			c.Sender = &spool.Sender{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1"), Forwarded: g.rng.IntN(4) == 0}
 		}
 		a.Copies = append(a.Copies, c)
 	}
@@ -56,13 +56,13 @@ func (g *spoolGenerator) sifted() proposal {
 
 // letOut releases some of what is in quarantine, for all of its recipients or some.
 func (g *spoolGenerator) letOut() proposal {
-	c := spool.LetOut{By: "op"}
+	c := spool.ReleaseQuarantine{By: "op"}
 	from := slices.DeleteFunc(items(g.spool.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() })
 	if g.rng.IntN(6) == 0 || len(from) == 0 {
 		from = append(from, spool.Item{Queue: quarantines[0], ID: 77})
 	}
 	for _, i := range g.rng.Perm(len(from))[:min(len(from), 1+g.rng.IntN(3))] {
-		it := spool.LetOutItem{Item: from[i], Fields: pick(g.rng, "", "X-Released: yes\r\n")}
+		it := spool.ReleaseItem{Item: from[i], PrependHeaders: pick(g.rng, "", "X-Released: yes\r\n")}
 		login := it.Item.Queue.Login()
 		targets := []spool.Target{{Queue: spool.AccountQueue(login)}, {Queue: spool.MailboxQueue(login)}}
 		if msg := g.spool.queues[it.Item]; msg != nil {
@@ -88,7 +88,7 @@ func (t *town) stepBack() {
 }
 
 // copyOf is what a target of a message has for itself.
-func copyOf(a spool.Arrive, i int) spool.Copy {
+func copyOf(a spool.EnqueueFiltered, i int) spool.Copy {
 	if a.Copies == nil {
 		return spool.Copy{}
 	}
@@ -96,19 +96,19 @@ func copyOf(a spool.Arrive, i int) spool.Copy {
 }
 
 func wellFormed(c spool.Copy, body int64) bool {
-	return (c.Fields == "" || c.Fields[len(c.Fields)-1] == '\n') && c.Skip <= min(body, int64(len(c.Fields)))
+	return (c.PrependHeaders == "" || c.PrependHeaders[len(c.PrependHeaders)-1] == '\n') && c.SkipBytes <= min(body, int64(len(c.PrependHeaders)))
 }
 
 // sizeOf is how many bytes a message has for one of its targets.
-func sizeOf(a spool.Arrive, i int) int64 {
+func sizeOf(a spool.EnqueueFiltered, i int) int64 {
 	c := copyOf(a, i)
-	return a.Enqueue.Size + int64(len(c.Fields)) - c.Skip
+	return a.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
 }
 
 // withQuarantines brings the rooms of quarantines into what the accounts say. They count only
 // where nobody else gets the message; and then all of it is refused if a part is: a sender, who
 // may be another than he says, would have to be told of that, or nobody could be.
-func (m *spoolModel) withQuarantines(a spool.Arrive, accounts []spool.Refusal) []spool.Refusal {
+func (m *spoolModel) withQuarantines(a spool.EnqueueFiltered, accounts []spool.Refusal) []spool.Refusal {
 	refusals, room, missed := slices.Clone(accounts), false, false
 	for i, t := range a.Enqueue.Targets {
 		switch q := t.Queue; {
@@ -119,7 +119,7 @@ func (m *spoolModel) withQuarantines(a spool.Arrive, accounts []spool.Refusal) [
 		case accounts[i] != spool.Accepted:
 		default:
 			held, _ := m.holding(func(name spool.QueueName) bool { return name == q })
-			if refusals[i] = spool.ForAnother; held+sizeOf(a, i) > copyOf(a, i).Room {
+			if refusals[i] = spool.OtherTargetRefused; held+sizeOf(a, i) > copyOf(a, i).QuarantineLimit {
 				refusals[i] = spool.OverQuota
 			} else {
 				room = true
@@ -132,8 +132,8 @@ func (m *spoolModel) withQuarantines(a spool.Arrive, accounts []spool.Refusal) [
 	return refusals
 }
 
-func (m *spoolModel) letOut(c spool.LetOut, out spool.Acted) {
-	var mine spool.Acted
+func (m *spoolModel) letOut(c spool.ReleaseQuarantine, out spool.ActResult) {
+	var mine spool.ActResult
 	for _, one := range c.Items {
 		msg := m.queues[one.Item]
 		if msg == nil {
@@ -159,8 +159,8 @@ func (m *spoolModel) letOut(c spool.LetOut, out spool.Acted) {
 }
 
 // free brings some recipients of a quarantined message to a queue; false: there is no room.
-func (m *spoolModel) free(one spool.LetOutItem, msg *message, t spool.Target) bool {
-	free := &message{fields: one.Fields, skip: one.Skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, moved: true}
+func (m *spoolModel) free(one spool.ReleaseItem, msg *message, t spool.Target) bool {
+	free := &message{fields: one.PrependHeaders, skip: one.SkipBytes, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, moved: true}
 	var rest []mail.Recipient
 	for _, to := range msg.to {
 		if slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address == to.Address }) {
@@ -221,7 +221,7 @@ func (m *spoolModel) stepBack(index uint64) {
 		msg := m.queues[it]
 		if msg.former(); it.Queue.IsQuarantine() {
 			delete(m.queues, it)
-			bin(it, msg, m.now.Add(m.set.Spool.TrashLife))
+			bin(it, msg, m.now.Add(m.set.Spool.TrashRetention))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (t *town) settle() {
 	t.submit(t.putDomain("anna"), t.putDomain("bert"))
 	if t.rng.IntN(2) == 0 { // else few live long enough to see mail go back for its age
 		s := machine.DefaultSettings()
-		s.Spool.OutLife = 30 * time.Hour
+		s.Spool.OutboundLifetime = 30 * time.Hour
 		t.submit(proposal{fields: s})
 	}
 }
@@ -96,7 +96,7 @@ func (t *town) jump() {
 }
 
 func (t *town) expire() {
-	c := spool.Expire{Limit: wholeExpiry, SparesHeld: t.rng.IntN(2) == 0, Tells: t.rng.IntN(2) == 0}
+	c := spool.Expire{Limit: wholeExpiry, SkipHeld: t.rng.IntN(2) == 0, ReportBounces: t.rng.IntN(2) == 0}
 	if t.rng.IntN(3) == 0 {
 		a := c // of the same node: one that spares nothing would return what the model keeps
 		a.Limit = t.rng.IntN(3)
@@ -113,7 +113,7 @@ func (t *town) again() {
 	}
 	p := pick(t.rng, t.before...)
 	switch c := p.fields.(type) {
-	case spool.Expire, spool.Elapse, history.Expire, machine.StepBack:
+	case spool.Expire, spool.ExpireWithGrace, history.Expire, machine.StepBack:
 		return // what a small expiry leaves, only the whole one behind it tells
 	case spool.Claim, spool.TakeOver:
 		return // each session has a number of its own
@@ -197,7 +197,7 @@ func (t *town) draw() proposal {
 	s := machine.DefaultSettings()
 	s.Spool.Retry = pick(t.rng, 0, time.Minute, 20*time.Minute)
 	s.Spool.LoginWindow = pick(t.rng, 0, 20*time.Minute)
-	s.Spool.OutLife = pick(t.rng, s.Spool.OutLife, 30*time.Hour, time.Hour)
+	s.Spool.OutboundLifetime = pick(t.rng, s.Spool.OutboundLifetime, 30*time.Hour, time.Hour)
 	s.Limits.Quota = pick[int64](t.rng, 2000, 20<<20)
 	return proposal{fields: s}
 }
@@ -230,8 +230,8 @@ type spoolGenerator struct {
 // letter is what somebody writes, proposed as members do that know no filter, or have none.
 func (g *spoolGenerator) letter() proposal {
 	c, body := g.write()
-	if g.upgraded() && c.Settles == nil {
-		return g.relayGen.carried(spool.Arrive{Enqueue: c}, body)
+	if g.upgraded() && c.SettlesDSN == nil {
+		return g.relayGen.carried(spool.EnqueueFiltered{Enqueue: c}, body)
 	}
 	return proposal{c, body}
 }
@@ -258,7 +258,7 @@ func (g *spoolGenerator) write() (spool.Enqueue, []byte) {
 		c.Size += int64(g.rng.IntN(2)) // not the body's, perhaps
 	case 1, 2:
 		if o, ok := g.owedOne(); ok {
-			c.Envelope.From, c.Settles = "", &o.Key
+			c.Envelope.From, c.SettlesDSN = "", &o.Key
 		}
 	case 3, 4:
 		if id, s := g.stagedOne(); s != nil {
@@ -269,11 +269,11 @@ func (g *spoolGenerator) write() (spool.Enqueue, []byte) {
 }
 
 // owedOne reads a bounce that is owed, as bounce does.
-func (g *spoolGenerator) owedOne() (spool.Owed, bool) {
-	all, err := g.node.spool().Owed(spool.OwedKey{}, 10)
+func (g *spoolGenerator) owedOne() (spool.PendingDSN, bool) {
+	all, err := g.node.spool().PendingDSNs(spool.DSNKey{}, 10)
 	must(err)
 	if len(all) == 0 {
-		return spool.Owed{}, false
+		return spool.PendingDSN{}, false
 	}
 	o := pick(g.rng, all...)
 	g.spool.knows(o)
@@ -283,9 +283,9 @@ func (g *spoolGenerator) owedOne() (spool.Owed, bool) {
 func (g *spoolGenerator) waive() proposal {
 	o, ok := g.owedOne()
 	if !ok {
-		o.Key = spool.OwedKey{ID: 1, Queue: "account/anna", Seq: 1}
+		o.Key = spool.DSNKey{ID: 1, Queue: "account/anna", Seq: 1}
 	}
-	return proposal{fields: spool.Waive{Key: o.Key, Reason: "nobody listens"}}
+	return proposal{fields: spool.DiscardDSN{Key: o.Key, Reason: "nobody listens"}}
 }
 
 func (g *spoolGenerator) stagedOne() (spool.BodyID, *stagedBody) {
@@ -330,7 +330,7 @@ func (g *accountGenerator) login() proposal {
 func (g *spoolGenerator) act() proposal {
 	c := spool.Act{Action: spool.Action(1 + g.rng.IntN(7)), By: "op", Reason: "a step"}
 	from := items(g.spool.queues)
-	if c.Action.OfRemoved() {
+	if c.Action.AppliesToTrash() {
 		from = items(g.spool.trash)
 		if deleted := slices.DeleteFunc(slices.Clone(from), func(it spool.Item) bool { return !it.Queue.IsDeleted() }); len(deleted) > 0 && g.rng.IntN(2) == 0 {
 			from = deleted
@@ -343,7 +343,7 @@ func (g *spoolGenerator) act() proposal {
 		c.Items = append(c.Items, spool.Item{Queue: pick(g.rng, queues...), ID: 77})
 	}
 	if g.upgraded() && (c.Action == spool.ActRemove || c.Action == spool.ActBounce) {
-		return proposal{fields: spool.TakeOut(c)}
+		return proposal{fields: spool.ActWithTrash(c)}
 	}
 	if g.upgraded() && c.Action == spool.ActRelease {
 		return proposal{fields: spool.Release(c)}
@@ -354,7 +354,7 @@ func (g *spoolGenerator) act() proposal {
 // trouble is a server that takes nothing, or something again, or a letter that tells of it.
 func (g *noticeGenerator) trouble() proposal {
 	g.number++
-	c := spool.Blame{Queue: pick(g.rng, queues...)}
+	c := spool.SetProblem{Queue: pick(g.rng, queues...)}
 	switch g.rng.IntN(4) {
 	case 0:
 		return g.warning()
@@ -364,11 +364,11 @@ func (g *noticeGenerator) trouble() proposal {
 		}
 		fallthrough
 	case 2:
-		c.Found = &spool.Found{About: 14, Reply: mail.Reply{Code: 554, Text: "Relay access denied"}}
+		c.Rejection = &spool.Rejection{Category: 14, Reply: mail.Reply{Code: 554, Text: "Relay access denied"}}
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("the server takes nothing %d", g.number))
-	return proposal{spool.Tell{Of: []spool.QueueName{c.Queue, pick(g.rng, queues...)}, Letter: spool.Enqueue{Size: int64(len(body)),
+	return proposal{spool.NotifyProblems{Queues: []spool.QueueName{c.Queue, pick(g.rng, queues...)}, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}, body}
 }
 

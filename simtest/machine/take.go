@@ -29,7 +29,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	defer m.mailbox.follow()
 	switch c := p.fields.(type) {
 	case spool.Enqueue:
-		m.spool.arrive(index, spool.Arrive{Enqueue: c}, p.beside, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c}, p.beside, r)
 	case machine.Arrive:
 		m.spool.arrive(index, c.Message, p.beside, r)
 		m.history.arrived(c.Message, r)
@@ -71,8 +71,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.keys.putDKIM(c, r)
 	case relay.ChangeDKIM:
 		m.keys.changeDKIM(c, r.Err)
-	case spool.LetOut:
-		m.spool.letOut(c, answer[spool.Acted](r))
+	case spool.ReleaseQuarantine:
+		m.spool.letOut(c, answer[spool.ActResult](r))
 	case machine.SendOn:
 		m.limits.sendOn(index, c.Release, r)
 	case history.RecordRefusals:
@@ -83,39 +83,39 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.stage(c, p.beside, r)
 	case spool.Claim:
 		m.spool.claim(c, answer[spool.ClaimResult](r))
-	case spool.Ask:
-		m.spool.asked(c, answer[spool.Asked](r))
+	case spool.RequestDelivery:
+		m.spool.asked(c, answer[spool.RequestResult](r))
 	case spool.TakeOver:
 		m.spool.takeOver(c, answer[spool.ClaimResult](r))
 	case spool.Settle:
-		m.spool.settle(c, answer[spool.Settled](r), false)
-	case spool.Return:
-		m.spool.settle(spool.Settle(c), answer[spool.Settled](r), true)
+		m.spool.settle(c, answer[spool.SettleResult](r), false)
+	case spool.SettleWithTrash:
+		m.spool.settle(spool.Settle(c), answer[spool.SettleResult](r), true)
 	case spool.Finish:
-		m.spool.finish(c, answer[spool.Finished](r))
+		m.spool.finish(c, answer[spool.FinishResult](r))
 	case spool.Trigger:
-		answer[spool.Triggered](r)
+		answer[spool.TriggerResult](r)
 	case spool.Sweep:
 		m.spool.sweep(c, r)
 	case spool.Expire:
 		m.spool.expire(c, r)
-	case spool.Elapse:
-		m.spool.expire(spool.Expire{Limit: c.Limit, SparesHeld: true, Tells: true, SparesQueues: true}, r)
+	case spool.ExpireWithGrace:
+		m.spool.expire(spool.Expire{Limit: c.Limit, SkipHeld: true, ReportBounces: true, SkipStoppedQueues: true}, r)
 	case spool.Act:
-		m.spool.act(c, answer[spool.Acted](r), false)
-	case spool.TakeOut:
-		m.spool.act(spool.Act(c), answer[spool.Acted](r), true)
+		m.spool.act(c, answer[spool.ActResult](r), false)
+	case spool.ActWithTrash:
+		m.spool.act(spool.Act(c), answer[spool.ActResult](r), true)
 	case spool.Release:
 		m.spool.lasts(c)
-		m.spool.act(spool.Act(c), answer[spool.Acted](r), false)
-	case spool.Blame:
+		m.spool.act(spool.Act(c), answer[spool.ActResult](r), false)
+	case spool.SetProblem:
 		want(r.Err, false, 0)
-	case spool.Tell:
+	case spool.NotifyProblems:
 		if mail.KindOf(r.Err) == mail.NotFound && r.Err != nil {
 			break // somebody was told before, or the queue has gone
 		}
 		m.spool.anyway = true
-		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, p.beside, r)
 		m.spool.anyway = false
 	case port25.Command:
 		m.blocks.accessed(c, r)
@@ -131,11 +131,11 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.watches.publish(index, c, p.beside, r)
 	case machine.Warn:
 		m.notices.warn(index, c, p.beside, r)
-	case spool.SetAges:
+	case spool.SetLifetimes:
 		m.spool.setAges(c, r.Err)
-	case spool.Age:
+	case spool.EnforceLifetimes:
 		m.spool.aged(r)
-	case spool.Overdue:
+	case spool.WarnDelayed:
 		m.spool.overdue(c, r)
 	case spool.Digest:
 		m.notices.digest(index, c, p.beside, r)
@@ -143,7 +143,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.holdQueue(c, r.Err)
 	case spool.Suspend:
 		m.spool.suspend(c, r.Err)
-	case spool.Waive:
+	case spool.DiscardDSN:
 		m.spool.pay(c.Key, waived, r.Err)
 	case directory.Event:
 		m.spool.login(c, r)

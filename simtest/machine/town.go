@@ -183,7 +183,7 @@ func (t *town) acknowledge(commands []proposal, replies []machine.Reply) {
 		if a, left := commands[i].fields.(machine.Collect); left {
 			c, ok = a.Carry.Message.Enqueue, true
 		}
-		out, kept := r.Value.(spool.Enqueued)
+		out, kept := r.Value.(spool.EnqueueResult)
 		if !ok || !kept || out.ID == 0 {
 			continue
 		}
@@ -323,9 +323,9 @@ func (t *town) heal() {
 		}
 		t.check()
 		waits := slices.IndexFunc(queues, func(q spool.QueueName) bool {
-			return q.Pushed() && t.model.spool.waiting(q) > 0 && (q.IsAccount() || t.clock.Sub(began) > 5*time.Hour)
+			return q.IsPushed() && t.model.spool.waiting(q) > 0 && (q.IsAccount() || t.clock.Sub(began) > 5*time.Hour)
 		})
-		if waits < 0 && !slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.IsOut() && t.model.spool.waiting(q) > 0 }) {
+		if waits < 0 && !slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.IsOutbound() && t.model.spool.waiting(q) > 0 }) {
 			break
 		}
 		if t.clock.Sub(began) > 50*time.Minute && waits >= 0 {

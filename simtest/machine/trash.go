@@ -116,7 +116,7 @@ func (m *mailboxModel) keepDeleted(k copyKey, limit int64) {
 	}
 	m.folders.savePlacement(k, msg, it.Queue)
 	m.folders.memory.origins[copyKey{k.id, it.Queue, k.to}] = k
-	m.spool.trash[it], m.spool.trashEnd[it] = &kept, m.now.Add(m.set.Spool.TrashLife)
+	m.spool.trash[it], m.spool.trashEnd[it] = &kept, m.now.Add(m.set.Spool.TrashRetention)
 }
 
 // evictDeleted leaves the newest deleted mail of an account that fits the limit.
@@ -187,7 +187,7 @@ func (g *mailboxGenerator) removeOrRestore(login mail.Login) proposal {
 		return proposal{fields: spool.Act{Action: spool.ActRequeue, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
 	if all := slices.DeleteFunc(items(g.spool.queues), others); len(all) > 0 && g.upgraded() {
-		return proposal{fields: spool.TakeOut{Action: spool.ActRemove, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
+		return proposal{fields: spool.ActWithTrash{Action: spool.ActRemove, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
 	return g.appending(login)
 }

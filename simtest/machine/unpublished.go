@@ -43,6 +43,6 @@ func (m *watches) publish(index uint64, c machine.Unpublished, body []byte, r ma
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
 	m.spool.anyway = false
 }

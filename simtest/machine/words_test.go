@@ -61,14 +61,14 @@ func (s *script) proposal(t *testing.T, d *datadriven.TestData) proposal {
 		return s.mail(w)
 	case "claim":
 		causes := map[string]spool.Cause{"new": spool.CauseNew, "timer": spool.CauseTimer, "login": spool.CauseLogin}
-		return proposal{fields: spool.Claim{Queue: queue(), Node: "n1", Session: w.number("session"), Life: 10 * time.Minute,
+		return proposal{fields: spool.Claim{Queue: queue(), Node: "n1", Session: w.number("session"), TTL: 10 * time.Minute,
 			Cause: from(w, "cause", "new", causes)}}
 	case "settle":
 		return s.settle(w)
 	case "finish":
 		outcomes := map[string]spool.Outcome{"done": spool.OutcomeDone, "failed": spool.OutcomeFailed, "lost": spool.OutcomeLost}
 		return proposal{fields: spool.Finish{Queue: queue(), Session: w.number("session"), Outcome: from(w, "outcome", "done", outcomes),
-			Began: s.clock, Words: w.text("words", ""), SeenTo: s.ids[len(s.ids)-1]}}
+			Began: s.clock, Reason: w.text("words", ""), LastSeenID: s.ids[len(s.ids)-1]}}
 	case "login":
 		return proposal{fields: directory.Event{Kind: directory.EventStart, Login: mail.Login(w.name()), NAS: "nas1", Session: w.text("session", "s1"), Source: "radius"}}
 	case "act":
@@ -116,20 +116,20 @@ func (s *script) mail(w words) proposal {
 	if w.d.HasArg("settles") {
 		var n int
 		w.d.ScanArgs(w.t, "settles", &n)
-		owes, err := s.spool().Owed(spool.OwedKey{}, 100)
+		owes, err := s.spool().PendingDSNs(spool.DSNKey{}, 100)
 		must(err)
-		i := slices.IndexFunc(owes, func(o spool.Owed) bool { return o.Key.ID == s.ids[n-1] })
+		i := slices.IndexFunc(owes, func(o spool.PendingDSN) bool { return o.Key.ID == s.ids[n-1] })
 		if i < 0 {
 			w.d.Fatalf(w.t, "nothing is owed for m%d", n)
 		}
-		c.Settles = &owes[i].Key
+		c.SettlesDSN = &owes[i].Key
 	}
 	return proposal{c, body}
 }
 
 // settle reports one message, for all of its recipients.
 func (s *script) settle(w words) proposal {
-	fates := map[string]spool.Fate{"sent": spool.Sent, "deferred": spool.Deferred, "failed": spool.Failed}
+	fates := map[string]spool.DeliveryStatus{"sent": spool.Sent, "deferred": spool.Deferred, "failed": spool.Failed}
 	fate := from(w, "fate", "sent", fates)
 	reply := mail.Reply{Code: []int{0, 250, 451, 550}[fate], Text: "said the other side"}
 	q := spool.QueueName(w.name())
@@ -140,7 +140,7 @@ func (s *script) settle(w words) proposal {
 	m, _, err := s.spool().Message(q, r.ID)
 	must(err)
 	for _, to := range m.To {
-		r.To = append(r.To, spool.RecipientResult{Address: to.Address, Fate: fate, Reply: reply})
+		r.To = append(r.To, spool.RecipientResult{Address: to.Address, Status: fate, Reply: reply})
 	}
 	return proposal{fields: spool.Settle{Queue: q, Session: w.number("session"), Results: []spool.Result{r}}}
 }

@@ -14,7 +14,7 @@ import (
 //	g/<time><body>            nothing: staged bodies by the time at which they are dropped
 //	own/s/<entry><body><n>    nothing: chunk n, not the first, stands in an entry
 //
-// The last are the replica's own (spool.Own), for so is where a chunk stands.
+// The last are the replica's own (spool.IsLocalKey), for so is where a chunk stands.
 const (
 	refCountPrefix = "B/"
 	chunkPrefix    = "b/"

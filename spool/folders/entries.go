@@ -78,7 +78,7 @@ type StoreFlags struct {
 func (StoreFlags) NoResult() {}
 
 // Apply does it.
-func (cmd StoreFlags) Apply(tx *spool.Moves) error {
+func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
 		return errorf(mail.Invalid, "unknown flag operation %d", cmd.Op)
 	}
@@ -138,7 +138,7 @@ type Delete struct {
 	OnlyFlagged bool      `cbor:"2,keyasint,omitempty"` // only those that have the flag Deleted
 	By          string    `cbor:"3,keyasint"`           // for the history
 
-	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.Taking
+	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.RemoveOptions
 }
 
 // Since returns the protocol version that the command needs.
@@ -152,9 +152,9 @@ func keepLimitVersion(limit int64) int {
 }
 
 // Apply does it.
-func (d Delete) Apply(tx *spool.Moves) (result EditResult, err error) {
+func (d Delete) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, d.Selection.Login, func(u *update) error {
-		removal, entriesByID := spool.Taking{What: spool.PassedDeleted, By: d.By, KeepLimit: d.KeepLimit}, map[mail.ID][]Entry{}
+		removal, entriesByID := spool.RemoveOptions{Kind: spool.DispositionDeleted, By: d.By, MaxTrashBytes: d.KeepLimit}, map[mail.ID][]Entry{}
 		var messages []mail.ID
 		err := d.Selection.each(u, MaxEntries, func(f *cachedFolder, e *Entry) error {
 			if d.OnlyFlagged && e.FlagSet.Flags&Deleted == 0 || slices.Contains(result.UIDs, e.UID) {
@@ -166,7 +166,7 @@ func (d Delete) Apply(tx *spool.Moves) (result EditResult, err error) {
 			if entriesByID[e.ID] == nil {
 				messages = append(messages, e.ID)
 			}
-			result.UIDs, entriesByID[e.ID], removal.Words = append(result.UIDs, e.UID), append(entriesByID[e.ID], *e), "from folder "+f.Name
+			result.UIDs, entriesByID[e.ID], removal.Reason = append(result.UIDs, e.UID), append(entriesByID[e.ID], *e), "from folder "+f.Name
 			return nil
 		})
 		for i := 0; err == nil && i < len(messages); i++ {
@@ -181,18 +181,18 @@ func (d Delete) Apply(tx *spool.Moves) (result EditResult, err error) {
 // expunge whenever they close one: that alone must not end a push.
 func (u *update) preemptPush(from FolderID, result *EditResult) (err error) {
 	if from == Waiting && !result.Busy && len(result.UIDs) == 0 {
-		result.Busy, err = u.MakeWay(spool.AccountQueue(u.login))
+		result.Busy, err = u.PreemptDelivery(spool.AccountQueue(u.login))
 	}
 	return err
 }
 
 // removeCopies takes the copies of entries of one message out of the spool, which tells of it.
-func (u *update) removeCopies(from FolderID, entries []Entry, removal spool.Taking) error {
+func (u *update) removeCopies(from FolderID, entries []Entry, removal spool.RemoveOptions) error {
 	it, to := entries[0].Copy(from).Item(u.login), make([]mail.Address, len(entries))
 	for i := range entries {
 		to[i] = entries[i].To
 	}
-	removed, err := u.Take(it, to, removal)
+	removed, err := u.RemoveCopies(it, to, removal)
 	for _, e := range entries {
 		if err == nil && !slices.Contains(removed, e.To) { // it had lost its mail
 			err = u.deleteEntryAndRef(it, entryRef{To: e.To, Folder: from, UID: e.UID})
@@ -234,7 +234,7 @@ func (t *Transfer) MaxMessages() int {
 }
 
 // Apply does it.
-func (t Transfer) Apply(tx *spool.Moves) (result EditResult, err error) {
+func (t Transfer) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, t.Selection.Login, func(u *update) error {
 		to, err := u.targetFolder(t.To)
 		if err != nil {
@@ -308,20 +308,20 @@ func (t *Transfer) copyMessage(u *update, from, to *cachedFolder, e *Entry) (UID
 				return err
 			}
 		}
-		res, err := u.Twin(msg, e.To)
+		res, err := u.CopyToMailbox(msg, e.To)
 		return cmp.Or(err, refusalError(res))
 	})
 	if err != nil || !t.Move {
 		return uid, err
 	}
-	return uid, u.removeCopies(from.ID, []Entry{*e}, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
+	return uid, u.removeCopies(from.ID, []Entry{*e}, spool.RemoveOptions{Kind: spool.DispositionFetched, By: t.By, Reason: "moved to folder " + to.Name})
 }
 
 // mergeWithNewest lets a copy that leaves the queue share a message with the one that came into the folder before it. Else who
 // deletes a message for five colleagues, by way of Trash, would need five times its room.
 func (u *update) mergeWithNewest(folderID FolderID, msg *spool.Message, to mail.Address) (merged bool, err error) {
 	for last := range (Reader{R: u.Tx}).NewestFirst(u.login, folderID, 0, &err) {
-		return u.Join(last.ID, msg, to)
+		return u.AddMailboxRecipient(last.ID, msg, to)
 	}
 	return false, err
 }
@@ -353,7 +353,7 @@ type Append struct {
 }
 
 // Apply gives its number.
-func (a Append) Apply(tx *spool.Moves, body []byte) (uid UID, err error) {
+func (a Append) Apply(tx *spool.Txn, body []byte) (uid UID, err error) {
 	if err := a.FlagSet.validate(); err != nil {
 		return 0, err
 	}

@@ -12,7 +12,7 @@ import (
 func (f *fixture) append(folder folders.FolderID, date mail.Time, flags folders.FlagSet) (folders.UID, error) {
 	f.t.Helper()
 	c := folders.Append{Login: login, Folder: folder, Size: messageSize, Date: date, FlagSet: flags}
-	return apply(f, func(tx *spool.Moves) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) })
+	return apply(f, func(tx *spool.Txn) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) })
 }
 
 func TestUIDsAreNeverReused(t *testing.T) {

@@ -62,10 +62,10 @@ func newFixture(t *testing.T) *fixture {
 }
 
 // apply runs one command as the state machine does: an error discards all of its writes.
-func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) (T, error) {
+func apply[T any](f *fixture, command func(*spool.Txn) (T, error)) (T, error) {
 	f.t.Helper()
 	tx := f.store.Begin()
-	txn := &spool.Moves{Tx: tx, Now: f.now, Set: spool.DefaultSettings()}
+	txn := &spool.Txn{Tx: tx, Now: f.now, Settings: spool.DefaultSettings()}
 	txn.NewID = func() mail.ID { f.lastID++; return f.lastID }
 	txn.Charge = func(_ spool.QueueName, size int64) (spool.TargetResult, error) {
 		if used := f.usage(tx); used+size > f.quota {
@@ -74,9 +74,9 @@ func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) (T, error) 
 		return spool.TargetResult{}, nil
 	}
 	txn.Refund = func(spool.QueueName, int64, int64) error { return nil } // usage is computed from the queues
-	txn.Changed = func(it spool.Item, msg *spool.Message) error { return folders.OnMessageChange(txn, it, msg) }
+	txn.OnChange = func(it spool.Item, msg *spool.Message) error { return folders.OnMessageChange(txn, it, msg) }
 	txn.Folders = folderIndex{txn, f.created}
-	txn.Lent = func(q spool.QueueName) (mail.Time, error) { return folders.LeasedUntil(tx, q) }
+	txn.LeasedUntil = func(q spool.QueueName) (mail.Time, error) { return folders.LeasedUntil(tx, q) }
 	result, err := command(txn)
 	if err != nil {
 		f.check(tx.Discard())
@@ -88,7 +88,7 @@ func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) (T, error) 
 }
 
 // mustApply is apply for a command that must succeed.
-func mustApply[T any](f *fixture, command func(*spool.Moves) (T, error)) T {
+func mustApply[T any](f *fixture, command func(*spool.Txn) (T, error)) T {
 	f.t.Helper()
 	result, err := apply(f, command)
 	f.check(err)
@@ -96,9 +96,9 @@ func mustApply[T any](f *fixture, command func(*spool.Moves) (T, error)) T {
 }
 
 // run is apply for a command without a result.
-func (f *fixture) run(command func(*spool.Moves) error) error {
+func (f *fixture) run(command func(*spool.Txn) error) error {
 	f.t.Helper()
-	_, err := apply(f, func(tx *spool.Moves) (struct{}, error) { return struct{}{}, command(tx) })
+	_, err := apply(f, func(tx *spool.Txn) (struct{}, error) { return struct{}{}, command(tx) })
 	return err
 }
 
@@ -125,7 +125,7 @@ func (f *fixture) usage(r kv.Reader) (bytes int64) {
 // indexBatch applies one Sort command and reports whether the folders are up to date.
 func (f *fixture) indexBatch(size int) (bool, error) {
 	f.t.Helper()
-	return apply(f, func(tx *spool.Moves) (bool, error) {
+	return apply(f, func(tx *spool.Txn) (bool, error) {
 		return folders.Index{Login: login, Cluster: f.cluster, Limit: size}.Apply(tx, f.created)
 	})
 }
@@ -152,7 +152,7 @@ func (f *fixture) enqueue(q spool.QueueName, to ...mail.Address) mail.ID {
 		target.To = append(target.To, mail.Recipient{Address: address})
 	}
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.com"}, Size: messageSize, Targets: []spool.Target{target}}
-	result := mustApply(f, func(tx *spool.Moves) (spool.Enqueued, error) { return tx.Enqueue(c, []byte(messageData)) })
+	result := mustApply(f, func(tx *spool.Txn) (spool.EnqueueResult, error) { return tx.Enqueue(c, []byte(messageData)) })
 	if result.ID == 0 {
 		f.t.Fatalf("message rejected: %+v", result.Targets)
 	}
@@ -171,7 +171,7 @@ func (f *fixture) fillInbox(n int) {
 func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
 	c := spool.Act{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	if got := mustApply(f, func(tx *spool.Moves) (spool.Acted, error) { return c.Apply(tx) }); got.Done != 1 {
+	if got := mustApply(f, func(tx *spool.Txn) (spool.ActResult, error) { return c.Apply(tx) }); got.Done != 1 {
 		f.t.Fatalf("%s = %+v, want one message done", action, got)
 	}
 }
@@ -179,15 +179,15 @@ func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 // startPush claims the account's queue for a delivery session.
 func (f *fixture) startPush() spool.ClaimResult {
 	f.t.Helper()
-	return mustApply(f, func(tx *spool.Moves) (spool.ClaimResult, error) {
-		return spool.Claim{Queue: queue, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseNew}.Apply(tx)
+	return mustApply(f, func(tx *spool.Txn) (spool.ClaimResult, error) {
+		return spool.Claim{Queue: queue, Node: "node1", TTL: 5 * time.Minute, Cause: spool.CauseNew}.Apply(tx)
 	})
 }
 
 // endPush ends a delivery session that delivered nothing.
 func (f *fixture) endPush(claim spool.ClaimResult) {
 	f.t.Helper()
-	mustApply(f, func(tx *spool.Moves) (spool.Finished, error) {
+	mustApply(f, func(tx *spool.Txn) (spool.FinishResult, error) {
 		return spool.Finish{Queue: queue, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now}.Apply(tx)
 	})
 }

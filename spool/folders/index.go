@@ -52,7 +52,7 @@ const (
 )
 
 // Apply reports whether all is sorted. made is when the account was.
-func (cmd Index) Apply(tx *spool.Moves, created mail.Time) (done bool, err error) {
+func (cmd Index) Apply(tx *spool.Txn, created mail.Time) (done bool, err error) {
 	if cmd.Limit < 1 || cmd.Limit > MaxIndexBatch {
 		return false, errorf(mail.Invalid, "cannot sort %d messages at once; use 1 to %d", cmd.Limit, MaxIndexBatch)
 	}
@@ -82,7 +82,7 @@ func (cmd Index) Apply(tx *spool.Moves, created mail.Time) (done bool, err error
 }
 
 // ensureFolders sees to it that an account has folders, and that they can be read.
-func ensureFolders(tx *spool.Moves, login mail.Login, created mail.Time) error {
+func ensureFolders(tx *spool.Txn, login mail.Login, created mail.Time) error {
 	mb, err := Reader{R: tx.Tx}.Mailbox(login)
 	if isCorrupt(err) {
 		mb, err = repairMailbox(tx, login, created, err)
@@ -102,7 +102,7 @@ func ensureFolders(tx *spool.Moves, login mail.Login, created mail.Time) error {
 }
 
 // createDefaults makes the folders that an account begins with. Those of an earlier one of its name go.
-func (mb *Mailbox) createDefaults(tx *spool.Moves, login mail.Login) error {
+func (mb *Mailbox) createDefaults(tx *spool.Txn, login mail.Login) error {
 	if err := deleteFolders(tx.Tx, login); err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 // downgrade stops the indexing of all accounts, as a downgrade does.
 func (f *fixture) downgrade() {
 	f.t.Helper()
-	mustApply(f, func(tx *spool.Moves) (int, error) { return folders.Downgrade(tx.Tx, 100) })
+	mustApply(f, func(tx *spool.Txn) (int, error) { return folders.Downgrade(tx.Tx, 100) })
 }
 
 func TestUnopenedAccountHasNoFolders(t *testing.T) {
@@ -55,8 +55,8 @@ func TestWaitingFollowsDelivery(t *testing.T) {
 	f.wantUIDs("INBOX")
 
 	settle := spool.Settle{Queue: queue, Session: f.startPush().Session,
-		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{{Address: alice, Fate: spool.Sent}}}}}
-	mustApply(f, func(tx *spool.Moves) (spool.Settled, error) { return settle.Apply(tx) })
+		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{{Address: alice, Status: spool.Sent}}}}}
+	mustApply(f, func(tx *spool.Txn) (spool.SettleResult, error) { return settle.Apply(tx) })
 	f.wantUIDs("Waiting", 2)
 	if got := f.entry("Waiting", 2); got.ID != id || got.To != bob {
 		t.Errorf("remaining entry = %+v, want message %d for %s", got, id, bob)
@@ -112,7 +112,7 @@ func TestFoldersCatchUpAfterDowngrade(t *testing.T) {
 func TestDeleteAccountDeletesFoldersAndLease(t *testing.T) {
 	f := newFixture(t)
 	f.acquire("node1")
-	f.check(f.run(func(tx *spool.Moves) error { return folders.DeleteAccount(tx.Tx, login) }))
+	f.check(f.run(func(tx *spool.Txn) error { return folders.DeleteAccount(tx.Tx, login) }))
 	if f.isOpen() || len(f.names()) != 0 || f.lease() != (folders.Lease{}) {
 		t.Errorf("after Forget: Sorted = %v, folders %q, lease %+v", f.isOpen(), f.names(), f.lease())
 	}

@@ -32,7 +32,7 @@ type Lease struct {
 	CoversQueue bool      `cbor:"6,keyasint,omitempty"` // the queue is a part of it: no push begins
 }
 
-// LeasedUntil is for spool.Moves.Lent.
+// LeasedUntil is for spool.Txn.Lent.
 func LeasedUntil(r kv.Reader, q spool.QueueName) (mail.Time, error) {
 	l, err := Reader{R: r}.Lease(q.Login())
 	if err != nil || !l.CoversQueue {
@@ -62,13 +62,13 @@ type AcquireLease struct {
 func (AcquireLease) Result() (_ LeaseResult) { return }
 
 // Apply does it.
-func (a AcquireLease) Apply(tx *spool.Moves) (LeaseResult, error) {
+func (a AcquireLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(a.Login)
 	if err != nil || prev.Expires > tx.Now && prev.Session != a.StaleSession && tx.Now.Sub(prev.LastActive) < MaxClientIdle {
 		return LeaseResult{Loan: prev}, err
 	}
 	name := spool.AccountQueue(a.Login)
-	pushing, err := tx.Pushing(name, true)
+	pushing, err := tx.CheckPushing(name, true)
 	if err != nil {
 		return LeaseResult{}, err
 	}
@@ -81,9 +81,9 @@ func (a AcquireLease) Apply(tx *spool.Moves) (LeaseResult, error) {
 }
 
 // replace writes a loan in the place of another; its zero value is none.
-func (l Lease) replace(tx *spool.Moves, login mail.Login, prev Lease) error {
+func (l Lease) replace(tx *spool.Txn, login mail.Login, prev Lease) error {
 	if prev.CoversQueue && !l.CoversQueue {
-		if err := tx.GiveBack(spool.AccountQueue(login), prev.Expires); err != nil {
+		if err := tx.ResumeAfterLease(spool.AccountQueue(login), prev.Expires); err != nil {
 			return err
 		}
 	}
@@ -105,14 +105,14 @@ type RenewLease struct {
 func (RenewLease) Result() (_ LeaseResult) { return }
 
 // Apply does it.
-func (r RenewLease) Apply(tx *spool.Moves) (LeaseResult, error) {
+func (r RenewLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(r.Login)
 	if err != nil || prev.Session != r.Session || r.Session == 0 {
 		return LeaseResult{Loan: prev}, err
 	}
 	l, name, pushing := prev, spool.AccountQueue(r.Login), false
 	if l.CoversQueue = l.CoversQueue && !r.ReleaseQueue; l.CoversQueue {
-		if pushing, err = tx.Pushing(name, false); err != nil {
+		if pushing, err = tx.CheckPushing(name, false); err != nil {
 			return LeaseResult{}, err
 		}
 		q, _, err := spool.Reader{R: tx.Tx}.Queue(name)
@@ -133,14 +133,14 @@ type ReleaseLease struct {
 	Collected []Copy     `cbor:"3,keyasint,omitempty"`
 	By        string     `cbor:"4,keyasint,omitempty"` // for the history
 
-	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.Taking
+	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.RemoveOptions
 }
 
 // Since returns the protocol version that the command needs.
 func (r ReleaseLease) Since() int { return keepLimitVersion(r.KeepLimit) }
 
 // Apply says how many copies were there.
-func (r ReleaseLease) Apply(tx *spool.Moves) (removed int, err error) {
+func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {
 	if len(r.Collected) > MaxEntries {
 		return 0, errorf(mail.Invalid, "%d messages in one command; at most %d", len(r.Collected), MaxEntries)
 	}
@@ -163,8 +163,8 @@ func (r ReleaseLease) Apply(tx *spool.Moves) (removed int, err error) {
 }
 
 // removeCopies is for copies of one message.
-func (r *ReleaseLease) removeCopies(tx *spool.Moves, copies []Copy) (int, error) {
-	it, u := copies[0].Item(r.Login), update{Moves: tx, login: r.Login}
+func (r *ReleaseLease) removeCopies(tx *spool.Txn, copies []Copy) (int, error) {
+	it, u := copies[0].Item(r.Login), update{Txn: tx, login: r.Login}
 	refs, err := u.readRefs(it)
 	if err != nil {
 		return 0, err
@@ -175,6 +175,6 @@ func (r *ReleaseLease) removeCopies(tx *spool.Moves, copies []Copy) (int, error)
 			to = append(to, cp.To)
 		}
 	}
-	removed, err := tx.Take(it, to, spool.Taking{What: spool.PassedCollected, By: r.By, KeepLimit: r.KeepLimit})
+	removed, err := tx.RemoveCopies(it, to, spool.RemoveOptions{Kind: spool.DispositionFetched, By: r.By, MaxTrashBytes: r.KeepLimit})
 	return len(removed), err
 }

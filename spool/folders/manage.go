@@ -71,7 +71,7 @@ func checkName(name string) error {
 }
 
 // Apply does it.
-func (cmd Manage) Apply(tx *spool.Moves) error {
+func (cmd Manage) Apply(tx *spool.Txn) error {
 	cmd.Name, cmd.NewName = NormalizeName(cmd.Name), NormalizeName(cmd.NewName)
 	return updateIndexed(tx, cmd.Login, func(c *update) error {
 		mb, err := Reader{R: tx.Tx}.Mailbox(cmd.Login)
@@ -121,7 +121,7 @@ func checkNewName(folders []Folder, name string) error {
 	return checkName(name)
 }
 
-func (cmd *Manage) create(tx *spool.Moves, mb *Mailbox, folders []Folder) error {
+func (cmd *Manage) create(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 	switch err := checkNewName(folders, cmd.Name); {
 	case err != nil:
 		return err
@@ -139,14 +139,14 @@ func (cmd *Manage) create(tx *spool.Moves, mb *Mailbox, folders []Folder) error 
 }
 
 // createFolder writes a new folder.
-func (mb *Mailbox) createFolder(tx *spool.Moves, login mail.Login, f Folder) error {
+func (mb *Mailbox) createFolder(tx *spool.Txn, login mail.Login, f Folder) error {
 	mb.LastFolderID++
 	f.ID, f.UIDNext = mb.LastFolderID, 1
 	return mb.putWithNewValidity(tx, login, f)
 }
 
 // putWithNewValidity writes a folder with a new validity. That is the time, so that it is another after a backup was restored.
-func (mb *Mailbox) putWithNewValidity(tx *spool.Moves, login mail.Login, f Folder) error {
+func (mb *Mailbox) putWithNewValidity(tx *spool.Txn, login mail.Login, f Folder) error {
 	e, err := readEpoch(tx.Tx)
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (mb *Mailbox) putWithNewValidity(tx *spool.Moves, login mail.Login, f Folde
 	return tx.Tx.Set(folderKey(login, f.ID), kv.Encode(f))
 }
 
-func (cmd *Manage) rename(tx *spool.Moves, mb *Mailbox, folders []Folder) error {
+func (cmd *Manage) rename(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 	if f := findByName(folders, cmd.Name); f != nil && f.ID <= Waiting {
 		return errorf(mail.Denied, "folder %q cannot be renamed", f.Name)
 	}
@@ -188,7 +188,7 @@ func (cmd *Manage) rename(tx *spool.Moves, mb *Mailbox, folders []Folder) error 
 	return nil
 }
 
-func (cmd *Manage) remove(tx *spool.Moves, folders []Folder) error {
+func (cmd *Manage) remove(tx *spool.Txn, folders []Folder) error {
 	f := findByName(folders, cmd.Name)
 	switch {
 	case f == nil:

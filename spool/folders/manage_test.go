@@ -163,7 +163,7 @@ func TestFolderLimit(t *testing.T) {
 	template := f.folder("Template")
 	record, err := f.store.Get(folderKey(template.ID))
 	f.check(err)
-	f.check(f.run(func(tx *spool.Moves) error {
+	f.check(f.run(func(tx *spool.Txn) error {
 		for i := range folders.MaxFolders - len(f.names()) - 1 {
 			f.check(tx.Tx.Set(folderKey(folders.FolderID(10000+i)), record))
 		}

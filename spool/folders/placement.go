@@ -50,7 +50,7 @@ func placementOf(r Reader, msg *spool.Message, ref entryRef) (spool.Placement, e
 	}
 	f, err := r.Folder(login, ref.Folder)
 	if err == nil {
-		out.Folder, out.FolderID, out.Validity = f.Name, uint32(f.ID), f.UIDValidity
+		out.Folder, out.FolderID, out.UIDValidity = f.Name, uint32(f.ID), f.UIDValidity
 	}
 	return out, err
 }
@@ -69,8 +69,8 @@ func ignoreUnusable(err error) error {
 //
 // created is the creation time of the account. deleted means that the customer deleted the message:
 // its \Deleted flag is then cleared, or the next EXPUNGE would delete it again.
-func RestorePlacements(tx *spool.Moves, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
-	u := &update{Moves: tx, login: it.Queue.Login()}
+func RestorePlacements(tx *spool.Txn, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
+	u := &update{Txn: tx, login: it.Queue.Login()}
 	if err := u.ensureIndexed(created); err != nil {
 		return ignoreUnusable(err)
 	}
@@ -105,7 +105,7 @@ func (u *update) ensureIndexed(created mail.Time) error {
 	if v, err := u.Tx.Get(k); err != nil || v != nil {
 		return err
 	}
-	if err := ensureFolders(u.Moves, u.login, created); err != nil {
+	if err := ensureFolders(u.Txn, u.login, created); err != nil {
 		return err
 	}
 	return u.Tx.Set(k, kv.Encode(indexProgress{}))
@@ -122,7 +122,7 @@ func (u *update) restoreFolder(s *spool.Placement) (FolderID, error) {
 	if ignoreUnusable(err) != nil {
 		return 0, err
 	}
-	if err == nil && f.UIDValidity == s.Validity {
+	if err == nil && f.UIDValidity == s.UIDValidity {
 		return f.ID, nil
 	}
 	folders, err := r.Folders(u.login)
@@ -136,7 +136,7 @@ func (u *update) restoreFolder(s *spool.Placement) (FolderID, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := (&Manage{Login: u.login, Name: s.Folder}).create(u.Moves, &mb, folders); err != nil {
+	if err := (&Manage{Login: u.login, Name: s.Folder}).create(u.Txn, &mb, folders); err != nil {
 		return 0, err
 	}
 	u.notify()

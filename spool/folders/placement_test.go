@@ -13,7 +13,7 @@ import (
 
 // folderIndex connects the spool to the folders, as the state machine does.
 type folderIndex struct {
-	tx      *spool.Moves
+	tx      *spool.Txn
 	created mail.Time
 }
 
@@ -37,13 +37,13 @@ func (f *fixture) appendOld(folder string) folders.Entry {
 	f.t.Helper()
 	c := folders.Append{Login: login, Folder: f.folder(folder).ID, Size: messageSize, Date: f.now.Add(-1000 * time.Hour),
 		FlagSet: folders.FlagSet{Flags: folders.Seen | folders.Flagged, Keywords: []string{"work"}}}
-	return f.entry(folder, mustApply(f, func(tx *spool.Moves) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) }))
+	return f.entry(folder, mustApply(f, func(tx *spool.Txn) (folders.UID, error) { return c.Apply(tx, []byte(messageData)) }))
 }
 
 func (f *fixture) moveToTrash(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
-	c := spool.TakeOut{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) { return c.Apply(tx) })
+	c := spool.ActWithTrash{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
+	mustApply(f, func(tx *spool.Txn) (spool.ActResult, error) { return c.Apply(tx) })
 }
 
 func (f *fixture) deleteKeeping(limit int64, folder string, uids ...folders.UID) {
@@ -85,7 +85,7 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 			f.create("Other", "Projects")
 		}, "Projects"},
 		"account added again": {func(f *fixture) {
-			f.check(f.run(func(tx *spool.Moves) error { return folders.DeleteAccount(tx.Tx, login) }))
+			f.check(f.run(func(tx *spool.Txn) error { return folders.DeleteAccount(tx.Tx, login) }))
 			f.advance(time.Hour)
 			f.created = f.now
 		}, "Projects"},
@@ -128,14 +128,14 @@ func TestProtocol13RequeuesIntoInboxWithoutHold(t *testing.T) {
 	e := f.appendOld("Archive")
 	f.act(spool.ActHold, mailbox, e.ID)
 	items := []spool.Item{{Queue: mailbox, ID: e.ID}}
-	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) {
+	mustApply(f, func(tx *spool.Txn) (spool.ActResult, error) {
 		tx.Protocol = 13
-		return spool.TakeOut{Action: spool.ActRemove, Items: items}.Apply(tx)
+		return spool.ActWithTrash{Action: spool.ActRemove, Items: items}.Apply(tx)
 	})
-	if all, err := (spool.Reader{R: f.store}).RemovedByID(e.ID); err != nil || all[0].Placements != nil {
+	if all, err := (spool.Reader{R: f.store}).TrashByID(e.ID); err != nil || all[0].Placements != nil {
 		t.Errorf("trash record = %+v, %v; an older build cannot read placements", all, err)
 	}
-	mustApply(f, func(tx *spool.Moves) (spool.Acted, error) {
+	mustApply(f, func(tx *spool.Txn) (spool.ActResult, error) {
 		tx.Protocol = 13
 		return spool.Act{Action: spool.ActRequeue, Items: items}.Apply(tx)
 	})
@@ -186,25 +186,25 @@ func TestOldestDeletedMailIsEvicted(t *testing.T) {
 }
 
 func TestDestroyedDeletedMailLeavesNoRecords(t *testing.T) {
-	for name, destroy := range map[string]func(*spool.Moves, mail.ID) error{
-		"purge": func(tx *spool.Moves, id mail.ID) error {
+	for name, destroy := range map[string]func(*spool.Txn, mail.ID) error{
+		"purge": func(tx *spool.Txn, id mail.ID) error {
 			_, err := spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}}.Apply(tx)
 			return err
 		},
-		"expiry": func(tx *spool.Moves, _ mail.ID) error {
-			tx.Now = tx.Now.Add(tx.Set.TrashLife)
+		"expiry": func(tx *spool.Txn, _ mail.ID) error {
+			tx.Now = tx.Now.Add(tx.Settings.TrashRetention)
 			_, err := spool.Expire{Limit: 10}.Apply(tx)
 			return err
 		},
-		"account removal": func(tx *spool.Moves, _ mail.ID) error { return tx.PurgeDeleted(login) },
-		"downgrade":       func(tx *spool.Moves, _ mail.ID) error { _, err := spool.FormerTrash(tx, 10); return err },
+		"account removal": func(tx *spool.Txn, _ mail.ID) error { return tx.PurgeDeleted(login) },
+		"downgrade":       func(tx *spool.Txn, _ mail.ID) error { _, err := spool.DowngradeTrash(tx, 10); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			id := f.enqueue(mailbox, alice)
 			f.deleteKeeping(noLimit, "INBOX", 1)
 			f.wantDeleted(id)
-			f.check(f.run(func(tx *spool.Moves) error { return destroy(tx, id) }))
+			f.check(f.run(func(tx *spool.Txn) error { return destroy(tx, id) }))
 			var err error
 			for _, prefix := range []string{"t", "b/", "B/"} {
 				for k := range f.store.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {

@@ -28,7 +28,7 @@ func (f *fixture) corrupt(key []byte) {
 	if value, err := f.store.Get(key); value == nil {
 		f.t.Fatalf("no record %q (error %v)", key, err)
 	}
-	f.check(f.run(func(tx *spool.Moves) error { return tx.Tx.Set(key, []byte{0xff}) }))
+	f.check(f.run(func(tx *spool.Txn) error { return tx.Tx.Set(key, []byte{0xff}) }))
 }
 
 // A backup does not contain the UIDs that clients saw after it was made.
@@ -123,13 +123,13 @@ func TestCorruptFolderGetsNewNameAndUIDValidity(t *testing.T) {
 func TestVerifyReportsInconsistencies(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		damage func(*spool.Moves) error
+		damage func(*spool.Txn) error
 		want   []string
 	}{
-		{"message without entry", func(tx *spool.Moves) error { return tx.Tx.Delete(inboxEntryKey(1)) }, []string{"records 1 messages", "is in no folder"}},
-		{"entry without message", func(tx *spool.Moves) error {
-			tx.Changed = nil
-			_, err := tx.Take(spool.Item{Queue: mailbox, ID: 1}, []mail.Address{alice}, spool.Taking{What: spool.PassedDeleted})
+		{"message without entry", func(tx *spool.Txn) error { return tx.Tx.Delete(inboxEntryKey(1)) }, []string{"records 1 messages", "is in no folder"}},
+		{"entry without message", func(tx *spool.Txn) error {
+			tx.OnChange = nil
+			_, err := tx.RemoveCopies(spool.Item{Queue: mailbox, ID: 1}, []mail.Address{alice}, spool.RemoveOptions{Kind: spool.DispositionDeleted})
 			return err
 		}, []string{"is missing"}},
 	} {

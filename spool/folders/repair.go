@@ -22,11 +22,11 @@ import (
 //	C/   by Restored: made of the folders, with a leap
 
 // reportDamage tells the operator of a row that is damaged.
-func reportDamage(tx *spool.Moves, login mail.Login, cause error) {
+func reportDamage(tx *spool.Txn, login mail.Login, cause error) {
 	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: spool.MailboxQueue(login), Login: login, Text: cause.Error()})
 }
 
-func setAside(tx *spool.Moves, login mail.Login, k []byte, cause error) error {
+func setAside(tx *spool.Txn, login mail.Login, k []byte, cause error) error {
 	reportDamage(tx, login, cause)
 	return kv.SetAside(tx.Tx, k, int64(tx.Now))
 }
@@ -43,7 +43,7 @@ func (u *update) repairRefs(it spool.Item, cause error) (refs []entryRef, err er
 	if err != nil {
 		return nil, err
 	}
-	if err := setAside(u.Moves, u.login, refKey(it), cause); err != nil {
+	if err := setAside(u.Txn, u.login, refKey(it), cause); err != nil {
 		return nil, err
 	}
 	return refs, u.putRefs(it, refs)
@@ -72,7 +72,7 @@ func (u *update) repairEntries(it spool.Item) error {
 
 // deleteDamagedEntry takes an entry out of its folder of which nobody knows whether it was seen.
 func (u *update) deleteDamagedEntry(f *cachedFolder, uid UID, cause error) error {
-	if err := setAside(u.Moves, u.login, entryKey(u.login, f.ID, uid), cause); err != nil {
+	if err := setAside(u.Txn, u.login, entryKey(u.login, f.ID, uid), cause); err != nil {
 		return err
 	}
 	f.adjustCounts(&Entry{UID: uid}, 0)
@@ -94,7 +94,7 @@ func (f *Folder) recount(r kv.Reader, login mail.Login) (last UID, err error) {
 }
 
 // repairFolders makes an account's damaged folders anew.
-func repairFolders(tx *spool.Moves, login mail.Login, mb *Mailbox) (err error) {
+func repairFolders(tx *spool.Txn, login mail.Login, mb *Mailbox) (err error) {
 	var intact, damaged []Folder
 	prefix := accountKey(folderPrefix, login)
 	for k, v := range tx.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -142,7 +142,7 @@ func fallbackName(id FolderID, others []Folder) string {
 }
 
 // repairMailbox makes the row of an account's box anew.
-func repairMailbox(tx *spool.Moves, login mail.Login, created mail.Time, cause error) (mb Mailbox, err error) {
+func repairMailbox(tx *spool.Txn, login mail.Login, created mail.Time, cause error) (mb Mailbox, err error) {
 	mb.AccountCreated = created
 	prefix := accountKey(folderPrefix, login)
 	for k, v := range tx.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -158,7 +158,7 @@ func repairMailbox(tx *spool.Moves, login mail.Login, created mail.Time, cause e
 }
 
 // repairEpoch gives an era that is as far ahead as any folder, and of no cluster that there is.
-func repairEpoch(tx *spool.Moves, cause error) (e uidEpoch, err error) {
+func repairEpoch(tx *spool.Txn, cause error) (e uidEpoch, err error) {
 	e = uidEpoch{Cluster: "unknown", Since: tx.Now}
 	for k, v := range tx.Tx.Scan([]byte(folderPrefix), kv.PrefixEnd([]byte(folderPrefix)), &err) {
 		var f Folder

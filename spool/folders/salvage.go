@@ -13,7 +13,7 @@ import (
 // in gaps were lost. A message whose entry is lost reappears unread in its first folder, and a
 // folder whose name is lost gets a placeholder name. made is when the account was created. The Tx must
 // write through (kv.Direct).
-func Salvage(tx *spool.Moves, login mail.Login, created mail.Time, gaps kv.Gaps) error {
+func Salvage(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) error {
 	used := false
 	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, progressPrefix} {
 		keys := accountRange(prefix, login)
@@ -49,7 +49,7 @@ func accountRange(prefix string, login mail.Login) kv.Range {
 }
 
 // salvageFolders recreates the lost records of the mailbox and of its folders.
-func salvageFolders(tx *spool.Moves, login mail.Login, created mail.Time, gaps kv.Gaps) error {
+func salvageFolders(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) error {
 	mb, err := Reader{R: tx.Tx}.Mailbox(login)
 	if isCorrupt(err) || err == nil && mb.LastFolderID == 0 {
 		mb, err = repairMailbox(tx, login, created, errors.New("the list of folders was lost"))
@@ -85,8 +85,8 @@ func salvageFolders(tx *spool.Moves, login mail.Login, created mail.Time, gaps k
 }
 
 // salvageRefs makes the entries and the index from messages to entries agree.
-func salvageRefs(tx *spool.Moves, login mail.Login) error {
-	u := &update{Moves: tx, login: login}
+func salvageRefs(tx *spool.Txn, login mail.Login) error {
+	u := &update{Txn: tx, login: login}
 	err := kv.Each(tx.Tx, accountRange(refPrefix, login), func(k, v []byte) error {
 		var refs []entryRef
 		if decode(k, v, &refs) != nil {
@@ -123,7 +123,7 @@ func salvageRefs(tx *spool.Moves, login mail.Login) error {
 	}))
 }
 
-func recountFolders(tx *spool.Moves, login mail.Login) error {
+func recountFolders(tx *spool.Txn, login mail.Login) error {
 	folders, err := Reader{R: tx.Tx}.Folders(login)
 	for i := 0; err == nil && i < len(folders); i++ {
 		f := &folders[i]

@@ -53,7 +53,7 @@ type SetCluster struct {
 }
 
 // Apply leaps, if that is news.
-func (c SetCluster) Apply(tx *spool.Moves) error {
+func (c SetCluster) Apply(tx *spool.Txn) error {
 	e, err := readEpoch(tx.Tx)
 	if isCorrupt(err) {
 		e, err = repairEpoch(tx, err)

@@ -12,7 +12,7 @@ import (
 // update is what one command does to the entries of one account. It keeps the rows of folders in
 // step, and writes each of them once, at its end.
 type update struct {
-	*spool.Moves
+	*spool.Txn
 	login   mail.Login
 	folders []*cachedFolder
 }
@@ -24,7 +24,7 @@ type cachedFolder struct {
 
 // updateIndexed lets do change the entries of an account whose folders are sorted. Before that an entry may be of
 // mail that was delivered or is held.
-func updateIndexed(tx *spool.Moves, login mail.Login, fn func(*update) error) error {
+func updateIndexed(tx *spool.Txn, login mail.Login, fn func(*update) error) error {
 	p, err := readProgress(tx.Tx, login)
 	if err != nil {
 		return err
@@ -36,24 +36,24 @@ func updateIndexed(tx *spool.Moves, login mail.Login, fn func(*update) error) er
 }
 
 // runUpdate lets do change entries. What the spool tells meanwhile is a part of the change.
-func runUpdate(tx *spool.Moves, login mail.Login, fn func(*update) error) error {
-	u, prevHook := &update{Moves: tx, login: login}, tx.Changed
-	tx.Changed = u.syncMessage
-	defer func() { tx.Changed = prevHook }()
+func runUpdate(tx *spool.Txn, login mail.Login, fn func(*update) error) error {
+	u, prevHook := &update{Txn: tx, login: login}, tx.OnChange
+	tx.OnChange = u.syncMessage
+	defer func() { tx.OnChange = prevHook }()
 	if err := fn(u); err != nil {
 		return err
 	}
 	return u.flush()
 }
 
-// OnMessageChange is for spool.Moves.Changed. Mail moves whatever is wrong with the rows of folders.
-func OnMessageChange(tx *spool.Moves, it spool.Item, msg *spool.Message) error {
+// OnMessageChange is for spool.Txn.Changed. Mail moves whatever is wrong with the rows of folders.
+func OnMessageChange(tx *spool.Txn, it spool.Item, msg *spool.Message) error {
 	login := it.Queue.Login()
 	tracked, err := tx.Tx.Get(accountKey(progressPrefix, login))
 	if err != nil || tracked == nil {
 		return err
 	}
-	u := update{Moves: tx, login: login}
+	u := update{Txn: tx, login: login}
 	err = errors.Join(u.syncMessage(it, msg), u.flush())
 	switch {
 	case isCorrupt(err): // Sort mends it, and catches up
@@ -179,7 +179,7 @@ func (u *update) syncMessage(it spool.Item, msg *spool.Message) error {
 	}
 	var offered []mail.Address
 	if msg != nil {
-		offered = msg.Offered()
+		offered = msg.VisibleRecipients()
 	}
 	var newRefs []entryRef
 	for _, ref := range oldRefs {
@@ -251,9 +251,9 @@ func (u *update) unhideEntry(it spool.Item, ref entryRef) (entryRef, error) {
 // storeInFolder lets keep put one message into the spool, or one more recipient into a message. His entry is then like e, in
 // a folder of choice. Its number is 0 if nothing was kept.
 func (u *update) storeInFolder(folderID FolderID, e Entry, store func() error) (uid UID, err error) {
-	prevHook := u.Changed
-	defer func() { u.Changed = prevHook }()
-	u.Changed = func(it spool.Item, msg *spool.Message) error {
+	prevHook := u.OnChange
+	defer func() { u.OnChange = prevHook }()
+	u.OnChange = func(it spool.Item, msg *spool.Message) error {
 		if msg == nil { // a damaged one was set aside on the way
 			return prevHook(it, nil)
 		}

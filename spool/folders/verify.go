@@ -80,7 +80,7 @@ func (v verifier) checkEntry(login mail.Login, f *Folder, e *Entry) error {
 		return err
 	}
 	var refs []entryRef
-	if _, err = readRecord(v.R, refKey(it), &refs); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(refs, entryRef{To: e.To, Folder: f.ID, UID: e.UID})) {
+	if _, err = readRecord(v.R, refKey(it), &refs); err == nil && !(slices.Contains(msg.VisibleRecipients(), e.To) && slices.Contains(refs, entryRef{To: e.To, Folder: f.ID, UID: e.UID})) {
 		v.report(fmt.Sprintf("UID %d in folder %q of account %s is orphaned: message %s for %s is missing or does not refer to it", e.UID, f.Name, login, e.ID, e.To))
 	}
 	return err
@@ -101,7 +101,7 @@ func (v verifier) checkMessage(msg *spool.Message) (err error) {
 	if _, err := readRecord(v.R, refKey(spool.Item{Queue: msg.Queue, ID: msg.ID}), &refs); err != nil {
 		return err
 	}
-	for _, to := range msg.Offered() {
+	for _, to := range msg.VisibleRecipients() {
 		var e Entry
 		if i := slices.IndexFunc(refs, func(ref entryRef) bool { return ref.To == to }); i >= 0 {
 			if e, _, err = v.Entry(msg.Queue.Login(), refs[i].Folder, refs[i].UID); err != nil {

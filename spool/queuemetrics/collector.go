@@ -61,8 +61,8 @@ func (c *Collector) update() {
 	}
 	for _, k := range []struct {
 		kind   string
-		totals spool.Holding
-	}{{"account", t.Account}, {"mailbox", t.Mailbox}, {"quarantine", t.Quarantine}, {"out", t.Out}} {
+		totals spool.QueueTotals
+	}{{"account", t.Account}, {"mailbox", t.Mailbox}, {"quarantine", t.Quarantine}, {"out", t.Outbound}} {
 		c.messages.WithLabelValues(k.kind).Set(float64(k.totals.Messages))
 		c.bytes.WithLabelValues(k.kind).Set(float64(k.totals.Bytes))
 		c.queues.WithLabelValues(k.kind).Set(float64(k.totals.Queues))
@@ -70,8 +70,8 @@ func (c *Collector) update() {
 	c.state.WithLabelValues("failing").Set(float64(t.Failing))
 	c.state.WithLabelValues("held").Set(float64(t.Held))
 	c.state.WithLabelValues("active").Set(float64(t.Active))
-	c.state.WithLabelValues("refused").Set(float64(t.Refused))
-	c.unscheduled.Set(float64(t.WithoutNext))
+	c.state.WithLabelValues("refused").Set(float64(t.Rejecting))
+	c.unscheduled.Set(float64(t.Unscheduled))
 	age := 0.0
 	if t.Oldest != 0 {
 		age = max(0, now.Sub(t.Oldest).Seconds())

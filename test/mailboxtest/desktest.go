@@ -76,7 +76,7 @@ func New(t testing.TB, with Options) *Office {
 				switch e.Kind {
 				case spool.EffectFolders:
 					desk.Load().Changed(e.Login)
-				case spool.EffectGrown:
+				case spool.EffectMailboxGrowth:
 					desk.Load().Grown(e.Login)
 				}
 			}

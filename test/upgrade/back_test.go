@@ -164,10 +164,10 @@ func (s *server) sifted(t *testing.T, l *ledger) {
 		for range 3 {
 			number := l.number()
 			body := fmt.Sprintf("X-Number: %d\r\n\r\nHello\r\n", number)
-			c := spool.Arrive{
+			c := spool.EnqueueFiltered{
 				Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "a@sender.example"}, Size: int64(len(body)),
 					Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "info@jansen.example"}}}}},
-				Copies: []spool.Copy{{Fields: "X-Verdict: tried\r\n", Until: mail.At(time.Now().Add(time.Hour)), Room: 1 << 20}}}
+				Copies: []spool.Copy{{PrependHeaders: "X-Verdict: tried\r\n", Expires: mail.At(time.Now().Add(time.Hour)), QuarantineLimit: 1 << 20}}}
 			if got, err := n.StoreMessage(t.Context(), intake.Message{Mail: c}, strings.NewReader(body), nil); err != nil || got.ID == 0 {
 				t.Fatal(got, err)
 			}

@@ -77,7 +77,7 @@ type Made struct {
 func WithMissing(copies []Made, targets []spool.Target) []Made {
 	copies = slices.Clip(copies)
 	for i, t := range targets {
-		if !t.Queue.Collected() {
+		if !t.Queue.IsFetchable() {
 			continue
 		}
 		for _, to := range t.To {
@@ -100,7 +100,7 @@ type Keep struct {
 func (Keep) NoResult() {}
 
 // Apply does it.
-func (c Keep) Apply(m *spool.Moves) error {
+func (c Keep) Apply(m *spool.Txn) error {
 	for i := range c.Copies {
 		if err := c.Copies[i].Apply(m, c.Of); err != nil {
 			return err
@@ -111,10 +111,10 @@ func (c Keep) Apply(m *spool.Moves) error {
 
 // Apply keeps it as a copy of a message; 0: that was not taken, and the text is dropped. What cannot be
 // kept is counted as missed. Only the disk makes it fail: no mail is refused for its copy.
-func (c *Made) Apply(m *spool.Moves, of mail.ID) error {
+func (c *Made) Apply(m *spool.Txn, of mail.ID) error {
 	size, err := int64(0), error(nil)
 	if c.Body != 0 {
-		if size, err = m.Texts().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !undecodable(err) {
+		if size, err = m.BodyStore().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !undecodable(err) {
 			return err
 		}
 	}
@@ -124,12 +124,12 @@ func (c *Made) Apply(m *spool.Moves, of mail.ID) error {
 	case err != nil || !staged:
 		return err
 	case kept:
-		return m.Texts().CommitStaged(c.Body, 1)
+		return m.BodyStore().CommitStaged(c.Body, 1)
 	}
-	return m.Texts().Release(c.Body)
+	return m.BodyStore().Release(c.Body)
 }
 
-func (c *Made) keep(m *spool.Moves, of mail.ID, staged bool, size int64) (bool, error) {
+func (c *Made) keep(m *spool.Txn, of mail.ID, staged bool, size int64) (bool, error) {
 	mirror, err := Reader{m.Tx}.Mirror(c.Ref.Login, c.Domain)
 	if err != nil && !undecodable(err) {
 		return false, err
@@ -210,7 +210,7 @@ func (r Reader) Needs(need func(id spool.BodyID, size int64, by string)) (err er
 }
 
 // dropCopy removes the copy with this row, if it is there.
-func dropCopy(m *spool.Moves, key []byte) error {
+func dropCopy(m *spool.Txn, key []byte) error {
 	v, err := m.Tx.Get(key)
 	if err != nil || v == nil {
 		return err
@@ -222,7 +222,7 @@ func dropCopy(m *spool.Moves, key []byte) error {
 	if !ok {
 		return nil
 	}
-	if err := m.Texts().Release(p.Body); err != nil && !undecodable(err) {
+	if err := m.BodyStore().Release(p.Body); err != nil && !undecodable(err) {
 		return err
 	}
 	var c Copy

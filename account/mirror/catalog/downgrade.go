@@ -9,7 +9,7 @@ import (
 )
 
 // TakeBack ends so many mirrors and copies, for a release that would keep them for ever. It says how many.
-func TakeBack(m *spool.Moves, most int) (int, error) {
+func TakeBack(m *spool.Txn, most int) (int, error) {
 	mirrors, err := keysOf(m.Tx, kv.Prefix(mirrorRows), most)
 	for _, key := range mirrors {
 		if login, domain, ok := bytes.Cut(key[len(mirrorRows):], []byte{0}); ok && err == nil {

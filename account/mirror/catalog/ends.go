@@ -127,7 +127,7 @@ func pastEnds(r kv.Reader, now mail.Time, most int) ([][]byte, error) {
 }
 
 // Apply does it, and says how many went.
-func (c Expire) Apply(m *spool.Moves, members []string) (n int, err error) {
+func (c Expire) Apply(m *spool.Txn, members []string) (n int, err error) {
 	if len(c.Doomed) > Most {
 		return 0, tooMany(len(c.Doomed))
 	}
@@ -150,7 +150,7 @@ func (c Expire) Apply(m *spool.Moves, members []string) (n int, err error) {
 }
 
 // end removes a row of ends, and what it is about.
-func end(m *spool.Moves, key []byte) error {
+func end(m *spool.Txn, key []byte) error {
 	if err := m.Tx.Delete(key); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func end(m *spool.Moves, key []byte) error {
 }
 
 // sweep removes copies of a key if it is doomed, and at last the row that says so.
-func sweep(m *spool.Moves, of Ref, members []string, most int) (int, error) {
+func sweep(m *spool.Txn, of Ref, members []string, most int) (int, error) {
 	v, err := m.Tx.Get(of.row(doomedRows))
 	if err != nil || v == nil {
 		return 0, err

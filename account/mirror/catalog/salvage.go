@@ -8,7 +8,7 @@ import (
 )
 
 // DropUnreadable deletes the copies whose body a salvage could not read. The Tx must write through (kv.Direct).
-func DropUnreadable(m *spool.Moves) error {
+func DropUnreadable(m *spool.Txn) error {
 	return kv.Each(m.Tx, kv.Prefix(copyRows), func(key, value []byte) error {
 		var c Copy
 		_, p, ok := cutCopyKey(key)
@@ -16,7 +16,7 @@ func DropUnreadable(m *spool.Moves) error {
 			return nil
 		}
 		var size int64
-		body, err := spool.Reader{R: m.Tx}.Body(p.Body)
+		body, err := spool.Reader{R: m.Tx}.OpenBody(p.Body)
 		if err == nil {
 			size, err = io.Copy(io.Discard, body)
 			body.Close()

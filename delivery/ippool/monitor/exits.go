@@ -200,7 +200,7 @@ func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.Exit {
 		if s != nil {
 			who = *s
 		}
-		v4, v6 := choice.Pick(string(to), string(who.Login), who.Passed)
+		v4, v6 := choice.Pick(string(to), string(who.Login), who.Forwarded)
 		return smtpclient.Exit{V4: source(v4), V6: source(v6)}
 	}
 }

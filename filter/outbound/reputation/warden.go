@@ -28,7 +28,7 @@ type WardenDeps struct {
 	Relay relay.Reader
 	Spool spool.Reader
 	// Act does something to queued messages; cluster.Node does.
-	Act func(context.Context, spool.Act) (spool.Acted, error)
+	Act func(context.Context, spool.Act) (spool.ActResult, error)
 	// Close ends the SMTP sessions that a server has with this node. It must not wait.
 	Close func(relay.Client)
 	// Tell writes to people about a server that is trusted less, once.
@@ -147,8 +147,8 @@ func (w *Warden) look(ctx context.Context) {
 func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, anyUnsafe bool) error {
 	hold, free := spool.Act{Action: spool.ActHold, By: relay.Holder, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Holder, Reason: "the sending server is no longer blocked"}
 	var err error
-	for q := range w.d.Spool.Queues(spool.OutQueue(""), &err) {
-		if !q.Name.IsOut() {
+	for q := range w.d.Spool.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() {
 			break
 		}
 		if !anyUnsafe && q.Held == 0 {
@@ -162,7 +162,7 @@ func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, an
 			if known && w.sentByFormerAccount(&m) {
 				continue
 			}
-			if m.Sender.Passed { // others have written it, and no server of his has sent it
+			if m.Sender.Forwarded { // others have written it, and no server of his has sent it
 				status, known = relay.Safe, true
 			}
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {

@@ -25,8 +25,8 @@ func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
 	defer db.Close()
 	o := &office{t: t, db: db}
 	n := 0
-	moves := func(tx kv.Tx) *spool.Moves {
-		return &spool.Moves{Tx: tx, Now: o.now(), Set: spool.DefaultSettings(), NewID: func() mail.ID { n++; return mail.NewID(uint64(n), 0) },
+	moves := func(tx kv.Tx) *spool.Txn {
+		return &spool.Txn{Tx: tx, Now: o.now(), Settings: spool.DefaultSettings(), NewID: func() mail.ID { n++; return mail.NewID(uint64(n), 0) },
 			Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 			Refund: func(spool.QueueName, int64, int64) error { return nil }}
 	}
@@ -35,15 +35,15 @@ func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
 		_, err := relay.SetStatus{Client: jansen, Status: relay.Unsafe, By: "op"}.Apply(tx, o.now())
 		return err
 	})
-	for _, who := range []spool.Sender{{Login: "jansen"}, {Login: "jansen", Passed: true}} {
+	for _, who := range []spool.Sender{{Login: "jansen"}, {Login: "jansen", Forwarded: true}} {
 		o.change(func(tx kv.Tx) error {
 			c := spool.Enqueue{Envelope: mail.Envelope{From: "a@x.example"}, Size: 1, Targets: []spool.Target{{Queue: "out/world.example", To: []mail.Recipient{{Address: "b@world.example"}}}}}
-			_, err := moves(tx).Arrive(spool.Arrive{Enqueue: c, Copies: []spool.Copy{{Sender: &who}}}, []byte("x"))
+			_, err := moves(tx).EnqueueFiltered(spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{Sender: &who}}}, []byte("x"))
 			return err
 		})
 	}
 	w := NewWarden(WardenDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Tell: func(context.Context, *relay.Standing) {}, Now: o.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
-		Act: func(_ context.Context, c spool.Act) (done spool.Acted, err error) {
+		Act: func(_ context.Context, c spool.Act) (done spool.ActResult, err error) {
 			o.change(func(tx kv.Tx) error { done, err = c.Apply(moves(tx)); return err })
 			return done, err
 		}})

@@ -56,7 +56,7 @@ func TestWithoutRulesAMessageCostsNoRowAndNoMemory(t *testing.T) {
 	ctx, text, queued := t.Context(), strings.NewReader(""), &spool.Message{}
 	allocs := testing.AllocsPerRun(100, func() {
 		d.Recipient(ctx, rulebook.Mail{To: "info@jansen.example"})
-		d.Message(ctx, spool.Arrive{}, history.Arrival{}, text)
+		d.Message(ctx, spool.EnqueueFiltered{}, history.Arrival{}, text)
 		d.Stops(queued)
 	})
 	if allocs != 0 || n.reads != 1 {
@@ -90,7 +90,7 @@ func TestANodeThatMayBeBehindRefusesNothingForGood(t *testing.T) {
 func TestForwardedMailIsHeldByTheAddressThatItCameFor(t *testing.T) {
 	d, _ := newDesk(t, rulebook.Terms{Action: rulebook.Hold, When: rulebook.Conditions{Domain: "jansen.example", Subject: "überfällig"}})
 	text := strings.NewReader("Subject: =?utf-8?q?=C3=9Cberf=C3=A4llig?=\r\n\r\n")
-	a := spool.Arrive{Enqueue: spool.Enqueue{Size: text.Size(), Targets: []spool.Target{
+	a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Size: text.Size(), Targets: []spool.Target{
 		{Queue: "account/bakker", To: []mail.Recipient{{Address: "info@bakker.example"}}},
 		{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
 	seen := history.Arrival{Forwards: []history.Forward{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
@@ -106,7 +106,7 @@ func TestALimitCountsOnlyThoseWhomTheSenderNames(t *testing.T) {
 		return rulebook.Terms{Action: rulebook.Limit, Rate: 1, Period: rulebook.MinPeriod, When: rulebook.Conditions{Domain: domain}}
 	}
 	d, _ := newDesk(t, limit("home.example"), limit("jansen.example"))
-	a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
+	a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
 	seen := history.Arrival{Forwards: []history.Forward{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
 	if s, err := d.Message(t.Context(), a, seen, nil); err != nil || len(s.Marks) != 1 || s.Marks[0].ID != 2 {
 		t.Errorf("%+v, %v", s, err)

@@ -99,7 +99,7 @@ func (d *Desk) refusal(r *rulebook.Rule, about string) error {
 
 // Message may refuse a whole message for its subject, and says which rules hold, suspend or limit it. Errors are as of
 // Recipient. text is an io.ReaderAt, and is left as it is.
-func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival, text io.Reader) (rulebook.Screening, error) {
+func (d *Desk) Message(ctx context.Context, a spool.EnqueueFiltered, seen history.Arrival, text io.Reader) (rulebook.Screening, error) {
 	b, err := d.book()
 	if err != nil {
 		return rulebook.Screening{}, err
@@ -119,7 +119,7 @@ func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival
 }
 
 // screen marks the targets that each rule holds or suspends, and with limits also those that a rule limits.
-func (d *Desk) screen(b *rulebook.Book, l rulebook.Mail, a spool.Arrive, seen history.Arrival, limits bool) rulebook.Screening {
+func (d *Desk) screen(b *rulebook.Book, l rulebook.Mail, a spool.EnqueueFiltered, seen history.Arrival, limits bool) rulebook.Screening {
 	s := rulebook.Screening{Newest: b.Newest}
 	if len(b.Rules) == 0 {
 		return s
@@ -174,7 +174,7 @@ func named(all []rulebook.Mail, passed []history.Forward) (out []rulebook.Mail) 
 }
 
 // recipients gives l for each recipient of each target. Who has his mail forwarded is one where it goes.
-func (d *Desk) recipients(l rulebook.Mail, a spool.Arrive, passed []history.Forward, hops bool) [][]rulebook.Mail {
+func (d *Desk) recipients(l rulebook.Mail, a spool.EnqueueFiltered, passed []history.Forward, hops bool) [][]rulebook.Mail {
 	each := make([][]rulebook.Mail, len(a.Enqueue.Targets))
 	for i, t := range a.Enqueue.Targets {
 		for _, to := range t.To {

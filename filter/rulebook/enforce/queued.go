@@ -67,7 +67,7 @@ func (d *Desk) WouldHold(m spool.Message) (rulebook.ID, error) {
 		if r.Terms.Action != rulebook.Hold || !r.InForce(d.Cluster.Now()) {
 			continue
 		}
-		for _, m.Queue = range []spool.QueueName{spool.QueueOf(login, false), spool.MailboxQueue(login)} {
+		for _, m.Queue = range []spool.QueueName{spool.InboundQueue(login, false), spool.MailboxQueue(login)} {
 			if d.keeps(r, &m) {
 				return r.ID, nil
 			}
@@ -79,7 +79,7 @@ func (d *Desk) WouldHold(m spool.Message) (rulebook.ID, error) {
 // queued gives l for each recipient of a queued message.
 func (d *Desk) queued(m *spool.Message, l rulebook.Mail, hops bool) (all []rulebook.Mail) {
 	l.For, l.Queue = m.Queue.Login(), m.Queue
-	passed := m.Sender != nil && m.Sender.Passed
+	passed := m.Sender != nil && m.Sender.Forwarded
 	if passed {
 		l.For = m.Sender.Login
 	} else if m.Sender != nil {
@@ -105,7 +105,7 @@ func (d *Desk) waiting(r *rulebook.Matcher, err *error) iter.Seq[*spool.Message]
 		rows := d.Cluster.Spool()
 		var qerr error
 		for q := range rows.Queues("", &qerr) {
-			if !q.Name.Pushed() || q.Messages == 0 {
+			if !q.Name.IsPushed() || q.Messages == 0 {
 				continue
 			}
 			var merr error
@@ -147,7 +147,7 @@ func (d *Desk) keeps(r *rulebook.Matcher, m *spool.Message) bool {
 	if i < 0 || c.Subject == "" {
 		return i >= 0
 	}
-	text, err := d.Cluster.Spool().Body(m.Body)
+	text, err := d.Cluster.Spool().OpenBody(m.Body)
 	if err != nil { // it has left
 		return false
 	}

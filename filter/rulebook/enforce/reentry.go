@@ -13,7 +13,7 @@ import (
 
 // ScreenAccepted matches accepted mail that is about to be queued as a new message. header is the beginning of the
 // message data. The marks index the message's targets.
-func (d *Desk) ScreenAccepted(a spool.Arrive, seen history.Arrival, header []byte) (rulebook.Screening, error) {
+func (d *Desk) ScreenAccepted(a spool.EnqueueFiltered, seen history.Arrival, header []byte) (rulebook.Screening, error) {
 	b, err := d.book()
 	if err != nil {
 		return rulebook.Screening{}, err

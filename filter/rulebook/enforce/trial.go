@@ -127,9 +127,9 @@ func (d *Desk) matched(r *rulebook.Matcher, e *history.Entry) (rulebook.Mail, bo
 	}
 	for _, l.To = range e.To {
 		if r.Terms.When.Route != "" || r.Terms.Action == rulebook.Suspend {
-			l.Queue = spool.OutQueue(l.To.Domain())
+			l.Queue = spool.OutboundQueue(l.To.Domain())
 			if to, err := d.Cluster.Directory().Lookup(l.To); err == nil && to.Account != nil {
-				l.Queue = spool.QueueOf(to.Account.Login, to.InMailbox())
+				l.Queue = spool.InboundQueue(to.Account.Login, to.InMailbox())
 			}
 			l.Hop = d.hop(l.Queue, l.To)
 		}

@@ -1,0 +1,114 @@
+package spool
+
+import (
+	"fmt"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// addDSN writes down that a message's sender is to be told about some recipients.
+// The caller has counted the body once for it (or calls addDSNRetainingBody).
+func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error {
+	seq, err := nextDSNSeq(txn.Tx)
+	if err != nil {
+		return err
+	}
+	dsn := PendingDSN{From: msg.From, Return: msg.Return, EnvID: msg.EnvID, Arrived: msg.Arrived, Created: txn.Now,
+		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to}
+	for i := range dsn.To {
+		dsn.To[i].Reply.Text = truncateText(dsn.To[i].Reply.Text)
+	}
+	txn.addEffect(EffectPendingDSN, msg.Queue, CauseNone)
+	return txn.Tx.Set(dsnKey(DSNKey{ID: msg.ID, Queue: msg.Queue, Seq: seq}), kv.Encode(dsn))
+}
+
+// addDSNRetainingBody is owe for a body that is counted here.
+func (txn *Txn) addDSNRetainingBody(msg *Message, to []DSNRecipient) error {
+	if err := txn.retainBody(msg.Body); err != nil {
+		return err
+	}
+	return txn.addDSN(msg, to)
+}
+
+func nextDSNSeq(tx kv.Tx) (uint64, error) {
+	v, err := tx.Get([]byte(dsnSeqKey))
+	if err != nil {
+		return 0, err
+	}
+	var n uint64
+	if v != nil {
+		if n, _, err = cutU64(v); err != nil {
+			if n, err = lastDSNSeq(tx); err != nil {
+				return 0, err
+			}
+		}
+	}
+	n++
+	return n, tx.Set([]byte(dsnSeqKey), appendU64(nil, n))
+}
+
+// lastDSNSeq is the greatest number of an owed bounce that is still there. Those that
+// are not may have had greater ones; only two that are there must differ.
+func lastDSNSeq(tx kv.Tx) (last uint64, err error) {
+	lower, upper := prefixRange([]byte(dsnPrefix))
+	for k := range tx.Scan(lower, upper, &err) {
+		if _, rest, kerr := cutU64(k[len(dsnPrefix):]); kerr == nil {
+			if seq, _, kerr := cutU64(rest); kerr == nil {
+				last = max(last, seq)
+			}
+		}
+	}
+	return last, err
+}
+
+// dsnRecipients is the part of a message's recipients that its sender wants to hear of.
+func dsnRecipients(msg *Message, action NotifyAction, cause FailCause, reply func(*Recipient) mail.Reply, now mail.Time) []DSNRecipient {
+	if msg.From.IsNull() {
+		return nil
+	}
+	var out []DSNRecipient
+	for i := range msg.To {
+		if r := &msg.To[i]; r.Notify.OnFailure() {
+			out = append(out, DSNRecipient{Address: r.Address, Original: r.Original, Action: action, Cause: cause,
+				Reply: reply(r), LastAttempt: now})
+		}
+	}
+	return out
+}
+
+// addRefusalDSN owes the bounce of a target that was refused while others were
+// accepted.
+func (txn *Txn) addRefusalDSN(msg *Message, refusal Refusal) error {
+	cause, reply := FailQuota, mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}
+	if refusal == NoAccount {
+		cause, reply = FailAccount, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: txn.Wording("the account no longer exists", "there is no such account any more")}
+	}
+	to := dsnRecipients(msg, NotifyFailed, cause, func(*Recipient) mail.Reply { return reply }, txn.Now)
+	if len(to) == 0 {
+		return nil
+	}
+	return txn.addDSN(msg, to)
+}
+
+// deleteDSN removes an owed bounce whose notification is being queued.
+func (txn *Txn) deleteDSN(k DSNKey) error {
+	v, err := txn.Tx.Get(dsnKey(k))
+	if err != nil {
+		return err
+	}
+	if v == nil {
+		return &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the DSN for %s is no longer pending", k.ID)}
+	}
+	var dsn PendingDSN
+	if err := kv.Decode(v, &dsn); err != nil { // its body is left over
+		return txn.setAside(dsnKey(k), k.Queue, damagedError(fmt.Sprintf("the pending DSN for %s", k.ID), err))
+	}
+	if err := txn.Tx.Delete(dsnKey(k)); err != nil {
+		return err
+	}
+	return txn.releaseBody(dsn.Body)
+}
+
+// Apply drops an owed bounce that nobody can be told.
+func (c DiscardDSN) Apply(txn *Txn) error { return txn.deleteDSN(c.Key) }

@@ -1,0 +1,104 @@
+package spool
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+func (s *scenario) requestDelivery(q QueueName, c Cause) RequestResult {
+	s.Helper()
+	return mustResult(s.fixture, func(txn *Txn) (RequestResult, error) { return RequestDelivery{Queue: q, Cause: c}.Apply(txn) })
+}
+
+// B7, B19: who asks again too soon waits out the minute, and no longer.
+func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
+	s := newScenario(t)
+	if got := s.requestDelivery(jansen, CauseETRN); got.Denial != Empty {
+		t.Errorf("without mail he hears %+v", got)
+	}
+	s.Enqueue("jansen")
+	s.AttemptOffline("jansen")
+	s.Advance(5 * time.Minute)
+	if got := s.requestDelivery(jansen, CauseETRN); got.Coalesced || got.Messages != 1 {
+		t.Errorf("the first time he hears %+v", got)
+	}
+	s.WantNext(jansen, 0, CauseETRN)
+
+	s.StartSession(jansen, CauseETRN)
+	s.EndSession(jansen, OutcomeFailed, func(f *Finish) { f.Cause = CauseETRN })
+	s.WantNext(jansen, 20*time.Minute, CauseTimer)
+	s.Advance(20 * time.Second) // his server has come up now
+	for range 3 {
+		if got := s.requestDelivery(jansen, CauseWakeup); !got.Coalesced {
+			t.Errorf("within the minute he hears %+v", got)
+		}
+		s.WantNext(jansen, 40*time.Second, CauseWakeup)
+	}
+	s.Advance(40 * time.Second)
+	if s.AttemptOnline("jansen") != 1 {
+		t.Error("the message was not handed over")
+	}
+}
+
+func TestDeliveryRequestDoesNotDelayLogin(t *testing.T) {
+	s := newScenario(t)
+	s.Enqueue("jansen")
+	s.requestDelivery(jansen, CauseETRN)
+	s.StartSession(jansen, CauseETRN)
+	s.EndSession(jansen, OutcomeFailed, func(f *Finish) { f.Cause = CauseETRN })
+	s.requestDelivery(jansen, CauseETRN)
+	s.Login("jansen")
+	s.WantNext(jansen, 0, CauseLogin)
+}
+
+// B20: a session at work makes room for the connection that the customer has made.
+func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
+	s := newScenario(t)
+	takeOver := func(reservedUntil mail.Time) ClaimResult {
+		return mustResult(s.fixture, func(txn *Txn) (ClaimResult, error) {
+			return TakeOver{Queue: jansen, Node: "n2", TTL: 5 * time.Minute, ReservedUntil: reservedUntil}.Apply(txn)
+		})
+	}
+	stopRequested := func() bool {
+		all := s.effects
+		s.effects = nil
+		return slices.ContainsFunc(all, func(e Effect) bool { return e.Kind == EffectStop && e.Queue == jansen })
+	}
+	s.Enqueue("jansen")
+	s.StartSession(jansen, CauseLogin)
+	stopRequested()
+	first := takeOver(0)
+	if first.Denial != AlreadyClaimed || !stopRequested() {
+		t.Fatalf("while a session is at work he hears %+v, or it was not asked to end", first)
+	}
+	s.Advance(time.Second)
+	s.EndSession(jansen, OutcomeNothingSent)
+	if d := s.StartSession(jansen, CauseNew); d != Held {
+		t.Errorf("another session began in between: %d", d)
+	}
+	if got := takeOver(0); got.Denial != Held {
+		t.Errorf("who has not waited for it hears %+v", got)
+	}
+	got := takeOver(first.Until)
+	if got.Denial != Granted || got.Cause != CauseATRN {
+		t.Fatalf("he hears %+v", got)
+	}
+	if again := takeOver(0); again.Denial != AlreadyClaimed || stopRequested() {
+		t.Errorf("a second connection of his hears %+v, or ends the first", again)
+	}
+}
+
+// The queue is not lost if the customer has gone when it is free.
+func TestAQueueThatNobodyTookOverIsTriedAgain(t *testing.T) {
+	s := newScenario(t)
+	s.Enqueue("jansen")
+	s.StartSession(jansen, CauseNew)
+	mustResult(s.fixture, func(txn *Txn) (ClaimResult, error) {
+		return TakeOver{Queue: jansen, Node: "n2", TTL: 5 * time.Minute}.Apply(txn)
+	})
+	s.EndSession(jansen, OutcomeNothingSent)
+	s.WantNext(jansen, 10*time.Second, CauseTimer)
+}

@@ -1,0 +1,198 @@
+package spool
+
+import (
+	"testing"
+	"time"
+)
+
+// expireWithGrace does what the passing of time asks for, as the leader does every now and then.
+func (s *scenario) expireWithGrace() {
+	s.Helper()
+	for mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return ExpireWithGrace{Limit: 10}.Apply(txn) }).More {
+	}
+}
+
+// stopMethods are the ways to keep a whole queue from being tried.
+var stopMethods = map[string]struct{ begin, end func(*Txn, Hold) error }{
+	"its queue is held": {
+		func(txn *Txn, h Hold) error {
+			return HoldQueue{Queue: outboundQueue, Until: h.Until, RecordEnd: true}.Apply(txn)
+		},
+		func(txn *Txn, _ Hold) error {
+			return HoldQueue{Queue: outboundQueue, Release: true, RecordEnd: true}.Apply(txn)
+		}},
+	"all delivery is suspended": {
+		func(txn *Txn, h Hold) error {
+			return Suspend{Scope: ScopeAll, Until: h.Until, RecordEnd: true}.Apply(txn)
+		},
+		func(txn *Txn, _ Hold) error {
+			return Suspend{Scope: ScopeAll, Resume: true, RecordEnd: true}.Apply(txn)
+		}},
+	"delivery to its domain is suspended": {
+		func(txn *Txn, h Hold) error {
+			return Suspend{Scope: Scope(outboundQueue), Until: h.Until, RecordEnd: true}.Apply(txn)
+		},
+		func(txn *Txn, _ Hold) error {
+			return Suspend{Scope: Scope(outboundQueue), Resume: true, RecordEnd: true}.Apply(txn)
+		}},
+	"its queue is held, by an older build": {
+		func(txn *Txn, h Hold) error { return HoldQueue{Queue: outboundQueue, Until: h.Until}.Apply(txn) },
+		func(txn *Txn, _ Hold) error {
+			return HoldQueue{Queue: outboundQueue, Release: true, RecordEnd: true}.Apply(txn)
+		}},
+	"all delivery is suspended, by an older build": {
+		func(txn *Txn, h Hold) error { return Suspend{Scope: ScopeAll, Until: h.Until}.Apply(txn) },
+		func(txn *Txn, _ Hold) error {
+			return Suspend{Scope: ScopeAll, Resume: true, RecordEnd: true}.Apply(txn)
+		}},
+}
+
+// Mail that nobody may try does not go back, and afterwards the other side has a day to take it: whether somebody ends
+// the hold or it is over, whether its mail is looked at meanwhile or the server is off.
+func TestMailInHeldQueueDoesNotExpire(t *testing.T) {
+	for name, stop := range stopMethods {
+		for _, held := range []time.Duration{time.Hour, 5*24*time.Hour - time.Minute, 6*24*time.Hour - time.Minute, 20 * 24 * time.Hour} {
+			for _, timed := range []bool{false, true} {
+				for _, polled := range []bool{false, true} {
+					s := newScenario(t)
+					s.EnqueueTo(outboundQueue)
+					arrived, holdEnd := s.now, s.now.Add(held)
+					s.mustApply(func(txn *Txn) error {
+						if timed {
+							return stop.begin(txn, Hold{Until: holdEnd})
+						}
+						return stop.begin(txn, Hold{})
+					})
+					for s.now < holdEnd {
+						s.Advance(min(7*time.Hour, holdEnd.Sub(s.now)))
+						if polled {
+							s.expireWithGrace()
+						}
+					}
+					if !timed {
+						s.mustApply(func(txn *Txn) error { return stop.end(txn, Hold{}) })
+					}
+					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
+						t.Errorf("%s for %s (timed: %v, looked at: %v): it goes back before anybody has tried it", name, held, timed, polled)
+						continue
+					}
+					s.AttemptUnreachable(outboundQueue)
+					end := max(arrived.Add(s.settings.OutboundLifetime), s.now.Add(24*time.Hour))
+					s.Advance(end.Sub(s.now) - time.Minute)
+					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
+						t.Errorf("%s for %s (timed: %v, looked at: %v): it goes back before it was tried for a day", name, held, timed, polled)
+					}
+					s.Advance(time.Minute)
+					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 0 || len(s.pendingDSNs()) != 1 {
+						t.Errorf("%s for %s (timed: %v, looked at: %v): it has no end", name, held, timed, polled)
+					}
+				}
+			}
+		}
+	}
+}
+
+// Long after the release the server comes up again, or has found the time: no attempt was made, and so nothing goes back.
+func TestReleasedMailBouncesOnlyAfterAnAttempt(t *testing.T) {
+	for name, stop := range stopMethods {
+		s := newScenario(t)
+		s.EnqueueTo(outboundQueue)
+		s.AttemptUnreachable(outboundQueue)
+		s.Advance(time.Hour)
+		s.mustApply(func(txn *Txn) error { return stop.begin(txn, Hold{}) })
+		s.Advance(10 * 24 * time.Hour)
+		s.mustApply(func(txn *Txn) error { return stop.end(txn, Hold{}) })
+		for range 5 {
+			s.Advance(25 * time.Hour)
+			if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
+				t.Fatalf("%s: it went back, and nobody had tried it", name)
+			}
+		}
+		s.Advance(24*time.Hour - time.Minute)
+		s.AttemptUnreachable(outboundQueue)
+		s.Advance(24*time.Hour - time.Minute)
+		if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
+			t.Errorf("%s: it went back before it was tried for a day", name)
+		}
+		s.Advance(time.Minute)
+		if s.expireWithGrace(); s.queue(outboundQueue).Messages != 0 {
+			t.Errorf("%s: it has no end", name)
+		}
+	}
+}
+
+// What came after the hold has the life that is set, however short.
+func TestMailThatCameAfterAHoldIsNotKeptForIt(t *testing.T) {
+	for name, stop := range stopMethods {
+		s := newScenario(t)
+		s.settings.OutboundLifetime = time.Hour
+		s.mustApply(func(txn *Txn) error { return stop.begin(txn, Hold{}) })
+		s.Advance(time.Minute)
+		s.mustApply(func(txn *Txn) error { return stop.end(txn, Hold{}) })
+		s.Advance(time.Minute)
+		s.EnqueueTo(outboundQueue)
+		s.AttemptUnreachable(outboundQueue)
+		s.Advance(time.Hour)
+		if s.expireWithGrace(); s.queue(outboundQueue).Messages != 0 {
+			t.Errorf("%s before it came, and it is kept", name)
+		}
+	}
+}
+
+// When a hold ended is of no use for ever.
+func TestHoldEndsArePruned(t *testing.T) {
+	s := newScenario(t)
+	for _, stop := range stopMethods {
+		s.mustApply(func(txn *Txn) error { return stop.begin(txn, Hold{}) })
+		s.mustApply(func(txn *Txn) error { return stop.end(txn, Hold{}) })
+	}
+	count := func() (n int) {
+		var err error
+		lower, upper := prefixRange([]byte(holdEndPrefix))
+		for range s.db.Scan(lower, upper, &err) {
+			n++
+		}
+		return n
+	}
+	if s.expireWithGrace(); count() != 2 {
+		t.Errorf("of all delivery and one queue, %d ends are kept", count())
+	}
+	s.Advance(holdEndRetention)
+	if s.expireWithGrace(); count() != 0 {
+		t.Errorf("%d ends are kept for ever", count())
+	}
+}
+
+// Whoever holds a queue again, for a shorter time, wants its mail to go when that is over: also if it is by then, for the
+// machine's time was ahead of his clock. Older builds leave the next attempt where the longer hold ended.
+func TestAShorterHoldTakesThePlaceOfALongerOne(t *testing.T) {
+	for _, name := range []QueueName{jansen, outboundQueue} {
+		for _, attempted := range []bool{false, true} {
+			for _, tc := range []struct {
+				recordEnd bool
+				hold      time.Duration
+				next      time.Duration
+			}{{true, time.Hour, time.Hour}, {true, 0, 0}, {true, -time.Minute, 0}, {false, time.Hour, time.Hour}, {false, -time.Minute, 23 * time.Hour}} {
+				s := newScenario(t)
+				s.EnqueueTo(name)
+				if attempted {
+					s.AttemptUnreachable(name)
+				}
+				s.mustApply(func(txn *Txn) error {
+					return HoldQueue{Queue: name, Until: s.now.Add(24 * time.Hour), RecordEnd: tc.recordEnd}.Apply(txn)
+				})
+				s.Advance(time.Hour)
+				s.mustApply(func(txn *Txn) error {
+					return HoldQueue{Queue: name, Until: s.now.Add(tc.hold), RecordEnd: tc.recordEnd}.Apply(txn)
+				})
+				s.WantNext(name, tc.next, CauseOperator)
+				if s.hasDueEffect(name) != (tc.next == 0) {
+					t.Errorf("%s, held for %s instead: an attempt is asked for: %v", name, tc.hold, tc.next != 0)
+				}
+				if !tc.recordEnd && tc.next > tc.hold { // the invariants of newScenario are those of this build
+					s.mustApply(func(txn *Txn) error { return HoldQueue{Queue: name, Release: true}.Apply(txn) })
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,318 @@
+package spool
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// Time alone returns no mail of a customer. It goes back when an attempt has failed after it reached its domain's
+// greatest age, and the day before that was one of attempts. So during its last day the leader looks at the queue by a
+// command every now and then. A look that finds it stopped or not tried, or that comes late because all nodes were off or
+// the clock has leapt, lets that day begin anew.
+const (
+	lifetimeCheckInterval = 30 * time.Minute // between two looks
+	maxLifetimeCheckGap   = 2 * time.Hour    // a longer time without one is a break
+	drainWindow           = time.Hour        // so long after the queue's last success its mail is still moving
+)
+
+// How the words begin of attempts that failed by a fault of ours. They say nothing of the customer's server, and are not
+// for strangers. Rows keep them, so never change them.
+const (
+	FaultBug   = "internal error"
+	FaultStuck = "the push session moved nothing"
+	FaultQueue = "the queue cannot be read"
+	FaultBody  = "the message cannot be read from the spool"
+)
+
+func isLocalFault(text string) bool {
+	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(text, f) })
+}
+
+// EnforceLifetimes does to mail what the ages of its domains ask for. What does not hold any more is passed over.
+type EnforceLifetimes struct {
+	Check    []QueueName `cbor:"1,keyasint,omitempty"`
+	Warn     []Item      `cbor:"2,keyasint,omitempty"` // as in Overdue
+	Suppress []Item      `cbor:"3,keyasint,omitempty"`
+	Bounce   []Item      `cbor:"4,keyasint,omitempty"`
+}
+
+// Len is how much it names.
+func (c *EnforceLifetimes) Len() int {
+	return len(c.Check) + len(c.Warn) + len(c.Suppress) + len(c.Bounce)
+}
+
+// EnforceResult says what an Age did.
+type EnforceResult struct {
+	Delayed []Item `cbor:"1,keyasint,omitempty"` // of Quiet and Tell
+	Bounced []Item `cbor:"2,keyasint,omitempty"` // for some recipients, or all
+}
+
+// lifetimeChecker is a queue with the ages of its domains, at one moment.
+type lifetimeChecker struct {
+	q         *Queue
+	now       mail.Time
+	lifetimes map[mail.Domain]*DomainLifetimes
+	stopped   bool // nobody may try it, or can
+}
+
+func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail.Time) (*lifetimeChecker, error) {
+	s, err := r.ActiveSuspension(q.Name, now)
+	lc := &lifetimeChecker{q: q, now: now, lifetimes: map[mail.Domain]*DomainLifetimes{}, stopped: s != nil || q.isHeld(now) || isLocalFault(q.LastReason)}
+	for i := range records {
+		lc.lifetimes[records[i].Domain] = &records[i]
+	}
+	return lc, err
+}
+
+// hasFailedAtAge reports that a recipient was tried when its message was so old, and is still here.
+func (lc *lifetimeChecker) hasFailedAtAge(msg *Message, r *Recipient, age time.Duration) bool {
+	ended := lc.q.Claim == nil && lc.q.LastAttempt >= msg.Arrived.Add(age) // of a claim that ran out nothing is known
+	return age != 0 && !lc.stopped && ended && !isLocalFault(r.LastReply.Text) && (lc.q.Failing || r.LastReply != mail.Reply{})
+}
+
+// isDraining reports a queue from which mail leaves. It fails as a whole if one of its routes does, so what is still
+// here may only be waiting for its turn.
+func (lc *lifetimeChecker) isDraining() bool {
+	return lc.q.LastSuccess.Add(drainWindow) > lc.q.LastAttempt
+}
+
+// isDelayed reports a recipient of whom the sender is to hear.
+func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
+	domain := lc.lifetimes[r.Address.Domain()]
+	return domain != nil && !msg.DelayWarned && !msg.From.IsNull() && r.Notify.OnDelay() &&
+		msg.Hold.lastActive(lc.now) < lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.DelayAfter)
+}
+
+// isExpired reports a recipient whose mail goes back.
+func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
+	domain := lc.lifetimes[r.Address.Domain()]
+	return domain != nil && !lc.isDraining() && max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace)) <= lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
+}
+
+// needsCheck reports a recipient in its last day for whose domain a look is due.
+func (lc *lifetimeChecker) needsCheck(msg *Message, r *Recipient) bool {
+	domain := lc.lifetimes[r.Address.Domain()]
+	return domain != nil && domain.Lifetimes.MaxAge != 0 && msg.Arrived.Add(domain.Lifetimes.MaxAge-expiryGrace) <= lc.now && domain.CheckedAt.Add(lifetimeCheckInterval) <= lc.now
+}
+
+func anyRecipient(msg *Message, match func(*Message, *Recipient) bool) bool {
+	return slices.ContainsFunc(msg.To, func(r Recipient) bool { return match(msg, &r) })
+}
+
+// AgingMessage is a message for which an Age has something to do.
+type AgingMessage struct {
+	Message
+	NeedsCheck bool // at its queue
+	Delayed    bool
+	Expired    bool
+}
+
+// AgingMessages gives them by queue, in order of arrival.
+func (r Reader) AgingMessages(now mail.Time, err *error) iter.Seq[AgingMessage] {
+	return func(yield func(AgingMessage) bool) {
+		for records := range r.scanLifetimes([]byte(lifetimesPrefix), err) {
+			more, scanErr := r.yieldAging(records, now, yield)
+			if scanErr != nil && !isUndecodable(scanErr) { // a damaged row hides no other queue
+				*err = scanErr
+				return
+			}
+			if !more {
+				return
+			}
+		}
+	}
+}
+
+func (r Reader) yieldAging(records []DomainLifetimes, now mail.Time, yield func(AgingMessage) bool) (more bool, err error) {
+	q, _, err := r.Queue(records[0].Queue)
+	if err != nil || q.Messages == 0 {
+		return true, err
+	}
+	lc, err := r.newLifetimeChecker(&q, records, now)
+	if err != nil {
+		return true, err
+	}
+	minAge, check := MaxLifetime, true
+	for _, record := range records {
+		if record.Lifetimes.DelayAfter != 0 {
+			minAge = min(minAge, record.Lifetimes.DelayAfter)
+		}
+		if record.Lifetimes.MaxAge != 0 {
+			minAge = min(minAge, record.Lifetimes.MaxAge-expiryGrace)
+		}
+	}
+	for msg := range r.Messages(q.Name, 0, &err) {
+		if msg.Arrived.Add(minAge) > now {
+			break
+		}
+		aging := AgingMessage{Message: msg, NeedsCheck: check && anyRecipient(&msg, lc.needsCheck), Delayed: anyRecipient(&msg, lc.isDelayed), Expired: anyRecipient(&msg, lc.isExpired)}
+		if check = check && !aging.NeedsCheck; (aging.NeedsCheck || aging.Delayed || aging.Expired) && !yield(aging) {
+			return false, nil
+		}
+	}
+	return true, err
+}
+
+// Apply does it. stands says whether the domain of a row is still the one that was given these ages.
+func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool, error)) (out EnforceResult, err error) {
+	if n := c.Len(); n < 1 || n > MaxItems {
+		return out, invalidf("cannot process %d queues and messages in one command; use 1 to %d", n, MaxItems)
+	}
+	seen := map[QueueName]*lifetimeChecker{} // read by name only
+	check := func(name QueueName) (lc *lifetimeChecker, err error) {
+		if seen[name] == nil {
+			seen[name], err = checkLifetimes(txn, name, isCurrent)
+		}
+		return seen[name], err
+	}
+	each := func(items []Item, done *[]Item, do func(*lifetimeChecker, *Message) (bool, error)) error {
+		for _, it := range items {
+			lc, err := check(it.Queue)
+			if err != nil {
+				return err
+			}
+			msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
+			if err == nil && ok {
+				ok, err = do(lc, &msg)
+			}
+			if err != nil && !isUndecodable(err) { // whoever wants to deliver it finds that
+				return err
+			}
+			if ok && err == nil {
+				*done = append(*done, it)
+			}
+		}
+		return nil
+	}
+	for _, name := range c.Check {
+		if _, err := check(name); err != nil {
+			return out, err
+		}
+	}
+	suppress := func(lc *lifetimeChecker, msg *Message) (bool, error) { return lc.warnDelayed(txn, msg, false) }
+	warn := func(lc *lifetimeChecker, msg *Message) (bool, error) { return lc.warnDelayed(txn, msg, true) }
+	bounce := func(lc *lifetimeChecker, msg *Message) (bool, error) { return lc.bounceExpired(txn, msg) }
+	if err = each(c.Bounce, &out.Bounced, bounce); err == nil {
+		err = each(c.Suppress, &out.Delayed, suppress)
+	}
+	if err == nil {
+		err = each(c.Warn, &out.Delayed, warn)
+	}
+	return out, err
+}
+
+// checkLifetimes notes whether a queue has been tried without a break since the last look.
+func checkLifetimes(txn *Txn, name QueueName, isCurrent func(*DomainLifetimes) (bool, error)) (*lifetimeChecker, error) {
+	r := Reader{R: txn.Tx}
+	q, _, err := r.Queue(name)
+	if isUndecodable(err) {
+		return &lifetimeChecker{q: &q}, nil // of which nothing is old
+	}
+	if err != nil {
+		return nil, err
+	}
+	records, err := r.queueLifetimes(name)
+	if err != nil {
+		return nil, err
+	}
+	lc, err := r.newLifetimeChecker(&q, records, txn.Now)
+	if err != nil {
+		return nil, err
+	}
+	for i := range records {
+		record := &records[i]
+		if lc.stopped || txn.Now.Sub(record.CheckedAt) > maxLifetimeCheckGap || txn.Now.Sub(q.LastAttempt) > txn.Settings.Retry+maxLifetimeCheckGap {
+			record.GraceUntil = txn.Now.Add(expiryGrace)
+		}
+		record.CheckedAt = txn.Now
+		current, err := isCurrent(record)
+		if err == nil && current {
+			err = putLifetimes(txn.Tx, record)
+		} else if err == nil {
+			delete(lc.lifetimes, record.Domain)
+			err = txn.DeleteLifetimes(name, record.Domain)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if txn.LeasedUntil != nil && name.IsAccount() {
+		until, err := txn.LeasedUntil(name)
+		lc.stopped = lc.stopped || until > txn.Now
+		return lc, err
+	}
+	return lc, nil
+}
+
+// unreachableText is the reason that senders get in place of a network error, which would reveal the customer's address.
+func (txn *Txn) unreachableText() string {
+	return txn.Wording("the recipient's mail server is unreachable", "the recipient's mail server is not reached")
+}
+
+func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (bool, error) {
+	var to []DSNRecipient
+	for _, r := range msg.To {
+		if !lc.isDelayed(msg, &r) {
+			continue
+		}
+		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote, Reply: r.LastReply, LastAttempt: lc.q.LastAttempt}
+		if rcpt.Reply.Code == 0 {
+			rcpt.Reply = mail.Reply{Text: txn.unreachableText()}
+		}
+		if domain := lc.lifetimes[r.Address.Domain()]; domain.Lifetimes.MaxAge != 0 {
+			rcpt.RetryUntil = max(msg.Arrived.Add(domain.Lifetimes.MaxAge), domain.GraceUntil)
+		}
+		to = append(to, rcpt)
+	}
+	if len(to) == 0 {
+		return false, nil
+	}
+	if notify {
+		if err := txn.addDSNRetainingBody(msg, to); err != nil {
+			return false, err
+		}
+	}
+	msg.DelayWarned = true
+	return true, txn.putMessage(msg)
+}
+
+// bounceExpired fails the recipients whose time is over. They can be brought back for a while, as those that a server has refused.
+func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
+	expired, remaining := *msg, []Recipient(nil)
+	expired.To = nil
+	for _, r := range msg.To {
+		if !lc.isExpired(msg, &r) {
+			remaining = append(remaining, r)
+			continue
+		}
+		reason := txn.unreachableText()
+		if r.LastReply.Code != 0 {
+			reason = txn.Wording("last reply: ", "its server said: ") + r.LastReply.String()
+		}
+		domain := lc.lifetimes[r.Address.Domain()]
+		format := txn.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
+		r.LastReply = mail.Reply{Code: 451, Status: mail.Status{4, 4, 7},
+			Text: truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))}
+		expired.To = append(expired.To, r)
+	}
+	if len(expired.To) == 0 {
+		return false, nil
+	}
+	err := errors.Join(txn.reportDisposition(msg, DispositionBounced, expired.To, "", expired.To[0].LastReply.String()), txn.trashBounced(&expired, expired.To, txn.Wording("queue expiry", "its age")))
+	if to := dsnRecipients(&expired, NotifyFailed, FailExpired, func(r *Recipient) mail.Reply { return r.LastReply }, lc.q.LastAttempt); err == nil && len(to) > 0 {
+		err = txn.addDSNRetainingBody(msg, to)
+	}
+	if err != nil {
+		return false, err
+	}
+	if msg.To = remaining; len(remaining) > 0 {
+		return true, txn.putMessage(msg)
+	}
+	return true, errors.Join(txn.dequeue(lc.q, msg), txn.releaseBody(msg.Body), txn.reschedule(lc.q), txn.putQueue(lc.q))
+}

@@ -1,0 +1,85 @@
+package spool
+
+import (
+	"fmt"
+	"slices"
+
+	"bsmtpd/mail"
+)
+
+// ForwardQuarantined releases a recipient of a message from a quarantine to where his account has his mail forwarded, as a message
+// of its own: in one queue several senders could not stand for one.
+type ForwardQuarantined struct {
+	Item      Item         `cbor:"1,keyasint"`
+	Recipient mail.Address `cbor:"2,keyasint"` // from whom it is kept
+	Targets   []Target     `cbor:"3,keyasint"`
+	Copies    []Copy       `cbor:"4,keyasint"` // as Targets
+	By        string       `cbor:"5,keyasint"`
+	Reason    string       `cbor:"6,keyasint,omitempty"`
+
+	OtherRecipients []mail.Address `cbor:"7,keyasint,omitempty"` // likewise: their mail goes to some of the same people, who get it once
+}
+
+// Prepare is the message as it would arrive for those whom c names, with the body that is here. What is
+// not there any more is NotFound.
+func (c *ForwardQuarantined) Prepare(txn *Txn) (EnqueueFiltered, error) {
+	msg, err := c.loadMessage(txn)
+	if err != nil {
+		return EnqueueFiltered{}, err
+	}
+	e := msg.Envelope()
+	e.To = nil
+	return EnqueueFiltered{Enqueue: Enqueue{Envelope: e, Targets: c.Targets, Size: msg.BodySize(), SharedBody: msg.Body}, Copies: c.Copies}, nil
+}
+
+// Complete takes the recipient out of the quarantine. as is the message that he has in its place.
+func (c *ForwardQuarantined) Complete(txn *Txn, newID mail.ID) error {
+	msg, err := c.loadMessage(txn)
+	if err != nil {
+		return err
+	}
+	reason := "forwarded as message " + newID.String()
+	if c.Reason != "" {
+		reason = c.Reason + "; " + reason
+	}
+	var released, rest []Recipient
+	for _, r := range msg.To {
+		if r.Address == c.Recipient || slices.Contains(c.OtherRecipients, r.Address) {
+			released = append(released, r)
+		} else {
+			rest = append(rest, r)
+		}
+	}
+	if err := txn.reportDisposition(msg, DispositionReleased, released, c.By, reason); err != nil {
+		return err
+	}
+	if len(rest) > 0 {
+		msg.To = rest
+		return txn.putMessage(msg)
+	}
+	q, err := txn.loadQueue(msg.Queue)
+	if err != nil {
+		return err
+	}
+	if err := txn.dequeue(q, msg); err != nil {
+		return err
+	}
+	if err := txn.releaseBody(msg.Body); err != nil {
+		return err
+	}
+	return txn.putQueue(q)
+}
+
+func (c *ForwardQuarantined) loadMessage(txn *Txn) (*Message, error) {
+	if !c.Item.Queue.IsQuarantine() {
+		return nil, invalidf("%s is not a quarantine", c.Item.Queue)
+	}
+	msg, ok, err := Reader{R: txn.Tx}.Message(c.Item.Queue, c.Item.ID)
+	if err != nil {
+		return nil, err
+	}
+	if !ok || !slices.ContainsFunc(msg.To, func(r Recipient) bool { return r.Address == c.Recipient }) {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is no longer quarantined for <%s>", c.Item.ID, c.Recipient))
+	}
+	return &msg, nil
+}
