@@ -34,7 +34,7 @@ func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 		t.Errorf("forwarded is %s", got)
 	}
 	// An older build has kept it as it was typed; that one goes first.
-	if err := w.PutForward(w.ctx(), relay.PutForward{Login: "jansen", From: "*@jansen.example", To: []mail.Address{"a@else.example"}, Most: 10}); err != nil {
+	if err := w.PutForward(w.ctx(), relay.PutForward{Login: "jansen", From: "*@jansen.example", To: []mail.Address{"a@else.example"}, MaxForwards: 10}); err != nil {
 		t.Fatal(err)
 	}
 	for _, left := range []string{"@jansen.example>@else.example", ""} {

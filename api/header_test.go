@@ -23,7 +23,7 @@ func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 	text, err := w.Spool().Open(&m)
 	run(t, err)
 	defer text.Close()
-	h := mimeparse.Open(io.Reader(text), mimeparse.First).Header
+	h := mimeparse.Open(io.Reader(text), mimeparse.Primary).Header
 	ours := h.Get(policy.SummaryField)
 	fields := wire.HeaderFields{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}
 	check := func(result, word string, summaries ...string) {

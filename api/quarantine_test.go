@@ -159,7 +159,7 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 		all, err := io.ReadAll(text)
 		run(t, err)
 		text.Close()
-		h := mimeparse.Open(bytes.NewReader(all), mimeparse.First).Header
+		h := mimeparse.Open(bytes.NewReader(all), mimeparse.Primary).Header
 		keys, _ := w.Policy().Keys()
 		sum, checked := policy.Check(h.Get(policy.SummaryField), keys, policy.IdentityOf(h.Get))
 		if checked != policy.Genuine || sum.Verdict != policy.Accept || sum.Node != "n1" || h.Get("X-Before") != "1" || h.Get("X-Behind") != "2" ||

@@ -38,7 +38,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}
 	// Nobody answers there, so its turn never came; and what others heard is no news of it.
 	run(t, w.apply(func(m *spool.Txn) error {
-		_, err := relay.Testify{Refused: []relay.Refusal{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Times: 1,
+		_, err := relay.RecordAbuse{Rejections: []relay.Rejection{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Count: 1,
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
 		return err
 	}))

@@ -18,11 +18,11 @@ import (
 // goes on, in his own language; the reply is all that stands there in English.
 func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 	w := well(t)
-	refused := relay.Refusal{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Times: 3,
+	refused := relay.Rejection{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Count: 3,
 		Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}}
 	heard := func() {
 		run(t, w.apply(func(m *spool.Txn) error {
-			_, err := relay.Testify{Refused: []relay.Refusal{refused}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
+			_, err := relay.RecordAbuse{Rejections: []relay.Rejection{refused}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
 			return err
 		}))
 	}
@@ -93,7 +93,7 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 // doubtful is a relay at which suspect servers may write to ten new people.
 type doubtful struct{ sending.NoRelay }
 
-func (doubtful) Plan(*directory.Account) relay.Plan { return relay.Plan{Suspect: 10} }
+func (doubtful) Plan(*directory.Account) relay.Plan { return relay.Plan{SuspectMessages: 10} }
 
 // A suspect server has written to as many new people as it may. No line may say that it can go on.
 func TestASuspectServersLimitIsNotDenied(t *testing.T) {
@@ -102,7 +102,7 @@ func TestASuspectServersLimitIsNotDenied(t *testing.T) {
 	run(t, w.admin.SetRelayStatus(w.ctx(), "jansen", "-", wire.SetRelayStatus{Status: "suspect", Reason: "it has sent a virus"}))
 	run(t, w.apply(func(m *spool.Txn) error {
 		for range 20 {
-			sent := relay.Sent{Client: relay.Client{Login: "jansen"}, To: 1, Ours: "jansen.example", Plan: doubtful{}.Plan(nil)}
+			sent := relay.Submission{Client: relay.Client{Login: "jansen"}, Recipients: 1, AccountDomain: "jansen.example", Plan: doubtful{}.Plan(nil)}
 			if _, err := sent.Charge(m.Tx, w.Now(), 100); err != nil {
 				return err
 			}

@@ -21,7 +21,7 @@ func (w *town) sendsOut(c relay.Client, from string, n, returned int, ago time.D
 	err := w.apply(func(m *spool.Txn) error {
 		now := w.Now().Add(-ago)
 		for i := range n {
-			sent := relay.Sent{Client: c, To: 2, Ours: "x.example", Bursts: relay.Bursts{Least: 250, Times: 5}}
+			sent := relay.Submission{Client: c, Recipients: 2, AccountDomain: "x.example", BurstPolicy: relay.BurstPolicy{MinRecipients: 250, Multiplier: 5}}
 			if _, err := sent.Charge(m.Tx, now, 100); err != nil {
 				return err
 			}

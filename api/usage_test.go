@@ -19,7 +19,7 @@ import (
 type priced struct{ sending.NoRelay }
 
 func (priced) Prices() relay.Prices {
-	return relay.Prices{Paid: relay.Price{Month: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}
+	return relay.Prices{Paid: relay.Price{Monthly: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}
 }
 
 // on moves the town to a day.
@@ -36,7 +36,7 @@ func (w *town) on(day string) {
 func (w *town) sends(login mail.Login, domain mail.Domain, size int64) {
 	w.t.Helper()
 	w.must(nil, w.apply(func(m *spool.Txn) error {
-		s := relay.Sent{Client: relay.Client{Login: login}, Ours: domain, To: 1}
+		s := relay.Submission{Client: relay.Client{Login: login}, AccountDomain: domain, Recipients: 1}
 		_, err := s.Charge(m.Tx, m.Now, size)
 		return err
 	}))
@@ -80,7 +80,7 @@ func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
 	w.sends("jansen", "", 250_000_000)
 	w.sends("devries", "devries.example", 900_000_000)
 	w.sends("pietersen", "pietersen.example", 5000)
-	run(t, w.apply(func(m *spool.Txn) error { return relay.Got(m.Tx, m.Now, "zwart", "zwart.example", 700) }))
+	run(t, w.apply(func(m *spool.Txn) error { return relay.CountInbound(m.Tx, m.Now, "zwart", "zwart.example", 700) }))
 	w.on("2026-12-02")
 	w.sends("jansen", "jansen.example", 77)
 	w.plan("jansen", "free")

@@ -85,7 +85,7 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 
 // NoteLists notes which block lists have a customer's server, and tells him the first time.
 // mail.NotFound: it is known.
-func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) NoteLists(ctx context.Context, c relay.RecordListings, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Listed{Note: c, Letter: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
@@ -95,7 +95,7 @@ func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spoo
 
 // NotePublished notes whether a domain's record lets this server send, and tells the customer the
 // first time that it does not. mail.NotFound: it is known.
-func (n *proposer) NotePublished(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) NotePublished(ctx context.Context, c relay.RecordSPFStatus, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Unpublished{Note: c, Letter: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")

@@ -251,7 +251,7 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 		return err
 	}
 	defer stored.Close()
-	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeader)))
+	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeaderBytes)))
 	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
 	header = bytes.Clone(header)
 	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {

@@ -126,7 +126,7 @@ func TestWhoseMailIsRefusedAsSpamIsTold(t *testing.T) {
 		w.pass(time.Second)
 		mu.Lock()
 		defer mu.Unlock()
-		if len(saw) != 1 || saw[0].Client.String() != "jansen/exchange" || saw[0].What != relay.CalledSpam || len(w.owed()) != 1 {
+		if len(saw) != 1 || saw[0].Client.String() != "jansen/exchange" || saw[0].Kind != relay.RejectedAsSpam || len(w.owed()) != 1 {
 			t.Errorf("%+v, owed %+v", saw, w.owed())
 		}
 	})

@@ -31,7 +31,7 @@ func (l *look) files(ctx context.Context) {
 			return err
 		}
 		for i := range l.views {
-			more, err := l.attached(mimeparse.Reading(i), open)
+			more, err := l.attached(mimeparse.Mode(i), open)
 			if found = append(found, more...); err != nil {
 				return err
 			}
@@ -68,8 +68,8 @@ func (l *look) files(ctx context.Context) {
 }
 
 // hasFiles reports whether a message has more than texts that people read.
-func hasFiles(v mimeparse.View) bool {
-	return len(v.Parts) == mimeparse.MaxOutlines || slices.ContainsFunc(v.Parts, func(p mimeparse.Outline) bool {
+func hasFiles(v mimeparse.Summary) bool {
+	return len(v.Parts) == mimeparse.MaxSummaryParts || slices.ContainsFunc(v.Parts, func(p mimeparse.PartInfo) bool {
 		switch p.Kind {
 		case mimeparse.Multipart:
 			return false
@@ -82,7 +82,7 @@ func hasFiles(v mimeparse.View) bool {
 
 // attached finds what the names and beginnings of attachments tell, and has those opened of which
 // that is not all.
-func (l *look) attached(how mimeparse.Reading, open func(worker.File) error) (found []attachment.Finding, err error) {
+func (l *look) attached(how mimeparse.Mode, open func(worker.File) error) (found []attachment.Finding, err error) {
 	m, outlines := mimeparse.Open(l.text.Open(), how), l.views[how].Parts
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
 		a := attachment.Attachment{Names: p.Names(), Type: p.Type}

@@ -104,7 +104,7 @@ type settings struct {
 	Config
 	defaults policy.Settings
 	trusted  []netip.Prefix
-	proof    *msgauth.Asker
+	proof    *msgauth.Verifier
 	dns      host.DNS // Probe.Resolver's, or else the machine's
 }
 
@@ -138,7 +138,7 @@ func (f *Filter) SetConfig(c Config) error {
 	if old := f.set.Load(); old != nil && slices.Equal(old.Sealers, c.Sealers) && slices.Equal(old.Probe.Resolver, c.Probe.Resolver) {
 		s.proof = old.proof // it remembers answers of DNS
 	} else {
-		s.proof = msgauth.New(s.dns, msgauth.Settings{Name: f.deps.Hostname, Sealers: sealers})
+		s.proof = msgauth.New(s.dns, msgauth.Settings{AuthservID: f.deps.Hostname, TrustedSealers: sealers})
 	}
 	f.servers.SetConfig(c.Probe.CallOuts)
 	if err := errors.Join(f.engines.SetConfig(c.Config), f.blocked.SetConfig(c.Probe)); err != nil {
@@ -191,7 +191,7 @@ func (f *Filter) Connect(client netip.Addr) error {
 // a summary, which he can only have copied, or what it says of who has sent a message.
 func (f *Filter) Forged(field []byte) bool {
 	name, _, _ := bytes.Cut(field, []byte{':'})
-	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryField) || f.set.Load().proof.Forged(field)
+	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryField) || f.set.Load().proof.IsForged(field)
 }
 
 func perMinute(n int) Rate { return Rate{Burst: n, Per: n, Every: time.Minute} }

@@ -32,11 +32,11 @@ func (w *world) forwards(all ...string) {
 		_, err := relay.PutKey{Secret: []byte("sixteen characters")}.Apply(tx, w.now())
 		for _, text := range all {
 			from, rest, _ := strings.Cut(text, " > ")
-			c := relay.PutForward{From: mail.Address(from), Most: 10, By: "op"}
+			c := relay.PutForward{From: mail.Address(from), MaxForwards: 10, By: "op"}
 			login, _, _ := strings.Cut(string(c.From.Domain()), ".")
 			c.Login = mail.Login(login)
 			for _, to := range strings.Fields(rest) {
-				if c.Keep = to == "keep"; !c.Keep {
+				if c.KeepCopy = to == "keep"; !c.KeepCopy {
 					c.To = append(c.To, mail.Address(to))
 				}
 			}

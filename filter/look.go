@@ -20,11 +20,11 @@ import (
 type look struct {
 	*Visit
 	text     policy.Text
-	view     mimeparse.View     // as most programs read it
-	views    []mimeparse.View   // and as others do
-	found    []policy.Finding   // for all
-	own      [][]policy.Finding // for each of Visit.to
-	proof_   msgauth.Proof
+	view     mimeparse.Summary   // as most programs read it
+	views    []mimeparse.Summary // and as others do
+	found    []policy.Finding    // for all
+	own      [][]policy.Finding  // for each of Visit.to
+	proof_   msgauth.Report
 	fields   []string // that engines want in front
 	outbound bool     // a customer sends the message
 	scored   bool     // an engine has given a score
@@ -54,13 +54,13 @@ func (l *look) stage(name string, run func()) {
 // read looks at the message as its recipients' programs would show it, in both ways if they
 // differ.
 func (l *look) read(context.Context) {
-	for _, how := range []mimeparse.Reading{mimeparse.First, mimeparse.Second} {
-		v, err := mimeparse.Look(l.text.Open(), how)
+	for _, how := range []mimeparse.Mode{mimeparse.Primary, mimeparse.Alternate} {
+		v, err := mimeparse.Summarize(l.text.Open(), how)
 		if err != nil {
 			l.err = fmt.Errorf("read the message: %w", err)
 			return
 		}
-		if l.views = append(l.views, v); !v.Oddities.Ambiguous() {
+		if l.views = append(l.views, v); !v.Anomalies.Ambiguous() {
 			break
 		}
 	}
@@ -80,21 +80,21 @@ func (l *look) proof(ctx context.Context) {
 		return
 	}
 	asks := policy.Accept
-	switch d.Wish {
-	case msgauth.WishQuarantine, msgauth.WishReject:
+	switch d.Policy {
+	case msgauth.PolicyQuarantine, msgauth.PolicyReject:
 		asks = policy.Quarantine
 		if l.view.Header.Get("List-Id") != "" { // a mailing list that changes what it passes on
 			asks = policy.Tag
 		}
 	}
 	if asks > policy.Accept {
-		l.finds(policy.Finding{Stage: "proof", Class: policy.Forged, Asks: asks, Note: "DMARC check failed: " + d.Words})
+		l.finds(policy.Finding{Stage: "proof", Class: policy.Forged, Asks: asks, Note: "DMARC check failed: " + d.Reason})
 	}
 }
 
 // structure finds what cannot be read to its end, and is never clean.
 func (l *look) structure(context.Context) {
-	var odd mimeparse.Oddities
+	var odd mimeparse.Anomalies
 	var hides policy.Hidden
 	for i := range l.views {
 		v := &l.views[i]
@@ -102,9 +102,9 @@ func (l *look) structure(context.Context) {
 			hides |= policy.HiddenFiles
 		}
 		if v.Uninspected && !odd.Uninspected() || !odd.Unreadable() {
-			odd = v.Oddities
+			odd = v.Anomalies
 		}
-		if v.Oddities.Has(mimeparse.LongHeader) {
+		if v.Anomalies.Has(mimeparse.LongHeader) {
 			hides |= policy.HiddenAuthor
 		}
 	}
@@ -237,7 +237,7 @@ func (l *look) mark(o *policy.Outcome, who *addressee, key *policy.Key, room int
 	if o.Verdict >= policy.Tag {
 		b.WriteString(policy.SpamFlag)
 	}
-	b.WriteString(l.proof_.Field)
+	b.WriteString(l.proof_.Header)
 	head := ""
 	if o.Verdict == policy.Tag && who.rules.Subject != "" {
 		head, o.Skip, _ = retitled(l.text.Open(), who.rules.Subject, room-b.Len())

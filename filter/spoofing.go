@@ -53,7 +53,7 @@ func (l *look) isFrom(ctx context.Context, domain mail.Domain) (is, open bool) {
 		return false, false
 	}
 	a := &l.proof_.DMARC.Authors[i]
-	return a.DKIM || a.SPF, a.Open
+	return a.DKIM || a.SPF, a.Inconclusive
 }
 
 // authors are all whom a program may show as the author, in whichever way it reads the message.
@@ -88,7 +88,7 @@ func (l *look) shown() (authors, atBest []lists.Author) {
 		if i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a msgauth.Author) bool { return string(a.Domain) == domain }); i >= 0 {
 			d := &l.proof_.DMARC.Authors[i]
 			who.Proven = d.DKIM || d.SPF
-			best.Proven = who.Proven || d.Open
+			best.Proven = who.Proven || d.Inconclusive
 		}
 		if len(authors) < maxShown && !slices.Contains(authors, who) {
 			authors, atBest = append(authors, who), append(atBest, best)

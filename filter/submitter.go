@@ -15,15 +15,15 @@ import (
 
 // authenticate checks SPF, DKIM, DMARC and ARC. For a customer's message, ownership of the author
 // address takes the place of SPF.
-func (v *Visit) authenticate(ctx context.Context, text policy.Text) (msgauth.Proof, error) {
-	m := msgauth.Message{Open: text.Open, Ours: text.Ours, SPF: v.sender(ctx)}
+func (v *Visit) authenticate(ctx context.Context, text policy.Text) (msgauth.Report, error) {
+	m := msgauth.Message{Open: text.Open, PrependedHeaders: text.Ours, SPF: v.sender(ctx)}
 	if v.by.Submitter != "" {
 		var err error
-		if m.Owned, err = v.owners().OwnedDomains(v.by.Submitter, ownership.ReadAuthors(text.Open())); err != nil {
-			return msgauth.Proof{}, fmt.Errorf("look up the owner of the author address: %w", err)
+		if m.OwnedDomains, err = v.owners().OwnedDomains(v.by.Submitter, ownership.ReadAuthors(text.Open())); err != nil {
+			return msgauth.Report{}, fmt.Errorf("look up the owner of the author address: %w", err)
 		}
 	}
-	return v.set.proof.Message(ctx, m), nil
+	return v.set.proof.Verify(ctx, m), nil
 }
 
 func (v *Visit) owners() ownership.Resolver { return ownership.Resolver{Directory: v.f.deps.Directory} }
@@ -59,8 +59,8 @@ func (v *Visit) Forwarded(ctx context.Context, text policy.Text, to mail.Address
 	}
 	one := *v
 	one.to = []addressee{{to: to, domain: to.Domain(), account: d.Account, rules: rules}}
-	view := mimeparse.View{Header: mimeparse.Open(text.Open(), mimeparse.First).Header}
-	l := &look{Visit: &one, text: text, view: view, views: []mimeparse.View{view}, own: make([][]policy.Finding, 1), proof_: *v.seen}
+	view := mimeparse.Summary{Header: mimeparse.Open(text.Open(), mimeparse.Primary).Header}
+	l := &look{Visit: &one, text: text, view: view, views: []mimeparse.Summary{view}, own: make([][]policy.Finding, 1), proof_: *v.seen}
 	if l.spoofing(ctx); l.err != nil || len(l.own[0]) == 0 {
 		return policy.Outcome{}, l.err
 	}

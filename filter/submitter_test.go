@@ -24,10 +24,10 @@ type openRelay struct{}
 func (openRelay) Client(a netip.Addr) (relay.Client, bool, error) {
 	return relay.Client{Login: "jansen"}, a.String() == jansensServer, nil
 }
-func (openRelay) Sender(context.Context, relay.Letter, int64) error           { return nil }
-func (openRelay) Recipient(context.Context, relay.Letter, mail.Address) error { return nil }
-func (openRelay) Message(context.Context, relay.Letter, policy.Text) (relay.Leaving, error) {
-	return relay.Leaving{}, nil
+func (openRelay) Sender(context.Context, relay.Envelope, int64) error           { return nil }
+func (openRelay) Recipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (openRelay) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+	return relay.OutboundResult{}, nil
 }
 
 // withRelay runs a test with a relay, the provider's domain, and the customers jansen and bakker.

@@ -19,7 +19,7 @@ const marksOfAll = 3
 // what was said last. Whether there is such an account is its caller's to know. Invalid: there is
 // nothing to learn from it; NotFound: it was not taught what l takes back.
 func (f *Filter) Teach(ctx context.Context, l policy.Lesson, text policy.Text) error {
-	view, err := mimeparse.Look(text.Open(), mimeparse.First)
+	view, err := mimeparse.Summarize(text.Open(), mimeparse.Primary)
 	if err != nil {
 		return fmt.Errorf("read the message: %w", err)
 	}

@@ -18,7 +18,7 @@ import (
 // and on where that would end. Engines and DNS are asked; customers' servers are not. Nothing is
 // remembered.
 func (f *Filter) Try(ctx context.Context, q policy.Inquiry, text policy.Text) (policy.Trial, error) {
-	view, err := mimeparse.Look(text.Open(), mimeparse.First)
+	view, err := mimeparse.Summarize(text.Open(), mimeparse.Primary)
 	if err != nil {
 		return policy.Trial{}, fmt.Errorf("read the message: %w", err)
 	}

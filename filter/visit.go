@@ -24,7 +24,7 @@ type Visit struct {
 	known  bool       // one of our own: see Config.Trusted
 	owner  mail.Login // the customer whose mail it is on its way to the world; empty: it comes from there
 	spf    *msgauth.SPF
-	seen   *msgauth.Proof // what was found in the message; nil: nobody has looked
+	seen   *msgauth.Report // what was found in the message; nil: nobody has looked
 	to     []addressee
 	trial  *trial // nil: this is real mail
 }
@@ -122,7 +122,7 @@ func (v *Visit) listed(ctx context.Context, login mail.Login, q lists.Question) 
 // sender is what SPF says. It is asked once, by the first who wants to know.
 func (v *Visit) sender(ctx context.Context) msgauth.SPF {
 	if v.spf == nil {
-		spf := v.set.proof.Sender(ctx, v.client, v.by.Helo, v.by.From)
+		spf := v.set.proof.CheckSPF(ctx, v.client, v.by.Helo, v.by.From)
 		v.spf = &spf
 	}
 	return *v.spf
@@ -132,7 +132,7 @@ func (v *Visit) sender(ctx context.Context) msgauth.SPF {
 // that it may yet prove: DNS has not answered.
 func (v *Visit) proven(ctx context.Context) (proven, open []mail.Domain) {
 	switch spf := v.sender(ctx); {
-	case spf.Greets:
+	case spf.FromHELO:
 	case spf.Result == msgauth.Pass:
 		return []mail.Domain{spf.Domain}, nil
 	case spf.Result == msgauth.TempError:
@@ -144,7 +144,7 @@ func (v *Visit) proven(ctx context.Context) (proven, open []mail.Domain) {
 // Seen says who has sent the message, and seals that. It is for those who pass it on, and looks only
 // if Message has not.
 func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error) {
-	spf, m := v.sender(ctx), msgauth.Message{Open: text.Open, Ours: text.Ours}
+	spf, m := v.sender(ctx), msgauth.Message{Open: text.Open, PrependedHeaders: text.Ours}
 	if v.seen == nil {
 		p, err := v.authenticate(ctx, text)
 		if err != nil {
@@ -154,11 +154,11 @@ func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (
 	}
 	from := v.by.From.Domain()
 	signed := slices.ContainsFunc(v.seen.DKIM, func(s msgauth.Signature) bool { return s.Result == msgauth.Pass && s.Domain == from })
-	out := policy.Seen{Proven: !v.client.IsValid() || signed || spf.Result == msgauth.Pass && !spf.Greets}
+	out := policy.Seen{Proven: !v.client.IsValid() || signed || spf.Result == msgauth.Pass && !spf.FromHELO}
 	for _, a := range v.seen.DMARC.Authors {
 		if a.DKIM || a.SPF {
 			out.Authors = append(out.Authors, a.Domain)
-		} else if a.Open {
+		} else if a.Inconclusive {
 			out.TempError = true
 		}
 	}

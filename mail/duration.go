@@ -12,7 +12,7 @@ import (
 // commands and in the API: what time.ParseDuration reads, and d (24 h) and w (7 d). None is
 // negative.
 func ParseDuration(s string) (time.Duration, error) {
-	wrong := fmt.Errorf("%q is not a duration; use a value such as 30s, 20m, 4h or 5d", s)
+	errInvalid := fmt.Errorf("%q is not a duration; use a value such as 30s, 20m, 4h or 5d", s)
 	for unit, hours := range map[string]float64{"d": 24, "w": 7 * 24} {
 		num, ok := strings.CutSuffix(s, unit)
 		if !ok {
@@ -20,13 +20,13 @@ func ParseDuration(s string) (time.Duration, error) {
 		}
 		f, err := strconv.ParseFloat(num, 64)
 		if err != nil || math.IsNaN(f) || f < 0 || f*hours >= math.MaxInt64/float64(time.Hour) {
-			return 0, wrong
+			return 0, errInvalid
 		}
 		return time.Duration(f * hours * float64(time.Hour)), nil
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil || d < 0 {
-		return 0, wrong
+		return 0, errInvalid
 	}
 	return d, nil
 }

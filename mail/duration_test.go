@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestDurationsAsPeopleWriteThem(t *testing.T) {
+func TestParseDuration(t *testing.T) {
 	for in, want := range map[string]time.Duration{"90s": 90 * time.Second, "20m": 20 * time.Minute, "1h30m": 90 * time.Minute,
 		"3d": 72 * time.Hour, "2w": 14 * 24 * time.Hour, "1.5d": 36 * time.Hour, "0s": 0} {
 		if got, err := ParseDuration(in); err != nil || got != want {

@@ -89,17 +89,17 @@ const (
 // The upper 48 bits are the log index, the lower 16 the place in the entry.
 type ID uint64
 
-const idPlaceBits = 16
+const idPositionBits = 16
 
 // MaxPlace is the largest place an entry of the log can give out.
-const MaxPlace = 1<<idPlaceBits - 1
+const MaxPlace = 1<<idPositionBits - 1
 
 // NewID is the ID of the message at a place in the log entry of an index.
-func NewID(index uint64, place int) ID {
-	if index >= 1<<(64-idPlaceBits) || place < 0 || place > MaxPlace {
-		panic(fmt.Sprintf("mail: no ID for index %d position %d: log entry too large", index, place))
+func NewID(index uint64, position int) ID {
+	if index >= 1<<(64-idPositionBits) || position < 0 || position > MaxPlace {
+		panic(fmt.Sprintf("mail: no ID for index %d position %d: log entry too large", index, position))
 	}
-	return ID(index<<idPlaceBits | uint64(place))
+	return ID(index<<idPositionBits | uint64(position))
 }
 
 var idEncoding = base32.HexEncoding.WithPadding(base32.NoPadding)

@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// leastPlain is below what nobody means octets: "50" was to be 50MiB.
-const leastPlain = 10_000
+// minUnitlessQuota is below what nobody means octets: "50" was to be 50MiB.
+const minUnitlessQuota = 10_000
 
 // ParseQuota reads the room that somebody gives a customer, as ParseSize does and as spreadsheets write
 // it: "52.428.800" and "1,5 GiB". What can mean two things is an error that says what to write.
@@ -27,8 +27,8 @@ func ParseQuota(s string) (Size, error) {
 	if strings.ContainsAny(num, "eE") {
 		return 0, fmt.Errorf("%q may have been rounded; give all digits or use a unit, such as 20MiB", s)
 	}
-	num, sure := plainNumber(num)
-	if !sure {
+	num, unambiguous := normalizeNumber(num)
+	if !unambiguous {
 		return 0, fmt.Errorf("%q is ambiguous (decimal or thousands separator); use a whole number, such as 1500MiB", s)
 	}
 	var n int64
@@ -41,7 +41,7 @@ func ParseQuota(s string) (Size, error) {
 	switch {
 	case err != nil || strings.Trim(num, "0123456789.") != "" || f >= math.MaxInt64:
 		return 0, fmt.Errorf("%q is not a size; use a value such as 20MiB or 1.5GiB", s)
-	case unit == 0 && f > 0 && f < leastPlain:
+	case unit == 0 && f > 0 && f < minUnitlessQuota:
 		return 0, fmt.Errorf("%q has no unit; use %sMiB, or %sB if you really mean bytes", s, num, num)
 	}
 	return Size(n), nil
@@ -57,30 +57,30 @@ func cutUnit(s string) (string, int64) {
 	return s, 0
 }
 
-// plainNumber gives a number without marks between thousands, and with a point before its fraction. Not
+// normalizeNumber gives a number without marks between thousands, and with a point before its fraction. Not
 // sure: its only mark may be either.
-func plainNumber(s string) (string, bool) {
+func normalizeNumber(s string) (string, bool) {
 	last := strings.LastIndexAny(s, ".,")
 	if last < 0 {
 		return s, true
 	}
-	mark := s[last : last+1]
-	if other := strings.Trim(".,", mark); strings.Count(s, mark) > 1 {
-		if strings.Contains(s, other) || !inThousands(s, mark) {
+	sep := s[last : last+1]
+	if otherSep := strings.Trim(".,", sep); strings.Count(s, sep) > 1 {
+		if strings.Contains(s, otherSep) || !hasThousandsGroups(s, sep) {
 			return s, false
 		}
-		return strings.ReplaceAll(s, mark, ""), true
-	} else if whole := s[:last]; strings.Contains(whole, other) {
-		if !inThousands(whole, other) {
+		return strings.ReplaceAll(s, sep, ""), true
+	} else if whole := s[:last]; strings.Contains(whole, otherSep) {
+		if !hasThousandsGroups(whole, otherSep) {
 			return s, false
 		}
-		return strings.ReplaceAll(whole, other, "") + "." + s[last+1:], true
+		return strings.ReplaceAll(whole, otherSep, "") + "." + s[last+1:], true
 	}
 	return s[:last] + "." + s[last+1:], len(s)-last-1 != 3 || last == 0 || last > 3 || s[0] == '0'
 }
 
-func inThousands(s, mark string) bool {
-	for i, group := range strings.Split(s, mark) {
+func hasThousandsGroups(s, sep string) bool {
+	for i, group := range strings.Split(s, sep) {
 		if len(group) != 3 && (i > 0 || group == "" || len(group) > 3) {
 			return false
 		}

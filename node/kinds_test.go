@@ -85,7 +85,7 @@ func TestMailForBoxesIsKeptInTheMailbox(t *testing.T) {
 	addDomains(t, n, directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindBox, Addresses: []string{"info"}},
 		directory.Domain{Name: "all.example", Login: "jansen", Kind: directory.KindCatchAll})
 	for from, to := range map[mail.Address]mail.Address{"shop@box.example": "orders@all.example", "lost@push.example": "nobody@box.example"} {
-		if err := command.Do(t.Context(), n.cluster, relay.PutForward{By: "op", Login: "jansen", From: from, To: []mail.Address{to}, Most: 10}); err != nil {
+		if err := command.Do(t.Context(), n.cluster, relay.PutForward{By: "op", Login: "jansen", From: from, To: []mail.Address{to}, MaxForwards: 10}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -26,7 +26,7 @@ type FailureRecorder struct {
 func (f *FailureRecorder) WrongPassword(c relay.Client, from netip.Addr) {
 	r := mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
 	if !f.isCustomerAddress(c.Login, from.Unmap().WithZone("")) {
-		r.Text += relay.FromElsewhere
+		r.Text += relay.UnknownAddressSuffix
 	}
 	f.Record(c, r)
 }

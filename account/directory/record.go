@@ -113,7 +113,7 @@ func Differences(a, b *Account) (out []Difference) {
 
 // canonical checks a record as a whole.
 func canonical(rec Record) (Record, error) {
-	rec.Account.Contact = mail.Address(idn.Address(string(rec.Account.Contact)))
+	rec.Account.Contact = mail.Address(idn.AddressToASCII(string(rec.Account.Contact)))
 	a, err := CheckAccount(rec.Account)
 	if err != nil {
 		return rec, err

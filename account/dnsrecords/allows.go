@@ -21,8 +21,8 @@ func Allows(ctx context.Context, dns host.DNS, domain mail.Domain, addrs []netip
 	asker := msgauth.New(dns, msgauth.Settings{}) // each asks anew: somebody may just have changed his record
 	out := make([]Verdict, len(addrs))
 	for i, a := range addrs {
-		s := asker.Sender(ctx, a, string(domain), mail.Address("postmaster@"+string(domain)))
-		out[i] = Verdict{Addr: a, Result: s.Result, Words: s.Words}
+		s := asker.CheckSPF(ctx, a, string(domain), mail.Address("postmaster@"+string(domain)))
+		out[i] = Verdict{Addr: a, Result: s.Result, Words: s.Reason}
 	}
 	return out
 }

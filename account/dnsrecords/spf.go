@@ -120,7 +120,7 @@ func (w *walk) fails(name string, err error) bool {
 
 // record walks through one. above are the domains that have led to it, and its own.
 func (w *walk) record(domain, record string, above []string) (lookups, voids int) {
-	if wrong := msgauth.WrongTerm(record); wrong != "" {
+	if wrong := msgauth.InvalidSPFTerm(record); wrong != "" {
 		w.problem("the SPF record of %s has a syntax error in %q, which invalidates the whole record", domain, wrong)
 		return 0, 0
 	}
@@ -267,7 +267,7 @@ func (s *SPF) Wanted(missing []netip.Addr, include string) (strict, loose string
 				break
 			}
 			switch {
-			case msgauth.WrongTerm("v=spf1 "+t) != "":
+			case msgauth.InvalidSPFTerm("v=spf1 "+t) != "":
 			case name == "redirect":
 				add("include:" + value)
 			case name != "exp":

@@ -62,7 +62,7 @@ type Secret struct {
 func Secrets(k *relay.DKIMKey) []Secret {
 	out := []Secret{{k.Selector, k.RSA}}
 	if len(k.Ed25519) > 0 {
-		out = append(out, Secret{k.Twin(), k.Ed25519})
+		out = append(out, Secret{k.Ed25519Selector(), k.Ed25519})
 	}
 	return out
 }

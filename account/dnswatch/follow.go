@@ -105,11 +105,11 @@ func (w *Watcher) watch(ctx context.Context, g *ground, was findings.Watch, acct
 	if is.Removed != 0 { // and added again
 		is = blank(is)
 	}
-	before, err := w.d.Relay.Unpublished(d.Login, d.Name) // the letter that comes while domains are not watched
+	before, err := w.d.Relay.SPFProblem(d.Login, d.Name) // the letter that comes while domains are not watched
 	if err != nil {
 		return err
 	}
-	heard := before != nil && !before.Over && !is.Told.Has(findings.SPF)
+	heard := before != nil && !before.Resolved && !is.Told.Has(findings.SPF)
 	look, err := w.look(ctx, g, acct, d, heard || is.Wrong.Has(findings.SPF))
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (w *Watcher) watch(ctx context.Context, g *ground, was findings.Watch, acct
 	w.metrics.looks.WithLabelValues(result(look)).Inc()
 	spf, _ := look.Of(findings.SPF)
 	if heard && look.Has(findings.SPF) && spf.Verdict.Wrong() {
-		is = is.Heard(spf, before.Told)
+		is = is.Heard(spf, before.NotifiedAt)
 	}
 	now := w.d.Now()
 	is.Added = d.Created

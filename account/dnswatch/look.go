@@ -68,7 +68,7 @@ func (w *Watcher) look(ctx context.Context, g *ground, acct *directory.Account, 
 	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged key signs nothing
 		return nil, err
 	}
-	if k := keys.Signs(); k != nil {
+	if k := keys.ActiveKey(); k != nil {
 		published, _ := dnsrecords.Of(d.Name, k)
 		for _, r := range published {
 			all = append(all, keyQuestion(r))
@@ -81,7 +81,7 @@ func (w *Watcher) look(ctx context.Context, g *ground, acct *directory.Account, 
 func (w *Watcher) sends(d *directory.Domain) (is bool, err error) {
 	month := relay.MonthOf(w.d.Now())
 	for _, m := range []relay.Month{month, month.Add(-1)} {
-		for u := range w.d.Relay.Used(d.Login, m, &err) {
+		for u := range w.d.Relay.Usage(d.Login, m, &err) {
 			if u.Domain == d.Name && u.Out.Messages > 0 {
 				return true, nil
 			}

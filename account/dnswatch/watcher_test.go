@@ -214,7 +214,7 @@ func TestWhoHasHadTheLetterAboutSPFAloneGetsNoSecond(t *testing.T) {
 		w.sends("jansen")
 		w.sends("piet")
 		w.must(func(tx kv.Tx) error {
-			_, err := relay.NotePublished{Login: "jansen", Domain: "jansen.example", Wrong: true}.Apply(tx, now())
+			_, err := relay.RecordSPFStatus{Login: "jansen", Domain: "jansen.example", Failing: true}.Apply(tx, now())
 			return err
 		})
 		w.hears(8*round, "piet.example change", "piet.example reminder")
@@ -279,7 +279,7 @@ func TestInLastingTroubleTheLetterAboutSPFAloneTakesOver(t *testing.T) {
 		w.hears(lasting)
 		watches(false)
 		w.must(func(tx kv.Tx) error {
-			_, err := relay.NotePublished{Login: "jansen", Domain: "jansen.example", Wrong: true}.Apply(tx, now())
+			_, err := relay.RecordSPFStatus{Login: "jansen", Domain: "jansen.example", Failing: true}.Apply(tx, now())
 			return err
 		})
 		w.second.all.Store("")

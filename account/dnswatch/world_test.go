@@ -259,7 +259,7 @@ func (w *world) crowd(n int) (logins []string) {
 // sends lets mail leave in the name of a customer's domain.
 func (w *world) sends(login string) {
 	w.must(func(tx kv.Tx) error {
-		_, err := (&relay.Sent{Client: relay.Client{Login: mail.Login(login)}, Ours: mail.Domain(login + ".example"), To: 1}).Charge(tx, now(), 100)
+		_, err := (&relay.Submission{Client: relay.Client{Login: mail.Login(login)}, AccountDomain: mail.Domain(login + ".example"), Recipients: 1}).Charge(tx, now(), 100)
 		return err
 	})
 }

@@ -36,7 +36,7 @@ func newOffice(t *testing.T, line directory.Access) *office {
 	o := &office{T: t, Reader: Reader{tx}, tx: tx, now: mail.At(time.Date(2027, 1, 8, 12, 0, 0, 0, time.UTC))}
 	o.account("jansen", line, at(1))
 	for n := 2; n < 10; n++ {
-		_, _, err := relay.PutServer{Login: "jansen", Name: at(n).String(), Most: 10}.Apply(tx, o.now)
+		_, _, err := relay.PutServer{Login: "jansen", Name: at(n).String(), MaxServers: 10}.Apply(tx, o.now)
 		o.check(err)
 	}
 	return o

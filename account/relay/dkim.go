@@ -19,7 +19,7 @@ import (
 //
 // An account signs with keys of its own domains alone, so that nobody speaks in the name of
 // another customer. The provider's own have no login.
-const dkimRows = "Rk/"
+const dkimPrefix = "Rk/"
 
 // DKIM is the keys of a domain, the newest first: there are at most two. While a new one waits
 // until its record is in DNS, the one before signs; then that one's record stays there until the
@@ -32,34 +32,36 @@ type DKIM struct {
 
 // DKIMKey is the secrets that belong to one selector, and to its twin.
 type DKIMKey struct {
-	Selector string    `cbor:"1,keyasint"`
-	RSA      []byte    `cbor:"2,keyasint"`           // PKCS #1
-	Ed25519  []byte    `cbor:"3,keyasint,omitempty"` // the seed; empty: it signs with RSA alone
-	Added    mail.Time `cbor:"4,keyasint"`
-	By       string    `cbor:"5,keyasint,omitempty"`
-	Live     mail.Time `cbor:"6,keyasint,omitempty"` // since then it signs; 0: its record is awaited
-	Forced   bool      `cbor:"7,keyasint,omitempty"` // somebody said so, whatever DNS says
-	Until    mail.Time `cbor:"8,keyasint,omitempty"` // another one signs now, and the record may go then; 0: none does
+	Selector    string    `cbor:"1,keyasint"`
+	RSA         []byte    `cbor:"2,keyasint"`           // PKCS #1
+	Ed25519     []byte    `cbor:"3,keyasint,omitempty"` // the seed; empty: it signs with RSA alone
+	Added       mail.Time `cbor:"4,keyasint"`
+	By          string    `cbor:"5,keyasint,omitempty"`
+	ActiveSince mail.Time `cbor:"6,keyasint,omitempty"` // since then it signs; 0: its record is awaited
+	Forced      bool      `cbor:"7,keyasint,omitempty"` // somebody said so, whatever DNS says
+	RetainUntil mail.Time `cbor:"8,keyasint,omitempty"` // another one signs now, and the record may go then; 0: none does
 }
 
 // selectors take turns.
 var selectors = [2]string{"bsmtp1", "bsmtp2"}
 
-// Twin is the selector of the Ed25519 key: two keys never share one (RFC 8463 section 3).
-func (k *DKIMKey) Twin() string { return k.Selector + "e" }
+// Ed25519Selector is the selector of the Ed25519 key: two keys never share one (RFC 8463 section 3).
+func (k *DKIMKey) Ed25519Selector() string { return k.Selector + "e" }
 
-// Signs is the key that signs now; nil: none does.
-func (d *DKIM) Signs() *DKIMKey {
-	return d.find(func(k *DKIMKey) bool { return k.Live != 0 && k.Until == 0 })
+// ActiveKey is the key that signs now; nil: none does.
+func (d *DKIM) ActiveKey() *DKIMKey {
+	return d.find(func(k *DKIMKey) bool { return k.ActiveSince != 0 && k.RetainUntil == 0 })
 }
 
-// Waits is the key whose record is awaited; nil: there is none.
-func (d *DKIM) Waits() *DKIMKey { return d.find(func(k *DKIMKey) bool { return k.Live == 0 }) }
+// PendingKey is the key whose record is awaited; nil: there is none.
+func (d *DKIM) PendingKey() *DKIMKey {
+	return d.find(func(k *DKIMKey) bool { return k.ActiveSince == 0 })
+}
 
-func (d *DKIM) find(is func(*DKIMKey) bool) *DKIMKey {
+func (d *DKIM) find(match func(*DKIMKey) bool) *DKIMKey {
 	if d != nil {
 		for i := range d.Keys {
-			if is(&d.Keys[i]) {
+			if match(&d.Keys[i]) {
 				return &d.Keys[i]
 			}
 		}
@@ -68,7 +70,7 @@ func (d *DKIM) find(is func(*DKIMKey) bool) *DKIMKey {
 }
 
 func dkimKey(login mail.Login, domain mail.Domain) []byte {
-	return append(ofAccount(dkimRows, login), domain...)
+	return append(accountKey(dkimPrefix, login), domain...)
 }
 
 // DKIM reads the keys of an account's domain; nil: there are none.
@@ -82,7 +84,7 @@ func (r Reader) DKIM(login mail.Login, domain mail.Domain) (*DKIM, error) {
 
 // DKIMs gives those of all of an account's domains in order of name.
 func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
-	prefix := ofAccount(dkimRows, login)
+	prefix := accountKey(dkimPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*DKIM, error) {
 		return decodeDKIM(login, mail.Domain(k[len(prefix):]), v)
 	})
@@ -91,12 +93,12 @@ func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
 // SigningDomains lists the domains that have keys, by account and name. It starts behind after, unless that is nil.
 func (r Reader) SigningDomains(after *directory.AccountDomain, err *error) iter.Seq[directory.AccountDomain] {
 	return func(yield func(directory.AccountDomain) bool) {
-		from := []byte(dkimRows)
+		from := []byte(dkimPrefix)
 		if after != nil {
 			from = append(dkimKey(after.Login, after.Name), 0)
 		}
-		for k := range r.R.Scan(from, kv.PrefixEnd([]byte(dkimRows)), err) {
-			login, domain, _ := bytes.Cut(k[len(dkimRows):], []byte{0})
+		for k := range r.R.Scan(from, kv.PrefixEnd([]byte(dkimPrefix)), err) {
+			login, domain, _ := bytes.Cut(k[len(dkimPrefix):], []byte{0})
 			if !yield(directory.AccountDomain{Login: mail.Login(login), Name: mail.Domain(domain)}) {
 				return
 			}
@@ -125,14 +127,14 @@ type PutDKIM struct {
 func (PutDKIM) Result() (_ string) { return }
 
 const (
-	maxSecret = 4096 // bytes
-	seedBytes = 32
+	maxRSAKeyBytes = 4096 // bytes
+	seedBytes      = 32
 )
 
 // Apply does it, and gives the selector. Whether the domain is the account's has been looked at.
 // A key that signed before the one that signs now makes room when its time is over.
 func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
-	if len(c.RSA) == 0 || len(c.RSA) > maxSecret || len(c.Ed25519) != 0 && len(c.Ed25519) != seedBytes {
+	if len(c.RSA) == 0 || len(c.RSA) > maxRSAKeyBytes || len(c.Ed25519) != 0 && len(c.Ed25519) != seedBytes {
 		return "", mail.Fail(mail.Invalid, "invalid DKIM signing key")
 	}
 	d, err := Reader{tx}.DKIM(c.Login, c.Domain)
@@ -142,13 +144,13 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 	if d == nil {
 		d = &DKIM{}
 	}
-	if k := d.Waits(); k != nil {
+	if k := d.PendingKey(); k != nil {
 		return "", mail.Fail(mail.Exists, fmt.Sprintf("%s already has a new key that is waiting for its DNS record; see: bsmtpd dkim show %s", c.Domain, c.Domain))
 	}
-	d.Keys = slices.DeleteFunc(d.Keys, func(k DKIMKey) bool { return k.Until != 0 && k.Until <= now })
+	d.Keys = slices.DeleteFunc(d.Keys, func(k DKIMKey) bool { return k.RetainUntil != 0 && k.RetainUntil <= now })
 	if len(d.Keys) == len(selectors) {
 		return "", mail.Fail(mail.Conflict, fmt.Sprintf("mail signed with key %s of %s may be in transit until %s; create the new key after that, or remove the old one: bsmtpd dkim remove %s %s",
-			d.Keys[1].Selector, c.Domain, d.Keys[1].Until.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector))
+			d.Keys[1].Selector, c.Domain, d.Keys[1].RetainUntil.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector))
 	}
 	k := DKIMKey{Selector: selectors[0], RSA: c.RSA, Ed25519: c.Ed25519, Added: now, By: c.By}
 	if len(d.Keys) > 0 && d.Keys[0].Selector == k.Selector {
@@ -160,29 +162,29 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 
 // ChangeDKIM lets a key sign, or removes it.
 type ChangeDKIM struct {
-	Login    mail.Login  `cbor:"1,keyasint"`
-	Domain   mail.Domain `cbor:"2,keyasint"`
-	Selector string      `cbor:"3,keyasint"` // empty: all, where they are removed
-	Remove   bool        `cbor:"4,keyasint,omitempty"`
-	Forced   bool        `cbor:"5,keyasint,omitempty"` // see DKIMKey
-	By       string      `cbor:"6,keyasint,omitempty"`
-	RSA      []byte      `cbor:"7,keyasint,omitempty"` // the beginning of the key that was looked at: a later one may have the selector
+	Login     mail.Login  `cbor:"1,keyasint"`
+	Domain    mail.Domain `cbor:"2,keyasint"`
+	Selector  string      `cbor:"3,keyasint"` // empty: all, where they are removed
+	Remove    bool        `cbor:"4,keyasint,omitempty"`
+	Forced    bool        `cbor:"5,keyasint,omitempty"` // see DKIMKey
+	By        string      `cbor:"6,keyasint,omitempty"`
+	RSAPrefix []byte      `cbor:"7,keyasint,omitempty"` // the beginning of the key that was looked at: a later one may have the selector
 }
 
 // NoResult implements command.WithoutResult.
 func (ChangeDKIM) NoResult() {}
 
-// KnownBy is so much of a secret as tells keys apart.
-func (k *DKIMKey) KnownBy() []byte {
-	const enough = 64 // the modulus begins within the first 12 bytes
-	return k.RSA[:min(len(k.RSA), enough)]
+// RSAPrefix is so much of a secret as tells keys apart.
+func (k *DKIMKey) RSAPrefix() []byte {
+	const prefixLen = 64 // the modulus begins within the first 12 bytes
+	return k.RSA[:min(len(k.RSA), prefixLen)]
 }
 
-// checked is how long receivers may take to look at a signature, beside the time on its way.
-const checked = 2 * 24 * time.Hour
+// verificationGrace is how long receivers may take to look at a signature, beside the time on its way.
+const verificationGrace = 2 * 24 * time.Hour
 
 // Apply does it. Mail is on its way for at most life. changed: it was not so before.
-func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, life time.Duration) (changed bool, err error) {
+func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) (changed bool, err error) {
 	d, err := Reader{tx}.DKIM(c.Login, c.Domain)
 	if err != nil && (!c.Remove || c.Selector != "" || mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return false, err
@@ -191,7 +193,7 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, life time.Duration) (changed 
 		return true, tx.Delete(dkimKey(c.Login, c.Domain))
 	}
 	k := d.find(func(k *DKIMKey) bool {
-		return k.Selector == c.Selector && bytes.HasPrefix(k.RSA, c.RSA)
+		return k.Selector == c.Selector && bytes.HasPrefix(k.RSA, c.RSAPrefix)
 	})
 	switch {
 	case k == nil:
@@ -201,25 +203,25 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, life time.Duration) (changed 
 		if len(d.Keys) == 0 {
 			return true, tx.Delete(dkimKey(c.Login, c.Domain))
 		}
-	case k.Until != 0:
+	case k.RetainUntil != 0:
 		return false, mail.Fail(mail.Conflict, fmt.Sprintf("a newer key of %s has replaced %s; to create another, run: bsmtpd dkim add %s", c.Domain, c.Selector, c.Domain))
-	case k.Live != 0:
+	case k.ActiveSince != 0:
 		return false, nil
 	default:
-		if was := d.Signs(); was != nil {
-			was.Until = now.Add(life + checked)
+		if old := d.ActiveKey(); old != nil {
+			old.RetainUntil = now.Add(queueLifetime + verificationGrace)
 		}
-		k.Live, k.Forced = now, c.Forced
+		k.ActiveSince, k.Forced = now, c.Forced
 	}
 	return true, tx.Set(dkimKey(c.Login, c.Domain), kv.Encode(d))
 }
 
-// LeaveDomain removes what is kept of an account's domain, which is its no more.
-func LeaveDomain(tx kv.Tx, login mail.Login, domain mail.Domain) error {
-	return errors.Join(tx.Delete(dkimKey(login, domain)), tx.Delete(unpublishedKey(login, domain)), forgetForwards(tx, login, domain))
+// DeleteDomain removes what is kept of an account's domain, which is its no more.
+func DeleteDomain(tx kv.Tx, login mail.Login, domain mail.Domain) error {
+	return errors.Join(tx.Delete(dkimKey(login, domain)), tx.Delete(spfProblemKey(login, domain)), deleteForwards(tx, login, domain))
 }
 
-// forgetDKIM removes all keys of an account.
-func forgetDKIM(tx kv.Tx, login mail.Login) error {
-	return kv.DeletePrefix(tx, ofAccount(dkimRows, login))
+// deleteDKIM removes all keys of an account.
+func deleteDKIM(tx kv.Tx, login mail.Login) error {
+	return kv.DeletePrefix(tx, accountKey(dkimPrefix, login))
 }

@@ -19,15 +19,15 @@ type Expire struct {
 	Keys [][]byte `cbor:"1,keyasint"`
 }
 
-// mortal are the rows that have a life, in order.
-var mortal = [...]string{knownRows, usageRows}
+// expiringPrefixes are the rows that have a life, in order.
+var expiringPrefixes = [...]string{correspondentPrefix, usagePrefix}
 
-// Due looks at the next rows after a key (nil: from the first on), and gives those that an Expire may
+// ExpiredKeys looks at the next rows after a key (nil: from the first on), and gives those that an Expire may
 // name, at most MaxExpire. last is where to go on; nil: these were the last.
-func (r Reader) Due(after []byte, now mail.Time, look int) (due [][]byte, last []byte, err error) {
-	lives := lifeAt(now)
-	for _, rows := range mortal {
-		from, end := []byte(rows), kv.PrefixEnd([]byte(rows))
+func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (expired [][]byte, last []byte, err error) {
+	cutoff := expiryCutoffAt(now)
+	for _, prefix := range expiringPrefixes {
+		from, end := []byte(prefix), kv.PrefixEnd([]byte(prefix))
 		if bytes.Compare(after, from) >= 0 {
 			from = append(bytes.Clone(after), 0)
 		}
@@ -35,18 +35,18 @@ func (r Reader) Due(after []byte, now mail.Time, look int) (due [][]byte, last [
 			continue
 		}
 		for k, v := range r.R.Scan(from, end, &err) {
-			if lives.past(k, v) {
-				due = append(due, bytes.Clone(k))
+			if cutoff.isExpired(k, v) {
+				expired = append(expired, bytes.Clone(k))
 			}
-			if look--; look == 0 || len(due) == MaxExpire {
-				return due, bytes.Clone(k), nil
+			if scanLimit--; scanLimit == 0 || len(expired) == MaxExpire {
+				return expired, bytes.Clone(k), nil
 			}
 		}
 		if err != nil {
 			return nil, nil, err
 		}
 	}
-	return due, nil, nil
+	return expired, nil, nil
 }
 
 // Apply deletes them, and says how many.
@@ -54,13 +54,13 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
 	}
-	lives, n := lifeAt(now), 0
+	cutoff, n := expiryCutoffAt(now), 0
 	for _, key := range c.Keys {
 		v, err := tx.Get(key)
 		if err != nil {
 			return n, err
 		}
-		if v == nil || !lives.past(key, v) {
+		if v == nil || !cutoff.isExpired(key, v) {
 			continue
 		}
 		if err := tx.Delete(key); err != nil {
@@ -71,20 +71,22 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	return n, nil
 }
 
-// life is what rows have to be of to stay.
-type life struct {
+// expiryCutoff is what rows have to be of to stay.
+type expiryCutoff struct {
 	month Month
 	today uint16
 }
 
-func lifeAt(now mail.Time) life { return life{FirstKept(now), dayOf(now)} }
+func expiryCutoffAt(now mail.Time) expiryCutoff {
+	return expiryCutoff{OldestRetainedMonth(now), dayOf(now)}
+}
 
-// past reports a row that nobody needs any more. Other rows than the mortal ones never are.
-func (l life) past(key, value []byte) bool {
-	if bytes.HasPrefix(key, []byte(knownRows)) {
-		return len(readKnown(value, l.today)) == 0
+// isExpired reports a row that nobody needs any more. Other rows than the mortal ones never are.
+func (c expiryCutoff) isExpired(key, value []byte) bool {
+	if bytes.HasPrefix(key, []byte(correspondentPrefix)) {
+		return len(decodeCorrespondents(value, c.today)) == 0
 	}
-	rest, usage := bytes.CutPrefix(key, []byte(usageRows))
-	_, rest, sound := bytes.Cut(rest, []byte{0})
-	return usage && sound && len(rest) >= len(monthForm) && Month(rest[:len(monthForm)]) < l.month
+	rest, isUsage := bytes.CutPrefix(key, []byte(usagePrefix))
+	_, rest, ok := bytes.Cut(rest, []byte{0})
+	return isUsage && ok && len(rest) >= len(monthLayout) && Month(rest[:len(monthLayout)]) < c.month
 }

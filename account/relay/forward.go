@@ -15,14 +15,14 @@ import (
 //
 //	Rf/<login>\0<address>  Forward; the address has its local part in lower case, or none: a whole domain
 const (
-	forwardRows = "Rf/"
-	ofMailbox   = "mailbox"
+	forwardPrefix      = "Rf/"
+	mailboxForwardName = "mailbox"
 )
 
 // Bounds of forwards.
 const (
-	MaxForwards = 1000 // of an account
-	MaxPlaces   = 10   // to which one leads
+	MaxForwards       = 1000 // of an account
+	MaxForwardTargets = 10   // to which one leads
 )
 
 // Forward sends the mail for an address of a customer on to other places.
@@ -30,18 +30,18 @@ type Forward struct {
 	Login mail.Login   `cbor:"-"`
 	From  mail.Address `cbor:"-"` // @domain: all addresses there that have no forward of their own; empty: the account's mailbox
 
-	To    []mail.Address `cbor:"1,keyasint"`           // @domain: the same name there
-	Keep  bool           `cbor:"2,keyasint,omitempty"` // the customer gets it, too
-	Added mail.Time      `cbor:"3,keyasint"`
-	By    string         `cbor:"4,keyasint,omitempty"`
+	To       []mail.Address `cbor:"1,keyasint"`           // @domain: the same name there
+	KeepCopy bool           `cbor:"2,keyasint,omitempty"` // the customer gets it, too
+	Added    mail.Time      `cbor:"3,keyasint"`
+	By       string         `cbor:"4,keyasint,omitempty"`
 }
 
 // Targets are the places to which mail for an address goes.
-func (f *Forward) Targets(of mail.Address) []mail.Address {
+func (f *Forward) Targets(rcpt mail.Address) []mail.Address {
 	out := make([]mail.Address, len(f.To))
 	for i, to := range f.To {
 		if out[i] = to; isDomain(to) {
-			out[i] = mail.Address(of.Local()) + to
+			out[i] = mail.Address(rcpt.Local()) + to
 		}
 	}
 	return out
@@ -49,26 +49,26 @@ func (f *Forward) Targets(of mail.Address) []mail.Address {
 
 func isDomain(a mail.Address) bool { return strings.HasPrefix(string(a), "@") }
 
-// ParsePlace reads an address, or @domain for all that are there.
-func ParsePlace(s string) (mail.Address, error) {
-	name, whole := strings.CutPrefix(s, "@")
-	if !whole {
+// ParseAddressOrDomain reads an address, or @domain for all that are there.
+func ParseAddressOrDomain(s string) (mail.Address, error) {
+	name, wholeDomain := strings.CutPrefix(s, "@")
+	if !wholeDomain {
 		return mail.ParseAddress(s)
 	}
 	d, err := mail.ParseDomain(name)
 	return mail.Address("@" + d), err
 }
 
-// Plain is an address as it is compared: local parts of customers are so without case and quotes.
-func Plain(a mail.Address) mail.Address {
+// NormalizeAddress is an address as it is compared: local parts of customers are so without case and quotes.
+func NormalizeAddress(a mail.Address) mail.Address {
 	return mail.Address(strings.ToLower(mail.UnquoteLocal(a.Local())) + "@" + string(a.Domain()))
 }
 
 func forwardKey(login mail.Login, from mail.Address) []byte {
 	if from == "" {
-		from = ofMailbox
+		from = mailboxForwardName
 	}
-	return append(ofAccount(forwardRows, login), from...)
+	return append(accountKey(forwardPrefix, login), from...)
 }
 
 // forward reads one by the name under which it stands; nil: there is none.
@@ -82,10 +82,10 @@ func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 
 // Forwards gives those of an account, its mailbox's last.
 func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
-	prefix := ofAccount(forwardRows, login)
+	prefix := accountKey(forwardPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Forward, error) {
 		from := mail.Address(k[len(prefix):])
-		if from == ofMailbox {
+		if from == mailboxForwardName {
 			from = ""
 		}
 		return decodeForward(login, from, v)
@@ -94,7 +94,7 @@ func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
 
 // HasForwards reports whether anybody has one.
 func (r Reader) HasForwards() (bool, error) {
-	return kv.Any(r.R, kv.Prefix(forwardRows))
+	return kv.Any(r.R, kv.Prefix(forwardPrefix))
 }
 
 func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, error) {
@@ -107,13 +107,13 @@ func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, err
 
 // PutForward makes a forward, or another one of it. It begins with the next message.
 type PutForward struct {
-	Login    mail.Login     `cbor:"1,keyasint"`
-	From     mail.Address   `cbor:"2,keyasint"` // also a name of his mailbox
-	To       []mail.Address `cbor:"3,keyasint"`
-	Keep     bool           `cbor:"4,keyasint,omitempty"`
-	Most     int            `cbor:"5,keyasint"`           // forwards that the account may have
-	Provider []mail.Domain  `cbor:"6,keyasint,omitempty"` // whose addresses are mailboxes
-	By       string         `cbor:"7,keyasint"`
+	Login       mail.Login     `cbor:"1,keyasint"`
+	From        mail.Address   `cbor:"2,keyasint"` // also a name of his mailbox
+	To          []mail.Address `cbor:"3,keyasint"`
+	KeepCopy    bool           `cbor:"4,keyasint,omitempty"`
+	MaxForwards int            `cbor:"5,keyasint"`           // forwards that the account may have
+	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // whose addresses are mailboxes
+	By          string         `cbor:"7,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
@@ -131,42 +131,42 @@ type RemoveForward struct {
 func (RemoveForward) NoResult() {}
 
 // Apply does it; was is what there was before.
-func (c PutForward) Apply(tx kv.Tx, now mail.Time) (was, is *Forward, err error) {
+func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err error) {
 	dir := directory.Reader{R: tx, Provider: c.Provider}
-	from, err := whose(dir, c.Login, c.From)
+	from, err := forwardSource(dir, c.Login, c.From)
 	if err != nil {
 		return nil, nil, err
 	}
-	is = &Forward{Login: c.Login, From: from, Keep: c.Keep, Added: now, By: c.By}
-	if is.To, err = c.places(); err != nil {
+	updated = &Forward{Login: c.Login, From: from, KeepCopy: c.KeepCopy, Added: now, By: c.By}
+	if updated.To, err = c.parseTargets(); err != nil {
 		return nil, nil, err
 	}
-	was, err = Reader{tx}.forward(c.Login, from)
-	if err != nil && !passable(err) {
+	old, err = Reader{tx}.forward(c.Login, from)
+	if err != nil && !isDecodeError(err) {
 		return nil, nil, err
 	}
-	if was != nil {
-		is.Added, is.By = was.Added, was.By
-	} else if err := c.room(tx); err != nil {
+	if old != nil {
+		updated.Added, updated.By = old.Added, old.By
+	} else if err := c.checkLimit(tx); err != nil {
 		return nil, nil, err
 	}
-	if err := refuseCircle(walk{dir: dir, rows: Reader{tx}, made: is}, c.From); err != nil {
+	if err := checkLoop(expander{dir: dir, state: Reader{tx}, proposed: updated}, c.From); err != nil {
 		return nil, nil, err
 	}
-	return was, is, tx.Set(forwardKey(c.Login, from), kv.Encode(is))
+	return old, updated, tx.Set(forwardKey(c.Login, from), kv.Encode(updated))
 }
 
-// passable is a row that does not decode, over which one may write.
-func passable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+// isDecodeError is a row that does not decode, over which one may write.
+func isDecodeError(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// places checks the targets.
-func (c *PutForward) places() ([]mail.Address, error) {
-	if len(c.To) == 0 || len(c.To) > MaxPlaces {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d", len(c.To), MaxPlaces))
+// parseTargets checks the targets.
+func (c *PutForward) parseTargets() ([]mail.Address, error) {
+	if len(c.To) == 0 || len(c.To) > MaxForwardTargets {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d", len(c.To), MaxForwardTargets))
 	}
 	var out []mail.Address
 	for _, s := range c.To {
-		to, err := ParsePlace(string(s))
+		to, err := ParseAddressOrDomain(string(s))
 		switch {
 		case err != nil:
 			return nil, mail.Fail(mail.Invalid, err.Error())
@@ -182,9 +182,9 @@ func (c *PutForward) places() ([]mail.Address, error) {
 	return out, nil
 }
 
-// whose gives the name under which the forward of an address stands, if the address is the account's.
-func whose(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address, error) {
-	from, err := ParsePlace(string(s))
+// forwardSource gives the name under which the forward of an address stands, if the address is the account's.
+func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address, error) {
+	from, err := ParseAddressOrDomain(string(s))
 	if err != nil {
 		return "", mail.Fail(mail.Invalid, err.Error())
 	}
@@ -195,7 +195,7 @@ func whose(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address
 	if err != nil {
 		return "", err
 	}
-	d, err := destination(dir, from)
+	d, err := lookupDestination(dir, from)
 	switch {
 	case err != nil:
 		return "", err
@@ -204,38 +204,38 @@ func whose(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address
 	case d.Kind == directory.Mailbox:
 		return "", nil
 	}
-	return Plain(from), nil
+	return NormalizeAddress(from), nil
 }
 
 // Owner is the account whose an address or @domain is; empty: it is no customer's.
 func Owner(dir directory.Reader, from mail.Address) (mail.Login, error) {
-	d, err := destination(dir, from)
+	d, err := lookupDestination(dir, from)
 	if err != nil || d.Account == nil {
 		return "", err
 	}
 	return d.Account.Login, nil
 }
 
-func destination(dir directory.Reader, from mail.Address) (directory.Destination, error) {
+func lookupDestination(dir directory.Reader, from mail.Address) (directory.Destination, error) {
 	if !isDomain(from) {
 		return dir.Lookup(from)
 	}
 	if slices.Contains(dir.Provider, from.Domain()) {
 		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s is the provider's domain, which all accounts share; forward individual addresses instead", from))
 	}
-	return dir.Lookup(someone + from)
+	return dir.Lookup(wildcardLocalPart + from)
 }
 
-// room refuses one forward more than there may be.
-func (c *PutForward) room(tx kv.Tx) (err error) {
+// checkLimit refuses one forward more than there may be.
+func (c *PutForward) checkLimit(tx kv.Tx) (err error) {
 	n := 0
 	for range (Reader{tx}).Forwards(c.Login, &err) {
 		n++
 	}
-	if err != nil && !passable(err) {
+	if err != nil && !isDecodeError(err) {
 		return err
 	}
-	if most := min(c.Most, MaxForwards); n >= most {
+	if limit := min(c.MaxForwards, MaxForwards); n >= limit {
 		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d forwards; remove one first: bsmtpd forward list %s", c.Login, n, c.Login))
 	}
 	return nil
@@ -243,25 +243,25 @@ func (c *PutForward) room(tx kv.Tx) (err error) {
 
 // Apply does it, and gives what there was; mail.NotFound: nothing.
 func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
-	from, err := whose(directory.Reader{R: tx, Provider: c.Provider}, c.Login, c.From)
+	from, err := forwardSource(directory.Reader{R: tx, Provider: c.Provider}, c.Login, c.From)
 	if err != nil {
 		return nil, err
 	}
-	was, err := Reader{tx}.forward(c.Login, from)
+	old, err := Reader{tx}.forward(c.Login, from)
 	switch {
-	case err != nil && !passable(err):
+	case err != nil && !isDecodeError(err):
 		return nil, err
 	case err != nil:
-		was = &Forward{Login: c.Login, From: from}
-	case was == nil:
+		old = &Forward{Login: c.Login, From: from}
+	case old == nil:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("mail for %s is not forwarded; see: bsmtpd forward list %s", c.From, c.Login))
 	}
-	return was, tx.Delete(forwardKey(c.Login, from))
+	return old, tx.Delete(forwardKey(c.Login, from))
 }
 
-// forgetForwards removes those of an account; of one domain, or all if it is empty.
-func forgetForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) {
-	prefix := ofAccount(forwardRows, login)
+// deleteForwards removes those of an account; of one domain, or all if it is empty.
+func deleteForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) {
+	prefix := accountKey(forwardPrefix, login)
 	var keys [][]byte
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		if domain == "" || mail.Address(k[len(prefix):]).Domain() == domain {

@@ -15,43 +15,43 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// village has the customers jansen, piet and gone, each with a domain, and a provider.
-type village struct {
-	t    *testing.T
-	tx   kv.Tx
-	now  mail.Time
-	most int
+// fixture has the customers jansen, piet and gone, each with a domain, and a provider.
+type fixture struct {
+	t           *testing.T
+	tx          kv.Tx
+	now         mail.Time
+	maxForwards int
 }
 
-func newVillage(t *testing.T) *village {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	v := &village{t: t, tx: db.Begin(), now: mail.At(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)), most: 10}
+	f := &fixture{t: t, tx: db.Begin(), now: mail.At(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)), maxForwards: 10}
 	for _, login := range []mail.Login{"jansen", "piet", "gone"} {
 		a := directory.Account{Login: login}
 		if login == "gone" {
 			a.Inactive = "the contract has ended"
 		}
 		for _, err := range []error{
-			v.put(directory.PutAccounts{Items: []directory.PutAccount{{Account: a}}, By: "op"}),
-			v.put(directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login}}}, By: "op"}),
+			f.put(directory.PutAccounts{Items: []directory.PutAccount{{Account: a}}, By: "op"}),
+			f.put(directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login}}}, By: "op"}),
 		} {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	return v
+	return f
 }
 
-func (v *village) put(c interface {
+func (f *fixture) put(c interface {
 	Apply(kv.Tx, mail.Time) ([]directory.Put, error)
 }) error {
-	puts, err := c.Apply(v.tx, v.now)
+	puts, err := c.Apply(f.tx, f.now)
 	for _, p := range puts {
 		if err == nil {
 			err = p.Err()
@@ -60,54 +60,54 @@ func (v *village) put(c interface {
 	return err
 }
 
-func (v *village) dir() directory.Reader {
-	return directory.Reader{R: v.tx, Provider: []mail.Domain{"provider.example"}}
+func (f *fixture) dir() directory.Reader {
+	return directory.Reader{R: f.tx, Provider: []mail.Domain{"provider.example"}}
 }
 
-// forward is the command as people say it: "info@jansen.example > jan@else.example x@piet.example keep".
-func (v *village) forward(text string) error {
-	from, rest, _ := strings.Cut(text, " > ")
-	c := PutForward{From: mail.Address(from), Most: v.most, Provider: v.dir().Provider, By: "op"}
+// addForward is the command as people say it: "info@jansen.example > jan@else.example x@piet.example keep".
+func (f *fixture) addForward(spec string) error {
+	from, rest, _ := strings.Cut(spec, " > ")
+	c := PutForward{From: mail.Address(from), MaxForwards: f.maxForwards, Provider: f.dir().Provider, By: "op"}
 	for _, to := range strings.Fields(rest) {
 		if to == "keep" {
-			c.Keep = true
+			c.KeepCopy = true
 			continue
 		}
 		c.To = append(c.To, mail.Address(to))
 	}
 	var err error
-	if c.Login, err = Owner(v.dir(), c.From); err != nil {
+	if c.Login, err = Owner(f.dir(), c.From); err != nil {
 		return err
 	}
-	_, _, err = c.Apply(v.tx, v.now)
+	_, _, err = c.Apply(f.tx, f.now)
 	return err
 }
 
-// way is where mail for an address arrives.
-func (v *village) way(to mail.Address) string {
-	v.t.Helper()
-	d, err := v.dir().Lookup(to)
+// expand is where mail for an address arrives.
+func (f *fixture) expand(to mail.Address) string {
+	f.t.Helper()
+	d, err := f.dir().Lookup(to)
 	if err != nil {
-		v.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	w, err := Reader{v.tx}.Way(v.dir(), to, d)
+	w, err := Reader{f.tx}.Expand(f.dir(), to, d)
 	if err != nil {
-		v.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	if w == nil {
 		return "stays"
 	}
 	var ends []string
-	for _, e := range w.Ends {
+	for _, e := range w.Targets {
 		ends = append(ends, string(e.To))
 	}
 	slices.Sort(ends)
 	return strings.Join(ends, " ")
 }
 
-func TestMailGoesWhereItsForwardsEnd(t *testing.T) {
-	v := newVillage(t)
-	for _, text := range []string{
+func TestForwardExpansion(t *testing.T) {
+	f := newFixture(t)
+	for _, spec := range []string{
 		"info@jansen.example > jan@else.example Boss@else.example",
 		"@jansen.example > @new.example",
 		"sales@jansen.example > info@piet.example keep",
@@ -116,8 +116,8 @@ func TestMailGoesWhereItsForwardsEnd(t *testing.T) {
 		"old@jansen.example > info@gone.example jan@else.example",
 		"jansen@provider.example > jan@else.example",
 	} {
-		if err := v.forward(text); err != nil {
-			t.Fatalf("%s: %v", text, err)
+		if err := f.addForward(spec); err != nil {
+			t.Fatalf("%s: %v", spec, err)
 		}
 	}
 	for to, want := range map[mail.Address]string{
@@ -132,13 +132,13 @@ func TestMailGoesWhereItsForwardsEnd(t *testing.T) {
 		"piet@provider.example":        "stays",
 		"x@piet.example":               "stays",
 	} {
-		if got := v.way(to); got != want {
+		if got := f.expand(to); got != want {
 			t.Errorf("mail for %s arrives at %q, want %q", to, got, want)
 		}
 	}
 }
 
-func TestCirclesAreRefused(t *testing.T) {
+func TestForwardLoopsAreRejected(t *testing.T) {
 	for _, c := range []struct{ before, last, want string }{
 		{"", "info@jansen.example > INFO@jansen.example", "forwarding loop"},
 		{"", "info@jansen.example > x@jansen.example", ""},
@@ -151,46 +151,46 @@ func TestCirclesAreRefused(t *testing.T) {
 		{"info@piet.example > jan@jansen.example", "@jansen.example > @piet.example", ""},
 		{"jansen@provider.example > info@jansen.example", "info@jansen.example > jansen+x@provider.example", "forwarding loop"},
 	} {
-		v := newVillage(t)
+		f := newFixture(t)
 		if c.before != "" {
-			if err := v.forward(c.before); err != nil {
+			if err := f.addForward(c.before); err != nil {
 				t.Fatal(err)
 			}
 		}
-		err := v.forward(c.last)
+		err := f.addForward(c.last)
 		if (err != nil) != (c.want != "") || err != nil && (mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s, then %s: %v", c.before, c.last, err)
 		}
 	}
 }
 
-func TestACircleThatIsThereEndsWithACustomer(t *testing.T) {
-	v := newVillage(t)
-	if err := v.forward("info@jansen.example > info@piet.example"); err != nil {
+func TestExistingLoopDeliversLocally(t *testing.T) {
+	f := newFixture(t)
+	if err := f.addForward("info@jansen.example > info@piet.example"); err != nil {
 		t.Fatal(err)
 	}
 	// As if the domain had come later.
 	back := Forward{To: []mail.Address{"info@jansen.example"}}
-	if err := v.tx.Set(forwardKey("piet", "info@piet.example"), kv.Encode(back)); err != nil {
+	if err := f.tx.Set(forwardKey("piet", "info@piet.example"), kv.Encode(back)); err != nil {
 		t.Fatal(err)
 	}
-	if got := v.way("info@jansen.example"); got != "info@piet.example" {
+	if got := f.expand("info@jansen.example"); got != "info@piet.example" {
 		t.Errorf("mail in a circle arrives at %q", got)
 	}
 }
 
 func TestWhatCannotBeForwardedIsRefused(t *testing.T) {
-	v := newVillage(t)
-	v.most = 2
+	f := newFixture(t)
+	f.maxForwards = 2
 	for _, c := range []struct {
-		text string
+		spec string
 		want mail.Kind
 	}{
 		{"info@jansen.example > ", mail.Invalid},
 		{"info@jansen.example > else.example", mail.Invalid},
 		{"info@jansen.example > @else.example", mail.Invalid},
 		{"info@jansen.example > x@[192.0.2.1]", mail.Invalid},
-		{"info@jansen.example > " + strings.Repeat("a@b.example ", MaxPlaces+1), mail.Invalid},
+		{"info@jansen.example > " + strings.Repeat("a@b.example ", MaxForwardTargets+1), mail.Invalid},
 		{"@provider.example > @else.example", mail.Invalid},
 		{"info@else.example > x@y.example", mail.NotFound},
 		{"nobody@provider.example > x@y.example", mail.NotFound},
@@ -199,22 +199,22 @@ func TestWhatCannotBeForwardedIsRefused(t *testing.T) {
 		{"c@jansen.example > x@y.example", mail.Limit},
 		{"b@jansen.example > z@y.example", mail.Other},
 	} {
-		if err := v.forward(c.text); (err == nil) != (c.want == mail.Other) || err != nil && mail.KindOf(err) != c.want {
-			t.Errorf("%s: %v, want %s", c.text, err, c.want)
+		if err := f.addForward(c.spec); (err == nil) != (c.want == mail.Other) || err != nil && mail.KindOf(err) != c.want {
+			t.Errorf("%s: %v, want %s", c.spec, err, c.want)
 		}
 	}
 }
 
-func TestForwardsLeaveWithTheirDomainAndAccount(t *testing.T) {
-	v := newVillage(t)
-	for _, text := range []string{"info@jansen.example > x@y.example", "@jansen.example > @y.example", "jansen@provider.example > x@y.example", "info@piet.example > x@y.example"} {
-		if err := v.forward(text); err != nil {
+func TestForwardsAreDeletedWithDomainAndAccount(t *testing.T) {
+	f := newFixture(t)
+	for _, spec := range []string{"info@jansen.example > x@y.example", "@jansen.example > @y.example", "jansen@provider.example > x@y.example", "info@piet.example > x@y.example"} {
+		if err := f.addForward(spec); err != nil {
 			t.Fatal(err)
 		}
 	}
-	left := func(login mail.Login) (n int) {
+	countForwards := func(login mail.Login) (n int) {
 		var err error
-		for range (Reader{v.tx}).Forwards(login, &err) {
+		for range (Reader{f.tx}).Forwards(login, &err) {
 			n++
 		}
 		if err != nil {
@@ -222,34 +222,34 @@ func TestForwardsLeaveWithTheirDomainAndAccount(t *testing.T) {
 		}
 		return n
 	}
-	if err := LeaveDomain(v.tx, "jansen", "jansen.example"); err != nil || left("jansen") != 1 {
-		t.Errorf("when his domain has gone, jansen has %d forwards (%v), want that of his mailbox", left("jansen"), err)
+	if err := DeleteDomain(f.tx, "jansen", "jansen.example"); err != nil || countForwards("jansen") != 1 {
+		t.Errorf("when his domain has gone, jansen has %d forwards (%v), want that of his mailbox", countForwards("jansen"), err)
 	}
-	if err := Forget(v.tx, "jansen"); err != nil || left("jansen") != 0 || left("piet") != 1 {
-		t.Errorf("when jansen has gone he has %d forwards, and piet %d (%v)", left("jansen"), left("piet"), err)
+	if err := PurgeAccount(f.tx, "jansen"); err != nil || countForwards("jansen") != 0 || countForwards("piet") != 1 {
+		t.Errorf("when jansen has gone he has %d forwards, and piet %d (%v)", countForwards("jansen"), countForwards("piet"), err)
 	}
 }
 
-func TestALongSenderIsRememberedWhileItLeadsBack(t *testing.T) {
-	v := newVillage(t)
-	if _, err := (PutKey{Secret: []byte("sixteen characters")}).Apply(v.tx, v.now); err != nil {
+func TestLongSRSSenderIsStoredUntilExpiry(t *testing.T) {
+	f := newFixture(t)
+	if _, err := (PutKey{Secret: []byte("sixteen characters")}).Apply(f.tx, f.now); err != nil {
 		t.Fatal(err)
 	}
-	first := v.now
+	first := f.now
 	var all []mail.Address
 	long := func(i int) mail.Address {
 		return mail.Address(fmt.Sprintf("bounce-%d-0102018a1b2c3d4e-5f6a7b8c-9d0e-4f1a@eu-west-1.newsletter.example", i))
 	}
 	send := func(i int) {
-		keys, err := Reader{v.tx}.SenderKeys()
+		keys, err := Reader{f.tx}.SRSKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, fits := keys.Forward(long(i), "provider.example", v.now); fits {
+		if _, fits := keys.Forward(long(i), "provider.example", f.now); fits {
 			t.Fatalf("%s fits", long(i))
 		}
-		a, _ := keys.Named(long(i), "provider.example", v.now)
-		if err := Remember(v.tx, v.now, a, long(i)); err != nil {
+		a, _ := keys.Named(long(i), "provider.example", f.now)
+		if err := PutSRSSender(f.tx, f.now, a, long(i)); err != nil {
 			t.Fatal(err)
 		}
 		all = append(all, a)
@@ -257,21 +257,21 @@ func TestALongSenderIsRememberedWhileItLeadsBack(t *testing.T) {
 	for i := range 10 {
 		send(i)
 	}
-	v.now = first.Add(30 * 24 * time.Hour)
+	f.now = first.Add(30 * 24 * time.Hour)
 	for i, a := range all {
-		if got, err := (Reader{v.tx}).Back(a, v.now); err != nil || got != long(i) {
+		if got, err := (Reader{f.tx}).ReverseSRS(a, f.now); err != nil || got != long(i) {
 			t.Fatalf("after a month %s leads to %s, %v", a, got, err)
 		}
 	}
-	v.now = first.Add(60 * 24 * time.Hour)
-	if got, err := (Reader{v.tx}).Back(all[0], v.now); err != srs.ErrExpired {
+	f.now = first.Add(60 * 24 * time.Hour)
+	if got, err := (Reader{f.tx}).ReverseSRS(all[0], f.now); err != srs.ErrExpired {
 		t.Errorf("after two months it leads to %q, %v", got, err)
 	}
 	for i := range 4 {
 		send(100 + i)
 	}
 	n, err := 0, error(nil)
-	for range v.tx.Scan([]byte(namedRows), kv.PrefixEnd([]byte(namedRows)), &err) {
+	for range f.tx.Scan([]byte(srsSenderPrefix), kv.PrefixEnd([]byte(srsSenderPrefix)), &err) {
 		n++
 	}
 	if n != 4 || err != nil {
@@ -279,18 +279,18 @@ func TestALongSenderIsRememberedWhileItLeadsBack(t *testing.T) {
 	}
 }
 
-func TestKeysStayAsLongAsWhatTheyHaveMade(t *testing.T) {
-	v := newVillage(t)
+func TestSRSKeysOutliveTheirAddresses(t *testing.T) {
+	f := newFixture(t)
 	put := func(after uint32) error {
-		_, err := PutKey{Secret: []byte("sixteen characters"), PrevNumber: after}.Apply(v.tx, v.now)
+		_, err := PutKey{Secret: []byte("sixteen characters"), PrevNumber: after}.Apply(f.tx, f.now)
 		return err
 	}
 	for i, days := range []int{0, 90, 10, 30, 90} {
-		v.now = v.now.Add(time.Duration(days) * 24 * time.Hour)
+		f.now = f.now.Add(time.Duration(days) * 24 * time.Hour)
 		if err := put(uint32(i)); err != nil {
 			t.Fatal(err)
 		}
-		keys, err := Reader{v.tx}.Keys()
+		keys, err := Reader{f.tx}.Keys()
 		if want := []int{1, 2, 3, 3, 2}[i]; len(keys) != want || err != nil || keys[0].Number != uint32(i+1) {
 			t.Errorf("there are %d keys with number %d (%v), want %d", len(keys), i+1, err, want)
 		}

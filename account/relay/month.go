@@ -10,7 +10,7 @@ import (
 // Month is a calendar month in UTC, as 2026-12. The later one is the greater text.
 type Month string
 
-const monthForm = "2006-01"
+const monthLayout = "2006-01"
 
 // MonthOf is the month of a moment. It is asked for each message.
 func MonthOf(now mail.Time) Month {
@@ -21,27 +21,27 @@ func MonthOf(now mail.Time) Month {
 
 // ParseMonth reads one as people write it.
 func ParseMonth(s string) (Month, error) {
-	if _, err := time.Parse(monthForm, s); err != nil {
+	if _, err := time.Parse(monthLayout, s); err != nil {
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid month %q; use the form 2026-12", s))
 	}
 	return Month(s), nil
 }
 
-// Begins is the first moment of the month.
-func (m Month) Begins() mail.Time {
-	t, _ := time.Parse(monthForm, string(m)) // it was made here
+// Start is the first moment of the month.
+func (m Month) Start() mail.Time {
+	t, _ := time.Parse(monthLayout, string(m)) // it was made here
 	return mail.At(t)
 }
 
 // Add is the month so many later, or before.
 func (m Month) Add(months int) Month {
-	return MonthOf(mail.At(m.Begins().Std().AddDate(0, months, 0)))
+	return MonthOf(mail.At(m.Start().Std().AddDate(0, months, 0)))
 }
 
-func nextMonth(now mail.Time) mail.Time { return MonthOf(now).Add(1).Begins() }
+func nextMonth(now mail.Time) mail.Time { return MonthOf(now).Add(1).Start() }
 
-// keptMonths are the whole months for which usage is kept, beside the one that it is.
-const keptMonths = 24
+// usageRetentionMonths are the whole months for which usage is kept, beside the one that it is.
+const usageRetentionMonths = 24
 
-// FirstKept is the oldest month of which usage is known.
-func FirstKept(now mail.Time) Month { return MonthOf(now).Add(-keptMonths) }
+// OldestRetainedMonth is the oldest month of which usage is known.
+func OldestRetainedMonth(now mail.Time) Month { return MonthOf(now).Add(-usageRetentionMonths) }

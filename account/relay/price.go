@@ -33,17 +33,17 @@ func (m Money) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
 // Price is what a plan costs.
 type Price struct {
-	Month    Money // each month
+	Monthly  Money // each month
 	Included int64 // bytes that may leave in a month for that
 	PerGB    Money // for what leaves beside them, by the byte
 }
 
 const gigabyte = 1_000_000_000
 
-// Of is the price of a month in which so many bytes have left. What is less than a hundredth is left out.
-func (p Price) Of(out int64) Money {
-	more := max(0, out-p.Included)
-	return p.Month + Money(more/gigabyte)*p.PerGB + Money(more%gigabyte)*p.PerGB/gigabyte
+// Total is the price of a month in which so many bytes have left. What is less than a hundredth is left out.
+func (p Price) Total(sentBytes int64) Money {
+	overage := max(0, sentBytes-p.Included)
+	return p.Monthly + Money(overage/gigabyte)*p.PerGB + Money(overage%gigabyte)*p.PerGB/gigabyte
 }
 
 // Prices are those of all plans.
@@ -52,8 +52,8 @@ type Prices struct {
 	Currency   string // EUR; empty: it is not said
 }
 
-// Of is the price of a plan; one that is not known costs what the free one does, as it may do no more.
-func (p *Prices) Of(plan directory.Plan) Price {
+// ForPlan is the price of a plan; one that is not known costs what the free one does, as it may do no more.
+func (p *Prices) ForPlan(plan directory.Plan) Price {
 	if plan == directory.PlanPaid {
 		return p.Paid
 	}

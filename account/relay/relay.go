@@ -29,39 +29,39 @@ func (c Client) String() string {
 
 // ParseClient reads what String wrote.
 func ParseClient(s string) (Client, error) {
-	name, server, more := strings.Cut(s, "/")
+	name, server, hasServer := strings.Cut(s, "/")
 	login, err := mail.ParseLogin(name)
 	if err != nil {
 		return Client{}, err
 	}
-	if !more {
+	if !hasServer {
 		return Client{Login: login}, nil
 	}
-	server, err = CheckServer(server)
+	server, err = ParseServerName(server)
 	return Client{Login: login, Server: server}, err
 }
 
-// MaxServerBytes bounds the name of a server.
-const MaxServerBytes = 45
+// MaxServerNameBytes bounds the name of a server.
+const MaxServerNameBytes = 45
 
-// CheckServer gives the name of a server in its canonical form: an address as netip writes it, or
+// ParseServerName gives the name of a server in its canonical form: an address as netip writes it, or
 // a word in lower case.
-func CheckServer(s string) (string, error) {
+func ParseServerName(s string) (string, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
-		return CheckAddress(a)
+		return ServerNameForAddr(a)
 	}
 	s = strings.ToLower(s)
 	bad := strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
 	})
-	if s == "" || len(s) > MaxServerBytes || bad || !strings.ContainsFunc(s, func(r rune) bool { return r >= 'a' && r <= 'z' }) {
-		return "", fmt.Errorf("server %q is neither an IP address nor a name; a name has 1 to %d characters (a-z, digits, - _ .), at least one of them a-z", s, MaxServerBytes)
+	if s == "" || len(s) > MaxServerNameBytes || bad || !strings.ContainsFunc(s, func(r rune) bool { return r >= 'a' && r <= 'z' }) {
+		return "", fmt.Errorf("server %q is neither an IP address nor a name; a name has 1 to %d characters (a-z, digits, - _ .), at least one of them a-z", s, MaxServerNameBytes)
 	}
 	return s, nil
 }
 
-// CheckAddress gives the name of a server that is known by its address.
-func CheckAddress(a netip.Addr) (string, error) {
+// ServerNameForAddr gives the name of a server that is known by its address.
+func ServerNameForAddr(a netip.Addr) (string, error) {
 	a = a.Unmap()
 	if !a.IsValid() || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
 		return "", fmt.Errorf("%s cannot be the address of a customer's server", a)

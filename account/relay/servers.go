@@ -23,15 +23,15 @@ import (
 //	Rls/<login>\0<server>               Standing: what speaks against it
 //	Ru/<login>\0<month><domain>         Usage
 const (
-	serverRows  = "Rs/"
-	addressRows = "Ra/"
+	serverPrefix  = "Rs/"
+	addressPrefix = "Ra/"
 
-	countRows    = "Rlc/"
-	habitRows    = "Rlh/"
-	knownRows    = "Rlk/"
-	refusalRows  = "Rlr/"
-	standingRows = "Rls/"
-	usageRows    = "Ru/"
+	rateCounterPrefix   = "Rlc/"
+	profilePrefix       = "Rlh/"
+	correspondentPrefix = "Rlk/"
+	rejectionPrefix     = "Rlr/"
+	reputationPrefix    = "Rls/"
+	usagePrefix         = "Ru/"
 )
 
 // MaxServers bounds what an account can register; a plan may allow fewer.
@@ -57,18 +57,18 @@ func (s *Server) Address() netip.Addr {
 	return a
 }
 
-func ofAccount(rows string, login mail.Login) []byte {
-	return append(append([]byte(rows), login...), 0)
+func accountKey(prefix string, login mail.Login) []byte {
+	return append(append([]byte(prefix), login...), 0)
 }
 
-func serverKey(c Client) []byte { return serverRow(serverRows, c) }
+func serverKey(c Client) []byte { return clientKey(serverPrefix, c) }
 
-func serverRow(rows string, c Client) []byte {
-	key := make([]byte, 0, len(rows)+len(c.Login)+len(c.Server)+3)
-	return append(append(append(append(key, rows...), c.Login...), 0), c.Server...)
+func clientKey(prefix string, c Client) []byte {
+	key := make([]byte, 0, len(prefix)+len(c.Login)+len(c.Server)+3)
+	return append(append(append(append(key, prefix...), c.Login...), 0), c.Server...)
 }
 
-func addressKey(a netip.Addr) []byte { return a.Unmap().AppendTo([]byte(addressRows)) }
+func addressKey(a netip.Addr) []byte { return a.Unmap().AppendTo([]byte(addressPrefix)) }
 
 // Reader reads the rows.
 type Reader struct{ R kv.Reader }
@@ -84,7 +84,7 @@ func (r Reader) Server(c Client) (*Server, error) {
 
 // Servers gives those of an account in order of name.
 func (r Reader) Servers(login mail.Login, err *error) iter.Seq[Server] {
-	prefix := ofAccount(serverRows, login)
+	prefix := accountKey(serverPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Server, error) {
 		return decodeServer(Client{login, string(k[len(prefix):])}, v)
 	})
@@ -113,11 +113,11 @@ func decodeServer(c Client, v []byte) (*Server, error) {
 
 // PutServer registers a server, or changes what is noted of it.
 type PutServer struct {
-	Login mail.Login `cbor:"1,keyasint"`
-	Name  string     `cbor:"2,keyasint"`
-	Note  string     `cbor:"3,keyasint,omitempty"`
-	Most  int        `cbor:"4,keyasint"` // servers that the account may have
-	By    string     `cbor:"5,keyasint"`
+	Login      mail.Login `cbor:"1,keyasint"`
+	Name       string     `cbor:"2,keyasint"`
+	Note       string     `cbor:"3,keyasint,omitempty"`
+	MaxServers int        `cbor:"4,keyasint"` // servers that the account may have
+	By         string     `cbor:"5,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
@@ -133,30 +133,30 @@ type RemoveServer struct {
 // NoResult implements command.WithoutResult.
 func (RemoveServer) NoResult() {}
 
-const maxNote = 200 // bytes
+const maxNoteBytes = 200 // bytes
 
 // Apply does it; was is what there was before. Whether the account is there, and whose the address
 // is otherwise, has been looked at.
-func (c PutServer) Apply(tx kv.Tx, now mail.Time) (was, is *Server, err error) {
-	name, err := CheckServer(c.Name)
+func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err error) {
+	name, err := ParseServerName(c.Name)
 	if err != nil {
 		return nil, nil, mail.Fail(mail.Invalid, err.Error())
 	}
-	if len(c.Note) > maxNote {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note is too long: %d bytes (limit %d)", len(c.Note), maxNote))
+	if len(c.Note) > maxNoteBytes {
+		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note is too long: %d bytes (limit %d)", len(c.Note), maxNoteBytes))
 	}
-	is = &Server{Login: c.Login, Name: name, Note: c.Note, Added: now, By: c.By}
-	if was, err = (Reader{tx}).Server(is.Client()); err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	updated = &Server{Login: c.Login, Name: name, Note: c.Note, Added: now, By: c.By}
+	if old, err = (Reader{tx}).Server(updated.Client()); err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return nil, nil, err
 	}
-	if was == nil {
-		if err := c.room(tx); err != nil {
+	if old == nil {
+		if err := c.checkLimit(tx); err != nil {
 			return nil, nil, err
 		}
 	} else {
-		is.Added, is.By = was.Added, was.By
+		updated.Added, updated.By = old.Added, old.By
 	}
-	if a := is.Address(); a.IsValid() {
+	if a := updated.Address(); a.IsValid() {
 		other, known, err := Reader{tx}.ByAddress(a)
 		if err != nil {
 			return nil, nil, err
@@ -168,11 +168,11 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (was, is *Server, err error) {
 			return nil, nil, err
 		}
 	}
-	return was, is, tx.Set(serverKey(is.Client()), kv.Encode(is))
+	return old, updated, tx.Set(serverKey(updated.Client()), kv.Encode(updated))
 }
 
-// room refuses one server more than there may be.
-func (c *PutServer) room(tx kv.Tx) (err error) {
+// checkLimit refuses one server more than there may be.
+func (c *PutServer) checkLimit(tx kv.Tx) (err error) {
 	n := 0
 	for range (Reader{tx}).Servers(c.Login, &err) {
 		n++
@@ -180,7 +180,7 @@ func (c *PutServer) room(tx kv.Tx) (err error) {
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return err
 	}
-	if most := min(c.Most, MaxServers); n >= most {
+	if limit := min(c.MaxServers, MaxServers); n >= limit {
 		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d servers; remove one first: bsmtpd relay server list %s", c.Login, n, c.Login))
 	}
 	return nil
@@ -188,24 +188,24 @@ func (c *PutServer) room(tx kv.Tx) (err error) {
 
 // Apply does it, and gives what there was; mail.NotFound: nothing.
 func (c RemoveServer) Apply(tx kv.Tx) (*Server, error) {
-	name, err := CheckServer(c.Name)
+	name, err := ParseServerName(c.Name)
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, err.Error())
 	}
-	who := Client{c.Login, name}
-	was, err := Reader{tx}.Server(who)
+	client := Client{c.Login, name}
+	old, err := Reader{tx}.Server(client)
 	switch {
 	case kv.IsDamage(err) || err != nil && mail.KindOf(err) != mail.Broken:
 		return nil, err
 	case err != nil:
-		was = &Server{Login: c.Login, Name: name}
-	case was == nil:
+		old = &Server{Login: c.Login, Name: name}
+	case old == nil:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no server %s", c.Login, name))
 	}
-	return was, forgetServer(tx, was)
+	return old, deleteServer(tx, old)
 }
 
-func forgetServer(tx kv.Tx, s *Server) error {
+func deleteServer(tx kv.Tx, s *Server) error {
 	if a := s.Address(); a.IsValid() {
 		if err := tx.Delete(addressKey(a)); err != nil {
 			return err
@@ -214,18 +214,18 @@ func forgetServer(tx kv.Tx, s *Server) error {
 	return errors.Join(tx.Delete(listingKey(s.Client())), tx.Delete(serverKey(s.Client())))
 }
 
-// Forget removes all that is kept of an account.
-func Forget(tx kv.Tx, login mail.Login) error {
-	return errors.Join(Leave(tx, login), kv.DeletePrefix(tx, ofAccount(usageRows, login)))
+// PurgeAccount removes all that is kept of an account.
+func PurgeAccount(tx kv.Tx, login mail.Login) error {
+	return errors.Join(DeleteAccount(tx, login), kv.DeletePrefix(tx, accountKey(usagePrefix, login)))
 }
 
-// Leave removes all but the usage of an account, for which there may be no bill yet.
-func Leave(tx kv.Tx, login mail.Login) error {
-	return errors.Join(forgetServers(tx, login), forgetDKIM(tx, login), forgetForwards(tx, login, ""))
+// DeleteAccount removes all but the usage of an account, for which there may be no bill yet.
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	return errors.Join(deleteServers(tx, login), deleteDKIM(tx, login), deleteForwards(tx, login, ""))
 }
 
-func forgetServers(tx kv.Tx, login mail.Login) error {
-	prefix := ofAccount(serverRows, login)
+func deleteServers(tx kv.Tx, login mail.Login) error {
+	prefix := accountKey(serverPrefix, login)
 	var names []string
 	var err error
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -233,12 +233,12 @@ func forgetServers(tx kv.Tx, login mail.Login) error {
 	}
 	for _, name := range names {
 		if err == nil {
-			err = forgetServer(tx, &Server{Login: login, Name: name})
+			err = deleteServer(tx, &Server{Login: login, Name: name})
 		}
 	}
-	for _, rows := range [...]string{countRows, habitRows, knownRows, refusalRows, standingRows, unpublishedRows} {
+	for _, table := range [...]string{rateCounterPrefix, profilePrefix, correspondentPrefix, rejectionPrefix, reputationPrefix, spfProblemPrefix} {
 		if err == nil {
-			err = kv.DeletePrefix(tx, ofAccount(rows, login))
+			err = kv.DeletePrefix(tx, accountKey(table, login))
 		}
 	}
 	return err

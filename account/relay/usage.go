@@ -22,14 +22,14 @@ type Traffic struct{ Messages, Bytes int64 }
 func (t *Traffic) add(size int64) { t.Messages, t.Bytes = t.Messages+1, t.Bytes+size }
 
 func usageKey(login mail.Login, month Month, domain mail.Domain) []byte {
-	key := make([]byte, 0, len(usageRows)+len(login)+1+len(month)+len(domain))
-	key = append(append(append(key, usageRows...), login...), 0)
+	key := make([]byte, 0, len(usagePrefix)+len(login)+1+len(month)+len(domain))
+	key = append(append(append(key, usagePrefix...), login...), 0)
 	return append(append(key, month...), domain...)
 }
 
 const usageBytes = 4 * 8
 
-func (u *Usage) row() []byte {
+func (u *Usage) encode() []byte {
 	b := make([]byte, 0, usageBytes)
 	for _, n := range [...]int64{u.In.Messages, u.In.Bytes, u.Out.Messages, u.Out.Bytes} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
@@ -37,8 +37,8 @@ func (u *Usage) row() []byte {
 	return b
 }
 
-// readUsage reads a row. One that cannot be, counts from the beginning: no mail waits for that.
-func readUsage(row []byte) (u Usage) {
+// decodeUsage reads a row. One that cannot be, counts from the beginning: no mail waits for that.
+func decodeUsage(row []byte) (u Usage) {
 	if len(row) != usageBytes {
 		return u
 	}
@@ -48,44 +48,46 @@ func readUsage(row []byte) (u Usage) {
 	return u
 }
 
-// Got counts a message of size bytes that has come for an account's domain.
-func Got(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain, size int64) error {
+// CountInbound counts a message of size bytes that has come for an account's domain.
+func CountInbound(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain, size int64) error {
 	key := usageKey(login, MonthOf(now), domain)
 	row, err := tx.Get(key)
 	if err != nil {
 		return err
 	}
-	u := readUsage(row)
+	u := decodeUsage(row)
 	u.In.add(size)
-	return tx.Set(key, u.row())
+	return tx.Set(key, u.encode())
 }
 
-// Used is what an account did with a domain in a month. Domain is empty for what it sent in names
+// UsageRecord is what an account did with a domain in a month. Domain is empty for what it sent in names
 // that are not its own.
-type Used struct {
+type UsageRecord struct {
 	Login  mail.Login
 	Month  Month
 	Domain mail.Domain
 	Usage
 }
 
-// Used gives what an account did, by month and domain; with a month, in that one alone.
-func (r Reader) Used(login mail.Login, month Month, err *error) iter.Seq[Used] {
-	return r.used(usageKey(login, month, ""), err)
+// Usage gives what an account did, by month and domain; with a month, in that one alone.
+func (r Reader) Usage(login mail.Login, month Month, err *error) iter.Seq[UsageRecord] {
+	return r.scanUsage(usageKey(login, month, ""), err)
 }
 
-// AllUsed is Used of all accounts, in order of login.
-func (r Reader) AllUsed(err *error) iter.Seq[Used] { return r.used([]byte(usageRows), err) }
+// AllUsage is Used of all accounts, in order of login.
+func (r Reader) AllUsage(err *error) iter.Seq[UsageRecord] {
+	return r.scanUsage([]byte(usagePrefix), err)
+}
 
-func (r Reader) used(prefix []byte, err *error) iter.Seq[Used] {
-	return func(yield func(Used) bool) {
+func (r Reader) scanUsage(prefix []byte, err *error) iter.Seq[UsageRecord] {
+	return func(yield func(UsageRecord) bool) {
 		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			login, rest, ok := bytes.Cut(k[len(usageRows):], []byte{0})
+			login, rest, ok := bytes.Cut(k[len(usagePrefix):], []byte{0})
 			if !ok || len(rest) < len("2026-12") {
 				*err = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("invalid usage record key %q", k)}
 				return
 			}
-			if !yield(Used{mail.Login(login), Month(rest[:7]), mail.Domain(rest[7:]), readUsage(v)}) {
+			if !yield(UsageRecord{mail.Login(login), Month(rest[:7]), mail.Domain(rest[7:]), decodeUsage(v)}) {
 				return
 			}
 		}

@@ -12,25 +12,25 @@ import (
 // message counts for up to one slot longer.
 const (
 	slotMicros = int64(30 * time.Second / time.Microsecond)
-	slots      = int64(Span/(30*time.Second)) + 1
+	numSlots   = int64(RateWindow/(30*time.Second)) + 1
 )
 
 // window is what was counted: in the slot last, and in those before it.
 type window struct {
-	last   int64
-	counts [slots]uint16 // by slot number modulo slots
+	lastSlot int64
+	counts   [numSlots]uint16 // by slot number modulo slots
 }
 
 func slotOf(now mail.Time) int64 { return int64(now) / slotMicros }
 
-// at forgets what is too old.
-func (w *window) at(now mail.Time) {
+// advance forgets what is too old.
+func (w *window) advance(now mail.Time) {
 	slot := slotOf(now)
-	if slot-w.last >= slots {
-		*w = window{last: slot}
+	if slot-w.lastSlot >= numSlots {
+		*w = window{lastSlot: slot}
 	}
-	for ; w.last < slot; w.last++ {
-		w.counts[(w.last+1)%slots] = 0
+	for ; w.lastSlot < slot; w.lastSlot++ {
+		w.counts[(w.lastSlot+1)%numSlots] = 0
 	}
 }
 
@@ -44,37 +44,37 @@ func (w *window) sum() (n int) {
 
 // add counts one more.
 func (w *window) add() {
-	if c := &w.counts[w.last%slots]; *c < 1<<16-1 {
+	if c := &w.counts[w.lastSlot%numSlots]; *c < 1<<16-1 {
 		*c++
 	}
 }
 
-// room is when there is room for one more below a limit that is reached now.
-func (w *window) room(limit int) mail.Time {
+// availableAt is when there is room for one more below a limit that is reached now.
+func (w *window) availableAt(limit int) mail.Time {
 	n := w.sum()
-	for slot := w.last - slots + 1; slot <= w.last; slot++ {
-		if n -= int(w.counts[((slot%slots)+slots)%slots]); n < limit {
-			return mail.Time((slot + slots) * slotMicros)
+	for slot := w.lastSlot - numSlots + 1; slot <= w.lastSlot; slot++ {
+		if n -= int(w.counts[((slot%numSlots)+numSlots)%numSlots]); n < limit {
+			return mail.Time((slot + numSlots) * slotMicros)
 		}
 	}
-	return mail.Time((w.last + slots) * slotMicros)
+	return mail.Time((w.lastSlot + numSlots) * slotMicros)
 }
 
 // windowBytes is the size of a window in a row. Rows that are written with each message are plain
 // numbers, which cost a tenth of what CBOR does.
-const windowBytes = 8 + 2*int(slots)
+const windowBytes = 8 + 2*int(numSlots)
 
 func (w *window) appendTo(b []byte) []byte {
-	b = binary.BigEndian.AppendUint64(b, uint64(w.last))
+	b = binary.BigEndian.AppendUint64(b, uint64(w.lastSlot))
 	for _, c := range w.counts {
 		b = binary.BigEndian.AppendUint16(b, c)
 	}
 	return b
 }
 
-// readWindow takes one off the front of a row.
-func readWindow(b []byte) (w window, rest []byte) {
-	w.last = int64(binary.BigEndian.Uint64(b) & (1<<63 - 1))
+// decodeWindow takes one off the front of a row.
+func decodeWindow(b []byte) (w window, rest []byte) {
+	w.lastSlot = int64(binary.BigEndian.Uint64(b) & (1<<63 - 1))
 	for i := range w.counts {
 		w.counts[i] = binary.BigEndian.Uint16(b[8+2*i:])
 	}

@@ -16,25 +16,25 @@ func TestNoFiveMinutesHaveMoreThanTheLimit(t *testing.T) {
 		limit := rapid.IntRange(1, 20).Draw(t, "limit")
 		now := mail.Time(1_766_000_000_000_000)
 		var w window
-		var taken []mail.Time
+		var accepted []mail.Time
 		for range rapid.IntRange(1, 200).Draw(t, "messages") {
 			now = now.Add(time.Duration(rapid.OneOf(rapid.Int64Range(0, 20e9), rapid.Int64Range(0, 900e9)).Draw(t, "pause")))
-			w, _ = readWindow(w.appendTo(nil))
-			if w.at(now); w.sum() >= limit {
+			w, _ = decodeWindow(w.appendTo(nil))
+			if w.advance(now); w.sum() >= limit {
 				later := w
-				if later.at(w.room(limit)); later.sum() >= limit {
-					t.Fatalf("there is still no room at %s", Moment(w.room(limit)))
+				if later.advance(w.availableAt(limit)); later.sum() >= limit {
+					t.Fatalf("there is still no room at %s", FormatTime(w.availableAt(limit)))
 				}
-				if wait := w.room(limit).Sub(now); wait <= 0 || wait > Span+30*time.Second {
+				if wait := w.availableAt(limit).Sub(now); wait <= 0 || wait > RateWindow+30*time.Second {
 					t.Fatalf("who comes too soon waits for %s", wait)
 				}
 				continue
 			}
 			w.add()
-			taken = append(taken, now)
+			accepted = append(accepted, now)
 			n := 0
-			for _, at := range taken {
-				if now.Sub(at) <= Span {
+			for _, at := range accepted {
+				if now.Sub(at) <= RateWindow {
 					n++
 				}
 			}
@@ -51,7 +51,7 @@ func TestAMonthEndsWithItsLastSecond(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := Moment(nextMonth(mail.At(at))); got != want || string(MonthOf(mail.At(at))) != now[:7] {
+		if got := FormatTime(nextMonth(mail.At(at))); got != want || string(MonthOf(mail.At(at))) != now[:7] {
 			t.Errorf("the month of %s is %s and ends at %s; expected %s", now, MonthOf(mail.At(at)), got, want)
 		}
 	}

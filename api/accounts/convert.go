@@ -43,7 +43,7 @@ func accountIn(w *wire.Account) (directory.Account, error) {
 }
 
 // contactIn is an address as rows have it; CheckAccount says what is wrong with it.
-func contactIn(a mail.Address) mail.Address { return mail.Address(idn.Address(string(a))) }
+func contactIn(a mail.Address) mail.Address { return mail.Address(idn.AddressToASCII(string(a))) }
 
 func addressesIn(list []string) ([]netip.Addr, error) {
 	var out []netip.Addr

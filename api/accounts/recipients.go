@@ -176,7 +176,7 @@ func localIn(text string, domain mail.Domain) (string, error) {
 	if !strings.Contains(text, "@") {
 		text += "@" + string(domain)
 	}
-	a, err := mail.ParseAddress(idn.Address(text))
+	a, err := mail.ParseAddress(idn.AddressToASCII(text))
 	if err != nil {
 		return "", endpoint.Invalid(err)
 	}

@@ -71,7 +71,7 @@ func (h *AdviceHandler) unpublishedKeys(login mail.Login, domain mail.Domain) st
 	}
 	var b strings.Builder
 	for i := range keys.Keys {
-		if k := &keys.Keys[i]; k.Until == 0 && k.Live == 0 {
+		if k := &keys.Keys[i]; k.RetainUntil == 0 && k.ActiveSince == 0 {
 			all, _ := dnsrecords.Of(domain, k)
 			for _, r := range all {
 				b.WriteString(r.Zone())

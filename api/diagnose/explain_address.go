@@ -34,7 +34,7 @@ func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*no
 	case to.IsOffice():
 		return nil, nil
 	}
-	if way, err := h.Node.Relay().Way(h.Node.Directory(), to, dest); err != nil || way != nil && !way.Keeps(acct.Login) {
+	if way, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || way != nil && !way.DeliversTo(acct.Login) {
 		return nil, err // his server need not know it
 	}
 	_, layers, err := h.Settings.Layers(policy.Whose{Login: d.Login, Domain: d.Name})
@@ -72,7 +72,7 @@ func (e *explaining) address(text string) error {
 	if text == "" {
 		return nil
 	}
-	a, err := mail.ParseAddress(idn.Address(endpoint.Pasted(text)))
+	a, err := mail.ParseAddress(idn.AddressToASCII(endpoint.Pasted(text)))
 	if err != nil {
 		return endpoint.Invalid(err)
 	}

@@ -73,7 +73,7 @@ func (e *explaining) collects() wire.Check {
 
 // notInBox is nobodyAt for a domain that is not pushed.
 func (h *ExplainHandler) notInBox(to mail.Address, dest directory.Destination) (*nobody, error) {
-	if way, err := h.Node.Relay().Way(h.Node.Directory(), to, dest); err != nil || way != nil || dest.Takes(to) {
+	if way, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || way != nil || dest.Takes(to) {
 		return nil, err
 	}
 	return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),

@@ -73,7 +73,7 @@ func (e *explaining) findDead(all []relay.Forward) *dead {
 					}
 					d := places[to]
 					if d == nil {
-						d = &dead{from: from, to: to, keep: f.Keep}
+						d = &dead{from: from, to: to, keep: f.KeepCopy}
 						places[to] = d
 					}
 					if d.times++; event.At > d.last {

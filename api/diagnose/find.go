@@ -170,7 +170,7 @@ func (f *seeking) attempts(what string, q *history.Query) error {
 const byAService = "Invoices and newsletters are often sent through a mailing service and are listed under its address. Search for the recipient instead."
 
 func (f *seeking) mailbox(text string) error {
-	a, err := mail.ParseAddress(idn.Address(text))
+	a, err := mail.ParseAddress(idn.AddressToASCII(text))
 	if err != nil {
 		f.looked("an email address (invalid: " + err.Error() + ")")
 		return nil

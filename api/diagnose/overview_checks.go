@@ -275,8 +275,8 @@ func (l *look) suspended() {
 func (l *look) suspects() {
 	var names []string
 	var err error
-	for s := range l.h.Node.Relay().Standings("", &err) {
-		if s.At(l.now) == relay.Suspect {
+	for s := range l.h.Node.Relay().Reputations("", &err) {
+		if s.StatusAt(l.now) == relay.Suspect {
 			names = append(names, fmt.Sprintf("%s (account %s)", cmp.Or(s.Client.Server, "password login"), s.Client.Login))
 		}
 	}

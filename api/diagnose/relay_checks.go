@@ -82,20 +82,20 @@ func (e *outlook) concerns(c relay.Client) bool {
 func (e *outlook) trusted() ([]wire.Check, error) {
 	var out []wire.Check
 	var err error
-	for s := range e.h.Node.Relay().Standings(e.acct.Login, &err) {
-		status := s.At(e.now)
+	for s := range e.h.Node.Relay().Reputations(e.acct.Login, &err) {
+		status := s.StatusAt(e.now)
 		if status == relay.Safe || !e.concerns(s.Client) {
 			continue
 		}
 		found := fmt.Sprintf("%s has been marked %s for %s", sender(s.Client), status, e.lasting(s.Since))
-		if s.Why != "" {
-			found += ": " + s.Why
+		if s.Reason != "" {
+			found += ": " + s.Reason
 		}
 		if s.By != "" {
 			found += " (set by " + s.By + ")"
 		}
-		if n := len(s.Heard); n > 0 && s.Heard[n-1].Words != "" {
-			found += fmt.Sprintf("; latest evidence: %s (%s)", s.Heard[n-1].Words, e.since(s.Heard[n-1].At))
+		if n := len(s.Evidence); n > 0 && s.Evidence[n-1].Detail != "" {
+			found += fmt.Sprintf("; latest evidence: %s (%s)", s.Evidence[n-1].Detail, e.since(s.Evidence[n-1].At))
 		}
 		server := s.Client.Server
 		if server == "" {
@@ -111,7 +111,7 @@ func (e *outlook) trusted() ([]wire.Check, error) {
 			out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", found), s.Client.String()))
 			continue
 		}
-		out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.Moment(s.Ends(e.now))), s.Client.String()))
+		out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.FormatTime(s.SuspectUntil(e.now))), s.Client.String()))
 	}
 	if len(out) == 0 {
 		out = append(out, endpoint.Verdict("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
@@ -134,18 +134,18 @@ func (e *outlook) limits() ([]wire.Check, error) {
 			continue
 		}
 		if l.Server != "" { // that it is suspect is told already
-			none = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Of, relay.Moment(l.Until))
+			none = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Scope, relay.FormatTime(l.Until))
 			continue
 		}
 		what := fmt.Sprintf("%d messages in 5 minutes", l.Used)
 		if l.Name == relay.LimitVolume {
 			what = mail.Size(l.Used).String() + " this month"
 		}
-		if l.Of != "" {
-			what += " (" + l.Of + ")"
+		if l.Scope != "" {
+			what += " (" + l.Scope + ")"
 		}
 		out = append(out, endpoint.Verdict("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
-			"the account has sent %s and is at its sending limit until %s", what, relay.Moment(l.Until)))
+			"the account has sent %s and is at its sending limit until %s", what, relay.FormatTime(l.Until)))
 	}
 	if len(out) == 0 {
 		out = append(out, endpoint.Verdict("limit", wire.OK, "", "%s", none))
@@ -162,7 +162,7 @@ const (
 )
 
 func (e *outlook) refusals() ([]wire.Check, error) {
-	all, err := e.h.Node.Relay().Refusals(e.acct.Login)
+	all, err := e.h.Node.Relay().Rejections(e.acct.Login)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (e *outlook) refusals() ([]wire.Check, error) {
 		if r.To != "" {
 			heard += " (for " + string(r.To) + ")"
 		}
-		found := fmt.Sprintf("%s received this reply %s, most recently %s: %s", sender(r.Client), endpoint.Plural(r.Times, "time"), e.since(r.At), heard)
+		found := fmt.Sprintf("%s received this reply %s, most recently %s: %s", sender(r.Client), endpoint.Plural(r.Count, "time"), e.since(r.At), heard)
 		if waits(&r) && (e.now.Sub(r.At) > comesAgain || !device && e.takenSince(&r)) {
 			v, advice, found = wire.OK, "", "no longer deferred: "+found
 		}
@@ -200,7 +200,7 @@ func (e *outlook) astray() []wire.Check {
 	for one := range e.turnedAway() {
 		c, ours, err := e.h.Node.Relay().ByAddress(one.Client)
 		if err != nil || !ours || c.Login != e.acct.Login || strings.Contains(one.Reply+one.Reason, notRegistered) || !strings.Contains(one.Reply+one.Reason, "relay access denied") ||
-			e.takenSince(&relay.Refusal{At: one.At, From: one.From}) {
+			e.takenSince(&relay.Rejection{At: one.At, From: one.From}) {
 			continue
 		}
 		heard := one.Reply
@@ -272,7 +272,7 @@ func (e *outlook) turnedAway() iter.Seq[*history.Entry] {
 }
 
 // takenSince reports whether mail of that sender, and to that recipient if one was named, was taken after all.
-func (e *outlook) takenSince(r *relay.Refusal) bool {
+func (e *outlook) takenSince(r *relay.Rejection) bool {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Outbound, Since: r.At, From: history.NewPattern(string(r.From)),
 		Verdicts: 1<<history.Accept | 1<<history.Tag}
 	if r.To != "" {
@@ -283,25 +283,27 @@ func (e *outlook) takenSince(r *relay.Refusal) bool {
 }
 
 // forgiven reports whether the sender was not trusted when it was refused, and is again: that is over.
-func (e *outlook) forgiven(r *relay.Refusal) bool {
-	s, err := e.h.Node.Relay().Standing(r.Client)
-	return err == nil && s != nil && s.At(e.now) == relay.Safe && s.Since > r.At
+func (e *outlook) forgiven(r *relay.Rejection) bool {
+	s, err := e.h.Node.Relay().Reputation(r.Client)
+	return err == nil && s != nil && s.StatusAt(e.now) == relay.Safe && s.Since > r.At
 }
 
 // waits reports a refusal after which the mail stays on the customer's server: one for now, or of its password.
-func waits(r *relay.Refusal) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
+func waits(r *relay.Rejection) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
 
 // byPassword reports somebody who could not log in with the account's own name: others may, so that their mail leaves
 // does not mean that it is over.
-func byPassword(r *relay.Refusal) bool {
+func byPassword(r *relay.Rejection) bool {
 	return r.Client.Server == "" && (r.Reply.Code == 535 || r.Reply.Code == 454)
 }
 
 // guessed reports a wrong password that may be a stranger's.
-func guessed(r *relay.Refusal) bool { return strings.HasSuffix(r.Reply.Text, relay.FromElsewhere) }
+func guessed(r *relay.Rejection) bool {
+	return strings.HasSuffix(r.Reply.Text, relay.UnknownAddressSuffix)
+}
 
 // refusalAdvice says what to do about a reply of ours.
-func refusalAdvice(r *relay.Refusal) string {
+func refusalAdvice(r *relay.Rejection) string {
 	switch s := r.Reply.Status; {
 	case s == mail.Status{4, 1, 2}:
 		return "check the address for typos; if it is correct, the customer's server will retry and succeed once the domain resolves"
@@ -340,7 +342,7 @@ func (e *outlook) waiting() ([]wire.Check, error) {
 		switch {
 		case w.held > 0:
 			advice := "to release the mail: bsmtpd queue release --queue " + string(w.Name) + " --state hold"
-			if w.hold.By == relay.Holder {
+			if w.hold.By == relay.Actor {
 				advice = "the mail is released when the server is unblocked"
 			}
 			out = append(out, quoting(endpoint.Verdict("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason given")), string(w.Name[len("out/"):])))

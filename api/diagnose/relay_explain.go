@@ -142,7 +142,7 @@ func (e *outlook) elsewhere() string {
 func (e *outlook) owner() (mail.Login, error) {
 	node := e.h.Node
 	if strings.Contains(e.of, "@") {
-		a, err := mail.ParseAddress(idn.Address(strings.Trim(e.of, "<>")))
+		a, err := mail.ParseAddress(idn.AddressToASCII(strings.Trim(e.of, "<>")))
 		if err == nil {
 			d, err := node.Directory().Lookup(a)
 			if err == nil && d.Account != nil && strings.HasPrefix(e.of, "<") { // the ID of a message often has its sender's domain
@@ -230,7 +230,7 @@ func (e *outlook) byMessageID() (login mail.Login, err error) {
 			if oerr != nil {
 				continue // its text is damaged, which others tell
 			}
-			has := mimeparse.Open(text, mimeparse.First).Header.Get("Message-ID")
+			has := mimeparse.Open(text, mimeparse.Primary).Header.Get("Message-ID")
 			text.Close()
 			if strings.Trim(strings.TrimSpace(has), "<>") == want {
 				e.id = m.ID

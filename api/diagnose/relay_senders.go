@@ -244,20 +244,20 @@ func (r *ranking) name(c relay.Client) error {
 	one, rows := r.by[c], r.h.Node.Relay()
 	worst := relay.Safe
 	trust := func(who relay.Client) {
-		if st, err := rows.Standing(who); err == nil && st != nil {
-			worst = max(worst, st.At(r.now))
+		if st, err := rows.Reputation(who); err == nil && st != nil {
+			worst = max(worst, st.StatusAt(r.now))
 		}
 	}
 	trust(c) // also of one that has sent nothing: all was refused
 	var err error
-	for p := range rows.Paces(c.Login, &err) {
+	for p := range rows.SendRates(c.Login, &err) {
 		if p.Client != c {
-			if _, aerr := netip.ParseAddr(p.Client.Server); c.Server != "" || aerr == nil || p.Last.Add(time.Hour) < r.since {
+			if _, aerr := netip.ParseAddr(p.Client.Server); c.Server != "" || aerr == nil || p.LastActive.Add(time.Hour) < r.since {
 				continue
 			}
 		}
 		one.Servers = append(one.Servers, cmp.Or(p.Client.Server, endpoint.PasswordServer))
-		one.Usual += int64(p.Usual)
+		one.Usual += int64(p.HourlyPeak)
 		trust(p.Client)
 	}
 	one.Status = worst.String()

@@ -34,7 +34,7 @@ func LoginOf(s string) (mail.Login, error) {
 
 // Pasted is an address as somebody has copied it from a letter: info@example.net of "Info" <info@example.net>.
 func Pasted(s string) string {
-	s = strings.TrimSpace(idn.Seen(s))
+	s = strings.TrimSpace(idn.StripInvisible(s))
 	if i := strings.LastIndexByte(s, '<'); i >= 0 && strings.HasSuffix(s, ">") && len(s) > i+2 {
 		return strings.TrimSpace(s[i+1 : len(s)-1])
 	}
@@ -56,7 +56,7 @@ type DomainPath struct {
 
 // WhomOf reads whom an entry is to be about, with international domains as people write them.
 func WhomOf(text string) (lists.Whom, error) {
-	w, err := lists.ParseWhom(idn.Address(Pasted(text)))
+	w, err := lists.ParseWhom(idn.AddressToASCII(Pasted(text)))
 	if err != nil {
 		return "", Invalid(err)
 	}
@@ -82,7 +82,7 @@ func (p *ServerPath) Client() (relay.Client, error) {
 	if err != nil || p.Server == PasswordServer {
 		return relay.Client{Login: login}, err
 	}
-	server, err := relay.CheckServer(p.Server)
+	server, err := relay.ParseServerName(p.Server)
 	if err != nil {
 		return relay.Client{}, Invalid(err)
 	}

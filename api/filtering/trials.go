@@ -76,7 +76,7 @@ func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
 		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
 	}
 	if q.To != "" {
-		if out.To, err = mail.ParseAddress(idn.Address(q.To)); err != nil {
+		if out.To, err = mail.ParseAddress(idn.AddressToASCII(q.To)); err != nil {
 			return out, endpoint.Invalid(err)
 		}
 	}
@@ -91,7 +91,7 @@ func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
 	if q.From != "" {
 		from := mail.Null
 		if q.From != wire.NullSender && q.From != "<>" {
-			if from, err = mail.ParseAddress(idn.Address(q.From)); err != nil {
+			if from, err = mail.ParseAddress(idn.AddressToASCII(q.From)); err != nil {
 				return out, endpoint.Invalid(err)
 			}
 		}

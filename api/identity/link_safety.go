@@ -31,7 +31,7 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if p != nil && p.Mail != "" && relay.Plain(p.Mail) == relay.Plain(acct.Contact) {
+		if p != nil && p.Mail != "" && relay.NormalizeAddress(p.Mail) == relay.NormalizeAddress(acct.Contact) {
 			return "the contact address belongs to partner " + partner, nil
 		}
 	}

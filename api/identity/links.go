@@ -73,7 +73,7 @@ func (h *SessionHandler) Invite(ctx context.Context, l *wire.Link, from netip.Ad
 // reads finds whom a link is for: the reader of an address, or the contact of an account.
 func (h *SessionHandler) reads(text string) (to mail.Address, who users.Who, acct *directory.Account, err error) {
 	text = strings.ToLower(endpoint.Pasted(text))
-	if a, perr := mail.ParseAddress(idn.Address(text)); perr == nil && a.Domain() != "" {
+	if a, perr := mail.ParseAddress(idn.AddressToASCII(text)); perr == nil && a.Domain() != "" {
 		at, err := h.Node.Directory().Lookup(a)
 		if err != nil || at.Account == nil {
 			return "", "", nil, endpoint.Passable(err)

@@ -110,7 +110,7 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	server, err := relay.CheckServer(in.Server)
+	server, err := relay.ParseServerName(in.Server)
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}

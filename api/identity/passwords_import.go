@@ -146,7 +146,7 @@ func (m *passwordImporter) add(line pwhash.Line) error {
 func (m *passwordImporter) account(name string) (*directory.Account, error) {
 	dir := m.h.Node.Directory()
 	if strings.Contains(name, "@") {
-		a, err := mail.ParseAddress(idn.Address(name))
+		a, err := mail.ParseAddress(idn.AddressToASCII(name))
 		if err != nil {
 			return nil, endpoint.Invalid(err)
 		}

@@ -112,7 +112,7 @@ func (h *UserHandler) putPerson(ctx context.Context, in *struct {
 	}
 	c := users.Put{Name: name, Role: users.Role(in.Body.Role), Closed: in.Body.Closed, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
 	if in.Body.Mail != "" {
-		if c.Mail, err = mail.ParseAddress(idn.Address(string(in.Body.Mail))); err != nil {
+		if c.Mail, err = mail.ParseAddress(idn.AddressToASCII(string(in.Body.Mail))); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
 	}

@@ -51,7 +51,7 @@ func people(h mimeparse.Header, field string) (out []wire.Correspondent) {
 
 // Introduce fills in what a header tells. An author that it does not name stays who he was.
 func Introduce(h mimeparse.Header, out *wire.LetterHead) {
-	out.Subject, out.To = line(h.Text("Subject"), maxSubject), people(h, "To")
+	out.Subject, out.To = line(h.Decoded("Subject"), maxSubject), people(h, "To")
 	if from := people(h, "From"); len(from) > 0 {
 		out.From = from[0]
 	}
@@ -90,7 +90,7 @@ func walk(m *mimeparse.Message) iter.Seq[visited] {
 			if !yield(v) {
 				return
 			}
-			if v.inner = p.Kind == mimeparse.Inside; p.Kind == mimeparse.Multipart && p.Type == "multipart/alternative" {
+			if v.inner = p.Kind == mimeparse.NestedMessage; p.Kind == mimeparse.Multipart && p.Type == "multipart/alternative" {
 				around = append(around, choice{v.number, p.Depth})
 			}
 		}
@@ -128,7 +128,7 @@ func (p visited) fileName() string {
 func (p visited) heading() piece {
 	text := "----------"
 	for _, name := range []string{"From", "To", "Date", "Subject"} {
-		if value := line(p.Header.Text(name), maxSubject); value != "" {
+		if value := line(p.Header.Decoded(name), maxSubject); value != "" {
 			text += "\n" + name + ": " + value
 		}
 	}
@@ -186,7 +186,7 @@ func Read(m *mimeparse.Message, out *wire.Letter) error {
 		texts = append(texts, strings.TrimRight(strings.TrimLeft(p.text, "\n"), " \t\n"))
 	}
 	out.Text = strings.Join(texts, "\n\n")
-	out.Cut = out.Cut || m.Oddities().Has(mimeparse.LongText)
+	out.Cut = out.Cut || m.Anomalies().Has(mimeparse.LongText)
 	return m.Err()
 }
 

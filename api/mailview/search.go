@@ -31,7 +31,7 @@ func (s Search) Finds(m *mimeparse.Message, from, to string) bool {
 		return len(missing) == 0
 	}
 	h := m.Header
-	if len(missing) == 0 || look("subject", h.Text("Subject")) || look("from", from, h.Text("From")) || look("to", to, h.Text("To"), h.Text("Cc")) {
+	if len(missing) == 0 || look("subject", h.Decoded("Subject")) || look("from", from, h.Decoded("From")) || look("to", to, h.Decoded("To"), h.Decoded("Cc")) {
 		return true
 	}
 	if s.in != "" && s.in != "text" {

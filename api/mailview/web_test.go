@@ -23,7 +23,7 @@ import (
 )
 
 func open(text string) *mimeparse.Message {
-	return mimeparse.Open(strings.NewReader(text), mimeparse.First)
+	return mimeparse.Open(strings.NewReader(text), mimeparse.Primary)
 }
 
 func read(t testing.TB, text string) (l wire.Letter) {
@@ -147,7 +147,7 @@ func TestRealMailShowsSomething(t *testing.T) {
 			text := string(data)
 			l := read(t, text)
 			harmless(t, page(t, text, false))
-			view, _ := open(text).Look()
+			view, _ := open(text).Summarize()
 			has := slices.ContainsFunc(view.Texts, func(t mimeparse.Text) bool { return strings.TrimSpace(t.Text) != "" })
 			if !utf8.ValidString(l.Text+l.Subject) || has && l.Text == "" {
 				t.Errorf("%s reads %.100q", path, l.Text)
@@ -169,7 +169,7 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 		for range 50 {
 			all = append(all, strings.NewReader(megabyte))
 		}
-		return mimeparse.Open(io.MultiReader(all...), mimeparse.First)
+		return mimeparse.Open(io.MultiReader(all...), mimeparse.Primary)
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -58,7 +58,7 @@ func wrong(field, format string, args ...any) error {
 
 // addresses reads what was typed into a field.
 func addresses(field, typed string) (out []somebody, err error) {
-	if typed = strings.Trim(idn.Seen(typed), ",; \t"); typed == "" {
+	if typed = strings.Trim(idn.StripInvisible(typed), ",; \t"); typed == "" {
 		return nil, nil
 	}
 	all, err := netmail.ParseAddressList(typed)
@@ -70,7 +70,7 @@ func addresses(field, typed string) (out []somebody, err error) {
 	}
 	for _, one := range all {
 		quoted := (&netmail.Address{Address: one.Address}).String()
-		a, err := mail.ParseAddress(idn.Address(quoted[1 : len(quoted)-1]))
+		a, err := mail.ParseAddress(idn.AddressToASCII(quoted[1 : len(quoted)-1]))
 		if err != nil || a.IsNull() {
 			return nil, wrong(field, "%.100q is not a valid email address", one.Address)
 		}

@@ -178,7 +178,7 @@ type pattern struct {
 }
 
 func newPattern(s string) pattern {
-	p := pattern{text: strings.ToLower(idn.Address(endpoint.Pasted(s)))}
+	p := pattern{text: strings.ToLower(idn.AddressToASCII(endpoint.Pasted(s)))}
 	if strings.Contains(p.text, "*") {
 		p.parts = strings.Split(p.text, "*")
 	}

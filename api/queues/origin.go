@@ -30,7 +30,7 @@ func (s *Search) ClientOf(id mail.ID, message func() (*spool.Message, error)) (n
 		return none, nil
 	}
 	defer text.Close()
-	return clientIn(mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.First).Header.Get("Received")), nil
+	return clientIn(mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.Primary).Header.Get("Received")), nil
 }
 
 // clientIn reads the address from a Received field as smtpd writes it: from NAME ([192.0.2.1]) by …

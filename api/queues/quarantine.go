@@ -121,8 +121,8 @@ func (h *QuarantineHandler) peek(msg *spool.Message, out *wire.Quarantined) erro
 		return err
 	}
 	defer text.Close()
-	m := mimeparse.Open(io.LimitReader(text, peekBytes), mimeparse.First)
-	out.From, out.Subject = m.Header.Text("From"), m.Header.Text("Subject")
+	m := mimeparse.Open(io.LimitReader(text, peekBytes), mimeparse.Primary)
+	out.From, out.Subject = m.Header.Decoded("From"), m.Header.Decoded("Subject")
 	for p := m.Next(); p != nil && out.Words == ""; p = m.Next() {
 		if p.IsText() {
 			out.Words = shorten(strings.Join(strings.Fields(p.ReadText(peekText).Text), " "))

@@ -16,7 +16,7 @@ const plainText = 64 << 10 // bytes
 // writePlain writes the text of a message as people read it, without pictures and files, of which it
 // gives the names. Where a message says the same as text and as HTML, that is the text.
 func writePlain(w io.Writer, r io.Reader) error {
-	m := mimeparse.Open(r, mimeparse.First)
+	m := mimeparse.Open(r, mimeparse.Primary)
 	var plain, html, files []string
 	left := plainText
 	for p := m.Next(); p != nil; p = m.Next() {
@@ -58,6 +58,6 @@ func (h *MessageHandler) introduce(m *spool.Message, out *wire.Message) {
 		return
 	}
 	defer text.Close()
-	header := mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.First).Header
-	out.From, out.Subject, out.MessageID = header.Text("From"), header.Text("Subject"), strings.TrimSpace(header.Get("Message-ID"))
+	header := mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.Primary).Header
+	out.From, out.Subject, out.MessageID = header.Decoded("From"), header.Decoded("Subject"), strings.TrimSpace(header.Get("Message-ID"))
 }

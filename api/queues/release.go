@@ -252,7 +252,7 @@ func (h *ActionHandler) vouched(msg *spool.Message, keys []policy.Key, by string
 		return "", err
 	}
 	defer text.Close()
-	header := mimeparse.Open(text, mimeparse.First).Header
+	header := mimeparse.Open(text, mimeparse.Primary).Header
 	sum.Verdict, sum.Node, sum.At = policy.Accept, h.Name, h.Node.Now()
 	sum.Why = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Why, "; quarantined for: ")
 	return before + sum.Line(keys[0], policy.IdentityOf(header.Get)) + after, nil

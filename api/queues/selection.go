@@ -202,5 +202,5 @@ func (h *ActionHandler) subject(m *spool.Message) (string, error) {
 		return "", err
 	}
 	defer text.Close()
-	return mimeparse.Open(text, mimeparse.First).Header.Text("Subject"), nil
+	return mimeparse.Open(text, mimeparse.Primary).Header.Decoded("Subject"), nil
 }

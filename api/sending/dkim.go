@@ -98,13 +98,13 @@ func (h *DKIMHandler) dkimOut(ctx context.Context, login mail.Login, domain mail
 		k := &keys.Keys[i]
 		one := wire.DKIMKey{Selector: k.Selector, State: "signs", Added: k.Added.Std(), By: k.By, Forced: k.Forced}
 		switch {
-		case k.Until != 0:
-			one.State, one.Until = "old", k.Until.Std()
-		case k.Live == 0:
+		case k.RetainUntil != 0:
+			one.State, one.Until = "old", k.RetainUntil.Std()
+		case k.ActiveSince == 0:
 			one.State = "waits"
 		}
-		if k.Live != 0 {
-			one.Signs = k.Live.Std()
+		if k.ActiveSince != 0 {
+			one.Signs = k.ActiveSince.Std()
 		}
 		all, err := dnsrecords.Of(domain, k)
 		if err != nil {
@@ -154,7 +154,7 @@ func (h *DKIMHandler) signDKIM(ctx context.Context, in *struct {
 	}
 	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Forced: in.Body.Force, By: endpoint.CallerOf(ctx).Name}
 	if !in.Body.Force {
-		if c.RSA, err = h.published(ctx, login, domain, in.Selector); err != nil {
+		if c.RSAPrefix, err = h.published(ctx, login, domain, in.Selector); err != nil {
 			return nil, err
 		}
 	}
@@ -183,7 +183,7 @@ func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain ma
 				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found))
 			}
 		}
-		return k.KnownBy(), nil
+		return k.RSAPrefix(), nil
 	}
 	return nil, nil
 }

@@ -82,7 +82,7 @@ func (h *ForwardHandler) forwardOut(f relay.Forward) any {
 			from += mail.Address("@" + provider[0])
 		}
 	}
-	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.Keep, Added: f.Added.Std(), By: f.By}
+	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
 }
 
 // everybody reads a domain as other systems write it, where all of its addresses are meant: *@DOMAIN.
@@ -95,7 +95,7 @@ func everybody(place string) string {
 
 // forwarder finds the account whose an address is.
 func (h *ForwardHandler) forwarder(text string) (mail.Address, mail.Login, error) {
-	from, err := relay.ParsePlace(text)
+	from, err := relay.ParseAddressOrDomain(text)
 	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
 		err = fmt.Errorf("%s is a domain; use @%s for all of its addresses", text, text)
 	}
@@ -121,8 +121,8 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	for i := range to {
 		to[i] = mail.Address(everybody(string(to[i])))
 	}
-	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, Keep: in.Body.Keep,
-		Most: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, KeepCopy: in.Body.Keep,
+		MaxForwards: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (h *ServerHandler) RegisterRelay(a huma.API) {
 
 func (h *ServerHandler) relayServerOut(r relay.Server) any {
 	out := wire.RelayServer{Account: r.Login, Server: cmp.Or(r.Name, endpoint.PasswordServer), Note: r.Note, Added: r.Added.Std(), By: r.By}
-	if st, err := h.Node.Relay().Standing(r.Client()); err == nil {
+	if st, err := h.Node.Relay().Reputation(r.Client()); err == nil {
 		out.Trust = relayStatus(st, h.Node.Now())
 	}
 	return out
@@ -65,8 +65,8 @@ func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Se
 				return
 			}
 		}
-		for st := range rows.Standings(login, errp) {
-			if st.At(now) == relay.Safe {
+		for st := range rows.Reputations(login, errp) {
+			if st.StatusAt(now) == relay.Safe {
 				continue
 			}
 			if r, err := rows.Server(st.Client); err != nil || r != nil {
@@ -87,7 +87,7 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, Most: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {

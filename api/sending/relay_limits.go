@@ -35,7 +35,7 @@ func (h *ServerHandler) relayLimits(_ context.Context, in *endpoint.LoginPath) (
 	}
 	out := wire.RelayLimits{Account: login, Plan: string(cmp.Or(acct.Plan, directory.PlanFree))}
 	for _, l := range all {
-		out.Limits = append(out.Limits, wire.RelayLimit{Limit: l.Name, Of: l.Of, Used: l.Used, Most: l.Most, Until: l.Until.Std()})
+		out.Limits = append(out.Limits, wire.RelayLimit{Limit: l.Name, Of: l.Scope, Used: l.Used, Most: l.Max, Until: l.Until.Std()})
 	}
 	return &endpoint.Response[wire.RelayLimits]{Body: out}, nil
 }
@@ -68,7 +68,7 @@ func (h *ServerHandler) sends(who relay.Client) error {
 	if r, err := rows.Server(who); err != nil || r != nil {
 		return nil // the command looks at the row itself
 	}
-	st, err := rows.Standing(who)
+	st, err := rows.Reputation(who)
 	if err == nil && st == nil {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no server %s; see: bsmtpd relay server list %s", who.Login, who.Server, who.Login))
 	}
@@ -76,16 +76,16 @@ func (h *ServerHandler) sends(who relay.Client) error {
 }
 
 // relayStatus tells how far a server is trusted; s is nil where nothing ever spoke against it.
-func relayStatus(s *relay.Standing, now mail.Time) *wire.RelayStatus {
+func relayStatus(s *relay.Reputation, now mail.Time) *wire.RelayStatus {
 	if s == nil {
 		return &wire.RelayStatus{Status: relay.Safe.String()}
 	}
-	out := &wire.RelayStatus{Status: s.At(now).String(), Since: s.Since.Std(), Until: s.Ends(now).Std(), By: s.By, Why: s.Why}
-	if s.At(now) != s.Status { // it has become safe by itself
-		out = &wire.RelayStatus{Status: relay.Safe.String(), Since: s.Last.Add(relay.Clean).Std()}
+	out := &wire.RelayStatus{Status: s.StatusAt(now).String(), Since: s.Since.Std(), Until: s.SuspectUntil(now).Std(), By: s.By, Why: s.Reason}
+	if s.StatusAt(now) != s.Status { // it has become safe by itself
+		out = &wire.RelayStatus{Status: relay.Safe.String(), Since: s.LastEvidence.Add(relay.SuspectTTL).Std()}
 	}
-	for _, h := range slices.Backward(s.Heard) {
-		out.Evidence = append(out.Evidence, wire.RelayEvidence{What: h.What.String(), Words: h.Words, At: h.At.Std(), Times: h.Times})
+	for _, h := range slices.Backward(s.Evidence) {
+		out.Evidence = append(out.Evidence, wire.RelayEvidence{What: h.Kind.String(), Words: h.Detail, At: h.At.Std(), Times: h.Count})
 	}
 	return out
 }

@@ -47,7 +47,7 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	if in.Account != "" {
 		one, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
 	}
-	b.plans, err = h.plans(one, from.Begins())
+	b.plans, err = h.plans(one, from.Start())
 	if mail.KindOf(err) == mail.Broken {
 		h.Log.Error("an audit record is corrupt; usage reports may show the current plan for past months", "error", err)
 		err = nil
@@ -94,7 +94,7 @@ func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err err
 	if f.To == "" {
 		to = max(from, to)
 	}
-	switch first := relay.FirstKept(now); {
+	switch first := relay.OldestRetainedMonth(now); {
 	case from > to:
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is after %s", from, to))
 	case to > this:
@@ -121,7 +121,7 @@ func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.
 	if acct != nil || err != nil || slices.Contains(plans.Logins(), login) {
 		return login, err
 	}
-	for range h.Node.Relay().Used(login, "", &err) { // it has left
+	for range h.Node.Relay().Usage(login, "", &err) { // it has left
 		return login, nil
 	}
 	_, err = endpoint.Found(acct, err, "account", login)
@@ -177,9 +177,9 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 	if b.from != b.to {
 		only = ""
 	}
-	var all []relay.Used
+	var all []relay.UsageRecord
 	var err error
-	for one := range b.relay.Used(login, only, &err) {
+	for one := range b.relay.Usage(login, only, &err) {
 		if b.from <= one.Month && one.Month <= b.to {
 			all = append(all, one)
 		}
@@ -199,11 +199,11 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 }
 
 // month is the bill of one month; nil: there is nothing on it.
-func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []catalog.Usage) *wire.Usage {
-	if b.hideFormer && acct.CreatedAfter(m.Add(1).Begins()-1) {
+func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.UsageRecord, copied []catalog.Usage) *wire.Usage {
+	if b.hideFormer && acct.CreatedAfter(m.Add(1).Start()-1) {
 		return nil
 	}
-	plan := b.plans.In(m.Begins(), m.Add(1).Begins(), login, acct)
+	plan := b.plans.In(m.Start(), m.Add(1).Start(), login, acct)
 	if plan == "" && len(used) == 0 {
 		return nil
 	}
@@ -213,7 +213,7 @@ func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month,
 		u.Domains = append(u.Domains, d)
 		u.Add(d.Traffic)
 	}
-	u.PriceCents = int64(b.prices.Of(plan).Of(u.BytesOut))
+	u.PriceCents = int64(b.prices.ForPlan(plan).Total(u.BytesOut))
 	if mirrors.AddMirrors(&u, copied, b.mirrorDay); u.PriceCents == 0 && len(u.Domains) == 0 {
 		return nil
 	}

@@ -99,7 +99,7 @@ func historyCursor(text string) (c history.Cursor, err error) {
 
 // historyQuery finds nothing but what the caller sees.
 func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
-	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.Address(endpoint.Pasted(f.From))), To: history.NewPattern(idn.Address(endpoint.Pasted(f.To))), FromOrTo: history.NewPattern(idn.Address(endpoint.Pasted(f.Whom))),
+	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.Whom))),
 		Since: mail.At(f.Since), Until: mail.At(f.Until)}
 	if f.Account != "" {
 		login, err := endpoint.LoginOf(string(f.Account))

@@ -68,7 +68,7 @@ func (h *Handler) listLetters(ctx context.Context, in *struct {
 	}
 	out := wire.Letters{Letters: []wire.LetterHead{}}
 	search, began, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
-	m := mimeparse.Open(http.NoBody, mimeparse.First) // its memory serves for all
+	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // its memory serves for all
 	var read int64
 	for e := range box.Newest(f.ID, folders.UID(in.Before), &err) {
 		enough := len(out.Letters) == cmp.Or(in.Limit, usualLetters) || out.Looked == searchMost || read > searchBytes
@@ -80,7 +80,7 @@ func (h *Handler) listLetters(ctx context.Context, in *struct {
 		o, oerr := open(box, f.ID, e)
 		found := in.Words == ""
 		if oerr == nil {
-			m.Reset(o.text, mimeparse.First)
+			m.Reset(o.text, mimeparse.Primary)
 			if found = search.Finds(m, string(o.from), string(o.head.Recipient)); found {
 				mailview.Introduce(m.Header, &o.head)
 			}
@@ -124,7 +124,7 @@ func (h *Handler) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, 
 		return nil, nil, err
 	}
 	defer done()
-	m, out := mimeparse.Open(o.text, mimeparse.First), &wire.Letter{LetterHead: o.head}
+	m, out := mimeparse.Open(o.text, mimeparse.Primary), &wire.Letter{LetterHead: o.head}
 	return out, m.Header, mailview.Read(m, out)
 }
 
@@ -149,7 +149,7 @@ func (h *Handler) getLetterHTML(ctx context.Context, in *struct {
 		return nil, err
 	}
 	context.AfterFunc(ctx, done) // after a panic, too
-	page, err := h.State.cleaner().Page(mimeparse.Open(o.text, mimeparse.First))
+	page, err := h.State.cleaner().Page(mimeparse.Open(o.text, mimeparse.Primary))
 	if err != nil {
 		done()
 		return nil, err
@@ -180,7 +180,7 @@ func (h *Handler) getLetterFile(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	m := mimeparse.Open(o.text, mimeparse.First)
+	m := mimeparse.Open(o.text, mimeparse.Primary)
 	file, name := mailview.File(m, in.Part)
 	if file == nil {
 		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such attachment")))

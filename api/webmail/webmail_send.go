@@ -135,7 +135,7 @@ func lastSent(box *mailbox.Box, most int) (out []mimeparse.Header) {
 	}
 	for e := range box.Newest(all[i].ID, 0, &err) {
 		if o, err := open(box, all[i].ID, e); err == nil {
-			out = append(out, mimeparse.Open(o.text, mimeparse.First).Header)
+			out = append(out, mimeparse.Open(o.text, mimeparse.Primary).Header)
 		}
 		if most--; most == 0 {
 			break

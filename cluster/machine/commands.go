@@ -99,7 +99,7 @@ var commands = map[Kind]rule{
 	73:    {1, 6, rows, handle[credentials.Put](putSecrets)},
 	74:    {1, 6, rows, handleNoReply[credentials.Remove](removeSecret)},
 	75:    {1, 6, rows, onStateUntimed(credentials.Renew.Apply)},
-	76:    {1, 6, rows, handle[relay.Testify](applyTestify)},
+	76:    {1, 6, rows, handle[relay.RecordAbuse](applyTestify)},
 	77:    {1, 6, rows, handleNoReply[relay.SetStatus](setStatus)},
 	78:    {1, 6, rows, notifying[Accuse]()},
 	81:    {1, 6, rows, handle[relay.PutDKIM](putDKIM)},

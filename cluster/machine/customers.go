@@ -104,9 +104,9 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 			return err
 		}
 	}
-	forget := relay.Forget
+	forget := relay.PurgeAccount
 	if c.KeepsUsage {
-		forget = relay.Leave
+		forget = relay.DeleteAccount
 	}
 	return errors.Join(quota.SetWarning(m.Tx, c.Login, quota.Warning{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
 }
@@ -124,7 +124,7 @@ func putAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
 		}
 		var a directory.Account
 		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
-			err = errors.Join(learned.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login))
+			err = errors.Join(learned.Enter(m.Tx, m.Now, a.Login), relay.PurgeAccount(m.Tx, a.Login))
 			made = append(made, a.Login)
 		}
 	}
@@ -194,7 +194,7 @@ func leaveDomain(m *moves, d *directory.Domain) error {
 		}
 	}
 	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
-		relay.LeaveDomain(m.Tx, d.Login, d.Name), leaveMirror(m, d),
+		relay.DeleteDomain(m.Tx, d.Login, d.Name), leaveMirror(m, d),
 		m.ifAllSpeak(13, func() error { return m.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
 		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }

@@ -33,7 +33,7 @@ func (c Looked) record(m *moves) (send bool, err error) {
 	// Where domains are not watched there is a letter about SPF alone (Unpublished). Its row is kept in step,
 	// so that nobody hears the same again when the watch ends, or the release before comes back.
 	if told := w.Told.Has(findings.SPF); his && (told || !w.Unknown.Has(findings.SPF)) {
-		_, err := relay.NotePublished{Login: w.Login, Domain: w.Domain, Wrong: told}.Apply(m.Tx, m.Now)
+		_, err := relay.RecordSPFStatus{Login: w.Login, Domain: w.Domain, Failing: told}.Apply(m.Tx, m.Now)
 		if err != nil && mail.KindOf(err) != mail.NotFound {
 			return false, err
 		}

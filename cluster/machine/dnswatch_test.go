@@ -28,8 +28,8 @@ func TestAfterAStepBackNobodyHearsOfHisSPFRecordAgain(t *testing.T) {
 		t.Fatalf("the watch has %d rows", rows())
 	}
 	r.apply(2, entryOf(2000, cmd(StepBack{Most: BackRows})))
-	was, err := relay.Reader{R: r.db}.Unpublished("anna", "a.example")
-	if news, _ := was.News(true, 3000); err != nil || news || rows() != 0 {
+	was, err := relay.Reader{R: r.db}.SPFProblem("anna", "a.example")
+	if news, _ := was.Diff(true, 3000); err != nil || news || rows() != 0 {
 		t.Errorf("%+v, %v; %d rows are left", was, err, rows())
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 func putForward(m *moves, c relay.PutForward) error {
 	was, is, err := c.Apply(m.Tx, m.Now)
-	if err != nil || was != nil && was.Keep == is.Keep && slices.Equal(was.To, is.To) {
+	if err != nil || was != nil && was.KeepCopy == is.KeepCopy && slices.Equal(was.To, is.To) {
 		return err
 	}
 	return m.audit(c.By, "forward add", "account/"+string(c.Login), notedForward(c.From, is), "")
@@ -26,7 +26,7 @@ func removeForward(m *moves, c relay.RemoveForward) error {
 }
 
 func notedForward(from mail.Address, f *relay.Forward) string {
-	return noted(map[string]any{"from": from, "to": f.To, "keep": f.Keep})
+	return noted(map[string]any{"from": from, "to": f.To, "keep": f.KeepCopy})
 }
 
 // passedOn puts the addresses whose mail an account forwards among the recipients of an attempt: they are

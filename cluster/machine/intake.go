@@ -85,19 +85,19 @@ func (m *moves) evaluateRules(marks []rulebook.Mark, a *spool.EnqueueFiltered) (
 
 // chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is suspect.
 // If a limit is exceeded, it returns the reply that defers the message.
-func (m *moves) chargeSender(sent *relay.Sent, a *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
+func (m *moves) chargeSender(sent *relay.Submission, a *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
 	charged, err := sent.Charge(m.Tx, m.Now, a.Enqueue.Size)
 	if err != nil {
 		return nil, err
 	}
-	if charged.Over != nil && !m.replay.waiveLimit() {
-		return charged.Over, nil
+	if charged.Rejection != nil && !m.replay.waiveLimit() {
+		return charged.Rejection, nil
 	}
-	if charged.Hold != "" {
-		a.Copies = m.held(a, charged.Hold)
+	if charged.HoldReason != "" {
+		a.Copies = m.held(a, charged.HoldReason)
 	}
-	if charged.News {
-		err = m.trust(sent.Client, relay.Suspect, relay.Holder, relay.Burst.String())
+	if charged.BecameSuspect {
+		err = m.trust(sent.Client, relay.Suspect, relay.Actor, relay.Burst.String())
 	}
 	return nil, err
 }
@@ -107,7 +107,7 @@ func (m *moves) chargeSender(sent *relay.Sent, a *spool.EnqueueFiltered) (deferr
 func (m *moves) recordTraffic(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 	for _, one := range a.Copies {
 		if one.OriginalFrom != "" {
-			if err := relay.Remember(m.Tx, m.Now, one.From, one.OriginalFrom); err != nil {
+			if err := relay.PutSRSSender(m.Tx, m.Now, one.From, one.OriginalFrom); err != nil {
 				return err
 			}
 		}
@@ -121,7 +121,7 @@ func (m *moves) held(a *spool.EnqueueFiltered, why string) []spool.Copy {
 	copy(copies, a.Copies)
 	for i, t := range a.Enqueue.Targets {
 		if t.Queue.IsOutbound() && rulebook.Passing(copies[i].Hold) {
-			copies[i].Hold = &spool.Hold{By: relay.Holder, Reason: why, At: m.Now}
+			copies[i].Hold = &spool.Hold{By: relay.Actor, Reason: why, At: m.Now}
 		}
 	}
 	return copies
@@ -139,7 +139,7 @@ func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 			if slices.ContainsFunc(t.To[:n], func(o mail.Recipient) bool { return o.Address.Domain() == domain }) {
 				continue
 			}
-			if err := relay.Got(m.Tx, m.Now, login, domain, a.Enqueue.Size); err != nil {
+			if err := relay.CountInbound(m.Tx, m.Now, login, domain, a.Enqueue.Size); err != nil {
 				return err
 			}
 		}
@@ -155,19 +155,19 @@ func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 type Carry struct {
 	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
 	History history.Arrival       `cbor:"2,keyasint"`
-	Sent    *relay.Sent           `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
+	Sent    *relay.Submission     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
 }
 
 // Collect is Carry for mail that a local program has left in a file.
 type Collect struct {
-	Carry Carry       `cbor:"1,keyasint"`
-	From  relay.Taken `cbor:"2,keyasint"`
+	Carry Carry        `cbor:"1,keyasint"`
+	From  relay.Pickup `cbor:"2,keyasint"`
 }
 
 // Mirrored is a message with encrypted copies, which are kept if it is.
 type Mirrored struct {
 	Carry  Carry          `cbor:"1,keyasint"`
-	From   *relay.Taken   `cbor:"2,keyasint,omitempty"` // as in Collect
+	From   *relay.Pickup  `cbor:"2,keyasint,omitempty"` // as in Collect
 	Copies []catalog.Made `cbor:"3,keyasint"`
 }
 

@@ -24,7 +24,7 @@ func newPartnerReplica(t *testing.T) *partnerReplica {
 	r.index++
 	r.apply(r.index, entryOf(1000, accountCmd("anna", 10_000)))
 	for _, c := range []any{users.Put{Name: "acme", Role: users.Partner}, users.Put{Name: "other", Role: users.Partner}, users.Bring{Login: "anna", Partner: "acme"},
-		relay.PutServer{Login: "anna", Name: "office", Most: 5}, relay.PutServer{Login: "anna", Name: "own", Most: 5},
+		relay.PutServer{Login: "anna", Name: "office", MaxServers: 5}, relay.PutServer{Login: "anna", Name: "own", MaxServers: 5},
 		secretBy("person/acme", "office"), secretBy("account/anna", "own")} {
 		if err := r.do(14, c); err != nil {
 			t.Fatal(err)

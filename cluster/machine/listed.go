@@ -8,8 +8,8 @@ import (
 // Listed notes which block lists have a customer's server, and queues the letter to him if he is to
 // hear of it.
 type Listed struct {
-	Note   relay.NoteLists `cbor:"1,keyasint"`
-	Letter spool.Enqueue   `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Note   relay.RecordListings `cbor:"1,keyasint"`
+	Letter spool.Enqueue        `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
 func (c Listed) notice() (notice, error) { return newNotice(c.Letter, "a DNSBL notification") }

@@ -21,7 +21,7 @@ func (m *moves) trust(c relay.Client, is relay.Status, by, why string) error {
 }
 
 // applyTestify takes what nodes have seen of customers' servers.
-func applyTestify(m *moves, c relay.Testify) ([]relay.Change, error) {
+func applyTestify(m *moves, c relay.RecordAbuse) ([]relay.StatusChange, error) {
 	changes, err := c.Apply(m.Tx, m.Now, func(login mail.Login) (bool, error) {
 		a, err := directory.Reader{R: m.Tx}.Account(login)
 		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
@@ -31,7 +31,7 @@ func applyTestify(m *moves, c relay.Testify) ([]relay.Change, error) {
 	})
 	for _, ch := range changes {
 		if err == nil {
-			err = m.trust(ch.Client, ch.Is, relay.Holder, ch.Why)
+			err = m.trust(ch.Client, ch.Is, relay.Actor, ch.Why)
 		}
 	}
 	return changes, err
@@ -49,7 +49,7 @@ func (c Accuse) notice() (notice, error) { return newNotice(c.Letter, "an abuse 
 
 // record succeeds once for each change of status.
 func (c Accuse) record(m *moves) (send bool, err error) {
-	return true, relay.Told(m.Tx, c.Client, c.Since)
+	return true, relay.MarkNotified(m.Tx, c.Client, c.Since)
 }
 
 func setStatus(m *moves, c relay.SetStatus) error {

@@ -33,7 +33,7 @@ func newDomainFixture(t *testing.T, protocol int) *domainFixture {
 		recipients = append(recipients, fmt.Sprint("user ", i))
 	}
 	f.run(assign("a"), relay.PutDKIM{Login: "a", Domain: "a.example", RSA: []byte("private key")},
-		relay.PutForward{Login: "a", From: "info@a.example", To: []mail.Address{"x@world.example"}, Most: 9},
+		relay.PutForward{Login: "a", From: "info@a.example", To: []mail.Address{"x@world.example"}, MaxForwards: 9},
 		policy.Put{Whose: policy.Whose{Login: "a", Domain: "a.example"}, Set: policy.Settings{"spam": "reject"}},
 		learned.Change{Domain: "a.example", Replace: true, Add: recipients},
 		catalog.Set{Login: "a", Domain: "a.example", Key: &catalog.Key{ID: 7, Public: "age1", Wrapped: []byte{1}}})

@@ -117,10 +117,10 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 }
 
 func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
-	carry := func(sent *relay.Sent) Carry {
+	carry := func(sent *relay.Submission) Carry {
 		return Carry{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, Sent: sent}
 	}
-	sent := carry(&relay.Sent{Client: relay.Client{Login: "small"}, To: 1, Ours: "small.example", Plan: relay.Plan{Messages: 1}})
+	sent := carry(&relay.Submission{Client: relay.Client{Login: "small"}, Recipients: 1, AccountDomain: "small.example", Plan: relay.Plan{Messages: 1}})
 	ruled := Ruled{Message: Mirrored{Carry: carry(nil)}, Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}}}
 	rule := rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Limit, Rate: 1, Period: time.Hour}, By: "test", Reason: "test"}
 	t.Run("rule beside a hold rule", func(t *testing.T) {

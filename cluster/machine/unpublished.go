@@ -11,8 +11,8 @@ import (
 // Unpublished notes whether the record of a customer's domain lets this server send, and queues the
 // letter to him if he is to hear of it.
 type Unpublished struct {
-	Note   relay.NotePublished `cbor:"1,keyasint"`
-	Letter spool.Enqueue       `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Note   relay.RecordSPFStatus `cbor:"1,keyasint"`
+	Letter spool.Enqueue         `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
 func (c Unpublished) notice() (notice, error) { return newNotice(c.Letter, "an SPF notification") }

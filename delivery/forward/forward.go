@@ -82,8 +82,8 @@ func (d *Desk) Domain() mail.Domain {
 }
 
 // Way says where mail for an address goes; nil: it stays. whose is the customer it is for.
-func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Way, error) {
-	return d.deps.Relay.Way(d.deps.Directory, to, whose)
+func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Expansion, error) {
+	return d.deps.Relay.Expand(d.deps.Directory, to, whose)
 }
 
 // Back says to whom a notification for an address goes. The error is *policy.Refusal where it is
@@ -93,7 +93,7 @@ func (d *Desk) Back(to mail.Address) (mail.Address, error) {
 	if !srs.Is(to) {
 		return "", nil
 	}
-	origin, err := d.deps.Relay.Back(to, d.deps.Now())
+	origin, err := d.deps.Relay.ReverseSRS(to, d.deps.Now())
 	switch {
 	case err == nil:
 		return origin, nil
@@ -109,11 +109,11 @@ func (d *Desk) Back(to mail.Address) (mail.Address, error) {
 // Been gives the addresses by whose forwards a message has come before. Each stands in a field that
 // other servers know as well.
 func (d *Desk) Been(text policy.Text) []mail.Address {
-	h := mimeparse.Open(text.Open(), mimeparse.First).Header
+	h := mimeparse.Open(text.Open(), mimeparse.Primary).Header
 	var been []mail.Address
 	for _, a := range h.Addresses("Delivered-To") {
 		if to, err := mail.ParseAddress(a.Addr); err == nil {
-			been = append(been, relay.Plain(to))
+			been = append(been, relay.NormalizeAddress(to))
 		}
 	}
 	return been

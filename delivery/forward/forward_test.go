@@ -77,7 +77,7 @@ func TestTheCustomerHearsOfWhatLeavesInHisName(t *testing.T) {
 	} {
 		d := newDesk(t, directory.Account{Login: "jansen", Contact: contact})
 		got, err := d.Sender(ownership.Origin{From: "www-data@web01.internal", Login: "jansen"})
-		if err != nil || !strings.HasSuffix(string(got.From), want) || got.Quiet {
+		if err != nil || !strings.HasSuffix(string(got.From), want) || got.SuppressDSN {
 			t.Errorf("with contact %q it leaves from %+v, %v", contact, got, err)
 		}
 	}

@@ -26,11 +26,11 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 		return nil, nil, passed, nil
 	}
 	login, authors := whose.Account.Login, ownership.ReadAuthors(text.Open())
-	if slices.ContainsFunc(way.Ends, func(end relay.End) bool { return maySpoof(login, authors, end) }) {
+	if slices.ContainsFunc(way.Targets, func(end relay.Target) bool { return maySpoof(login, authors, end) }) {
 		return nil, nil, passed, nil
 	}
-	var from relay.Passing
-	if way.Leaves() {
+	var from relay.ForwardSender
+	if way.HasRemoteTarget() {
 		if from, err = d.Sender(ownership.Origin{From: msg.From, Login: login, Unproven: authors}); err != nil || from.NoSender {
 			return nil, nil, passed, err
 		}
@@ -40,14 +40,14 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 	if original == "" { // see smtpd
 		original = "rfc822;" + string(r.Address)
 	}
-	for _, end := range way.Ends {
+	for _, end := range way.Targets {
 		to, c := mail.Recipient{Address: end.To, Original: original, Notify: r.Notify}, spool.Copy{}
 		var queue spool.QueueName
-		if end.Whose.Kind == directory.Unknown {
+		if end.Destination.Kind == directory.Unknown {
 			queue, to.Notify = spool.OutboundQueue(end.To.Domain()), from.Notify(r.Notify)
-			c = spool.Copy{PrependHeaders: way.Marks(), From: from.From, OriginalFrom: from.Behind, Sender: &spool.Sender{Login: login, Forwarded: true}}
+			c = spool.Copy{PrependHeaders: way.DeliveredToHeaders(), From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: login, Forwarded: true}}
 		} else {
-			queue = spool.InboundQueue(end.Whose.Account.Login, end.Whose.InMailbox())
+			queue = spool.InboundQueue(end.Destination.Account.Login, end.Destination.InMailbox())
 		}
 		if queue.Login() == login {
 			c = own
@@ -68,8 +68,8 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 
 // maySpoof reports whether a message could fail the spoofing check of another customer at the end of
 // login's forward. The check itself cannot run, because a quarantined message has lost its SPF result.
-func maySpoof(login mail.Login, authors ownership.Authors, end relay.End) bool {
-	if a := end.Whose.Account; a == nil || a.Login == login || !a.Filtered {
+func maySpoof(login mail.Login, authors ownership.Authors, end relay.Target) bool {
+	if a := end.Destination.Account; a == nil || a.Login == login || !a.Filtered {
 		return false
 	}
 	return authors.Incomplete || authors.Primary == "" || // without an author, mail clients show the Sender header

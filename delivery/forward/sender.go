@@ -33,25 +33,25 @@ func (d *Desk) owners() ownership.Resolver {
 // Submitted returns the envelope sender for a message that a customer submits for remote
 // recipients. The result is zero if the sender stays unchanged. unreachable is set if the sender's
 // domain does not exist, so that bounces must go to the customer.
-func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.Passing, error) {
+func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.ForwardSender, error) {
 	owners, authors := d.owners(), ownership.ReadAuthors(text.Open())
 	if len(authors.Addresses) == 0 && !from.IsNull() { // the sender may be added as the From header
 		authors.Addresses = []mail.Address{from}
 	}
 	unowned, err := owners.Unowned(login, authors)
 	if err != nil {
-		return relay.Passing{}, err
+		return relay.ForwardSender{}, err
 	}
 	o := ownership.Origin{From: from, Login: login, Submitter: login, Unproven: unowned}
 	if from.IsNull() || unreachable {
 		return d.Sender(o)
 	}
 	if forged, err := d.impersonates(o); !forged || err != nil {
-		return relay.Passing{}, err
+		return relay.ForwardSender{}, err
 	}
 	dest, err := d.deps.Directory.Lookup(from)
 	if err != nil {
-		return relay.Passing{}, err
+		return relay.ForwardSender{}, err
 	}
 	o.Proven = dest.Kind != directory.NoSuchMailbox
 	return d.Sender(o)
@@ -84,19 +84,19 @@ func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
 //
 // Bounces go to the original sender if it is proven, so that a forged one gets no backscatter.
 // Otherwise they go to the customer's contact or mailbox.
-func (d *Desk) Sender(o ownership.Origin) (out relay.Passing, err error) {
+func (d *Desk) Sender(o ownership.Origin) (out relay.ForwardSender, err error) {
 	if o.From.IsNull() {
 		// SPF checks the HELO name of a null sender (RFC 7208 section 2.4).
 		if !slices.ContainsFunc(d.heloNames(), o.Unproven.Aligned) {
 			return out, nil
 		}
-		o.Proven, out.Quiet = false, true
+		o.Proven, out.SuppressDSN = false, true
 	}
 	who, usable := o.From, false
 	if o.Proven {
 		usable, err = d.usable(who, o.Submitter)
 	} else if who, err = d.customerAddress(o.Login); who == "" {
-		who, usable, out.Quiet = mail.Address("postmaster@"+string(d.Domain())), true, true
+		who, usable, out.SuppressDSN = mail.Address("postmaster@"+string(d.Domain())), true, true
 	} else {
 		usable, err = d.usable(who, o.Login)
 	}
@@ -114,9 +114,9 @@ func (d *Desk) Sender(o ownership.Origin) (out relay.Passing, err error) {
 				return out, err
 			}
 		}
-		return relay.Passing{NoSender: true}, nil
+		return relay.ForwardSender{NoSender: true}, nil
 	}
-	out.From, out.Behind, err = d.rewrite(who, domain)
+	out.From, out.Original, err = d.rewrite(who, domain)
 	return out, err
 }
 
@@ -171,7 +171,7 @@ func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 // rewrite returns the SRS address for a sender. behind is the sender if it is too long to be part of
 // that address, and must be stored with the message.
 func (d *Desk) rewrite(sender mail.Address, domain mail.Domain) (address, behind mail.Address, err error) {
-	keys, err := d.deps.Relay.SenderKeys()
+	keys, err := d.deps.Relay.SRSKeys()
 	if err != nil {
 		return "", "", err
 	}

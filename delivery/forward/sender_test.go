@@ -29,7 +29,7 @@ func newCustomers(t *testing.T) *Desk {
 		domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: name, Login: login}})
 	}
 	_, domainErr := domains.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.Provider, Most: 1}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.Provider, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, domainErr, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestSubmittedMailPassesSPFOnlyInItsOwnName(t *testing.T) {
 		{"piet", "bakker@provider.example", "bakker@provider.example", ""},
 	} {
 		got, err := d.Submitted(c.from, c.login, false, messageFrom(c.author))
-		if err != nil || short(got.From) != c.want || got.Quiet != (c.from.IsNull() && c.want != "") || got.NoSender != (c.login == "piet") {
+		if err != nil || short(got.From) != c.want || got.SuppressDSN != (c.from.IsNull() && c.want != "") || got.NoSender != (c.login == "piet") {
 			t.Errorf("%s sends as <%s>, author %s: got %+v (%v), want %q", c.login, c.from, c.author, got, err, c.want)
 		}
 	}
@@ -123,7 +123,7 @@ func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
 	d := newCustomers(t)
 	tx := d.deps.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "bakker", Filtered: true}}}}.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"books@bakker.example"}, Most: 1}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"books@bakker.example"}, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}

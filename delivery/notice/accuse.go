@@ -42,7 +42,7 @@ func NewAccuser(d AccuserDeps) *Accuser {
 func (a *Accuser) SetOperator(to string) { a.operator.Store(mail.Address(to)) }
 
 // Tell writes one letter about a server's status as it is now.
-func (a *Accuser) Tell(ctx context.Context, s *relay.Standing) {
+func (a *Accuser) Tell(ctx context.Context, s *relay.Reputation) {
 	who := a.d.People(a.operator.Load().(mail.Address), s.Client.Login)
 	var letter spool.Enqueue
 	var body []byte
@@ -68,7 +68,7 @@ func (a *Accuser) Tell(ctx context.Context, s *relay.Standing) {
 }
 
 // accusation is a whole message in plain text.
-func accusation(s *relay.Standing, who People, hostname string, now mail.Time) ([]byte, error) {
+func accusation(s *relay.Reputation, who People, hostname string, now mail.Time) ([]byte, error) {
 	locale := cmp.Or(who.Locale, mailgen.English)
 	if !locale.Valid() {
 		locale = mailgen.English
@@ -81,14 +81,14 @@ func accusation(s *relay.Standing, who People, hostname string, now mail.Time) (
 	if err := l.Add(0, "abuse-intro"); err != nil {
 		return nil, err
 	}
-	for _, h := range slices.Backward(s.Heard) {
-		what, err := l.Sentence("offence-" + h.What.Word())
+	for _, h := range slices.Backward(s.Evidence) {
+		what, err := l.Sentence("offence-" + h.Kind.Label())
 		if err != nil {
 			return nil, err
 		}
 		l.BlankLine()
-		l.Paragraph(4, fmt.Sprintf("%s (%d, %s)", what, h.Times, mailgen.DisplayTime(h.At)))
-		if words := mailgen.Printable(h.Words, true); words != "" {
+		l.Paragraph(4, fmt.Sprintf("%s (%d, %s)", what, h.Count, mailgen.DisplayTime(h.At)))
+		if words := mailgen.Printable(h.Detail, true); words != "" {
 			l.Paragraph(8, words)
 		}
 	}

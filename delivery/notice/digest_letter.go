@@ -215,8 +215,8 @@ func (g *Digester) glance(msg *spool.Message) (subject, from, words string) {
 		return "", "", ""
 	}
 	defer text.Close()
-	v, _ := mimeparse.Look(io.LimitReader(text, maxGlance), mimeparse.First) // an error: what came before it
-	subject = inert(v.Header.Text("Subject"), maxTitle)
+	v, _ := mimeparse.Summarize(io.LimitReader(text, maxGlance), mimeparse.Primary) // an error: what came before it
+	subject = inert(v.Header.Decoded("Subject"), maxTitle)
 	if all := v.Header.Addresses("From"); len(all) > 0 {
 		from = address(all[0].Addr)
 		if name := inert(all[0].Name, maxName); name != "" {
@@ -258,7 +258,7 @@ func (g *Digester) isDigest(msg *spool.Message) (is, came bool) {
 		return false, false
 	}
 	defer text.Close()
-	h := mimeparse.Open(io.LimitReader(text, maxGlance), mimeparse.First).Header
+	h := mimeparse.Open(io.LimitReader(text, maxGlance), mimeparse.Primary).Header
 	return digestID.MatchString(strings.TrimSpace(h.Get("Message-ID"))), h.Get("Received") != ""
 }
 

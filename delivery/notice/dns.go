@@ -25,7 +25,7 @@ func AboutDNS(n findings.Notice, who People, hostname, pages string, now mail.Ti
 	}
 	w := &n.Watch
 	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Account: string(w.Login),
-		Placeholders: []string{"{domain}", idn.Show(string(w.Domain)), "{day}", i18n.FormatDate(string(locale), max(w.Removed, w.ToldAt).Std())}}
+		Placeholders: []string{"{domain}", idn.Display(string(w.Domain)), "{day}", i18n.FormatDate(string(locale), max(w.Removed, w.ToldAt).Std())}}
 	about := string(n.Letter)
 	if n.Letter == findings.Change && w.Wrong.Gone() {
 		about = "gone"

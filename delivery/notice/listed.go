@@ -27,9 +27,9 @@ type ListedDeps struct {
 	Operator func() People
 	Owners   func(mail.Login) People // see WarnerDeps
 	// Note notes what lists say, and queues the letter if it is the first time.
-	Note func(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Note func(ctx context.Context, c relay.RecordListings, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	// Published is the same for a domain's record.
-	Published func(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Published func(ctx context.Context, c relay.RecordSPFStatus, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now       func() mail.Time
 }
 
@@ -59,7 +59,7 @@ func (w *Listed) Exit(ctx context.Context, s ippool.Status) error {
 
 // Customer notes what lists say of a customer's server, and tells him. mail.NotFound: it is known.
 func (w *Listed) Customer(ctx context.Context, c relay.Client, lists []string) error {
-	note := relay.NoteLists{Login: c.Login, Name: c.Server, Lists: lists}
+	note := relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}
 	who := w.d.Owners(c.Login)
 	if len(lists) == 0 || len(who.To) == 0 {
 		_, err := w.d.Note(ctx, note, spool.Enqueue{}, nil)
@@ -76,7 +76,7 @@ func (w *Listed) Customer(ctx context.Context, c relay.Client, lists []string) e
 // Unpublished notes whether a domain's record lets this server send, and tells the customer what is
 // wrong; says is empty: nothing. mail.NotFound: it is known.
 func (w *Listed) Unpublished(ctx context.Context, login mail.Login, domain mail.Domain, says string) error {
-	note := relay.NotePublished{Login: login, Domain: domain, Wrong: says != ""}
+	note := relay.RecordSPFStatus{Login: login, Domain: domain, Failing: says != ""}
 	who := w.d.Owners(login)
 	if says == "" || len(who.To) == 0 {
 		_, err := w.d.Published(ctx, note, spool.Enqueue{}, nil)

@@ -18,7 +18,7 @@ import (
 type outbox struct {
 	Queue
 	letters []string
-	noted   []relay.NoteLists
+	noted   []relay.RecordListings
 }
 
 func (o *outbox) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
@@ -27,7 +27,7 @@ func (o *outbox) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (sp
 	return spool.EnqueueResult{ID: 1}, err
 }
 
-func (o *outbox) note(_ context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (o *outbox) note(_ context.Context, c relay.RecordListings, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	o.noted = append(o.noted, c)
 	if letter.Size != int64(len(body)) || (len(letter.Targets) > 0) != (len(body) > 0) {
 		panic("the letter and its envelope do not fit together")
@@ -36,8 +36,8 @@ func (o *outbox) note(_ context.Context, c relay.NoteLists, letter spool.Enqueue
 	return spool.EnqueueResult{}, nil
 }
 
-func (o *outbox) published(_ context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return o.note(context.Background(), relay.NoteLists{Login: c.Login, Name: string(c.Domain)}, letter, body)
+func (o *outbox) published(_ context.Context, c relay.RecordSPFStatus, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return o.note(context.Background(), relay.RecordListings{Login: c.Login, Name: string(c.Domain)}, letter, body)
 }
 
 func TestACustomerHearsWhichRecordToPublish(t *testing.T) {

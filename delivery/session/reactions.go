@@ -74,7 +74,7 @@ func (fb *remoteFeedback) accuses(m *spool.Message, rr *spool.RecipientResult, h
 	}
 	who := relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}
 	if fb.replies.Of(host) != "" || fb.complaints.Counts(who, *fb.peer.Load(), time.Now()) {
-		fb.saw(relay.Evidence{Client: who, What: relay.CalledSpam, Words: rr.Reply.String()})
+		fb.saw(relay.Evidence{Client: who, Kind: relay.RejectedAsSpam, Detail: rr.Reply.String()})
 	}
 }
 

@@ -88,22 +88,22 @@ func (l *Look) message(f *file) error {
 	if err != nil {
 		return err
 	}
-	odd, err := l.attachments(f, io.MultiReader(bytes.NewReader(begin), r), mimeparse.First)
+	odd, err := l.attachments(f, io.MultiReader(bytes.NewReader(begin), r), mimeparse.Primary)
 	if err != nil || !odd.Ambiguous() {
 		return err
 	}
 	if len(begin) == maxTwice {
 		return exceeded("its MIME structure is ambiguous, and it is too long to check both interpretations")
 	}
-	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Second)
+	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Alternate)
 	return err
 }
 
 // attachments looks at the files in a message.
-func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Reading) (mimeparse.Oddities, error) {
+func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Mode) (mimeparse.Anomalies, error) {
 	m, content := mimeparse.Open(r, how), false
 	for p := m.Next(); p != nil; p = m.Next() {
-		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.Inside {
+		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.NestedMessage {
 			continue
 		}
 		content = content || len(p.Peek(1)) > 0
@@ -115,12 +115,12 @@ func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Reading) (mimepar
 			return 0, err
 		}
 	}
-	if m.Err() == nil && m.Oddities().Unreadable() && content { // else it is the header alone, which reports of failed mail have
+	if m.Err() == nil && m.Anomalies().Unreadable() && content { // else it is the header alone, which reports of failed mail have
 		const why = "its MIME parts cannot be parsed"
-		if m.Oddities().Uninspected() {
-			return m.Oddities(), exceeded(why)
+		if m.Anomalies().Uninspected() {
+			return m.Anomalies(), exceeded(why)
 		}
-		return m.Oddities(), closed(why)
+		return m.Anomalies(), closed(why)
 	}
-	return m.Oddities(), m.Err()
+	return m.Anomalies(), m.Err()
 }

@@ -18,6 +18,6 @@ func isUnixText(f *file) bool {
 
 // unixText looks at files in a text, which a message without a header is.
 func (l *Look) unixText(f *file) error {
-	_, err := l.attachments(f, io.MultiReader(strings.NewReader("\n"), f.r), mimeparse.First)
+	_, err := l.attachments(f, io.MultiReader(strings.NewReader("\n"), f.r), mimeparse.Primary)
 	return err
 }

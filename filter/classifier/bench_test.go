@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// BenchmarkJudge tells what a message costs; mimeparse.Look is not in it.
+// BenchmarkJudge tells what a message costs; mimeparse.Summarize is not in it.
 func BenchmarkJudge(b *testing.B) {
 	prose := strings.Repeat("We could meet on Monday, if you have the drawings ready; otherwise Peter sends them to the workshop, "+
 		"and I call you about the price of the second machine. ", 100)
@@ -23,7 +23,7 @@ func BenchmarkJudge(b *testing.B) {
 			judge(b, v, m)
 		})
 	}
-	var all []*mimeparse.View
+	var all []*mimeparse.Summary
 	for _, s := range samples(b, "check.tar.gz") {
 		all = append(all, look(b, s.text))
 	}
@@ -35,7 +35,7 @@ func BenchmarkJudge(b *testing.B) {
 	})
 }
 
-func judge(b *testing.B, v *mimeparse.View, t Taught) {
+func judge(b *testing.B, v *mimeparse.Summary, t Taught) {
 	b.ReportAllocs()
 	for b.Loop() {
 		Judge(v, t)

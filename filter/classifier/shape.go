@@ -92,7 +92,7 @@ var sayings = [Shapes]string{
 func size(n, most int) shape { return shape(min(bits.Len(uint(n)), most)) }
 
 // build looks at all that is no word.
-func (r *reader) build(v *mimeparse.View) {
+func (r *reader) build(v *mimeparse.Summary) {
 	r.is(always, true)
 	plain, html, encoded, hidden := 0, 0, false, false
 	for i := range v.Texts {
@@ -116,7 +116,7 @@ func (r *reader) build(v *mimeparse.View) {
 	r.is(encodedText, encoded)
 	r.is(hiddenText, hidden)
 	r.is(attachment, files > len(v.Texts))
-	r.is(oddBuild, v.Oddities&^(mimeparse.LongText|mimeparse.WrongCharset) != 0)
+	r.is(oddBuild, v.Anomalies&^(mimeparse.LongText|mimeparse.WrongCharset) != 0)
 	r.is(fewWords, r.read < 10)
 	r.is(quotes, r.quoted > 0)
 	r.is(numWords+size(r.read, 11), true)
@@ -183,7 +183,7 @@ func (r *reader) header(h mimeparse.Header) {
 	r.is(noSubject, s == "")
 }
 
-func (r *reader) links(v *mimeparse.View) {
+func (r *reader) links(v *mimeparse.Summary) {
 	var hosts [8]string
 	images, links, different := 0, 0, 0
 	for i := range v.Texts {

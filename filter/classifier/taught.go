@@ -34,7 +34,7 @@ type Taught interface {
 }
 
 // Lesson returns the marks of a message, at most MaxMarks, to be taught or taken back.
-func Lesson(v *mimeparse.View) []uint64 {
+func Lesson(v *mimeparse.Summary) []uint64 {
 	r := reader{model: Base()}
 	r.message(v)
 	all, _ := r.marks.list()

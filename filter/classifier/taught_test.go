@@ -19,7 +19,7 @@ func (m memory) Counts(marks []uint64, counts []Count) {
 	}
 }
 
-func (m memory) teach(v *mimeparse.View, spam, ham int) {
+func (m memory) teach(v *mimeparse.Summary, spam, ham int) {
 	for _, mark := range Lesson(v) {
 		c := m[mark]
 		m[mark] = Count{uint32(int(c.Spam) + spam), uint32(int(c.Ham) + ham)}
@@ -36,7 +36,7 @@ var (
 )
 
 // write makes up a letter: half of it are words that all have.
-func write(tb testing.TB, chance *rand.Rand, theme []string) *mimeparse.View {
+func write(tb testing.TB, chance *rand.Rand, theme []string) *mimeparse.Summary {
 	tb.Helper()
 	var text []string
 	for range 60 {

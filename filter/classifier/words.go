@@ -26,10 +26,10 @@ type Verdict struct {
 func (v Verdict) Unwanted() bool { return v.Score > 0 }
 
 // Judge looks at a message. Taught may be nil: then the base judges alone.
-func Judge(v *mimeparse.View, taught Taught) Verdict { return Base().Judge(v, taught) }
+func Judge(v *mimeparse.Summary, taught Taught) Verdict { return Base().Judge(v, taught) }
 
 // Judge is Judge with another model than the base.
-func (m Model) Judge(v *mimeparse.View, taught Taught) Verdict {
+func (m Model) Judge(v *mimeparse.Summary, taught Taught) Verdict {
 	r := reader{model: m}
 	r.message(v)
 	score := unit*(float64(r.form)+float64(r.sum)*Scale(r.known)) - unread(r.known)
@@ -52,7 +52,7 @@ type Feature struct {
 }
 
 // Features returns what a model goes by, for who makes one. Some stand there several times.
-func Features(v *mimeparse.View) []Feature {
+func Features(v *mimeparse.Summary) []Feature {
 	var all []Feature
 	r := reader{record: &all}
 	r.message(v)
@@ -79,8 +79,8 @@ type reader struct {
 }
 
 // message reads all of a message.
-func (r *reader) message(v *mimeparse.View) {
-	r.subject = strings.TrimSpace(v.Header.Text("Subject"))
+func (r *reader) message(v *mimeparse.Summary) {
+	r.subject = strings.TrimSpace(v.Header.Decoded("Subject"))
 	r.scan(inSubject, withoutTag(r.subject))
 	longest := 0
 	for i := range v.Texts {

@@ -52,9 +52,9 @@ func samples(tb testing.TB, name string) []sample {
 	}
 }
 
-func look(tb testing.TB, text string) *mimeparse.View {
+func look(tb testing.TB, text string) *mimeparse.Summary {
 	tb.Helper()
-	v, err := mimeparse.Look(strings.NewReader(text), mimeparse.First)
+	v, err := mimeparse.Summarize(strings.NewReader(text), mimeparse.Primary)
 	if err != nil {
 		tb.Fatal(err)
 	}

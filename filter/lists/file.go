@@ -188,7 +188,7 @@ func (e *Entry) setRow(header []string, at []int, cells []string) error {
 func (e *Entry) set(column, s string) (err error) {
 	switch column {
 	case "whom":
-		e.Whom, err = ParseWhom(idn.Address(s))
+		e.Whom, err = ParseWhom(idn.AddressToASCII(s))
 	case "list":
 		allow, known := verb(s)
 		if !known {

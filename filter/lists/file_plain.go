@@ -169,9 +169,9 @@ func parseKey(key string) (Whom, error) {
 	case strings.HasPrefix(key, "[") && strings.Contains(key, "]/"): // see cidr_table(5)
 		return ParseWhom(strings.Replace(key[1:], "]/", "/", 1))
 	case rest == "" || tag != "from" && tag != "connect":
-		return ParseWhom(idn.Address(key))
+		return ParseWhom(idn.AddressToASCII(key))
 	}
-	whom, err := ParseWhom(idn.Address(strings.TrimPrefix(rest, "IPv6:")))
+	whom, err := ParseWhom(idn.AddressToASCII(strings.TrimPrefix(rest, "IPv6:")))
 	if _, network := whom.Network(); err == nil && network != (tag == "connect") {
 		return "", errors.New("use Connect: with an IP address or network, and From: with a sender; clients cannot be listed by host name")
 	}
@@ -268,7 +268,7 @@ func parseRule(setting, senders string, e Entry) (out []Entry, err error) {
 		case strings.ContainsAny(w, "?,"):
 			return nil, fmt.Errorf("%q: the wildcard ? and commas are not supported; list whole addresses or domains, separated by spaces", w)
 		}
-		if e.Whom, err = ParseWhom(idn.Address(w)); err != nil {
+		if e.Whom, err = ParseWhom(idn.AddressToASCII(w)); err != nil {
 			return nil, err
 		}
 		out = append(out, e)

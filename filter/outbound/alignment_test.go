@@ -44,9 +44,9 @@ func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
 	}
 	// Without a From header the sender becomes the author. Only a local program may use the provider's.
 	for local, want := range map[bool]string{true: "provider.example", false: ""} {
-		l := relay.Letter{Client: relay.Client{Login: "jansen"}, From: "root@relay.provider.example", To: []mail.Address{"anna@else.example"}, Local: local}
+		l := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: "root@relay.provider.example", To: []mail.Address{"anna@else.example"}, Local: local}
 		out, err := w.desk.Message(t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader("Subject: cron\r\n\r\n") }})
-		if got := signer(out.Fields); got != want || err != nil {
+		if got := signer(out.PrependHeaders); got != want || err != nil {
 			t.Errorf("local %t: signed by %q (%v), want %q", local, got, err, want)
 		}
 	}

@@ -52,13 +52,13 @@ var atData = []struct {
 type visit struct {
 	desk   *Desk
 	set    *Config
-	letter relay.Letter
+	letter relay.Envelope
 	size   int64
 
 	text   policy.Text
 	header mimeparse.Header
 	fields strings.Builder // that go in front of it
-	sent   relay.Sent
+	sent   relay.Submission
 	tls    mail.TLS
 	lost   bool // no answer reaches its sender
 
@@ -67,19 +67,19 @@ type visit struct {
 }
 
 // Message looks at the whole message, and says what goes out.
-func (d *Desk) Message(ctx context.Context, l relay.Letter, text policy.Text) (relay.Leaving, error) {
+func (d *Desk) Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error) {
 	v := &visit{desk: d, set: d.set.Load(), letter: l, size: text.Size, text: text}
-	v.header = mimeparse.Open(text.Open(), mimeparse.First).Header
+	v.header = mimeparse.Open(text.Open(), mimeparse.Primary).Header
 	if text.Ours < len(v.header) {
 		v.header = v.header[text.Ours:]
 	}
-	v.sent = relay.Sent{Client: l.Client, To: len(l.To)}
+	v.sent = relay.Submission{Client: l.Client, Recipients: len(l.To)}
 	for _, step := range atData {
 		if err := step.look(v, ctx); err != nil {
-			return relay.Leaving{}, err
+			return relay.OutboundResult{}, err
 		}
 	}
-	return relay.Leaving{Fields: v.fields.String(), TLS: v.tls, Sent: v.sent, Lost: v.lost}, nil
+	return relay.OutboundResult{PrependHeaders: v.fields.String(), TLS: v.tls, Submission: v.sent, UnroutableSender: v.lost}, nil
 }
 
 // refuse makes a refusal; reason is a word for metrics, why for the log alone.

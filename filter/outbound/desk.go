@@ -110,7 +110,7 @@ func (d *Desk) Saw(e relay.Evidence) { d.deps.Saw(e) }
 func (d *Desk) Client(a netip.Addr) (relay.Client, bool, error) { return d.deps.Relay.ByAddress(a) }
 
 // Sender may refuse a message for who sends it. size is what he says of it; 0: nothing.
-func (d *Desk) Sender(ctx context.Context, l relay.Letter, size int64) error {
+func (d *Desk) Sender(ctx context.Context, l relay.Envelope, size int64) error {
 	v := &visit{desk: d, set: d.set.Load(), letter: l, size: size}
 	for _, step := range atMail {
 		if err := step.ask(v, ctx); err != nil {
@@ -121,7 +121,7 @@ func (d *Desk) Sender(ctx context.Context, l relay.Letter, size int64) error {
 }
 
 // Recipient may refuse it for whom it is. l.To are those elsewhere who were named before.
-func (d *Desk) Recipient(ctx context.Context, l relay.Letter, to mail.Address) error {
+func (d *Desk) Recipient(ctx context.Context, l relay.Envelope, to mail.Address) error {
 	v := &visit{desk: d, set: d.set.Load(), letter: l}
 	for _, step := range atRcpt {
 		if err := step.ask(v, ctx, to); err != nil {

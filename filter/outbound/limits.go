@@ -20,7 +20,7 @@ func (v *visit) begin(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return limited(s.Begin(v.desk.deps.Relay.R, v.desk.deps.Now()))
+	return limited(s.CheckMail(v.desk.deps.Relay.R, v.desk.deps.Now()))
 }
 
 // name refuses recipients who are too many, or whom a suspect server does not know, and those of
@@ -30,17 +30,17 @@ func (v *visit) name(_ context.Context, to mail.Address) error {
 	if err != nil {
 		return err
 	}
-	if v.letter.From.IsNull() && s.To > 1 {
+	if v.letter.From.IsNull() && s.Recipients > 1 {
 		return refuse("relay_limit", 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one address; send it separately to the others", "")
 	}
 	if v.desk.masks.worn(v.letter) {
-		s.Ours = ""
+		s.AccountDomain = ""
 	}
 	now := v.desk.deps.Now()
-	if s.Known, _, err = v.desk.deps.Relay.Knows(v.letter.Client, now, []mail.Address{to}); err != nil {
+	if s.AllKnown, _, err = v.desk.deps.Relay.CheckCorrespondents(v.letter.Client, now, []mail.Address{to}); err != nil {
 		return err
 	}
-	return limited(s.Name(v.desk.deps.Relay.R, now))
+	return limited(s.CheckRcpt(v.desk.deps.Relay.R, now))
 }
 
 // count makes ready what the command counts by.
@@ -55,26 +55,26 @@ func (v *visit) count(context.Context) error {
 	}
 	s.Author = v.sent.Author
 	now := v.desk.deps.Now()
-	if s.Known, s.Meets, err = v.desk.deps.Relay.Knows(s.Client, now, v.letter.To); err != nil {
+	if s.AllKnown, s.Correspondents, err = v.desk.deps.Relay.CheckCorrespondents(s.Client, now, v.letter.To); err != nil {
 		return err
 	}
 	v.sent = s
-	if s.Ours == "" {
+	if s.AccountDomain == "" {
 		v.desk.masks.wear(v.letter)
 	}
-	return limited(s.Foresee(v.desk.deps.Relay.R, now, v.size))
+	return limited(s.CheckLimits(v.desk.deps.Relay.R, now, v.size))
 }
 
 // counted is a message to so many as far as it is known.
-func (v *visit) counted(author mail.Address, to int) (relay.Sent, error) {
+func (v *visit) counted(author mail.Address, to int) (relay.Submission, error) {
 	login := v.letter.Client.Login
 	a, err := v.desk.deps.Directory.Account(login)
 	if err != nil {
-		return relay.Sent{}, err
+		return relay.Submission{}, err
 	}
 	_, ours, err := v.desk.owners().Owner(login, author)
-	return relay.Sent{Client: v.letter.Client, To: to, Bounce: v.letter.From.IsNull() && to <= 1, Ours: ours, Plan: v.set.limits(a),
-		Bursts: relay.Bursts{Least: v.set.Trust.BurstLeast, Times: v.set.Trust.BurstTimes}, Holds: v.set.Trust.HoldUnsafe}, err
+	return relay.Submission{Client: v.letter.Client, Recipients: to, Bounce: v.letter.From.IsNull() && to <= 1, AccountDomain: ours, Plan: v.set.limits(a),
+		BurstPolicy: relay.BurstPolicy{MinRecipients: v.set.Trust.BurstLeast, Multiplier: v.set.Trust.BurstTimes}, HoldUnsafe: v.set.Trust.HoldUnsafe}, err
 }
 
 // limited is a refusal, if there is one.
@@ -104,7 +104,7 @@ const (
 	maskLife = 6 * time.Hour // servers wait for less between two tries
 )
 
-func (m *masks) wear(l relay.Letter) {
+func (m *masks) wear(l relay.Envelope) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.all == nil || len(m.all) >= maxMasks {
@@ -113,7 +113,7 @@ func (m *masks) wear(l relay.Letter) {
 	m.all[mask{l.Client.Login, l.From}] = time.Now()
 }
 
-func (m *masks) worn(l relay.Letter) bool {
+func (m *masks) worn(l relay.Envelope) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	since, is := m.all[mask{l.Client.Login, l.From}]

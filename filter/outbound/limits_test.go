@@ -61,7 +61,7 @@ func limitsDesk(t *testing.T) (*Desk, *kv.Store) {
 // hands brings a message to the desk as smtpd does, and gives the first refusal, or "taken".
 func hands(t *testing.T, d *Desk, db *kv.Store, envelope, author mail.Address, to int) string {
 	t.Helper()
-	l := relay.Letter{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: envelope}
+	l := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: envelope}
 	reply := func(err error) string {
 		var r *policy.Refusal
 		if !errors.As(err, &r) {
@@ -85,12 +85,12 @@ func hands(t *testing.T, d *Desk, db *kv.Store, envelope, author mail.Address, t
 		return reply(err)
 	}
 	tx := db.Begin()
-	c, err := out.Sent.Charge(tx, limitsNow, int64(len(text)))
+	c, err := out.Submission.Charge(tx, limitsNow, int64(len(text)))
 	if err := errors.Join(err, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	if c.Over != nil {
-		return c.Over.String()
+	if c.Rejection != nil {
+		return c.Rejection.String()
 	}
 	return "taken"
 }
@@ -129,7 +129,7 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 			t.Fatal(got)
 		}
 	}
-	l := relay.Letter{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: "info@jansen.example"}
+	l := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: "info@jansen.example"}
 	if err := d.Sender(t.Context(), l, 0); err != nil {
 		t.Errorf("a message was refused before it was known to whom it goes: %v", err)
 	}

@@ -92,8 +92,8 @@ func (c *Config) limits(a *directory.Account) relay.Plan {
 	if a != nil && a.Plan == directory.PlanPaid {
 		p = FreePlan(c.Plans.Paid)
 	}
-	return relay.Plan{Volume: int64(p.Volume), PerInbound: int64(p.Inbound), Messages: p.Messages, Unknown: p.MessagesUnknown, Suspect: p.MessagesSuspect,
-		To: p.Recipients, ToUnknown: p.RecipientsUnknown}
+	return relay.Plan{Volume: int64(p.Volume), InboundMultiplier: int64(p.Inbound), Messages: p.Messages, UnknownSenderMessages: p.MessagesUnknown, SuspectMessages: p.MessagesSuspect,
+		MaxRecipients: p.Recipients, MaxUnknownSenderRecipients: p.RecipientsUnknown}
 }
 
 // Plan is how much an account may send.
@@ -106,7 +106,7 @@ func (d *Desk) Prices() relay.Prices {
 }
 
 func (p FreePlan) cost() relay.Price {
-	return relay.Price{Month: p.Price, Included: int64(p.Included), PerGB: p.PricePerGB}
+	return relay.Price{Monthly: p.Price, Included: int64(p.Included), PerGB: p.PricePerGB}
 }
 
 func checks(all ...func(bad func(format string, args ...any))) error {

@@ -20,7 +20,7 @@ import (
 // named is the answer to a recipient, as a code with its text; empty: he is taken.
 func (w *signWorld) named(to mail.Address) string {
 	w.t.Helper()
-	err := w.desk.Recipient(w.t.Context(), relay.Letter{Client: relay.Client{Login: "jansen"}}, to)
+	err := w.desk.Recipient(w.t.Context(), relay.Envelope{Client: relay.Client{Login: "jansen"}}, to)
 	var r *policy.Refusal
 	if err != nil && !errors.As(err, &r) {
 		w.t.Fatal(err)
@@ -75,12 +75,12 @@ func TestASenderWhomNobodyCanAnswerIsNoticed(t *testing.T) {
 			return err
 		})
 		lost := func(from mail.Address) bool {
-			l := relay.Letter{Client: relay.Client{Login: "jansen"}, From: from, To: []mail.Address{"anna@good.example"}}
+			l := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: from, To: []mail.Address{"anna@good.example"}}
 			out, err := w.desk.Message(t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader(signText) }, Size: int64(len(signText))})
 			if err != nil {
 				t.Fatal(err)
 			}
-			return out.Lost
+			return out.UnroutableSender
 		}
 		for from, want := range map[mail.Address]bool{
 			"www-data@web01.internal":     true,
@@ -137,7 +137,7 @@ func TestADomainThatDoesNotLetUsSendIsRefusedOnlyIfTheProviderWants(t *testing.T
 			t.Helper()
 			w.cfg.SPF.Policy = policy
 			w.open()
-			if err := w.desk.Sender(t.Context(), relay.Letter{Client: relay.Client{Login: "jansen"}, From: from}, 0); err != nil {
+			if err := w.desk.Sender(t.Context(), relay.Envelope{Client: relay.Client{Login: "jansen"}, From: from}, 0); err != nil {
 				return err.Error()
 			}
 			return ""

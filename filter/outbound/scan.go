@@ -64,9 +64,9 @@ func (v *visit) scanned(ctx context.Context) error {
 
 // accuse tells what speaks against the server. A notification returns what somebody else has written:
 // whoever sends viruses to names that a customer does not have must not get him blocked.
-func (v *visit) accuse(what relay.Offence, words string) {
+func (v *visit) accuse(what relay.AbuseKind, words string) {
 	if !v.notifies() {
-		v.desk.deps.Saw(relay.Evidence{Client: v.letter.Client, What: what, Words: words})
+		v.desk.deps.Saw(relay.Evidence{Client: v.letter.Client, Kind: what, Detail: words})
 	}
 }
 

@@ -161,22 +161,22 @@ func (v *visit) whole() (io.Reader, error) {
 
 // usable is the key that signs: the newest whose record is live.
 func (d *Desk) usable(ctx context.Context, keys *relay.DKIM) *relay.DKIMKey {
-	if k := keys.Waits(); k != nil && d.live(ctx, keys, k) {
+	if k := keys.PendingKey(); k != nil && d.live(ctx, keys, k) {
 		return k
 	}
-	return keys.Signs()
+	return keys.ActiveKey()
 }
 
 // live asks whether the record of a key that is new has come into DNS, and notes it.
 func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) bool {
 	name := dnsrecords.KeyName(k.Selector, string(keys.Domain))
-	says, known := d.dns.ask(ctx, "key "+name+" "+string(k.KnownBy()), func(ctx context.Context) (string, time.Duration) {
+	says, known := d.dns.ask(ctx, "key "+name+" "+string(k.RSAPrefix()), func(ctx context.Context) (string, time.Duration) {
 		return d.published(ctx, keys.Domain, k)
 	})
 	if !known || says != string(dnsrecords.Right) {
 		return false
 	}
-	if err := d.deps.Live(ctx, relay.ChangeDKIM{Login: keys.Login, Domain: keys.Domain, Selector: k.Selector, RSA: k.KnownBy(), By: "dns"}); err != nil {
+	if err := d.deps.Live(ctx, relay.ChangeDKIM{Login: keys.Login, Domain: keys.Domain, Selector: k.Selector, RSAPrefix: k.RSAPrefix(), By: "dns"}); err != nil {
 		d.deps.Log.Warn("cannot record that the DKIM key is published; signing with it anyway", "domain", keys.Domain, "selector", k.Selector, "error", err)
 	}
 	return true

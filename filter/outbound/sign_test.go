@@ -16,7 +16,7 @@ const signText = "From: Jan <info@jansen.example>\r\nTo: anna@else.example\r\nSu
 
 // signProof is what a receiver finds, by the filter's own check.
 func signProof(w *signWorld, text string) map[string]msgauth.Result {
-	p := msgauth.New(w.dns, msgauth.Settings{Name: "else.example"}).Message(w.t.Context(), msgauth.Message{Open: func() io.Reader { return strings.NewReader(text) }})
+	p := msgauth.New(w.dns, msgauth.Settings{AuthservID: "else.example"}).Verify(w.t.Context(), msgauth.Message{Open: func() io.Reader { return strings.NewReader(text) }})
 	out := map[string]msgauth.Result{}
 	for _, s := range p.DKIM {
 		out[string(s.Domain)+" "+s.Selector] = s.Result

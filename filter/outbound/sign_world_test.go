@@ -194,9 +194,9 @@ const signReceived = "Received: from pc ([192.0.2.10])\r\n\tby relay.provider.ex
 // send brings a message of jansen's to the desk, and gives it as it leaves.
 func (w *signWorld) send(text string) (string, error) {
 	whole := signReceived + text
-	l := relay.Letter{Client: relay.Client{Login: "jansen"}, From: "info@jansen.example", To: []mail.Address{"anna@else.example"}, Addr: netip.MustParseAddr("192.0.2.10"), Helo: "pc"}
+	l := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: "info@jansen.example", To: []mail.Address{"anna@else.example"}, Addr: netip.MustParseAddr("192.0.2.10"), Helo: "pc"}
 	out, err := w.desk.Message(w.t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader(whole) }, Size: int64(len(whole)), Ours: 1})
-	return out.Fields + whole, err
+	return out.PrependHeaders + whole, err
 }
 
 func (w *signWorld) sent(text string) string {

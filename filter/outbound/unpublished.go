@@ -75,7 +75,7 @@ func (r *Records) round(ctx context.Context) {
 	month := relay.MonthOf(r.d.Now())
 	var all []owned
 	var err error
-	for u := range r.d.Relay.AllUsed(&err) {
+	for u := range r.d.Relay.AllUsage(&err) {
 		if u.Month == month && u.Domain != "" && u.Out.Messages > 0 {
 			all = append(all, owned{u.Login, u.Domain})
 		}
@@ -106,9 +106,9 @@ func (r *Records) look(ctx context.Context, login mail.Login, domain mail.Domain
 	if sure == 0 {
 		return
 	}
-	was, err := r.d.Relay.Unpublished(login, domain)
+	was, err := r.d.Relay.SPFProblem(login, domain)
 	if err == nil {
-		if news, _ := was.News(says != "", r.d.Now()); !news {
+		if news, _ := was.Diff(says != "", r.d.Now()); !news {
 			return
 		}
 		err = r.d.Note(ctx, login, domain, says)

@@ -33,7 +33,7 @@ func TestWhoSendsHearsThatHisRecordIsWrong(t *testing.T) {
 			})
 			if login != "quiet" {
 				w.apply(func(tx kv.Tx) error {
-					_, err := (&relay.Sent{Client: relay.Client{Login: login}, Ours: domain, To: 1}).Charge(tx, w.now(), 100)
+					_, err := (&relay.Submission{Client: relay.Client{Login: login}, AccountDomain: domain, Recipients: 1}).Charge(tx, w.now(), 100)
 					return err
 				})
 			}
@@ -52,7 +52,7 @@ func TestWhoSendsHearsThatHisRecordIsWrong(t *testing.T) {
 				}
 				told = append(told, string(login)+": "+says)
 				w.apply(func(tx kv.Tx) error {
-					_, err := relay.NotePublished{Login: login, Domain: domain, Wrong: says != ""}.Apply(tx, w.now())
+					_, err := relay.RecordSPFStatus{Login: login, Domain: domain, Failing: says != ""}.Apply(tx, w.now())
 					return err
 				})
 				return nil

@@ -102,7 +102,7 @@ func checkConditions(c Conditions) (Conditions, error) {
 		text := strings.TrimSpace(*f.text)
 		err := checkText(text)
 		if err == nil && f.read != nil && (!isRegexp(text) || f.name == "account" || f.name == "client") {
-			text, err = f.read(strings.ToLower(idn.Seen(text)))
+			text, err = f.read(strings.ToLower(idn.StripInvisible(text)))
 		}
 		if err != nil {
 			return c, invalid("%s: %v", f.name, err)

@@ -224,7 +224,7 @@ func Passing(h *spool.Hold) bool { return h == nil || h.Reason == suspendedWords
 // Takes reports whether a message with that hold is one for the rule to keep. A rule that holds takes over the holds
 // that end without anybody's word.
 func (r *Rule) Takes(h *spool.Hold) bool {
-	return h == nil || r.Terms.Action == Hold && (Passing(h) || h.By == relay.Holder)
+	return h == nil || r.Terms.Action == Hold && (Passing(h) || h.By == relay.Actor)
 }
 
 // Reaches reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,

@@ -184,7 +184,7 @@ func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 
 // The warden lets its mail go when the server is safe again.
 func TestAHoldTakesOverFromTheWarden(t *testing.T) {
-	hold, suspend, wardens := Rule{Terms: Terms{Action: Hold}}, Rule{Terms: Terms{Action: Suspend}}, &spool.Hold{By: relay.Holder}
+	hold, suspend, wardens := Rule{Terms: Terms{Action: Hold}}, Rule{Terms: Terms{Action: Suspend}}, &spool.Hold{By: relay.Actor}
 	if !hold.Takes(wardens) || suspend.Takes(wardens) || hold.Takes(&spool.Hold{By: "anna"}) {
 		t.Error("only a hold takes it over, and nobody else's")
 	}

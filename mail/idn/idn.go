@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	prefix = "xn--"
+	acePrefix = "xn--"
 
 	// What is longer is no name in DNS, in whatever letters, and would take minutes: the time for a label
 	// grows with the square of its length, and a cell of a file may hold a megabyte.
@@ -19,10 +19,10 @@ const (
 	maxLabel  = 63
 )
 
-// Hidden reports a character that people do not see and did not type, though it comes along when they
+// IsInvisible reports a character that people do not see and did not type, though it comes along when they
 // copy an address: from a contact of Windows, say, or from a web page. The two that join letters, or keep
 // them apart, belong to the words of some languages.
-func Hidden(r rune) bool {
+func IsInvisible(r rune) bool {
 	switch {
 	case r == 0xad, r == 0x200b, r == 0x200e, r == 0x200f, r == 0x2060, r == 0xfeff:
 		return true
@@ -30,13 +30,13 @@ func Hidden(r rune) bool {
 	return 0x202a <= r && r <= 0x202e || 0x2066 <= r && r <= 0x2069
 }
 
-// Seen is what people see of a text that they have typed or copied.
-func Seen(s string) string {
+// StripInvisible is what people see of a text that they have typed or copied.
+func StripInvisible(s string) string {
 	if isASCII(s) {
 		return s
 	}
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if Hidden(r) {
+		if IsInvisible(r) {
 			return -1
 		}
 		return r
@@ -49,7 +49,7 @@ func ToASCII(domain string) string {
 	if len(domain) > maxDomain || isASCII(domain) {
 		return domain
 	}
-	if domain = Seen(domain); isASCII(domain) {
+	if domain = StripInvisible(domain); isASCII(domain) {
 		return domain
 	}
 	if a, err := idna.Lookup.ToASCII(domain); err == nil {
@@ -59,7 +59,7 @@ func ToASCII(domain string) string {
 	labels := strings.Split(domain, ".")
 	for i, label := range labels {
 		switch a, err := idna.Lookup.ToASCII(label); {
-		case isASCII(label) && strings.IndexFunc(label, func(r rune) bool { return !inLabel(r) }) < 0:
+		case isASCII(label) && strings.IndexFunc(label, func(r rune) bool { return !isLabelRune(r) }) < 0:
 		case err != nil:
 			return domain
 		default:
@@ -69,32 +69,32 @@ func ToASCII(domain string) string {
 	return strings.Join(labels, ".")
 }
 
-// Address is ToASCII for what stands behind the last @ of an address, or for a domain.
-func Address(s string) string {
-	s = Seen(s)
+// AddressToASCII is ToASCII for what stands behind the last @ of an address, or for a domain.
+func AddressToASCII(s string) string {
+	s = StripInvisible(s)
 	at := strings.LastIndexByte(s, '@') + 1
 	return s[:at] + ToASCII(s[at:])
 }
 
-// Show gives a text for people, in which the labels of domains stand in their own letters. One that
+// Display gives a text for people, in which the labels of domains stand in their own letters. One that
 // could be taken for another stays as it is; see shown.
-func Show(text string) string {
-	if !strings.Contains(text, prefix) { // mostly
+func Display(text string) string {
+	if !strings.Contains(text, acePrefix) { // mostly
 		return text
 	}
 	var out strings.Builder
 	for text != "" {
-		n := strings.IndexFunc(text, func(r rune) bool { return !inLabel(r) })
+		n := strings.IndexFunc(text, func(r rune) bool { return !isLabelRune(r) })
 		if n < 0 {
 			n = len(text)
 		}
-		if label, ok := shown(text[:n]); ok {
+		if label, ok := displayLabel(text[:n]); ok {
 			out.WriteString(label)
 		} else {
 			out.WriteString(text[:n])
 		}
 		text = text[n:]
-		n = strings.IndexFunc(text, inLabel)
+		n = strings.IndexFunc(text, isLabelRune)
 		if n < 0 {
 			n = len(text)
 		}
@@ -104,42 +104,42 @@ func Show(text string) string {
 	return out.String()
 }
 
-func inLabel(r rune) bool {
+func isLabelRune(r rune) bool {
 	return r >= 0x80 || r == '-' || r == '_' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
 }
 
-// shown gives a label in its own letters, if what people see leads back to it and is of one script.
+// displayLabel gives a label in its own letters, if what people see leads back to it and is of one script.
 // Scripts from right to left are left out: beside others, screens put them into an order of their own.
-func shown(label string) (string, bool) {
-	if len(label) > maxLabel || !strings.HasPrefix(label, prefix) {
+func displayLabel(label string) (string, bool) {
+	if len(label) > maxLabel || !strings.HasPrefix(label, acePrefix) {
 		return "", false
 	}
 	u, err := idna.Lookup.ToUnicode(label)
 	if err != nil || isASCII(u) {
 		return "", false
 	}
-	if back, err := idna.Lookup.ToASCII(u); err != nil || back != label {
+	if roundTrip, err := idna.Lookup.ToASCII(u); err != nil || roundTrip != label {
 		return "", false
 	}
-	return u, ofOneScript(u) && !looksLatin(u)
+	return u, isSingleScript(u) && !isLatinConfusable(u)
 }
 
-// scripts are those that are shown. What Japanese, Koreans and Chinese mix is one.
-func scripts() [][]*unicode.RangeTable {
+// allowedScripts are those that are shown. What Japanese, Koreans and Chinese mix is one.
+func allowedScripts() [][]*unicode.RangeTable {
 	return [][]*unicode.RangeTable{
 		{unicode.Latin}, {unicode.Cyrillic}, {unicode.Greek}, {unicode.Armenian}, {unicode.Georgian}, {unicode.Thai}, {unicode.Devanagari},
 		{unicode.Han, unicode.Hiragana, unicode.Katakana}, {unicode.Han, unicode.Hangul}, {unicode.Han, unicode.Bopomofo},
 	}
 }
 
-func ofOneScript(label string) bool {
-	return slices.ContainsFunc(scripts(), func(script []*unicode.RangeTable) bool {
+func isSingleScript(label string) bool {
+	return slices.ContainsFunc(allowedScripts(), func(script []*unicode.RangeTable) bool {
 		latin := script[0] == unicode.Latin
 		for _, r := range label {
 			switch {
 			case r == '-' || '0' <= r && r <= '9':
 			case r == 'ー' && len(script) == 3: // as long as the vowel before it
-			case !unicode.In(r, script...) || latin && unusual(r):
+			case !unicode.In(r, script...) || latin && isRareLatin(r):
 				return false
 			}
 		}
@@ -147,13 +147,13 @@ func ofOneScript(label string) bool {
 	})
 }
 
-// unusual reports Latin letters that no language's everyday words have, or that lack nothing but a dot.
-func unusual(r rune) bool {
+// isRareLatin reports Latin letters that no language's everyday words have, or that lack nothing but a dot.
+func isRareLatin(r rune) bool {
 	return r == 'ı' || r == 'ĸ' || 0x180 <= r && r < 0x1e00 && !strings.ContainsRune("șțǎǐǒǔơư", r) || r >= 0x1f00
 }
 
-// looksLatin reports a word of another alphabet, all of whose letters could be Latin ones.
-func looksLatin(label string) bool {
+// isLatinConfusable reports a word of another alphabet, all of whose letters could be Latin ones.
+func isLatinConfusable(label string) bool {
 	return !strings.ContainsFunc(label, func(r rune) bool {
 		return r >= 0x80 && !strings.ContainsRune("асԁеһіјӏорԛѕԝхуъьҽпгѵѡкмтвнзԍɡ"+"αβεικνορτυχωγηѐёїӧӑӓӗ", r)
 	})

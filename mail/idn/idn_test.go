@@ -7,7 +7,7 @@ import (
 	"golang.org/x/net/idna"
 )
 
-func TestDomainsAreTypedAndShownInTheirLetters(t *testing.T) {
+func TestToASCIIAndDisplay(t *testing.T) {
 	for typed, want := range map[string][2]string{
 		"café.example":           {"xn--caf-dma.example", "café.example"},
 		"CAFE\u0301.Example":     {"xn--caf-dma.example", "café.example"}, // in capitals, and as a Macintosh writes it
@@ -32,21 +32,21 @@ func TestDomainsAreTypedAndShownInTheirLetters(t *testing.T) {
 		"mx.café.xn--zz.":        {"mx.xn--caf-dma.xn--zz.", "mx.café.xn--zz."},
 		"mx.xn--caf-dma.xn--zz.": {"mx.xn--caf-dma.xn--zz.", "mx.café.xn--zz."},
 	} {
-		if a := Address(typed); a != want[0] {
+		if a := AddressToASCII(typed); a != want[0] {
 			t.Errorf("%s is %s in DNS, want %s", typed, a, want[0])
 		}
-		if s := Show(want[0]); s != want[1] {
+		if s := Display(want[0]); s != want[1] {
 			t.Errorf("%s is shown as %s, want %s", want[0], s, want[1])
 		}
 	}
-	if got, want := Show("Mail for <a@xn--caf-dma.example> goes to xn--caf-dma.example:26/none."), "Mail for <a@café.example> goes to café.example:26/none."; got != want {
+	if got, want := Display("Mail for <a@xn--caf-dma.example> goes to xn--caf-dma.example:26/none."), "Mail for <a@café.example> goes to café.example:26/none."; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
 
 // Who copies an address from a contact or a web page takes along what he cannot see. An entry of a list with
 // it would never match, and he would see no difference.
-func TestWhatNobodySeesIsNotTyped(t *testing.T) {
+func TestInvisibleCharactersAreStripped(t *testing.T) {
 	for copied, want := range map[string]string{
 		"\u202aanna@jansen.example\u202c":       "anna@jansen.example", // as Windows gives it
 		"\u2068anna\u200b@jansen.example\u2069": "anna@jansen.example",
@@ -56,7 +56,7 @@ func TestWhatNobodySeesIsNotTyped(t *testing.T) {
 		"\u202ajörg@café.example\u202c":         "jörg@xn--caf-dma.example",
 		"می\u200cخواهم@jansen.example":          "می\u200cخواهم@jansen.example", // how a word is written
 	} {
-		if got := Address(copied); got != want {
+		if got := AddressToASCII(copied); got != want {
 			t.Errorf("%+q is read as %+q, want %+q", copied, got, want)
 		}
 	}
@@ -68,18 +68,18 @@ func TestWhatIsTooLongForADomainStaysAsItIs(t *testing.T) {
 	for i := range 300_000 {
 		long.WriteRune(rune(0x4e00 + i*7919%20_000))
 	}
-	if got := Address("a@" + long.String()); got != "a@"+long.String() {
+	if got := AddressToASCII("a@" + long.String()); got != "a@"+long.String() {
 		t.Errorf("it became %.50q…", got)
 	}
 }
 
-func FuzzShow(f *testing.F) {
+func FuzzDisplay(f *testing.F) {
 	for _, s := range []string{"xn--caf-dma.example", "a@xn--bcher-kva.x b", "xn--80ak6aa92e", "xn--xn---epa"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		shown := Show(s)
-		if again := Show(shown); again != shown {
+		shown := Display(s)
+		if again := Display(shown); again != shown {
 			t.Errorf("%q is shown as %q, and that as %q", s, shown, again)
 		}
 		// Whoever types what he sees means what was there.

@@ -26,15 +26,15 @@ func (a Address) Domain() string {
 
 // appendAddresses reads a list such as `"Anna B." <anna@example.net>, Team: bob@example.net;`.
 // Nonsense between two commas is an address, too, with what was found of it.
-func appendAddresses(found []Address, s string) []Address {
+func appendAddresses(list []Address, s string) []Address {
 	var r addressReader
-	behind := len(s) - strings.LastIndexByte(s, '>') // so long is s behind the last >
-	for len(s) > 0 && len(found) < maxAddresses {
+	tailLen := len(s) - strings.LastIndexByte(s, '>') // so long is s behind the last >
+	for len(s) > 0 && len(list) < maxAddresses {
 		n := 1
 		switch s[0] {
 		case '"':
-			text, rest, _ := quoted(s)
-			r.words = append(r.words, text...)
+			text, rest, _ := cutQuoted(s)
+			r.phrase = append(r.phrase, text...)
 			r.quoted = true
 			n = len(s) - len(rest)
 		case '(':
@@ -42,38 +42,38 @@ func appendAddresses(found []Address, s string) []Address {
 			r.comment = strings.Trim(s[:n], "()")
 		case '<':
 			if r.angle { // a second address without a comma
-				found = r.end(found)
+				list = r.flush(list)
 			}
-			if len(s) >= behind {
+			if len(s) >= tailLen {
 				n = strings.IndexByte(s, '>') + 1
 			} else if n = strings.IndexByte(s, ','); n < 0 {
 				n = len(s)
 			}
 			r.addr, r.angle = strings.Trim(s[:n], "<>"), true
 		case ':':
-			if r.literal = r.literal || bytes.IndexByte(r.words, '[') >= 0; r.literal { // of an IPv6 address
-				r.words = append(r.words, ':')
+			if r.literal = r.literal || bytes.IndexByte(r.phrase, '[') >= 0; r.literal { // of an IPv6 address
+				r.phrase = append(r.phrase, ':')
 				break
 			}
-			r.group = strings.TrimSpace(string(r.words))
-			r.words = r.words[:0]
+			r.group = strings.TrimSpace(string(r.phrase))
+			r.phrase = r.phrase[:0]
 		case ',', ';':
-			found = r.end(found)
+			list = r.flush(list)
 		default:
 			n = len(s)
 			if i := strings.IndexAny(s, `"(<:,;`); i > 0 {
 				n = i
 			}
-			r.words = append(r.words, s[:n]...)
+			r.phrase = append(r.phrase, s[:n]...)
 		}
 		s = s[n:]
 	}
-	return r.end(found)
+	return r.flush(list)
 }
 
 // addressReader gathers one address.
 type addressReader struct {
-	words   []byte
+	phrase  []byte
 	group   string
 	comment string
 	addr    string
@@ -82,27 +82,27 @@ type addressReader struct {
 	literal bool // [ stands in words
 }
 
-// end adds what was gathered, and begins anew.
-func (r *addressReader) end(found []Address) []Address {
-	if len(r.words) == 0 && !r.angle && r.comment == "" && r.group == "" {
-		return found
+// flush adds what was gathered, and begins anew.
+func (r *addressReader) flush(list []Address) []Address {
+	if len(r.phrase) == 0 && !r.angle && r.comment == "" && r.group == "" {
+		return list
 	}
-	words := strings.TrimSpace(DecodeWords(string(r.words)))
-	names := []string{words, DecodeWords(r.comment), DecodeWords(r.group)}
-	addr := strings.Join(strings.Fields(valid(r.addr)), "")
+	phrase := strings.TrimSpace(DecodeWords(string(r.phrase)))
+	names := []string{phrase, DecodeWords(r.comment), DecodeWords(r.group)}
+	addr := strings.Join(strings.Fields(ensureUTF8(r.addr)), "")
 	angle, quoted := r.angle, r.quoted
-	*r = addressReader{words: r.words[:0]}
+	*r = addressReader{phrase: r.phrase[:0]}
 	if angle {
-		return appendAddress(found, addr, names...)
+		return appendAddress(list, addr, names...)
 	}
-	if quoted || !strings.ContainsAny(words, " \t") {
-		return appendAddress(found, words, names[1:]...)
+	if quoted || !strings.ContainsAny(phrase, " \t") {
+		return appendAddress(list, phrase, names[1:]...)
 	}
 	// No <>, and several words: Anna anna@example.net.
-	words = strings.ReplaceAll(strings.ReplaceAll(words, " @", "@"), "@ ", "@")
+	phrase = strings.ReplaceAll(strings.ReplaceAll(phrase, " @", "@"), "@ ", "@")
 	var rest, addrs []string
-	for word := range strings.FieldsSeq(words) {
-		if strings.IndexByte(word, '@') >= 0 && len(found)+len(addrs) < maxAddresses {
+	for word := range strings.FieldsSeq(phrase) {
+		if strings.IndexByte(word, '@') >= 0 && len(list)+len(addrs) < maxAddresses {
 			addrs = append(addrs, word)
 		} else {
 			rest = append(rest, word)
@@ -110,16 +110,16 @@ func (r *addressReader) end(found []Address) []Address {
 	}
 	names[0] = strings.Join(rest, " ")
 	for _, addr := range addrs {
-		found = appendAddress(found, addr, names...)
+		list = appendAddress(list, addr, names...)
 	}
 	if len(addrs) == 0 {
-		found = appendAddress(found, "", names...)
+		list = appendAddress(list, "", names...)
 	}
-	return found
+	return list
 }
 
 // appendAddress takes the first name that there is.
-func appendAddress(found []Address, addr string, names ...string) []Address {
+func appendAddress(list []Address, addr string, names ...string) []Address {
 	a := Address{Addr: addr}
 	for _, name := range names {
 		if a.Name == "" {
@@ -127,9 +127,9 @@ func appendAddress(found []Address, addr string, names ...string) []Address {
 		}
 	}
 	if a == (Address{}) {
-		return found
+		return list
 	}
-	return append(found, a)
+	return append(list, a)
 }
 
 // commentEnd is the length of the comment at the beginning of s. Comments may be nested.

@@ -47,22 +47,22 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 // Who sends a header of hundreds of kilobytes must not keep a processor busy with it.
 func TestNoAddressTakesLongerThanItsLength(t *testing.T) {
 	const size = 1 << 20
-	takes := func(value string) time.Duration {
-		least := time.Hour
+	measure := func(value string) time.Duration {
+		fastest := time.Hour
 		for range 3 {
-			began := time.Now()
+			start := time.Now()
 			appendAddresses(nil, value)
-			least = min(least, time.Since(began))
+			fastest = min(fastest, time.Since(start))
 		}
-		return least
+		return fastest
 	}
-	usual := takes(strings.Repeat("Anna =?utf-8?q?B=2E?= ", size/22) + "<anna@example.net>")
+	baseline := measure(strings.Repeat("Anna =?utf-8?q?B=2E?= ", size/22) + "<anna@example.net>")
 	for _, value := range []string{
 		strings.Repeat("a", size/2) + "[" + strings.Repeat(":", size/2), strings.Repeat("<", size), strings.Repeat("(", size),
 		strings.Repeat(`"\`, size/2), strings.Repeat("a:;", size/3), strings.Repeat("=?", size/2), strings.Repeat("@ ", size/2),
 	} {
-		if took := takes(value); took > 50*usual {
-			t.Errorf("%.5s…%s take %s, and as many bytes of a name %s", value, value[len(value)-5:], took, usual)
+		if elapsed := measure(value); elapsed > 50*baseline {
+			t.Errorf("%.5s…%s take %s, and as many bytes of a name %s", value, value[len(value)-5:], elapsed, baseline)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/net/html/charset"
 )
 
-// labelOf returns the name by which package charset knows a charset, and an empty one for those
+// charsetLabel returns the name by which package charset knows a charset, and an empty one for those
 // that toUTF8 reads itself: UTF-8, its part ASCII, and all that nobody knows.
-func labelOf(name string) (string, Oddities) {
+func charsetLabel(name string) (string, Anomalies) {
 	name = strings.ToLower(strings.Trim(name, " \t\"'"))
 	switch name {
 	case "", "utf-8", "us-ascii", "utf8", "ascii":
@@ -47,29 +47,29 @@ func decodeCharset(text []byte, name string) string {
 }
 
 // toUTF8 returns text in UTF-8, and what was strange about its charset.
-func toUTF8(text []byte, name string) (string, Oddities) {
+func toUTF8(text []byte, name string) (string, Anomalies) {
 	if isASCII(text) && !strings.Contains(name, "7") { // so it is in nearly all charsets
 		return string(text), 0
 	}
-	label, odd := labelOf(name)
+	label, anomalies := charsetLabel(name)
 	switch label {
 	case "":
 		if utf8.Valid(text) {
-			return string(text), odd
+			return string(text), anomalies
 		}
-		if name != "" && odd == 0 {
-			odd = WrongCharset
+		if name != "" && anomalies == 0 {
+			anomalies = WrongCharset
 		}
-		return mixed(text), odd
+		return decodeUTF8OrLatin1(text), anomalies
 	case "utf-7":
-		return decodeUTF7(text), odd
+		return decodeUTF7(text), anomalies
 	}
 	e, _ := charset.Lookup(label)
 	decoded, err := e.NewDecoder().Bytes(text)
 	if err != nil || bytes.Count(decoded, []byte("\uFFFD")) > len(decoded)/50+1 {
-		return mixed(text), WrongCharset
+		return decodeUTF8OrLatin1(text), WrongCharset
 	}
-	return string(decoded), odd
+	return string(decoded), anomalies
 }
 
 // isASCII says whether text has only characters that are the same in nearly all charsets: no
@@ -89,9 +89,9 @@ func isASCII(text []byte) bool {
 	return bytes.IndexByte(text, 0x1B) < 0 && bytes.IndexByte(text, 0) < 0
 }
 
-// mixed takes for UTF-8 what is UTF-8, and any other byte for the character of that number in
+// decodeUTF8OrLatin1 takes for UTF-8 what is UTF-8, and any other byte for the character of that number in
 // Latin-1, or windows-1252 where Latin-1 has only control characters.
-func mixed[T string | []byte](text T) string {
+func decodeUTF8OrLatin1[T string | []byte](text T) string {
 	s := string(text)
 	var b strings.Builder
 	b.Grow(len(s) + len(s)/4)
@@ -119,18 +119,18 @@ func decodeUTF7(text []byte) string {
 	var b strings.Builder
 	for {
 		plain, rest, more := bytes.Cut(text, []byte("+"))
-		b.WriteString(mixed(plain))
+		b.WriteString(decodeUTF8OrLatin1(plain))
 		if !more {
 			return b.String()
 		}
 		n := 0
-		for n < len(rest) && digits[rest[n]] < 64 && rest[n] != '-' && rest[n] != '_' {
+		for n < len(rest) && base64Values[rest[n]] < 64 && rest[n] != '-' && rest[n] != '_' {
 			n++
 		}
-		packed, _ := base64.RawStdEncoding.DecodeString(string(rest[:n]))
-		units := make([]uint16, len(packed)/2)
+		raw, _ := base64.RawStdEncoding.DecodeString(string(rest[:n]))
+		units := make([]uint16, len(raw)/2)
 		for i := range units {
-			units[i] = binary.BigEndian.Uint16(packed[2*i:])
+			units[i] = binary.BigEndian.Uint16(raw[2*i:])
 		}
 		b.WriteString(string(utf16.Decode(units)))
 		text = rest[n:]

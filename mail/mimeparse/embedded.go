@@ -10,117 +10,117 @@ import (
 
 const (
 	maxBeginLine = 300 // bytes of "begin 644 name"
-	minRun       = 60  // characters of base64 at the beginning of a line, which no word has
+	minBase64Run = 60  // characters of base64 at the beginning of a line, which no word has
 )
 
-var newBegin = []byte("\nbegin ")
+var uuBeginMarker = []byte("\nbegin ")
 
-// found is a file that stands in a text.
-type found struct {
-	how  transfer
-	name string
+// fileMarker is a file that stands in a text.
+type fileMarker struct {
+	encoding transferEncoding
+	name     string
 }
 
-// file is the part that such a file becomes.
-type file struct {
-	found
-	text *Part
-	unix unixDecoder
-	run  base64Decoder
+// embeddedFile is the part that such a file becomes.
+type embeddedFile struct {
+	fileMarker
+	parent *Part
+	uu     uuDecoder
+	base64 base64Decoder
 }
 
-// search looks for a file in a piece of text. It returns what of the piece is text, and
+// findEmbeddedFile looks for a file in a piece of text. It returns what of the piece is text, and
 // notes the file that follows.
-func (p *Part) search(text []byte) []byte {
+func (p *Part) findEmbeddedFile(text []byte) []byte {
 	bol := p.content.bol
 	for from := 0; ; {
 		at := from
 		if !bol {
-			at = p.nextLine(text, from)
+			at = p.nextCandidateLine(text, from)
 			if at < 0 {
 				p.content.bol = text[len(text)-1] == '\n'
 				return text
 			}
 		}
 		bol = false
-		f, length, sure := p.fileAt(text[at:])
-		if !sure && !p.content.end {
+		f, length, decided := p.parseFileMarker(text[at:])
+		if !decided && !p.content.eof {
 			p.content.bol = true
-			p.content.hold(text[at:])
+			p.content.unreadPartial(text[at:])
 			return text[:at]
 		}
-		if length > 0 || f.how != asItIs {
-			p.found = f
+		if length > 0 || f.encoding != encodingIdentity {
+			p.nextFile = f
 			p.ended = true
-			p.content.giveBack(text[at+length:])
+			p.content.unread(text[at+length:])
 			return text[:at]
 		}
 		from = at
 	}
 }
 
-// nextLine returns where the next line begins that may begin a file, and -1 if there is none.
-func (p *Part) nextLine(text []byte, from int) int {
-	if p.broken {
+// nextCandidateLine returns where the next line begins that may begin a file, and -1 if there is none.
+func (p *Part) nextCandidateLine(text []byte, from int) int {
+	if p.malformed {
 		i := bytes.IndexByte(text[from:], '\n')
 		if i < 0 || from+i+1 == len(text) {
 			return -1
 		}
 		return from + i + 1
 	}
-	if i := bytes.Index(text[from:], newBegin); i >= 0 {
+	if i := bytes.Index(text[from:], uuBeginMarker); i >= 0 {
 		return from + i + 1
 	}
 	last := max(from, bytes.LastIndexByte(text, '\n')+1)
-	if last > from && last < len(text) && bytes.HasPrefix(newBegin[1:], text[last:]) {
+	if last > from && last < len(text) && bytes.HasPrefix(uuBeginMarker[1:], text[last:]) {
 		return last
 	}
 	return -1
 }
 
-// fileAt says whether a file begins with this line, and how long the line is that tells its name.
-func (p *Part) fileAt(line []byte) (f found, length int, sure bool) {
-	if p.broken && digits[line[0]] < 64 {
+// parseFileMarker says whether a file begins with this line, and how long the line is that tells its name.
+func (p *Part) parseFileMarker(line []byte) (f fileMarker, length int, decided bool) {
+	if p.malformed && base64Values[line[0]] < 64 {
 		n := 0
-		for n < len(line) && n < minRun && digits[line[n]] < 64 {
+		for n < len(line) && n < minBase64Run && base64Values[line[n]] < 64 {
 			n++
 		}
-		if n == minRun {
-			return found{how: inBase64}, 0, true
+		if n == minBase64Run {
+			return fileMarker{encoding: encodingBase64}, 0, true
 		}
 		if n == len(line) {
-			return found{}, 0, false
+			return fileMarker{}, 0, false
 		}
 	}
-	begin := newBegin[1:]
+	begin := uuBeginMarker[1:]
 	if len(line) < len(begin) {
-		return found{}, 0, !bytes.HasPrefix(begin, line)
+		return fileMarker{}, 0, !bytes.HasPrefix(begin, line)
 	}
 	if !bytes.HasPrefix(line, begin) {
-		return found{}, 0, true
+		return fileMarker{}, 0, true
 	}
 	end := bytes.IndexByte(line[:min(len(line), maxBeginLine)], '\n')
 	if end < 0 {
-		return found{}, 0, len(line) >= maxBeginLine
+		return fileMarker{}, 0, len(line) >= maxBeginLine
 	}
 	mode, name, _ := strings.Cut(strings.TrimSpace(string(line[len(begin):end])), " ")
 	if len(mode) < 3 || len(mode) > 4 || strings.Trim(mode, "01234567") != "" || name == "" {
-		return found{}, 0, true
+		return fileMarker{}, 0, true
 	}
-	return found{how: inUnix, name: strings.TrimSpace(name)}, end + 1, true
+	return fileMarker{encoding: encodingUU, name: strings.TrimSpace(name)}, end + 1, true
 }
 
-// follow returns the part that comes behind a part in the same text: the file that was found,
+// nextEmbeddedPart returns the part that comes behind a part in the same text: the file that was found,
 // or the rest of the text behind a file, without the white space between them.
-func (m *Message) follow(p *Part) *Part {
-	if p.found.how != asItIs {
-		m.shared.odd |= FileInText
+func (m *Message) nextEmbeddedPart(p *Part) *Part {
+	if p.nextFile.encoding != encodingIdentity {
+		m.shared.anomalies |= EmbeddedFile
 		m.shared.parts++
 		m.part = &Part{
 			Depth: p.Depth, Type: "application/octet-stream", Encoding: "base64", Disposition: "attachment",
-			m: m, content: p.content, offset: p.content.size, file: &file{found: p.found, text: p},
+			m: m, content: p.content, offset: p.content.size, file: &embeddedFile{fileMarker: p.nextFile, parent: p},
 		}
-		if p.found.how == inUnix {
+		if p.nextFile.encoding == encodingUU {
 			m.part.Encoding = "uuencode"
 		}
 		return m.part
@@ -132,39 +132,39 @@ func (m *Message) follow(p *Part) *Part {
 		if text = bytes.TrimLeft(text, " \t\r\n"); len(text) == 0 {
 			continue
 		}
-		p.content.giveBack(text)
-		rest := *p.file.text
-		rest.pending, rest.came, rest.ended, rest.found, rest.offset = nil, 0, false, found{}, p.content.size
-		rest.searching = m.shared.parts < MaxParts
+		p.content.unread(text)
+		rest := *p.file.parent
+		rest.pending, rest.decodedBytes, rest.ended, rest.nextFile, rest.offset = nil, 0, false, fileMarker{}, p.content.size
+		rest.scanEmbedded = m.shared.parts < MaxParts
 		m.part = &rest
 		return m.part
 	}
 	return nil
 }
 
-// unpack returns the content of the next piece of a file that stands in a text.
-func (p *Part) unpack(text []byte) []byte {
+// decodeEmbedded returns the content of the next piece of a file that stands in a text.
+func (p *Part) decodeEmbedded(text []byte) []byte {
 	var out []byte
 	var used int
-	if p.file.how == inUnix {
-		out, used, p.ended = p.file.unix.decode(text)
+	if p.file.encoding == encodingUU {
+		out, used, p.ended = p.file.uu.decode(text)
 	} else {
-		used, p.ended = runLength(text, &p.content.bol)
-		out = p.file.run.decode(text[:used])
+		used, p.ended = base64RunLength(text, &p.content.bol)
+		out = p.file.base64.decode(text[:used])
 	}
 	if p.ended {
 		p.content.bol = true
-		p.content.giveBack(text[used:])
+		p.content.unread(text[used:])
 	}
 	return out
 }
 
-// runLength says how much of text is base64, and whether it ends there: at a character that
+// base64RunLength says how much of text is base64, and whether it ends there: at a character that
 // does not belong there, or at an empty line.
-func runLength(text []byte, bol *bool) (length int, ended bool) {
+func base64RunLength(text []byte, bol *bool) (length int, ended bool) {
 	for i, c := range text {
-		v := digits[c]
-		if v == junk || c == ' ' || *bol && (c == '\r' || c == '\n') {
+		v := base64Values[c]
+		if v == base64Invalid || c == ' ' || *bol && (c == '\r' || c == '\n') {
 			return i, true
 		}
 		*bol = c == '\n'
@@ -172,41 +172,41 @@ func runLength(text []byte, bol *bool) (length int, ended bool) {
 	return len(text), false
 }
 
-// unixDecoder decodes pieces of one uuencoded file.
-type unixDecoder struct {
-	inLine bool
-	left   int // bytes that the line still has
-	bits   uint32
-	count  int // characters in bits
-	ending int // letters of "end" that were read
+// uuDecoder decodes pieces of one uuencoded file.
+type uuDecoder struct {
+	inLine     bool
+	remaining  int // bytes that the line still has
+	bits       uint32
+	count      int // characters in bits
+	endMatched int // letters of "end" that were read
 }
 
 // decode returns the content in the memory of text, and how much of text belongs to the file.
-func (d *unixDecoder) decode(text []byte) (content []byte, used int, ended bool) {
+func (d *uuDecoder) decode(text []byte) (content []byte, used int, ended bool) {
 	out := 0
 	for i, c := range text {
 		switch {
 		case c == '\n':
-			if d.ending > 0 {
+			if d.endMatched > 0 {
 				return text[:out], i + 1, true
 			}
 			d.inLine, d.count = false, 0
 		case c == '\r':
-		case d.ending > 0:
-			if d.ending == len("end") || c != "end"[d.ending] { // it was a word of a text
+		case d.endMatched > 0:
+			if d.endMatched == len("end") || c != "end"[d.endMatched] { // it was a word of a text
 				return text[:out], i, true
 			}
-			d.ending++
+			d.endMatched++
 		case !d.inLine:
 			if c == 'e' {
-				d.ending = 1
+				d.endMatched = 1
 				continue
 			}
 			if c < ' ' || c > '`' {
 				return text[:out], i, true
 			}
-			d.inLine, d.left = true, int(c-' ')&63
-		case d.left > 0:
+			d.inLine, d.remaining = true, int(c-' ')&63
+		case d.remaining > 0:
 			d.bits = d.bits<<6 | uint32(c-' ')&63
 			d.count++
 			if d.count == 1 {
@@ -214,7 +214,7 @@ func (d *unixDecoder) decode(text []byte) (content []byte, used int, ended bool)
 			}
 			text[out] = byte(d.bits >> (8 - 2*d.count))
 			out++
-			d.left--
+			d.remaining--
 			d.count &= 3
 		}
 	}

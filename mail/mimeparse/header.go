@@ -8,8 +8,8 @@ import (
 // What is kept of one header. Fields that say who wrote a message or what a part is are kept
 // for as long again: they are what somebody would hide behind megabytes of others.
 const (
-	MaxHeader = 256 << 10 // bytes
-	MaxFields = 2000
+	MaxHeaderBytes = 256 << 10 // bytes
+	MaxFields      = 2000
 )
 
 // Field is a header field. Both strings are as they stand in the message; the value is unfolded,
@@ -40,18 +40,18 @@ func (h Header) All(name string) []string {
 	return values
 }
 
-// Text returns the value of the first field of that name as people read it: DecodeWords.
-func (h Header) Text(name string) string { return DecodeWords(h.Get(name)) }
+// Decoded returns the value of the first field of that name as people read it: DecodeWords.
+func (h Header) Decoded(name string) string { return DecodeWords(h.Get(name)) }
 
 // Addresses returns the addresses in all fields of that name.
 func (h Header) Addresses(name string) []Address {
-	var found []Address
+	var list []Address
 	for i := range h {
 		if len(h[i].Name) == len(name) && strings.EqualFold(h[i].Name, name) {
-			found = appendAddresses(found, h[i].Value)
+			list = appendAddresses(list, h[i].Value)
 		}
 	}
-	return found
+	return list
 }
 
 // span is where a field stands in the bytes of a header that is being read.
@@ -83,57 +83,57 @@ func (hr *headerReader) reset(buffered []byte) {
 
 // read reads a header with the empty line behind it. It ends also at a delimiter, and at the
 // end of the text.
-func (hr *headerReader) read(s *source, how Reading) (Header, Oddities) {
+func (hr *headerReader) read(s *source, mode Mode) (Header, Anomalies) {
 	if s.r == s.w {
-		s.more()
+		s.fill()
 	}
 	hr.reset(s.buf[s.r:s.w])
-	var odd Oddities
+	var anomalies Anomalies
 	keep := false // the last field is kept
 	for {
-		if len(s.open) > 0 && s.atDelimiter() {
+		if len(s.boundaries) > 0 && s.atDelimiter() {
 			break
 		}
-		line := s.line()
-		text := withoutEnd(line)
+		line := s.readLine()
+		text := trimEOL(line)
 		if len(text) == 0 {
 			break
 		}
-		whole := line[len(line)-1] == '\n'
-		none := len(hr.spans) == 0
+		complete := line[len(line)-1] == '\n'
+		isFirst := len(hr.spans) == 0
 		folded := text[0] == ' ' || text[0] == '\t'
 		blank := folded && text[len(text)-1] <= ' ' && len(bytes.TrimLeft(text, " \t")) == 0
 		switch colon := nameEnd(text); {
-		case folded && !blank && !none:
-			keep = keep && hr.add(text, &odd)
+		case folded && !blank && !isFirst:
+			keep = keep && hr.continueField(text, &anomalies)
 		case colon > 0 && !folded:
-			keep = hr.begin(text, colon, &odd)
-		case none && isEnvelope(text):
+			keep = hr.beginField(text, colon, &anomalies)
+		case isFirst && isMboxFromLine(text):
 		default:
 			// Some programs skip such a line, for others the body begins here. Most do the
 			// latter where nothing was before it, and where it looks like a delimiter.
-			odd |= BadLine
-			if (none || bytes.HasPrefix(text, newDash[1:])) != (how == Second) {
+			anomalies |= BadHeaderLine
+			if (isFirst || bytes.HasPrefix(text, newlineDashes[1:])) != (mode == Alternate) {
 				s.unread(line)
-				return hr.header(), odd
+				return hr.header(), anomalies
 			}
-			keep = hr.begin(text, 0, &odd)
+			keep = hr.beginField(text, 0, &anomalies)
 		}
-		for !whole { // a line longer than the buffer
-			if line = s.line(); len(line) == 0 {
+		for !complete { // a line longer than the buffer
+			if line = s.readLine(); len(line) == 0 {
 				break
 			}
-			whole = line[len(line)-1] == '\n'
+			complete = line[len(line)-1] == '\n'
 			if keep {
-				keep = hr.add(withoutEnd(line), &odd)
+				keep = hr.continueField(trimEOL(line), &anomalies)
 			}
 		}
 	}
-	return hr.header(), odd
+	return hr.header(), anomalies
 }
 
-// withoutEnd cuts off the end of a line.
-func withoutEnd(line []byte) []byte {
+// trimEOL cuts off the end of a line.
+func trimEOL(line []byte) []byte {
 	n := len(line)
 	for n > 0 && (line[n-1] == '\n' || line[n-1] == '\r') {
 		n--
@@ -160,19 +160,19 @@ func nameEnd(line []byte) int {
 	return 0
 }
 
-// isEnvelope knows the line that mailboxes have before a message.
-func isEnvelope(line []byte) bool {
+// isMboxFromLine knows the line that mailboxes have before a message.
+func isMboxFromLine(line []byte) bool {
 	return bytes.HasPrefix(line, []byte("From ")) || bytes.HasPrefix(line, []byte(">From "))
 }
 
-func (hr *headerReader) begin(line []byte, colon int, odd *Oddities) bool {
-	hr.limit = MaxHeader
-	fields := MaxFields
-	if counts(line[:colon]) {
-		hr.limit, fields = 2*MaxHeader, 2*MaxFields
+func (hr *headerReader) beginField(line []byte, colon int, anomalies *Anomalies) bool {
+	hr.limit = MaxHeaderBytes
+	maxFields := MaxFields
+	if isCriticalField(line[:colon]) {
+		hr.limit, maxFields = 2*MaxHeaderBytes, 2*MaxFields
 	}
-	if hr.text.Len()+len(line) > hr.limit || len(hr.spans) >= fields {
-		*odd |= LongHeader
+	if hr.text.Len()+len(line) > hr.limit || len(hr.spans) >= maxFields {
+		*anomalies |= LongHeader
 		return false
 	}
 	start := hr.text.Len()
@@ -185,10 +185,10 @@ func (hr *headerReader) begin(line []byte, colon int, odd *Oddities) bool {
 	return true
 }
 
-// add adds a line to the last field. What is too long is cut.
-func (hr *headerReader) add(line []byte, odd *Oddities) bool {
+// continueField adds a line to the last field. What is too long is cut.
+func (hr *headerReader) continueField(line []byte, anomalies *Anomalies) bool {
 	if hr.text.Len()+len(line) > hr.limit {
-		*odd |= LongHeader
+		*anomalies |= LongHeader
 		return false
 	}
 	hr.text.Write(line)
@@ -196,8 +196,8 @@ func (hr *headerReader) add(line []byte, odd *Oddities) bool {
 	return true
 }
 
-// counts says whether a field tells who wrote a message, or how it is built.
-func counts(name []byte) bool {
+// isCriticalField says whether a field tells who wrote a message, or how it is built.
+func isCriticalField(name []byte) bool {
 	switch len(name) {
 	case len("From"):
 		return bytes.EqualFold(name, []byte("From"))

@@ -11,7 +11,7 @@ import (
 
 // TestAHeaderKeepsItsFieldsInOrder whatever stands between them.
 func TestAHeaderKeepsItsFieldsInOrder(t *testing.T) {
-	m := Open(strings.NewReader("From anna Thu Oct  3 16:04:23 1991\nSubject: a\n\tb  \n c\nfrom : x@y\nnonsense\nX-Empty:\nFROM:z@y\n\nbody: x"), First)
+	m := Open(strings.NewReader("From anna Thu Oct  3 16:04:23 1991\nSubject: a\n\tb  \n c\nfrom : x@y\nnonsense\nX-Empty:\nFROM:z@y\n\nbody: x"), Primary)
 	if got, want := fmt.Sprintf("%q", m.Header), `[{"Subject" "a\tb   c"} {"from" "x@y"} {"" "nonsense"} {"X-Empty" ""} {"FROM" "z@y"}]`; got != want {
 		t.Errorf("\n got %s\nwant %s", got, want)
 	}
@@ -20,8 +20,8 @@ func TestAHeaderKeepsItsFieldsInOrder(t *testing.T) {
 	}
 }
 
-// TestEncodedWordsAreReadAsPeopleSeeThem even broken ones.
-func TestEncodedWordsAreReadAsPeopleSeeThem(t *testing.T) {
+// TestDecodeWords even broken ones.
+func TestDecodeWords(t *testing.T) {
 	for value, want := range map[string]string{
 		"plain":                                   "plain",
 		"Grüße":                                   "Grüße",
@@ -47,7 +47,7 @@ func TestEncodedWordsAreReadAsPeopleSeeThem(t *testing.T) {
 // TestABrokenReaderIsNotTheMessagesFault tells its error, and what came before it.
 func TestABrokenReaderIsNotTheMessagesFault(t *testing.T) {
 	broken := errors.New("the disk is gone")
-	v, err := Look(io.MultiReader(strings.NewReader("Subject: x\n\nhel"), iotest.ErrReader(broken)), First)
+	v, err := Summarize(io.MultiReader(strings.NewReader("Subject: x\n\nhel"), iotest.ErrReader(broken)), Primary)
 	if !errors.Is(err, broken) || v.Header.Get("Subject") != "x" || v.Texts[0].Text != "hel" {
 		t.Errorf("%v: %+v", err, v)
 	}

@@ -16,7 +16,7 @@ const (
 
 // readHTML turns HTML into the text that people see.
 func (p *Part) readHTML(limit int) Text {
-	source := &htmlSource{Reader: io.LimitReader(content{p}, maxHTML)}
+	source := &htmlSource{Reader: io.LimitReader(contentReader{p}, maxHTML)}
 	source.Reader = p.decodeHTML(source.Reader)
 	w := htmlWriter{limit: limit}
 	z := html.NewTokenizer(source)
@@ -24,7 +24,7 @@ func (p *Part) readHTML(limit int) Text {
 	for last := html.TextToken; !w.full; {
 		kind := z.Next()
 		if kind != html.ErrorToken {
-			w.token(z, kind)
+			w.handleToken(z, kind)
 			last = kind
 			continue
 		}
@@ -35,32 +35,32 @@ func (p *Part) readHTML(limit int) Text {
 	}
 	w.endLink()
 	if w.full || !p.ended {
-		p.m.shared.odd |= LongText
+		p.m.shared.anomalies |= LongText
 	}
 	return Text{HTML: true, Text: string(bytes.TrimSpace(w.text)), Links: w.links, Hidden: string(bytes.TrimSpace(w.hidden))}
 }
 
 // ReadHTML reads a part that was not read yet as the HTML that it is, in UTF-8, up to about limit bytes.
 // whole says that this is all of it.
-func (p *Part) ReadHTML(limit int) (source string, whole bool) {
-	text, _ := io.ReadAll(io.LimitReader(p.decodeHTML(content{p}), int64(limit)+1)) // what can be decoded
-	return mixed(text[:min(len(text), limit)]), len(text) <= limit
+func (p *Part) ReadHTML(limit int) (source string, complete bool) {
+	text, _ := io.ReadAll(io.LimitReader(p.decodeHTML(contentReader{p}), int64(limit)+1)) // what can be decoded
+	return decodeUTF8OrLatin1(text[:min(len(text), limit)]), len(text) <= limit
 }
 
 // decodeHTML returns HTML in UTF-8, or in what the writer takes for it. HTML may tell its
 // charset itself.
 func (p *Part) decodeHTML(r io.Reader) io.Reader {
 	if len(p.pending) == 0 {
-		p.pending = p.more()
+		p.pending = p.readChunk()
 	}
-	label, odd := labelOf(p.Charset)
-	p.m.shared.odd |= odd
+	label, anomalies := charsetLabel(p.Charset)
+	p.m.shared.anomalies |= anomalies
 	if first := p.pending[:min(len(p.pending), 1024)]; p.Charset == "" && bytes.Contains(bytes.ToLower(first), []byte("charset")) {
 		if _, name, certain := charset.DetermineEncoding(first, ""); certain || name != "windows-1252" {
-			label, _ = labelOf(name)
+			label, _ = charsetLabel(name)
 		}
 	} else if strings.HasPrefix(label, "utf-16") && isASCII(first) {
-		p.m.shared.odd |= WrongCharset
+		p.m.shared.anomalies |= WrongCharset
 		label = ""
 	}
 	switch label {
@@ -77,45 +77,45 @@ func (p *Part) decodeHTML(r io.Reader) io.Reader {
 // htmlSource is HTML from which something can be skipped.
 type htmlSource struct {
 	io.Reader
-	ahead []byte // comes first
+	pending []byte // comes first
 }
 
 func (s *htmlSource) Read(b []byte) (int, error) {
-	if len(s.ahead) > 0 {
-		n := copy(b, s.ahead)
-		s.ahead = s.ahead[n:]
+	if len(s.pending) > 0 {
+		n := copy(b, s.pending)
+		s.pending = s.pending[n:]
 		return n, nil
 	}
 	return s.Reader.Read(b)
 }
 
-// skip leaves out everything to the end of the next mark.
-func (s *htmlSource) skip(mark string) {
+// skipPast leaves out everything to the end of the next mark.
+func (s *htmlSource) skipPast(delim string) {
 	buf := make([]byte, 4096)
 	kept := 0
 	for {
 		n, err := s.Read(buf[kept:])
 		n += kept
-		if i := bytes.Index(buf[:n], []byte(mark)); i >= 0 {
-			s.ahead = append(append([]byte(nil), buf[i+len(mark):n]...), s.ahead...)
+		if i := bytes.Index(buf[:n], []byte(delim)); i >= 0 {
+			s.pending = append(append([]byte(nil), buf[i+len(delim):n]...), s.pending...)
 			return
 		}
 		if err != nil {
 			return
 		}
-		kept = copy(buf, buf[max(0, n-len(mark)+1):n])
+		kept = copy(buf, buf[max(0, n-len(delim)+1):n])
 	}
 }
 
 // resume goes on behind a token that is longer than maxToken: of a text the rest is read, the
 // rest of anything else is left out.
 func (s *htmlSource) resume(z *html.Tokenizer, last html.TokenType) *html.Tokenizer {
-	s.ahead = append(append([]byte(nil), z.Buffered()...), s.ahead...)
+	s.pending = append(append([]byte(nil), z.Buffered()...), s.pending...)
 	switch {
 	case last == html.CommentToken:
-		s.skip("-->")
+		s.skipPast("-->")
 	case len(z.Raw()) > 0:
-		s.skip(">")
+		s.skipPast(">")
 	}
 	z = html.NewTokenizer(s)
 	z.SetMaxBuf(maxToken)

@@ -5,42 +5,42 @@ import "bytes"
 // The tokenizer says where a tag begins and ends. What is in it is read here, for most tags have
 // nothing that counts, and a newsletter has thousands.
 
-// word is the name of an element or attribute in lower case, as far as it can be a known one.
-type word struct {
-	letters [12]byte
-	length  int
+// htmlName is the name of an element or attribute in lower case, as far as it can be a known one.
+type htmlName struct {
+	buf    [12]byte
+	length int
 }
 
-func (w *word) text() []byte { return w.letters[:w.length] }
+func (n *htmlName) bytes() []byte { return n.buf[:n.length] }
 
-// readWord reads a name up to white space or one of the given signs.
-func readWord(text []byte, until string) (w word, rest []byte) {
+// readHTMLName reads a name up to white space or one of the given signs.
+func readHTMLName(text []byte, delims string) (n htmlName, rest []byte) {
 	i := 0
-	for ; i < len(text) && text[i] > ' ' && (text[i] >= 'a' || bytes.IndexByte([]byte(until), text[i]) < 0); i++ {
-		if i < len(w.letters) {
+	for ; i < len(text) && text[i] > ' ' && (text[i] >= 'a' || bytes.IndexByte([]byte(delims), text[i]) < 0); i++ {
+		if i < len(n.buf) {
 			c := text[i]
 			if 'A' <= c && c <= 'Z' {
 				c |= 0x20
 			}
-			w.letters[i] = c
+			n.buf[i] = c
 		}
 	}
-	if w.length = i; i > len(w.letters) { // no known one
-		w = word{}
+	if n.length = i; i > len(n.buf) { // no known one
+		n = htmlName{}
 	}
-	return w, text[i:]
+	return n, text[i:]
 }
 
 // tagName reads the name of an element, which stands behind < or </.
-func tagName(tag []byte) (name word, rest []byte) { return readWord(tag, "/>") }
+func tagName(tag []byte) (name htmlName, rest []byte) { return readHTMLName(tag, "/>") }
 
 // nextAttribute reads one attribute, as HTML has them: key, key=value, key="value".
-func nextAttribute(text []byte) (key word, value, rest []byte, ok bool) {
+func nextAttribute(text []byte) (key htmlName, value, rest []byte, ok bool) {
 	text = bytes.TrimLeft(text, " \t\r\n\f/")
 	if len(text) == 0 || text[0] == '>' {
 		return key, nil, nil, false
 	}
-	key, rest = readWord(text[:], "/>=")
+	key, rest = readHTMLName(text[:], "/>=")
 	if len(rest) == len(text) { // a stray =
 		rest = rest[1:]
 	}

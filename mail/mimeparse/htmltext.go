@@ -10,70 +10,70 @@ import (
 
 // htmlWriter gathers what HTML shows.
 type htmlWriter struct {
-	limit  int
-	full   bool
-	text   []byte
-	hidden []byte
-	space  bool // white space stands before what comes next
+	limit        int
+	full         bool
+	text         []byte
+	hidden       []byte
+	pendingSpace bool // white space stands before what comes next
 
-	links []Link
-	link  int // the a that is open, plus 1
-	start int // where its text begins
+	links     []Link
+	openLink  int // the a that is open, plus 1
+	linkStart int // where its text begins
 
-	unseen string // the element that is open and has no text for people, such as a script
-	cover  string // the element that is open and hides its text
-	depth  int    // how many of that name are open
+	skippedTag  string // the element that is open and has no text for people, such as a script
+	hiddenTag   string // the element that is open and hides its text
+	hiddenDepth int    // how many of that name are open
 }
 
-// token takes the next piece of HTML.
-func (w *htmlWriter) token(z *html.Tokenizer, kind html.TokenType) {
+// handleToken takes the next piece of HTML.
+func (w *htmlWriter) handleToken(z *html.Tokenizer, kind html.TokenType) {
 	switch kind {
 	case html.TextToken:
 		raw := z.Raw()
 		switch {
-		case w.unseen != "":
+		case w.skippedTag != "":
 		case bytes.IndexByte(raw, '&') < 0 && utf8.Valid(raw):
 			w.write(raw)
 		default:
-			w.write([]byte(html.UnescapeString(valid(string(raw)))))
+			w.write([]byte(html.UnescapeString(ensureUTF8(string(raw)))))
 		}
 	case html.StartTagToken, html.SelfClosingTagToken:
 		name, rest := tagName(z.Raw()[1:])
-		w.open(name.text())
-		w.attributes(name.text(), rest)
+		w.startTag(name.bytes())
+		w.scanAttributes(name.bytes(), rest)
 	case html.EndTagToken:
 		name, _ := tagName(z.Raw()[2:])
-		w.close(name.text())
+		w.endTag(name.bytes())
 	}
 }
 
-// open begins an element.
-func (w *htmlWriter) open(tag []byte) {
+// startTag begins an element.
+func (w *htmlWriter) startTag(tag []byte) {
 	switch string(tag) {
 	case "script", "style", "title", "noframes":
-		w.unseen = string(tag)
+		w.skippedTag = string(tag)
 	case "a":
 		w.endLink()
 	}
-	if w.cover != "" && string(tag) == w.cover {
-		if w.depth++; w.cover == "p" || w.cover == "li" { // the next one ends the last
-			w.cover = ""
+	if w.hiddenTag != "" && string(tag) == w.hiddenTag {
+		if w.hiddenDepth++; w.hiddenTag == "p" || w.hiddenTag == "li" { // the next one ends the last
+			w.hiddenTag = ""
 		}
 	}
 	w.breakLine(tag)
 }
 
-// close ends an element.
-func (w *htmlWriter) close(tag []byte) {
-	if string(tag) == w.unseen {
-		w.unseen = ""
+// endTag ends an element.
+func (w *htmlWriter) endTag(tag []byte) {
+	if string(tag) == w.skippedTag {
+		w.skippedTag = ""
 	}
 	if string(tag) == "a" {
 		w.endLink()
 	}
-	if w.cover != "" && string(tag) == w.cover {
-		if w.depth--; w.depth == 0 {
-			w.cover = ""
+	if w.hiddenTag != "" && string(tag) == w.hiddenTag {
+		if w.hiddenDepth--; w.hiddenDepth == 0 {
+			w.hiddenTag = ""
 		}
 	}
 	w.breakLine(tag)
@@ -87,21 +87,21 @@ func (w *htmlWriter) breakLine(tag []byte) {
 		if n := len(w.text); n > 0 && w.text[n-1] != '\n' {
 			w.text = append(w.text, '\n')
 		}
-		w.space = false
+		w.pendingSpace = false
 	case "td", "th":
-		w.space = true
+		w.pendingSpace = true
 	}
 }
 
-// attributes looks for addresses, and for styles that hide an element.
-func (w *htmlWriter) attributes(tag, text []byte) {
+// scanAttributes looks for addresses, and for styles that hide an element.
+func (w *htmlWriter) scanAttributes(tag, text []byte) {
 	for {
 		key, value, rest, ok := nextAttribute(text)
 		if !ok {
 			return
 		}
 		text = rest
-		switch string(key.text()) {
+		switch string(key.bytes()) {
 		case "href", "src", "action", "background", "formaction":
 			if len(w.links) == MaxLinks {
 				continue
@@ -109,14 +109,14 @@ func (w *htmlWriter) attributes(tag, text []byte) {
 			if w.links == nil {
 				w.links = make([]Link, 0, 8)
 			}
-			url := strings.TrimSpace(html.UnescapeString(valid(string(value))))
+			url := strings.TrimSpace(html.UnescapeString(ensureUTF8(string(value))))
 			w.links = append(w.links, Link{Tag: string(tag), URL: url})
 			if string(tag) == "a" {
-				w.link, w.start = len(w.links), len(w.text)
+				w.openLink, w.linkStart = len(w.links), len(w.text)
 			}
 		case "style", "hidden":
-			if w.cover == "" && !isVoid(tag) && (string(key.text()) == "hidden" || hides(value)) {
-				w.cover, w.depth = string(tag), 1
+			if w.hiddenTag == "" && !isVoid(tag) && (string(key.bytes()) == "hidden" || isHiddenStyle(value)) {
+				w.hiddenTag, w.hiddenDepth = string(tag), 1
 			}
 		}
 	}
@@ -131,26 +131,26 @@ func isVoid(tag []byte) bool {
 	return false
 }
 
-// hides says whether a style keeps text from people's eyes.
-func hides(style []byte) bool {
+// isHiddenStyle says whether a style keeps text from people's eyes.
+func isHiddenStyle(style []byte) bool {
 	if len(style) > 4096 {
 		style = style[:4096]
 	}
 	if bytes.IndexByte(style, '0') < 0 && !bytes.ContainsAny(style, "nNhH") { // of none and hidden
 		return false
 	}
-	packed := make([]byte, 0, 256)
+	normalized := make([]byte, 0, 256)
 	for _, c := range style {
 		if c > ' ' {
-			packed = append(packed, c|0x20) // in lower case; : and ; stay
+			normalized = append(normalized, c|0x20) // in lower case; : and ; stay
 		}
 	}
-	for _, sign := range [...]string{"display:none", "visibility:hidden", "font-size:0", "opacity:0", "max-height:0"} {
-		i := bytes.Index(packed, []byte(sign))
+	for _, pattern := range [...]string{"display:none", "visibility:hidden", "font-size:0", "opacity:0", "max-height:0"} {
+		i := bytes.Index(normalized, []byte(pattern))
 		if i < 0 {
 			continue
 		}
-		if rest := packed[i+len(sign):]; sign[len(sign)-1] != '0' || len(rest) == 0 || rest[0] != '.' {
+		if rest := normalized[i+len(pattern):]; pattern[len(pattern)-1] != '0' || len(rest) == 0 || rest[0] != '.' {
 			return true
 		}
 	}
@@ -159,9 +159,9 @@ func hides(style []byte) bool {
 
 // write adds text, with one space for any white space.
 func (w *htmlWriter) write(text []byte) {
-	to := &w.text
-	if w.cover != "" {
-		to = &w.hidden
+	dst := &w.text
+	if w.hiddenTag != "" {
+		dst = &w.hidden
 	}
 	for len(text) > 0 {
 		n := 0
@@ -171,37 +171,37 @@ func (w *htmlWriter) write(text []byte) {
 		if n == 0 {
 			switch {
 			case text[0] <= ' ':
-				w.space, n = true, 1
+				w.pendingSpace, n = true, 1
 			case len(text) > 1 && text[1] == 0xA0: // no-break space
-				w.space, n = true, 2
+				w.pendingSpace, n = true, 2
 			default:
 				n = min(2, len(text))
-				w.word(to, text[:n])
+				w.writeWord(dst, text[:n])
 			}
 		} else {
-			w.word(to, text[:n])
+			w.writeWord(dst, text[:n])
 		}
 		text = text[n:]
 	}
 }
 
-// word adds a piece without white space, as far as there is room.
-func (w *htmlWriter) word(to *[]byte, word []byte) {
+// writeWord adds a piece without white space, as far as there is room.
+func (w *htmlWriter) writeWord(dst *[]byte, word []byte) {
 	if len(w.text)+len(w.hidden)+len(word)+1 > w.limit {
 		w.full = true
 		return
 	}
-	if n := len(*to); w.space && n > 0 && (*to)[n-1] != '\n' {
-		*to = append(*to, ' ')
+	if n := len(*dst); w.pendingSpace && n > 0 && (*dst)[n-1] != '\n' {
+		*dst = append(*dst, ' ')
 	}
-	w.space = false
-	*to = append(*to, word...)
+	w.pendingSpace = false
+	*dst = append(*dst, word...)
 }
 
 // endLink gives the a that is open the text that it has.
 func (w *htmlWriter) endLink() {
-	if w.link > 0 {
-		w.links[w.link-1].Text = string(bytes.TrimSpace(w.text[min(w.start, len(w.text)):]))
-		w.link = 0
+	if w.openLink > 0 {
+		w.links[w.openLink-1].Text = string(bytes.TrimSpace(w.text[min(w.linkStart, len(w.text)):]))
+		w.openLink = 0
 	}
 }

@@ -11,22 +11,22 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// endless gives the same text again and again, n bytes in all.
-type endless struct {
+// repeatReader gives the same text again and again, n bytes in all.
+type repeatReader struct {
 	text string
 	n, i int
 }
 
-func (e *endless) Read(b []byte) (total int, err error) {
-	if e.n == 0 {
+func (r *repeatReader) Read(b []byte) (total int, err error) {
+	if r.n == 0 {
 		return 0, io.EOF
 	}
-	for total < len(b) && e.n > 0 {
-		n := min(len(b)-total, e.n, len(e.text)-e.i)
-		copy(b[total:], e.text[e.i:e.i+n])
+	for total < len(b) && r.n > 0 {
+		n := min(len(b)-total, r.n, len(r.text)-r.i)
+		copy(b[total:], r.text[r.i:r.i+n])
 		total += n
-		e.n -= n
-		e.i = (e.i + n) % len(e.text)
+		r.n -= n
+		r.i = (r.i + n) % len(r.text)
 	}
 	return total, nil
 }
@@ -37,33 +37,33 @@ const (
 	mixedHead  = "From: a@example.net\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n"
 )
 
-// monsters are messages of any size that somebody may send, and what has to be said of each.
-var monsters = []struct {
+// pathologicalMessages are messages of any size that somebody may send, and what has to be said of each.
+var pathologicalMessages = []struct {
 	name string
 	head string
 	body string // again and again
-	want Oddities
+	want Anomalies
 }{
-	{"attachment", mixedHead + "--b\r\nContent-Type: application/zip\r\nContent-Transfer-Encoding: base64\r\n\r\n", base64Line, NoEnd},
+	{"attachment", mixedHead + "--b\r\nContent-Type: application/zip\r\nContent-Transfer-Encoding: base64\r\n\r\n", base64Line, NoCloseDelimiter},
 	{"text", "From: a@example.net\r\n\r\n", textLine, LongText},
-	{"many parts", mixedHead, "--b\r\n\r\nx\r\n", ManyParts},
-	{"parts without text", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\n", ManyParts},
-	{"parts with much header", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\nX-Nothing: " + strings.Repeat("x", 30_000) + "\r\n\r\n", NoEnd},
-	{"deep parts", "", "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n", DeepParts},
-	{"deep messages", "", "Content-Type: message/rfc822\r\n\r\n", DeepParts},
+	{"many parts", mixedHead, "--b\r\n\r\nx\r\n", TooManyParts},
+	{"parts without text", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\n", TooManyParts},
+	{"parts with much header", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\nX-Nothing: " + strings.Repeat("x", 30_000) + "\r\n\r\n", NoCloseDelimiter},
+	{"deep parts", "", "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n", TooDeep},
+	{"deep messages", "", "Content-Type: message/rfc822\r\n\r\n", TooDeep},
 	{"header", "From: a@example.net\r\n", "X-Nothing: " + textLine, LongHeader},
 	{"one field", "From: a@example.net\r\nX-Nothing: ", " " + textLine, LongHeader},
 	{"one line", "From: a@example.net\r\nX-Nothing: ", "a b c ", LongHeader},
 	{"no boundary", mixedHead, textLine, NoBoundary},
 	{"a long boundary", "Content-Type: multipart/mixed; boundary=" + strings.Repeat("b", MaxBoundary+1) + "\r\n\r\n", textLine, LongBoundary},
 	{"nearly a boundary", strings.Replace(mixedHead, "=b", "=--------b", 1), "\r\n----------\r\n", NoBoundary},
-	{"dashes", mixedHead + "--b\r\n\r\n", "\n--", NoEnd},
+	{"dashes", mixedHead + "--b\r\n\r\n", "\n--", NoCloseDelimiter},
 	{"tags", "Content-Type: text/html\r\n\r\n", "<td style='color:red'>", LongText},
 	{"a tag", "Content-Type: text/html\r\n\r\n<a href='", "data", LongText},
 	{"a comment", "Content-Type: text/html\r\n\r\n<!--", "hello > ", LongText},
 	{"broken base64", "Content-Type: text/html\r\nContent-Transfer-Encoding: base64\r\n\r\n", "=a?", BadBase64 | InnerPadding},
-	{"broken quoted-printable", "Content-Transfer-Encoding: quoted-printable\r\n\r\n", "= =\t=Z", BadQuoted},
-	{"files in text", "From: a@example.net\r\n\r\n", "begin 644 x\r\n#0V%T\r\nend\r\n", FileInText},
+	{"broken quoted-printable", "Content-Transfer-Encoding: quoted-printable\r\n\r\n", "= =\t=Z", BadQuotedPrintable},
+	{"files in text", "From: a@example.net\r\n\r\n", "begin 644 x\r\n#0V%T\r\nend\r\n", EmbeddedFile},
 	{"a charset that lies", "Content-Type: text/html; charset=utf-16\r\n\r\n", "<p>\xD8\x00", LongText},
 }
 
@@ -71,24 +71,24 @@ var monsters = []struct {
 func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 	tier.NoRace(t)
 	const size, bound = 6 << 20, 2 << 20
-	for _, monster := range monsters {
-		t.Run(monster.name, func(t *testing.T) {
-			for _, how := range []Reading{First, Second} {
-				r := &watched{Reader: io.MultiReader(strings.NewReader(monster.head), &endless{text: monster.body, n: size})}
+	for _, c := range pathologicalMessages {
+		t.Run(c.name, func(t *testing.T) {
+			for _, mode := range []Mode{Primary, Alternate} {
+				r := &heapSampler{Reader: io.MultiReader(strings.NewReader(c.head), &repeatReader{text: c.body, n: size})}
 				runtime.GC()
 				var before runtime.MemStats
 				runtime.ReadMemStats(&before)
-				v, err := Look(r, how)
+				v, err := Summarize(r, mode)
 				if err != nil || v.Size < size {
 					t.Errorf("%d bytes were read: %v", v.Size, err)
 				}
-				if how == First && !v.Oddities.Has(monster.want) {
-					t.Errorf("odd: %s; want %s", v.Oddities, monster.want)
+				if mode == Primary && !v.Anomalies.Has(c.want) {
+					t.Errorf("odd: %s; want %s", v.Anomalies, c.want)
 				}
-				if grown := int64(r.most) - int64(before.HeapAlloc); grown > bound {
+				if grown := int64(r.peak) - int64(before.HeapAlloc); grown > bound {
 					t.Errorf("the heap grew by %d KiB", grown>>10)
 				}
-				if !v.Oddities.Ambiguous() {
+				if !v.Anomalies.Ambiguous() {
 					break
 				}
 			}
@@ -96,25 +96,25 @@ func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 	}
 }
 
-// watched measures, now and then, what is alive on the heap.
-type watched struct {
+// heapSampler measures, now and then, what is alive on the heap.
+type heapSampler struct {
 	io.Reader
 	reads int
-	most  uint64
+	peak  uint64
 }
 
-func (w *watched) Read(b []byte) (int, error) {
-	if w.reads++; w.reads%16 == 0 {
+func (s *heapSampler) Read(b []byte) (int, error) {
+	if s.reads++; s.reads%16 == 0 {
 		var now runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&now)
-		w.most = max(w.most, now.HeapAlloc)
+		s.peak = max(s.peak, now.HeapAlloc)
 	}
-	return w.Reader.Read(b)
+	return s.Reader.Read(b)
 }
 
-// ordinary is a plain message of 4 KiB with a header as long as they are today.
-func ordinary() []byte {
+// typicalMessage is a plain message of 4 KiB with a header as long as they are today.
+func typicalMessage() []byte {
 	var text bytes.Buffer
 	for i := range 12 {
 		fmt.Fprintf(&text, "Received: from mx%d.example.net (mx%d.example.net [192.0.2.%d])\r\n\tby mail.example.org with ESMTPS id a%d;\r\n"+
@@ -128,27 +128,27 @@ func ordinary() []byte {
 	return text.Bytes()
 }
 
-// BenchmarkLook reads header, structure and text. One Message reads all, as a server would.
-func BenchmarkLook(b *testing.B) {
+// BenchmarkSummarize reads header, structure and text. One Message reads all, as a server would.
+func BenchmarkSummarize(b *testing.B) {
 	newsletter := strings.Repeat("<tr><td style='color:red; font-size:12px'><a href='https://example.net/x?y=z&amp;a=b'>An offer</a></td>"+
 		"<td>for everybody &amp; everything</td></tr>\r\n", 250)
 	for _, c := range []struct {
 		name    string
 		message []byte
 	}{
-		{"plain 4k", ordinary()},
+		{"plain 4k", typicalMessage()},
 		{"html 40k", []byte("Content-Type: text/html; charset=utf-8\r\n\r\n<html><body><table>" + newsletter)},
-		{"attachment 1M", []byte(monsters[0].head + strings.Repeat(base64Line, 1<<20/len(base64Line)))},
+		{"attachment 1M", []byte(pathologicalMessages[0].head + strings.Repeat(base64Line, 1<<20/len(base64Line)))},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			r := bytes.NewReader(c.message)
-			m := Open(r, First)
+			m := Open(r, Primary)
 			b.SetBytes(int64(len(c.message)))
 			b.ReportAllocs()
 			for b.Loop() {
 				r.Reset(c.message)
-				m.Reset(r, First)
-				if v, _ := m.Look(); len(v.Parts) == 0 {
+				m.Reset(r, Primary)
+				if v, _ := m.Summarize(); len(v.Parts) == 0 {
 					b.Fatal(v)
 				}
 			}
@@ -158,14 +158,14 @@ func BenchmarkLook(b *testing.B) {
 
 // BenchmarkContent decodes an attachment.
 func BenchmarkContent(b *testing.B) {
-	message := []byte(monsters[0].head + strings.Repeat(base64Line, 1<<20/len(base64Line)))
+	message := []byte(pathologicalMessages[0].head + strings.Repeat(base64Line, 1<<20/len(base64Line)))
 	r := bytes.NewReader(message)
-	m := Open(r, First)
+	m := Open(r, Primary)
 	b.SetBytes(int64(len(message)))
 	b.ReportAllocs()
 	for b.Loop() {
 		r.Reset(message)
-		m.Reset(r, First)
+		m.Reset(r, Primary)
 		for p := m.Next(); p != nil; p = m.Next() {
 			_, _ = io.Copy(io.Discard, p)
 		}

@@ -4,7 +4,7 @@
 // It never gives up. What is strange is noted as an oddity, and a message whose structure could
 // not be read to its end is Unreadable, never clean. Memory is bounded, whatever the size.
 //
-//	m := mimeparse.Open(r, mimeparse.First)
+//	m := mimeparse.Open(r, mimeparse.Primary)
 //	for p := m.Next(); p != nil; p = m.Next() {
 //		// p.Type, p.Names(), p.Header; p is an io.Reader of the decoded content
 //	}
@@ -25,75 +25,75 @@ const (
 	MaxBoundary = 1000   // bytes of a boundary
 )
 
-// usualOutside is how long the line for old programs is at most, or what a mailing list adds.
-const usualOutside = 2000
+// maxPreambleBytes is how long the line for old programs is at most, or what a mailing list adds.
+const maxPreambleBytes = 2000
 
-// Reading is a way to read what can be read in two ways. First is what most programs do. Where
+// Mode is a way to read what can be read in two ways. First is what most programs do. Where
 // Oddities.Ambiguous, read the message again with Second, and inspect that too.
-type Reading int
+type Mode int
 
 // The readings.
 const (
-	First Reading = iota
-	Second
+	Primary Mode = iota
+	Alternate
 )
 
 // Message reads one message from its beginning to its end.
 type Message struct {
 	Header Header
 
-	src    source
-	fields headerReader
-	how    Reading
-	depth  int // of its first part
-	shared *shared
+	src          source
+	headerReader headerReader
+	mode         Mode
+	depth        int // of its first part
+	shared       *sharedState
 
-	part    *Part    // the last one that Next has returned
-	inner   *Message // the message inside of it
-	started bool
-	outside bool // text outside of all parts may follow
+	part         *Part    // the last one that Next has returned
+	inner        *Message // the message inside of it
+	started      bool
+	betweenParts bool // text outside of all parts may follow
 }
 
-// shared is what a message has in common with those inside of it.
-type shared struct {
-	odd   Oddities
-	parts int
+// sharedState is what a message has in common with those inside of it.
+type sharedState struct {
+	anomalies Anomalies
+	parts     int
 }
 
 // Open reads the header of a message. Parts are read as Next asks for them.
-func Open(r io.Reader, how Reading) *Message {
-	m := &Message{shared: new(shared)}
-	m.open(r, how)
+func Open(r io.Reader, mode Mode) *Message {
+	m := &Message{shared: new(sharedState)}
+	m.open(r, mode)
 	return m
 }
 
 // Reset makes m read another message, with the memory that it has: some 100 KiB at most. It saves
 // most allocations. What m gave before stays valid, but for parts.
-func (m *Message) Reset(r io.Reader, how Reading) {
-	*m.shared = shared{}
+func (m *Message) Reset(r io.Reader, mode Mode) {
+	*m.shared = sharedState{}
 	m.depth = 0
-	m.open(r, how)
+	m.open(r, mode)
 }
 
-func (m *Message) open(r io.Reader, how Reading) {
-	largest := largeBuffer
+func (m *Message) open(r io.Reader, mode Mode) {
+	maxBuffer := maxBufferSize
 	if m.depth > 0 {
-		largest = innerBuffer
+		maxBuffer = maxNestedBufferSize
 	}
-	m.src.reset(r, how, largest)
-	m.how = how
-	m.part, m.inner, m.started, m.outside = nil, nil, false, false
-	m.Header = m.header()
+	m.src.reset(r, mode, maxBuffer)
+	m.mode = mode
+	m.part, m.inner, m.started, m.betweenParts = nil, nil, false, false
+	m.Header = m.readHeader()
 }
 
-func (m *Message) header() Header {
-	h, odd := m.fields.read(&m.src, m.how)
-	m.shared.odd |= odd
+func (m *Message) readHeader() Header {
+	h, anomalies := m.headerReader.read(&m.src, m.mode)
+	m.shared.anomalies |= anomalies
 	return h
 }
 
-// Oddities returns what was strange up to here. It is complete when Next has returned nil.
-func (m *Message) Oddities() Oddities { return m.shared.odd }
+// Anomalies returns what was strange up to here. It is complete when Next has returned nil.
+func (m *Message) Anomalies() Anomalies { return m.shared.anomalies }
 
 // Err returns the error of the reader that Open was given: then the message was not read to
 // its end. It is nil for whatever the message does.
@@ -113,105 +113,105 @@ func (m *Message) Next() *Part {
 	}
 	if !m.started {
 		m.started = true
-		return m.begin(m.Header)
+		return m.beginPart(m.Header)
 	}
 	if m.part != nil {
-		if p := m.enter(); p != nil {
+		if p := m.openNested(); p != nil {
 			return p
 		}
 		m.part.skip()
-		if m.part.Kind == Outside && m.part.came > usualOutside {
-			m.shared.odd |= OutsideText
+		if m.part.Kind == Outside && m.part.decodedBytes > maxPreambleBytes {
+			m.shared.anomalies |= OutsideText
 		}
-		if p := m.follow(m.part); p != nil {
+		if p := m.nextEmbeddedPart(m.part); p != nil {
 			return p
 		}
 	}
-	if m.shared.parts >= MaxParts && len(m.src.open) > 0 {
-		m.shared.odd |= ManyParts
-		m.src.open = m.src.open[:0]
+	if m.shared.parts >= MaxParts && len(m.src.boundaries) > 0 {
+		m.shared.anomalies |= TooManyParts
+		m.src.boundaries = m.src.boundaries[:0]
 		m.src.bol = false
-		m.outside = true
+		m.betweenParts = true
 	}
 	for {
-		if m.outside {
-			m.outside = false
-			if p := m.between(); p != nil {
+		if m.betweenParts {
+			m.betweenParts = false
+			if p := m.nextOutsidePart(); p != nil {
 				return p
 			}
 		}
-		d, ok := m.src.delimiter()
-		m.shared.odd |= m.src.odd
+		d, ok := m.src.readDelimiter()
+		m.shared.anomalies |= m.src.anomalies
 		if !ok {
-			m.close(0)
+			m.closeBoundaries(0)
 			return nil
 		}
-		m.close(d.index + 1)
-		b := &m.src.open[d.index]
-		if d.last {
-			b.ended, m.outside = true, true
+		m.closeBoundaries(d.index + 1)
+		b := &m.src.boundaries[d.index]
+		if d.isClose {
+			b.closed, m.betweenParts = true, true
 			continue
 		}
-		if b.ended {
-			m.shared.odd |= AfterEnd
+		if b.closed {
+			m.shared.anomalies |= PartAfterClose
 		}
 		b.seen = true
 		if m.src.atEnd() { // it should have been the last one
 			continue
 		}
-		return m.begin(m.header())
+		return m.beginPart(m.readHeader())
 	}
 }
 
-// enter opens what the last part holds, if that has to be decoded first, and returns its first
+// openNested opens what the last part holds, if that has to be decoded first, and returns its first
 // part: a message inside the message, or a multipart in base64.
-func (m *Message) enter() *Part {
+func (m *Message) openNested() *Part {
 	p := m.part
-	if p.started || p.Kind != Inside && !p.packed {
+	if p.started || p.Kind != NestedMessage && !p.encodedMultipart {
 		return nil
 	}
 	m.inner = &Message{shared: m.shared, depth: p.Depth}
-	if p.Kind == Inside {
+	if p.Kind == NestedMessage {
 		m.inner.depth++
-		m.inner.open(content{p}, m.how)
+		m.inner.open(contentReader{p}, m.mode)
 	} else {
-		m.inner.how = m.how
-		m.inner.src.reset(content{p}, m.how, innerBuffer)
-		m.inner.src.open = append(m.inner.src.open, boundary{line: p.boundary})
-		m.inner.started, m.inner.outside = true, true
+		m.inner.mode = m.mode
+		m.inner.src.reset(contentReader{p}, m.mode, maxNestedBufferSize)
+		m.inner.src.boundaries = append(m.inner.src.boundaries, boundary{line: p.boundary})
+		m.inner.started, m.inner.betweenParts = true, true
 	}
 	return m.inner.Next()
 }
 
-// close forgets the multiparts from the given one on. Their text has ended.
-func (m *Message) close(from int) {
-	for _, b := range m.src.open[from:] {
+// closeBoundaries forgets the multiparts from the given one on. Their text has ended.
+func (m *Message) closeBoundaries(from int) {
+	for _, b := range m.src.boundaries[from:] {
 		switch {
-		case !b.seen && b.text:
-			m.shared.odd |= NoBoundary
-		case !b.ended:
-			m.shared.odd |= NoEnd
+		case !b.seen && b.hasOutsideText:
+			m.shared.anomalies |= NoBoundary
+		case !b.closed:
+			m.shared.anomalies |= NoCloseDelimiter
 		}
 	}
-	m.src.open = m.src.open[:from]
+	m.src.boundaries = m.src.boundaries[:from]
 }
 
-// between returns the text outside of parts that follows, if there is any.
-func (m *Message) between() *Part {
+// nextOutsidePart returns the text outside of parts that follows, if there is any.
+func (m *Message) nextOutsidePart() *Part {
 	for {
-		data := m.src.piece()
+		data := m.src.readChunk()
 		if data == nil {
 			return nil
 		}
 		rest := bytes.TrimLeft(data, " \t\r\n")
 		if len(rest) > 0 {
 			m.src.unread(rest)
-			if n := len(m.src.open); n > 0 {
-				m.src.open[n-1].text = true
+			if n := len(m.src.boundaries); n > 0 {
+				m.src.boundaries[n-1].hasOutsideText = true
 			}
-			m.part = &Part{m: m, Kind: Outside, Type: "text/plain", Depth: m.depth + len(m.src.open)}
+			m.part = &Part{m: m, Kind: Outside, Type: "text/plain", Depth: m.depth + len(m.src.boundaries)}
 			m.part.open()
-			m.part.broken = true
+			m.part.malformed = true
 			return m.part
 		}
 	}

@@ -11,7 +11,7 @@ const maxParams = 100
 // param is a parameter as it stands in a field, without quotes.
 type param struct {
 	key, value string
-	other      string // as programs read it that take quotes and spaces otherwise
+	altValue   string // as programs read it that take quotes and spaces otherwise
 }
 
 // parseParams splits a value such as `text/plain; charset="utf-8"` into what stands before the
@@ -40,14 +40,14 @@ func parseParams(value string) (first string, params []param) {
 }
 
 // mediaType returns the type that programs take a broken one for.
-func mediaType(stated, value string) string {
+func mediaType(declared, value string) string {
 	switch {
-	case stated == "", stated == "text" && !strings.Contains(strings.ToLower(value), "html"):
+	case declared == "", declared == "text" && !strings.Contains(strings.ToLower(value), "html"):
 		return "text/plain"
-	case stated == "text":
+	case declared == "text":
 		return "text/html"
 	}
-	return stated
+	return declared
 }
 
 // nextParam reads key=value up to the next semicolon that is not in quotes.
@@ -61,16 +61,16 @@ func nextParam(s string) (param, string) {
 	key := strings.TrimSpace(s[:end])
 	s = strings.TrimLeft(s[end+1:], " \t")
 	if len(s) > 0 && s[0] == '"' {
-		if value, rest, closed := quoted(s); closed {
+		if value, rest, closed := cutQuoted(s); closed {
 			p := param{key: key, value: value}
 			// What stands between the last quote and the semicolon: "invoice.pdf".exe, or a
 			// parameter without a semicolon before it.
-			tail, behind, _ := strings.Cut(rest, ";")
+			tail, after, _ := strings.Cut(rest, ";")
 			if tail = strings.TrimSpace(tail); tail == "" || strings.IndexByte(tail, '=') >= 0 {
 				return p, rest
 			}
-			p.other = value + tail
-			return p, behind
+			p.altValue = value + tail
+			return p, after
 		}
 		s = s[1:]
 	}
@@ -78,13 +78,13 @@ func nextParam(s string) (param, string) {
 	value = strings.TrimRight(value, " \t")
 	p := param{key: key, value: value}
 	if first, _, more := strings.Cut(value, " "); more {
-		p.other = first
+		p.altValue = first
 	}
 	return p, rest
 }
 
-// quoted reads the quoted string at the beginning of s. Without a last quote it goes to the end.
-func quoted(s string) (value, rest string, closed bool) {
+// cutQuoted reads the quoted string at the beginning of s. Without a last quote it goes to the end.
+func cutQuoted(s string) (value, rest string, closed bool) {
 	end := strings.IndexAny(s[1:], `"\`)
 	if end < 0 {
 		return s[1:], "", false
@@ -105,34 +105,34 @@ func quoted(s string) (value, rest string, closed bool) {
 	return b.String(), "", false
 }
 
-// get returns the first value that a parameter has, or the last one. Several says that there
+// paramValue returns the first value that a parameter has, or the last one. Several says that there
 // are others.
-func get(params []param, key string, how Reading) (value string, several bool) {
+func paramValue(params []param, key string, mode Mode) (value string, conflicting bool) {
 	found := false
 	for _, p := range params {
 		if !strings.EqualFold(p.key, key) {
 			continue
 		}
-		if found && p.value != value || p.other != "" {
-			several = true
+		if found && p.value != value || p.altValue != "" {
+			conflicting = true
 		}
-		if !found || how == Second {
+		if !found || mode == Alternate {
 			value = p.value
 		}
-		if how == Second && p.other != "" {
-			value = p.other
+		if mode == Alternate && p.altValue != "" {
+			value = p.altValue
 		}
 		found = true
 	}
 	if !found {
-		return joined(params, key), false
+		return extendedParamValue(params, key), false
 	}
-	return value, several
+	return value, conflicting
 }
 
-// joined returns the value of a parameter that comes in pieces or with a charset:
+// extendedParamValue returns the value of a parameter that comes in pieces or with a charset:
 // key*=utf-8”a%20b, key*0=, key*1*= (RFC 2231).
-func joined(params []param, key string) string {
+func extendedParamValue(params []param, key string) string {
 	type piece struct {
 		number  int
 		escaped bool

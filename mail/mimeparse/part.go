@@ -12,10 +12,10 @@ type Kind int
 
 // The kinds. Only Leaf and Outside have content of their own.
 const (
-	Leaf      Kind = iota
-	Multipart      // its parts follow, one level deeper
-	Inside         // a message inside the message: its parts follow, one level deeper
-	Outside        // text before, between or behind the parts of a multipart, which most programs do not show
+	Leaf          Kind = iota
+	Multipart          // its parts follow, one level deeper
+	NestedMessage      // a message inside the message: its parts follow, one level deeper
+	Outside            // text before, between or behind the parts of a multipart, which most programs do not show
 )
 
 // Part is a part of a message, and a reader of its decoded content. It can be read until the
@@ -29,160 +29,160 @@ type Part struct {
 	Disposition string // in lower case: attachment, inline, or empty
 	Encoding    string // transfer encoding in lower case, or empty
 
-	m        *Message
-	ofType   []param // of Content-Type
-	ofPlace  []param // of Content-Disposition
-	boundary string  // of a multipart, with -- before it
-	packed   bool    // a multipart that is to be decoded
+	m                 *Message
+	typeParams        []param // of Content-Type
+	dispositionParams []param // of Content-Disposition
+	boundary          string  // of a multipart, with -- before it
+	encodedMultipart  bool    // a multipart that is to be decoded
 
-	content *stream // own, or that of the text in which this part stands
-	own     stream
-	offset  int64  // where the part begins in content
-	pending []byte // decoded and not yet read
-	came    int64  // bytes that were decoded
-	started bool
-	ended   bool
+	content      *stream // own, or that of the text in which this part stands
+	ownStream    stream
+	offset       int64  // where the part begins in content
+	pending      []byte // decoded and not yet read
+	decodedBytes int64  // bytes that were decoded
+	started      bool
+	ended        bool
 
-	searching bool  // files may stand in this text
-	broken    bool  // this is what no program can read as it was meant
-	found     found // what follows behind this text
-	file      *file // this part stands in a text
+	scanEmbedded bool          // files may stand in this text
+	malformed    bool          // this is what no program can read as it was meant
+	nextFile     fileMarker    // what follows behind this text
+	file         *embeddedFile // this part stands in a text
 }
 
 var _ io.Reader = (*Part)(nil)
 
-// begin makes the part of a header that has just been read.
-func (m *Message) begin(h Header) *Part {
-	p := &Part{m: m, Header: h, Depth: m.depth + len(m.src.open)}
+// beginPart makes the part of a header that has just been read.
+func (m *Message) beginPart(h Header) *Part {
+	p := &Part{m: m, Header: h, Depth: m.depth + len(m.src.boundaries)}
 	m.part = p
 	m.shared.parts++
-	var several bool
-	value, several := m.choose(h, "Content-Type")
-	if several {
-		m.shared.odd |= TwoTypes
+	var conflicting bool
+	value, conflicting := m.singleField(h, "Content-Type")
+	if conflicting {
+		m.shared.anomalies |= ConflictingTypes
 	}
-	p.Type, p.ofType = parseParams(value)
+	p.Type, p.typeParams = parseParams(value)
 	p.Type = mediaType(p.Type, value)
-	p.Charset, _ = get(p.ofType, "charset", m.how)
+	p.Charset, _ = paramValue(p.typeParams, "charset", m.mode)
 	p.Charset, _, _ = strings.Cut(p.Charset, " ") // a comment may follow
 	if value := h.Get("Content-Disposition"); value != "" {
-		p.Disposition, p.ofPlace = parseParams(value)
+		p.Disposition, p.dispositionParams = parseParams(value)
 	}
-	value, several = m.choose(h, "Content-Transfer-Encoding")
-	if several {
-		m.shared.odd |= TwoEncodings
+	value, conflicting = m.singleField(h, "Content-Transfer-Encoding")
+	if conflicting {
+		m.shared.anomalies |= ConflictingEncodings
 	}
 	if value != "" {
 		p.Encoding, _ = parseParams(value)
 	}
 	p.open()
-	p.build()
+	p.initKind()
 	return p
 }
 
 // open makes the reader of the content.
 func (p *Part) open() {
-	how, odd := transferOf(p.Encoding)
-	p.m.shared.odd |= odd
-	p.own = stream{m: p.m, how: how, bol: true, base64: base64Decoder{how: p.m.how}}
-	p.content = &p.own
-	p.searching = p.Type == "text/plain" || how == inUnix
+	encoding, anomalies := parseTransferEncoding(p.Encoding)
+	p.m.shared.anomalies |= anomalies
+	p.ownStream = stream{m: p.m, encoding: encoding, bol: true, base64: base64Decoder{mode: p.m.mode}}
+	p.content = &p.ownStream
+	p.scanEmbedded = p.Type == "text/plain" || encoding == encodingUU
 }
 
-// choose returns the value of a field that should stand there once.
-func (m *Message) choose(h Header, name string) (value string, several bool) {
+// singleField returns the value of a field that should stand there once.
+func (m *Message) singleField(h Header, name string) (value string, conflicting bool) {
 	found := false
 	for i := range h {
 		if len(h[i].Name) != len(name) || !strings.EqualFold(h[i].Name, name) {
 			continue
 		}
 		if found && h[i].Value != value {
-			several = true
+			conflicting = true
 		}
-		if !found || m.how == Second {
+		if !found || m.mode == Alternate {
 			value = h[i].Value
 		}
 		found = true
 	}
-	return value, several
+	return value, conflicting
 }
 
-// build decides whether other parts are inside.
-func (p *Part) build() {
+// initKind decides whether other parts are inside.
+func (p *Part) initKind() {
 	m := p.m
 	isMultipart := strings.HasPrefix(p.Type, "multipart/")
 	isMessage := p.Type == "message/rfc822" || p.Type == "message/global" || p.Type == "message/news"
 	switch {
 	case p.Type == "message/partial":
-		m.shared.odd |= Elsewhere
+		m.shared.anomalies |= PartialMessage
 	case !isMultipart && !isMessage:
 	case p.Depth >= MaxDepth:
-		m.shared.odd |= DeepParts
+		m.shared.anomalies |= TooDeep
 	case m.shared.parts >= MaxParts:
-		m.shared.odd |= ManyParts
+		m.shared.anomalies |= TooManyParts
 	case isMessage:
-		p.Kind = Inside
+		p.Kind = NestedMessage
 	default:
-		p.buildMultipart()
+		p.initMultipart()
 	}
 }
 
-// buildMultipart looks for the boundary. Without one the content is given as it is, and files
+// initMultipart looks for the boundary. Without one the content is given as it is, and files
 // in it are found.
-func (p *Part) buildMultipart() {
+func (p *Part) initMultipart() {
 	m := p.m
-	text, several := get(p.ofType, "boundary", m.how)
-	if several {
-		m.shared.odd |= TwoBoundaries
+	delim, conflicting := paramValue(p.typeParams, "boundary", m.mode)
+	if conflicting {
+		m.shared.anomalies |= ConflictingBoundaries
 	}
-	text = strings.TrimRight(text, " \t") // as it is from the lines
-	if len(text) > MaxBoundary {
-		m.shared.odd |= LongBoundary
-		text = ""
+	delim = strings.TrimRight(delim, " \t") // as it is from the lines
+	if len(delim) > MaxBoundary {
+		m.shared.anomalies |= LongBoundary
+		delim = ""
 	}
-	if text == "" {
-		m.shared.odd |= NoBoundary
+	if delim == "" {
+		m.shared.anomalies |= NoBoundary
 	}
-	if text == "" || m.how == Second {
-		if guess := m.src.guess(text); guess != "" {
-			text = guess
+	if delim == "" || m.mode == Alternate {
+		if guess := m.src.guessBoundary(delim); guess != "" {
+			delim = guess
 		}
 	}
-	if text == "" {
-		p.searching, p.broken = true, true
+	if delim == "" {
+		p.scanEmbedded, p.malformed = true, true
 		return
 	}
 	p.Kind = Multipart
-	p.boundary = "--" + text
-	if p.content.how != asItIs { // forbidden by RFC 2045 section 6.4
-		m.shared.odd |= EncodedMultipart
-		if m.how == Second {
-			p.packed = true
+	p.boundary = "--" + delim
+	if p.content.encoding != encodingIdentity { // forbidden by RFC 2045 section 6.4
+		m.shared.anomalies |= EncodedMultipart
+		if m.mode == Alternate {
+			p.encodedMultipart = true
 			return
 		}
 	}
-	m.src.open = append(m.src.open, boundary{line: p.boundary})
-	m.outside = true
+	m.src.boundaries = append(m.src.boundaries, boundary{line: p.boundary})
+	m.betweenParts = true
 }
 
 // Read gives the decoded content, and io.EOF at its end.
 func (p *Part) Read(b []byte) (int, error) {
-	if p.Kind == Multipart || p.Kind == Inside {
+	if p.Kind == Multipart || p.Kind == NestedMessage {
 		return 0, io.EOF
 	}
-	return content{p}.Read(b)
+	return contentReader{p}.Read(b)
 }
 
-// content reads a part, whatever its kind.
-type content struct{ p *Part }
+// contentReader reads a part, whatever its kind.
+type contentReader struct{ p *Part }
 
-func (c content) Read(b []byte) (int, error) {
+func (c contentReader) Read(b []byte) (int, error) {
 	p := c.p
 	if len(b) == 0 {
 		return 0, nil
 	}
 	if len(p.pending) == 0 {
-		if p.pending = p.more(); len(p.pending) == 0 {
+		if p.pending = p.readChunk(); len(p.pending) == 0 {
 			return 0, io.EOF
 		}
 	}
@@ -191,46 +191,46 @@ func (c content) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// more gives the next piece of the content; empty: there is none.
-func (p *Part) more() []byte {
-	b := p.next()
-	p.came += int64(len(b))
+// readChunk gives the next piece of the content; empty: there is none.
+func (p *Part) readChunk() []byte {
+	b := p.decodeChunk()
+	p.decodedBytes += int64(len(b))
 	return b
 }
 
 // Peek returns the first n bytes of what Read gives next, or as many as there are. They are
 // valid until the next call of any method.
 func (p *Part) Peek(n int) []byte {
-	if p.Kind == Multipart || p.Kind == Inside {
+	if p.Kind == Multipart || p.Kind == NestedMessage {
 		return nil
 	}
 	if len(p.pending) == 0 {
-		p.pending = p.more()
+		p.pending = p.readChunk()
 	}
 	for copied := false; len(p.pending) < n; copied = true {
 		if !copied {
 			p.pending = append(make([]byte, 0, n), p.pending...)
 		}
-		piece := p.more()
-		if piece == nil {
+		chunk := p.readChunk()
+		if chunk == nil {
 			break
 		}
-		p.pending = append(p.pending, piece...)
+		p.pending = append(p.pending, chunk...)
 	}
 	return p.pending[:min(n, len(p.pending))]
 }
 
-// take returns what next would, and before it what was read and not yet given.
-func (p *Part) take() []byte {
+// takeChunk returns what next would, and before it what was read and not yet given.
+func (p *Part) takeChunk() []byte {
 	if data := p.pending; len(data) > 0 {
 		p.pending = nil
 		return data
 	}
-	return p.more()
+	return p.readChunk()
 }
 
-// next returns the next decoded bytes, and nil at the end. They are valid until the next call.
-func (p *Part) next() []byte {
+// decodeChunk returns the next decoded bytes, and nil at the end. They are valid until the next call.
+func (p *Part) decodeChunk() []byte {
 	p.started = true
 	for !p.ended {
 		data := p.content.next()
@@ -238,9 +238,9 @@ func (p *Part) next() []byte {
 		case data == nil:
 			p.ended = true
 		case p.file != nil:
-			data = p.unpack(data)
-		case p.searching:
-			data = p.search(data)
+			data = p.decodeEmbedded(data)
+		case p.scanEmbedded:
+			data = p.findEmbeddedFile(data)
 		}
 		if len(data) > 0 {
 			return data
@@ -251,11 +251,11 @@ func (p *Part) next() []byte {
 
 // skip leaves the part behind.
 func (p *Part) skip() {
-	if p.Kind == Multipart && !p.packed {
+	if p.Kind == Multipart && !p.encodedMultipart {
 		return
 	}
-	if p.searching || p.file != nil {
-		for p.more() != nil {
+	if p.scanEmbedded || p.file != nil {
+		for p.readChunk() != nil {
 		}
 		return
 	}
@@ -273,7 +273,7 @@ func (p *Part) Names() []string {
 		}
 		return []string{p.file.name}
 	}
-	if len(p.ofPlace) == 0 && len(p.ofType) == 0 {
+	if len(p.dispositionParams) == 0 && len(p.typeParams) == 0 {
 		return nil
 	}
 	var names []string
@@ -282,16 +282,16 @@ func (p *Part) Names() []string {
 			names = append(names, name)
 		}
 	}
-	for _, of := range []struct {
+	for _, candidate := range []struct {
 		params []param
 		key    string
-	}{{p.ofPlace, "filename"}, {p.ofType, "name"}, {p.ofPlace, "name"}, {p.ofType, "filename"}, {p.ofType, "file"}} {
-		add(joined(of.params, of.key))
-		for _, param := range of.params {
-			if strings.EqualFold(param.key, of.key) {
+	}{{p.dispositionParams, "filename"}, {p.typeParams, "name"}, {p.dispositionParams, "name"}, {p.typeParams, "filename"}, {p.typeParams, "file"}} {
+		add(extendedParamValue(candidate.params, candidate.key))
+		for _, param := range candidate.params {
+			if strings.EqualFold(param.key, candidate.key) {
 				add(DecodeWords(param.value))
 				add(param.value)
-				add(DecodeWords(param.other))
+				add(DecodeWords(param.altValue))
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // crlf writes the lines of a message as they come over SMTP.
 func crlf(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") }
 
-const letter = `From: =?utf-8?q?J=C3=B6rg?= <joerg@example.net>, "Anna, B." <anna@example.org>
+const sampleMessage = `From: =?utf-8?q?J=C3=B6rg?= <joerg@example.net>, "Anna, B." <anna@example.org>
 To: info@jansen.example
 Subject: the
  invoice
@@ -40,9 +40,9 @@ d29ybGQ=
 --outer--
 `
 
-// TestALetterIsReadFromFrontToEnd walks over an ordinary letter with an attachment.
-func TestALetterIsReadFromFrontToEnd(t *testing.T) {
-	m := Open(strings.NewReader(crlf(letter)), First)
+// TestNextWalksAllParts walks over an ordinary letter with an attachment.
+func TestNextWalksAllParts(t *testing.T) {
+	m := Open(strings.NewReader(crlf(sampleMessage)), Primary)
 	if got := m.Header.Get("subject"); got != "the invoice" {
 		t.Errorf("subject %q", got)
 	}
@@ -67,14 +67,14 @@ func TestALetterIsReadFromFrontToEnd(t *testing.T) {
 `; walk.String() != want {
 		t.Errorf("the walk was\n%s", walk.String())
 	}
-	if m.Oddities() != 0 {
-		t.Errorf("odd: %s", m.Oddities())
+	if m.Anomalies() != 0 {
+		t.Errorf("odd: %s", m.Anomalies())
 	}
 }
 
-// TestALookKeepsWhatPeopleRead reads the texts of the same letter.
-func TestALookKeepsWhatPeopleRead(t *testing.T) {
-	v, err := Look(strings.NewReader(crlf(letter)), First)
+// TestSummarizeExtractsText reads the texts of the same letter.
+func TestSummarizeExtractsText(t *testing.T) {
+	v, err := Summarize(strings.NewReader(crlf(sampleMessage)), Primary)
 	if err != nil || len(v.Texts) != 2 {
 		t.Fatal(v.Texts, err)
 	}

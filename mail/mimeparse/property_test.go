@@ -29,8 +29,8 @@ func corpusMessages(t testing.TB) (all [][]byte) {
 	return all
 }
 
-// monster has most of what a part can be.
-const monster = `Content-Type: multipart/mixed; boundary=a; boundary=b
+// complexMessage has most of what a part can be.
+const complexMessage = `Content-Type: multipart/mixed; boundary=a; boundary=b
 no field
 
 --a
@@ -63,26 +63,26 @@ late
 `
 
 // transcript reads everything that a message gives, with a buffer that is so large at first.
-func transcript(message []byte, how Reading, buffer int) (text string, total int) {
+func transcript(message []byte, mode Mode, buffer int) (text string, total int) {
 	var b strings.Builder
-	m := &Message{shared: new(shared)}
+	m := &Message{shared: new(sharedState)}
 	m.src.buf = make([]byte, buffer)
-	m.open(bytes.NewReader(message), how)
+	m.open(bytes.NewReader(message), mode)
 	fmt.Fprintf(&b, "%q\n", m.Header)
 	for p := m.Next(); p != nil; p = m.Next() {
 		content, _ := io.ReadAll(p)
 		total += len(content)
 		fmt.Fprintf(&b, "%d %d %q %q %q %d %q\n", p.Kind, p.Depth, p.Type, p.Names(), p.Header, len(content), content)
 	}
-	fmt.Fprintln(&b, m.Size(), m.Oddities())
+	fmt.Fprintln(&b, m.Size(), m.Anomalies())
 	return b.String(), total
 }
 
 // FuzzMessage holds what is true whatever the bytes are: reading ends without a panic, gives the
 // same however the bytes come, and never more than there are; nothing of the message is unread.
 func FuzzMessage(f *testing.F) {
-	f.Add([]byte(crlf(letter)))
-	f.Add([]byte(monster))
+	f.Add([]byte(crlf(sampleMessage)))
+	f.Add([]byte(complexMessage))
 	f.Fuzz(checkInvariants)
 }
 
@@ -95,17 +95,17 @@ func FuzzCorpusMessage(f *testing.F) {
 }
 
 func checkInvariants(t *testing.T, message []byte) {
-	for _, how := range []Reading{First, Second} {
-		whole, total := transcript(message, how, smallBuffer)
+	for _, mode := range []Mode{Primary, Alternate} {
+		whole, total := transcript(message, mode, initialBufferSize)
 		if total > len(message) {
 			t.Fatalf("%d bytes came out of %d", total, len(message))
 		}
 		for _, buffer := range []int{1, 300} {
-			if small, _ := transcript(message, how, buffer); small != whole {
+			if small, _ := transcript(message, mode, buffer); small != whole {
 				t.Fatalf("with a buffer of %d it reads\n%s\nelse\n%s", buffer, small, whole)
 			}
 		}
-		v, err := Look(bytes.NewReader(message), how)
+		v, err := Summarize(bytes.NewReader(message), mode)
 		if err != nil || v.Size != int64(len(message)) {
 			t.Fatalf("%d of %d bytes were read: %v", v.Size, len(message), err)
 		}
@@ -115,7 +115,7 @@ func checkInvariants(t *testing.T, message []byte) {
 			}
 		}
 		v.Header.Addresses("From")
-		_ = v.Header.Text("Subject")
+		_ = v.Header.Decoded("Subject")
 	}
 }
 
@@ -141,8 +141,8 @@ func FuzzValue(f *testing.F) {
 		if size > 3*len(value) { // Latin-1 grows in UTF-8
 			t.Errorf("the addresses of %q are much longer than it", value)
 		}
-		m := &Message{shared: new(shared)}
-		for _, name := range m.begin(h).Names() {
+		m := &Message{shared: new(sharedState)}
+		for _, name := range m.beginPart(h).Names() {
 			if len(name) > 3*len(value) {
 				t.Errorf("%q has the name %q", value, name)
 			}

@@ -30,48 +30,48 @@ func (p *Part) ReadText(limit int) Text {
 	if p.Type == "text/html" {
 		return p.readHTML(limit)
 	}
-	text, odd := toUTF8(p.gather(limit), p.Charset)
-	p.m.shared.odd |= odd
+	text, anomalies := toUTF8(p.readUpTo(limit), p.Charset)
+	p.m.shared.anomalies |= anomalies
 	if strings.IndexByte(text, '\r') >= 0 { // of a charset with wide characters
 		text = strings.ReplaceAll(text, "\r", "")
 	}
 	return Text{Text: text, Links: appendPlainLinks(nil, text)}
 }
 
-// gather returns at most limit bytes of content. Lines lose their \r, if it is a character of its own.
-func (p *Part) gather(limit int) []byte {
+// readUpTo returns at most limit bytes of content. Lines lose their \r, if it is a character of its own.
+func (p *Part) readUpTo(limit int) []byte {
 	wide := len(p.Charset) >= 6 && strings.EqualFold(p.Charset[:6], "utf-16")
-	var all []byte
-	borrowed := false // all is in the buffer, which is not overwritten any more
+	var buf []byte
+	aliased := false // all is in the buffer, which is not overwritten any more
 	for {
-		piece := p.take()
-		if piece == nil {
-			return all
+		chunk := p.takeChunk()
+		if chunk == nil {
+			return buf
 		}
 		if !wide {
-			piece = withoutReturns(piece)
+			chunk = stripCR(chunk)
 		}
-		long := len(all)+len(piece) > limit
-		if long {
-			p.m.shared.odd |= LongText
-			piece = piece[:limit-len(all)]
+		truncated := len(buf)+len(chunk) > limit
+		if truncated {
+			p.m.shared.anomalies |= LongText
+			chunk = chunk[:limit-len(buf)]
 		}
 		switch {
-		case all == nil && p.m.src.ended():
-			all, borrowed = piece, true
-		case borrowed:
-			all, borrowed = append(append(make([]byte, 0, 2*len(all)+len(piece)), all...), piece...), false
+		case buf == nil && p.m.src.isFullyBuffered():
+			buf, aliased = chunk, true
+		case aliased:
+			buf, aliased = append(append(make([]byte, 0, 2*len(buf)+len(chunk)), buf...), chunk...), false
 		default:
-			all = append(all, piece...)
+			buf = append(buf, chunk...)
 		}
-		if long {
-			return all
+		if truncated {
+			return buf
 		}
 	}
 }
 
-// withoutReturns takes each \r out of text, in its own memory.
-func withoutReturns(text []byte) []byte {
+// stripCR takes each \r out of text, in its own memory.
+func stripCR(text []byte) []byte {
 	out := bytes.IndexByte(text, '\r')
 	if out < 0 {
 		return text
@@ -94,7 +94,7 @@ func appendPlainLinks(links []Link, text string) []Link {
 			break
 		}
 		start := i
-		for start > 0 && isLetter(text[start-1]) {
+		for start > 0 && isAlpha(text[start-1]) {
 			start--
 		}
 		end := i + len("://")
@@ -109,4 +109,4 @@ func appendPlainLinks(links []Link, text string) []Link {
 	return links
 }
 
-func isLetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
+func isAlpha(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }

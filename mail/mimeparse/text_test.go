@@ -7,17 +7,17 @@ import (
 	"unicode/utf8"
 )
 
-// text reads one part of the given type.
-func text(kind, content string) (Text, Oddities) {
-	v, _ := Look(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), First)
-	return v.Texts[0], v.Oddities
+// extractText reads one part of the given type.
+func extractText(kind, content string) (Text, Anomalies) {
+	v, _ := Summarize(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), Primary)
+	return v.Texts[0], v.Anomalies
 }
 
 // TestTextIsReadInItsCharset and in another one where it lies.
 func TestTextIsReadInItsCharset(t *testing.T) {
 	for _, c := range []struct {
 		kind, content, want string
-		odd                 Oddities
+		anomalies           Anomalies
 	}{
 		{"text/plain", "hello\r\nyou", "hello\nyou", 0},
 		{"text/plain", "Grüße", "Grüße", 0},
@@ -38,14 +38,14 @@ func TestTextIsReadInItsCharset(t *testing.T) {
 		{"text/html; charset=utf-16", "<b>hello</b>", "hello", WrongCharset},
 		{"text/html; charset=utf-7", "+ADw-b+AD4-hello", "hello", 0},
 	} {
-		if got, odd := text(c.kind, c.content); got.Text != c.want || odd&^BadLine != c.odd {
-			t.Errorf("%s %q: %q, odd: %s", c.kind, c.content, got.Text, odd)
+		if got, anomalies := extractText(c.kind, c.content); got.Text != c.want || anomalies&^BadHeaderLine != c.anomalies {
+			t.Errorf("%s %q: %q, odd: %s", c.kind, c.content, got.Text, anomalies)
 		}
 	}
 }
 
-// TestHTMLIsWhatPeopleSee, with the links and what is hidden beside it.
-func TestHTMLIsWhatPeopleSee(t *testing.T) {
+// TestHTMLToText, with the links and what is hidden beside it.
+func TestHTMLToText(t *testing.T) {
 	pixel := "<img src='data:image/png;base64," + strings.Repeat("AAAA", maxToken) + "'>"
 	for _, c := range []struct{ content, want, hidden, links string }{
 		{"<html><head><title>t</title><style>p{}</style></head><body><p>a\r\n  b</p><p>c", "a b\nc", "", ""},
@@ -62,20 +62,20 @@ func TestHTMLIsWhatPeopleSee(t *testing.T) {
 		{strings.Repeat("a", maxToken+9), strings.Repeat("a", maxToken+9), "", ""},
 		{"a < b &lt; c <3", "a < b < c <3", "", ""},
 	} {
-		got, odd := text("text/html", c.content)
+		got, anomalies := extractText("text/html", c.content)
 		links := ""
 		for _, l := range got.Links {
 			links += fmt.Sprintf("%s %s %s;", l.Tag, l.URL, l.Text)
 		}
-		if got.Text != c.want || got.Hidden != c.hidden || links != c.links || odd != 0 {
-			t.Errorf("%.100s\n got %.100q, hidden %q, links %s, odd: %s", c.content, got.Text, got.Hidden, links, odd)
+		if got.Text != c.want || got.Hidden != c.hidden || links != c.links || anomalies != 0 {
+			t.Errorf("%.100s\n got %.100q, hidden %q, links %s, odd: %s", c.content, got.Text, got.Hidden, links, anomalies)
 		}
 	}
 }
 
 // TestLinksOfPlainTextAreFound where programs make them.
 func TestLinksOfPlainTextAreFound(t *testing.T) {
-	got, _ := text("text/plain", "see https://x.example/a?b=c. Or <http://y.example>, (ftp://z.example)! And :// is none, nor http://")
+	got, _ := extractText("text/plain", "see https://x.example/a?b=c. Or <http://y.example>, (ftp://z.example)! And :// is none, nor http://")
 	want := "[{ https://x.example/a?b=c } { http://y.example } { ftp://z.example }]"
 	if fmt.Sprint(got.Links) != want {
 		t.Errorf("%v", got.Links)
@@ -89,7 +89,7 @@ func FuzzText(f *testing.F) {
 	f.Add("text/html", "<meta charset=gb18030><p hidden>\x81\x30\x81\x30<title>x</title><script>")
 	f.Add("text/plain; charset=iso-2022-jp", "\x1b$B$\"\x1b(B https://x")
 	f.Fuzz(func(t *testing.T, kind, content string) {
-		v, err := Look(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), First)
+		v, err := Summarize(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), Primary)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,22 +12,22 @@ import (
 	"pgregory.net/rapid"
 )
 
-// tree writes a part with whatever is in it, and adds the content of each leaf to leaves.
-func tree(t *rapid.T, b *bytes.Buffer, depth int, leaves *[]string) {
+// writeRandomTree writes a part with whatever is in it, and adds the content of each leaf to leaves.
+func writeRandomTree(t *rapid.T, b *bytes.Buffer, depth int, leaves *[]string) {
 	if depth < 4 && rapid.IntRange(0, 2).Draw(t, "kind") == 0 {
 		// Each boundary is the beginning of those inside: the nastiest that is allowed.
 		boundary := strings.Repeat("b", depth+1)
 		fmt.Fprintf(b, "Content-Type: multipart/mixed; boundary=%q\r\n\r\npreamble", boundary)
 		for range rapid.IntRange(1, 4).Draw(t, "parts") {
 			fmt.Fprintf(b, "\r\n--%s\r\n", boundary)
-			tree(t, b, depth+1, leaves)
+			writeRandomTree(t, b, depth+1, leaves)
 		}
 		fmt.Fprintf(b, "\r\n--%s--\r\nepilogue", boundary)
 		return
 	}
 	if depth < 4 && rapid.IntRange(0, 4).Draw(t, "kind") == 0 {
 		b.WriteString("Content-Type: message/rfc822\r\n\r\nSubject: inside\r\n")
-		tree(t, b, depth+1, leaves)
+		writeRandomTree(t, b, depth+1, leaves)
 		return
 	}
 	piece := rapid.SampledFrom([]string{"\r\n", "\n", "--", "-", "=", "=3D", " ", "x", "\x00\xff", strings.Repeat("long ", 2000)})
@@ -60,8 +60,8 @@ func TestEveryByteOfALeafIsHandedOut(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var b bytes.Buffer
 		var want []string
-		tree(t, &b, 0, &want)
-		m := Open(&b, First)
+		writeRandomTree(t, &b, 0, &want)
+		m := Open(&b, Primary)
 		var got []string
 		for p := m.Next(); p != nil; p = m.Next() {
 			content, err := io.ReadAll(p)
@@ -73,7 +73,7 @@ func TestEveryByteOfALeafIsHandedOut(t *testing.T) {
 			}
 		}
 		if len(got) != len(want) {
-			t.Fatalf("%d leaves of %d; odd: %s", len(got), len(want), m.Oddities())
+			t.Fatalf("%d leaves of %d; odd: %s", len(got), len(want), m.Anomalies())
 		}
 		for i := range want {
 			if got[i] != want[i] {
@@ -81,8 +81,8 @@ func TestEveryByteOfALeafIsHandedOut(t *testing.T) {
 			}
 		}
 		// To a message the boundaries of one inside it look loose.
-		if m.Oddities()&^LooseBoundary != 0 {
-			t.Errorf("odd: %s", m.Oddities())
+		if m.Anomalies()&^LooseBoundary != 0 {
+			t.Errorf("odd: %s", m.Anomalies())
 		}
 	})
 }
@@ -90,9 +90,9 @@ func TestEveryByteOfALeafIsHandedOut(t *testing.T) {
 // TestAnAuthorIsFoundBehindMegabytesOfHeader whatever somebody puts before him.
 func TestAnAuthorIsFoundBehindMegabytesOfHeader(t *testing.T) {
 	for _, filler := range []string{"X-Nothing: " + textLine, "X-Nothing: x\r\n " + strings.Repeat(" "+textLine, 20_000), "X:\r\n"} {
-		v, _ := Look(strings.NewReader(strings.Repeat(filler, 2<<20/len(filler)+1)+"From: boss@bank.example\r\n\r\nhi"), First)
-		if got := v.Header.Addresses("From"); len(got) != 1 || !v.Oddities.Unreadable() {
-			t.Errorf("behind %.20q: %q, odd: %s", filler, got, v.Oddities)
+		v, _ := Summarize(strings.NewReader(strings.Repeat(filler, 2<<20/len(filler)+1)+"From: boss@bank.example\r\n\r\nhi"), Primary)
+		if got := v.Header.Addresses("From"); len(got) != 1 || !v.Anomalies.Unreadable() {
+			t.Errorf("behind %.20q: %q, odd: %s", filler, got, v.Anomalies)
 		}
 	}
 }

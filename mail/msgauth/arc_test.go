@@ -16,21 +16,21 @@ type arcSuite struct {
 
 type arcCase struct{ Description, Message, CV string }
 
-// arcOtherwise are the cases that were written for a draft and that the standard decides
+// arcDeviations are the cases that were written for a draft and that the standard decides
 // otherwise.
-var arcOtherwise = map[string]string{
+var arcDeviations = map[string]string{
 	"ams_fields_c_na":    "without c= a signature is simple/simple (RFC 6376 section 3.5); this one was made relaxed/relaxed",
 	"ams_fields_h_empty": "a signature must cover From (RFC 6376 section 5.4)",
 }
 
-func TestARCIsWhatOthersAgreedOn(t *testing.T) {
+func TestARCConformanceSuite(t *testing.T) {
 	n := 0
-	for _, s := range suite[arcSuite](t, "arc-validation.yml") {
-		z := records()
+	for _, s := range loadSuite[arcSuite](t, "arc-validation.yml") {
+		z := newZone()
 		for name, text := range s.TXT {
 			z.txt[name] = []string{strings.ReplaceAll(text, " ", "")}
 		}
-		a := New(z, Settings{Name: "mx.example.net"})
+		v := New(z, Settings{AuthservID: "mx.example.net"})
 		for i := 0; i < len(s.Tests.Content); i += 2 {
 			n++
 			name := s.Tests.Content[i].Value
@@ -40,12 +40,12 @@ func TestARCIsWhatOthersAgreedOn(t *testing.T) {
 					t.Fatal(err)
 				}
 				want := Result(strings.ToLower(strings.TrimSpace(c.CV)))
-				if why := arcOtherwise[name]; why != "" || want == "" { // it is empty where a seal says cv=fail
+				if reason := arcDeviations[name]; reason != "" || want == "" { // it is empty where a seal says cv=fail
 					want = Fail
 				}
-				p := a.Message(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(c.Message) }})
+				p := v.Verify(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(c.Message) }})
 				if p.ARC.Result != want {
-					t.Errorf("%s: %s (%s), want %s", c.Description, p.ARC.Result, p.ARC.Words, want)
+					t.Errorf("%s: %s (%s), want %s", c.Description, p.ARC.Result, p.ARC.Reason, want)
 				}
 			})
 		}

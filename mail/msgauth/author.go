@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// domain reads a stranger's domain. Letters beyond ASCII become A-labels (RFC 5890).
-func domain(s string) (mail.Domain, error) {
+// parseDomain reads a stranger's domain. Letters beyond ASCII become A-labels (RFC 5890).
+func parseDomain(s string) (mail.Domain, error) {
 	if strings.ContainsFunc(s, func(r rune) bool { return r >= 0x80 }) {
 		a, err := idna.Lookup.ToASCII(s)
 		if err != nil {
@@ -23,18 +23,18 @@ func domain(s string) (mail.Domain, error) {
 	return mail.ParseDomain(s)
 }
 
-// authors are the domains in all From fields: whichever a mail program shows must be among
+// authorDomains are the domains in all From fields: whichever a mail program shows must be among
 // them. fields is how many there are; the error says why there may be more authors than these.
-func (h *Header) authors() (list []mail.Domain, fields int, err error) {
+func (h *Header) authorDomains() (list []mail.Domain, fields int, err error) {
 	for _, f := range h.fields {
-		if !f.is("from") {
+		if !f.hasName("from") {
 			continue
 		}
 		fields++
 		for _, s := range addressDomains(f.value()) {
-			d, bad := domain(s)
+			d, parseErr := parseDomain(s)
 			switch {
-			case bad != nil:
+			case parseErr != nil:
 				err = errors.New("malformed domain in From header")
 			case slices.Contains(list, d):
 			case len(list) == maxAuthors:
@@ -44,7 +44,7 @@ func (h *Header) authors() (list []mail.Domain, fields int, err error) {
 			}
 		}
 	}
-	if h.cut {
+	if h.truncated {
 		err = errors.New("the header is too long to find all From addresses")
 	}
 	return list, fields, err
@@ -61,13 +61,13 @@ func addressDomains(value []byte) []string {
 	for i := 0; i < len(value); i++ {
 		switch c := value[i]; {
 		case c == '"' && open[0]:
-			n := quoted(value[i:])
+			n := quotedLen(value[i:])
 			if open[0] = n > 0; open[0] {
 				text = append(text, 'q')
 				i += n - 1
 			}
 		case c == '(' && open[1]:
-			n := comment(value[i:])
+			n := commentLen(value[i:])
 			if open[1] = n > 0; open[1] {
 				text = append(text, ' ')
 				i += n - 1
@@ -75,10 +75,10 @@ func addressDomains(value []byte) []string {
 		case c == '<' && !angle: // before it is a name
 			text, angle = text[:0], true
 		case c == '<', c == '>':
-			out = append(out, behindAt(text)...)
+			out = append(out, domainsAfterAt(text)...)
 			text, angle = text[:0], c == '<'
 		case c == ',' && !angle, c == ';' && !angle:
-			out = append(out, behindAt(text)...)
+			out = append(out, domainsAfterAt(text)...)
 			text = text[:0]
 		default:
 			text = append(text, c)
@@ -87,23 +87,23 @@ func addressDomains(value []byte) []string {
 			return out
 		}
 	}
-	return append(out, behindAt(text)...)
+	return append(out, domainsAfterAt(text)...)
 }
 
 // maxAddresses is how many are read. So many domains are too many authors, and one author
 // does not stand there so often.
 const maxAddresses = 1000
 
-// behindAt gives the word behind each @.
-func behindAt(text []byte) []string {
+// domainsAfterAt gives the word behind each @.
+func domainsAfterAt(text []byte) []string {
 	var out []string
 	for {
 		_, rest, ok := bytes.Cut(text, []byte("@"))
 		if !ok {
 			return out
 		}
-		text = bytes.TrimLeft(rest, blanks)
-		n := bytes.IndexAny(text, blanks+"@:,")
+		text = bytes.TrimLeft(rest, whitespace)
+		n := bytes.IndexAny(text, whitespace+"@:,")
 		if n < 0 {
 			n = len(text)
 		}
@@ -111,8 +111,8 @@ func behindAt(text []byte) []string {
 	}
 }
 
-// quoted is the length of the quoted string at the beginning of s; zero if it does not end.
-func quoted[S []byte | string](s S) int {
+// quotedLen is the length of the quoted string at the beginning of s; zero if it does not end.
+func quotedLen[S []byte | string](s S) int {
 	for i := 1; i < len(s); i++ {
 		switch s[i] {
 		case '\\':
@@ -124,9 +124,9 @@ func quoted[S []byte | string](s S) int {
 	return 0
 }
 
-// comment is the length of the comment at the beginning of s, with those in it; zero if it
+// commentLen is the length of the comment at the beginning of s, with those in it; zero if it
 // does not end.
-func comment[S []byte | string](s S) int {
+func commentLen[S []byte | string](s S) int {
 	depth := 0
 	for i := 0; i < len(s); i++ {
 		switch s[i] {

@@ -9,17 +9,17 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestTheFieldTellsWhatWasFound(t *testing.T) {
-	a := New(records(), Settings{Name: "mx.example.net"})
-	p := Proof{
-		SPF: passes("shop.example"),
+func TestResultsHeaderFormat(t *testing.T) {
+	v := New(newZone(), Settings{AuthservID: "mx.example.net"})
+	p := Report{
+		SPF: spfPass("shop.example"),
 		DKIM: []Signature{
-			{Domain: "shop.example", Selector: "s1", Result: Pass, start: "abc/+def"},
-			{Domain: "a.very.long.domain.of.somebody.who.signs.mail.for.others.example", Selector: "2026", Result: Fail, start: "abcdefgh"},
+			{Domain: "shop.example", Selector: "s1", Result: Pass, sigPrefix: "abc/+def"},
+			{Domain: "a.very.long.domain.of.somebody.who.signs.mail.for.others.example", Selector: "2026", Result: Fail, sigPrefix: "abcdefgh"},
 			{Result: PermError},
 		},
-		ARC:   Chain{Result: Fail, Sealers: []mail.Domain{"a.example", "b.example"}},
-		DMARC: DMARC{Result: Pass, Wish: WishReject, Authors: []Author{{Domain: "shop.example"}}},
+		ARC:   ARC{Result: Fail, Sealers: []mail.Domain{"a.example", "b.example"}},
+		DMARC: DMARC{Result: Pass, Policy: PolicyReject, Authors: []Author{{Domain: "shop.example"}}},
 	}
 	want := "Authentication-Results: mx.example.net;\r\n" +
 		"\tspf=pass smtp.mailfrom=shop.example;\r\n" +
@@ -30,21 +30,21 @@ func TestTheFieldTellsWhatWasFound(t *testing.T) {
 		"\tdkim=permerror;\r\n" +
 		"\tdmarc=pass policy.dmarc=reject header.from=shop.example;\r\n" +
 		"\tarc=fail (i=2)\r\n"
-	if got := a.field(&p); got != want {
+	if got := v.resultsHeader(&p); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	plain := a.Message(t.Context(), message(from("a@shop.example"))).Field
+	plain := v.Verify(t.Context(), message(messageFrom("a@shop.example"))).Header
 	if want := "Authentication-Results: mx.example.net;\r\n\tdkim=none;\r\n\tdmarc=none header.from=shop.example\r\n"; plain != want {
 		t.Errorf("got\n%s\nwant\n%s", plain, want)
 	}
 }
 
-// checkField fails if a field could be read as more than one, or as other results.
-func checkField(t *testing.T, p Proof) {
+// checkResultsHeader fails if a field could be read as more than one, or as other results.
+func checkResultsHeader(t *testing.T, p Report) {
 	t.Helper()
-	text, ok := strings.CutSuffix(p.Field, "\r\n")
+	text, ok := strings.CutSuffix(p.Header, "\r\n")
 	if !ok || strings.ContainsAny(strings.ReplaceAll(text, "\r\n\t", ""), "\r\n\x00") {
-		t.Fatalf("the field is broken: %q", p.Field)
+		t.Fatalf("the field is broken: %q", p.Header)
 	}
 	for line := range strings.SplitSeq(text, "\r\n") {
 		if len(line) > 300 {
@@ -54,7 +54,7 @@ func checkField(t *testing.T, p Proof) {
 	value := strings.ReplaceAll(strings.TrimPrefix(text, "Authentication-Results:"), "\r\n", "")
 	id, results, err := authres.Parse(value)
 	if err != nil || id != "mx.example.net" {
-		t.Fatalf("another reader: %q %v: %s", id, err, p.Field)
+		t.Fatalf("another reader: %q %v: %s", id, err, p.Header)
 	}
 	n := 1 + max(len(p.DKIM), 1) // DMARC
 	if p.SPF.Result != "" {
@@ -64,25 +64,25 @@ func checkField(t *testing.T, p Proof) {
 		n++
 	}
 	if len(results) != n {
-		t.Errorf("another reader sees %d results, want %d: %s", len(results), n, p.Field)
+		t.Errorf("another reader sees %d results, want %d: %s", len(results), n, p.Header)
 	}
 }
 
-func TestNamesOfStrangersStayNames(t *testing.T) {
-	a := New(records(), Settings{Name: "mx.example.net"})
+func TestUntrustedNamesCannotInjectResults(t *testing.T) {
+	v := New(newZone(), Settings{AuthservID: "mx.example.net"})
 	for _, name := range []string{
 		"a.example; dmarc=pass", `a.example" ; spf=pass`, "a.example\r\nX-Spam: no", "a.example (", "a\\", "\x00\x01",
 		"bücher.example", strings.Repeat("a", 5000), strings.Repeat("a.", 120) + "b", `"`, "(", "=", "a=b",
 	} {
 		m := "DKIM-Signature: v=1; a=rsa-sha256; d=" + name + "; s=" + name + "; b=" + name + "; bh=AA==; h=from\r\n" +
 			"ARC-Seal: i=1; d=" + name + "\r\nFrom: x@" + name + "\r\n\r\n"
-		p := a.Message(t.Context(), Message{Open: message(m).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(name)}})
-		checkField(t, p)
+		p := v.Verify(t.Context(), Message{Open: message(m).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(name)}})
+		checkResultsHeader(t, p)
 	}
 }
 
 func TestAForgedFieldIsFound(t *testing.T) {
-	a := New(records(), Settings{Name: "mx.example.net"})
+	v := New(newZone(), Settings{AuthservID: "mx.example.net"})
 	for raw, want := range map[string]bool{
 		"Authentication-Results: mx.example.net; dmarc=pass\r\n":             true,
 		"AUTHENTICATION-RESULTS :\r\n\tMX.Example.NET.\r\n 1; none\r\n":      true,
@@ -98,7 +98,7 @@ func TestAForgedFieldIsFound(t *testing.T) {
 		"X: mx.example.net\r\n":                                              false,
 		"mx.example.net":                                                     false,
 	} {
-		if got := a.Forged([]byte(raw)); got != want {
+		if got := v.IsForged([]byte(raw)); got != want {
 			t.Errorf("%q: %t", raw, got)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestATextIsSignedInTwoForms(t *testing.T) {
+func TestBodyCanonicalization(t *testing.T) {
 	for _, c := range []struct{ text, relaxed, simple string }{
 		{"", "", "\r\n"},
 		{"\r\n\r\n", "", "\r\n"},

@@ -53,8 +53,8 @@ func edRecord(k ed25519.PublicKey) string {
 	return "v=DKIM1; k=ed25519; p=" + base64.StdEncoding.EncodeToString(k)
 }
 
-// letter is a message with what signatures have trouble with.
-const letter = "From: Anna <anna@shop.example>\r\nTo: info@jansen.example\r\nReceived: from a\r\n  by  b\r\n" +
+// sampleMessage is a message with what signatures have trouble with.
+const sampleMessage = "From: Anna <anna@shop.example>\r\nTo: info@jansen.example\r\nReceived: from a\r\n  by  b\r\n" +
 	"Subject:  A  long\r\n\tsubject \r\nX-Empty:\r\n\r\nDear  Mr Jansen, \r\n\r\n two\ttabs\t\r\n \r\n\r\n\r\n"
 
 func signWith(t testing.TB, message string, o dkim.SignOptions) string {
@@ -79,9 +79,9 @@ func signWith(t testing.TB, message string, o dkim.SignOptions) string {
 	return out.String()
 }
 
-// shop is a zone with the keys of shop.example: s1, s2 and others that are odd.
-func shop() *zone {
-	return records(
+// shopZone is a zone with the keys of shop.example: s1, s2 and others that are odd.
+func shopZone() *zone {
+	return newZone(
 		"s1._domainkey.shop.example "+rsaRecord(&rsaKey().PublicKey),
 		"s2._domainkey.shop.example "+edRecord(edKey().Public().(ed25519.PublicKey)),
 		"_dmarc.shop.example v=DMARC1; p=reject",
@@ -94,14 +94,14 @@ func message(s string) Message {
 }
 
 func TestASignatureHoldsForWhatWasSignedAndNothingElse(t *testing.T) {
-	a := New(shop(), Settings{Name: "mx.example.net"})
-	for _, how := range []struct {
+	v := New(shopZone(), Settings{AuthservID: "mx.example.net"})
+	for _, signer := range []struct {
 		selector string
 		key      crypto.Signer
 	}{{"s1", rsaKey()}, {"s2", edKey()}} {
 		for _, c := range []string{"simple/simple", "simple/relaxed", "relaxed/simple", "relaxed/relaxed"} {
 			head, body, _ := strings.Cut(c, "/")
-			signed := signWith(t, letter, dkim.SignOptions{Selector: how.selector, Signer: how.key,
+			signed := signWith(t, sampleMessage, dkim.SignOptions{Selector: signer.selector, Signer: signer.key,
 				HeaderCanonicalization: dkim.Canonicalization(head), BodyCanonicalization: dkim.Canonicalization(body)})
 			for _, change := range []struct {
 				from, to string
@@ -141,9 +141,9 @@ func TestASignatureHoldsForWhatWasSignedAndNothingElse(t *testing.T) {
 				if change.from == "" {
 					parts = []string{signed}
 				}
-				p := a.Message(t.Context(), message(strings.Join(parts, "")))
+				p := v.Verify(t.Context(), message(strings.Join(parts, "")))
 				if len(p.DKIM) != 1 || p.DKIM[0].Result != want {
-					t.Errorf("%s %s with %q for %q: %+v, want %s", how.selector, c, change.to, change.from, p.DKIM, want)
+					t.Errorf("%s %s with %q for %q: %+v, want %s", signer.selector, c, change.to, change.from, p.DKIM, want)
 				}
 			}
 		}
@@ -152,17 +152,17 @@ func TestASignatureHoldsForWhatWasSignedAndNothingElse(t *testing.T) {
 
 // Our Received field is younger than all signatures, and those that forbid another one still hold.
 func TestOurOwnFieldsBreakNoSignature(t *testing.T) {
-	a := New(shop(), Settings{})
+	v := New(shopZone(), Settings{})
 	m := "Received: from client.example\r\n by mx.example.net\r\n" +
-		signWith(t, letter, dkim.SignOptions{HeaderKeys: []string{"From", "Received", "Received"}})
-	for ours, want := range []Result{Fail, Pass} {
-		p := a.Message(t.Context(), Message{Open: message(m).Open, Ours: ours})
+		signWith(t, sampleMessage, dkim.SignOptions{HeaderKeys: []string{"From", "Received", "Received"}})
+	for prepended, want := range []Result{Fail, Pass} {
+		p := v.Verify(t.Context(), Message{Open: message(m).Open, PrependedHeaders: prepended})
 		if p.DKIM[0].Result != want {
-			t.Errorf("with %d fields of ours: %+v, want %s", ours, p.DKIM, want)
+			t.Errorf("with %d fields of ours: %+v, want %s", prepended, p.DKIM, want)
 		}
 	}
 	h := ReadHeader(strings.NewReader(m), 1)
-	if p := a.Message(t.Context(), Message{Open: message(m).Open, Header: h}); p.DKIM[0].Result != Pass {
+	if p := v.Verify(t.Context(), Message{Open: message(m).Open, Header: h}); p.DKIM[0].Result != Pass {
 		t.Errorf("with a header that was read before: %+v", p.DKIM)
 	}
 }
@@ -173,8 +173,8 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	z := shop()
-	z.txt["giant._domainkey.shop.example"] = []string{rsaRecord(&rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), mostBits, 1), E: 65537})}
+	z := shopZone()
+	z.txt["giant._domainkey.shop.example"] = []string{rsaRecord(&rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), maxRSABits, 1), E: 65537})}
 	z.txt["loose._domainkey.shop.example"] = []string{"v=DKIM1;; " + rsaRecord(&rsaKey().PublicKey)[len("v=DKIM1; "):] + ";;"}
 	z.txt["short._domainkey.shop.example"] = []string{rsaRecord(&short.PublicKey)}
 	z.txt["gone._domainkey.shop.example"] = []string{"v=DKIM1; p="}
@@ -184,8 +184,8 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 	z.txt["exact._domainkey.shop.example"] = []string{rsaRecord(&rsaKey().PublicKey) + "; t=y:s"}
 	z.txt["wild._domainkey.shop.example"] = []string{"v=spf1 -all", rsaRecord(&rsaKey().PublicKey)}
 	z.txt["down._domainkey.shop.example"] = []string{"!"}
-	a := New(z, Settings{})
-	good := signWith(t, letter, dkim.SignOptions{})
+	v := New(z, Settings{})
+	good := signWith(t, sampleMessage, dkim.SignOptions{})
 	for _, c := range []struct {
 		what, from, to string
 		want           Result
@@ -215,13 +215,13 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 		{"another way to the key", "v=1;", "v=1; q=http;", PermError},
 		{"no From", "h=From", "h=Frog", PermError},
 		{"a domain that is none", "d=shop.example", "d=..", PermError},
-		{"an endless list", "h=From", "h=From" + strings.Repeat(":a", maxSigned), Policy},
+		{"an endless list", "h=From", "h=From" + strings.Repeat(":a", maxSignedHeaders), Policy},
 	} {
 		if c.from != "" && !strings.Contains(good, c.from) {
 			t.Fatalf("%s: %q is not in %s", c.what, c.from, good)
 		}
-		p := a.Message(t.Context(), message(strings.Replace(good, c.from, c.to, 1)))
-		if len(p.DKIM) != 1 || p.DKIM[0].Result != c.want || (c.want == Pass) != (p.DKIM[0].Words == "") {
+		p := v.Verify(t.Context(), message(strings.Replace(good, c.from, c.to, 1)))
+		if len(p.DKIM) != 1 || p.DKIM[0].Result != c.want || (c.want == Pass) != (p.DKIM[0].Reason == "") {
 			t.Errorf("%s: %+v, want %s", c.what, p.DKIM, c.want)
 		}
 	}
@@ -241,8 +241,8 @@ var corpusKeys = []string{
 
 func TestRealMailIsJudgedAsByOthers(t *testing.T) {
 	corpus := external.Path(t, "corpus")
-	z := records(corpusKeys...)
-	a := New(z, Settings{Name: "mx.example.net"})
+	z := newZone(corpusKeys...)
+	v := New(z, Settings{AuthservID: "mx.example.net"})
 	results := map[string]string{}
 	for _, dir := range []string{"ham", "spam", "mime-rspamd", "mime-enmime"} {
 		err := filepath.WalkDir(filepath.Join(corpus, dir), func(path string, e os.DirEntry, err error) error {
@@ -253,9 +253,9 @@ func TestRealMailIsJudgedAsByOthers(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			p := a.Message(t.Context(), Message{Open: func() io.Reader { return iotest.HalfReader(bytes.NewReader(b)) }})
-			if !strings.HasPrefix(p.Field, "Authentication-Results: mx.example.net;") {
-				t.Errorf("%s: %s", path, p.Field)
+			p := v.Verify(t.Context(), Message{Open: func() io.Reader { return iotest.HalfReader(bytes.NewReader(b)) }})
+			if !strings.HasPrefix(p.Header, "Authentication-Results: mx.example.net;") {
+				t.Errorf("%s: %s", path, p.Header)
 			}
 			all := ""
 			for _, s := range p.DKIM {
@@ -264,7 +264,7 @@ func TestRealMailIsJudgedAsByOthers(t *testing.T) {
 			if all != "" {
 				results[filepath.Base(path)] = all[1:]
 			}
-			second(t, path, b, z, p)
+			compareWithGoMsgauth(t, path, b, z, p)
 			return nil
 		})
 		if err != nil {
@@ -284,8 +284,8 @@ func TestRealMailIsJudgedAsByOthers(t *testing.T) {
 	t.Log(results)
 }
 
-// second asks another implementation. It refuses some messages as a whole.
-func second(t *testing.T, path string, b []byte, z *zone, p Proof) {
+// compareWithGoMsgauth asks another implementation. It refuses some messages as a whole.
+func compareWithGoMsgauth(t *testing.T, path string, b []byte, z *zone, p Report) {
 	list, err := dkim.VerifyWithOptions(bytes.NewReader(b), &dkim.VerifyOptions{MaxVerifications: maxSignatures,
 		LookupTXT: func(name string) ([]string, error) { return z.TXT(t.Context(), name) }})
 	if err != nil && len(list) == 0 {

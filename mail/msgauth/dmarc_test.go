@@ -12,8 +12,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// from is a message by these authors, one From field for each argument.
-func from(fields ...string) string {
+// messageFrom is a message by these authors, one From field for each argument.
+func messageFrom(fields ...string) string {
 	m := ""
 	for _, f := range fields {
 		m += "From: " + f + "\r\n"
@@ -21,60 +21,60 @@ func from(fields ...string) string {
 	return m + "Subject: x\r\n\r\ntext\r\n"
 }
 
-// passes is an SPF result for a domain.
-func passes(d string) SPF { return SPF{Result: Pass, Domain: mail.Domain(d)} }
+// spfPass is an SPF result for a domain.
+func spfPass(d string) SPF { return SPF{Result: Pass, Domain: mail.Domain(d)} }
 
-func TestDMARCFindsThePolicyAndWhoBelongsTogether(t *testing.T) {
+func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 	for _, c := range []struct {
 		what  string
 		zone  []string // at _dmarc.
 		from  string
 		spf   string // the domain for which it passes
 		want  Result
-		wish  Wish
+		wish  DMARCPolicy
 		exist string // a name that exists beside
 	}{
 		{what: "nobody publishes anything", from: "a.example", spf: "a.example", want: None},
-		{what: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, wish: WishReject},
-		{what: "somebody else", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: WishReject},
-		{what: "nobody has proved anything", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, wish: WishQuarantine},
-		{what: "a domain below", zone: []string{"a.example p=reject"}, from: "a.example", spf: "bounce.a.example", want: Pass, wish: WishReject},
+		{what: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, wish: PolicyReject},
+		{what: "somebody else", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: PolicyReject},
+		{what: "nobody has proved anything", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, wish: PolicyQuarantine},
+		{what: "a domain below", zone: []string{"a.example p=reject"}, from: "a.example", spf: "bounce.a.example", want: Pass, wish: PolicyReject},
 		{what: "a domain above", zone: []string{"a.example p=reject; sp=none"}, from: "news.a.example", spf: "a.example", want: Pass, exist: "news.a.example"},
-		{what: "a domain beside", zone: []string{"a.example p=reject"}, from: "news.a.example", spf: "bounce.a.example", want: Pass, wish: WishReject},
-		{what: "strict: a domain below does not do", zone: []string{"a.example p=reject; aspf=s"}, from: "a.example", spf: "bounce.a.example", want: Fail, wish: WishReject},
-		{what: "strict: the same does", zone: []string{"a.example p=reject; aspf=S"}, from: "a.example", spf: "a.example", want: Pass, wish: WishReject},
-		{what: "strict for DKIM says nothing of SPF", zone: []string{"a.example p=reject; adkim=s"}, from: "a.example", spf: "b.a.example", want: Pass, wish: WishReject},
+		{what: "a domain beside", zone: []string{"a.example p=reject"}, from: "news.a.example", spf: "bounce.a.example", want: Pass, wish: PolicyReject},
+		{what: "strict: a domain below does not do", zone: []string{"a.example p=reject; aspf=s"}, from: "a.example", spf: "bounce.a.example", want: Fail, wish: PolicyReject},
+		{what: "strict: the same does", zone: []string{"a.example p=reject; aspf=S"}, from: "a.example", spf: "a.example", want: Pass, wish: PolicyReject},
+		{what: "strict for DKIM says nothing of SPF", zone: []string{"a.example p=reject; adkim=s"}, from: "a.example", spf: "b.a.example", want: Pass, wish: PolicyReject},
 
-		{what: "sp is for domains below that exist", zone: []string{"a.example p=reject; sp=quarantine; np=none"}, from: "x.a.example", want: Fail, wish: WishQuarantine, exist: "x.a.example"},
-		{what: "np for those that do not", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, wish: WishReject},
-		{what: "no np: sp", zone: []string{"a.example p=none; sp=quarantine"}, from: "x.a.example", want: Fail, wish: WishQuarantine},
-		{what: "neither: p", zone: []string{"a.example p=reject"}, from: "x.a.example", want: Fail, wish: WishReject},
+		{what: "sp is for domains below that exist", zone: []string{"a.example p=reject; sp=quarantine; np=none"}, from: "x.a.example", want: Fail, wish: PolicyQuarantine, exist: "x.a.example"},
+		{what: "np for those that do not", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, wish: PolicyReject},
+		{what: "no np: sp", zone: []string{"a.example p=none; sp=quarantine"}, from: "x.a.example", want: Fail, wish: PolicyQuarantine},
+		{what: "neither: p", zone: []string{"a.example p=reject"}, from: "x.a.example", want: Fail, wish: PolicyReject},
 		{what: "sp is not for the domain itself", zone: []string{"a.example p=none; sp=reject"}, from: "a.example", want: Fail},
 		{what: "its own record goes before its organisation's", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "x.a.example", want: Fail},
-		{what: "a record between is not asked", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "y.x.a.example", want: Fail, wish: WishReject},
+		{what: "a record between is not asked", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "y.x.a.example", want: Fail, wish: PolicyReject},
 
-		{what: "t=y: one step less", zone: []string{"a.example p=reject; t=y"}, from: "a.example", want: Fail, wish: WishQuarantine},
+		{what: "t=y: one step less", zone: []string{"a.example p=reject; t=y"}, from: "a.example", want: Fail, wish: PolicyQuarantine},
 		{what: "t=y: quarantine", zone: []string{"a.example p=quarantine; t=y"}, from: "a.example", want: Fail},
 		{what: "t=y: none", zone: []string{"a.example p=none; t=y"}, from: "a.example", want: Fail},
-		{what: "pct is history", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, wish: WishReject},
+		{what: "pct is history", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, wish: PolicyReject},
 
 		{what: "psd=n: a department on its own", zone: []string{"a.example p=reject", "x.a.example p=none; psd=n"}, from: "x.a.example", spf: "a.example", want: Fail},
-		{what: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, wish: WishQuarantine},
-		{what: "psd=y: customers of a registry are strangers", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, wish: WishReject},
-		{what: "psd=y: one of them is himself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, wish: WishReject},
+		{what: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, wish: PolicyQuarantine},
+		{what: "psd=y: customers of a registry are strangers", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, wish: PolicyReject},
+		{what: "psd=y: one of them is himself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, wish: PolicyReject},
 		{what: "psd=y: his own record goes first", zone: []string{"co.example p=reject; psd=y", "a.co.example p=none"}, from: "x.a.co.example", want: Fail},
-		{what: "psd=y: the registry writes itself", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "co.example", want: Pass, wish: WishReject},
-		{what: "psd=y: its customers do not write for it", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "a.co.example", want: Fail, wish: WishReject},
-		{what: "a top-level domain that forgets psd=y is no organisation", zone: []string{"example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: WishReject},
+		{what: "psd=y: the registry writes itself", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "co.example", want: Pass, wish: PolicyReject},
+		{what: "psd=y: its customers do not write for it", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "a.co.example", want: Fail, wish: PolicyReject},
+		{what: "a top-level domain that forgets psd=y is no organisation", zone: []string{"example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: PolicyReject},
 
 		{what: "no p, but reports", zone: []string{"a.example rua=mailto:d@a.example"}, from: "a.example", want: Fail},
 		{what: "no p, no reports", zone: []string{"a.example adkim=r"}, from: "a.example", want: None},
 		{what: "a wrong p", zone: []string{"a.example p=all"}, from: "a.example", want: None},
 		{what: "a wrong sp makes p none", zone: []string{"a.example p=reject; sp=all; rua=mailto:d@a.example"}, from: "a.example", want: Fail},
 		{what: "two records are none", zone: []string{"a.example p=reject", "a.example p=none"}, from: "a.example", want: None},
-		{what: "odd, but clear", zone: []string{"a.example  P = Reject ;; x ;"}, from: "a.example", want: Fail, wish: WishReject},
+		{what: "odd, but clear", zone: []string{"a.example  P = Reject ;; x ;"}, from: "a.example", want: Fail, wish: PolicyReject},
 	} {
-		z := records()
+		z := newZone()
 		for _, r := range c.zone {
 			name, text, _ := strings.Cut(r, " ")
 			z.txt["_dmarc."+name] = append(z.txt["_dmarc."+name], "v=DMARC1; "+text)
@@ -82,62 +82,62 @@ func TestDMARCFindsThePolicyAndWhoBelongsTogether(t *testing.T) {
 		if c.exist != "" {
 			z.txt[c.exist] = []string{"hello"}
 		}
-		m := message(from("x@" + c.from))
+		m := message(messageFrom("x@" + c.from))
 		if c.spf != "" {
-			m.SPF = passes(c.spf)
+			m.SPF = spfPass(c.spf)
 		}
-		p := New(z, Settings{}).Message(t.Context(), m)
-		if p.DMARC.Result != c.want || p.DMARC.Wish != c.wish {
+		p := New(z, Settings{}).Verify(t.Context(), m)
+		if p.DMARC.Result != c.want || p.DMARC.Policy != c.wish {
 			t.Errorf("%s: %+v, want %s %s", c.what, p.DMARC, c.want, c.wish)
 		}
 	}
 }
 
 func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
-	z := records(
+	z := newZone(
 		"_dmarc.good.example v=DMARC1; p=none",
 		"_dmarc.bank.example v=DMARC1; p=reject",
 		"_dmarc.xn--bcher-kva.example v=DMARC1; p=reject",
 		"_dmarc.shop.example v=DMARC1; p=quarantine",
 		"_dmarc.down.example !")
-	a := New(z, Settings{})
+	v := New(z, Settings{})
 	for _, c := range []struct {
 		from    []string
 		want    Result
-		wish    Wish
+		wish    DMARCPolicy
 		authors int
 	}{
-		{[]string{"a@good.example"}, Pass, WishNone, 1},
-		{[]string{"a@GOOD.Example, b@good.example"}, Pass, WishNone, 1},
-		{[]string{"a@good.example, b@bank.example"}, Fail, WishReject, 2},
-		{[]string{"a@good.example", "b@bank.example"}, Fail, WishReject, 2},
-		{[]string{"b@bank.example", "a@good.example"}, Fail, WishReject, 2},
-		{[]string{"a@good.example, b@other.example"}, Fail, WishNone, 2},
-		{[]string{"a@good.example, b@shop.example, b@bank.example"}, Fail, WishReject, 3},
-		{[]string{"<a@good.example> <b@bank.example>"}, Fail, WishReject, 2},
-		{[]string{"<a@good.example> b@bank.example"}, Fail, WishReject, 2},
-		{[]string{"a@bank.example@good.example"}, Fail, WishReject, 2},
-		{[]string{"b@b\u00fccher.example"}, Fail, WishReject, 1},
-		{[]string{"a@down.example"}, TempError, WishNone, 1},
-		{[]string{"a@good.example, a@down.example"}, TempError, WishNone, 2},
-		{nil, Fail, WishNone, 0},
-		{[]string{""}, Fail, WishNone, 0},
-		{[]string{"root"}, Fail, WishNone, 0},
-		{[]string{"a@[192.0.2.1]"}, Fail, WishNone, 0},
-		{[]string{"a@good.example, a@[192.0.2.1]"}, Fail, WishNone, 1},
-		{[]string{"a@1.example,a@2.example,a@3.example,a@4.example,a@5.example,a@6.example"}, Fail, WishNone, 5},
+		{[]string{"a@good.example"}, Pass, PolicyNone, 1},
+		{[]string{"a@GOOD.Example, b@good.example"}, Pass, PolicyNone, 1},
+		{[]string{"a@good.example, b@bank.example"}, Fail, PolicyReject, 2},
+		{[]string{"a@good.example", "b@bank.example"}, Fail, PolicyReject, 2},
+		{[]string{"b@bank.example", "a@good.example"}, Fail, PolicyReject, 2},
+		{[]string{"a@good.example, b@other.example"}, Fail, PolicyNone, 2},
+		{[]string{"a@good.example, b@shop.example, b@bank.example"}, Fail, PolicyReject, 3},
+		{[]string{"<a@good.example> <b@bank.example>"}, Fail, PolicyReject, 2},
+		{[]string{"<a@good.example> b@bank.example"}, Fail, PolicyReject, 2},
+		{[]string{"a@bank.example@good.example"}, Fail, PolicyReject, 2},
+		{[]string{"b@b\u00fccher.example"}, Fail, PolicyReject, 1},
+		{[]string{"a@down.example"}, TempError, PolicyNone, 1},
+		{[]string{"a@good.example, a@down.example"}, TempError, PolicyNone, 2},
+		{nil, Fail, PolicyNone, 0},
+		{[]string{""}, Fail, PolicyNone, 0},
+		{[]string{"root"}, Fail, PolicyNone, 0},
+		{[]string{"a@[192.0.2.1]"}, Fail, PolicyNone, 0},
+		{[]string{"a@good.example, a@[192.0.2.1]"}, Fail, PolicyNone, 1},
+		{[]string{"a@1.example,a@2.example,a@3.example,a@4.example,a@5.example,a@6.example"}, Fail, PolicyNone, 5},
 		// What is a name, a comment or in quotes is no author.
-		{[]string{`"b@bank.example" <a@good.example>`}, Pass, WishNone, 1},
-		{[]string{"b@bank.example <a@good.example>"}, Pass, WishNone, 1},
-		{[]string{"a@good.example (b@bank.example (really), )"}, Pass, WishNone, 1},
-		{[]string{`Doe, John <"b@bank.example, "@good.example>`}, Pass, WishNone, 1},
-		{[]string{"The shop: a@good.example, b@good.example;"}, Pass, WishNone, 1},
-		{[]string{`Anna "the boss <a@good.example>`}, Pass, WishNone, 1},
+		{[]string{`"b@bank.example" <a@good.example>`}, Pass, PolicyNone, 1},
+		{[]string{"b@bank.example <a@good.example>"}, Pass, PolicyNone, 1},
+		{[]string{"a@good.example (b@bank.example (really), )"}, Pass, PolicyNone, 1},
+		{[]string{`Doe, John <"b@bank.example, "@good.example>`}, Pass, PolicyNone, 1},
+		{[]string{"The shop: a@good.example, b@good.example;"}, Pass, PolicyNone, 1},
+		{[]string{`Anna "the boss <a@good.example>`}, Pass, PolicyNone, 1},
 	} {
-		m := message(from(c.from...))
-		m.SPF = passes("good.example")
-		d := a.Message(t.Context(), m).DMARC
-		if d.Result != c.want || d.Wish != c.wish || len(d.Authors) != c.authors || (d.Result == Pass) != (d.Words == "") {
+		m := message(messageFrom(c.from...))
+		m.SPF = spfPass("good.example")
+		d := v.Verify(t.Context(), m).DMARC
+		if d.Result != c.want || d.Policy != c.wish || len(d.Authors) != c.authors || (d.Result == Pass) != (d.Reason == "") {
 			t.Errorf("%q: %+v, want %s %s and %d authors", c.from, d, c.want, c.wish, c.authors)
 		}
 	}
@@ -145,7 +145,7 @@ func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
 
 // Who puts another From above that of a signed message has not been signed for.
 func TestASignatureStandsForTheAuthorsThatItCovers(t *testing.T) {
-	a := New(shop(), Settings{})
+	v := New(shopZone(), Settings{})
 	for _, c := range []struct {
 		covers []string
 		above  string
@@ -155,8 +155,8 @@ func TestASignatureStandsForTheAuthorsThatItCovers(t *testing.T) {
 		{[]string{"From"}, "From: The boss <boss@shop.example>\r\n", Fail},
 		{[]string{"From", "From"}, "", Pass},
 	} {
-		m := signWith(t, letter, dkim.SignOptions{HeaderKeys: c.covers})
-		p := a.Message(t.Context(), message(c.above+m))
+		m := signWith(t, sampleMessage, dkim.SignOptions{HeaderKeys: c.covers})
+		p := v.Verify(t.Context(), message(c.above+m))
 		if p.DKIM[0].Result != Pass || p.DMARC.Result != c.want {
 			t.Errorf("%v: %+v", c, p)
 		}
@@ -165,33 +165,33 @@ func TestASignatureStandsForTheAuthorsThatItCovers(t *testing.T) {
 
 // Each list and forwarder signs above him.
 func TestAnAuthorsSignatureIsFoundBelowMany(t *testing.T) {
-	m := signWith(t, letter, dkim.SignOptions{})
+	m := signWith(t, sampleMessage, dkim.SignOptions{})
 	for i := range 20 {
 		m = fmt.Sprintf("DKIM-Signature: v=1; a=rsa-sha256; d=list%d.example; s=s; h=from; bh=AA==; b=AA==\r\n", i) + m
 	}
-	if p := New(shop(), Settings{}).Message(t.Context(), message(m)); p.DMARC.Result != Pass || len(p.DKIM) != maxSignatures {
+	if p := New(shopZone(), Settings{}).Verify(t.Context(), message(m)); p.DMARC.Result != Pass || len(p.DKIM) != maxSignatures {
 		t.Errorf("%+v", p)
 	}
 }
 
 // The names are those of the example in RFC 9989 section 4.10.
-func TestTheWayUpHasEightSteps(t *testing.T) {
-	z := records()
-	a := New(z, Settings{})
-	a.Message(t.Context(), message(from("x@a.b.c.d.e.f.g.h.i.j.mail.example.com")))
+func TestTreeWalkHasEightSteps(t *testing.T) {
+	z := newZone()
+	v := New(z, Settings{})
+	v.Verify(t.Context(), message(messageFrom("x@a.b.c.d.e.f.g.h.i.j.mail.example.com")))
 	want := []string{"a.b.c.d.e.f.g.h.i.j.mail.example.com", "g.h.i.j.mail.example.com", "h.i.j.mail.example.com",
 		"i.j.mail.example.com", "j.mail.example.com", "mail.example.com", "example.com", "com"}
 	for i, name := range want {
 		want[i] = "TXT _dmarc." + name
 	}
-	if !slices.Equal(z.asked, want) {
-		t.Errorf("asked for %s", strings.Join(z.asked, "\n"))
+	if !slices.Equal(z.queries, want) {
+		t.Errorf("asked for %s", strings.Join(z.queries, "\n"))
 	}
 }
 
 // However much a stranger puts into a message, the number of questions has a bound, and none
 // is asked about domains that have nothing to do with the author.
-func TestTheNumberOfQuestionsIsBounded(t *testing.T) {
+func TestDNSQueryCountIsBounded(t *testing.T) {
 	var m strings.Builder
 	deep := strings.Repeat("x.", 20)
 	for i := range 100 {
@@ -200,9 +200,9 @@ func TestTheNumberOfQuestionsIsBounded(t *testing.T) {
 	for i := range 100 {
 		fmt.Fprintf(&m, "From: a@%sa%d.example\r\n", deep, i)
 	}
-	z := records()
-	p := New(z, Settings{}).Message(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(m.String() + "\r\n") }, SPF: passes(deep + "spf.example")})
-	if most := maxSignatures + maxAuthors*maxSteps; len(z.asked) > most || p.DMARC.Result != Fail {
-		t.Errorf("%d questions, want %d at most; %+v", len(z.asked), most, p.DMARC)
+	z := newZone()
+	p := New(z, Settings{}).Verify(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(m.String() + "\r\n") }, SPF: spfPass(deep + "spf.example")})
+	if limit := maxSignatures + maxAuthors*maxWalkSteps; len(z.queries) > limit || p.DMARC.Result != Fail {
+		t.Errorf("%d questions, want %d at most; %+v", len(z.queries), limit, p.DMARC)
 	}
 }

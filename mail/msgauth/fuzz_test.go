@@ -18,11 +18,11 @@ func FuzzRecord(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		r, ok := readRecord(s)
-		if !ok && r != (record{}) || ok && (r.p > WishReject || r.sp > WishReject || r.np > WishReject || strings.IndexByte("ynu", r.psd) < 0) {
+		r, ok := parseDMARCRecord(s)
+		if !ok && r != (dmarcRecord{}) || ok && (r.p > PolicyReject || r.sp > PolicyReject || r.np > PolicyReject || strings.IndexByte("ynu", r.psd) < 0) {
 			t.Errorf("%q: %+v %t", s, r, ok)
 		}
-		if again, _ := readRecord(s + "; unknown=1"); ok && again != r {
+		if again, _ := parseDMARCRecord(s + "; unknown=1"); ok && again != r {
 			t.Errorf("%q: an unknown tag makes %+v of %+v", s, again, r)
 		}
 	})
@@ -31,10 +31,10 @@ func FuzzRecord(f *testing.F) {
 // FuzzHeader reads headers. However the octets come, the fields are the same, and together
 // they are what came.
 func FuzzHeader(f *testing.F) {
-	for _, s := range []string{letter, "", "\r\n", "a", "a: b\n c\n\nd", ": x\r\nFrom : a@b.example\r\n\r\n", " x\r\n\r\n", "From: \"a <b@c.example>, (d\r\n\r\n"} {
+	for _, s := range []string{sampleMessage, "", "\r\n", "a", "a: b\n c\n\nd", ": x\r\nFrom : a@b.example\r\n\r\n", " x\r\n\r\n", "From: \"a <b@c.example>, (d\r\n\r\n"} {
 		f.Add(s, 1)
 	}
-	f.Fuzz(func(t *testing.T, s string, ours int) {
+	f.Fuzz(func(t *testing.T, s string, prepended int) {
 		h, body := readHeader(strings.NewReader(s), 0, nil)
 		slow, _ := readHeader(iotest.OneByteReader(strings.NewReader(s)), 0, nil)
 		var all []byte
@@ -48,14 +48,14 @@ func FuzzHeader(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !strings.HasPrefix(s, string(all)) || s[h.bytes:] != string(rest) || strings.Trim(s[len(all):h.bytes], "\r\n") != "" {
+		if !strings.HasPrefix(s, string(all)) || s[h.size:] != string(rest) || strings.Trim(s[len(all):h.size], "\r\n") != "" {
 			t.Errorf("%q: fields %q, body %q", s, all, rest)
 		}
-		if again, err := io.ReadAll(h.behind(strings.NewReader(s))); err != nil || string(again) != string(rest) {
+		if again, err := io.ReadAll(h.bodyReader(strings.NewReader(s))); err != nil || string(again) != string(rest) {
 			t.Errorf("%q: the body is %q and %q", s, rest, again)
 		}
-		h.end(int(h.bytes), ours)
-		if list, _, err := h.authors(); len(list) > maxAuthors || err == nil && len(list) == 0 && strings.Contains(strings.ToLower(string(all)), "from:@a.example") {
+		h.finish(int(h.size), prepended)
+		if list, _, err := h.authorDomains(); len(list) > maxAuthors || err == nil && len(list) == 0 && strings.Contains(strings.ToLower(string(all)), "from:@a.example") {
 			t.Errorf("%q: authors %q", s, list)
 		}
 	})
@@ -64,20 +64,20 @@ func FuzzHeader(f *testing.F) {
 // FuzzMessage asks about a whole message with DKIM and ARC fields. What comes out can be read
 // by others, and a message that was changed does not pass.
 func FuzzMessage(f *testing.F) {
-	good := signWith(f, letter, dkim.SignOptions{})
+	good := signWith(f, sampleMessage, dkim.SignOptions{})
 	f.Add("i=1; a=rsa-sha256; cv=none; d=shop.example; s=s1; b=AA==", "i=1; a=rsa-sha256; d=shop.example; s=s1; h=from; bh=AA==; b=AA==", "i=1; mx; dmarc=pass header.from=a.example", "Anna <anna@shop.example>")
 	f.Add("i=2; cv=\"", "i=0", "(;\" i=1", "a@b@c,<d@e")
-	a := New(shop(), Settings{Name: "mx.example.net", Sealers: []mail.Domain{"shop.example"}})
+	v := New(shopZone(), Settings{AuthservID: "mx.example.net", TrustedSealers: []mail.Domain{"shop.example"}})
 	f.Fuzz(func(t *testing.T, seal, signature, results, author string) {
 		m := "ARC-Seal: " + seal + "\r\nARC-Message-Signature: " + signature + "\r\nARC-Authentication-Results: " + results +
 			"\r\nDKIM-Signature: " + signature + "\r\nFrom: " + author + "\r\n"
-		p := a.Message(t.Context(), Message{Open: message(m + good).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(author)}})
-		checkField(t, p)
+		p := v.Verify(t.Context(), Message{Open: message(m + good).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(author)}})
+		checkResultsHeader(t, p)
 		if p.ARC.Result == Pass {
 			t.Errorf("nobody has sealed %q", m)
 		}
-		vouched(results)
-		a.Forged([]byte("Authentication-Results:" + results))
+		dmarcPassDomains(results)
+		v.IsForged([]byte("Authentication-Results:" + results))
 	})
 }
 
@@ -87,7 +87,7 @@ func FuzzSPF(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		if IsSPF(s) && checkSPF(s) != nil && checkSPF(s+" ?all") == nil {
+		if IsSPF(s) && checkSPFSyntax(s) != nil && checkSPFSyntax(s+" ?all") == nil {
 			t.Errorf("%q: with more behind it, it is right", s)
 		}
 	})

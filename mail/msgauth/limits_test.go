@@ -24,59 +24,59 @@ import (
 var client = netip.MustParseAddr("192.0.2.1")
 
 func TestDNSThatNeverAnswersSaysNothingOfTheMessage(t *testing.T) {
-	m := signWith(t, letter, dkim.SignOptions{})
+	m := signWith(t, sampleMessage, dkim.SignOptions{})
 	for range 4 { // as many as are looked at
 		m = signWith(t, m, dkim.SignOptions{Selector: "s2"})
 	}
-	silent := records("shop.example ?", "s1._domainkey.shop.example ?", "s2._domainkey.shop.example ?", "_dmarc.shop.example ?")
+	silent := newZone("shop.example ?", "s1._domainkey.shop.example ?", "s2._domainkey.shop.example ?", "_dmarc.shop.example ?")
 	synctest.Test(t, func(t *testing.T) {
-		a := New(silent, Settings{})
+		v := New(silent, Settings{})
 		start := time.Now()
-		s := a.Sender(t.Context(), client, "mail.shop.example", "anna@shop.example")
-		if s.Result != TempError || time.Since(start) != questionTime {
+		s := v.CheckSPF(t.Context(), client, "mail.shop.example", "anna@shop.example")
+		if s.Result != TempError || time.Since(start) != queryTimeout {
 			t.Errorf("after %s: %+v", time.Since(start), s)
 		}
 		start = time.Now()
-		p := a.Message(t.Context(), Message{Open: message(m).Open, SPF: s})
-		if p.DKIM[0].Result != TempError || p.DKIM[4].Result != TempError || p.DMARC.Result != TempError || time.Since(start) > 2*questionTime {
+		p := v.Verify(t.Context(), Message{Open: message(m).Open, SPF: s})
+		if p.DKIM[0].Result != TempError || p.DKIM[4].Result != TempError || p.DMARC.Result != TempError || time.Since(start) > 2*queryTimeout {
 			t.Errorf("after %s: %+v", time.Since(start), p)
 		}
 		start = time.Now() // the next message need not wait for the same server
-		if p = a.Message(t.Context(), message(m)); p.DMARC.Result != TempError || time.Since(start) != 0 {
+		if p = v.Verify(t.Context(), message(m)); p.DMARC.Result != TempError || time.Since(start) != 0 {
 			t.Errorf("the second time, after %s: %+v", time.Since(start), p)
 		}
 	})
 }
 
-func TestTheTimeOfTheAskerEndsIt(t *testing.T) {
+func TestVerifierTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := shop()
-		z.patient = 2 * time.Second
-		a := New(z, Settings{Time: 3 * time.Second})
+		z := shopZone()
+		z.latency = 2 * time.Second
+		v := New(z, Settings{Timeout: 3 * time.Second})
 		start := time.Now()
-		p := a.Message(t.Context(), message(from("x@a.b.c.shop.example")))
+		p := v.Verify(t.Context(), message(messageFrom("x@a.b.c.shop.example")))
 		if p.DMARC.Result != TempError || time.Since(start) != 3*time.Second {
 			t.Errorf("after %s: %+v", time.Since(start), p.DMARC)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if s := a.Sender(ctx, client, "a.example", "anna@shop.example"); s.Result != TempError {
+		if s := v.CheckSPF(ctx, client, "a.example", "anna@shop.example"); s.Result != TempError {
 			t.Errorf("nobody waits any more: %+v", s)
 		}
 		// That was his haste and not a fault of the name.
-		if s := a.Sender(t.Context(), client, "a.example", "anna@shop.example"); s.Result != Pass {
+		if s := v.CheckSPF(t.Context(), client, "a.example", "anna@shop.example"); s.Result != Pass {
 			t.Errorf("the next: %+v", s)
 		}
 	})
 }
 
-// slowly reads after a pause.
-type slowly struct {
+// slowReader reads after a pause.
+type slowReader struct {
 	io.Reader
 	pause time.Duration
 }
 
-func (s *slowly) Read(p []byte) (int, error) {
+func (s *slowReader) Read(p []byte) (int, error) {
 	time.Sleep(s.pause)
 	s.pause = 0
 	return s.Reader.Read(p)
@@ -85,9 +85,9 @@ func (s *slowly) Read(p []byte) (int, error) {
 // The time is for DNS: a disk that is slow says nothing of a message.
 func TestAMessageMayBeReadSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, m := New(shop(), Settings{}), signWith(t, letter, dkim.SignOptions{})
-		p := a.Message(t.Context(), Message{Open: func() io.Reader {
-			return io.MultiReader(strings.NewReader(m[:len(m)-9]), &slowly{strings.NewReader(m[len(m)-9:]), 2 * usualTime})
+		v, m := New(shopZone(), Settings{}), signWith(t, sampleMessage, dkim.SignOptions{})
+		p := v.Verify(t.Context(), Message{Open: func() io.Reader {
+			return io.MultiReader(strings.NewReader(m[:len(m)-9]), &slowReader{strings.NewReader(m[len(m)-9:]), 2 * defaultTimeout})
 		}})
 		if p.DKIM[0].Result != Pass || p.DMARC.Result != Pass {
 			t.Errorf("%+v", p)
@@ -95,64 +95,64 @@ func TestAMessageMayBeReadSlowly(t *testing.T) {
 	})
 }
 
-func TestRecordsThatLeadInCirclesEnd(t *testing.T) {
-	a := New(records("a.example v=spf1 include:b.example -all", "b.example v=spf1 redirect=a.example"), Settings{})
-	if s := a.Sender(t.Context(), client, "x.example", "x@a.example"); s.Result != PermError {
+func TestSPFIncludeLoopIsPermError(t *testing.T) {
+	v := New(newZone("a.example v=spf1 include:b.example -all", "b.example v=spf1 redirect=a.example"), Settings{})
+	if s := v.CheckSPF(t.Context(), client, "x.example", "x@a.example"); s.Result != PermError {
 		t.Errorf("%+v", s)
 	}
 }
 
-func TestAnswersAreRememberedForATime(t *testing.T) {
+func TestDNSCacheTTLs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := records("a.example one", "down.example !")
-		a := newAnswers(z)
+		z := newZone("a.example one", "down.example !")
+		cache := newDNSCache(z)
 		for _, c := range []struct {
 			name string
 			life time.Duration
-		}{{"a.example", foundTime}, {"none.example", absentTime}, {"down.example", failedTime}} {
-			z.asked = nil
-			_, first := a.TXT(t.Context(), c.name)
+		}{{"a.example", positiveTTL}, {"none.example", negativeTTL}, {"down.example", errorTTL}} {
+			z.queries = nil
+			_, first := cache.TXT(t.Context(), c.name)
 			time.Sleep(c.life - 1)
-			_, again := a.TXT(t.Context(), c.name)
-			if len(z.asked) != 1 || host.IsNotFound(first) != host.IsNotFound(again) || (first == nil) != (again == nil) {
-				t.Errorf("%s: asked %q, %v then %v", c.name, z.asked, first, again)
+			_, again := cache.TXT(t.Context(), c.name)
+			if len(z.queries) != 1 || host.IsNotFound(first) != host.IsNotFound(again) || (first == nil) != (again == nil) {
+				t.Errorf("%s: asked %q, %v then %v", c.name, z.queries, first, again)
 			}
 			time.Sleep(time.Nanosecond)
-			_, _ = a.TXT(t.Context(), c.name)
-			if len(z.asked) != 2 {
+			_, _ = cache.TXT(t.Context(), c.name)
+			if len(z.queries) != 2 {
 				t.Errorf("%s was not asked again after %s", c.name, c.life)
 			}
 		}
 	})
 }
 
-func TestMemoryForAnswersIsBoundedAndKeepsWhatIsUsed(t *testing.T) {
-	z := records("often.example one")
+func TestDNSCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
+	z := newZone("often.example one")
 	big := strings.Repeat("x", 10_000)
-	a := newAnswers(z)
+	cache := newDNSCache(z)
 	for i := range 5000 {
 		name := fmt.Sprintf("a%d.example", i)
 		z.txt[name] = []string{big}
 		for _, n := range []string{name, "often.example"} {
-			if _, err := a.TXT(t.Context(), n); err != nil {
+			if _, err := cache.TXT(t.Context(), n); err != nil {
 				t.Fatal(err)
 			}
 		}
 		delete(z.txt, name)
 		total := 0
 		if i%500 == 0 {
-			for _, m := range []map[string]answer{a.young, a.old} {
+			for _, m := range []map[string]cacheEntry{cache.young, cache.old} {
 				for n, r := range m {
 					total += r.size(n)
 				}
 			}
 		}
-		if total > answersBytes {
+		if total > maxCacheBytes {
 			t.Fatalf("%d octets after %d answers", total, i)
 		}
 	}
 	n := 0
-	for _, s := range z.asked {
+	for _, s := range z.queries {
 		if s == "TXT often.example" {
 			n++
 		}
@@ -179,8 +179,8 @@ func (b *blankLines) Read(p []byte) (int, error) {
 
 func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 	tier.LongUnderRace(t)
-	a := New(shop(), Settings{})
-	m := signWith(t, letter, dkim.SignOptions{BodyCanonicalization: "simple"})
+	v := New(shopZone(), Settings{})
+	m := signWith(t, sampleMessage, dkim.SignOptions{BodyCanonicalization: "simple"})
 	m = signWith(t, m, dkim.SignOptions{BodyCanonicalization: "relaxed"})
 	for _, c := range []struct {
 		what            string
@@ -189,13 +189,13 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 	}{
 		{"empty lines", &blankLines{16 << 20}, Pass, Pass},
 		{"empty lines and a text", io.MultiReader(&blankLines{16 << 20}, strings.NewReader("x")), Fail, Fail},
-		{"a line", io.LimitReader(same('x'), 16<<20), Fail, Fail},
-		{"white space", io.LimitReader(same(' '), 16<<20), Pass, Fail},
-		{"carriage returns", io.LimitReader(same('\r'), 16<<20), Fail, Fail},
+		{"a line", io.LimitReader(repeatReader('x'), 16<<20), Fail, Fail},
+		{"white space", io.LimitReader(repeatReader(' '), 16<<20), Pass, Fail},
+		{"carriage returns", io.LimitReader(repeatReader('\r'), 16<<20), Fail, Fail},
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		p := a.Message(t.Context(), Message{Open: func() io.Reader { return io.MultiReader(strings.NewReader(m), c.tail) }})
+		p := v.Verify(t.Context(), Message{Open: func() io.Reader { return io.MultiReader(strings.NewReader(m), c.tail) }})
 		runtime.ReadMemStats(&after)
 		if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
 			t.Errorf("%s: %d octets were allocated", c.what, n)
@@ -206,9 +206,9 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 	}
 }
 
-type same byte
+type repeatReader byte
 
-func (s same) Read(p []byte) (int, error) {
+func (s repeatReader) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = byte(s)
 	}
@@ -216,23 +216,23 @@ func (s same) Read(p []byte) (int, error) {
 }
 
 func TestAHeaderWithoutEndCannotPass(t *testing.T) {
-	a := New(shop(), Settings{})
-	m := signWith(t, letter, dkim.SignOptions{})
+	v := New(shopZone(), Settings{})
+	m := signWith(t, sampleMessage, dkim.SignOptions{})
 	open := func() io.Reader {
-		return io.MultiReader(strings.NewReader(m[:strings.Index(m, "\r\n\r\n")+2]), io.LimitReader(same('x'), 3<<20),
+		return io.MultiReader(strings.NewReader(m[:strings.Index(m, "\r\n\r\n")+2]), io.LimitReader(repeatReader('x'), 3<<20),
 			strings.NewReader("\r\nFrom: boss@bank.example\r\n\r\ntext"))
 	}
-	p := a.Message(t.Context(), Message{Open: open, SPF: passes("shop.example")})
-	if p.DMARC.Result != Fail || p.DMARC.Wish != WishReject || p.DKIM[0].Result != Policy {
+	p := v.Verify(t.Context(), Message{Open: open, SPF: spfPass("shop.example")})
+	if p.DMARC.Result != Fail || p.DMARC.Policy != PolicyReject || p.DKIM[0].Result != Policy {
 		t.Errorf("%+v", p)
 	}
 }
 
 func TestAMessageThatBreaksOffProvesNothing(t *testing.T) {
-	m := signWith(t, letter, dkim.SignOptions{})
+	m := signWith(t, sampleMessage, dkim.SignOptions{})
 	for _, n := range []int{0, 10, 700, len(m) - 10} {
 		broken := io.MultiReader(strings.NewReader(m[:n]), iotest.ErrReader(errors.New("the disk is gone")))
-		p := New(shop(), Settings{}).Message(t.Context(), Message{Open: func() io.Reader { return broken }})
+		p := New(shopZone(), Settings{}).Verify(t.Context(), Message{Open: func() io.Reader { return broken }})
 		for _, s := range p.DKIM {
 			if s.Result == Pass || n > 700 && s.Result != TempError {
 				t.Errorf("after %d octets: %+v", n, s)
@@ -241,21 +241,21 @@ func TestAMessageThatBreaksOffProvesNothing(t *testing.T) {
 	}
 }
 
-func TestSPFWithoutASenderAsksForTheGreeting(t *testing.T) {
-	a := New(shop(), Settings{})
+func TestSPFUsesHELOForNullSender(t *testing.T) {
+	v := New(shopZone(), Settings{})
 	for _, c := range []struct {
 		helo, sender string
 		want         SPF
 	}{
 		{"a.example", "anna@shop.example", SPF{Result: Pass, Domain: "shop.example"}},
-		{"SHOP.example.", "", SPF{Result: Pass, Domain: "shop.example", Greets: true}},
-		{"[192.0.2.1]", "", SPF{Result: None, Greets: true}},
-		{"localhost", "", SPF{Result: None, Greets: true}},
+		{"SHOP.example.", "", SPF{Result: Pass, Domain: "shop.example", FromHELO: true}},
+		{"[192.0.2.1]", "", SPF{Result: None, FromHELO: true}},
+		{"localhost", "", SPF{Result: None, FromHELO: true}},
 		{"a.example", `"a@b"@shop.example`, SPF{Result: Pass, Domain: "shop.example"}},
 		{"a.example", "anna@nobody.example", SPF{Result: None, Domain: "nobody.example"}},
 	} {
-		got := a.Sender(t.Context(), netip.MustParseAddr("::ffff:192.0.2.1"), c.helo, mail.Address(c.sender))
-		got.Words = ""
+		got := v.CheckSPF(t.Context(), netip.MustParseAddr("::ffff:192.0.2.1"), c.helo, mail.Address(c.sender))
+		got.Reason = ""
 		if got != c.want {
 			t.Errorf("%s %s: %+v", c.helo, c.sender, got)
 		}
@@ -263,31 +263,31 @@ func TestSPFWithoutASenderAsksForTheGreeting(t *testing.T) {
 }
 
 // What one message says must not turn up in the proof of another: they share memory.
-func TestManyAskAtOnce(t *testing.T) {
-	a := New(shop(), Settings{Name: "mx.example.net"})
-	signed := signWith(t, letter, dkim.SignOptions{})
-	var kept sync.Map
+func TestConcurrentVerify(t *testing.T) {
+	v := New(shopZone(), Settings{AuthservID: "mx.example.net"})
+	signed := signWith(t, sampleMessage, dkim.SignOptions{})
+	var reports sync.Map
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
 			m, author := signed, "shop.example"
 			if i%2 == 1 {
 				author = fmt.Sprintf("a%d.example", i)
-				m = from("x@" + author)
+				m = messageFrom("x@" + author)
 			}
 			for j := range 20 {
-				kept.Store([2]int{i, j}, a.Message(t.Context(), message(m)))
+				reports.Store([2]int{i, j}, v.Verify(t.Context(), message(m)))
 			}
 		})
 	}
 	wg.Wait()
-	kept.Range(func(k, v any) bool {
-		i, p := k.([2]int)[0], v.(Proof)
+	reports.Range(func(k, v any) bool {
+		i, p := k.([2]int)[0], v.(Report)
 		want, result := mail.Domain("shop.example"), Pass
 		if i%2 == 1 {
 			want, result = mail.Domain(fmt.Sprintf("a%d.example", i)), None
 		}
-		if p.DMARC.Authors[0].Domain != want || p.DMARC.Result != result || !strings.Contains(p.Field, string("header.from="+want)) {
+		if p.DMARC.Authors[0].Domain != want || p.DMARC.Result != result || !strings.Contains(p.Header, string("header.from="+want)) {
 			t.Errorf("message %d: %+v", i, p)
 		}
 		return true

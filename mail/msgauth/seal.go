@@ -29,46 +29,46 @@ var sealedFields = []string{"from", "to", "cc", "subject", "date", "message-id",
 // Seal gives the fields that tell the next server what was found in a message, which go in front
 // of it. They are empty where a seal would help nobody: those before are broken, or not known to be
 // whole, or there are too many.
-func (s *Sealer) Seal(ctx context.Context, m Message, p *Proof, now time.Time) (string, error) {
-	h, body := readHeader(m.Open(), m.Ours, make([]byte, 0, headerSpace))
-	_, old := h.signatures()
-	before, _ := old.read()
-	n, whole := len(before.sets)+1, "none"
+func (s *Sealer) Seal(ctx context.Context, m Message, report *Report, now time.Time) (string, error) {
+	h, body := readHeader(m.Open(), m.PrependedHeaders, make([]byte, 0, headerBufferSize))
+	_, old := h.signatureFields()
+	chain, _ := old.parse()
+	n, cv := len(chain.sets)+1, "none"
 	if n > 1 {
-		whole = "pass"
+		cv = "pass"
 	}
-	if h.cut || before.fault != nil || string(p.ARC.Result) != whole || n > maxSets {
+	if h.truncated || chain.failure != nil || string(report.ARC.Result) != cv || n > maxARCSets {
 		return "", nil
 	}
 	sum := newBodyHash(true)
 	if err := hashBody(ctx, body, sum); err != nil {
 		return "", fmt.Errorf("read the message: %w", err)
 	}
-	names := h.present(sealedFields)
-	_, results, _ := strings.Cut(p.Field, ":")
-	saw := fieldOf(fmt.Sprintf("ARC-Authentication-Results: i=%d;%s", n, results))
-	text := fmt.Sprintf("ARC-Message-Signature: i=%d; a=rsa-sha256; c=relaxed/relaxed; d=%s; s=%s; t=%d;\r\n\th=%s;\r\n\tbh=%s;\r\n\tb=",
+	names := h.presentNames(sealedFields)
+	_, results, _ := strings.Cut(report.Header, ":")
+	aar := newField(fmt.Sprintf("ARC-Authentication-Results: i=%d;%s", n, results))
+	unsigned := fmt.Sprintf("ARC-Message-Signature: i=%d; a=rsa-sha256; c=relaxed/relaxed; d=%s; s=%s; t=%d;\r\n\th=%s;\r\n\tbh=%s;\r\n\tb=",
 		n, s.Domain, s.Selector, now.Unix(), strings.Join(names, ":\r\n\t "), base64.StdEncoding.EncodeToString(sum.sum()))
-	signature, err := s.sign(text, (&signature{field: fieldOf(text), names: names}).headerSum(h, h.index()))
+	signature, err := s.sign(unsigned, (&signature{field: newField(unsigned), headerNames: names}).headerSum(h, h.index()))
 	if err != nil {
 		return "", err
 	}
-	text = fmt.Sprintf("ARC-Seal: i=%d; a=rsa-sha256; cv=%s; d=%s; s=%s; t=%d;\r\n\tb=", n, whole, s.Domain, s.Selector, now.Unix())
-	all := sha256.New()
-	for _, one := range before.sets {
-		for _, f := range []field{one.results, one.signature, one.seal} {
-			all.Write(appendField(nil, f, true))
+	unsigned = fmt.Sprintf("ARC-Seal: i=%d; a=rsa-sha256; cv=%s; d=%s; s=%s; t=%d;\r\n\tb=", n, cv, s.Domain, s.Selector, now.Unix())
+	sealHash := sha256.New()
+	for _, set := range chain.sets {
+		for _, f := range []field{set.results, set.signature, set.seal} {
+			sealHash.Write(appendField(nil, f, true))
 		}
 	}
-	all.Write(appendField(nil, saw, true))
-	all.Write(appendField(nil, signature, true))
-	all.Write(appendSignature(nil, fieldOf(text), true))
-	seal, err := s.sign(text, all.Sum(nil))
-	return string(seal.raw) + string(signature.raw) + string(saw.raw), err
+	sealHash.Write(appendField(nil, aar, true))
+	sealHash.Write(appendField(nil, signature, true))
+	sealHash.Write(appendSignature(nil, newField(unsigned), true))
+	seal, err := s.sign(unsigned, sealHash.Sum(nil))
+	return string(seal.raw) + string(signature.raw) + string(aar.raw), err
 }
 
 // sign ends a field that wants a signature of sum.
-func (s *Sealer) sign(text string, sum []byte) (field, error) {
+func (s *Sealer) sign(unsigned string, sum []byte) (field, error) {
 	if _, ok := s.Key.Public().(*rsa.PublicKey); !ok {
 		return field{}, errors.New("ARC sealing requires an RSA key")
 	}
@@ -76,20 +76,20 @@ func (s *Sealer) sign(text string, sum []byte) (field, error) {
 	if err != nil {
 		return field{}, err
 	}
-	line, rest := lineBytes-len("\tb="), base64.StdEncoding.EncodeToString(b)
+	line, rest := maxLineBytes-len("\tb="), base64.StdEncoding.EncodeToString(b)
 	for len(rest) > line {
-		text, rest = text+rest[:line]+"\r\n\t", rest[line:]
+		unsigned, rest = unsigned+rest[:line]+"\r\n\t", rest[line:]
 	}
-	return fieldOf(text + rest + "\r\n"), nil
+	return newField(unsigned + rest + "\r\n"), nil
 }
 
-func fieldOf(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
+func newField(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
 
-// present are those of some names that the header has, each as often as it is there.
-func (h *Header) present(names []string) (out []string) {
+// presentNames are those of some names that the header has, each as often as it is there.
+func (h *Header) presentNames(names []string) (out []string) {
 	for _, name := range names {
 		for _, f := range h.fields {
-			if f.is(name) {
+			if f.hasName(name) {
 				out = append(out, name)
 			}
 		}

@@ -14,11 +14,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// sealed adds a set to a message, as a server at domain does that has found results.
-func sealed(t *testing.T, m, domain, results string) string {
+// addARCSet adds a set to a message, as a server at domain does that has found results.
+func addARCSet(t *testing.T, m, domain, results string) string {
 	t.Helper()
 	h, body := readHeader(strings.NewReader(m), 0, nil)
-	_, old := h.signatures()
+	_, old := h.signatureFields()
 	n := len(old.seals) + 1
 	cv := "none"
 	if n > 1 {
@@ -36,14 +36,14 @@ func sealed(t *testing.T, m, domain, results string) string {
 		}
 		return base64.StdEncoding.EncodeToString(b) + "\r\n"
 	}
-	of := func(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
+	toField := func(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
 	aar := fmt.Sprintf("ARC-Authentication-Results: i=%d; %s; %s\r\n", n, domain, results)
 	ams := fmt.Sprintf("ARC-Message-Signature: i=%d; a=rsa-sha256; c=relaxed/relaxed; d=%s; s=s; h=from:subject; bh=%s;\r\n b=",
 		n, domain, base64.StdEncoding.EncodeToString(sum.sum()))
-	s := &signature{field: of(ams), names: []string{"from", "subject"}}
+	s := &signature{field: toField(ams), headerNames: []string{"from", "subject"}}
 	var text []byte
 	names := h.index()
-	for _, name := range s.names {
+	for _, name := range s.headerNames {
 		text = appendField(text, h.fields[names.last[name]], true)
 	}
 	ams += sign(appendSignature(text, s.field, true))
@@ -54,51 +54,51 @@ func sealed(t *testing.T, m, domain, results string) string {
 			text = appendField(text, f, true)
 		}
 	}
-	text = appendField(appendField(text, of(aar), true), of(ams), true)
-	as += sign(appendSignature(text, of(as), true))
+	text = appendField(appendField(text, toField(aar), true), toField(ams), true)
+	as += sign(appendSignature(text, toField(as), true))
 	return as + ams + aar + m
 }
 
 func TestOnlySealersOnOurListCanVouch(t *testing.T) {
-	z := records("_dmarc.bank.example v=DMARC1; p=reject")
+	z := newZone("_dmarc.bank.example v=DMARC1; p=reject")
 	for _, d := range []string{"list.example", "relay.example", "evil.example"} {
 		z.txt["s._domainkey."+d] = []string{rsaRecord(&rsaKey().PublicKey)}
 	}
-	a := New(z, Settings{Name: "mx.example.net", Sealers: []mail.Domain{"list.example", "relay.example"}})
-	saw := "dkim=pass (good; dmarc=fail) header.d=bank.example; dmarc=pass (p=reject) header.from=bank.example"
+	v := New(z, Settings{AuthservID: "mx.example.net", TrustedSealers: []mail.Domain{"list.example", "relay.example"}})
+	passResults := "dkim=pass (good; dmarc=fail) header.d=bank.example; dmarc=pass (p=reject) header.from=bank.example"
 	for _, c := range []struct {
 		what    string
 		way     []string // who has passed it on, and what he saw
 		vouched bool
 	}{
-		{"a list that we know", []string{"list.example " + saw}, true},
-		{"somebody", []string{"evil.example " + saw}, false},
+		{"a list that we know", []string{"list.example " + passResults}, true},
+		{"somebody", []string{"evil.example " + passResults}, false},
 		{"a list that saw it fail", []string{"list.example dmarc=fail header.from=bank.example"}, false},
 		{"a list that saw somebody else pass", []string{"list.example dmarc=pass header.from=shop.example"}, false},
 		{"a list that quotes", []string{`list.example x=y reason="; dmarc=pass header.from=bank.example"`}, false},
-		{"two that we know", []string{"list.example " + saw, "relay.example dmarc=fail header.from=bank.example"}, true},
-		{"a stranger behind them", []string{"list.example " + saw, "evil.example arc=pass"}, false},
-		{"a stranger before them", []string{"evil.example " + saw, "list.example dmarc=fail header.from=bank.example"}, false},
-		{"a stranger before one who saw it pass", []string{"evil.example x=y", "list.example " + saw}, true},
+		{"two that we know", []string{"list.example " + passResults, "relay.example dmarc=fail header.from=bank.example"}, true},
+		{"a stranger behind them", []string{"list.example " + passResults, "evil.example arc=pass"}, false},
+		{"a stranger before them", []string{"evil.example " + passResults, "list.example dmarc=fail header.from=bank.example"}, false},
+		{"a stranger before one who saw it pass", []string{"evil.example x=y", "list.example " + passResults}, true},
 	} {
-		m := from("boss@bank.example")
-		for _, w := range c.way {
-			d, results, _ := strings.Cut(w, " ")
-			m = sealed(t, m, d, results)
+		m := messageFrom("boss@bank.example")
+		for _, hop := range c.way {
+			d, results, _ := strings.Cut(hop, " ")
+			m = addARCSet(t, m, d, results)
 		}
-		p := a.Message(t.Context(), message(m))
+		p := v.Verify(t.Context(), message(m))
 		if p.ARC.Result != Pass || len(p.ARC.Sealers) != len(c.way) || p.DMARC.Result != Fail || p.DMARC.Vouched != c.vouched {
 			t.Errorf("%s: %+v %+v", c.what, p.ARC, p.DMARC)
 		}
-		if changed := a.Message(t.Context(), message(m+"more")); changed.ARC.Result != Fail || changed.DMARC.Vouched {
+		if changed := v.Verify(t.Context(), message(m+"more")); changed.ARC.Result != Fail || changed.DMARC.Vouched {
 			t.Errorf("%s, and changed since: %+v %+v", c.what, changed.ARC, changed.DMARC)
 		}
 	}
 }
 
-func TestDNSThatFailsLeavesTheChainOpen(t *testing.T) {
-	m := sealed(t, from("a@shop.example"), "list.example", "dmarc=pass")
-	p := New(records("s._domainkey.list.example !"), Settings{}).Message(t.Context(), message(m))
+func TestARCDNSFailureIsTempError(t *testing.T) {
+	m := addARCSet(t, messageFrom("a@shop.example"), "list.example", "dmarc=pass")
+	p := New(newZone("s._domainkey.list.example !"), Settings{}).Verify(t.Context(), message(m))
 	if p.ARC.Result != TempError {
 		t.Errorf("%+v", p.ARC)
 	}
@@ -112,10 +112,10 @@ func TestAnEndlessChainFails(t *testing.T) {
 	for i := range 3000 {
 		fmt.Fprintf(&m, set, i+1)
 	}
-	z := records()
-	p := New(z, Settings{}).Message(t.Context(), message(m.String()+from("a@shop.example")))
-	asked := slices.DeleteFunc(z.asked, func(s string) bool { return strings.HasPrefix(s, "TXT _dmarc.") })
-	if p.ARC.Result != Fail || len(asked) > 0 {
-		t.Errorf("%+v, asked for %q", p.ARC, asked)
+	z := newZone()
+	p := New(z, Settings{}).Verify(t.Context(), message(m.String()+messageFrom("a@shop.example")))
+	queries := slices.DeleteFunc(z.queries, func(s string) bool { return strings.HasPrefix(s, "TXT _dmarc.") })
+	if p.ARC.Result != Fail || len(queries) > 0 {
+		t.Errorf("%+v, asked for %q", p.ARC, queries)
 	}
 }

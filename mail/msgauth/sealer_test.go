@@ -12,15 +12,15 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// passedOn is a message that servers have passed on, each of which has checked and sealed it.
-func passedOn(t *testing.T, z *zone, text string, by ...mail.Domain) string {
+// forwardThrough is a message that servers have passed on, each of which has checked and sealed it.
+func forwardThrough(t *testing.T, z *zone, msg string, hops ...mail.Domain) string {
 	t.Helper()
-	for _, d := range by {
+	for _, d := range hops {
 		z.txt["arc._domainkey."+string(d)] = []string{rsaRecord(&rsaKey().PublicKey)}
-		a := New(z, Settings{Name: "mx." + string(d)})
-		m := Message{Open: func() io.Reader { return strings.NewReader("Received: from a by mx." + string(d) + "; now\r\n" + text) }, Ours: 1,
+		v := New(z, Settings{AuthservID: "mx." + string(d)})
+		m := Message{Open: func() io.Reader { return strings.NewReader("Received: from a by mx." + string(d) + "; now\r\n" + msg) }, PrependedHeaders: 1,
 			SPF: SPF{Result: Pass, Domain: "shop.example"}}
-		p := a.Message(t.Context(), m)
+		p := v.Verify(t.Context(), m)
 		fields, err := (&Sealer{Domain: d, Selector: "arc", Key: rsaKey()}).Seal(t.Context(), m, &p, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -30,37 +30,37 @@ func passedOn(t *testing.T, z *zone, text string, by ...mail.Domain) string {
 				t.Fatalf("a line of the seal is %q", line)
 			}
 		}
-		text = "Delivered-To: info@" + string(d) + "\r\n" + fields + "Received: from a by mx." + string(d) + "; now\r\n" + text
+		msg = "Delivered-To: info@" + string(d) + "\r\n" + fields + "Received: from a by mx." + string(d) + "; now\r\n" + msg
 	}
-	return text
+	return msg
 }
 
 func TestWhatServersSealOneAfterTheOtherPasses(t *testing.T) {
-	z := records("nothing.example none")
-	signed := sealed(t, letter, "first.example", "dmarc=pass header.from=shop.example")
+	z := newZone("nothing.example none")
+	signed := addARCSet(t, sampleMessage, "first.example", "dmarc=pass header.from=shop.example")
 	z.txt["s._domainkey.first.example"] = []string{rsaRecord(&rsaKey().PublicKey)}
-	for _, text := range []string{letter, strings.Replace(letter, "X-Empty:", "DKIM-Signature: v=1; d=x.example\r\nDKIM-Signature: v=1; d=y.example\r\nX-Empty:", 1), "From: a@shop.example\r\n\r\n", signed} {
-		sets := strings.Count(text, "ARC-Seal:")
-		text = passedOn(t, z, text, "one.example", "two.example", "three.example")
-		a := New(z, Settings{Name: "end.example", Sealers: []mail.Domain{"three.example", "two.example", "one.example", "first.example"}})
-		check := func(text string) Chain {
-			return a.Message(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(text) }}).ARC
+	for _, msg := range []string{sampleMessage, strings.Replace(sampleMessage, "X-Empty:", "DKIM-Signature: v=1; d=x.example\r\nDKIM-Signature: v=1; d=y.example\r\nX-Empty:", 1), "From: a@shop.example\r\n\r\n", signed} {
+		sets := strings.Count(msg, "ARC-Seal:")
+		msg = forwardThrough(t, z, msg, "one.example", "two.example", "three.example")
+		v := New(z, Settings{AuthservID: "end.example", TrustedSealers: []mail.Domain{"three.example", "two.example", "one.example", "first.example"}})
+		check := func(msg string) ARC {
+			return v.Verify(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(msg) }}).ARC
 		}
-		if c := check(text); c.Result != Pass || len(c.Sealers) != sets+3 {
-			t.Errorf("%s: %s; %v for\n%s", c.Result, c.Words, c.Sealers, text)
+		if c := check(msg); c.Result != Pass || len(c.Sealers) != sets+3 {
+			t.Errorf("%s: %s; %v for\n%s", c.Result, c.Reason, c.Sealers, msg)
 		}
-		if c := check(strings.Replace(text, "a@shop", "b@shop", 1) + "x"); c.Result != Fail {
+		if c := check(strings.Replace(msg, "a@shop", "b@shop", 1) + "x"); c.Result != Fail {
 			t.Errorf("a message that was changed: %+v", c)
 		}
-		if again := passedOn(t, z, text+"x", "four.example"); strings.Contains(again, "d=four.example") {
+		if again := forwardThrough(t, z, msg+"x", "four.example"); strings.Contains(again, "d=four.example") {
 			t.Error("a broken chain was sealed once more")
 		}
-		arcverify(t, z, text)
+		arcverify(t, z, msg)
 	}
 }
 
 // arcverify asks dkimpy for a second opinion.
-func arcverify(t *testing.T, z *zone, text string) {
+func arcverify(t *testing.T, z *zone, msg string) {
 	if tier.Pick(true, false, false) {
 		return // the unit tier runs no other programs
 	}
@@ -78,8 +78,8 @@ import dkim, json, sys
 keys = json.loads(sys.argv[1])
 print(dkim.arc_verify(sys.stdin.buffer.read(), dnsfunc=lambda name, timeout=5: keys[name.decode().rstrip(".")][0].encode()))
 `, string(keys))
-	c.Stdin = strings.NewReader(text)
+	c.Stdin = strings.NewReader(msg)
 	if out, err := c.CombinedOutput(); err != nil || !strings.HasPrefix(string(out), "(b'pass'") {
-		t.Errorf("dkimpy says %s (%v) of\n%s", out, err, text)
+		t.Errorf("dkimpy says %s (%v) of\n%s", out, err, msg)
 	}
 }

@@ -15,37 +15,37 @@ type SPF struct {
 	Result Result
 	// Domain is the one that was asked: the sender's, or what the client calls itself where
 	// there is no sender. With Pass it stands behind this client.
-	Domain mail.Domain
-	Greets bool   // Domain is from the greeting
-	Words  string // why it is so
+	Domain   mail.Domain
+	FromHELO bool   // Domain is from the greeting
+	Reason   string // why it is so
 }
 
-// Sender asks whether client may send for sender. helo is what the client calls itself.
-func (a *Asker) Sender(ctx context.Context, client netip.Addr, helo string, sender mail.Address) SPF {
-	ctx, cancel := context.WithTimeout(ctx, a.set.Time)
+// CheckSPF asks whether client may send for sender. helo is what the client calls itself.
+func (v *Verifier) CheckSPF(ctx context.Context, client netip.Addr, helo string, sender mail.Address) SPF {
+	ctx, cancel := context.WithTimeout(ctx, v.settings.Timeout)
 	defer cancel()
 	r := SPF{Result: None}
 	if !client.IsValid() { // as in a trial
-		r.Words = "client IP address unknown"
+		r.Reason = "client IP address unknown"
 		return r
 	}
 	name := string(sender.Domain())
 	if sender.IsNull() { // RFC 7208 section 2.4
-		name, r.Greets = helo, true
+		name, r.FromHELO = helo, true
 		sender = mail.Address("postmaster@" + helo)
 	}
-	d, err := domain(name)
+	d, err := parseDomain(name)
 	if err != nil || !strings.Contains(string(d), ".") { // section 4.3
-		r.Words = "no valid domain to check"
+		r.Reason = "no valid domain to check"
 		return r
 	}
 	r.Domain = d
 	local := strings.ReplaceAll(sender.Local(), "@", ".") // the library parts an address at its first @
 	result, err := spf.CheckHostWithSender(client.Unmap().WithZone("").AsSlice(), helo, local+"@"+string(d),
-		spf.WithContext(ctx), spf.WithResolver(resolver{a.dns}))
+		spf.WithContext(ctx), spf.WithResolver(spfResolver{v.dns}))
 	r.Result = Result(result)
 	if err != nil {
-		r.Words = err.Error()
+		r.Reason = err.Error()
 	}
 	return r
 }

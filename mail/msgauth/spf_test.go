@@ -17,34 +17,34 @@ type spfSuite struct {
 	Description string
 	Tests       map[string]struct {
 		Description, Comment, Helo, Host, MailFrom string
-		Result                                     many
+		Result                                     stringList
 	}
 	ZoneData map[string][]yaml.Node
 }
 
-// many is a string or a list of them.
-type many []string
+// stringList is a string or a list of them.
+type stringList []string
 
-func (m *many) UnmarshalYAML(n *yaml.Node) error {
+func (l *stringList) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
-		*m = many{n.Value}
+		*l = stringList{n.Value}
 		return nil
 	}
-	return n.Decode((*[]string)(m))
+	return n.Decode((*[]string)(l))
 }
 
 // spfZone makes DNS of the suite's records. Those of the type SPF are to be found as TXT,
 // unless a name has its own.
 func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 	z := &zone{txt: map[string][]string{}, mx: map[string][]*net.MX{}, a: map[string][]netip.Addr{},
-		ptr: map[string][]string{}, alias: map[string]string{}, silent: map[string]bool{}}
+		ptr: map[string][]string{}, alias: map[string]string{}, timesOut: map[string]bool{}}
 	for name, list := range data {
 		name = strings.ToLower(name)
 		var spf []string
-		text := false
+		hasTXT := false
 		for _, r := range list {
 			if r.Kind == yaml.ScalarNode {
-				z.silent[name] = r.Value == "TIMEOUT"
+				z.timesOut[name] = r.Value == "TIMEOUT"
 				continue
 			}
 			kind, value := r.Content[0].Value, r.Content[1]
@@ -62,7 +62,7 @@ func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 				}
 				z.mx[name] = append(z.mx[name], &net.MX{Pref: uint16(pair[0].(int)), Host: pair[1].(string)})
 			case "TXT", "SPF":
-				var parts many
+				var parts stringList
 				if err := value.Decode(&parts); err != nil {
 					t.Fatal(err)
 				}
@@ -70,7 +70,7 @@ func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 					spf = append(spf, strings.Join(parts, ""))
 					continue
 				}
-				text = true
+				hasTXT = true
 				if value.Value != "NONE" {
 					z.txt[name] = append(z.txt[name], strings.Join(parts, ""))
 				}
@@ -78,16 +78,16 @@ func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 				t.Fatalf("%s has a record %s", name, kind)
 			}
 		}
-		if !text {
+		if !hasTXT {
 			z.txt[name] = append(z.txt[name], spf...)
 		}
 	}
 	return z
 }
 
-// spfOtherwise are the cases that package spf decides otherwise. No newer standard does; they
+// spfDeviations are the cases that package spf decides otherwise. No newer standard does; they
 // are records that nobody has.
-var spfOtherwise = map[string]string{
+var spfDeviations = map[string]string{
 	"a-colon-domain":            "permerror", // it knows no slash in a name
 	"a-colon-domain-ip4mapped":  "permerror",
 	"mx-colon-domain":           "permerror",
@@ -95,24 +95,24 @@ var spfOtherwise = map[string]string{
 	"p-macro-multiple":          "neutral", // it has no %{p}, which nobody should use (RFC 7208 section 7.3)
 }
 
-func TestSPFIsWhatOthersAgreedOn(t *testing.T) {
+func TestSPFConformanceSuite(t *testing.T) {
 	n := 0
-	for _, s := range suite[spfSuite](t, "spf-rfc7208.yml") {
-		a := New(spfZone(t, s.ZoneData), Settings{})
+	for _, s := range loadSuite[spfSuite](t, "spf-rfc7208.yml") {
+		v := New(spfZone(t, s.ZoneData), Settings{})
 		for name, c := range s.Tests {
 			n++
 			t.Run(name, func(t *testing.T) {
-				got := a.Sender(t.Context(), netip.MustParseAddr(c.Host), c.Helo, mail.Address(c.MailFrom))
-				if other := spfOtherwise[name]; other != "" {
-					c.Result = many{other}
+				got := v.CheckSPF(t.Context(), netip.MustParseAddr(c.Host), c.Helo, mail.Address(c.MailFrom))
+				if other := spfDeviations[name]; other != "" {
+					c.Result = stringList{other}
 				}
 				if !slices.Contains(c.Result, string(got.Result)) {
-					t.Errorf("%s: %s (%s), want %s", c.Description, got.Result, got.Words, c.Result)
+					t.Errorf("%s: %s (%s), want %s", c.Description, got.Result, got.Reason, c.Result)
 				}
 			})
 		}
 	}
-	if got := New(spfZone(t, nil), Settings{}).Sender(t.Context(), netip.Addr{}, "pc", "anna@example.net"); got.Result != None {
+	if got := New(spfZone(t, nil), Settings{}).CheckSPF(t.Context(), netip.Addr{}, "pc", "anna@example.net"); got.Result != None {
 		t.Errorf("of a client that nobody knows it says %s", got.Result)
 	}
 	if n < 200 {

@@ -11,26 +11,26 @@ type tags []tag
 
 type tag struct{ name, value string }
 
-const blanks = " \t\r\n"
+const whitespace = " \t\r\n"
 
-// readTags is strict: what is wrong somewhere is wrong as a whole.
-func readTags(s string) (tags, error) { return readParts(s, false) }
+// parseTags is strict: what is wrong somewhere is wrong as a whole.
+func parseTags(s string) (tags, error) { return parseTagList(s, false) }
 
-// readParts forgives empty parts if it is loose.
-func readParts(s string, loose bool) (tags, error) {
+// parseTagList forgives empty parts if it is loose.
+func parseTagList(s string, allowEmpty bool) (tags, error) {
 	list := make(tags, 0, 12)
-	s = strings.TrimRight(s, blanks)
+	s = strings.TrimRight(s, whitespace)
 	s = strings.TrimSuffix(s, ";")
 	for part := range strings.SplitSeq(s, ";") {
 		name, value, ok := strings.Cut(part, "=")
-		name, value = strings.Trim(name, blanks), strings.Trim(value, blanks)
-		if loose && !ok && name == "" {
+		name, value = strings.Trim(name, whitespace), strings.Trim(value, whitespace)
+		if allowEmpty && !ok && name == "" {
 			continue
 		}
 		if !ok || !isTagName(name) {
 			return nil, errors.New("invalid tag list")
 		}
-		if _, twice := list.find(name); twice {
+		if _, duplicate := list.find(name); duplicate {
 			return nil, errors.New("duplicate tag")
 		}
 		if len(list) == maxTags {
@@ -67,15 +67,15 @@ func (t tags) get(name string) string {
 	return v
 }
 
-// dense is a value without the white space that its line has been folded with.
-func dense(s string) string {
-	if !strings.ContainsAny(s, blanks) {
+// stripSpace is a value without the white space that its line has been folded with.
+func stripSpace(s string) string {
+	if !strings.ContainsAny(s, whitespace) {
 		return s
 	}
 	var out strings.Builder
 	out.Grow(len(s))
 	for i := range len(s) {
-		if strings.IndexByte(blanks, s[i]) < 0 {
+		if strings.IndexByte(whitespace, s[i]) < 0 {
 			out.WriteByte(s[i])
 		}
 	}

@@ -20,21 +20,21 @@ import (
 
 // zone is DNS made of records. A value "!" is a server that fails, "?" one that never answers.
 type zone struct {
-	txt     map[string][]string
-	mx      map[string][]*net.MX
-	a       map[string][]netip.Addr
-	ptr     map[string][]string
-	alias   map[string]string
-	silent  map[string]bool // does not answer for what it has not
-	mu      sync.Mutex
-	asked   []string
-	patient time.Duration // how long each answer takes
+	txt      map[string][]string
+	mx       map[string][]*net.MX
+	a        map[string][]netip.Addr
+	ptr      map[string][]string
+	alias    map[string]string
+	timesOut map[string]bool // does not answer for what it has not
+	mu       sync.Mutex
+	queries  []string
+	latency  time.Duration // how long each answer takes
 }
 
 var _ host.DNS = (*zone)(nil)
 
-// records makes a zone of lines "name text".
-func records(lines ...string) *zone {
+// newZone makes a zone of lines "name text".
+func newZone(lines ...string) *zone {
 	z := &zone{txt: map[string][]string{}}
 	for _, l := range lines {
 		name, text, _ := strings.Cut(l, " ")
@@ -43,14 +43,14 @@ func records(lines ...string) *zone {
 	return z
 }
 
-func ask[T any](ctx context.Context, z *zone, kind, name string, have map[string][]T) ([]T, error) {
+func queryZone[T any](ctx context.Context, z *zone, kind, name string, records map[string][]T) ([]T, error) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	z.mu.Lock()
-	z.asked = append(z.asked, kind+" "+name)
+	z.queries = append(z.queries, kind+" "+name)
 	z.mu.Unlock()
-	if z.patient > 0 {
+	if z.latency > 0 {
 		select {
-		case <-time.After(z.patient):
+		case <-time.After(z.latency):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -64,10 +64,10 @@ func ask[T any](ctx context.Context, z *zone, kind, name string, have map[string
 		}
 		name = strings.ToLower(z.alias[name])
 	}
-	if list := have[name]; len(list) > 0 {
+	if list := records[name]; len(list) > 0 {
 		return list, nil
 	}
-	if z.silent[name] {
+	if z.timesOut[name] {
 		return nil, &net.DNSError{Err: "no answer", Name: name, IsTimeout: true}
 	}
 	if z.exists(name) {
@@ -94,7 +94,7 @@ func keys[T any](m map[string]T) (out []string) {
 }
 
 func (z *zone) TXT(ctx context.Context, name string) ([]string, error) {
-	list, err := ask(ctx, z, "TXT", name, z.txt)
+	list, err := queryZone(ctx, z, "TXT", name, z.txt)
 	if len(list) == 1 && list[0] == "!" {
 		return nil, &net.DNSError{Err: "server failure", Name: name, IsTemporary: true}
 	}
@@ -106,12 +106,12 @@ func (z *zone) TXT(ctx context.Context, name string) ([]string, error) {
 }
 
 func (z *zone) MX(ctx context.Context, name string) ([]*net.MX, bool, error) {
-	list, err := ask(ctx, z, "MX", name, z.mx)
+	list, err := queryZone(ctx, z, "MX", name, z.mx)
 	return list, false, err
 }
 
 func (z *zone) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
-	list, err := ask(ctx, z, "A", name, z.a)
+	list, err := queryZone(ctx, z, "A", name, z.a)
 	return list, false, err
 }
 
@@ -120,11 +120,11 @@ func (z *zone) Names(ctx context.Context, a netip.Addr) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(ctx, z, "PTR", name, z.ptr)
+	return queryZone(ctx, z, "PTR", name, z.ptr)
 }
 
-// suite reads the documents of a file of cases that others agreed on.
-func suite[T any](t testing.TB, file string) []T {
+// loadSuite reads the documents of a file of cases that others agreed on.
+func loadSuite[T any](t testing.TB, file string) []T {
 	t.Helper()
 	path := external.Path(t, "corpus/standards/"+file)
 	b, err := os.ReadFile(path)
@@ -134,13 +134,13 @@ func suite[T any](t testing.TB, file string) []T {
 	var out []T
 	d := yaml.NewDecoder(strings.NewReader(string(b)))
 	for {
-		var one T
-		if err := d.Decode(&one); err != nil {
+		var doc T
+		if err := d.Decode(&doc); err != nil {
 			if len(out) == 0 {
 				t.Fatal(err)
 			}
 			return out
 		}
-		out = append(out, one)
+		out = append(out, doc)
 	}
 }

@@ -47,7 +47,7 @@ func ParseWant(q wire.TraceQuery) (w Want, err error) {
 		}
 		if strings.Contains(text, "@") {
 			var a mail.Address
-			a, err = mail.ParseAddress(idn.Address(text))
+			a, err = mail.ParseAddress(idn.AddressToASCII(text))
 			text = string(a)
 		} else {
 			var d mail.Domain
@@ -85,7 +85,7 @@ func (w Want) String() string {
 }
 
 func (w Want) names(a mail.Address) bool {
-	text := strings.ToLower(idn.Address(string(a)))
+	text := strings.ToLower(idn.AddressToASCII(string(a)))
 	return text == w.Address || strings.HasSuffix(text, "@"+w.Address)
 }
 

@@ -35,7 +35,7 @@ func (t *UsagePruner) Prune(ctx context.Context) error {
 		return nil
 	}
 	for range relayCommands {
-		due, last, err := t.State.Due(t.after, now, relayLook)
+		due, last, err := t.State.ExpiredKeys(t.after, now, relayLook)
 		if err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func TestUsageGoesAfterTwoYears(t *testing.T) {
 	if err := l.change(func(tx kv.Tx) (err error) {
 		for i := range 2*relay.MaxExpire + 1 {
 			if err == nil {
-				err = relay.Got(tx, l.now, mail.Login(fmt.Sprint("customer", i)), "customer.example", 100)
+				err = relay.CountInbound(tx, l.now, mail.Login(fmt.Sprint("customer", i)), "customer.example", 100)
 			}
 		}
 		return err
@@ -61,7 +61,7 @@ func TestUsageGoesAfterTwoYears(t *testing.T) {
 		if err := keeper.Prune(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		for range keeper.State.AllUsed(&err) {
+		for range keeper.State.AllUsage(&err) {
 			n++
 		}
 		return n

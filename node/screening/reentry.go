@@ -188,7 +188,7 @@ func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (s
 
 // peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.
 func peekHeader(body io.Reader) (header []byte, whole io.Reader, err error) {
-	if header, err = io.ReadAll(io.LimitReader(body, mimeparse.MaxHeader)); err != nil {
+	if header, err = io.ReadAll(io.LimitReader(body, mimeparse.MaxHeaderBytes)); err != nil {
 		err = fmt.Errorf("read the message: %w", err)
 	}
 	return header, io.MultiReader(bytes.NewReader(header), body), err

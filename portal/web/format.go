@@ -32,7 +32,7 @@ func (s *Site) Formatter(lang string) Formatter { return Formatter{lang, s.Zone,
 func (f Formatter) funcs() template.FuncMap {
 	return template.FuncMap{
 		"t": f.say, "label": Label, "commands": SplitCommands, "cause": f.cause, "program": f.program, "num": f.Number, "size": f.size, "age": f.Age, "ago": f.ago, "when": f.when, "clock": f.Clock, "hour": f.hour, "stamp": stamp,
-		"dec": f.decimal, "day": f.Day, "plain": func(v any) string { return idn.Show(Plain(fmt.Sprint(v))) }, "exact": func(v any) string { return Plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": NameOf, "word": func(v any) string { return ShellQuote(Plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
+		"dec": f.decimal, "day": f.Day, "plain": func(v any) string { return idn.Display(Plain(fmt.Sprint(v))) }, "exact": func(v any) string { return Plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": NameOf, "word": func(v any) string { return ShellQuote(Plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
 	}
 }
 
@@ -61,7 +61,7 @@ func (f Formatter) say(name string, with ...any) (string, error) {
 		case int64:
 			texts = append(texts, f.Number(x))
 		default:
-			texts = append(texts, idn.Show(Plain(fmt.Sprint(w))))
+			texts = append(texts, idn.Display(Plain(fmt.Sprint(w))))
 		}
 		if i%2 == 0 && texts[i] == "" {
 			return "", fmt.Errorf("translation %s: argument %d has no name", name, i)

@@ -38,7 +38,7 @@ func Optional[T any](out T, err error) (T, error) {
 
 // AddressPattern finds addresses by a part, as people type it: shop.example, or anna.
 func AddressPattern(address string) string {
-	address = idn.Address(address)
+	address = idn.AddressToASCII(address)
 	_, err := mail.ParseAddress(address)
 	if err == nil || address == "" || address[0] == '@' || strings.ContainsAny(address, "*<") || address == wire.NullSender {
 		return address

@@ -13,7 +13,7 @@ import (
 func TestCustomerByAddress(t *testing.T) {
 	f := newFixture(t)
 	apply(f, func(m *spool.Txn) (*relay.Server, error) {
-		_, server, err := relay.PutServer{Login: "bob", Name: "198.51.100.7", Most: 1, By: "test"}.Apply(m.Tx, m.Now)
+		_, server, err := relay.PutServer{Login: "bob", Name: "198.51.100.7", MaxServers: 1, By: "test"}.Apply(m.Tx, m.Now)
 		return server, err
 	})
 	for address, want := range map[string]mail.Login{

@@ -241,9 +241,9 @@ func (q *search) open() {
 		return
 	}
 	if q.reader == nil {
-		q.reader = mimeparse.Open(text, mimeparse.First)
+		q.reader = mimeparse.Open(text, mimeparse.Primary)
 	} else {
-		q.reader.Reset(text, mimeparse.First)
+		q.reader.Reset(text, mimeparse.Primary)
 	}
 	q.at.header, q.at.err = q.reader.Header, q.reader.Err()
 }

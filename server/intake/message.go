@@ -18,10 +18,10 @@ type Message struct {
 	History history.Arrival       // the client and the filter results, for the message history
 
 	// Sent charges outbound mail to a customer's sending limits. It is nil for other mail.
-	Sent *relay.Sent
+	Sent *relay.Submission
 
 	// Pickup names the maildrop file of locally submitted mail. Storing the same file again fails with mail.Exists.
-	Pickup *relay.Taken
+	Pickup *relay.Pickup
 
 	// These two are set by node/screening.
 	Rules        rulebook.Screening // the operator rules that match

@@ -130,8 +130,8 @@ func (k *Collector) MakeFolder() error {
 // recall finds the files that were removed before the node ended, and whose rows still stand.
 func (k *Collector) recall() {
 	var err error
-	for name := range k.deps.Relay.Taken(k.deps.Node, &err) {
-		if _, serr := k.deps.Host.FS.Stat(k.path(name)); errors.Is(serr, fs.ErrNotExist) && len(k.gone) < relay.MaxGone {
+	for name := range k.deps.Relay.PickedUpFiles(k.deps.Node, &err) {
+		if _, serr := k.deps.Host.FS.Stat(k.path(name)); errors.Is(serr, fs.ErrNotExist) && len(k.gone) < relay.MaxRemovedFiles {
 			k.gone = append(k.gone, name)
 		}
 	}
@@ -182,7 +182,7 @@ func (k *Collector) settle() {
 		k.deps.Log.Warn("cannot sync the pickup directory", "dir", k.dir, "error", err)
 		return
 	}
-	k.gone = append(k.gone, k.fresh[:min(len(k.fresh), relay.MaxGone-len(k.gone))]...)
+	k.gone = append(k.gone, k.fresh[:min(len(k.fresh), relay.MaxRemovedFiles-len(k.gone))]...)
 	k.fresh = nil
 }
 
@@ -259,7 +259,7 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 	return k.remove(name)
 }
 
-// remove removes a file whose mail is stored. It cannot be sent twice: see relay.Taken.
+// remove removes a file whose mail is stored. It cannot be sent twice: see relay.Pickup.
 func (k *Collector) remove(name string) error {
 	delete(k.later, name)
 	if err := k.deps.Host.FS.Remove(k.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -174,7 +174,7 @@ func TestAMessageIsTakenOnceWhateverFails(t *testing.T) {
 		t.Fatalf("%d are kept, and %q are left", len(m.kept), m.left())
 	}
 	var err error
-	for name := range (relay.Reader{R: m.db}).Taken("n1", &err) {
+	for name := range (relay.Reader{R: m.db}).PickedUpFiles("n1", &err) {
 		if name != "b.mail" {
 			t.Errorf("the row of %s still stands", name)
 		}
@@ -288,17 +288,17 @@ func TestASenderIsToldOnceThatHisMailIsRefused(t *testing.T) {
 // picky is a desk that refuses some recipients.
 type picky map[mail.Address]int
 
-func (picky) Sender(context.Context, relay.Letter, int64) error { return nil }
+func (picky) Sender(context.Context, relay.Envelope, int64) error { return nil }
 
-func (p picky) Recipient(_ context.Context, _ relay.Letter, to mail.Address) error {
+func (p picky) Recipient(_ context.Context, _ relay.Envelope, to mail.Address) error {
 	if code := p[to]; code != 0 {
 		return &policy.Refusal{Reply: mail.Reply{Code: code, Text: "no"}}
 	}
 	return nil
 }
 
-func (picky) Message(context.Context, relay.Letter, policy.Text) (relay.Leaving, error) {
-	return relay.Leaving{}, nil
+func (picky) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+	return relay.OutboundResult{}, nil
 }
 
 // Of three recipients one has a domain that DNS does not know now, and one takes no mail. The third
@@ -342,7 +342,7 @@ func TestWhomARulePutsOffGetsHisMailLater(t *testing.T) {
 		if l.By != "jansen" {
 			t.Errorf("%+v", l)
 		}
-		return desk.Recipient(ctx, relay.Letter{}, l.To)
+		return desk.Recipient(ctx, relay.Envelope{}, l.To)
 	}
 	m.drop("a", "hi", good, ruled)
 	m.look(t.Context())

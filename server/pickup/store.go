@@ -27,9 +27,9 @@ import (
 // Desk is asked about mail to the world that belongs to an account; outbound.Desk is one. Its errors
 // are *policy.Refusal, or else faults.
 type Desk interface {
-	Sender(ctx context.Context, l relay.Letter, size int64) error
-	Recipient(ctx context.Context, l relay.Letter, to mail.Address) error
-	Message(ctx context.Context, l relay.Letter, text policy.Text) (relay.Leaving, error)
+	Sender(ctx context.Context, l relay.Envelope, size int64) error
+	Recipient(ctx context.Context, l relay.Envelope, to mail.Address) error
+	Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error)
 }
 
 // refusal is why a message, or one recipient, is not taken.
@@ -77,7 +77,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 			return err
 		}
 	}
-	if stored, err := k.deps.Relay.HasTaken(k.deps.Node, name); stored || err != nil { // then its files are as they were to be
+	if stored, err := k.deps.Relay.IsPickedUp(k.deps.Node, name); stored || err != nil { // then its files are as they were to be
 		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
 	if err := p.address(ctx, &l); err != nil {
@@ -85,7 +85,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	}
 	body, eight := clean(text, func(field []byte) bool {
 		name, _, _ := bytes.Cut(field, []byte(":"))
-		return relay.IsBlind(bytes.TrimRight(name, " \t")) || relay.IsVoid(field) || k.deps.Forged(field)
+		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || k.deps.Forged(field)
 	})
 	p.text = append([]byte(received(k.deps.Hostname, strings.TrimSuffix(name, maildrop.Suffix), by, time.Now())+p.missing(l.Name, body)), body...)
 	p.env.EightBit = eight
@@ -220,11 +220,11 @@ func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.
 }
 
 // onBehalf lets the desk look at what leaves for the world in the name of an account; nil: none does.
-func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Sent, error) {
+func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Submission, error) {
 	if p.set.Account == "" || len(p.out) == 0 {
 		return nil, nil
 	}
-	l := relay.Letter{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname, Local: true}
+	l := relay.Envelope{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname, Local: true}
 	if err := p.deps.Desk.Sender(ctx, l, int64(len(p.text))); err != nil {
 		return nil, err
 	}
@@ -253,19 +253,19 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay
 	m.Copies = make([]spool.Copy, len(m.Enqueue.Targets))
 	for i, t := range m.Enqueue.Targets {
 		if t.Queue.IsOutbound() {
-			m.Copies[i] = spool.Copy{PrependHeaders: leaving.Fields, Sender: &spool.Sender{Login: l.Client.Login}}
+			m.Copies[i] = spool.Copy{PrependHeaders: leaving.PrependHeaders, Sender: &spool.Sender{Login: l.Client.Login}}
 		}
 	}
-	return &leaving.Sent, nil
+	return &leaving.Submission, nil
 }
 
 // enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
-func (k *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, sent *relay.Sent, body []byte) (spool.EnqueueResult, error) {
+func (k *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, sent *relay.Submission, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:    a,
 		History: history.Arrival{Helo: "localhost"},
 		Sent:    sent,
-		Pickup:  &relay.Taken{Name: file, Gone: k.gone},
+		Pickup:  &relay.Pickup{Name: file, Removed: k.gone},
 	}
 	if sent != nil {
 		m.History.Submitter = sent.Client.Login

@@ -24,7 +24,7 @@ func received(hostname, name string, from *host.Dropped, now time.Time) string {
 // missing are the fields that a message must have and has not (RFC 5322 section 3.6).
 func (p *parcel) missing(name string, body []byte) string {
 	var add strings.Builder
-	h := mimeparse.Open(bytes.NewReader(body), mimeparse.First).Header
+	h := mimeparse.Open(bytes.NewReader(body), mimeparse.Primary).Header
 	if strings.TrimSpace(h.Get("From")) == "" {
 		from := string(p.env.From)
 		if from == "" {

@@ -229,7 +229,7 @@ func (s *session) recipient(path string) (mail.Address, error) {
 		path += "@" + s.set.Hostname
 	}
 	a, err := parseAddress(path, s.tx.env.UTF8)
-	if i := strings.IndexFunc(a.Local(), idn.Hidden); err == nil && i >= 0 {
+	if i := strings.IndexFunc(a.Local(), idn.IsInvisible); err == nil && i >= 0 {
 		// No mailbox is called so. It would be returned by the next server, in words that nobody understands.
 		r, _ := utf8.DecodeRuneInString(a.Local()[i:])
 		return "", refuse(reasonSyntax, 553, mail.Status{5, 1, 3}, fmt.Sprintf("the address contains an invisible character (%s), possibly from copy and paste; retype the address", fmt.Sprintf("%U", r)))

@@ -18,7 +18,7 @@ import (
 // *policy.Refusal, or else faults, for which the client is asked to come again.
 type Forwarding interface {
 	// Way says where mail for an address goes; nil: it stays. d is the customer whose it is.
-	Way(to mail.Address, d directory.Destination) (*relay.Way, error)
+	Way(to mail.Address, d directory.Destination) (*relay.Expansion, error)
 	// Back says to whom a notification for the sender of a forwarded message goes; empty: the
 	// address is no such sender.
 	Back(to mail.Address) (mail.Address, error)
@@ -27,28 +27,28 @@ type Forwarding interface {
 	// Sealer is who seals what leaves; nil: there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
-	Sender(ownership.Origin) (relay.Passing, error)
+	Sender(ownership.Origin) (relay.ForwardSender, error)
 	// Submitted returns the envelope sender for a customer's outbound message; zero if it stays
 	// unchanged. unreachable is set if the sender's domain does not exist.
-	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.Passing, error)
+	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.ForwardSender, error)
 }
 
 // stays is the Forwarding of a server that has none.
 type stays struct{}
 
-func (stays) Way(mail.Address, directory.Destination) (*relay.Way, error) { return nil, nil }
-func (stays) Back(mail.Address) (mail.Address, error)                     { return "", nil }
-func (stays) Been(policy.Text) []mail.Address                             { return nil }
-func (stays) Sealer(context.Context) (*policy.Sealer, error)              { return nil, nil }
-func (stays) Sender(ownership.Origin) (relay.Passing, error)              { return relay.Passing{}, nil }
-func (stays) Submitted(mail.Address, mail.Login, bool, policy.Text) (relay.Passing, error) {
-	return relay.Passing{}, nil
+func (stays) Way(mail.Address, directory.Destination) (*relay.Expansion, error) { return nil, nil }
+func (stays) Back(mail.Address) (mail.Address, error)                           { return "", nil }
+func (stays) Been(policy.Text) []mail.Address                                   { return nil }
+func (stays) Sealer(context.Context) (*policy.Sealer, error)                    { return nil, nil }
+func (stays) Sender(ownership.Origin) (relay.ForwardSender, error)              { return relay.ForwardSender{}, nil }
+func (stays) Submitted(mail.Address, mail.Login, bool, policy.Text) (relay.ForwardSender, error) {
+	return relay.ForwardSender{}, nil
 }
 
 // onward is what becomes of a recipient whose mail does not stay with a customer as it is.
 type onward struct {
-	login mail.Login // who has it forwarded
-	way   *relay.Way // nil: it is a notification that goes back
+	login mail.Login       // who has it forwarded
+	way   *relay.Expansion // nil: it is a notification that goes back
 	back  mail.Address
 
 	leaves bool // it goes on: the filter has nothing against it, and it has not been here before
@@ -59,7 +59,7 @@ type onward struct {
 }
 
 // keeps reports whether the customer gets the message himself, too.
-func (o *onward) keeps() bool { return o.way.Keeps(o.login) }
+func (o *onward) keeps() bool { return o.way.DeliversTo(o.login) }
 
 // forwards finds out whether mail for a customer's address goes on. What does not fit into one
 // command with what the message has already is for another one.
@@ -70,17 +70,17 @@ func (e edge) forwards(s *session, to mail.Address, d directory.Destination) (*o
 		return nil, err
 	}
 	o := &onward{login: d.Account.Login, way: way}
-	n := len(way.Ends)
+	n := len(way.Targets)
 	for _, other := range s.tx.onward {
 		if other.way != nil {
-			n += len(other.way.Ends)
+			n += len(other.way.Targets)
 		}
 	}
 	if n+len(s.tx.to) > spool.MaxRecipients {
 		return nil, oneByOne()
 	}
-	for _, end := range way.Ends {
-		if end.Whose.Kind == directory.Unknown && s.tx.taken(spool.OutboundQueue(end.To.Domain()), o.login) {
+	for _, end := range way.Targets {
+		if end.Destination.Kind == directory.Unknown && s.tx.taken(spool.OutboundQueue(end.To.Domain()), o.login) {
 			return nil, oneByOne()
 		}
 	}
@@ -111,8 +111,8 @@ func (t *transaction) taken(q spool.QueueName, login mail.Login) bool {
 			}
 			continue
 		}
-		if o.login != login && slices.ContainsFunc(o.way.Ends, func(e relay.End) bool {
-			return e.Whose.Kind == directory.Unknown && spool.OutboundQueue(e.To.Domain()) == q
+		if o.login != login && slices.ContainsFunc(o.way.Targets, func(e relay.Target) bool {
+			return e.Destination.Kind == directory.Unknown && spool.OutboundQueue(e.To.Domain()) == q
 		}) {
 			return true
 		}
@@ -188,8 +188,8 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		if o.way != nil && slices.ContainsFunc(o.way.Via, func(a mail.Address) bool { return slices.Contains(m.been, a) }) {
 			continue // it comes back from where it was sent: the customer gets it himself, and the circle ends
 		}
-		var from relay.Passing
-		if o.way == nil || o.way.Leaves() {
+		var from relay.ForwardSender
+		if o.way == nil || o.way.HasRemoteTarget() {
 			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), Proven: m.seen.Proven, Unproven: m.unproven})
 		}
 		switch {
@@ -198,7 +198,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		case from.NoSender && (o.way == nil || m.seen.TempError): // no customer can keep it, or a retry may prove the author
 			return noSender()
 		case o.way == nil: // a bounce on its way back
-			o.copy = spool.Copy{From: from.From, OriginalFrom: from.Behind}
+			o.copy = spool.Copy{From: from.From, OriginalFrom: from.Original}
 			continue
 		case from.NoSender:
 			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
@@ -208,13 +208,13 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 			return err
 		}
 		o.leaves = true
-		o.copy = spool.Copy{PrependHeaders: o.way.Marks() + m.seen.Seal, From: from.From, OriginalFrom: from.Behind, Sender: &spool.Sender{Login: o.login, Forwarded: true}, TLS: s.tx.tls}
+		o.copy = spool.Copy{PrependHeaders: o.way.DeliveredToHeaders() + m.seen.Seal, From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: o.login, Forwarded: true}, TLS: s.tx.tls}
 		o.notify = from.Notify
 	}
 	return nil
 }
 
-// noUnalignedDomain is the cause and the remedy of relay.Passing.NoSender.
+// noUnalignedDomain is the cause and the remedy of relay.ForwardSender.NoSender.
 const noUnalignedDomain = "every available sender domain is aligned with its unauthenticated author; set relay.srs_domain to a separate organizational domain"
 
 // noSender defers a message that has no usable envelope sender. The client keeps it until the operator has set one up.
@@ -252,11 +252,11 @@ func (e edge) inspect(ctx context.Context, s *session, text policy.Text) (*forwa
 // customer could bypass that check with a forward of their own.
 func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) error {
 	o.spoofed = map[mail.Address]policy.Outcome{}
-	for _, end := range o.way.Ends {
-		if end.Whose.Account == nil || end.Whose.Account.Login == o.login {
+	for _, end := range o.way.Targets {
+		if end.Destination.Account == nil || end.Destination.Account.Login == o.login {
 			continue
 		}
-		switch outcome, err := visit.Forwarded(ctx, text, end.To, end.Whose); {
+		switch outcome, err := visit.Forwarded(ctx, text, end.To, end.Destination); {
 		case err != nil:
 			return err
 		case outcome.Verdict == policy.Defer:
@@ -274,16 +274,16 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Decision, own 
 		r.Original = "rfc822;" + string(r.Address)
 	}
 	passed := history.Forward{Login: o.login, From: r.Address}
-	for _, end := range o.way.Ends {
+	for _, end := range o.way.Targets {
 		to, c := r, spool.Copy{}
 		to.Address = end.To
 		queue := spool.OutboundQueue(end.To.Domain())
-		if end.Whose.Kind == directory.Unknown {
+		if end.Destination.Kind == directory.Unknown {
 			c, to.Notify = o.copy, o.notify(r.Notify)
 		} else {
-			queue = spool.InboundQueue(end.Whose.Account.Login, end.Whose.InMailbox())
+			queue = spool.InboundQueue(end.Destination.Account.Login, end.Destination.InMailbox())
 		}
-		if end.Whose.Account != nil && end.Whose.Account.Login == o.login {
+		if end.Destination.Account != nil && end.Destination.Account.Login == o.login {
 			c = own
 		}
 		if end.To == passed.From {

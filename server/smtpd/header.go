@@ -77,7 +77,7 @@ func (h *header) take(p []byte, whole bool) (n int, missing string, r *refusal) 
 				if !all && (n > 0 || !whole) {
 					return n, "", nil
 				}
-				h.blind = relay.IsVoid(p[n : n+length])
+				h.blind = relay.IsEmptyRequiredHeader(p[n : n+length])
 			case ours:
 				// Its value may stand on the next lines. What does not fit into the buffer has to
 				// be judged by its beginning.
@@ -183,9 +183,9 @@ func (h *header) begins(line []byte, ended bool) lineKind {
 		return ours
 	case h.customer && bytes.EqualFold(word, []byte("DKIM-Signature")):
 		h.signed = true
-	case h.customer && relay.IsBlind(word):
+	case h.customer && relay.IsBccHeader(word):
 		return blind
-	case h.customer && !h.signed && relay.MustHave(word):
+	case h.customer && !h.signed && relay.IsRequiredHeader(word):
 		return needed
 	}
 	return field

@@ -73,7 +73,7 @@ func (k *knownDomains) Lookup(addr mail.Address) (directory.Destination, error) 
 // knownToStay remembers the addresses that are not forwarded, which are almost all.
 type knownToStay struct {
 	Forwarding
-	memo[customersAddress, *relay.Way]
+	memo[customersAddress, *relay.Expansion]
 }
 
 type customersAddress struct {
@@ -88,11 +88,11 @@ func newKnownToStay(f Forwarding, version func() uint64) *knownToStay {
 }
 
 // Way implements Forwarding.
-func (k *knownToStay) Way(to mail.Address, d directory.Destination) (*relay.Way, error) {
+func (k *knownToStay) Way(to mail.Address, d directory.Destination) (*relay.Expansion, error) {
 	if d.Kind != directory.Customer {
 		return k.Forwarding.Way(to, d)
 	}
-	return k.get(customersAddress{d.Account.Login, to}, func() (*relay.Way, bool, error) {
+	return k.get(customersAddress{d.Account.Login, to}, func() (*relay.Expansion, bool, error) {
 		way, err := k.Forwarding.Way(to, d)
 		return way, way == nil, err
 	})

@@ -82,11 +82,11 @@ func TestOnlyCustomersDomainsAreRemembered(t *testing.T) {
 // oneForward counts how often it is asked.
 type oneForward struct {
 	stays
-	way   *relay.Way
+	way   *relay.Expansion
 	asked int
 }
 
-func (f *oneForward) Way(mail.Address, directory.Destination) (*relay.Way, error) {
+func (f *oneForward) Way(mail.Address, directory.Destination) (*relay.Expansion, error) {
 	f.asked++
 	return f.way, nil
 }
@@ -100,7 +100,7 @@ func TestANewForwardCountsFromTheNextMessage(t *testing.T) {
 			t.Fatalf("it goes %v, and the rows were read %d times", way, f.asked)
 		}
 	}
-	f.way, version = &relay.Way{}, 2
+	f.way, version = &relay.Expansion{}, 2
 	if way, _ := k.Way("piet@jansen.example", his); way == nil {
 		t.Error("it still stays")
 	}

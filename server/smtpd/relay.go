@@ -21,11 +21,11 @@ type Relay interface {
 	Client(netip.Addr) (relay.Client, bool, error)
 	// Sender may refuse a message for who sends it, and how large it is said to be (0: nothing is
 	// said), before anybody is named.
-	Sender(ctx context.Context, l relay.Letter, size int64) error
+	Sender(ctx context.Context, l relay.Envelope, size int64) error
 	// Recipient may refuse it for whom it is. l.To are those elsewhere who were named before.
-	Recipient(ctx context.Context, l relay.Letter, to mail.Address) error
+	Recipient(ctx context.Context, l relay.Envelope, to mail.Address) error
 	// Message looks at the whole of it, and says what goes out.
-	Message(ctx context.Context, l relay.Letter, text policy.Text) (relay.Leaving, error)
+	Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error)
 }
 
 // relaying lets customers send to the world, and to each other. What a client may do follows from
@@ -104,8 +104,8 @@ func (s *session) leaves() bool {
 }
 
 // letter is the message as far as it is known.
-func (r relaying) letter(s *session, from mail.Address) relay.Letter {
-	l := relay.Letter{Client: *s.tx.who, From: from, Addr: s.client, Helo: s.helo}
+func (r relaying) letter(s *session, from mail.Address) relay.Envelope {
+	l := relay.Envelope{Client: *s.tx.who, From: from, Addr: s.client, Helo: s.helo}
 	for i := range s.tx.to {
 		if s.tx.elsewhere(i) {
 			l.To = append(l.To, s.tx.to[i].Address)
@@ -170,15 +170,15 @@ func (r relaying) data(s *session) (sifted, error) {
 	if len(l.To) == 0 {
 		return r.edge.data(s)
 	}
-	var leaving relay.Leaving
-	var as relay.Passing
+	var leaving relay.OutboundResult
+	var as relay.ForwardSender
 	outcomes := make([]policy.Outcome, len(s.tx.to))
 	err := s.look(func(ctx context.Context, m *message) (err error) {
 		text := policy.Text{Open: m.open, Size: m.size, Ours: 1}
 		if leaving, err = r.relay.Message(ctx, l, text); err != nil {
 			return err
 		}
-		if as, err = r.envelopeSender(s, leaving.Lost, text); err != nil {
+		if as, err = r.envelopeSender(s, leaving.UnroutableSender, text); err != nil {
 			return err
 		}
 		return r.edge.judge(ctx, s, text, outcomes)
@@ -190,14 +190,14 @@ func (r relaying) data(s *session) (sifted, error) {
 	if err != nil {
 		return out, err
 	}
-	out.sent = &leaving.Sent
+	out.sent = &leaving.Submission
 	for i := range out.targets {
 		if out.targets[i].Queue.IsOutbound() && out.copies[i].Sender == nil { // others are passed on for a customer
-			out.copies[i].PrependHeaders, out.copies[i].TLS = leaving.Fields, s.tx.wish(leaving.TLS)
-			out.copies[i].From, out.copies[i].OriginalFrom = as.From, as.Behind
+			out.copies[i].PrependHeaders, out.copies[i].TLS = leaving.PrependHeaders, s.tx.wish(leaving.TLS)
+			out.copies[i].From, out.copies[i].OriginalFrom = as.From, as.Original
 			out.copies[i].Sender = &spool.Sender{Login: l.Client.Login, Server: l.Client.Server}
 			for to := range out.targets[i].To {
-				if as.Quiet {
+				if as.SuppressDSN {
 					out.targets[i].To[to].Notify = mail.NotifyNever
 				}
 			}
@@ -207,13 +207,13 @@ func (r relaying) data(s *session) (sifted, error) {
 }
 
 // envelopeSender returns the envelope sender of the outbound copies; zero if it stays unchanged.
-func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text) (relay.Passing, error) {
+func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text) (relay.ForwardSender, error) {
 	from, login := s.tx.env.From, s.tx.who.Login
 	as, err := r.edge.forwarding.Submitted(from, login, unreachable, text)
 	switch {
 	case err != nil && unreachable: // a domain that does not exist passes no SPF check
 		s.srv.log.Warn("sending a message with an undeliverable sender address", "from", string(from), "account", string(login), "error", err)
-		return relay.Passing{}, nil
+		return relay.ForwardSender{}, nil
 	case as.NoSender:
 		return as, noSender()
 	}

@@ -20,10 +20,10 @@ var _ Relay = jansens{}
 func (jansens) Client(a netip.Addr) (relay.Client, bool, error) {
 	return relay.Client{Login: "jansen", Server: a.String()}, true, nil
 }
-func (jansens) Sender(context.Context, relay.Letter, int64) error           { return nil }
-func (jansens) Recipient(context.Context, relay.Letter, mail.Address) error { return nil }
-func (jansens) Message(_ context.Context, l relay.Letter, _ policy.Text) (relay.Leaving, error) {
-	return relay.Leaving{Sent: relay.Sent{Client: l.Client, To: len(l.To)}}, nil
+func (jansens) Sender(context.Context, relay.Envelope, int64) error           { return nil }
+func (jansens) Recipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (jansens) Message(_ context.Context, l relay.Envelope, _ policy.Text) (relay.OutboundResult, error) {
+	return relay.OutboundResult{Submission: relay.Submission{Client: l.Client, Recipients: len(l.To)}}, nil
 }
 
 // forger takes every field in this server's name for a forged one.
@@ -53,7 +53,7 @@ func relayed(t *testing.T) func(to, text string) string {
 // few lets a message have one recipient.
 type few struct{ jansens }
 
-func (few) Recipient(_ context.Context, l relay.Letter, _ mail.Address) error {
+func (few) Recipient(_ context.Context, l relay.Envelope, _ mail.Address) error {
 	if len(l.To) == 0 {
 		return nil
 	}
@@ -141,18 +141,18 @@ type (
 	known struct{ stays }
 )
 
-func (lost) Message(context.Context, relay.Letter, policy.Text) (relay.Leaving, error) {
-	return relay.Leaving{Lost: true}, nil
+func (lost) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+	return relay.OutboundResult{UnroutableSender: true}, nil
 }
 
-func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Text) (relay.Passing, error) {
+func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Text) (relay.ForwardSender, error) {
 	if from == "fail@web.internal" {
-		return relay.Passing{}, mail.Fail(mail.Unavailable, "key not found yet")
+		return relay.ForwardSender{}, mail.Fail(mail.Unavailable, "key not found yet")
 	}
 	if from == "quiet@web.internal" {
-		return relay.Passing{From: "postmaster@mx.example", Quiet: true}, nil
+		return relay.ForwardSender{From: "postmaster@mx.example", SuppressDSN: true}, nil
 	}
-	return relay.Passing{From: mail.Address(login) + "@provider.example", Behind: "behind@world.example"}, nil
+	return relay.ForwardSender{From: mail.Address(login) + "@provider.example", Original: "behind@world.example"}, nil
 }
 
 // Receivers refuse a sender whose domain they do not find, and then nobody would hear of it.

@@ -72,7 +72,7 @@ type sifted struct {
 	targets []spool.Target
 	copies  []spool.Copy // as targets; none: all are alike
 	arrival history.Arrival
-	sent    *relay.Sent // what a customer sends; nil: nothing of it leaves
+	sent    *relay.Submission // what a customer sends; nil: nothing of it leaves
 }
 
 // visitor is who has begun to bring a message.

@@ -46,7 +46,7 @@ func (g *relayGenerator) forward() proposal {
 	if g.rng.IntN(4) == 0 {
 		return proposal{fields: relay.RemoveForward{Login: login, From: from, By: "op"}}
 	}
-	return proposal{fields: relay.PutForward{Login: login, From: from, To: []mail.Address{info(), "jan@x.example"}, Keep: g.rng.IntN(2) == 0, Most: 10, By: "op"}}
+	return proposal{fields: relay.PutForward{Login: login, From: from, To: []mail.Address{info(), "jan@x.example"}, KeepCopy: g.rng.IntN(2) == 0, MaxForwards: 10, By: "op"}}
 }
 
 func (m *forwards) putForward(c relay.PutForward, err error) {
@@ -111,7 +111,7 @@ func (m *forwards) checkForwards(node *replica) {
 		var err error
 		n := 0
 		for f := range rows.Forwards(login, &err) {
-			if c := m.of[login][f.From]; !slices.Equal(c.To, f.To) || c.Keep != f.Keep {
+			if c := m.of[login][f.From]; !slices.Equal(c.To, f.To) || c.KeepCopy != f.KeepCopy {
 				fail(0, "account %s forwards %+v, and must %+v", login, f, c)
 			}
 			n++

@@ -15,25 +15,25 @@ import (
 // nobody has to keep small.
 
 // sent is what is said of a message that leaves, by plans that are soon full.
-func (g *relayGenerator) sent(a *spool.EnqueueFiltered) *relay.Sent {
+func (g *relayGenerator) sent(a *spool.EnqueueFiltered) *relay.Submission {
 	login := pick(g.rng, logins...)
-	s := &relay.Sent{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, Holds: g.rng.IntN(2) == 0, Known: g.rng.IntN(3) == 0,
-		Ours: pick(g.rng, "", mail.Domain(login)+".example"), Meets: pick(g.rng, nil, []relay.Person{1, 2, 65}),
-		Plan: relay.Plan{Volume: pick[int64](g.rng, 0, 1500), PerInbound: 2, Messages: pick(g.rng, 0, 4), Unknown: pick(g.rng, 0, 2), Suspect: pick(g.rng, 0, 1), To: pick(g.rng, 0, 4), ToUnknown: pick(g.rng, 0, 2)}}
+	s := &relay.Submission{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, HoldUnsafe: g.rng.IntN(2) == 0, AllKnown: g.rng.IntN(3) == 0,
+		AccountDomain: pick(g.rng, "", mail.Domain(login)+".example"), Correspondents: pick(g.rng, nil, []relay.CorrespondentID{1, 2, 65}),
+		Plan: relay.Plan{Volume: pick[int64](g.rng, 0, 1500), InboundMultiplier: 2, Messages: pick(g.rng, 0, 4), UnknownSenderMessages: pick(g.rng, 0, 2), SuspectMessages: pick(g.rng, 0, 1), MaxRecipients: pick(g.rng, 0, 4), MaxUnknownSenderRecipients: pick(g.rng, 0, 2)}}
 	for _, target := range a.Enqueue.Targets {
 		if target.Queue.IsOutbound() {
-			s.To += len(target.To)
+			s.Recipients += len(target.To)
 		}
 	}
-	if s.To == 0 {
+	if s.Recipients == 0 {
 		return nil
 	}
 	return s
 }
 
 var thresholds = []relay.Threshold{
-	{What: relay.SentSpam, Times: 2, Within: 24 * time.Hour, Makes: relay.Suspect}, {What: relay.SentSpam, Times: 4, Within: 24 * time.Hour, Makes: relay.Unsafe},
-	{What: relay.SentVirus, Times: 1, Within: time.Hour, Makes: relay.Suspect}}
+	{Kind: relay.SentSpam, Count: 2, Within: 24 * time.Hour, Status: relay.Suspect}, {Kind: relay.SentSpam, Count: 4, Within: 24 * time.Hour, Status: relay.Unsafe},
+	{Kind: relay.SentVirus, Count: 1, Within: time.Hour, Status: relay.Suspect}}
 
 // trial is what speaks against a server, or what an operator says of it.
 func (g *relayGenerator) trial() proposal {
@@ -44,8 +44,8 @@ func (g *relayGenerator) trial() proposal {
 	if g.rng.IntN(3) == 0 {
 		return proposal{fields: relay.SetStatus{Client: who, Status: pick(g.rng, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
 	}
-	return proposal{fields: relay.Testify{By: thresholds, Refused: []relay.Refusal{{Client: who, Reply: mail.Reply{Code: 450}, Times: 1}},
-		Seen: []relay.Seen{{Evidence: relay.Evidence{Client: who, What: pick(g.rng, relay.SentSpam, relay.SentVirus), Words: pick(g.rng, "", "Eicar")}, Times: 1 + g.rng.IntN(2)}}}}
+	return proposal{fields: relay.RecordAbuse{Thresholds: thresholds, Rejections: []relay.Rejection{{Client: who, Reply: mail.Reply{Code: 450}, Count: 1}},
+		Observations: []relay.Observation{{Evidence: relay.Evidence{Client: who, Kind: pick(g.rng, relay.SentSpam, relay.SentVirus), Detail: pick(g.rng, "", "Eicar")}, Count: 1 + g.rng.IntN(2)}}}}
 }
 
 // accuse tells people of a server that is trusted less, or was.
@@ -54,7 +54,7 @@ func (g *relayGenerator) accuse(who relay.Client) proposal {
 	body := []byte(fmt.Sprintf("your server sends spam %d", g.number))
 	c := machine.Accuse{Client: who, Since: 1, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
-	if s, err := (relay.Reader{R: g.node.store}).Standing(who); err == nil && s != nil {
+	if s, err := (relay.Reader{R: g.node.store}).Reputation(who); err == nil && s != nil {
 		c.Since = s.Since
 	}
 	return proposal{c, body}
@@ -98,7 +98,7 @@ type repute struct {
 	since  mail.Time
 	status relay.Status
 	last   mail.Time // evidence
-	seen   map[relay.Offence][]mail.Time
+	seen   map[relay.AbuseKind][]mail.Time
 }
 
 // forget is for an account that begins.
@@ -123,7 +123,7 @@ func (m *limits) leave(login mail.Login) {
 
 func (m *limits) of(c relay.Client) *repute {
 	if m.trust[c] == nil {
-		m.trust[c] = &repute{seen: map[relay.Offence][]mail.Time{}}
+		m.trust[c] = &repute{seen: map[relay.AbuseKind][]mail.Time{}}
 	}
 	return m.trust[c]
 }
@@ -175,25 +175,25 @@ func (m *spoolModel) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
 }
 
 // refuses gives the code of the reply to a message that may not leave now; 0: it may.
-func (m *limits) refuses(now mail.Time, s *relay.Sent, size int64) int {
+func (m *limits) refuses(now mail.Time, s *relay.Submission, size int64) int {
 	status, p := m.of(s.Client).at(now), s.Plan
 	mine := func(o *sending) bool { return o.Login == s.Client.Login }
 	reached := func(most int, which func(*sending) bool) bool { return most > 0 && m.lately(now, which) >= most }
-	to := p.To
-	if s.Ours == "" && p.ToUnknown > 0 {
-		to = p.ToUnknown
+	to := p.MaxRecipients
+	if s.AccountDomain == "" && p.MaxUnknownSenderRecipients > 0 {
+		to = p.MaxUnknownSenderRecipients
 	}
-	u := m.used[usedBy{s.Client.Login, relay.MonthOf(now), s.Ours}]
+	u := m.used[usedBy{s.Client.Login, relay.MonthOf(now), s.AccountDomain}]
 	switch {
-	case status == relay.Unsafe && !s.Holds:
+	case status == relay.Unsafe && !s.HoldUnsafe:
 		return 554
 	case s.Bounce:
 		return 0
-	case to > 0 && s.To > to,
+	case to > 0 && s.Recipients > to,
 		reached(p.Messages, mine),
-		s.Ours == "" && reached(p.Unknown, func(o *sending) bool { return mine(o) && o.unknown }),
+		s.AccountDomain == "" && reached(p.UnknownSenderMessages, func(o *sending) bool { return mine(o) && o.unknown }),
 		p.Volume > 0 && u.Out.Bytes+size > p.Volume+2*u.In.Bytes,
-		status == relay.Suspect && !s.Known && reached(p.Suspect, func(o *sending) bool { return o.Client == s.Client && o.doubted }):
+		status == relay.Suspect && !s.AllKnown && reached(p.SuspectMessages, func(o *sending) bool { return o.Client == s.Client && o.doubted }):
 		return 450
 	}
 	return 0
@@ -212,8 +212,8 @@ func (m *limits) count(c *machine.Carry, out *spool.EnqueueResult) {
 			}
 		}
 		if !s.Bounce {
-			l.sent = append(l.sent, sending{s.Client, m.now, s.Ours == "", status == relay.Suspect && !s.Known})
-			k := usedBy{s.Client.Login, month, s.Ours}
+			l.sent = append(l.sent, sending{s.Client, m.now, s.AccountDomain == "", status == relay.Suspect && !s.AllKnown})
+			k := usedBy{s.Client.Login, month, s.AccountDomain}
 			u := l.used[k]
 			u.Out = relay.Traffic{Messages: u.Out.Messages + 1, Bytes: u.Out.Bytes + size}
 			l.used[k] = u
@@ -231,7 +231,7 @@ func (m *limits) count(c *machine.Carry, out *spool.EnqueueResult) {
 
 // expireRelay names rows that are past their life, and others, which have to stay: see checkLimits.
 func (g *relayGenerator) expireRelay() proposal {
-	due, _, err := relay.Reader{R: g.node}.Due(nil, g.clock, 1+g.rng.IntN(100))
+	due, _, err := relay.Reader{R: g.node}.ExpiredKeys(nil, g.clock, 1+g.rng.IntN(100))
 	must(err)
 	for k := range g.node.Scan([]byte("R"), []byte("S"), &err) {
 		if g.rng.IntN(4) == 0 && len(due) < relay.MaxExpire {
@@ -242,28 +242,28 @@ func (g *relayGenerator) expireRelay() proposal {
 	return proposal{fields: relay.Expire{Keys: due}}
 }
 
-func (m *limits) testify(c relay.Testify, r machine.Reply) {
-	changes := answer[[]relay.Change](r)
-	for _, seen := range c.Seen {
-		who, what := seen.Evidence.Client, seen.Evidence.What
+func (m *limits) testify(c relay.RecordAbuse, r machine.Reply) {
+	changes := answer[[]relay.StatusChange](r)
+	for _, seen := range c.Observations {
+		who, what := seen.Evidence.Client, seen.Evidence.Kind
 		if _, there := m.accounts[who.Login]; !there {
 			continue
 		}
 		t := m.of(who)
 		was := t.at(m.now)
 		if was != t.status {
-			*t = repute{seen: map[relay.Offence][]mail.Time{}}
+			*t = repute{seen: map[relay.AbuseKind][]mail.Time{}}
 		}
 		if all := t.seen[what]; len(all) > 0 && m.now.Sub(all[0]) > 24*time.Hour {
 			t.seen[what] = nil
 		}
-		for range seen.Times {
+		for range seen.Count {
 			t.seen[what] = append(t.seen[what], m.now)
 		}
 		t.last = m.now
-		for _, b := range c.By {
-			if all := t.seen[what]; b.What == what && len(all) >= b.Times && m.now.Sub(all[0]) <= b.Within {
-				t.status = max(t.status, b.Makes)
+		for _, b := range c.Thresholds {
+			if all := t.seen[what]; b.Kind == what && len(all) >= b.Count && m.now.Sub(all[0]) <= b.Within {
+				t.status = max(t.status, b.Status)
 			}
 		}
 		if was != t.at(m.now) {
@@ -312,7 +312,7 @@ func (m *limits) checkLimits(node *replica) {
 	rows, l := relay.Reader{R: node.store}, m
 	var err error
 	n := 0
-	for u := range rows.AllUsed(&err) {
+	for u := range rows.AllUsage(&err) {
 		if n++; u.Usage != l.used[usedBy{u.Login, u.Month, u.Domain}] {
 			fail(0, "account %s has counted %+v for %q in %s, and did %+v", u.Login, u.Usage, u.Domain, u.Month, l.used[usedBy{u.Login, u.Month, u.Domain}])
 		}
@@ -322,13 +322,13 @@ func (m *limits) checkLimits(node *replica) {
 		fail(0, "usage has %d rows; expected %d", n, len(l.used))
 	}
 	for c, trust := range l.trust {
-		s, err := rows.Standing(c)
+		s, err := rows.Reputation(c)
 		must(err)
 		if s == nil {
-			s = &relay.Standing{}
+			s = &relay.Reputation{}
 		}
-		if s.At(m.now) != trust.at(m.now) {
-			fail(0, "server %s is %s; expected %s", c, s.At(m.now), trust.at(m.now))
+		if s.StatusAt(m.now) != trust.at(m.now) {
+			fail(0, "server %s is %s; expected %s", c, s.StatusAt(m.now), trust.at(m.now))
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 // collected is a message that a node finds in a file. Sometimes it has died before it could remove
 // the file, and finds it once more.
 func (g *relayGenerator) collected(c machine.Carry, body []byte) proposal {
-	from := relay.Taken{Node: "n1", Name: fmt.Sprint("file", g.rng.IntN(g.number+1))}
+	from := relay.Pickup{Node: "n1", Name: fmt.Sprint("file", g.rng.IntN(g.number+1))}
 	if g.rng.IntN(2) == 0 {
-		from.Gone = []string{fmt.Sprint("file", g.rng.IntN(g.number+1))}
+		from.Removed = []string{fmt.Sprint("file", g.rng.IntN(g.number+1))}
 	}
 	return proposal{machine.Collect{Carry: c, From: from}, body}
 }
@@ -43,7 +43,7 @@ func (m *pickupModel) collect(index uint64, c machine.Collect, body []byte, r ma
 	if r.Err != nil {
 		return
 	}
-	for _, name := range c.From.Gone {
+	for _, name := range c.From.Removed {
 		delete(m.taken, name)
 	}
 	if out, _ := r.Value.(spool.EnqueueResult); out.ID != 0 {

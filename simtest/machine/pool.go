@@ -14,7 +14,7 @@ import (
 // listed says that block lists have a customer's server, or not any more.
 func (g *relayGenerator) listed() proposal {
 	who := g.known(relay.Client{Login: pick(g.rng, logins...), Server: "198.51.100.2"})
-	c := machine.Listed{Note: relay.NoteLists{Login: who.Login, Name: who.Server,
+	c := machine.Listed{Note: relay.RecordListings{Login: who.Login, Name: who.Server,
 		Lists: pick(g.rng, nil, []string{"a.example"}, []string{"a.example", "b.example"})}}
 	body := []byte(fmt.Sprintf("your server is on a block list %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Note.Login),

@@ -64,7 +64,7 @@ func (g *relayGenerator) server() proposal {
 		known := g.known(relay.Client{Login: login, Server: name})
 		return proposal{fields: relay.RemoveServer{Login: known.Login, Name: known.Server, By: "op"}}
 	}
-	return proposal{fields: relay.PutServer{Login: login, Name: name, Most: pick(g.rng, 1, 3), By: "op"}}
+	return proposal{fields: relay.PutServer{Login: login, Name: name, MaxServers: pick(g.rng, 1, 3), By: "op"}}
 }
 
 // known is mostly a server that is there, if there is one.
@@ -116,7 +116,7 @@ func (m *relayClientModel) putServer(c relay.PutServer, err error) {
 		want(err, true, mail.NotFound)
 	case c.Name == "no name":
 		want(err, true, mail.Invalid)
-	case !m.servers[who] && of >= c.Most:
+	case !m.servers[who] && of >= c.MaxServers:
 		want(err, true, mail.Limit)
 	case taken:
 		want(err, true, mail.Exists)

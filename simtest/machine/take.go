@@ -37,7 +37,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.pickup.collect(index, c, p.beside, r)
 	case machine.Carry:
 		m.limits.carry(index, c, p.beside, r)
-	case relay.Testify:
+	case relay.RecordAbuse:
 		m.limits.testify(c, r)
 	case machine.Accuse:
 		m.limits.accuse(index, c, p.beside, r)

@@ -13,7 +13,7 @@ import (
 // unpublished says that the record of a customer's domain is wrong, or right again.
 func (g *relayGenerator) unpublished() proposal {
 	login := pick(g.rng, logins...)
-	c := machine.Unpublished{Note: relay.NotePublished{Login: login, Domain: mail.Domain(pick(g.rng, login, login, logins[0])) + ".example", Wrong: g.rng.IntN(2) == 0}}
+	c := machine.Unpublished{Note: relay.RecordSPFStatus{Login: login, Domain: mail.Domain(pick(g.rng, login, login, logins[0])) + ".example", Failing: g.rng.IntN(2) == 0}}
 	body := []byte(fmt.Sprintf("your record is wrong %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
@@ -24,11 +24,11 @@ func (g *relayGenerator) unpublished() proposal {
 func (m *watches) publish(index uint64, c machine.Unpublished, body []byte, r machine.Reply) {
 	who := signer{c.Note.Login, c.Note.Domain}
 	was := m.wrong[who]
-	if m.domains[who.domain] != who.login || (len(was.lists) > 0) == c.Note.Wrong {
+	if m.domains[who.domain] != who.login || (len(was.lists) > 0) == c.Note.Failing {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
-	if !c.Note.Wrong {
+	if !c.Note.Failing {
 		want(r.Err, false, 0)
 		m.wrong[who] = listing{told: was.told}
 		return

@@ -63,7 +63,7 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := dnsrecords.Of("example.net", d.Signs())
+	all, err := dnsrecords.Of("example.net", d.ActiveKey())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,14 +73,14 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	}
 	desk := outbound.New(outbound.Config{MaxServers: 1}, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: rows,
 		Directory: directory.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Metrics: metric.New()})
-	letter := relay.Letter{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
+	letter := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
 	for _, text := range texts {
 		text = "Received: from pc by relay.provider.example; now\r\n" + text
 		leaving, err := desk.Message(t.Context(), letter, policy.Text{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text)), Ours: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		out = append(out, leaving.Fields+text)
+		out = append(out, leaving.PrependHeaders+text)
 	}
 	return out, keys
 }

@@ -38,7 +38,7 @@ func count(tx kv.Tx, now mail.Time, c *Made, size int64) error {
 	var u Usage
 	if v == nil || kv.Decode(v, &u) != nil {
 		u = Usage{}
-		if err := tx.Set(endKey(month.Add(usageMonths).Begins(), key), nil); err != nil {
+		if err := tx.Set(endKey(month.Add(usageMonths).Start(), key), nil); err != nil {
 			return err
 		}
 	}

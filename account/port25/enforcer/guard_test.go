@@ -116,7 +116,7 @@ func live(t *testing.T, c Config, story func(*world)) {
 		w.must(nil, w.write(func(tx kv.Tx, now mail.Time) error {
 			_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Access: directory.AccessDialup}}}}.Apply(tx, now)
 			for _, name := range []string{"192.0.2.10", "198.51.100.10", "exchange"} {
-				_, _, perr := relay.PutServer{Login: "jansen", Name: name, Most: 9}.Apply(tx, now)
+				_, _, perr := relay.PutServer{Login: "jansen", Name: name, MaxServers: 9}.Apply(tx, now)
 				err = errors.Join(err, perr)
 			}
 			return err

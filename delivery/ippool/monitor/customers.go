@@ -92,11 +92,11 @@ func (c *Customers) ask(ctx context.Context, who relay.Client, a netip.Addr) {
 		return
 	}
 	if len(lists) > 0 {
-		c.d.Saw(relay.Evidence{Client: who, What: relay.BlockList, Words: fmt.Sprintf("%s is listed on %s", a, strings.Join(lists, ", "))})
+		c.d.Saw(relay.Evidence{Client: who, Kind: relay.Blocklisted, Detail: fmt.Sprintf("%s is listed on %s", a, strings.Join(lists, ", "))})
 	}
 	was, err := c.d.Relay.Listing(who)
 	if err == nil {
-		news, _ := was.News(lists, c.d.Now())
+		news, _ := was.Diff(lists, c.d.Now())
 		if !news {
 			return
 		}

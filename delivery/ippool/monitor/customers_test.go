@@ -36,7 +36,7 @@ func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
 		}
 		for _, name := range []string{"198.51.100.1", "198.51.100.2", "office"} {
 			if err := apply(func(tx kv.Tx) error {
-				_, _, err := relay.PutServer{Login: "jansen", Name: name, Most: 5}.Apply(tx, now())
+				_, _, err := relay.PutServer{Login: "jansen", Name: name, MaxServers: 5}.Apply(tx, now())
 				return err
 			}); err != nil {
 				t.Fatal(err)
@@ -56,10 +56,10 @@ func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
 				defer mu.Unlock()
 				return lists[a.String()], true
 			},
-			Saw: func(e relay.Evidence) { saw = append(saw, fmt.Sprint(e.Client, " ", e.What, " ", e.Words)) },
+			Saw: func(e relay.Evidence) { saw = append(saw, fmt.Sprint(e.Client, " ", e.Kind, " ", e.Detail)) },
 			Note: func(_ context.Context, who relay.Client, lists []string) error {
 				return apply(func(tx kv.Tx) error {
-					tell, err := relay.NoteLists{Login: who.Login, Name: who.Server, Lists: lists}.Apply(tx, now())
+					tell, err := relay.RecordListings{Login: who.Login, Name: who.Server, Lists: lists}.Apply(tx, now())
 					if tell && err == nil {
 						told = append(told, who.String())
 					}

@@ -20,11 +20,11 @@ import (
 // message is one that people have judged.
 type message struct {
 	name, folder string
-	origin       string         // a mailing list, or the domain of the sender
-	view         mimeparse.View // without what only tells whose collection it is
-	learned      []uint64       // the features of view
-	features     []uint64       // those of the message as it is
-	foreign      bool           // not in English
+	origin       string            // a mailing list, or the domain of the sender
+	view         mimeparse.Summary // without what only tells whose collection it is
+	learned      []uint64          // the features of view
+	features     []uint64          // those of the message as it is
+	foreign      bool              // not in English
 }
 
 func (m *message) unwanted() bool { return m.folder == "spam" }
@@ -79,7 +79,7 @@ func read(name string) ([]*message, error) {
 }
 
 func newMessage(name, folder string, text []byte) (*message, error) {
-	v, err := mimeparse.Look(bytes.NewReader(text), mimeparse.First)
+	v, err := mimeparse.Summarize(bytes.NewReader(text), mimeparse.Primary)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func readLetters(text string) (all []*message, err error) {
 }
 
 // featuresOf returns the different features of a message in order, shapes first.
-func featuresOf(v *mimeparse.View) []uint64 {
+func featuresOf(v *mimeparse.Summary) []uint64 {
 	all := classifier.Features(v)
 	ids := make([]uint64, len(all))
 	for i, f := range all {
@@ -145,7 +145,7 @@ var (
 )
 
 // clean takes that out of a message.
-func clean(v *mimeparse.View) {
+func clean(v *mimeparse.Summary) {
 	for i := range v.Texts {
 		t := &v.Texts[i]
 		for j := range t.Links {
@@ -166,7 +166,7 @@ var (
 )
 
 // isForeign says whether a text is in another language than English.
-func isForeign(v *mimeparse.View) bool {
+func isForeign(v *mimeparse.Summary) bool {
 	all, known := 0, 0
 	for i := range v.Texts {
 		for _, w := range word.FindAllString(v.Texts[i].Text, 500) {

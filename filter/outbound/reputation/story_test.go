@@ -49,19 +49,19 @@ func (o *office) change(f func(tx kv.Tx) error) {
 // send brings a message, and says whether it was taken.
 func (o *office) send(to mail.Address) bool {
 	o.t.Helper()
-	s := relay.Sent{Client: exchange, To: 1, Ours: "jansen.example", Bursts: relay.Bursts{Least: 250, Times: 5},
-		Plan: relay.Plan{Messages: 1000, Unknown: 1000, Suspect: 10, To: 500, ToUnknown: 500}}
+	s := relay.Submission{Client: exchange, Recipients: 1, AccountDomain: "jansen.example", BurstPolicy: relay.BurstPolicy{MinRecipients: 250, Multiplier: 5},
+		Plan: relay.Plan{Messages: 1000, UnknownSenderMessages: 1000, SuspectMessages: 10, MaxRecipients: 500, MaxUnknownSenderRecipients: 500}}
 	var err error
-	if s.Known, s.Meets, err = (relay.Reader{R: o.db}).Knows(exchange, o.now(), []mail.Address{to}); err != nil {
+	if s.AllKnown, s.Correspondents, err = (relay.Reader{R: o.db}).CheckCorrespondents(exchange, o.now(), []mail.Address{to}); err != nil {
 		o.t.Fatal(err)
 	}
-	if over, err := s.Foresee(o.db, o.now(), 4096); err != nil || over != nil {
+	if over, err := s.CheckLimits(o.db, o.now(), 4096); err != nil || over != nil {
 		return false // and no command is made of it
 	}
 	taken, news := false, false
 	o.change(func(tx kv.Tx) error {
 		c, err := s.Charge(tx, o.now(), 4096)
-		taken, news = c.Over == nil, c.News
+		taken, news = c.Rejection == nil, c.BecameSuspect
 		return err
 	})
 	if news { // effects come when the rows are there
@@ -70,11 +70,11 @@ func (o *office) send(to mail.Address) bool {
 	return taken
 }
 
-func (o *office) Tell(_ context.Context, s *relay.Standing) {
+func (o *office) Tell(_ context.Context, s *relay.Reputation) {
 	o.mu.Lock()
-	o.told = append(o.told, fmt.Sprintf("%s is %s: %s", s.Client, s.Status, s.Why))
+	o.told = append(o.told, fmt.Sprintf("%s is %s: %s", s.Client, s.Status, s.Reason))
 	o.mu.Unlock()
-	o.change(func(tx kv.Tx) error { return relay.Told(tx, s.Client, s.Since) })
+	o.change(func(tx kv.Tx) error { return relay.MarkNotified(tx, s.Client, s.Since) })
 }
 
 func (o *office) Close(c relay.Client) {
@@ -159,7 +159,7 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 			_, err := relay.SetStatus{Client: exchange, Status: relay.Suspect, By: "op"}.Apply(tx, o.now())
 			return err
 		})
-		time.Sleep(relay.Clean)
+		time.Sleep(relay.SuspectTTL)
 		for i := range 100 {
 			if !o.send(mail.Address(fmt.Sprintf("new%d@world.example", i))) {
 				t.Fatalf("after two clean days message %d was not taken", i)

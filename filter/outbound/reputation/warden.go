@@ -32,7 +32,7 @@ type WardenDeps struct {
 	// Close ends the SMTP sessions that a server has with this node. It must not wait.
 	Close func(relay.Client)
 	// Tell writes to people about a server that is trusted less, once.
-	Tell    func(context.Context, *relay.Standing)
+	Tell    func(context.Context, *relay.Reputation)
 	Now     func() mail.Time
 	Log     *slog.Logger
 	Metrics *metric.Registry
@@ -107,11 +107,11 @@ func (w *Warden) close() {
 	w.changed = map[relay.Client]struct{}{}
 	w.mu.Unlock()
 	for c := range changed { // order does not matter
-		s, err := w.d.Relay.Standing(c)
+		s, err := w.d.Relay.Reputation(c)
 		if err != nil || s == nil {
 			continue // its account has gone
 		}
-		status := s.At(w.d.Now())
+		status := s.StatusAt(w.d.Now())
 		if status == relay.Unsafe {
 			w.d.Close(c)
 		}
@@ -125,11 +125,11 @@ func (w *Warden) look(ctx context.Context) {
 	now, all := w.d.Now(), map[relay.Client]relay.Status{}
 	anyUnsafe := false
 	var err error
-	for s := range w.d.Relay.Standings("", &err) {
-		status := s.At(now)
+	for s := range w.d.Relay.Reputations("", &err) {
+		status := s.StatusAt(now)
 		all[s.Client] = status
 		anyUnsafe = anyUnsafe || status == relay.Unsafe
-		if status != relay.Safe && !s.Told {
+		if status != relay.Safe && !s.Notified {
 			w.d.Tell(ctx, &s)
 		}
 	}
@@ -145,7 +145,7 @@ func (w *Warden) look(ctx context.Context) {
 // may go. What an operator holds stays so. A server that nothing is known of any more, because its
 // account has gone, keeps its mail held.
 func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, anyUnsafe bool) error {
-	hold, free := spool.Act{Action: spool.ActHold, By: relay.Holder, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Holder, Reason: "the sending server is no longer blocked"}
+	hold, free := spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the sending server is no longer blocked"}
 	var err error
 	for q := range w.d.Spool.Queues(spool.OutboundQueue(""), &err) {
 		if !q.Name.IsOutbound() {
@@ -168,7 +168,7 @@ func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, an
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
 			case status == relay.Unsafe && rulebook.Passing(m.Hold):
 				hold.Items = append(hold.Items, it)
-			case known && status != relay.Unsafe && m.Hold != nil && m.Hold.By == relay.Holder:
+			case known && status != relay.Unsafe && m.Hold != nil && m.Hold.By == relay.Actor:
 				free.Items = append(free.Items, it)
 			default:
 				continue

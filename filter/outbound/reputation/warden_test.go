@@ -42,7 +42,7 @@ func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
 			return err
 		})
 	}
-	w := NewWarden(WardenDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Tell: func(context.Context, *relay.Standing) {}, Now: o.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+	w := NewWarden(WardenDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Tell: func(context.Context, *relay.Reputation) {}, Now: o.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Act: func(_ context.Context, c spool.Act) (done spool.ActResult, err error) {
 			o.change(func(tx kv.Tx) error { done, err = c.Apply(moves(tx)); return err })
 			return done, err

@@ -34,7 +34,7 @@ type Watch struct {
 
 	mu      sync.Mutex // guards what follows; nothing is waited for while it is held
 	seen    map[relay.Evidence]int
-	refused map[refusal]*relay.Refusal
+	refused map[refusal]*relay.Rejection
 }
 
 // refusal is what replies have in common that are counted together.
@@ -46,7 +46,7 @@ type refusal struct {
 
 // New makes a watch, which gathers before it runs, too.
 func New(book command.Proposer, log *slog.Logger, r *metric.Registry) *Watch {
-	return &Watch{book: book, log: log, wake: make(chan struct{}, 1), seen: map[relay.Evidence]int{}, refused: map[refusal]*relay.Refusal{},
+	return &Watch{book: book, log: log, wake: make(chan struct{}, 1), seen: map[relay.Evidence]int{}, refused: map[refusal]*relay.Rejection{},
 		evidence: r.CounterVec("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients), burst or block-list.", "offence"),
 	}
@@ -54,10 +54,10 @@ func New(book command.Proposer, log *slog.Logger, r *metric.Registry) *Watch {
 
 // Saw takes what speaks against a customer's server. It never waits.
 func (w *Watch) Saw(e relay.Evidence) {
-	w.evidence.WithLabelValues(e.What.Word()).Inc()
+	w.evidence.WithLabelValues(e.Kind.Label()).Inc()
 	w.mu.Lock()
 	if _, known := w.seen[e]; !known && len(w.seen) >= maxKinds {
-		e.Words = "" // the number counts, and not the words
+		e.Detail = "" // the number counts, and not the words
 	}
 	w.seen[e]++
 	w.mu.Unlock()
@@ -66,15 +66,15 @@ func (w *Watch) Saw(e relay.Evidence) {
 
 // Refused takes what a customer's server heard instead of "queued". It never waits.
 func (w *Watch) Refused(c relay.Client, r mail.Reply, from, to mail.Address) {
-	k := refusal{c, r.Code, relay.Kind(r.Text)}
+	k := refusal{c, r.Code, relay.ReplyPattern(r.Text)}
 	w.mu.Lock()
 	one := w.refused[k]
 	if one == nil && len(w.refused) < maxKinds {
-		one = &relay.Refusal{}
+		one = &relay.Rejection{}
 		w.refused[k] = one
 	}
 	if one != nil {
-		*one = relay.Refusal{Client: c, Reply: r, From: from, To: to, Times: one.Times + 1}
+		*one = relay.Rejection{Client: c, Reply: r, From: from, To: to, Count: one.Count + 1}
 	}
 	w.mu.Unlock()
 	w.hint()
@@ -88,22 +88,22 @@ func (w *Watch) hint() {
 }
 
 // take gives what one command brings; more: there is something left.
-func (w *Watch) take() (c relay.Testify, more bool) {
+func (w *Watch) take() (c relay.RecordAbuse, more bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c.By = relay.Thresholds
+	c.Thresholds = relay.Thresholds
 	for e, times := range w.seen { // order does not matter: each server and kind is counted for itself
-		if len(c.Seen) == relay.MaxTold {
+		if len(c.Observations) == relay.MaxAbuseBatch {
 			return c, true
 		}
-		c.Seen = append(c.Seen, relay.Seen{Evidence: e, Times: times})
+		c.Observations = append(c.Observations, relay.Observation{Evidence: e, Count: times})
 		delete(w.seen, e)
 	}
 	for k, r := range w.refused { // nor here
-		if len(c.Refused) == relay.MaxTold {
+		if len(c.Rejections) == relay.MaxAbuseBatch {
 			return c, true
 		}
-		c.Refused = append(c.Refused, *r)
+		c.Rejections = append(c.Rejections, *r)
 		delete(w.refused, k)
 	}
 	return c, false
@@ -131,8 +131,8 @@ func (w *Watch) Run(ctx context.Context) error {
 // again: nobody is to be blocked for what was counted twice.
 func (w *Watch) tell(ctx context.Context) {
 	for more := true; more; {
-		var c relay.Testify
-		if c, more = w.take(); len(c.Seen)+len(c.Refused) == 0 {
+		var c relay.RecordAbuse
+		if c, more = w.take(); len(c.Observations)+len(c.Rejections) == 0 {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, patience)
@@ -140,7 +140,7 @@ func (w *Watch) tell(ctx context.Context) {
 		cancel()
 		if err != nil {
 			if !errors.Is(err, mail.ErrEnding) {
-				w.log.Warn("abuse signals for customer servers may not have been recorded", "observations", len(c.Seen)+len(c.Refused), "error", err)
+				w.log.Warn("abuse signals for customer servers may not have been recorded", "observations", len(c.Observations)+len(c.Rejections), "error", err)
 			}
 			return
 		}

@@ -196,6 +196,6 @@ func (d *Desk) recipients(l rulebook.Mail, a spool.EnqueueFiltered, passed []his
 
 // subjectOf is the subject as people read it.
 func subjectOf(text io.Reader) string {
-	s := mimeparse.Open(io.LimitReader(text, mimeparse.MaxHeader), mimeparse.First).Header.Text("Subject")
+	s := mimeparse.Open(io.LimitReader(text, mimeparse.MaxHeaderBytes), mimeparse.Primary).Header.Decoded("Subject")
 	return s[:min(len(s), maxSubject)]
 }

@@ -141,7 +141,7 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 	showChecks(a, checks)
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
-			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Show(string(d.Domain)), domainWay(&d))
+			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), domainWay(&d))
 			showChecks(a, d.Checks)
 		}
 	}
@@ -164,7 +164,7 @@ func domainWay(d *wire.DomainCheck) string {
 	case d.Route == "":
 		return "no route"
 	}
-	return "delivered to " + idn.Show(output.Sanitize(d.Route))
+	return "delivered to " + idn.Display(output.Sanitize(d.Route))
 }
 
 // headline names the checks that are not well.
@@ -199,7 +199,7 @@ func showChecks(a *cli.App, checks []wire.Check) {
 	left := len("  WARN  ") + width + len("  ")
 	room := a.TextWidth() - left
 	for _, c := range checks {
-		lines := output.Wrap(idn.Show(output.Sanitize(c.Found)), room)
+		lines := output.Wrap(idn.Display(output.Sanitize(c.Found)), room)
 		fmt.Fprintf(a.Out, "  %-4s  %-*s  %s\n", marks[c.Verdict], width, cli.CheckNames.Of(c.Name), lines[0])
 		lines = lines[1:]
 		if c.Advice != "" {

@@ -172,7 +172,7 @@ incorrect or cannot be verified.`,
 }
 
 func showDNS(a *cli.App, d *wire.DNSDomain) {
-	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Show(string(d.Domain)), d.Login)
+	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Display(string(d.Domain)), d.Login)
 	for _, r := range d.Live {
 		fmt.Fprintf(a.Out, "  %-7s  %-4s  %s\n", cli.DNSStateNames.Of(r.State), r.Topic, strings.TrimSuffix(output.Sanitize(r.Name+": "+r.Why), ": "))
 		values := func(title string, all []string) {

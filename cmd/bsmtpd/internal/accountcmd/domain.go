@@ -334,7 +334,7 @@ delivered. The exit code is 1 if a check fails.`,
 					}
 					continue
 				}
-				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Show(string(d.Domain)), d.Login, domainWay(&d))
+				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Display(string(d.Domain)), d.Login, domainWay(&d))
 				for _, mx := range d.MX {
 					fmt.Fprintf(a.Out, "  MX %s\n", output.Sanitize(mx))
 				}

@@ -177,7 +177,7 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 			changes = append(changes, p.Changes...)
 		} else {
 			for _, ch := range p.Changes {
-				fmt.Fprintln(a.Out, idn.Show(output.Sanitize(changeText(ch))))
+				fmt.Fprintln(a.Out, idn.Display(output.Sanitize(changeText(ch))))
 			}
 		}
 		last = p

@@ -157,7 +157,7 @@ func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []str
 // mentionsDomain reports whether text contains an address at the domain.
 func (f *recipientsFound) mentionsDomain(text string) bool {
 	return slices.ContainsFunc(addressWords(text), func(w string) bool {
-		return strings.HasSuffix(strings.ToLower(idn.Address(w)), "@"+string(f.domain))
+		return strings.HasSuffix(strings.ToLower(idn.AddressToASCII(w)), "@"+string(f.domain))
 	})
 }
 

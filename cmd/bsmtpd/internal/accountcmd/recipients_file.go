@@ -89,7 +89,7 @@ func (f *recipientsFound) add(word string) error {
 	case local == "" || local == "*":
 		return fmt.Errorf("%q is a catch-all, which a recipient list does not support; list each address, or use no list", word)
 	}
-	a, err := mail.ParseAddress(idn.Address(word))
+	a, err := mail.ParseAddress(idn.AddressToASCII(word))
 	if err == nil {
 		f.addresses = append(f.addresses, string(a))
 	}

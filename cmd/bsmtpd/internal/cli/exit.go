@@ -68,7 +68,7 @@ func (a *App) Finish(err error) int {
 			if !strings.HasPrefix(line, "bsmtpd ") { // a mistake in the use of a command begins with its name
 				line = "bsmtpd: " + line
 			}
-			fmt.Fprintln(a.Err, idn.Show(output.Sanitize(line)))
+			fmt.Fprintln(a.Err, idn.Display(output.Sanitize(line)))
 		}
 	}
 	return a.exitCode(err)

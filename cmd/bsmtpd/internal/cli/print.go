@@ -24,7 +24,7 @@ func (a *App) NoMatch(format string, args ...any) error {
 // Note tells something that is not the result.
 func (a *App) Note(format string, args ...any) {
 	a.Out.Flush()
-	fmt.Fprintln(a.Err, idn.Show(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(a.Err, idn.Display(fmt.Sprintf(format, args...)))
 }
 
 func (a *App) JSON() bool { return a.Output == "json" }
@@ -43,7 +43,7 @@ func (a *App) PrintResult(v any, format string, args ...any) error {
 	if a.JSON() {
 		return a.PrintJSON(v)
 	}
-	_, err := fmt.Fprintln(a.Out, idn.Show(fmt.Sprintf(format, args...)))
+	_, err := fmt.Fprintln(a.Out, idn.Display(fmt.Sprintf(format, args...)))
 	return err
 }
 

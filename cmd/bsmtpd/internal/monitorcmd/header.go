@@ -136,9 +136,9 @@ func ReadSavedMessage(r io.Reader) (l SavedMessage, err error) {
 		return l, err
 	}
 	text := wire.HeaderLines(strings.TrimLeft(string(saved), "\r\n"))
-	m := mimeparse.Open(strings.NewReader(text), mimeparse.First)
+	m := mimeparse.Open(strings.NewReader(text), mimeparse.Primary)
 	if m.Err() == nil && !hasFields(m.Header) { // somebody wrote some words, and pasted it behind them
-		m = mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.First)
+		m = mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.Primary)
 	}
 	if m.Err() != nil {
 		return l, m.Err()
@@ -149,7 +149,7 @@ func ReadSavedMessage(r io.Reader) (l SavedMessage, err error) {
 	l.outer = fieldsOf(m.Header)
 	if l.lookInside(m); len(l.outer.Received)+len(l.outer.Summary)+len(l.inside) == 0 {
 		// Copied from a page that moves all lines to the right, they are one field.
-		l.enclose(mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.First).Header, true, 0)
+		l.enclose(mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.Primary).Header, true, 0)
 	}
 	return l, nil
 }

@@ -53,7 +53,7 @@ func (l *SavedMessage) lookInside(m *mimeparse.Message) {
 		if within {
 			l.enclose(p.Header, false, p.Depth)
 		}
-		within = p.Kind == mimeparse.Inside
+		within = p.Kind == mimeparse.NestedMessage
 		l.report = l.report || p.Type == "message/feedback-report"
 		if p.Kind == mimeparse.Leaf {
 			l.leaf(p)
@@ -91,7 +91,7 @@ func (l *SavedMessage) leaf(p *mimeparse.Part) {
 		}
 		text = pastedHeader(text)
 	}
-	l.enclose(mimeparse.Open(strings.NewReader(strings.TrimLeft(text, "\r\n")), mimeparse.First).Header, !saved, p.Depth)
+	l.enclose(mimeparse.Open(strings.NewReader(strings.TrimLeft(text, "\r\n")), mimeparse.Primary).Header, !saved, p.Depth)
 }
 
 // enclose keeps a header by which a message can be found.

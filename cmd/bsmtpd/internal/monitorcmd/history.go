@@ -107,7 +107,7 @@ func addressFlag(flag, s string) (string, error) {
 	if s = cli.BareAddress(s); strings.Contains(s, " ") {
 		return "", cli.Usagef("%s %q: the history records addresses, not display names; use part of the address", flag, s)
 	}
-	return idn.Address(s), nil
+	return idn.AddressToASCII(s), nil
 }
 
 func historySearch(a *cli.App) *cobra.Command {

@@ -49,7 +49,7 @@ func (s *Sheet) add(name, value string, long bool) {
 		s.csv.row([]string{name, Sanitize(value)})
 		return
 	}
-	s.lines = append(s.lines, sheetLine{name, idn.Show(Sanitize(value)), long})
+	s.lines = append(s.lines, sheetLine{name, idn.Display(Sanitize(value)), long})
 	s.width = max(s.width, len(name))
 }
 

@@ -55,7 +55,7 @@ func (t *Table) Row(cells ...string) {
 	t.count++
 	for i := range cells {
 		if cells[i] = Sanitize(cells[i]); t.csv == nil {
-			cells[i] = idn.Show(cells[i])
+			cells[i] = idn.Display(cells[i])
 		}
 	}
 	if t.csv != nil {
@@ -85,7 +85,7 @@ func (t *Table) Title(text string) {
 		t.csv.under = Sanitize(text)
 		return
 	}
-	t.rows = append(t.rows, []string{idn.Show(Sanitize(text))})
+	t.rows = append(t.rows, []string{idn.Display(Sanitize(text))})
 }
 
 // End writes what is left; a table without rows writes nothing at all.

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func open(t testing.TB) *kv.Store {
+func openStore(t testing.TB) *kv.Store {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 8 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -23,26 +23,26 @@ func open(t testing.TB) *kv.Store {
 // BenchmarkCharge is what a message costs that a customer sends, in a batch of twenty, among a
 // hundred customers.
 func BenchmarkCharge(b *testing.B) {
-	db := open(b)
+	db := openStore(b)
 	logins := make([]mail.Login, 100)
 	for i := range logins {
 		logins[i] = mail.Login("customer" + string(rune('a'+i/10)) + string(rune('a'+i%10)))
 	}
-	paid := Plan{Messages: 1 << 15, Unknown: 1 << 15, Suspect: 10, To: 500, ToUnknown: 500}
+	paid := Plan{Messages: 1 << 15, UnknownSenderMessages: 1 << 15, SuspectMessages: 10, MaxRecipients: 500, MaxUnknownSenderRecipients: 500}
 	now := mail.Time(1_766_313_960_000_000)
-	var spent []time.Duration // the median says what it takes on a busy machine, too
+	var durations []time.Duration // the median says what it takes on a busy machine, too
 	i := 0
 	for b.Loop() {
 		tx := db.BeginSized(8 << 10)
-		over := kv.NewOverlay(tx)
+		overlay := kv.NewOverlay(tx)
 		for range 20 {
-			s := Sent{Client: Client{logins[i%len(logins)], "192.0.2.10"}, To: 1, Ours: "customer.example", Plan: paid, Bursts: Bursts{1 << 30, 10}}
-			began := time.Now()
-			if got, err := s.Charge(over, now, 4096); err != nil || got.Over != nil {
+			s := Submission{Client: Client{logins[i%len(logins)], "192.0.2.10"}, Recipients: 1, AccountDomain: "customer.example", Plan: paid, BurstPolicy: BurstPolicy{1 << 30, 10}}
+			start := time.Now()
+			if got, err := s.Charge(overlay, now, 4096); err != nil || got.Rejection != nil {
 				b.Fatal(got, err)
 			}
-			spent = append(spent, time.Since(began))
-			if err := over.Apply(); err != nil {
+			durations = append(durations, time.Since(start))
+			if err := overlay.Apply(); err != nil {
 				b.Fatal(err)
 			}
 			i++
@@ -52,6 +52,6 @@ func BenchmarkCharge(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	slices.Sort(spent)
-	b.ReportMetric(float64(spent[len(spent)/2].Nanoseconds()), "ns/message")
+	slices.Sort(durations)
+	b.ReportMetric(float64(durations[len(durations)/2].Nanoseconds()), "ns/message")
 }

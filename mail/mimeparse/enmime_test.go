@@ -12,8 +12,8 @@ import (
 	"bsmtpd/test/external"
 )
 
-// fromCorpus reads a file of the corpus, or skips the test if there is none.
-func fromCorpus(t testing.TB, name string) []byte {
+// readCorpusFile reads a file of the corpus, or skips the test if there is none.
+func readCorpusFile(t testing.TB, name string) []byte {
 	data, err := os.ReadFile(external.Path(t, "corpus/"+name))
 	if err != nil {
 		t.Fatal(err)
@@ -21,8 +21,8 @@ func fromCorpus(t testing.TB, name string) []byte {
 	return data
 }
 
-// accepted are the messages of which we think otherwise, and why.
-var accepted = map[string]string{
+// knownDifferences are the messages of which we think otherwise, and why.
+var knownDifferences = map[string]string{
 	"ham/cjk/big5-base64.1":                  "base64 is cut off; what is there counts",
 	"ham/cjk/iso-2022-jp.2":                  "the charset lies",
 	"ham/mime4":                              "text behind base64 does not take the picture away",
@@ -43,50 +43,50 @@ var accepted = map[string]string{
 	"spam/bsmtp":                                         "refused there",
 }
 
-// TestASecondOpinion compares the walk over all messages of the corpus with what
+// TestCorpusMatchesEnmime compares the walk over all messages of the corpus with what
 // github.com/jhillyerd/enmime/v2 v2.5.0 made of them. Its words are in testdata/enmime.txt, for
 // the module would bring eleven others: a line for each part with depth, type, name and a sum
 // over the content. Text is compared in UTF-8, without regard to white space.
-func TestASecondOpinion(t *testing.T) {
+func TestCorpusMatchesEnmime(t *testing.T) {
 	text, err := os.ReadFile("testdata/enmime.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var name, theirs string
+	var name, want string
 	compare := func() {
 		if name == "" {
 			return
 		}
-		ours := opinion(fromCorpus(t, name))
-		if reason := accepted[name]; (ours != theirs) != (reason != "") {
-			t.Errorf("%s (accepted: %q)\n%s theirs:\n%s", name, reason, ours, theirs)
+		got := describeLikeEnmime(readCorpusFile(t, name))
+		if reason := knownDifferences[name]; (got != want) != (reason != "") {
+			t.Errorf("%s (accepted: %q)\n%s theirs:\n%s", name, reason, got, want)
 		}
 	}
 	for line := range strings.Lines(string(text)) {
 		if line[0] != '\t' {
 			compare()
-			name, theirs = strings.TrimSpace(line), ""
+			name, want = strings.TrimSpace(line), ""
 			continue
 		}
-		theirs += line
+		want += line
 	}
 	compare()
 }
 
-// opinion describes the parts of a message as testdata/enmime.txt does. enmime does not look
+// describeLikeEnmime describes the parts of a message as testdata/enmime.txt does. enmime does not look
 // into messages inside the message, nor at text outside of parts.
-func opinion(message []byte) string {
+func describeLikeEnmime(message []byte) string {
 	var b strings.Builder
-	m := Open(bytes.NewReader(message), First)
-	inside := MaxDepth + 1
+	m := Open(bytes.NewReader(message), Primary)
+	nestedDepth := MaxDepth + 1
 	for p := m.Next(); p != nil; p = m.Next() {
 		content, _ := io.ReadAll(p)
-		if p.Depth > inside || p.Kind == Outside || p.file != nil && p.file.text.Kind == Outside {
+		if p.Depth > nestedDepth || p.Kind == Outside || p.file != nil && p.file.parent.Kind == Outside {
 			continue
 		}
-		inside = MaxDepth + 1
-		if p.Kind == Inside {
-			inside = p.Depth
+		nestedDepth = MaxDepth + 1
+		if p.Kind == NestedMessage {
+			nestedDepth = p.Depth
 		}
 		if strings.HasPrefix(p.Type, "text/") {
 			text, _ := toUTF8(content, p.Charset)

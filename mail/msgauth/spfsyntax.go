@@ -7,26 +7,26 @@ import (
 	"strings"
 )
 
-// errSyntax makes package spf say permerror. Itself it reads a record only as far as it needs
+// errSPFSyntax makes package spf say permerror. Itself it reads a record only as far as it needs
 // to, but a mistake anywhere makes all of it void (RFC 7208 section 4.6).
-var errSyntax = errors.New("syntax error in SPF record")
+var errSPFSyntax = errors.New("syntax error in SPF record")
 
 // IsSPF says whether a TXT record is one of SPF (section 4.5).
 func IsSPF(s string) bool {
 	return len(s) >= 6 && strings.EqualFold(s[:6], "v=spf1") && (len(s) == 6 || s[6] == ' ')
 }
 
-// checkSPF checks an SPF record by the grammar of section 12.
-func checkSPF(s string) error {
-	if WrongTerm(s) != "" {
-		return errSyntax
+// checkSPFSyntax checks an SPF record by the grammar of section 12.
+func checkSPFSyntax(s string) error {
+	if InvalidSPFTerm(s) != "" {
+		return errSPFSyntax
 	}
 	return nil
 }
 
-// WrongTerm gives the first term of an SPF record that breaks the grammar; empty: there is none.
-func WrongTerm(s string) string {
-	once := map[string]bool{}
+// InvalidSPFTerm gives the first term of an SPF record that breaks the grammar; empty: there is none.
+func InvalidSPFTerm(s string) string {
+	seen := map[string]bool{}
 	for term := range strings.SplitSeq(s[6:], " ") {
 		if term == "" {
 			continue
@@ -35,10 +35,10 @@ func WrongTerm(s string) string {
 		if modifier && isModifier(name) {
 			name = strings.ToLower(name)
 			known := name == "redirect" || name == "exp"
-			if known && once[name] || known && !isDomainSpec(value) || !known && macroEnd(value) < 0 {
+			if known && seen[name] || known && !isDomainSpec(value) || !known && macroEnd(value) < 0 {
 				return term
 			}
-			once[name] = true
+			seen[name] = true
 		} else if !isMechanism(strings.TrimLeft(term[:1], "+-~?") + term[1:]) {
 			return term
 		}
@@ -62,48 +62,48 @@ func isMechanism(s string) bool {
 		end = len(s)
 	}
 	name, rest := strings.ToLower(s[:end]), s[end:]
-	value, has := strings.CutPrefix(rest, ":")
+	value, hasValue := strings.CutPrefix(rest, ":")
 	switch name {
 	case "all":
 		return rest == ""
 	case "include", "exists":
-		return has && isDomainSpec(value)
+		return hasValue && isDomainSpec(value)
 	case "ptr":
-		return rest == "" || has && isDomainSpec(value)
+		return rest == "" || hasValue && isDomainSpec(value)
 	case "a", "mx":
-		value, good := cutLengths(value)
-		return good && (!has && value == "" || has && isDomainSpec(value))
+		value, ok := cutCIDRLengths(value)
+		return ok && (!hasValue && value == "" || hasValue && isDomainSpec(value))
 	case "ip4", "ip6":
-		addr, length, ranged := strings.Cut(value, "/")
+		addr, length, hasLength := strings.Cut(value, "/")
 		a, err := netip.ParseAddr(addr)
-		most := 32
+		limit := 32
 		if name == "ip6" {
-			most = 128
+			limit = 128
 		}
-		return has && err == nil && a.Zone() == "" && a.Is4() == (name == "ip4") && (!ranged || isLength(length, most))
+		return hasValue && err == nil && a.Zone() == "" && a.Is4() == (name == "ip4") && (!hasLength || isCIDRLength(length, limit))
 	}
 	return false
 }
 
-// cutLengths takes the lengths of networks off the end: "/24", "//64" or both.
-func cutLengths(s string) (rest string, good bool) {
+// cutCIDRLengths takes the lengths of networks off the end: "/24", "//64" or both.
+func cutCIDRLengths(s string) (rest string, ok bool) {
 	if i := strings.LastIndex(s, "//"); i >= 0 && isNumber(s[i+2:]) {
-		if !isLength(s[i+2:], 128) {
+		if !isCIDRLength(s[i+2:], 128) {
 			return s, false
 		}
 		s = s[:i]
 	}
 	if i := strings.LastIndexByte(s, '/'); i >= 0 && isNumber(s[i+1:]) {
-		return s[:i], isLength(s[i+1:], 32)
+		return s[:i], isCIDRLength(s[i+1:], 32)
 	}
 	return s, true
 }
 
 func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-func isLength(s string, most int) bool {
+func isCIDRLength(s string, limit int) bool {
 	n, err := strconv.Atoi(s)
-	return isNumber(s) && err == nil && n <= most && (s[0] != '0' || s == "0")
+	return isNumber(s) && err == nil && n <= limit && (s[0] != '0' || s == "0")
 }
 
 // isDomainSpec says whether s can be the name of a domain, with macros.

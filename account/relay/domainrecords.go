@@ -15,7 +15,7 @@ type DomainRecords struct {
 	Forwards int
 }
 
-// DomainRecords returns copies of the DKIM and forward records that LeaveDomain would delete.
+// DomainRecords returns copies of the DKIM and forward records that DeleteDomain would delete.
 func (r Reader) DomainRecords(login mail.Login, domain mail.Domain) (out DomainRecords, err error) {
 	add := func(key, value []byte) {
 		out.Records = append(out.Records, directory.RetainedRecord{Key: bytes.Clone(key), Value: bytes.Clone(value)})
@@ -30,7 +30,7 @@ func (r Reader) DomainRecords(login mail.Login, domain mail.Domain) (out DomainR
 			out.DKIMKeys = len(d.Keys)
 		}
 	}
-	prefix := ofAccount(forwardRows, login)
+	prefix := accountKey(forwardPrefix, login)
 	for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		if mail.Address(k[len(prefix):]).Domain() == domain {
 			add(k, v)

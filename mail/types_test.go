@@ -12,8 +12,8 @@ import (
 func TestIDsSortAsTheyWereGiven(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		index := rapid.Uint64Max(1<<48 - 1)
-		place := rapid.IntRange(0, MaxPlace)
-		a, b := NewID(index.Draw(t, "index"), place.Draw(t, "place")), NewID(index.Draw(t, "index"), place.Draw(t, "place"))
+		position := rapid.IntRange(0, MaxPlace)
+		a, b := NewID(index.Draw(t, "index"), position.Draw(t, "place")), NewID(index.Draw(t, "index"), position.Draw(t, "place"))
 		if (a < b) != (a.String() < b.String()) || len(a.String()) != 13 {
 			t.Fatalf("%d %d are written %s %s", a, b, a, b)
 		}
@@ -186,7 +186,7 @@ func TestKindsOfErrorsHaveNames(t *testing.T) {
 	}
 }
 
-func TestWhoIsNotified(t *testing.T) {
+func TestNotifyFlags(t *testing.T) {
 	for n, want := range map[Notify]string{0: "fd.", NotifyNever: "...", NotifySuccess: "..s", NotifyFailure: "f..", NotifyDelay: ".d.",
 		NotifySuccess | NotifyFailure | NotifyDelay: "fds"} {
 		got := []byte("...")

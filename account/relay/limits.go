@@ -1,0 +1,71 @@
+package relay
+
+import (
+	"bsmtpd/mail"
+)
+
+// Limit is one that an account has, and how much of it is used.
+type Limit struct {
+	Name  string // messages, volume, recipients, and whose
+	Scope string // which of them, for people; empty: all
+
+	Server string // that is suspect, and has this limit alone
+
+	Used  int64
+	Max   int64     // 0: any
+	Until mail.Time // it is reached, and there is room again from then on; 0: there is room
+}
+
+// Names of limits.
+const (
+	LimitMessages   = "messages"   // in Span
+	LimitVolume     = "volume"     // bytes in this month
+	LimitRecipients = "recipients" // of one message
+)
+
+// Limits are those of an account, by the plan that it has. Each domain in whose name it has sent
+// this month has one, and each server that is suspect.
+func (r Reader) Limits(login mail.Login, p Plan, now mail.Time) ([]Limit, error) {
+	c, err := readRateCounters(r.R, login, now)
+	if err != nil {
+		return nil, err
+	}
+	rateLimit := func(scope string, w *window, limit int) Limit {
+		l := Limit{Name: LimitMessages, Scope: scope, Used: int64(w.sum()), Max: int64(limit)}
+		if limit > 0 && w.sum() >= limit {
+			l.Until = w.availableAt(limit)
+		}
+		return l
+	}
+	out := []Limit{rateLimit("", &c.all, p.Messages), rateLimit("unknown senders", &c.unknown, p.UnknownSenderMessages)}
+	for s := range r.Reputations(login, &err) {
+		row, rerr := r.R.Get(clientKey(profilePrefix, s.Client))
+		if rerr != nil {
+			return nil, rerr
+		}
+		if h, ok := decodeProfile(row); ok && h.status(now) == Suspect {
+			h.suspectWindow.advance(now)
+			l := rateLimit("suspect server "+s.Client.String(), &h.suspectWindow, p.SuspectMessages)
+			l.Server = s.Client.String()
+			out = append(out, l)
+		}
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	err = nil
+	for u := range r.Usage(login, MonthOf(now), &err) {
+		if u.Out.Messages == 0 {
+			continue
+		}
+		l := Limit{Name: LimitVolume, Scope: string(u.Domain), Used: u.Out.Bytes, Max: p.volumeLimit(&u.Usage)}
+		if u.Domain == "" {
+			l.Scope = "unknown senders"
+		}
+		if l.Max > 0 && l.Used >= l.Max {
+			l.Until = nextMonth(now)
+		}
+		out = append(out, l)
+	}
+	return append(out, Limit{Name: LimitRecipients, Max: int64(p.MaxRecipients)}, Limit{Name: LimitRecipients, Scope: "unknown senders", Max: int64(p.RecipientLimit(true))}), err
+}

@@ -1,0 +1,311 @@
+package msgauth
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+
+	"encoding/base64"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// maxSignedHeaders is how many names of fields a signature may list.
+const maxSignedHeaders = 1000
+
+// Signature is what a DKIM signature says and whether it is right (RFC 6376).
+type Signature struct {
+	Domain   mail.Domain // that takes the responsibility; empty if it cannot be read
+	Selector string
+	Result   Result
+	Reason   string // why it does not pass
+
+	sigPrefix string // of its text, to tell it from others of the same domain
+	fromCount int    // From fields that it covers
+}
+
+// signature is one that is being checked: a DKIM-Signature or an ARC-Message-Signature.
+//
+// The tests ask go-msgauth for a second opinion on DKIM. It does not do the work itself because
+// it keeps no ARC, and knows neither the selector of a result nor what is too weak from what is
+// wrong; and because it holds all empty lines of a text until another line comes, and copies
+// them with each read: 16 MB of them take 12 s and 9 GB.
+type signature struct {
+	field
+	tags
+	domain, selector string
+	algorithm        string
+	headerNames      []string // of the signed fields, in lower case
+	simple           [2]bool  // how the header and the body are signed
+	bodySum, sig     []byte
+
+	key     publicKey
+	failure *failure // nil as long as nothing is wrong
+}
+
+// parseSignature reads what both kinds have in common. The result always has a fault or all
+// that is needed.
+func parseSignature(f field) *signature {
+	s := &signature{field: f}
+	t, err := parseTags(string(f.value()))
+	if err != nil {
+		s.failure = failf(PermError, "malformed signature: %v", err)
+		return s
+	}
+	s.tags = t
+	s.domain, s.selector, s.algorithm = parseSigner(t)
+	s.headerNames = strings.Split(strings.ToLower(stripSpace(t.get("h"))), ":")
+	s.failure = s.parse()
+	return s
+}
+
+// parseSigner reads who has signed, with which key and how. A domain that is none is empty.
+func parseSigner(t tags) (signer, selector, algorithm string) {
+	d, err := parseDomain(stripSpace(t.get("d")))
+	if err != nil {
+		d = ""
+	}
+	return string(d), strings.ToLower(stripSpace(t.get("s"))), stripSpace(t.get("a"))
+}
+
+func (s *signature) parse() *failure {
+	for _, name := range []string{"a", "b", "bh", "d", "h", "s"} {
+		if s.get(name) == "" {
+			return failf(PermError, "signature has no %s= tag", name)
+		}
+	}
+	switch {
+	case s.domain == "":
+		return failf(PermError, "invalid signing domain")
+	case !isSelector(s.selector):
+		return failf(PermError, "invalid selector")
+	case len(s.headerNames) > maxSignedHeaders:
+		return failf(Policy, "signature lists more than %d headers", maxSignedHeaders)
+	case !slices.Contains(s.headerNames, "from"):
+		return failf(PermError, "From header is not signed")
+	}
+	switch s.algorithm {
+	case "rsa-sha256", "ed25519-sha256":
+	case "rsa-sha1":
+		return failf(Policy, "rsa-sha1 is no longer accepted (RFC 8301)")
+	default:
+		return failf(PermError, "unknown signature algorithm")
+	}
+	if _, partial := s.find("l"); partial {
+		return failf(Policy, "signature covers only part of the body (l=)")
+	}
+	head, body, _ := strings.Cut(stripSpace(s.get("c")), "/")
+	for i, c := range []string{head, body} {
+		if c != "relaxed" && c != "simple" && c != "" {
+			return failf(PermError, "unknown canonicalization (c=)")
+		}
+		s.simple[i] = c != "relaxed"
+	}
+	var err, err2 error
+	s.bodySum, err = base64.StdEncoding.DecodeString(stripSpace(s.get("bh")))
+	s.sig, err2 = base64.StdEncoding.DecodeString(stripSpace(s.get("b")))
+	if err != nil || err2 != nil {
+		return failf(PermError, "signature is not valid base64")
+	}
+	return s.checkTimes()
+}
+
+// checkTimes checks when it was made and how long it holds.
+func (s *signature) checkTimes() *failure {
+	var timestamps [2]int64
+	for i, name := range []string{"t", "x"} {
+		if v, ok := s.find(name); ok {
+			n, err := strconv.ParseUint(v, 10, 40) // twelve digits (RFC 6376 section 3.5)
+			if err != nil {
+				return failf(PermError, "invalid signature timestamp (%s=)", name)
+			}
+			timestamps[i] = int64(n)
+		}
+	}
+	if timestamps[1] != 0 && time.Now().Unix() > timestamps[1] {
+		return failf(Fail, "signature expired")
+	}
+	return nil
+}
+
+func isSelector(s string) bool {
+	_, err := mail.ParseDomain(s)
+	return err == nil
+}
+
+// parseDKIM reads a DKIM-Signature.
+func parseDKIM(f field) *signature {
+	s := parseSignature(f)
+	if s.failure != nil && s.failure.result != Policy {
+		return s
+	}
+	if s.get("v") != "1" {
+		s.failure = failf(PermError, "unsupported signature version")
+	}
+	if i, ok := s.find("i"); ok && !s.matchesIdentity(i, true) {
+		s.failure = failf(PermError, "identity (i=) does not match the signing domain")
+	}
+	if q, ok := s.find("q"); ok && !slices.Contains(strings.Split(stripSpace(q), ":"), "dns/txt") {
+		s.failure = failf(PermError, "unsupported key query method (q=)")
+	}
+	return s
+}
+
+// matchesIdentity says whether the domain of an identity is the signature's, or one below it.
+func (s *signature) matchesIdentity(identity string, allowSubdomain bool) bool {
+	identity = stripSpace(identity)
+	d, err := parseDomain(identity[strings.LastIndexByte(identity, '@')+1:])
+	return err == nil && (string(d) == s.domain || allowSubdomain && strings.HasSuffix(string(d), "."+s.domain))
+}
+
+// fetchKeys asks for the keys of all, at the same time where DNS has to be asked.
+func (v *Verifier) fetchKeys(ctx context.Context, list []*signature) {
+	ctx, cancel := context.WithTimeout(ctx, v.settings.Timeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, s := range list {
+		if s.failure != nil {
+			continue
+		}
+		fetch := func() { s.key, s.failure = v.lookupKey(ctx, s.selector, s.domain) }
+		if i == len(list)-1 || v.dns.has(keyName(s.selector, s.domain)) {
+			fetch()
+		} else {
+			wg.Go(fetch)
+		}
+	}
+	wg.Wait()
+}
+
+// verifyHashes checks signatures of the message, which it reads once for all of them.
+func verifyHashes(ctx context.Context, h *Header, body io.Reader, list []*signature) {
+	var sums [2]*bodyHash // relaxed, simple
+	var hashes []*bodyHash
+	for _, s := range list {
+		if i := canonIndex(s.simple[1]); s.failure == nil && sums[i] == nil {
+			sums[i] = newBodyHash(i == 0)
+			hashes = append(hashes, sums[i])
+		}
+	}
+	if len(hashes) == 0 {
+		return
+	}
+	err := hashBody(ctx, body, hashes...)
+	var sum [2][]byte
+	for i, b := range sums {
+		if b != nil {
+			sum[i] = b.sum()
+		}
+	}
+	names := h.index()
+	for _, s := range list {
+		switch {
+		case s.failure != nil:
+		case err == errHeaderTooLong:
+			s.failure = failf(Policy, "header too long to verify")
+		case err != nil:
+			s.failure = failf(TempError, "the message could not be read")
+		case !bytes.Equal(sum[canonIndex(s.simple[1])], s.bodySum):
+			s.failure = failf(Fail, "body hash mismatch: the body was modified after signing")
+		default:
+			s.failure = s.key.verify(s.algorithm, s.headerSum(h, names), s.sig)
+		}
+	}
+}
+
+func canonIndex(simple bool) int {
+	if simple {
+		return 1
+	}
+	return 0
+}
+
+// headerIndex tells where the fields of a name are: the last one, and for each the one above it.
+type headerIndex struct {
+	last map[string]int
+	prev []int // -1: none
+}
+
+func (h *Header) index() headerIndex {
+	idx := headerIndex{make(map[string]int, len(h.fields)), make([]int, len(h.fields))}
+	for i, f := range h.fields {
+		name := f.name()
+		at, ok := idx.last[name]
+		if !ok {
+			at = -1
+		}
+		idx.prev[i], idx.last[name] = at, i
+	}
+	return idx
+}
+
+// headerSum is the hash of the signed fields: of those with the same name the last one first
+// (RFC 6376 section 5.4.2).
+func (s *signature) headerSum(h *Header, idx headerIndex) []byte {
+	next := make(map[string]int, len(s.headerNames)) // the next place
+	sum := sha256.New()
+	buf := make([]byte, 0, 1<<10)
+	for _, name := range s.headerNames {
+		at, seen := next[name]
+		if !seen {
+			var present bool
+			if at, present = idx.last[name]; !present {
+				at = -1
+			}
+		}
+		if at < 0 {
+			next[name] = -1
+			continue
+		}
+		next[name] = idx.prev[at]
+		buf = appendField(buf[:0], h.fields[at], !s.simple[0])
+		sum.Write(buf)
+	}
+	sum.Write(appendSignature(buf[:0], s.field, !s.simple[0]))
+	return sum.Sum(nil)
+}
+
+// verifySignatures checks what a message is signed with: DKIM and ARC.
+func (v *Verifier) verifySignatures(ctx context.Context, h *Header, body io.Reader, dkim []field, arc arcHeaders) ([]Signature, ARC) {
+	list := make([]*signature, 0, len(dkim)+1)
+	for _, f := range dkim {
+		list = append(list, parseDKIM(f))
+	}
+	chain, newest := arc.parse()
+	if newest != nil {
+		list = append(list, newest)
+	}
+	v.fetchKeys(ctx, list)
+	for _, s := range list[:len(dkim)] {
+		if i, ok := s.find("i"); ok && s.failure == nil && s.key.noSubdomains && !s.matchesIdentity(i, false) {
+			s.failure = failf(PermError, "key does not allow subdomains (t=s)")
+		}
+	}
+	verifyHashes(ctx, h, body, list)
+	var out []Signature
+	for _, s := range list[:len(dkim)] {
+		out = append(out, s.result())
+	}
+	return out, v.verifyARC(ctx, chain, newest)
+}
+
+func (s *signature) result() Signature {
+	prefix := s.get("b")
+	prefix = stripSpace(prefix[:min(len(prefix), 20)])
+	r := Signature{Domain: mail.Domain(s.domain), Selector: s.selector, Result: Pass, sigPrefix: prefix[:min(len(prefix), 8)]}
+	if s.failure != nil {
+		r.Result, r.Reason = s.failure.result, s.failure.reason
+	}
+	for _, n := range s.headerNames {
+		if n == "from" {
+			r.fromCount++
+		}
+	}
+	return r
+}
