@@ -17,11 +17,11 @@ import (
 // warder applies the commands about port 25, and connects to nobody.
 type warder struct{ *town }
 
-func (w warder) Rows() port25.Reader       { return port25.Reader{R: w.store} }
-func (w warder) Testable(netip.Addr) error { return nil }
-func (w warder) FilterName() string        { return "mail-closed" }
+func (w warder) Reader() port25.Reader          { return port25.Reader{R: w.store} }
+func (w warder) CheckTestable(netip.Addr) error { return nil }
+func (w warder) FilterName() string             { return "mail-closed" }
 
-func (w warder) Do(_ context.Context, c port25.Command) (done port25.Done, err error) {
+func (w warder) Propose(_ context.Context, c port25.Command) (done port25.Result, err error) {
 	err = w.apply(func(m *spool.Txn) (err error) {
 		done, err = c.Apply(m.Tx, m.Now)
 		return err
@@ -76,7 +76,7 @@ func TestFirewallsGetTheListInThreeFormsAndNoneThatIsInDoubt(t *testing.T) {
 func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen", "192.0.2.10")
-	c, err := w.admin.Complain(w.ctx(), "jansen", wire.PutAccessComplaint{Address: "192.0.2.10", Text: "Subject: pills\n" + strings.Repeat("é", port25.MaxComplaint)})
+	c, err := w.admin.Complain(w.ctx(), "jansen", wire.PutAccessComplaint{Address: "192.0.2.10", Text: "Subject: pills\n" + strings.Repeat("é", port25.MaxComplaintBytes)})
 	if err != nil || fmt.Sprint(c.Blocks) != "[port relay]" || !strings.HasSuffix(c.Notes[0].Text, "é\n(the rest is left out)\n") {
 		t.Fatal(c.Blocks, err)
 	}

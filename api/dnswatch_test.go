@@ -19,12 +19,12 @@ type lookout struct{ w *town }
 
 func (lookout) Off() string                    { return "" }
 func (lookout) Trouble(context.Context) string { return "" }
-func (lookout) Rules() findings.Rules          { return findings.Rules{} }
+func (lookout) Rules() findings.Settings       { return findings.Settings{} }
 func (l lookout) Rows() findings.Reader        { return findings.Reader{R: l.w.store} }
 
 func (l lookout) Look(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
-	w, err := l.Rows().Watch(findings.Key{Login: d.Login, Domain: d.Name})
-	return w.Wrong, err
+	w, err := l.Rows().Status(findings.Key{Login: d.Login, Domain: d.Name})
+	return w.Faults, err
 }
 
 func (l lookout) Decide(_ context.Context, c findings.Decide) error {
@@ -38,17 +38,17 @@ func (l lookout) RemoveDomain(ctx context.Context, c directory.RemoveDomain) err
 // watches lets the town have a watch, which has found something of a domain.
 func (w *town) watches(login mail.Login, domain mail.Domain, v findings.Verdict) {
 	w.setDeps(func(d *Deps) { d.DNS = lookout{w} })
-	found := findings.Findings{{Topic: findings.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
-	if v == findings.Bypass {
-		found[0].Topic = findings.Host
+	found := findings.Findings{{Kind: findings.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
+	if v == findings.HostBypass {
+		found[0].Kind = findings.Host
 	}
-	row := findings.Watch{Login: login, Domain: domain}.After(found, 1, findings.Rules{}).After(found, 2, findings.Rules{})
-	w.must(nil, w.apply(func(m *spool.Txn) error { return findings.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
+	row := findings.DomainStatus{Login: login, Domain: domain}.AfterCheck(found, 1, findings.Settings{}).AfterCheck(found, 2, findings.Settings{})
+	w.must(nil, w.apply(func(m *spool.Txn) error { return findings.Update{Status: row}.Apply(m.Tx, m.Now, true) }))
 }
 
 func TestAHostPastTheFilterIsExplainedAndItsLetterCountedUntilItLeaves(t *testing.T) {
 	w := well(t)
-	w.watches("jansen", "jansen.example", findings.Bypass)
+	w.watches("jansen", "jansen.example", findings.HostBypass)
 	if _, text := w.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "bypass our filter") {
 		t.Error(text)
 	}
@@ -62,9 +62,9 @@ func TestTheListOfWatchedDomainsGoesByAccountStateAndLastRow(t *testing.T) {
 	w := newTown(t)
 	w.account("jan")
 	w.account("jansen")
-	w.watches("jan", "z.example", findings.Elsewhere)
-	w.watches("jansen", "a.example", findings.Disputed)
-	w.watches("jansen", "b.example", findings.Gone)
+	w.watches("jan", "z.example", findings.MXElsewhere)
+	w.watches("jansen", "a.example", findings.Inconsistent)
+	w.watches("jansen", "b.example", findings.NXDomain)
 	for _, c := range []struct {
 		login        mail.Login
 		state, after string

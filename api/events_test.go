@@ -15,12 +15,12 @@ import (
 // crier keeps the rows of feeds, and calls nobody. Package account/events/webhook has who does.
 type crier struct{ w *town }
 
-func (c crier) Rows() events.Reader { return events.Reader{R: c.w.store} }
-func (crier) Ready() error          { return nil }
+func (c crier) Reader() events.Reader { return events.Reader{R: c.w.store} }
+func (crier) Ready() error            { return nil }
 
 func (crier) Await(_ context.Context, _ mail.Login, look func() bool) { look() }
 
-func (c crier) Do(_ context.Context, cmd events.Command) (done events.Done, err error) {
+func (c crier) Propose(_ context.Context, cmd events.Command) (done events.Result, err error) {
 	err = c.w.apply(func(m *spool.Txn) (err error) {
 		done, err = cmd.Apply(m.Tx, m.Now)
 		return err
@@ -28,15 +28,15 @@ func (c crier) Do(_ context.Context, cmd events.Command) (done events.Done, err 
 	return done, err
 }
 
-func (crier) Try(_ context.Context, _ *events.Hook, e *events.Event, by string) (events.Call, error) {
-	return events.Call{At: e.At, Event: e.Place, Kind: e.Kind, Status: 204, By: by}, nil
+func (crier) DeliverNow(_ context.Context, _ *events.Hook, e *events.Event, by string) (events.Attempt, error) {
+	return events.Attempt{At: e.At, Event: e.Position, Kind: e.Kind, Status: 204, By: by}, nil
 }
 
 // happens adds a login to a feed.
 func (w *town) happens(login mail.Login, by string) {
 	w.t.Helper()
 	w.must(nil, w.apply(func(m *spool.Txn) error {
-		_, err := events.Tell(m.Tx, m.Now, events.All{}, login, events.Event{Kind: events.Login, By: by})
+		_, err := events.Publish(m.Tx, m.Now, events.GlobalState{}, login, events.Event{Kind: events.Login, By: by})
 		return err
 	}))
 }
@@ -46,10 +46,10 @@ func TestANodeThatIsBehindCallsNoCursorWrong(t *testing.T) {
 	w.account("jansen")
 	w.must(w.admin.SetFeed(w.ctx(), "jansen", true))
 	w.happens("jansen", "radius")
-	ahead := events.Place{Number: 2, At: w.Now() + 1}.Cursor("jansen") // as another node has given it
+	ahead := events.Position{Number: 2, At: w.Now() + 1}.Cursor("jansen") // as another node has given it
 
 	got, err := w.admin.Events(w.ctx(), "jansen", client.EventQuery{After: ahead})
-	if err != nil || len(got.Events) != 1 || got.Events[0].Data.State != events.Restored {
+	if err != nil || len(got.Events) != 1 || got.Events[0].Data.State != events.GapRestored {
 		t.Errorf("a node that has all there is: %+v, %v", got, err)
 	}
 	w.admin.ReadStale(nil)
@@ -79,9 +79,9 @@ func TestAPartnerSeesOnlyTheHostOfAWebhook(t *testing.T) {
 	w.person("acme", "partner")
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
 	w.must(w.admin.AddWebhook(w.ctx(), "jansen", wire.AddWebhook{URL: "https://jansen.example/s3cret"}))
-	_, hook, err := crier{w}.Rows().Find(events.Which{Login: "jansen", Number: 1})
+	_, hook, err := crier{w}.Reader().FindHook(events.HookID{Login: "jansen", Number: 1})
 	w.must(nil, err)
-	w.must(crier{w}.Do(w.ctx(), events.Report{Hook: hook.Which(), Turn: hook.Turn, Calls: []events.Call{{At: w.Now(), Status: 404, Words: "no /s3cret here"}}}))
+	w.must(crier{w}.Propose(w.ctx(), events.RecordProgress{Hook: hook.ID(), Version: hook.Version, Attempts: []events.Attempt{{At: w.Now(), Status: 404, Response: "no /s3cret here"}}}))
 
 	acme := w.logIn("acme", longPassword).For("jansen")
 	one, err := acme.Webhook(w.ctx(), "jansen", 1)

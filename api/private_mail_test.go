@@ -75,7 +75,7 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 		run(t, w.apply(func(m *spool.Txn) error {
 			id = m.NewID()
 			a := history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{to}, Client: netip.MustParseAddr("192.0.2.1")}
-			if _, err := events.Tell(m.Tx, m.Now, events.All{}, "jansen", events.OfAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {
+			if _, err := events.Publish(m.Tx, m.Now, events.GlobalState{}, "jansen", events.FromAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {
 				return err
 			}
 			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}

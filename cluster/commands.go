@@ -104,23 +104,23 @@ func (n *proposer) NotePublished(ctx context.Context, c relay.RecordSPFStatus, l
 }
 
 // ChangeAccess proposes a port 25 command.
-func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.Done, error) {
-	return propose[port25.Done](ctx, n, c, nil)
+func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.Result, error) {
+	return propose[port25.Result](ctx, n, c, nil)
 }
 
 // Notify queues a letter that a dossier owes. mail.NotFound: it was written before.
-func (n *proposer) Notify(ctx context.Context, c port25.Told, letter spool.Enqueue, body []byte) error {
+func (n *proposer) Notify(ctx context.Context, c port25.MarkNotified, letter spool.Enqueue, body []byte) error {
 	_, err := propose[spool.EnqueueResult](ctx, n, machine.Notify{Told: c, Letter: letter}, body)
 	return err
 }
 
 // ChangeEvents proposes a command about feeds and webhooks.
-func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Done, error) {
-	return propose[events.Done](ctx, n, c, nil)
+func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Result, error) {
+	return propose[events.Result](ctx, n, c, nil)
 }
 
 // HookEnded queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
-func (n *proposer) HookEnded(ctx context.Context, c events.Told, letter spool.Enqueue, body []byte) error {
+func (n *proposer) HookEnded(ctx context.Context, c events.MarkNotified, letter spool.Enqueue, body []byte) error {
 	_, err := propose[spool.EnqueueResult](ctx, n, machine.HookEnded{Told: c, Letter: letter}, body)
 	return err
 }
@@ -180,7 +180,7 @@ func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
 // Commands about the DNS of customers' domains.
 
 // NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
-func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) NoteDNS(ctx context.Context, c findings.Update, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
 }
 

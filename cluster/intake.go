@@ -171,7 +171,7 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 }
 
 // Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
-func (n *proposer) Resend(ctx context.Context, of catalog.Resent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
+func (n *proposer) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m
 		return machine.Resend{Of: of, Message: a}

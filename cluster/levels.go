@@ -119,7 +119,7 @@ func (n *members) GivesUp(node string) bool {
 }
 
 // KnowsAccess reports whether all members know the port 25 commands.
-func (n *store) KnowsAccess() bool { return n.all(port25.Elapse{}) }
+func (n *store) KnowsAccess() bool { return n.all(port25.ProcessDeadlines{}) }
 
 // MayWatch says why no DNS watch command can be proposed: a member would have to stop at it.
 func (n *store) MayWatch() error { return n.allowed(machine.Looked{}) }
@@ -132,15 +132,15 @@ func (n *store) MayEnter() error { return n.allowed(users.Enter{}) }
 
 // MayFeed says why no events are written and no webhooks called: they are paused, or a member knows none.
 func (n *store) MayFeed() error {
-	all, _, err := n.Events().All()
+	all, _, err := n.Events().GlobalState()
 	if err == nil && all.Paused {
 		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
 	}
-	return cmp.Or(err, n.allowed(events.Report{}))
+	return cmp.Or(err, n.allowed(events.RecordProgress{}))
 }
 
 // MayMirror says why not all members support mirrors.
-func (n *store) MayMirror() error { return n.allowed(catalog.Set{}) }
+func (n *store) MayMirror() error { return n.allowed(catalog.Configure{}) }
 
 // CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
 // and to move their queued mail.

@@ -360,15 +360,15 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 	w := newWorld(t)
 	w.account("jansen", 1<<20)
 	w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
-	ref := catalog.Ref{Login: "jansen", Key: 7}
-	w.ok(command.Do(t.Context(), w.node, catalog.Set{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
+	ref := catalog.KeyRef{Login: "jansen", Key: 7}
+	w.ok(command.Do(t.Context(), w.node, catalog.Configure{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
 	w.withoutEarlyLog()
 	copies := []string{randomText(1, 400), randomText(2, 400)}
 	for _, text := range copies {
 		id, err := w.node.StageCopy(t.Context(), strings.NewReader(text), 400)
 		w.ok(err)
-		w.ok(command.Do(t.Context(), w.node, catalog.Keep{Of: 1, Copies: []catalog.Made{
-			{Ref: ref, Domain: "jansen.example", Body: id, Keep: time.Hour, Until: 1 << 60, Room: 1 << 20}}}))
+		w.ok(command.Do(t.Context(), w.node, catalog.StoreCopies{MessageID: 1, Copies: []catalog.StagedCopy{
+			{Ref: ref, Domain: "jansen.example", Body: id, Retention: time.Hour, Expires: 1 << 60, MaxBytes: 1 << 20}}}))
 	}
 	w.node.Close()
 	w.ok(errors.Join(w.disk.MkdirAll("/data/mirror", 0o700), host.SyncDir(w.node.host.FS, "/data"), host.WriteFile(w.node.host.FS, "/data/mirror/keys", []byte("keys"))))

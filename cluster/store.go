@@ -160,7 +160,7 @@ func (n *store) HasMirrors() bool {
 	if k := n.shown.mirrors.Load(); k != nil && k.version == version {
 		return k.some
 	}
-	some, err := n.Mirrors().Any()
+	some, err := n.Mirrors().HasMirrors()
 	if err != nil {
 		return true
 	}

@@ -15,9 +15,9 @@ func (n *Node) openAccess(c *config.Config, self *smtpclient.Self) {
 	notifier := &notice.Port25Notifier{Hostname: n.hostname, Router: n.noticeRouter(), Cases: cl.Access(),
 		Operator: func() mail.Address { return n.alarm.Operator() }, Commit: cl.Notify,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
-	n.access = enforcer.New(c.Access, enforcer.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
-		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: notifier.Send, Sessions: replicated{cl}.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,
-		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
+	n.access = enforcer.New(c.Access, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
+		Ready: cl.KnowsAccess, Propose: cl.ChangeAccess, SendNotice: notifier.Send, Sessions: replicated{cl}.sessionsOf, RecordLoginEvent: cl.Login, Blocklists: n.filter.Listed,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }
 
 func (r replicated) sessionsOf(login mail.Login) ([]directory.Session, error) {

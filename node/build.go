@@ -73,8 +73,8 @@ func (n *Node) build() error {
 		n.alarm.Lead,
 		n.warner.Lead,
 		n.servers.Lead,
-		n.access.Lead,
-		n.webhooks.Lead,
+		n.access.SetLeader,
+		n.webhooks.SetLeader,
 		n.records.Lead,
 		n.dns.Lead,
 		n.digester.Lead,
@@ -121,7 +121,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: b.failedLogins.WrongPassword, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.New(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
-		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Sources: n.exitsOf, Log: n.log, Metrics: n.reg,
+		Saw: n.witness.Saw, Denies: cl.Access().OutboundBlock, Filter: n.filter, Sources: n.exitsOf, Log: n.log, Metrics: n.reg,
 		Live: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.watchExits(c)
 	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
@@ -136,7 +136,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.alarm.Operator() },
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
-		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.Account, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.EnsureAccount, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
 		Rulebook: n.enforce.Recipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
@@ -158,7 +158,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Proofs:     n.access,
 		Rulebook:   n.enforce.Recipient,
 		Board:      n.board,
-		Postmaster: n.postmaster.Account,
+		Postmaster: n.postmaster.EnsureAccount,
 	})
 	if err != nil {
 		return err

@@ -22,14 +22,14 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		keeps   *directory.Domain
 		want    string
 	}{
-		"last":     {mx: findings.Right},
-		"inside":   {contact: "it@inside.example", mx: findings.Right},
-		"outside":  {contact: "it@office.example", mx: findings.Right, want: "out/office.example it@office.example"},
-		"moved":    {contact: "it@moved.example", mx: findings.Elsewhere, want: "out/moved.example it@moved.example"},
-		"stranger": {mx: findings.Elsewhere},
-		"pushed":   {contact: "it@pushed.example", mx: findings.Right, keeps: push, want: "account/pushed it@pushed.example"},
-		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: findings.Right, keeps: push, want: "account/routed postmaster@routed.test"},
-		"collects": {contact: "it@office.example", mx: findings.Right, keeps: box, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
+		"last":     {mx: findings.OK},
+		"inside":   {contact: "it@inside.example", mx: findings.OK},
+		"outside":  {contact: "it@office.example", mx: findings.OK, want: "out/office.example it@office.example"},
+		"moved":    {contact: "it@moved.example", mx: findings.MXElsewhere, want: "out/moved.example it@moved.example"},
+		"stranger": {mx: findings.MXElsewhere},
+		"pushed":   {contact: "it@pushed.example", mx: findings.OK, keeps: push, want: "account/pushed it@pushed.example"},
+		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: findings.OK, keeps: push, want: "account/routed postmaster@routed.test"},
+		"collects": {contact: "it@office.example", mx: findings.OK, keeps: box, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
 	} {
 		add(directory.Account{Login: login, Contact: c.contact})
 		k := findings.Key{Login: login, Domain: mail.Domain(login) + ".example"}
@@ -45,11 +45,11 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		if err := n.cluster.RemoveWatched(t.Context(), directory.RemoveDomain{Name: k.Domain, By: "op"}); err != nil {
 			t.Fatal(err)
 		}
-		row, err := n.cluster.Watched().Watch(k)
+		row, err := n.cluster.Watched().Status(k)
 		if err != nil || row.Added == 0 {
 			t.Errorf("%+v, %v", row, err)
 		}
-		who, err := n.noticeRouter().ForDNS(&findings.Notice{Letter: findings.Removal, Watch: row, MX: findings.Finding{Verdict: c.mx}})
+		who, err := n.noticeRouter().ForDNS(&findings.Notice{Kind: findings.NoticeRemoval, Status: row, MX: findings.Finding{Verdict: c.mx}})
 		var got []string
 		for _, to := range who.To {
 			got = append(got, fmt.Sprintf("%s %s", to.Queue, to.To[0].Address))

@@ -16,9 +16,9 @@ func (n *Node) openWebhooks(b *building) (err error) {
 	notifier := &notice.WebhookNotifier{Hostname: n.hostname, Router: n.noticeRouter(),
 		Commit:    cl.HookEnded,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
-	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Rows: cl.Events(), Ready: cl.MayFeed, Do: cl.ChangeEvents, Tell: notifier.Send,
-		Body: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, Own: n.ownAddresses,
-		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
+	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Reader: cl.Events(), Ready: cl.MayFeed, Propose: cl.ChangeEvents, NotifyStopped: notifier.Send,
+		EncodeEvent: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, ClusterAddrs: n.ownAddresses,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 	return err
 }
 

@@ -102,13 +102,13 @@ type Node struct {
 	pickup    *pickup.Collector
 	turn      *etrn.Desk
 	mailbox   *mailbox.Desk
-	mirror    atomic.Pointer[mirror.Desk] // other nodes call while it is built
+	mirror    atomic.Pointer[mirror.Service] // other nodes call while it is built
 	forward   *forward.Desk
 	witness   *reputation.Watch // of what customers' servers do
 	warden    *reputation.Warden
 	enforce   *enforce.Desk
 	accuser   *notice.Accuser
-	access    *enforcer.Guard
+	access    *enforcer.Enforcer
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
 	login     *loginevents.Server
@@ -268,7 +268,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.leapUIDs(ctx); err != nil {
 		return err
 	}
-	n.mirror.Load().Begin(ctx)
+	n.mirror.Load().ReconcileAtStartup(ctx)
 	n.ready.Store(true)
 	n.mirror.Load().Wake() // what has changed since was told to nobody
 	close(n.begin)
@@ -328,7 +328,7 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectPort25:
 			n.access.Wake()
 		case spool.EffectEvents:
-			n.webhooks.Changed(e.Login)
+			n.webhooks.Notify(e.Login)
 		case spool.EffectFolders:
 			n.mailbox.Changed(e.Login)
 		case spool.EffectMirror:

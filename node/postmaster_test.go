@@ -69,7 +69,7 @@ func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
 func TestThePostmastersEarlierMailIsToldOf(t *testing.T) {
 	n, add := provider(t, "office@provider.example")
 	add(directory.Account{Login: "jansen"})
-	if _, err := n.postmaster.Account(t.Context()); err != nil {
+	if _, err := n.postmaster.EnsureAccount(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.cluster.Enqueue(t.Context(), spool.Enqueue{Envelope: mail.Envelope{From: "anna@a.example"}, Size: 3,

@@ -178,7 +178,7 @@ func (t together) Transfer(ctx context.Context, to string) (string, error) {
 func (n *Node) calls() map[string]http.Handler {
 	calls := dispatch.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *dispatch.Lines { return n.lines }}.Calls()
 	calls[leadership.Route] = http.HandlerFunc(n.serveTransfer)
-	calls[mirror.Call] = http.HandlerFunc(n.serveMirror)
+	calls[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(calls, n.board.Calls())
 	return calls
 }

@@ -53,12 +53,12 @@ func TestADayOfManyDomains(t *testing.T) {
 					largest = max(largest, heap())
 				}
 			}
-			s, err := w.rows().Survey(now(), w.w.Rules(), 0)
-			if err != nil || !s.Round.Done || s.Round.Looked != *domains || letters != wanted || s.States[findings.StateUnknown] != *domains*3/100 {
+			s, err := w.rows().Summary(now(), w.w.Rules(), 0)
+			if err != nil || !s.Scan.Done || s.Scan.Checked != *domains || letters != wanted || s.States[findings.StateUnknown] != *domains*3/100 {
 				t.Fatalf("day %d: %d letters, %+v, %v", n+1, letters, s, err)
 			}
 			t.Logf("day %d: round of %v; %d questions, %.1f a second in the busiest minute; %d letters; %d commands of %d KiB; a heap of %d KiB at most",
-				n+1, s.Round.Ended.Sub(s.Round.Began).Round(time.Minute), asked()-began, float64(busiest)/60, letters, w.commands.Load(), w.logBytes.Load()>>10, largest>>10)
+				n+1, s.Scan.LastCompleted.Sub(s.Scan.Started).Round(time.Minute), asked()-began, float64(busiest)/60, letters, w.commands.Load(), w.logBytes.Load()>>10, largest>>10)
 			if most := int64(*domains/stretch + 2); n > 0 && w.commands.Load() > most {
 				t.Errorf("%d commands on a day without a change; the round needs %d", w.commands.Load(), most)
 			}

@@ -50,7 +50,7 @@ func (w *Watcher) stand(ctx context.Context) *ground {
 	if last != nil && last.set == set && time.Since(last.made) < set.tick() {
 		return last
 	}
-	g := &ground{set: set, included: findings.Right}
+	g := &ground{set: set, included: findings.OK}
 	g.believe(ctx, w.resolvers(set))
 	if g.troubled = time.Now(); last != nil && last.trouble != "" {
 		g.troubled = last.troubled

@@ -25,7 +25,7 @@ const (
 
 // question is about one record. judge gives its verdict, what is found and what is wanted.
 type question struct {
-	topic findings.Topic
+	topic findings.RecordKind
 	name  string
 	judge func(context.Context, host.DNS) findings.Finding
 }
@@ -33,7 +33,7 @@ type question struct {
 // Look says what stands in DNS now. It is one try, and nothing is written down. mail.Unavailable: the
 // resolvers cannot be believed.
 func (w *Watcher) Look(ctx context.Context, acct *directory.Account, d *directory.Domain) (findings.Findings, error) {
-	was, err := w.d.Rows.Watch(findings.Key{Login: d.Login, Domain: d.Name})
+	was, err := w.d.Rows.Status(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (w *Watcher) Look(ctx context.Context, acct *directory.Account, d *director
 	if g.trouble != "" {
 		return nil, mail.Fail(mail.Unavailable, g.trouble)
 	}
-	look, err := w.look(ctx, g, acct, d, was.Wrong.Has(findings.SPF))
+	look, err := w.look(ctx, g, acct, d, was.Faults.Has(findings.SPF))
 	if ctx.Err() != nil && look != nil { // the caller hears what there was time for
 		return look, nil
 	}
@@ -98,12 +98,12 @@ func (g *ground) look(ctx context.Context, all []question) (out findings.Finding
 		resolvers[i] = remembering(r.DNS)
 	}
 	for i, q := range all {
-		f := findings.Finding{Verdict: findings.Unanswered}
-		if i == 0 || out[0].Verdict != findings.Unanswered {
+		f := findings.Finding{Verdict: findings.NoAnswer}
+		if i == 0 || out[0].Verdict != findings.NoAnswer {
 			f = agreed(ctx, resolvers, q)
 		}
-		f.Topic, f.Name = q.topic, q.name
-		if out = append(out, f); f.Verdict == findings.Gone {
+		f.Kind, f.Name = q.topic, q.name
+		if out = append(out, f); f.Verdict == findings.NXDomain {
 			break
 		}
 	}
@@ -118,20 +118,20 @@ func agreed(ctx context.Context, resolvers []host.DNS, q question) findings.Find
 		qctx, cancel := context.WithTimeout(ctx, questionTime)
 		f := q.judge(qctx, dns)
 		cancel()
-		f.Topic, f.Found = q.topic, cut(f.Found)
+		f.Kind, f.Found = q.topic, cut(f.Found)
 		switch {
-		case f.Verdict.Unknown():
-		case first == nil && f.Verdict == findings.Right:
+		case f.Verdict.IsUnknown():
+		case first == nil && f.Verdict == findings.OK:
 			return f
 		case first == nil:
 			first = &f
-		case first.Same(f):
+		case first.Equivalent(f):
 			return *first
 		default:
-			return findings.Finding{Verdict: findings.Disputed}
+			return findings.Finding{Verdict: findings.Inconsistent}
 		}
 	}
-	return findings.Finding{Verdict: findings.Unanswered}
+	return findings.Finding{Verdict: findings.NoAnswer}
 }
 
 // cut bounds what is found.

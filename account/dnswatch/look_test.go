@@ -26,8 +26,8 @@ func (w *world) faults(change func(*directory.Domain)) string {
 	}
 	var out []string
 	for _, f := range look {
-		if f.Verdict != findings.Right {
-			out = append(out, fmt.Sprintf("%s: %s > %s", f.Verdict, strings.Join(f.Found, ", "), strings.Join(f.Wanted, ", ")))
+		if f.Verdict != findings.OK {
+			out = append(out, fmt.Sprintf("%s: %s > %s", f.Verdict, strings.Join(f.Found, ", "), strings.Join(f.Expected, ", ")))
 		}
 	}
 	return strings.Join(out, "\n")

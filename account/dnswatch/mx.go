@@ -39,9 +39,9 @@ func (g *ground) mxQuestion(domain mail.Domain) question {
 		}
 		switch {
 		case errors.Is(err, host.ErrNoName):
-			f.Verdict = findings.Gone
+			f.Verdict = findings.NXDomain
 		case err != nil && !host.IsNotFound(err):
-			f.Verdict = findings.Unanswered
+			f.Verdict = findings.NoAnswer
 		case len(all) == 0:
 			f.Verdict = findings.NoMX
 		case len(all) == 1 && all[0].Host == ".":
@@ -49,10 +49,10 @@ func (g *ground) mxQuestion(domain mail.Domain) question {
 		default:
 			f.Verdict = g.judgeMX(ctx, dns, all)
 		}
-		if f.Verdict.Wrong() {
-			f.Wanted = g.wantedMX(domain, all, f.Verdict)
+		if f.Verdict.IsFault() {
+			f.Expected = g.wantedMX(domain, all, f.Verdict)
 		}
-		if i := slices.IndexFunc(all, func(mx net.MX) bool { return !g.isOurs(mx) }); i >= 0 && f.Verdict.Wrong() {
+		if i := slices.IndexFunc(all, func(mx net.MX) bool { return !g.isOurs(mx) }); i >= 0 && f.Verdict.IsFault() {
 			f.Verdict = cmp.Or(g.slip(domain, all[i]), f.Verdict)
 		}
 		return f
@@ -63,9 +63,9 @@ func (g *ground) mxQuestion(domain mail.Domain) question {
 func (g *ground) slip(domain mail.Domain, mx net.MX) findings.Verdict {
 	name, below := strings.CutSuffix(mx.Host, "."+string(domain))
 	if _, err := netip.ParseAddr(name); err == nil {
-		return findings.Numeric
+		return findings.MXIsAddress
 	} else if below && slices.Contains(g.set.hosts, name) {
-		return findings.NoDot
+		return findings.MXMissingDot
 	}
 	return ""
 }
@@ -99,15 +99,15 @@ func (g *ground) judgeMX(ctx context.Context, dns host.DNS, all []net.MX) findin
 	}
 	switch {
 	case len(named)+len(aliases) == 0:
-		return findings.Elsewhere
+		return findings.MXElsewhere
 	case len(rivals) > 0 && (len(named) > 0 || rivals[0] <= slices.Max(aliases)):
-		return findings.Rival
+		return findings.MXCompeting
 	case len(aliases) > 0:
-		return findings.Alias
+		return findings.MXAlias
 	case len(named) < len(g.set.hosts):
-		return findings.Few
+		return findings.MXIncomplete
 	}
-	return findings.Right
+	return findings.OK
 }
 
 // wantedMX has our hosts, and keeps those of others that may stand behind them. The servers of another
@@ -117,7 +117,7 @@ func (g *ground) wantedMX(domain mail.Domain, all []net.MX, is findings.Verdict)
 		out = append(out, mxText(mxStep*(i+1), h))
 	}
 	for _, mx := range all[:min(len(all), maxFound)] {
-		if (is == findings.Rival || is == findings.Few) && !g.isOurs(mx) && mx.Host != "." && g.slip(domain, mx) == "" && int(mx.Pref) > mxStep*len(g.set.hosts) {
+		if (is == findings.MXCompeting || is == findings.MXIncomplete) && !g.isOurs(mx) && mx.Host != "." && g.slip(domain, mx) == "" && int(mx.Pref) > mxStep*len(g.set.hosts) {
 			out = append(out, mxText(int(mx.Pref), mx.Host))
 		}
 	}
@@ -139,14 +139,14 @@ func (g *ground) hostQuestion(prefix string, acct *directory.Account, d *directo
 		if addrs = g.others(addrs); len(addrs) > 0 {
 			his, err = serverOf(ctx, dns, acct, d)
 		}
-		f := findings.Finding{Verdict: findings.Right}
+		f := findings.Finding{Verdict: findings.OK}
 		for _, a := range slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare) {
 			if slices.Contains(his, a) {
-				f.Verdict, f.Found = findings.Bypass, append(f.Found, a.String())
+				f.Verdict, f.Found = findings.HostBypass, append(f.Found, a.String())
 			}
 		}
-		if f.Verdict == findings.Right && err != nil && !host.IsNotFound(err) {
-			f.Verdict = findings.Unanswered
+		if f.Verdict == findings.OK && err != nil && !host.IsNotFound(err) {
+			f.Verdict = findings.NoAnswer
 		}
 		return f
 	}}

@@ -16,14 +16,14 @@ func (w *Watcher) round(ctx context.Context) (more bool) {
 	if !w.works(ctx) {
 		return false
 	}
-	from, err := w.d.Rows.Round()
+	from, err := w.d.Rows.ScanProgress()
 	if w.failed(ctx, err, "cannot read DNS scan progress; will retry") {
 		return false
 	}
-	var to findings.Round
+	var to findings.ScanProgress
 	switch now := w.d.Now(); {
-	case from.Began == 0, from.Done && now.Sub(from.Began) >= w.set.Load().Every:
-		to = findings.Round{Began: now, Ended: from.Ended}
+	case from.Started == 0, from.Done && now.Sub(from.Started) >= w.set.Load().Every:
+		to = findings.ScanProgress{Started: now, LastCompleted: from.LastCompleted}
 		for range w.d.Directory.Domains("", &err) {
 			to.Domains++
 		}
@@ -36,21 +36,21 @@ func (w *Watcher) round(ctx context.Context) (more bool) {
 		err = nil
 	}
 	if err == nil && to != from {
-		err = command.Do(ctx, w.d.Keeper, findings.Advance{From: from, To: to})
+		err = command.Do(ctx, w.d.Keeper, findings.AdvanceScan{From: from, To: to})
 	}
 	if w.failed(ctx, err, "cannot advance DNS scan; will retry") || to == from {
 		return false
 	}
 	if to.Done {
-		w.d.Log.Info("DNS scan of all domains completed", "domains", to.Looked, "took", to.Ended.Sub(to.Began))
+		w.d.Log.Info("DNS scan of all domains completed", "domains", to.Checked, "took", to.LastCompleted.Sub(to.Started))
 	}
 	return !to.Done
 }
 
 // walk looks at a stretch, and says where the round is then. One that was broken off is walked again.
-func (w *Watcher) walk(ctx context.Context, r findings.Round) (_ findings.Round, err error) {
+func (w *Watcher) walk(ctx context.Context, r findings.ScanProgress) (_ findings.ScanProgress, err error) {
 	var keys []findings.Key
-	for d := range w.d.Directory.Domains(r.After, &err) {
+	for d := range w.d.Directory.Domains(r.Cursor, &err) {
 		if keys = append(keys, findings.Key{Login: d.Login, Domain: d.Name}); len(keys) == stretch {
 			break
 		}
@@ -61,10 +61,10 @@ func (w *Watcher) walk(ctx context.Context, r findings.Round) (_ findings.Round,
 	if !w.each(ctx, len(keys), r.Domains, func(g *ground, i int) { w.visit(ctx, g, keys[i], nil) }) {
 		return r, nil
 	}
-	if r.Looked += len(keys); len(keys) < stretch {
-		r.After, r.Done, r.Ended = "", true, w.d.Now()
+	if r.Checked += len(keys); len(keys) < stretch {
+		r.Cursor, r.Done, r.LastCompleted = "", true, w.d.Now()
 	} else {
-		r.After = keys[len(keys)-1].Domain
+		r.Cursor = keys[len(keys)-1].Domain
 	}
 	return r, nil
 }

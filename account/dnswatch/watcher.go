@@ -37,7 +37,7 @@ func newMetrics(r *metric.Registry) metrics {
 	return metrics{
 		looks: r.CounterVecWithValues("dns_looks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
 		letters: r.CounterVecWithValues("dns_letters_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
-			string(findings.Change), string(findings.Reminder), string(findings.Mended), string(findings.Removal)),
+			string(findings.NoticeChange), string(findings.NoticeReminder), string(findings.NoticeFixed), string(findings.NoticeRemoval)),
 		domains: r.GaugeVec("dns_domains", "Domains whose DNS is not verified as correct, by state: wrong, doubted (unconfirmed) or unknown. Reported by the leader only.", "state"),
 		held:    r.Gauge("dns_letters_held", "DNS notifications held for operator review because the daily limit was exceeded. Reported by the leader only."),
 	}
@@ -49,7 +49,7 @@ type Keeper interface {
 	// MayWatch says why the cluster takes none of them yet.
 	MayWatch() error
 	// NoteDNS writes the row and queues the letter, both or neither.
-	NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	NoteDNS(ctx context.Context, c findings.Update, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 }
 
 // Deps are what a Watcher works with.
@@ -110,9 +110,9 @@ func (w *Watcher) SetConfig(c Config, mxHosts []string) {
 func (w *Watcher) Lead(on bool) { w.leads.Store(on) }
 
 // Rules are those in force on this node.
-func (w *Watcher) Rules() findings.Rules {
+func (w *Watcher) Rules() findings.Settings {
 	set := w.set.Load()
-	return findings.Rules{Again: set.Again, Remind: set.Remind, Grace: set.Grace, Most: set.MostLetters}
+	return findings.Settings{RecheckAfter: set.Again, RemindAfter: set.Remind, GracePeriod: set.Grace, DailyLimit: set.MostLetters}
 }
 
 // Off says why no domain is watched; empty: they are.
@@ -145,7 +145,7 @@ func (w *Watcher) Warnings() (out []string) {
 	case g == nil || g.set != w.set.Load():
 	case g.trouble != "":
 		out = append(out, "DNS monitoring is not running: "+g.trouble)
-	case g.included.Wrong():
+	case g.included.IsFault():
 		out = append(out, fmt.Sprintf("the SPF record of %s (relay.spf.include) does not authorize all source IPs, so SPF notifications to customers are suspended; "+
 			"add the missing addresses to it", g.include))
 	}

@@ -18,9 +18,9 @@ func TestOneLetterForEachChangeOneReminderAndOneWhenItIsRight(t *testing.T) {
 		w.customers("jansen", "piet")
 		w.publish("jansen.example MX", elsewhere)
 		w.hears(25 * time.Minute)
-		w.is("jansen", findings.StateDoubted)
+		w.is("jansen", findings.StateUnconfirmed)
 		w.hears(10*time.Minute, "jansen.example change")
-		w.is("jansen", findings.StateWrong)
+		w.is("jansen", findings.StateFaulty)
 		w.hears(6 * round)
 		w.hears(2*round, "jansen.example reminder")
 		before := w.commands.Load()
@@ -32,7 +32,7 @@ func TestOneLetterForEachChangeOneReminderAndOneWhenItIsRight(t *testing.T) {
 		w.hears(round+time.Hour, "jansen.example change")
 		w.mend("jansen.example")
 		w.hears(round+time.Hour, "jansen.example mended")
-		if row, _ := w.rows().Watch(findings.Key{Login: "jansen", Domain: "jansen.example"}); row.Written != 0 {
+		if row, _ := w.rows().Status(findings.Key{Login: "jansen", Domain: "jansen.example"}); row.Version != 0 {
 			t.Errorf("a domain that is right has a row: %+v", row)
 		}
 	})
@@ -47,10 +47,10 @@ func TestWhatOneTryOrOneResolverFindsIsNoFault(t *testing.T) {
 		w.second.records.Store("half.example MX", []string{"silent"})
 		w.publish("lame.example MX", "silent")
 		w.hears(10 * time.Minute)
-		w.is("blip", findings.StateDoubted)
+		w.is("blip", findings.StateUnconfirmed)
 		w.mend("blip.example")
 		w.hears(3 * round)
-		w.is("blip", findings.StateRight)
+		w.is("blip", findings.StateOK)
 		for _, login := range []string{"split", "half", "lame"} {
 			w.is(login, findings.StateUnknown)
 		}
@@ -64,7 +64,7 @@ func TestSilenceIsNeitherRightAgainNorWorthAReminder(t *testing.T) {
 		w.hears(time.Hour, "jansen.example change")
 		w.publish("jansen.example MX", "silent")
 		w.hears(9 * round)
-		w.is("jansen", findings.StateWrong)
+		w.is("jansen", findings.StateFaulty)
 		w.publish("jansen.example MX", elsewhere)
 		w.hears(round+time.Hour, "jansen.example reminder")
 	})
@@ -78,7 +78,7 @@ func TestResolversThatFailOrDenyEverythingStopTheWatch(t *testing.T) {
 			w.all.Store(says)
 			w.second.all.Store(says)
 			w.hears(2 * round)
-			w.is("jansen", findings.StateRight)
+			w.is("jansen", findings.StateOK)
 			w.warns("two resolvers must resolve the hosts in api.mx_hosts")
 			w.all.Store("")
 			w.second.all.Store("")
@@ -98,14 +98,14 @@ func TestAMistakeOfTheProviderReachesNoCustomer(t *testing.T) {
 		w.warns("DNS notifications for 100 domains are on hold")
 		w.publish("c000007.example MX", elsewhere)
 		w.w.SetConfig(w.config, ourHosts)
-		w.decide(findings.Anew)
+		w.decide(findings.ActionRescan)
 		w.hears(2*time.Hour, "c000007.example change")
 		w.warns("")
 	})
 }
 
 func TestLettersThatAreHeldLeaveOrNotAsTheOperatorSays(t *testing.T) {
-	for deed, letters := range map[findings.Deed]int{findings.Send: 30, findings.Skip: 0} {
+	for deed, letters := range map[findings.Action]int{findings.ActionSend: 30, findings.ActionSkip: 0} {
 		story(t, func(w *world) {
 			logins := w.crowd(40)
 			for _, login := range logins[:30] {
@@ -130,7 +130,7 @@ func TestLettersThatComeOneByOneAreCountedForADay(t *testing.T) {
 		sent := 0
 		for _, login := range w.crowd(5) {
 			w.publish(login+".example MX", elsewhere)
-			w.decide(findings.Anew)
+			w.decide(findings.ActionRescan)
 			sent += len(w.after(time.Hour))
 		}
 		if sent != 3 {
@@ -191,7 +191,7 @@ func TestWhoIsStillMovingHereOrHasLeftIsLeftAlone(t *testing.T) {
 			return err
 		})
 		w.hears(2*round, "slow.example change")
-		w.is("closed", findings.StateRight)
+		w.is("closed", findings.StateOK)
 	})
 }
 
@@ -203,8 +203,8 @@ func TestTheOwnerOfARemovedDomainIsToldUnlessItComesBack(t *testing.T) {
 		w.hears(3 * time.Minute)
 		w.customers("oops")
 		w.hears(round, "jansen.example removal")
-		w.is("jansen", findings.StateRight)
-		w.is("oops", findings.StateRight)
+		w.is("jansen", findings.StateOK)
+		w.is("oops", findings.StateOK)
 	})
 }
 
@@ -236,7 +236,7 @@ func TestANodeThatIsDownMendsNobodysRecord(t *testing.T) {
 			w.w = w.watcher() // who has never heard from that node
 			w.sends("piet")
 			w.hears(round + time.Hour)
-			w.is("jansen", findings.StateWrong)
+			w.is("jansen", findings.StateFaulty)
 			w.down.Store(0)
 			w.hears(round+time.Hour, "piet.example change")
 		})
@@ -256,7 +256,7 @@ func TestWhatTheProvidersSPFRecordLacksIsNoFaultOfACustomer(t *testing.T) {
 		w.warns("the SPF record of spf.provider.example")
 		w.publish("spf.provider.example TXT", "v=spf1 ip4:203.0.113.0/24 -all")
 		w.hears(round, "piet.example change")
-		w.is("jansen", findings.StateRight)
+		w.is("jansen", findings.StateOK)
 		w.warns("")
 	})
 }
@@ -272,7 +272,7 @@ func TestInLastingTroubleTheLetterAboutSPFAloneTakesOver(t *testing.T) {
 		w.customers("jansen")
 		w.sends("jansen")
 		w.hears(10 * time.Minute)
-		w.is("jansen", findings.StateDoubted)
+		w.is("jansen", findings.StateUnconfirmed)
 		w.second.all.Store("silent")
 		w.hears(lasting / 2)
 		watches(true)
@@ -285,7 +285,7 @@ func TestInLastingTroubleTheLetterAboutSPFAloneTakesOver(t *testing.T) {
 		w.second.all.Store("")
 		w.hears(round)
 		watches(true)
-		w.is("jansen", findings.StateWrong)
+		w.is("jansen", findings.StateFaulty)
 	})
 }
 
@@ -298,10 +298,10 @@ func TestSkipStopsTheLettersThatAreLeaving(t *testing.T) {
 				}
 			}
 			w.hears(time.Hour)
-			w.decide(findings.Send)
+			w.decide(findings.ActionSend)
 			for len(w.after(700*time.Millisecond)) == 0 {
 			}
-			w.decide(findings.Skip)
+			w.decide(findings.ActionSkip)
 			if got := w.after(time.Hour); len(got) > 1 { // one may have been on its way
 				t.Errorf("%d more have left", len(got))
 			}
@@ -318,7 +318,7 @@ func TestNoLetterAboutADomainThatAnotherCustomerHasByNow(t *testing.T) {
 			return err
 		})
 		w.hears(time.Hour)
-		w.is("jansen", findings.StateRight)
+		w.is("jansen", findings.StateOK)
 	})
 }
 
@@ -330,7 +330,7 @@ func TestNoLetterAboutADomainThatIsRemovedWhileItIsNew(t *testing.T) {
 		w.hears(58 * time.Minute)
 		w.remove("jnasen")
 		w.hears(10 * time.Minute)
-		w.is("jnasen", findings.StateRight)
+		w.is("jnasen", findings.StateOK)
 		w.remove("jansen")
 		w.hears(10*time.Minute, "jansen.example removal")
 	})

@@ -143,7 +143,7 @@ func (w *world) watcher() *Watcher {
 			return []netip.Addr{netip.MustParseAddr("203.0.113.25"), netip.MustParseAddr("203.0.113.26")}[:2-down], down == 0
 		},
 		Write: func(n findings.Notice) (spool.Enqueue, []byte, error) {
-			to := spool.Target{Queue: spool.MailboxQueue(n.Watch.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
+			to := spool.Target{Queue: spool.MailboxQueue(n.Status.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
 			return notice.AboutDNS(n, notice.People{To: []spool.Target{to}}, "mx1.provider.example", "", now())
 		},
 		Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
@@ -197,16 +197,16 @@ func (w *world) MayWatch() error {
 	return nil
 }
 
-func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (w *world) NoteDNS(_ context.Context, c findings.Update, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	w.commands.Add(1)
 	w.logBytes.Add(int64(len(kv.Encode(machine.Looked{Note: c, Letter: letter})) + len(body)))
 	err := w.apply(func(tx kv.Tx) error {
-		d, err := directory.Reader{R: tx}.Domain(c.Watch.Domain)
+		d, err := directory.Reader{R: tx}.Domain(c.Status.Domain)
 		if err == nil {
-			err = c.Apply(tx, now(), d != nil && d.Login == c.Watch.Login)
+			err = c.Apply(tx, now(), d != nil && d.Login == c.Status.Login)
 		}
 		if err == nil && len(body) > 0 {
-			w.letters = append(w.letters, fmt.Sprint(c.Watch.Domain, " ", c.Letter))
+			w.letters = append(w.letters, fmt.Sprint(c.Status.Domain, " ", c.Notice))
 		}
 		return err
 	})
@@ -219,13 +219,13 @@ func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue
 // ProposeCommand implements command.Proposer.
 func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
-	case findings.Advance:
+	case findings.AdvanceScan:
 		return nil, w.AdvanceDNS(ctx, cmd)
 	}
 	return nil, req.Unsupported()
 }
 
-func (w *world) AdvanceDNS(_ context.Context, c findings.Advance) error {
+func (w *world) AdvanceDNS(_ context.Context, c findings.AdvanceScan) error {
 	w.commands.Add(1)
 	w.logBytes.Add(int64(len(kv.Encode(c))))
 	return w.apply(c.Apply)
@@ -271,12 +271,12 @@ func (w *world) remove(login string) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), findings.Remove(tx, now(), findings.Key{Login: d.Login, Domain: d.Name}, d.Created, true))
+		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), findings.MarkRemoved(tx, now(), findings.Key{Login: d.Login, Domain: d.Name}, d.Created, true))
 	})
 }
 
-func (w *world) decide(d findings.Deed) {
-	w.must(func(tx kv.Tx) error { return findings.Decide{Deed: d}.Apply(tx, now()) })
+func (w *world) decide(d findings.Action) {
+	w.must(func(tx kv.Tx) error { return findings.Decide{Action: d}.Apply(tx, now()) })
 }
 
 // after lets time pass, and gives the letters that have left in it.
@@ -297,7 +297,7 @@ func (w *world) hears(d time.Duration, letters ...string) {
 
 func (w *world) is(login string, state findings.State) {
 	w.t.Helper()
-	row, err := w.rows().Watch(findings.Key{Login: mail.Login(login), Domain: mail.Domain(login + ".example")})
+	row, err := w.rows().Status(findings.Key{Login: mail.Login(login), Domain: mail.Domain(login + ".example")})
 	if got, _ := row.State(); err != nil || got != state {
 		w.t.Fatalf("%s.example is %s, not %s: %+v, %v", login, got, state, row, err)
 	}

@@ -37,72 +37,72 @@ func Kinds() []Kind {
 		"released", "expired", "removed", "restored", "purged", "deleted", Login, Logout, Status}
 }
 
-// Choice is some kinds; none: all, also those of later releases.
-type Choice []Kind
+// KindFilter is some kinds; none: all, also those of later releases.
+type KindFilter []Kind
 
-// ParseChoice reads kinds as people list them.
-func ParseChoice(words []string) (Choice, error) {
-	var c Choice
-	for word := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(words, " "), ",", " "))) {
-		if !slices.Contains(Kinds(), Kind(word)) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("types: unknown event type %.40q; choose from %s", word, strings.Join(Choice(Kinds()).Words(), ", ")))
+// ParseKindFilter reads kinds as people list them.
+func ParseKindFilter(names []string) (KindFilter, error) {
+	var f KindFilter
+	for name := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(names, " "), ",", " "))) {
+		if !slices.Contains(Kinds(), Kind(name)) {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("types: unknown event type %.40q; choose from %s", name, strings.Join(KindFilter(Kinds()).Strings(), ", ")))
 		}
-		c = append(c, Kind(word))
+		f = append(f, Kind(name))
 	}
-	slices.Sort(c)
-	return slices.Compact(c), nil
+	slices.Sort(f)
+	return slices.Compact(f), nil
 }
 
-// Words are what ParseChoice reads.
-func (c Choice) Words() []string {
-	words := make([]string, len(c))
-	for i, k := range c {
-		words[i] = string(k)
+// Strings are what ParseKindFilter reads.
+func (f KindFilter) Strings() []string {
+	names := make([]string, len(f))
+	for i, k := range f {
+		names[i] = string(k)
 	}
-	return words
+	return names
 }
 
-// Has reports whether events of a kind are wanted.
-func (c Choice) Has(k Kind) bool { return len(c) == 0 || k == Gap || slices.Contains(c, k) }
+// Matches reports whether events of a kind are wanted.
+func (f KindFilter) Matches(k Kind) bool { return len(f) == 0 || k == Gap || slices.Contains(f, k) }
 
 // Why events are missing: the State of a Gap.
 const (
-	Dropped  = "dropped"  // they were too old, or too many
-	Restored = "restored" // the rows are from a backup: some that were read never happened here
-	Paused   = "paused"   // none were written for a while
+	GapDropped  = "dropped"  // they were too old, or too many
+	GapRestored = "restored" // the rows are from a backup: some that were read never happened here
+	GapPaused   = "paused"   // none were written for a while
 )
 
 // Event is one thing that has happened. It holds nothing that the account's history or pages do not show.
 type Event struct {
-	Place Place `cbor:"-"`
+	Position Position `cbor:"-"`
 
-	At   mail.Time `cbor:"1,keyasint"` // of the command; it never goes back
-	Kind Kind      `cbor:"2,keyasint"`
-	Ago  int64     `cbor:"3,keyasint,omitempty"` // µs by which it happened earlier
+	At          mail.Time `cbor:"1,keyasint"` // of the command; it never goes back
+	Kind        Kind      `cbor:"2,keyasint"`
+	DelayMicros int64     `cbor:"3,keyasint,omitempty"` // µs by which it happened earlier
 
-	Message string         `cbor:"4,keyasint,omitempty"` // its ID in the history
-	Sent    bool           `cbor:"5,keyasint,omitempty"` // by the account, to others
-	From    mail.Address   `cbor:"6,keyasint,omitempty"`
-	To      []mail.Address `cbor:"7,keyasint,omitempty"`
-	Size    int64          `cbor:"8,keyasint,omitempty"`
-	Client  string         `cbor:"9,keyasint,omitempty"` // an address, or with Times a network
-	Verdict string         `cbor:"10,keyasint,omitempty"`
-	Score   int64          `cbor:"11,keyasint,omitempty"` // in hundredths
-	Reason  string         `cbor:"12,keyasint,omitempty"`
-	Reply   string         `cbor:"13,keyasint,omitempty"`
-	By      string         `cbor:"14,keyasint,omitempty"`
-	Times   int64          `cbor:"15,keyasint,omitempty"` // it stands for so many
+	MessageID string         `cbor:"4,keyasint,omitempty"` // its ID in the history
+	Outbound  bool           `cbor:"5,keyasint,omitempty"` // by the account, to others
+	From      mail.Address   `cbor:"6,keyasint,omitempty"`
+	To        []mail.Address `cbor:"7,keyasint,omitempty"`
+	Size      int64          `cbor:"8,keyasint,omitempty"`
+	Client    string         `cbor:"9,keyasint,omitempty"` // an address, or with Times a network
+	Verdict   string         `cbor:"10,keyasint,omitempty"`
+	Score     int64          `cbor:"11,keyasint,omitempty"` // in hundredths
+	Reason    string         `cbor:"12,keyasint,omitempty"`
+	Reply     string         `cbor:"13,keyasint,omitempty"`
+	By        string         `cbor:"14,keyasint,omitempty"`
+	Count     int64          `cbor:"15,keyasint,omitempty"` // it stands for so many
 
-	Of    string    `cbor:"16,keyasint,omitempty"` // what has another State: account, queue, quota, server, port25 or case
-	Name  string    `cbor:"17,keyasint,omitempty"` // which of them
-	State string    `cbor:"18,keyasint,omitempty"`
-	Until mail.Time `cbor:"19,keyasint,omitempty"` // it ends by itself then
+	Object string    `cbor:"16,keyasint,omitempty"` // what has another State: account, queue, quota, server, port25 or case
+	Name   string    `cbor:"17,keyasint,omitempty"` // which of them
+	State  string    `cbor:"18,keyasint,omitempty"`
+	Until  mail.Time `cbor:"19,keyasint,omitempty"` // it ends by itself then
 }
 
-// OfAttempt is the event of a row of the history, which tells of a time so much before now.
-func OfAttempt(p history.AttemptID, a *history.Attempt, ago int64) Event {
-	e := Event{Kind: Accepted, Ago: ago, Message: p.String(), Sent: a.Outbound, From: a.From, To: a.To, Size: a.Size,
-		Verdict: a.Verdict.String(), Score: a.Score, Reason: a.Reason, Reply: a.Reply, Times: a.Count}
+// FromAttempt is the event of a row of the history, which tells of a time so much before now.
+func FromAttempt(p history.AttemptID, a *history.Attempt, delayMicros int64) Event {
+	e := Event{Kind: Accepted, DelayMicros: delayMicros, MessageID: p.String(), Outbound: a.Outbound, From: a.From, To: a.To, Size: a.Size,
+		Verdict: a.Verdict.String(), Score: a.Score, Reason: a.Reason, Reply: a.Reply, Count: a.Count}
 	switch a.Verdict {
 	case history.Quarantine:
 		e.Kind = Quarantined
@@ -119,11 +119,11 @@ func OfAttempt(p history.AttemptID, a *history.Attempt, ago int64) Event {
 	return e
 }
 
-// OfPassage is the event of what became of a message.
-func OfPassage(id mail.ID, p *history.Event) Event {
-	what := p.Kind
-	if what == history.Copied { // his own copy has events of its own
-		what = history.Forwarded
+// FromHistoryEvent is the event of what became of a message.
+func FromHistoryEvent(id mail.ID, e *history.Event) Event {
+	kind := e.Kind
+	if kind == history.Copied { // his own copy has events of its own
+		kind = history.Forwarded
 	}
-	return Event{Kind: Kind(what.String()), Message: id.String(), To: p.To, By: p.By, Reason: p.Text}
+	return Event{Kind: Kind(kind.String()), MessageID: id.String(), To: e.To, By: e.By, Reason: e.Text}
 }

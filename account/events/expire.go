@@ -14,29 +14,29 @@ const (
 	maxExpired = 5000 // rows
 )
 
-// slack is how long an event may outstay its life, so that a busy feed does not cost a command at each look.
-const slack = time.Hour
+// expirySlack is how long an event may outstay its life, so that a busy feed does not cost a command at each look.
+const expirySlack = time.Hour
 
 // Expire drops the events of some accounts that are too old or too many, and the feeds of accounts that have left.
 // It does not wait for webhooks: one that is so far behind is told of the gap.
 type Expire struct {
-	Logins []mail.Login  `cbor:"1,keyasint"`
-	Life   time.Duration `cbor:"2,keyasint"`
-	Keep   uint64        `cbor:"3,keyasint"` // events of one account
+	Logins    []mail.Login  `cbor:"1,keyasint"`
+	Retention time.Duration `cbor:"2,keyasint"`
+	MaxEvents uint64        `cbor:"3,keyasint"` // events of one account
 }
 
-// Due gives c with the next accounts behind a login for which it has something to do; none: there are no more.
-func (r Reader) Due(c Expire, after mail.Login, now mail.Time) (_ Expire, err error) {
+// NextExpire gives c with the next accounts behind a login for which it has something to do; none: there are no more.
+func (r Reader) NextExpire(c Expire, after mail.Login, now mail.Time) (_ Expire, err error) {
 	c.Logins = nil
-	for k, row := range r.R.Scan(append(feedKey(after), 0), kv.PrefixEnd([]byte(feedRows)), &err) {
-		f := Feed{Login: mail.Login(k[len(feedRows):])}
-		if kv.Decode(row, &f) != nil {
+	for k, value := range r.R.Scan(append(feedKey(after), 0), kv.PrefixEnd([]byte(feedPrefix)), &err) {
+		f := Feed{Login: mail.Login(k[len(feedPrefix):])}
+		if kv.Decode(value, &f) != nil {
 			continue
 		}
-		due := f.Swept < f.Dropped.Number || f.Kept() > c.Keep || f.Kept() > 0 && now.Sub(f.Oldest) > c.Life+slack
-		if !due && f.Hooks > 0 { // an older release may have removed the account
-			his, err := r.owned(&f, true)
-			due = mail.KindOf(err) == mail.NotFound || err == nil && his.another
+		due := f.PrunedUpTo < f.Dropped.Number || f.Len() > c.MaxEvents || f.Len() > 0 && now.Sub(f.Oldest) > c.Retention+expirySlack
+		if !due && f.HookCount > 0 { // an older release may have removed the account
+			current, err := r.bindToAccount(&f, true)
+			due = mail.KindOf(err) == mail.NotFound || err == nil && current.stale
 		}
 		if due {
 			if c.Logins = append(c.Logins, f.Login); len(c.Logins) == maxFeeds {
@@ -48,55 +48,55 @@ func (r Reader) Due(c Expire, after mail.Login, now mail.Time) (_ Expire, err er
 }
 
 // Apply does a part of it.
-func (c Expire) Apply(tx kv.Tx, now mail.Time) (Done, error) {
-	if len(c.Logins) > maxFeeds || c.Life <= 0 || c.Keep == 0 {
-		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("event expiry needs a retention time, a count, and at most %d accounts", maxFeeds))
+func (c Expire) Apply(tx kv.Tx, now mail.Time) (Result, error) {
+	if len(c.Logins) > maxFeeds || c.Retention <= 0 || c.MaxEvents == 0 {
+		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("event expiry needs a retention time, a count, and at most %d accounts", maxFeeds))
 	}
-	r, left := Reader{tx}, maxExpired
+	r, budget := Reader{tx}, maxExpired
 	for _, login := range c.Logins {
 		f, err := r.Feed(login)
-		if mail.KindOf(err) == mail.NotFound || err == nil && f.another {
-			if err = Forget(tx, login); err == nil {
-				f, _, err = r.stored(login)
+		if mail.KindOf(err) == mail.NotFound || err == nil && f.stale {
+			if err = DeleteAccount(tx, login); err == nil {
+				f, _, err = r.loadFeed(login)
 			}
 		}
-		if undecodable(err) {
+		if isUndecodable(err) {
 			continue
 		}
 		if err == nil {
-			err = c.sweep(tx, now, f, &left)
+			err = c.pruneFeed(tx, now, f, &budget)
 		}
-		if err != nil || left == 0 {
-			return Done{More: true}, err
+		if err != nil || budget == 0 {
+			return Result{More: true}, err
 		}
 	}
-	return Done{}, nil
+	return Result{}, nil
 }
 
-// sweep deletes rows of one feed while there are some left to it.
-func (c Expire) sweep(tx kv.Tx, now mail.Time, f *Feed, left *int) (err error) {
+// pruneFeed deletes rows of one feed while there are some left to it.
+func (c Expire) pruneFeed(tx kv.Tx, now mail.Time, f *Feed, budget *int) (err error) {
 	var numbers []uint64
-	for k, row := range tx.Scan(key(eventRows, f.Login, f.Swept+1), kv.PrefixEnd(key(eventRows, f.Login)), &err) {
-		n := numberIn(k)
+	for k, value := range tx.Scan(key(eventPrefix, f.Login, f.PrunedUpTo+1), kv.PrefixEnd(key(eventPrefix, f.Login)), &err) {
+		n := keyNumber(k)
 		if n > f.Dropped.Number {
-			e := decode(row, n)
-			if f.Oldest = e.At; len(numbers) == *left || f.Kept() <= c.Keep && now.Sub(e.At) <= c.Life {
+			e := decodeEvent(value, n)
+			if f.Oldest = e.At; len(numbers) == *budget || f.Len() <= c.MaxEvents && now.Sub(e.At) <= c.Retention {
 				break
 			}
-			f.Dropped = e.Place
-		} else if len(numbers) == *left {
+			f.Dropped = e.Position
+		} else if len(numbers) == *budget {
 			break
 		}
-		f.Swept, numbers = n, append(numbers, n)
+		f.PrunedUpTo, numbers = n, append(numbers, n)
 	}
-	*left -= len(numbers)
+	*budget -= len(numbers)
 	for _, n := range numbers {
 		if err == nil {
-			err = tx.Delete(key(eventRows, f.Login, n))
+			err = tx.Delete(key(eventPrefix, f.Login, n))
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return f.keep(tx)
+	return f.writeOrDelete(tx)
 }

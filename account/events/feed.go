@@ -9,30 +9,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// All is what holds for all accounts.
-type All struct {
-	On      bool      `cbor:"1,keyasint,omitempty"` // each has a feed
-	Since   mail.Time `cbor:"2,keyasint,omitempty"` // of On
-	Resumed mail.Time `cbor:"3,keyasint,omitempty"` // until then no events were written
-	Paused  bool      `cbor:"4,keyasint,omitempty"` // see Pause
+// GlobalState is what holds for all accounts.
+type GlobalState struct {
+	Enabled      bool      `cbor:"1,keyasint,omitempty"` // each has a feed
+	EnabledSince mail.Time `cbor:"2,keyasint,omitempty"` // of On
+	Resumed      mail.Time `cbor:"3,keyasint,omitempty"` // until then no events were written
+	Paused       bool      `cbor:"4,keyasint,omitempty"` // see Pause
 }
 
-// All reads that. used: some feed was switched on, once.
-func (r Reader) All() (a All, used bool, err error) {
-	if used, err = r.get([]byte(allRow), &a, ""); undecodable(err) {
-		return All{}, true, nil // the next Switch writes it anew
+// GlobalState reads that. used: some feed was switched on, once.
+func (r Reader) GlobalState() (global GlobalState, used bool, err error) {
+	if used, err = r.get([]byte(globalKey), &global, ""); isUndecodable(err) {
+		return GlobalState{}, true, nil // the next Switch writes it anew
 	}
-	return a, used, err
+	return global, used, err
 }
 
-// Interrupt notes that there was a time without events. Each feed tells so in front of its next one.
-func Interrupt(tx kv.Tx, now mail.Time) error {
-	a, used, err := Reader{tx}.All()
+// RecordInterruption notes that there was a time without events. Each feed tells so in front of its next one.
+func RecordInterruption(tx kv.Tx, now mail.Time) error {
+	global, used, err := Reader{tx}.GlobalState()
 	if err != nil || !used {
 		return err
 	}
-	a.Resumed = now
-	return tx.Set([]byte(allRow), kv.Encode(a))
+	global.Resumed = now
+	return tx.Set([]byte(globalKey), kv.Encode(global))
 }
 
 // Pause has no events written and no webhooks called, or ends that. It is for the way back to a build that knows
@@ -43,78 +43,78 @@ type Pause struct {
 }
 
 // Apply does it.
-func (c Pause) Apply(tx kv.Tx, now mail.Time) (Done, error) {
-	all, _, err := Reader{tx}.All()
-	if err != nil || all.Paused == c.On {
-		return Done{}, err
+func (c Pause) Apply(tx kv.Tx, now mail.Time) (Result, error) {
+	global, _, err := Reader{tx}.GlobalState()
+	if err != nil || global.Paused == c.On {
+		return Result{}, err
 	}
-	all.Paused, all.Resumed = c.On, now
+	global.Paused, global.Resumed = c.On, now
 	if c.On {
-		return Done{}, errors.Join(tx.Set([]byte(allRow), kv.Encode(all)), audit(tx, now, "", c.By, "events pause", ""))
+		return Result{}, errors.Join(tx.Set([]byte(globalKey), kv.Encode(global)), audit(tx, now, "", c.By, "events pause", ""))
 	}
-	some, _, err := tx.Last([]byte(feedRows), kv.PrefixEnd([]byte(feedRows)))
-	if err == nil && some == nil && !all.On { // it is as if there had been none
-		err = tx.Delete([]byte(allRow))
+	lastKey, _, err := tx.Last([]byte(feedPrefix), kv.PrefixEnd([]byte(feedPrefix)))
+	if err == nil && lastKey == nil && !global.Enabled { // it is as if there had been none
+		err = tx.Delete([]byte(globalKey))
 	} else if err == nil {
-		err = tx.Set([]byte(allRow), kv.Encode(all))
+		err = tx.Set([]byte(globalKey), kv.Encode(global))
 	}
-	return Done{}, errors.Join(err, audit(tx, now, "", c.By, "events resume", ""))
+	return Result{}, errors.Join(err, audit(tx, now, "", c.By, "events resume", ""))
 }
 
 // Feed is an account's. It has the events behind Dropped, up to Last.
 type Feed struct {
 	Login mail.Login `cbor:"-"`
 
-	Of      mail.Time `cbor:"1,keyasint,omitempty"` // when the account was made: an older release removes accounts and leaves this
-	On      bool      `cbor:"2,keyasint,omitempty"` // whatever All says
-	Began   mail.Time `cbor:"3,keyasint,omitempty"` // when it was first on
-	Last    Place     `cbor:"4,keyasint,omitzero"`
-	Dropped Place     `cbor:"5,keyasint,omitzero"`
-	Swept   uint64    `cbor:"6,keyasint,omitempty"` // rows are deleted up to this number; it lags where an account has left
-	Oldest  mail.Time `cbor:"7,keyasint,omitempty"` // At of the first event that is kept
-	Hooks   int       `cbor:"8,keyasint,omitempty"`
-	Made    uint64    `cbor:"9,keyasint,omitempty"` // the number of the latest hook
+	AccountCreated mail.Time `cbor:"1,keyasint,omitempty"` // when the account was made: an older release removes accounts and leaves this
+	Enabled        bool      `cbor:"2,keyasint,omitempty"` // whatever All says
+	Started        mail.Time `cbor:"3,keyasint,omitempty"` // when it was first on
+	Last           Position  `cbor:"4,keyasint,omitzero"`
+	Dropped        Position  `cbor:"5,keyasint,omitzero"`
+	PrunedUpTo     uint64    `cbor:"6,keyasint,omitempty"` // rows are deleted up to this number; it lags where an account has left
+	Oldest         mail.Time `cbor:"7,keyasint,omitempty"` // At of the first event that is kept
+	HookCount      int       `cbor:"8,keyasint,omitempty"`
+	LastHookNumber uint64    `cbor:"9,keyasint,omitempty"` // the number of the latest hook
 
-	another bool // the row is of an earlier account of this name
+	stale bool // the row is of an earlier account of this name
 }
 
-// Kept is how many events it has.
-func (f *Feed) Kept() uint64 { return f.Last.Number - f.Dropped.Number }
+// Len is how many events it has.
+func (f *Feed) Len() uint64 { return f.Last.Number - f.Dropped.Number }
 
-// emptied is f when its account has left.
-func (f *Feed) emptied() *Feed {
-	return &Feed{Login: f.Login, Last: f.Last, Dropped: f.Last, Swept: f.Swept}
+// tombstone is f when its account has left.
+func (f *Feed) tombstone() *Feed {
+	return &Feed{Login: f.Login, Last: f.Last, Dropped: f.Last, PrunedUpTo: f.PrunedUpTo}
 }
 
-func (r Reader) stored(login mail.Login) (f *Feed, there bool, err error) {
+func (r Reader) loadFeed(login mail.Login) (f *Feed, found bool, err error) {
 	f = &Feed{Login: login}
-	there, err = r.get(feedKey(login), f, `"bsmtpd events LOGIN --on" recreates the feed, without webhooks`)
-	return f, there, err
+	found, err = r.get(feedKey(login), f, `"bsmtpd events LOGIN --on" recreates the feed, without webhooks`)
+	return f, found, err
 }
 
 // Feed reads an account's, which is empty if it was never on. mail.NotFound: there is no such account.
 func (r Reader) Feed(login mail.Login) (*Feed, error) {
-	f, there, err := r.stored(login)
+	f, found, err := r.loadFeed(login)
 	if err != nil {
 		return nil, err
 	}
-	return r.owned(f, there)
+	return r.bindToAccount(f, found)
 }
 
-// SwitchedOn are the logins whose feed is on by itself.
-func (r Reader) SwitchedOn() (on map[mail.Login]bool, err error) {
-	on = map[mail.Login]bool{}
-	for k, row := range r.R.Scan([]byte(feedRows), kv.PrefixEnd([]byte(feedRows)), &err) {
+// EnabledLogins are the logins whose feed is on by itself.
+func (r Reader) EnabledLogins() (enabled map[mail.Login]bool, err error) {
+	enabled = map[mail.Login]bool{}
+	for k, value := range r.R.Scan([]byte(feedPrefix), kv.PrefixEnd([]byte(feedPrefix)), &err) {
 		var f Feed
-		if kv.Decode(row, &f) == nil && f.On {
-			on[mail.Login(k[len(feedRows):])] = true
+		if kv.Decode(value, &f) == nil && f.Enabled {
+			enabled[mail.Login(k[len(feedPrefix):])] = true
 		}
 	}
-	return on, err
+	return enabled, err
 }
 
-// owned gives a stored feed as the account of its name has it.
-func (r Reader) owned(f *Feed, there bool) (*Feed, error) {
+// bindToAccount gives a stored feed as the account of its name has it.
+func (r Reader) bindToAccount(f *Feed, found bool) (*Feed, error) {
 	a, err := directory.Reader{R: r.R}.Account(f.Login)
 	if err != nil {
 		return nil, err
@@ -122,155 +122,155 @@ func (r Reader) owned(f *Feed, there bool) (*Feed, error) {
 	if a == nil {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", f.Login))
 	}
-	if there && f.Of != a.Created {
-		f = f.emptied()
-		f.another = true
+	if found && f.AccountCreated != a.Created {
+		f = f.tombstone()
+		f.stale = true
 	}
-	f.Of = a.Created
+	f.AccountCreated = a.Created
 	return f, nil
 }
 
-// mended stands for a feed whose row is damaged: its events count as dropped.
-func (r Reader) mended(login mail.Login) (f *Feed, err error) {
+// rebuildFeed stands for a feed whose row is damaged: its events count as dropped.
+func (r Reader) rebuildFeed(login mail.Login) (f *Feed, err error) {
 	f = &Feed{Login: login}
-	prefix := key(eventRows, login)
+	prefix := key(eventPrefix, login)
 	for k := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		if f.Last.Number == 0 {
-			f.Swept = numberIn(k) - 1
+			f.PrunedUpTo = keyNumber(k) - 1
 		}
-		f.Last.Number = numberIn(k)
+		f.Last.Number = keyNumber(k)
 	}
 	f.Dropped = f.Last
 	return f, err
 }
 
 func (f *Feed) write(tx kv.Tx) error {
-	if f.another {
-		if err := dropHooks(tx, f.Login); err != nil {
+	if f.stale {
+		if err := deleteHooks(tx, f.Login); err != nil {
 			return err
 		}
-		f.another = false
+		f.stale = false
 	}
 	return tx.Set(feedKey(f.Login), kv.Encode(f))
 }
 
-// begin notes since when a feed is on that has had no row. With all others it may have been for long, and have missed events.
-func (f *Feed) begin(all All, now mail.Time) {
-	if f.Began = now; all.On {
-		f.Began = max(all.Since, f.Of)
+// setStarted notes since when a feed is on that has had no row. With all others it may have been for long, and have missed events.
+func (f *Feed) setStarted(global GlobalState, now mail.Time) {
+	if f.Started = now; global.Enabled {
+		f.Started = max(global.EnabledSince, f.AccountCreated)
 	}
 }
 
 func (f *Feed) append(tx kv.Tx, now mail.Time, e *Event) error {
-	if f.Kept() == 0 {
+	if f.Len() == 0 {
 		f.Oldest = now
 	}
-	e.At, f.Last = now, Place{Number: f.Last.Number + 1, At: now}
-	return tx.Set(key(eventRows, f.Login, f.Last.Number), kv.Encode(e))
+	e.At, f.Last = now, Position{Number: f.Last.Number + 1, At: now}
+	return tx.Set(key(eventPrefix, f.Login, f.Last.Number), kv.Encode(e))
 }
 
-// Tell adds an event to an account's feed, if that is on. A row that does not decode keeps no mail out: nothing is told then.
-func Tell(tx kv.Tx, now mail.Time, all All, login mail.Login, e Event) (told bool, err error) {
+// Publish adds an event to an account's feed, if that is on. A row that does not decode keeps no mail out: nothing is told then.
+func Publish(tx kv.Tx, now mail.Time, global GlobalState, login mail.Login, e Event) (published bool, err error) {
 	r := Reader{tx}
-	f, there, err := r.stored(login)
-	if err == nil && (f.On || all.On) {
-		f, err = r.owned(f, there)
+	f, found, err := r.loadFeed(login)
+	if err == nil && (f.Enabled || global.Enabled) {
+		f, err = r.bindToAccount(f, found)
 	}
 	switch {
-	case undecodable(err), mail.KindOf(err) == mail.NotFound:
+	case isUndecodable(err), mail.KindOf(err) == mail.NotFound:
 		return false, nil
-	case err != nil || !f.On && !all.On:
+	case err != nil || !f.Enabled && !global.Enabled:
 		return false, err
 	}
-	if f.Began == 0 {
-		f.begin(all, now)
+	if f.Started == 0 {
+		f.setStarted(global, now)
 	}
-	if heard := max(f.Began, f.Last.At); all.Resumed > heard || !f.On && all.Since > heard {
-		err = f.append(tx, now, &Event{Kind: Gap, State: Paused})
+	if lastActive := max(f.Started, f.Last.At); global.Resumed > lastActive || !f.Enabled && global.EnabledSince > lastActive {
+		err = f.append(tx, now, &Event{Kind: Gap, State: GapPaused})
 	}
 	return true, errors.Join(err, f.append(tx, now, &e), f.write(tx))
 }
 
-// Switch says whether an account has a feed, or, without a Login, whether all have. What was written stays until its time is over.
-type Switch struct {
-	Login mail.Login `cbor:"1,keyasint,omitempty"`
-	On    bool       `cbor:"2,keyasint,omitempty"`
-	By    string     `cbor:"3,keyasint"`
+// SetEnabled says whether an account has a feed, or, without a Login, whether all have. What was written stays until its time is over.
+type SetEnabled struct {
+	Login   mail.Login `cbor:"1,keyasint,omitempty"`
+	Enabled bool       `cbor:"2,keyasint,omitempty"`
+	By      string     `cbor:"3,keyasint"`
 }
 
 // Apply does it.
-func (c Switch) Apply(tx kv.Tx, now mail.Time) (Done, error) {
+func (c SetEnabled) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	action := "events off"
-	if c.On {
+	if c.Enabled {
 		action = "events on"
 	}
 	changed, err := c.apply(tx, now)
 	if err != nil || !changed {
-		return Done{}, err
+		return Result{}, err
 	}
-	return Done{Login: c.Login}, audit(tx, now, c.Login, c.By, action, "")
+	return Result{Login: c.Login}, audit(tx, now, c.Login, c.By, action, "")
 }
 
-func (c Switch) apply(tx kv.Tx, now mail.Time) (changed bool, err error) {
+func (c SetEnabled) apply(tx kv.Tx, now mail.Time) (changed bool, err error) {
 	r := Reader{tx}
 	if c.Login == "" {
-		all, _, err := r.All()
-		if err != nil || all.On == c.On {
+		global, _, err := r.GlobalState()
+		if err != nil || global.Enabled == c.Enabled {
 			return false, err
 		}
-		all.On, all.Since = c.On, now
-		return true, tx.Set([]byte(allRow), kv.Encode(all))
+		global.Enabled, global.EnabledSince = c.Enabled, now
+		return true, tx.Set([]byte(globalKey), kv.Encode(global))
 	}
 	f, err := r.Feed(c.Login)
-	if undecodable(err) && c.On {
-		if f, err = r.mended(c.Login); err == nil {
-			f, err = r.owned(f, true)
+	if isUndecodable(err) && c.Enabled {
+		if f, err = r.rebuildFeed(c.Login); err == nil {
+			f, err = r.bindToAccount(f, true)
 		}
 	}
 	switch {
-	case err != nil || f.On == c.On:
+	case err != nil || f.Enabled == c.Enabled:
 		return false, err
-	case c.On:
-		return true, errors.Join(f.switchOn(tx, now), f.write(tx))
-	case f.Hooks > 0:
+	case c.Enabled:
+		return true, errors.Join(f.enable(tx, now), f.write(tx))
+	case f.HookCount > 0:
 		return false, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has webhooks, which need its event feed; remove them first: bsmtpd webhook list %[1]s", c.Login))
 	}
-	f.On = false
+	f.Enabled = false
 	return true, f.write(tx)
 }
 
-func (f *Feed) switchOn(tx kv.Tx, now mail.Time) error {
-	all, _, err := Reader{tx}.All()
-	if err != nil || f.On {
+func (f *Feed) enable(tx kv.Tx, now mail.Time) error {
+	global, _, err := Reader{tx}.GlobalState()
+	if err != nil || f.Enabled {
 		return err
 	}
-	if f.On = true; f.Began == 0 {
-		f.begin(all, now)
-	} else if !all.On || all.Since > max(f.Began, f.Last.At) {
-		err = f.append(tx, now, &Event{Kind: Gap, State: Paused})
+	if f.Enabled = true; f.Started == 0 {
+		f.setStarted(global, now)
+	} else if !global.Enabled || global.EnabledSince > max(f.Started, f.Last.At) {
+		err = f.append(tx, now, &Event{Kind: Gap, State: GapPaused})
 	}
-	return errors.Join(err, tx.Set([]byte(allRow), kv.Encode(all)))
+	return errors.Join(err, tx.Set([]byte(globalKey), kv.Encode(global)))
 }
 
-// Forget takes its feed and webhooks from an account that leaves. The events may be many: nobody finds them
+// DeleteAccount takes its feed and webhooks from an account that leaves. The events may be many: nobody finds them
 // from now on, and Expire deletes them.
-func Forget(tx kv.Tx, login mail.Login) error {
-	f, there, err := Reader{tx}.stored(login)
-	if undecodable(err) {
-		f, err = Reader{tx}.mended(login)
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	f, found, err := Reader{tx}.loadFeed(login)
+	if isUndecodable(err) {
+		f, err = Reader{tx}.rebuildFeed(login)
 	}
-	if err != nil || !there {
+	if err != nil || !found {
 		return err
 	}
-	if err := dropHooks(tx, login); err != nil {
+	if err := deleteHooks(tx, login); err != nil {
 		return err
 	}
-	return f.emptied().keep(tx)
+	return f.tombstone().writeOrDelete(tx)
 }
 
-// keep writes a feed, or deletes one that is nobody's and has no rows left.
-func (f *Feed) keep(tx kv.Tx) error {
-	if f.Began == 0 && f.Swept == f.Last.Number {
+// writeOrDelete writes a feed, or deletes one that is nobody's and has no rows left.
+func (f *Feed) writeOrDelete(tx kv.Tx) error {
+	if f.Started == 0 && f.PrunedUpTo == f.Last.Number {
 		return tx.Delete(feedKey(f.Login))
 	}
 	return f.write(tx)

@@ -12,29 +12,29 @@ import (
 
 // Config is what the provider offers.
 type Config struct {
-	MaxKeep    time.Duration `key:"max_keep" default:"30d" reload:"yes" doc:"Maximum retention period that a customer can choose for mirror copies. Existing longer periods are not affected."`
-	MaxBytes   mail.Size     `key:"max_bytes" default:"10GiB" reload:"yes" doc:"Storage limit for the copies of one domain, separate from the account's quota. When it is reached, mail is accepted without a copy and counted as missed."`
-	DayPrice   relay.Money   `key:"day_price" default:"1" reload:"yes" doc:"Monthly price per domain for each day of retention, in relay.plans.currency. Retention is prorated by the hour, and the first two hours are free."`
-	WorkFactor int           `key:"work_factor" default:"16" reload:"yes" doc:"Work factor (scrypt) for new mirror passwords. 16 uses 64 MiB and a few tenths of a second, and each increment doubles both. A node checks one password at a time."`
+	MaxRetention time.Duration `key:"max_keep" default:"30d" reload:"yes" doc:"Maximum retention period that a customer can choose for mirror copies. Existing longer periods are not affected."`
+	MaxBytes     mail.Size     `key:"max_bytes" default:"10GiB" reload:"yes" doc:"Storage limit for the copies of one domain, separate from the account's quota. When it is reached, mail is accepted without a copy and counted as missed."`
+	PricePerDay  relay.Money   `key:"day_price" default:"1" reload:"yes" doc:"Monthly price per domain for each day of retention, in relay.plans.currency. Retention is prorated by the hour, and the first two hours are free."`
+	WorkFactor   int           `key:"work_factor" default:"16" reload:"yes" doc:"Work factor (scrypt) for new mirror passwords. 16 uses 64 MiB and a few tenths of a second, and each increment doubles both. A node checks one password at a time."`
 }
 
 // Bounds of Config.WorkFactor.
 const (
-	minWork = 10
-	maxWork = 20
+	minWorkFactor = 10
+	maxWorkFactor = 20
 )
 
 // Check implements the check of a section.
 func (c Config) Check() error {
-	var bad []error
-	if c.MaxKeep < catalog.Free || c.MaxKeep > catalog.MaxKeep {
-		bad = append(bad, fmt.Errorf("max_keep: %s is not allowed; use 2h to 366d", c.MaxKeep))
+	var errs []error
+	if c.MaxRetention < catalog.FreeRetention || c.MaxRetention > catalog.MaxRetention {
+		errs = append(errs, fmt.Errorf("max_keep: %s is not allowed; use 2h to 366d", c.MaxRetention))
 	}
 	if c.MaxBytes < 1<<10 {
-		bad = append(bad, fmt.Errorf("max_bytes: %s is not allowed; use 1KiB or more", c.MaxBytes))
+		errs = append(errs, fmt.Errorf("max_bytes: %s is not allowed; use 1KiB or more", c.MaxBytes))
 	}
-	if c.WorkFactor < minWork || c.WorkFactor > maxWork {
-		bad = append(bad, fmt.Errorf("work_factor: %d is not allowed; use %d to %d", c.WorkFactor, minWork, maxWork))
+	if c.WorkFactor < minWorkFactor || c.WorkFactor > maxWorkFactor {
+		errs = append(errs, fmt.Errorf("work_factor: %d is not allowed; use %d to %d", c.WorkFactor, minWorkFactor, maxWorkFactor))
 	}
-	return errors.Join(bad...)
+	return errors.Join(errs...)
 }

@@ -16,82 +16,82 @@ import (
 
 // Parts go from node to node by a call, for what goes by the log is in every backup.
 
-// Call is that call, as a pattern of http.ServeMux.
-const Call = http.MethodPost + " " + callPath
+// RPCPattern is that call, as a pattern of http.ServeMux.
+const RPCPattern = http.MethodPost + " " + rpcPath
 
 const (
-	callPath  = "/v1/mirror/keys"
-	callTime  = 3 * time.Second
-	callParts = 10_000  // in one
-	callBytes = 4 << 20 // of it, and of its answer
+	rpcPath       = "/v1/mirror/keys"
+	rpcTimeout    = 3 * time.Second
+	maxRPCSecrets = 10_000  // in one
+	maxRPCBytes   = 4 << 20 // of it, and of its answer
 )
 
-// trade is a call, and its answer.
-type trade struct {
-	Give []byte          `json:"give,omitempty"` // parts
-	Want []catalog.KeyID `json:"want,omitempty"`
-	Look bool            `json:"look,omitempty"` // answer when the rows are up to date
+// peerMessage is a call, and its answer.
+type peerMessage struct {
+	Secrets []byte          `json:"give,omitempty"` // parts
+	Want    []catalog.KeyID `json:"want,omitempty"`
+	Barrier bool            `json:"look,omitempty"` // answer when the rows are up to date
 }
 
 // ServeHTTP answers Call. Only members reach it.
-func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var in, out trade
-	if err := json.NewDecoder(io.LimitReader(r.Body, callBytes)).Decode(&in); err != nil {
+func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var in, out peerMessage
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxRPCBytes)).Decode(&in); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	given, damaged := readParts(in.Give)
-	if damaged > 0 || len(in.Want) > callParts {
+	received, damaged := decodeSecrets(in.Secrets)
+	if damaged > 0 || len(in.Want) > maxRPCSecrets {
 		http.Error(w, "malformed keys or too many keys requested", http.StatusBadRequest)
 		return
 	}
-	if err := d.take(given); err != nil {
+	if err := s.storeSecrets(received); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if in.Look {
-		if err := d.Cluster.Barrier(r.Context()); err != nil {
+	if in.Barrier {
+		if err := s.Cluster.Barrier(r.Context()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 	}
 	for _, id := range in.Want {
-		if p, ok := d.parts.get(id); ok {
-			out.Give = appendPart(out.Give, &p)
+		if secret, ok := s.secrets.get(id); ok {
+			out.Secrets = appendSecret(out.Secrets, &secret)
 		}
 	}
 	json.NewEncoder(w).Encode(out)
 }
 
-// take keeps parts that are new here, or have hours that a clock which was ahead has destroyed here.
-func (d *Desk) take(given []part) error {
-	if len(given) == 0 {
+// storeSecrets keeps parts that are new here, or have hours that a clock which was ahead has destroyed here.
+func (s *Service) storeSecrets(received []keySecret) error {
+	if len(received) == 0 {
 		return nil
 	}
-	first := catalog.FirstHour(d.Cluster.Now())
-	return d.parts.change(func(all map[catalog.KeyID]part) {
-		for _, p := range given {
-			if have, ok := all[p.ID]; !ok {
-				all[p.ID] = p
-			} else if have.Hour > max(first, p.Hour) {
-				all[p.ID] = p.from(first)
+	first := catalog.FirstLiveHour(s.Cluster.Now())
+	return s.secrets.update(func(secrets map[catalog.KeyID]keySecret) {
+		for _, secret := range received {
+			if existing, ok := secrets[secret.ID]; !ok {
+				secrets[secret.ID] = secret
+			} else if existing.Hour > max(first, secret.Hour) {
+				secrets[secret.ID] = secret.advanceTo(first)
 			}
 		}
 	})
 }
 
-func (d *Desk) call(ctx context.Context, node string, in trade) ([]part, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+func (s *Service) callPeer(ctx context.Context, node string, in peerMessage) ([]keySecret, error) {
+	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	text, err := json.Marshal(in)
+	data, err := json.Marshal(in)
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+callPath, bytes.NewReader(text))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+rpcPath, bytes.NewReader(data))
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.Cluster.Client().Do(req)
+	resp, err := s.Cluster.Client().Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -99,70 +99,70 @@ func (d *Desk) call(ctx context.Context, node string, in trade) ([]part, error) 
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s returned %s", node, resp.Status)
 	}
-	var out trade
-	if err := json.NewDecoder(io.LimitReader(resp.Body, callBytes)).Decode(&out); err != nil {
+	var out peerMessage
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRPCBytes)).Decode(&out); err != nil {
 		return nil, err
 	}
-	given, _ := readParts(out.Give)
-	return given, nil
+	received, _ := decodeSecrets(out.Secrets)
+	return received, nil
 }
 
-// answer is what another node has said.
-type answer struct {
-	given []part
-	err   error
+// peerResult is what another node has said.
+type peerResult struct {
+	secrets []keySecret
+	err     error
 }
 
-// callAll calls the other nodes at once, and gives their answers as they come.
-func (d *Desk) callAll(ctx context.Context, in trade) (answers <-chan answer, nodes int) {
-	if d.Cluster.Client() == nil {
+// callPeers calls the other nodes at once, and gives their answers as they come.
+func (s *Service) callPeers(ctx context.Context, in peerMessage) (results <-chan peerResult, nodes int) {
+	if s.Cluster.Client() == nil {
 		return nil, 0
 	}
-	others := d.Cluster.Others()
-	all := make(chan answer, len(others))
-	for _, node := range others {
+	peers := s.Cluster.Others()
+	ch := make(chan peerResult, len(peers))
+	for _, node := range peers {
 		go func() {
-			given, err := d.call(ctx, node, in)
-			all <- answer{given, err}
+			received, err := s.callPeer(ctx, node, in)
+			ch <- peerResult{received, err}
 		}()
 	}
-	return all, len(others)
+	return ch, len(peers)
 }
 
-// spread gives a new part to all nodes that answer, which must be most of them. The others ask for it when
+// replicateSecret gives a new part to all nodes that answer, which must be most of them. The others ask for it when
 // they meet its row.
-func (d *Desk) spread(ctx context.Context, p part) error {
-	answers, others := d.callAll(ctx, trade{Give: appendPart(nil, &p)})
-	var failed []error
-	for range others {
-		if a := <-answers; a.err != nil {
-			failed = append(failed, a.err)
+func (s *Service) replicateSecret(ctx context.Context, secret keySecret) error {
+	results, peers := s.callPeers(ctx, peerMessage{Secrets: appendSecret(nil, &secret)})
+	var errs []error
+	for range peers {
+		if result := <-results; result.err != nil {
+			errs = append(errs, result.err)
 		}
 	}
-	if 2*len(failed) > others {
-		d.Log.Warn("new mirror key did not reach a majority of nodes", "error", errors.Join(failed...))
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("%d of %d nodes did not store the new key, so nothing was changed; try again later", len(failed), others+1))
+	if 2*len(errs) > peers {
+		s.Log.Warn("new mirror key did not reach a majority of nodes", "error", errors.Join(errs...))
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("%d of %d nodes did not store the new key, so nothing was changed; try again later", len(errs), peers+1))
 	}
 	return nil
 }
 
-// announce waits a moment until the other nodes have a change in their rows: mail that is sent after it was
+// syncPeers waits a moment until the other nodes have a change in their rows: mail that is sent after it was
 // confirmed is to be copied wherever it arrives.
-func (d *Desk) announce(ctx context.Context) {
-	answers, others := d.callAll(ctx, trade{Look: true})
-	for range others {
-		<-answers
+func (s *Service) syncPeers(ctx context.Context) {
+	results, peers := s.callPeers(ctx, peerMessage{Barrier: true})
+	for range peers {
+		<-results
 	}
 }
 
-// fetch asks the other nodes for parts, until it has all or each has answered.
-func (d *Desk) fetch(ctx context.Context, want []catalog.KeyID) error {
+// fetchSecrets asks the other nodes for parts, until it has all or each has answered.
+func (s *Service) fetchSecrets(ctx context.Context, want []catalog.KeyID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, others := d.callAll(ctx, trade{Want: want})
-	for range others {
-		a := <-answers
-		if err := d.take(a.given); err != nil || len(a.given) == len(want) {
+	results, peers := s.callPeers(ctx, peerMessage{Want: want})
+	for range peers {
+		result := <-results
+		if err := s.storeSecrets(result.secrets); err != nil || len(result.secrets) == len(want) {
 			return err
 		}
 	}

@@ -41,7 +41,7 @@ type Authors struct {
 
 // Aligned reports whether DKIM or SPF for a domain could authenticate one of the authors.
 func (a Authors) Aligned(d mail.Domain) bool {
-	return a.Incomplete || slices.ContainsFunc(a.Addresses, func(one mail.Address) bool { return Aligned(one.Domain(), d) })
+	return a.Incomplete || slices.ContainsFunc(a.Addresses, func(addr mail.Address) bool { return Aligned(addr.Domain(), d) })
 }
 
 // Except returns the authors that are not at one of the authenticated domains. If the only author of a well-formed
@@ -50,7 +50,7 @@ func (a Authors) Except(domains []mail.Domain) Authors {
 	if a.wellFormed && !a.Incomplete && slices.Contains(domains, a.Primary.Domain()) {
 		return Authors{}
 	}
-	rest := slices.DeleteFunc(slices.Clone(a.Addresses), func(one mail.Address) bool { return slices.Contains(domains, one.Domain()) })
+	rest := slices.DeleteFunc(slices.Clone(a.Addresses), func(addr mail.Address) bool { return slices.Contains(domains, addr.Domain()) })
 	return Authors{Addresses: rest, Incomplete: a.Incomplete}
 }
 

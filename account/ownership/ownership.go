@@ -106,11 +106,11 @@ func (r Resolver) OwnedDomains(login mail.Login, authors Authors) ([]mail.Domain
 
 // Origin describes a message that needs a new envelope sender.
 type Origin struct {
-	From      mail.Address // the envelope sender with which it arrived
-	Login     mail.Login   // the account on whose behalf it leaves; empty for a relayed bounce
-	Submitter mail.Login   // the account that submitted it; empty for an external sender
-	Proven    bool         // bounces may go to From; otherwise they go to the account
-	Unproven  Authors      // the author addresses for which it is not authenticated
+	From              mail.Address // the envelope sender with which it arrived
+	Login             mail.Login   // the account on whose behalf it leaves; empty for a relayed bounce
+	Submitter         mail.Login   // the account that submitted it; empty for an external sender
+	SenderVerified    bool         // bounces may go to From; otherwise they go to the account
+	UnverifiedAuthors Authors      // the author addresses for which it is not authenticated
 }
 
 // Aligned reports whether two domains have the same organizational domain, which is relaxed

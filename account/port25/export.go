@@ -10,54 +10,54 @@ import (
 	"bsmtpd/mail"
 )
 
-// Opening is an address whose port 25 is open.
-type Opening struct {
-	Address netip.Addr
-	Login   mail.Login
-	Ground  Ground
+// ExportEntry is an address whose port 25 is open.
+type ExportEntry struct {
+	Address  netip.Addr
+	Login    mail.Login
+	Category Category
 }
 
 // Export is what firewalls are given (A1).
 type Export struct {
-	Open    []Opening // in order of address
-	Blocked int       // addresses that would be open but for a case
-	usual   usual
+	Open     []ExportEntry // in order of address
+	Blocked  int           // addresses that would be open but for a case
+	baseline baseline
 }
 
-// usual is how many exceptions there were yesterday, with those that were granted since.
-type usual struct {
-	Count int       `cbor:"1,keyasint,omitempty"`
-	At    mail.Time `cbor:"2,keyasint,omitempty"` // when they were counted
-	Empty bool      `cbor:"3,keyasint,omitempty"` // an operator has said that none is right
-	Next  int       `cbor:"4,keyasint,omitempty"` // as counted At, with those granted since: Count falls to it a day later
+// baseline is how many exceptions there were yesterday, with those that were granted since.
+type baseline struct {
+	Count      int       `cbor:"1,keyasint,omitempty"`
+	At         mail.Time `cbor:"2,keyasint,omitempty"` // when they were counted
+	AllowEmpty bool      `cbor:"3,keyasint,omitempty"` // an operator has said that none is right
+	Next       int       `cbor:"4,keyasint,omitempty"` // as counted At, with those granted since: Count falls to it a day later
 }
 
-// fewMissing addresses are no reason to ask, however few there were.
-const fewMissing = 2
+// shrinkTolerance addresses are no reason to ask, however few there were.
+const shrinkTolerance = 2
 
 // Export gathers them. An exception counts while its address is the account's. One in a damaged dossier does not,
 // which Doubt notices if they are many.
 func (r Reader) Export() (out Export, err error) {
-	for d := range r.Dossiers("", &err) {
-		for _, x := range d.Exceptions {
+	for rec := range r.Records("", &err) {
+		for _, x := range rec.Exceptions {
 			if x.State != Granted {
 				continue
 			}
-			switch owns, err := r.Owns(d.Login, x.Address); {
+			switch owns, err := r.Owns(rec.Login, x.Address); {
 			case err != nil:
 				return Export{}, err
-			case owns && d.Blocking(x.Address) != nil:
+			case owns && rec.BlockingCase(x.Address) != nil:
 				out.Blocked++
 			case owns:
-				out.Open = append(out.Open, Opening{x.Address, d.Login, x.Ground})
+				out.Open = append(out.Open, ExportEntry{x.Address, rec.Login, x.Category})
 			}
 		}
 	}
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return Export{}, err
 	}
-	slices.SortFunc(out.Open, func(a, b Opening) int { return a.Address.Compare(b.Address) })
-	out.usual, err = readUsual(r.R)
+	slices.SortFunc(out.Open, func(a, b ExportEntry) int { return a.Address.Compare(b.Address) })
+	out.baseline, err = readBaseline(r.R)
 	return out, err
 }
 
@@ -65,58 +65,58 @@ func (r Reader) Export() (out Export, err error) {
 // firewall without a question.
 func (x *Export) Count() int { return len(x.Open) + x.Blocked }
 
-// Doubt says why the list is not handed out until an operator has accepted it; empty: it is.
-func (x *Export) Doubt() string {
-	switch missing := x.usual.Count - x.Count(); {
-	case x.Count() == 0 && !x.usual.Empty:
+// WithholdReason says why the list is not handed out until an operator has accepted it; empty: it is.
+func (x *Export) WithholdReason() string {
+	switch missing := x.baseline.Count - x.Count(); {
+	case x.Count() == 0 && !x.baseline.AllowEmpty:
 		return "the list is empty, which would block port 25 for all customers"
-	case missing > fewMissing && 4*missing > x.usual.Count:
-		return fmt.Sprintf("the list has shrunk to %d addresses from %d", x.Count(), x.usual.Count)
+	case missing > shrinkTolerance && 4*missing > x.baseline.Count:
+		return fmt.Sprintf("the list has shrunk to %d addresses from %d", x.Count(), x.baseline.Count)
 	}
 	return ""
 }
 
-// Shrunk reports a list that was longer. One that never had an address is in doubt, and nobody misses it.
-func (x *Export) Shrunk() bool { return x.Count() < x.usual.Count }
+// HasShrunk reports a list that was longer. One that never had an address is in doubt, and nobody misses it.
+func (x *Export) HasShrunk() bool { return x.Count() < x.baseline.Count }
 
-// Stale reports whether today's count is to be noted. One in doubt never is by itself.
-func (x *Export) Stale(now mail.Time) bool {
-	return (x.Count() != x.usual.Count || x.Count() != x.usual.Next) && now.Sub(x.usual.At) >= day && x.Doubt() == ""
+// IsBaselineStale reports whether today's count is to be noted. One in doubt never is by itself.
+func (x *Export) IsBaselineStale(now mail.Time) bool {
+	return (x.Count() != x.baseline.Count || x.Count() != x.baseline.Next) && now.Sub(x.baseline.At) >= day && x.WithholdReason() == ""
 }
 
 // baselineTable treats a damaged record as absent.
-var baselineTable = kv.Table[usual]{Prefix: usualRow}
+var baselineTable = kv.Table[baseline]{Prefix: baselineKey}
 
-func readUsual(r kv.Reader) (u usual, err error) {
-	return baselineTable.GetOrZero(r, []byte(usualRow))
+func readBaseline(r kv.Reader) (b baseline, err error) {
+	return baselineTable.GetOrZero(r, []byte(baselineKey))
 }
 
-func oneMore(tx kv.Tx) error {
-	u, err := readUsual(tx)
+func incrementBaseline(tx kv.Tx) error {
+	b, err := readBaseline(tx)
 	if err != nil {
 		return err
 	}
-	return baselineTable.Put(tx, []byte(usualRow), usual{Count: u.Count + 1, At: u.At, Next: u.Next + 1})
+	return baselineTable.Put(tx, []byte(baselineKey), baseline{Count: b.Count + 1, At: b.At, Next: b.Next + 1})
 }
 
-// Accept says how long the list rightly is.
-type Accept struct {
+// SetBaseline says how long the list rightly is.
+type SetBaseline struct {
 	Count int    `cbor:"1,keyasint,omitempty"`
 	By    string `cbor:"2,keyasint,omitempty"` // empty: it is the count of the day, which was in no doubt
 }
 
 // Apply implements Command.
-func (c Accept) Apply(tx kv.Tx, now mail.Time) (Done, error) {
-	was, err := readUsual(tx)
+func (c SetBaseline) Apply(tx kv.Tx, now mail.Time) (Result, error) {
+	old, err := readBaseline(tx)
 	if err != nil {
-		return Done{}, err
+		return Result{}, err
 	}
-	u := usual{Count: c.Count, At: now, Empty: c.Count == 0, Next: c.Count}
+	b := baseline{Count: c.Count, At: now, AllowEmpty: c.Count == 0, Next: c.Count}
 	if c.By == "" { // a loss is the measure of the next one only when it is a day old
-		u.Count = max(c.Count, was.Next)
+		b.Count = max(c.Count, old.Next)
 	}
-	if err := baselineTable.Put(tx, []byte(usualRow), u); err != nil || c.By == "" {
-		return Done{}, err
+	if err := baselineTable.Put(tx, []byte(baselineKey), b); err != nil || c.By == "" {
+		return Result{}, err
 	}
-	return Done{}, directory.AuditRecord{By: c.By, Action: "access accept", Object: "access/export", After: fmt.Sprintf(`{"addresses":%d}`, c.Count)}.Apply(tx, now)
+	return Result{}, directory.AuditRecord{By: c.By, Action: "access accept", Object: "access/export", After: fmt.Sprintf(`{"addresses":%d}`, c.Count)}.Apply(tx, now)
 }

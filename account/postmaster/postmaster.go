@@ -22,22 +22,22 @@ type Mailbox struct {
 	Proposer  command.Proposer
 }
 
-// Account is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
+// EnsureAccount is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
 // 4.5.1 wants it taken by every server, so a new one makes the account with the first of it. What the operator
 // has made by that name, or with that alias, stays as it is.
-func (m *Mailbox) Account(ctx context.Context) (*directory.Account, error) {
+func (m *Mailbox) EnsureAccount(ctx context.Context) (*directory.Account, error) {
 	dir := m.Directory
 	if a, err := dir.Postmaster(); a != nil || err != nil {
 		return a, err
 	}
-	puts, err := command.Propose(ctx, m.Proposer, directory.PutAccounts{By: "node " + m.Node,
+	results, err := command.Propose(ctx, m.Proposer, directory.PutAccounts{By: "node " + m.Node,
 		Items: []directory.PutAccount{{Account: directory.Account{Login: directory.Postmaster}}}})
 	if err != nil {
 		return nil, err
 	}
 	a, err := dir.Postmaster() // or it is another node's, which was faster
 	if a == nil && err == nil {
-		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", puts[0].Text))
+		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", results[0].Text))
 	}
 	return a, err
 }
@@ -45,7 +45,7 @@ func (m *Mailbox) Account(ctx context.Context) (*directory.Account, error) {
 // Warnings tells the operator of mail that nobody gets.
 func (m *Mailbox) Warnings() (out []string) {
 	dir := m.Directory
-	instead := "set smtpd.postmaster to deliver it elsewhere"
+	advice := "set smtpd.postmaster to deliver it elsewhere"
 	to := m.Address()
 	if to != "" {
 		d, err := dir.Lookup(to)
@@ -53,15 +53,15 @@ func (m *Mailbox) Warnings() (out []string) {
 		case err != nil || d.Blank:
 			return nil
 		case d.Account == nil && d.Kind == directory.NoSuchMailbox:
-			who := "office"
-			if !strings.EqualFold(to.Local(), who) { // a login is no alias of its own
-				who += " --alias " + to.Local()
+			addArgs := "office"
+			if !strings.EqualFold(to.Local(), addArgs) { // a login is no alias of its own
+				addArgs += " --alias " + to.Local()
 			}
 			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, but no account has that address, so notifications about customer servers and orders are not sent; "+
-				"create one with \"bsmtpd account add %s\"", to, who))
+				"create one with \"bsmtpd account add %s\"", to, addArgs))
 		}
 		if d.Account == nil || d.Account.Login != directory.Postmaster { // the account was made before, and keeps the name
-			instead = fmt.Sprintf("then remove that account so that new mail is delivered to %s", to)
+			advice = fmt.Sprintf("then remove that account so that new mail is delivered to %s", to)
 		}
 	}
 	a, err := dir.Postmaster()
@@ -72,5 +72,5 @@ func (m *Mailbox) Warnings() (out []string) {
 	if err != nil || q.Messages == 0 {
 		return out
 	}
-	return append(out, fmt.Sprintf("the postmaster has mail (%d): read it with \"bsmtpd mailbox list %s\"; %s", q.Messages, a.Login, instead))
+	return append(out, fmt.Sprintf("the postmaster has mail (%d): read it with \"bsmtpd mailbox list %s\"; %s", q.Messages, a.Login, advice))
 }

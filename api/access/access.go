@@ -19,10 +19,10 @@ import (
 
 // Guard looks after port 25 and open relays; account/port25/enforcer does. Errors are *mail.Error.
 type Guard interface {
-	Rows() port25.Reader
-	Do(context.Context, port25.Command) (port25.Done, error)
-	// Testable says why an address is not tested, whoever's it is; nil: it is.
-	Testable(netip.Addr) error
+	Reader() port25.Reader
+	Propose(context.Context, port25.Command) (port25.Result, error)
+	// CheckTestable says why an address is not tested, whoever's it is; nil: it is.
+	CheckTestable(netip.Addr) error
 	// FilterName is the Filter-Id of a line that is blocked.
 	FilterName() string
 	// Disconnect has an access server end a session; was false: it did not have it any more.
@@ -64,12 +64,12 @@ type CasePath struct {
 	Case int `path:"case" doc:"case number"`
 }
 
-func (h *Handler) dossierOf(name string) (*port25.Dossier, error) {
+func (h *Handler) dossierOf(name string) (*port25.Record, error) {
 	login, err := endpoint.LoginOf(name)
 	if err != nil {
 		return nil, err
 	}
-	return h.Guard.Rows().Dossier(login)
+	return h.Guard.Reader().Record(login)
 }
 
 // accessNames reads the account and the address of a call.
@@ -86,7 +86,7 @@ func accessNames(name, address string) (mail.Login, netip.Addr, error) {
 }
 
 func (h *Handler) changeAccess(ctx context.Context, c port25.Command) (*struct{}, error) {
-	_, err := h.Guard.Do(ctx, c)
+	_, err := h.Guard.Propose(ctx, c)
 	return nil, err
 }
 
@@ -94,13 +94,13 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 	endpoint.Page
 	Waiting bool `query:"waiting" doc:"only accounts with a pending request, an open case, or a session whose packet filter was not updated"`
 }) (*huma.StreamResponse, error) {
-	from := h.Guard.Rows().Dossiers
+	from := h.Guard.Reader().Records
 	if in.Waiting {
-		from = h.Guard.Rows().Busy
+		from = h.Guard.Reader().ActiveRecords
 	}
 	seq := func(errp *error) iter.Seq[wire.Access] {
 		return func(yield func(wire.Access) bool) {
-			stretch := func(after **port25.Dossier, errp *error) iter.Seq[*port25.Dossier] {
+			stretch := func(after **port25.Record, errp *error) iter.Seq[*port25.Record] {
 				if after == nil {
 					return from(mail.Login(in.After), errp)
 				}
@@ -112,7 +112,7 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 				}
 				out := h.accessOut(d)
 				failed := slices.ContainsFunc(out.Sessions, func(s wire.AccessSession) bool { return s.Failed != "" })
-				if (!in.Waiting || d.Waits() || failed) && !yield(out) {
+				if (!in.Waiting || d.HasOpenItems() || failed) && !yield(out) {
 					return
 				}
 			}
@@ -139,7 +139,7 @@ func (h *Handler) setAccessLine(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.changeAccess(ctx, port25.SetHome{Login: login, Home: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
+	return h.changeAccess(ctx, port25.SetHomeOffice{Login: login, HomeOffice: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) requestAccess(ctx context.Context, in *struct {
@@ -150,10 +150,10 @@ func (h *Handler) requestAccess(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.changeAccess(ctx, port25.Request{Login: login, Address: a, Ground: port25.Ground(in.Body.Ground), Why: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
+	return h.changeAccess(ctx, port25.RequestException{Login: login, Address: a, Category: port25.Category(in.Body.Ground), Justification: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
 }
 
-var decisions = map[string]port25.State{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
+var decisions = map[string]port25.ExceptionState{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
 
 func (h *Handler) decideAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
@@ -163,7 +163,7 @@ func (h *Handler) decideAccess(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.changeAccess(ctx, port25.Decide{Login: login, Address: a, To: decisions[in.Body.Decision], Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	return h.changeAccess(ctx, port25.DecideException{Login: login, Address: a, To: decisions[in.Body.Decision], Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) testRelay(ctx context.Context, in *struct {
@@ -172,24 +172,24 @@ func (h *Handler) testRelay(ctx context.Context, in *struct {
 }) (*struct{}, error) {
 	login, a, err := accessNames(in.Login, in.Body.Address)
 	if err == nil {
-		err = h.Guard.Testable(a)
+		err = h.Guard.CheckTestable(a)
 	}
 	if err != nil {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	return h.changeAccess(ctx, port25.Ask{Login: login, Address: a, Emptied: in.Body.QueueEmptied, Customer: c.Account != "", By: c.Name})
+	return h.changeAccess(ctx, port25.RequestTest{Login: login, Address: a, QueueEmptied: in.Body.QueueEmptied, ByCustomer: c.Account != "", By: c.Name})
 }
 
 func (h *Handler) complain(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutAccessComplaint
 }) (*endpoint.Response[wire.AccessCase], error) {
-	c := port25.Complain{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
+	c := port25.AddComplaint{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
 	var err error
 	if c.Login, err = endpoint.LoginOf(in.Login); in.Body.Address != "" {
 		c.Login, c.Address, err = accessNames(in.Login, in.Body.Address)
-		c.Test = h.Guard.Testable(c.Address) == nil
+		c.Testable = h.Guard.CheckTestable(c.Address) == nil
 	}
 	if err != nil {
 		return nil, err
@@ -197,11 +197,11 @@ func (h *Handler) complain(ctx context.Context, in *struct {
 	if !isText(c.Text) {
 		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
 	}
-	if len(c.Text) > port25.MaxComplaint { // the headers come first, and nothing shall keep the block back
+	if len(c.Text) > port25.MaxComplaintBytes { // the headers come first, and nothing shall keep the block back
 		const cut = wire.ComplaintCut
-		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaint-len(cut)], "") + cut
+		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaintBytes-len(cut)], "") + cut
 	}
-	done, err := h.Guard.Do(ctx, c)
+	done, err := h.Guard.Propose(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -230,12 +230,12 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", d.Login, in.Case))
 	}
 	out := CaseOut(d, c, h.Node.Now())
-	notes, err := h.Guard.Rows().Notes(d.Login, c.Number)
+	notes, err := h.Guard.Reader().Notes(d.Login, c.Number)
 	for _, n := range notes {
-		if n.Kind == port25.Complaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
+		if n.Kind == port25.NoteComplaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
 			n.Text = ""
 		}
-		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: dialogueOut(n.Lines), Lists: n.Lists})
+		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: dialogueOut(n.Transcript), Lists: n.Blocklists})
 	}
 	return &endpoint.Response[wire.AccessCase]{Body: out}, err
 }
@@ -249,7 +249,7 @@ func (h *Handler) writeInCase(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	return h.changeAccess(ctx, port25.Write{Login: login, Case: in.Case, Text: in.Body.Text, Customer: in.Body.Customer || c.Account != "", By: c.Name})
+	return h.changeAccess(ctx, port25.AddComment{Login: login, Case: in.Case, Text: in.Body.Text, ByCustomer: in.Body.Customer || c.Account != "", By: c.Name})
 }
 
 func (h *Handler) closeCase(ctx context.Context, in *struct {
@@ -260,7 +260,7 @@ func (h *Handler) closeCase(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.changeAccess(ctx, port25.Conclude{Login: login, Case: in.Case, Reason: in.Body.Reason, Anyway: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+	return h.changeAccess(ctx, port25.CloseCase{Login: login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
 }
 
 // namedSessions are those of an account that an access server can be asked about.
@@ -302,7 +302,7 @@ func (h *Handler) lineFilter(_ context.Context, in *struct {
 	filtered := false
 	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
 	if err == nil {
-		filtered, err = h.Guard.Rows().Filtered(acct.Login)
+		filtered, err = h.Guard.Reader().NeedsFilter(acct.Login)
 	}
 	switch kind := mail.KindOf(err); {
 	case filtered:

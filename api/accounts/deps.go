@@ -35,7 +35,7 @@ type Node interface {
 
 // Mirror is the part of mirrors.Mirror that this package uses.
 type Mirror interface {
-	Rows() catalog.Reader
+	Catalog() catalog.Reader
 }
 
 // People is the part of identity.People that this package uses.

@@ -38,7 +38,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	}
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
 		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.wishes(policy.Whose{Login: d.Login, Domain: d.Name}))}
-	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Rows().Mirror(d.Login, d.Name))
+	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
 	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()
 	}
@@ -50,14 +50,14 @@ func (h *DomainHandler) mirrorCopies(m *catalog.Mirror, err error) (exists bool,
 	if m == nil {
 		return err != nil, 0
 	}
-	state, _ := h.Mirror.Rows().State(m.Ref())
+	state, _ := h.Mirror.Catalog().State(m.Ref())
 	return true, state.Copies
 }
 
 func (h *DomainHandler) removedDomainOut(d *directory.RemovedDomain) wire.RemovedDomain {
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, Removed: d.Removed.Std(), KeptUntil: d.Until.Std(),
 		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, Recipients: d.Recipients, FilterSettings: len(d.Filter)}
-	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Rows().RetainedMirror(d.Login, d.Name))
+	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().RetainedMirror(d.Login, d.Name))
 	return out
 }
 

@@ -36,7 +36,7 @@ type Node interface {
 
 // Guard is the part of access.Guard that this package uses.
 type Guard interface {
-	Rows() port25.Reader
+	Reader() port25.Reader
 }
 
 // Cluster is the part of nodes.Cluster that this package uses.
@@ -46,8 +46,8 @@ type Cluster interface {
 
 // Mirror is the part of mirrors.Mirror that this package uses.
 type Mirror interface {
-	Rows() catalog.Reader
-	Has(catalog.KeyID) bool
+	Catalog() catalog.Reader
+	HasSecret(catalog.KeyID) bool
 }
 
 // Relay is the part of sending.Relay that this package uses.

@@ -291,8 +291,8 @@ func first(checks []wire.Check, name string) []wire.Check {
 
 // mirrors tells of one that makes no copies, which nobody notices until he needs them.
 func (e *explaining) mirrors() (wire.Check, bool) {
-	for m := range e.h.Mirror.Rows().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
-		if !e.h.Mirror.Has(m.Key.ID) {
+	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
+		if !e.h.Mirror.HasSecret(m.Key.ID) {
 			return endpoint.Verdict("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
 				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
 		}

@@ -16,10 +16,10 @@ import (
 var blockWords = map[string]string{"port": "port 25 is blocked", "filter": "the customer's connection is filtered", "relay": "outbound mail is deferred"}
 
 // caseCheck tells of an open case.
-func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wire.Check {
+func caseCheck(name string, d *port25.Record, c *port25.Case, now mail.Time) wire.Check {
 	out := access.CaseOut(d, c, now)
 	what, do := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
-	if c.Abused {
+	if c.HasComplaint {
 		what, do = "abuse complaint", "an operator must close the investigation"
 		if out.Address != "" {
 			what += " about " + out.Address
@@ -36,20 +36,20 @@ func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wi
 // openRelay tells of an open case, or else of the latest test.
 func (e *explaining) openRelay() wire.Check {
 	const name = "open-relay"
-	d, err := e.h.Guard.Rows().Dossier(e.acct.Login)
+	d, err := e.h.Guard.Reader().Record(e.acct.Login)
 	if err != nil {
 		return endpoint.Verdict(name, wire.Warn, "", "%v", err)
 	}
 	if i := slices.IndexFunc(d.Cases, func(c port25.Case) bool { return c.IsOpen() }); i >= 0 {
 		e.inCase = &d.Cases[i]
-		if e.inCase.Abused && e.inCase.Relays == 0 {
+		if e.inCase.HasComplaint && e.inCase.OpenRelayForm == 0 {
 			return caseCheck("complaint", d, e.inCase, mail.At(e.now))
 		}
 		return caseCheck(name, d, e.inCase, mail.At(e.now))
 	}
-	var last *port25.Trial
-	for i := range d.Trials {
-		if t := &d.Trials[i]; t.Stage == port25.Closed && (last == nil || t.Since > last.Since) {
+	var last *port25.RelayTest
+	for i := range d.Tests {
+		if t := &d.Tests[i]; t.Stage == port25.StageClosed && (last == nil || t.Since > last.Since) {
 			last = t
 		}
 	}
@@ -61,7 +61,7 @@ func (e *explaining) openRelay() wire.Check {
 
 // ofCase is the same for the customer.
 func (t *telling) ofCase() words {
-	if t.inCase != nil && t.inCase.Abused {
+	if t.inCase != nil && t.inCase.HasComplaint {
 		return words{key: "open-relay-abused"}
 	}
 	return words{}
@@ -69,7 +69,7 @@ func (t *telling) ofCase() words {
 
 // cases are those that keep an account's mail from leaving.
 func (e *outlook) cases() (out []wire.Check, err error) {
-	d, err := e.h.Guard.Rows().Dossier(e.acct.Login)
+	d, err := e.h.Guard.Reader().Record(e.acct.Login)
 	if err != nil {
 		return []wire.Check{endpoint.Verdict("case", wire.Bad, "", "%v", err)}, endpoint.Passable(err)
 	}

@@ -79,8 +79,8 @@ func (e *explaining) bypass() (_ wire.Check, found bool) {
 		return wire.Check{}, false
 	}
 	var err error // of a damaged row the watch's own list tells
-	for w := range e.h.DNS.Rows().Watches(e.acct.Login, findings.Key{}, &err) {
-		if f, wrong := w.Wrong.Of(findings.Host); wrong && w.Removed == 0 {
+	for w := range e.h.DNS.Rows().Statuses(e.acct.Login, findings.Key{}, &err) {
+		if f, wrong := w.Faults.Find(findings.Host); wrong && w.Removed == 0 {
 			e.bypassed = w.Domain
 			return endpoint.Verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
 		}

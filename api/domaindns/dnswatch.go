@@ -25,7 +25,7 @@ type DNSWatch interface {
 	Trouble(context.Context) string
 	// Look asks DNS now. mail.Unavailable: there is such trouble.
 	Look(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
-	Rules() findings.Rules
+	Rules() findings.Settings
 	Rows() findings.Reader
 	Decide(context.Context, findings.Decide) error
 	// RemoveDomain is that of Node, and the domain's owner will hear of it.
@@ -62,17 +62,17 @@ func (h *WatchHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Re
 	if off := DNSOff(h.DNS); off != "" {
 		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: off}}, nil
 	}
-	all, err := h.DNS.Rows().Survey(h.Node.Now(), h.DNS.Rules(), 0)
+	all, err := h.DNS.Rows().Summary(h.Node.Now(), h.DNS.Rules(), 0)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	r, in := all.Round, func(state findings.State) int64 { return int64(all.States[state]) }
+	r, in := all.Scan, func(state findings.State) int64 { return int64(all.States[state]) }
 	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.Trouble(ctx),
-		Domains: int64(r.Domains), Looked: int64(r.Looked), Began: r.Began.Std(), Done: r.Done, Ended: r.Ended.Std(),
-		Wrong: in(findings.StateWrong), Doubted: in(findings.StateDoubted), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
-		Waiting: int64(all.Waiting), Leaving: int64(all.Leaving), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
+		Domains: int64(r.Domains), Looked: int64(r.Checked), Began: r.Started.Std(), Done: r.Done, Ended: r.LastCompleted.Std(),
+		Wrong: in(findings.StateFaulty), Doubted: in(findings.StateUnconfirmed), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
+		Waiting: int64(all.Pending), Leaving: int64(all.Released), Sent: int64(all.Sent), Most: int64(all.DailyLimit), Held: all.IsHeld()}}, nil
 }
 
 func (h *WatchHandler) listDNS(ctx context.Context, in *struct {
@@ -97,28 +97,28 @@ func (h *WatchHandler) listDNS(ctx context.Context, in *struct {
 		return h.Streams.Stream(func(func(any) error) error { return nil }), nil
 	}
 	rd := h.DNS.Rows()
-	glance, err := rd.Glance(h.Node.Now(), h.DNS.Rules())
+	glance, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
 	if err != nil {
 		return nil, err
 	}
 	afterLogin, afterDomain, _ := strings.Cut(in.After, "/")
-	seq := func(errp *error) iter.Seq[findings.Watch] {
-		return onlyState(in.State, endpoint.Pages(endpoint.PageRows, func(after *findings.Watch, err *error) iter.Seq[findings.Watch] {
+	seq := func(errp *error) iter.Seq[findings.DomainStatus] {
+		return onlyState(in.State, endpoint.Pages(endpoint.PageRows, func(after *findings.DomainStatus, err *error) iter.Seq[findings.DomainStatus] {
 			if after == nil {
-				return rd.Watches(login, findings.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
+				return rd.Statuses(login, findings.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
 			}
-			return rd.Watches(login, after.Key(), err)
+			return rd.Statuses(login, after.Key(), err)
 		}, errp))
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(w findings.Watch) any { return watchOut(glance, &w) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(w findings.DomainStatus) any { return watchOut(glance, &w) }), nil
 }
 
 // onlyState leaves out the rows of other states; without one, those that are right.
-func onlyState(wanted string, all iter.Seq[findings.Watch]) iter.Seq[findings.Watch] {
-	return func(yield func(findings.Watch) bool) {
+func onlyState(wanted string, all iter.Seq[findings.DomainStatus]) iter.Seq[findings.DomainStatus] {
+	return func(yield func(findings.DomainStatus) bool) {
 		for w := range all {
 			state, _ := w.State()
-			if (string(state) == wanted || wanted == "" && state != findings.StateRight) && !yield(w) {
+			if (string(state) == wanted || wanted == "" && state != findings.StateOK) && !yield(w) {
 				return
 			}
 		}
@@ -141,11 +141,11 @@ func (h *WatchHandler) getDNS(ctx context.Context, in *struct {
 		return &endpoint.Response[wire.DNSDomain]{Body: wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
 	}
 	rd := h.DNS.Rows()
-	glance, err := rd.Glance(h.Node.Now(), h.DNS.Rules())
+	glance, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
 	if err != nil {
 		return nil, err
 	}
-	w, err := rd.Watch(findings.Key{Login: d.Login, Domain: d.Name})
+	w, err := rd.Status(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -167,18 +167,18 @@ func (h *WatchHandler) decideDNS(ctx context.Context, in *struct{ Body wire.DNSD
 	if off := DNSOff(h.DNS); off != "" {
 		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+off)
 	}
-	return nil, h.DNS.Decide(ctx, findings.Decide{Deed: findings.Deed(in.Body.Action), By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason})
+	return nil, h.DNS.Decide(ctx, findings.Decide{Action: findings.Action(in.Body.Action), By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason})
 }
 
-func watchOut(glance *findings.Survey, w *findings.Watch) wire.DNSDomain {
+func watchOut(glance *findings.Summary, w *findings.DomainStatus) wire.DNSDomain {
 	state, since := w.State()
-	faults := w.Wrong
-	if state == findings.StateDoubted {
-		faults = w.Doubt
+	faults := w.Faults
+	if state == findings.StateUnconfirmed {
+		faults = w.Unconfirmed
 	}
-	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Fate(w))}
-	if len(w.Told) > 0 {
-		out.Told, out.Reminded = w.ToldAt.Std(), w.Reminded
+	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Disposition(w))}
+	if len(w.Notified) > 0 {
+		out.Told, out.Reminded = w.NotifiedAt.Std(), w.Reminded
 	}
 	return out
 }
@@ -186,35 +186,35 @@ func watchOut(glance *findings.Survey, w *findings.Watch) wire.DNSDomain {
 func findingsOut(all findings.Findings) []wire.DNSRecord {
 	out := []wire.DNSRecord{}
 	for _, f := range all {
-		state := findings.StateRight
-		if f.Verdict.Wrong() {
-			state = findings.StateWrong
-		} else if f.Verdict.Unknown() {
+		state := findings.StateOK
+		if f.Verdict.IsFault() {
+			state = findings.StateFaulty
+		} else if f.Verdict.IsUnknown() {
 			state = findings.StateUnknown
 		}
-		out = append(out, wire.DNSRecord{Topic: string(f.Topic), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
-			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Wanted...)})
+		out = append(out, wire.DNSRecord{Topic: string(f.Kind), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
+			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Expected...)})
 	}
 	return out
 }
 
 // verdictWords are for the provider's people. Letters and customers' pages have their own.
 var verdictWords = map[findings.Verdict]string{
-	findings.Unanswered: "the DNS lookup was inconclusive",
-	findings.Disputed:   "the resolvers disagree",
-	findings.Gone:       "the domain does not exist in DNS",
-	findings.NoMX:       "there is no MX record",
-	findings.NullMX:     "the domain has a null MX record and accepts no mail",
-	findings.Elsewhere:  "the MX records point to other servers",
-	findings.NoDot:      "an MX hostname has no trailing dot, so the domain was appended to it",
-	findings.Numeric:    "an MX record contains an IP address instead of a hostname",
-	findings.Rival:      "another server's MX preference value is equal to or lower than ours",
-	findings.Alias:      "the MX records point to our servers under other hostnames",
-	findings.Few:        "one of our MX hosts is missing",
-	findings.Bypass:     "a hostname that spammers commonly try bypasses the filter",
-	findings.NoSPF:      "there is no SPF record",
-	findings.BrokenSPF:  "the SPF record is invalid",
-	findings.ClosedSPF:  "the SPF record does not authorize our servers",
-	findings.NoKey:      "the record for the active DKIM key is missing",
-	findings.AnotherKey: "the record does not match the active DKIM key",
+	findings.NoAnswer:        "the DNS lookup was inconclusive",
+	findings.Inconsistent:    "the resolvers disagree",
+	findings.NXDomain:        "the domain does not exist in DNS",
+	findings.NoMX:            "there is no MX record",
+	findings.NullMX:          "the domain has a null MX record and accepts no mail",
+	findings.MXElsewhere:     "the MX records point to other servers",
+	findings.MXMissingDot:    "an MX hostname has no trailing dot, so the domain was appended to it",
+	findings.MXIsAddress:     "an MX record contains an IP address instead of a hostname",
+	findings.MXCompeting:     "another server's MX preference value is equal to or lower than ours",
+	findings.MXAlias:         "the MX records point to our servers under other hostnames",
+	findings.MXIncomplete:    "one of our MX hosts is missing",
+	findings.HostBypass:      "a hostname that spammers commonly try bypasses the filter",
+	findings.NoSPF:           "there is no SPF record",
+	findings.InvalidSPF:      "the SPF record is invalid",
+	findings.SPFUnauthorized: "the SPF record does not authorize our servers",
+	findings.NoDKIMKey:       "the record for the active DKIM key is missing",
+	findings.WrongDKIMKey:    "the record does not match the active DKIM key",
 }

@@ -40,17 +40,17 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, his(endpoint.Operation("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", endpoint.ScopeAdmin)), h.sendMirror)
 }
 
-// Mirror keeps encrypted copies of mail; mirror.Desk tells how.
+// Mirror keeps encrypted copies of mail; mirror.Service tells how.
 type Mirror interface {
-	Rows() catalog.Reader
-	Offer() (longest time.Duration, day relay.Money, room int64)
-	Propose() string
-	Has(catalog.KeyID) bool
+	Catalog() catalog.Reader
+	Terms() (longest time.Duration, day relay.Money, room int64)
+	GeneratePassword() string
+	HasSecret(catalog.KeyID) bool
 	Nodes() []string
 
-	Set(ctx context.Context, c catalog.Set, password string) error
-	Count(context.Context, *catalog.Mirror, catalog.Ask) (catalog.Tally, error)
-	Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, password, by string) (catalog.Tally, error)
+	Configure(ctx context.Context, c catalog.Configure, password string) error
+	PreviewResend(context.Context, *catalog.Mirror, catalog.ResendRequest) (catalog.DecisionCounts, error)
+	Resend(ctx context.Context, m *catalog.Mirror, ask catalog.ResendRequest, password, by string) (catalog.DecisionCounts, error)
 }
 
 func (h *Handler) listMirrors(ctx context.Context, in *struct {
@@ -70,7 +70,7 @@ func (h *Handler) listMirrors(ctx context.Context, in *struct {
 	return h.Streams.Stream(func(emit func(any) error) error {
 		var err error
 		from := func(after *catalog.Mirror, errp *error) iter.Seq[catalog.Mirror] {
-			return h.Mirror.Rows().Mirrors(of, after, errp)
+			return h.Mirror.Catalog().Mirrors(of, after, errp)
 		}
 		for m := range endpoint.Pages(endpoint.PageRows, from, &err) {
 			out, err := h.mirrorOut(m.Login, m.Domain, &m)
@@ -87,22 +87,22 @@ func (h *Handler) listMirrors(ctx context.Context, in *struct {
 
 // mirrorOut tells of a domain; m nil: it has none.
 func (h *Handler) mirrorOut(login mail.Login, domain mail.Domain, m *catalog.Mirror) (out wire.Mirror, err error) {
-	rows := h.Mirror.Rows()
+	rows := h.Mirror.Catalog()
 	out = wire.Mirror{Domain: domain, Account: login, State: wire.MirrorOff}
-	for d := range rows.Doomed(login, &err) {
+	for d := range rows.RevokedKeys(login, &err) {
 		if d.Domain == domain {
-			out.Unconfirmed = append(out.Unconfirmed, d.Silent(h.Mirror.Nodes())...)
+			out.Unconfirmed = append(out.Unconfirmed, d.UnconfirmedNodes(h.Mirror.Nodes())...)
 		}
 	}
 	slices.Sort(out.Unconfirmed)
 	if out.Unconfirmed = slices.Compact(out.Unconfirmed); err != nil || m == nil {
 		return out, err
 	}
-	if out.State = wire.MirrorOn; !h.Mirror.Has(m.Key.ID) {
+	if out.State = wire.MirrorOn; !h.Mirror.HasSecret(m.Key.ID) {
 		out.State = wire.MirrorNoKey
 	}
-	_, day, _ := h.Mirror.Offer()
-	out.KeepHours, out.PriceCents, out.Since = int64(m.Keep/time.Hour), int64(catalog.Price(m.Keep, day)), m.Since.Std()
+	_, day, _ := h.Mirror.Terms()
+	out.KeepHours, out.PriceCents, out.Since = int64(m.Retention/time.Hour), int64(catalog.Price(m.Retention, day)), m.Since.Std()
 	for c := range rows.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
 		out.Oldest = c.At.Std()
 		break
@@ -110,9 +110,9 @@ func (h *Handler) mirrorOut(login mail.Login, domain mail.Domain, m *catalog.Mir
 	state, err := rows.State(m.Ref())
 	out.Copies, out.Bytes, out.Missed, out.LastMissed = state.Copies, state.Bytes, state.Missed, state.LastMissed.Std()
 	out.LockedUntil = state.LockedUntil(h.Node.Now()).Std()
-	if j := state.Sending; j != nil {
-		out.Sending = &wire.MirrorSending{State: cmp.Or(string(j.Ended(h.Node.Now())), wire.SendingRuns), Began: j.Began.Std(), Since: j.Since.Std(), Until: j.Until.Std(),
-			Total: j.Total, Done: j.Done, TooLarge: j.Large, Unreadable: j.Unread}
+	if j := state.Resend; j != nil {
+		out.Sending = &wire.MirrorSending{State: cmp.Or(string(j.OutcomeAt(h.Node.Now())), wire.SendingRuns), Began: j.Started.Std(), Since: j.Since.Std(), Until: j.Until.Std(),
+			Total: j.Total, Done: j.Done, TooLarge: j.TooLarge, Unreadable: j.Unreadable}
 	}
 	return out, err
 }
@@ -122,18 +122,18 @@ func (h *Handler) getMirror(_ context.Context, in *endpoint.DomainPath) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	m, err := h.Mirror.Rows().Mirror(d.Login, d.Name)
+	m, err := h.Mirror.Catalog().Mirror(d.Login, d.Name)
 	if err != nil {
 		return nil, err
 	}
 	out, err := h.mirrorOut(d.Login, d.Name, m)
-	longest, price, room := h.Mirror.Offer()
-	out.Offer = &wire.MirrorOffer{Currency: h.Relay.Prices().Currency, Room: room, Password: h.Mirror.Propose()}
+	longest, price, room := h.Mirror.Terms()
+	out.Offer = &wire.MirrorOffer{Currency: h.Relay.Prices().Currency, Room: room, Password: h.Mirror.GeneratePassword()}
 	const day = 24 * time.Hour
-	usual := []time.Duration{catalog.Free, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
+	usual := []time.Duration{catalog.FreeRetention, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
 	usual = append(slices.DeleteFunc(usual, func(d time.Duration) bool { return d > longest }), longest.Truncate(time.Hour))
 	if m != nil {
-		usual = append(usual, m.Keep)
+		usual = append(usual, m.Retention)
 	}
 	slices.Sort(usual)
 	for _, keep := range slices.Compact(usual) {
@@ -146,10 +146,10 @@ func (h *Handler) setMirror(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.SetMirror
 }) (*endpoint.Response[wire.Mirror], error) {
-	c := catalog.Set{Destroy: in.Body.Destroy}
+	c := catalog.Configure{Destroy: in.Body.Destroy}
 	if keep := strings.ToLower(strings.TrimSpace(in.Body.Keep)); keep != "" {
 		var err error
-		if c.Keep, err = mail.ParseDuration(keep); err != nil || c.Keep == 0 {
+		if c.Retention, err = mail.ParseDuration(keep); err != nil || c.Retention == 0 {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention period %q; use a value such as 2h or 3d", keep))
 		}
 	}
@@ -160,10 +160,10 @@ func (h *Handler) removeMirror(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Destroy bool `query:"destroy" doc:"required to remove a mirror that contains copies"`
 }) (*endpoint.Response[wire.Mirror], error) {
-	return h.changeMirror(ctx, &in.DomainPath, catalog.Set{Off: true, Destroy: in.Destroy}, "")
+	return h.changeMirror(ctx, &in.DomainPath, catalog.Configure{Disable: true, Destroy: in.Destroy}, "")
 }
 
-func (h *Handler) changeMirror(ctx context.Context, of *endpoint.DomainPath, c catalog.Set, password string) (*endpoint.Response[wire.Mirror], error) {
+func (h *Handler) changeMirror(ctx context.Context, of *endpoint.DomainPath, c catalog.Configure, password string) (*endpoint.Response[wire.Mirror], error) {
 	d, err := endpoint.DomainOf(h.Node.Directory(), of.Domain)
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (h *Handler) changeMirror(ctx context.Context, of *endpoint.DomainPath, c c
 		}
 	}
 	c.Login, c.Domain, c.By = d.Login, d.Name, endpoint.CallerOf(ctx).Name
-	if err := h.Mirror.Set(ctx, c, password); err != nil {
+	if err := h.Mirror.Configure(ctx, c, password); err != nil {
 		return nil, err
 	}
 	return h.getMirror(ctx, of)
@@ -193,28 +193,28 @@ func (h *Handler) sendMirror(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	m, err := h.Mirror.Rows().Mirror(d.Login, d.Name)
+	m, err := h.Mirror.Catalog().Mirror(d.Login, d.Name)
 	if err != nil {
 		return nil, err
 	}
-	ask := catalog.Ask{Since: mail.At(in.Body.Since), Until: h.Node.Now(), Again: in.Body.Again}
+	ask := catalog.ResendRequest{Since: mail.At(in.Body.Since), Until: h.Node.Now(), Force: in.Body.Again}
 	if !in.Body.Until.IsZero() {
 		ask.Until = min(ask.Until, mail.At(in.Body.Until))
 	}
-	var t catalog.Tally
+	var t catalog.DecisionCounts
 	switch {
 	case m == nil:
-		err = catalog.None(d.Name)
+		err = catalog.NoMirrorError(d.Name)
 	case ask.Since > ask.Until:
 		err = mail.Fail(mail.Invalid, "since: the start time is after the end time or in the future")
 	case in.Body.DryRun:
-		t, err = h.Mirror.Count(ctx, m, ask)
+		t, err = h.Mirror.PreviewResend(ctx, m, ask)
 	case strings.TrimSpace(in.Body.Password) == "":
 		err = mail.Fail(mail.Invalid, "password: the mirror password is required to decrypt the copies")
 	default:
-		t, err = h.Mirror.Send(ctx, m, ask, in.Body.Password, endpoint.CallerOf(ctx).Name)
+		t, err = h.Mirror.Resend(ctx, m, ask, in.Body.Password, endpoint.CallerOf(ctx).Name)
 	}
-	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: t[catalog.Send], Waiting: t[catalog.Here], SentBefore: t[catalog.SentBefore], Removed: t[catalog.Removed]}}, err
+	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: t[catalog.Resend], Waiting: t[catalog.SkipStillQueued], SentBefore: t[catalog.SkipAlreadyResent], Removed: t[catalog.SkipRemoved]}}, err
 }
 
 // AddMirrors puts on the bill of a month what mirrors have done in it.
@@ -227,8 +227,8 @@ func AddMirrors(u *wire.Usage, used []catalog.Usage, day relay.Money) {
 		if at < 0 { // all that it got was released from the quarantine
 			at, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: one.Domain})
 		}
-		price := int64(catalog.Price(one.Longest, day))
-		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.Longest / time.Hour), PriceCents: price}
+		price := int64(catalog.Price(one.MaxRetention, day))
+		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.MaxRetention / time.Hour), PriceCents: price}
 		u.PriceCents += price
 	}
 }

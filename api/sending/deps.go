@@ -22,6 +22,6 @@ type Node interface {
 
 // Mirror is the part of mirrors.Mirror that this package uses.
 type Mirror interface {
-	Rows() catalog.Reader
-	Offer() (longest time.Duration, day relay.Money, room int64)
+	Catalog() catalog.Reader
+	Terms() (longest time.Duration, day relay.Money, room int64)
 }

@@ -40,8 +40,8 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	if err != nil {
 		return nil, err
 	}
-	b := biller{relay: h.Node.Relay(), prices: h.Relay.Prices(), from: from, to: to, mirrors: h.Mirror.Rows()}
-	_, b.mirrorDay, _ = h.Mirror.Offer()
+	b := biller{relay: h.Node.Relay(), prices: h.Relay.Prices(), from: from, to: to, mirrors: h.Mirror.Catalog()}
+	_, b.mirrorDay, _ = h.Mirror.Terms()
 	one := endpoint.CallerOf(ctx).Account
 	b.hideFormer = one != ""
 	if in.Account != "" {
@@ -184,7 +184,7 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 			all = append(all, one)
 		}
 	}
-	copied := slices.Collect(b.mirrors.Used(login, &err))
+	copied := slices.Collect(b.mirrors.Usage(login, &err))
 	for m := b.from; m <= b.to && err == nil; m = m.Add(1) {
 		n := 0
 		for n < len(all) && all[n].Month == m {

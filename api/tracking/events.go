@@ -19,14 +19,14 @@ import (
 
 // Events is who has accounts' feeds and calls their webhooks.
 type Events interface {
-	Rows() events.Reader
+	Reader() events.Reader
 	// Ready says why no events are written just now.
 	Ready() error
-	Do(context.Context, events.Command) (events.Done, error)
+	Propose(context.Context, events.Command) (events.Result, error)
 	// Await calls look until it has found something: now, and whenever the account has news.
 	Await(ctx context.Context, login mail.Login, look func() (found bool))
-	// Try calls a webhook now.
-	Try(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Call, error)
+	// DeliverNow calls a webhook now.
+	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error)
 }
 
 // EventHandler serves event feeds and webhooks.
@@ -60,8 +60,8 @@ func (h *EventHandler) Register(a huma.API) {
 }
 
 func (h *EventHandler) feeds() (*endpoint.Response[wire.Feed], error) {
-	all, used, err := h.Events.Rows().All()
-	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: all.On, All: all.On, Used: used, Paused: h.Events.Ready() != nil, Types: events.Choice(events.Kinds()).Words()}}, err
+	all, used, err := h.Events.Reader().GlobalState()
+	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: all.Enabled, All: all.Enabled, Used: used, Paused: h.Events.Ready() != nil, Types: events.KindFilter(events.Kinds()).Strings()}}, err
 }
 
 func (h *EventHandler) feedOf(account string) (*events.Feed, error) {
@@ -69,7 +69,7 @@ func (h *EventHandler) feedOf(account string) (*events.Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	return h.Events.Rows().Feed(login)
+	return h.Events.Reader().Feed(login)
 }
 
 func (h *EventHandler) feed(account string) (*endpoint.Response[wire.Feed], error) {
@@ -78,7 +78,7 @@ func (h *EventHandler) feed(account string) (*endpoint.Response[wire.Feed], erro
 		return nil, err
 	}
 	out, err := h.feeds()
-	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.On || out.Body.All, int64(f.Kept())
+	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.Enabled || out.Body.All, int64(f.Len())
 	out.Body.Used = false // it tells of other accounts
 	return out, err
 }
@@ -89,7 +89,7 @@ func (h *EventHandler) setFeed(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.Feed], error) {
 	login, err := endpoint.LoginOf(in.Login)
 	if err == nil {
-		_, err = h.Events.Do(ctx, events.Switch{Login: login, On: in.Body.On, By: endpoint.CallerOf(ctx).Name})
+		_, err = h.Events.Propose(ctx, events.SetEnabled{Login: login, Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name})
 	}
 	if err != nil {
 		return nil, err
@@ -98,14 +98,14 @@ func (h *EventHandler) setFeed(ctx context.Context, in *struct {
 }
 
 func (h *EventHandler) setFeeds(ctx context.Context, in *struct{ Body wire.SetFeed }) (*endpoint.Response[wire.Feed], error) {
-	if _, err := h.Events.Do(ctx, events.Switch{On: in.Body.On, By: endpoint.CallerOf(ctx).Name}); err != nil {
+	if _, err := h.Events.Propose(ctx, events.SetEnabled{Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name}); err != nil {
 		return nil, err
 	}
 	return h.feeds()
 }
 
 func (h *EventHandler) pauseFeeds(ctx context.Context, in *struct{ Body wire.PauseFeeds }) (*endpoint.Response[wire.Feed], error) {
-	if _, err := h.Events.Do(ctx, events.Pause{On: in.Body.Paused, By: endpoint.CallerOf(ctx).Name}); err != nil {
+	if _, err := h.Events.Propose(ctx, events.Pause{On: in.Body.Paused, By: endpoint.CallerOf(ctx).Name}); err != nil {
 		return nil, err
 	}
 	return h.feeds()
@@ -128,7 +128,7 @@ const (
 )
 
 func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoint.Response[wire.Events], error) {
-	wanted, err := events.ParseChoice([]string{in.Types})
+	wanted, err := events.ParseKindFilter([]string{in.Types})
 	if err != nil {
 		return nil, err
 	}
@@ -168,12 +168,12 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 }
 
 // placeIn is where a reader begins.
-func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.Place, error) {
+func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.Position, error) {
 	switch after = strings.TrimSpace(after); after {
 	case wire.EventsNow:
 		return f.Last, nil
 	case "":
-		return h.Events.Rows().Before(f, last)
+		return h.Events.Reader().TailPosition(f, last)
 	}
 	p, err := events.ParseCursor(f.Login, after)
 	if err != nil {
@@ -183,18 +183,18 @@ func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.P
 }
 
 // readOn reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
-func (h *EventHandler) readOn(login mail.Login, at events.Place, wanted events.Choice, most int, stale bool) (events.Page, error) {
-	rows := h.Events.Rows()
+func (h *EventHandler) readOn(login mail.Login, at events.Position, wanted events.KindFilter, most int, stale bool) (events.Page, error) {
+	rows := h.Events.Reader()
 	f, err := rows.Feed(login)
-	if err != nil || stale && !f.Knows(at) {
+	if err != nil || stale && !f.HasReached(at) {
 		return events.Page{Next: at}, err
 	}
-	all, _, err := rows.All()
+	all, _, err := rows.GlobalState()
 	if err != nil {
 		return events.Page{}, err
 	}
 	p, err := rows.Read(f, at, wanted, most)
-	if err == nil && !f.On && !all.On && p.Next == at && !p.More {
+	if err == nil && !f.Enabled && !all.Enabled && p.Next == at && !p.More {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf(`events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login))
 	}
 	return p, err
@@ -236,27 +236,27 @@ func (h *EventHandler) EventJSON(login mail.Login, e *events.Event) []byte {
 }
 
 func (h *EventHandler) eventOut(login mail.Login, e *events.Event) wire.Event {
-	at := e.At - mail.Time(e.Ago)
-	if e.Place.Gap || at <= 0 { // it is found now
+	at := e.At - mail.Time(e.DelayMicros)
+	if e.Position.Gap || at <= 0 { // it is found now
 		at = h.Node.Now()
 	}
-	d := wire.EventData{Message: e.Message, Sent: e.Sent, Sender: string(e.From), Recipients: texts(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
-		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Times, Of: e.Of, Name: e.Name, State: e.State}
-	if e.Message != "" {
+	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: texts(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
+		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Count, Of: e.Object, Name: e.Name, State: e.State}
+	if e.MessageID != "" {
 		d.Cluster = h.ClusterID
 	}
-	if e.Verdict != "" && e.From.IsNull() && e.Times == 0 {
+	if e.Verdict != "" && e.From.IsNull() && e.Count == 0 {
 		d.Sender = wire.NullSender
 	}
 	if until := e.Until.Std(); until.Year() <= 9999 {
 		d.Until = until
 	}
-	return wire.Event{ID: e.Place.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
+	return wire.Event{ID: e.Position.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
 }
 
 // hidesEvent is the same as HidesEntry for an event.
 func (h *EventHandler) hidesEvent(c endpoint.Caller, e *events.Event) bool {
-	if c.Partner == "" || e.Sent || e.Kind == events.Refused || e.Kind == events.Deferred || e.Kind == events.Quarantined {
+	if c.Partner == "" || e.Outbound || e.Kind == events.Refused || e.Kind == events.Deferred || e.Kind == events.Quarantined {
 		return false
 	}
 	return allInMailbox(h.Node.Directory(), e.To)

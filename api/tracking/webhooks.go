@@ -45,14 +45,14 @@ func (h *EventHandler) webhook(in WebhookPath) (*events.Feed, *events.Hook, erro
 	if err != nil {
 		return nil, nil, err
 	}
-	return h.Events.Rows().Find(events.Which{Login: login, Number: in.Number})
+	return h.Events.Reader().FindHook(events.HookID{Login: login, Number: in.Number})
 }
 
 func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
 	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
-	c, rows := endpoint.CallerOf(ctx), h.Events.Rows()
-	next := func(after mail.Login) ([]mail.Login, error) { return rows.Hooked(after, endpoint.PageRows) }
+	c, rows := endpoint.CallerOf(ctx), h.Events.Reader()
+	next := func(after mail.Login) ([]mail.Login, error) { return rows.LoginsWithHooks(after, endpoint.PageRows) }
 	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
 		login, err := endpoint.LoginOf(account)
 		if err != nil {
@@ -87,15 +87,15 @@ func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
 }
 
 func (h *EventHandler) emitWebhooks(ctx context.Context, login mail.Login, emit func(any) error) error {
-	f, err := h.Events.Rows().Feed(login)
+	f, err := h.Events.Reader().Feed(login)
 	if err != nil {
 		return err
 	}
-	hooks, err := h.Events.Rows().Hooks(f)
+	hooks, err := h.Events.Reader().Hooks(f)
 	for _, hook := range hooks {
 		out := h.webhookOut(ctx, f, hook)
-		if hook.Last.At != 0 {
-			out.Calls = []wire.WebhookCall{callOut(ctx, login, &hook.Last)}
+		if hook.LastAttempt.At != 0 {
+			out.Calls = []wire.WebhookCall{callOut(ctx, login, &hook.LastAttempt)}
 		}
 		if err := emit(out); err != nil {
 			return err
@@ -110,7 +110,7 @@ func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoi
 		return nil, err
 	}
 	out := h.webhookOut(ctx, f, hook)
-	calls, err := h.Events.Rows().Calls(hook)
+	calls, err := h.Events.Reader().Attempts(hook)
 	for i := range calls {
 		out.Calls = append(out.Calls, callOut(ctx, hook.Login, &calls[i]))
 	}
@@ -119,7 +119,7 @@ func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoi
 
 // changedWebhook proposes a command, and tells of the webhook as it is then.
 func (h *EventHandler) changedWebhook(ctx context.Context, at WebhookPath, c events.Command, secret []byte) (*endpoint.Response[wire.Webhook], error) {
-	done, err := h.Events.Do(ctx, c)
+	done, err := h.Events.Propose(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -157,14 +157,14 @@ func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AddWebhook
 }) (_ *endpoint.Response[wire.Webhook], err error) {
-	c := events.Add{Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	c := events.AddHook{Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
 	if c.Login, err = endpoint.LoginOf(in.Login); err != nil {
 		return nil, err
 	}
 	if c.URL, err = webhookURL(in.Body.URL); err != nil {
 		return nil, err
 	}
-	if c.Kinds, err = events.ParseChoice(in.Body.Types); err != nil {
+	if c.Kinds, err = events.ParseKindFilter(in.Body.Types); err != nil {
 		return nil, err
 	}
 	return h.changedWebhook(ctx, WebhookPath{LoginPath: in.LoginPath}, c, c.Secret)
@@ -173,7 +173,7 @@ func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
 func (h *EventHandler) removeWebhook(ctx context.Context, in *WebhookPath) (*struct{}, error) {
 	login, err := endpoint.LoginOf(in.Login)
 	if err == nil {
-		_, err = h.Events.Do(ctx, events.Remove{Hook: events.Which{Login: login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
+		_, err = h.Events.Propose(ctx, events.RemoveHook{Hook: events.HookID{Login: login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
 	}
 	return nil, err
 }
@@ -187,17 +187,17 @@ func (h *EventHandler) tryWebhook(ctx context.Context, in *struct {
 		return nil, err
 	}
 	now := h.Node.Now()
-	e := events.Event{Kind: events.Test, At: now, Place: events.Place{At: now}}
+	e := events.Event{Kind: events.Test, At: now, Position: events.Position{At: now}}
 	if in.Body.Event != "" {
 		p, err := events.ParseCursor(f.Login, in.Body.Event)
 		if err == nil {
-			e, err = h.Events.Rows().Event(f, p)
+			e, err = h.Events.Reader().Event(f, p)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	c, err := h.Events.Try(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
+	c, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.WebhookCall]{Body: callOut(ctx, hook.Login, &c)}, err
 }
 
@@ -209,7 +209,7 @@ func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	c := events.Rotate{Hook: hook.Which(), Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	c := events.RotateSecret{Hook: hook.ID(), Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
 	if c.Overlap, err = mail.ParseDuration(cmp.Or(in.Body.Overlap, "24h")); err != nil {
 		return nil, endpoint.Invalid(fmt.Errorf("overlap: %w", err))
 	}
@@ -224,7 +224,7 @@ func (h *EventHandler) resumeWebhook(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	c := events.Resume{Hook: hook.Which(), By: endpoint.CallerOf(ctx).Name}
+	c := events.ResumeHook{Hook: hook.ID(), By: endpoint.CallerOf(ctx).Name}
 	if in.Body.URL != "" && in.Body.URL != hook.URL {
 		if err := endpoint.CallerOf(ctx).IsRecent(); err != nil {
 			return nil, err
@@ -244,20 +244,20 @@ func (h *EventHandler) resumeWebhook(ctx context.Context, in *struct {
 }
 
 func (h *EventHandler) webhookOut(ctx context.Context, f *events.Feed, hook *events.Hook) wire.Webhook {
-	out := wire.Webhook{Account: hook.Login, Number: int64(hook.Number), URL: hook.URL, Types: hook.Kinds.Words(), State: hook.State(), Added: hook.Added.Std(), By: hook.By,
-		Behind: int64(f.Last.Number - min(hook.At.Number, f.Last.Number)), Failures: int64(hook.Failures), Failing: hook.Failing.Std(), NextTry: hook.Due.Std()}
+	out := wire.Webhook{Account: hook.Login, Number: int64(hook.Number), URL: hook.URL, Types: hook.Kinds.Strings(), State: hook.State(), Added: hook.Added.Std(), By: hook.By,
+		Behind: int64(f.Last.Number - min(hook.Position.Number, f.Last.Number)), Failures: int64(hook.Failures), Failing: hook.FailingSince.Std(), NextTry: hook.RetryAt.Std()}
 	if endpoint.CallerOf(ctx).Partner != "" { // the rest may hold a password
 		out.URL = "https://" + hook.Host()
 	}
-	if hook.OldUntil > h.Node.Now() {
-		out.OldUntil = hook.OldUntil.Std()
+	if hook.OldSecretUntil > h.Node.Now() {
+		out.OldUntil = hook.OldSecretUntil.Std()
 	}
 	return out
 }
 
-func callOut(ctx context.Context, login mail.Login, c *events.Call) wire.WebhookCall {
-	out := wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Taken(), Status: int64(c.Status), Words: c.Words,
-		Millis: c.Took.Milliseconds(), By: c.By}
+func callOut(ctx context.Context, login mail.Login, c *events.Attempt) wire.WebhookCall {
+	out := wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Succeeded(), Status: int64(c.Status), Words: c.Response,
+		Millis: c.Duration.Milliseconds(), By: c.By}
 	if endpoint.CallerOf(ctx).Partner != "" && c.Status != 0 { // a redirection or a "not found" repeats the URL
 		out.Words = ""
 	}

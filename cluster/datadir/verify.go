@@ -261,12 +261,12 @@ func (v *verification) rows(db *kv.Store) {
 	seen, err := reader.Verify(func(f spool.Fault) {
 		lost = lost || f.Lost
 		c.fault(f.Text)
-	}, func(rows int64) { v.progress("rows", rows) }, catalog.Reader{R: db}.Needs)
+	}, func(rows int64) { v.progress("rows", rows) }, catalog.Reader{R: db}.VisitBodyRefs)
 	if hash, herr := machine.Hash(reader); herr == nil {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}
 	c.Found = fmt.Sprintf("%d messages in %d queues, %d bodies, %s", seen.Messages, seen.Queues, seen.Bodies, mail.Size(seen.Bytes))
-	if sealed := 0; (catalog.Reader{R: db}).Needs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
+	if sealed := 0; (catalog.Reader{R: db}).VisitBodyRefs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
 		c.Found += fmt.Sprintf("; %d of the bodies are encrypted MailMirror copies", sealed)
 	}
 	if err != nil {

@@ -64,7 +64,7 @@ func BenchmarkApply(b *testing.B) {
 		fields any
 		before any
 	}{{"without history", letter, Compare{}}, {"with history", noted, Compare{}}, {"and usage", counted, Compare{}}, {"filtered", filtered, Compare{}},
-		{"with history and another's feed", noted, events.Switch{Login: "bakker", On: true}}, {"with history and a feed", noted, events.Switch{Login: "jansen", On: true}}} {
+		{"with history and another's feed", noted, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", noted, events.SetEnabled{Login: "jansen", Enabled: true}}} {
 		apply(entry(c.before, nil, 1))
 		mailed := entry(c.fields, make([]byte, 4096), together)
 		b.Run(c.name, func(b *testing.B) {

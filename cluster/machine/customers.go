@@ -79,9 +79,11 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.DeleteAccount(c.Login), folders.DeleteAccount(m.Tx, c.Login), m.PurgeDeleted(c.Login)); err != nil {
 		return err
 	}
-	newer := m.ifAllSpeak(12, func() error { return errors.Join(findings.Forget(m.Tx, c.Login), port25.Forget(m.Tx, c.Login)) })
+	newer := m.ifAllSpeak(12, func() error {
+		return errors.Join(findings.DeleteAccount(m.Tx, c.Login), port25.DeleteAccount(m.Tx, c.Login))
+	})
 	if m.feeds != nil {
-		newer = errors.Join(newer, events.Forget(m.Tx, c.Login))
+		newer = errors.Join(newer, events.DeleteAccount(m.Tx, c.Login))
 	}
 	if err := errors.Join(learned.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
@@ -133,7 +135,7 @@ func putAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
 	}
 	return puts, m.ifAllSpeak(12, func() (err error) {
 		for _, login := range made {
-			err = errors.Join(err, catalog.ForgetUsage(m.Tx, login))
+			err = errors.Join(err, catalog.DeleteUsage(m.Tx, login))
 		}
 		return err
 	})
@@ -196,7 +198,7 @@ func leaveDomain(m *moves, d *directory.Domain) error {
 	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.DeleteDomain(m.Tx, d.Login, d.Name), leaveMirror(m, d),
 		m.ifAllSpeak(13, func() error { return m.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
-		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
+		m.ifAllSpeak(12, func() error { return findings.DeleteDomain(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
 
 // domain reads a domain; nil: there is none, or its row is damaged.

@@ -14,9 +14,9 @@ import (
 func TestAfterAStepBackNobodyHearsOfHisSPFRecordAgain(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	row := findings.Watch{Login: "anna", Domain: "a.example", Told: findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}}
+	row := findings.DomainStatus{Login: "anna", Domain: "a.example", Notified: findings.Findings{{Kind: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}}
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindPush)),
-		cmd(Looked{Note: findings.Note{Watch: row, Letter: findings.Change, Counted: true}}), cmd(findings.Advance{To: findings.Round{Began: 1000}})))
+		cmd(Looked{Note: findings.Update{Status: row, Notice: findings.NoticeChange, CountsTowardLimit: true}}), cmd(findings.AdvanceScan{To: findings.ScanProgress{Started: 1000}})))
 	rows := func() (n int) {
 		var err error
 		for range r.db.Scan([]byte("dns"), []byte("dnt"), &err) {

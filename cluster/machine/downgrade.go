@@ -64,7 +64,7 @@ func applyStepBack(m *moves, c StepBack) (SteppedBack, error) {
 		return SteppedBack{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
 	if m.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
-		if err := events.Interrupt(m.Tx, m.Now); err != nil {
+		if err := events.RecordInterruption(m.Tx, m.Now); err != nil {
 			return SteppedBack{}, err
 		}
 	}
@@ -101,7 +101,7 @@ func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
 	}
 	tidy(c.Most, of(folders.Downgrade))
 	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
-	tidy(c.Most, ofSpool(catalog.TakeBack))
+	tidy(c.Most, ofSpool(catalog.Downgrade))
 	tidy(c.Most, ofSpool(spool.DowngradeTrash))
 	tidy(c.Most, of(spool.DeleteAllProblems))
 	tidy(c.Most*wipedRows, of(spool.DeleteAllAccepted))
@@ -109,7 +109,7 @@ func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
 	tidy(c.Most, of(policy.ForgetEnforced))
-	tidy(c.Most, of(findings.Wipe))
+	tidy(c.Most, of(findings.DeleteAll))
 	tidy(c.Most, of(rulebook.Wipe))
 	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Downgrade)
 	if err != nil {

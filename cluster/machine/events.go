@@ -20,8 +20,8 @@ const eventsLevel = 13
 
 // feedsIn reads what holds for all feeds. nil: no events are written, for no feed was ever on, they are paused, or a member
 // is older and would not. The machine keeps the answer, so that mail costs no look at a row for it.
-func feedsIn(r kv.Reader) (*events.All, error) {
-	all, used, err := events.Reader{R: r}.All()
+func feedsIn(r kv.Reader) (*events.GlobalState, error) {
+	all, used, err := events.Reader{R: r}.GlobalState()
 	if err != nil || !used || all.Paused {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (m *Machine) followFeeds(tx *kv.Overlay, changed subject) (err error) {
 		return err
 	}
 	m.feeds.Resumed = m.now
-	if err := events.Interrupt(tx, m.now); err != nil {
+	if err := events.RecordInterruption(tx, m.now); err != nil {
 		return err
 	}
 	return tx.Apply()
@@ -50,7 +50,7 @@ func (m *Machine) followFeeds(tx *kv.Overlay, changed subject) (err error) {
 
 // feeding is the deed of a command of package events, which writes its own lines in the audit.
 func feeding[C events.Command]() deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (events.Done, error) {
+	return handleWithBody(func(m *moves, c C, _ []byte) (events.Result, error) {
 		done, err := c.Apply(m.Tx, m.Now)
 		if done.Login != "" {
 			m.fed[done.Login] = true
@@ -62,7 +62,7 @@ func feeding[C events.Command]() deed {
 
 // mayFeed reports an account that may have a feed. For others no row is read.
 func (m *moves) mayFeed(login mail.Login) bool {
-	return m.feeds != nil && login != "" && (m.feeds.On || m.fed[login])
+	return m.feeds != nil && login != "" && (m.feeds.Enabled || m.fed[login])
 }
 
 // event adds one to an account's feed, if it has one.
@@ -70,7 +70,7 @@ func (m *moves) event(login mail.Login, e events.Event) error {
 	if !m.mayFeed(login) {
 		return nil
 	}
-	told, err := events.Tell(m.Tx, m.Now, *m.feeds, login, e)
+	told, err := events.Publish(m.Tx, m.Now, *m.feeds, login, e)
 	if told {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectEvents, Login: login})
 	}
@@ -85,7 +85,7 @@ func (l listener) OnAttempt(p history.AttemptID, a history.Attempt, at mail.Time
 	if !l.mayFeed(a.Login) {
 		return nil
 	}
-	return l.event(a.Login, events.OfAttempt(p, &a, int64(l.Now-at)))
+	return l.event(a.Login, events.FromAttempt(p, &a, int64(l.Now-at)))
 }
 
 // OnEvent implements history.Observer.
@@ -93,12 +93,12 @@ func (l listener) OnEvent(login mail.Login, id mail.ID, e history.Event) error {
 	if !l.mayFeed(login) {
 		return nil
 	}
-	return l.event(login, events.OfPassage(id, &e))
+	return l.event(login, events.FromHistoryEvent(id, &e))
 }
 
 // status tells that something of an account is in another state.
 func (m *moves) status(login mail.Login, of, name, state string) error {
-	return m.event(login, events.Event{Kind: events.Status, Of: of, Name: name, State: state})
+	return m.event(login, events.Event{Kind: events.Status, Object: of, Name: name, State: state})
 }
 
 // publishPresence tells of a session that has begun or ended.
@@ -110,7 +110,7 @@ func publishPresence(m *moves, e directory.Event, seen directory.Seen) error {
 	if m.feeds == nil || seen.Duplicate || seen.Unknown || kind == events.Login && !seen.Triggers {
 		return nil
 	}
-	told := events.Event{Kind: kind, By: e.Source, Ago: min(max(e.Delay, 0), directory.MaxDelay).Microseconds()}
+	told := events.Event{Kind: kind, By: e.Source, DelayMicros: min(max(e.Delay, 0), directory.MaxDelay).Microseconds()}
 	if e.Address.IsValid() {
 		told.Client = e.Address.Unmap().String()
 	}
@@ -162,7 +162,7 @@ func either(is bool, yes, no string) string {
 }
 
 // applyAccess does c, and tells of the requests for port 25 and the cases that it brings into another state.
-func applyAccess(m *moves, c port25.Command) (port25.Done, error) {
+func applyAccess(m *moves, c port25.Command) (port25.Result, error) {
 	if m.feeds == nil {
 		return c.Apply(m.Tx, m.Now)
 	}
@@ -171,8 +171,8 @@ func applyAccess(m *moves, c port25.Command) (port25.Done, error) {
 	if err != nil {
 		return done, err
 	}
-	was, werr := port25.Reader{R: m.Tx}.Dossier(done.Login)
-	is, ierr := port25.Reader{R: over}.Dossier(done.Login)
+	was, werr := port25.Reader{R: m.Tx}.Record(done.Login)
+	is, ierr := port25.Reader{R: over}.Record(done.Login)
 	for _, err := range []error{werr, ierr} {
 		if err != nil && (kv.IsDamage(err) || !isAnswer(err)) {
 			return done, err
@@ -196,7 +196,7 @@ func applyAccess(m *moves, c port25.Command) (port25.Done, error) {
 
 // queueHeld tells that an account's queue is held, or released.
 func queueHeld(m *moves, c spool.HoldQueue) error {
-	e := events.Event{Kind: events.Status, Of: "queue", Name: string(c.Queue), State: "held", Until: c.Until}
+	e := events.Event{Kind: events.Status, Object: "queue", Name: string(c.Queue), State: "held", Until: c.Until}
 	if c.Release {
 		e.State, e.Until = "released", 0
 	}
@@ -211,12 +211,12 @@ func quotaMarked(m *moves, c Warn) error {
 // HookEnded is the letter about a webhook that gets no calls any more, and the note that it was written: both are
 // done, or neither.
 type HookEnded struct {
-	Told   events.Told   `cbor:"1,keyasint"`
-	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Told   events.MarkNotified `cbor:"1,keyasint"`
+	Letter spool.Enqueue       `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
 func (c HookEnded) notice() (notice, error) { return newNotice(c.Letter, "a webhook notification") }
 
 func (c HookEnded) record(m *moves) (send bool, err error) {
-	return true, c.Told.Note(m.Tx)
+	return true, c.Told.Apply(m.Tx)
 }

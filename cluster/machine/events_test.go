@@ -25,10 +25,10 @@ func (r *replica) feedOf(t *testing.T, login mail.Login) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, _ := rows.Read(f, f.Dropped, nil, events.MaxPage)
+	p, _ := rows.Read(f, f.Dropped, nil, events.MaxPageEvents)
 	var all []string
 	for _, e := range p.Events {
-		all = append(all, strings.Join(strings.Fields(string(e.Kind)+" "+e.Of+" "+e.State), ":"))
+		all = append(all, strings.Join(strings.Fields(string(e.Kind)+" "+e.Object+" "+e.State), ":"))
 	}
 	return strings.Join(all, " ")
 }
@@ -43,10 +43,10 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 	opened := directory.PutAccount{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "anna"}}
 	undone := directory.PutAccounts{Items: []directory.PutAccount{opened, closed.Items[0]}}
 	twice := directory.PutAccounts{Items: []directory.PutAccount{opened, opened}}
-	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), accountCmd("carla", 10_000), cmd(events.Switch{Login: "anna", On: true}), cmd(start), cmd(start), cmd(stop),
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), accountCmd("carla", 10_000), cmd(events.SetEnabled{Login: "anna", Enabled: true}), cmd(start), cmd(start), cmd(stop),
 		cmd(history.RecordRefusals{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "carla", Verdict: history.Reject}, {Login: "anna", Verdict: history.Defer}}}),
 		cmd(history.RecordRefusals{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "anna"}}}),
-		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(port25.Complain{Login: "anna", By: "op", Text: "spam"}),
+		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(port25.AddComplaint{Login: "anna", By: "op", Text: "spam"}),
 		cmd(relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op", Reason: "spam"}), cmd(closed), cmd(closed), cmd(undone), cmd(twice)))
 	want := "login logout refused deferred status:queue:held status:case:open status:server:unsafe status:account:inactive status:account:active"
 	if got := r.feedOf(t, "anna"); got != want || r.feedOf(t, "carla") != "" {
@@ -63,7 +63,7 @@ func TestNoEventsAreWrittenWhileAMemberIsOlder(t *testing.T) {
 		return cmd(membership.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Speaks: level})
 	}
 	login := cmd(directory.Event{Kind: directory.EventStart, Login: "anna", Source: "cli"})
-	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(membership.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.Switch{Login: "anna", On: true}), login))
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(membership.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.SetEnabled{Login: "anna", Enabled: true}), login))
 	r.apply(2, entryOf(2000, speaks(eventsLevel-1), login))
 	if err := r.m.Reload(r.db); err != nil { // as after a restart
 		t.Fatal(err)

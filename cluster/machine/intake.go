@@ -166,9 +166,9 @@ type Collect struct {
 
 // Mirrored is a message with encrypted copies, which are kept if it is.
 type Mirrored struct {
-	Carry  Carry          `cbor:"1,keyasint"`
-	From   *relay.Pickup  `cbor:"2,keyasint,omitempty"` // as in Collect
-	Copies []catalog.Made `cbor:"3,keyasint"`
+	Carry  Carry                `cbor:"1,keyasint"`
+	From   *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in Collect
+	Copies []catalog.StagedCopy `cbor:"3,keyasint"`
 }
 
 // Ruled is a message that operators' rules are about.

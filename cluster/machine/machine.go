@@ -37,7 +37,7 @@ type Machine struct {
 	now      mail.Time
 	settings Settings
 	protocol int                 // the active protocol version; see protocol.go
-	feeds    *events.All         // see feedsIn
+	feeds    *events.GlobalState // see feedsIn
 	fed      map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
 	replay   *replayRules        // nil except in a salvage
 
@@ -73,7 +73,7 @@ func Load(r kv.Reader) (*Machine, error) {
 	if m.feeds, err = feedsIn(r); err != nil {
 		return nil, err
 	}
-	if m.fed, err = (events.Reader{R: r}).SwitchedOn(); err != nil {
+	if m.fed, err = (events.Reader{R: r}).EnabledLogins(); err != nil {
 		return nil, err
 	}
 	if v, err = r.Get([]byte(settingsKey)); err != nil || v == nil {

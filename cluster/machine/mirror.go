@@ -14,7 +14,7 @@ import (
 )
 
 // setMirror is for a domain that is the account's.
-func setMirror(m *moves, c catalog.Set) error {
+func setMirror(m *moves, c catalog.Configure) error {
 	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 	if err == nil && (d == nil || d.Login != c.Login) {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
@@ -34,7 +34,7 @@ func setMirror(m *moves, c catalog.Set) error {
 		action = "mirror on"
 	case was.Key.ID != is.Key.ID:
 		action = "mirror password"
-	case was.Keep == is.Keep:
+	case was.Retention == is.Retention:
 		return nil
 	}
 	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
@@ -45,12 +45,12 @@ func keptFor(m *catalog.Mirror) string {
 	if m == nil {
 		return ""
 	}
-	return noted(map[string]any{"keep_hours": int64(m.Keep / time.Hour)})
+	return noted(map[string]any{"keep_hours": int64(m.Retention / time.Hour)})
 }
 
 // leaveMirror: the next owner of a domain has nothing to do with the copies of the one before.
 func leaveMirror(m *moves, d *directory.Domain) error {
-	had, err := catalog.LeaveDomain(m.Tx, m.Now, d.Login, d.Name)
+	had, err := catalog.DeleteMirror(m.Tx, m.Now, d.Login, d.Name)
 	if had {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
 	}
@@ -58,7 +58,7 @@ func leaveMirror(m *moves, d *directory.Domain) error {
 }
 
 // keepCopies keeps those whose target has got the message, and drops the others.
-func (m *moves) keepCopies(copies []catalog.Made, out *spool.EnqueueResult) (err error) {
+func (m *moves) keepCopies(copies []catalog.StagedCopy, out *spool.EnqueueResult) (err error) {
 	for i := 0; i < len(copies) && err == nil; i++ {
 		one, of := &copies[i], out.ID
 		if one.Target < 0 || one.Target >= len(out.Targets) || out.Targets[one.Target].Refusal != spool.Accepted {
@@ -69,20 +69,20 @@ func (m *moves) keepCopies(copies []catalog.Made, out *spool.EnqueueResult) (err
 	return err
 }
 
-func reportSending(m *moves, c catalog.Report) error {
+func reportSending(m *moves, c catalog.ReportResend) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil || c.By == "" {
 		return err
 	}
-	period := map[string]any{"until": c.Sending.Until.Std().UTC().Format(time.RFC3339)}
-	if c.Sending.Since != 0 {
-		period["since"] = c.Sending.Since.Std().UTC().Format(time.RFC3339)
+	period := map[string]any{"until": c.Status.Until.Std().UTC().Format(time.RFC3339)}
+	if c.Status.Since != 0 {
+		period["since"] = c.Status.Since.Std().UTC().Format(time.RFC3339)
 	}
 	return m.audit(c.By, "mirror send", "domain/"+string(c.Domain), noted(period), "")
 }
 
 // Resend queues what a copy holds, for one account. Without targets it only notes that nobody needs that.
 type Resend struct {
-	Of      catalog.Resent        `cbor:"1,keyasint"`
+	Of      catalog.MarkResent    `cbor:"1,keyasint"`
 	Message spool.EnqueueFiltered `cbor:"2,keyasint"`
 }
 

@@ -13,8 +13,8 @@ import (
 
 // MirroredReassign is a Reassign that stores the new owner's mirror copies. Copies and rule marks index Reassign.IDs.
 type MirroredReassign struct {
-	Reassign spool.Reassign `cbor:"1,keyasint"`
-	Copies   []catalog.Made `cbor:"2,keyasint,omitempty"`
+	Reassign spool.Reassign       `cbor:"1,keyasint"`
+	Copies   []catalog.StagedCopy `cbor:"2,keyasint,omitempty"`
 }
 
 func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _ []byte) (spool.ReassignResult, error) {

@@ -36,7 +36,7 @@ func newDomainFixture(t *testing.T, protocol int) *domainFixture {
 		relay.PutForward{Login: "a", From: "info@a.example", To: []mail.Address{"x@world.example"}, MaxForwards: 9},
 		policy.Put{Whose: policy.Whose{Login: "a", Domain: "a.example"}, Set: policy.Settings{"spam": "reject"}},
 		learned.Change{Domain: "a.example", Replace: true, Add: recipients},
-		catalog.Set{Login: "a", Domain: "a.example", Key: &catalog.Key{ID: 7, Public: "age1", Wrapped: []byte{1}}})
+		catalog.Configure{Login: "a", Domain: "a.example", Key: &catalog.Key{ID: 7, Public: "age1", Wrapped: []byte{1}}})
 	f.original = f.active()
 	return f
 }
@@ -107,7 +107,7 @@ func TestDomainDataIsRestoredToTheSameAccount(t *testing.T) {
 					t.Fatalf("after %T, %d records are still in effect", c, len(f.active()))
 				}
 			}
-			if some, err := (catalog.Reader{R: f.db}).Any(); err != nil || !some {
+			if some, err := (catalog.Reader{R: f.db}).HasMirrors(); err != nil || !some {
 				t.Errorf("the retained mirror does not count as a mirror: %v", err)
 			}
 			f.run(assign("a"))

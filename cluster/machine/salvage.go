@@ -202,7 +202,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 	}
 	queues := spool.Salvage{Txn: &mv.Txn, Gaps: s.Gaps, IsOutdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody,
 		Untraced: s.untraced}
-	if err := step(queues, catalog.Reader{R: s.Tx}.Needs); err != nil {
+	if err := step(queues, catalog.Reader{R: s.Tx}.VisitBodyRefs); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
 	}
 	if err := s.repairDirectory(mv.Now); err != nil {

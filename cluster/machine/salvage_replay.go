@@ -207,7 +207,7 @@ func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 			id = fields.Staged
 		case folders.Append:
 			id = fields.Staged
-		case catalog.Made:
+		case catalog.StagedCopy:
 			id = fields.Body
 		default:
 			for i := range v.NumField() {

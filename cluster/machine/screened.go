@@ -31,13 +31,13 @@ func screened[C, R any](apply func(*moves, C, *rulebook.Screening, []byte) (R, e
 // targets of all items, counted in order.
 type MirroredLetOut struct {
 	LetOut spool.ReleaseQuarantine `cbor:"1,keyasint"`
-	Copies []catalog.Made          `cbor:"2,keyasint,omitempty"`
+	Copies []catalog.StagedCopy    `cbor:"2,keyasint,omitempty"`
 }
 
 // MirroredSendOn is a SendOn that stores the mirror copies of the forwarded message.
 type MirroredSendOn struct {
-	SendOn SendOn         `cbor:"1,keyasint"`
-	Copies []catalog.Made `cbor:"2,keyasint,omitempty"`
+	SendOn SendOn               `cbor:"1,keyasint"`
+	Copies []catalog.StagedCopy `cbor:"2,keyasint,omitempty"`
 }
 
 // screenedEnqueue stores outbound mail whose domain has become a mailbox domain here.
@@ -82,8 +82,8 @@ func (m *moves) screenedResend(c Resend, rules *rulebook.Screening, body []byte)
 }
 
 // originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.
-func (m *moves) originalHold(c *catalog.Resent) (hold *spool.Hold, err error) {
-	id, err := catalog.Reader{R: m.Tx}.Original(c.Ref, c.Copy)
+func (m *moves) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error) {
+	id, err := catalog.Reader{R: m.Tx}.OriginalID(c.Ref, c.Copy)
 	if err != nil {
 		return nil, err
 	}

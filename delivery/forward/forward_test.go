@@ -44,7 +44,7 @@ func newDesk(t *testing.T, a directory.Account) *Desk {
 // sends to one of them is mail like any other, while one that claims to be ours must be.
 func TestTheSenderOfAnothersForwardIsAnAddressLikeOthers(t *testing.T) {
 	d := newDesk(t, directory.Account{Login: "jansen"})
-	ours, err := d.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", Proven: true})
+	ours, err := d.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", SenderVerified: true})
 	if err != nil || !strings.HasSuffix(string(ours.From), "=world.example=anna@provider.example") {
 		t.Fatalf("%+v, %v", ours, err)
 	}

@@ -31,7 +31,7 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 	}
 	var from relay.ForwardSender
 	if way.HasRemoteTarget() {
-		if from, err = d.Sender(ownership.Origin{From: msg.From, Login: login, Unproven: authors}); err != nil || from.NoSender {
+		if from, err = d.Sender(ownership.Origin{From: msg.From, Login: login, UnverifiedAuthors: authors}); err != nil || from.NoSender {
 			return nil, nil, passed, err
 		}
 	}

@@ -42,7 +42,7 @@ func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, 
 	if err != nil {
 		return relay.ForwardSender{}, err
 	}
-	o := ownership.Origin{From: from, Login: login, Submitter: login, Unproven: unowned}
+	o := ownership.Origin{From: from, Login: login, Submitter: login, UnverifiedAuthors: unowned}
 	if from.IsNull() || unreachable {
 		return d.Sender(o)
 	}
@@ -53,7 +53,7 @@ func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, 
 	if err != nil {
 		return relay.ForwardSender{}, err
 	}
-	o.Proven = dest.Kind != directory.NoSuchMailbox
+	o.SenderVerified = dest.Kind != directory.NoSuchMailbox
 	return d.Sender(o)
 }
 
@@ -65,11 +65,11 @@ func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
 	case err != nil:
 		return false, err
 	case owner == ownership.Own:
-		return o.Unproven.Aligned(o.From.Domain()), nil
+		return o.UnverifiedAuthors.Aligned(o.From.Domain()), nil
 	case owner != ownership.Foreign:
 		return true, nil
 	}
-	for _, a := range o.Unproven.Addresses { // a customer may have registered only a subdomain
+	for _, a := range o.UnverifiedAuthors.Addresses { // a customer may have registered only a subdomain
 		if ownership.Aligned(a.Domain(), o.From.Domain()) {
 			if owner, _, err := owners.Owner(o.Submitter, a); owner != ownership.Foreign || err != nil {
 				return true, err
@@ -87,20 +87,20 @@ func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
 func (d *Desk) Sender(o ownership.Origin) (out relay.ForwardSender, err error) {
 	if o.From.IsNull() {
 		// SPF checks the HELO name of a null sender (RFC 7208 section 2.4).
-		if !slices.ContainsFunc(d.heloNames(), o.Unproven.Aligned) {
+		if !slices.ContainsFunc(d.heloNames(), o.UnverifiedAuthors.Aligned) {
 			return out, nil
 		}
-		o.Proven, out.SuppressDSN = false, true
+		o.SenderVerified, out.SuppressDSN = false, true
 	}
 	who, usable := o.From, false
-	if o.Proven {
+	if o.SenderVerified {
 		usable, err = d.usable(who, o.Submitter)
 	} else if who, err = d.customerAddress(o.Login); who == "" {
 		who, usable, out.SuppressDSN = mail.Address("postmaster@"+string(d.Domain())), true, true
 	} else {
 		usable, err = d.usable(who, o.Login)
 	}
-	if err != nil || usable && !o.Unproven.Aligned(who.Domain()) {
+	if err != nil || usable && !o.UnverifiedAuthors.Aligned(who.Domain()) {
 		out.From = who
 		return out, err
 	}
@@ -109,7 +109,7 @@ func (d *Desk) Sender(o ownership.Origin) (out relay.ForwardSender, err error) {
 		return out, err
 	}
 	if domain == "" {
-		if o.Proven { // a foreign sender can stay, although SPF may then fail
+		if o.SenderVerified { // a foreign sender can stay, although SPF may then fail
 			if forged, err := d.impersonates(o); !forged || err != nil {
 				return out, err
 			}
@@ -151,7 +151,7 @@ func (d *Desk) usable(a mail.Address, login mail.Login) (bool, error) {
 // author; empty if there is none.
 func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 	for _, domain := range slices.Concat([]mail.Domain{d.Domain()}, d.deps.Directory.Provider, []mail.Domain{d.hostname()}) {
-		if !o.Unproven.Aligned(domain) {
+		if !o.UnverifiedAuthors.Aligned(domain) {
 			return domain, nil
 		}
 	}
@@ -161,7 +161,7 @@ func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 	}
 	own, err := d.deps.Directory.DomainsOf(o.Login)
 	for _, domain := range own {
-		if !o.Unproven.Aligned(domain.Name) {
+		if !o.UnverifiedAuthors.Aligned(domain.Name) {
 			return domain.Name, nil
 		}
 	}

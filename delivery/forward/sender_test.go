@@ -90,13 +90,13 @@ func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
 		origin ownership.Origin
 		want   string
 	}{
-		{ownership.Origin{From: "piet@provider.example", Login: "jansen", Submitter: "piet", Proven: true}, "piet@provider.example"},
-		{ownership.Origin{From: "a@bakker.example", Login: "jansen", Proven: true}, "a@bakker.example"},
-		{ownership.Origin{From: "a@bakker.example", Login: "jansen", Submitter: "piet", Proven: true}, "SRS bakker.example=a@provider.example"},
-		{ownership.Origin{From: "piet@provider.example", Login: "jansen", Proven: true}, "SRS provider.example=piet@provider.example"},
+		{ownership.Origin{From: "piet@provider.example", Login: "jansen", Submitter: "piet", SenderVerified: true}, "piet@provider.example"},
+		{ownership.Origin{From: "a@bakker.example", Login: "jansen", SenderVerified: true}, "a@bakker.example"},
+		{ownership.Origin{From: "a@bakker.example", Login: "jansen", Submitter: "piet", SenderVerified: true}, "SRS bakker.example=a@provider.example"},
+		{ownership.Origin{From: "piet@provider.example", Login: "jansen", SenderVerified: true}, "SRS provider.example=piet@provider.example"},
 		{ownership.Origin{From: "a@world.example", Login: "bakker"}, "SRS provider.example=billing@provider.example"}, // the contact is not bakker's
-		{ownership.Origin{From: "a@world.example", Login: "jansen", Proven: true, Unproven: provider}, "SRS world.example=a@jansen.example"},
-		{ownership.Origin{From: "a@world.example", Login: "piet", Proven: true, Unproven: provider}, ""},
+		{ownership.Origin{From: "a@world.example", Login: "jansen", SenderVerified: true, UnverifiedAuthors: provider}, "SRS world.example=a@jansen.example"},
+		{ownership.Origin{From: "a@world.example", Login: "piet", SenderVerified: true, UnverifiedAuthors: provider}, ""},
 	} {
 		if got, err := d.Sender(c.origin); err != nil || short(got.From) != c.want || got.NoSender {
 			t.Errorf("%+v: got %+v (%v), want %q", c.origin, got, err, c.want)
@@ -165,7 +165,7 @@ func TestASenderThatMayFailSPFCausesAWarning(t *testing.T) {
 	provider := ownership.Authors{Addresses: []mail.Address{"billing@provider.example"}}
 	for _, login := range []mail.Login{"jansen", "piet"} { // with and without a domain
 		d := newCustomers(t)
-		_, err := d.Sender(ownership.Origin{From: "a@world.example", Login: login, Proven: true, Unproven: provider})
+		_, err := d.Sender(ownership.Origin{From: "a@world.example", Login: login, SenderVerified: true, UnverifiedAuthors: provider})
 		if got := strings.Join(d.Warnings(), ""); err != nil || !strings.Contains(got, "account "+string(login)) {
 			t.Errorf("%s: %q, %v", login, got, err)
 		}

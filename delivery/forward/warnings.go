@@ -18,7 +18,7 @@ type noSender struct {
 }
 
 func (d *Desk) noteNoSender(o ownership.Origin) {
-	if !o.Unproven.Incomplete { // otherwise no setting would help
+	if !o.UnverifiedAuthors.Incomplete { // otherwise no setting would help
 		d.noSender.Store(&noSender{o.Login, d.deps.Now()})
 	}
 }

@@ -29,8 +29,8 @@ var accessSentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Pars
 type AccessLetter struct {
 	Hostname string
 	Pages    string // where customers see their cases; empty: nowhere
-	Dossier  *port25.Dossier
-	Owed     port25.Letter
+	Dossier  *port25.Record
+	Owed     port25.Notice
 	Notes    []port25.Note // of its case
 
 	l   *mailgen.Text
@@ -40,7 +40,7 @@ type AccessLetter struct {
 // Write gives the whole message. It has no targets where what it is about has gone, or is otherwise by now.
 func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, error) {
 	locale := who.Locale
-	if !locale.Valid() || a.Owed.About.ToProvider() {
+	if !locale.Valid() || a.Owed.Kind.IsForProvider() {
 		locale = mailgen.English
 	}
 	a.l = &mailgen.Text{Catalog: accessSentences[locale], Host: a.Hostname, Account: string(a.Dossier.Login)}
@@ -54,12 +54,12 @@ func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, 
 		return spool.Enqueue{}, nil, nil
 	case a.Owed.Case == 0 && x != nil && !a.outdated(x):
 		a.exception(x)
-	case c != nil && (c.IsOpen() || a.Owed.About == port25.Lifted):
+	case c != nil && (c.IsOpen() || a.Owed.Kind == port25.NoticeUnblocked):
 		a.ofCase(c)
 	default:
 		return spool.Enqueue{}, nil, nil
 	}
-	subject, err := a.l.Sentence("subject-" + string(a.Owed.About))
+	subject, err := a.l.Sentence("subject-" + string(a.Owed.Kind))
 	if err = cmp.Or(a.err, err); err != nil {
 		return spool.Enqueue{}, nil, err
 	}
@@ -69,10 +69,10 @@ func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, 
 
 // outdated: a request that is decided needs no letter, and a decision that was changed has another.
 func (a *AccessLetter) outdated(x *port25.Exception) bool {
-	if a.Owed.About.ToProvider() {
-		return x.State != port25.Asked
+	if a.Owed.Kind.IsForProvider() {
+		return x.State != port25.Requested
 	}
-	return string(x.State) != string(a.Owed.About)
+	return string(x.State) != string(a.Owed.Kind)
 }
 
 func (a *AccessLetter) fill(pairs ...string) {
@@ -105,43 +105,43 @@ func (a *AccessLetter) command(name string) {
 }
 
 func (a *AccessLetter) exception(x *port25.Exception) {
-	a.fill("ground", string(x.Ground), "due", mailgen.DisplayTime(x.Due()))
-	a.say(0, string(a.Owed.About))
-	if a.Owed.About.ToProvider() {
-		a.quote(x.Why)
+	a.fill("ground", string(x.Category), "due", mailgen.DisplayTime(x.Due()))
+	a.say(0, string(a.Owed.Kind))
+	if a.Owed.Kind.IsForProvider() {
+		a.quote(x.Justification)
 		a.say(0, "decide")
 		a.command("decide-command")
 		return
 	}
 	a.quote(x.Reason)
-	if x.State == port25.Granted && a.Dossier.Blocking(x.Address) != nil {
+	if x.State == port25.Granted && a.Dossier.BlockingCase(x.Address) != nil {
 		a.say(0, "granted-blocked")
 	}
 	a.say(0, "mail-comes")
 }
 
 func (a *AccessLetter) ofCase(c *port25.Case) {
-	about := a.Owed.About
+	about := a.Owed.Kind
 	a.fill("due", mailgen.DisplayTime(c.Due))
 	a.say(0, string(about))
 	switch about {
-	case port25.Answered, port25.Overdue:
-		if about == port25.Answered {
-			a.quote(a.last(port25.Answer).Text)
+	case port25.NoticeCustomerReply, port25.NoticeOverdue:
+		if about == port25.NoticeCustomerReply {
+			a.quote(a.last(port25.NoteCustomerReply).Text)
 		}
-		a.say(0, map[bool]string{true: "turn-ours", false: "turn-his"}[c.Ours])
+		a.say(0, map[bool]string{true: "turn-ours", false: "turn-his"}[c.AwaitsProvider])
 		a.command("case-command")
 		return
-	case port25.Lifted:
-		if c.ClosedBy != port25.Itself {
+	case port25.NoticeUnblocked:
+		if c.ClosedBy != port25.SystemActor {
 			a.quote(c.Reason)
 		}
 		if slices.ContainsFunc(a.Dossier.Cases, func(o port25.Case) bool { return o.IsOpen() }) {
 			a.say(0, "lifted-other")
 		}
-	case port25.Remarked:
-		a.quote(a.last(port25.Remark).Text)
-	case port25.Tested:
+	case port25.NoticeProviderComment:
+		a.quote(a.last(port25.NoteProviderComment).Text)
+	case port25.NoticeTestResult:
 		a.say(0, a.whyStill(c))
 	default:
 		a.whatToDo(c)
@@ -150,8 +150,8 @@ func (a *AccessLetter) ofCase(c *port25.Case) {
 		a.say(0, "pages")
 		a.l.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, a.Pages, c.Number)) // on a line of its own, however long
 	}
-	if about == port25.Found {
-		a.dialogue(a.last(port25.Finding))
+	if about == port25.NoticeOpenRelay {
+		a.dialogue(a.last(port25.NoteFinding))
 	}
 }
 
@@ -166,10 +166,10 @@ func (a *AccessLetter) last(kind port25.NoteKind) port25.Note {
 
 // whyStill names the sentence that says why a test has lifted nothing.
 func (a *AccessLetter) whyStill(c *port25.Case) string {
-	switch t := a.Dossier.Trial(c.Address); {
-	case t != nil && t.Stage == port25.Unknown:
-		return "doubt-" + string(t.Doubt)
-	case c.Abused:
+	switch t := a.Dossier.LatestTest(c.Address); {
+	case t != nil && t.Stage == port25.StageInconclusive:
+		return "doubt-" + string(t.Inconclusive)
+	case c.HasComplaint:
 		return "still-abused"
 	}
 	return "still-queue"
@@ -191,31 +191,31 @@ func (a *AccessLetter) whatToDo(c *port25.Case) {
 	a.say(0, "do")
 	a.say(4, "do-mend")
 	a.say(4, "do-queue")
-	if c.Abused {
+	if c.HasComplaint {
 		a.say(4, "do-answer")
 	} else {
 		a.say(4, "do-test")
 	}
-	if a.Owed.About != port25.Silent && !c.Ours {
+	if a.Owed.Kind != port25.NoticeNoResponse && !c.AwaitsProvider {
 		a.say(0, "do-until")
 	}
 }
 
 func (a *AccessLetter) dialogue(n port25.Note) {
-	if len(n.Lists) > 0 {
-		a.fill("lists", strings.Join(n.Lists, ", "))
+	if len(n.Blocklists) > 0 {
+		a.fill("lists", strings.Join(n.Blocklists, ", "))
 		a.say(0, "lists")
 	}
-	if len(n.Lines) == 0 {
+	if len(n.Transcript) == 0 {
 		return
 	}
 	a.say(0, "dialogue")
 	a.l.BlankLine()
-	for _, line := range n.Lines {
+	for _, line := range n.Transcript {
 		mark := "    <- "
-		if line.Ours {
+		if line.FromClient {
 			mark = "    -> "
-		} else if line.Wrong {
+		} else if line.ShouldReject {
 			mark = "!!! <- "
 		}
 		a.l.Body.WriteString(mark + mailgen.Printable(line.Text, true) + crlf)
@@ -233,12 +233,12 @@ type Port25Notifier struct {
 	Log       *slog.Logger
 
 	// Commit queues the notice and records it as sent, in one command.
-	Commit func(ctx context.Context, sent port25.Told, notice spool.Enqueue, body []byte) error
+	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
 }
 
 // Send writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
 // the same.
-func (n *Port25Notifier) Send(ctx context.Context, d *port25.Dossier, owed port25.Letter) error {
+func (n *Port25Notifier) Send(ctx context.Context, d *port25.Record, owed port25.Notice) error {
 	notes, err := n.Cases.Notes(d.Login, owed.Case)
 	if err != nil {
 		return err
@@ -248,16 +248,16 @@ func (n *Port25Notifier) Send(ctx context.Context, d *port25.Dossier, owed port2
 		w.Pages = strings.TrimRight(url, "/") + "/my/port25"
 	}
 	who := n.Router.Owners(d.Login)
-	if owed.About.ToProvider() {
+	if owed.Kind.IsForProvider() {
 		if who = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(who.To) == 0 {
-			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", d.Login, "about", string(owed.About))
+			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", d.Login, "about", string(owed.Kind))
 		}
 	} else if len(who.To) == 0 { // his mailbox is there though no address leads to it
 		who.To = mailboxTarget(d.Login, n.Hostname)
 	}
 	letter, body, err := w.Write(who, n.Now())
 	if err != nil {
-		n.Log.Error("cannot compose port 25 notification; please report this bug", "account", d.Login, "about", string(owed.About), "error", err)
+		n.Log.Error("cannot compose port 25 notification; please report this bug", "account", d.Login, "about", string(owed.Kind), "error", err)
 	}
-	return n.Commit(ctx, port25.Told{Login: d.Login, Number: owed.Number}, letter, body)
+	return n.Commit(ctx, port25.MarkNotified{Login: d.Login, Number: owed.Number}, letter, body)
 }

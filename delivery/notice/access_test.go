@@ -14,24 +14,24 @@ import (
 // Each letter can be written in each language, whatever a test has found, and others' words add no line of their own.
 func TestEveryLetterAboutPort25CanBeWritten(t *testing.T) {
 	a, words := netip.MustParseAddr("192.0.2.10"), "x\r.\x00\x1b[2J{case}"
-	notes := []port25.Note{{Kind: port25.Finding, Lists: []string{"list.example"}, Lines: []port25.Line{{Text: "250 " + words, Wrong: true}}}, {Kind: port25.Answer, Text: words}, {Kind: port25.Remark, Text: words}}
-	write := func(locale mailgen.Locale, about port25.About, number int, state port25.State, doubt port25.Doubt) {
-		w := AccessLetter{Hostname: "mx.provider.example", Pages: "https://provider.example/my/port25", Owed: port25.Letter{About: about, Address: a, Case: number}, Notes: notes,
-			Dossier: &port25.Dossier{Login: "jansen", Dials: doubt == port25.Takes, Exceptions: []port25.Exception{{Address: a, State: state, Why: words, Reason: words}},
-				Cases: []port25.Case{{Number: 1, Address: a, Abused: doubt == port25.Unclear, Reason: words}}, Trials: []port25.Trial{{Address: a, Stage: port25.Unknown, Doubt: doubt}}}}
+	notes := []port25.Note{{Kind: port25.NoteFinding, Blocklists: []string{"list.example"}, Transcript: []port25.TranscriptLine{{Text: "250 " + words, ShouldReject: true}}}, {Kind: port25.NoteCustomerReply, Text: words}, {Kind: port25.NoteProviderComment, Text: words}}
+	write := func(locale mailgen.Locale, about port25.NoticeKind, number int, state port25.ExceptionState, doubt port25.InconclusiveReason) {
+		w := AccessLetter{Hostname: "mx.provider.example", Pages: "https://provider.example/my/port25", Owed: port25.Notice{Kind: about, Address: a, Case: number}, Notes: notes,
+			Dossier: &port25.Record{Login: "jansen", Dialup: doubt == port25.StillAccepts, Exceptions: []port25.Exception{{Address: a, State: state, Justification: words, Reason: words}},
+				Cases: []port25.Case{{Number: 1, Address: a, HasComplaint: doubt == port25.AmbiguousReply, Reason: words}}, Tests: []port25.RelayTest{{Address: a, Stage: port25.StageInconclusive, Inconclusive: doubt}}}}
 		letter, body, err := w.Write(People{Locale: locale, To: []spool.Target{{To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}, 1)
 		text := strings.ReplaceAll(strings.ReplaceAll(string(body), crlf, " "), "2J{case}", "")
-		if err != nil || len(letter.Targets) != 1 || strings.ContainsAny(text, "{\r\n\x00\x1b") || about == port25.Found && !strings.Contains(text, "!!! <- 250 x") {
+		if err != nil || len(letter.Targets) != 1 || strings.ContainsAny(text, "{\r\n\x00\x1b") || about == port25.NoticeOpenRelay && !strings.Contains(text, "!!! <- 250 x") {
 			t.Errorf("%s in %s: %v\n%s", about, locale, err, body)
 		}
 	}
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
-		for about, state := range map[port25.About]port25.State{port25.Requested: port25.Asked, port25.Undecided: port25.Asked,
-			port25.WasGranted: port25.Granted, port25.WasRefused: port25.Refused, port25.WasWithdrawn: port25.Withdrawn} {
+		for about, state := range map[port25.NoticeKind]port25.ExceptionState{port25.NoticeRequested: port25.Requested, port25.NoticeUndecided: port25.Requested,
+			port25.NoticeGranted: port25.Granted, port25.NoticeRefused: port25.Refused, port25.NoticeWithdrawn: port25.Withdrawn} {
 			write(locale, about, 0, state, "")
 		}
-		for _, about := range []port25.About{port25.Found, port25.Complained, port25.Tested, port25.Remarked, port25.Lifted, port25.Silent, port25.Answered, port25.Overdue} {
-			for _, doubt := range []port25.Doubt{port25.Unreached, port25.Unclear, port25.Takes, port25.NotHis, port25.BrokenOff} {
+		for _, about := range []port25.NoticeKind{port25.NoticeOpenRelay, port25.NoticeComplaint, port25.NoticeTestResult, port25.NoticeProviderComment, port25.NoticeUnblocked, port25.NoticeNoResponse, port25.NoticeCustomerReply, port25.NoticeOverdue} {
+			for _, doubt := range []port25.InconclusiveReason{port25.Unreachable, port25.AmbiguousReply, port25.StillAccepts, port25.NotOwned, port25.Aborted} {
 				write(locale, about, 1, "", doubt)
 			}
 		}

@@ -23,21 +23,21 @@ func AboutDNS(n findings.Notice, who People, hostname, pages string, now mail.Ti
 	if !locale.Valid() {
 		locale = mailgen.English
 	}
-	w := &n.Watch
+	w := &n.Status
 	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Account: string(w.Login),
-		Placeholders: []string{"{domain}", idn.Display(string(w.Domain)), "{day}", i18n.FormatDate(string(locale), max(w.Removed, w.ToldAt).Std())}}
-	about := string(n.Letter)
-	if n.Letter == findings.Change && w.Wrong.Gone() {
+		Placeholders: []string{"{domain}", idn.Display(string(w.Domain)), "{day}", i18n.FormatDate(string(locale), max(w.Removed, w.NotifiedAt).Std())}}
+	about := string(n.Kind)
+	if n.Kind == findings.NoticeChange && w.Faults.IsNXDomain() {
 		about = "gone"
 	}
 	subject, err := l.Sentence("subject-dns-" + about)
 	err = errors.Join(err, l.Add(0, "dns-"+about))
-	if n.Letter == findings.Removal {
+	if n.Kind == findings.NoticeRemoval {
 		err = errors.Join(err, addRemoval(l, n.MX))
 	} else {
-		err = errors.Join(err, addFindings(l, w, n.Letter))
+		err = errors.Join(err, addFindings(l, w, n.Kind))
 	}
-	if pages != "" && n.Letter != findings.Removal {
+	if pages != "" && n.Kind != findings.NoticeRemoval {
 		l.BlankLine()
 		err = errors.Join(err, l.Add(0, "dns-pages"))
 		l.Body.WriteString(crlf + strings.TrimRight(pages, "/") + "/my/domains/" + string(w.Domain) + crlf)
@@ -50,12 +50,12 @@ func AboutDNS(n findings.Notice, who People, hostname, pages string, now mail.Ti
 }
 
 // addFindings tells what is wrong, what is not any more, and what to do.
-func addFindings(l *mailgen.Text, w *findings.Watch, kind findings.Letter) (err error) {
-	for _, f := range w.Wrong {
+func addFindings(l *mailgen.Text, w *findings.DomainStatus, kind findings.NoticeKind) (err error) {
+	for _, f := range w.Faults {
 		l.BlankLine()
 		l.Body.WriteString(recordName(f) + crlf)
-		err = errors.Join(err, l.Add(2, "dns-why-"+string(f.Verdict)), addValues(l, "dns-found", f.Found), addValues(l, "dns-wanted", f.Wanted))
-		if f.Topic == findings.MX {
+		err = errors.Join(err, l.Add(2, "dns-why-"+string(f.Verdict)), addValues(l, "dns-found", f.Found), addValues(l, "dns-wanted", f.Expected))
+		if f.Kind == findings.MX {
 			err = errors.Join(err, l.Add(2, "dns-final-dot"))
 		}
 	}
@@ -66,12 +66,12 @@ func addFindings(l *mailgen.Text, w *findings.Watch, kind findings.Letter) (err 
 			l.Body.WriteString("  " + recordName(f) + crlf)
 		}
 	}
-	if kind == findings.Mended {
+	if kind == findings.NoticeFixed {
 		return err
 	}
 	l.BlankLine()
 	do := []string{"dns-do"}
-	if mx, _ := w.Wrong.Of(findings.MX); slices.Contains([]findings.Verdict{findings.Elsewhere, findings.NoMX, findings.NoDot, findings.Numeric}, mx.Verdict) {
+	if mx, _ := w.Faults.Find(findings.MX); slices.Contains([]findings.Verdict{findings.MXElsewhere, findings.NoMX, findings.MXMissingDot, findings.MXIsAddress}, mx.Verdict) {
 		do = append(do, "dns-do-first")
 	}
 	return errors.Join(err, l.Add(0, do...))
@@ -80,7 +80,7 @@ func addFindings(l *mailgen.Text, w *findings.Watch, kind findings.Letter) (err 
 // addRemoval says what becomes of the mail of a domain that was removed.
 func addRemoval(l *mailgen.Text, mx findings.Finding) (err error) {
 	switch mx.Verdict {
-	case findings.Right, findings.Few, findings.Alias, findings.Rival:
+	case findings.OK, findings.MXIncomplete, findings.MXAlias, findings.MXCompeting:
 		l.BlankLine()
 		err = errors.Join(l.Add(0, "dns-removal-mx"), addValues(l, "dns-found", mx.Found))
 	}
@@ -102,6 +102,6 @@ func addValues(l *mailgen.Text, title string, all []string) error {
 
 // recordName is what the forms of DNS providers ask for: a type, and a name.
 func recordName(f findings.Finding) string {
-	kind := map[findings.Topic]string{findings.MX: "MX", findings.Host: "A/AAAA", findings.SPF: "TXT (SPF)", findings.DKIM: "TXT (DKIM)"}[f.Topic]
+	kind := map[findings.RecordKind]string{findings.MX: "MX", findings.Host: "A/AAAA", findings.SPF: "TXT (SPF)", findings.DKIM: "TXT (DKIM)"}[f.Kind]
 	return kind + "  " + f.Name
 }

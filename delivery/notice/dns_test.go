@@ -16,7 +16,7 @@ import (
 
 func aboutDNS(t *testing.T, locale mailgen.Locale, n findings.Notice) string {
 	t.Helper()
-	n.Watch.Login, n.Watch.Domain = "jansen", "xn--mller-kva.example"
+	n.Status.Login, n.Status.Domain = "jansen", "xn--mller-kva.example"
 	who := People{Locale: locale, To: []spool.Target{{Queue: "out/office.example", To: []mail.Recipient{{Address: "it@office.example"}}}}}
 	_, body, err := AboutDNS(n, who, "mx.provider.example", "https://my.provider.example/", 1_000_000)
 	if err != nil {
@@ -36,11 +36,11 @@ func aboutDNS(t *testing.T, locale mailgen.Locale, n findings.Notice) string {
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
 	for locale, words := range map[mailgen.Locale][2]string{mailgen.English: {"Current value:", "Required value:"}, mailgen.Dutch: {"Huidige waarde:", "Vereiste waarde:"}} {
-		for _, v := range []findings.Verdict{findings.Gone, findings.NoMX, findings.NullMX, findings.Elsewhere, findings.NoDot, findings.Numeric, findings.Rival, findings.Alias, findings.Few,
-			findings.Bypass, findings.NoSPF, findings.BrokenSPF, findings.ClosedSPF, findings.NoKey, findings.AnotherKey} {
-			f := findings.Finding{Topic: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
-			for _, kind := range []findings.Letter{findings.Change, findings.Reminder} {
-				text := aboutDNS(t, locale, findings.Notice{Letter: kind, Watch: findings.Watch{Wrong: findings.Findings{f}}})
+		for _, v := range []findings.Verdict{findings.NXDomain, findings.NoMX, findings.NullMX, findings.MXElsewhere, findings.MXMissingDot, findings.MXIsAddress, findings.MXCompeting, findings.MXAlias, findings.MXIncomplete,
+			findings.HostBypass, findings.NoSPF, findings.InvalidSPF, findings.SPFUnauthorized, findings.NoDKIMKey, findings.WrongDKIMKey} {
+			f := findings.Finding{Kind: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Expected: []string{long}}
+			for _, kind := range []findings.NoticeKind{findings.NoticeChange, findings.NoticeReminder} {
+				text := aboutDNS(t, locale, findings.Notice{Kind: kind, Status: findings.DomainStatus{Faults: findings.Findings{f}}})
 				for _, want := range []string{"müller.example", words[0] + "\r\n      a  b??\r\n  " + words[1] + "\r\n      " + long + "\r\n", "\r\nhttps://my.provider.example/my/domains/xn--mller-kva.example\r\n"} {
 					if !strings.Contains(text, want) {
 						t.Fatalf("the letter about %s lacks %q:\n%s", v, want, text)
@@ -52,17 +52,17 @@ func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 }
 
 func TestLettersAboutADomainThatIsRightAgainOrRemoved(t *testing.T) {
-	told := findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}
+	told := findings.Findings{{Kind: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}
 	for locale, words := range map[mailgen.Locale][2]string{mailgen.English: {"Fixed:", "still point to us"}, mailgen.Dutch: {"Opgelost:", "verwijzen nog naar ons"}} {
-		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Mended, Watch: findings.Watch{Told: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
+		if text := aboutDNS(t, locale, findings.Notice{Kind: findings.NoticeFixed, Status: findings.DomainStatus{Notified: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
 			t.Error(text)
 		}
-		gone := findings.Watch{Told: told, Wrong: findings.Findings{{Topic: findings.MX, Verdict: findings.Gone}}}
-		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Change, Watch: gone}); strings.Contains(text, words[0]) {
+		gone := findings.DomainStatus{Notified: told, Faults: findings.Findings{{Kind: findings.MX, Verdict: findings.NXDomain}}}
+		if text := aboutDNS(t, locale, findings.Notice{Kind: findings.NoticeChange, Status: gone}); strings.Contains(text, words[0]) {
 			t.Error("nothing is right about a domain that is gone:", text)
 		}
-		for v, here := range map[findings.Verdict]bool{findings.Right: true, findings.Elsewhere: false, findings.Unanswered: false} {
-			if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Removal, MX: findings.Finding{Verdict: v}}); strings.Contains(text, words[1]) != here {
+		for v, here := range map[findings.Verdict]bool{findings.OK: true, findings.MXElsewhere: false, findings.NoAnswer: false} {
+			if text := aboutDNS(t, locale, findings.Notice{Kind: findings.NoticeRemoval, MX: findings.Finding{Verdict: v}}); strings.Contains(text, words[1]) != here {
 				t.Error(v, text)
 			}
 		}

@@ -162,13 +162,13 @@ func (rt Router) IsPrivate(m *spool.Message, readers People) bool {
 // ForDNS is who hears of a domain: the account's contact, or without one a postmaster of his, and the
 // account's mailbox. An address at a domain that is here gets it without a look at DNS, which may be what is wrong.
 func (rt Router) ForDNS(n *findings.Notice) (People, error) {
-	w, dir := &n.Watch, rt.Directory
+	w, dir := &n.Status, rt.Directory
 	acct, err := dir.Account(w.Login)
 	if err != nil || acct == nil {
 		return People{}, err
 	}
 	out := People{Locale: mailgen.Locale(acct.Locale)}
-	removal := n.Letter == findings.Removal
+	removal := n.Kind == findings.NoticeRemoval
 	var left []directory.Domain
 	if removal {
 		if left, err = dir.DomainsOf(w.Login); err != nil {
@@ -186,7 +186,7 @@ func (rt Router) ForDNS(n *findings.Notice) (People, error) {
 	}
 	var to mail.Address
 	switch {
-	case acct.Contact != "" && !(removal && acct.Contact.Domain() == w.Domain && n.MX.Verdict != findings.Elsewhere):
+	case acct.Contact != "" && !(removal && acct.Contact.Domain() == w.Domain && n.MX.Verdict != findings.MXElsewhere):
 		to = acct.Contact
 	case acct.Contact != "" && w.Pushed: // DNS would lead it to us, or nowhere: it goes where his mail went
 		add(spool.AccountQueue(w.Login), acct.Contact)

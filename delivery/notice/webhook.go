@@ -19,15 +19,15 @@ func AboutWebhook(h *events.Hook, who People, hostname, pages string, now mail.T
 	if !locale.Valid() {
 		locale = mailgen.English
 	}
-	why := h.Last.Words
-	if h.Last.Status != 0 {
-		why = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.Last.Status, why))
+	why := h.LastAttempt.Response
+	if h.LastAttempt.Status != 0 {
+		why = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, why))
 	}
 	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Account: string(h.Login),
-		Placeholders: []string{"{number}", strconv.FormatUint(h.Number, 10), "{place}", mailgen.Printable(h.Host(), true), "{since}", mailgen.DisplayTime(h.Failing)}}
+		Placeholders: []string{"{number}", strconv.FormatUint(h.Number, 10), "{place}", mailgen.Printable(h.Host(), true), "{since}", mailgen.DisplayTime(h.FailingSince)}}
 	subject, err := l.Sentence("subject-webhook")
 	if err == nil {
-		err = l.Add(0, "webhook-"+string(h.Stopped))
+		err = l.Add(0, "webhook-"+string(h.StopReason))
 	}
 	if err == nil {
 		l.BlankLine()
@@ -54,7 +54,7 @@ type WebhookNotifier struct {
 	Log       *slog.Logger
 
 	// Commit queues the notice and records it as sent, in one command.
-	Commit func(ctx context.Context, sent events.Told, notice spool.Enqueue, body []byte) error
+	Commit func(ctx context.Context, sent events.MarkNotified, notice spool.Enqueue, body []byte) error
 }
 
 // Send writes the letter about one that gets no calls any more.
@@ -67,7 +67,7 @@ func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
 	if err != nil {
 		n.Log.Error("cannot compose webhook notification; please report this bug", "account", h.Login, "error", err)
 	}
-	if err = n.Commit(ctx, events.Told{Hook: h.Which(), Turn: h.Turn}, letter, body); err == nil {
+	if err = n.Commit(ctx, events.MarkNotified{Hook: h.ID(), Version: h.Version}, letter, body); err == nil {
 		n.Log.Info("webhook disabled and owner notified", "account", h.Login, "webhook", h.Number, "host", h.Host(), "state", h.State())
 	}
 	return err

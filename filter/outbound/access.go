@@ -18,11 +18,11 @@ func (v *visit) cleared(context.Context, mail.Address) error {
 	if err != nil || c == nil {
 		return err
 	}
-	if c.Foreign {
+	if c.OtherAccount {
 		return refuse("relay_case", 450, mail.Status{4, 7, 1}, "sending from this address is suspended while its owner has an open abuse case; see the notification in the owner's mailbox", "")
 	}
 	why := "your server is an open relay"
-	if c.Abused {
+	if c.HasComplaint {
 		why = "a complaint was received"
 	}
 	return refuse("relay_case", 450, mail.Status{4, 7, 1},

@@ -19,12 +19,12 @@ import (
 type Queue struct {
 	cluster *cluster.Node
 	rules   *enforce.Desk
-	mirror  func() *mirror.Desk
+	mirror  func() *mirror.Service
 }
 
 // New returns a Queue. The mirror is supplied by a function because it resends mail through the Queue, and is
 // therefore created later.
-func New(cl *cluster.Node, rules *enforce.Desk, mirror func() *mirror.Desk) *Queue {
+func New(cl *cluster.Node, rules *enforce.Desk, mirror func() *mirror.Service) *Queue {
 	return &Queue{cluster: cl, rules: rules, mirror: mirror}
 }
 
@@ -34,7 +34,7 @@ func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Read
 	if m.Rules, err = q.rules.Message(ctx, m.Mail, m.History, body); err != nil {
 		return out, err
 	}
-	m.MirrorCopies = q.mirror().Copies(ctx, m.Mail, body)
+	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body)
 	if end, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))

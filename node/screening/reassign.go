@@ -26,7 +26,7 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 			continue
 		}
 		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain)}
-		for _, made := range q.mirror().Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
+		for _, made := range q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
 			made.Target = i
 			command.Copies = append(command.Copies, made)
 		}

@@ -81,7 +81,7 @@ func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.Ac
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
 	for _, it := range c.Items {
-		for _, made := range q.mirror().Release(ctx, it.Item, it.Targets, releasedCopies(&it)) {
+		for _, made := range q.mirror().StageForRelease(ctx, it.Item, it.Targets, releasedCopies(&it)) {
 			made.Target += len(targets)
 			command.Copies = append(command.Copies, made)
 		}
@@ -117,7 +117,7 @@ func releasedCopies(it *spool.ReleaseItem) []spool.Copy {
 func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
 	done := make([]func(mail.ID) bool, len(c.Items))
 	for i, it := range c.Items {
-		done[i] = q.mirror().ReleaseSeparately(ctx, it.Item, it.Targets, releasedCopies(&it))
+		done[i] = q.mirror().StageForLegacyRelease(ctx, it.Item, it.Targets, releasedCopies(&it))
 	}
 	out, err := q.cluster.LetOut(ctx, c)
 	for i, it := range c.Items {
@@ -131,7 +131,7 @@ func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine)
 // SendOn implements api.Node.
 func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
 	if !q.cluster.Screens() {
-		done := q.mirror().ReleaseSeparately(ctx, c.Item, c.Targets, c.Copies)
+		done := q.mirror().StageForLegacyRelease(ctx, c.Item, c.Targets, c.Copies)
 		out, err := q.cluster.SendOn(ctx, c, h)
 		done(out.ID)
 		return out, err
@@ -148,12 +148,12 @@ func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h histor
 			body.Close()
 		}
 	}
-	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: q.mirror().Release(ctx, c.Item, c.Targets, c.Copies)}
+	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
 	return q.cluster.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
 }
 
 // Resend implements mirror.Cluster.
-func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
+func (q *Queue) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	if !q.cluster.Screens() {
 		return q.cluster.Resend(ctx, of, a, body)
 	}
@@ -161,7 +161,7 @@ func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.EnqueueFi
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	original, err := q.cluster.Mirrors().Original(of.Ref, of.Copy)
+	original, err := q.cluster.Mirrors().OriginalID(of.Ref, of.Copy)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}

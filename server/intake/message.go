@@ -24,6 +24,6 @@ type Message struct {
 	Pickup *relay.Pickup
 
 	// These two are set by node/screening.
-	Rules        rulebook.Screening // the operator rules that match
-	MirrorCopies []catalog.Made     // encrypted copies, each stored only if its target accepts the message
+	Rules        rulebook.Screening   // the operator rules that match
+	MirrorCopies []catalog.StagedCopy // encrypted copies, each stored only if its target accepts the message
 }

@@ -190,7 +190,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		}
 		var from relay.ForwardSender
 		if o.way == nil || o.way.HasRemoteTarget() {
-			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), Proven: m.seen.Proven, Unproven: m.unproven})
+			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), SenderVerified: m.seen.Proven, UnverifiedAuthors: m.unproven})
 		}
 		switch {
 		case err != nil:

@@ -10,10 +10,10 @@ import (
 
 // Proofs waits for the messages of relay tests; account/port25/enforcer does.
 type Proofs interface {
-	// Expects says what an address is to the tests: the recipient of one, or their sender.
-	Expects(to mail.Address) (recipient, sender bool)
-	// Arrived hears of a whole message for such an address. After an error the client is asked to come again.
-	Arrived(ctx context.Context, to mail.Address) error
+	// MatchTestAddress says what an address is to the tests: the recipient of one, or their sender.
+	MatchTestAddress(to mail.Address) (recipient, sender bool)
+	// HandleTestMessage hears of a whole message for such an address. After an error the client is asked to come again.
+	HandleTestMessage(ctx context.Context, to mail.Address) error
 }
 
 // ofTest takes a recipient of the provider's own relay tests, from anybody and past the filter, which might well
@@ -23,7 +23,7 @@ func (s *session) ofTest(to *mail.Address) (taken bool, r *refusal) {
 	if s.srv.deps.Proofs == nil {
 		return false, nil
 	}
-	ours, sender := s.srv.deps.Proofs.Expects(*to)
+	ours, sender := s.srv.deps.Proofs.MatchTestAddress(*to)
 	if sender {
 		if ours = s.tx.env.From.IsNull(); !ours {
 			postmaster, err := s.recipient("postmaster")
@@ -48,7 +48,7 @@ func (s *session) prove() error {
 	s.tx.body.close()
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
-	if err := s.srv.deps.Proofs.Arrived(ctx, s.tx.proof); err != nil {
+	if err := s.srv.deps.Proofs.HandleTestMessage(ctx, s.tx.proof); err != nil {
 		s.srv.log.Warn("cannot record open relay test message", "client", s.name, "error", err)
 		return s.broken(refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "cannot record the test now; try again later"))
 	}

@@ -12,11 +12,11 @@ import (
 // tester waits for mail to token@test.example, and cannot note that to late@.
 type tester chan mail.Address
 
-func (tester) Expects(to mail.Address) (recipient, sender bool) {
+func (tester) MatchTestAddress(to mail.Address) (recipient, sender bool) {
 	return to == "token@test.example" || to == "late@test.example", to == "relaytest@test.example"
 }
 
-func (t tester) Arrived(_ context.Context, to mail.Address) error {
+func (t tester) HandleTestMessage(_ context.Context, to mail.Address) error {
 	if to.Local() == "late" {
 		return errors.New("no leader")
 	}

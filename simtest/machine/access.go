@@ -43,7 +43,7 @@ type probe struct {
 	line
 	emptied  bool // who asked for it had emptied the queue
 	reported mail.Time
-	report   port25.Report
+	report   port25.ReportTest
 	proved   bool
 }
 
@@ -96,54 +96,54 @@ type port25Generator struct {
 func (g *port25Generator) access() proposal {
 	login := pick(g.rng, logins[0], logins[0], logins[0], pick(g.rng, logins...))
 	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
-	d, err := port25.Reader{R: g.node.store}.Dossier(login)
+	d, err := port25.Reader{R: g.node.store}.Record(login)
 	if err != nil {
-		d = &port25.Dossier{}
+		d = &port25.Record{}
 	}
-	trial, number := port25.Trial{}, 1
-	if one := d.Trial(a); one != nil {
+	trial, number := port25.RelayTest{}, 1
+	if one := d.LatestTest(a); one != nil {
 		trial = *one
 	}
 	if n := len(d.Cases); n > 0 {
 		number = d.Cases[n-1].Number
 	}
-	report := port25.Report{Token: trial.Token, Taken: pick(g.rng, nil, nil, []int{1}, []int{3}), Doubt: pick(g.rng, "", "", "", port25.Unreached)}
-	begin := port25.Begin{Login: login, Address: a, Token: fmt.Sprint("t", g.number, "-", g.rng.Uint32()), Every: pick(g.rng, time.Hour, time.Hour, 0)}
-	ask := port25.Ask{Login: login, Address: a, Emptied: g.rng.IntN(4) > 0, By: "op"}
+	report := port25.ReportTest{Token: trial.Token, AcceptedForms: pick(g.rng, nil, nil, []int{1}, []int{3}), Inconclusive: pick(g.rng, "", "", "", port25.Unreachable)}
+	begin := port25.StartTest{Login: login, Address: a, Token: fmt.Sprint("t", g.number, "-", g.rng.Uint32()), RoutineInterval: pick(g.rng, time.Hour, time.Hour, 0)}
+	ask := port25.RequestTest{Login: login, Address: a, QueueEmptied: g.rng.IntN(4) > 0, By: "op"}
 	switch x, n := d.Exception(a), g.rng.IntN(6); {
-	case n == 0 && x != nil && x.State == port25.Asked:
-		return proposal{fields: port25.Decide{Login: login, Address: a, To: port25.Granted, Reason: "so", By: "op"}}
+	case n == 0 && x != nil && x.State == port25.Requested:
+		return proposal{fields: port25.DecideException{Login: login, Address: a, To: port25.Granted, Reason: "so", By: "op"}}
 	case n < 2:
-	case trial.Stage == port25.Wanted, trial.Stage == "":
+	case trial.Stage == port25.StageQueued, trial.Stage == "":
 		return proposal{fields: begin}
-	case trial.Token != "" && trial.Proved == 0 && len(d.Cases) == 0:
-		return proposal{fields: port25.Prove{Token: trial.Token, Form: pick(g.rng, 1, 3)}}
-	case trial.Talks:
+	case trial.Token != "" && trial.RelayedForm == 0 && len(d.Cases) == 0:
+		return proposal{fields: port25.ConfirmRelay{Token: trial.Token, Form: pick(g.rng, 1, 3)}}
+	case trial.InSession:
 		return proposal{fields: report}
-	case trial.Active():
-		return proposal{fields: port25.Elapse{Login: login}}
+	case trial.IsActive():
+		return proposal{fields: port25.ProcessDeadlines{Login: login}}
 	default:
 		return proposal{fields: ask}
 	}
-	if len(d.Owed) > 0 && g.rng.IntN(6) == 0 {
-		return g.notify(login, pick(g.rng, d.Owed[0].Number, 1))
+	if len(d.PendingNotices) > 0 && g.rng.IntN(6) == 0 {
+		return g.notify(login, pick(g.rng, d.PendingNotices[0].Number, 1))
 	}
-	return proposal{fields: pick[any](g.rng, begin, report, ask, port25.Elapse{Login: login}, port25.Prove{Token: trial.Token, Form: pick(g.rng, 1, 3)},
-		port25.Request{Login: login, Address: a, Ground: port25.Colocation, Why: "a rack", By: "op"},
-		port25.Decide{Login: login, Address: a, To: pick(g.rng, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
-		port25.SetHome{Login: login, Home: g.rng.IntN(3) == 0, By: "op"},
-		port25.Complain{Login: login, Address: pick(g.rng, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
-		port25.Write{Login: login, Case: number, Text: "mended", Customer: true, By: "op"},
-		port25.Conclude{Login: login, Case: number, Reason: "done", Anyway: g.rng.IntN(2) == 0, By: "op"},
-		port25.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: port25.Push{NAS: "nas", Session: "1"}},
-		port25.Disconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
-		port25.Accept{Count: g.rng.IntN(3), By: "op"},
+	return proposal{fields: pick[any](g.rng, begin, report, ask, port25.ProcessDeadlines{Login: login}, port25.ConfirmRelay{Token: trial.Token, Form: pick(g.rng, 1, 3)},
+		port25.RequestException{Login: login, Address: a, Category: port25.Colocation, Justification: "a rack", By: "op"},
+		port25.DecideException{Login: login, Address: a, To: pick(g.rng, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
+		port25.SetHomeOffice{Login: login, HomeOffice: g.rng.IntN(3) == 0, By: "op"},
+		port25.AddComplaint{Login: login, Address: pick(g.rng, a, a, netip.Addr{}), Text: "spam", Testable: true, By: "op"},
+		port25.AddComment{Login: login, Case: number, Text: "mended", ByCustomer: true, By: "op"},
+		port25.CloseCase{Login: login, Case: number, Reason: "done", Force: g.rng.IntN(2) == 0, By: "op"},
+		port25.RecordCoA{Login: login, On: d.Filter.On, Since: d.Filter.Since, CoA: port25.CoAResult{NAS: "nas", Session: "1"}},
+		port25.AuditDisconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
+		port25.SetBaseline{Count: g.rng.IntN(3), By: "op"},
 	)}
 }
 
 func (g *port25Generator) notify(login mail.Login, number int) proposal {
 	body := []byte(fmt.Sprintf("about port 25 %d", g.number))
-	return proposal{machine.Notify{Told: port25.Told{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
+	return proposal{machine.Notify{Told: port25.MarkNotified{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
 }
 
@@ -167,7 +167,7 @@ func (m *blocks) accessed(command port25.Command, r machine.Reply) {
 	if r.Err != nil {
 		return
 	}
-	b, done := m, r.Value.(port25.Done)
+	b, done := m, r.Value.(port25.Result)
 	open := func(a netip.Addr) *cause {
 		k := blocked{done.Login, done.Case}
 		if b.why[k] == nil {
@@ -176,23 +176,23 @@ func (m *blocks) accessed(command port25.Command, r machine.Reply) {
 		return b.why[k]
 	}
 	switch c := command.(type) {
-	case port25.Decide:
+	case port25.DecideException:
 		b.granted[line{c.Login, c.Address}] = c.To == port25.Granted
-	case port25.Complain:
+	case port25.AddComplaint:
 		open(c.Address).abused = true
-	case port25.Conclude:
+	case port25.CloseCase:
 		delete(b.why, blocked{c.Login, c.Case})
-	case port25.Ask:
+	case port25.RequestTest:
 		l := line{c.Login, c.Address}
-		b.emptied[l] = b.emptied[l] || c.Emptied
-	case port25.Begin:
+		b.emptied[l] = b.emptied[l] || c.QueueEmptied
+	case port25.StartTest:
 		l := line{c.Login, c.Address}
 		maps.DeleteFunc(b.probes, func(_ string, p *probe) bool { return p.line == l })
 		b.probes[c.Token] = &probe{line: l, emptied: b.emptied[l]}
 		delete(b.emptied, l)
-	case port25.Report:
+	case port25.ReportTest:
 		b.probes[c.Token].report, b.probes[c.Token].reported = c, m.now
-	case port25.Prove:
+	case port25.ConfirmRelay:
 		p := b.probes[c.Token]
 		p.proved = true
 		why := open(p.address)
@@ -206,9 +206,9 @@ func (m *blocks) accessed(command port25.Command, r machine.Reply) {
 func (m *blocks) mended(k blocked, why *cause) bool {
 	for _, p := range m.probes { // one at most is of that line
 		if p.line == (line{k.login, why.address}) {
-			takes := slices.ContainsFunc(p.report.Taken, func(form int) bool { return form == 1 || slices.Contains(why.relayed, form) })
-			return !why.abused && p.emptied && !p.proved && !takes && p.reported != 0 && p.report.Doubt == "" &&
-				(len(p.report.Taken) == 0 || m.now.Sub(p.reported) >= time.Hour)
+			takes := slices.ContainsFunc(p.report.AcceptedForms, func(form int) bool { return form == 1 || slices.Contains(why.relayed, form) })
+			return !why.abused && p.emptied && !p.proved && !takes && p.reported != 0 && p.report.Inconclusive == "" &&
+				(len(p.report.AcceptedForms) == 0 || m.now.Sub(p.reported) >= time.Hour)
 		}
 	}
 	return false
@@ -220,7 +220,7 @@ func (t *town) checkBlocks() {
 	b, rows := t.model.blocks, port25.Reader{R: t.node.store}
 	var early []string
 	for k, why := range b.why {
-		d, err := rows.Dossier(k.login)
+		d, err := rows.Record(k.login)
 		must(err)
 		switch c := d.Case(k.number); {
 		case c != nil && c.IsOpen() && (!why.abused || d.Blocks(c).Relay):

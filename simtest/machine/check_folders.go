@@ -164,6 +164,6 @@ func (m *folderModel) checkFolders(node *replica) {
 func (t *town) verify() {
 	_, err := folders.Reader{R: t.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: t.node.store}.Needs)
+	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: t.node.store}.VisitBodyRefs)
 	must(err)
 }

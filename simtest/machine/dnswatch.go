@@ -20,7 +20,7 @@ type watches struct {
 	spool *spoolModel
 
 	written map[findings.Key]mail.Time
-	round   findings.Round
+	round   findings.ScanProgress
 	wrong   map[signer]listing // domains whose records are wrong, or were
 }
 
@@ -36,7 +36,7 @@ func newWatches(base *baseModel, spoolState *spoolModel) *watches {
 // reset drops the records that a downgrade deletes.
 func (m *watches) reset() {
 	clear(m.written)
-	m.round = findings.Round{}
+	m.round = findings.ScanProgress{}
 }
 
 // leave drops the row of a domain.
@@ -58,20 +58,20 @@ func (g *noticeGenerator) watchDNS() proposal {
 	case 0:
 		return proposal{fields: machine.RemoveWatched{Remove: directory.RemoveDomain{Name: k.Domain, By: "op"}}}
 	case 1:
-		return proposal{fields: findings.Decide{Deed: pick(g.rng, findings.Send, findings.Skip, findings.Anew, "burn"), By: "op"}}
+		return proposal{fields: findings.Decide{Action: pick(g.rng, findings.ActionSend, findings.ActionSkip, findings.ActionRescan, "burn"), By: "op"}}
 	case 2:
-		return proposal{fields: findings.Advance{From: pick(g.rng, known.round, known.round, findings.Round{}), To: findings.Round{Began: g.clock, Domains: 3, After: k.Domain}}}
+		return proposal{fields: findings.AdvanceScan{From: pick(g.rng, known.round, known.round, findings.ScanProgress{}), To: findings.ScanProgress{Started: g.clock, Domains: 3, Cursor: k.Domain}}}
 	}
-	c := machine.Looked{Note: findings.Note{Watch: findings.Watch{Login: k.Login, Domain: k.Domain, Written: pick(g.rng, known.written[k], known.written[k], 0)}}}
-	c.Note.Letter = pick(g.rng, findings.NoLetter, findings.Change, findings.Change, findings.Mended, findings.Removal)
-	if c.Note.Letter == findings.NoLetter || c.Note.Letter == findings.Change {
-		c.Note.Watch.Told = findings.Findings{{Topic: pick(g.rng, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.Gone}}
+	c := machine.Looked{Note: findings.Update{Status: findings.DomainStatus{Login: k.Login, Domain: k.Domain, Version: pick(g.rng, known.written[k], known.written[k], 0)}}}
+	c.Note.Notice = pick(g.rng, findings.NoNotice, findings.NoticeChange, findings.NoticeChange, findings.NoticeFixed, findings.NoticeRemoval)
+	if c.Note.Notice == findings.NoNotice || c.Note.Notice == findings.NoticeChange {
+		c.Note.Status.Notified = findings.Findings{{Kind: pick(g.rng, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.NXDomain}}
 	}
-	if c.Note.Letter == findings.NoLetter {
+	if c.Note.Notice == findings.NoNotice {
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("about your domain %d", g.number))
-	c.Note.Counted = c.Note.Letter != findings.Mended
+	c.Note.CountsTowardLimit = c.Note.Notice != findings.NoticeFixed
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	return proposal{c, body}
@@ -89,13 +89,13 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 			delete(m.domains, k.Domain)
 			w.written[k] = m.now
 		}
-	case findings.Advance:
+	case findings.AdvanceScan:
 		if want(r.Err, c.From != w.round, mail.Conflict); r.Err == nil {
 			w.round = c.To
 		}
 	case findings.Decide:
-		if want(r.Err, c.Deed == "burn", mail.Invalid); c.Deed == findings.Anew {
-			w.round = findings.Round{Domains: w.round.Domains}
+		if want(r.Err, c.Action == "burn", mail.Invalid); c.Action == findings.ActionRescan {
+			w.round = findings.ScanProgress{Domains: w.round.Domains}
 		}
 	}
 }
@@ -103,18 +103,18 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 // looked: of two who have read the same row one writes, and only about a domain that is the customer's, or
 // that was and is nobody's.
 func (m *watches) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
-	row, written := &c.Note.Watch, m.written
+	row, written := &c.Note.Status, m.written
 	k, his := row.Key(), m.domains[row.Domain] == row.Login
-	if row.Written != written[k] || m.domains[row.Domain] != "" && c.Note.Letter == findings.Removal || !his && len(row.Told) > 0 {
+	if row.Version != written[k] || m.domains[row.Domain] != "" && c.Note.Notice == findings.NoticeRemoval || !his && len(row.Notified) > 0 {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	if written[k] = max(m.now, written[k]+1); len(row.Told) == 0 {
+	if written[k] = max(m.now, written[k]+1); len(row.Notified) == 0 {
 		delete(written, k)
 	}
 	who := signer{k.Login, k.Domain} // who was told of his SPF record gets no letter about it alone
 	switch was := m.wrong[who]; {
-	case !his || (len(was.lists) > 0) == row.Told.Has(findings.SPF):
+	case !his || (len(was.lists) > 0) == row.Notified.Has(findings.SPF):
 	case len(was.lists) > 0:
 		m.wrong[who] = listing{told: was.told}
 	case was.told == 0 || m.now.Sub(was.told) >= 7*24*time.Hour:

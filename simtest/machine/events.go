@@ -39,19 +39,19 @@ func (t *town) feed() {
 // feeding is one of them, now and then of a leader who is behind.
 func (g *accountGenerator) feeding(login mail.Login) proposal {
 	owed := false
-	which, turn := events.Which{Login: login, Number: 1}, uint64(0)
+	which, turn := events.HookID{Login: login, Number: 1}, uint64(0)
 	if his := g.webhooks.hooks[login]; his != nil {
 		which.Number = max(1, his.made-pick[uint64](g.rng, 0, 0, 1))
 		if h := his.of[which.Number]; h != nil {
 			turn, owed = h.turn-pick[uint64](g.rng, 0, 0, 0, 1), h.owed
 		}
 	}
-	secret, call := make([]byte, events.SecretBytes), events.Call{At: g.clock, Status: pick(g.rng, 0, 200, 500, 410, 410)}
+	secret, call := make([]byte, events.SecretBytes), events.Attempt{At: g.clock, Status: pick(g.rng, 0, 200, 500, 410, 410)}
 	body := []byte(fmt.Sprintf("about your webhook %d", g.number))
 	letter := spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
-	report := proposal{fields: events.Report{Hook: which, Turn: turn, Calls: []events.Call{call}}}
-	add := proposal{fields: events.Add{Login: login, URL: fmt.Sprint("https://hook.example/", g.rng.Uint64()), Secret: secret, By: "op"}}
-	ended := proposal{machine.HookEnded{Told: events.Told{Hook: which, Turn: turn}, Letter: letter}, body}
+	report := proposal{fields: events.RecordProgress{Hook: which, Version: turn, Attempts: []events.Attempt{call}}}
+	add := proposal{fields: events.AddHook{Login: login, URL: fmt.Sprint("https://hook.example/", g.rng.Uint64()), Secret: secret, By: "op"}}
+	ended := proposal{machine.HookEnded{Told: events.MarkNotified{Hook: which, Version: turn}, Letter: letter}, body}
 	switch {
 	case g.webhooks.hooks[login] == nil && g.rng.IntN(2) == 0:
 		return add
@@ -59,13 +59,13 @@ func (g *accountGenerator) feeding(login mail.Login) proposal {
 		return ended
 	}
 	return pick(g.rng, add, report, report, report, report, ended,
-		proposal{fields: events.Switch{Login: pick(g.rng, login, ""), On: g.rng.IntN(3) > 0, By: "op"}},
+		proposal{fields: events.SetEnabled{Login: pick(g.rng, login, ""), Enabled: g.rng.IntN(3) > 0, By: "op"}},
 		proposal{fields: events.Pause{On: g.rng.IntN(5) == 0, By: "op"}},
-		proposal{fields: events.Remove{Hook: which, By: "op"}},
-		proposal{fields: events.Rotate{Hook: which, Secret: secret, By: "op"}},
-		proposal{fields: events.Resume{Hook: which, By: "op"}},
-		proposal{fields: events.Tried{Hook: which, Call: call}},
-		proposal{fields: events.Expire{Logins: logins, Life: 48 * time.Hour, Keep: pick[uint64](g.rng, 3, 100)}})
+		proposal{fields: events.RemoveHook{Hook: which, By: "op"}},
+		proposal{fields: events.RotateSecret{Hook: which, Secret: secret, By: "op"}},
+		proposal{fields: events.ResumeHook{Hook: which, By: "op"}},
+		proposal{fields: events.RecordManualAttempt{Hook: which, Attempt: call}},
+		proposal{fields: events.Expire{Logins: logins, Retention: 48 * time.Hour, MaxEvents: pick[uint64](g.rng, 3, 100)}})
 }
 
 // webhookModel predicts the webhooks of each account.
@@ -84,7 +84,7 @@ func newWebhookModel(base *baseModel, spoolState *spoolModel) *webhookModel {
 	}
 }
 
-func (m *webhookModel) hook(w events.Which, err error) *hook {
+func (m *webhookModel) hook(w events.HookID, err error) *hook {
 	if his := m.hooks[w.Login]; his != nil && his.of[w.Number] != nil {
 		return his.of[w.Number]
 	}
@@ -94,35 +94,35 @@ func (m *webhookModel) hook(w events.Which, err error) *hook {
 
 func (m *webhookModel) fed(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
-	case events.Switch:
+	case events.SetEnabled:
 		if _, there := m.accounts[c.Login]; c.Login != "" && !there {
 			want(r.Err, true, mail.NotFound)
 			break
 		}
-		want(r.Err, !c.On && m.hooks[c.Login] != nil && len(m.hooks[c.Login].of) > 0, mail.Conflict)
-	case events.Add:
+		want(r.Err, !c.Enabled && m.hooks[c.Login] != nil && len(m.hooks[c.Login].of) > 0, mail.Conflict)
+	case events.AddHook:
 		m.addHook(c, r)
-	case events.Remove:
+	case events.RemoveHook:
 		if m.hook(c.Hook, r.Err) != nil {
 			delete(m.hooks[c.Hook.Login].of, c.Hook.Number)
 		}
-	case events.Rotate:
+	case events.RotateSecret:
 		m.hook(c.Hook, r.Err)
-	case events.Tried:
+	case events.RecordManualAttempt:
 		m.hook(c.Hook, r.Err)
-	case events.Resume:
+	case events.ResumeHook:
 		if h := m.hook(c.Hook, r.Err); h != nil {
 			*h = hook{turn: h.turn + 1}
 		}
-	case events.Report:
+	case events.RecordProgress:
 		if h := m.hook(c.Hook, r.Err); h != nil {
 			h.report(c, r.Err)
 		}
 	case events.Expire, events.Pause:
-		answer[events.Done](r)
+		answer[events.Result](r)
 	case machine.HookEnded:
 		h := m.hook(c.Told.Hook, r.Err)
-		if h == nil || !h.owed || h.turn != c.Told.Turn {
+		if h == nil || !h.owed || h.turn != c.Told.Version {
 			want(r.Err, true, mail.NotFound)
 			break
 		}
@@ -132,7 +132,7 @@ func (m *webhookModel) fed(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-func (m *webhookModel) addHook(c events.Add, r machine.Reply) {
+func (m *webhookModel) addHook(c events.AddHook, r machine.Reply) {
 	if _, there := m.accounts[c.Login]; !there {
 		want(r.Err, true, mail.NotFound)
 		return
@@ -145,19 +145,19 @@ func (m *webhookModel) addHook(c events.Add, r machine.Reply) {
 		return
 	}
 	if want(r.Err, len(his.of) == events.MaxHooks, mail.Conflict); r.Err == nil {
-		his.made = answer[events.Done](r).Hook
+		his.made = answer[events.Result](r).Hook
 		his.of[his.made] = &hook{turn: uint64(m.now)}
 	}
 }
 
-func (h *hook) report(c events.Report, err error) {
-	if want(err, c.Turn != h.turn || h.stopped, mail.Conflict); err != nil {
+func (h *hook) report(c events.RecordProgress, err error) {
+	if want(err, c.Version != h.turn || h.stopped, mail.Conflict); err != nil {
 		return
 	}
-	if h.turn, h.failures = h.turn+1, h.failures+1; c.Calls[0].Taken() {
+	if h.turn, h.failures = h.turn+1, h.failures+1; c.Attempts[0].Succeeded() {
 		h.failures = 0
 	}
-	h.stopped = h.failures == 8 || c.Calls[0].Status == 410
+	h.stopped = h.failures == 8 || c.Attempts[0].Status == 410
 	h.owed = h.stopped
 }
 
@@ -172,15 +172,15 @@ func (m *webhookModel) checkFeeds(node *replica) {
 		if err != nil {
 			fail(0, "the feed of %s: %v", login, err)
 		}
-		p, err := rows.Read(f, f.Dropped, nil, events.MaxPage)
+		p, err := rows.Read(f, f.Dropped, nil, events.MaxPageEvents)
 		must(err)
-		if len(p.Events) != int(min(f.Kept(), events.MaxPage)) {
-			fail(0, "the feed of %s keeps %d events, and %d are read", login, f.Kept(), len(p.Events))
+		if len(p.Events) != int(min(f.Len(), events.MaxPageEvents)) {
+			fail(0, "the feed of %s keeps %d events, and %d are read", login, f.Len(), len(p.Events))
 		}
 		all, err := rows.Hooks(f)
 		must(err)
 		for _, h := range all {
-			if got, want := (hook{h.Turn, h.Failures, h.Stopped != "", h.Owed}), m.hook(h.Which(), nil); got != *want {
+			if got, want := (hook{h.Version, h.Failures, h.StopReason != "", h.NoticePending}), m.hook(h.ID(), nil); got != *want {
 				fail(0, "webhook %d of %s is %+v, and in the model %+v", h.Number, login, got, *want)
 			}
 		}

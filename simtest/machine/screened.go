@@ -31,9 +31,9 @@ func (g *ruleGenerator) screening() rulebook.Screening {
 
 // screened draws one such command.
 func (g *ruleGenerator) screened() proposal {
-	var copies []catalog.Made
+	var copies []catalog.StagedCopy
 	if one := g.mirrors.of["anna.example"]; one != nil && g.rng.IntN(3) > 0 {
-		copies = []catalog.Made{{Ref: one.ref, Domain: "anna.example", Keep: one.keep, Until: g.clock.Add(one.keep), Room: 1 << 20}}
+		copies = []catalog.StagedCopy{{Ref: one.ref, Domain: "anna.example", Retention: one.keep, Expires: g.clock.Add(one.keep), MaxBytes: 1 << 20}}
 		if len(g.spool.staged) > 0 {
 			copies[0].Body = pick(g.rng, slices.Sorted(maps.Keys(g.spool.staged))...)
 		}
@@ -77,7 +77,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 	case machine.Screened[machine.Mirrored]:
 		if m.book.upToDate(c.Rules, r) {
 			m.ruledLetter(index, machine.Ruled{Message: c.Command, Marks: c.Rules.Marks}, p.beside, r)
-			made := catalog.Made{Domain: "anna.example"} // a message without a copy counts as missed
+			made := catalog.StagedCopy{Domain: "anna.example"} // a message without a copy counts as missed
 			if len(c.Command.Copies) > 0 {
 				made = c.Command.Copies[0]
 			}
@@ -142,7 +142,7 @@ func under(targets []spool.Target, id mail.ID) (all []spool.Item) {
 }
 
 // enterQueues applies a change. Those of all that gain recipients by it get their copies and their holds, and no others do.
-func (m *screeningModel) enterQueues(s rulebook.Screening, copies []catalog.Made, all []spool.Item, change func()) {
+func (m *screeningModel) enterQueues(s rulebook.Screening, copies []catalog.StagedCopy, all []spool.Item, change func()) {
 	recipients := func() (n []int) {
 		for _, it := range all {
 			if n = append(n, 0); m.spool.queues[it] != nil {

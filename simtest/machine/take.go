@@ -51,7 +51,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.visitors.visited(index, p, r)
 	case folders.Index, folders.SetCluster, folders.Manage, folders.StoreFlags, folders.Delete, folders.Transfer, folders.Append, folders.AcquireLease, folders.RenewLease, folders.ReleaseLease:
 		m.mailbox.collected(index, p, r)
-	case catalog.Set, catalog.Keep, catalog.Try, catalog.Report, catalog.Confirm, catalog.Expire, machine.Mirrored, machine.Resend:
+	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.Mirrored, machine.Resend:
 		m.mirrors.mirrored(index, p, r)
 	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
 		m.screening.ruled(index, p, r)
@@ -125,7 +125,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.webhooks.fed(index, p, r)
 	case machine.Listed:
 		m.clients.list(index, c, p.beside, r)
-	case machine.Looked, machine.RemoveWatched, findings.Advance, findings.Decide:
+	case machine.Looked, machine.RemoveWatched, findings.AdvanceScan, findings.Decide:
 		m.watchedDNS(index, p, r)
 	case machine.Unpublished:
 		m.watches.publish(index, c, p.beside, r)

@@ -20,27 +20,27 @@ const (
 var domain = findings.Key{Login: "alice", Domain: "example.org"}
 
 func mx(verdict findings.Verdict, found ...string) findings.Finding {
-	return findings.Finding{Topic: findings.MX, Name: "example.org", Verdict: verdict, Found: found}
+	return findings.Finding{Kind: findings.MX, Name: "example.org", Verdict: verdict, Found: found}
 }
 
 func spf(verdict findings.Verdict) findings.Finding {
-	return findings.Finding{Topic: findings.SPF, Name: "example.org", Verdict: verdict}
+	return findings.Finding{Kind: findings.SPF, Name: "example.org", Verdict: verdict}
 }
 
 var (
-	goodMX  = mx(findings.Right)
-	badMX   = mx(findings.Elsewhere, "10 mx.example.com")
-	timeout = mx(findings.Unanswered)
+	goodMX  = mx(findings.OK)
+	badMX   = mx(findings.MXElsewhere, "10 mx.example.com")
+	timeout = mx(findings.NoAnswer)
 )
 
 // fixture is an in-memory store with a manual clock. It takes the part of the DNS watcher.
 type fixture struct {
-	t      *testing.T
-	store  *kv.Store
-	reader findings.Reader
-	now    mail.Time
-	added  mail.Time // when the domains were added
-	rules  findings.Rules
+	t        *testing.T
+	store    *kv.Store
+	reader   findings.Reader
+	now      mail.Time
+	added    mail.Time // when the domains were added
+	settings findings.Settings
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -52,7 +52,7 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(func() { store.Close() })
 	now := mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
 	return &fixture{t: t, store: store, reader: findings.Reader{R: store}, now: now, added: now.Add(-365 * day),
-		rules: findings.Rules{Again: recheck, Remind: remind, Grace: 3 * day}}
+		settings: findings.Settings{RecheckAfter: recheck, RemindAfter: remind, GracePeriod: 3 * day}}
 }
 
 func (f *fixture) must(err error) {
@@ -77,24 +77,24 @@ func (f *fixture) update(command func(kv.Tx) error) error {
 }
 
 // write applies a Note. owned is whether the account still owns the domain.
-func (f *fixture) write(note findings.Note, owned bool) error {
+func (f *fixture) write(update findings.Update, owned bool) error {
 	f.t.Helper()
-	return f.update(func(tx kv.Tx) error { return note.Apply(tx, f.now, owned) })
+	return f.update(func(tx kv.Tx) error { return update.Apply(tx, f.now, owned) })
 }
 
-func (f *fixture) read(k findings.Key) *findings.Watch {
+func (f *fixture) read(k findings.Key) *findings.DomainStatus {
 	f.t.Helper()
-	w, err := f.reader.Watch(k)
+	status, err := f.reader.Status(k)
 	f.must(err)
-	return &w
+	return &status
 }
 
 // observe stores the results of one DNS check.
 func (f *fixture) observe(k findings.Key, results ...findings.Finding) {
 	f.t.Helper()
-	w := f.read(k)
-	w.Added = f.added
-	f.must(f.write(findings.Note{Watch: w.After(results, f.now, f.rules)}, true))
+	status := f.read(k)
+	status.Added = f.added
+	f.must(f.write(findings.Update{Status: status.AfterCheck(results, f.now, f.settings)}, true))
 }
 
 // confirm stores the same results twice, one recheck interval apart.
@@ -107,31 +107,31 @@ func (f *fixture) confirm(k findings.Key, results ...findings.Finding) {
 
 func (f *fixture) removeDomain(k findings.Key) {
 	f.t.Helper()
-	f.must(f.update(func(tx kv.Tx) error { return findings.Remove(tx, f.now, k, f.added, false) }))
+	f.must(f.update(func(tx kv.Tx) error { return findings.MarkRemoved(tx, f.now, k, f.added, false) }))
 }
 
-func (f *fixture) survey() *findings.Survey {
+func (f *fixture) summary() *findings.Summary {
 	f.t.Helper()
-	s, err := f.reader.Survey(f.now, f.rules, 100)
+	s, err := f.reader.Summary(f.now, f.settings, 100)
 	f.must(err)
 	return s
 }
 
 // wantNotice checks which notice is due for a domain, and records it as sent.
-func (f *fixture) wantNotice(k findings.Key, want findings.Letter) {
+func (f *fixture) wantNotice(k findings.Key, want findings.NoticeKind) {
 	f.t.Helper()
-	s, w := f.survey(), f.read(k)
-	if got := s.Letter(w); got != want {
-		f.t.Fatalf("notice for %s = %q, want %q; record %+v", k.Domain, got, want, w)
+	s, status := f.summary(), f.read(k)
+	if got := s.DueNotice(status); got != want {
+		f.t.Fatalf("notice for %s = %q, want %q; record %+v", k.Domain, got, want, status)
 	}
-	if want != findings.NoLetter {
-		f.must(f.write(findings.Note{Watch: w.Sent(want, f.now), Letter: want, Counted: s.Fate(w) == findings.Counted}, w.Removed == 0))
+	if want != findings.NoNotice {
+		f.must(f.write(findings.Update{Status: status.AfterNotice(want, f.now), Notice: want, CountsTowardLimit: s.Disposition(status) == findings.Pending}, status.Removed == 0))
 	}
 }
 
 func (f *fixture) wantNoNotice(k findings.Key) {
 	f.t.Helper()
-	f.wantNotice(k, findings.NoLetter)
+	f.wantNotice(k, findings.NoNotice)
 }
 
 func (f *fixture) wantState(want findings.State, wantSince mail.Time) {
@@ -145,8 +145,8 @@ func (f *fixture) wantState(want findings.State, wantSince mail.Time) {
 func (f *fixture) keys(login mail.Login, after findings.Key) (keys []findings.Key) {
 	f.t.Helper()
 	var err error
-	for w := range f.reader.Watches(login, after, &err) {
-		keys = append(keys, w.Key())
+	for status := range f.reader.Statuses(login, after, &err) {
+		keys = append(keys, status.Key())
 	}
 	f.must(err)
 	return keys

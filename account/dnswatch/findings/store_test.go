@@ -21,55 +21,55 @@ func (f *fixture) addRecords() []findings.Key {
 	return keys
 }
 
-func (f *fixture) round() findings.Round {
+func (f *fixture) scanProgress() findings.ScanProgress {
 	f.t.Helper()
-	round, err := f.reader.Round()
+	progress, err := f.reader.ScanProgress()
 	f.must(err)
-	return round
+	return progress
 }
 
 // Two leaders that found the same fault must not both send the notice, even at the same instant.
 func TestStaleWriteConflicts(t *testing.T) {
 	f := newFixture(t)
 	f.confirm(domain, badMX)
-	note := findings.Note{Watch: f.read(domain).Sent(findings.Change, f.now), Letter: findings.Change, Counted: true}
-	f.must(f.write(note, true))
-	wantKind(t, "second write", f.write(note, true), mail.Conflict)
+	update := findings.Update{Status: f.read(domain).AfterNotice(findings.NoticeChange, f.now), Notice: findings.NoticeChange, CountsTowardLimit: true}
+	f.must(f.write(update, true))
+	wantKind(t, "second write", f.write(update, true), mail.Conflict)
 }
 
 func TestChangedOwnershipConflicts(t *testing.T) {
 	f := newFixture(t)
-	fault := f.read(domain).After(findings.Findings{badMX}, f.now, f.rules)
-	wantKind(t, "fault of a removed domain", f.write(findings.Note{Watch: fault}, false), mail.Conflict)
+	fault := f.read(domain).AfterCheck(findings.Findings{badMX}, f.now, f.settings)
+	wantKind(t, "fault of a removed domain", f.write(findings.Update{Status: fault}, false), mail.Conflict)
 
 	f.removeDomain(domain)
-	removal := findings.Note{Watch: f.read(domain).Sent(findings.Removal, f.now), Letter: findings.Removal}
+	removal := findings.Update{Status: f.read(domain).AfterNotice(findings.NoticeRemoval, f.now), Notice: findings.NoticeRemoval}
 	wantKind(t, "removal notice for a domain that was added again", f.write(removal, true), mail.Conflict)
 }
 
 func TestOversizedRecordIsRejected(t *testing.T) {
 	f := newFixture(t)
-	w := f.read(domain).After(findings.Findings{mx(findings.Elsewhere, strings.Repeat("x", 256<<10))}, f.now, f.rules)
-	wantKind(t, "write", f.write(findings.Note{Watch: w}, true), mail.Limit)
+	status := f.read(domain).AfterCheck(findings.Findings{mx(findings.MXElsewhere, strings.Repeat("x", 256<<10))}, f.now, f.settings)
+	wantKind(t, "write", f.write(findings.Update{Status: status}, true), mail.Limit)
 }
 
 func TestEqualDetectsWhetherAWriteIsNeeded(t *testing.T) {
 	f := newFixture(t)
-	if w := (findings.Watch{Added: f.added}); !w.Equal(f.read(domain)) {
+	if status := (findings.DomainStatus{Added: f.added}); !status.Equal(f.read(domain)) {
 		t.Error("two empty records differ")
 	}
 	f.confirm(domain, badMX)
 	f.advance(day)
 	stored := f.read(domain)
-	if w := stored.After(findings.Findings{badMX}, f.now, f.rules); !w.Equal(stored) {
-		t.Errorf("an unchanged result changed the record: %+v", w)
+	if status := stored.AfterCheck(findings.Findings{badMX}, f.now, f.settings); !status.Equal(stored) {
+		t.Errorf("an unchanged result changed the record: %+v", status)
 	}
-	if w := stored.After(findings.Findings{goodMX}, f.now, f.rules); w.Equal(stored) {
+	if status := stored.AfterCheck(findings.Findings{goodMX}, f.now, f.settings); status.Equal(stored) {
 		t.Error("a changed result left the record equal")
 	}
 }
 
-func TestWatchesPaging(t *testing.T) {
+func TestStatusesPaging(t *testing.T) {
 	f := newFixture(t)
 	keys := f.addRecords()
 	for _, tc := range []struct {
@@ -97,26 +97,26 @@ func TestCorruptRecordIsIgnoredAndReplaced(t *testing.T) {
 	f.must(f.update(func(tx kv.Tx) error { return tx.Set([]byte("dns/alice\x00example.org"), []byte{0xff}) }))
 	f.wantNoRecords()
 	f.observe(domain, badMX)
-	f.wantState(findings.StateDoubted, f.now)
+	f.wantState(findings.StateUnconfirmed, f.now)
 }
 
-func TestForgetDeletesOneAccount(t *testing.T) {
+func TestDeleteAccountKeepsOtherAccounts(t *testing.T) {
 	f := newFixture(t)
 	keys := f.addRecords()
-	f.must(f.update(func(tx kv.Tx) error { return findings.Forget(tx, "al") }))
+	f.must(f.update(func(tx kv.Tx) error { return findings.DeleteAccount(tx, "al") }))
 	if got := f.keys("", findings.Key{}); !slices.Equal(got, keys[1:]) {
 		t.Errorf("remaining records = %v, want %v", got, keys[1:])
 	}
 }
 
-func TestWipeDeletesEverythingInBatches(t *testing.T) {
+func TestDeleteAllWorksInBatches(t *testing.T) {
 	f := newFixture(t)
 	f.addRecords()
-	f.must(f.decide(findings.Send))
-	f.must(f.update(findings.Advance{To: findings.Round{Began: f.now}}.Apply))
+	f.must(f.decide(findings.ActionSend))
+	f.must(f.update(findings.AdvanceScan{To: findings.ScanProgress{Started: f.now}}.Apply))
 	for _, want := range []int{4, 2, 0} { // four domains, the gate and the scan position
 		var got int
-		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.Wipe(tx, 4); return err }))
+		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.DeleteAll(tx, 4); return err }))
 		if got != want {
 			t.Errorf("Wipe deleted %d records, want %d", got, want)
 		}
@@ -126,15 +126,15 @@ func TestWipeDeletesEverythingInBatches(t *testing.T) {
 
 func TestScanPositionAdvancesAndRestarts(t *testing.T) {
 	f := newFixture(t)
-	position := findings.Round{Began: f.now, Domains: 10, Looked: 4, After: "d.example", Ended: f.now.Add(-day)}
-	f.must(f.update(findings.Advance{To: position}.Apply))
-	if got := f.round(); got != position {
+	position := findings.ScanProgress{Started: f.now, Domains: 10, Checked: 4, Cursor: "d.example", LastCompleted: f.now.Add(-day)}
+	f.must(f.update(findings.AdvanceScan{To: position}.Apply))
+	if got := f.scanProgress(); got != position {
 		t.Errorf("position = %+v, want %+v", got, position)
 	}
 
-	f.must(f.decide(findings.Anew))
-	if got, want := f.round(), (findings.Round{Domains: 10, Ended: position.Ended}); got != want {
+	f.must(f.decide(findings.ActionRescan))
+	if got, want := f.scanProgress(), (findings.ScanProgress{Domains: 10, LastCompleted: position.LastCompleted}); got != want {
 		t.Errorf("position after a restart = %+v, want %+v", got, want)
 	}
-	wantKind(t, "advance from the old position", f.update(findings.Advance{From: position, To: position}.Apply), mail.Conflict)
+	wantKind(t, "advance from the old position", f.update(findings.AdvanceScan{From: position, To: position}.Apply), mail.Conflict)
 }

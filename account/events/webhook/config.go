@@ -10,32 +10,32 @@ import (
 
 // Config are the settings under the key events.
 type Config struct {
-	Life     time.Duration `key:"life" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
-	Keep     int64         `key:"keep" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
-	Networks []string      `key:"networks" default:"" reload:"yes" doc:"Private or cluster-internal networks that webhooks may connect to, such as 10.1.2.0/24. Any customer can point a webhook at them, so list individual hosts."`
-	CAFile   string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for webhooks, in addition to the system trust store."`
+	Retention time.Duration `key:"life" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
+	MaxEvents int64         `key:"keep" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
+	Networks  []string      `key:"networks" default:"" reload:"yes" doc:"Private or cluster-internal networks that webhooks may connect to, such as 10.1.2.0/24. Any customer can point a webhook at them, so list individual hosts."`
+	CAFile    string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for webhooks, in addition to the system trust store."`
 }
 
 // Bounds of the settings.
 const (
-	leastLife = 48 * time.Hour
-	maxLife   = 365 * 24 * time.Hour
-	leastKeep = 100
-	maxKeep   = 100_000_000
+	minRetention  = 48 * time.Hour
+	maxRetention  = 365 * 24 * time.Hour
+	minEventLimit = 100
+	maxEventLimit = 100_000_000
 )
 
 // Check reports every impossible value; each text begins with its key.
 func (c Config) Check() error {
 	var errs []error
-	if c.Life < leastLife || c.Life > maxLife {
-		errs = append(errs, fmt.Errorf("life: %s is not allowed; use 2d to 365d", c.Life))
+	if c.Retention < minRetention || c.Retention > maxRetention {
+		errs = append(errs, fmt.Errorf("life: %s is not allowed; use 2d to 365d", c.Retention))
 	}
-	if c.Keep < leastKeep || c.Keep > maxKeep {
-		errs = append(errs, fmt.Errorf("keep: %d is not allowed; use %d to %d", c.Keep, leastKeep, maxKeep))
+	if c.MaxEvents < minEventLimit || c.MaxEvents > maxEventLimit {
+		errs = append(errs, fmt.Errorf("keep: %d is not allowed; use %d to %d", c.MaxEvents, minEventLimit, maxEventLimit))
 	}
-	for _, text := range c.Networks {
-		if _, err := smtpclient.ParseNetworks([]string{text}); err != nil {
-			errs = append(errs, fmt.Errorf("networks: %q is not a network; use a value such as 10.1.2.0/24", text))
+	for _, network := range c.Networks {
+		if _, err := smtpclient.ParseNetworks([]string{network}); err != nil {
+			errs = append(errs, fmt.Errorf("networks: %q is not a network; use a value such as 10.1.2.0/24", network))
 		}
 	}
 	return errors.Join(errs...)

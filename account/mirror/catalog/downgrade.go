@@ -8,23 +8,23 @@ import (
 	"bsmtpd/spool"
 )
 
-// TakeBack ends so many mirrors and copies, for a release that would keep them for ever. It says how many.
-func TakeBack(m *spool.Txn, most int) (int, error) {
-	mirrors, err := keysOf(m.Tx, kv.Prefix(mirrorRows), most)
+// Downgrade ends so many mirrors and copies, for a release that would keep them for ever. It says how many.
+func Downgrade(txn *spool.Txn, limit int) (int, error) {
+	mirrors, err := firstKeys(txn.Tx, kv.Prefix(mirrorPrefix), limit)
 	for _, key := range mirrors {
-		if login, domain, ok := bytes.Cut(key[len(mirrorRows):], []byte{0}); ok && err == nil {
-			_, err = LeaveDomain(m.Tx, m.Now, mail.Login(login), mail.Domain(domain))
+		if login, domain, ok := bytes.Cut(key[len(mirrorPrefix):], []byte{0}); ok && err == nil {
+			_, err = DeleteMirror(txn.Tx, txn.Now, mail.Login(login), mail.Domain(domain))
 		} else if err == nil {
-			err = m.Tx.Delete(key)
+			err = txn.Tx.Delete(key)
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	copies, err := keysOf(m.Tx, kv.Prefix(copyRows), most-len(mirrors))
+	copies, err := firstKeys(txn.Tx, kv.Prefix(copyPrefix), limit-len(mirrors))
 	for _, key := range copies {
 		if err == nil {
-			err = dropCopy(m, key)
+			err = deleteCopy(txn, key)
 		}
 	}
 	return len(mirrors) + len(copies), err

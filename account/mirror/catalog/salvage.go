@@ -8,21 +8,21 @@ import (
 )
 
 // DropUnreadable deletes the copies whose body a salvage could not read. The Tx must write through (kv.Direct).
-func DropUnreadable(m *spool.Txn) error {
-	return kv.Each(m.Tx, kv.Prefix(copyRows), func(key, value []byte) error {
+func DropUnreadable(txn *spool.Txn) error {
+	return kv.Each(txn.Tx, kv.Prefix(copyPrefix), func(key, value []byte) error {
 		var c Copy
-		_, p, ok := cutCopyKey(key)
+		_, id, ok := parseCopyKey(key)
 		if !ok || kv.Decode(value, &c) != nil {
 			return nil
 		}
 		var size int64
-		body, err := spool.Reader{R: m.Tx}.OpenBody(p.Body)
+		body, err := spool.Reader{R: txn.Tx}.OpenBody(id.Body)
 		if err == nil {
 			size, err = io.Copy(io.Discard, body)
 			body.Close()
 		}
-		if undecodable(err) || err == nil && size != c.Size {
-			return dropCopy(m, key)
+		if isUndecodable(err) || err == nil && size != c.Size {
+			return deleteCopy(txn, key)
 		}
 		return err
 	})

@@ -25,8 +25,8 @@ import (
 
 // A request is sent so often, unchanged, so that the server knows it again (RFC 5176 section 2.3).
 const (
-	tries      = 3
-	answerTime = 2 * time.Second
+	maxAttempts     = 3
+	responseTimeout = 2 * time.Second
 )
 
 // ErrNoSession says that the access server does not have the session.
@@ -39,9 +39,9 @@ type Server struct {
 	Secret  string
 }
 
-// Filter gives a session the filter of a name, which the server must have.
-func (s Server) Filter(ctx context.Context, login mail.Login, of *directory.Session, name string) error {
-	p, err := s.request(radius.CodeCoARequest, login, of)
+// SetFilter gives a session the filter of a name, which the server must have.
+func (s Server) SetFilter(ctx context.Context, login mail.Login, session *directory.Session, name string) error {
+	p, err := s.newRequest(radius.CodeCoARequest, login, session)
 	if err = errors.Join(err, rfc2865.FilterID_SetString(p, name)); err != nil {
 		return err
 	}
@@ -49,33 +49,33 @@ func (s Server) Filter(ctx context.Context, login mail.Login, of *directory.Sess
 }
 
 // Disconnect ends a session.
-func (s Server) Disconnect(ctx context.Context, login mail.Login, of *directory.Session) error {
-	p, err := s.request(radius.CodeDisconnectRequest, login, of)
+func (s Server) Disconnect(ctx context.Context, login mail.Login, session *directory.Session) error {
+	p, err := s.newRequest(radius.CodeDisconnectRequest, login, session)
 	if err != nil {
 		return err
 	}
 	return s.exchange(ctx, p, radius.CodeDisconnectACK)
 }
 
-// request names a session as its accounting did. All that is named must fit (section 3), and the login may have
+// newRequest names a session as its accounting did. All that is named must fit (section 3), and the login may have
 // lost its realm. So User-Name is sent only for want of an address: the ID alone may be another customer's, after the
 // access server has lost power.
-func (s Server) request(code radius.Code, login mail.Login, of *directory.Session) (*radius.Packet, error) {
+func (s Server) newRequest(code radius.Code, login mail.Login, session *directory.Session) (*radius.Packet, error) {
 	p := &radius.Packet{Code: code, Secret: []byte(s.Secret)}
 	p.Add(rfc2869.MessageAuthenticator_Type, make([]byte, md5.Size))
-	err := errors.Join(rfc2866.AcctSessionID_SetString(p, of.ID), rfc2869.EventTimestamp_Set(p, time.Now()))
-	if of.Address.Is4() {
-		err = errors.Join(err, rfc2865.FramedIPAddress_Set(p, of.Address.AsSlice()))
+	err := errors.Join(rfc2866.AcctSessionID_SetString(p, session.ID), rfc2869.EventTimestamp_Set(p, time.Now()))
+	if session.Address.Is4() {
+		err = errors.Join(err, rfc2865.FramedIPAddress_Set(p, session.Address.AsSlice()))
 	} else {
 		err = errors.Join(err, rfc2865.UserName_SetString(p, string(login)))
 	}
-	switch nas, _ := netip.ParseAddr(of.NAS); {
+	switch nas, _ := netip.ParseAddr(session.NAS); {
 	case nas.Is4():
 		return p, errors.Join(err, rfc2865.NASIPAddress_Set(p, nas.AsSlice()))
 	case nas.Is6():
 		return p, errors.Join(err, rfc3162.NASIPv6Address_Set(p, nas.AsSlice()))
 	}
-	return p, errors.Join(err, rfc2865.NASIdentifier_SetString(p, of.NAS))
+	return p, errors.Join(err, rfc2865.NASIdentifier_SetString(p, session.NAS))
 }
 
 // sign encodes a request. The Message-Authenticator is made while it and the authenticator are zero (section 3.4).
@@ -90,7 +90,7 @@ func sign(p *radius.Packet) ([]byte, error) {
 	return p.Encode()
 }
 
-func (s Server) exchange(ctx context.Context, p *radius.Packet, done radius.Code) error {
+func (s Server) exchange(ctx context.Context, p *radius.Packet, ackCode radius.Code) error {
 	// Each request has a socket of its own; the identifier only has to differ where the system gives a port twice.
 	p.Identifier = byte(time.Now().UnixMicro())
 	request, err := sign(p)
@@ -104,25 +104,25 @@ func (s Server) exchange(ctx context.Context, p *radius.Packet, done radius.Code
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	buf := make([]byte, radius.MaxPacketLength)
-	for range tries {
-		conn.SetDeadline(time.Now().Add(answerTime))
+	for range maxAttempts {
+		conn.SetDeadline(time.Now().Add(responseTimeout))
 		_, err := conn.Write(request)
 		for err == nil {
 			var n int
 			if n, err = conn.Read(buf); err == nil && radius.IsAuthenticResponse(buf[:n], request, p.Secret) {
-				return verdict(buf[:n], p.Secret, done)
+				return checkResponse(buf[:n], p.Secret, ackCode)
 			}
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return fmt.Errorf("%s: %w", s.Address, host.Plain(err))
 		}
 	}
-	return fmt.Errorf("no response from %s after %d requests; check that it accepts requests from this node and that the shared secret matches", s.Address, tries)
+	return fmt.Errorf("no response from %s after %d requests; check that it accepts requests from this node and that the shared secret matches", s.Address, maxAttempts)
 }
 
-func verdict(answer, secret []byte, done radius.Code) error {
-	p, err := radius.Parse(answer, secret)
-	if err != nil || p.Code == done {
+func checkResponse(response, secret []byte, ackCode radius.Code) error {
+	p, err := radius.Parse(response, secret)
+	if err != nil || p.Code == ackCode {
 		return err
 	}
 	switch cause, err := rfc3576.ErrorCause_Lookup(p); {

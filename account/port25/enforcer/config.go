@@ -24,14 +24,14 @@ type TestConfig struct {
 	Source   []string      `key:"source" default:"" reload:"yes" doc:"Source IPs for tests from this node, one for IPv4 and one for IPv6. Servers in an address family without a source IP are not tested. The firewall and line filter must let these addresses through, and customers must not intentionally relay for them. If empty, the system chooses."`
 	Port     int           `key:"port" default:"25" reload:"yes" doc:"Port to test."`
 	Pause    time.Duration `key:"pause" default:"5s" reload:"yes" doc:"Pause between the seven recipient addresses that a test tries. At most 30s."`
-	Every    time.Duration `key:"every" default:"90d" reload:"yes" doc:"Interval between routine tests of each server, at least 30d. One server is tested per minute. If 0, servers are tested only on request and after a complaint."`
+	Interval time.Duration `key:"every" default:"90d" reload:"yes" doc:"Interval between routine tests of each server, at least 30d. One server is tested per minute. If 0, servers are tested only on request and after a complaint."`
 }
 
 // RadiusConfig says how access servers are told.
 type RadiusConfig struct {
-	Filter  string         `key:"filter" default:"mail-closed" reload:"yes" doc:"Filter-Id for a blocked line. Each NAS must define a filter with this name that allows only the provider's servers to reach port 25."`
-	Open    string         `key:"open" default:"" reload:"yes" doc:"Filter-Id applied to a session when its block is lifted. If empty, the session is disconnected, and the customer reconnects without a filter."`
-	Servers []AccessServer `key:"servers" reload:"yes" doc:"Access servers (NAS) that accept CoA and Disconnect requests. Requests are sent only to these."`
+	Filter        string         `key:"filter" default:"mail-closed" reload:"yes" doc:"Filter-Id for a blocked line. Each NAS must define a filter with this name that allows only the provider's servers to reach port 25."`
+	UnblockFilter string         `key:"open" default:"" reload:"yes" doc:"Filter-Id applied to a session when its block is lifted. If empty, the session is disconnected, and the customer reconnects without a filter."`
+	Servers       []AccessServer `key:"servers" reload:"yes" doc:"Access servers (NAS) that accept CoA and Disconnect requests. Requests are sent only to these."`
 }
 
 // AccessServer is one of them.
@@ -50,40 +50,40 @@ func (s AccessServer) GoString() string { return s.String() }
 
 // Bounds of the settings.
 const (
-	maxPause      = 30 * time.Second
-	leastEvery    = 30 * 24 * time.Hour
-	maxServers    = 4096
-	maxFilterName = 253 // bytes, as much as an attribute holds
+	maxPause        = 30 * time.Second
+	minTestInterval = 30 * 24 * time.Hour
+	maxServers      = 4096
+	maxFilterName   = 253 // bytes, as much as an attribute holds
 )
 
 // Check reports every impossible value; each text begins with its key.
 func (c Config) Check() error {
 	var errs []error
-	when := func(wrong bool, key, format string, args ...any) {
-		if wrong {
+	failIf := func(invalid bool, key, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...)))
 		}
 	}
 	t, r := &c.Test, &c.Radius
 	_, err := mail.ParseDomain(t.Domain)
-	when(t.Domain != "" && err != nil, "test.domain", "%v", err)
+	failIf(t.Domain != "" && err != nil, "test.domain", "%v", err)
 	_, err = smtpclient.ParseNetworks(t.Networks)
-	when(err != nil, "test.networks", "%v", err)
-	when(t.Domain != "" && len(t.Networks) == 0, "test.networks", "list the networks of your customer lines; only servers in your own networks may be tested")
+	failIf(err != nil, "test.networks", "%v", err)
+	failIf(t.Domain != "" && len(t.Networks) == 0, "test.networks", "list the networks of your customer lines; only servers in your own networks may be tested")
 	_, err = smtpclient.ParseSources(t.Source)
-	when(err != nil, "test.source", "%q contains an invalid source IP; use a value such as 198.51.100.26", t.Source)
-	when(t.Port < 1 || t.Port > 65535, "test.port", "%d is not allowed; use 1 to 65535", t.Port)
-	when(t.Pause < 0 || t.Pause > maxPause, "test.pause", "%s is not allowed; use 0 to %s", t.Pause, maxPause)
-	when(t.Every != 0 && t.Every < leastEvery, "test.every", "%s is too short for routine tests; use 30d or more, or 0 to disable them", t.Every)
-	when(r.Filter == "" || len(r.Filter) > maxFilterName, "radius.filter", "use a name of 1 to %d bytes", maxFilterName)
-	when(len(r.Open) > maxFilterName || r.Open != "" && r.Open == r.Filter, "radius.open", "must differ from radius.filter and be at most %d bytes long", maxFilterName)
-	when(len(r.Servers) > maxServers, "radius.servers", "too many servers (%d); the maximum is %d", len(r.Servers), maxServers)
+	failIf(err != nil, "test.source", "%q contains an invalid source IP; use a value such as 198.51.100.26", t.Source)
+	failIf(t.Port < 1 || t.Port > 65535, "test.port", "%d is not allowed; use 1 to 65535", t.Port)
+	failIf(t.Pause < 0 || t.Pause > maxPause, "test.pause", "%s is not allowed; use 0 to %s", t.Pause, maxPause)
+	failIf(t.Interval != 0 && t.Interval < minTestInterval, "test.every", "%s is too short for routine tests; use 30d or more, or 0 to disable them", t.Interval)
+	failIf(r.Filter == "" || len(r.Filter) > maxFilterName, "radius.filter", "use a name of 1 to %d bytes", maxFilterName)
+	failIf(len(r.UnblockFilter) > maxFilterName || r.UnblockFilter != "" && r.UnblockFilter == r.Filter, "radius.open", "must differ from radius.filter and be at most %d bytes long", maxFilterName)
+	failIf(len(r.Servers) > maxServers, "radius.servers", "too many servers (%d); the maximum is %d", len(r.Servers), maxServers)
 	for i, s := range r.Servers {
 		key := fmt.Sprintf("radius.servers[%d]", i)
-		when(s.Name == "" || slices.ContainsFunc(r.Servers[:i], func(o AccessServer) bool { return o.Name == s.Name }), key+".name", "each NAS needs a unique name")
+		failIf(s.Name == "" || slices.ContainsFunc(r.Servers[:i], func(o AccessServer) bool { return o.Name == s.Name }), key+".name", "each NAS needs a unique name")
 		_, err = netip.ParseAddrPort(s.Address)
-		when(err != nil, key+".address", "%q is not an IP address and port; use a value such as 192.0.2.1:3799", s.Address)
-		when(s.Secret == "" && s.SecretFile == "", key+".secret", "missing; set secret or secret_file")
+		failIf(err != nil, key+".address", "%q is not an IP address and port; use a value such as 192.0.2.1:3799", s.Address)
+		failIf(s.Secret == "" && s.SecretFile == "", key+".secret", "missing; set secret or secret_file")
 	}
 	return errors.Join(errs...)
 }

@@ -1,0 +1,199 @@
+package mirror
+
+import (
+	"bytes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"math/bits"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/chacha20poly1305"
+
+	"bsmtpd/account/mirror/catalog"
+)
+
+// A copy is a file of age (https://age-encryption.org/v1) of
+//
+//	4 bytes  the length of a catalog.Metadata, big-endian
+//	         that head, the text, and zeros up to the next size class
+//
+// Its one stanza is age's for the X25519 key of the mirror, with a body that is encrypted once more, by the
+// secret of the hour in which it ends.
+
+const (
+	stanzaType       = "bsmtpd-hour"
+	maxMetadataBytes = 4 << 20 // bytes: no command of the log has a larger envelope
+	minPaddedSize    = 2 << 10
+)
+
+// paddedSize is the size to which a copy is filled up: there are eight from one power of two to the next.
+func paddedSize(size int64) int64 {
+	step := int64(1) << max(0, bits.Len64(uint64(size))-4)
+	return max(minPaddedSize, (size+step-1)/step*step)
+}
+
+var errWrongPassword = errors.New("wrong password")
+
+// saltedPassphrase is what wraps a private key.
+func saltedPassphrase(password string, secret *keySecret) string {
+	return hex.EncodeToString(secret.Salt[:]) + password
+}
+
+// generateKey makes a pair of keys.
+func generateKey(password string, secret *keySecret, workFactor int) (catalog.Key, error) {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return catalog.Key{}, err
+	}
+	recipient, err := age.NewScryptRecipient(saltedPassphrase(password, secret))
+	if err != nil {
+		return catalog.Key{}, err
+	}
+	recipient.SetWorkFactor(workFactor)
+	r, err := age.EncryptReader(bytes.NewReader([]byte(identity.String())), recipient)
+	if err != nil {
+		return catalog.Key{}, err
+	}
+	wrapped, err := io.ReadAll(r)
+	return catalog.Key{ID: secret.ID, Public: identity.Recipient().String(), Wrapped: wrapped}, err
+}
+
+// unwrapKey gives the private half, or errWrongPassword.
+func unwrapKey(key *catalog.Key, password string, secret *keySecret) (*age.X25519Identity, error) {
+	scryptIdentity, err := age.NewScryptIdentity(saltedPassphrase(password, secret))
+	if err != nil {
+		return nil, err
+	}
+	scryptIdentity.SetMaxWorkFactor(maxWorkFactor)
+	r, err := age.Decrypt(bytes.NewReader(key.Wrapped), scryptIdentity)
+	if noMatch := (*age.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
+		return nil, errWrongPassword
+	}
+	if err != nil {
+		return nil, err
+	}
+	data, err := io.ReadAll(r)
+	if err != nil {
+		return nil, err
+	}
+	return age.ParseX25519Identity(string(data))
+}
+
+// hourlyKey is a half of a mirror's key together with the secret of an hour.
+type hourlyKey struct {
+	public  *age.X25519Recipient
+	private *age.X25519Identity
+	secret  [32]byte
+}
+
+// newCipher is for one stanza. Its argument is a share that age has drawn for it, so the nonce can be zero.
+func (h *hourlyKey) newCipher(s *age.Stanza) (cipher.AEAD, []byte, error) {
+	if len(s.Args) != 1 {
+		return nil, nil, age.ErrIncorrectIdentity
+	}
+	key, err := hkdf.Key(sha256.New, h.secret[:], []byte(s.Args[0]), stanzaType, chacha20poly1305.KeySize)
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err := chacha20poly1305.New(key)
+	return c, make([]byte, chacha20poly1305.NonceSize), err
+}
+
+// Wrap implements age.Recipient.
+func (h *hourlyKey) Wrap(fileKey []byte) ([]*age.Stanza, error) {
+	stanzas, err := h.public.Wrap(fileKey)
+	if err != nil {
+		return nil, err
+	}
+	c, nonce, err := h.newCipher(stanzas[0])
+	if err != nil {
+		return nil, err
+	}
+	return []*age.Stanza{{Type: stanzaType, Args: stanzas[0].Args, Body: c.Seal(nil, nonce, stanzas[0].Body, nil)}}, nil
+}
+
+// Unwrap implements age.Identity.
+func (h *hourlyKey) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	if len(stanzas) != 1 || stanzas[0].Type != stanzaType {
+		return nil, age.ErrIncorrectIdentity
+	}
+	c, nonce, err := h.newCipher(stanzas[0])
+	if err != nil {
+		return nil, err
+	}
+	inner, err := c.Open(nil, nonce, stanzas[0].Body, nil)
+	if err != nil {
+		return nil, age.ErrIncorrectIdentity
+	}
+	return h.private.Unwrap([]*age.Stanza{{Type: "X25519", Args: stanzas[0].Args, Body: inner}})
+}
+
+// seal gives a copy for the hour of p, and encrypts while that is read. text has head.Size bytes.
+func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Reader) (io.Reader, error) {
+	recipient, err := age.ParseX25519Recipient(public)
+	if err != nil {
+		return nil, err
+	}
+	encoded := meta.Encode()
+	prefix := append(binary.BigEndian.AppendUint32(nil, uint32(len(encoded))), encoded...)
+	size := int64(len(prefix)) + meta.Size
+	plaintext := io.MultiReader(bytes.NewReader(prefix), &exactReader{data, meta.Size}, io.LimitReader(zeroReader{}, paddedSize(size)-size))
+	return age.EncryptReader(plaintext, &hourlyKey{public: recipient, secret: secret.Chain})
+}
+
+// unseal opens a copy of the hour of p. No byte of the text is given before it is known to be as it was
+// written, and one that is cut short ends with an error.
+func unseal(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (meta catalog.Metadata, data io.Reader, err error) {
+	r, err := age.Decrypt(sealed, &hourlyKey{private: identity, secret: secret.Chain})
+	if err != nil {
+		return meta, nil, err
+	}
+	var length uint32
+	if err := binary.Read(r, binary.BigEndian, &length); err != nil {
+		return meta, nil, err
+	}
+	if length > maxMetadataBytes {
+		return meta, nil, fmt.Errorf("envelope too large (%d bytes)", length)
+	}
+	encoded := make([]byte, length)
+	if _, err := io.ReadFull(r, encoded); err != nil {
+		return meta, nil, err
+	}
+	if err := meta.Decode(encoded); err != nil {
+		return meta, nil, err
+	}
+	return meta, &exactReader{r, meta.Size}, nil
+}
+
+// exactReader reads so many bytes, and fails where there are less.
+type exactReader struct {
+	r         io.Reader
+	remaining int64
+}
+
+// errTruncated is not io.ErrUnexpectedEOF, which age takes for the end.
+var errTruncated = errors.New("message data is truncated")
+
+func (e *exactReader) Read(buf []byte) (int, error) {
+	if e.remaining <= 0 {
+		return 0, io.EOF
+	}
+	n, err := e.r.Read(buf[:min(int64(len(buf)), e.remaining)])
+	if e.remaining -= int64(n); e.remaining > 0 && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)) {
+		err = errTruncated
+	}
+	return n, err
+}
+
+type zeroReader struct{}
+
+func (zeroReader) Read(buf []byte) (int, error) {
+	clear(buf)
+	return len(buf), nil
+}

@@ -1,0 +1,278 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// Each node brings its own parts into line with the rows and with its clock. It needs no leader for that:
+// nobody can keep an hour's key alive by keeping the cluster from deciding.
+
+const (
+	reconcileInterval = time.Minute
+	startupTimeout    = 2 * time.Second // a start waits so long for parts of other nodes
+
+	// orphanGracePeriod after a part that no row names was first seen, no command can name it any more.
+	orphanGracePeriod = time.Hour
+
+	// unconfirmedWarningDelay after a key was doomed, the operator hears of nodes that have not confirmed.
+	unconfirmedWarningDelay = time.Minute
+)
+
+// reconcilerState is what one look leaves to the next.
+type reconcilerState struct {
+	orphans map[catalog.KeyID]mail.Time // since when
+	pending bool                        // something is to be done again
+
+	// Nothing else can have changed while these are the same.
+	version uint64
+	hour    catalog.Hour
+	secrets *map[catalog.KeyID]keySecret
+}
+
+// Wake says that a mirror was changed. It does not block.
+func (s *Service) Wake() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// ReconcileAtStartup destroys what was doomed or has ended while the node was away. It is called before the node serves,
+// when its rows are up to date.
+func (s *Service) ReconcileAtStartup(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
+	defer cancel()
+	s.reconcile(ctx)
+}
+
+// Run looks after the parts, and sends what was asked for, until ctx ends. begun is closed after Begin.
+func (s *Service) Run(ctx context.Context, started <-chan struct{}) error {
+	if !s.awaitStartup(ctx, started) {
+		return nil
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case j := <-s.jobs:
+				wg.Go(func() { j.run(ctx) })
+			}
+		}
+	})
+	for state := &s.reconciler; ; {
+		now := s.Cluster.Now()
+		t := time.NewTimer(min(reconcileInterval, catalog.FirstLiveHour(now).Start().Sub(now)))
+		select {
+		case <-ctx.Done():
+			t.Stop()
+			return nil
+		case <-s.wake:
+			t.Stop()
+			state.pending = true
+		case <-t.C:
+		}
+		if state.pending || state.version != s.Cluster.DirectoryVersion() || state.hour != catalog.FirstLiveHour(s.Cluster.Now()) || state.secrets != s.secrets.byID.Load() {
+			s.reconcile(ctx)
+		}
+	}
+}
+
+// awaitStartup destroys the hours that are over while a node waits for a majority, which may never come.
+func (s *Service) awaitStartup(ctx context.Context, started <-chan struct{}) bool {
+	t := time.NewTicker(reconcileInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-started:
+			return true
+		case <-t.C:
+		}
+		first := catalog.FirstLiveHour(s.Cluster.Now())
+		err := s.secrets.update(func(secrets map[catalog.KeyID]keySecret) {
+			for id, secret := range secrets {
+				secrets[id] = secret.advanceTo(first)
+			}
+		})
+		if err != nil {
+			s.Log.Error("mirror key maintenance failed; copies may remain readable past their retention period", "error", err)
+		}
+	}
+}
+
+// Warnings are what an operator has to know.
+func (s *Service) Warnings() (warnings []string) {
+	if w := s.warnings.Load(); w != nil {
+		warnings = slices.Clone(*w)
+	}
+	if err := s.Cluster.MayMirror(); err != nil && s.Cluster.HasMirrors() {
+		warnings = append(warnings, "mirrors are configured, but copies are not being created or deleted: "+err.Error())
+	}
+	return warnings
+}
+
+func (s *Service) reconcile(ctx context.Context) {
+	state := &s.reconciler
+	state.version, state.hour, state.secrets = s.Cluster.DirectoryVersion(), catalog.FirstLiveHour(s.Cluster.Now()), s.secrets.byID.Load()
+	appliedTime := s.Cluster.Stands()
+	var readErr error
+	live := map[catalog.KeyID]mail.Domain{}
+	for m := range s.Catalog().Mirrors("", nil, &readErr) {
+		live[m.Key.ID] = m.Domain
+	}
+	for m := range s.Catalog().RetainedMirrors(&readErr) {
+		live[m.Key.ID] = m.Domain
+	}
+	revoked := slices.Collect(s.Catalog().RevokedKeys("", &readErr)) // behind the living: one that ends between is in both
+	for _, key := range revoked {
+		delete(live, key.Ref.Key)
+	}
+	if readErr != nil { // its key must not be taken for a stray
+		appliedTime = 0
+	}
+	var warnings []string
+	err := s.destroySecrets(live, revoked, appliedTime)
+	if err == nil {
+		s.confirmDestroyed(ctx, revoked)
+	}
+	missing, fetchErr := s.fetchMissing(ctx, live)
+	if err = errors.Join(err, fetchErr, readErr); err != nil {
+		warnings = append(warnings, fmt.Sprintf("mirror key maintenance failed, so copies may remain readable past their retention period: %v", err))
+	}
+	if len(missing) > 0 {
+		warnings = append(warnings, fmt.Sprintf("no reachable node has the key for %s, so no copies are being made; "+
+			"start any nodes that are down, or after a restore set a new password for each mirror (bsmtpd mirror list)", describeMirrors(missing)))
+	}
+	warnings = append(warnings, s.unconfirmedWarnings(revoked)...)
+	s.warnings.Store(&warnings)
+	state.pending = len(warnings)+len(revoked)+len(state.orphans) > 0
+}
+
+// destroySecrets drops the parts of doomed keys and strays, and the hours that are over. The rows are those of
+// a time.
+func (s *Service) destroySecrets(live map[catalog.KeyID]mail.Domain, revoked []catalog.RevokedKey, appliedTime mail.Time) error {
+	state, now := &s.reconciler, s.Cluster.Now()
+	orphans := map[catalog.KeyID]mail.Time{}
+	defer func() { state.orphans = orphans }()
+	return s.secrets.update(func(secrets map[catalog.KeyID]keySecret) {
+		for _, key := range revoked {
+			delete(secrets, key.Ref.Key)
+		}
+		for id, secret := range secrets {
+			secrets[id] = secret.advanceTo(state.hour)
+			if _, referenced := live[id]; referenced {
+				continue
+			}
+			if orphans[id] = state.orphans[id]; orphans[id] == 0 {
+				orphans[id] = now
+			}
+			if appliedTime.Sub(orphans[id]) > orphanGracePeriod {
+				delete(secrets, id)
+			}
+		}
+	})
+}
+
+// confirmDestroyed tells the others what is gone here. What they do not hear is told at the next look.
+func (s *Service) confirmDestroyed(ctx context.Context, revoked []catalog.RevokedKey) {
+	var keys []catalog.KeyRef
+	for _, key := range revoked {
+		if !slices.Contains(key.ConfirmedBy, s.Node) {
+			keys = append(keys, key.Ref)
+		}
+	}
+	for batch := range slices.Chunk(keys, catalog.MaxBatch) {
+		callCtx, cancel := context.WithTimeout(ctx, rpcTimeout)
+		err := command.Do(callCtx, s.Cluster, catalog.ConfirmDestroyed{Node: s.Node, Keys: batch})
+		if cancel(); err != nil {
+			s.Log.Info("mirror keys destroyed locally; will confirm to the cluster later", "error", err)
+			return
+		}
+	}
+}
+
+// fetchMissing asks for the parts that this node lacks, and names the domains for which it has got none.
+func (s *Service) fetchMissing(ctx context.Context, live map[catalog.KeyID]mail.Domain) (missing []mail.Domain, err error) {
+	var want []catalog.KeyID
+	for id := range live {
+		if secret, ok := s.secrets.get(id); !ok || secret.Hour > s.reconciler.hour {
+			want = append(want, id)
+		}
+	}
+	for batch := range slices.Chunk(want, maxRPCSecrets) {
+		err = errors.Join(err, s.fetchSecrets(ctx, batch))
+	}
+	for _, id := range want {
+		if !s.HasSecret(id) {
+			missing = append(missing, live[id])
+		}
+	}
+	return missing, err
+}
+
+// unconfirmedWarnings tells of each node that has not confirmed for a while.
+func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []string) {
+	nodes, domainsByNode := s.Nodes(), map[string][]mail.Domain{}
+	for _, key := range revoked {
+		if s.Cluster.Now().Sub(key.At) < unconfirmedWarningDelay {
+			continue
+		}
+		for _, node := range key.UnconfirmedNodes(nodes) {
+			if node != s.Node { // it has just tried to say so
+				domainsByNode[node] = append(domainsByNode[node], key.Domain)
+			}
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(domainsByNode)) {
+		warnings = append(warnings, fmt.Sprintf("node %s has not confirmed destroying the old key for %s; start the node, or wipe its disk and remove it from the cluster", node, describeMirrors(domainsByNode[node])))
+	}
+	return warnings
+}
+
+// describeMirrors names some.
+func describeMirrors(domains []mail.Domain) string {
+	const maxNames = 3
+	slices.Sort(domains)
+	domains = slices.Compact(domains)
+	var names []string
+	for _, domain := range domains[:min(maxNames, len(domains))] {
+		names = append(names, string(domain))
+	}
+	switch list := strings.Join(names, ", "); {
+	case len(domains) == 1:
+		return "the mirror of " + list
+	case len(domains) > maxNames:
+		return fmt.Sprintf("the mirrors of %s and %d more", list, len(domains)-maxNames)
+	default:
+		return "the mirrors of " + list
+	}
+}
+
+// Expire removes copies whose time is over or whose key is doomed. Whoever keeps house calls it.
+func (s *Service) Expire(ctx context.Context) error {
+	for s.Cluster.MayMirror() == nil {
+		c, err := s.Catalog().NextExpire(s.Cluster.Now(), s.Nodes())
+		if err != nil || c == nil {
+			return err
+		}
+		if n, err := command.Propose(ctx, s.Cluster, *c); err != nil || n < catalog.MaxBatch {
+			return err
+		}
+	}
+	return nil
+}

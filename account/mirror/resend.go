@@ -1,0 +1,144 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// maxJobs are at work on one node.
+const maxJobs = 32
+
+// PreviewResend says what Send would do. It needs no password, for it opens nothing.
+func (s *Service) PreviewResend(ctx context.Context, m *catalog.Mirror, req catalog.ResendRequest) (catalog.DecisionCounts, error) {
+	if _, err := s.secretFor(m); err != nil {
+		return catalog.DecisionCounts{}, err
+	}
+	j := &resendJob{Service: s, mirror: m, request: req}
+	return j.plan(ctx)
+}
+
+func (s *Service) secretFor(m *catalog.Mirror) (keySecret, error) {
+	secret, ok := s.secrets.get(m.Key.ID)
+	if !ok {
+		s.Wake()
+		return secret, mail.Fail(mail.Conflict, fmt.Sprintf("no reachable node has the mirror key for %s; if all nodes are up, the copies are lost and the mirror needs a new password", m.Domain))
+	}
+	return secret, nil
+}
+
+// Resend begins to queue the mail of a period again, and says how much that is. It goes on when the caller has
+// left; the mirror's catalog.State tells how far it is. A wrong password is an error of Kind Invalid.
+func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.ResendRequest, password, by string) (counts catalog.DecisionCounts, err error) {
+	secret, err := s.secretFor(m)
+	if err != nil {
+		return counts, err
+	}
+	select {
+	case s.jobSlots <- struct{}{}:
+	default:
+		return counts, mail.Fail(mail.Unavailable, fmt.Sprintf("this node is already resending mail for %d domains; try again in a few minutes", maxJobs))
+	}
+	defer func() {
+		if err != nil {
+			<-s.jobSlots
+		}
+	}()
+	j := &resendJob{Service: s, mirror: m, request: req}
+	if err := command.Do(ctx, s.Cluster, catalog.CountPasswordAttempt{Ref: m.Ref(), Domain: m.Domain}); err != nil {
+		return counts, err
+	}
+	err = s.withHashSlot(ctx, func() (err error) {
+		j.identity, err = unwrapKey(&m.Key, normalizePassword(password), &secret)
+		return err
+	})
+	if errors.Is(err, errWrongPassword) {
+		s.Log.Info("wrong mirror password", "domain", string(m.Domain), "by", by)
+		return counts, mail.Fail(mail.Invalid, fmt.Sprintf("password: wrong password for the mirror of %s", m.Domain))
+	}
+	if err != nil {
+		return counts, err
+	}
+	// An earlier one ends here, so that the rows which are read next say all that it has sent.
+	j.status = catalog.ResendStatus{JobID: s.randomID(), Since: req.Since, Until: req.Until}
+	if err := command.Do(ctx, s.Cluster, catalog.ReportResend{Ref: m.Ref(), Domain: m.Domain, Status: j.status, By: by}); err != nil {
+		return counts, err
+	}
+	if counts, err = j.plan(ctx); err != nil {
+		return counts, err
+	}
+	j.status.Total = counts[catalog.Resend]
+	if err := j.report(ctx); err != nil {
+		return counts, err
+	}
+	s.jobs <- j // there is room for all that are busy
+	return counts, nil
+}
+
+// plan chooses the copies, and finds what an earlier job has left in the queue.
+func (j *resendJob) plan(ctx context.Context) (counts catalog.DecisionCounts, err error) {
+	now := j.Cluster.Now()
+	for c := range j.Catalog().Copies(j.mirror.Ref(), &err) {
+		if ctx.Err() != nil {
+			return counts, ctx.Err()
+		}
+		if c.LastResendID != 0 && j.isQueued(c.LastResendID) {
+			j.queued.add(c.LastResendID, c.Size)
+		}
+		if c.Expires <= now || c.At > j.request.Until {
+			continue
+		}
+		hist, err := j.messageHistory(&c)
+		if err != nil {
+			return counts, err
+		}
+		decision := j.request.Decide(&c, hist)
+		if counts[decision]++; decision == catalog.Resend {
+			j.todo = append(j.todo, c)
+		}
+	}
+	if isBroken(err) {
+		j.Log.Error("skipping corrupt mirror copy", "domain", string(j.mirror.Domain), "error", err)
+		j.status.Unreadable, err = 1, nil
+	}
+	return counts, err
+}
+
+func (j *resendJob) messageHistory(c *catalog.Copy) (hist catalog.MessageHistory, err error) {
+	if hist.Events, err = j.historyEvents(c.MessageID); err == nil && c.LastResendID != 0 {
+		hist.ResendEvents, err = j.historyEvents(c.LastResendID)
+	}
+	if err != nil {
+		return hist, err
+	}
+	queues, err := j.Cluster.Spool().QueuesContaining(c.MessageID)
+	hist.Queued = slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.Login() == j.mirror.Login && q.IsFetchable() })
+	return hist, err
+}
+
+// historyEvents are those of a message. Where the history is damaged, it knows none.
+func (j *resendJob) historyEvents(id mail.ID) (events []history.Event, err error) {
+	entries, err := j.Cluster.History().Lookup(history.AttemptID{ID: id}, j.mirror.Login)
+	if err != nil && !isBroken(err) {
+		return nil, err
+	}
+	for _, e := range entries {
+		events = append(events, e.Events...)
+	}
+	return events, nil
+}
+
+// isQueued reports whether a message waits for the customer's server.
+func (j *resendJob) isQueued(id mail.ID) bool {
+	_, found, err := j.Cluster.Spool().Message(spool.AccountQueue(j.mirror.Login), id)
+	return found || err != nil
+}
+
+func isBroken(err error) bool { return mail.KindOf(err) == mail.Broken }

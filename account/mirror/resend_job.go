@@ -1,0 +1,311 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"filippo.io/age"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A day's mail may be more than an account's quota, and a full account refuses new mail. So a job fills half
+// of the room that there is, and goes on as its messages leave.
+
+const (
+	maxQueued          = 1000 // messages of a mirror that wait at a time
+	quotaPollInterval  = 200 * time.Millisecond
+	heartbeatInterval  = catalog.HeartbeatTimeout / 3
+	triggerInterval    = 5 * time.Minute          // the queue is tried, while a job waits for it
+	stallTimeout       = time.Hour                // nothing has left: the private key does not stay in memory for that
+	retryInterval      = time.Second              // where the cluster has not answered,
+	retryTimeout       = catalog.HeartbeatTimeout // so long
+	finalReportTimeout = 2 * time.Second          // of a job whose node stops
+)
+
+// resendJob is one catalog.ResendStatus.
+type resendJob struct {
+	*Service
+	mirror   *catalog.Mirror
+	request  catalog.ResendRequest
+	identity *age.X25519Identity
+	status   catalog.ResendStatus
+
+	todo        []catalog.Copy
+	queued      queuedSet
+	seen        map[recipientKey]bool // a message that was released at the second try has two copies
+	lastReport  time.Time
+	lastTrigger time.Time
+}
+
+type recipientKey struct {
+	id mail.ID
+	to mail.Address
+}
+
+// queuedSet are messages from copies that have not left.
+type queuedSet struct {
+	sizes map[mail.ID]int64
+	bytes int64
+}
+
+func (q *queuedSet) add(id mail.ID, size int64) {
+	if q.sizes == nil {
+		q.sizes = map[mail.ID]int64{}
+	}
+	q.sizes[id], q.bytes = size, q.bytes+size
+}
+
+// prune drops those that are not there any more, and reports whether there were some.
+func (q *queuedSet) prune(isQueued func(mail.ID) bool) (pruned bool) {
+	for id, size := range q.sizes {
+		if !isQueued(id) {
+			delete(q.sizes, id)
+			q.bytes, pruned = q.bytes-size, true
+		}
+	}
+	return pruned
+}
+
+var (
+	errStalled  = errors.New("the queue is stalled")
+	errTooLarge = errors.New("the message exceeds the account's quota")
+)
+
+// unreadableError is why a copy cannot be opened.
+type unreadableError struct{ error }
+
+func (j *resendJob) run(ctx context.Context) {
+	defer func() { <-j.jobSlots }()
+	j.seen = map[recipientKey]bool{}
+	var err error
+	for i := 0; i < len(j.todo) && err == nil; i++ {
+		if err = j.heartbeat(ctx); err == nil {
+			err = j.resend(ctx, &j.todo[i])
+		}
+	}
+	switch {
+	case err == nil:
+		j.status.Outcome = catalog.Finished
+	case errors.Is(err, errStalled):
+		j.status.Outcome = catalog.Stalled
+	default:
+		j.status.Outcome = catalog.Interrupted
+	}
+	log := j.Log
+	if err != nil {
+		log = log.With("error", err)
+	}
+	log.Info("mirror resend finished", "domain", string(j.mirror.Domain), "end", string(j.status.Outcome), "of", j.status.Total)
+	for start := time.Now(); ; {
+		reportCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalReportTimeout)
+		err := j.report(reportCtx)
+		if cancel(); !isTemporary(err) || time.Since(start) > retryTimeout || host.Sleep(ctx, retryInterval) != nil {
+			return // one that is not heard of counts as interrupted
+		}
+	}
+}
+
+func isTemporary(err error) bool {
+	return mail.KindOf(err) == mail.Unavailable || mail.KindOf(err) == mail.Limit
+}
+
+func (j *resendJob) report(ctx context.Context) error {
+	j.lastReport = time.Now()
+	return command.Do(ctx, j.Cluster, catalog.ReportResend{Ref: j.mirror.Ref(), Domain: j.mirror.Domain, Status: j.status})
+}
+
+// heartbeat says now and then that the job goes on; an error: it is not to.
+func (j *resendJob) heartbeat(ctx context.Context) error {
+	if s, err := j.Catalog().State(j.mirror.Ref()); err == nil && s.IsCurrentJob(j.status.JobID) && time.Since(j.lastReport) < heartbeatInterval {
+		return ctx.Err()
+	}
+	if err := j.report(ctx); !isTemporary(err) {
+		return err
+	}
+	return ctx.Err()
+}
+
+// resend queues one copy, or counts why not. An error ends the job.
+func (j *resendJob) resend(ctx context.Context, c *catalog.Copy) error {
+	var failingSince time.Time
+	for {
+		err := j.tryResend(ctx, c)
+		unreadable := unreadableError{}
+		switch {
+		case err == nil, mail.KindOf(err) == mail.Exists: // by a try whose answer was lost
+			j.triggerDelivery(ctx)
+			return nil
+		case errors.Is(err, errTooLarge), mail.KindOf(err) == mail.OverQuota:
+			j.status.TooLarge++
+			return nil
+		case errors.As(err, &unreadable), mail.KindOf(err) == mail.Conflict:
+			j.Log.Warn("cannot resend mirror copy", "domain", string(j.mirror.Domain), "id", c.MessageID.String(), "error", err)
+			j.status.Unreadable++
+			return nil
+		case failingSince.IsZero():
+			failingSince = time.Now()
+		}
+		if !isTemporary(err) || time.Since(failingSince) > retryTimeout || host.Sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
+}
+
+func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
+	secret, ok := j.secrets.get(j.mirror.Key.ID)
+	if !ok {
+		return catalog.NoMirrorError(j.mirror.Domain)
+	}
+	if secret.Hour > c.Hour {
+		return unreadableError{errors.New("the hourly key for this copy has been destroyed")}
+	}
+	secret = secret.advanceTo(c.Hour)
+	sealed, err := j.Cluster.Spool().OpenBody(c.Body)
+	if err != nil {
+		return unreadableError{err}
+	}
+	defer sealed.Close()
+	meta, data, err := unseal(j.identity, &secret, sealed)
+	if err != nil {
+		return unreadableError{err}
+	}
+	cmd, err := j.buildEnqueue(c, &meta)
+	if err != nil {
+		return err
+	}
+	size := meta.Size + int64(len(meta.PrependHeaders)) - meta.Skip
+	if len(cmd.Enqueue.Targets) > 0 {
+		if err := j.waitForQuota(ctx, cmd.Enqueue.Targets[0].Queue, size); err != nil {
+			return err
+		}
+	}
+	result, err := j.Cluster.Resend(ctx, catalog.MarkResent{Ref: j.mirror.Ref(), Domain: j.mirror.Domain, JobID: j.status.JobID, Copy: c.CopyID, ResendCount: c.ResendCount}, cmd, errorTaggingReader{data})
+	if err != nil || result.ID == 0 {
+		return err
+	}
+	j.resent.Inc()
+	j.queued.add(result.ID, size)
+	for _, r := range cmd.Enqueue.Targets[0].To {
+		j.seen[recipientKey{c.MessageID, r.Address}] = true
+	}
+	return nil
+}
+
+// errorTaggingReader tells a text that cannot be read from a cluster that does not take it.
+type errorTaggingReader struct{ io.Reader }
+
+func (r errorTaggingReader) Read(buf []byte) (int, error) {
+	n, err := r.Reader.Read(buf)
+	if err != nil && err != io.EOF {
+		err = unreadableError{err}
+	}
+	return n, err
+}
+
+// buildEnqueue is a copy as it is queued, where the domain's mail goes now. Its sender was answered long ago, and hears
+// nothing of it. It has no targets if all its recipients get it anyway.
+func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool.EnqueueFiltered, error) {
+	login := j.mirror.Login
+	domain, err := j.Cluster.Directory().Domain(j.mirror.Domain)
+	if err != nil {
+		return spool.EnqueueFiltered{}, err
+	}
+	if domain == nil {
+		return spool.EnqueueFiltered{}, catalog.NoMirrorError(j.mirror.Domain)
+	}
+	var waiting []spool.Recipient
+	for _, q := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
+		if m, found, _ := j.Cluster.Spool().Message(q, c.MessageID); found && !j.request.Force { // one that cannot be read waits for nobody
+			waiting = append(waiting, m.To...)
+		}
+	}
+	var to []mail.Recipient
+	for _, r := range meta.Envelope.To {
+		if !j.seen[recipientKey{c.MessageID, r.Address}] && !slices.ContainsFunc(waiting, func(w spool.Recipient) bool { return w.Address == r.Address }) {
+			r.Notify = mail.NotifyNever
+			to = append(to, r)
+		}
+	}
+	if len(to) == 0 {
+		return spool.EnqueueFiltered{}, nil
+	}
+	e := meta.Envelope
+	e.To = nil
+	target := spool.Target{Queue: spool.InboundQueue(login, domain.Kind != directory.KindPush), To: to}
+	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: meta.Size}, Copies: []spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.Skip}}}, nil
+}
+
+// waitForQuota returns when a message can be queued and leaves room for new mail. Only into an empty queue may it
+// take more than half: else a large one would never come.
+func (j *resendJob) waitForQuota(ctx context.Context, q spool.QueueName, size int64) error {
+	for lastProgress := time.Now(); ; {
+		free, deliverable, err := j.quotaLeft()
+		if err != nil {
+			return err
+		}
+		queuedBytes := j.queued.bytes
+		half := (free + queuedBytes) / 2
+		switch {
+		case queuedBytes+size <= half && size <= free && (q.IsMailbox() || len(j.queued.sizes) < maxQueued):
+			return nil
+		case q.IsMailbox() && size > half:
+			return errTooLarge
+		case q.IsMailbox(), time.Since(lastProgress) > stallTimeout:
+			return errStalled
+		case j.queued.prune(j.isQueued):
+			lastProgress = time.Now()
+			continue
+		case size > free+deliverable:
+			return errTooLarge
+		case deliverable == 0:
+			return nil
+		}
+		j.triggerDelivery(ctx)
+		if err := errors.Join(j.heartbeat(ctx), host.Sleep(ctx, min(quotaPollInterval+time.Since(lastProgress)/20, heartbeatInterval/4))); err != nil {
+			return err
+		}
+		if newFree, _, err := j.quotaLeft(); err == nil && newFree > free { // other mail has left
+			lastProgress = time.Now()
+		}
+	}
+}
+
+// quotaLeft is what the account has free, and what its server may still take.
+func (j *resendJob) quotaLeft() (free, deliverable int64, err error) {
+	a, err := j.Cluster.Directory().Account(j.mirror.Login)
+	if err != nil {
+		return 0, 0, err
+	}
+	if a == nil {
+		return 0, 0, catalog.NoMirrorError(j.mirror.Domain)
+	}
+	q, _, err := j.Cluster.Spool().Queue(spool.AccountQueue(a.Login))
+	if err != nil {
+		return 0, 0, err
+	}
+	if q.Messages > q.Held {
+		deliverable = q.Bytes
+	}
+	used, err := j.Cluster.Quota().Usage(a.Login)
+	return j.Limits().QuotaOf(a) - used.Bytes, deliverable, err
+}
+
+// triggerDelivery has the queue tried: the server was away, so the next attempt may be 20 minutes off.
+func (j *resendJob) triggerDelivery(ctx context.Context) {
+	if time.Since(j.lastTrigger) < triggerInterval {
+		return
+	}
+	_, err := command.Propose(ctx, j.Cluster, spool.Trigger{Queue: spool.AccountQueue(j.mirror.Login), Cause: spool.CauseOperator})
+	if !isTemporary(err) {
+		j.lastTrigger = time.Now()
+	}
+}

@@ -1,0 +1,169 @@
+package port25
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"net/netip"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// The rows of this package.
+//
+//	accD/<login>                    Dossier
+//	accN/<login>\0<case><number>    Note of a case; both numbers have four bytes
+//	accT/<login>\0<address>         the lines of the latest Trial
+//	accB/<login>                    1: the dossier is busy, an index
+//	accK/<token>                    login: whose Trial has the token, an index
+//	accX/                           usual: how long the export was, a hint
+const (
+	recordPrefix     = "accD/"
+	notePrefix       = "accN/"
+	transcriptPrefix = "accT/"
+	activePrefix     = "accB/"
+	tokenPrefix      = "accK/"
+	baselineKey      = "accX/"
+)
+
+func key[S ~string](prefix string, rest S) []byte { return append([]byte(prefix), rest...) }
+
+func accountPrefix(prefix string, login mail.Login) []byte { return append(key(prefix, login), 0) }
+
+func caseNotesPrefix(login mail.Login, number int) []byte {
+	return binary.BigEndian.AppendUint32(accountPrefix(notePrefix, login), uint32(number))
+}
+
+func transcriptKey(login mail.Login, a netip.Addr) []byte {
+	return a.AppendTo(accountPrefix(transcriptPrefix, login))
+}
+
+// Reader reads the rows. Errors are those of the disk, or mail.Broken for a row that does not decode.
+type Reader struct{ R kv.Reader }
+
+// Record reads an account's, which is empty if nothing ever happened. mail.NotFound: there is no such account.
+func (r Reader) Record(login mail.Login) (*Record, error) {
+	rec, _, err := r.read(login)
+	return rec, err
+}
+
+func (r Reader) read(login mail.Login) (rec *Record, stored bool, err error) {
+	a, err := directory.Reader{R: r.R}.Account(login)
+	if err != nil {
+		return nil, false, err
+	}
+	if a == nil {
+		return nil, false, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	}
+	value, err := r.R.Get(key(recordPrefix, login))
+	if err != nil {
+		return nil, false, err
+	}
+	rec = &Record{}
+	if value != nil {
+		if err := kv.Decode(value, rec); err != nil {
+			return nil, false, &mail.Error{Op: "port25", Kind: mail.Broken, Err: fmt.Errorf(
+				"the port 25 record of account %s is %w (%v); "+
+					"\"bsmtpd port25 close %[1]s 1 --force --reason TEXT\" resets it and discards its cases and exceptions", login, errDamaged, err)}
+		}
+	}
+	if stored = value != nil && rec.AccountCreated == a.Created; !stored {
+		rec = &Record{AccountCreated: a.Created}
+	}
+	rec.Login, rec.Dialup = login, isDialup(a)
+	return rec, stored, nil
+}
+
+func isDialup(a *directory.Account) bool {
+	return a.Access == directory.AccessDialup || a.Access == directory.AccessISDN
+}
+
+var errDamaged = errors.New("damaged")
+
+// Records gives those that are stored, after a login. Damaged ones are left out, and *err says so at the end.
+func (r Reader) Records(after mail.Login, err *error) iter.Seq[*Record] {
+	return r.scanRecords(recordPrefix, after, err)
+}
+
+// ActiveRecords is the same for those in which something waits: for a person, for its time, or to be done.
+func (r Reader) ActiveRecords(after mail.Login, err *error) iter.Seq[*Record] {
+	return r.scanRecords(activePrefix, after, err)
+}
+
+func (r Reader) scanRecords(prefix string, after mail.Login, errp *error) iter.Seq[*Record] {
+	return func(yield func(*Record) bool) {
+		var lastErr error
+		for k := range r.R.Scan(accountPrefix(prefix, after), kv.PrefixEnd([]byte(prefix)), errp) {
+			rec, stored, err := r.read(mail.Login(k[len(prefix):]))
+			if err != nil && mail.KindOf(err) != mail.NotFound {
+				lastErr = err
+			}
+			if stored && !yield(rec) {
+				break
+			}
+		}
+		if *errp == nil {
+			*errp = lastErr
+		}
+	}
+}
+
+// Notes reads what a case holds, the oldest first.
+func (r Reader) Notes(login mail.Login, number int) (notes []Note, err error) {
+	prefix := caseNotesPrefix(login, number)
+	for _, value := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		var n Note
+		if kv.Decode(value, &n) != nil {
+			n = Note{Kind: NoteProviderComment, By: SystemActor, Text: "(this note is damaged)"}
+		}
+		notes = append(notes, n)
+	}
+	return notes, err
+}
+
+// Transcript reads what was said in the latest trial of an address; nothing, if that row is damaged.
+func (r Reader) Transcript(login mail.Login, t *RelayTest) ([]TranscriptLine, error) {
+	value, err := r.R.Get(transcriptKey(login, t.Address))
+	var lines []TranscriptLine
+	if err != nil || value == nil || kv.Decode(value, &lines) != nil {
+		return nil, err
+	}
+	for i := range lines {
+		lines[i].ShouldReject = t.RelayedForm != 0 && lines[i].ReplyToForm == t.RelayedForm
+	}
+	return lines, nil
+}
+
+func (e *editor) write() error {
+	if err := e.tx.Set(key(recordPrefix, e.Login), kv.Encode(e.Record)); err != nil {
+		return err
+	}
+	if e.HasOpenItems() || len(e.PendingNotices) > 0 || e.Filter.Since != 0 || find(e.Tests, (*RelayTest).IsActive) != nil {
+		return e.tx.Set(key(activePrefix, e.Login), []byte{1})
+	}
+	return e.tx.Delete(key(activePrefix, e.Login))
+}
+
+// HasOpenItems reports whether a request is not decided, or a case not closed.
+func (rec *Record) HasOpenItems() bool {
+	return find(rec.Exceptions, func(x *Exception) bool { return x.State == Requested }) != nil || find(rec.Cases, (*Case).IsOpen) != nil
+}
+
+// DeleteAccount removes all that is kept of an account.
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	value, err := tx.Get(key(recordPrefix, login))
+	if err != nil || value == nil {
+		return err
+	}
+	var rec Record
+	if kv.Decode(value, &rec) == nil { // else the tokens stay, and lead nowhere
+		for i := range rec.Tests {
+			err = errors.Join(err, rec.Tests[i].revokeToken(tx))
+		}
+	}
+	return errors.Join(err, kv.DeletePrefix(tx, accountPrefix(notePrefix, login)), kv.DeletePrefix(tx, accountPrefix(transcriptPrefix, login)),
+		tx.Delete(key(activePrefix, login)), tx.Delete(key(recordPrefix, login)))
+}
