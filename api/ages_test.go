@@ -119,8 +119,8 @@ func TestTwoWhoSetAnAgeEachAtOnceBothHaveTheirWay(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	d, _ := w.Directory().Domain("jansen.example")
-	one, _ := accounts.PlanAges(w, d, directory.AgesText{DelayAfter: new("4h")}, w.Now())
-	other, _ := accounts.PlanAges(w, d, directory.AgesText{MaxAge: new("5d")}, w.Now())
+	one, _ := accounts.PlanAges(w, d, directory.RawLifetimes{DelayAfter: new("4h")}, w.Now())
+	other, _ := accounts.PlanAges(w, d, directory.RawLifetimes{MaxAge: new("5d")}, w.Now())
 	for _, c := range []accounts.AgesChange{one, other} {
 		if err := c.Write(context.Background(), w); err != nil {
 			t.Fatal(err)

@@ -56,18 +56,18 @@ func (s *Server) callerBy(ctx context.Context, secret string) (endpoint.Caller, 
 // visitor is who has a session, and may do what the rows say just now.
 func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 	now := s.deps.Node.Now()
-	if one == nil || one.Link || one.Until <= now {
+	if one == nil || one.Link || one.Expires <= now {
 		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
-	c := endpoint.Caller{Name: one.Who.Called(one.Name), Session: one, Old: now > identity.RecentUntil(one)}
+	c := endpoint.Caller{Name: one.Principal.AuditName(one.Name), Session: one, Old: now > identity.RecentUntil(one)}
 	removed, err := s.deps.People.People().PasskeyRemoved(one)
-	switch who := one.Who; {
+	switch who := one.Principal; {
 	case err != nil:
 	case removed:
 		err = mail.Fail(mail.Denied, "the passkey used for this session has been removed; log in again")
-	case who.Person() != "":
-		err = s.asPerson(&c, who.Person())
-	case who.Issued() != "":
+	case who.User() != "":
+		err = s.asPerson(&c, who.User())
+	case who.OIDCDigest() != "":
 		if s.deps.Issuer == nil || !s.deps.Issuer.Trusted() {
 			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
@@ -86,20 +86,20 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 
 // asPerson looks at each call what a person may: a role that was taken is gone at once.
 func (s *Server) asPerson(c *endpoint.Caller, name string) error {
-	p, err := s.deps.People.People().Person(name)
+	p, err := s.deps.People.People().User(name)
 	if err != nil {
 		return err
 	}
-	if p == nil || p.Closed || p.Made != c.Session.Of {
+	if p == nil || p.Disabled || p.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, "user "+name+" is no longer allowed to log in")
 	}
-	if p.Set != c.Session.Pass {
+	if p.PasswordSetAt != c.Session.PasswordSetAt {
 		return identity.NewPasswordSince()
 	}
-	if err := c.AsRole(p.Role, name); err != nil || c.Partner != "" || c.Session.Keyed || !s.deps.NeedFactor() {
+	if err := c.AsRole(p.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.NeedFactor() {
 		return err
 	}
-	f, err := identity.FactorOf(s.deps.People.People(), c.Session.Who, c.Session.Of)
+	f, err := identity.FactorOf(s.deps.People.People(), c.Session.Principal, c.Session.OwnerCreated)
 	if err == nil && f == nil {
 		c.Scope, c.Bare = endpoint.ScopeOpen, true
 	}
@@ -146,7 +146,7 @@ func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
 	if err != nil {
 		return err
 	}
-	if a == nil || a.Created != c.Session.Of {
+	if a == nil || a.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
 	if err := identity.NotClosed(a); err != nil {
@@ -156,7 +156,7 @@ func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
 	if err != nil {
 		return err
 	}
-	if pass != c.Session.Pass {
+	if pass != c.Session.PasswordSetAt {
 		return identity.NewPasswordSince()
 	}
 	c.Role, c.Scope, c.Account = "customer", endpoint.ScopeAdmin, login
@@ -168,7 +168,7 @@ func (s *Server) asReader(c *endpoint.Caller, address mail.Address) error {
 	if err != nil {
 		return err
 	}
-	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.Session.Of {
+	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
 	if err := identity.NotClosed(at.Account); err != nil {
@@ -209,7 +209,7 @@ func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, e
 			return c, mail.Fail(mail.NotFound, fmt.Sprintf("partner %s has no customer %s", c.Partner, login))
 		}
 	case c.Session != nil:
-		if !slices.Contains(c.Session.Looks, login) {
+		if !slices.Contains(c.Session.ViewedAccounts, login) {
 			return c, mail.Fail(mail.Denied, fmt.Sprintf("to view the portal as %s, first send POST %s/accounts/%s/visits; this is recorded in the account's audit log", login, wire.Prefix, login))
 		}
 		c.Scope = endpoint.ScopeRead

@@ -17,12 +17,12 @@ import (
 // lookout is a watch that sees what its rows say.
 type lookout struct{ w *town }
 
-func (lookout) Off() string                    { return "" }
-func (lookout) Trouble(context.Context) string { return "" }
-func (lookout) Rules() findings.Settings       { return findings.Settings{} }
-func (l lookout) Rows() findings.Reader        { return findings.Reader{R: l.w.store} }
+func (lookout) DisabledReason() string                 { return "" }
+func (lookout) ResolverProblem(context.Context) string { return "" }
+func (lookout) Rules() findings.Settings               { return findings.Settings{} }
+func (l lookout) Rows() findings.Reader                { return findings.Reader{R: l.w.store} }
 
-func (l lookout) Look(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
+func (l lookout) CheckDomain(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
 	w, err := l.Rows().Status(findings.Key{Login: d.Login, Domain: d.Name})
 	return w.Faults, err
 }

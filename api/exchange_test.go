@@ -89,7 +89,7 @@ func (n *failingAfter) ProposeCommand(ctx context.Context, req command.Request) 
 	return n.Node.ProposeCommand(ctx, req)
 }
 
-func (n *failingAfter) PutAccounts(ctx context.Context, c directory.PutAccounts) ([]directory.Put, error) {
+func (n *failingAfter) PutAccounts(ctx context.Context, c directory.PutAccounts) ([]directory.PutResult, error) {
 	if n.batches--; n.batches < 0 {
 		return nil, mail.Fail(mail.Unavailable, "no leader")
 	}

@@ -98,7 +98,7 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 			w.clock = 0
 		}}, "presence", wire.Warn, "has been offline for", "delivered when the customer comes online"},
 		{"a lost Stop", []func(*town){loggedIn("192.0.2.10", "s1"), func(w *town) {
-			w.limits.SessionLife = 48 * time.Hour
+			w.limits.SessionLifetime = 48 * time.Hour
 			w.ahead = 49 * time.Hour
 		}}, "presence", wire.Warn, "timed out without an accounting Stop", "Interim-Update packets"},
 		{"a damaged row of presence", []func(*town){loggedIn("192.0.2.10", "s1"), func(w *town) {

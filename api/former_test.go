@@ -104,9 +104,9 @@ func TestANewCustomerSeesNoFormerBillsOrSessions(t *testing.T) {
 	w.account("jansen")
 	w.plan("jansen", "paid")
 	w.on("2031-02-10")
-	w.enter("session_former", users.AccountOf("jansen"))
+	w.enter("session_former", users.AccountPrincipal("jansen"))
 	w.reuseLogin()
-	w.enter("session_new", users.AccountOf("jansen"))
+	w.enter("session_new", users.AccountPrincipal("jansen"))
 	if code, text := w.withToken("session_new", "GET", "/usage?from=2031-01", ""); code != 200 || text != "" {
 		t.Errorf("the new customer's bills: %d %s", code, text)
 	}

@@ -98,10 +98,10 @@ func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context))
 // noteLook writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
 // the list of a partner's customers tells of all of them: that is no look at one.
 func (s *Server) noteLook(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
-	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.Looks, c.Account) || op.Metadata[endpoint.GlanceMeta] != nil {
+	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.ViewedAccounts, c.Account) || op.Metadata[endpoint.GlanceMeta] != nil {
 		return nil
 	}
-	if err := command.Do(ctx, s.deps.People, users.Look{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
+	if err := command.Do(ctx, s.deps.People, users.ViewAccount{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
 		return fmt.Errorf("cannot view account %s because the access cannot be recorded in the audit log: %w", c.Account, err)
 	}
 	return nil

@@ -184,6 +184,6 @@ func TestAnOldLogInAddsNoPasskey(t *testing.T) {
 	w.ahead += time.Hour
 	_, err = w.addPasskey(s, "tablet")
 	wantKind(t, err, mail.Denied, "")
-	id := users.PasskeyOf(d.ID)
+	id := users.PasskeyDigest(d.ID)
 	wantKind(t, s.RemovePasskey(w.ctx(), hex.EncodeToString(id[:])), mail.Denied, "")
 }

@@ -58,7 +58,7 @@ func TestASessionEndsWhenRadiusRejectsItsPassword(t *testing.T) {
 		if bytes.Contains(kv.Encode(s), []byte("jansenjansen")) {
 			t.Error("the session record has the password in clear")
 		}
-		if _, err := identity.OpenPassword(string(s.Digest[:]), s.Sealed); err == nil {
+		if _, err := identity.OpenPassword(string(s.Digest[:]), s.SealedPassword); err == nil {
 			t.Error("the password can be decrypted without the token")
 		}
 	}
@@ -84,7 +84,7 @@ func TestRemovingAPasskeyEndsOnlyItsSessions(t *testing.T) {
 	w.must(nil, err)
 	owner, err := w.logsIn(kept)
 	w.must(nil, err)
-	w.must(nil, w.RemovePasskey(w.ctx(), users.RemovePasskey{Who: "person/marloes", Digest: users.PasskeyOf(stolen.ID)}))
+	w.must(nil, w.RemovePasskey(w.ctx(), users.RemovePasskey{Principal: "person/marloes", Digest: users.PasskeyDigest(stolen.ID)}))
 	if a, b, c := w.in(thief), w.in(owner), w.in(byPassword); a || !b || !c {
 		t.Errorf("sessions by the removed passkey, the other one and the password are valid: %v, %v, %v", a, b, c)
 	}
@@ -94,7 +94,7 @@ func TestAPartnersRunningRequestLosesAccessWithTheCustomer(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	w.person("acme", "partner")
-	w.must(nil, w.Bring(w.ctx(), users.Bring{Login: "jansen", Partner: "acme"}))
+	w.must(nil, w.Bring(w.ctx(), users.AssignPartner{Login: "jansen", Partner: "acme"}))
 	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: "acme", Password: longPassword})
 	w.must(nil, err)
 	c, err := w.server.callerBy(w.ctx(), in.Token)
@@ -103,7 +103,7 @@ func TestAPartnersRunningRequestLosesAccessWithTheCustomer(t *testing.T) {
 	if w.must(nil, err); w.server.lostAccess(w.ctx(), in.Token, c) {
 		t.Error("access was lost without a change")
 	}
-	if w.must(nil, w.Bring(w.ctx(), users.Bring{Login: "jansen"})); !w.server.lostAccess(w.ctx(), in.Token, c) {
+	if w.must(nil, w.Bring(w.ctx(), users.AssignPartner{Login: "jansen"})); !w.server.lostAccess(w.ctx(), in.Token, c) {
 		t.Error("the former partner keeps access")
 	}
 }

@@ -209,9 +209,9 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 	}
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
 	run(t, w.admin.SetPartner(w.ctx(), zebra, "stripes"))
-	w.enter("session_zebra", users.AccountOf(zebra))
-	w.enter("session_zebras_reader", users.ReaderOf("info@zebra.example"))
-	run(t, w.PutFactor(w.ctx(), users.PutFactor{Who: users.AccountOf(zebra), Secret: "JBSWY3DPEHPK3PXP"}))
+	w.enter("session_zebra", users.AccountPrincipal(zebra))
+	w.enter("session_zebras_reader", users.ReaderPrincipal("info@zebra.example"))
+	run(t, w.PutFactor(w.ctx(), users.PutTOTP{Principal: users.AccountPrincipal(zebra), Secret: "JBSWY3DPEHPK3PXP"}))
 	run(t, w.admin.HoldQueue(w.ctx(), "account/zebra", wire.QueueHold{Reason: reason}))
 	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/zebra", Reason: reason}))
 	run(t, w.admin.RemoveDomain(w.ctx(), "gone.example"))
@@ -299,8 +299,8 @@ type role struct {
 	scope   endpoint.Scope
 	account string
 
-	who    users.Who // of a session
-	behalf bool      // he says for which account
+	who    users.Principal // of a session
+	behalf bool            // he says for which account
 }
 
 // mayAsk is what the table says of a call.
@@ -323,30 +323,30 @@ func (r role) mayAsk(op operation) bool {
 func (r role) limited() bool { return r.account != "" || r.name == "session_partner" }
 
 // enter begins a session with a token, as if a password had been right just now.
-func (w *town) enter(token string, who users.Who) users.Session {
+func (w *town) enter(token string, who users.Principal) users.Session {
 	w.t.Helper()
-	s := users.Session{Who: who}
+	s := users.Session{Principal: who}
 	login := who.Account()
 	if a := who.Reader(); a != "" {
 		at, err := w.Directory().Lookup(a)
 		w.must(nil, err)
 		login = at.Account.Login
 	}
-	if name := who.Person(); name != "" {
-		p, err := w.People().Person(name)
+	if name := who.User(); name != "" {
+		p, err := w.People().User(name)
 		w.must(nil, err)
-		s.Of, s.Pass = p.Made, p.Set
+		s.OwnerCreated, s.PasswordSetAt = p.Created, p.PasswordSetAt
 	} else {
 		a, err := w.Directory().Account(login)
 		w.must(nil, err)
-		s.Of = a.Created
+		s.OwnerCreated = a.Created
 		if who.Account() != "" {
-			s.Pass, err = identity.PassOf(w.server.deps.Node.Secrets(), login, a.Created)
+			s.PasswordSetAt, err = identity.PassOf(w.server.deps.Node.Secrets(), login, a.Created)
 			w.must(nil, err)
 		}
 	}
 	s.Digest = sha256.Sum256([]byte(token))
-	w.must(nil, w.Enter(w.ctx(), users.Enter{Digest: s.Digest, Life: time.Hour, Session: s}))
+	w.must(nil, w.Enter(w.ctx(), users.StartSession{Digest: s.Digest, Lifetime: time.Hour, Session: s}))
 	return s
 }
 
@@ -375,7 +375,7 @@ func (w *town) ask(r role, op operation, what string, who someone) (int, string)
 	if r.who != "" { // anew each time: what was asked before may have ended it
 		s := w.enter(r.name, r.who)
 		if r.name == "session_looks" {
-			w.must(nil, w.Look(w.ctx(), users.Look{Digest: s.Digest, Login: "jansen"}))
+			w.must(nil, w.Look(w.ctx(), users.ViewAccount{Digest: s.Digest, Login: "jansen"}))
 		}
 	}
 	if r.behalf {

@@ -219,7 +219,7 @@ func TestAReaderHasHisCopyAlone(t *testing.T) {
 	both := w.suspect("jansen", "looks odd", "info@jansen.example", "boss@jansen.example")
 	boss := w.suspect("jansen", "looks odd", "boss@jansen.example")
 	mine := w.suspect("jansen", "looks odd", "info@jansen.example")
-	w.enter("session_info", users.ReaderOf("info@jansen.example"))
+	w.enter("session_info", users.ReaderPrincipal("info@jansen.example"))
 	info := w.as("session_info")
 	list := func(c *client.Client) (out []string) {
 		for _, q := range collect(t, c.Quarantine(w.ctx(), wire.Filter{}, client.Page{})) {

@@ -153,7 +153,7 @@ func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, er
 		return w.Trigger(ctx, cmd)
 	case directory.Announce:
 		return nil, w.Announce(ctx, cmd)
-	case directory.Withdraw:
+	case directory.WithdrawAnnouncement:
 		return nil, w.Withdraw(ctx, cmd)
 	case lists.Put:
 		return w.PutLists(ctx, cmd)
@@ -163,21 +163,21 @@ func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, er
 		return nil, w.PutPerson(ctx, cmd)
 	case users.Remove:
 		return nil, w.RemovePerson(ctx, cmd)
-	case users.Leave:
+	case users.EndSessions:
 		return w.Leave(ctx, cmd)
-	case users.Look:
+	case users.ViewAccount:
 		return nil, w.Look(ctx, cmd)
-	case users.Open:
+	case users.ViewMessage:
 		return nil, w.Open(ctx, cmd)
-	case users.Try:
+	case users.CountTOTPAttempt:
 		return nil, w.TryFactor(ctx, cmd)
-	case users.PutFactor:
+	case users.PutTOTP:
 		return nil, w.PutFactor(ctx, cmd)
 	case users.PutPasskey:
 		return nil, w.PutPasskey(ctx, cmd)
 	case users.RemovePasskey:
 		return nil, w.RemovePasskey(ctx, cmd)
-	case users.Bring:
+	case users.AssignPartner:
 		return nil, w.Bring(ctx, cmd)
 	}
 	return nil, req.Unsupported()
@@ -277,11 +277,11 @@ func (w *town) apply(f func(m *spool.Txn) error) error {
 	return batch.Commit()
 }
 
-func (w *town) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.Put, err error) {
+func (w *town) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.PutResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m.Tx, m.Now); return err })
 }
 
-func (w *town) PutDomains(_ context.Context, c directory.PutDomains) (out []directory.Put, err error) {
+func (w *town) PutDomains(_ context.Context, c directory.PutDomains) (out []directory.PutResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m.Tx, m.Now); return err })
 }
 
@@ -322,9 +322,9 @@ func (w *town) ChangeRecipients(_ context.Context, c learned.Change) (done learn
 	})
 }
 
-func (w *town) Login(_ context.Context, e directory.Event) (out directory.Seen, err error) {
+func (w *town) Login(_ context.Context, e directory.Event) (out directory.EventResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error {
-		if out, err = e.Apply(m.Tx, m.Now, 0); err != nil || !out.Triggers {
+		if out, err = e.Apply(m.Tx, m.Now, 0); err != nil || !out.TriggersPush {
 			return err
 		}
 		out.Debounced, out.Queued, err = m.LoginTrigger(spool.AccountQueue(out.Login))
@@ -375,7 +375,7 @@ func (w *town) Announce(_ context.Context, c directory.Announce) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) Withdraw(_ context.Context, c directory.Withdraw) error {
+func (w *town) Withdraw(_ context.Context, c directory.WithdrawAnnouncement) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
@@ -428,7 +428,7 @@ func (w *town) Folders() folders.Reader { return folders.Reader{R: w.store} }
 func (w *town) Spool() spool.Reader { return spool.Reader{R: w.store} }
 
 func (w *town) Directory() directory.Reader {
-	return directory.Reader{R: w.store, Provider: []mail.Domain{"provider.example"}}
+	return directory.Reader{R: w.store, ProviderDomains: []mail.Domain{"provider.example"}}
 }
 
 func (w *town) Quota() quota.Reader { return quota.Reader{R: w.store} }

@@ -32,35 +32,35 @@ func (w *town) RemovePerson(_ context.Context, c users.Remove) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx) })
 }
 
-func (w *town) Enter(_ context.Context, c users.Enter) error {
+func (w *town) Enter(_ context.Context, c users.StartSession) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) Leave(_ context.Context, c users.Leave) (n int, err error) {
+func (w *town) Leave(_ context.Context, c users.EndSessions) (n int, err error) {
 	return n, w.apply(func(m *spool.Txn) error { n, err = c.Apply(m.Tx); return err })
 }
 
-func (w *town) Look(_ context.Context, c users.Look) error {
+func (w *town) Look(_ context.Context, c users.ViewAccount) error {
 	return w.apply(func(m *spool.Txn) error {
 		news, err := c.Apply(m.Tx, m.Now)
 		if err != nil || !news {
 			return err
 		}
-		return directory.AuditRecord{By: c.By, Action: "account view", Object: string(users.AccountOf(c.Login))}.Apply(m.Tx, m.Now)
+		return directory.AuditRecord{By: c.By, Action: "account view", Object: string(users.AccountPrincipal(c.Login))}.Apply(m.Tx, m.Now)
 	})
 }
 
-func (w *town) Open(_ context.Context, c users.Open) error {
+func (w *town) Open(_ context.Context, c users.ViewMessage) error {
 	return w.apply(func(m *spool.Txn) error {
 		return directory.AuditRecord{By: c.By, Action: "message open", Object: c.Message}.Apply(m.Tx, m.Now)
 	})
 }
 
-func (w *town) TryFactor(_ context.Context, c users.Try) error {
+func (w *town) TryFactor(_ context.Context, c users.CountTOTPAttempt) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) PutFactor(_ context.Context, c users.PutFactor) error {
+func (w *town) PutFactor(_ context.Context, c users.PutTOTP) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
@@ -72,7 +72,7 @@ func (w *town) RemovePasskey(_ context.Context, c users.RemovePasskey) error {
 	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx); return err })
 }
 
-func (w *town) Bring(_ context.Context, c users.Bring) error {
+func (w *town) Bring(_ context.Context, c users.AssignPartner) error {
 	return w.apply(func(m *spool.Txn) error {
 		a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 		if a, err = endpoint.Found(a, err, "account", c.Login); err == nil {
@@ -86,7 +86,7 @@ func (w *town) Ready() error   { return w.older }
 func (w *town) Letters() error { return w.noLetters }
 
 // Invite keeps the link that a letter would have.
-func (w *town) Invite(ctx context.Context, e users.Enter, _ mail.Login, to mail.Address, _, link string) error {
+func (w *town) Invite(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
 	w.links = append(w.links, string(to)+" "+link)
 	return w.Enter(ctx, e)
 }

@@ -26,18 +26,18 @@ func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any
 }
 
 // Login applies a login event, by the older rules while a member knows no others.
-func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.Seen, error) {
+func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
 	if timed := e.Timed(); n.all(timed) {
-		return propose[directory.Seen](ctx, n, timed, nil)
+		return propose[directory.EventResult](ctx, n, timed, nil)
 	}
-	return propose[directory.Seen](ctx, n, e, nil)
+	return propose[directory.EventResult](ctx, n, e, nil)
 }
 
 // RemoveAccount removes an account that holds no mail and no domains. While there are older members
 // its usage leaves with it.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
-	c.KeepsUsage = true
-	c.KeepsUsage = n.all(c)
+	c.KeepUsage = true
+	c.KeepUsage = n.all(c)
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
@@ -128,7 +128,7 @@ func (n *proposer) HookEnded(ctx context.Context, c events.MarkNotified, letter 
 // Commands about who may look at the pages, and who is logged in.
 
 // Enter begins a session.
-func (n *proposer) Enter(ctx context.Context, c users.Enter) error {
+func (n *proposer) Enter(ctx context.Context, c users.StartSession) error {
 	if !n.all(c) {
 		c = c.WithoutCredential()
 	}
@@ -160,7 +160,7 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 // Commands about addresses from which customers will get their mail.
 
 // Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
-func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Inform(ctx context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	all := machine.Inform{Step: c, Letter: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
@@ -170,7 +170,7 @@ func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.
 
 // ExpireAnnounced removes announcements whose day is long past. While there are older members they stay.
 func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
-	c := directory.ExpireAnnounced{}
+	c := directory.ExpireAnnouncements{}
 	if !n.all(c) {
 		return 0, nil
 	}

@@ -132,7 +132,7 @@ func (n *bodies) copyForFollower() (*dump.Copy, error) {
 		return nil, err
 	}
 	if level < dump.Since {
-		return dump.Make(from, directory.LocalRows)
+		return dump.Make(from, directory.LocalPartPrefix)
 	}
 	return dump.Make(from)
 }

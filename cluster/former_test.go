@@ -87,7 +87,7 @@ func diskWith(t *testing.T, packed string) *vfs.MemFS {
 // wantFormer is all that was in it.
 func (w *world) wantFormer() {
 	w.t.Helper()
-	d := directory.Reader{R: w.node.Rows(), Provider: []mail.Domain{"provider.example"}}
+	d := directory.Reader{R: w.node.Rows(), ProviderDomains: []mail.Domain{"provider.example"}}
 	for local, login := range map[string]mail.Login{
 		"jansen": "jansen", "info": "jansen", "Jan.Jansen": "jansen",
 		"devries": "devries", "stream": "devries", "shelf/devries": "devries", "s/abcdefghijklmnopqrst": "devries",

@@ -128,7 +128,7 @@ func (n *store) MayWatch() error { return n.allowed(machine.Looked{}) }
 func (n *store) MayAnnounce() error { return n.allowed(directory.Announce{}) }
 
 // MayEnter says why nobody can begin a session: a member would have to stop at it.
-func (n *store) MayEnter() error { return n.allowed(users.Enter{}) }
+func (n *store) MayEnter() error { return n.allowed(users.StartSession{}) }
 
 // MayFeed says why no events are written and no webhooks called: they are paused, or a member knows none.
 func (n *store) MayFeed() error {

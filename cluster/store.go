@@ -89,7 +89,7 @@ func (n *store) Settings() machine.Settings {
 
 // Directory reads the directory as applied here.
 func (n *store) Directory() directory.Reader {
-	return directory.Reader{R: n.db, Provider: n.opts.Provider}
+	return directory.Reader{R: n.db, ProviderDomains: n.opts.Provider}
 }
 
 // DirectoryVersion changes after each change of an account or domain is seen by

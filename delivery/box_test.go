@@ -44,7 +44,7 @@ func TestMailForADomainThatHasBecomeABoxIsKeptThere(t *testing.T) {
 		w.dns.mx = map[string][]*net.MX{"world.example": {{Host: "bsmtp.example.net.", Pref: 5}}}
 		w.jansen(&mx{offers: allOffers})
 		w.dir.mu.Lock()
-		w.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindBox}
+		w.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox}
 		w.dir.mu.Unlock()
 		w.out("world.example", "")
 		w.left("out/world.example", 1)

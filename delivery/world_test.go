@@ -492,8 +492,8 @@ func (d *memDirectory) Domain(name mail.Domain) (*directory.Domain, error) {
 	return nil, nil
 }
 
-// Moved goes by what newRoute and newQuota have done.
-func (d *memDirectory) Moved(login mail.Login, since mail.Time) (bool, error) {
+// RouteChangedSince goes by what newRoute and newQuota have done.
+func (d *memDirectory) RouteChangedSince(login mail.Login, since mail.Time) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.moved >= since, nil

@@ -61,7 +61,7 @@ func (v *Visit) Sender(ctx context.Context) error {
 // Recipient may refuse the message for whom it is; d is a customer. Who is let pass is one of
 // those for whom Message answers.
 func (v *Visit) Recipient(ctx context.Context, to mail.Address, d directory.Destination) error {
-	who := addressee{to: to, domain: to.Domain(), account: d.Account, passed: d.Elsewhere || d.InMailbox(), exempt: d.Configured, changed: d.Account.Changed}
+	who := addressee{to: to, domain: to.Domain(), account: d.Account, passed: d.Forwarded || d.InMailbox(), exempt: d.Configured, changed: d.Account.Changed}
 	if d.Domain != nil {
 		who.changed = max(who.changed, d.Domain.Changed)
 	}

@@ -177,7 +177,7 @@ func (v *Visit) asks(r learned.Recipient, mode string, login mail.Login) bool {
 	if r.Domain.Server.Habit == learned.Silent {
 		return false
 	}
-	p, err := v.f.deps.Directory.Presence(login, v.f.deps.Now(), v.f.deps.Limits().SessionLife)
+	p, err := v.f.deps.Directory.Presence(login, v.f.deps.Now(), v.f.deps.Limits().SessionLifetime)
 	return err == nil && p.Online
 }
 

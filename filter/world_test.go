@@ -137,11 +137,11 @@ func newWorld(t *testing.T) *world {
 func (w *world) serve() (stop func()) {
 	w.t.Helper()
 	limits := func() directory.Limits {
-		return directory.Limits{Quota: 100 << 20, QuotaFiltered: 1 << 30, SessionLife: 24 * time.Hour}
+		return directory.Limits{Quota: 100 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 24 * time.Hour}
 	}
 	h := host.Host{Net: w.net, DNS: w.dns, FS: w.fs, Cell: w.cell, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
-	dir := directory.Reader{R: w.db, Provider: w.provider}
+	dir := directory.Reader{R: w.db, ProviderDomains: w.provider}
 	f, err := filter.New(w.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: learned.Reader{R: w.db}, Learner: w, Fresh: w.fresh, Version: w.rows.Load, Now: w.now,
 		Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})

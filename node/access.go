@@ -21,6 +21,6 @@ func (n *Node) openAccess(c *config.Config, self *smtpclient.Self) {
 }
 
 func (r replicated) sessionsOf(login mail.Login) ([]directory.Session, error) {
-	p, err := r.Directory().Presence(login, r.Now(), r.limits().SessionLife)
+	p, err := r.Directory().Presence(login, r.Now(), r.limits().SessionLifetime)
 	return p.Sessions, err
 }

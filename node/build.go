@@ -76,7 +76,7 @@ func (n *Node) build() error {
 		n.access.SetLeader,
 		n.webhooks.SetLeader,
 		n.records.Lead,
-		n.dns.Lead,
+		n.dns.SetLeader,
 		n.digester.Lead,
 		n.warden.Lead,
 		n.enforce.Lead,

@@ -19,19 +19,19 @@ import (
 func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 	cl := n.cluster
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
-		Rows: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Keeper: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
+		Findings: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Store: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
 		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
 			addrs, missing, _, err := n.api.Topology().WorldSources(ctx)
 			return addrs, err == nil && len(missing) == 0
 		},
-		Write: func(about findings.Notice) (spool.Enqueue, []byte, error) {
+		ComposeNotice: func(about findings.Notice) (spool.Enqueue, []byte, error) {
 			who, err := n.noticeRouter().ForDNS(&about)
 			if err != nil {
 				return spool.Enqueue{}, nil, err
 			}
 			return notice.AboutDNS(about, who, n.hostname, *n.portalURL.Load(), cl.Now())
 		},
-		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, StartAsFollower: cl.Client() != nil,
 	})
 }
 

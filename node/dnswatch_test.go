@@ -14,7 +14,7 @@ import (
 // The account LOGIN loses LOGIN.example, and may keep LOGIN.test.
 func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 	n, add := provider(t, "postmaster@provider.example")
-	push, box := &directory.Domain{}, &directory.Domain{Kind: directory.KindBox, Addresses: []string{"postmaster"}}
+	push, box := &directory.Domain{}, &directory.Domain{Kind: directory.KindMailbox, Addresses: []string{"postmaster"}}
 	for login, c := range map[mail.Login]struct {
 		contact mail.Address
 		route   string // of the removed domain

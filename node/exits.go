@@ -23,7 +23,7 @@ func (n *Node) watchExits(c *config.Config) {
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
 	n.dns = n.watchDNS(c)
 	n.records = n.outbound.NewRecords(outbound.RecordsDeps{Relay: cl.Relay(), Directory: cl.Directory(), Note: letters.Unpublished, Now: cl.Now, Log: n.log, Follow: cl.Client() != nil,
-		Watched: n.dns.Watches})
+		Watched: n.dns.IsMonitoring})
 }
 
 // leavesFrom tells other nodes of the addresses; nil: this node is starting.

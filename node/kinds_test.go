@@ -82,7 +82,7 @@ func TestMailForBoxesIsKeptInTheMailbox(t *testing.T) {
 	if err := write(t, n, "early@box.example", 10); err != nil {
 		t.Fatal(err)
 	}
-	addDomains(t, n, directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindBox, Addresses: []string{"info"}},
+	addDomains(t, n, directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindMailbox, Addresses: []string{"info"}},
 		directory.Domain{Name: "all.example", Login: "jansen", Kind: directory.KindCatchAll})
 	for from, to := range map[mail.Address]mail.Address{"shop@box.example": "orders@all.example", "lost@push.example": "nobody@box.example"} {
 		if err := command.Do(t.Context(), n.cluster, relay.PutForward{By: "op", Login: "jansen", From: from, To: []mail.Address{to}, MaxForwards: 10}); err != nil {

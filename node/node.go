@@ -194,7 +194,7 @@ func (n *Node) openCluster() error {
 
 func settings(c *config.Config) machine.Settings {
 	limits := c.Quota.Limits()
-	limits.SessionLife = c.Login.SessionLife
+	limits.SessionLifetime = c.Login.SessionLife
 	return machine.Settings{Spool: c.Spool.Settings(), Limits: limits}
 }
 

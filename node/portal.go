@@ -91,7 +91,7 @@ func (v visitors) Letters() error {
 }
 
 // Invite implements identity.People.
-func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error {
+func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
 	if err := v.Letters(); err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, t
 	if link == "" {
 		letter, body, err = w.Withheld(who, login)
 	} else {
-		letter, body, err = w.Letter(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Life/time.Minute)))
+		letter, body, err = w.Letter(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Lifetime/time.Minute)))
 	}
 	if err != nil {
 		return err

@@ -240,7 +240,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 func (w *World) presence(name string) directory.Presence {
 	w.t.Helper()
 	n := w.cluster.Node().Cluster()
-	p, err := n.Directory().Presence(mail.Login(name), n.Now(), n.Settings().Limits.SessionLife)
+	p, err := n.Directory().Presence(mail.Login(name), n.Now(), n.Settings().Limits.SessionLifetime)
 	w.ok("read the presence", err)
 	return p
 }
@@ -255,18 +255,18 @@ func TestADoubleLoginIsNoticed(t *testing.T) {
 		w.nas.Login("jansen")
 		first := w.peers.account("jansen").session
 		w.nas.Login("jansen")
-		if p := w.presence("jansen"); p.Doubles != 0 {
+		if p := w.presence("jansen"); p.DuplicateLogins != 0 {
 			t.Errorf("jansen's line came back: %+v", p)
 		}
-		w.Sleep(directory.LineReturns + time.Second)
+		w.Sleep(directory.ReconnectGrace + time.Second)
 		w.ok("tell that the first session goes on", w.nas.radius(statusInterim, "jansen", first, w.Server("jansen").addr))
 		p := w.presence("jansen")
-		if p.Doubles != 1 || !strings.Contains(p.LastDoubleWhat, "another session") {
+		if p.DuplicateLogins != 1 || !strings.Contains(p.LastDuplicateDetail, "another session") {
 			t.Errorf("jansen has two sessions: %+v", p)
 		}
 		w.nas.LoginFrom("pietersen", w.Server("jansen").addr)
 		p = w.presence("pietersen")
-		if p.Doubles != 1 || !strings.Contains(p.LastDoubleWhat, "not with its fixed address") {
+		if p.DuplicateLogins != 1 || !strings.Contains(p.LastDuplicateDetail, "not with its fixed address") {
 			t.Errorf("pietersen has jansen's address: %+v", p)
 		}
 	})

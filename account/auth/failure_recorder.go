@@ -67,5 +67,5 @@ func (f *FailureRecorder) isCustomerAddress(login mail.Login, a netip.Addr) bool
 		return true
 	}
 	sessions, err := f.Sessions(login)
-	return err == nil && slices.ContainsFunc(sessions, func(s directory.Session) bool { return s.Live() && s.Address == a })
+	return err == nil && slices.ContainsFunc(sessions, func(s directory.Session) bool { return s.IsOnline() && s.Address == a })
 }

@@ -59,7 +59,7 @@ func newWorld(t testing.TB) *world {
 	w := &world{t: t, rows: rows, reg: metric.New(), cfg: Config{Checks: 2, Remember: 10 * time.Minute, Guesses: 20, Radius: Radius{Timeout: 100 * time.Millisecond}}}
 	t.Cleanup(func() { rows.Close() })
 	w.desk = New(w.cfg, Deps{Host: host.System(), Hostname: "mx.example", Secrets: credentials.Reader{R: rows},
-		Directory: directory.Reader{R: rows, Provider: []mail.Domain{"provider.example"}}, Keeper: w,
+		Directory: directory.Reader{R: rows, ProviderDomains: []mail.Domain{"provider.example"}}, Keeper: w,
 		Fresh: func(ctx context.Context) error {
 			if w.fresh == nil {
 				return nil
@@ -93,8 +93,8 @@ func (w *world) account(login mail.Login, change ...func(*directory.Account)) {
 	}
 	w.apply(func(tx kv.Tx) error {
 		puts, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}}.Apply(tx, mail.At(time.Now()))
-		if err == nil && puts[0].Text != "" {
-			w.t.Fatal(puts[0].Text)
+		if err == nil && puts[0].Reason != "" {
+			w.t.Fatal(puts[0].Reason)
 		}
 		if err == nil {
 			_, err = directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login}, IfVersion: directory.AnyVersion}}}.Apply(tx, mail.At(time.Now()))

@@ -60,7 +60,7 @@ type Route struct {
 }
 
 // Account is one customer subscription. Its JSON form is that of the audit and of
-// JSON lines (exchange.go).
+// JSON lines (import_export.go).
 type Account struct {
 	Login     mail.Login   `cbor:"1,keyasint" json:"login"`
 	Addresses []netip.Addr `cbor:"2,keyasint,omitempty" json:"addresses,omitempty"` // fixed addresses; each belongs to one account
@@ -102,10 +102,10 @@ type Limits struct {
 	Quota         int64 `cbor:"1,keyasint"` // bytes, of an account without its own
 	QuotaFiltered int64 `cbor:"2,keyasint"` // likewise, with the spam filter on
 
-	// SessionLife is how long a session of which nothing is heard stays online. 0:
+	// SessionLifetime is how long a session of which nothing is heard stays online. 0:
 	// until its Stop or its access server's restart. Settings of builds that knew
 	// no such end read as that.
-	SessionLife time.Duration `cbor:"3,keyasint,omitempty"`
+	SessionLifetime time.Duration `cbor:"3,keyasint,omitempty"`
 }
 
 // QuotaOf is the account's quota in bytes.

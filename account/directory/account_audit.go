@@ -51,7 +51,7 @@ func accountAuditKey(login mail.Login, seq uint64) []byte {
 func CopyAudit(tx *kv.Overlay) error { return copyAudit(tx, MaxAccountAudit) }
 
 func copyAudit(tx *kv.Overlay, limit uint64) error {
-	keys := tx.WrittenKeys(auditRows)
+	keys := tx.WrittenKeys(auditPrefix)
 	if len(keys) == 0 {
 		return nil
 	}
@@ -64,7 +64,7 @@ func copyAudit(tx *kv.Overlay, limit uint64) error {
 		if err != nil {
 			return err
 		}
-		rec, err := auditRecord([]byte(key), v)
+		rec, err := decodeAuditRecord([]byte(key), v)
 		if err != nil {
 			return err
 		}
@@ -80,11 +80,11 @@ func copyAudit(tx *kv.Overlay, limit uint64) error {
 }
 
 func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
-	logins, domains := mentioned(rec)
+	logins, domains := mentionedNames(rec)
 	owners := map[string]string{} // read by name only
 	for _, name := range domains {
 		d, err := Reader{R: tx}.Domain(mail.Domain(name))
-		if err != nil && !undecodable(err) {
+		if err != nil && !isUndecodable(err) {
 			return err
 		}
 		if d != nil {
@@ -99,8 +99,8 @@ func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 			return err
 		}
 		part := *rec
-		t := trail{login: login, hadDomain: func(name string, _ uint64) bool { return owners[name] == login }}
-		if account == nil || !t.keep(&part) {
+		filter := auditFilter{login: login, hadDomain: func(name string, _ uint64) bool { return owners[name] == login }}
+		if account == nil || !filter.keep(&part) {
 			continue
 		}
 		if err := appendAccountAudit(tx, mail.Login(login), &part, limit); err != nil {
@@ -110,9 +110,9 @@ func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	return nil
 }
 
-// mentioned returns every login and domain by which trail.keep might select a record, and possibly others.
-func mentioned(rec *AuditRecord) (logins, domains []string) {
-	logins = []string{ownerIn(rec.Before), ownerIn(rec.After)}
+// mentionedNames returns every login and domain by which trail.keep might select a record, and possibly others.
+func mentionedNames(rec *AuditRecord) (logins, domains []string) {
+	logins = []string{parseAuditedOwner(rec.Before), parseAuditedOwner(rec.After)}
 	lines := []string{rec.Object}
 	if isBatch(rec) {
 		lines = append(lines, strings.Split(rec.After, "\n")...)
@@ -138,7 +138,7 @@ func mentioned(rec *AuditRecord) (logins, domains []string) {
 }
 
 func appendAccountAudit(tx kv.Tx, login mail.Login, rec *AuditRecord, limit uint64) error {
-	countKey, count := join(auditCountPrefix, string(login)), uint64(0)
+	countKey, count := joinKey(auditCountPrefix, string(login)), uint64(0)
 	v, err := tx.Get(countKey)
 	if err != nil {
 		return err
@@ -159,23 +159,23 @@ func appendAccountAudit(tx kv.Tx, login mail.Login, rec *AuditRecord, limit uint
 	return errors.Join(tx.Set(accountAuditKey(login, rec.Seq), kv.Encode(rec)), tx.Set(countKey, binary.BigEndian.AppendUint64(nil, min(count+1, limit))))
 }
 
-// ForgetAudit deletes the audit copies of a removed account. The provider's audit log is unchanged.
-func ForgetAudit(tx kv.Tx, login mail.Login) (err error) {
+// DeleteAccountAudit deletes the audit copies of a removed account. The provider's audit log is unchanged.
+func DeleteAccountAudit(tx kv.Tx, login mail.Login) (err error) {
 	if err := kv.DeletePrefix(tx, loginPrefix(accountAuditPrefix, login)); err != nil {
 		return err
 	}
-	return tx.Delete(join(auditCountPrefix, string(login)))
+	return tx.Delete(joinKey(auditCountPrefix, string(login)))
 }
 
 // accountAudit returns up to limit of an account's copies before a sequence number, newest first.
 // It skips records that do not decode, and then returns a mail.Broken error with the others.
 func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditRecord, err error) {
 	prefix := loginPrefix(accountAuditPrefix, a.Login)
-	var broken error
+	var decodeErr error
 	for k, v := range r.R.Scan(accountAuditKey(a.Login, before-1), kv.PrefixEnd(prefix), &err) {
 		rec, derr := accountAuditTable.Decode(k, v)
 		if derr != nil || len(k) != len(prefix)+8 {
-			broken = derr
+			decodeErr = derr
 			continue
 		}
 		if a.CreatedAfter(rec.At) { // left by an account that was removed after a downgrade
@@ -187,7 +187,7 @@ func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditR
 		}
 	}
 	if err == nil {
-		err = broken
+		err = decodeErr
 	}
 	return out, err
 }

@@ -9,30 +9,30 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// copied appends a record the way the machine does at protocol version 15.
-func (o *office) copied(limit uint64, rec AuditRecord) {
-	o.t.Helper()
-	o.now = o.now.Add(time.Second)
-	err := o.change(func(tx kv.Tx) error {
-		over := kv.NewOverlay(tx)
-		if err := rec.Apply(over, o.now); err != nil {
+// appendAndCopyAudit appends a record the way the machine does at protocol version 15.
+func (fx *fixture) appendAndCopyAudit(limit uint64, rec AuditRecord) {
+	fx.t.Helper()
+	fx.now = fx.now.Add(time.Second)
+	err := fx.update(func(tx kv.Tx) error {
+		overlay := kv.NewOverlay(tx)
+		if err := rec.Apply(overlay, fx.now); err != nil {
 			return err
 		}
-		if err := copyAudit(over, limit); err != nil {
+		if err := copyAudit(overlay, limit); err != nil {
 			return err
 		}
-		return over.Apply()
+		return overlay.Apply()
 	})
 	if err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 }
 
-// reasons pages through an account's audit log and returns the non-empty reasons, newest first.
-func (o *office) reasons(login string, pageSize int) string {
+// auditReasons pages through an account's audit log and returns the non-empty reasons, newest first.
+func (fx *fixture) auditReasons(login string, pageSize int) string {
 	var all []string
 	for before := uint64(0); ; {
-		page := o.trail(login, before, pageSize)
+		page := fx.auditPage(login, before, pageSize)
 		for _, r := range page.Records {
 			if r.Reason != "" {
 				all = append(all, r.Reason)
@@ -46,29 +46,29 @@ func (o *office) reasons(login string, pageSize int) string {
 
 func TestDomainRecordsStayWithTheOwnerOfThatTime(t *testing.T) {
 	for _, copies := range []bool{false, true} {
-		o := newOffice(t)
-		o.account("jansen")
-		o.account("zebra")
-		for i := range trailWords {
-			o.domain(fmt.Sprintf("d%d.example", i), "jansen")
+		fx := newFixture(t)
+		fx.mustPutAccount("jansen")
+		fx.mustPutAccount("zebra")
+		for i := range maxPrefilterNames {
+			fx.mustPutDomain(fmt.Sprintf("d%d.example", i), "jansen")
 		}
 		for i, owner := range []string{"jansen", "zebra", "jansen", "zebra"} {
-			o.now = o.now.Add(time.Second)
-			o.domain("shop.example", owner)
+			fx.now = fx.now.Add(time.Second)
+			fx.mustPutDomain("shop.example", owner)
 			for _, rec := range []AuditRecord{
 				{Action: "filter set", Object: "domain/shop.example", Reason: fmt.Sprint("filter", i)},
 				{Action: "lists change", Object: "list/1 entries", After: "block add a@else.example for domain shop.example", Reason: fmt.Sprint("list", i)},
 			} {
 				if copies {
-					o.copied(MaxAccountAudit, rec)
+					fx.appendAndCopyAudit(MaxAccountAudit, rec)
 				} else {
-					o.note(rec)
+					fx.appendAudit(rec)
 				}
 			}
 		}
 		for login, want := range map[string]string{"jansen": "list2 filter2 list0 filter0", "zebra": "list3 filter3 list1 filter1"} {
 			for _, pageSize := range []int{1, 3, 100} {
-				if got := o.reasons(login, pageSize); got != want {
+				if got := fx.auditReasons(login, pageSize); got != want {
 					t.Errorf("copies %v, pages of %d: %s has %q, want %q", copies, pageSize, login, got, want)
 				}
 			}
@@ -77,16 +77,16 @@ func TestDomainRecordsStayWithTheOwnerOfThatTime(t *testing.T) {
 }
 
 func TestOnlyAnAccountsOwnRecordsDisplaceItsAuditLog(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen")
-	o.account("zebra")
-	o.copied(3, AuditRecord{Action: "queue hold", Object: "2 messages", After: "account/jansen 1\nmailbox/zebra 1"})
-	o.copied(3, AuditRecord{Action: "account view", Object: "account/jansen", Reason: "kept"})
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	fx.mustPutAccount("zebra")
+	fx.appendAndCopyAudit(3, AuditRecord{Action: "queue hold", Object: "2 messages", After: "account/jansen 1\nmailbox/zebra 1"})
+	fx.appendAndCopyAudit(3, AuditRecord{Action: "account view", Object: "account/jansen", Reason: "kept"})
 	for i := range 5 {
-		o.copied(3, AuditRecord{Action: "account view", Object: "account/zebra", Reason: fmt.Sprint(i)})
+		fx.appendAndCopyAudit(3, AuditRecord{Action: "account view", Object: "account/zebra", Reason: fmt.Sprint(i)})
 	}
-	if err := o.change(func(tx kv.Tx) error { // the provider's log keeps only its newest record
-		last, err := lastAudit(tx)
+	if err := fx.update(func(tx kv.Tx) error { // the provider's log keeps only its newest record
+		last, err := lastAuditSeq(tx)
 		for seq := uint64(1); seq < last && err == nil; seq++ {
 			err = tx.Delete(auditKey(seq))
 		}
@@ -94,10 +94,10 @@ func TestOnlyAnAccountsOwnRecordsDisplaceItsAuditLog(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := said(o.trail("jansen", 0, 100)), "account view account/jansen [] [] kept\nqueue hold account/jansen 1 [] [] \n"; got != want {
+	if got, want := formatAuditPage(fx.auditPage("jansen", 0, 100)), "account view account/jansen [] [] kept\nqueue hold account/jansen 1 [] [] \n"; got != want {
 		t.Errorf("jansen has\n%swant\n%s", got, want)
 	}
-	if got := o.reasons("zebra", 2); got != "4 3 2" {
+	if got := fx.auditReasons("zebra", 2); got != "4 3 2" {
 		t.Errorf("zebra has %q", got)
 	}
 }

@@ -24,25 +24,25 @@ type Announcement struct {
 	By        string       `cbor:"4,keyasint"`
 	Customers int64        `cbor:"5,keyasint"` // who were to get a letter when it was made
 
-	Upto mail.Login `cbor:"6,keyasint,omitempty"` // the last that was told, or passed over
-	Told int64      `cbor:"7,keyasint,omitempty"`
-	Untold
-	Done mail.Time `cbor:"10,keyasint,omitempty"` // when nobody was left; 0: somebody is
+	Cursor   mail.Login `cbor:"6,keyasint,omitempty"` // the last that was told, or passed over
+	Notified int64      `cbor:"7,keyasint,omitempty"`
+	SkipCounts
+	CompletedAt mail.Time `cbor:"10,keyasint,omitempty"` // when nobody was left; 0: somebody is
 }
 
-// Untold are customers who get no letter.
-type Untold struct {
-	Silent int64 `cbor:"8,keyasint,omitempty"` // their accounts have no contact that takes mail
-	Closed int64 `cbor:"9,keyasint,omitempty"` // their accounts take no mail
+// SkipCounts are customers who get no letter.
+type SkipCounts struct {
+	NoContact int64 `cbor:"8,keyasint,omitempty"` // their accounts have no contact that takes mail
+	Inactive  int64 `cbor:"9,keyasint,omitempty"` // their accounts take no mail
 }
 
-// passes counts an account whose customer gets no letter, and reports whether it is one.
-func (u *Untold) passes(a *Account) bool {
+// countIfSkipped counts an account whose customer gets no letter, and reports whether it is one.
+func (s *SkipCounts) countIfSkipped(a *Account) bool {
 	switch {
 	case a.Inactive != "":
-		u.Closed++
+		s.Inactive++
 	case a.Contact == "":
-		u.Silent++
+		s.NoContact++
 	default:
 		return false
 	}
@@ -51,25 +51,25 @@ func (u *Untold) passes(a *Account) bool {
 
 // Bounds of announcements.
 const (
-	MaxAnnounced     = 32  // addresses of one
-	maxAnnouncements = 100 // at a time
+	MaxAnnouncedAddresses = 32  // addresses of one
+	maxAnnouncements      = 100 // at a time
 
-	day           = 24 * time.Hour
-	announceAhead = 14 * day  // what customers need to change a firewall
-	announceMost  = 366 * day // a later day is a slip of the pen
-	announceKept  = 28 * day  // after the day
-	lookedAhead   = 1000      // accounts that one step may pass over
+	day                   = 24 * time.Hour
+	minNoticePeriod       = 14 * day  // what customers need to change a firewall
+	maxNoticePeriod       = 366 * day // a later day is a slip of the pen
+	announcementRetention = 28 * day  // after the day
+	maxSkippedPerStep     = 1000      // accounts that one step may pass over
 )
 
-const announcedRows = "An/"
+const announcementPrefix = "An/"
 
-func announcedKey(at mail.Time) []byte {
-	return binary.BigEndian.AppendUint64([]byte(announcedRows), uint64(at))
+func announcementKey(at mail.Time) []byte {
+	return binary.BigEndian.AppendUint64([]byte(announcementPrefix), uint64(at))
 }
 
 // Announcements are those that stand, the oldest first. A damaged row is none.
 func (r Reader) Announcements() (out []Announcement, err error) {
-	for _, v := range r.R.Scan([]byte(announcedRows), kv.PrefixEnd([]byte(announcedRows)), &err) {
+	for _, v := range r.R.Scan([]byte(announcementPrefix), kv.PrefixEnd([]byte(announcementPrefix)), &err) {
 		a := Announcement{}
 		if kv.Decode(v, &a) == nil {
 			out = append(out, a)
@@ -78,27 +78,27 @@ func (r Reader) Announcements() (out []Announcement, err error) {
 	return out, err
 }
 
-// Audience counts who would get a letter now, and who not.
-func (r Reader) Audience() (customers int64, but Untold, err error) {
+// CountAudience counts who would get a letter now, and who not.
+func (r Reader) CountAudience() (customers int64, skipped SkipCounts, err error) {
 	for a := range r.Accounts("", &err) {
-		if !but.passes(&a) {
+		if !skipped.countIfSkipped(&a) {
 			customers++
 		}
 	}
 	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // of one row: that customer is passed over later, too
 		err = nil
 	}
-	return customers, but, err
+	return customers, skipped, err
 }
 
 // Announce begins an announcement.
 type Announce struct {
-	Addresses []netip.Addr `cbor:"1,keyasint"`
-	From      mail.Time    `cbor:"2,keyasint"`           // the beginning of a day, in UTC
-	Soon      bool         `cbor:"3,keyasint,omitempty"` // customers may have less time than they need
-	Customers int64        `cbor:"4,keyasint"`           // see Announcement
-	By        string       `cbor:"5,keyasint"`
-	Reason    string       `cbor:"6,keyasint,omitempty"`
+	Addresses   []netip.Addr `cbor:"1,keyasint"`
+	From        mail.Time    `cbor:"2,keyasint"`           // the beginning of a day, in UTC
+	ShortNotice bool         `cbor:"3,keyasint,omitempty"` // customers may have less time than they need
+	Customers   int64        `cbor:"4,keyasint"`           // see Announcement
+	By          string       `cbor:"5,keyasint"`
+	Reason      string       `cbor:"6,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
@@ -107,8 +107,8 @@ func (Announce) NoResult() {}
 // Check says why it cannot be: a day that does not do is mail.Invalid, an address that customers have
 // heard of mail.Exists.
 func (c *Announce) Check(r Reader, now mail.Time) error {
-	if len(c.Addresses) == 0 || len(c.Addresses) > MaxAnnounced {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnounced))
+	if len(c.Addresses) == 0 || len(c.Addresses) > MaxAnnouncedAddresses {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnouncedAddresses))
 	}
 	from := c.From.Std()
 	date := from.Format(time.DateOnly)
@@ -117,9 +117,9 @@ func (c *Announce) Check(r Reader, now mail.Time) error {
 		return mail.Fail(mail.Invalid, "the start of an address change must be a date (midnight UTC)")
 	case ahead < 0:
 		return mail.Fail(mail.Invalid, date+" is in the past; specify the first day on which the new addresses are used")
-	case ahead > announceMost:
+	case ahead > maxNoticePeriod:
 		return mail.Fail(mail.Invalid, date+" is more than a year away; announce the change closer to that date")
-	case ahead < announceAhead && !c.Soon:
+	case ahead < minNoticePeriod && !c.ShortNotice:
 		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days away, and customers need 14 days to update their firewalls; use --force if the change cannot wait", date, ahead/day))
 	}
 	all, err := r.Announcements()
@@ -159,14 +159,14 @@ func (c Announce) Apply(tx kv.Tx, now mail.Time) error {
 	if n := len(all); n > 0 {
 		a.At = max(a.At, all[n-1].At+1)
 	}
-	if err := tx.Set(announcedKey(a.At), kv.Encode(a)); err != nil {
+	if err := tx.Set(announcementKey(a.At), kv.Encode(a)); err != nil {
 		return err
 	}
-	return AuditRecord{By: c.By, Action: "delivery announce", Object: announcedObject(c.Addresses), Reason: c.Reason,
+	return AuditRecord{By: c.By, Action: "delivery announce", Object: announcementObject(c.Addresses), Reason: c.Reason,
 		After: auditJSON(map[string]any{"from": c.From.Std().Format(time.DateOnly), "customers": c.Customers})}.Apply(tx, now)
 }
 
-func announcedObject(addrs []netip.Addr) string {
+func announcementObject(addrs []netip.Addr) string {
 	var all []string
 	for _, a := range addrs {
 		all = append(all, a.String())
@@ -174,19 +174,19 @@ func announcedObject(addrs []netip.Addr) string {
 	return "source/" + strings.Join(all, ",")
 }
 
-// Withdraw takes an address out of its announcement. Who was not told yet is not told, and who was
+// WithdrawAnnouncement takes an address out of its announcement. Who was not told yet is not told, and who was
 // hears nothing more.
-type Withdraw struct {
+type WithdrawAnnouncement struct {
 	Address netip.Addr `cbor:"1,keyasint"`
 	By      string     `cbor:"2,keyasint"`
 	Reason  string     `cbor:"3,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
-func (Withdraw) NoResult() {}
+func (WithdrawAnnouncement) NoResult() {}
 
 // Apply does it. mail.NotFound: it is not announced.
-func (c Withdraw) Apply(tx kv.Tx, now mail.Time) error {
+func (c WithdrawAnnouncement) Apply(tx kv.Tx, now mail.Time) error {
 	all, err := Reader{R: tx}.Announcements()
 	if err != nil {
 		return err
@@ -198,39 +198,39 @@ func (c Withdraw) Apply(tx kv.Tx, now mail.Time) error {
 	a := all[i]
 	a.Addresses = slices.DeleteFunc(a.Addresses, func(o netip.Addr) bool { return o == c.Address })
 	if len(a.Addresses) > 0 {
-		err = tx.Set(announcedKey(a.At), kv.Encode(a))
+		err = tx.Set(announcementKey(a.At), kv.Encode(a))
 	} else {
-		err = tx.Delete(announcedKey(a.At))
+		err = tx.Delete(announcementKey(a.At))
 	}
 	if err != nil {
 		return err
 	}
-	return AuditRecord{By: c.By, Action: "delivery withdraw", Object: announcedObject([]netip.Addr{c.Address}), Reason: c.Reason,
-		Before: auditJSON(map[string]any{"from": a.From.Std().Format(time.DateOnly), "told": a.Told})}.Apply(tx, now)
+	return AuditRecord{By: c.By, Action: "delivery withdraw", Object: announcementObject([]netip.Addr{c.Address}), Reason: c.Reason,
+		Before: auditJSON(map[string]any{"from": a.From.Std().Format(time.DateOnly), "told": a.Notified})}.Apply(tx, now)
 }
 
-// Inform is a step of an announcement: one customer gets his letter, and those before him who get none
+// AdvanceAnnouncement is a step of an announcement: one customer gets his letter, and those before him who get none
 // are passed over.
-type Inform struct {
-	At    mail.Time  `cbor:"1,keyasint"`           // which announcement
-	After mail.Login `cbor:"2,keyasint,omitempty"` // where it stood
-	Upto  mail.Login `cbor:"3,keyasint,omitempty"` // and stands now
-	Named int        `cbor:"4,keyasint"`           // how many addresses the letter has
-	Done  bool       `cbor:"5,keyasint,omitempty"` // nobody is left
-	Untold
+type AdvanceAnnouncement struct {
+	At           mail.Time  `cbor:"1,keyasint"`           // which announcement
+	PrevCursor   mail.Login `cbor:"2,keyasint,omitempty"` // where it stood
+	Cursor       mail.Login `cbor:"3,keyasint,omitempty"` // and stands now
+	AddressCount int        `cbor:"4,keyasint"`           // how many addresses the letter has
+	Done         bool       `cbor:"5,keyasint,omitempty"` // nobody is left
+	SkipCounts
 }
 
-// Step finds who is next; nil: nobody is told in this step.
-func (r Reader) Step(a *Announcement) (c Inform, who *Account, err error) {
-	c = Inform{At: a.At, After: a.Upto, Upto: a.Upto, Named: len(a.Addresses), Done: true}
-	looked := 0
-	for acct := range r.Accounts(a.Upto, &err) {
-		c.Upto = acct.Login
-		if !c.passes(&acct) {
+// NextAnnouncementStep finds who is next; nil: nobody is told in this step.
+func (r Reader) NextAnnouncementStep(a *Announcement) (c AdvanceAnnouncement, recipient *Account, err error) {
+	c = AdvanceAnnouncement{At: a.At, PrevCursor: a.Cursor, Cursor: a.Cursor, AddressCount: len(a.Addresses), Done: true}
+	scanned := 0
+	for acct := range r.Accounts(a.Cursor, &err) {
+		c.Cursor = acct.Login
+		if !c.countIfSkipped(&acct) {
 			c.Done = false
 			return c, &acct, nil
 		}
-		if looked++; looked == lookedAhead {
+		if scanned++; scanned == maxSkippedPerStep {
 			c.Done = false
 			break
 		}
@@ -243,45 +243,45 @@ func (r Reader) Step(a *Announcement) (c Inform, who *Account, err error) {
 
 // Apply does it; told: somebody has got a letter. mail.NotFound: he was told before, or what the letter
 // says is not so any more.
-func (c Inform) Apply(tx kv.Tx, now mail.Time, told bool) error {
-	a, err := announcementTable.Get(tx, announcedKey(c.At))
+func (c AdvanceAnnouncement) Apply(tx kv.Tx, now mail.Time, notified bool) error {
+	a, err := announcementTable.Get(tx, announcementKey(c.At))
 	if err != nil {
 		return err
 	}
-	if a == nil || a.Done != 0 || a.Upto != c.After || len(a.Addresses) != c.Named {
+	if a == nil || a.CompletedAt != 0 || a.Cursor != c.PrevCursor || len(a.Addresses) != c.AddressCount {
 		return mail.Fail(mail.NotFound, "the announcement has already passed this step, or was withdrawn")
 	}
-	a.Upto, a.Silent, a.Closed = c.Upto, a.Silent+c.Silent, a.Closed+c.Closed
-	if told {
-		a.Told++
+	a.Cursor, a.NoContact, a.Inactive = c.Cursor, a.NoContact+c.NoContact, a.Inactive+c.Inactive
+	if notified {
+		a.Notified++
 	}
 	if c.Done {
-		a.Done = now
+		a.CompletedAt = now
 	}
-	return tx.Set(announcedKey(c.At), kv.Encode(a))
+	return tx.Set(announcementKey(c.At), kv.Encode(a))
 }
 
-// Over reports an announcement whose day is long past. Its addresses are as all others by then.
-func (a *Announcement) Over(now mail.Time) bool { return now.Sub(a.From) > announceKept }
+// IsExpired reports an announcement whose day is long past. Its addresses are as all others by then.
+func (a *Announcement) IsExpired(now mail.Time) bool { return now.Sub(a.From) > announcementRetention }
 
-// ExpireAnnounced removes those that are over.
-type ExpireAnnounced struct{}
+// ExpireAnnouncements removes those that are over.
+type ExpireAnnouncements struct{}
 
 // Apply does it, and says how many.
-func (ExpireAnnounced) Apply(tx kv.Tx, now mail.Time) (int, error) {
-	return forgetAnnounced(tx, maxAnnouncements, func(a *Announcement) bool { return a.Over(now) })
+func (ExpireAnnouncements) Apply(tx kv.Tx, now mail.Time) (int, error) {
+	return deleteAnnouncements(tx, maxAnnouncements, func(a *Announcement) bool { return a.IsExpired(now) })
 }
 
-// forgetAnnounced removes damaged rows as well.
-func forgetAnnounced(tx kv.Tx, most int, which func(*Announcement) bool) (int, error) {
+// deleteAnnouncements removes damaged rows as well.
+func deleteAnnouncements(tx kv.Tx, limit int, match func(*Announcement) bool) (int, error) {
 	var keys [][]byte
 	var err error
-	for k, v := range tx.Scan([]byte(announcedRows), kv.PrefixEnd([]byte(announcedRows)), &err) {
+	for k, v := range tx.Scan([]byte(announcementPrefix), kv.PrefixEnd([]byte(announcementPrefix)), &err) {
 		a := Announcement{}
-		if kv.Decode(v, &a) != nil || which(&a) {
+		if kv.Decode(v, &a) != nil || match(&a) {
 			keys = append(keys, bytes.Clone(k))
 		}
-		if len(keys) == most {
+		if len(keys) == limit {
 			break
 		}
 	}

@@ -11,16 +11,16 @@ import (
 	"bsmtpd/mail"
 )
 
-func (o *office) announce(c Announce) error {
-	o.t.Helper()
-	return o.change(func(tx kv.Tx) error { return c.Apply(tx, o.now) })
+func (fx *fixture) announce(c Announce) error {
+	fx.t.Helper()
+	return fx.update(func(tx kv.Tx) error { return c.Apply(tx, fx.now) })
 }
 
-func (o *office) announced() []Announcement {
-	o.t.Helper()
-	all, err := o.reader().Announcements()
+func (fx *fixture) announcements() []Announcement {
+	fx.t.Helper()
+	all, err := fx.reader().Announcements()
 	if err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return all
 }
@@ -33,118 +33,118 @@ func midnight(text string) mail.Time {
 	return mail.At(t)
 }
 
-var nine, ten = netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::10")
+var sourceIPv4, sourceIPv6 = netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::10")
 
 func TestCustomersHaveTwoWeeksToOpenTheirFirewalls(t *testing.T) {
-	o := newOffice(t)
-	o.now = midnight("2027-01-01").Add(22 * time.Hour)
+	fx := newFixture(t)
+	fx.now = midnight("2027-01-01").Add(22 * time.Hour)
 	for _, c := range []struct {
-		from string
-		soon bool
-		why  string
+		from        string
+		shortNotice bool
+		wantErr     string
 	}{
 		{"2026-12-31", true, "2026-12-31 is in the past"},
 		{"2027-01-14", false, "2027-01-14 is only 13 days away"},
 		{"2028-02-15", true, "more than a year away"},
 		{"2027-01-15", false, ""},
 	} {
-		err := o.announce(Announce{Addresses: []netip.Addr{nine}, From: midnight(c.from), Soon: c.soon, By: "op"})
-		if c.why == "" && err != nil || c.why != "" && (mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), c.why)) {
-			t.Errorf("from %s: %v; it must say %q", c.from, err, c.why)
+		err := fx.announce(Announce{Addresses: []netip.Addr{sourceIPv4}, From: midnight(c.from), ShortNotice: c.shortNotice, By: "op"})
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("from %s: %v; it must say %q", c.from, err, c.wantErr)
 		}
 	}
-	if err := o.announce(Announce{Addresses: []netip.Addr{ten, nine}, From: midnight("2027-01-03"), Soon: true}); mail.KindOf(err) != mail.Exists {
+	if err := fx.announce(Announce{Addresses: []netip.Addr{sourceIPv6, sourceIPv4}, From: midnight("2027-01-03"), ShortNotice: true}); mail.KindOf(err) != mail.Exists {
 		t.Errorf("an address that was announced is announced again: %v", err)
 	}
-	if err := o.announce(Announce{Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}, From: midnight("2027-02-01")}); mail.KindOf(err) != mail.Invalid {
+	if err := fx.announce(Announce{Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}, From: midnight("2027-02-01")}); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("mail is to come from a multicast address: %v", err)
 	}
-	if all := o.announced(); len(all) != 1 {
+	if all := fx.announcements(); len(all) != 1 {
 		t.Errorf("%+v", all)
 	}
-	o.now = midnight("2027-02-10").Add(12 * time.Hour)
-	gone := 0
+	fx.now = midnight("2027-02-10").Add(12 * time.Hour)
+	removed := 0
 	for range 2 { // only the second one is four weeks later
-		o.now = o.now.Add(24 * time.Hour)
-		o.change(func(tx kv.Tx) error {
-			n, err := ExpireAnnounced{}.Apply(tx, o.now)
-			gone = 10*gone + n
+		fx.now = fx.now.Add(24 * time.Hour)
+		fx.update(func(tx kv.Tx) error {
+			n, err := ExpireAnnouncements{}.Apply(tx, fx.now)
+			removed = 10*removed + n
 			return err
 		})
 	}
-	if gone != 1 || len(o.announced()) != 0 {
-		t.Errorf("%d were removed; it must be on the second day", gone)
+	if removed != 1 || len(fx.announcements()) != 0 {
+		t.Errorf("%d were removed; it must be on the second day", removed)
 	}
 }
 
 // Each step is made twice, as by a leader who has heard no answer and one who comes after him.
-func TestEachCustomerIsToldOnceWhoeverAsksAgain(t *testing.T) {
-	o := newOffice(t)
-	o.now = midnight("2027-01-01")
+func TestEachCustomerIsNotifiedOnceDespiteRetries(t *testing.T) {
+	fx := newFixture(t)
+	fx.now = midnight("2027-01-01")
 	contact := func(a *Account) { a.Contact = mail.Address("boss@" + string(a.Login) + ".example") }
-	o.account("anna", contact)
-	o.account("bert")
-	o.account("carla", contact, func(a *Account) { a.Inactive = "has not paid" })
-	o.account("dirk", contact)
-	o.account("emma")
-	if n, but, err := o.reader().Audience(); n != 2 || but != (Untold{Silent: 2, Closed: 1}) || err != nil {
-		t.Errorf("%d customers will get a letter, %+v not; %v", n, but, err)
+	fx.mustPutAccount("anna", contact)
+	fx.mustPutAccount("bert")
+	fx.mustPutAccount("carla", contact, func(a *Account) { a.Inactive = "has not paid" })
+	fx.mustPutAccount("dirk", contact)
+	fx.mustPutAccount("emma")
+	if n, skipped, err := fx.reader().CountAudience(); n != 2 || skipped != (SkipCounts{NoContact: 2, Inactive: 1}) || err != nil {
+		t.Errorf("%d customers will get a letter, %+v not; %v", n, skipped, err)
 	}
-	if err := o.announce(Announce{Addresses: []netip.Addr{nine, ten}, From: midnight("2027-02-01"), Customers: 2, By: "op"}); err != nil {
+	if err := fx.announce(Announce{Addresses: []netip.Addr{sourceIPv4, sourceIPv6}, From: midnight("2027-02-01"), Customers: 2, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
-	var told []string
+	var notified []string
 	for steps := 0; ; steps++ {
-		a := o.announced()[0]
-		if a.Done != 0 || steps > 9 {
+		a := fx.announcements()[0]
+		if a.CompletedAt != 0 || steps > 9 {
 			break
 		}
-		c, who, err := o.reader().Step(&a)
+		c, recipient, err := fx.reader().NextAnnouncementStep(&a)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for again := range 2 {
-			err := o.change(func(tx kv.Tx) error { return c.Apply(tx, o.now, who != nil) })
-			if again == 0 && err != nil || again == 1 && mail.KindOf(err) != mail.NotFound {
-				t.Errorf("step %d, time %d: %v", steps, again, err)
+		for attempt := range 2 {
+			err := fx.update(func(tx kv.Tx) error { return c.Apply(tx, fx.now, recipient != nil) })
+			if attempt == 0 && err != nil || attempt == 1 && mail.KindOf(err) != mail.NotFound {
+				t.Errorf("step %d, time %d: %v", steps, attempt, err)
 			}
 		}
-		if who != nil {
-			told = append(told, string(who.Login))
+		if recipient != nil {
+			notified = append(notified, string(recipient.Login))
 		}
 	}
-	if a := o.announced()[0]; fmt.Sprint(told) != "[anna dirk]" || a.Told != 2 || a.Untold != (Untold{Silent: 2, Closed: 1}) || a.Done == 0 {
-		t.Errorf("%v were told: %+v", told, a)
+	if a := fx.announcements()[0]; fmt.Sprint(notified) != "[anna dirk]" || a.Notified != 2 || a.SkipCounts != (SkipCounts{NoContact: 2, Inactive: 1}) || a.CompletedAt == 0 {
+		t.Errorf("%v were told: %+v", notified, a)
 	}
 }
 
-func TestALetterThatNamesAWithdrawnAddressIsNotSent(t *testing.T) {
-	o := newOffice(t)
-	o.now = midnight("2027-01-01")
-	o.account("anna", func(a *Account) { a.Contact = "boss@anna.example" })
-	if err := o.announce(Announce{Addresses: []netip.Addr{nine, ten}, From: midnight("2027-02-01"), By: "op"}); err != nil {
+func TestNoticeWithWithdrawnAddressIsNotSent(t *testing.T) {
+	fx := newFixture(t)
+	fx.now = midnight("2027-01-01")
+	fx.mustPutAccount("anna", func(a *Account) { a.Contact = "boss@anna.example" })
+	if err := fx.announce(Announce{Addresses: []netip.Addr{sourceIPv4, sourceIPv6}, From: midnight("2027-02-01"), By: "op"}); err != nil {
 		t.Fatal(err)
 	}
-	c, _, err := o.reader().Step(&o.announced()[0])
+	c, _, err := fx.reader().NextAnnouncementStep(&fx.announcements()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	withdraw := func(a netip.Addr) error {
-		return o.change(func(tx kv.Tx) error { return Withdraw{Address: a, By: "op"}.Apply(tx, o.now) })
+		return fx.update(func(tx kv.Tx) error { return WithdrawAnnouncement{Address: a, By: "op"}.Apply(tx, fx.now) })
 	}
-	if err := withdraw(nine); err != nil {
+	if err := withdraw(sourceIPv4); err != nil {
 		t.Fatal(err)
 	}
-	if err := o.change(func(tx kv.Tx) error { return c.Apply(tx, o.now, true) }); mail.KindOf(err) != mail.NotFound {
+	if err := fx.update(func(tx kv.Tx) error { return c.Apply(tx, fx.now, true) }); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("a letter about both: %v", err)
 	}
-	if all := o.announced(); len(all) != 1 || len(all[0].Addresses) != 1 || all[0].Addresses[0] != ten {
+	if all := fx.announcements(); len(all) != 1 || len(all[0].Addresses) != 1 || all[0].Addresses[0] != sourceIPv6 {
 		t.Errorf("the other one is announced no more: %+v", all)
 	}
-	if err := withdraw(nine); mail.KindOf(err) != mail.NotFound {
+	if err := withdraw(sourceIPv4); mail.KindOf(err) != mail.NotFound {
 		t.Error(err)
 	}
-	if err := withdraw(ten); err != nil || len(o.announced()) != 0 {
-		t.Errorf("%v; %+v", err, o.announced())
+	if err := withdraw(sourceIPv6); err != nil || len(fx.announcements()) != 0 {
+		t.Errorf("%v; %+v", err, fx.announcements())
 	}
 }

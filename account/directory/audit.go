@@ -34,49 +34,49 @@ func (c AuditRecord) Apply(tx kv.Tx, now mail.Time) error {
 
 // auditLog appends the records of one command.
 type auditLog struct {
-	tx   kv.Tx
-	now  mail.Time
-	by   string
-	next uint64 // 0: not read yet; the first record has number 1
-	keep uint64 // 0: MaxAuditRecords
+	tx         kv.Tx
+	now        mail.Time
+	by         string
+	nextSeq    uint64 // 0: not read yet; the first record has number 1
+	maxRecords uint64 // 0: MaxAuditRecords
 }
 
 func (l *auditLog) append(rec AuditRecord) error {
-	if l.next == 0 {
-		last, err := lastAudit(l.tx)
+	if l.nextSeq == 0 {
+		last, err := lastAuditSeq(l.tx)
 		if err != nil {
 			return err
 		}
-		l.next = last + 1
+		l.nextSeq = last + 1
 	}
-	if l.keep == 0 {
-		l.keep = MaxAuditRecords
+	if l.maxRecords == 0 {
+		l.maxRecords = MaxAuditRecords
 	}
 	rec.At = l.now
-	if err := l.tx.Set(auditKey(l.next), kv.Encode(rec)); err != nil {
+	if err := l.tx.Set(auditKey(l.nextSeq), kv.Encode(rec)); err != nil {
 		return err
 	}
 	// Numbers have no gaps, so one record leaves for each that comes.
-	if l.next > l.keep {
-		if err := l.tx.Delete(auditKey(l.next - l.keep)); err != nil {
+	if l.nextSeq > l.maxRecords {
+		if err := l.tx.Delete(auditKey(l.nextSeq - l.maxRecords)); err != nil {
 			return err
 		}
 	}
-	l.next++
+	l.nextSeq++
 	return nil
 }
 
-// change records that an object became after; before and after are pointers, nil
+// recordChange records that an object became after; before and after are pointers, nil
 // for none.
-func (l *auditLog) change(what, name string, before, after any) error {
-	rec := AuditRecord{By: l.by, Object: what + "/" + name, Before: auditJSON(before), After: auditJSON(after)}
+func (l *auditLog) recordChange(kind, name string, before, after any) error {
+	rec := AuditRecord{By: l.by, Object: kind + "/" + name, Before: auditJSON(before), After: auditJSON(after)}
 	switch {
 	case rec.Before == "":
-		rec.Action = what + " add"
+		rec.Action = kind + " add"
 	case rec.After == "":
-		rec.Action = what + " remove"
+		rec.Action = kind + " remove"
 	default:
-		rec.Action = what + " set"
+		rec.Action = kind + " set"
 	}
 	return l.append(rec)
 }
@@ -92,9 +92,9 @@ func auditJSON(v any) string {
 	return string(b)
 }
 
-// lastAudit is the number of the newest record, 0 where there is none.
-func lastAudit(r kv.Reader) (uint64, error) {
-	key, _, err := r.Last([]byte(auditRows), kv.PrefixEnd([]byte(auditRows)))
+// lastAuditSeq is the number of the newest record, 0 where there is none.
+func lastAuditSeq(r kv.Reader) (uint64, error) {
+	key, _, err := r.Last([]byte(auditPrefix), kv.PrefixEnd([]byte(auditPrefix)))
 	if err != nil || key == nil {
 		return 0, err
 	}
@@ -102,10 +102,10 @@ func lastAudit(r kv.Reader) (uint64, error) {
 }
 
 func auditSeq(key []byte) (uint64, error) {
-	if len(key) != len(auditRows)+8 {
+	if len(key) != len(auditPrefix)+8 {
 		return 0, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("invalid audit record key %q", key)}
 	}
-	return binary.BigEndian.Uint64(key[len(auditRows):]), nil
+	return binary.BigEndian.Uint64(key[len(auditPrefix):]), nil
 }
 
 // Audit gives the records after a number, the oldest first.
@@ -113,14 +113,14 @@ func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
 	if after == math.MaxUint64 {
 		return func(func(AuditRecord) bool) {}
 	}
-	return kv.ScanFunc(r.R, kv.Range{From: auditKey(after + 1), To: kv.PrefixEnd([]byte(auditRows))}, errp, auditRecord)
+	return kv.ScanFunc(r.R, kv.Range{From: auditKey(after + 1), To: kv.PrefixEnd([]byte(auditPrefix))}, errp, decodeAuditRecord)
 }
 
 // AuditNewest gives the records before a number, the newest first; before 0: from
 // the newest of all.
 func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 	return func(yield func(AuditRecord) bool) {
-		last, err := lastAudit(r.R)
+		last, err := lastAuditSeq(r.R)
 		if err != nil {
 			*errp = err
 			return
@@ -137,7 +137,7 @@ func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 			if v == nil { // dropped for its age, and so are all before it
 				return
 			}
-			rec, err := auditRecord(auditKey(seq), v)
+			rec, err := decodeAuditRecord(auditKey(seq), v)
 			if err != nil {
 				*errp = err
 				continue
@@ -149,7 +149,7 @@ func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 	}
 }
 
-func auditRecord(key, value []byte) (*AuditRecord, error) {
+func decodeAuditRecord(key, value []byte) (*AuditRecord, error) {
 	seq, err := auditSeq(key)
 	if err != nil {
 		return nil, err

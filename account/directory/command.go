@@ -20,7 +20,7 @@ type PutAccounts struct {
 }
 
 // Result implements command.WithResult.
-func (PutAccounts) Result() (_ []Put) { return }
+func (PutAccounts) Result() (_ []PutResult) { return }
 
 // PutAccount is one account to write. IfVersion 0: it must not exist yet;
 // otherwise it must have that version; AnyVersion: either.
@@ -41,7 +41,7 @@ type PutDomains struct {
 }
 
 // Result implements command.WithResult.
-func (PutDomains) Result() (_ []Put) { return }
+func (PutDomains) Result() (_ []PutResult) { return }
 
 // PutDomain is one domain to write.
 type PutDomain struct {
@@ -55,14 +55,14 @@ type RemoveAccount struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	By    string     `cbor:"2,keyasint"`
 
-	// KeepsUsage leaves what it has sent and got to whoever writes the last bill: until that is old, or
+	// KeepUsage leaves what it has sent and got to whoever writes the last bill: until that is old, or
 	// somebody else gets the login.
-	KeepsUsage bool `cbor:"3,keyasint,omitempty"`
+	KeepUsage bool `cbor:"3,keyasint,omitempty"`
 }
 
 // Since is the level of builds that know all of it: see cluster/machine/levels.go.
 func (c RemoveAccount) Since() int {
-	if c.KeepsUsage {
+	if c.KeepUsage {
 		return 7
 	}
 	return 1
@@ -78,18 +78,18 @@ type RemoveDomain struct {
 // NoResult implements command.WithoutResult.
 func (RemoveDomain) NoResult() {}
 
-// Put says what became of an item of PutAccounts or PutDomains.
-type Put struct {
+// PutResult says what became of an item of PutAccounts or PutDomains.
+type PutResult struct {
 	Version uint64 `cbor:"1,keyasint,omitempty"` // the new one
 	Created bool   `cbor:"2,keyasint,omitempty"`
 	Kind    uint8  `cbor:"3,keyasint,omitempty"` // a mail.Kind when it failed
-	Text    string `cbor:"4,keyasint,omitempty"` // why; empty: done
+	Reason  string `cbor:"4,keyasint,omitempty"` // why; empty: done
 }
 
 // Err is the failure as an error, or nil.
-func (p Put) Err() error {
-	if p.Text == "" {
+func (p PutResult) Err() error {
+	if p.Reason == "" {
 		return nil
 	}
-	return mail.Fail(mail.Kind(p.Kind), p.Text)
+	return mail.Fail(mail.Kind(p.Kind), p.Reason)
 }

@@ -27,14 +27,14 @@ type Destination struct {
 	Domain  *Domain  // Customer
 
 	// Elsewhere: mail for the address is forwarded, so the customer's server need not know it.
-	Elsewhere bool
+	Forwarded bool
 
 	// Configured is set if the address has a forward or is the postmaster's, so it need not be on a recipient list.
 	Configured bool
 
 	// Blank: there is no domain at all, or no account. Then this is a new server, or one
 	// that has lost its data, and nothing may be refused for good.
-	Blank bool
+	DirectoryEmpty bool
 }
 
 // maxTags bounds the look-ups that one address with many plus signs can cost.
@@ -44,19 +44,19 @@ const maxTags = 8
 // compared without case, and login+tag is the login's.
 func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	name := addr.Domain()
-	if slices.Contains(r.Provider, name) {
+	if slices.Contains(r.ProviderDomains, name) {
 		return r.lookupMailbox(addr)
 	}
 	d, err := r.Domain(name)
 	if err == nil && d == nil {
-		var blank bool
-		blank, err = r.HasNoDomains()
-		return Destination{Blank: blank}, err
+		var empty bool
+		empty, err = r.HasNoDomains()
+		return Destination{DirectoryEmpty: empty}, err
 	}
 	if err != nil {
 		return Destination{}, err
 	}
-	a, err := r.owned(d.Login, "domain", string(name))
+	a, err := r.indexedAccount(d.Login, "domain", string(name))
 	if err != nil {
 		return Destination{}, err
 	}
@@ -69,9 +69,9 @@ func (r Reader) IsPushed(addr mail.Address) bool {
 	return err == nil && d.Account != nil && !d.InMailbox()
 }
 
-// untagged gives an address's local part in lower case, and then with one +tag less each time. A name may
+// localPartCandidates gives an address's local part in lower case, and then with one +tag less each time. A name may
 // itself have a plus sign, so the longest comes first.
-func untagged(addr mail.Address) iter.Seq[string] {
+func localPartCandidates(addr mail.Address) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		local := strings.ToLower(mail.UnquoteLocal(addr.Local()))
 		for range maxTags {
@@ -85,13 +85,13 @@ func untagged(addr mail.Address) iter.Seq[string] {
 }
 
 func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
-	for local := range untagged(addr) {
-		login, err := owner(r.R, localKey(local))
+	for local := range localPartCandidates(addr) {
+		login, err := readOwner(r.R, localPartKey(local))
 		if err != nil {
 			return Destination{}, err
 		}
 		if login != "" {
-			a, err := r.owned(login, "local part", local)
+			a, err := r.indexedAccount(login, "local part", local)
 			if err != nil {
 				return Destination{}, err
 			}
@@ -104,7 +104,7 @@ func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
 			return Destination{Kind: NoSuchMailbox}, err
 		}
 	}
-	return Destination{Kind: NoSuchMailbox, Blank: err == nil}, err
+	return Destination{Kind: NoSuchMailbox, DirectoryEmpty: err == nil}, err
 }
 
 // Postmaster is the account that keeps the postmaster's mail where the operator has said nothing of it.
@@ -125,12 +125,12 @@ func (r Reader) HasNoDomains() (bool, error) {
 	return err == nil, err
 }
 
-// owned reads the account that an index row names.
-func (r Reader) owned(login mail.Login, what, name string) (*Account, error) {
+// indexedAccount reads the account that an index row names.
+func (r Reader) indexedAccount(login mail.Login, kind, name string) (*Account, error) {
 	a, err := r.Account(login)
 	if err == nil && a == nil {
 		err = &mail.Error{Op: "directory", Kind: mail.Broken,
-			Err: fmt.Errorf("%s %s belongs to account %s, which does not exist", what, name, login)}
+			Err: fmt.Errorf("%s %s belongs to account %s, which does not exist", kind, name, login)}
 	}
 	return a, err
 }

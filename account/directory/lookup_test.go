@@ -8,12 +8,12 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestWhoseMailAnAddressIs(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen", alias("info", "jörg"))
-	o.account("a+b")
-	o.account("a")
-	o.domain("jansen.example", "jansen")
+func TestLookupFindsAddressOwner(t *testing.T) {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen", withAliases("info", "jörg"))
+	fx.mustPutAccount("a+b")
+	fx.mustPutAccount("a")
+	fx.mustPutDomain("jansen.example", "jansen")
 	for addr, want := range map[mail.Address]string{
 		"anyone@jansen.example":             "customer jansen jansen.example",
 		"@jansen.example":                   "customer jansen jansen.example",
@@ -36,7 +36,7 @@ func TestWhoseMailAnAddressIs(t *testing.T) {
 		"a+++++++++++++++@provider.example": "nobody", // more tags than are looked through
 		`"@provider.example`:                "nobody",
 	} {
-		d, err := o.reader().Lookup(addr)
+		d, err := fx.reader().Lookup(addr)
 		if err != nil {
 			t.Fatal(addr, err)
 		}
@@ -56,50 +56,50 @@ func TestWhoseMailAnAddressIs(t *testing.T) {
 // Where nothing was entered yet, or all was lost, nobody can say that an address does not
 // exist.
 func TestAnEmptyDirectorySaysSo(t *testing.T) {
-	o := newOffice(t)
-	blank := func(addr mail.Address, want bool) {
+	fx := newFixture(t)
+	wantEmpty := func(addr mail.Address, want bool) {
 		t.Helper()
-		if d, err := o.reader().Lookup(addr); err != nil || d.Account != nil || d.Blank != want {
+		if d, err := fx.reader().Lookup(addr); err != nil || d.Account != nil || d.DirectoryEmpty != want {
 			t.Errorf("%s: %+v, %v", addr, d, err)
 		}
 	}
-	blank("info@jansen.example", true)
-	blank("jansen@provider.example", true)
-	o.account("postmaster") // a server that knows nobody makes it
-	blank("jansen@provider.example", true)
-	o.account("pietersen")
-	blank("info@jansen.example", true)
-	blank("jansen@provider.example", false)
-	o.domain("pietersen.example", "pietersen")
-	blank("info@jansen.example", false)
+	wantEmpty("info@jansen.example", true)
+	wantEmpty("jansen@provider.example", true)
+	fx.mustPutAccount("postmaster") // a server that knows nobody makes it
+	wantEmpty("jansen@provider.example", true)
+	fx.mustPutAccount("pietersen")
+	wantEmpty("info@jansen.example", true)
+	wantEmpty("jansen@provider.example", false)
+	fx.mustPutDomain("pietersen.example", "pietersen")
+	wantEmpty("info@jansen.example", false)
 }
 
 func TestThePostmasterIsWhoeverHasTheName(t *testing.T) {
-	o := newOffice(t)
-	if a, err := o.reader().Postmaster(); a != nil || err != nil {
+	fx := newFixture(t)
+	if a, err := fx.reader().Postmaster(); a != nil || err != nil {
 		t.Fatal(a, err)
 	}
-	o.put(PutAccount{Account{Login: "office", Aliases: []string{"postmaster"}}, AnyVersion})
-	if a, err := o.reader().Postmaster(); err != nil || a == nil || a.Login != "office" {
+	fx.putAccounts(PutAccount{Account{Login: "office", Aliases: []string{"postmaster"}}, AnyVersion})
+	if a, err := fx.reader().Postmaster(); err != nil || a == nil || a.Login != "office" {
 		t.Fatal(a, err)
 	}
 }
 
 func TestADomainWithoutItsAccountIsADamagedDirectory(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen")
-	o.domain("jansen.example", "jansen")
-	if err := o.change(func(tx kv.Tx) error { return tx.Delete(accountKey("jansen")) }); err != nil {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	fx.mustPutDomain("jansen.example", "jansen")
+	if err := fx.update(func(tx kv.Tx) error { return tx.Delete(accountKey("jansen")) }); err != nil {
 		t.Fatal(err)
 	}
-	_, err := o.reader().Lookup("x@jansen.example")
+	_, err := fx.reader().Lookup("x@jansen.example")
 	wantKind(t, err, mail.Broken, "account jansen, which does not exist")
 }
 
 func TestTheRouteOfADomain(t *testing.T) {
 	acct := Account{Route: Route{Host: "mail.example"}}
 	fixed := Account{}
-	at("192.0.2.1", "192.0.2.2")(&fixed)
+	withAddresses("192.0.2.1", "192.0.2.2")(&fixed)
 	dom := Domain{Route: Route{Host: "other.example", Port: 26}}
 	for want, got := range map[string]Route{
 		"other.example:26": RouteOf(&acct, &dom),
@@ -145,12 +145,12 @@ func TestRoutesAreReadAndWritten(t *testing.T) {
 }
 
 func BenchmarkLookup(b *testing.B) {
-	o := newOffice(b)
+	fx := newFixture(b)
 	for i := range 1000 {
-		o.account(fmt.Sprint("login", i))
-		o.domain(fmt.Sprint("d", i, ".example"), fmt.Sprint("login", i))
+		fx.mustPutAccount(fmt.Sprint("login", i))
+		fx.mustPutDomain(fmt.Sprint("d", i, ".example"), fmt.Sprint("login", i))
 	}
-	r := o.reader()
+	r := fx.reader()
 	for name, addr := range map[string]mail.Address{"customer": "x@d500.example", "mailbox": "login500@provider.example", "unknown": "x@y.example"} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

@@ -17,8 +17,8 @@ import (
 // row of the directory with those that the accounts and domains ask for.
 func TestIndexesKeepInStepWithRows(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		o := openOffice(t)
-		defer o.store.Close()
+		fx := openFixture(t)
+		defer fx.store.Close()
 		accounts := map[mail.Login]Account{}
 		domains := map[mail.Domain]mail.Login{}
 		logins := []mail.Login{"anna", "bert", "cor", "dirk"}
@@ -33,8 +33,8 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 					Aliases:   rapid.SliceOfNDistinct(rapid.SampledFrom(names), 0, 2, rapid.ID).Draw(rt, "aliases"),
 					Addresses: rapid.SliceOfNDistinct(rapid.SampledFrom(addrs), 0, 2, rapid.ID).Draw(rt, "addresses"),
 				}
-				p := o.put(PutAccount{a, AnyVersion})[0]
-				if want := !clashes(a, accounts); (p.Err() == nil) != want {
+				p := fx.putAccounts(PutAccount{a, AnyVersion})[0]
+				if want := !hasConflict(a, accounts); (p.Err() == nil) != want {
 					rt.Fatalf("put %+v: %v, and the model says %v", a, p.Err(), want)
 				}
 				if p.Err() == nil {
@@ -43,7 +43,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 			},
 			"put domain": func(rt *rapid.T) {
 				d := Domain{Name: rapid.SampledFrom(doms).Draw(rt, "domain"), Login: rapid.SampledFrom(logins).Draw(rt, "login")}
-				p := o.putDomains(PutDomain{d, AnyVersion})[0]
+				p := fx.putDomains(PutDomain{d, AnyVersion})[0]
 				if _, want := accounts[d.Login]; (p.Err() == nil) != want {
 					rt.Fatalf("put %+v: %v, and the model says %v", d, p.Err(), want)
 				}
@@ -57,7 +57,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 				for _, l := range domains {
 					want = want && l != login
 				}
-				err := o.removeAccount(string(login))
+				err := fx.removeAccount(string(login))
 				if (err == nil) != want {
 					rt.Fatalf("remove %s: %v, and the model says %v", login, err, want)
 				}
@@ -68,13 +68,13 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 			"remove domain": func(rt *rapid.T) {
 				name := rapid.SampledFrom(doms).Draw(rt, "domain")
 				_, want := domains[name]
-				if err := o.removeDomain(string(name)); (err == nil) != want {
+				if err := fx.removeDomain(string(name)); (err == nil) != want {
 					rt.Fatalf("remove %s: %v, and the model says %v", name, err, want)
 				}
 				delete(domains, name)
 			},
 			"": func(rt *rapid.T) {
-				if got, want := rowsOf(t, o.store), rowsWanted(accounts, domains); got != want {
+				if got, want := dumpRecords(t, fx.store), expectedRecords(accounts, domains); got != want {
 					rt.Fatalf("rows\n%s\nwanted\n%s", got, want)
 				}
 			},
@@ -82,8 +82,8 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 	})
 }
 
-// clashes reports what CheckAccount or checkTaken must refuse.
-func clashes(a Account, accounts map[mail.Login]Account) bool {
+// hasConflict reports what CheckAccount or checkUnique must refuse.
+func hasConflict(a Account, accounts map[mail.Login]Account) bool {
 	if slices.Contains(a.Aliases, string(a.Login)) {
 		return true
 	}
@@ -108,8 +108,8 @@ func clashes(a Account, accounts map[mail.Login]Account) bool {
 	return false
 }
 
-// rowsOf lists all rows but the audit's.
-func rowsOf(t *testing.T, r kv.Reader) string {
+// dumpRecords lists all rows but the audit's.
+func dumpRecords(t *testing.T, r kv.Reader) string {
 	var out []string
 	var err error
 	for k, v := range r.Scan([]byte("A"), []byte("z"), &err) {
@@ -127,7 +127,7 @@ func rowsOf(t *testing.T, r kv.Reader) string {
 	return strings.Join(out, "\n")
 }
 
-func rowsWanted(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login) string {
+func expectedRecords(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login) string {
 	var out []string
 	for login, a := range accounts {
 		out = append(out, fmt.Sprintf("A/%s ", login), fmt.Sprintf("l/%s %s", login, login))

@@ -16,17 +16,17 @@ import (
 )
 
 var (
-	fixed   = netip.MustParseAddr("192.0.2.10")
-	foreign = netip.MustParseAddr("198.51.100.7")
+	fixedAddr   = netip.MustParseAddr("192.0.2.10")
+	foreignAddr = netip.MustParseAddr("198.51.100.7")
 )
 
-// line is the access network and the directory that listens to it.
-type line struct {
+// presenceFixture is the access network and the directory that listens to it.
+type presenceFixture struct {
 	t   rapid.TB
 	tx  kv.Tx
 	now mail.Time
 
-	life time.Duration // Limits.SessionLife; 0: sessions do not grow old
+	lifetime time.Duration // Limits.SessionLife; 0: sessions do not grow old
 
 	timed bool // events are Timed
 }
@@ -41,216 +41,216 @@ func openStore(t testing.TB) *kv.Store {
 	return s
 }
 
-// newLine knows jansen with one fixed address, and pietersen without any.
-func newLine(t testing.TB) *line {
+// newPresenceFixture knows jansen with one fixed address, and pietersen without any.
+func newPresenceFixture(t testing.TB) *presenceFixture {
 	tx := openStore(t).Begin()
 	t.Cleanup(func() { tx.Discard() })
-	w := &line{t: t, tx: tx, now: mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))}
-	w.customer("jansen", fixed)
-	w.customer("pietersen")
-	return w
+	fx := &presenceFixture{t: t, tx: tx, now: mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))}
+	fx.addAccount("jansen", fixedAddr)
+	fx.addAccount("pietersen")
+	return fx
 }
 
-func (w *line) customer(login mail.Login, addresses ...netip.Addr) {
+func (fx *presenceFixture) addAccount(login mail.Login, addresses ...netip.Addr) {
 	a := Account{Login: login, Addresses: addresses}
-	if err := w.tx.Set(accountKey(login), kv.Encode(a)); err != nil {
-		w.t.Fatal(err)
+	if err := fx.tx.Set(accountKey(login), kv.Encode(a)); err != nil {
+		fx.t.Fatal(err)
 	}
 }
 
-func (w *line) wait(d time.Duration) { w.now = w.now.Add(d) }
+func (fx *presenceFixture) advance(d time.Duration) { fx.now = fx.now.Add(d) }
 
-func (w *line) hear(e Event) Seen {
-	w.t.Helper()
+func (fx *presenceFixture) apply(e Event) EventResult {
+	fx.t.Helper()
 	apply := e.Apply
-	if w.timed {
+	if fx.timed {
 		apply = e.Timed().Apply
 	}
-	seen, err := apply(w.tx, w.now, w.life)
+	result, err := apply(fx.tx, fx.now, fx.lifetime)
 	if err != nil {
-		w.t.Fatalf("%+v: %v", e, err)
+		fx.t.Fatalf("%+v: %v", e, err)
 	}
-	return seen
+	return result
 }
 
-func (w *line) start(id string) Seen {
-	return w.hear(Event{Kind: EventStart, Login: "jansen", Address: fixed, NAS: "nas1", Session: id, Source: "radius"})
+func (fx *presenceFixture) start(id string) EventResult {
+	return fx.apply(Event{Kind: EventStart, Login: "jansen", Address: fixedAddr, NAS: "nas1", Session: id, Source: "radius"})
 }
 
-func (w *line) interim(id string) Seen {
-	return w.hear(Event{Kind: EventInterim, Login: "jansen", Address: fixed, NAS: "nas1", Session: id, Source: "radius"})
+func (fx *presenceFixture) interim(id string) EventResult {
+	return fx.apply(Event{Kind: EventInterim, Login: "jansen", Address: fixedAddr, NAS: "nas1", Session: id, Source: "radius"})
 }
 
-func (w *line) stop(id string) Seen {
-	return w.hear(Event{Kind: EventStop, Login: "jansen", Address: fixed, NAS: "nas1", Session: id, Source: "radius"})
+func (fx *presenceFixture) stop(id string) EventResult {
+	return fx.apply(Event{Kind: EventStop, Login: "jansen", Address: fixedAddr, NAS: "nas1", Session: id, Source: "radius"})
 }
 
-func (w *line) restart(kind EventKind, nas, id string) Seen {
-	return w.hear(Event{Kind: kind, NAS: nas, Session: id, Source: "radius"})
+func (fx *presenceFixture) restart(kind EventKind, nas, id string) EventResult {
+	return fx.apply(Event{Kind: kind, NAS: nas, Session: id, Source: "radius"})
 }
 
-func (w *line) hook(kind EventKind, a netip.Addr) Seen {
-	return w.hear(Event{Kind: kind, Login: "jansen", Address: a, Source: "http"})
+func (fx *presenceFixture) httpEvent(kind EventKind, a netip.Addr) EventResult {
+	return fx.apply(Event{Kind: kind, Login: "jansen", Address: a, Source: "http"})
 }
 
-func (w *line) presence(login mail.Login) Presence {
-	w.t.Helper()
-	p, err := Reader{R: w.tx}.Presence(login, w.now, w.life)
+func (fx *presenceFixture) presence(login mail.Login) Presence {
+	fx.t.Helper()
+	p, err := Reader{R: fx.tx}.Presence(login, fx.now, fx.lifetime)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return p
 }
 
-func want(t rapid.TB, what string, got, want Seen) {
+func wantResult(t rapid.TB, step string, got, want EventResult) {
 	t.Helper()
 	if got != want {
-		t.Fatalf("%s: seen %+v, want %+v", what, got, want)
+		t.Fatalf("%s: seen %+v, want %+v", step, got, want)
 	}
 }
 
 func TestALoginIsSeenOnceAndItsStopEndsIt(t *testing.T) {
-	w := newLine(t)
-	want(t, "start", w.start("a"), Seen{Login: "jansen", Online: true, Triggers: true})
-	want(t, "start again", w.start("a"), Seen{Login: "jansen", Online: true, Duplicate: true})
-	w.wait(time.Minute)
-	want(t, "interim", w.interim("a"), Seen{Login: "jansen", Online: true})
-	want(t, "interim again", w.interim("a"), Seen{Login: "jansen", Online: true})
-	if p := w.presence("jansen"); !p.Online || p.Since != w.now.Add(-time.Minute) || p.Sessions[0].Heard != w.now {
+	fx := newPresenceFixture(t)
+	wantResult(t, "start", fx.start("a"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
+	wantResult(t, "start again", fx.start("a"), EventResult{Login: "jansen", Online: true, Duplicate: true})
+	fx.advance(time.Minute)
+	wantResult(t, "interim", fx.interim("a"), EventResult{Login: "jansen", Online: true})
+	wantResult(t, "interim again", fx.interim("a"), EventResult{Login: "jansen", Online: true})
+	if p := fx.presence("jansen"); !p.Online || p.Since != fx.now.Add(-time.Minute) || p.Sessions[0].LastSeen != fx.now {
 		t.Fatalf("presence %+v", p)
 	}
-	want(t, "stop", w.stop("a"), Seen{Login: "jansen"})
-	want(t, "stop again", w.stop("a"), Seen{Login: "jansen", Duplicate: true})
-	if p := w.presence("jansen"); p.Online || p.Since != w.now || len(p.Sessions) != 1 {
+	wantResult(t, "stop", fx.stop("a"), EventResult{Login: "jansen"})
+	wantResult(t, "stop again", fx.stop("a"), EventResult{Login: "jansen", Duplicate: true})
+	if p := fx.presence("jansen"); p.Online || p.Since != fx.now || len(p.Sessions) != 1 {
 		t.Fatalf("presence %+v", p)
 	}
-	want(t, "next login", w.start("b"), Seen{Login: "jansen", Online: true, Triggers: true})
+	wantResult(t, "next login", fx.start("b"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
 }
 
 func TestALateStartDoesNotBringASessionBack(t *testing.T) {
-	w := newLine(t)
-	want(t, "stop overtakes", w.stop("a"), Seen{Login: "jansen"})
-	want(t, "late start", w.start("a"), Seen{Login: "jansen", Duplicate: true})
-	want(t, "late interim", w.interim("a"), Seen{Login: "jansen", Duplicate: true})
-	w.wait(SessionMemory - 1*time.Microsecond)
-	w.stop("other")
-	want(t, "start on the same day", w.start("a"), Seen{Login: "jansen", Duplicate: true})
-	w.wait(time.Microsecond)
-	w.stop("third")
-	want(t, "the ID is used again a day later", w.start("a"), Seen{Login: "jansen", Online: true, Triggers: true})
+	fx := newPresenceFixture(t)
+	wantResult(t, "stop overtakes", fx.stop("a"), EventResult{Login: "jansen"})
+	wantResult(t, "late start", fx.start("a"), EventResult{Login: "jansen", Duplicate: true})
+	wantResult(t, "late interim", fx.interim("a"), EventResult{Login: "jansen", Duplicate: true})
+	fx.advance(SessionRetention - 1*time.Microsecond)
+	fx.stop("other")
+	wantResult(t, "start on the same day", fx.start("a"), EventResult{Login: "jansen", Duplicate: true})
+	fx.advance(time.Microsecond)
+	fx.stop("third")
+	wantResult(t, "the ID is used again a day later", fx.start("a"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
 }
 
 func TestAnInterimThatOvertakesItsStartTriggersInItsPlace(t *testing.T) {
-	w := newLine(t)
-	want(t, "interim first", w.interim("a"), Seen{Login: "jansen", Online: true, Triggers: true})
-	want(t, "its start", w.start("a"), Seen{Login: "jansen", Online: true})
-	want(t, "its start again", w.start("a"), Seen{Login: "jansen", Online: true, Duplicate: true})
+	fx := newPresenceFixture(t)
+	wantResult(t, "interim first", fx.interim("a"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
+	wantResult(t, "its start", fx.start("a"), EventResult{Login: "jansen", Online: true})
+	wantResult(t, "its start again", fx.start("a"), EventResult{Login: "jansen", Online: true, Duplicate: true})
 }
 
 func TestAnAccessServersRestartEndsItsSessionsOnly(t *testing.T) {
-	w := newLine(t)
-	w.start("a")
-	w.hear(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
-	w.hear(Event{Kind: EventStart, Login: "pietersen", NAS: "nas2", Session: "c"})
-	want(t, "on", w.restart(EventOn, "nas1", "00000000"), Seen{Sessions: 2})
-	want(t, "on again", w.restart(EventOn, "nas1", "00000000"), Seen{Duplicate: true})
-	if w.presence("jansen").Online || !w.presence("pietersen").Online {
+	fx := newPresenceFixture(t)
+	fx.start("a")
+	fx.apply(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
+	fx.apply(Event{Kind: EventStart, Login: "pietersen", NAS: "nas2", Session: "c"})
+	wantResult(t, "on", fx.restart(EventOn, "nas1", "00000000"), EventResult{SessionsEnded: 2})
+	wantResult(t, "on again", fx.restart(EventOn, "nas1", "00000000"), EventResult{Duplicate: true})
+	if fx.presence("jansen").Online || !fx.presence("pietersen").Online {
 		t.Fatal("jansen must be offline and pietersen online at nas2")
 	}
 	// The same moment and the same ID: after a restart IDs begin anew.
-	want(t, "start after on", w.start("a"), Seen{Login: "jansen", Online: true, Triggers: true})
-	want(t, "off", w.restart(EventOff, "nas1", "00000000"), Seen{Sessions: 1})
-	w.wait(RestartRepeated)
-	want(t, "on, later, with the ID it always has", w.restart(EventOn, "nas1", "00000000"), Seen{})
-	if p := w.presence("jansen"); p.Online || p.Doubles != 0 {
+	wantResult(t, "start after on", fx.start("a"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
+	wantResult(t, "off", fx.restart(EventOff, "nas1", "00000000"), EventResult{SessionsEnded: 1})
+	fx.advance(RestartRetransmitWindow)
+	wantResult(t, "on, later, with the ID it always has", fx.restart(EventOn, "nas1", "00000000"), EventResult{})
+	if p := fx.presence("jansen"); p.Online || p.DuplicateLogins != 0 {
 		t.Fatalf("presence %+v", p)
 	}
 }
 
-func TestASecondSessionIsADoubleLogin(t *testing.T) {
-	w := newLine(t)
-	w.start("a")
-	e := Event{Kind: EventStart, Login: "jansen", Address: fixed, NAS: "nas2", Session: "x"}
-	want(t, "second", w.hear(e), Seen{Login: "jansen", Online: true, Triggers: true, Double: DoubleSession})
-	want(t, "second again", w.hear(e), Seen{Login: "jansen", Online: true, Duplicate: true})
-	p := w.presence("jansen")
-	if p.Doubles != 1 || p.LastDouble != w.now || !strings.Contains(p.LastDoubleWhat, "nas1") || !strings.Contains(p.LastDoubleWhat, "nas2") {
+func TestSecondSessionIsDuplicateLogin(t *testing.T) {
+	fx := newPresenceFixture(t)
+	fx.start("a")
+	e := Event{Kind: EventStart, Login: "jansen", Address: fixedAddr, NAS: "nas2", Session: "x"}
+	wantResult(t, "second", fx.apply(e), EventResult{Login: "jansen", Online: true, TriggersPush: true, DuplicateLogin: DuplicateLoginSession})
+	wantResult(t, "second again", fx.apply(e), EventResult{Login: "jansen", Online: true, Duplicate: true})
+	p := fx.presence("jansen")
+	if p.DuplicateLogins != 1 || p.LastDuplicate != fx.now || !strings.Contains(p.LastDuplicateDetail, "nas1") || !strings.Contains(p.LastDuplicateDetail, "nas2") {
 		t.Fatalf("presence %+v", p)
 	}
-	want(t, "one stops", w.stop("a"), Seen{Login: "jansen", Online: true})
+	wantResult(t, "one stops", fx.stop("a"), EventResult{Login: "jansen", Online: true})
 	e.Kind = EventStop
-	want(t, "the other stops", w.hear(e), Seen{Login: "jansen"})
+	wantResult(t, "the other stops", fx.apply(e), EventResult{Login: "jansen"})
 }
 
-func TestAForeignAddressIsADoubleLogin(t *testing.T) {
-	w := newLine(t)
-	e := Event{Kind: EventStart, Login: "jansen", Address: foreign, NAS: "nas1", Session: "x"}
-	want(t, "foreign", w.hear(e), Seen{Login: "jansen", Online: true, Triggers: true, Double: DoubleAddress})
+func TestForeignAddressIsDuplicateLogin(t *testing.T) {
+	fx := newPresenceFixture(t)
+	e := Event{Kind: EventStart, Login: "jansen", Address: foreignAddr, NAS: "nas1", Session: "x"}
+	wantResult(t, "foreign", fx.apply(e), EventResult{Login: "jansen", Online: true, TriggersPush: true, DuplicateLogin: DuplicateLoginAddress})
 	e.Kind = EventInterim
-	want(t, "told once", w.hear(e), Seen{Login: "jansen", Online: true})
+	wantResult(t, "told once", fx.apply(e), EventResult{Login: "jansen", Online: true})
 	e.Address = netip.MustParseAddr("::ffff:192.0.2.10")
-	want(t, "its own", w.hear(e), Seen{Login: "jansen", Online: true})
-	e.Address = foreign
-	want(t, "moves away", w.hear(e), Seen{Login: "jansen", Online: true, Double: DoubleAddress})
+	wantResult(t, "its own", fx.apply(e), EventResult{Login: "jansen", Online: true})
+	e.Address = foreignAddr
+	wantResult(t, "moves away", fx.apply(e), EventResult{Login: "jansen", Online: true, DuplicateLogin: DuplicateLoginAddress})
 	e.Address = netip.MustParseAddr("2001:db8::1")
-	want(t, "a family without fixed address", w.hear(e), Seen{Login: "jansen", Online: true})
-	if p := w.presence("jansen"); p.Doubles != 2 || !strings.Contains(p.LastDoubleWhat, "192.0.2.10") {
+	wantResult(t, "a family without fixed address", fx.apply(e), EventResult{Login: "jansen", Online: true})
+	if p := fx.presence("jansen"); p.DuplicateLogins != 2 || !strings.Contains(p.LastDuplicateDetail, "192.0.2.10") {
 		t.Fatalf("presence %+v", p)
 	}
-	e = Event{Kind: EventStart, Login: "pietersen", Address: foreign, NAS: "nas1", Session: "y"}
-	want(t, "no fixed address", w.hear(e), Seen{Login: "pietersen", Online: true, Triggers: true})
+	e = Event{Kind: EventStart, Login: "pietersen", Address: foreignAddr, NAS: "nas1", Session: "y"}
+	wantResult(t, "no fixed address", fx.apply(e), EventResult{Login: "pietersen", Online: true, TriggersPush: true})
 }
 
-func TestAHookThatTellsTwiceMakesNoSecondSession(t *testing.T) {
-	w := newLine(t)
-	fresh := Seen{Login: "jansen", Online: true, Triggers: true}
-	want(t, "first", w.hook(EventStart, fixed), fresh)
-	want(t, "again", w.hook(EventStart, fixed), fresh)
-	want(t, "without address", w.hook(EventStart, netip.Addr{}), fresh)
-	want(t, "RADIUS tells too", w.start("a"), fresh)
-	if p := w.presence("jansen"); len(p.Sessions) != 1 || p.Doubles != 0 {
+func TestRepeatedHTTPEventCreatesOneSession(t *testing.T) {
+	fx := newPresenceFixture(t)
+	fresh := EventResult{Login: "jansen", Online: true, TriggersPush: true}
+	wantResult(t, "first", fx.httpEvent(EventStart, fixedAddr), fresh)
+	wantResult(t, "again", fx.httpEvent(EventStart, fixedAddr), fresh)
+	wantResult(t, "without address", fx.httpEvent(EventStart, netip.Addr{}), fresh)
+	wantResult(t, "RADIUS tells too", fx.start("a"), fresh)
+	if p := fx.presence("jansen"); len(p.Sessions) != 1 || p.DuplicateLogins != 0 {
 		t.Fatalf("presence %+v", p)
 	}
-	double := fresh
-	double.Double = DoubleSession
-	want(t, "elsewhere", w.hook(EventStart, foreign), double)
-	want(t, "elsewhere ends", w.hook(EventStop, foreign), Seen{Login: "jansen", Online: true})
-	want(t, "all ends", w.hook(EventStop, netip.Addr{}), Seen{Login: "jansen"})
-	want(t, "late", w.start("a"), Seen{Login: "jansen", Duplicate: true})
+	duplicate := fresh
+	duplicate.DuplicateLogin = DuplicateLoginSession
+	wantResult(t, "elsewhere", fx.httpEvent(EventStart, foreignAddr), duplicate)
+	wantResult(t, "elsewhere ends", fx.httpEvent(EventStop, foreignAddr), EventResult{Login: "jansen", Online: true})
+	wantResult(t, "all ends", fx.httpEvent(EventStop, netip.Addr{}), EventResult{Login: "jansen"})
+	wantResult(t, "late", fx.start("a"), EventResult{Login: "jansen", Duplicate: true})
 }
 
 func TestAnUnknownLoginLeavesNothing(t *testing.T) {
-	w := newLine(t)
-	want(t, "nobody", w.hear(Event{Kind: EventStart, Login: "nobody", NAS: "nas1", Session: "a"}), Seen{Login: "nobody", Unknown: true})
+	fx := newPresenceFixture(t)
+	wantResult(t, "nobody", fx.apply(Event{Kind: EventStart, Login: "nobody", NAS: "nas1", Session: "a"}), EventResult{Login: "nobody", Unknown: true})
 	var err error
-	for p := range (Reader{R: w.tx}).Presences("", w.now, w.life, &err) {
+	for p := range (Reader{R: fx.tx}).Presences("", fx.now, fx.lifetime, &err) {
 		t.Fatalf("presence %+v", p)
 	}
-	if n, err := readServer(w.tx, "nas1"); err != nil || n != (accessServer{}) {
+	if n, err := readServer(fx.tx, "nas1"); err != nil || n != (accessServer{}) {
 		t.Fatalf("access server %+v %v", n, err)
 	}
 }
 
 func TestSessionsOfALoginAreBounded(t *testing.T) {
-	w := newLine(t)
+	fx := newPresenceFixture(t)
 	for i := range 3 * MaxSessions {
-		w.wait(time.Second)
-		w.start(fmt.Sprint(i))
+		fx.advance(time.Second)
+		fx.start(fmt.Sprint(i))
 	}
-	p := w.presence("jansen")
+	p := fx.presence("jansen")
 	if len(p.Sessions) != MaxSessions || p.Sessions[0].ID != fmt.Sprint(2*MaxSessions) {
 		t.Fatalf("%d sessions from %s", len(p.Sessions), p.Sessions[0].ID)
 	}
-	w.stop(fmt.Sprint(3*MaxSessions - 2))
-	w.start("next")
-	if p = w.presence("jansen"); p.live() != MaxSessions {
-		t.Fatalf("an ended session must go before one that is online: %d online", p.live())
+	fx.stop(fmt.Sprint(3*MaxSessions - 2))
+	fx.start("next")
+	if p = fx.presence("jansen"); p.countOnline() != MaxSessions {
+		t.Fatalf("an ended session must go before one that is online: %d online", p.countOnline())
 	}
-	want(t, "restart counts what is remembered", w.restart(EventOff, "nas1", ""), Seen{Sessions: MaxSessions})
+	wantResult(t, "restart counts what is remembered", fx.restart(EventOff, "nas1", ""), EventResult{SessionsEnded: MaxSessions})
 }
 
 func TestEventsThatNoSourceMaySendAreRefused(t *testing.T) {
-	w := newLine(t)
+	fx := newPresenceFixture(t)
 	for _, e := range []Event{
 		{Login: "jansen"},
 		{Kind: 6, Login: "jansen"},
@@ -258,19 +258,19 @@ func TestEventsThatNoSourceMaySendAreRefused(t *testing.T) {
 		{Kind: EventStart, Login: "jansen", NAS: strings.Repeat("n", MaxNASName+1)},
 		{Kind: EventStart, Login: "jansen", NAS: "n", Session: "\xff"},
 	} {
-		if _, err := e.Apply(w.tx, w.now, w.life); mail.KindOf(err) != mail.Invalid {
+		if _, err := e.Apply(fx.tx, fx.now, fx.lifetime); mail.KindOf(err) != mail.Invalid {
 			t.Errorf("%+v: %v", e, err)
 		}
 	}
 }
 
 func TestListingAndForgettingPresence(t *testing.T) {
-	w := newLine(t)
-	w.start("a")
-	w.hear(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
+	fx := newPresenceFixture(t)
+	fx.start("a")
+	fx.apply(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
 	list := func(after mail.Login) (out []mail.Login) {
 		var err error
-		for p := range (Reader{R: w.tx}).Presences(after, w.now, w.life, &err) {
+		for p := range (Reader{R: fx.tx}).Presences(after, fx.now, fx.lifetime, &err) {
 			out = append(out, p.Login)
 		}
 		if err != nil {
@@ -285,19 +285,19 @@ func TestListingAndForgettingPresence(t *testing.T) {
 		t.Fatal(got)
 	}
 	for _, login := range []mail.Login{"jansen", "pietersen"} {
-		if err := forgetPresence(w.tx, w.now, login); err != nil {
+		if err := deletePresence(fx.tx, fx.now, login); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var err error
-	for k := range w.tx.Scan([]byte("B"), []byte("z"), &err) {
+	for k := range fx.tx.Scan([]byte("B"), []byte("z"), &err) {
 		t.Errorf("row %q is left", k)
 	}
 }
 
-// model is presence as one would explain it: sessions end when their access
+// presenceModel is presence as one would explain it: sessions end when their access
 // server restarts, at once.
-type model struct {
+type presenceModel struct {
 	sessions map[string]*modelSession // by login, nas, id
 	live     map[string][]string      // login: keys of sessions online
 }
@@ -307,7 +307,7 @@ type modelSession struct {
 	live, started bool
 }
 
-func (m *model) restart(nas string) (ended int) {
+func (m *presenceModel) restart(nas string) (ended int) {
 	for k, s := range m.sessions {
 		if s.nas != nas {
 			continue
@@ -321,19 +321,19 @@ func (m *model) restart(nas string) (ended int) {
 	return ended
 }
 
-func (m *model) hear(kind EventKind, login, nas, id string) Seen {
+func (m *presenceModel) apply(kind EventKind, login, nas, id string) EventResult {
 	k := login + "/" + nas + "/" + id
 	s := m.sessions[k]
-	seen := Seen{Login: mail.Login(login)}
+	result := EventResult{Login: mail.Login(login)}
 	switch {
 	case s != nil && (!s.live || kind == EventStart && s.started):
-		seen.Duplicate = true
+		result.Duplicate = true
 	case s == nil && kind == EventStop:
 		m.sessions[k] = &modelSession{login: login, nas: nas}
 	case s == nil:
-		seen.Triggers = true
+		result.TriggersPush = true
 		if len(m.live[login]) > 0 {
-			seen.Double = DoubleSession
+			result.DuplicateLogin = DuplicateLoginSession
 		}
 		m.sessions[k] = &modelSession{login, nas, true, kind == EventStart}
 		m.live[login] = append(m.live[login], k)
@@ -343,8 +343,8 @@ func (m *model) hear(kind EventKind, login, nas, id string) Seen {
 	case kind == EventStart:
 		s.started = true
 	}
-	seen.Online = len(m.live[login]) > 0
-	return seen
+	result.Online = len(m.live[login]) > 0
+	return result
 }
 
 // Packets in any order, repeated at will, lead to what the model says. The
@@ -355,25 +355,25 @@ func TestPresenceFollowsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tx := store.Begin()
 		defer tx.Discard()
-		w := &line{t: t, tx: tx, now: 1}
-		w.customer("jansen")
-		w.customer("pietersen")
-		m := model{sessions: map[string]*modelSession{}, live: map[string][]string{}}
+		fx := &presenceFixture{t: t, tx: tx, now: 1}
+		fx.addAccount("jansen")
+		fx.addAccount("pietersen")
+		m := presenceModel{sessions: map[string]*modelSession{}, live: map[string][]string{}}
 		restarts := 0
 		for range rapid.IntRange(1, 60).Draw(t, "events") {
-			w.now += mail.Time(rapid.IntRange(0, 2).Draw(t, "later"))
+			fx.now += mail.Time(rapid.IntRange(0, 2).Draw(t, "later"))
 			kind := EventKind(rapid.SampledFrom([]int{1, 1, 1, 2, 2, 3, 3, 4, 5}).Draw(t, "kind"))
 			nas := rapid.SampledFrom(servers).Draw(t, "nas")
 			if kind == EventOn || kind == EventOff {
 				restarts++
-				want(t, "restart", w.restart(kind, nas, fmt.Sprint(restarts)), Seen{Sessions: m.restart(nas)})
+				wantResult(t, "restart", fx.restart(kind, nas, fmt.Sprint(restarts)), EventResult{SessionsEnded: m.restart(nas)})
 			} else {
 				login, id := rapid.SampledFrom(logins).Draw(t, "login"), rapid.SampledFrom(ids).Draw(t, "id")
 				e := Event{Kind: kind, Login: mail.Login(login), NAS: nas, Session: id}
-				want(t, fmt.Sprintf("%+v", e), w.hear(e), m.hear(kind, login, nas, id))
+				wantResult(t, fmt.Sprintf("%+v", e), fx.apply(e), m.apply(kind, login, nas, id))
 			}
 			for _, login := range logins {
-				if p := w.presence(mail.Login(login)); p.Online != (len(m.live[login]) > 0) || p.live() != len(m.live[login]) {
+				if p := fx.presence(mail.Login(login)); p.Online != (len(m.live[login]) > 0) || p.countOnline() != len(m.live[login]) {
 					t.Fatalf("%s: %+v, the model has %v online", login, p, m.live[login])
 				}
 			}
@@ -382,31 +382,31 @@ func TestPresenceFollowsItsModel(t *testing.T) {
 }
 
 func TestADelayedEventIsDatedBack(t *testing.T) {
-	w := newLine(t)
-	began := w.now
-	w.start("1")
-	w.wait(30 * time.Minute)
+	fx := newPresenceFixture(t)
+	began := fx.now
+	fx.start("1")
+	fx.advance(30 * time.Minute)
 	stop := Event{Kind: EventStop, Login: "jansen", NAS: "nas1", Session: "1", Source: "radius", Delay: 10 * time.Minute}
-	w.hear(stop)
+	fx.apply(stop)
 	read := func() Presence {
-		p, err := Reader{R: w.tx}.Presence("jansen", w.now, w.life)
+		p, err := Reader{R: fx.tx}.Presence("jansen", fx.now, fx.lifetime)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
-	if p := read(); p.Online || p.Since != w.now.Add(-10*time.Minute) || p.LastEvent != w.now || p.Sessions[0].Stopped != p.Since {
+	if p := read(); p.Online || p.Since != fx.now.Add(-10*time.Minute) || p.LastEvent != fx.now || p.Sessions[0].Stopped != p.Since {
 		t.Errorf("%+v", p)
 	}
-	w.start("2")
+	fx.start("2")
 	stop.Session, stop.Delay = "2", 1<<62 // never before it began, and bounded
-	w.hear(stop)
+	fx.apply(stop)
 	if s := read().Sessions[1]; s.Stopped != s.Started || s.Started != began.Add(30*time.Minute) {
 		t.Errorf("%+v", s)
 	}
-	w.wait(2 * time.Hour)
-	w.hear(Event{Kind: EventStart, Login: "jansen", NAS: "nas1", Session: "3", Source: "radius", Delay: 24 * time.Hour})
-	if s := read().Sessions[2]; s.Started != w.now.Add(-MaxDelay) {
+	fx.advance(2 * time.Hour)
+	fx.apply(Event{Kind: EventStart, Login: "jansen", NAS: "nas1", Session: "3", Source: "radius", Delay: 24 * time.Hour})
+	if s := read().Sessions[2]; s.Started != fx.now.Add(-MaxDelay) {
 		t.Errorf("%+v", s)
 	}
 }

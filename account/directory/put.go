@@ -12,68 +12,68 @@ import (
 
 // Apply writes the accounts. A failed item is a Put; the error is one of the disk.
 // An account whose row is damaged can be written with AnyVersion only.
-func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]Put, error) {
+func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 	return putEach(tx, now, c.By, c.Items, c.putAccount)
 }
 
-func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.Tx, mail.Time, *auditLog, T) (Put, error)) ([]Put, error) {
+func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.Tx, mail.Time, *auditLog, T) (PutResult, error)) ([]PutResult, error) {
 	if len(items) > MaxBatch {
-		return tooMany(len(items)), nil
+		return rejectOversizedBatch(len(items)), nil
 	}
 	log := auditLog{tx: tx, now: now, by: by}
-	puts := make([]Put, len(items))
-	for i, it := range items {
+	results := make([]PutResult, len(items))
+	for i, item := range items {
 		var err error
-		if puts[i], err = put(tx, now, &log, it); err != nil {
+		if results[i], err = put(tx, now, &log, item); err != nil {
 			return nil, err
 		}
 	}
-	return puts, nil
+	return results, nil
 }
 
-func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, it PutAccount) (Put, error) {
-	a, err := CheckAccount(it.Account)
+func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item PutAccount) (PutResult, error) {
+	a, err := CheckAccount(item.Account)
 	if err != nil {
-		return failed(mail.Invalid, "account %s: %v", it.Account.Login, err), nil
+		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err), nil
 	}
-	old, damaged := Reader{R: tx}.Account(a.Login)
-	if damaged != nil && !undecodable(damaged) {
-		return Put{}, damaged
+	old, readErr := Reader{R: tx}.Account(a.Login)
+	if readErr != nil && !isUndecodable(readErr) {
+		return PutResult{}, readErr
 	}
-	var have uint64
+	var current uint64
 	switch {
-	case damaged != nil && it.IfVersion != AnyVersion:
-		return failed(mail.Broken, "%v", damaged), nil
+	case readErr != nil && item.IfVersion != AnyVersion:
+		return putFailure(mail.Broken, "%v", readErr), nil
 	case old != nil:
-		have = old.Version
+		current = old.Version
 	}
-	if p := checkVersion("account", string(a.Login), it.IfVersion, have); p.Text != "" {
+	if p := checkVersion("account", string(a.Login), item.IfVersion, current); p.Reason != "" {
 		return p, nil
 	}
-	if p, err := checkTaken(tx, &a); err != nil || p.Text != "" {
+	if p, err := checkUnique(tx, &a); err != nil || p.Reason != "" {
 		return p, err
 	}
-	if damaged != nil {
-		if have, err = overwrite(tx, now, a.Login); err != nil {
-			return Put{}, err
+	if readErr != nil {
+		if current, err = discardDamagedAccount(tx, now, a.Login); err != nil {
+			return PutResult{}, err
 		}
 	}
-	a.Created, a.Changed, a.Version = now, now, have+1
-	a.CustomerRoute = c.RouteBy.marks(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
-	a.PartnerRoute = c.RouteBy.marksPartner(a.Route, old != nil && old.PartnerRoute && old.Route == a.Route)
+	a.Created, a.Changed, a.Version = now, now, current+1
+	a.CustomerRoute = c.RouteBy.customerFlag(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
+	a.PartnerRoute = c.RouteBy.partnerFlag(a.Route, old != nil && old.PartnerRoute && old.Route == a.Route)
 	if old != nil {
 		a.Created = old.Created
 		if sameAccount(a, *old) {
-			return Put{Version: have}, nil
+			return PutResult{Version: current}, nil
 		}
 	}
 	if err := indexAccount(tx, old, &a); err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
 	if err := tx.Set(accountKey(a.Login), kv.Encode(a)); err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
-	return Put{Version: a.Version, Created: old == nil}, log.change("account", string(a.Login), old, &a)
+	return PutResult{Version: a.Version, Created: old == nil}, log.recordChange("account", string(a.Login), old, &a)
 }
 
 // sameAccount compares what a person can set.
@@ -82,34 +82,34 @@ func sameAccount(a, b Account) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// checkTaken refuses names and addresses that belong to another account.
-func checkTaken(tx kv.Tx, a *Account) (Put, error) {
-	other, err := owner(tx, localKey(string(a.Login)))
+// checkUnique refuses names and addresses that belong to another account.
+func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
+	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
 	if other != "" && other != a.Login {
-		return failed(mail.Exists, "account %s: the login is an alias of account %s", a.Login, other), nil
+		return putFailure(mail.Exists, "account %s: the login is an alias of account %s", a.Login, other), nil
 	}
 	for _, s := range a.Aliases {
-		other, err := owner(tx, localKey(s))
+		other, err := readOwner(tx, localPartKey(s))
 		if err != nil {
-			return Put{}, err
+			return PutResult{}, err
 		}
 		if other != "" && other != a.Login {
-			return failed(mail.Exists, "account %s: alias %s belongs to account %s", a.Login, s, other), nil
+			return putFailure(mail.Exists, "account %s: alias %s belongs to account %s", a.Login, s, other), nil
 		}
 	}
 	for _, ip := range a.Addresses {
-		other, err := owner(tx, addressKey(ip))
+		other, err := readOwner(tx, addressKey(ip))
 		if err != nil {
-			return Put{}, err
+			return PutResult{}, err
 		}
 		if other != "" && other != a.Login {
-			return failed(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
+			return putFailure(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
 		}
 	}
-	return Put{}, nil
+	return PutResult{}, nil
 }
 
 // indexAccount brings the index rows from old to a; either may be nil.
@@ -118,26 +118,26 @@ func indexAccount(tx kv.Tx, old, a *Account) error {
 	var before, after []string
 	var ipBefore, ipAfter []netip.Addr
 	if old != nil {
-		login, before, ipBefore = old.Login, locals(old), old.Addresses
+		login, before, ipBefore = old.Login, localParts(old), old.Addresses
 	}
 	if a != nil {
-		login, after, ipAfter = a.Login, locals(a), a.Addresses
+		login, after, ipAfter = a.Login, localParts(a), a.Addresses
 	}
-	if err := index(tx, login, before, after, localKey); err != nil {
+	if err := updateIndex(tx, login, before, after, localPartKey); err != nil {
 		return err
 	}
-	return index(tx, login, ipBefore, ipAfter, addressKey)
+	return updateIndex(tx, login, ipBefore, ipAfter, addressKey)
 }
 
-func locals(a *Account) []string { return append([]string{string(a.Login)}, a.Aliases...) }
+func localParts(a *Account) []string { return append([]string{string(a.Login)}, a.Aliases...) }
 
-func index[T comparable](tx kv.Tx, login mail.Login, before, after []T, key func(T) []byte) error {
+func updateIndex[T comparable](tx kv.Tx, login mail.Login, before, after []T, key func(T) []byte) error {
 	for _, v := range before {
 		if slices.Contains(after, v) {
 			continue
 		}
 		// Where rows were missing once, two accounts may have got one alias.
-		if whose, err := owner(tx, key(v)); err != nil || whose != login {
+		if holder, err := readOwner(tx, key(v)); err != nil || holder != login {
 			if err != nil {
 				return err
 			}
@@ -158,86 +158,86 @@ func index[T comparable](tx kv.Tx, login mail.Login, before, after []T, key func
 }
 
 // Apply writes the domains, in the manner of PutAccounts.Apply.
-func (c PutDomains) Apply(tx kv.Tx, now mail.Time) ([]Put, error) {
+func (c PutDomains) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 	return putEach(tx, now, c.By, c.Items, c.putDomain)
 }
 
-func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDomain) (Put, error) {
-	d, err := CheckDomain(it.Domain)
+func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDomain) (PutResult, error) {
+	d, err := CheckDomain(item.Domain)
 	if err != nil {
-		return failed(mail.Invalid, "%v", err), nil
+		return putFailure(mail.Invalid, "%v", err), nil
 	}
 	old, err := domainTable.Get(tx, domainKey(d.Name))
 	if err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
-	var have uint64
+	var current uint64
 	if old != nil {
-		have = old.Version
+		current = old.Version
 	}
-	if p := checkVersion("domain", string(d.Name), it.IfVersion, have); p.Text != "" {
+	if p := checkVersion("domain", string(d.Name), item.IfVersion, current); p.Reason != "" {
 		return p, nil
 	}
 	account, err := tx.Get(accountKey(d.Login))
 	if err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
 	if account == nil {
-		return failed(mail.NotFound, "domain %s: there is no account %s; add it first", d.Name, d.Login), nil
+		return putFailure(mail.NotFound, "domain %s: there is no account %s; add it first", d.Name, d.Login), nil
 	}
-	d.Created, d.Changed, d.Version = now, now, have+1
-	d.CustomerRoute = c.RouteBy.marks(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)
-	d.PartnerRoute = c.RouteBy.marksPartner(d.Route, old != nil && old.PartnerRoute && old.Route == d.Route)
+	d.Created, d.Changed, d.Version = now, now, current+1
+	d.CustomerRoute = c.RouteBy.customerFlag(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)
+	d.PartnerRoute = c.RouteBy.partnerFlag(d.Route, old != nil && old.PartnerRoute && old.Route == d.Route)
 	if old != nil {
 		d.Created = old.Created
-		if d.Same(old) && d.CustomerRoute == old.CustomerRoute && d.PartnerRoute == old.PartnerRoute {
-			return Put{Version: have}, nil
+		if d.HasSameSettings(old) && d.CustomerRoute == old.CustomerRoute && d.PartnerRoute == old.PartnerRoute {
+			return PutResult{Version: current}, nil
 		}
 	}
-	if p, err := own(tx, old, &d); err != nil || p.Text != "" {
+	if p, err := indexDomain(tx, old, &d); err != nil || p.Reason != "" {
 		return p, err
 	}
 	if err := tx.Set(domainKey(d.Name), kv.Encode(d)); err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
-	return Put{Version: d.Version, Created: old == nil}, log.change("domain", string(d.Name), old, &d)
+	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), old, &d)
 }
 
-// own moves a domain's index row and counts from old to d; either may be nil.
-func own(tx kv.Tx, old, d *Domain) (Put, error) {
+// indexDomain moves a domain's index row and counts from old to d; either may be nil.
+func indexDomain(tx kv.Tx, old, d *Domain) (PutResult, error) {
 	if old != nil && d != nil && old.Login == d.Login {
-		return Put{}, nil
+		return PutResult{}, nil
 	}
 	if d != nil {
-		n, err := ownedCount(tx, d.Login)
+		n, err := domainCount(tx, d.Login)
 		if err != nil {
-			return Put{}, err
+			return PutResult{}, err
 		}
 		if n >= MaxDomains {
-			return failed(mail.Limit, "domain %s: account %s has reached the limit of %d domains", d.Name, d.Login, n), nil
+			return putFailure(mail.Limit, "domain %s: account %s has reached the limit of %d domains", d.Name, d.Login, n), nil
 		}
-		if err := tx.Set(ownedKey(d.Login, d.Name), nil); err != nil {
-			return Put{}, err
+		if err := tx.Set(domainIndexKey(d.Login, d.Name), nil); err != nil {
+			return PutResult{}, err
 		}
-		if err := setOwnedCount(tx, d.Login, n+1); err != nil {
-			return Put{}, err
+		if err := setDomainCount(tx, d.Login, n+1); err != nil {
+			return PutResult{}, err
 		}
 	}
 	if old == nil {
-		return Put{}, nil
+		return PutResult{}, nil
 	}
-	n, err := ownedCount(tx, old.Login)
+	n, err := domainCount(tx, old.Login)
 	if err != nil {
-		return Put{}, err
+		return PutResult{}, err
 	}
 	if n == 0 {
-		return Put{}, &mail.Error{Op: "directory", Kind: mail.Broken,
+		return PutResult{}, &mail.Error{Op: "directory", Kind: mail.Broken,
 			Err: fmt.Errorf("account %s owns domain %s, but its domain count is 0", old.Login, old.Name)}
 	}
-	if err := tx.Delete(ownedKey(old.Login, old.Name)); err != nil {
-		return Put{}, err
+	if err := tx.Delete(domainIndexKey(old.Login, old.Name)); err != nil {
+		return PutResult{}, err
 	}
-	return Put{}, setOwnedCount(tx, old.Login, n-1)
+	return PutResult{}, setDomainCount(tx, old.Login, n-1)
 }
 
 // Apply removes the account, its index rows and presence. NotFound, or Conflict where
@@ -248,9 +248,9 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if old == nil {
-		return noAccount(c.Login)
+		return errNoAccount(c.Login)
 	}
-	n, err := ownedCount(tx, c.Login)
+	n, err := domainCount(tx, c.Login)
 	if err != nil {
 		return err
 	}
@@ -263,11 +263,11 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	if err := tx.Delete(accountKey(c.Login)); err != nil {
 		return err
 	}
-	if err := forgetPresence(tx, now, c.Login); err != nil {
+	if err := deletePresence(tx, now, c.Login); err != nil {
 		return err
 	}
 	log := auditLog{tx: tx, now: now, by: c.By}
-	return log.change("account", string(c.Login), old, (*Account)(nil))
+	return log.recordChange("account", string(c.Login), old, (*Account)(nil))
 }
 
 // Apply removes the domain and its index row; NotFound where there is none.
@@ -277,48 +277,48 @@ func (c RemoveDomain) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if old == nil {
-		return noDomain(c.Name)
+		return errNoDomain(c.Name)
 	}
-	if _, err := own(tx, old, nil); err != nil {
+	if _, err := indexDomain(tx, old, nil); err != nil {
 		return err
 	}
 	if err := tx.Delete(domainKey(c.Name)); err != nil {
 		return err
 	}
 	log := auditLog{tx: tx, now: now, by: c.By}
-	return log.change("domain", string(c.Name), old, (*Domain)(nil))
+	return log.recordChange("domain", string(c.Name), old, (*Domain)(nil))
 }
 
-func noAccount(login mail.Login) error {
+func errNoAccount(login mail.Login) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
 }
 
-func noDomain(name mail.Domain) error {
+func errNoDomain(name mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", name))
 }
 
 // checkVersion compares the version that a writer expects with the one there is;
 // 0 is none in both.
-func checkVersion(what, name string, want, have uint64) Put {
+func checkVersion(kind, name string, want, current uint64) PutResult {
 	switch {
-	case want == AnyVersion || want == have:
-		return Put{}
+	case want == AnyVersion || want == current:
+		return PutResult{}
 	case want == 0:
-		return failed(mail.Exists, "%s %s already exists (version %d); to change it, run: bsmtpd %s set %s", what, name, have, what, name)
-	case have == 0:
-		return failed(mail.NotFound, "there is no %s %s", what, name)
+		return putFailure(mail.Exists, "%s %s already exists (version %d); to change it, run: bsmtpd %s set %s", kind, name, current, kind, name)
+	case current == 0:
+		return putFailure(mail.NotFound, "there is no %s %s", kind, name)
 	}
-	return failed(mail.Conflict, "%s %s was changed concurrently (version %d, expected %d); reload it and try again", what, name, have, want)
+	return putFailure(mail.Conflict, "%s %s was changed concurrently (version %d, expected %d); reload it and try again", kind, name, current, want)
 }
 
-func failed(kind mail.Kind, format string, args ...any) Put {
-	return Put{Kind: uint8(kind), Text: fmt.Sprintf(format, args...)}
+func putFailure(kind mail.Kind, format string, args ...any) PutResult {
+	return PutResult{Kind: uint8(kind), Reason: fmt.Sprintf(format, args...)}
 }
 
-func tooMany(n int) []Put {
-	puts := make([]Put, n)
-	for i := range puts {
-		puts[i] = failed(mail.Limit, "too many items in one command: %d (limit %d)", n, MaxBatch)
+func rejectOversizedBatch(n int) []PutResult {
+	results := make([]PutResult, n)
+	for i := range results {
+		results[i] = putFailure(mail.Limit, "too many items in one command: %d (limit %d)", n, MaxBatch)
 	}
-	return puts
+	return results
 }

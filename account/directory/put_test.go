@@ -12,104 +12,104 @@ import (
 	"bsmtpd/mail"
 )
 
-// office is a directory on real rows, with the verbs of an operator.
-type office struct {
+// fixture is a directory on real rows, with the verbs of an operator.
+type fixture struct {
 	t     testing.TB
 	store *kv.Store
 	now   mail.Time
 }
 
-func newOffice(t testing.TB) *office {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	o := openOffice(t)
-	t.Cleanup(func() { o.store.Close() })
-	return o
+	fx := openFixture(t)
+	t.Cleanup(func() { fx.store.Close() })
+	return fx
 }
 
-// openOffice leaves closing the store to the caller.
-func openOffice(t testing.TB) *office {
+// openFixture leaves closing the store to the caller.
+func openFixture(t testing.TB) *fixture {
 	t.Helper()
 	s, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &office{t: t, store: s, now: 1_000_000}
+	return &fixture{t: t, store: s, now: 1_000_000}
 }
 
-func (o *office) reader() Reader {
-	return Reader{R: o.store, Provider: []mail.Domain{"provider.example", "isp.example"}}
+func (fx *fixture) reader() Reader {
+	return Reader{R: fx.store, ProviderDomains: []mail.Domain{"provider.example", "isp.example"}}
 }
 
-// change runs f in one batch; time goes on by a second.
-func (o *office) change(f func(tx kv.Tx) error) error {
-	o.t.Helper()
-	o.now += 1_000_000
-	tx := o.store.Begin()
-	over := kv.NewOverlay(tx)
-	err := f(over)
+// update runs f in one batch; time goes on by a second.
+func (fx *fixture) update(f func(tx kv.Tx) error) error {
+	fx.t.Helper()
+	fx.now += 1_000_000
+	tx := fx.store.Begin()
+	overlay := kv.NewOverlay(tx)
+	err := f(overlay)
 	if err == nil {
-		if err := over.Apply(); err != nil {
-			o.t.Fatal(err)
+		if err := overlay.Apply(); err != nil {
+			fx.t.Fatal(err)
 		}
 	}
 	if err := tx.Commit(); err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return err
 }
 
-func (o *office) put(items ...PutAccount) []Put {
-	o.t.Helper()
-	var puts []Put
-	if err := o.change(func(tx kv.Tx) (err error) {
-		puts, err = PutAccounts{Items: items, By: "tester"}.Apply(tx, o.now)
+func (fx *fixture) putAccounts(items ...PutAccount) []PutResult {
+	fx.t.Helper()
+	var results []PutResult
+	if err := fx.update(func(tx kv.Tx) (err error) {
+		results, err = PutAccounts{Items: items, By: "tester"}.Apply(tx, fx.now)
 		return err
 	}); err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	return puts
+	return results
 }
 
-func (o *office) putDomains(items ...PutDomain) []Put {
-	o.t.Helper()
-	var puts []Put
-	if err := o.change(func(tx kv.Tx) (err error) {
-		puts, err = PutDomains{Items: items, By: "tester"}.Apply(tx, o.now)
+func (fx *fixture) putDomains(items ...PutDomain) []PutResult {
+	fx.t.Helper()
+	var results []PutResult
+	if err := fx.update(func(tx kv.Tx) (err error) {
+		results, err = PutDomains{Items: items, By: "tester"}.Apply(tx, fx.now)
 		return err
 	}); err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	return puts
+	return results
 }
 
-// account writes an account that must be taken.
-func (o *office) account(login string, more ...func(*Account)) {
-	o.t.Helper()
+// mustPutAccount writes an account that must be taken.
+func (fx *fixture) mustPutAccount(login string, opts ...func(*Account)) {
+	fx.t.Helper()
 	a := Account{Login: mail.Login(login)}
-	for _, f := range more {
+	for _, f := range opts {
 		f(&a)
 	}
-	if p := o.put(PutAccount{a, AnyVersion})[0]; p.Err() != nil {
-		o.t.Fatalf("account %s: %v", login, p.Err())
+	if p := fx.putAccounts(PutAccount{a, AnyVersion})[0]; p.Err() != nil {
+		fx.t.Fatalf("account %s: %v", login, p.Err())
 	}
 }
 
-func (o *office) domain(name, login string) {
-	o.t.Helper()
-	if p := o.putDomains(PutDomain{Domain{Name: mail.Domain(name), Login: mail.Login(login)}, AnyVersion})[0]; p.Err() != nil {
-		o.t.Fatalf("domain %s: %v", name, p.Err())
+func (fx *fixture) mustPutDomain(name, login string) {
+	fx.t.Helper()
+	if p := fx.putDomains(PutDomain{Domain{Name: mail.Domain(name), Login: mail.Login(login)}, AnyVersion})[0]; p.Err() != nil {
+		fx.t.Fatalf("domain %s: %v", name, p.Err())
 	}
 }
 
-func (o *office) removeAccount(login string) error {
-	return o.change(func(tx kv.Tx) error { return RemoveAccount{Login: mail.Login(login), By: "tester"}.Apply(tx, o.now) })
+func (fx *fixture) removeAccount(login string) error {
+	return fx.update(func(tx kv.Tx) error { return RemoveAccount{Login: mail.Login(login), By: "tester"}.Apply(tx, fx.now) })
 }
 
-func (o *office) removeDomain(name string) error {
-	return o.change(func(tx kv.Tx) error { return RemoveDomain{mail.Domain(name), "tester"}.Apply(tx, o.now) })
+func (fx *fixture) removeDomain(name string) error {
+	return fx.update(func(tx kv.Tx) error { return RemoveDomain{mail.Domain(name), "tester"}.Apply(tx, fx.now) })
 }
 
-func at(addrs ...string) func(*Account) {
+func withAddresses(addrs ...string) func(*Account) {
 	return func(a *Account) {
 		for _, s := range addrs {
 			a.Addresses = append(a.Addresses, netip.MustParseAddr(s))
@@ -117,41 +117,41 @@ func at(addrs ...string) func(*Account) {
 	}
 }
 
-func alias(names ...string) func(*Account) {
+func withAliases(names ...string) func(*Account) {
 	return func(a *Account) { a.Aliases = names }
 }
 
-// audit gives "by action object" of all records.
-func (o *office) audit() []AuditRecord {
-	o.t.Helper()
+// auditRecords gives "by action object" of all records.
+func (fx *fixture) auditRecords() []AuditRecord {
+	fx.t.Helper()
 	var out []AuditRecord
 	var err error
-	for r := range o.reader().Audit(0, &err) {
+	for r := range fx.reader().Audit(0, &err) {
 		out = append(out, r)
 	}
 	if err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return out
 }
 
-func wantKind(t *testing.T, err error, kind mail.Kind, word string) {
+func wantKind(t *testing.T, err error, kind mail.Kind, wantText string) {
 	t.Helper()
-	if err == nil || mail.KindOf(err) != kind || !strings.Contains(err.Error(), word) {
-		t.Fatalf("got %v (%v), want %v with %q", err, mail.KindOf(err), kind, word)
+	if err == nil || mail.KindOf(err) != kind || !strings.Contains(err.Error(), wantText) {
+		t.Fatalf("got %v (%v), want %v with %q", err, mail.KindOf(err), kind, wantText)
 	}
 }
 
 func TestAnAccountIsWrittenAndReadBack(t *testing.T) {
-	o := newOffice(t)
-	p := o.put(PutAccount{Account: Account{
+	fx := newFixture(t)
+	p := fx.putAccounts(PutAccount{Account: Account{
 		Login: "Jansen", Addresses: []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.10")},
 		Contact: "Jan@Example.NL", Route: Route{Host: "Mail.Jansen.Example", Port: 2525}, Aliases: []string{"Info"},
 	}})[0]
-	if p != (Put{Version: 1, Created: true}) {
+	if p != (PutResult{Version: 1, Created: true}) {
 		t.Fatalf("put: %+v", p)
 	}
-	a, err := o.reader().Account("jansen")
+	a, err := fx.reader().Account("jansen")
 	if err != nil || a == nil {
 		t.Fatal(a, err)
 	}
@@ -160,53 +160,53 @@ func TestAnAccountIsWrittenAndReadBack(t *testing.T) {
 	if got != want {
 		t.Fatalf("got  %s\nwant %s", got, want)
 	}
-	if none, err := o.reader().Account("pietersen"); none != nil || err != nil {
+	if none, err := fx.reader().Account("pietersen"); none != nil || err != nil {
 		t.Fatal(none, err)
 	}
 }
 
 func TestAWriterWhoSawAnOlderVersionIsRefused(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen")
-	wantKind(t, o.put(PutAccount{Account{Login: "jansen"}, 0})[0].Err(), mail.Exists, "already exists")
-	if p := o.put(PutAccount{Account{Login: "jansen", Quota: 5}, 1})[0]; p != (Put{Version: 2}) {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "jansen"}, 0})[0].Err(), mail.Exists, "already exists")
+	if p := fx.putAccounts(PutAccount{Account{Login: "jansen", Quota: 5}, 1})[0]; p != (PutResult{Version: 2}) {
 		t.Fatalf("%+v", p)
 	}
-	wantKind(t, o.put(PutAccount{Account{Login: "jansen", Quota: 6}, 1})[0].Err(), mail.Conflict, "version 2, expected 1")
-	wantKind(t, o.put(PutAccount{Account{Login: "nobody"}, 3})[0].Err(), mail.NotFound, "nobody")
-	a, _ := o.reader().Account("jansen")
+	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "jansen", Quota: 6}, 1})[0].Err(), mail.Conflict, "version 2, expected 1")
+	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "nobody"}, 3})[0].Err(), mail.NotFound, "nobody")
+	a, _ := fx.reader().Account("jansen")
 	if a.Quota != 5 || a.Created != 2_000_000 || a.Changed <= a.Created {
 		t.Fatalf("%+v", a)
 	}
 }
 
 func TestWritingTheSameAgainChangesNothing(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen", at("192.0.2.1"), alias("info"))
-	o.domain("jansen.example", "jansen")
-	o.account("jansen", at("192.0.2.1"), alias("INFO"))
-	o.domain("Jansen.Example.", "jansen")
-	if n := len(o.audit()); n != 2 {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen", withAddresses("192.0.2.1"), withAliases("info"))
+	fx.mustPutDomain("jansen.example", "jansen")
+	fx.mustPutAccount("jansen", withAddresses("192.0.2.1"), withAliases("INFO"))
+	fx.mustPutDomain("Jansen.Example.", "jansen")
+	if n := len(fx.auditRecords()); n != 2 {
 		t.Fatalf("%d audit records, want 2", n)
 	}
-	if a, _ := o.reader().Account("jansen"); a.Version != 1 {
+	if a, _ := fx.reader().Account("jansen"); a.Version != 1 {
 		t.Fatalf("version %d", a.Version)
 	}
 }
 
 func TestOneWrongItemLeavesTheOthers(t *testing.T) {
-	o := newOffice(t)
-	puts := o.put(PutAccount{Account: Account{Login: "a"}}, PutAccount{Account: Account{Login: "b", Plan: "gold"}}, PutAccount{Account: Account{Login: "c"}})
-	if puts[0].Err() != nil || puts[2].Err() != nil {
-		t.Fatal(puts)
+	fx := newFixture(t)
+	results := fx.putAccounts(PutAccount{Account: Account{Login: "a"}}, PutAccount{Account: Account{Login: "b", Plan: "gold"}}, PutAccount{Account: Account{Login: "c"}})
+	if results[0].Err() != nil || results[2].Err() != nil {
+		t.Fatal(results)
 	}
-	wantKind(t, puts[1].Err(), mail.Invalid, `plan "gold"`)
-	if len(o.audit()) != 2 {
-		t.Fatal(o.audit())
+	wantKind(t, results[1].Err(), mail.Invalid, `plan "gold"`)
+	if len(fx.auditRecords()) != 2 {
+		t.Fatal(fx.auditRecords())
 	}
 }
 
-func TestWhatIsWrongInAnAccountIsSaid(t *testing.T) {
+func TestAccountValidation(t *testing.T) {
 	many := make([]netip.Addr, MaxAddresses+1)
 	for i := range many {
 		many[i] = netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
@@ -230,87 +230,87 @@ func TestWhatIsWrongInAnAccountIsSaid(t *testing.T) {
 		"neither an IP address":    {Login: "j", Route: Route{Host: "192.0.2"}},
 		"not a valid delivery":     {Login: "j", Route: Route{Host: "0.0.0.0"}},
 	}
-	o := newOffice(t)
-	for word, a := range cases {
-		wantKind(t, o.put(PutAccount{a, AnyVersion})[0].Err(), mail.Invalid, word)
+	fx := newFixture(t)
+	for wantText, a := range cases {
+		wantKind(t, fx.putAccounts(PutAccount{a, AnyVersion})[0].Err(), mail.Invalid, wantText)
 	}
-	if len(o.audit()) != 0 {
+	if len(fx.auditRecords()) != 0 {
 		t.Fatal("a refused write left an audit record")
 	}
 }
 
 func TestNamesAndAddressesHaveOneOwner(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen", at("192.0.2.1"), alias("info"))
-	for word, a := range map[string]Account{
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen", withAddresses("192.0.2.1"), withAliases("info"))
+	for wantText, a := range map[string]Account{
 		"alias of account jansen":            {Login: "info"},
 		"alias info belongs to account jan":  {Login: "p", Aliases: []string{"Info"}},
 		"alias jansen belongs to":            {Login: "p", Aliases: []string{"jansen"}},
 		"address 192.0.2.1 belongs to accou": {Login: "p", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
 	} {
-		wantKind(t, o.put(PutAccount{a, AnyVersion})[0].Err(), mail.Exists, word)
+		wantKind(t, fx.putAccounts(PutAccount{a, AnyVersion})[0].Err(), mail.Exists, wantText)
 	}
 	// Within one command too.
-	puts := o.put(PutAccount{Account: Account{Login: "x", Aliases: []string{"sales"}}}, PutAccount{Account: Account{Login: "sales"}})
-	wantKind(t, puts[1].Err(), mail.Exists, "alias of account x")
+	results := fx.putAccounts(PutAccount{Account: Account{Login: "x", Aliases: []string{"sales"}}}, PutAccount{Account: Account{Login: "sales"}})
+	wantKind(t, results[1].Err(), mail.Exists, "alias of account x")
 	// What is given up can be taken.
-	o.account("jansen")
-	o.account("p", at("192.0.2.1"), alias("info"))
-	if login, _ := o.reader().ByAddress(netip.MustParseAddr("::ffff:192.0.2.1")); login != "p" {
+	fx.mustPutAccount("jansen")
+	fx.mustPutAccount("p", withAddresses("192.0.2.1"), withAliases("info"))
+	if login, _ := fx.reader().ByAddress(netip.MustParseAddr("::ffff:192.0.2.1")); login != "p" {
 		t.Fatal(login)
 	}
 }
 
 func TestADomainNeedsItsAccount(t *testing.T) {
-	o := newOffice(t)
-	wantKind(t, o.putDomains(PutDomain{Domain{Name: "x.example", Login: "nobody"}, 0})[0].Err(), mail.NotFound, "nobody")
-	o.account("jansen")
-	o.domain("jansen.example", "jansen")
-	wantKind(t, o.removeAccount("jansen"), mail.Conflict, "still has domains (1)")
-	if err := o.removeDomain("jansen.example"); err != nil {
+	fx := newFixture(t)
+	wantKind(t, fx.putDomains(PutDomain{Domain{Name: "x.example", Login: "nobody"}, 0})[0].Err(), mail.NotFound, "nobody")
+	fx.mustPutAccount("jansen")
+	fx.mustPutDomain("jansen.example", "jansen")
+	wantKind(t, fx.removeAccount("jansen"), mail.Conflict, "still has domains (1)")
+	if err := fx.removeDomain("jansen.example"); err != nil {
 		t.Fatal(err)
 	}
-	wantKind(t, o.removeDomain("jansen.example"), mail.NotFound, "jansen.example")
-	if err := o.removeAccount("jansen"); err != nil {
+	wantKind(t, fx.removeDomain("jansen.example"), mail.NotFound, "jansen.example")
+	if err := fx.removeAccount("jansen"); err != nil {
 		t.Fatal(err)
 	}
-	wantKind(t, o.removeAccount("jansen"), mail.NotFound, "jansen")
+	wantKind(t, fx.removeAccount("jansen"), mail.NotFound, "jansen")
 }
 
 func TestAnAccountHasABoundedNumberOfDomains(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen")
-	if err := o.change(func(tx kv.Tx) error { return setOwnedCount(tx, "jansen", MaxDomains-1) }); err != nil {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	if err := fx.update(func(tx kv.Tx) error { return setDomainCount(tx, "jansen", MaxDomains-1) }); err != nil {
 		t.Fatal(err)
 	}
-	o.domain("last.example", "jansen")
-	wantKind(t, o.putDomains(PutDomain{Domain{Name: "more.example", Login: "jansen"}, 0})[0].Err(), mail.Limit, "has reached the limit")
+	fx.mustPutDomain("last.example", "jansen")
+	wantKind(t, fx.putDomains(PutDomain{Domain{Name: "more.example", Login: "jansen"}, 0})[0].Err(), mail.Limit, "has reached the limit")
 }
 
 func TestTooLargeACommandIsRefusedWhole(t *testing.T) {
-	o := newOffice(t)
+	fx := newFixture(t)
 	items := make([]PutAccount, MaxBatch+1)
 	for i := range items {
 		items[i].Account.Login = mail.Login(fmt.Sprint("a", i))
 	}
-	for _, p := range o.put(items...) {
+	for _, p := range fx.putAccounts(items...) {
 		wantKind(t, p.Err(), mail.Limit, "too many items in one command: 501")
 	}
 }
 
 func TestEveryChangeIsAuditedWithBeforeAndAfter(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen")
-	o.account("jansen", func(a *Account) { a.Route = Route{Host: "mail.jansen.example"} })
-	o.domain("jansen.example", "jansen")
-	if err := o.removeDomain("jansen.example"); err != nil {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	fx.mustPutAccount("jansen", func(a *Account) { a.Route = Route{Host: "mail.jansen.example"} })
+	fx.mustPutDomain("jansen.example", "jansen")
+	if err := fx.removeDomain("jansen.example"); err != nil {
 		t.Fatal(err)
 	}
-	if err := o.removeAccount("jansen"); err != nil {
+	if err := fx.removeAccount("jansen"); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, r := range o.audit() {
+	for _, r := range fx.auditRecords() {
 		got = append(got, fmt.Sprintf("%d %s %s %s [%s] [%s]", r.Seq, r.By, r.Action, r.Object, r.Before, r.After))
 	}
 	const v1 = `{"login":"jansen","plan":"free","locale":"en","version":1}`
@@ -329,26 +329,26 @@ func TestEveryChangeIsAuditedWithBeforeAndAfter(t *testing.T) {
 }
 
 func TestTheAuditKeepsANumberOfRecords(t *testing.T) {
-	o := newOffice(t)
+	fx := newFixture(t)
 	const keep = 10
 	for i := range 25 {
-		if err := o.change(func(tx kv.Tx) error {
-			log := auditLog{tx: tx, now: o.now, keep: keep}
+		if err := fx.update(func(tx kv.Tx) error {
+			log := auditLog{tx: tx, now: fx.now, maxRecords: keep}
 			return log.append(AuditRecord{Action: fmt.Sprint("act ", i+1)})
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := o.change(func(tx kv.Tx) error { return AuditRecord{By: "x", Action: "act 26"}.Apply(tx, o.now) }); err != nil {
+	if err := fx.update(func(tx kv.Tx) error { return AuditRecord{By: "x", Action: "act 26"}.Apply(tx, fx.now) }); err != nil {
 		t.Fatal(err)
 	}
-	recs := o.audit()
-	if len(recs) != keep+1 || recs[0].Seq != 16 || recs[10].Action != "act 26" || recs[10].At != o.now {
+	recs := fx.auditRecords()
+	if len(recs) != keep+1 || recs[0].Seq != 16 || recs[10].Action != "act 26" || recs[10].At != fx.now {
 		t.Fatalf("%d records, first %+v", len(recs), recs[0])
 	}
 	var err error
 	var newest []uint64
-	for r := range o.reader().AuditNewest(20, &err) {
+	for r := range fx.reader().AuditNewest(20, &err) {
 		newest = append(newest, r.Seq)
 	}
 	if err != nil || fmt.Sprint(newest) != "[19 18 17 16]" {
@@ -357,16 +357,16 @@ func TestTheAuditKeepsANumberOfRecords(t *testing.T) {
 }
 
 func TestADamagedRowIsReportedAndDoesNotStopAList(t *testing.T) {
-	o := newOffice(t)
-	o.account("a")
-	o.account("b")
-	o.account("c")
-	if err := o.change(func(tx kv.Tx) error { return tx.Set(accountKey("b"), []byte{0xff}) }); err != nil {
+	fx := newFixture(t)
+	fx.mustPutAccount("a")
+	fx.mustPutAccount("b")
+	fx.mustPutAccount("c")
+	if err := fx.update(func(tx kv.Tx) error { return tx.Set(accountKey("b"), []byte{0xff}) }); err != nil {
 		t.Fatal(err)
 	}
 	var err error
 	n := 0
-	for range o.reader().Accounts("", &err) {
+	for range fx.reader().Accounts("", &err) {
 		n++
 	}
 	if n != 2 || mail.KindOf(err) != mail.Broken {

@@ -14,14 +14,14 @@ import (
 // disk, or mail.Broken for a row that does not decode; a sequence passes over such
 // a row and sets the error at its end.
 type Reader struct {
-	R        kv.Reader
-	Provider []mail.Domain // the provider's own mail domains: mail there is for mailboxes
+	R               kv.Reader
+	ProviderDomains []mail.Domain // the provider's own mail domains: mail there is for mailboxes
 }
 
 // Account reads one account; nil: there is none.
 func (r Reader) Account(login mail.Login) (*Account, error) {
 	a, err := accountTable.Get(r.R, accountKey(login))
-	return a, damagedAccount(login, err)
+	return a, wrapAccountError(login, err)
 }
 
 // Accounts gives the accounts after a login, in order of login.
@@ -43,7 +43,7 @@ func (r Reader) Domains(after mail.Domain, err *error) iter.Seq[Domain] {
 func (r Reader) DomainsOf(login mail.Login) ([]Domain, error) {
 	var out []Domain
 	var err error
-	prefix := ownedPrefix(login)
+	prefix := domainIndexOf(login)
 	for k := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		name := mail.Domain(k[len(prefix):])
 		d, err := r.Domain(name)
@@ -63,7 +63,7 @@ func (r Reader) ByAddress(a netip.Addr) (mail.Login, error) {
 	if !a.IsValid() {
 		return "", nil
 	}
-	return owner(r.R, addressKey(a))
+	return readOwner(r.R, addressKey(a))
 }
 
 // InNetwork is an account with a fixed address in a network, and that address; empty: there is
@@ -73,8 +73,8 @@ func (r Reader) InNetwork(n netip.Prefix) (login mail.Login, a netip.Addr, err e
 		login, err = r.ByAddress(n.Addr())
 		return login, n.Addr(), err
 	}
-	for k, v := range r.R.Scan([]byte(addressRows), kv.PrefixEnd([]byte(addressRows)), &err) {
-		if a, perr := netip.ParseAddr(string(k[len(addressRows):])); perr == nil && n.Contains(a) {
+	for k, v := range r.R.Scan([]byte(addressPrefix), kv.PrefixEnd([]byte(addressPrefix)), &err) {
+		if a, perr := netip.ParseAddr(string(k[len(addressPrefix):])); perr == nil && n.Contains(a) {
 			return mail.Login(v), a, nil
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// LevelOfRouteSetters is the first protocol version that records who set a route.
-const LevelOfRouteSetters = 15
+// RouteSettersVersion is the first protocol version that records who set a route.
+const RouteSettersVersion = 15
 
 // RouteSetter says who chose the route in a PutAccounts or PutDomains. A customer's route may not lead to an
 // internal address, and an operator's may. The numbers are stored.
@@ -25,14 +25,14 @@ const (
 	RouteByPartner  RouteSetter = 3 // restricted like a customer's route, and no login link is sent by it
 )
 
-// marks returns the CustomerRoute of a record with route r. was says that r is unchanged and was a customer's.
-func (by RouteSetter) marks(r Route, was bool) bool {
-	return r != Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && was)
+// customerFlag returns the CustomerRoute of a record with route r. was says that r is unchanged and was a customer's.
+func (by RouteSetter) customerFlag(r Route, wasSet bool) bool {
+	return r != Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && wasSet)
 }
 
-// marksPartner is the same as marks for PartnerRoute.
-func (by RouteSetter) marksPartner(r Route, was bool) bool {
-	return by != RouteByCustomer && by.marks(r, was)
+// partnerFlag is the same as marks for PartnerRoute.
+func (by RouteSetter) partnerFlag(r Route, wasSet bool) bool {
+	return by != RouteByCustomer && by.customerFlag(r, wasSet)
 }
 
 // IsPartnerRoute reports whether a partner chose the route that RouteOf returns. a and d may be nil.
@@ -53,8 +53,8 @@ func IsCustomerRoute(a *Account, d *Domain) bool {
 
 // Since returns the protocol version that the command needs.
 func (c PutAccounts) Since() int {
-	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(it PutAccount) bool { return it.Account.CustomerRoute }) {
-		return LevelOfRouteSetters
+	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.CustomerRoute }) {
+		return RouteSettersVersion
 	}
 	return 1
 }
@@ -66,7 +66,7 @@ type auditedRoute struct {
 	CustomerRoute bool       `json:"customer_route"`
 }
 
-// UnmarkedRoutes returns the unmarked records whose route a customer set before LevelOfRouteSetters, as far as
+// UnmarkedRoutes returns the unmarked records whose route a customer set before RouteSettersVersion, as far as
 // the audit log shows it. isCustomer reports whether the By of an audit record is a customer or a partner.
 func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
 	routes := map[string]Route{} // by AuditRecord.Object
@@ -80,13 +80,13 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 		if !pending && !byCustomer {
 			continue
 		}
-		var was, is auditedRoute
+		var before, after auditedRoute
 		switch {
-		case json.Unmarshal([]byte(rec.Before), &was) != nil, json.Unmarshal([]byte(rec.After), &is) != nil, was.CustomerRoute, is.CustomerRoute:
+		case json.Unmarshal([]byte(rec.Before), &before) != nil, json.Unmarshal([]byte(rec.After), &after) != nil, before.CustomerRoute, after.CustomerRoute:
 			delete(routes, rec.Object) // removed, or the record has stated its setter since
-		case was == is:
-		case byCustomer && is.Route != (Route{}):
-			routes[rec.Object] = is.Route
+		case before == after:
+		case byCustomer && after.Route != (Route{}):
+			routes[rec.Object] = after.Route
 		default:
 			delete(routes, rec.Object)
 		}
@@ -107,23 +107,23 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 				domains = append(domains, PutDomain{Domain: *d, IfVersion: d.Version})
 			}
 		}
-		if err != nil && !undecodable(err) {
+		if err != nil && !isUndecodable(err) {
 			return nil, nil, err
 		}
 	}
 	return accounts, domains, nil
 }
 
-func clearMarks[T any](tx kv.Tx, table kv.Table[T], most int, marks func(*T) (customer, partner *bool)) (changed int, err error) {
+func clearRouteFlags[T any](tx kv.Tx, table kv.Table[T], limit int, flags func(*T) (customer, partner *bool)) (changed int, err error) {
 	var keys, values [][]byte
 	for k, v := range tx.Scan([]byte(table.Prefix), kv.PrefixEnd([]byte(table.Prefix)), &err) {
 		rec, derr := table.Decode(k, v)
 		if derr != nil {
 			continue
 		}
-		if customer, partner := marks(rec); *customer {
+		if customer, partner := flags(rec); *customer {
 			*customer, *partner = false, false
-			if keys, values = append(keys, slices.Clone(k)), append(values, kv.Encode(rec)); len(keys) == most {
+			if keys, values = append(keys, slices.Clone(k)), append(values, kv.Encode(rec)); len(keys) == limit {
 				break
 			}
 		}

@@ -8,35 +8,35 @@ import (
 )
 
 // setRoutes writes one route and quota to account jansen and to its domain.
-func (o *office) setRoutes(by string, setter RouteSetter, host string, quota int64) {
-	o.t.Helper()
-	err := o.change(func(tx kv.Tx) error {
+func (fx *fixture) setRoutes(by string, setter RouteSetter, host string, quota int64) {
+	fx.t.Helper()
+	err := fx.update(func(tx kv.Tx) error {
 		a := PutAccount{Account{Login: "jansen", Route: Route{Host: host}, Quota: quota, CustomerRoute: true}, AnyVersion}
 		d := PutDomain{Domain{Name: "jansen.example", Login: "jansen", Route: Route{Host: host}, CustomerRoute: true}, AnyVersion}
-		if _, err := (PutAccounts{Items: []PutAccount{a}, By: by, RouteBy: setter}).Apply(tx, o.now); err != nil {
+		if _, err := (PutAccounts{Items: []PutAccount{a}, By: by, RouteBy: setter}).Apply(tx, fx.now); err != nil {
 			return err
 		}
-		_, err := PutDomains{Items: []PutDomain{d}, By: by, RouteBy: setter}.Apply(tx, o.now)
+		_, err := PutDomains{Items: []PutDomain{d}, By: by, RouteBy: setter}.Apply(tx, fx.now)
 		return err
 	})
 	if err != nil {
-		o.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 }
 
-func (o *office) wantMarks(when string, want bool) {
-	o.t.Helper()
-	a, _ := o.reader().Account("jansen")
-	d, _ := o.reader().Domain("jansen.example")
+func (fx *fixture) wantCustomerRoute(step string, want bool) {
+	fx.t.Helper()
+	a, _ := fx.reader().Account("jansen")
+	d, _ := fx.reader().Domain("jansen.example")
 	if IsCustomerRoute(a, nil) != want || IsCustomerRoute(nil, d) != want {
-		o.t.Errorf("%s: the account's mark is %v and the domain's %v, want %v", when, a.CustomerRoute, d.CustomerRoute, want)
+		fx.t.Errorf("%s: the account's mark is %v and the domain's %v, want %v", step, a.CustomerRoute, d.CustomerRoute, want)
 	}
 }
 
 func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
-	o := newOffice(t)
+	fx := newFixture(t)
 	for i, step := range []struct {
-		what   string
+		name   string
 		setter RouteSetter
 		host   string
 		want   bool
@@ -50,8 +50,8 @@ func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
 		{"an import changes it", RouteUnstated, "c.example", false},
 		{"the customer removes it", RouteByCustomer, "", false},
 	} {
-		o.setRoutes("test", step.setter, step.host, int64(i))
-		o.wantMarks(step.what, step.want)
+		fx.setRoutes("test", step.setter, step.host, int64(i))
+		fx.wantCustomerRoute(step.name, step.want)
 	}
 }
 
@@ -59,27 +59,27 @@ func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
 	if (PutAccounts{}).Since() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).Since() != 15 || (PutDomains{RouteBy: RouteByOperator}).Since() != 15 {
 		t.Error("the commands have the wrong protocol versions")
 	}
-	o := newOffice(t)
-	o.setRoutes("test", RouteByPartner, "b.example", 0)
-	o.wantMarks("a partner's route", true)
+	fx := newFixture(t)
+	fx.setRoutes("test", RouteByPartner, "b.example", 0)
+	fx.wantCustomerRoute("a partner's route", true)
 	for _, want := range []int{1, 1, 0} {
-		_ = o.change(func(tx kv.Tx) error {
-			if n, err := ForgetRouteSetters(tx, 1); n != want || err != nil {
+		_ = fx.update(func(tx kv.Tx) error {
+			if n, err := ClearRouteSetters(tx, 1); n != want || err != nil {
 				t.Errorf("%d records changed (%v), want %d", n, err, want)
 			}
 			return nil
 		})
 	}
-	o.wantMarks("after the downgrade", false)
-	a, _ := o.reader().Account("jansen")
-	d, _ := o.reader().Domain("jansen.example")
+	fx.wantCustomerRoute("after the downgrade", false)
+	a, _ := fx.reader().Account("jansen")
+	d, _ := fx.reader().Domain("jansen.example")
 	if a.PartnerRoute || d.PartnerRoute {
 		t.Error("the downgrade has left a partner's mark")
 	}
 }
 
 func TestTheAuditLogShowsWhoSetAnOlderRoute(t *testing.T) {
-	o := newOffice(t)
+	fx := newFixture(t)
 	for i, step := range []struct {
 		by     string
 		setter RouteSetter
@@ -95,8 +95,8 @@ func TestTheAuditLogShowsWhoSetAnOlderRoute(t *testing.T) {
 		{"node", RouteByCustomer, "b.example", 0},
 		{"root", RouteByOperator, "b.example", 0},
 	} {
-		o.setRoutes(step.by, step.setter, step.host, int64(i))
-		accounts, domains, err := o.reader().UnmarkedRoutes(func(by string) bool { return strings.HasPrefix(by, "account/") })
+		fx.setRoutes(step.by, step.setter, step.host, int64(i))
+		accounts, domains, err := fx.reader().UnmarkedRoutes(func(by string) bool { return strings.HasPrefix(by, "account/") })
 		if err != nil || len(accounts) != step.want || len(domains) != step.want {
 			t.Errorf("step %d: %d accounts and %d domains (%v), want %d of each", i, len(accounts), len(domains), err, step.want)
 		}

@@ -26,7 +26,7 @@ type Salvage struct {
 	Created func(mail.Login) mail.Time
 
 	// Recreated is called for each account or domain that was recreated without its settings.
-	Recreated func(login mail.Login, what string)
+	Recreated func(login mail.Login, description string)
 }
 
 // DropUndecodable deletes the accounts and domains that do not decode, and returns them as gaps, so that
@@ -40,8 +40,8 @@ func DropUndecodable(tx kv.Tx) (gaps kv.Gaps, err error) {
 		return tx.Delete(key)
 	}
 	err = errors.Join(
-		kv.Each(tx, kv.Prefix(accountRows), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Account))) }),
-		kv.Each(tx, kv.Prefix(domainRows), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Domain))) }))
+		kv.Each(tx, kv.Prefix(accountPrefix), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Account))) }),
+		kv.Each(tx, kv.Prefix(domainPrefix), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Domain))) }))
 	return gaps, err
 }
 
@@ -50,11 +50,11 @@ func (s Salvage) Run() error {
 	if err := errors.Join(s.dropDeleted(), s.recreateDomains()); err != nil {
 		return err
 	}
-	err := kv.Each(s.Tx, kv.Prefix(localRows), func(_, login []byte) error {
+	err := kv.Each(s.Tx, kv.Prefix(localPartPrefix), func(_, login []byte) error {
 		if !s.Gaps.Contains(accountKey(mail.Login(login))) {
 			return nil
 		}
-		return s.Require(mail.Login(login))
+		return s.EnsureAccount(mail.Login(login))
 	})
 	if err != nil {
 		return err
@@ -63,14 +63,14 @@ func (s Salvage) Run() error {
 }
 
 // EachOutdated passes the accounts and domains whose key outdated accepts to visit.
-func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login mail.Login, what string)) error {
-	err := kv.Each(s.Tx, kv.Prefix(accountRows), func(key, _ []byte) error {
-		if login := string(key[len(accountRows):]); outdated(key) {
+func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login mail.Login, description string)) error {
+	err := kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, _ []byte) error {
+		if login := string(key[len(accountPrefix):]); outdated(key) {
 			visit(mail.Login(login), "account "+login)
 		}
 		return nil
 	})
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainPrefix), func(key, value []byte) error {
 		if d, err := domainTable.Decode(key, value); err == nil && outdated(key) {
 			visit(d.Login, fmt.Sprintf("domain %s of account %s", d.Name, d.Login))
 		}
@@ -78,8 +78,8 @@ func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login m
 	}))
 }
 
-// deleted reports whether a record in a gap is contradicted by an index record outside the gaps.
-func (s Salvage) deleted(key, indexKey, indexValue []byte) (bool, error) {
+// isDeleted reports whether a record in a gap is contradicted by an index record outside the gaps.
+func (s Salvage) isDeleted(key, indexKey, indexValue []byte) (bool, error) {
 	if !s.Gaps.Contains(key) || s.Gaps.Contains(indexKey) {
 		return false, nil
 	}
@@ -89,27 +89,27 @@ func (s Salvage) deleted(key, indexKey, indexValue []byte) (bool, error) {
 
 func (s Salvage) dropDeleted() error {
 	drop := func(key, indexKey, indexValue []byte) error {
-		if deleted, err := s.deleted(key, indexKey, indexValue); !deleted {
+		if deleted, err := s.isDeleted(key, indexKey, indexValue); !deleted {
 			return err
 		}
 		return s.Tx.Delete(key)
 	}
-	err := kv.Each(s.Tx, kv.Prefix(accountRows), func(key, _ []byte) error {
-		login := key[len(accountRows):]
-		return drop(key, localKey(string(login)), login)
+	err := kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, _ []byte) error {
+		login := key[len(accountPrefix):]
+		return drop(key, localPartKey(string(login)), login)
 	})
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainPrefix), func(key, value []byte) error {
 		d, err := domainTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
-		return drop(key, ownedKey(d.Login, d.Name), nil)
+		return drop(key, domainIndexKey(d.Login, d.Name), nil)
 	}))
 }
 
 func (s Salvage) recreateDomains() error {
-	return kv.Each(s.Tx, kv.Prefix(ownedRows), func(key, _ []byte) error {
-		login, name, ok := strings.Cut(string(key[len(ownedRows):]), "/")
+	return kv.Each(s.Tx, kv.Prefix(domainIndexPrefix), func(key, _ []byte) error {
+		login, name, ok := strings.Cut(string(key[len(domainIndexPrefix):]), "/")
 		d := Domain{Name: mail.Domain(name), Login: mail.Login(login), Created: s.Now, Changed: s.Now, Version: s.version()}
 		if !ok || !s.Gaps.Contains(domainKey(d.Name)) {
 			return nil
@@ -125,8 +125,8 @@ func (s Salvage) recreateDomains() error {
 // version is higher than any that a lost record had.
 func (s Salvage) version() uint64 { return uint64(s.Now / 1_000_000) }
 
-// Require recreates an account unless it exists.
-func (s Salvage) Require(login mail.Login) error {
+// EnsureAccount recreates an account unless it exists.
+func (s Salvage) EnsureAccount(login mail.Login) error {
 	if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil {
 		return err
 	}
@@ -135,25 +135,25 @@ func (s Salvage) Require(login mail.Login) error {
 		a.Created = s.Now
 	}
 	s.Recreated(login, "account "+string(login))
-	return errors.Join(s.Tx.Set(accountKey(login), kv.Encode(a)), s.Tx.Set(localKey(string(login)), []byte(login)))
+	return errors.Join(s.Tx.Set(accountKey(login), kv.Encode(a)), s.Tx.Set(localPartKey(string(login)), []byte(login)))
 }
 
 func (s Salvage) reindex() error {
-	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(ownedRows)), kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(domainIndexPrefix)), kv.Each(s.Tx, kv.Prefix(domainPrefix), func(key, value []byte) error {
 		d, err := domainTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
-		n, err := ownedCount(s.Tx, d.Login)
-		return errors.Join(err, s.Require(d.Login), setOwnedCount(s.Tx, d.Login, n+1), s.Tx.Set(ownedKey(d.Login, d.Name), nil))
+		n, err := domainCount(s.Tx, d.Login)
+		return errors.Join(err, s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
 	}))
-	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localRows)), kv.DeleteAll(s.Tx, kv.Prefix(addressRows))); err != nil {
+	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix))); err != nil {
 		return err
 	}
-	if _, err := MendLocals(s.Tx, s.Tx, "", -1); err != nil {
+	if _, err := RepairLocalParts(s.Tx, s.Tx, "", -1); err != nil {
 		return err
 	}
-	return kv.Each(s.Tx, kv.Prefix(accountRows), func(key, value []byte) error {
+	return kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, value []byte) error {
 		a, err := accountTable.Decode(key, value)
 		if err != nil {
 			return nil
@@ -167,10 +167,10 @@ func (s Salvage) reindex() error {
 
 // recoverAliases gives the recreated accounts their aliases back, so that mail to them is not rejected.
 func (s Salvage) recoverAliases() error {
-	return kv.Each(s.Tx, kv.Prefix(localRows), func(key, login []byte) error {
-		alias := string(key[len(localRows):])
+	return kv.Each(s.Tx, kv.Prefix(localPartPrefix), func(key, login []byte) error {
+		alias := string(key[len(localPartPrefix):])
 		a, err := accountTable.Get(s.Tx, accountKey(mail.Login(login)))
-		if undecodable(err) || err == nil && (a == nil || a.Quota != placeholderQuota || a.Changed != s.Now || alias == string(login)) {
+		if isUndecodable(err) || err == nil && (a == nil || a.Quota != placeholderQuota || a.Changed != s.Now || alias == string(login)) {
 			return nil
 		}
 		if err != nil {

@@ -9,15 +9,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxNamed bounds the accounts that one search finds by something else than their own row.
-const maxNamed = 10_000
+// maxIndexMatches bounds the accounts that one search finds by something else than their own row.
+const maxIndexMatches = 10_000
 
 // Search gives accounts after a login, in order, that have a text in their login, contact, aliases or
 // reasons, or in the name of a domain or an address: at most so many. It looks at rows before it decodes
 // them, so that a hundred thousand accounts take some hundredths of a second.
-func (r Reader) Search(text string, after mail.Login, most int) (out []Account, err error) {
-	text = strings.ToLower(strings.TrimSpace(text))
-	named, err := r.named(text)
+func (r Reader) Search(query string, after mail.Login, limit int) (out []Account, err error) {
+	query = strings.ToLower(strings.TrimSpace(query))
+	indexMatches, err := r.searchIndexes(query)
 	if err != nil {
 		return nil, err
 	}
@@ -25,87 +25,87 @@ func (r Reader) Search(text string, after mail.Login, most int) (out []Account, 
 	if after != "" {
 		lower = append(lower, 0)
 	}
-	var broken error
-	var small []byte
-	for k, v := range r.R.Scan(lower, kv.PrefixEnd([]byte(accountRows)), &err) {
-		login := k[len(accountRows):]
-		if small = appendLower(small[:0], v); text != "" && !bytes.Contains(login, []byte(text)) && !named[mail.Login(login)] && !bytes.Contains(small, []byte(text)) {
+	var decodeErr error
+	var folded []byte
+	for k, v := range r.R.Scan(lower, kv.PrefixEnd([]byte(accountPrefix)), &err) {
+		login := k[len(accountPrefix):]
+		if folded = appendLower(folded[:0], v); query != "" && !bytes.Contains(login, []byte(query)) && !indexMatches[mail.Login(login)] && !bytes.Contains(folded, []byte(query)) {
 			continue
 		}
 		a, derr := accountTable.Decode(k, v)
 		if derr != nil {
-			broken = derr
+			decodeErr = derr
 			continue
 		}
-		if text != "" && !named[a.Login] && !a.mentions(text) { // the row has it between two fields
+		if query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the row has it between two fields
 			continue
 		}
-		if out = append(out, *a); len(out) == most {
+		if out = append(out, *a); len(out) == limit {
 			break
 		}
 	}
 	if err == nil {
-		err = broken
+		err = decodeErr
 	}
 	return out, err
 }
 
 // appendLower adds text with the letters A to Z in lower case.
-func appendLower(to, text []byte) []byte {
-	for _, c := range text {
+func appendLower(dst, src []byte) []byte {
+	for _, c := range src {
 		if 'A' <= c && c <= 'Z' {
 			c += 'a' - 'A'
 		}
-		to = append(to, c)
+		dst = append(dst, c)
 	}
-	return to
+	return dst
 }
 
-func (a *Account) mentions(text string) bool {
+func (a *Account) containsText(query string) bool {
 	for _, s := range append([]string{string(a.Login), string(a.Contact), a.Route.Host, a.Inactive}, a.Aliases...) {
-		if strings.Contains(strings.ToLower(s), text) {
+		if strings.Contains(strings.ToLower(s), query) {
 			return true
 		}
 	}
 	return false
 }
 
-// named finds accounts by their domains and fixed addresses. An address of mail is looked up as mail is.
-func (r Reader) named(text string) (map[mail.Login]bool, error) {
+// searchIndexes finds accounts by their domains and fixed addresses. An address of mail is looked up as mail is.
+func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	out := map[mail.Login]bool{}
-	if text == "" {
+	if query == "" {
 		return out, nil
 	}
-	if a, perr := mail.ParseAddress(text); perr == nil && a.Domain() != "" {
-		if to, err := r.Lookup(a); err != nil && mail.KindOf(err) != mail.Broken {
+	if a, perr := mail.ParseAddress(query); perr == nil && a.Domain() != "" {
+		if dst, err := r.Lookup(a); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
-		} else if to.Account != nil {
-			out[to.Account.Login] = true
+		} else if dst.Account != nil {
+			out[dst.Account.Login] = true
 		}
 	}
-	if a, perr := netip.ParseAddr(text); perr == nil {
+	if a, perr := netip.ParseAddr(query); perr == nil {
 		login, err := r.ByAddress(a)
 		if login != "" {
 			out[login] = true
 		}
 		return out, err
 	}
-	rows := []string{domainRows}
-	if strings.Trim(text, "0123456789abcdef.:") == "" {
-		rows = append(rows, addressRows)
+	prefixes := []string{domainPrefix}
+	if strings.Trim(query, "0123456789abcdef.:") == "" {
+		prefixes = append(prefixes, addressPrefix)
 	}
 	var err error
-	for _, prefix := range rows {
+	for _, prefix := range prefixes {
 		for k, v := range r.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
-			if !bytes.Contains(k[len(prefix):], []byte(text)) {
+			if !bytes.Contains(k[len(prefix):], []byte(query)) {
 				continue
 			}
-			if prefix == addressRows {
+			if prefix == addressPrefix {
 				out[mail.Login(v)] = true
 			} else if d, derr := domainTable.Decode(k, v); derr == nil {
 				out[d.Login] = true
 			}
-			if len(out) == maxNamed {
+			if len(out) == maxIndexMatches {
 				return out, err
 			}
 		}
@@ -114,23 +114,23 @@ func (r Reader) named(text string) (map[mail.Login]bool, error) {
 }
 
 // Matches reports whether Search would find an account, where few are looked at.
-func (r Reader) Matches(a *Account, text string) (bool, error) {
-	text = strings.ToLower(strings.TrimSpace(text))
-	if text == "" || a.mentions(text) {
+func (r Reader) Matches(a *Account, query string) (bool, error) {
+	query = strings.ToLower(strings.TrimSpace(query))
+	if query == "" || a.containsText(query) {
 		return true, nil
 	}
 	for _, ip := range a.Addresses {
-		if strings.Contains(ip.String(), text) {
+		if strings.Contains(ip.String(), query) {
 			return true, nil
 		}
 	}
-	if m, perr := mail.ParseAddress(text); perr == nil && m.Domain() != "" {
-		to, err := r.Lookup(m)
-		return to.Account != nil && to.Account.Login == a.Login, err
+	if m, perr := mail.ParseAddress(query); perr == nil && m.Domain() != "" {
+		dst, err := r.Lookup(m)
+		return dst.Account != nil && dst.Account.Login == a.Login, err
 	}
 	domains, err := r.DomainsOf(a.Login)
 	for _, d := range domains {
-		if strings.Contains(string(d.Name), text) {
+		if strings.Contains(string(d.Name), query) {
 			return true, nil
 		}
 	}

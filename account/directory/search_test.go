@@ -8,13 +8,13 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestCustomersAreFoundByWhatPeopleSayOfThem(t *testing.T) {
-	o := newOffice(t)
-	o.account("jansen", alias("info", "jörg"), func(a *Account) { a.Contact = "Kees@installatie.example" })
-	o.account("bakker", func(a *Account) { a.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.10")} })
-	o.account("devries", func(a *Account) { a.Inactive = "Bill not paid" })
-	o.domain("brood.example", "bakker")
-	o.domain("jansen.example", "jansen")
+func TestSearchFindsAccountsByAnyField(t *testing.T) {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen", withAliases("info", "jörg"), func(a *Account) { a.Contact = "Kees@installatie.example" })
+	fx.mustPutAccount("bakker", func(a *Account) { a.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.10")} })
+	fx.mustPutAccount("devries", func(a *Account) { a.Inactive = "Bill not paid" })
+	fx.mustPutDomain("brood.example", "bakker")
+	fx.mustPutDomain("jansen.example", "jansen")
 	for text, want := range map[string][]mail.Login{
 		"":                      {"bakker", "devries", "jansen"},
 		"jan":                   {"jansen"},
@@ -32,7 +32,7 @@ func TestCustomersAreFoundByWhatPeopleSayOfThem(t *testing.T) {
 	} {
 		var got []mail.Login
 		for after := mail.Login(""); ; { // by pages of one
-			page, err := o.reader().Search(text, after, 1)
+			page, err := fx.reader().Search(text, after, 1)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -46,12 +46,12 @@ func TestCustomersAreFoundByWhatPeopleSayOfThem(t *testing.T) {
 			t.Errorf("%q finds %q, not %q", text, got, want)
 		}
 		for _, login := range []mail.Login{"bakker", "devries", "jansen"} { // one by one it is the same
-			a, err := o.reader().Account(login)
+			a, err := fx.reader().Account(login)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if one, err := o.reader().Matches(a, text); err != nil || one != slices.Contains(want, login) {
-				t.Errorf("%q and %s: %v %v", text, login, one, err)
+			if matches, err := fx.reader().Matches(a, text); err != nil || matches != slices.Contains(want, login) {
+				t.Errorf("%q and %s: %v %v", text, login, matches, err)
 			}
 		}
 	}

@@ -13,8 +13,8 @@ import (
 
 // What receivers allow (RFC 7208 section 4.6.4). One more look-up, and the record counts for nothing.
 const (
-	mostLookups = 10
-	mostVoids   = 2
+	maxLookups     = 10
+	maxVoidLookups = 2
 )
 
 // Bounds of what is looked at. No record that works comes near them.
@@ -34,74 +34,74 @@ type Term struct {
 
 // SPF is a domain's live record, and what it costs those who check it.
 type SPF struct {
-	Domain   string
-	Records  []string // there must be one
-	Terms    []Term
-	Lookups  int
-	Voids    int
-	Problems []string // each makes it void, or useless
-	Unknown  string   // why DNS does not say now; empty: it does
+	Domain      string
+	Records     []string // there must be one
+	Terms       []Term
+	Lookups     int
+	VoidLookups int
+	Problems    []string // each makes it void, or useless
+	LookupError string   // why DNS does not say now; empty: it does
 }
 
 // ReadSPF walks through the record of a domain as for a client that no term lets pass: then each
 // question has to be asked.
 func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
-	w := walk{ctx: ctx, dns: dns, out: &SPF{Domain: domain}}
-	s := w.out
-	s.Records = w.records(domain)
+	w := spfWalker{ctx: ctx, dns: dns, result: &SPF{Domain: domain}}
+	s := w.result
+	s.Records = w.lookupRecords(domain)
 	switch {
-	case s.Unknown != "":
+	case s.LookupError != "":
 		return s
 	case len(s.Records) == 0:
-		w.problem("%s has no SPF record%s", domain, astray(ctx, dns, domain, domain, msgauth.IsSPF))
+		w.addProblem("%s has no SPF record%s", domain, misplacedRecordHint(ctx, dns, domain, domain, msgauth.IsSPF))
 		return s
 	case len(s.Records) > 1:
-		w.problem("%s has %d SPF records, which makes all of them invalid; merge them into one", domain, len(s.Records))
+		w.addProblem("%s has %d SPF records, which makes all of them invalid; merge them into one", domain, len(s.Records))
 	}
 	for _, r := range s.Records {
-		lookups, voids := w.record(domain, r, []string{domain})
-		s.Lookups, s.Voids = s.Lookups+lookups, s.Voids+voids
+		lookups, voids := w.walkRecord(domain, r, []string{domain})
+		s.Lookups, s.VoidLookups = s.Lookups+lookups, s.VoidLookups+voids
 	}
-	if s.Lookups > mostLookups {
-		w.problem("the SPF record is invalid because it needs %d DNS lookups and the limit is %d; %s", s.Lookups, mostLookups, s.dearest())
+	if s.Lookups > maxLookups {
+		w.addProblem("the SPF record is invalid because it needs %d DNS lookups and the limit is %d; %s", s.Lookups, maxLookups, s.costliestTermHint())
 	}
-	if s.Voids > mostVoids {
-		w.problem("the SPF record causes %d void lookups (DNS lookups with no result), and the limit is %d", s.Voids, mostVoids)
+	if s.VoidLookups > maxVoidLookups {
+		w.addProblem("the SPF record causes %d void lookups (DNS lookups with no result), and the limit is %d", s.VoidLookups, maxVoidLookups)
 	}
 	return s
 }
 
-// dearest says where to begin.
-func (s *SPF) dearest() string {
-	var most Term
+// costliestTermHint says where to begin.
+func (s *SPF) costliestTermHint() string {
+	var costliest Term
 	for _, t := range s.Terms {
-		if t.Depth == 0 && t.Lookups > most.Lookups {
-			most = t
+		if t.Depth == 0 && t.Lookups > costliest.Lookups {
+			costliest = t
 		}
 	}
-	return fmt.Sprintf("%s alone needs %d, so replace it with its IP addresses or remove it", most.Text, most.Lookups)
+	return fmt.Sprintf("%s alone needs %d, so replace it with its IP addresses or remove it", costliest.Text, costliest.Lookups)
 }
 
-// walk is one reading of a record.
-type walk struct {
-	ctx context.Context
-	dns host.DNS
-	out *SPF
+// spfWalker is one reading of a record.
+type spfWalker struct {
+	ctx    context.Context
+	dns    host.DNS
+	result *SPF
 }
 
-func (w *walk) problem(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(w.out.Problems, text) {
-		w.out.Problems = append(w.out.Problems, text)
+func (w *spfWalker) addProblem(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(w.result.Problems, text) {
+		w.result.Problems = append(w.result.Problems, text)
 	}
 }
 
-// records gives the SPF records of a domain.
-func (w *walk) records(domain string) (out []string) {
-	all, err := w.dns.TXT(w.ctx, domain)
-	if w.fails(domain, err) {
+// lookupRecords gives the SPF records of a domain.
+func (w *spfWalker) lookupRecords(domain string) (out []string) {
+	txts, err := w.dns.TXT(w.ctx, domain)
+	if w.recordFailure(domain, err) {
 		return nil
 	}
-	for _, r := range all {
+	for _, r := range txts {
 		if msgauth.IsSPF(r) {
 			out = append(out, r)
 		}
@@ -109,73 +109,73 @@ func (w *walk) records(domain string) (out []string) {
 	return out
 }
 
-// fails notes that DNS has no answer now.
-func (w *walk) fails(name string, err error) bool {
+// recordFailure notes that DNS has no answer now.
+func (w *spfWalker) recordFailure(name string, err error) bool {
 	if err == nil || host.IsNotFound(err) {
 		return false
 	}
-	w.out.Unknown = fmt.Sprintf("DNS lookup for %s failed: %v", name, err)
+	w.result.LookupError = fmt.Sprintf("DNS lookup for %s failed: %v", name, err)
 	return true
 }
 
-// record walks through one. above are the domains that have led to it, and its own.
-func (w *walk) record(domain, record string, above []string) (lookups, voids int) {
-	if wrong := msgauth.InvalidSPFTerm(record); wrong != "" {
-		w.problem("the SPF record of %s has a syntax error in %q, which invalidates the whole record", domain, wrong)
+// walkRecord walks through one. above are the domains that have led to it, and its own.
+func (w *spfWalker) walkRecord(domain, record string, chain []string) (lookups, voids int) {
+	if badTerm := msgauth.InvalidSPFTerm(record); badTerm != "" {
+		w.addProblem("the SPF record of %s has a syntax error in %q, which invalidates the whole record", domain, badTerm)
 		return 0, 0
 	}
-	ended := false
+	sawAll := false
 	var redirect string
 	for _, text := range strings.Fields(record)[1:] {
-		if len(w.out.Terms) >= maxTerms || w.out.Unknown != "" {
+		if len(w.result.Terms) >= maxTerms || w.result.LookupError != "" {
 			return lookups, voids
 		}
-		at := len(w.out.Terms)
-		w.out.Terms = append(w.out.Terms, Term{Text: text, Depth: len(above) - 1})
-		name, value := split(text)
-		var one Term
+		i := len(w.result.Terms)
+		w.result.Terms = append(w.result.Terms, Term{Text: text, Depth: len(chain) - 1})
+		name, value := splitTerm(text)
+		var cost Term
 		switch {
 		case name == "redirect":
 			redirect = value
 			continue
-		case ended && name != "exp":
-			one.Note = "ignored because it follows \"all\""
+		case sawAll && name != "exp":
+			cost.Note = "ignored because it follows \"all\""
 		case name == "all":
-			ended = true
+			sawAll = true
 			if text[0] != '-' && text[0] != '~' && text[0] != '?' {
-				w.problem("the SPF record of %s ends in +all, which allows anyone to send mail for the domain", domain)
+				w.addProblem("the SPF record of %s ends in +all, which allows anyone to send mail for the domain", domain)
 			}
 		default:
-			one = w.term(domain, name, value, above)
+			cost = w.walkTerm(domain, name, value, chain)
 		}
-		w.cost(at, one, &lookups, &voids)
+		w.addCost(i, cost, &lookups, &voids)
 	}
 	if redirect != "" {
-		at := slices.IndexFunc(w.out.Terms, func(t Term) bool {
-			n, v := split(t.Text)
-			return t.Depth == len(above)-1 && n == "redirect" && v == redirect
+		i := slices.IndexFunc(w.result.Terms, func(t Term) bool {
+			n, v := splitTerm(t.Text)
+			return t.Depth == len(chain)-1 && n == "redirect" && v == redirect
 		})
-		one := Term{Note: "ignored because the record contains \"all\""}
-		if !ended {
-			one = w.below(redirect, above)
+		cost := Term{Note: "ignored because the record contains \"all\""}
+		if !sawAll {
+			cost = w.walkInclude(redirect, chain)
 		}
-		w.cost(at, one, &lookups, &voids)
+		w.addCost(i, cost, &lookups, &voids)
 	}
 	return lookups, voids
 }
 
-// cost notes what a term has cost.
-func (w *walk) cost(at int, one Term, lookups, voids *int) {
-	t := &w.out.Terms[at]
-	t.Lookups, t.Voids, t.Note = one.Lookups, one.Voids, one.Note
-	*lookups, *voids = *lookups+one.Lookups, *voids+one.Voids
+// addCost notes what a term has cost.
+func (w *spfWalker) addCost(i int, cost Term, lookups, voids *int) {
+	t := &w.result.Terms[i]
+	t.Lookups, t.Voids, t.Note = cost.Lookups, cost.Voids, cost.Note
+	*lookups, *voids = *lookups+cost.Lookups, *voids+cost.Voids
 }
 
-// split parts a term into its name and the domain that it names.
-func split(term string) (name, value string) {
+// splitTerm parts a term into its name and the domain that it names.
+func splitTerm(term string) (name, value string) {
 	name = strings.TrimLeft(term, "+-~?")
-	if at := strings.IndexAny(name, ":=/"); at >= 0 {
-		name, value = name[:at], strings.TrimPrefix(strings.TrimPrefix(name[at:], ":"), "=")
+	if i := strings.IndexAny(name, ":=/"); i >= 0 {
+		name, value = name[:i], strings.TrimPrefix(strings.TrimPrefix(name[i:], ":"), "=")
 	}
 	name = strings.ToLower(name)
 	if name == "a" || name == "mx" { // what is behind a slash is the size of a network
@@ -184,15 +184,15 @@ func split(term string) (name, value string) {
 	return name, strings.TrimSuffix(value, ".")
 }
 
-// term asks what a receiver would have to ask.
-func (w *walk) term(domain, name, value string, above []string) (t Term) {
+// walkTerm asks what a receiver would have to ask.
+func (w *spfWalker) walkTerm(domain, name, value string, chain []string) (t Term) {
 	if value == "" {
 		value = domain
 	}
 	var err error
 	switch {
 	case name == "include":
-		return w.below(value, above)
+		return w.walkInclude(value, chain)
 	case name == "ptr":
 		return Term{Lookups: 1, Note: "slow, and ignored by many receivers (RFC 7208 section 5.5)"}
 	case name != "a" && name != "mx" && name != "exists":
@@ -205,44 +205,44 @@ func (w *walk) term(domain, name, value string, above []string) (t Term) {
 		_, _, err = w.dns.Addrs(w.ctx, value)
 	}
 	t.Lookups = 1
-	if !w.fails(value, err) && err != nil {
+	if !w.recordFailure(value, err) && err != nil {
 		t.Voids, t.Note = 1, "no matching DNS record for "+value
 	}
 	return t
 }
 
-// below walks through a record that another one names.
-func (w *walk) below(domain string, above []string) Term {
+// walkInclude walks through a record that another one names.
+func (w *spfWalker) walkInclude(domain string, chain []string) Term {
 	t := Term{Lookups: 1}
 	switch {
 	case strings.Contains(domain, "%"):
 		t.Note = "contains a macro, so the result varies by message"
 		return t
-	case slices.ContainsFunc(above, func(d string) bool { return strings.EqualFold(d, domain) }):
-		w.problem("the SPF record of %s is invalid because it includes itself via %s", domain, above[len(above)-1])
+	case slices.ContainsFunc(chain, func(d string) bool { return strings.EqualFold(d, domain) }):
+		w.addProblem("the SPF record of %s is invalid because it includes itself via %s", domain, chain[len(chain)-1])
 		return t
-	case len(above) > maxDepth:
-		w.problem("SPF includes are nested more than %d levels deep", maxDepth)
+	case len(chain) > maxDepth:
+		w.addProblem("SPF includes are nested more than %d levels deep", maxDepth)
 		return t
 	}
-	records := w.records(domain)
+	records := w.lookupRecords(domain)
 	switch {
-	case w.out.Unknown != "":
+	case w.result.LookupError != "":
 		return t
 	case len(records) == 0:
-		w.problem("%s has no SPF record, which invalidates the record of %s that includes it", domain, above[len(above)-1])
+		w.addProblem("%s has no SPF record, which invalidates the record of %s that includes it", domain, chain[len(chain)-1])
 		return t
 	case len(records) > 1:
-		w.problem("the included domain %s has %d SPF records, which makes all of them invalid", domain, len(records))
+		w.addProblem("the included domain %s has %d SPF records, which makes all of them invalid", domain, len(records))
 	}
-	lookups, voids := w.record(domain, records[0], append(slices.Clip(above), domain))
+	lookups, voids := w.walkRecord(domain, records[0], append(slices.Clip(chain), domain))
 	t.Lookups, t.Voids = t.Lookups+lookups, voids
 	return t
 }
 
-// Wanted makes the record that the domain should have, strict and loose: what the live one has, and
+// Candidates makes the record that the domain should have, strict and loose: what the live one has, and
 // these addresses, or the name of a record that has them.
-func (s *SPF) Wanted(missing []netip.Addr, include string) (strict, loose string) {
+func (s *SPF) Candidates(missing []netip.Addr, include string) (strict, soft string) {
 	terms := []string{"v=spf1"}
 	add := func(t string) {
 		if !slices.ContainsFunc(terms, func(o string) bool { return strings.EqualFold(o, t) }) {
@@ -262,7 +262,7 @@ func (s *SPF) Wanted(missing []netip.Addr, include string) (strict, loose string
 	}
 	for _, r := range s.Records {
 		for _, t := range strings.Fields(r)[1:] {
-			name, value := split(t)
+			name, value := splitTerm(t)
 			if name == "all" {
 				break
 			}
@@ -279,12 +279,12 @@ func (s *SPF) Wanted(missing []netip.Addr, include string) (strict, loose string
 	return text + " -all", text + " ~all"
 }
 
-// Advised is the one of these that is to be published: as strict as the live record. Who has none, or one that others pass,
+// Recommended is the one of these that is to be published: as strict as the live record. Who has none, or one that others pass,
 // may have others who send for him, such as a web shop or the provider before, and their mail is not to be refused.
-func (s *SPF) Advised(missing []netip.Addr, include string) string {
-	strict, loose := s.Wanted(missing, include)
+func (s *SPF) Recommended(missing []netip.Addr, include string) string {
+	strict, soft := s.Candidates(missing, include)
 	if len(s.Records) == 1 && slices.ContainsFunc(strings.Fields(s.Records[0]), func(t string) bool { return strings.EqualFold(t, "-all") }) {
 		return strict
 	}
-	return loose
+	return soft
 }

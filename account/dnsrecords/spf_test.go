@@ -44,7 +44,7 @@ func (z zone) Names(context.Context, netip.Addr) ([]string, error) {
 	return nil, host.NotFound("", host.ErrNoName)
 }
 
-func world() zone {
+func newTestZone() zone {
 	z := zone{
 		"good.example":   {"other text", "v=spf1 mx include:big.example ip4:192.0.2.1 -all"},
 		"big.example":    {"v=spf1 include:a.big.example a:b.big.example ~all"},
@@ -71,7 +71,7 @@ func world() zone {
 	return z
 }
 
-func TestWhatIsWrongWithARecordIsSaid(t *testing.T) {
+func TestSPFProblemsAreReported(t *testing.T) {
 	for domain, want := range map[string]struct {
 		lookups, voids int
 		problems       []string
@@ -88,61 +88,61 @@ func TestWhatIsWrongWithARecordIsSaid(t *testing.T) {
 		"behind.example": {1, 0, nil},
 		"heavy.example":  {15, 0, []string{"is invalid because it needs 15 DNS lookups and the limit is 10; include:h0.example alone needs 9"}},
 	} {
-		s := dnsrecords.ReadSPF(t.Context(), world(), domain)
-		good := s.Unknown == "" && len(s.Problems) == len(want.problems) && s.Lookups == want.lookups && s.Voids == want.voids
+		s := dnsrecords.ReadSPF(t.Context(), newTestZone(), domain)
+		ok := s.LookupError == "" && len(s.Problems) == len(want.problems) && s.Lookups == want.lookups && s.VoidLookups == want.voids
 		for i := range want.problems {
-			good = good && strings.Contains(s.Problems[i], want.problems[i])
+			ok = ok && strings.Contains(s.Problems[i], want.problems[i])
 		}
-		if !good {
+		if !ok {
 			t.Errorf("%s: %+v; wanted %+v", domain, s, want)
 		}
 	}
-	if s := dnsrecords.ReadSPF(t.Context(), world(), "late.example"); s.Unknown == "" || len(s.Problems) > 0 {
+	if s := dnsrecords.ReadSPF(t.Context(), newTestZone(), "late.example"); s.LookupError == "" || len(s.Problems) > 0 {
 		t.Errorf("without an answer: %+v", s)
 	}
 }
 
 // The library has no count, but a limit. The least one under which it is content is the count.
 func TestTheCountIsThatOfReceivers(t *testing.T) {
-	z := world()
+	z := newTestZone()
 	for domain := range z {
 		s := dnsrecords.ReadSPF(t.Context(), z, domain)
-		if len(s.Problems) > 0 && s.Lookups <= 10 || s.Unknown != "" || strings.HasPrefix(domain, "!") {
+		if len(s.Problems) > 0 && s.Lookups <= 10 || s.LookupError != "" || strings.HasPrefix(domain, "!") {
 			continue
 		}
-		least := 0
-		for ; least < 50; least++ {
-			_, err := spf.CheckHostWithSender(net.ParseIP("2001:db8::1"), domain, "x@"+domain, spf.WithContext(t.Context()), spf.WithResolver(forLibrary{z}), spf.OverrideLookupLimit(uint(least)))
+		limit := 0
+		for ; limit < 50; limit++ {
+			_, err := spf.CheckHostWithSender(net.ParseIP("2001:db8::1"), domain, "x@"+domain, spf.WithContext(t.Context()), spf.WithResolver(spfResolver{z}), spf.OverrideLookupLimit(uint(limit)))
 			if !errors.Is(err, spf.ErrLookupLimitReached) {
 				break
 			}
 		}
-		if least != s.Lookups {
-			t.Errorf("%s costs %d look-ups, and the library is content with %d", domain, s.Lookups, least)
+		if limit != s.Lookups {
+			t.Errorf("%s costs %d look-ups, and the library is content with %d", domain, s.Lookups, limit)
 		}
 	}
 }
 
-type forLibrary struct{ zone }
+type spfResolver struct{ zone }
 
-func (l forLibrary) LookupTXT(ctx context.Context, name string) ([]string, error) {
-	return l.TXT(ctx, strings.TrimSuffix(name, "."))
+func (r spfResolver) LookupTXT(ctx context.Context, name string) ([]string, error) {
+	return r.TXT(ctx, strings.TrimSuffix(name, "."))
 }
 
-func (l forLibrary) LookupMX(ctx context.Context, name string) ([]*net.MX, error) {
-	list, _, err := l.MX(ctx, name)
+func (r spfResolver) LookupMX(ctx context.Context, name string) ([]*net.MX, error) {
+	list, _, err := r.MX(ctx, name)
 	return list, err
 }
 
-func (l forLibrary) LookupIPAddr(ctx context.Context, name string) ([]net.IPAddr, error) {
-	list, _, err := l.Addrs(ctx, name)
+func (r spfResolver) LookupIPAddr(ctx context.Context, name string) ([]net.IPAddr, error) {
+	list, _, err := r.Addrs(ctx, name)
 	return []net.IPAddr{{IP: list[0].AsSlice()}}, err
 }
 
-func (l forLibrary) LookupAddr(context.Context, string) ([]string, error) { return nil, nil }
+func (r spfResolver) LookupAddr(context.Context, string) ([]string, error) { return nil, nil }
 
 func TestTheRecordToPublishKeepsWhatIsThere(t *testing.T) {
-	ours := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::25")}
+	sources := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::25")}
 	for domain, want := range map[string]string{
 		"none.example":   "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25",
 		"good.example":   "v=spf1 ip6:2001:db8::25 mx include:big.example ip4:192.0.2.1",
@@ -151,48 +151,48 @@ func TestTheRecordToPublishKeepsWhatIsThere(t *testing.T) {
 		"behind.example": "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 a",
 		"typo.example":   "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 mx",
 	} {
-		z := world()
-		missing := ours
+		z := newTestZone()
+		missing := sources
 		if z[domain] != nil && domain != "two.example" && domain != "typo.example" {
-			missing, _ = dnsrecords.Missing(dnsrecords.Allows(t.Context(), z, mail.Domain(domain), ours))
+			missing, _ = dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(t.Context(), z, mail.Domain(domain), sources))
 		}
-		strict, loose := dnsrecords.ReadSPF(t.Context(), z, domain).Wanted(missing, "")
+		strict, loose := dnsrecords.ReadSPF(t.Context(), z, domain).Candidates(missing, "")
 		if strict != want+" -all" || loose != want+" ~all" {
 			t.Errorf("%s should have %q, not %q", domain, want, strict)
 		}
 		// With it, receivers let both pass.
 		z["new.example"] = []string{strict}
-		if missing, _ = dnsrecords.Missing(dnsrecords.Allows(t.Context(), z, "new.example", ours)); len(missing) > 0 {
+		if missing, _ = dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(t.Context(), z, "new.example", sources)); len(missing) > 0 {
 			t.Errorf("%s: %v may not send with %q", domain, missing, strict)
 		}
 	}
-	if strict, _ := dnsrecords.ReadSPF(t.Context(), world(), "good.example").Wanted(ours, "_spf.provider.example"); strict != "v=spf1 include:_spf.provider.example mx include:big.example ip4:192.0.2.1 -all" {
+	if strict, _ := dnsrecords.ReadSPF(t.Context(), newTestZone(), "good.example").Candidates(sources, "_spf.provider.example"); strict != "v=spf1 include:_spf.provider.example mx include:big.example ip4:192.0.2.1 -all" {
 		t.Errorf("with a record of the provider's: %q", strict)
 	}
 }
 
 // Whoever else sends for a domain must not lose his mail by a record that we have advised.
 func TestTheAdvisedRecordIsAsStrictAsTheLiveOne(t *testing.T) {
-	z := world()
+	z := newTestZone()
 	z["soft.example"] = []string{"v=spf1 mx ~all"}
 	for domain, want := range map[string]string{"none.example": " ~all", "soft.example": " mx ~all", "good.example": " -all", "two.example": " ~all"} {
-		if got := dnsrecords.ReadSPF(t.Context(), z, domain).Advised([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, ""); !strings.HasPrefix(got, "v=spf1 ip4:192.0.2.99 ") || !strings.HasSuffix(got, want) {
+		if got := dnsrecords.ReadSPF(t.Context(), z, domain).Recommended([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, ""); !strings.HasPrefix(got, "v=spf1 ip4:192.0.2.99 ") || !strings.HasSuffix(got, want) {
 			t.Errorf("%s: %q", domain, got)
 		}
 	}
 }
 
 func FuzzSPF(f *testing.F) {
-	for _, texts := range world() {
+	for _, texts := range newTestZone() {
 		f.Add(texts[0])
 	}
 	f.Fuzz(func(t *testing.T, record string) {
-		z := world()
+		z := newTestZone()
 		z["it.example"] = []string{record}
 		s := dnsrecords.ReadSPF(t.Context(), z, "it.example")
-		strict, _ := s.Wanted(nil, "")
+		strict, _ := s.Candidates(nil, "")
 		z["new.example"] = []string{strict}
-		if n := dnsrecords.ReadSPF(t.Context(), z, "new.example"); n.Unknown == "" && strings.Contains(strings.Join(n.Problems, " "), "syntax error") {
+		if n := dnsrecords.ReadSPF(t.Context(), z, "new.example"); n.LookupError == "" && strings.Contains(strings.Join(n.Problems, " "), "syntax error") {
 			t.Errorf("of %q was made %q: %v", record, strict, n.Problems)
 		}
 	})

@@ -11,21 +11,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxPiece is what one string of a TXT record holds (RFC 1035 section 3.3).
-const maxPiece = 255
+// maxTXTStringBytes is what one string of a TXT record holds (RFC 1035 section 3.3).
+const maxTXTStringBytes = 255
 
-// Pieces cuts the text of a TXT record. Whoever reads it joins them without a blank.
-func Pieces(text string) []string {
+// SplitTXT cuts the text of a TXT record. Whoever reads it joins them without a blank.
+func SplitTXT(text string) []string {
 	var out []string
-	for ; len(text) > maxPiece; text = text[maxPiece:] {
-		out = append(out, text[:maxPiece])
+	for ; len(text) > maxTXTStringBytes; text = text[maxTXTStringBytes:] {
+		out = append(out, text[:maxTXTStringBytes])
 	}
 	return append(out, text)
 }
 
-// Zone is the record as zone files have it: those of BIND, NSD, Knot and PowerDNS.
-func (r Record) Zone() string {
-	pieces := Pieces(r.Text)
+// ZoneEntry is the record as zone files have it: those of BIND, NSD, Knot and PowerDNS.
+func (r Record) ZoneEntry() string {
+	pieces := SplitTXT(r.Text)
 	for i, p := range pieces {
 		pieces[i] = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(p) + `"`
 	}
@@ -40,14 +40,14 @@ type State string
 
 // The states.
 const (
-	Right   State = "right"
-	Wrong   State = "wrong"   // there is another one
-	Absent  State = "absent"  // there is none
-	Unknown State = "unknown" // DNS gives no answer now
+	Correct   State = "right"
+	Incorrect State = "wrong"   // there is another one
+	Absent    State = "absent"  // there is none
+	Unknown   State = "unknown" // DNS gives no answer now
 )
 
-// KeyName is where the record of a key stands.
-func KeyName(selector, domain string) string { return selector + "._domainkey." + domain }
+// DKIMRecordName is where the record of a key stands.
+func DKIMRecordName(selector, domain string) string { return selector + "._domainkey." + domain }
 
 // Record is a TXT record.
 type Record struct{ Name, Text string }
@@ -67,85 +67,85 @@ func Secrets(k *relay.DKIMKey) []Secret {
 	return out
 }
 
-// Of gives the records that belong to a key.
-func Of(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
+// DKIMRecords gives the records that belong to a key.
+func DKIMRecords(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
 	var out []Record
 	for _, s := range Secrets(k) {
-		text, err := Key(s.Secret)
+		text, err := DKIMRecordText(s.Secret)
 		if err != nil {
 			return nil, fmt.Errorf("DKIM key %s of %s is corrupt; remove it and create a new one: %w", s.Selector, domain, err)
 		}
-		out = append(out, Record{KeyName(s.Selector, string(domain)), text})
+		out = append(out, Record{DKIMRecordName(s.Selector, string(domain)), text})
 	}
 	return out, nil
 }
 
-// Live compares the record of a key with what is in DNS. words say what is wrong.
-func (r Record) Live(ctx context.Context, dns host.DNS) (s State, words string) {
-	live, err := dns.TXT(ctx, r.Name)
+// Verify compares the record of a key with what is in DNS. words say what is wrong.
+func (r Record) Verify(ctx context.Context, dns host.DNS) (s State, reason string) {
+	published, err := dns.TXT(ctx, r.Name)
 	switch {
-	case host.IsNotFound(err), err == nil && len(live) == 0:
+	case host.IsNotFound(err), err == nil && len(published) == 0:
 		_, domain, _ := strings.Cut(r.Name, "._domainkey.")
-		key := tags(r.Text)["p"]
-		return Absent, "there is no TXT record at " + r.Name + astray(ctx, dns, r.Name, domain, func(text string) bool { return tags(text)["p"] == key })
+		key := parseTags(r.Text)["p"]
+		return Absent, "there is no TXT record at " + r.Name + misplacedRecordHint(ctx, dns, r.Name, domain, func(text string) bool { return parseTags(text)["p"] == key })
 	case err != nil:
 		return Unknown, fmt.Sprintf("DNS lookup for %s failed: %v", r.Name, err)
-	case len(live) > 1:
-		return Wrong, fmt.Sprintf("there are %d TXT records at %s; keep only a single record, containing this key", len(live), r.Name)
+	case len(published) > 1:
+		return Incorrect, fmt.Sprintf("there are %d TXT records at %s; keep only a single record, containing this key", len(published), r.Name)
 	}
-	have, wanted := tags(live[0]), tags(r.Text)
+	have, wanted := parseTags(published[0]), parseTags(r.Text)
 	switch {
-	case strings.ContainsAny(live[0], "\\\""):
-		return Wrong, fmt.Sprintf("the record at %s contains backslashes or quotation marks; remove them", r.Name)
-	case have["p"] == wanted["p"] && kind(have) == kind(wanted):
-		return Right, ""
+	case strings.ContainsAny(published[0], "\\\""):
+		return Incorrect, fmt.Sprintf("the record at %s contains backslashes or quotation marks; remove them", r.Name)
+	case have["p"] == wanted["p"] && keyType(have) == keyType(wanted):
+		return Correct, ""
 	case have["p"] == "":
-		return Wrong, fmt.Sprintf("the record at %s has no key (p=)", r.Name)
+		return Incorrect, fmt.Sprintf("the record at %s has no key (p=)", r.Name)
 	case strings.HasPrefix(wanted["p"], have["p"]):
-		return Wrong, fmt.Sprintf("the key at %s is truncated to %d of %d characters; enter the complete record", r.Name, len(have["p"]), len(wanted["p"]))
+		return Incorrect, fmt.Sprintf("the key at %s is truncated to %d of %d characters; enter the complete record", r.Name, len(have["p"]), len(wanted["p"]))
 	}
-	return Wrong, "the record at " + r.Name + " contains a different key"
+	return Incorrect, "the record at " + r.Name + " contains a different key"
 }
 
-// maxAstray is how many zones a domain is taken to be in.
-const maxAstray = 3
+// maxZoneCandidates is how many zones a domain is taken to be in.
+const maxZoneCandidates = 3
 
-// astray says where else a record stands that is missing at a name of a domain; "": nowhere. Most
+// misplacedRecordHint says where else a record stands that is missing at a name of a domain; "": nowhere. Most
 // providers' forms put the domain behind the name by themselves, and people enter it, too.
-func astray(ctx context.Context, dns host.DNS, name, domain string, is func(text string) bool) string {
-	stands := func(place string) bool {
-		live, _ := dns.TXT(ctx, place)
-		return slices.ContainsFunc(live, is)
+func misplacedRecordHint(ctx context.Context, dns host.DNS, name, domain string, match func(text string) bool) string {
+	existsAt := func(location string) bool {
+		published, _ := dns.TXT(ctx, location)
+		return slices.ContainsFunc(published, match)
 	}
 	zone := domain
-	for range maxAstray {
-		if place := name + "." + zone; stands(place) {
-			short := strings.TrimSuffix(strings.TrimSuffix(name, zone), ".")
-			if short == "" {
-				short = "@ (or nothing)"
+	for range maxZoneCandidates {
+		if location := name + "." + zone; existsAt(location) {
+			relative := strings.TrimSuffix(strings.TrimSuffix(name, zone), ".")
+			if relative == "" {
+				relative = "@ (or nothing)"
 			}
-			return fmt.Sprintf(", but there is one at %s; your DNS provider appends %s automatically, so enter %s as the name", place, zone, short)
+			return fmt.Sprintf(", but there is one at %s; your DNS provider appends %s automatically, so enter %s as the name", location, zone, relative)
 		}
-		_, above, _ := strings.Cut(zone, ".")
-		if zone = above; !strings.Contains(zone, ".") {
+		_, parent, _ := strings.Cut(zone, ".")
+		if zone = parent; !strings.Contains(zone, ".") {
 			break
 		}
 	}
-	if name != domain && stands(domain) {
+	if name != domain && existsAt(domain) {
 		return fmt.Sprintf(", but the record was found at %s; enter %s as the name", domain, strings.TrimSuffix(name, "."+domain))
 	}
 	return ""
 }
 
-func kind(tags map[string]string) string {
+func keyType(tags map[string]string) string {
 	if k := tags["k"]; k != "" {
 		return k
 	}
 	return "rsa"
 }
 
-// tags reads the list of a key record. Blanks mean nothing in a key, and providers' forms add some.
-func tags(record string) map[string]string {
+// parseTags reads the list of a key record. Blanks mean nothing in a key, and providers' forms add some.
+func parseTags(record string) map[string]string {
 	out := map[string]string{}
 	for part := range strings.SplitSeq(record, ";") {
 		if name, value, ok := strings.Cut(part, "="); ok {

@@ -10,13 +10,13 @@ import (
 
 // Config is what an operator can set.
 type Config struct {
-	Enabled     bool          `key:"enabled" default:"true" reload:"yes" doc:"Monitor the DNS records of customer domains and notify their owners of problems. Requires api.mx_hosts and two resolvers; \"bsmtpd dns status\" shows what is missing."`
-	Resolvers   []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two resolvers with a public view of DNS, with optional ports. The first working resolver handles all lookups, and the next must confirm any problem. If empty, delivery.resolver is used, or else the system resolvers."`
-	Every       time.Duration `key:"every" default:"24h" reload:"yes" doc:"How often each domain is checked. A scan checks one domain per second, or more if needed to finish within three quarters of this interval."`
-	Again       time.Duration `key:"again" default:"30m" reload:"yes" doc:"Interval between the two checks that must agree before a domain is reported as misconfigured or fixed."`
-	Remind      time.Duration `key:"remind" default:"7d" reload:"yes" doc:"Send one reminder if the records are unchanged this long after the notification. 0 disables reminders."`
-	Grace       time.Duration `key:"grace" default:"3d" reload:"yes" doc:"Grace period without notifications for a newly added domain, which may still be migrating. 0 disables the grace period."`
-	MostLetters int           `key:"most_letters" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
+	Enabled         bool          `key:"enabled" default:"true" reload:"yes" doc:"Monitor the DNS records of customer domains and notify their owners of problems. Requires api.mx_hosts and two resolvers; \"bsmtpd dns status\" shows what is missing."`
+	Resolvers       []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two resolvers with a public view of DNS, with optional ports. The first working resolver handles all lookups, and the next must confirm any problem. If empty, delivery.resolver is used, or else the system resolvers."`
+	ScanInterval    time.Duration `key:"every" default:"24h" reload:"yes" doc:"How often each domain is checked. A scan checks one domain per second, or more if needed to finish within three quarters of this interval."`
+	RecheckInterval time.Duration `key:"again" default:"30m" reload:"yes" doc:"Interval between the two checks that must agree before a domain is reported as misconfigured or fixed."`
+	RemindAfter     time.Duration `key:"remind" default:"7d" reload:"yes" doc:"Send one reminder if the records are unchanged this long after the notification. 0 disables reminders."`
+	Grace           time.Duration `key:"grace" default:"3d" reload:"yes" doc:"Grace period without notifications for a newly added domain, which may still be migrating. 0 disables the grace period."`
+	MaxDailyNotices int           `key:"most_letters" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
 }
 
 // maxResolvers bounds how long a domain that nobody answers for can take.
@@ -25,30 +25,30 @@ const maxResolvers = 4
 // Check reports what is not possible.
 func (c Config) Check() error {
 	const day = 24 * time.Hour
-	_, err := c.resolvers()
+	_, err := c.parseResolvers()
 	errs := []error{err}
 	for _, d := range []struct {
 		key         string
 		v, from, to time.Duration
-		use         string
+		allowed     string
 	}{
-		{"every", c.Every, time.Second, 30 * day, "1s to 30d"},
-		{"again", c.Again, 100 * time.Millisecond, day, "100ms to 24h"},
-		{"remind", c.Remind, 0, 365 * day, "0 to 365d"},
+		{"every", c.ScanInterval, time.Second, 30 * day, "1s to 30d"},
+		{"again", c.RecheckInterval, 100 * time.Millisecond, day, "100ms to 24h"},
+		{"remind", c.RemindAfter, 0, 365 * day, "0 to 365d"},
 		{"grace", c.Grace, 0, 365 * day, "0 to 365d"},
 	} {
 		if d.v < d.from || d.v > d.to {
-			errs = append(errs, fmt.Errorf("%s: %s is not allowed; use %s", d.key, d.v, d.use))
+			errs = append(errs, fmt.Errorf("%s: %s is not allowed; use %s", d.key, d.v, d.allowed))
 		}
 	}
-	if c.MostLetters < 0 {
-		errs = append(errs, fmt.Errorf("most_letters: %d is not allowed; use 0 or more", c.MostLetters))
+	if c.MaxDailyNotices < 0 {
+		errs = append(errs, fmt.Errorf("most_letters: %d is not allowed; use 0 or more", c.MaxDailyNotices))
 	}
 	return errors.Join(errs...)
 }
 
-// resolvers are the addresses of Resolvers.
-func (c Config) resolvers() (out []netip.AddrPort, err error) {
+// parseResolvers are the addresses of Resolvers.
+func (c Config) parseResolvers() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolvers {
 		ap, err := netip.ParseAddrPort(text)
 		if a, aerr := netip.ParseAddr(text); aerr == nil {

@@ -43,14 +43,14 @@ type Resolver struct {
 // A subdomain belongs to the owner of the nearest registered domain above it.
 func (r Resolver) Owner(login mail.Login, a mail.Address) (Owner, mail.Domain, error) {
 	domain := a.Domain()
-	if slices.Contains(r.Directory.Provider, domain) {
+	if slices.Contains(r.Directory.ProviderDomains, domain) {
 		d, err := r.Directory.Lookup(a)
 		if err != nil || d.Account == nil {
 			return Provider, "", err
 		}
 		return accountOwner(login, d.Account.Login, domain)
 	}
-	for name := domain; strings.Contains(string(name), ".") && !slices.Contains(r.Directory.Provider, name); name = parent(name) {
+	for name := domain; strings.Contains(string(name), ".") && !slices.Contains(r.Directory.ProviderDomains, name); name = parent(name) {
 		d, err := r.Directory.Domain(name)
 		if err != nil {
 			return OtherCustomer, "", err
@@ -59,7 +59,7 @@ func (r Resolver) Owner(login mail.Login, a mail.Address) (Owner, mail.Domain, e
 			return accountOwner(login, d.Login, name)
 		}
 	}
-	if AlignedWithAny(domain, r.Directory.Provider) || AlignedWithAny(domain, r.ProviderNames) {
+	if AlignedWithAny(domain, r.Directory.ProviderDomains) || AlignedWithAny(domain, r.ProviderNames) {
 		return Provider, "", nil
 	}
 	return Foreign, "", nil

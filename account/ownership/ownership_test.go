@@ -35,7 +35,7 @@ func newResolver(t *testing.T) Resolver {
 	if err := errors.Join(err, domainErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	return Resolver{Directory: directory.Reader{R: db, Provider: []mail.Domain{"provider.example"}}, ProviderNames: []mail.Domain{"mx.hosts.example", ""}}
+	return Resolver{Directory: directory.Reader{R: db, ProviderDomains: []mail.Domain{"provider.example"}}, ProviderNames: []mail.Domain{"mx.hosts.example", ""}}
 }
 
 func TestOwner(t *testing.T) {

@@ -75,7 +75,7 @@ func (f *Filter) ResultFor(s *directory.Session) *CoAResult {
 
 // NeedsCoA reports whether the access server of a session is to be told now.
 func (f *Filter) NeedsCoA(s *directory.Session, now mail.Time) bool {
-	if f.Since == 0 || !s.Live() || s.ID == "" || !f.On && s.Started > f.Since.Add(sessionStartGrace) {
+	if f.Since == 0 || !s.IsOnline() || s.ID == "" || !f.On && s.Started > f.Since.Add(sessionStartGrace) {
 		return false
 	}
 	r := f.ResultFor(s)

@@ -37,7 +37,7 @@ func (m *Mailbox) EnsureAccount(ctx context.Context) (*directory.Account, error)
 	}
 	a, err := dir.Postmaster() // or it is another node's, which was faster
 	if a == nil && err == nil {
-		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", results[0].Text))
+		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", results[0].Reason))
 	}
 	return a, err
 }
@@ -50,7 +50,7 @@ func (m *Mailbox) Warnings() (out []string) {
 	if to != "" {
 		d, err := dir.Lookup(to)
 		switch {
-		case err != nil || d.Blank:
+		case err != nil || d.DirectoryEmpty:
 			return nil
 		case d.Account == nil && d.Kind == directory.NoSuchMailbox:
 			addArgs := "office"

@@ -161,7 +161,7 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 	switch {
 	case f != nil:
 		return true, x.expand(a, d, f)
-	case x.proposed == nil && !d.Takes(a): // who looks for circles wants to know of the domain all the same
+	case x.proposed == nil && !d.Accepts(a): // who looks for circles wants to know of the domain all the same
 		return false, nil
 	}
 	x.addTarget(a, d)

@@ -132,7 +132,7 @@ func (RemoveForward) NoResult() {}
 
 // Apply does it; was is what there was before.
 func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err error) {
-	dir := directory.Reader{R: tx, Provider: c.Provider}
+	dir := directory.Reader{R: tx, ProviderDomains: c.Provider}
 	from, err := forwardSource(dir, c.Login, c.From)
 	if err != nil {
 		return nil, nil, err
@@ -220,7 +220,7 @@ func lookupDestination(dir directory.Reader, from mail.Address) (directory.Desti
 	if !isDomain(from) {
 		return dir.Lookup(from)
 	}
-	if slices.Contains(dir.Provider, from.Domain()) {
+	if slices.Contains(dir.ProviderDomains, from.Domain()) {
 		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s is the provider's domain, which all accounts share; forward individual addresses instead", from))
 	}
 	return dir.Lookup(wildcardLocalPart + from)
@@ -243,7 +243,7 @@ func (c *PutForward) checkLimit(tx kv.Tx) (err error) {
 
 // Apply does it, and gives what there was; mail.NotFound: nothing.
 func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
-	from, err := forwardSource(directory.Reader{R: tx, Provider: c.Provider}, c.Login, c.From)
+	from, err := forwardSource(directory.Reader{R: tx, ProviderDomains: c.Provider}, c.Login, c.From)
 	if err != nil {
 		return nil, err
 	}

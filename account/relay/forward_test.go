@@ -49,7 +49,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) put(c interface {
-	Apply(kv.Tx, mail.Time) ([]directory.Put, error)
+	Apply(kv.Tx, mail.Time) ([]directory.PutResult, error)
 }) error {
 	puts, err := c.Apply(f.tx, f.now)
 	for _, p := range puts {
@@ -61,13 +61,13 @@ func (f *fixture) put(c interface {
 }
 
 func (f *fixture) dir() directory.Reader {
-	return directory.Reader{R: f.tx, Provider: []mail.Domain{"provider.example"}}
+	return directory.Reader{R: f.tx, ProviderDomains: []mail.Domain{"provider.example"}}
 }
 
 // addForward is the command as people say it: "info@jansen.example > jan@else.example x@piet.example keep".
 func (f *fixture) addForward(spec string) error {
 	from, rest, _ := strings.Cut(spec, " > ")
-	c := PutForward{From: mail.Address(from), MaxForwards: f.maxForwards, Provider: f.dir().Provider, By: "op"}
+	c := PutForward{From: mail.Address(from), MaxForwards: f.maxForwards, Provider: f.dir().ProviderDomains, By: "op"}
 	for _, to := range strings.Fields(rest) {
 		if to == "keep" {
 			c.KeepCopy = true

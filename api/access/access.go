@@ -267,7 +267,7 @@ func (h *Handler) closeCase(ctx context.Context, in *struct {
 func (h *Handler) namedSessions(login mail.Login) ([]directory.Session, error) {
 	now, life := endpoint.SessionClock(h.Node)
 	p, err := h.Node.Directory().Presence(login, now, life)
-	return slices.DeleteFunc(p.Sessions, func(one directory.Session) bool { return !one.Live() || one.ID == "" }), err
+	return slices.DeleteFunc(p.Sessions, func(one directory.Session) bool { return !one.IsOnline() || one.ID == "" }), err
 }
 
 func (h *Handler) disconnect(ctx context.Context, in *struct {

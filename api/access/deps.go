@@ -13,7 +13,7 @@ import (
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
-	Login(context.Context, directory.Event) (directory.Seen, error)
+	Login(context.Context, directory.Event) (directory.EventResult, error)
 	Spool() spool.Reader
 	Directory() directory.Reader
 	Relay() relay.Reader

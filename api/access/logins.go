@@ -42,7 +42,7 @@ func (h *LoginHandler) Register(a huma.API) {
 
 var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}
 
-var doubleNames = map[directory.Double]string{directory.DoubleSession: "session", directory.DoubleAddress: "address"}
+var doubleNames = map[directory.DuplicateLogin]string{directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address"}
 
 // sendLogin answers an event that can never be recorded with 422, so that programs find
 // their mistakes. FreeRADIUS made none when somebody typed a wrong name: it would send the
@@ -102,7 +102,7 @@ func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wir
 		return nil, err
 	}
 	h.EventCount.WithLabelValues(ev.Source, seen.Outcome()).Inc()
-	level, double := slog.LevelInfo, doubleNames[seen.Double]
+	level, double := slog.LevelInfo, doubleNames[seen.DuplicateLogin]
 	if double != "" {
 		level = slog.LevelWarn
 		h.DuplicateCount.WithLabelValues(double).Inc()
@@ -112,8 +112,8 @@ func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wir
 	// An unknown login is no error of the caller: an access server that got one
 	// would send the event again for ever, and later events would wait behind it.
 	out := wire.LoginResult{Login: login, Unknown: seen.Unknown, Online: seen.Online, Duplicate: seen.Duplicate,
-		Triggered: seen.Triggers && !seen.Debounced && seen.Queued > 0, Debounced: seen.Debounced, Double: double, Queued: seen.Queued}
-	if !seen.Triggers && !seen.Unknown { // such an event does not come to the queue
+		Triggered: seen.TriggersPush && !seen.Debounced && seen.Queued > 0, Debounced: seen.Debounced, Double: double, Queued: seen.Queued}
+	if !seen.TriggersPush && !seen.Unknown { // such an event does not come to the queue
 		if q, _, err := h.Node.Spool().Queue(spool.AccountQueue(login)); err == nil {
 			out.Queued = q.Messages
 		}
@@ -128,11 +128,11 @@ func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wir
 }
 
 func PresenceOut(p *directory.Presence) wire.Presence {
-	_, missed := p.Missed()
+	_, missed := p.TimedOutSession()
 	out := wire.Presence{Login: p.Login, Missed: missed, Online: p.Online, Since: p.Since.Std(), Last: p.LastEvent.Std(), Sessions: []wire.Session{},
-		Doubles: p.Doubles, Double: p.LastDoubleWhat, DoubleAt: p.LastDouble.Std()}
+		Doubles: p.DuplicateLogins, Double: p.LastDuplicateDetail, DoubleAt: p.LastDuplicate.Std()}
 	for _, se := range p.Sessions {
-		w := wire.Session{NAS: se.NAS, Session: se.ID, Since: se.Started.Std(), Last: se.Heard.Std(), Stopped: se.Stopped.Std(), Online: se.Live(), Missed: se.Missed}
+		w := wire.Session{NAS: se.NAS, Session: se.ID, Since: se.Started.Std(), Last: se.LastSeen.Std(), Stopped: se.Stopped.Std(), Online: se.IsOnline(), Missed: se.TimedOut}
 		if se.Address.IsValid() {
 			w.Address = se.Address.String()
 		}
@@ -149,7 +149,7 @@ func (h *LoginHandler) listLogins(ctx context.Context, in *struct {
 	seq := func(errp *error) iter.Seq[directory.Presence] {
 		return func(yield func(directory.Presence) bool) {
 			for p := range h.presencesFor(endpoint.CallerOf(ctx), mail.Login(in.After), errp) {
-				if in.Online && !p.Online || in.Double && p.Doubles == 0 {
+				if in.Online && !p.Online || in.Double && p.DuplicateLogins == 0 {
 					continue
 				}
 				if !yield(p) {

@@ -99,7 +99,7 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
 	if h.People != nil {
-		f, err := identity.FactorOf(h.People.People(), users.AccountOf(login), acct.Created)
+		f, err := identity.FactorOf(h.People.People(), users.AccountPrincipal(login), acct.Created)
 		partner, perr := h.People.People().PartnerOf(login, acct.Created)
 		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
@@ -154,7 +154,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 	return out, err
 }
 
-func putOut(puts []directory.Put, err error) (*endpoint.Response[wire.Put], error) {
+func putOut(puts []directory.PutResult, err error) (*endpoint.Response[wire.Put], error) {
 	if err == nil && len(puts) != 1 {
 		err = fmt.Errorf("the node returned %d results for one item", len(puts))
 	}
@@ -311,7 +311,7 @@ func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*s
 
 // AddressHere is an account's address at the provider; empty: the provider has no domain.
 func AddressHere(dir directory.Reader, login mail.Login) string {
-	if ours := dir.Provider; len(ours) > 0 {
+	if ours := dir.ProviderDomains; len(ours) > 0 {
 		return string(login) + "@" + string(ours[0])
 	}
 	return ""
@@ -340,7 +340,7 @@ func (h *Handler) leftBehind(login mail.Login, had []netip.Addr) string {
 		}
 	}
 	domains, _ := dir.DomainsOf(login)
-	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.Pushed() && gone(d.Route.Host) })
+	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.IsPushed() && gone(d.Route.Host) })
 	switch {
 	case gone(acct.Route.Host):
 		all = append(all, fmt.Sprintf(text, login, acct.Route, "account"))

@@ -51,7 +51,7 @@ type AgesChange struct {
 }
 
 // PlanAges counts the mail that was too old at a time.
-func PlanAges(n Node, d *directory.Domain, said directory.AgesText, at mail.Time) (c AgesChange, err error) {
+func PlanAges(n Node, d *directory.Domain, said directory.RawLifetimes, at mail.Time) (c AgesChange, err error) {
 	c = AgesChange{domain: d.Name, old: DomainAges(n, d)}
 	c.new = c.old
 	if err := readAge(&c.new.DelayAfter, "delay_after", said.DelayAfter); err != nil {
@@ -102,7 +102,7 @@ func (h *DomainHandler) setAges(ctx context.Context, in *struct {
 	if then := in.Body.Counted; then.Before(at.Std()) && then.After(at.Add(-countLife).Std()) {
 		at = mail.At(then)
 	}
-	c, err := PlanAges(h.Node, d, directory.AgesText{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge}, at)
+	c, err := PlanAges(h.Node, d, directory.RawLifetimes{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge}, at)
 	if err == nil && !in.Body.DryRun {
 		if err = c.agreed(in.Body.Returns); err == nil {
 			err = c.Write(ctx, h.Node)
@@ -136,7 +136,7 @@ func (h *DomainHandler) withAges(ctx context.Context, w *wire.Domain, d director
 }
 
 // agesSaid leaves out those that are empty.
-func agesSaid(delayAfter, maxAge string) (said directory.AgesText) {
+func agesSaid(delayAfter, maxAge string) (said directory.RawLifetimes) {
 	if delayAfter != "" {
 		said.DelayAfter = &delayAfter
 	}
@@ -147,8 +147,8 @@ func agesSaid(delayAfter, maxAge string) (said directory.AgesText) {
 }
 
 // importAges writes what a file says of the ages of a domain that has been written, and tells what is another.
-func (m *importer) importAges(name mail.Domain, said directory.AgesText) (changed []wire.Field, err error) {
-	if said == (directory.AgesText{}) || m.triedAges[name] {
+func (m *importer) importAges(name mail.Domain, said directory.RawLifetimes) (changed []wire.Field, err error) {
+	if said == (directory.RawLifetimes{}) || m.triedAges[name] {
 		return nil, nil
 	}
 	d, err := m.to.Directory().Domain(name)
@@ -184,7 +184,7 @@ func (m *importer) importAges(name mail.Domain, said directory.AgesText) (change
 }
 
 // sameAges reports that a file says nothing new of a domain's ages.
-func (m *importer) sameAges(d *directory.Domain, said directory.AgesText) bool {
+func (m *importer) sameAges(d *directory.Domain, said directory.RawLifetimes) bool {
 	c, err := PlanAges(m.node, d, said, m.node.Now())
 	return err == nil && c.new == c.old || m.triedAges[d.Name]
 }

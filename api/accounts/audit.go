@@ -84,7 +84,7 @@ func (h *AuditHandler) trail(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	t, err := h.Node.Directory().Trail(acct, in.After, min(in.Limit, maxTrail))
+	t, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxTrail))
 	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
 		return nil, err
 	}

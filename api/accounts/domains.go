@@ -175,7 +175,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	if err := checkFilter(policy.Whose{Login: d.Login, Domain: d.Name}, filter); err != nil {
 		return nil, err
 	}
-	if slices.Contains(h.Node.Directory().Provider, d.Name) {
+	if slices.Contains(h.Node.Directory().ProviderDomains, d.Name) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
 	}
 	restored := h.restoreNotice(&d)

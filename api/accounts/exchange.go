@@ -88,7 +88,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 			if err != nil {
 				continue
 			}
-			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Others, rec.Ages)); err != nil {
+			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes)); err != nil {
 				return err
 			}
 		}
@@ -96,7 +96,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 		imp := domainImporter{importer: h.newImporter(ctx, p, file.Name, true), seen: map[mail.Domain]bool{}}
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil && file.Conflicts.Found {
-				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Others, rec.Ages))
+				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes))
 			}
 			if ierr := imp.add(rec, err); ierr != nil {
 				return ierr
@@ -107,9 +107,9 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 }
 
 // filterColumns are the settings of the filter as columns of a file.
-func filterColumns() directory.Others {
+func filterColumns() directory.ExtraColumns {
 	first, later := policy.Columns()
-	return directory.Others{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
+	return directory.ExtraColumns{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
 }
 
 func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQuery) (*huma.StreamResponse, error) {
@@ -149,12 +149,12 @@ func (h *ImportHandler) export(c endpoint.Caller, to *directory.RecordWriter) er
 		if derr != nil {
 			return derr
 		}
-		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.wishes(policy.Whose{Login: a.Login}), Filters: map[mail.Domain]map[string]string{},
-			Ages: map[mail.Domain]directory.AgesText{}}
+		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.wishes(policy.Whose{Login: a.Login}), DomainFilters: map[mail.Domain]map[string]string{},
+			Lifetimes: map[mail.Domain]directory.RawLifetimes{}}
 		for _, d := range domains {
-			rec.Filters[d.Name] = h.Settings.wishes(policy.Whose{Login: a.Login, Domain: d.Name})
+			rec.DomainFilters[d.Name] = h.Settings.wishes(policy.Whose{Login: a.Login, Domain: d.Name})
 			ages := DomainAges(h.Node, &d)
-			rec.Ages[d.Name] = agesSaid(ageText(ages.DelayAfter), ageText(ages.MaxAge))
+			rec.Lifetimes[d.Name] = agesSaid(ageText(ages.DelayAfter), ageText(ages.MaxAge))
 		}
 		if werr := to.Write(rec); werr != nil {
 			return werr
@@ -169,7 +169,7 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter)}}
 	for i := range rec.Domains {
 		d := &rec.Domains[i]
-		out = append(out, domainAssignment(d, rec.Filters[d.Name], rec.Ages[d.Name]))
+		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name]))
 	}
 	for _, ip := range rec.Account.Addresses {
 		out = append(out, endpoint.Assignment{Key: "address " + ip.String(), Value: string(rec.Account.Login)})
@@ -180,7 +180,7 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 	return out
 }
 
-func domainAssignment(d *directory.Domain, filter map[string]string, ages directory.AgesText) endpoint.Assignment {
+func domainAssignment(d *directory.Domain, filter map[string]string, ages directory.RawLifetimes) endpoint.Assignment {
 	value := fmt.Sprintf("%q %q %q %q %q", d.Login, d.Route.String(), d.Kind, d.Addresses, filter)
 	for _, age := range []*string{ages.DelayAfter, ages.MaxAge} {
 		if value += ","; age != nil {

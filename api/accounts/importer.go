@@ -23,7 +23,7 @@ type puts interface {
 // trial is a node on which changes are only tried.
 type trial struct {
 	node Node
-	dir  *directory.Trial
+	dir  *directory.DryRun
 }
 
 func (t trial) Directory() directory.Reader { return t.dir.Reader }
@@ -47,8 +47,8 @@ type importer struct {
 	ctx     context.Context
 	telling bool // of every change
 
-	filters map[mail.Domain]policy.Settings    // what the file says of those that are being written
-	ages    map[mail.Domain]directory.AgesText // likewise
+	filters map[mail.Domain]policy.Settings        // what the file says of those that are being written
+	ages    map[mail.Domain]directory.RawLifetimes // likewise
 
 	// What a dry run would have changed so far. A later line for the same object has the same values.
 	triedFilter map[policy.Whose]bool
@@ -70,10 +70,10 @@ func (m *importer) refuse(text string) { m.Fail(fmt.Sprintf("%s:%d: %s", m.file,
 
 // newImporter makes one for a file. changes: a dry run tells each of them.
 func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file string, changes bool) importer {
-	m := importer{Reporter: p, file: file, reachable: h.Accounts.reachable, from: map[mail.Domain]int{}, to: h.Node, node: h.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, ctx: ctx, telling: changes && p.DryRun}
+	m := importer{Reporter: p, file: file, reachable: h.Accounts.reachable, from: map[mail.Domain]int{}, to: h.Node, node: h.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.RawLifetimes{}, ctx: ctx, telling: changes && p.DryRun}
 	m.inertSettings = h.Settings.inertSettings
 	if p.DryRun {
-		m.to = trial{h.Node, directory.NewTrial(h.Node.Directory())}
+		m.to = trial{h.Node, directory.NewDryRun(h.Node.Directory())}
 		m.triedFilter, m.triedAges = map[policy.Whose]bool{}, map[mail.Domain]bool{}
 	}
 	return m
@@ -156,14 +156,14 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 		var olds []*directory.Account
 		for _, rec := range batch {
 			m.line = rec.Line
-			if err := m.checkNames(rec.Whole(), rec.Domains...); err != nil {
+			if err := m.checkNames(rec.IsComplete(), rec.Domains...); err != nil {
 				m.refuse(err.Error())
 				continue
 			}
 			old, err := m.to.Directory().Account(rec.Account.Login)
-			item := directory.PutAccount{Account: rec.Onto(old), IfVersion: versionOf(old)}
+			item := directory.PutAccount{Account: rec.Merge(old), IfVersion: versionOf(old)}
 			switch {
-			case rec.Whole(): // writes a damaged row anew, too
+			case rec.IsComplete(): // writes a damaged row anew, too
 				item.IfVersion = directory.AnyVersion
 			case mail.KindOf(err) == mail.Broken:
 				m.refuse(err.Error())
@@ -188,7 +188,7 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 			m.line = recs[i].Line
 			if err := p.Err(); err != nil {
 				// Somebody may have changed the row since it was read.
-				if now, _ := m.to.Directory().Account(recs[i].Account.Login); tries > 1 && !recs[i].Whole() && versionOf(now) != versionOf(olds[i]) {
+				if now, _ := m.to.Directory().Account(recs[i].Account.Login); tries > 1 && !recs[i].IsComplete() && versionOf(now) != versionOf(olds[i]) {
 					batch = append(batch, recs[i])
 					continue
 				}
@@ -213,7 +213,7 @@ func versionOf(a *directory.Account) uint64 {
 	return a.Version
 }
 
-func (m *importer) doneAccount(p directory.Put, old, now *directory.Account, filter []wire.Field) {
+func (m *importer) doneAccount(p directory.PutResult, old, now *directory.Account, filter []wire.Field) {
 	m.Done++
 	m.checkContact(old, now)
 	switch {
@@ -235,7 +235,7 @@ func (m *importer) doneAccount(p directory.Put, old, now *directory.Account, fil
 
 // putDomains writes the domains of the records.
 func (m *accountImporter) putDomains(recs []directory.Record) error {
-	provider := m.to.Directory().Provider
+	provider := m.to.Directory().ProviderDomains
 	var items []directory.PutDomain
 	for _, rec := range recs {
 		m.line = rec.Line
@@ -248,9 +248,9 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 			if err != nil && mail.KindOf(err) != mail.Broken {
 				return err
 			}
-			it := directory.PutDomain{Domain: rec.DomainOnto(i, old), IfVersion: directory.AnyVersion}
+			it := directory.PutDomain{Domain: rec.MergeDomain(i, old), IfVersion: directory.AnyVersion}
 			items = append(items, it)
-			m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Filters[d.Name], rec.Ages[d.Name], rec.Line
+			m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.DomainFilters[d.Name], rec.Lifetimes[d.Name], rec.Line
 		}
 	}
 	for part := range slices.Chunk(items, directory.MaxBatch) {
@@ -262,7 +262,7 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 }
 
 // write puts domains, and gives what became of those that were taken.
-func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, err error) {
+func (m *importer) write(items []directory.PutDomain) (taken []directory.PutResult, err error) {
 	olds, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, it := range items {
 		olds[i], _ = m.to.Directory().Domain(it.Domain.Name) // PutDomains tells what is wrong with it
@@ -365,12 +365,12 @@ func (m *domainImporter) commit() error {
 		old, err := dir.Domain(rec.Domain.Name)
 		var d directory.Domain
 		if err == nil {
-			d, err = rec.Onto(old)
+			d, err = rec.Merge(old)
 		}
 		if err == nil {
 			err = m.checkNames(true, d)
 		}
-		if err == nil && slices.Contains(dir.Provider, d.Name) {
+		if err == nil && slices.Contains(dir.ProviderDomains, d.Name) {
 			err = fmt.Errorf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login)
 		}
 		if err != nil {
@@ -380,12 +380,12 @@ func (m *domainImporter) commit() error {
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version
-			if old.Same(&d) && m.sameAges(old, rec.Ages) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Others)) == 0 {
+			if old.HasSameSettings(&d) && m.sameAges(old, rec.Lifetimes) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
 				m.Unchanged++
 			}
 		}
 		items = append(items, it)
-		m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Others, rec.Ages, rec.Line
+		m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Extra, rec.Lifetimes, rec.Line
 	}
 	m.batch = m.batch[:0]
 	clear(m.seen)

@@ -58,7 +58,7 @@ func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Whose, se
 	set, _ = set.Canonical() // checked before
 	var notes, keys []string
 	if w.Domain != "" && set[policy.KeyRecipients] != "" {
-		if d, _ := dir.Domain(w.Domain); d != nil && !d.Pushed() {
+		if d, _ := dir.Domain(w.Domain); d != nil && !d.IsPushed() {
 			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d)))
 			delete(set, policy.KeyRecipients)
 		}
@@ -125,7 +125,7 @@ func activationOf(w policy.Whose) string {
 func (h *SettingsHandler) isDormant(w policy.Whose) bool {
 	dir := h.Node.Directory()
 	if w.Domain != "" {
-		if d, _ := dir.Domain(w.Domain); d == nil || !d.Pushed() {
+		if d, _ := dir.Domain(w.Domain); d == nil || !d.IsPushed() {
 			return false
 		}
 	}
@@ -170,7 +170,7 @@ func (h *SettingsHandler) setFilter(ctx context.Context, w policy.Whose, given w
 
 // inertRoute explains that a domain's route has no effect, or is empty.
 func inertRoute(d *directory.Domain) string {
-	if d.Pushed() || d.Route == (directory.Route{}) {
+	if d.IsPushed() || d.Route == (directory.Route{}) {
 		return ""
 	}
 	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
@@ -178,7 +178,7 @@ func inertRoute(d *directory.Domain) string {
 
 // inertAges explains that a domain's delay warning and queue lifetime have no effect, or is empty.
 func inertAges(d *directory.Domain, ages spool.Lifetimes) string {
-	if d.Pushed() || ages == (spool.Lifetimes{}) {
+	if d.IsPushed() || ages == (spool.Lifetimes{}) {
 		return ""
 	}
 	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
@@ -204,14 +204,14 @@ func (m *importer) lacksList(w policy.Whose) bool {
 	}
 	return len(domains) == 0 || slices.ContainsFunc(domains, func(d directory.Domain) bool {
 		known, err := m.node.Remembered().Domain(w.Login, d.Name, m.node.Now())
-		return err == nil && d.Pushed() && known.List.Addresses == 0
+		return err == nil && d.IsPushed() && known.List.Addresses == 0
 	})
 }
 
 // inertList explains that a domain's recipient list has no effect, or is empty.
 func (h *SettingsHandler) inertList(d *directory.Domain) string {
 	w := policy.Whose{Login: d.Login, Domain: d.Name}
-	if !d.Pushed() {
+	if !d.IsPushed() {
 		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d))
 	}
 	_, layers, err := h.Layers(w)
@@ -245,7 +245,7 @@ func (h *SettingsHandler) DormantListWarnings() (warnings []string, err error) {
 
 // displayKind returns a domain's kind as the command line spells it.
 func displayKind(d *directory.Domain) string {
-	if d.Kind == directory.KindBox {
+	if d.Kind == directory.KindMailbox {
 		return "mailbox"
 	}
 	return d.Kind.String()

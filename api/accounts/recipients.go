@@ -140,7 +140,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 	if err != nil {
 		return nil, err
 	}
-	if d.Kind == directory.KindBox && len(add) > 0 { // who adds one here would think that it gets mail
+	if d.Kind == directory.KindMailbox && len(add) > 0 { // who adds one here would think that it gets mail
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
 	}
 	for _, part := range []struct {

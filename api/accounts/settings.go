@@ -112,7 +112,7 @@ func (h *SettingsHandler) unlisted(w policy.Whose, layers []policy.Settings) (ou
 		}
 	}
 	for _, name := range names {
-		if d, err := h.Node.Directory().Domain(name); err == nil && d != nil && !d.Pushed() {
+		if d, err := h.Node.Directory().Domain(name); err == nil && d != nil && !d.IsPushed() {
 			continue // its kind says who gets mail
 		}
 		_, layers, err := h.Layers(policy.Whose{Login: w.Login, Domain: name})

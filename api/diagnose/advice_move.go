@@ -72,9 +72,9 @@ func (h *AdviceHandler) unpublishedKeys(login mail.Login, domain mail.Domain) st
 	var b strings.Builder
 	for i := range keys.Keys {
 		if k := &keys.Keys[i]; k.RetainUntil == 0 && k.ActiveSince == 0 {
-			all, _ := dnsrecords.Of(domain, k)
+			all, _ := dnsrecords.DKIMRecords(domain, k)
 			for _, r := range all {
-				b.WriteString(r.Zone())
+				b.WriteString(r.ZoneEntry())
 			}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // pushedOf are those of some domains whose mail goes to a server.
 func pushedOf(domains []directory.Domain) []directory.Domain {
-	return slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.Pushed() })
+	return slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.IsPushed() })
 }
 
 // needsNoServer reports an account whose mail all stays in its mailbox. One without domains that has a fixed
@@ -73,7 +73,7 @@ func (e *explaining) collects() wire.Check {
 
 // notInBox is nobodyAt for a domain that is not pushed.
 func (h *ExplainHandler) notInBox(to mail.Address, dest directory.Destination) (*nobody, error) {
-	if way, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || way != nil || dest.Takes(to) {
+	if way, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || way != nil || dest.Accepts(to) {
 		return nil, err
 	}
 	return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),

@@ -245,13 +245,13 @@ func orUnknown(s string) string {
 
 func (e *explaining) presence() wire.Check {
 	p := &e.online
-	missed, silent := p.Missed()
+	missed, silent := p.TimedOutSession()
 	switch {
 	case e.unknown != nil:
 		return endpoint.Verdict("presence", wire.Warn, "this does not prevent delivery", "%v", e.unknown)
 	case silent:
 		return endpoint.Verdict("presence", wire.Warn, e.keeps()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
-			"the customer's session timed out without an accounting Stop; its last update was %s", e.since(missed.Heard))
+			"the customer's session timed out without an accounting Stop; its last update was %s", e.since(missed.LastSeen))
 	case p.LastEvent == 0:
 		return endpoint.Verdict("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
 	case p.Online:
@@ -278,16 +278,16 @@ const doubleRecent = 24 * time.Hour
 
 func (e *explaining) doubleLogin() wire.Check {
 	p := &e.online
-	if p.Doubles == 0 {
+	if p.DuplicateLogins == 0 {
 		return endpoint.Verdict("double-login", wire.OK, "", "no duplicate logins detected")
 	}
 	v := wire.OK
 	advice := ""
-	if mail.At(e.now).Sub(p.LastDouble) < doubleRecent {
+	if mail.At(e.now).Sub(p.LastDuplicate) < doubleRecent {
 		v, advice = wire.Warn, "the login was used on two connections, or from an IP address that is not the account's; "+
 			"mail is delivered only to the fixed address; the customer should change the password or disconnect the other connection"
 	}
-	return endpoint.Verdict("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDouble), p.LastDoubleWhat, endpoint.Plural(p.Doubles, "time"))
+	return endpoint.Verdict("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
 }
 
 func (e *explaining) debounce() wire.Check {

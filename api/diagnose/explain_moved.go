@@ -28,7 +28,7 @@ const maxMovedRecords = 200
 // where it was taken.
 func (e *explaining) findMoved(domains []directory.Domain) error {
 	own := len(domains) > 0 && domains[0].Route != (directory.Route{})
-	t, err := e.h.Node.Directory().Trail(e.acct, 0, maxMovedRecords)
+	t, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxMovedRecords)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}

@@ -75,7 +75,7 @@ func (e *explaining) byRules() ([]wire.Check, error) {
 	his := []rulebook.Mail{{For: login, Queue: spool.MailboxQueue(login)}}
 	for i := range domains {
 		d := &domains[i]
-		his = append(his, rulebook.Mail{For: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.Pushed()), Hop: directory.RouteOf(e.acct, d).Host})
+		his = append(his, rulebook.Mail{For: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), Hop: directory.RouteOf(e.acct, d).Host})
 	}
 	return e.h.ruleChecks(held, func(m *rulebook.Matcher) bool {
 		return slices.ContainsFunc(his, func(l rulebook.Mail) bool { return m.Singles(&l) })

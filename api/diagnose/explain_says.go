@@ -395,8 +395,8 @@ func (t *telling) ofWaiting(c *wire.Check) words {
 		return words{key: "presence-unknown"}
 	case c.Name == "presence":
 		since := t.online.Since
-		if missed, silent := t.online.Missed(); silent {
-			since = missed.Heard
+		if missed, silent := t.online.TimedOutSession(); silent {
+			since = missed.LastSeen
 		}
 		return words{age: t.ago(since)}
 	case c.Name == "queue" && q.Messages == 0:

@@ -42,8 +42,8 @@ func (h *OverviewHandler) accessLines(stop <-chan struct{}) (accessLines, error)
 				a = &accessServer{}
 				out.servers[one.NAS] = a
 			}
-			a.last = max(a.last, one.Heard)
-			if one.Live() {
+			a.last = max(a.last, one.LastSeen)
+			if one.IsOnline() {
 				a.online++
 			}
 			if now.Sub(one.Started) < lineDay {

@@ -248,7 +248,7 @@ func (e *outlook) isHis(a netip.Addr) bool {
 	}
 	now, life := endpoint.SessionClock(e.h.Node)
 	p, err := dir.Presence(e.acct.Login, now, life)
-	return err == nil && slices.ContainsFunc(p.Sessions, func(s directory.Session) bool { return s.Live() && s.Address == a })
+	return err == nil && slices.ContainsFunc(p.Sessions, func(s directory.Session) bool { return s.IsOnline() && s.Address == a })
 }
 
 // turnedAway are attempts of the last day to send in the account's name, that were refused before anybody knew whose

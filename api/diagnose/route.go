@@ -63,7 +63,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	}
 	var his []mail.Domain
 	for _, d := range domains {
-		if d.Route == (directory.Route{}) && d.Pushed() {
+		if d.Route == (directory.Route{}) && d.IsPushed() {
 			his = append(his, d.Name)
 		}
 	}

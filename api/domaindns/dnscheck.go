@@ -47,7 +47,7 @@ func (h *CheckHandler) DomainCheck(ctx context.Context, acct *directory.Account,
 	if dns {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
-	if route := directory.RouteOf(acct, d); d.Pushed() {
+	if route := directory.RouteOf(acct, d); d.IsPushed() {
 		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, route, dns))
 	} else {
 		out.Checks = append(out.Checks, checkBox(d))
@@ -157,7 +157,7 @@ func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, dn
 // checkBox stands in the place of checkRoute where nothing is pushed.
 func checkBox(d *directory.Domain) wire.Check {
 	whose := "all addresses"
-	if d.Kind == directory.KindBox {
+	if d.Kind == directory.KindMailbox {
 		whose = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
 	}
 	return endpoint.Verdict("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", whose, d.Login)

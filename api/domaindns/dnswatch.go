@@ -19,12 +19,12 @@ import (
 
 // DNSWatch is who looks after the DNS of customers' domains.
 type DNSWatch interface {
-	// Off says why no domain is watched; empty: they are.
-	Off() string
-	// Trouble says why nothing can be said of any domain just now; empty: it can.
-	Trouble(context.Context) string
-	// Look asks DNS now. mail.Unavailable: there is such trouble.
-	Look(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
+	// DisabledReason says why no domain is watched; empty: they are.
+	DisabledReason() string
+	// ResolverProblem says why nothing can be said of any domain just now; empty: it can.
+	ResolverProblem(context.Context) string
+	// CheckDomain asks DNS now. mail.Unavailable: there is such trouble.
+	CheckDomain(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
 	Rules() findings.Settings
 	Rows() findings.Reader
 	Decide(context.Context, findings.Decide) error
@@ -55,7 +55,7 @@ func DNSOff(watch DNSWatch) string {
 	if watch == nil {
 		return "not available on this server"
 	}
-	return watch.Off()
+	return watch.DisabledReason()
 }
 
 func (h *WatchHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DNSStatus], error) {
@@ -69,7 +69,7 @@ func (h *WatchHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Re
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
 	r, in := all.Scan, func(state findings.State) int64 { return int64(all.States[state]) }
-	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.Trouble(ctx),
+	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.ResolverProblem(ctx),
 		Domains: int64(r.Domains), Looked: int64(r.Checked), Began: r.Started.Std(), Done: r.Done, Ended: r.LastCompleted.Std(),
 		Wrong: in(findings.StateFaulty), Doubted: in(findings.StateUnconfirmed), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
 		Waiting: int64(all.Pending), Leaving: int64(all.Released), Sent: int64(all.Sent), Most: int64(all.DailyLimit), Held: all.IsHeld()}}, nil
@@ -154,7 +154,7 @@ func (h *WatchHandler) getDNS(ctx context.Context, in *struct {
 	if in.DNS {
 		ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 		defer cancel()
-		live, err := h.DNS.Look(ctx, acct, d)
+		live, err := h.DNS.CheckDomain(ctx, acct, d)
 		if err != nil && mail.KindOf(err) != mail.Unavailable {
 			return nil, err
 		}

@@ -39,25 +39,25 @@ func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*en
 // SPFOf looks at the record of a domain, whose mail leaves from these addresses.
 func (h *CheckHandler) SPFOf(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
 	live := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
-	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, live.Records...), Problems: append([]string{}, live.Problems...), Unknown: live.Unknown,
-		Lookups: live.Lookups, Voids: live.Voids, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
+	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, live.Records...), Problems: append([]string{}, live.Problems...), Unknown: live.LookupError,
+		Lookups: live.Lookups, Voids: live.VoidLookups, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
 	for _, t := range live.Terms {
 		out.Terms = append(out.Terms, wire.SPFTerm(t))
 	}
-	judged := dnsrecords.Allows(ctx, h.Host.DNS, domain, addrs)
+	judged := dnsrecords.EvaluateSPF(ctx, h.Host.DNS, domain, addrs)
 	for _, v := range judged {
 		out.Sources = append(out.Sources, wire.SPFAddress{Address: v.Addr.String(), Result: string(v.Result)})
 	}
-	outside, sure := dnsrecords.Missing(judged)
+	outside, sure := dnsrecords.Unauthorized(judged)
 	if len(live.Problems) > 0 { // nobody passes, whatever it names
 		outside = addrs
 	}
 	_, include := h.Relay.SPF()
-	strict, loose := live.Wanted(outside, string(include))
+	strict, loose := live.Candidates(outside, string(include))
 	out.Strict, out.Loose = txtOut(dnsrecords.Record{Name: string(domain), Text: strict}), txtOut(dnsrecords.Record{Name: string(domain), Text: loose})
-	out.Advised = txtOut(dnsrecords.Record{Name: string(domain), Text: live.Advised(outside, string(include))})
+	out.Advised = txtOut(dnsrecords.Record{Name: string(domain), Text: live.Recommended(outside, string(include))})
 	switch {
-	case live.Unknown != "" || !sure:
+	case live.LookupError != "" || !sure:
 		out.Verdict = wire.Warn
 	case len(live.Problems) > 0 || len(outside) > 0:
 		out.Verdict = wire.Bad
@@ -66,7 +66,7 @@ func (h *CheckHandler) SPFOf(ctx context.Context, domain mail.Domain, addrs []ne
 }
 
 func txtOut(r dnsrecords.Record) wire.TXTRecord {
-	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
+	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.SplitTXT(r.Text), Zone: r.ZoneEntry()}
 }
 
 // checkSPF says whether a domain of a customer who sends by this server has a record that lets it.

@@ -18,7 +18,7 @@ type Clock interface {
 // SessionClock is what directory.Reader needs to know which sessions are too old.
 func SessionClock(node Clock) (now mail.Time, life time.Duration) {
 	_, limits := node.Settings()
-	return mail.At(node.Now().Std()), limits.SessionLife
+	return mail.At(node.Now().Std()), limits.SessionLifetime
 }
 
 // StateTime is a moment that somebody read off his own clock, as a time of the rows:

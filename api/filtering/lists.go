@@ -219,7 +219,7 @@ func (h *ListHandler) surprise(c endpoint.Caller, e *lists.Entry) error {
 		return sure(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
 	}
 	name := mail.Domain(e.Whom[strings.LastIndexByte(string(e.Whom), '@')+1:])
-	for _, own := range dir.Provider {
+	for _, own := range dir.ProviderDomains {
 		if own == name && c.Account == "" {
 			return sure(fmt.Sprintf("%s is the provider's own domain", name))
 		}

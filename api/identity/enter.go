@@ -52,8 +52,8 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 		return nil, h.unsaid(b, endpoint.FromOf(ctx), err)
 	}
 	e.Digest = digest
-	who := e.Session.Who
-	f, err := FactorOf(h.People.People(), who, e.Session.Of)
+	who := e.Session.Principal
+	f, err := FactorOf(h.People.People(), who, e.Session.OwnerCreated)
 	if err != nil {
 		return nil, err
 	}
@@ -62,15 +62,15 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 			return h.halfway(ctx, e, token)
 		}
 		if err := h.prove(ctx, &e, f, b.Code); err != nil {
-			h.Log.Info("2FA code rejected", "who", string(who), "from", e.Session.From, "error", err)
+			h.Log.Info("2FA code rejected", "who", string(who), "from", e.Session.ClientAddr, "error", err)
 			return nil, err
 		}
 	}
 	if err := h.People.Enter(ctx, e); err != nil {
 		return nil, err
 	}
-	h.Log.Info("logged in", "who", who.Called(e.Session.Name), "from", e.Session.From)
-	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(e.Life).UTC()}}, nil
+	h.Log.Info("logged in", "who", who.AuditName(e.Session.Name), "from", e.Session.ClientAddr)
+	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(e.Lifetime).UTC()}}, nil
 }
 
 // unsaid leaves out of an error what a stranger must not learn, and tells how often he may try.
@@ -89,9 +89,9 @@ func (h *SessionHandler) unsaid(b *wire.LogIn, from netip.Addr, err error) error
 
 // whoEnters finds who it is by his password, by a link or a passkey that he has, or by another server's word.
 // token is that of the new session.
-func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token string) (users.Enter, error) {
+func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token string) (users.StartSession, error) {
 	from := endpoint.FromOf(ctx)
-	e := users.Enter{Life: CustomerLife, Session: users.Session{From: addrText(from)}}
+	e := users.StartSession{Lifetime: CustomerLife, Session: users.Session{ClientAddr: addrText(from)}}
 	switch {
 	case b.Link != "":
 		return e, h.byLink(ctx, &e, b.Link, token)
@@ -103,14 +103,14 @@ func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token str
 		return e, mail.Fail(mail.Invalid, "a username and password are required")
 	}
 	if name, err := users.CheckName(b.Name); err == nil {
-		p, err := h.People.People().Person(name)
+		p, err := h.People.People().User(name)
 		if err != nil {
 			return e, err
 		}
-		if p != nil && !p.Closed {
+		if p != nil && !p.Disabled {
 			err := h.Gate.CheckPerson(ctx, name, p.Hash, b.Password, from)
 			if err == nil {
-				e.Session.Who, e.Session.Of, e.Session.Pass, e.Life = users.PersonOf(name), p.Made, p.Set, staffLife
+				e.Session.Principal, e.Session.OwnerCreated, e.Session.PasswordSetAt, e.Lifetime = users.UserPrincipal(name), p.Created, p.PasswordSetAt, staffLife
 				return e, nil
 			}
 			// A customer may have the same name.
@@ -122,7 +122,7 @@ func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token str
 	return e, h.byAccount(ctx, &e, b, from, token)
 }
 
-func (h *SessionHandler) byAccount(ctx context.Context, e *users.Enter, b *wire.LogIn, from netip.Addr, token string) error {
+func (h *SessionHandler) byAccount(ctx context.Context, e *users.StartSession, b *wire.LogIn, from netip.Addr, token string) error {
 	g, err := h.Gate.Authenticate(ctx, b.Name, b.Password, from)
 	if err == nil && g.Client.Server != "" {
 		err = mail.Fail(mail.Invalid, "a sending account cannot use the portal; log in with the main account")
@@ -130,51 +130,51 @@ func (h *SessionHandler) byAccount(ctx context.Context, e *users.Enter, b *wire.
 	if err != nil {
 		return err
 	}
-	e.Session.Who, e.Session.Of, e.Session.Pass = users.AccountOf(g.Client.Login), g.Created, g.Set
-	e.Session.Sealed, err = sealPassword(token, g.Radius)
+	e.Session.Principal, e.Session.OwnerCreated, e.Session.PasswordSetAt = users.AccountPrincipal(g.Client.Login), g.Created, g.Set
+	e.Session.SealedPassword, err = sealPassword(token, g.Radius)
 	return err
 }
 
 // byLink goes on with a log-in that was offered. One from before a change of the password is over.
-func (h *SessionHandler) byLink(ctx context.Context, e *users.Enter, link, token string) error {
+func (h *SessionHandler) byLink(ctx context.Context, e *users.StartSession, link, token string) error {
 	l, err := h.Session(ctx, link)
 	if err != nil {
 		return err
 	}
-	over := l == nil || !l.Link || l.Until <= h.Node.Now()
-	if !over && l.Who.Account() != "" {
-		pass, err := PassOf(h.Node.Secrets(), l.Who.Account(), l.Of)
+	over := l == nil || !l.Link || l.Expires <= h.Node.Now()
+	if !over && l.Principal.Account() != "" {
+		pass, err := PassOf(h.Node.Secrets(), l.Principal.Account(), l.OwnerCreated)
 		if err != nil {
 			return err
 		}
-		if over = pass != l.Pass; !over && !l.Half {
+		if over = pass != l.PasswordSetAt; !over && !l.AwaitingTOTP {
 			if over, err = h.linkRevoked(l); err != nil {
 				return err
 			}
 		}
 	}
-	if !over && l.Inherited != 0 {
-		e.Life = l.Inherited.Add(CustomerLife).Sub(h.Node.Now())
-		over = e.Life <= 0
+	if !over && l.InheritedSince != 0 {
+		e.Lifetime = l.InheritedSince.Add(CustomerLife).Sub(h.Node.Now())
+		over = e.Lifetime <= 0
 	}
 	if over {
 		return mail.Fail(mail.Denied, "this link has expired or was already used; request a new one")
 	}
-	from := e.Session.From
-	e.Linked, e.Session = l.Digest, *l
-	e.Session.From, e.Session.Link, e.Session.Half, e.Session.Letter = from, false, false, !l.Half
-	if l.Who.Person() != "" {
-		e.Life = staffLife
+	from := e.Session.ClientAddr
+	e.LinkDigest, e.Session = l.Digest, *l
+	e.Session.ClientAddr, e.Session.Link, e.Session.AwaitingTOTP, e.Session.ViaEmailLink = from, false, false, !l.AwaitingTOTP
+	if l.Principal.User() != "" {
+		e.Lifetime = staffLife
 	}
-	password, err := OpenPassword(link, l.Sealed)
+	password, err := OpenPassword(link, l.SealedPassword)
 	if err != nil {
 		return err
 	}
-	e.Session.Sealed, err = sealPassword(token, password)
+	e.Session.SealedPassword, err = sealPassword(token, password)
 	return err
 }
 
-func (h *SessionHandler) byIssuer(ctx context.Context, e *users.Enter, answer *wire.Issued) error {
+func (h *SessionHandler) byIssuer(ctx context.Context, e *users.StartSession, answer *wire.Issued) error {
 	if h.Issuer == nil || !h.Issuer.Trusted() {
 		return noIssuer()
 	}
@@ -185,7 +185,7 @@ func (h *SessionHandler) byIssuer(ctx context.Context, e *users.Enter, answer *w
 	if who.Role != users.Operator && who.Role != users.Helpdesk {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is not in a group that is allowed to log in", who.Name))
 	}
-	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = issuedLife(who.Authenticated, time.Now()), users.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
+	e.Lifetime, e.Session.Principal, e.Session.Name, e.Session.Role = issuedLife(who.Authenticated, time.Now()), users.OIDCPrincipal(who.Issuer, who.Subject), who.Name, who.Role
 	return nil
 }
 
@@ -209,11 +209,11 @@ func addrText(a netip.Addr) string {
 }
 
 // halfway lets somebody whose password was right come again with a code.
-func (h *SessionHandler) halfway(ctx context.Context, e users.Enter, token string) (*endpoint.Response[wire.LoggedIn], error) {
-	if e.Linked != (users.Digest{}) {
+func (h *SessionHandler) halfway(ctx context.Context, e users.StartSession, token string) (*endpoint.Response[wire.LoggedIn], error) {
+	if e.LinkDigest != (users.Digest{}) {
 		return nil, mail.Fail(mail.Invalid, "a 2FA code is required")
 	}
-	e.Session.Link, e.Session.Half, e.Life = true, true, codeLife
+	e.Session.Link, e.Session.AwaitingTOTP, e.Lifetime = true, true, codeLife
 	if err := h.People.Enter(ctx, e); err != nil {
 		return nil, err
 	}

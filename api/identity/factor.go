@@ -24,35 +24,35 @@ type Codes interface {
 }
 
 // FactorOf is the second factor of somebody; nil: he has none.
-func FactorOf(rows users.Reader, who users.Who, of mail.Time) (*users.Factor, error) {
-	f, err := rows.Factor(who)
-	if f != nil && f.Of != of {
+func FactorOf(rows users.Reader, who users.Principal, of mail.Time) (*users.TOTP, error) {
+	f, err := rows.TOTP(who)
+	if f != nil && f.OwnerCreated != of {
 		return nil, err
 	}
 	return f, err
 }
 
 // prove checks a second-factor code. A wrong code also counts as a wrong password.
-func (h *SessionHandler) prove(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
-	login := cmp.Or(e.Session.Who.Account(), mail.Login(e.Session.Who))
+func (h *SessionHandler) prove(ctx context.Context, e *users.StartSession, f *users.TOTP, code string) error {
+	login := cmp.Or(e.Session.Principal.Account(), mail.Login(e.Session.Principal))
 	return h.Gate.CheckCode(ctx, login, endpoint.FromOf(ctx), func() error { return h.checkCode(ctx, e, f, code) })
 }
 
 // checkCode counts the attempt for the user on all nodes, and then compares the code.
-func (h *SessionHandler) checkCode(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
-	if err := command.Do(ctx, h.People, users.Try{Who: e.Session.Who}); err != nil {
+func (h *SessionHandler) checkCode(ctx context.Context, e *users.StartSession, f *users.TOTP, code string) error {
+	if err := command.Do(ctx, h.People, users.CountTOTPAttempt{Principal: e.Session.Principal}); err != nil {
 		return err
 	}
-	if e.Step = h.Gate.CodeStep(f.Secret, code, h.Node.Now().Std()); e.Step > f.Step {
+	if e.TOTPStep = h.Gate.CodeStep(f.Secret, code, h.Node.Now().Std()); e.TOTPStep > f.LastStep {
 		return nil
 	}
-	if e.Step != 0 {
+	if e.TOTPStep != 0 {
 		return mail.Fail(mail.Denied, "this code was already used; wait for the next one")
 	}
 	spare := spareOf(code)
-	for _, d := range f.Spare {
+	for _, d := range f.RecoveryCodes {
 		if d == spare {
-			e.Spare = spare
+			e.RecoveryCode = spare
 			return nil
 		}
 	}
@@ -69,14 +69,14 @@ func (h *SessionHandler) newFactor(ctx context.Context, _ *struct{}) (*endpoint.
 		return nil, err
 	}
 	secret := string(h.Gate.NewFactor())
-	_, name, _ := strings.Cut(string(one.Who), "/")
+	_, name, _ := strings.Cut(string(one.Principal), "/")
 	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, name, secret)}}, nil
 }
 
 // ownFactor is the session of somebody who may have a second factor.
 func ownFactor(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
-	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
+	if err == nil && one.Principal.User() == "" && one.Principal.Account() == "" {
 		err = mail.Fail(mail.Invalid, "two-factor authentication is available only to users who log in with a password")
 	}
 	return one, err
@@ -87,7 +87,7 @@ func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.Pu
 	if err != nil {
 		return nil, err
 	}
-	if f, err := FactorOf(h.People.People(), one.Who, one.Of); err != nil || f != nil {
+	if f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated); err != nil || f != nil {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "two-factor authentication is already enabled; disable it first")))
 	}
 	secret := credentials.Clear(in.Body.Secret)
@@ -95,10 +95,10 @@ func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.Pu
 	if step == 0 {
 		return nil, mail.Fail(mail.Invalid, "incorrect code; check your phone's clock and enter the current code")
 	}
-	c := users.PutFactor{Who: one.Who, Secret: secret, Step: step, Of: one.Of, By: string(one.Who)}
+	c := users.PutTOTP{Principal: one.Principal, Secret: secret, Step: step, OwnerCreated: one.OwnerCreated, By: string(one.Principal)}
 	codes := h.Gate.SpareCodes()
 	for _, code := range codes {
-		c.Spare = append(c.Spare, spareOf(code))
+		c.RecoveryCodes = append(c.RecoveryCodes, spareOf(code))
 	}
 	return &endpoint.Response[wire.SpareCodes]{Body: wire.SpareCodes{Codes: codes}}, command.Do(ctx, h.People, c)
 }
@@ -110,15 +110,15 @@ func (h *SessionHandler) removeFactor(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	f, err := FactorOf(h.People.People(), one.Who, one.Of)
+	f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated)
 	if err == nil && f == nil {
 		err = mail.Fail(mail.NotFound, "two-factor authentication is not enabled")
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := h.prove(ctx, &users.Enter{Session: users.Session{Who: one.Who}}, f, in.Code); err != nil {
+	if err := h.prove(ctx, &users.StartSession{Session: users.Session{Principal: one.Principal}}, f, in.Code); err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.PutFactor{Who: one.Who, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.PutTOTP{Principal: one.Principal, By: string(one.Principal)})
 }

@@ -27,11 +27,11 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 		return "", err
 	}
 	if partner != "" {
-		p, err := people.Person(partner)
+		p, err := people.User(partner)
 		if err != nil {
 			return "", err
 		}
-		if p != nil && p.Mail != "" && relay.NormalizeAddress(p.Mail) == relay.NormalizeAddress(acct.Contact) {
+		if p != nil && p.Email != "" && relay.NormalizeAddress(p.Email) == relay.NormalizeAddress(acct.Contact) {
 			return "the contact address belongs to partner " + partner, nil
 		}
 	}
@@ -59,9 +59,9 @@ func (h *SessionHandler) inheritedLogin(acct *directory.Account, link *users.Ses
 		return 0, err
 	}
 	now := h.Node.Now()
-	for one := range h.People.People().Sessions(link.Who, &err) {
-		login := cmp.Or(one.Inherited, one.Since)
-		valid := one.Of == link.Of && one.Pass == link.Pass && now < min(one.Until, login.Add(CustomerLife))
+	for one := range h.People.People().Sessions(link.Principal, &err) {
+		login := cmp.Or(one.InheritedSince, one.Since)
+		valid := one.OwnerCreated == link.OwnerCreated && one.PasswordSetAt == link.PasswordSetAt && now < min(one.Expires, login.Add(CustomerLife))
 		if valid && now > RecentUntil(&one) && (oldest == 0 || login < oldest) {
 			oldest = login
 		}
@@ -73,7 +73,7 @@ func (h *SessionHandler) inheritedLogin(acct *directory.Account, link *users.Ses
 // does not record its recipient, so any change to the account or to the domain of its contact address revokes it.
 func (h *SessionHandler) linkRevoked(link *users.Session) (bool, error) {
 	dir := h.Node.Directory()
-	acct, err := dir.Account(link.Who.Account())
+	acct, err := dir.Account(link.Principal.Account())
 	if err != nil || acct == nil || acct.Contact == "" || acct.Changed > link.Since {
 		return true, err
 	}

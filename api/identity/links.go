@@ -46,15 +46,15 @@ func (h *SessionHandler) Invite(ctx context.Context, l *wire.Link, from netip.Ad
 	if err != nil || acct == nil || NotClosed(acct) != nil {
 		return err
 	}
-	e := users.Enter{Life: LinkLife, Session: users.Session{Who: who, Of: acct.Created, Link: true, From: addrText(from)}}
+	e := users.StartSession{Lifetime: LinkLife, Session: users.Session{Principal: who, OwnerCreated: acct.Created, Link: true, ClientAddr: addrText(from)}}
 	token := ""
 	token, e.Digest = h.newToken()
 	link := "/link?" + url.Values{"t": {token}}.Encode()
 	if who.Account() != "" {
-		if e.Session.Pass, err = PassOf(h.Node.Secrets(), acct.Login, acct.Created); err != nil {
+		if e.Session.PasswordSetAt, err = PassOf(h.Node.Secrets(), acct.Login, acct.Created); err != nil {
 			return err
 		}
-		if e.Session.Inherited, err = h.inheritedLogin(acct, &e.Session); err != nil {
+		if e.Session.InheritedSince, err = h.inheritedLogin(acct, &e.Session); err != nil {
 			return err
 		}
 		why, err := h.linkExposure(acct)
@@ -71,14 +71,14 @@ func (h *SessionHandler) Invite(ctx context.Context, l *wire.Link, from netip.Ad
 }
 
 // reads finds whom a link is for: the reader of an address, or the contact of an account.
-func (h *SessionHandler) reads(text string) (to mail.Address, who users.Who, acct *directory.Account, err error) {
+func (h *SessionHandler) reads(text string) (to mail.Address, who users.Principal, acct *directory.Account, err error) {
 	text = strings.ToLower(endpoint.Pasted(text))
 	if a, perr := mail.ParseAddress(idn.AddressToASCII(text)); perr == nil && a.Domain() != "" {
 		at, err := h.Node.Directory().Lookup(a)
 		if err != nil || at.Account == nil {
 			return "", "", nil, endpoint.Passable(err)
 		}
-		return a, users.ReaderOf(a), at.Account, nil
+		return a, users.ReaderPrincipal(a), at.Account, nil
 	}
 	login, perr := mail.ParseLogin(text)
 	if perr != nil {
@@ -88,5 +88,5 @@ func (h *SessionHandler) reads(text string) (to mail.Address, who users.Who, acc
 	if err != nil || acct == nil || acct.Contact == "" {
 		return "", "", nil, endpoint.Passable(err)
 	}
-	return acct.Contact, users.AccountOf(login), acct, nil
+	return acct.Contact, users.AccountPrincipal(login), acct, nil
 }

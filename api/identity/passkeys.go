@@ -33,12 +33,12 @@ func (h *SessionHandler) RegisterPasskeys(a huma.API) {
 }
 
 // site is where passkeys are good.
-func (h *SessionHandler) site() (webauthn.Site, error) {
+func (h *SessionHandler) site() (webauthn.RelyingParty, error) {
 	origin, host := wire.PasskeySite(h.PagesURL())
 	if host == "" {
-		return webauthn.Site{}, mail.Fail(mail.Conflict, "passkeys are unavailable: portal.url must be https://HOST, with a hostname rather than an IP address")
+		return webauthn.RelyingParty{}, mail.Fail(mail.Conflict, "passkeys are unavailable: portal.url must be https://HOST, with a hostname rather than an IP address")
 	}
-	return webauthn.Site{Origin: origin, Host: host}, nil
+	return webauthn.RelyingParty{Origin: origin, Host: host}, nil
 }
 
 // toEnter is what a question is about that leads to a log-in. One for a new passkey is about the session in
@@ -72,7 +72,7 @@ func (h *SessionHandler) question(about string) (q wire.PasskeyQuestion, err err
 		return q, err
 	}
 	random := sha256.Sum256([]byte(h.SignIn.Secret()))
-	return wire.PasskeyQuestion{Host: site.Host, Challenge: webauthn.Ask(keys[0], about, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
+	return wire.PasskeyQuestion{Host: site.Host, Challenge: webauthn.NewChallenge(keys[0], about, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
 }
 
 // asked is when a question of ours was asked that a browser says it has answered.
@@ -81,8 +81,8 @@ func (h *SessionHandler) asked(clientData []byte, about string) (question []byte
 	if err != nil {
 		return nil, 0, err
 	}
-	question = webauthn.Question(clientData)
-	at, err = webauthn.Asked(keys, about, question, h.Node.Now())
+	question = webauthn.ChallengeOf(clientData)
+	at, err = webauthn.VerifyChallenge(keys, about, question, h.Node.Now())
 	return question, at, err
 }
 
@@ -92,7 +92,7 @@ func (h *SessionHandler) askPasskey(context.Context, *struct{}) (*endpoint.Respo
 }
 
 // byPasskey finds who it is by the answer of a passkey.
-func (h *SessionHandler) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error {
+func (h *SessionHandler) byPasskey(e *users.StartSession, a *wire.PasskeyAnswer) error {
 	site, err := h.site()
 	if err != nil {
 		return err
@@ -101,44 +101,44 @@ func (h *SessionHandler) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error 
 	if err != nil {
 		return err
 	}
-	p, err := h.People.People().Passkey(users.PasskeyOf(a.ID))
+	p, err := h.People.People().Passkey(users.PasskeyDigest(a.ID))
 	if err != nil {
 		return err
 	}
-	if p == nil || subtle.ConstantTimeCompare(a.User, userOf(p.Who, p.Of)) != 1 {
+	if p == nil || subtle.ConstantTimeCompare(a.User, userOf(p.Principal, p.OwnerCreated)) != 1 {
 		return mail.Fail(mail.Denied, "this passkey is no longer registered")
 	}
-	count, err := site.Check(webauthn.Proof{ClientData: a.ClientData, Authenticator: a.Authenticator, Signature: a.Signature}, question, p.Key)
+	count, err := site.VerifyAssertion(webauthn.Assertion{ClientData: a.ClientData, AuthenticatorData: a.Authenticator, Signature: a.Signature}, question, p.PublicKey)
 	if err != nil {
 		return err
 	}
-	if count > 0 && count <= p.Count { // those that are kept in several places do not count together
-		h.Log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Who), "passkey", p.Name, "from", e.Session.From)
+	if count > 0 && count <= p.SignCount { // those that are kept in several places do not count together
+		h.Log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Principal), "passkey", p.Name, "from", e.Session.ClientAddr)
 	}
-	e.Passkey, e.Asked, e.Count = p.Digest, at, count
-	e.Session.Who, e.Session.Of, e.Session.Passkey = p.Who, p.Of, p.Digest
-	if name := p.Who.Person(); name != "" {
+	e.Passkey, e.ChallengeTime, e.SignCount = p.Digest, at, count
+	e.Session.Principal, e.Session.OwnerCreated, e.Session.Passkey = p.Principal, p.OwnerCreated, p.Digest
+	if name := p.Principal.User(); name != "" {
 		return h.enterPerson(e, name)
 	}
 	return h.enterAccount(e)
 }
 
-func (h *SessionHandler) enterPerson(e *users.Enter, name string) error {
-	p, err := h.People.People().Person(name)
-	if err == nil && (p == nil || p.Closed || p.Made != e.Session.Of) {
+func (h *SessionHandler) enterPerson(e *users.StartSession, name string) error {
+	p, err := h.People.People().User(name)
+	if err == nil && (p == nil || p.Disabled || p.Created != e.Session.OwnerCreated) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("user %s is no longer allowed to log in", name))
 	}
 	if err != nil {
 		return err
 	}
-	e.Session.Pass, e.Life = p.Set, staffLife
+	e.Session.PasswordSetAt, e.Lifetime = p.PasswordSetAt, staffLife
 	return nil
 }
 
-func (h *SessionHandler) enterAccount(e *users.Enter) error {
-	login := e.Session.Who.Account()
+func (h *SessionHandler) enterAccount(e *users.StartSession) error {
+	login := e.Session.Principal.Account()
 	a, err := h.Node.Directory().Account(login)
-	if err == nil && (a == nil || a.Created != e.Session.Of) {
+	if err == nil && (a == nil || a.Created != e.Session.OwnerCreated) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
 	if err == nil {
@@ -147,13 +147,13 @@ func (h *SessionHandler) enterAccount(e *users.Enter) error {
 	if err != nil {
 		return err
 	}
-	e.Session.Pass, err = PassOf(h.Node.Secrets(), login, a.Created)
+	e.Session.PasswordSetAt, err = PassOf(h.Node.Secrets(), login, a.Created)
 	return err
 }
 
 // userOf is what passkeys call somebody: "The user handle MUST NOT contain personally identifying information"
 // (Web Authentication, section 14.6.1).
-func userOf(who users.Who, of mail.Time) []byte {
+func userOf(who users.Principal, of mail.Time) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "passkeys of %s since %d", who, of))
 	return sum[:]
 }
@@ -162,7 +162,7 @@ func userOf(who users.Who, of mail.Time) []byte {
 // still does, and for whom another server vouches has them there.
 func ownKeys(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
-	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
+	if err == nil && one.Principal.User() == "" && one.Principal.Account() == "" {
 		err = mail.Fail(mail.Invalid, "passkeys are available only to users who log in with a password")
 	}
 	return one, err
@@ -173,22 +173,22 @@ func (h *SessionHandler) newPasskey(ctx context.Context, _ *struct{}) (*endpoint
 	if err != nil {
 		return nil, err
 	}
-	out := wire.NewPasskeyQuestion{User: userOf(one.Who, one.Of), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
-	_, out.Name, _ = strings.Cut(string(one.Who), "/")
+	out := wire.NewPasskeyQuestion{User: userOf(one.Principal, one.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
+	_, out.Name, _ = strings.Cut(string(one.Principal), "/")
 	if out.PasskeyQuestion, err = h.question(string(one.Digest[:])); err != nil {
 		return nil, err
 	}
-	for p := range h.passkeysOf(one.Who, one.Of, &err) {
+	for p := range h.passkeysOf(one.Principal, one.OwnerCreated, &err) {
 		out.Have = append(out.Have, p.ID)
 	}
 	return &endpoint.Response[wire.NewPasskeyQuestion]{Body: out}, endpoint.Passable(err)
 }
 
 // passkeysOf leaves out what an older account of that name had.
-func (h *SessionHandler) passkeysOf(who users.Who, of mail.Time, errp *error) iter.Seq[users.Passkey] {
+func (h *SessionHandler) passkeysOf(who users.Principal, of mail.Time, errp *error) iter.Seq[users.Passkey] {
 	return func(yield func(users.Passkey) bool) {
 		for p := range h.People.People().Passkeys(who, errp) {
-			if p.Of == of && !yield(p) {
+			if p.OwnerCreated == of && !yield(p) {
 				return
 			}
 		}
@@ -213,11 +213,11 @@ func (h *SessionHandler) putPasskey(ctx context.Context, in *struct{ Body wire.P
 	if err != nil {
 		return nil, err
 	}
-	id, err := site.Begin(webauthn.New{ClientData: b.ClientData, Authenticator: b.Authenticator, Key: b.Key}, question)
+	id, err := site.VerifyRegistration(webauthn.Registration{ClientData: b.ClientData, AuthenticatorData: b.Authenticator, PublicKey: b.Key}, question)
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.PutPasskey{Who: one.Who, Of: one.Of, ID: id, Key: b.Key, Name: name, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.PutPasskey{Principal: one.Principal, OwnerCreated: one.OwnerCreated, ID: id, PublicKey: b.Key, Name: name, By: string(one.Principal)})
 }
 
 func (h *SessionHandler) removePasskey(ctx context.Context, in *struct {
@@ -231,7 +231,7 @@ func (h *SessionHandler) removePasskey(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.RemovePasskey{Who: one.Who, Digest: d, By: string(one.Who)})
+	return nil, command.Do(ctx, h.People, users.RemovePasskey{Principal: one.Principal, Digest: d, By: string(one.Principal)})
 }
 
 func (h *SessionHandler) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
@@ -239,22 +239,22 @@ func (h *SessionHandler) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.St
 	if err != nil {
 		return nil, err
 	}
-	return h.listOf(func(errp *error) iter.Seq[users.Passkey] { return h.passkeysOf(one.Who, one.Of, errp) }), nil
+	return h.listOf(func(errp *error) iter.Seq[users.Passkey] { return h.passkeysOf(one.Principal, one.OwnerCreated, errp) }), nil
 }
 
 func (h *SessionHandler) listPasskeys(_ context.Context, in *struct {
 	Who string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 }) (*huma.StreamResponse, error) {
 	return h.listOf(func(errp *error) iter.Seq[users.Passkey] {
-		return h.People.People().Passkeys(users.Who(in.Who), errp)
+		return h.People.People().Passkeys(users.Principal(in.Who), errp)
 	}), nil
 }
 
 func (h *SessionHandler) listOf(all func(*error) iter.Seq[users.Passkey]) *huma.StreamResponse {
 	return endpoint.List(h.Streams, all, 0, func(p users.Passkey) any {
-		out := wire.Passkey{ID: hex.EncodeToString(p.Digest[:]), Name: p.Name, Since: p.Since.Std()}
-		if p.Used != 0 {
-			out.Used = p.Used.Std()
+		out := wire.Passkey{ID: hex.EncodeToString(p.Digest[:]), Name: p.Name, Since: p.Created.Std()}
+		if p.LastUsed != 0 {
+			out.Used = p.LastUsed.Std()
 		}
 		return out
 	})
@@ -265,7 +265,7 @@ func (h *SessionHandler) dropPasskeys(ctx context.Context, in *struct {
 	ID     string `query:"id" doc:"remove only this passkey"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	c := users.RemovePasskey{Who: users.Who(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason}
+	c := users.RemovePasskey{Principal: users.Principal(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason}
 	if in.ID != "" {
 		d, err := digestOf(in.ID)
 		if err != nil {

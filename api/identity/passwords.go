@@ -92,7 +92,7 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 // password, for ATRN or from an operator, need a recent login instead.
 func (h *PasswordHandler) knowsOld(ctx context.Context, login mail.Login, want *wire.SetPassword) error {
 	c := endpoint.CallerOf(ctx)
-	if c.Session == nil || c.Session.Who.Account() == "" || want.ATRN || c.Session.Letter && !c.Old {
+	if c.Session == nil || c.Session.Principal.Account() == "" || want.ATRN || c.Session.ViaEmailLink && !c.Old {
 		return c.NeedRecent()
 	}
 	who, err := h.Gate.Check(ctx, string(login), want.Old, endpoint.FromOf(ctx))

@@ -26,14 +26,14 @@ import (
 type People interface {
 	command.Proposer
 	People() users.Reader
-	Enter(context.Context, users.Enter) error
+	Enter(context.Context, users.StartSession) error
 
 	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
 	Ready() error
 	Letters() error
 	// Invite sends a letter with a link. to is who reads it, login whose customer he is.
 	// If link is empty, the notice explains why no link can be sent to that address.
-	Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error
+	Invite(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error
 }
 
 // Gate finds out who gives a name and a password.
@@ -86,20 +86,20 @@ func (h *UserHandler) Register(a huma.API) {
 
 func (h *UserHandler) listPeople(_ context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
 	rows := h.People.People()
-	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.Person] { return rows.People(in.After, errp) }, in.Limit, func(p users.Person) any { return h.personOut(&p) }), nil
+	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.User] { return rows.Users(in.After, errp) }, in.Limit, func(p users.User) any { return h.personOut(&p) }), nil
 }
 
 func (h *UserHandler) getPerson(_ context.Context, in *PersonPath) (*endpoint.Response[wire.Person], error) {
-	p, err := h.People.People().Person(in.Name)
+	p, err := h.People.People().User(in.Name)
 	if p, err = endpoint.Found(p, err, "user", in.Name); err != nil {
 		return nil, err
 	}
 	return &endpoint.Response[wire.Person]{Body: h.personOut(p)}, nil
 }
 
-func (h *UserHandler) personOut(p *users.Person) wire.Person {
-	f, _ := h.People.People().Factor(users.PersonOf(p.Name)) // whoever logs in hears of the error
-	return wire.Person{Name: p.Name, Role: string(p.Role), Mail: p.Mail, Closed: p.Closed, Factor: f != nil && f.Of == p.Made, Made: p.Made.Std(), Since: p.Set.Std()}
+func (h *UserHandler) personOut(p *users.User) wire.Person {
+	f, _ := h.People.People().TOTP(users.UserPrincipal(p.Name)) // whoever logs in hears of the error
+	return wire.Person{Name: p.Name, Role: string(p.Role), Mail: p.Email, Closed: p.Disabled, Factor: f != nil && f.OwnerCreated == p.Created, Made: p.Created.Std(), Since: p.PasswordSetAt.Std()}
 }
 
 func (h *UserHandler) putPerson(ctx context.Context, in *struct {
@@ -110,9 +110,9 @@ func (h *UserHandler) putPerson(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	c := users.Put{Name: name, Role: users.Role(in.Body.Role), Closed: in.Body.Closed, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
+	c := users.Put{Name: name, Role: users.Role(in.Body.Role), Disabled: in.Body.Closed, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
 	if in.Body.Mail != "" {
-		if c.Mail, err = mail.ParseAddress(idn.AddressToASCII(string(in.Body.Mail))); err != nil {
+		if c.Email, err = mail.ParseAddress(idn.AddressToASCII(string(in.Body.Mail))); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
 	}
@@ -152,7 +152,7 @@ func (h *UserHandler) removePerson(ctx context.Context, in *struct {
 // notOneself keeps an operator from shutting himself out, and with him perhaps the last one. On the admin
 // socket he has no name here, and may.
 func notOneself(c endpoint.Caller, name string, loses bool) error {
-	if loses && c.Session != nil && c.Session.Who == users.PersonOf(name) {
+	if loses && c.Session != nil && c.Session.Principal == users.UserPrincipal(name) {
 		return mail.Fail(mail.Conflict, "you cannot remove your own access; ask another operator, or use \"bsmtpd user\" on the server")
 	}
 	return nil
@@ -171,11 +171,11 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 	if err != nil {
 		return nil, err
 	}
-	name := one.Who.Person()
+	name := one.Principal.User()
 	if name == "" {
 		return nil, mail.Fail(mail.Invalid, "you have no user password on this server; customers change their account password instead")
 	}
-	p, err := h.People.People().Person(name)
+	p, err := h.People.People().User(name)
 	if p, err = endpoint.Found(p, err, "user", name); err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (h *UserHandler) dropFactor(ctx context.Context, in *struct {
 	Who    string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	return nil, command.Do(ctx, h.People, users.PutFactor{Who: users.Who(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	return nil, command.Do(ctx, h.People, users.PutTOTP{Principal: users.Principal(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }
 
 func (h *UserHandler) setPartner(ctx context.Context, in *struct {
@@ -224,5 +224,5 @@ func (h *UserHandler) setPartner(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.Bring{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.People, users.AssignPartner{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
 }

@@ -16,10 +16,10 @@ const maxClockSkew = 5 * time.Minute
 // An OpenID Connect session ends staffLife after the authentication at the provider (see
 // issuedLife), so its end gives the time of that authentication.
 func RecentUntil(one *users.Session) mail.Time {
-	if one.Who.Issued() != "" {
-		return one.Until.Add(Recently - staffLife)
+	if one.Principal.OIDCDigest() != "" {
+		return one.Expires.Add(Recently - staffLife)
 	}
-	return cmp.Or(one.Inherited, one.Since).Add(Recently)
+	return cmp.Or(one.InheritedSince, one.Since).Add(Recently)
 }
 
 // issuedLife is the life of an OpenID Connect session: staffLife, counted from auth_time. An

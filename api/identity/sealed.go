@@ -75,17 +75,17 @@ func OpenPassword(token string, sealed []byte) (credentials.Clear, error) {
 // RecheckSession returns mail.Denied if RADIUS no longer accepts the password that opened a session. It then deletes
 // the session, so that it ends on all nodes.
 func (h *SessionHandler) RecheckSession(ctx context.Context, one *users.Session, token string) error {
-	password, err := OpenPassword(token, one.Sealed)
+	password, err := OpenPassword(token, one.SealedPassword)
 	if password == "" {
 		return err
 	}
-	if err := h.Gate.Recheck(ctx, one.Who.Account(), password, one.Since.Std()); mail.KindOf(err) != mail.Denied {
+	if err := h.Gate.Recheck(ctx, one.Principal.Account(), password, one.Since.Std()); mail.KindOf(err) != mail.Denied {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
-	if _, err := command.Propose(ctx, h.People, users.Leave{Digest: one.Digest}); err != nil {
-		h.Log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(one.Who), "error", err)
+	if _, err := command.Propose(ctx, h.People, users.EndSessions{Digest: one.Digest}); err != nil {
+		h.Log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(one.Principal), "error", err)
 	}
 	return NewPasswordSince()
 }

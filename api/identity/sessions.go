@@ -71,22 +71,22 @@ func (h *SessionHandler) newToken() (string, users.Digest) {
 func (h *SessionHandler) listSessions(_ context.Context, in *struct {
 	Who string `query:"who" doc:"filter by person/NAME (staff user or partner), account/LOGIN (customer) or reader/ADDRESS (per-address quarantine user); person/ and oidc/ match all users of that type"`
 }) (*huma.StreamResponse, error) {
-	return h.sessionsOf(users.Who(in.Who), 0), nil
+	return h.sessionsOf(users.Principal(in.Who), 0), nil
 }
 
 // sessionsOf lists sessions. A non-zero of omits those of former accounts with the same name.
-func (h *SessionHandler) sessionsOf(who users.Who, of mail.Time) *huma.StreamResponse {
+func (h *SessionHandler) sessionsOf(who users.Principal, of mail.Time) *huma.StreamResponse {
 	rows, now := h.People.People(), h.Node.Now()
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.Session] {
 		return func(yield func(users.Session) bool) {
 			for one := range rows.Sessions(who, errp) {
-				if !one.Link && one.Until > now && (of == 0 || one.Of == of) && !yield(one) {
+				if !one.Link && one.Expires > now && (of == 0 || one.OwnerCreated == of) && !yield(one) {
 					return
 				}
 			}
 		}
 	}, 0, func(one users.Session) any {
-		return wire.SessionInfo{ID: hex.EncodeToString(one.Digest[:]), Who: string(one.Who), Since: one.Since.Std(), Until: one.Until.Std(), From: one.From, Name: one.Name}
+		return wire.SessionInfo{ID: hex.EncodeToString(one.Digest[:]), Who: string(one.Principal), Since: one.Since.Std(), Until: one.Expires.Std(), From: one.ClientAddr, Name: one.Name}
 	})
 }
 
@@ -97,7 +97,7 @@ func (h *SessionHandler) endSessions(ctx context.Context, in *struct {
 	if (in.ID == "") == (in.Who == "") {
 		return nil, mail.Fail(mail.Invalid, "specify exactly one of id (a session) and who (a user)")
 	}
-	c := users.Leave{Who: users.Who(in.Who), By: endpoint.CallerOf(ctx).Name}
+	c := users.EndSessions{Principal: users.Principal(in.Who), By: endpoint.CallerOf(ctx).Name}
 	var err error
 	if in.ID != "" {
 		c.Digest, err = digestOf(in.ID)
@@ -115,7 +115,7 @@ func digestOf(id string) (d users.Digest, err error) {
 	return d, mail.Fail(mail.Invalid, "id: invalid session ID; use an ID from the session list")
 }
 
-func (h *SessionHandler) leave(ctx context.Context, c users.Leave) error {
+func (h *SessionHandler) leave(ctx context.Context, c users.EndSessions) error {
 	n, err := command.Propose(ctx, h.People, c)
 	if err == nil && n == 0 {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
@@ -128,7 +128,7 @@ func (h *SessionHandler) ownSessions(ctx context.Context, _ *struct{}) (*huma.St
 	if err != nil {
 		return nil, err
 	}
-	return h.sessionsOf(one.Who, one.Of), nil
+	return h.sessionsOf(one.Principal, one.OwnerCreated), nil
 }
 
 func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
@@ -139,7 +139,7 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if in.ID == "" {
-		_, err = command.Propose(ctx, h.People, users.Leave{Who: one.Who, Digest: one.Digest})
+		_, err = command.Propose(ctx, h.People, users.EndSessions{Principal: one.Principal, Digest: one.Digest})
 		return nil, err
 	}
 	d, err := digestOf(in.ID)
@@ -147,28 +147,28 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 		return nil, err
 	}
 	that, err := h.People.People().Session(d)
-	if err == nil && (that == nil || that.Who != one.Who) {
+	if err == nil && (that == nil || that.Principal != one.Principal) {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.leave(ctx, users.Leave{Digest: d})
+	return nil, h.leave(ctx, users.EndSessions{Digest: d})
 }
 
 func (h *SessionHandler) me(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Me], error) {
 	c := endpoint.CallerOf(ctx)
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: c.Address, Scope: string(c.Scope)}
 	if one := c.Session; one != nil {
-		out.Since, out.Until, out.From, out.Session = one.Since.Std(), one.Until.Std(), one.From, hex.EncodeToString(one.Digest[:])
+		out.Since, out.Until, out.From, out.Session = one.Since.Std(), one.Expires.Std(), one.ClientAddr, hex.EncodeToString(one.Digest[:])
 		out.RecentUntil = RecentUntil(one).Std()
-		out.Need, out.Letter, out.Own = c.Bare, one.Letter, one.Who.Person() != "" || one.Who.Account() != ""
-		f, err := FactorOf(h.People.People(), one.Who, one.Of)
+		out.Need, out.Letter, out.Own = c.Bare, one.ViaEmailLink, one.Principal.User() != "" || one.Principal.Account() != ""
+		f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated)
 		if err != nil {
 			return nil, err
 		}
 		if f != nil {
-			out.Factor, out.Spare = true, len(f.Spare)
+			out.Factor, out.Spare = true, len(f.RecoveryCodes)
 		}
 	}
 	return &endpoint.Response[wire.Me]{Body: out}, nil
@@ -187,7 +187,7 @@ func (h *SessionHandler) logOut(ctx context.Context, _ *struct{}) (*struct{}, er
 	if err != nil {
 		return nil, err
 	}
-	_, err = command.Propose(ctx, h.People, users.Leave{Digest: one.Digest})
+	_, err = command.Propose(ctx, h.People, users.EndSessions{Digest: one.Digest})
 	return nil, err
 }
 
@@ -203,7 +203,7 @@ func (h *SessionHandler) visit(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if err := command.Do(ctx, h.People, users.Look{Digest: one.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
+	if err := command.Do(ctx, h.People, users.ViewAccount{Digest: one.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
 		return nil, fmt.Errorf("cannot view account %s: %w", login, err)
 	}
 	return nil, nil

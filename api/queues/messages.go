@@ -222,10 +222,10 @@ func (h *MessageHandler) getBody(ctx context.Context, in *struct {
 // Nobody gets a text of which that could not be written.
 func (h *MessageHandler) noteOpening(ctx context.Context, rows []hit, headers bool) error {
 	c := endpoint.CallerOf(ctx)
-	if c.Session == nil || c.Session.Who.Person() == "" && c.Session.Who.Issued() == "" {
+	if c.Session == nil || c.Session.Principal.User() == "" && c.Session.Principal.OIDCDigest() == "" {
 		return nil
 	}
-	err := command.Do(ctx, h.People, users.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
+	err := command.Do(ctx, h.People, users.ViewMessage{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), HeaderOnly: headers})
 	if err != nil {
 		return fmt.Errorf("cannot open the message because the access cannot be recorded in the audit log: %w", err)
 	}

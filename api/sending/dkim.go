@@ -106,14 +106,14 @@ func (h *DKIMHandler) dkimOut(ctx context.Context, login mail.Login, domain mail
 		if k.ActiveSince != 0 {
 			one.Signs = k.ActiveSince.Std()
 		}
-		all, err := dnsrecords.Of(domain, k)
+		all, err := dnsrecords.DKIMRecords(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
 		for _, r := range all {
-			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
+			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.SplitTXT(r.Text), Zone: r.ZoneEntry()}
 			if dns {
-				state, found := r.Live(ctx, h.Host.DNS)
+				state, found := r.Verify(ctx, h.Host.DNS)
 				rec.Live, rec.Found = string(state), found
 			}
 			one.Records = append(one.Records, rec)
@@ -174,12 +174,12 @@ func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain ma
 		if k.Selector != selector {
 			continue
 		}
-		all, err := dnsrecords.Of(domain, k)
+		all, err := dnsrecords.DKIMRecords(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
 		for _, r := range all {
-			if state, found := r.Live(ctx, h.Host.DNS); state != dnsrecords.Right {
+			if state, found := r.Verify(ctx, h.Host.DNS); state != dnsrecords.Correct {
 				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found))
 			}
 		}

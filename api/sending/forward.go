@@ -78,7 +78,7 @@ func (h *ForwardHandler) forwardOut(f relay.Forward) any {
 	from := f.From
 	if from == "" { // a mailbox has a name at each of the provider's domains
 		from = mail.Address(f.Login)
-		if provider := h.Node.Directory().Provider; len(provider) > 0 {
+		if provider := h.Node.Directory().ProviderDomains; len(provider) > 0 {
 			from += mail.Address("@" + provider[0])
 		}
 	}
@@ -122,7 +122,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 		to[i] = mail.Address(everybody(string(to[i])))
 	}
 	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, KeepCopy: in.Body.Keep,
-		MaxForwards: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+		MaxForwards: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *FromPath) (*stru
 		if err != nil {
 			return err
 		}
-		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().Provider, By: endpoint.CallerOf(ctx).Name})
+		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
 	}
 	err := remove(in.From) // older builds have kept *@DOMAIN as one address
 	if all := everybody(in.From); all != in.From && mail.KindOf(err) == mail.NotFound {

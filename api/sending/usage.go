@@ -71,7 +71,7 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 }
 
 // plans are what accounts have had since then; only one, if one is asked about.
-func (h *UsageHandler) plans(only mail.Login, since mail.Time) (directory.Plans, error) {
+func (h *UsageHandler) plans(only mail.Login, since mail.Time) (directory.PlanHistory, error) {
 	if only != "" {
 		return h.Node.Directory().PlansOf(only, since)
 	}
@@ -106,7 +106,7 @@ func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err err
 }
 
 // payer is the one account that is asked about; empty: all.
-func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.Plans) (mail.Login, error) {
+func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.PlanHistory) (mail.Login, error) {
 	if account == "" {
 		return c.Account, nil
 	}
@@ -129,7 +129,7 @@ func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.
 }
 
 // payers are the accounts that there are, and without an account the logins of those that have left.
-func (h *UsageHandler) payers(only mail.Login, plans directory.Plans, errp *error) iter.Seq2[mail.Login, *directory.Account] {
+func (h *UsageHandler) payers(only mail.Login, plans directory.PlanHistory, errp *error) iter.Seq2[mail.Login, *directory.Account] {
 	dir := h.Node.Directory()
 	return func(yield func(mail.Login, *directory.Account) bool) {
 		if only != "" {
@@ -161,7 +161,7 @@ func (h *UsageHandler) payers(only mail.Login, plans directory.Plans, errp *erro
 // biller makes the bills of some months.
 type biller struct {
 	relay    relay.Reader
-	plans    directory.Plans
+	plans    directory.PlanHistory
 	prices   relay.Prices
 	from, to relay.Month
 
@@ -203,7 +203,7 @@ func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month,
 	if b.hideFormer && acct.CreatedAfter(m.Add(1).Start()-1) {
 		return nil
 	}
-	plan := b.plans.In(m.Start(), m.Add(1).Start(), login, acct)
+	plan := b.plans.PlanDuring(m.Start(), m.Add(1).Start(), login, acct)
 	if plan == "" && len(used) == 0 {
 		return nil
 	}

@@ -80,7 +80,7 @@ func (h *SourceHandler) listAnnouncements(context.Context, *struct{}) (*endpoint
 
 func announcementOut(a *directory.Announcement) wire.Announcement {
 	out := wire.Announcement{Addresses: []string{}, From: a.From.Std().Format(time.DateOnly), At: a.At.Std(), By: a.By, Customers: a.Customers,
-		Told: a.Told, Silent: a.Silent, Closed: a.Closed, Done: a.Done.Std()}
+		Told: a.Notified, Silent: a.NoContact, Closed: a.Inactive, Done: a.CompletedAt.Std()}
 	for _, addr := range a.Addresses {
 		out.Addresses = append(out.Addresses, addr.String())
 	}
@@ -93,7 +93,7 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid date %q; use the format 2027-01-15", in.Body.From))
 	}
-	c := directory.Announce{From: mail.At(from), Soon: in.Body.Soon, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
+	c := directory.Announce{From: mail.At(from), ShortNotice: in.Body.Soon, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
 	now, _, _, err := h.Addresses.AllSources(ctx)
 	if err != nil {
 		return nil, err
@@ -115,12 +115,12 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 	if err := c.Check(rows, h.Node.Now()); err != nil {
 		return nil, err
 	}
-	customers, but, err := rows.Audience()
+	customers, but, err := rows.CountAudience()
 	if err != nil {
 		return nil, err
 	}
 	c.Customers = customers
-	out := announcementOut(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, Untold: but})
+	out := announcementOut(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, SkipCounts: but})
 	if !in.Body.DryRun {
 		err = command.Do(ctx, h.Node, c)
 	}
@@ -135,5 +135,5 @@ func (h *SourceHandler) withdraw(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", in.Address))
 	}
-	return nil, command.Do(ctx, h.Node, directory.Withdraw{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+	return nil, command.Do(ctx, h.Node, directory.WithdrawAnnouncement{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }

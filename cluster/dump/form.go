@@ -101,7 +101,7 @@ func Damaged(format string, args ...any) error {
 
 // leaves reports whether a row is none of those that are in such a stream.
 func (h Head) leaves(key []byte) bool {
-	return spool.IsLocalKey(key) || h.Format == former && bytes.HasPrefix(key, []byte(directory.LocalRows))
+	return spool.IsLocalKey(key) || h.Format == former && bytes.HasPrefix(key, []byte(directory.LocalPartPrefix))
 }
 
 func (h Head) check() error {

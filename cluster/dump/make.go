@@ -77,7 +77,7 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 		return s, err
 	}
 	format := Format
-	if slices.Contains(without, directory.LocalRows) {
+	if slices.Contains(without, directory.LocalPartPrefix) {
 		format = former
 	}
 	s.Head = Head{Format: format, Data: DataFormat, Cluster: from.Cluster, Node: from.Node, Applied: m.Applied(), Now: m.Now(), Term: from.Term}

@@ -191,12 +191,12 @@ func (in *Reader) end() error {
 // those of whoever takes it, and in a stream of the former format the rows of local parts,
 // which follow from the accounts before them.
 func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte) error) error {
-	var locals directory.Locals
+	var locals directory.LocalPartIndexer
 	more := []struct {
 		at   string
 		rows iter.Seq2[[]byte, []byte]
 	}{
-		{directory.LocalRows, func(yield func(k, v []byte) bool) { locals.Rows()(yield) }},
+		{directory.LocalPartPrefix, func(yield func(k, v []byte) bool) { locals.Records()(yield) }},
 		{spool.LocalPrefix, own},
 	}
 	until := func(key string) error {
@@ -211,7 +211,7 @@ func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte
 	}
 	err := in.Each(func(k, v []byte) error {
 		if in.Head.Format == former {
-			locals.See(k, v)
+			locals.Add(k, v)
 		}
 		if err := until(string(k)); err != nil {
 			return err

@@ -87,7 +87,7 @@ func TestADamagedPresenceKeepsNoLoginOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	replies, effects := r.apply(3, entryOf(at, login("2")))
-	if seen, ok := replies[0][0].Value.(directory.Seen); !ok || !seen.Online || !seen.Triggers {
+	if seen, ok := replies[0][0].Value.(directory.EventResult); !ok || !seen.Online || !seen.TriggersPush {
 		t.Errorf("%+v", replies[0][0])
 	}
 	var told string
@@ -107,11 +107,11 @@ func TestOldSettingsLetNoSessionGrowOld(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	if life := r.m.Settings().Limits.SessionLife; life != 0 {
+	if life := r.m.Settings().Limits.SessionLifetime; life != 0 {
 		t.Errorf("without a row: %s", life)
 	}
 	old := DefaultSettings()
-	old.Limits.SessionLife = 0 // is left out of the bytes
+	old.Limits.SessionLifetime = 0 // is left out of the bytes
 	r.apply(1, entryOf(at, Command{kind: 30, version: 1, fields: kv.Encode(old)}))
 	if got := r.m.Settings(); got != old {
 		t.Errorf("%+v", got)

@@ -65,7 +65,7 @@ var commands = map[Kind]rule{
 	22: {2, 1, accounts, handle[directory.PutDomains](putDomains)},
 	23: {2, 1, accounts, handleNoReply[directory.RemoveAccount](removeAccount)},
 	24: {1, 1, accounts, handleNoReply[directory.RemoveDomain](removeDomain)},
-	25: {1, 2, rows, handle[directory.Timed](applyTimedLogin)},
+	25: {1, 2, rows, handle[directory.TimedEvent](applyTimedLogin)},
 
 	stepBack: {2, 4, members, handle[StepBack](applyStepBack)},
 	compare:  {1, 2, rows, handleNoReply(func(*moves, Compare) error { return nil })}, // Applied.Compare tells of it
@@ -117,15 +117,15 @@ var commands = map[Kind]rule{
 
 	96:  {1, 8, rows, handleNoReply[users.Put](putPerson)},
 	97:  {1, 8, rows, handleNoReply[users.Remove](removePerson)},
-	98:  {2, 8, rows, handleNoReply[users.Enter](applyEnter)},
-	99:  {1, 8, rows, handle[users.Leave](applyLeave)},
-	100: {1, 8, rows, handleNoReply[users.Look](applyLook)},
-	101: {1, 8, rows, onStateNoReply(users.Try.Apply)},
-	102: {1, 8, rows, handleNoReply[users.PutFactor](putFactor)},
-	103: {1, 8, rows, handleNoReply[users.Bring](applyBring)},
+	98:  {2, 8, rows, handleNoReply[users.StartSession](applyEnter)},
+	99:  {1, 8, rows, handle[users.EndSessions](applyLeave)},
+	100: {1, 8, rows, handleNoReply[users.ViewAccount](applyLook)},
+	101: {1, 8, rows, onStateNoReply(users.CountTOTPAttempt.Apply)},
+	102: {1, 8, rows, handleNoReply[users.PutTOTP](putFactor)},
+	103: {1, 8, rows, handleNoReply[users.AssignPartner](applyBring)},
 	104: {1, 8, rows, handle[users.Expire](expirePeople)},
 	105: {2, 8, rows, notifying[Invite]()},
-	110: {1, 8, rows, handleNoReply[users.Open](applyOpen)},
+	110: {1, 8, rows, handleNoReply[users.ViewMessage](applyOpen)},
 
 	115: {1, 8, rows, handleNoReply[membership.BackedUp](backedUp)},
 	118: {1, 8, accounts, notifying[Order]()},
@@ -134,8 +134,8 @@ var commands = map[Kind]rule{
 
 	122: {1, 8, rows, onStateNoReply(directory.Announce.Apply)},
 	123: {1, 8, rows, handleWithBody[Inform](applyInform)},
-	124: {1, 8, rows, onStateNoReply(directory.Withdraw.Apply)},
-	125: {1, 8, rows, onState(directory.ExpireAnnounced.Apply)},
+	124: {1, 8, rows, onStateNoReply(directory.WithdrawAnnouncement.Apply)},
+	125: {1, 8, rows, onState(directory.ExpireAnnouncements.Apply)},
 
 	126: {1, 9, rows, handle[SendOn]((*moves).sendOn)},
 

@@ -97,7 +97,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 		}
 	}
 	if m.Since(15) {
-		if err := errors.Join(directory.RetireLogin(m.Tx, c.Login), directory.ForgetAudit(m.Tx, c.Login)); err != nil {
+		if err := errors.Join(directory.RetireLogin(m.Tx, c.Login), directory.DeleteAccountAudit(m.Tx, c.Login)); err != nil {
 			return err
 		}
 	}
@@ -107,14 +107,14 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 		}
 	}
 	forget := relay.PurgeAccount
-	if c.KeepsUsage {
+	if c.KeepUsage {
 		forget = relay.DeleteAccount
 	}
 	return errors.Join(quota.SetWarning(m.Tx, c.Login, quota.Warning{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.
-func putAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
+func putAccounts(m *moves, c directory.PutAccounts) ([]directory.PutResult, error) {
 	puts, err := applyAccounts(m, c)
 	if err == nil {
 		err = endClosedSessions(m, c, puts)
@@ -142,7 +142,7 @@ func putAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
 }
 
 // putDomains lets the filter forget domains that go to another account.
-func putDomains(m *moves, c directory.PutDomains) ([]directory.Put, error) {
+func putDomains(m *moves, c directory.PutDomains) ([]directory.PutResult, error) {
 	var before []*directory.Domain
 	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
 		d, err := directory.CheckDomain(it.Domain)

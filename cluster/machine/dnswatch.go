@@ -54,7 +54,7 @@ func removeWatched(m *moves, c RemoveWatched) error {
 	if err := removeDomain(m, c.Remove); err != nil || old == nil {
 		return err
 	}
-	return findings.MarkRemoved(m.Tx, m.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed() && old.Route == directory.Route{})
+	return findings.MarkRemoved(m.Tx, m.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.IsPushed() && old.Route == directory.Route{})
 }
 
 func decideDNS(m *moves, c findings.Decide) error {

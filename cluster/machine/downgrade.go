@@ -117,7 +117,7 @@ func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
 	}
 	changed := 0
 	if c.Copies == (spool.Item{}) { // logins first, and messages when these are through
-		if changed, done.Last, err = directory.FormerPresence(m.Tx, c.After, c.Most); err != nil {
+		if changed, done.Last, err = directory.DowngradePresence(m.Tx, c.After, c.Most); err != nil {
 			return done, err
 		}
 		done.Changed += changed
@@ -130,13 +130,13 @@ func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, ofSpool(spool.DeleteAllDelayDSNs))
 	tidy(c.Most, of(spool.DeleteAllHoldEnds))
 	tidy(c.Most, of(spool.DeleteAllLifetimes))
-	tidy(c.Most, of(users.ForgetPasskeys))
-	tidy(c.Most, of(directory.ForgetAnnounced))
+	tidy(c.Most, of(users.DeletePasskeys))
+	tidy(c.Most, of(directory.DeleteAnnouncements))
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})
 	if !done.More { // at last, for all domains are looked at
-		tidy(c.Most, of(directory.ForgetRouteSetters))
+		tidy(c.Most, of(directory.ClearRouteSetters))
 		tidy(c.Most, of(downgradeCredentials))
-		tidy(c.Most, func(most int) (int, error) { return directory.FormerDomains(m.Tx, m.Now, most) })
+		tidy(c.Most, func(most int) (int, error) { return directory.DowngradeDomains(m.Tx, m.Now, most) })
 	}
 	return done, err
 }

@@ -52,7 +52,7 @@ func TestWhatTheFilterWroteIsTakenBackBeforeTheOlderBuildReadsIt(t *testing.T) {
 	if replies, _ := r.apply(3, entryOf(2500, told)); replies[0][0].Err != nil {
 		t.Fatal(replies[0][0].Err)
 	}
-	announced := cmd(directory.Announce{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}, From: mail.At(time.Unix(86400, 0)), Soon: true, By: "op"})
+	announced := cmd(directory.Announce{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}, From: mail.At(time.Unix(86400, 0)), ShortNotice: true, By: "op"})
 	if replies, _ := r.apply(4, entryOf(2600, announced)); replies[0][0].Err != nil {
 		t.Fatal(replies[0][0].Err)
 	}
@@ -118,7 +118,7 @@ func TestTheOlderBuildFindsNoPasskeys(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000)))
-	put := users.PutPasskey{Who: "account/anna", Of: 1000, ID: []byte("phone"), Key: []byte("key"), Name: "my phone", By: "account/anna"}
+	put := users.PutPasskey{Principal: "account/anna", OwnerCreated: 1000, ID: []byte("phone"), PublicKey: []byte("key"), Name: "my phone", By: "account/anna"}
 	if replies, _ := r.apply(2, entryOf(2000, cmd(put))); replies[0][0].Err != nil {
 		t.Fatal(replies[0][0].Err)
 	}

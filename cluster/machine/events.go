@@ -102,12 +102,12 @@ func (m *moves) status(login mail.Login, of, name, state string) error {
 }
 
 // publishPresence tells of a session that has begun or ended.
-func publishPresence(m *moves, e directory.Event, seen directory.Seen) error {
+func publishPresence(m *moves, e directory.Event, seen directory.EventResult) error {
 	kind := events.Login
 	if e.Kind == directory.EventStop {
 		kind = events.Logout
 	}
-	if m.feeds == nil || seen.Duplicate || seen.Unknown || kind == events.Login && !seen.Triggers {
+	if m.feeds == nil || seen.Duplicate || seen.Unknown || kind == events.Login && !seen.TriggersPush {
 		return nil
 	}
 	told := events.Event{Kind: kind, By: e.Source, DelayMicros: min(max(e.Delay, 0), directory.MaxDelay).Microseconds()}
@@ -118,7 +118,7 @@ func publishPresence(m *moves, e directory.Event, seen directory.Seen) error {
 }
 
 // applyAccounts does c, and tells of those that it closes or opens.
-func applyAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
+func applyAccounts(m *moves, c directory.PutAccounts) ([]directory.PutResult, error) {
 	if m.feeds == nil {
 		return c.Apply(m.Tx, m.Now)
 	}

@@ -15,12 +15,12 @@ import (
 // checkIssuer rejects secrets from a user who was removed, or a partner who lost the account, after the API had
 // authorized the request. Nothing would revoke them later.
 func checkIssuer(m *moves, c credentials.Put) error {
-	name := users.Who(c.By).Person()
+	name := users.Principal(c.By).User()
 	if name == "" || !m.Since(15) {
 		return nil
 	}
 	people := users.Reader{R: m.Tx}
-	p, err := people.Person(name)
+	p, err := people.User(name)
 	if err != nil {
 		return err
 	}
@@ -82,10 +82,10 @@ func revokeAccess(m *moves, partner, by string, logins ...mail.Login) error {
 
 // revokeIssued revokes the secrets that a partner has set in one account, and writes an audit record for each.
 func revokeIssued(m *moves, login mail.Login, partner, by string) error {
-	servers, err := credentials.RevokeIssued(m.Tx, m.Now, login, string(users.PersonOf(partner)))
+	servers, err := credentials.RevokeIssued(m.Tx, m.Now, login, string(users.UserPrincipal(partner)))
 	for _, server := range servers {
 		if err == nil {
-			err = m.note(directory.AuditRecord{By: by, Action: "password revoke", Object: string(users.AccountOf(login)), Before: notedSecret(server, false),
+			err = m.note(directory.AuditRecord{By: by, Action: "password revoke", Object: string(users.AccountPrincipal(login)), Before: notedSecret(server, false),
 				Reason: fmt.Sprintf("the secret of %s/%s was set by partner %s, who no longer manages the account", login, server, partner)})
 		}
 	}

@@ -23,7 +23,7 @@ func newPartnerReplica(t *testing.T) *partnerReplica {
 	t.Cleanup(r.close)
 	r.index++
 	r.apply(r.index, entryOf(1000, accountCmd("anna", 10_000)))
-	for _, c := range []any{users.Put{Name: "acme", Role: users.Partner}, users.Put{Name: "other", Role: users.Partner}, users.Bring{Login: "anna", Partner: "acme"},
+	for _, c := range []any{users.Put{Name: "acme", Role: users.Partner}, users.Put{Name: "other", Role: users.Partner}, users.AssignPartner{Login: "anna", Partner: "acme"},
 		relay.PutServer{Login: "anna", Name: "office", MaxServers: 5}, relay.PutServer{Login: "anna", Name: "own", MaxServers: 5},
 		secretBy("person/acme", "office"), secretBy("account/anna", "own")} {
 		if err := r.do(14, c); err != nil {
@@ -53,10 +53,10 @@ func (r *partnerReplica) secret(server string) *credentials.Secret {
 }
 
 // enter opens a session in an account, and returns a function that reports whether it still exists.
-func (r *partnerReplica) enter(id byte, who users.Who, login mail.Login) func() bool {
+func (r *partnerReplica) enter(id byte, who users.Principal, login mail.Login) func() bool {
 	a, err := directory.Reader{R: r.db}.Account(login)
 	if err == nil {
-		err = r.do(14, users.Enter{Digest: users.Digest{id}, Life: users.MaxLife, Session: users.Session{Who: who, Of: a.Created}})
+		err = r.do(14, users.StartSession{Digest: users.Digest{id}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: who, OwnerCreated: a.Created}})
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -79,13 +79,13 @@ func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
 	}{
 		"partner removed":     {15, users.Remove{Name: "acme"}, true},
 		"another role":        {15, users.Put{Name: "acme", Role: users.Helpdesk}, true},
-		"no partner":          {15, users.Bring{Login: "anna"}, true},
-		"another partner":     {15, users.Bring{Login: "anna", Partner: "other"}, true},
-		"same partner":        {15, users.Bring{Login: "anna", Partner: "acme"}, false},
-		"partner closed":      {15, users.Put{Name: "acme", Closed: &closed}, false},
+		"no partner":          {15, users.AssignPartner{Login: "anna"}, true},
+		"another partner":     {15, users.AssignPartner{Login: "anna", Partner: "other"}, true},
+		"same partner":        {15, users.AssignPartner{Login: "anna", Partner: "acme"}, false},
+		"partner closed":      {15, users.Put{Name: "acme", Disabled: &closed}, false},
 		"other user removed":  {15, users.Remove{Name: "other"}, false},
 		"removed, version 14": {14, users.Remove{Name: "acme"}, false},
-		"left, version 14":    {14, users.Bring{Login: "anna"}, false},
+		"left, version 14":    {14, users.AssignPartner{Login: "anna"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newPartnerReplica(t)
@@ -111,7 +111,7 @@ func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
 }
 
 func TestAFormerPartnersLateCommandSetsNoSecret(t *testing.T) {
-	for _, change := range []any{users.Remove{Name: "acme"}, users.Bring{Login: "anna"}} {
+	for _, change := range []any{users.Remove{Name: "acme"}, users.AssignPartner{Login: "anna"}} {
 		r := newPartnerReplica(t)
 		if err := r.do(15, secretBy("person/acme", "office")); err != nil {
 			t.Fatal(err)
@@ -124,7 +124,7 @@ func TestAFormerPartnersLateCommandSetsNoSecret(t *testing.T) {
 }
 
 func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
-	enter := users.Enter{Digest: users.Digest{1}, Life: users.MaxLife, Session: users.Session{Who: "reader/a@b.example", Sealed: []byte("sealed")}}
+	enter := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: "reader/a@b.example", SealedPassword: []byte("sealed")}}
 	if MayPropose(enter, 14, "old") == nil || MayPropose(enter.WithoutCredential(), 14, "old") != nil {
 		t.Error("a member at version 14 would get the new fields, or no login at all")
 	}
@@ -140,7 +140,7 @@ func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
 }
 
 func TestOlderBuildsNeverSeeAnInheritedLoginTime(t *testing.T) {
-	c := Invite{Enter: users.Enter{Session: users.Session{Link: true, Inherited: 1000}}}
+	c := Invite{Enter: users.StartSession{Session: users.Session{Link: true, InheritedSince: 1000}}}
 	if MayPropose(c, 14, "old") == nil {
 		t.Error("a member at version 14 would get the new field")
 	}
@@ -161,7 +161,7 @@ func TestClosingAnAccountDeletesItsSessions(t *testing.T) {
 			t.Fatal(err)
 		}
 		anna.Inactive = c.inactive
-		enter := users.Enter{Digest: users.Digest{1}, Life: users.MaxLife, Session: users.Session{Who: users.AccountOf("anna"), Of: anna.Created}}
+		enter := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: users.AccountPrincipal("anna"), OwnerCreated: anna.Created}}
 		for _, command := range []any{enter, directory.PutAccounts{Items: []directory.PutAccount{{Account: *anna, IfVersion: directory.AnyVersion}}}} {
 			if err := r.do(c.protocol, command); err != nil {
 				t.Fatal(err)
@@ -180,7 +180,7 @@ func TestRemovingThePasswordDoesNotReviveOlderSessions(t *testing.T) {
 		deleted  bool
 	}{{15, "", true}, {15, "own", false}, {14, "", false}} {
 		r := newPartnerReplica(t)
-		exists := r.enter(1, users.AccountOf("anna"), "anna")
+		exists := r.enter(1, users.AccountPrincipal("anna"), "anna")
 		for _, command := range []any{secretBy("socket", c.server), credentials.Remove{Login: "anna", Server: c.server}} {
 			if err := r.do(c.protocol, command); err != nil {
 				t.Fatal(err)

@@ -163,28 +163,30 @@ func (m *moves) recount(login mail.Login, why error) error {
 	return quota.Set(m.Tx, login, quota.Usage{Bytes: bytes, Messages: messages})
 }
 
-func applyLogin(m *moves, c directory.Event) (directory.Seen, error) { return recordLogin(m, c, c) }
+func applyLogin(m *moves, c directory.Event) (directory.EventResult, error) {
+	return recordLogin(m, c, c)
+}
 
-func applyTimedLogin(m *moves, c directory.Timed) (directory.Seen, error) {
+func applyTimedLogin(m *moves, c directory.TimedEvent) (directory.EventResult, error) {
 	return recordLogin(m, c, c.Event)
 }
 
 // recordLogin brings a login event to the directory (presence) and then to the spool
 // (debounce, push).
 func recordLogin(m *moves, e interface {
-	Apply(kv.Tx, mail.Time, time.Duration) (directory.Seen, error)
-}, plain directory.Event) (directory.Seen, error) {
-	seen, err := e.Apply(m.Tx, m.Now, m.settings.Limits.SessionLife)
+	Apply(kv.Tx, mail.Time, time.Duration) (directory.EventResult, error)
+}, plain directory.Event) (directory.EventResult, error) {
+	seen, err := e.Apply(m.Tx, m.Now, m.settings.Limits.SessionLifetime)
 	if err == nil {
 		err = publishPresence(m, plain, seen)
 	}
 	if err != nil {
 		return seen, err
 	}
-	if seen.Mended != "" {
-		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectDamaged, Login: seen.Login, Text: seen.Mended})
+	if seen.Repairs != "" {
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectDamaged, Login: seen.Login, Text: seen.Repairs})
 	}
-	if !seen.Triggers {
+	if !seen.TriggersPush {
 		return seen, nil
 	}
 	seen.Debounced, seen.Queued, err = m.LoginTrigger(spool.AccountQueue(seen.Login))

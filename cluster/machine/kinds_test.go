@@ -15,7 +15,7 @@ func domainOfKind(name mail.Domain, kind directory.DomainKind, addresses ...stri
 }
 
 func TestOnlyDomainsThatAreNotPushedWaitForOlderBuilds(t *testing.T) {
-	pushed, box := domainOfKind("a.example", directory.KindPush), domainOfKind("a.example", directory.KindBox)
+	pushed, box := domainOfKind("a.example", directory.KindPush), domainOfKind("a.example", directory.KindMailbox)
 	if err := MayPropose(pushed, 1, "old"); err != nil || versionOf(KindOf(pushed), pushed) != 1 {
 		t.Errorf("a pushed domain is not what it was: %v", err)
 	}
@@ -37,7 +37,7 @@ func TestAStepBackMakesPushedDomainsOfBoxesAndTheAuditKeepsThem(t *testing.T) {
 		return is
 	}
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindCatchAll)),
-		cmd(domainOfKind("b.example", directory.KindPush)), cmd(domainOfKind("c.example", directory.KindBox, "info"))))
+		cmd(domainOfKind("b.example", directory.KindPush)), cmd(domainOfKind("c.example", directory.KindMailbox, "info"))))
 	if !newer() {
 		t.Fatal("the older build would be let in to a box")
 	}
@@ -53,7 +53,7 @@ func TestAStepBackMakesPushedDomainsOfBoxesAndTheAuditKeepsThem(t *testing.T) {
 		c.After, c.Copies = did.Last, did.Copies
 	}
 	dir := directory.Reader{R: r.db}
-	if d, err := dir.Domain("c.example"); err != nil || !d.Pushed() || d.Addresses != nil || newer() {
+	if d, err := dir.Domain("c.example"); err != nil || !d.IsPushed() || d.Addresses != nil || newer() {
 		t.Errorf("%+v, %v", d, err)
 	}
 	var err error

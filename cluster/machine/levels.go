@@ -18,7 +18,7 @@ import (
 //
 //	1  the first clusters
 //	2  streams with the rows of local parts; returned mail is kept for a while;
-//	   login events with their time (directory.Timed)
+//	   login events with their time (directory.TimedEvent)
 //	3  a node is known by its key when the authority is exchanged (membership.Rotate)
 //	4  the filter: Arrive, the quarantine, and what the nodes remember together
 //	5  settings about files and macros (policy.Put)

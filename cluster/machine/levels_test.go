@@ -22,7 +22,7 @@ func TestEveryKindSaysSinceWhen(t *testing.T) {
 	for _, s := range policy.All() {
 		newest = max(newest, s.Since)
 	}
-	newest = max(newest, Level(spool.Finish{PrevAttempt: 1}), Level(domainOfKind("a.example", directory.KindBox)))
+	newest = max(newest, Level(spool.Finish{PrevAttempt: 1}), Level(domainOfKind("a.example", directory.KindMailbox)))
 	newest = max(newest, Level(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
 	newest = max(newest, spool.WordingVersion)
 	if newest != Speaks {
@@ -38,7 +38,7 @@ func TestASettingOfLaterWaitsForAllNodes(t *testing.T) {
 		fields  any
 		level   int
 		version uint64
-	}{{spam, 4, 1}, {macros, 5, 2}, {directory.RemoveAccount{Login: "jansen"}, 1, 1}, {directory.RemoveAccount{Login: "jansen", KeepsUsage: true}, 7, 2},
+	}{{spam, 4, 1}, {macros, 5, 2}, {directory.RemoveAccount{Login: "jansen"}, 1, 1}, {directory.RemoveAccount{Login: "jansen", KeepUsage: true}, 7, 2},
 		{spool.Claim{}, 1, 2}, {spool.Claim{RecordEnd: true}, 8, 3}, {spool.HoldQueue{}, 1, 1}, {spool.HoldQueue{RecordEnd: true}, 8, 2}, {spool.Suspend{}, 1, 1}, {spool.Suspend{RecordEnd: true}, 8, 2}} {
 		cmd, err := New(c.fields, nil)
 		if level := Level(c.fields); err != nil || level != c.level || cmd.version != c.version {

@@ -22,7 +22,7 @@ func putPerson(m *moves, c users.Put) error {
 			return err
 		}
 	}
-	rec := directory.AuditRecord{By: c.By, Action: "person set", Object: string(users.PersonOf(c.Name)), Before: notedPerson(was), After: notedPerson(is)}
+	rec := directory.AuditRecord{By: c.By, Action: "person set", Object: string(users.UserPrincipal(c.Name)), Before: notedPerson(was), After: notedPerson(is)}
 	if was == nil {
 		rec.Action = "person add"
 	}
@@ -32,15 +32,15 @@ func putPerson(m *moves, c users.Put) error {
 	return m.note(rec)
 }
 
-func notedPerson(p *users.Person) string {
+func notedPerson(p *users.User) string {
 	if p == nil {
 		return ""
 	}
 	f := map[string]any{"role": p.Role}
-	if p.Mail != "" {
-		f["mail"] = p.Mail
+	if p.Email != "" {
+		f["mail"] = p.Email
 	}
-	if p.Closed {
+	if p.Disabled {
 		f["closed"] = true
 	}
 	return noted(f)
@@ -53,14 +53,14 @@ func removePerson(m *moves, c users.Remove) error {
 	if err := revokePartner(m, c.Name, c.By); err != nil {
 		return err
 	}
-	return m.audit(c.By, "person remove", string(users.PersonOf(c.Name)), "", c.Reason)
+	return m.audit(c.By, "person remove", string(users.UserPrincipal(c.Name)), "", c.Reason)
 }
 
 // applyEnter begins a session. Those of people who see more than their own leave a line in the audit.
-func applyEnter(m *moves, c users.Enter) error {
-	if of := c.Session.Who.Account(); of != "" {
+func applyEnter(m *moves, c users.StartSession) error {
+	if of := c.Session.Principal.Account(); of != "" {
 		is, err := m.made(of)
-		if err == nil && (is == 0 || is != c.Session.Of) {
+		if err == nil && (is == 0 || is != c.Session.OwnerCreated) {
 			err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", of))
 		}
 		if err != nil {
@@ -70,15 +70,15 @@ func applyEnter(m *moves, c users.Enter) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
-	who := c.Session.Who
-	if who.Person() == "" && who.Issued() == "" {
+	who := c.Session.Principal
+	if who.User() == "" && who.OIDCDigest() == "" {
 		return nil
 	}
 	by := string(who)
-	if who.Issued() != "" {
-		by = who.Called(c.Session.Name)
+	if who.OIDCDigest() != "" {
+		by = who.AuditName(c.Session.Name)
 	}
-	how := map[string]any{"from": c.Session.From}
+	how := map[string]any{"from": c.Session.ClientAddr}
 	if c.Passkey != (users.Digest{}) {
 		how["passkey"] = true
 	}
@@ -87,8 +87,8 @@ func applyEnter(m *moves, c users.Enter) error {
 
 // Invite sends somebody a link by which he can log in.
 type Invite struct {
-	Enter  users.Enter   `cbor:"1,keyasint"`
-	Letter spool.Enqueue `cbor:"2,keyasint"`
+	Enter  users.StartSession `cbor:"1,keyasint"`
+	Letter spool.Enqueue      `cbor:"2,keyasint"`
 }
 
 // Since returns the protocol version that the command's fields need, or 0 if any will do.
@@ -106,7 +106,7 @@ func (c Invite) record(m *moves) (send bool, err error) {
 }
 
 // endClosedSessions deletes the sessions and login links of closed accounts, so that reopening does not revive them.
-func endClosedSessions(m *moves, c directory.PutAccounts, puts []directory.Put) error {
+func endClosedSessions(m *moves, c directory.PutAccounts, puts []directory.PutResult) error {
 	if !m.Since(15) {
 		return nil
 	}
@@ -116,7 +116,7 @@ func endClosedSessions(m *moves, c directory.PutAccounts, puts []directory.Put) 
 		}
 		a, err := directory.CheckAccount(c.Items[i].Account) // normalizes the login
 		if err == nil && a.Inactive != "" {
-			_, err = users.Leave{Who: users.AccountOf(a.Login)}.Apply(m.Tx)
+			_, err = users.EndSessions{Principal: users.AccountPrincipal(a.Login)}.Apply(m.Tx)
 		}
 		if err != nil {
 			return err
@@ -126,15 +126,15 @@ func endClosedSessions(m *moves, c directory.PutAccounts, puts []directory.Put) 
 }
 
 // applyLeave ends sessions. Those that somebody else has ended leave a line in the audit.
-func applyLeave(m *moves, c users.Leave) (int, error) {
-	who := c.Who
+func applyLeave(m *moves, c users.EndSessions) (int, error) {
+	who := c.Principal
 	if who == "" {
 		s, err := users.Reader{R: m.Tx}.Session(c.Digest)
 		if err != nil {
 			return 0, err
 		}
 		if s != nil {
-			who = s.Who
+			who = s.Principal
 		}
 	}
 	n, err := c.Apply(m.Tx)
@@ -144,7 +144,7 @@ func applyLeave(m *moves, c users.Leave) (int, error) {
 	return n, m.audit(c.By, "person leave", string(who), "", "")
 }
 
-func applyLook(m *moves, c users.Look) error {
+func applyLook(m *moves, c users.ViewAccount) error {
 	if is, err := m.made(c.Login); err != nil || is == 0 {
 		if err == nil {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -155,22 +155,22 @@ func applyLook(m *moves, c users.Look) error {
 	if err != nil || !news {
 		return err
 	}
-	return m.audit(c.By, "account view", string(users.AccountOf(c.Login)), "", c.Reason)
+	return m.audit(c.By, "account view", string(users.AccountPrincipal(c.Login)), "", c.Reason)
 }
 
 // applyOpen leaves a line in the audit for who reads a customer's message.
-func applyOpen(m *moves, c users.Open) error {
+func applyOpen(m *moves, c users.ViewMessage) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
 	what := "text"
-	if c.Header {
+	if c.HeaderOnly {
 		what = "header"
 	}
 	return m.audit(c.By, "message open", c.Message, noted(map[string]any{"part": what}), "")
 }
 
-func putFactor(m *moves, c users.PutFactor) error {
+func putFactor(m *moves, c users.PutTOTP) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
@@ -178,19 +178,19 @@ func putFactor(m *moves, c users.PutFactor) error {
 	if c.Secret == "" {
 		action = "factor remove"
 	}
-	return m.audit(c.By, action, string(c.Who), "", c.Reason)
+	return m.audit(c.By, action, string(c.Principal), "", c.Reason)
 }
 
 func putPasskey(m *moves, c users.PutPasskey) error {
-	if of := c.Who.Account(); of != "" {
-		if is, err := m.made(of); err != nil || is == 0 || is != c.Of {
+	if of := c.Principal.Account(); of != "" {
+		if is, err := m.made(of); err != nil || is == 0 || is != c.OwnerCreated {
 			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", of))))
 		}
 	}
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
-	return m.audit(c.By, "passkey add", string(c.Who), c.Name, "")
+	return m.audit(c.By, "passkey add", string(c.Principal), c.Name, "")
 }
 
 func removePasskey(m *moves, c users.RemovePasskey) error {
@@ -198,10 +198,10 @@ func removePasskey(m *moves, c users.RemovePasskey) error {
 	if err != nil {
 		return err
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "passkey remove", Object: string(c.Who), Before: strings.Join(names, "\n"), Reason: c.Reason})
+	return m.note(directory.AuditRecord{By: c.By, Action: "passkey remove", Object: string(c.Principal), Before: strings.Join(names, "\n"), Reason: c.Reason})
 }
 
-func applyBring(m *moves, c users.Bring) error {
+func applyBring(m *moves, c users.AssignPartner) error {
 	of, err := m.made(c.Login)
 	if err == nil && of == 0 {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -216,7 +216,7 @@ func applyBring(m *moves, c users.Bring) error {
 	if err := revokeAccess(m, was, c.By, c.Login); err != nil {
 		return err
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountOf(c.Login)), Before: was, After: c.Partner})
+	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountPrincipal(c.Login)), Before: was, After: c.Partner})
 }
 
 func expirePeople(m *moves, c users.Expire) (int, error) { return c.Apply(m.Tx, m.Now, m.made) }

@@ -65,7 +65,7 @@ func reassign(m *moves, c spool.Reassign) (out spool.ReassignResult, entered []s
 	if out.Busy, err = m.PreemptDelivery(c.From); err != nil || out.Busy {
 		return out, nil, err
 	}
-	to := spool.InboundQueue(d.Login, !d.Pushed())
+	to := spool.InboundQueue(d.Login, !d.IsPushed())
 	out.NewIDs, entered = make([]mail.ID, len(c.IDs)), make([]spool.Item, len(c.IDs))
 	for i, id := range c.IDs {
 		msg, err := m.queued(spool.Item{Queue: c.From, ID: id})

@@ -59,7 +59,7 @@ func retainDomain(m *moves, d directory.AccountDomain) error {
 }
 
 // restoreDomains restores the retained data of the domains that PutDomains has returned to a former owner.
-func restoreDomains(m *moves, items []directory.PutDomain, puts []directory.Put) error {
+func restoreDomains(m *moves, items []directory.PutDomain, puts []directory.PutResult) error {
 	for i, p := range puts {
 		if p.Err() != nil {
 			continue

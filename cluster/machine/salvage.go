@@ -237,7 +237,7 @@ func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 	}
 	for q := range (spool.Reader{R: s.Tx}).Queues("", &err) {
 		if login := q.Name.Login(); login != "" && q.Messages > 0 {
-			if err := accounts.Require(login); err != nil {
+			if err := accounts.EnsureAccount(login); err != nil {
 				return err
 			}
 		}

@@ -39,7 +39,7 @@ func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 		it := spool.Item{Queue: spool.OutboundQueue(to.Domain()), ID: e.AttemptID.ID}
 		dest, _ := directory.Reader{R: s.Tx}.Lookup(to)
 		if dest.Kind == directory.Unknown { // the provider's domains are not in the state
-			dest, _ = directory.Reader{R: s.Tx, Provider: []mail.Domain{to.Domain()}}.Lookup(to)
+			dest, _ = directory.Reader{R: s.Tx, ProviderDomains: []mail.Domain{to.Domain()}}.Lookup(to)
 		}
 		if !e.Outbound && dest.Account != nil && dest.Account.Login == e.Login {
 			it.Queue = spool.InboundQueue(e.Login, dest.InMailbox())

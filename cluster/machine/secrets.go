@@ -68,7 +68,7 @@ func removeSecret(m *moves, c credentials.Remove) error {
 	}
 	if c.Server == "" && !c.Turn && m.Since(15) {
 		// Sessions from before the password was set would become valid again.
-		if _, err := (users.Leave{Who: users.AccountOf(c.Login)}).Apply(m.Tx); err != nil {
+		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(c.Login)}).Apply(m.Tx); err != nil {
 			return err
 		}
 	}

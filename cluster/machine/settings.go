@@ -23,7 +23,7 @@ func (Settings) NoResult() {}
 
 // DefaultSettings are the numbers that are promised (doc/reference/guarantees.md).
 func DefaultSettings() Settings {
-	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLife: 48 * time.Hour}}
+	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}
 }
 
 // firstSettings are in force until a log holds others. They never change, also
@@ -56,7 +56,7 @@ func (s Settings) Check() error {
 		{"trash_life", int64(s.Spool.TrashRetention), 0},
 		{"quota", s.Limits.Quota, 1},
 		{"quota_filtered", s.Limits.QuotaFiltered, 1},
-		{"session_life", int64(s.Limits.SessionLife), 0},
+		{"session_life", int64(s.Limits.SessionLifetime), 0},
 	} {
 		if d.value < d.least {
 			errs = append(errs, fmt.Errorf("%s: %d is below %d", d.name, d.value, d.least))

@@ -49,16 +49,16 @@ func Modernize(h host.Host, dir string, id datadir.Identity, db *kv.Store, log *
 func mendLocals(db *kv.Store, log *slog.Logger) error {
 	made := 0
 	for last := mail.Login(""); ; {
-		var m directory.Mended
+		var m directory.RepairResult
 		err := change(db, func(tx kv.Tx) (err error) {
-			m, err = directory.MendLocals(tx, db, last, moveRows)
+			m, err = directory.RepairLocalParts(tx, db, last, moveRows)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		made += m.Made
-		for _, alias := range m.Twice {
+		made += m.Repaired
+		for _, alias := range m.Conflicts {
 			log.Warn("two accounts have the same alias, and the other account receives its mail; remove the alias from one of them", "alias", alias)
 		}
 		if last = m.Last; last == "" {

@@ -75,8 +75,8 @@ func (d *Desk) Domain() mail.Domain {
 	switch set := d.set.Load(); {
 	case set.SRSDomain != "":
 		return mail.Domain(strings.ToLower(string(set.SRSDomain)))
-	case len(d.deps.Directory.Provider) > 0:
-		return d.deps.Directory.Provider[0]
+	case len(d.deps.Directory.ProviderDomains) > 0:
+		return d.deps.Directory.ProviderDomains[0]
 	}
 	return mail.Domain(strings.ToLower(d.deps.Hostname))
 }
@@ -100,7 +100,7 @@ func (d *Desk) Back(to mail.Address) (mail.Address, error) {
 	case !errors.Is(err, srs.ErrNone) && !errors.Is(err, srs.ErrForged) && !errors.Is(err, srs.ErrExpired):
 		return "", err
 	}
-	if ours := to.Domain() == d.Domain() || strings.EqualFold(string(to.Domain()), d.deps.Hostname) || slices.Contains(d.deps.Directory.Provider, to.Domain()); !ours {
+	if ours := to.Domain() == d.Domain() || strings.EqualFold(string(to.Domain()), d.deps.Hostname) || slices.Contains(d.deps.Directory.ProviderDomains, to.Domain()); !ours {
 		return "", nil
 	}
 	return "", &policy.Refusal{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}

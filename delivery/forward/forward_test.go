@@ -37,7 +37,7 @@ func newDesk(t *testing.T, a directory.Account) *Desk {
 		t.Fatal(err)
 	}
 	return New(Config{}, Deps{Hostname: "mx1.provider.example", Relay: relay.Reader{R: db}, Now: func() mail.Time { return now },
-		Directory: directory.Reader{R: db, Provider: []mail.Domain{"provider.example"}}})
+		Directory: directory.Reader{R: db, ProviderDomains: []mail.Domain{"provider.example"}}})
 }
 
 // Others forward, too, and make such senders with keys of their own. A notification that a customer's server

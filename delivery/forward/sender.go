@@ -130,8 +130,8 @@ func (d *Desk) customerAddress(login mail.Login) (mail.Address, error) {
 		return "", err
 	case a != nil && a.Contact != "":
 		return a.Contact, nil
-	case len(d.deps.Directory.Provider) > 0:
-		return mail.Address(string(login) + "@" + string(d.deps.Directory.Provider[0])), nil
+	case len(d.deps.Directory.ProviderDomains) > 0:
+		return mail.Address(string(login) + "@" + string(d.deps.Directory.ProviderDomains[0])), nil
 	}
 	return "", nil
 }
@@ -150,7 +150,7 @@ func (d *Desk) usable(a mail.Address, login mail.Login) (bool, error) {
 // unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
 // author; empty if there is none.
 func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
-	for _, domain := range slices.Concat([]mail.Domain{d.Domain()}, d.deps.Directory.Provider, []mail.Domain{d.hostname()}) {
+	for _, domain := range slices.Concat([]mail.Domain{d.Domain()}, d.deps.Directory.ProviderDomains, []mail.Domain{d.hostname()}) {
 		if !o.UnverifiedAuthors.Aligned(domain) {
 			return domain, nil
 		}

@@ -29,7 +29,7 @@ func newCustomers(t *testing.T) *Desk {
 		domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: name, Login: login}})
 	}
 	_, domainErr := domains.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.Provider, MaxForwards: 1}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.ProviderDomains, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, domainErr, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ func (d *Desk) noteNoSender(o ownership.Origin) {
 // Warnings reports recent mail that had no usable SRS domain, until the operator sets a separate SRS domain.
 func (d *Desk) Warnings() []string {
 	last, domain := d.noSender.Load(), d.Domain()
-	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.Provider...)) {
+	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.ProviderDomains...)) {
 		return nil
 	}
 	what := "a bounce"

@@ -24,7 +24,7 @@ type Announcer struct {
 	Rows     func() directory.Reader
 	// Inform queues the letter and notes that its customer was told, both or neither; mail.NotFound: he
 	// was, or need not be any more.
-	Inform func(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Inform func(ctx context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Expire func(context.Context) (int, error)
 	// Contact is where an account's contact gets mail.
 	Contact func(mail.Login) People
@@ -41,11 +41,11 @@ func (a *Announcer) Tell(ctx context.Context) error {
 	}
 	over, left := false, announcedATurn
 	for i := range all {
-		if all[i].Over(a.Now()) {
+		if all[i].IsExpired(a.Now()) {
 			over = true
 			continue
 		}
-		for all[i].Done == 0 && left > 0 {
+		for all[i].CompletedAt == 0 && left > 0 {
 			if err := a.step(ctx, &all[i]); err != nil {
 				if mail.KindOf(err) == mail.NotFound { // another leader was faster, or it was withdrawn
 					break
@@ -63,7 +63,7 @@ func (a *Announcer) Tell(ctx context.Context) error {
 
 // step tells the next customer, and brings his step into one.
 func (a *Announcer) step(ctx context.Context, one *directory.Announcement) error {
-	c, who, err := a.Rows().Step(one)
+	c, who, err := a.Rows().NextAnnouncementStep(one)
 	if err != nil {
 		return err
 	}
@@ -78,15 +78,15 @@ func (a *Announcer) step(ctx context.Context, one *directory.Announcement) error
 			a.Log.Error("cannot compose source IP announcement; please report this bug", "account", who.Login, "error", err)
 		}
 		if len(letter.Targets) == 0 {
-			c.Silent++
+			c.NoContact++
 		}
 	}
 	got, err := a.Inform(ctx, c, letter, body)
 	if err != nil {
 		return err
 	}
-	if one.Upto = c.Upto; c.Done {
-		one.Done = a.Now()
+	if one.Cursor = c.Cursor; c.Done {
+		one.CompletedAt = a.Now()
 		a.Log.Info("source IP announcement queued for all customers", "addresses", one.Addresses, "from", one.From.Std())
 	}
 	if got.ID != 0 {

@@ -58,7 +58,7 @@ func (b *bureau) customer(login, contact string, locale directory.Locale) {
 	}
 }
 
-func (b *bureau) inform(_ context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (out spool.EnqueueResult, err error) {
+func (b *bureau) inform(_ context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (out spool.EnqueueResult, err error) {
 	before, after := b.fails(len(b.letters))
 	if before != nil {
 		return out, before
@@ -81,7 +81,7 @@ func (b *bureau) inform(_ context.Context, c directory.Inform, letter spool.Enqu
 func (b *bureau) leader() *Announcer {
 	return &Announcer{Hostname: "mx.provider.example", Rows: b.rows, Inform: b.inform, Now: func() mail.Time { return b.now }, Log: slog.New(slog.DiscardHandler),
 		Expire: func(context.Context) (n int, err error) {
-			return n, b.change(func(tx kv.Tx) error { n, err = directory.ExpireAnnounced{}.Apply(tx, b.now); return err })
+			return n, b.change(func(tx kv.Tx) error { n, err = directory.ExpireAnnouncements{}.Apply(tx, b.now); return err })
 		},
 		Contact: func(login mail.Login) People {
 			a, err := b.rows().Account(login)
@@ -117,7 +117,7 @@ func TestCustomersHearOnceOfNewAddressesWhateverBecomesOfTheLeader(t *testing.T)
 	for ; b.leader().Tell(t.Context()) != nil; leaders++ {
 	}
 	all, err := b.rows().Announcements()
-	if err != nil || leaders != 4 || all[0].Told != 3 || all[0].Silent != 2 || all[0].Done == 0 {
+	if err != nil || leaders != 4 || all[0].Notified != 3 || all[0].NoContact != 2 || all[0].CompletedAt == 0 {
 		t.Errorf("after %d leaders: %+v, %v", leaders, all, err)
 	}
 	for i, want := range []string{

@@ -107,8 +107,8 @@ func (rt Router) Owners(login mail.Login) People {
 			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{r}})
 		}
 	}
-	if len(dir.Provider) > 0 {
-		add(spool.MailboxQueue(login), mail.Address(string(login)+"@"+string(dir.Provider[0])))
+	if len(dir.ProviderDomains) > 0 {
+		add(spool.MailboxQueue(login), mail.Address(string(login)+"@"+string(dir.ProviderDomains[0])))
 	}
 	if acct.Contact != "" {
 		place, here, err := rt.Resolve(acct.Contact)
@@ -178,7 +178,7 @@ func (rt Router) ForDNS(n *findings.Notice) (People, error) {
 	add := func(q spool.QueueName, to mail.Address) {
 		// An account is removed when it has no mail. So a closed one gets none, and one that may be on its way
 		// out only where mail for its other domains has to be waited for as well.
-		fills := func(d directory.Domain) bool { return spool.InboundQueue(w.Login, !d.Pushed()) == q }
+		fills := func(d directory.Domain) bool { return spool.InboundQueue(w.Login, !d.IsPushed()) == q }
 		hinders := q.Login() == w.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(left, fills))
 		if !hinders && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
 			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}})
@@ -206,8 +206,8 @@ func (rt Router) ForDNS(n *findings.Notice) (People, error) {
 			add(spool.OutboundQueue(to.Domain()), to)
 		}
 	}
-	if len(dir.Provider) > 0 {
-		add(spool.MailboxQueue(w.Login), mail.Address(string(w.Login)+"@"+string(dir.Provider[0])))
+	if len(dir.ProviderDomains) > 0 {
+		add(spool.MailboxQueue(w.Login), mail.Address(string(w.Login)+"@"+string(dir.ProviderDomains[0])))
 	}
 	return out, nil
 }

@@ -19,7 +19,7 @@ func (s *Session) box() mail.Login {
 		return ""
 	}
 	d, err := s.deps.Directory.Domain(s.queue.Domain())
-	if err != nil || d == nil || d.Pushed() { // moved meets the error again
+	if err != nil || d == nil || d.IsPushed() { // moved meets the error again
 		return ""
 	}
 	s.feedback.ours = true

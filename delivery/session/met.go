@@ -61,7 +61,7 @@ func (s *Session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bo
 	if d == nil {
 		return t, nil, false
 	}
-	if !d.Pushed() { // since a moment: see box
+	if !d.IsPushed() { // since a moment: see box
 		s.feedback.ours = true
 		return t, &smtpclient.Refusal{Err: errors.New("the domain was just changed to local delivery")}, true
 	}

@@ -24,7 +24,7 @@ type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
 	Domain(name mail.Domain) (*directory.Domain, error)
 	DomainsOf(login mail.Login) ([]directory.Domain, error)
-	Moved(login mail.Login, since mail.Time) (bool, error)
+	RouteChangedSince(login mail.Login, since mail.Time) (bool, error)
 }
 
 var _ Directory = directory.Reader{}
@@ -108,7 +108,7 @@ func (r *routes) recall(success mail.Time) {
 		if r.account == nil || success == 0 || r.account.Changed < success {
 			return
 		}
-		if moved, err := r.dir.Moved(r.account.Login, success); err == nil && !moved {
+		if moved, err := r.dir.RouteChangedSince(r.account.Login, success); err == nil && !moved {
 			r.own.Store(int64(success) - 1)
 		}
 	})
@@ -126,7 +126,7 @@ func (r *routes) beside(d mail.Domain) []mail.Domain {
 		return nil
 	}
 	way := all[i].Route
-	all = slices.DeleteFunc(all, func(x directory.Domain) bool { return x.Name == d || x.Route != way || !x.Pushed() })
+	all = slices.DeleteFunc(all, func(x directory.Domain) bool { return x.Name == d || x.Route != way || !x.IsPushed() })
 	slices.SortStableFunc(all, func(a, b directory.Domain) int { return cmp.Compare(a.Changed, b.Changed) })
 	var names []mail.Domain
 	for _, x := range all[:min(len(all), maxOthers)] {

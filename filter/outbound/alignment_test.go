@@ -16,7 +16,7 @@ func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
 	w.publish(w.key("jansen", "jansen.provider.example", false))
 	w.publish(w.key("", "provider.example", false))
 	w.register("bakker", "shop.jansen.example")
-	w.cfg.Sign.Domain, w.deps.Directory.Provider = "provider.example", []mail.Domain{"provider.example"}
+	w.cfg.Sign.Domain, w.deps.Directory.ProviderDomains = "provider.example", []mail.Domain{"provider.example"}
 	w.open()
 	signer := func(fields string) string {
 		_, rest, _ := strings.Cut(fields, " d=")

@@ -169,11 +169,11 @@ func (d *Desk) usable(ctx context.Context, keys *relay.DKIM) *relay.DKIMKey {
 
 // live asks whether the record of a key that is new has come into DNS, and notes it.
 func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) bool {
-	name := dnsrecords.KeyName(k.Selector, string(keys.Domain))
+	name := dnsrecords.DKIMRecordName(k.Selector, string(keys.Domain))
 	says, known := d.dns.ask(ctx, "key "+name+" "+string(k.RSAPrefix()), func(ctx context.Context) (string, time.Duration) {
 		return d.published(ctx, keys.Domain, k)
 	})
-	if !known || says != string(dnsrecords.Right) {
+	if !known || says != string(dnsrecords.Correct) {
 		return false
 	}
 	if err := d.deps.Live(ctx, relay.ChangeDKIM{Login: keys.Login, Domain: keys.Domain, Selector: k.Selector, RSAPrefix: k.RSAPrefix(), By: "dns"}); err != nil {
@@ -184,20 +184,20 @@ func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) boo
 
 // published compares the records of a key and its twin with what they must be.
 func (d *Desk) published(ctx context.Context, domain mail.Domain, k *relay.DKIMKey) (string, time.Duration) {
-	all, err := dnsrecords.Of(domain, k)
+	all, err := dnsrecords.DKIMRecords(domain, k)
 	if err != nil {
-		return string(dnsrecords.Wrong), badTime
+		return string(dnsrecords.Incorrect), badTime
 	}
 	for _, r := range all {
-		switch s, _ := r.Live(ctx, d.deps.Host.DNS); s {
-		case dnsrecords.Right:
+		switch s, _ := r.Verify(ctx, d.deps.Host.DNS); s {
+		case dnsrecords.Correct:
 		case dnsrecords.Unknown:
 			return "", 0
 		default:
 			return string(s), badTime
 		}
 	}
-	return string(dnsrecords.Right), goodTime
+	return string(dnsrecords.Correct), goodTime
 }
 
 // sign makes the fields of a message's signatures.
@@ -249,7 +249,7 @@ func (s *signers) of(secret []byte) (crypto.Signer, error) {
 	if k != nil {
 		return k, nil
 	}
-	k, err := dnsrecords.Signer(secret)
+	k, err := dnsrecords.NewSigner(secret)
 	if err != nil {
 		return nil, err
 	}

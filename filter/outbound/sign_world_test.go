@@ -161,7 +161,7 @@ func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []dn
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	all, err := dnsrecords.Of(domain, &d.Keys[0])
+	all, err := dnsrecords.DKIMRecords(domain, &d.Keys[0])
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ const maxAdvice = 300
 
 // advised is what the owner of a domain has to do so that we may send its mail; empty: nothing.
 func (d *Desk) advised(ctx context.Context, domain mail.Domain, sources []netip.Addr) (string, time.Duration) {
-	missing, sure := dnsrecords.Missing(dnsrecords.Allows(ctx, d.deps.Host.DNS, domain, sources))
+	missing, sure := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, d.deps.Host.DNS, domain, sources))
 	switch {
 	case !sure:
 		return "", 0
@@ -81,10 +81,10 @@ func (d *Desk) advised(ctx context.Context, domain mail.Domain, sources []netip.
 		return "", goodTime
 	}
 	live := dnsrecords.ReadSPF(ctx, d.deps.Host.DNS, string(domain))
-	if live.Unknown != "" {
+	if live.LookupError != "" {
 		return "", 0
 	}
-	want := live.Advised(missing, string(d.set.Load().SPF.Include))
+	want := live.Recommended(missing, string(d.set.Load().SPF.Include))
 	text := fmt.Sprintf("the SPF record of %s does not authorize this server; publish this TXT record: %s", domain, want)
 	if len(want) > maxAdvice {
 		text = fmt.Sprintf("the SPF record of %s does not authorize this server; ask your provider for the record to publish", domain)

@@ -228,7 +228,7 @@ func (r *Recipients) route(login mail.Login, domain mail.Domain) (serverKey, err
 		return serverKey{}, err
 	}
 	d, err := r.deps.Directory.Domain(domain)
-	if err != nil || d == nil || d.Login != login || !d.Pushed() {
+	if err != nil || d == nil || d.Login != login || !d.IsPushed() {
 		return serverKey{}, err
 	}
 	key := serverKey{Route: directory.RouteOf(a, d)}

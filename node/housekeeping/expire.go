@@ -44,8 +44,8 @@ func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 // ExpireSessions ends sessions that are over.
 func ExpireSessions(ctx context.Context, to *cluster.Node) error {
 	for {
-		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpired})
-		if err != nil || n < users.MaxExpired {
+		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpireBatch})
+		if err != nil || n < users.MaxExpireBatch {
 			return err
 		}
 	}

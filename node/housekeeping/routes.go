@@ -23,7 +23,7 @@ type RouteMarker struct {
 // Mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
 func (m *RouteMarker) Mark(ctx context.Context) error {
 	cl := m.Cluster
-	if level, err := cl.Speaks(); m.done || err != nil || level < directory.LevelOfRouteSetters {
+	if level, err := cl.Speaks(); m.done || err != nil || level < directory.RouteSettersVersion {
 		return err
 	}
 	m.done = true
@@ -53,9 +53,9 @@ func (m *RouteMarker) markAs(ctx context.Context, setter directory.RouteSetter) 
 
 // setterOf returns whether an author in the audit log is a customer or a partner. The name of a token does not show that.
 func (m *RouteMarker) setterOf(by string) directory.RouteSetter {
-	who := users.Who(by)
-	if name := who.Person(); name != "" {
-		if p, err := m.Cluster.People().Person(name); err == nil && p != nil && p.Role == users.Partner {
+	who := users.Principal(by)
+	if name := who.User(); name != "" {
+		if p, err := m.Cluster.People().User(name); err == nil && p != nil && p.Role == users.Partner {
 			return directory.RouteByPartner
 		}
 	}

@@ -14,7 +14,7 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 	if err != nil {
 		return spool.ReassignResult{}, err
 	}
-	to := spool.InboundQueue(c.To, d != nil && !d.Pushed())
+	to := spool.InboundQueue(c.To, d != nil && !d.IsPushed())
 	command := machine.MirroredReassign{Reassign: c}
 	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
 	for i, id := range c.IDs {

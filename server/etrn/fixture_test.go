@@ -107,11 +107,11 @@ func (f *fixture) addAccount(login mail.Login, addresses []string, domains ...ma
 	for _, address := range addresses {
 		account.Addresses = append(account.Addresses, netip.MustParseAddr(address))
 	}
-	f.check(apply(f, func(m *spool.Txn) ([]directory.Put, error) {
+	f.check(apply(f, func(m *spool.Txn) ([]directory.PutResult, error) {
 		return directory.PutAccounts{Items: []directory.PutAccount{{Account: account}}, By: "test"}.Apply(m.Tx, m.Now)
 	})[0].Err())
 	for _, name := range domains {
-		f.check(apply(f, func(m *spool.Txn) ([]directory.Put, error) {
+		f.check(apply(f, func(m *spool.Txn) ([]directory.PutResult, error) {
 			return directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: login}}}, By: "test"}.Apply(m.Tx, m.Now)
 		})[0].Err())
 	}

@@ -205,11 +205,11 @@ func TestAnOpenDirectoryIsWarnedOf(t *testing.T) {
 
 func TestAFileWaitsUntilItIsCommittedAndKeepsItsPlace(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.Seen, error) {
+		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 2 || n == 3 {
-				return directory.Seen{}, errLeader
+				return directory.EventResult{}, errLeader
 			}
-			return directory.Seen{Login: e.Login, Triggers: true}, nil
+			return directory.EventResult{Login: e.Login, TriggersPush: true}, nil
 		}
 		w.drop("1.login", "start a\nstart b\nstart c\n")
 		w.drop("2.login", "start d\n")

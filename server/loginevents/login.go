@@ -32,7 +32,7 @@ const stopGrace = 2 * time.Second
 // mail.Unavailable when it was not, or nobody knows; mail.Invalid for an event
 // that never can be.
 type Events interface {
-	Login(ctx context.Context, e directory.Event) (directory.Seen, error)
+	Login(ctx context.Context, e directory.Event) (directory.EventResult, error)
 }
 
 type metrics struct {
@@ -161,7 +161,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // tell gives an event to the directory, and counts and logs what became of it.
 // from is where it came from: a client's address, a file and line.
-func (s *Server) tell(ctx context.Context, e directory.Event, from string) (directory.Seen, error) {
+func (s *Server) tell(ctx context.Context, e directory.Event, from string) (directory.EventResult, error) {
 	seen, err := s.events.Login(ctx, e)
 	outcome := outcomeOf(seen, err)
 	s.metrics.events.WithLabelValues(e.Source, outcome).Inc()
@@ -180,24 +180,24 @@ func (s *Server) tell(ctx context.Context, e directory.Event, from string) (dire
 	case err != nil:
 		level = slog.LevelWarn
 		attrs = append(attrs, slog.String("error", err.Error()))
-	case seen.Double != directory.DoubleNone:
+	case seen.DuplicateLogin != directory.DuplicateLoginNone:
 		level = slog.LevelWarn
-		s.metrics.doubles.WithLabelValues(doubleNames[seen.Double]).Inc()
-		attrs = append(attrs, slog.String("double", doubleNames[seen.Double]))
+		s.metrics.doubles.WithLabelValues(doubleNames[seen.DuplicateLogin]).Inc()
+		attrs = append(attrs, slog.String("double", doubleNames[seen.DuplicateLogin]))
 	case seen.Duplicate, e.Kind == directory.EventInterim && outcome == directory.OutcomeNoted:
 		level = slog.LevelDebug // many, and they change nothing
 	}
 	switch {
 	case e.Kind == directory.EventOn || e.Kind == directory.EventOff:
-		attrs = append(attrs, slog.Int("sessions", seen.Sessions))
-	case seen.Triggers:
+		attrs = append(attrs, slog.Int("sessions", seen.SessionsEnded))
+	case seen.TriggersPush:
 		attrs = append(attrs, slog.Int64("queued", seen.Queued))
 	}
 	s.log.LogAttrs(ctx, level, "login", attrs...)
 	return seen, err
 }
 
-func outcomeOf(seen directory.Seen, err error) string {
+func outcomeOf(seen directory.EventResult, err error) string {
 	switch {
 	case permanent(err):
 		return "refused"
@@ -215,6 +215,6 @@ var kindNames = map[directory.EventKind]string{
 	directory.EventOn: "accounting-on", directory.EventOff: "accounting-off",
 }
 
-var doubleNames = map[directory.Double]string{
-	directory.DoubleSession: "session", directory.DoubleAddress: "address",
+var doubleNames = map[directory.DuplicateLogin]string{
+	directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address",
 }

@@ -55,14 +55,14 @@ func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 	}
 	return accounting{
 		event: directory.Event{
-			Kind:    statusKinds[status],
-			Address: framedAddress(p),
-			NAS:     nasName(p, source),
-			Session: text(rfc2866.AcctSessionID_Get(p)),
-			Source:  sourceRadius,
-			Delay:   min(time.Duration(rfc2866.AcctDelayTime_Get(p))*time.Second, directory.MaxDelay),
-			At:      happened(p),
-			Line:    text(rfc2866.AcctMultiSessionID_Get(p)),
+			Kind:           statusKinds[status],
+			Address:        framedAddress(p),
+			NAS:            nasName(p, source),
+			Session:        text(rfc2866.AcctSessionID_Get(p)),
+			Source:         sourceRadius,
+			Delay:          min(time.Duration(rfc2866.AcctDelayTime_Get(p))*time.Second, directory.MaxDelay),
+			At:             happened(p),
+			MultiSessionID: text(rfc2866.AcctMultiSessionID_Get(p)),
 		},
 		name: text(rfc2865.UserName_Get(p)),
 		id:   text(rfc2865.NASIdentifier_Get(p)),

@@ -61,11 +61,11 @@ func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
 
 func TestWithoutACommitThereIsNoAnswerAndTheNextTryCounts(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.Seen, error) {
+		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 1 {
-				return directory.Seen{}, errLeader
+				return directory.EventResult{}, errLeader
 			}
-			return directory.Seen{Login: e.Login, Triggers: true}, nil
+			return directory.EventResult{Login: e.Login, TriggersPush: true}, nil
 		}
 		raw := encode(t, w.packet(start))
 		if reply := w.send(raw); reply != nil {
@@ -162,8 +162,8 @@ func TestUselessPacketsAreDroppedAndCounted(t *testing.T) {
 
 func TestWhatCanNeverBeRecordedIsAnswered(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.book.answer = func(int, directory.Event) (directory.Seen, error) {
-			return directory.Seen{}, mail.Fail(mail.Invalid, "no")
+		w.book.answer = func(int, directory.Event) (directory.EventResult, error) {
+			return directory.EventResult{}, mail.Fail(mail.Invalid, "no")
 		}
 		for what, p := range map[string]*radius.Packet{
 			"a tunnel":          w.packet(9),
@@ -250,11 +250,11 @@ func TestAFloodIsDroppedAndTheServerLives(t *testing.T) {
 
 func TestAPanicEndsOneRequest(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.Seen, error) {
+		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 1 {
 				panic("a bug")
 			}
-			return directory.Seen{}, nil
+			return directory.EventResult{}, nil
 		}
 		raw := encode(t, w.packet(start))
 		if w.send(raw) != nil || w.count("radius_dropped_total", dropPanic) != 1 {

@@ -31,14 +31,14 @@ var errLeader = mail.Fail(mail.Unavailable, "no leader")
 type book struct {
 	mu     sync.Mutex
 	events []directory.Event
-	answer func(n int, e directory.Event) (directory.Seen, error) // n counts from 1; nil: every login triggers
+	answer func(n int, e directory.Event) (directory.EventResult, error) // n counts from 1; nil: every login triggers
 	slow   time.Duration
 }
 
-func (b *book) Login(ctx context.Context, e directory.Event) (directory.Seen, error) {
+func (b *book) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
 	if b.slow > 0 {
 		if err := host.Sleep(ctx, b.slow); err != nil {
-			return directory.Seen{}, mail.Fail(mail.Unavailable, "not committed in time")
+			return directory.EventResult{}, mail.Fail(mail.Unavailable, "not committed in time")
 		}
 	}
 	b.mu.Lock()
@@ -47,7 +47,7 @@ func (b *book) Login(ctx context.Context, e directory.Event) (directory.Seen, er
 	if b.answer != nil {
 		return b.answer(len(b.events), e)
 	}
-	return directory.Seen{Login: e.Login, Online: e.Kind == directory.EventStart, Triggers: e.Kind == directory.EventStart}, nil
+	return directory.EventResult{Login: e.Login, Online: e.Kind == directory.EventStart, TriggersPush: e.Kind == directory.EventStart}, nil
 }
 
 func (b *book) heard() []directory.Event {

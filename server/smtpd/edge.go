@@ -174,7 +174,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 			return "", d, err
 		}
 	}
-	if d.Blank {
+	if d.DirectoryEmpty {
 		return "", d, refuse(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
 	}
 	switch d.Kind {
@@ -193,12 +193,12 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 		return "", d, err
 	}
 	d.Configured = on != nil || strings.EqualFold(string(to), string(s.set.postmaster))
-	if !d.Configured && !d.Takes(to) {
+	if !d.Configured && !d.Accepts(to) {
 		return "", d, noMailbox(to).because("the address is not on the list for mailbox domain %s", to.Domain())
 	}
 	queue := spool.InboundQueue(a.Login, d.InMailbox())
 	if on != nil && !on.keeps() {
-		d.Elsewhere = true
+		d.Forwarded = true
 		return queue, d, nil
 	}
 	u, err := e.usage.Usage(a.Login)

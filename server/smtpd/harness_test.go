@@ -226,7 +226,7 @@ func (w *world) Lookup(a mail.Address) (directory.Destination, error) {
 	behind := w.behind
 	w.mu.Unlock()
 	if behind {
-		return directory.Destination{Blank: w.blank}, nil
+		return directory.Destination{DirectoryEmpty: w.blank}, nil
 	}
 	customer := func(login mail.Login) (directory.Destination, error) {
 		return directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: login}}, nil

@@ -91,7 +91,7 @@ const nobody mail.Address = "nobody@nowhere.invalid"
 
 // stranger refuses who is not known, unless this server has lost its data and knows nobody.
 func (r relaying) stranger(s *session) error {
-	if d, err := r.edge.dir.Lookup(nobody); err != nil || d.Blank {
+	if d, err := r.edge.dir.Lookup(nobody); err != nil || d.DirectoryEmpty {
 		return refuse(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later")
 	}
 	return refuse(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.name))

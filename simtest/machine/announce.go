@@ -40,38 +40,38 @@ func (g *noticeGenerator) announce() proposal {
 	all := g.announcements.circulars
 	switch n := g.rng.IntN(10); {
 	case n < 2 && len(all) > 0 && g.rng.IntN(3) > 0:
-		return proposal{fields: directory.Withdraw{Address: pick(g.rng, all...).addresses[0], By: "op"}}
+		return proposal{fields: directory.WithdrawAnnouncement{Address: pick(g.rng, all...).addresses[0], By: "op"}}
 	case n == 0:
-		return proposal{fields: directory.Withdraw{Address: some[0], By: "op"}}
+		return proposal{fields: directory.WithdrawAnnouncement{Address: some[0], By: "op"}}
 	case n == 1:
-		return proposal{fields: directory.ExpireAnnounced{}}
+		return proposal{fields: directory.ExpireAnnouncements{}}
 	case n > 3 && len(all) > 0:
 		return g.inform(pick(g.rng, all...))
 	case n == 2:
 		some = append(some, netip.AddrFrom4([4]byte{192, 0, 2, 9}))
 	}
 	from := mail.At(g.clock.Std().Truncate(day)).Add(pick(g.rng, -30*day, 3*day, 20*day, 20*day))
-	return proposal{fields: directory.Announce{Addresses: some, From: from, Soon: g.rng.IntN(2) == 0, Customers: 3, By: "op"}}
+	return proposal{fields: directory.Announce{Addresses: some, From: from, ShortNotice: g.rng.IntN(2) == 0, Customers: 3, By: "op"}}
 }
 
 // inform is mostly the next step.
 func (g *noticeGenerator) inform(of circular) proposal {
-	c := machine.Inform{Step: directory.Inform{At: of.at, After: of.upto, Named: len(of.addresses), Done: true}}
+	c := machine.Inform{Step: directory.AdvanceAnnouncement{At: of.at, PrevCursor: of.upto, AddressCount: len(of.addresses), Done: true}}
 	for _, login := range slices.Sorted(slices.Values(logins)) {
 		if login > of.upto {
-			c.Step.Upto, c.Step.Done = login, false
+			c.Step.Cursor, c.Step.Done = login, false
 			break
 		}
 	}
 	if g.rng.IntN(5) == 0 {
-		c.Step.After = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
+		c.Step.PrevCursor = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
 	}
 	if c.Step.Done || g.rng.IntN(4) == 0 {
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("mail will come from elsewhere %d", g.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Step.Upto),
-		To: []mail.Recipient{{Address: mail.Address(c.Step.Upto) + "@provider.example"}}}}}
+	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Step.Cursor),
+		To: []mail.Recipient{{Address: mail.Address(c.Step.Cursor) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
@@ -85,7 +85,7 @@ type announcementModel struct {
 
 func (m *announcementModel) announce(c directory.Announce, err error) {
 	ahead := c.From.Sub(mail.At(m.now.Std().Truncate(24 * time.Hour)))
-	if ahead < 0 || ahead < 14*24*time.Hour && !c.Soon {
+	if ahead < 0 || ahead < 14*24*time.Hour && !c.ShortNotice {
 		want(err, true, mail.Invalid)
 		return
 	}
@@ -103,7 +103,7 @@ func (m *announcementModel) announce(c directory.Announce, err error) {
 	m.circulars = append(m.circulars, circular{at: at, from: c.From, addresses: c.Addresses, told: map[mail.Login]bool{}})
 }
 
-func (m *announcementModel) withdraw(c directory.Withdraw, err error) {
+func (m *announcementModel) withdraw(c directory.WithdrawAnnouncement, err error) {
 	for i, o := range m.circulars {
 		if !slices.Contains(o.addresses, c.Address) {
 			continue
@@ -119,12 +119,12 @@ func (m *announcementModel) withdraw(c directory.Withdraw, err error) {
 // inform: everybody hears of an announcement once, whatever is repeated.
 func (m *announcementModel) inform(index uint64, c machine.Inform, body []byte, r machine.Reply) {
 	i := slices.IndexFunc(m.circulars, func(o circular) bool { return o.at == c.Step.At })
-	if i < 0 || m.circulars[i].done || m.circulars[i].upto != c.Step.After || len(m.circulars[i].addresses) != c.Step.Named {
+	if i < 0 || m.circulars[i].done || m.circulars[i].upto != c.Step.PrevCursor || len(m.circulars[i].addresses) != c.Step.AddressCount {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
 	o := &m.circulars[i]
-	o.upto, o.done = c.Step.Upto, c.Step.Done
+	o.upto, o.done = c.Step.Cursor, c.Step.Done
 	if len(c.Letter.Targets) == 0 {
 		want(r.Err, false, 0)
 		return

@@ -106,7 +106,7 @@ func newModel() *model {
 	return m
 }
 
-func (m *model) putAccounts(c directory.PutAccounts, puts []directory.Put) {
+func (m *model) putAccounts(c directory.PutAccounts, puts []directory.PutResult) {
 	for i, it := range c.Items {
 		_, there := m.accounts[it.Account.Login]
 		want(puts[i].Err(), it.IfVersion == 0 && there, mail.Exists)
@@ -120,7 +120,7 @@ func (m *model) putAccounts(c directory.PutAccounts, puts []directory.Put) {
 	}
 }
 
-func (m *model) putDomains(c directory.PutDomains, puts []directory.Put) {
+func (m *model) putDomains(c directory.PutDomains, puts []directory.PutResult) {
 	for i, it := range c.Items {
 		_, there := m.accounts[it.Domain.Login]
 		want(puts[i].Err(), !there, mail.NotFound)
@@ -171,7 +171,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	delete(m.forwards.of, c.Login)
 	m.clients.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })
 	maps.DeleteFunc(m.clients.listings, func(who relay.Client, _ listing) bool { return who.Login == c.Login })
-	if m.limits.leave(c.Login); !c.KeepsUsage {
+	if m.limits.leave(c.Login); !c.KeepUsage {
 		m.limits.forget(c.Login)
 	}
 	delete(m.notices.warned, c.Login)

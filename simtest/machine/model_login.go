@@ -8,21 +8,21 @@ import (
 
 // login checks the debounce (B6), and that a session's Start counts once.
 func (m *spoolModel) login(e directory.Event, r machine.Reply) {
-	seen := answer[directory.Seen](r)
+	seen := answer[directory.EventResult](r)
 	_, known := m.accounts[e.Login]
 	key := string(e.Login) + " " + e.NAS + " " + e.Session
 	again := e.Session != "" && m.sessions[key]
 	if e.Kind == directory.EventOn || !known {
-		if seen.Triggers || seen.Unknown != (e.Kind != directory.EventOn) {
+		if seen.TriggersPush || seen.Unknown != (e.Kind != directory.EventOn) {
 			fail(5, "%+v was answered with %+v", e, seen)
 		}
 		return
 	}
 	m.sessions[key] = true
 	switch fresh := e.Kind == directory.EventStart && !again; {
-	case fresh && !seen.Triggers, e.Kind == directory.EventStop && seen.Triggers:
+	case fresh && !seen.TriggersPush, e.Kind == directory.EventStop && seen.TriggersPush:
 		fail(5, "%+v was answered with %+v", e, seen)
-	case !seen.Triggers:
+	case !seen.TriggersPush:
 		return
 	}
 	last, ever := m.windows[e.Login]

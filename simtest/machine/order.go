@@ -27,7 +27,7 @@ func (m *model) order(index uint64, c machine.Order, body []byte, r machine.Repl
 		return
 	}
 	want(r.Err, false, mail.Other)
-	m.putAccounts(c.Put, []directory.Put{{}})
+	m.putAccounts(c.Put, []directory.PutResult{{}})
 	if len(c.Letter.Targets) > 0 {
 		m.spool.anyway = true
 		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)

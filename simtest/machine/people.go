@@ -20,9 +20,9 @@ type visitors struct {
 	*baseModel
 	spool *spoolModel
 
-	people   map[string]users.Person
+	people   map[string]users.User
 	sessions map[users.Digest]users.Session
-	factors  map[users.Who]*users.Factor
+	factors  map[users.Principal]*users.TOTP
 	passkeys map[users.Digest]*users.Passkey
 }
 
@@ -30,9 +30,9 @@ func newVisitors(base *baseModel, spoolState *spoolModel) *visitors {
 	return &visitors{
 		baseModel: base,
 		spool:     spoolState,
-		people:    map[string]users.Person{},
+		people:    map[string]users.User{},
 		sessions:  map[users.Digest]users.Session{},
-		factors:   map[users.Who]*users.Factor{},
+		factors:   map[users.Principal]*users.TOTP{},
 		passkeys:  map[users.Digest]*users.Passkey{},
 	}
 }
@@ -53,16 +53,16 @@ type accountGenerator struct {
 
 func (g *accountGenerator) visit() proposal {
 	name := pick(g.rng, "marloes", "pieter")
-	who := pick(g.rng, users.PersonOf(name), users.PersonOf(name), users.ReaderOf("info@anna.example"))
+	who := pick(g.rng, users.UserPrincipal(name), users.UserPrincipal(name), users.ReaderPrincipal("info@anna.example"))
 	one := token(g.rng.IntN(6))
-	enter := users.Enter{Digest: one, Life: pick(g.rng, time.Minute, 8*time.Hour, users.MaxLife), Session: users.Session{Who: who, From: "192.0.2.1"}}
-	if p := g.visitors.people[who.Person()]; g.rng.IntN(20) > 0 {
-		enter.Session.Of, enter.Session.Pass = p.Made, p.Set
+	enter := users.StartSession{Digest: one, Lifetime: pick(g.rng, time.Minute, 8*time.Hour, users.MaxSessionLifetime), Session: users.Session{Principal: who, ClientAddr: "192.0.2.1"}}
+	if p := g.visitors.people[who.User()]; g.rng.IntN(20) > 0 {
+		enter.Session.OwnerCreated, enter.Session.PasswordSetAt = p.Created, p.PasswordSetAt
 	}
 	for _, name := range devices { // few towns have a passkey, and chance alone would hardly ever find it
-		device := users.PasskeyOf([]byte(name))
+		device := users.PasskeyDigest([]byte(name))
 		if p := g.visitors.passkeys[device]; p != nil && g.rng.IntN(3) == 0 {
-			return proposal{fields: users.RemovePasskey{Who: p.Who, Digest: device, By: "op"}}
+			return proposal{fields: users.RemovePasskey{Principal: p.Principal, Digest: device, By: "op"}}
 		}
 	}
 	switch g.rng.IntN(20) {
@@ -72,15 +72,15 @@ func (g *accountGenerator) visit() proposal {
 		return proposal{fields: users.Put{Name: name, Role: pick(g.rng, users.Operator, users.Partner, users.Partner, "king"), By: "op"}}
 	case 12:
 		yes := true
-		return proposal{fields: users.Put{Name: name, Role: users.Partner, Hash: pick[pwhash.Hash](g.rng, "", "$a$hash"), Closed: pick(g.rng, nil, new(bool), new(bool), &yes), By: "op"}}
+		return proposal{fields: users.Put{Name: name, Role: users.Partner, Hash: pick[pwhash.Hash](g.rng, "", "$a$hash"), Disabled: pick(g.rng, nil, new(bool), new(bool), &yes), By: "op"}}
 	case 3:
-		return proposal{fields: users.Bring{Login: pick(g.rng, logins...), Partner: pick(g.rng, "", name), By: "op"}}
+		return proposal{fields: users.AssignPartner{Login: pick(g.rng, logins...), Partner: pick(g.rng, "", name), By: "op"}}
 	case 4:
-		return proposal{fields: users.PutFactor{Who: who, Of: g.visitors.people[who.Person()].Made, Secret: pick(g.rng, "", factorSecret, factorSecret), Step: 10, Spare: []users.Digest{token(100)}, By: "op"}}
+		return proposal{fields: users.PutTOTP{Principal: who, OwnerCreated: g.visitors.people[who.User()].Created, Secret: pick(g.rng, "", factorSecret, factorSecret), Step: 10, RecoveryCodes: []users.Digest{token(100)}, By: "op"}}
 	case 5:
-		return proposal{fields: users.Try{Who: who}}
+		return proposal{fields: users.CountTOTPAttempt{Principal: who}}
 	case 6:
-		return proposal{fields: users.Leave{Digest: one, Who: pick(g.rng, "", "", who)}}
+		return proposal{fields: users.EndSessions{Digest: one, Principal: pick(g.rng, "", "", who)}}
 	case 7, 11:
 		for i := range 6 { // rather one that there is
 			if s, there := g.visitors.sessions[token(i)]; there && !s.Link {
@@ -93,65 +93,65 @@ func (g *accountGenerator) visit() proposal {
 				login = l
 			}
 		}
-		return proposal{fields: users.Look{Digest: one, Login: login, By: name}}
+		return proposal{fields: users.ViewAccount{Digest: one, Login: login, By: name}}
 	case 13:
-		return proposal{fields: users.Open{By: pick(g.rng, "", name, name), Message: "account/anna 000000000S002", Header: g.rng.IntN(2) == 0}}
+		return proposal{fields: users.ViewMessage{By: pick(g.rng, "", name, name), Message: "account/anna 000000000S002", HeaderOnly: g.rng.IntN(2) == 0}}
 	case 8:
-		return proposal{fields: users.Expire{Limit: users.MaxExpired}}
+		return proposal{fields: users.Expire{Limit: users.MaxExpireBatch}}
 	case 9:
-		enter.Session.Link, enter.Session.Half = true, g.rng.IntN(3) == 0
+		enter.Session.Link, enter.Session.AwaitingTOTP = true, g.rng.IntN(3) == 0
 		body := []byte(fmt.Sprintf("a link %d", g.number))
 		return proposal{machine.Invite{Enter: enter, Letter: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example",
 			To: []mail.Recipient{{Address: "info@x.example"}}}}}}, body}
 	case 14:
 		return g.order()
 	case 15:
-		return proposal{fields: users.PutPasskey{Who: who, Of: enter.Session.Of, ID: []byte(pick(g.rng, devices...)), Key: []byte("key"), Name: pick(g.rng, "mine", "mine", "mine", ""), By: "op"}}
+		return proposal{fields: users.PutPasskey{Principal: who, OwnerCreated: enter.Session.OwnerCreated, ID: []byte(pick(g.rng, devices...)), PublicKey: []byte("key"), Name: pick(g.rng, "mine", "mine", "mine", ""), By: "op"}}
 	case 16:
-		device := users.PasskeyOf([]byte(pick(g.rng, devices...)))
+		device := users.PasskeyDigest([]byte(pick(g.rng, devices...)))
 		if p := g.visitors.passkeys[device]; p != nil {
-			who = p.Who
+			who = p.Principal
 		}
-		return proposal{fields: users.RemovePasskey{Who: who, Digest: pick(g.rng, users.Digest{}, device), By: "op"}}
+		return proposal{fields: users.RemovePasskey{Principal: who, Digest: pick(g.rng, users.Digest{}, device), By: "op"}}
 	case 17:
-		enter.Passkey, enter.Asked = users.PasskeyOf([]byte(pick(g.rng, devices...))), mail.Time(g.rng.IntN(20))
+		enter.Passkey, enter.ChallengeTime = users.PasskeyDigest([]byte(pick(g.rng, devices...))), mail.Time(g.rng.IntN(20))
 		enter.Session.Passkey = enter.Passkey
 		if p := g.visitors.passkeys[enter.Passkey]; p != nil && g.rng.IntN(4) > 0 {
-			enter.Session.Who = p.Who
-			enter.Session.Of, enter.Session.Pass = p.Of, g.visitors.people[p.Who.Person()].Set
+			enter.Session.Principal = p.Principal
+			enter.Session.OwnerCreated, enter.Session.PasswordSetAt = p.OwnerCreated, g.visitors.people[p.Principal.User()].PasswordSetAt
 		}
 	case 10:
-		enter.Linked = token(g.rng.IntN(6))
+		enter.LinkDigest = token(g.rng.IntN(6))
 	}
-	enter.Step = uint64(g.rng.IntN(20))
+	enter.TOTPStep = uint64(g.rng.IntN(20))
 	if g.rng.IntN(4) == 0 {
-		enter.Spare = token(100)
+		enter.RecoveryCode = token(100)
 	}
 	return proposal{fields: enter}
 }
 
 // enter is what must be so of a log-in: no link and no code is good twice.
-func (m *visitors) enter(c users.Enter, err error) {
+func (m *visitors) enter(c users.StartSession, err error) {
 	v, s := m, c.Session
-	if o, there := v.sessions[c.Digest]; there && o.Who != s.Who {
+	if o, there := v.sessions[c.Digest]; there && o.Principal != s.Principal {
 		want(err, true, mail.Conflict)
 		return
 	}
-	if p := v.people[s.Who.Person()]; s.Who.Person() != "" && (p.Role == "" || p.Closed || p.Made != s.Of || p.Set != s.Pass) {
+	if p := v.people[s.Principal.User()]; s.Principal.User() != "" && (p.Role == "" || p.Disabled || p.Created != s.OwnerCreated || p.PasswordSetAt != s.PasswordSetAt) {
 		want(err, true, mail.Denied)
 		return
 	}
 	if s.Link {
 		n := 0
 		for _, o := range v.sessions {
-			if o.Link && !o.Half && o.Who == s.Who && o.Until > m.now {
+			if o.Link && !o.AwaitingTOTP && o.Principal == s.Principal && o.Expires > m.now {
 				n++
 				if m.now.Sub(o.Since) < time.Minute {
 					n = 3
 				}
 			}
 		}
-		if n >= 3 && !s.Half {
+		if n >= 3 && !s.AwaitingTOTP {
 			want(err, true, mail.Limit)
 			return
 		}
@@ -160,76 +160,76 @@ func (m *visitors) enter(c users.Enter, err error) {
 		return
 	}
 	want(err, false, 0)
-	if c.Linked != (users.Digest{}) {
-		delete(v.sessions, c.Linked)
+	if c.LinkDigest != (users.Digest{}) {
+		delete(v.sessions, c.LinkDigest)
 	}
-	s.Since, s.Until = m.now, m.now.Add(c.Life)
+	s.Since, s.Expires = m.now, m.now.Add(c.Lifetime)
 	v.sessions[c.Digest] = s
 }
 
-func (m *visitors) proven(c users.Enter) bool {
+func (m *visitors) proven(c users.StartSession) bool {
 	if c.Passkey != (users.Digest{}) {
 		p := m.passkeys[c.Passkey]
-		if p == nil || p.Who != c.Session.Who || p.Of != c.Session.Of || p.Asked >= c.Asked {
+		if p == nil || p.Principal != c.Session.Principal || p.OwnerCreated != c.Session.OwnerCreated || p.LastChallenge >= c.ChallengeTime {
 			return false
 		}
-		p.Asked = c.Asked
+		p.LastChallenge = c.ChallengeTime
 		return true
 	}
-	l := m.sessions[c.Linked]
-	if c.Linked != (users.Digest{}) && (!l.Link || l.Who != c.Session.Who || l.Until <= m.now) {
+	l := m.sessions[c.LinkDigest]
+	if c.LinkDigest != (users.Digest{}) && (!l.Link || l.Principal != c.Session.Principal || l.Expires <= m.now) {
 		return false
 	}
-	f := m.factors[c.Session.Who]
+	f := m.factors[c.Session.Principal]
 	switch {
-	case f == nil || f.Of != c.Session.Of: // that of somebody of the same name before him
+	case f == nil || f.OwnerCreated != c.Session.OwnerCreated: // that of somebody of the same name before him
 		return true
-	case c.Spare != users.Digest{}:
-		if len(f.Spare) == 0 {
+	case c.RecoveryCode != users.Digest{}:
+		if len(f.RecoveryCodes) == 0 {
 			return false
 		}
-		f.Spare = nil
-	case c.Step <= f.Step:
+		f.RecoveryCodes = nil
+	case c.TOTPStep <= f.LastStep:
 		return false
 	default:
-		f.Step = c.Step
+		f.LastStep = c.TOTPStep
 	}
-	f.Tries, f.Waits = 0, 0
+	f.Attempts, f.Lockouts = 0, 0
 	return true
 }
 
-func (m *visitors) try(c users.Try, err error) {
-	f := m.factors[c.Who]
+func (m *visitors) try(c users.CountTOTPAttempt, err error) {
+	f := m.factors[c.Principal]
 	if f == nil {
 		want(err, false, 0)
 		return
 	}
-	if over := m.now.Sub(f.First) >= 15*time.Minute<<f.Waits; f.Tries == 0 || over {
-		if f.Tries == users.MaxTries {
-			f.Waits = min(f.Waits+1, 4)
+	if over := m.now.Sub(f.FirstAttempt) >= 15*time.Minute<<f.Lockouts; f.Attempts == 0 || over {
+		if f.Attempts == users.MaxTOTPAttempts {
+			f.Lockouts = min(f.Lockouts+1, 4)
 		}
-		f.Tries, f.First = 0, m.now
+		f.Attempts, f.FirstAttempt = 0, m.now
 	}
-	want(err, f.Tries >= users.MaxTries, mail.Limit)
-	if f.Tries < users.MaxTries {
-		f.Tries++
+	want(err, f.Attempts >= users.MaxTOTPAttempts, mail.Limit)
+	if f.Attempts < users.MaxTOTPAttempts {
+		f.Attempts++
 	}
 }
 
 // putPerson: whoever has another role or password, or is closed, has to log in again.
-func (m *visitors) putPerson(c users.Put, leave func(users.Who, users.Digest)) {
+func (m *visitors) putPerson(c users.Put, leave func(users.Principal, users.Digest)) {
 	p, there := m.people[c.Name]
 	if !there {
-		p.Made = m.now
+		p.Created = m.now
 	}
 	if c.Hash != "" {
-		p.Set = m.now
+		p.PasswordSetAt = m.now
 	}
-	if c.Closed != nil {
-		p.Closed = *c.Closed
+	if c.Disabled != nil {
+		p.Disabled = *c.Disabled
 	}
-	if there && (p.Role != c.Role || c.Hash != "" || p.Closed) {
-		leave(users.PersonOf(c.Name), users.Digest{})
+	if there && (p.Role != c.Role || c.Hash != "" || p.Disabled) {
+		leave(users.UserPrincipal(c.Name), users.Digest{})
 	}
 	p.Role = c.Role
 	m.people[c.Name] = p
@@ -238,8 +238,8 @@ func (m *visitors) putPerson(c users.Put, leave func(users.Who, users.Digest)) {
 // visited brings such a command into the model.
 func (m *visitors) visited(index uint64, p proposal, r machine.Reply) {
 	v := m
-	leave := func(who users.Who, but users.Digest) {
-		maps.DeleteFunc(v.sessions, func(d users.Digest, s users.Session) bool { return s.Who == who && d != but })
+	leave := func(who users.Principal, but users.Digest) {
+		maps.DeleteFunc(v.sessions, func(d users.Digest, s users.Session) bool { return s.Principal == who && d != but })
 	}
 	switch c := p.fields.(type) {
 	case users.Put:
@@ -251,45 +251,45 @@ func (m *visitors) visited(index uint64, p proposal, r machine.Reply) {
 		want(r.Err, v.people[c.Name].Role == "", mail.NotFound)
 		if v.people[c.Name].Role != "" {
 			delete(v.people, c.Name)
-			delete(v.factors, users.PersonOf(c.Name))
-			leave(users.PersonOf(c.Name), users.Digest{})
-			v.forgetPasskeys(users.PersonOf(c.Name), users.Digest{})
+			delete(v.factors, users.UserPrincipal(c.Name))
+			leave(users.UserPrincipal(c.Name), users.Digest{})
+			v.forgetPasskeys(users.UserPrincipal(c.Name), users.Digest{})
 		}
 	case users.PutPasskey:
 		v.putPasskey(c, r.Err)
 	case users.RemovePasskey:
-		want(r.Err, v.forgetPasskeys(c.Who, c.Digest) == 0, mail.NotFound)
-	case users.Bring:
+		want(r.Err, v.forgetPasskeys(c.Principal, c.Digest) == 0, mail.NotFound)
+	case users.AssignPartner:
 		_, known := m.accounts[c.Login]
 		want(r.Err, !known || c.Partner != "" && v.people[c.Partner].Role != users.Partner, mail.NotFound)
-	case users.PutFactor:
-		if f := v.factors[c.Who]; c.Secret != "" && f != nil && f.Of == c.Of {
+	case users.PutTOTP:
+		if f := v.factors[c.Principal]; c.Secret != "" && f != nil && f.OwnerCreated == c.OwnerCreated {
 			want(r.Err, true, mail.Exists)
 			return
 		}
-		want(r.Err, c.Secret == "" && v.factors[c.Who] == nil, mail.NotFound)
-		if delete(v.factors, c.Who); c.Secret != "" {
-			v.factors[c.Who] = &users.Factor{Step: c.Step, Spare: c.Spare, Of: c.Of}
+		want(r.Err, c.Secret == "" && v.factors[c.Principal] == nil, mail.NotFound)
+		if delete(v.factors, c.Principal); c.Secret != "" {
+			v.factors[c.Principal] = &users.TOTP{LastStep: c.Step, RecoveryCodes: c.RecoveryCodes, OwnerCreated: c.OwnerCreated}
 		}
-	case users.Try:
+	case users.CountTOTPAttempt:
 		m.try(c, r.Err)
-	case users.Look:
+	case users.ViewAccount:
 		_, known := m.accounts[c.Login]
 		s := v.sessions[c.Digest]
-		want(r.Err, !known || s.Who == "" || s.Link || s.Until <= m.now, mail.NotFound)
-	case users.Open:
+		want(r.Err, !known || s.Principal == "" || s.Link || s.Expires <= m.now, mail.NotFound)
+	case users.ViewMessage:
 		want(r.Err, c.By == "", mail.Invalid)
-	case users.Leave:
+	case users.EndSessions:
 		answer[int](r)
-		if c.Who != "" {
-			leave(c.Who, c.Digest)
+		if c.Principal != "" {
+			leave(c.Principal, c.Digest)
 		} else {
 			delete(v.sessions, c.Digest)
 		}
 	case users.Expire:
 		answer[int](r)
-		maps.DeleteFunc(v.sessions, func(_ users.Digest, s users.Session) bool { return s.Until <= m.now })
-	case users.Enter:
+		maps.DeleteFunc(v.sessions, func(_ users.Digest, s users.Session) bool { return s.Expires <= m.now })
+	case users.StartSession:
 		m.enter(c, r.Err)
 	case machine.Invite:
 		m.enter(c.Enter, r.Err)
@@ -302,7 +302,7 @@ func (m *visitors) visited(index uint64, p proposal, r machine.Reply) {
 }
 
 func (m *visitors) putPasskey(c users.PutPasskey, err error) {
-	d := users.PasskeyOf(c.ID)
+	d := users.PasskeyDigest(c.ID)
 	switch {
 	case c.Name == "":
 		want(err, true, mail.Invalid)
@@ -310,15 +310,15 @@ func (m *visitors) putPasskey(c users.PutPasskey, err error) {
 		want(err, true, mail.Exists)
 	default:
 		want(err, false, 0)
-		m.passkeys[d] = &users.Passkey{Who: c.Who, Of: c.Of}
+		m.passkeys[d] = &users.Passkey{Principal: c.Principal, OwnerCreated: c.OwnerCreated}
 	}
 }
 
 // forgetPasskeys takes one of somebody, or all, and says how many.
-func (m *visitors) forgetPasskeys(who users.Who, one users.Digest) int {
+func (m *visitors) forgetPasskeys(who users.Principal, one users.Digest) int {
 	before := len(m.passkeys)
 	maps.DeleteFunc(m.passkeys, func(d users.Digest, p *users.Passkey) bool {
-		return p.Who == who && (one == users.Digest{} || one == d)
+		return p.Principal == who && (one == users.Digest{} || one == d)
 	})
 	return before - len(m.passkeys)
 }
@@ -329,8 +329,8 @@ func (m *visitors) checkVisitors(node *replica) {
 	rows, n := (users.Reader{R: node.store}), 0
 	for s := range rows.Sessions("", &err) {
 		was, there := m.sessions[s.Digest]
-		if !there || was.Who != s.Who || was.Until != s.Until || was.Link != s.Link {
-			fail(0, "the session %x of %s never began, or has ended: %v", s.Digest[:2], s.Who, was)
+		if !there || was.Principal != s.Principal || was.Expires != s.Expires || was.Link != s.Link {
+			fail(0, "the session %x of %s never began, or has ended: %v", s.Digest[:2], s.Principal, was)
 		}
 		n++
 	}
@@ -340,8 +340,8 @@ func (m *visitors) checkVisitors(node *replica) {
 	}
 	n = 0
 	for p := range rows.Passkeys("", &err) {
-		if was := m.passkeys[p.Digest]; was == nil || was.Who != p.Who || was.Asked != p.Asked {
-			fail(0, "the passkey %x of %s was never added, or was removed: %v", p.Digest[:2], p.Who, was)
+		if was := m.passkeys[p.Digest]; was == nil || was.Principal != p.Principal || was.LastChallenge != p.LastChallenge {
+			fail(0, "the passkey %x of %s was never added, or was removed: %v", p.Digest[:2], p.Principal, was)
 		}
 		n++
 	}

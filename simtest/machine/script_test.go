@@ -126,9 +126,9 @@ func (s *script) reply(r machine.Reply) string {
 			return "stale"
 		}
 		return fmt.Sprintf("%d left, next %s", v.Remaining, s.time(v.Next))
-	case directory.Seen:
+	case directory.EventResult:
 		return fmt.Sprintf("%s, %d queued", v.Outcome(), v.Queued)
-	case []directory.Put:
+	case []directory.PutResult:
 		return fmt.Sprintf("version %d", v[0].Version)
 	}
 	var parts []string

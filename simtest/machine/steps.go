@@ -43,7 +43,7 @@ func (g *accountGenerator) putAccount(login mail.Login, quota int64) proposal {
 }
 
 func (t *town) putDomain(login mail.Login) proposal {
-	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t.rng, directory.KindPush, directory.KindBox, directory.KindCatchAll)}
+	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t.rng, directory.KindPush, directory.KindMailbox, directory.KindCatchAll)}
 	setter := directory.RouteUnstated
 	if d.Kind == directory.KindPush {
 		d.Route.Host = "mail." + string(d.Name)
@@ -178,7 +178,7 @@ func (t *town) draw() proposal {
 		return proposal{fields: directory.RemoveDomain{Name: mail.Domain(pick(t.rng, logins...)) + ".example", By: "op"}}
 	case n < 99:
 		c := directory.RemoveAccount{Login: pick(t.rng, logins...), By: "op"}
-		c.KeepsUsage = t.upgraded() && t.rng.IntN(4) > 0
+		c.KeepUsage = t.upgraded() && t.rng.IntN(4) > 0
 		return proposal{fields: c}
 	case n > 116 && t.upgraded():
 		if t.rng.IntN(2) == 0 {
@@ -321,7 +321,7 @@ func (g *accountGenerator) login() proposal {
 		e.Login = ""
 	}
 	if g.number%2 == 0 { // newer builds
-		e.At, e.Line = mail.Time(g.number)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", g.number%3)
+		e.At, e.MultiSessionID = mail.Time(g.number)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", g.number%3)
 		return proposal{fields: e.Timed()}
 	}
 	return proposal{fields: e}

@@ -47,7 +47,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.clients.putServer(c, r.Err)
 	case relay.RemoveServer:
 		m.clients.removeServer(c, r.Err)
-	case users.Put, users.Remove, users.Enter, users.Leave, users.Look, users.Try, users.PutFactor, users.Bring, users.Expire, users.Open, users.PutPasskey, users.RemovePasskey, machine.Invite:
+	case users.Put, users.Remove, users.StartSession, users.EndSessions, users.ViewAccount, users.CountTOTPAttempt, users.PutTOTP, users.AssignPartner, users.Expire, users.ViewMessage, users.PutPasskey, users.RemovePasskey, machine.Invite:
 		m.visitors.visited(index, p, r)
 	case folders.Index, folders.SetCluster, folders.Manage, folders.StoreFlags, folders.Delete, folders.Transfer, folders.Append, folders.AcquireLease, folders.RenewLease, folders.ReleaseLease:
 		m.mailbox.collected(index, p, r)
@@ -147,22 +147,22 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.pay(c.Key, waived, r.Err)
 	case directory.Event:
 		m.spool.login(c, r)
-	case directory.Timed:
+	case directory.TimedEvent:
 		m.spool.login(c.Event, r)
 	case machine.Order:
 		m.order(index, c, p.beside, r)
 	case directory.Announce:
 		m.announcements.announce(c, r.Err)
-	case directory.Withdraw:
+	case directory.WithdrawAnnouncement:
 		m.announcements.withdraw(c, r.Err)
 	case machine.Inform:
 		m.announcements.inform(index, c, p.beside, r)
-	case directory.ExpireAnnounced:
+	case directory.ExpireAnnouncements:
 		m.announcements.expireAnnounced(answer[int](r))
 	case directory.PutAccounts:
-		m.putAccounts(c, answer[[]directory.Put](r))
+		m.putAccounts(c, answer[[]directory.PutResult](r))
 	case directory.PutDomains:
-		m.putDomains(c, answer[[]directory.Put](r))
+		m.putDomains(c, answer[[]directory.PutResult](r))
 	case directory.ExpireDomains, directory.PurgeDomain, screenedReassign:
 		m.ownership.changedOwnership(index, p, r)
 	case directory.RemoveAccount:

@@ -63,7 +63,7 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := dnsrecords.Of("example.net", d.ActiveKey())
+	all, err := dnsrecords.DKIMRecords("example.net", d.ActiveKey())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func TestRadclientRestartsAnAccessServer(t *testing.T) {
 		}
 	}
 	o.until("start jansen", "off", "on", "start jansen")
-	if p := o.presence(); !p.Online || p.Doubles != 0 {
+	if p := o.presence(); !p.Online || p.DuplicateLogins != 0 {
 		t.Errorf("presence %+v", p)
 	}
 }

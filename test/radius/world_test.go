@@ -39,11 +39,11 @@ type office struct {
 	closed bool     // nothing is committed
 }
 
-func (o *office) Login(_ context.Context, e directory.Event) (directory.Seen, error) {
+func (o *office) Login(_ context.Context, e directory.Event) (directory.EventResult, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
-		return directory.Seen{}, mail.Fail(mail.Unavailable, "the office is closed")
+		return directory.EventResult{}, mail.Fail(mail.Unavailable, "the office is closed")
 	}
 	tx := o.store.Begin()
 	seen, err := e.Apply(tx, mail.At(time.Now()), 0)

@@ -6,18 +6,18 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// ForgetPasskeys removes so many of all, for a release that does not know them; it says how many.
-func ForgetPasskeys(tx kv.Tx, most int) (n int, err error) {
-	var gone [][]byte
-	for _, rows := range []string{passkeyRows, deviceRows} {
-		for k := range tx.Scan([]byte(rows), kv.PrefixEnd([]byte(rows)), &err) {
-			if len(gone) == most {
+// DeletePasskeys removes so many of all, for a release that does not know them; it says how many.
+func DeletePasskeys(tx kv.Tx, limit int) (n int, err error) {
+	var keys [][]byte
+	for _, prefix := range []string{passkeyPrefix, passkeyIndexPrefix} {
+		for k := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+			if len(keys) == limit {
 				break
 			}
-			gone = append(gone, bytes.Clone(k))
+			keys = append(keys, bytes.Clone(k))
 		}
 	}
-	for _, k := range gone {
+	for _, k := range keys {
 		if err := tx.Delete(k); err != nil {
 			return n, err
 		}
@@ -36,10 +36,10 @@ func EndNewerSessions(tx kv.Tx, limit int) (n int, err error) {
 			}
 		}
 	}
-	err = unlessBroken(err)
+	err = ignoreUndecodable(err)
 	for i := range newer {
 		if err == nil {
-			err = end(tx, &newer[i])
+			err = deleteSession(tx, &newer[i])
 		}
 	}
 	return len(newer), err

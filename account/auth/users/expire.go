@@ -8,8 +8,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxExpired bounds one Expire.
-const MaxExpired = 2000
+// MaxExpireBatch bounds one Expire.
+const MaxExpireBatch = 2000
 
 // Expire removes sessions that have ended, and what accounts that have gone have left.
 type Expire struct {
@@ -18,41 +18,41 @@ type Expire struct {
 
 // Apply does it, and says how many it were. made is when an account was made; 0: there is none. What is kept of
 // an account whose row is damaged (mail.Broken) stays.
-func (c Expire) Apply(tx kv.Tx, now mail.Time, made func(mail.Login) (mail.Time, error)) (int, error) {
-	if c.Limit < 1 || c.Limit > MaxExpired {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpired))
+func (c Expire) Apply(tx kv.Tx, now mail.Time, createdAt func(mail.Login) (mail.Time, error)) (int, error) {
+	if c.Limit < 1 || c.Limit > MaxExpireBatch {
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpireBatch))
 	}
-	ended, err := c.sessions(tx, now)
+	ended, err := c.pruneSessions(tx, now)
 	if err != nil {
 		return 0, err
 	}
-	left, err := c.left(tx, made)
+	orphans, err := c.pruneOrphans(tx, createdAt)
 	if err != nil {
-		return ended + left, err
+		return ended + orphans, err
 	}
-	keys, err := c.passkeys(tx, made)
-	return ended + left + keys, err
+	passkeys, err := c.prunePasskeys(tx, createdAt)
+	return ended + orphans + passkeys, err
 }
 
-// passkeys removes those of accounts that are not there any more.
-func (c Expire) passkeys(tx kv.Tx, made func(mail.Login) (mail.Time, error)) (n int, err error) {
-	var gone []Passkey
+// prunePasskeys removes those of accounts that are not there any more.
+func (c Expire) prunePasskeys(tx kv.Tx, createdAt func(mail.Login) (mail.Time, error)) (n int, err error) {
+	var stale []Passkey
 	for p := range (Reader{tx}).Passkeys(kindAccount, &err) {
-		is, merr := made(p.Who.Account())
-		if unlessBroken(merr) != nil {
-			return 0, merr
+		created, lookupErr := createdAt(p.Principal.Account())
+		if ignoreUndecodable(lookupErr) != nil {
+			return 0, lookupErr
 		}
-		if merr == nil && is != p.Of {
-			if gone = append(gone, p); len(gone) == c.Limit {
+		if lookupErr == nil && created != p.OwnerCreated {
+			if stale = append(stale, p); len(stale) == c.Limit {
 				break
 			}
 		}
 	}
-	if err = unlessBroken(err); err != nil {
+	if err = ignoreUndecodable(err); err != nil {
 		return 0, err
 	}
-	for i := range gone {
-		if err := dropPasskey(tx, gone[i].Who, gone[i].Digest); err != nil {
+	for i := range stale {
+		if err := deletePasskey(tx, stale[i].Principal, stale[i].Digest); err != nil {
 			return n, err
 		}
 		n++
@@ -60,20 +60,20 @@ func (c Expire) passkeys(tx kv.Tx, made func(mail.Login) (mail.Time, error)) (n 
 	return n, nil
 }
 
-func (c Expire) sessions(tx kv.Tx, now mail.Time) (n int, err error) {
-	var over []Session
+func (c Expire) pruneSessions(tx kv.Tx, now mail.Time) (n int, err error) {
+	var expired []Session
 	for s := range (Reader{tx}).Sessions("", &err) {
-		if s.Until <= now {
-			if over = append(over, s); len(over) == c.Limit {
+		if s.Expires <= now {
+			if expired = append(expired, s); len(expired) == c.Limit {
 				break
 			}
 		}
 	}
-	if err = unlessBroken(err); err != nil {
+	if err = ignoreUndecodable(err); err != nil {
 		return 0, err
 	}
-	for i := range over {
-		if err := end(tx, &over[i]); err != nil {
+	for i := range expired {
+		if err := deleteSession(tx, &expired[i]); err != nil {
 			return n, err
 		}
 		n++
@@ -81,50 +81,50 @@ func (c Expire) sessions(tx kv.Tx, now mail.Time) (n int, err error) {
 	return n, nil
 }
 
-// left removes factors and partners of accounts that are not there any more.
-func (c Expire) left(tx kv.Tx, made func(mail.Login) (mail.Time, error)) (int, error) {
-	var gone [][]byte
-	find := func(rows string, stays func(value []byte, made mail.Time) (bool, error)) (err error) {
-		for k, v := range tx.Scan([]byte(rows), kv.PrefixEnd([]byte(rows)), &err) {
-			if len(gone) >= c.Limit {
+// pruneOrphans removes factors and partners of accounts that are not there any more.
+func (c Expire) pruneOrphans(tx kv.Tx, createdAt func(mail.Login) (mail.Time, error)) (int, error) {
+	var stale [][]byte
+	collect := func(prefix string, keep func(value []byte, createdAt mail.Time) (bool, error)) (err error) {
+		for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+			if len(stale) >= c.Limit {
 				break
 			}
-			is, err := made(mail.Login(k[len(rows):]))
-			if unlessBroken(err) != nil {
+			created, err := createdAt(mail.Login(k[len(prefix):]))
+			if ignoreUndecodable(err) != nil {
 				return err
 			}
 			if err != nil {
 				continue
 			}
-			if ok, err := stays(v, is); err != nil {
+			if ok, err := keep(v, created); err != nil {
 				return err
 			} else if !ok {
-				gone = append(gone, bytes.Clone(k))
+				stale = append(stale, bytes.Clone(k))
 			}
 		}
 		return err
 	}
 	// A row that does not decode stays: whoever needs it hears of it.
-	if err := find(factorRows+kindAccount, func(v []byte, made mail.Time) (bool, error) {
-		var f Factor
-		return kv.Decode(v, &f) != nil || f.Of == made, nil
+	if err := collect(totpPrefix+kindAccount, func(v []byte, createdAt mail.Time) (bool, error) {
+		var f TOTP
+		return kv.Decode(v, &f) != nil || f.OwnerCreated == createdAt, nil
 	}); err != nil {
 		return 0, err
 	}
-	if err := find(broughtRows, func(v []byte, made mail.Time) (bool, error) {
-		var b Brought
-		if kv.Decode(v, &b) != nil {
+	if err := collect(referralPrefix, func(v []byte, createdAt mail.Time) (bool, error) {
+		var ref Referral
+		if kv.Decode(v, &ref) != nil {
 			return true, nil
 		}
-		return b.counts(tx, made)
+		return ref.isCurrent(tx, createdAt)
 	}); err != nil {
 		return 0, err
 	}
-	for _, k := range gone {
-		if login, ok := bytes.CutPrefix(k, []byte(broughtRows)); ok {
-			b, err := Reader{tx}.Brought(mail.Login(login))
-			if err == nil && b != nil {
-				err = tx.Delete(partnerKey(b.Partner, mail.Login(login)))
+	for _, k := range stale {
+		if login, ok := bytes.CutPrefix(k, []byte(referralPrefix)); ok {
+			ref, err := Reader{tx}.Referral(mail.Login(login))
+			if err == nil && ref != nil {
+				err = tx.Delete(partnerAccountKey(ref.Partner, mail.Login(login)))
 			}
 			if err != nil {
 				return 0, err
@@ -134,5 +134,5 @@ func (c Expire) left(tx kv.Tx, made func(mail.Login) (mail.Time, error)) (int, e
 			return 0, err
 		}
 	}
-	return len(gone), nil
+	return len(stale), nil
 }

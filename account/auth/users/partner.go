@@ -8,97 +8,99 @@ import (
 	"bsmtpd/mail"
 )
 
-// Brought says that an account is a partner's customer.
-type Brought struct {
-	Partner string    `cbor:"1,keyasint"`
-	Of      mail.Time `cbor:"2,keyasint"` // when the account was made
-	Since   mail.Time `cbor:"3,keyasint"`
-	To      mail.Time `cbor:"4,keyasint,omitempty"` // when the partner was added: a later one of that name has nobody
+// Referral says that an account is a partner's customer.
+type Referral struct {
+	Partner        string    `cbor:"1,keyasint"`
+	AccountCreated mail.Time `cbor:"2,keyasint"` // when the account was made
+	Since          mail.Time `cbor:"3,keyasint"`
+	PartnerCreated mail.Time `cbor:"4,keyasint,omitempty"` // when the partner was added: a later one of that name has nobody
 }
 
-func broughtKey(login mail.Login) []byte { return []byte(broughtRows + string(login)) }
+func referralKey(login mail.Login) []byte { return []byte(referralPrefix + string(login)) }
 
-func partnerOf(name string) []byte { return append([]byte(partnerRows+name), 0) }
+func partnerAccountsPrefix(name string) []byte { return append([]byte(partnerIndexPrefix+name), 0) }
 
-func partnerKey(name string, login mail.Login) []byte { return append(partnerOf(name), login...) }
+func partnerAccountKey(name string, login mail.Login) []byte {
+	return append(partnerAccountsPrefix(name), login...)
+}
 
-// Bring gives an account to a partner, or with an empty one to nobody.
-type Bring struct {
+// AssignPartner gives an account to a partner, or with an empty one to nobody.
+type AssignPartner struct {
 	Login   mail.Login `cbor:"1,keyasint"`
 	Partner string     `cbor:"2,keyasint,omitempty"`
 	By      string     `cbor:"3,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
-func (Bring) NoResult() {}
+func (AssignPartner) NoResult() {}
 
 // Apply does it; of is when the account was made. was is the partner that it had.
-func (c Bring) Apply(tx kv.Tx, now, of mail.Time) (was string, err error) {
-	old, err := Reader{tx}.Brought(c.Login)
-	if err = unlessBroken(err); err != nil {
+func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous string, err error) {
+	old, err := Reader{tx}.Referral(c.Login)
+	if err = ignoreUndecodable(err); err != nil {
 		return "", err
 	}
 	if old != nil {
-		if err := tx.Delete(partnerKey(old.Partner, c.Login)); err != nil {
+		if err := tx.Delete(partnerAccountKey(old.Partner, c.Login)); err != nil {
 			return "", err
 		}
-		if ok, err := old.counts(tx, of); err != nil {
+		if ok, err := old.isCurrent(tx, accountCreated); err != nil {
 			return "", err
 		} else if ok {
-			was = old.Partner
+			previous = old.Partner
 		}
 	}
 	if c.Partner == "" {
-		return was, tx.Delete(broughtKey(c.Login))
+		return previous, tx.Delete(referralKey(c.Login))
 	}
-	p, err := Reader{tx}.Person(c.Partner)
+	p, err := Reader{tx}.User(c.Partner)
 	if err == nil && (p == nil || p.Role != Partner) {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no partner %.80q", c.Partner))
 	}
 	if err == nil {
-		err = tx.Set(partnerKey(c.Partner, c.Login), nil)
+		err = tx.Set(partnerAccountKey(c.Partner, c.Login), nil)
 	}
 	if err != nil {
 		return "", err
 	}
-	return was, referralTable.Put(tx, broughtKey(c.Login), Brought{Partner: c.Partner, Of: of, Since: now, To: p.Made})
+	return previous, referralTable.Put(tx, referralKey(c.Login), Referral{Partner: c.Partner, AccountCreated: accountCreated, Since: now, PartnerCreated: p.Created})
 }
 
-// counts reports whether account and partner are still those that it was said of. of is when the
+// isCurrent reports whether account and partner are still those that it was said of. of is when the
 // account was made.
-func (b *Brought) counts(r kv.Reader, of mail.Time) (bool, error) {
-	p, err := Reader{r}.Person(b.Partner)
-	return p != nil && p.Role == Partner && p.Made == b.To && b.Of == of, unlessBroken(err)
+func (ref *Referral) isCurrent(r kv.Reader, accountCreated mail.Time) (bool, error) {
+	p, err := Reader{r}.User(ref.Partner)
+	return p != nil && p.Role == Partner && p.Created == ref.PartnerCreated && ref.AccountCreated == accountCreated, ignoreUndecodable(err)
 }
 
 // PartnerOf is the name of the partner whose customer an account is; empty: it is nobody's. of is when
 // the account was made.
-func (r Reader) PartnerOf(login mail.Login, of mail.Time) (string, error) {
-	b, err := r.Brought(login)
-	if err != nil || b == nil {
+func (r Reader) PartnerOf(login mail.Login, accountCreated mail.Time) (string, error) {
+	ref, err := r.Referral(login)
+	if err != nil || ref == nil {
 		return "", err
 	}
-	if ok, err := b.counts(r.R, of); err != nil || !ok {
+	if ok, err := ref.isCurrent(r.R, accountCreated); err != nil || !ok {
 		return "", err
 	}
-	return b.Partner, nil
+	return ref.Partner, nil
 }
 
-// Brought is what was said of an account, be it there or not; nil: nothing.
-func (r Reader) Brought(login mail.Login) (*Brought, error) {
-	return referralTable.Get(r.R, broughtKey(login))
+// Referral is what was said of an account, be it there or not; nil: nothing.
+func (r Reader) Referral(login mail.Login) (*Referral, error) {
+	return referralTable.Get(r.R, referralKey(login))
 }
 
 // Customers gives the accounts of a partner after a login, by login. Some may have gone since.
 func (r Reader) Customers(partner string, after mail.Login, errp *error) iter.Seq[mail.Login] {
 	return func(yield func(mail.Login) bool) {
-		rows := partnerOf(partner)
-		lower := rows
+		prefix := partnerAccountsPrefix(partner)
+		lower := prefix
 		if after != "" {
-			lower = append(partnerKey(partner, after), 0)
+			lower = append(partnerAccountKey(partner, after), 0)
 		}
-		for k := range r.R.Scan(lower, kv.PrefixEnd(rows), errp) {
-			if !yield(mail.Login(k[len(rows):])) {
+		for k := range r.R.Scan(lower, kv.PrefixEnd(prefix), errp) {
+			if !yield(mail.Login(k[len(prefix):])) {
 				return
 			}
 		}

@@ -7,35 +7,35 @@ import (
 	"bsmtpd/mail"
 )
 
-// credentialsSince is the protocol version from which a session records the credential that opened it.
-const credentialsSince = 15
+// credentialsVersion is the protocol version from which a session records the credential that opened it.
+const credentialsVersion = 15
 
 func (s *Session) recordsCredential() bool {
-	return len(s.Sealed) > 0 || s.Passkey != Digest{} || s.Inherited != 0
+	return len(s.SealedPassword) > 0 || s.Passkey != Digest{} || s.InheritedSince != 0
 }
 
 // Since returns the protocol version that the command's fields need, or 0 if any will do.
-func (c Enter) Since() int {
+func (c StartSession) Since() int {
 	if c.Session.recordsCredential() {
-		return credentialsSince
+		return credentialsVersion
 	}
 	return 0
 }
 
 // WithoutCredential returns the command without the fields that record the session's credential, for older members.
-func (c Enter) WithoutCredential() Enter {
-	c.Session.Sealed, c.Session.Passkey, c.Session.Inherited = nil, Digest{}, 0
+func (c StartSession) WithoutCredential() StartSession {
+	c.Session.SealedPassword, c.Session.Passkey, c.Session.InheritedSince = nil, Digest{}, 0
 	return c
 }
 
 // PasskeyRemoved reports whether a session was opened with a passkey that has since been removed. A session that
 // does not record its passkey lasts while the user has any passkey that could have opened it.
 func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {
-	if !s.Keyed {
+	if !s.ViaPasskey {
 		return false, nil
 	}
-	for p := range r.Passkeys(s.Who, &err) {
-		if p.Of == s.Of && p.Since <= s.Since && (s.Passkey == p.Digest || s.Passkey == Digest{}) {
+	for p := range r.Passkeys(s.Principal, &err) {
+		if p.OwnerCreated == s.OwnerCreated && p.Created <= s.Since && (s.Passkey == p.Digest || s.Passkey == Digest{}) {
 			return false, nil
 		}
 	}
@@ -45,13 +45,13 @@ func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {
 // EndReaderSessions deletes the sessions and login links of the readers whose addresses match.
 func EndReaderSessions(tx kv.Tx, match func(mail.Address) (bool, error)) (err error) {
 	sessions := slices.Collect(Reader{tx}.Sessions(kindReader, &err))
-	if err := unlessBroken(err); err != nil {
+	if err := ignoreUndecodable(err); err != nil {
 		return err
 	}
 	for i := range sessions {
-		ok, err := match(sessions[i].Who.Reader())
+		ok, err := match(sessions[i].Principal.Reader())
 		if err == nil && ok {
-			err = end(tx, &sessions[i])
+			err = deleteSession(tx, &sessions[i])
 		}
 		if err != nil {
 			return err

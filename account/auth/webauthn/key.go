@@ -15,43 +15,43 @@ import (
 var Algorithms = [...]int{-8, -7, -257}
 
 const (
-	maxKey       = 2 << 10 // bytes
-	leastRSABits = 2048
-	mostRSABits  = 8192
+	maxKeyBytes = 2 << 10 // bytes
+	minRSABits  = 2048
+	maxRSABits  = 8192
 )
 
 type publicKey struct{ crypto.PublicKey }
 
-func readKey(data []byte) (publicKey, error) {
+func parsePublicKey(data []byte) (publicKey, error) {
 	var k publicKey
-	if len(data) > maxKey {
-		return k, refused("public key too long")
+	if len(data) > maxKeyBytes {
+		return k, errRejected("public key too long")
 	}
 	key, err := x509.ParsePKIXPublicKey(data)
 	if err != nil {
-		return k, refused("malformed public key")
+		return k, errRejected("malformed public key")
 	}
-	good := false
+	supported := false
 	switch key := key.(type) {
 	case ed25519.PublicKey:
-		good = true
+		supported = true
 	case *ecdsa.PublicKey:
-		good = key.Curve == elliptic.P256()
+		supported = key.Curve == elliptic.P256()
 	case *rsa.PublicKey:
 		bits := key.N.BitLen()
-		good = leastRSABits <= bits && bits <= mostRSABits
+		supported = minRSABits <= bits && bits <= maxRSABits
 	}
-	if !good {
-		return k, refused("unsupported public key type")
+	if !supported {
+		return k, errRejected("unsupported public key type")
 	}
 	return publicKey{key}, nil
 }
 
-func (k publicKey) signed(text, signature []byte) bool {
-	sum := sha256.Sum256(text)
+func (k publicKey) verify(message, signature []byte) bool {
+	sum := sha256.Sum256(message)
 	switch key := k.PublicKey.(type) {
 	case ed25519.PublicKey:
-		return ed25519.Verify(key, text, signature)
+		return ed25519.Verify(key, message, signature)
 	case *ecdsa.PublicKey:
 		return ecdsa.VerifyASN1(key, sum[:], signature)
 	case *rsa.PublicKey:

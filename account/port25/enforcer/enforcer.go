@@ -45,7 +45,7 @@ type Deps struct {
 	SendNotice func(context.Context, *port25.Record, port25.Notice) error
 	// Sessions are those of an account, and Login tells of the end of one.
 	Sessions         func(mail.Login) ([]directory.Session, error)
-	RecordLoginEvent func(context.Context, directory.Event) (directory.Seen, error)
+	RecordLoginEvent func(context.Context, directory.Event) (directory.EventResult, error)
 	// Blocklists are the block lists that have an address.
 	Blocklists func(context.Context, netip.Addr) (lists []string, certain bool)
 

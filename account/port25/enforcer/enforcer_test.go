@@ -131,9 +131,9 @@ func withFixture(t *testing.T, c Config, test func(*fixture)) {
 			Sessions: func(mail.Login) ([]directory.Session, error) {
 				return []directory.Session{{NAS: "nas1", ID: "1"}, {NAS: "203.0.113.9", ID: "2"}}, nil
 			},
-			RecordLoginEvent: func(_ context.Context, e directory.Event) (directory.Seen, error) {
+			RecordLoginEvent: func(_ context.Context, e directory.Event) (directory.EventResult, error) {
 				t.Errorf("session %s is taken for ended", e.Session)
-				return directory.Seen{}, nil
+				return directory.EventResult{}, nil
 			},
 			Blocklists: func(context.Context, netip.Addr) ([]string, bool) { return nil, true },
 			Now:        func() mail.Time { return mail.At(time.Now()) }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})

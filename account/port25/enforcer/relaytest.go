@@ -126,7 +126,7 @@ func (e *Enforcer) nextDueServer(acct *directory.Account, interval time.Duration
 		return netip.Addr{}, ignoreNotFound(err)
 	}
 	if rec.Dialup {
-		if sessions, err := e.deps.Sessions(acct.Login); err != nil || !slices.ContainsFunc(sessions, directory.Session.Live) {
+		if sessions, err := e.deps.Sessions(acct.Login); err != nil || !slices.ContainsFunc(sessions, directory.Session.IsOnline) {
 			return netip.Addr{}, err // its turn comes when it is online
 		}
 	}
@@ -150,7 +150,7 @@ func (e *Enforcer) serverAddrs(acct *directory.Account, rec *port25.Record) (add
 		return nil, err
 	}
 	for i := range domains {
-		if a, err := netip.ParseAddr(directory.RouteOf(acct, &domains[i]).Host); err == nil && domains[i].Pushed() {
+		if a, err := netip.ParseAddr(directory.RouteOf(acct, &domains[i]).Host); err == nil && domains[i].IsPushed() {
 			addrs = append(addrs, a)
 		}
 	}

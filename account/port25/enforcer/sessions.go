@@ -34,7 +34,7 @@ func (e *Enforcer) syncFilters(ctx context.Context, rec *port25.Record, now mail
 	sessions, err := e.deps.Sessions(rec.Login)
 	for i := range sessions {
 		s := &sessions[i]
-		if result := rec.Filter.ResultFor(s); result != nil && result.Failure != "" && s.Live() {
+		if result := rec.Filter.ResultFor(s); result != nil && result.Failure != "" && s.IsOnline() {
 			stats.filterFailures++
 		}
 		if rec.Filter.NeedsCoA(s, now) {

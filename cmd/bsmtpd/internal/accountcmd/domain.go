@@ -283,7 +283,7 @@ func domainShow(a *cli.App) *cobra.Command {
 			p.Line("domain", string(d.Name))
 			p.Line("account", string(d.Login))
 			p.Line("kind", a.DisplayName(cli.DomainKindNames, d.Kind))
-			if d.Kind == string(directory.KindBox) {
+			if d.Kind == string(directory.KindMailbox) {
 				p.Line("addresses", takenBy(&d))
 			}
 			p.Line("route", d.Route)

@@ -33,7 +33,7 @@ func (f *kindFlags) addTo(c *cobra.Command) {
 // check validates --kind and replaces "mailbox" with the value that the API uses.
 func (f *kindFlags) check() error {
 	if strings.EqualFold(f.kind, "mailbox") {
-		f.kind = string(directory.KindBox)
+		f.kind = string(directory.KindMailbox)
 	}
 	if _, err := directory.ParseKind(f.kind); err != nil {
 		return cli.Usagef("--kind %s: use push, mailbox or catch-all", f.kind)

@@ -29,7 +29,7 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, addr
 		listed[learned.Local(mail.Address(address))] = true
 	}
 	switch {
-	case d.Kind == string(directory.KindBox):
+	case d.Kind == string(directory.KindMailbox):
 		return fmt.Errorf("%s is a mailbox domain and has no recipient list; to add an address: bsmtpd domain set %[1]s --add-address NAME", domain)
 	case len(listed) > learned.MaxList:
 		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxList)

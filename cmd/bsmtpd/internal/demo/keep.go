@@ -107,7 +107,7 @@ func (t *demoTown) open(address string) error {
 	conf.SMTPD.Postmaster = "postmaster@lijnwerk.example"
 	conf.Login.Radius.Listen, conf.API.Address = "127.0.0.1:0", address
 	conf.API.MXHosts = []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example"}
-	conf.DNSWatch.Every, conf.DNSWatch.Again = 10*time.Minute, 4*time.Second // its page has something to show at once
+	conf.DNSWatch.ScanInterval, conf.DNSWatch.RecheckInterval = 10*time.Minute, 4*time.Second // its page has something to show at once
 	conf.Delivery.Smarthost = t.servers.world.addr
 	conf.Filter.Defaults = []string{"spam=quarantine", "recipients=off", "greylist=off"}
 	conf.Delivery.SourceAddresses = []string{"127.0.0.1"}

@@ -1,0 +1,188 @@
+package directory
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// DomainRecord is a domain as a file tells of it.
+type DomainRecord struct {
+	Domain Domain
+	Position
+	Extra     map[string]string // what the file says in other columns, or in the object "filter"
+	Lifetimes RawLifetimes
+	fields    Fields // of domainColumns
+}
+
+// RawLifetimes is what a file says of how long a domain's mail waits, which is no business of this package; nil: nothing.
+type RawLifetimes struct {
+	DelayAfter *string `json:"delay_after,omitempty"`
+	MaxAge     *string `json:"max_age,omitempty"`
+}
+
+// fillMissing is for a row that leaves out what is empty: an age that it does not name is none.
+func (l RawLifetimes) fillMissing() RawLifetimes {
+	return RawLifetimes{DelayAfter: cmp.Or(l.DelayAfter, new("")), MaxAge: cmp.Or(l.MaxAge, new(""))}
+}
+
+// ExtraColumns are columns that another package knows.
+type ExtraColumns struct {
+	Names []string
+	Check func(map[string]string) error
+	Warn  textfile.Warn // receives notices about unknown columns
+}
+
+func (e *ExtraColumns) check(values map[string]string) error {
+	if len(values) == 0 || e.Check == nil {
+		return nil
+	}
+	return e.Check(values)
+}
+
+// domainColumns are the names of the columns, and of the fields in JSON.
+func domainColumns() []string {
+	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age"}
+}
+
+// Those columns as Fields.
+const (
+	fieldAccount Fields = 2 << iota
+	fieldRoute
+	fieldKind
+	fieldAddresses
+	fieldDelayAfter
+	fieldMaxAge
+)
+
+func (f Fields) when(cond bool) Fields {
+	if cond {
+		return f
+	}
+	return 0
+}
+
+// mergeDomain takes from old what a file has not told of a domain; nil: it is new.
+func mergeDomain(d Domain, present Fields, old *Domain) Domain {
+	if old == nil {
+		old = &Domain{Login: d.Login, Route: d.Route}
+	}
+	if present&fieldAccount == 0 {
+		d.Login = old.Login
+	}
+	if present&fieldRoute == 0 {
+		d.Route = old.Route
+	}
+	if present&fieldKind == 0 {
+		d.Kind = old.Kind
+	}
+	if present&fieldAddresses == 0 && d.Kind == KindMailbox {
+		d.Addresses = old.Addresses
+	}
+	return d
+}
+
+// ReadDomains reads domains from a file, in the manner of ReadRecords.
+func ReadDomains(r io.Reader, name string, format Format, extra ExtraColumns) iter.Seq2[DomainRecord, error] {
+	check := func(rec DomainRecord, err error) (DomainRecord, error) {
+		if err == nil {
+			err = extra.check(rec.Extra)
+		}
+		return rec, err
+	}
+	schema := textfile.Schema{Names: append(domainColumns(), extra.Names...), Similar: map[string]string{
+		"login": "account", "customer": "account", "owner": "account", "transport": "route", "type": "kind",
+	}}
+	layout := csvLayout[DomainRecord]{schema, extra.Warn, func(indexes []int, fields Fields) func([]string) (DomainRecord, error) {
+		parse := domainParser(indexes, fields, extra.Names)
+		return func(cells []string) (DomainRecord, error) { return check(parse(cells)) }
+	}}
+	return readFile(r, name, format, layout, func(line []byte) (DomainRecord, error) { return check(parseDomainJSON(line)) })
+}
+
+// Merge is the domain as it is after the record: what the file has no column for stays as
+// it is in old; nil: there is none, and the file must say whose it is.
+func (r *DomainRecord) Merge(old *Domain) (Domain, error) {
+	d := mergeDomain(r.Domain, r.fields, old)
+	if d.Login == "" {
+		return d, fmt.Errorf("domain %s is new; specify its owner in the account column", d.Name)
+	}
+	return CheckDomain(d)
+}
+
+func domainParser(indexes []int, fields Fields, extra []string) func([]string) (DomainRecord, error) {
+	numBuiltin := len(domainColumns())
+	return func(cells []string) (DomainRecord, error) {
+		var row domainCells
+		extraValues := map[string]string{}
+		for i, c := range indexes {
+			switch {
+			case c >= numBuiltin:
+				extraValues[extra[c-numBuiltin]] = cells[i]
+			case c >= 0:
+				row[c] = cells[i]
+			}
+		}
+		rec, err := newDomainRecord(row, fields)
+		rec.Extra = extraValues
+		return rec, err
+	}
+}
+
+func parseDomainJSON(line []byte) (DomainRecord, error) {
+	var j domainJSON
+	if err := unmarshalStrict(line, &j); err != nil {
+		return DomainRecord{}, err
+	}
+	d, present := j.domain()
+	row := domainCells{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " ")}
+	fields := presentFields(line, domainColumns())&(fieldAccount|fieldRoute) | present
+	if j.Created != nil && j.Changed != nil { // a whole row of "bsmtpd domain list -o json", as in recordJSON
+		fields |= fieldAccount | fieldRoute
+		j.RawLifetimes = j.RawLifetimes.fillMissing()
+	}
+	rec, err := newDomainRecord(row, fields)
+	rec.Extra, rec.Lifetimes = j.Filter, j.RawLifetimes
+	return rec, err
+}
+
+// domainCells are the cells of domainColumns.
+type domainCells [7]string
+
+func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err error) {
+	rec = DomainRecord{Domain: Domain{Name: mail.Domain(row[0])}, fields: fields}
+	if rec.Domain.Name, err = mail.ParseDomain(idn.ToASCII(row[0])); err != nil {
+		return rec, err
+	}
+	if fields&fieldAccount != 0 {
+		if row[1] == "" {
+			return rec, errors.New("the account column is empty; to stop accepting mail for a domain, run: bsmtpd domain remove")
+		}
+		if rec.Domain.Login, err = mail.ParseLogin(row[1]); err != nil {
+			return rec, fmt.Errorf("column account: %w", err)
+		}
+	}
+	if rec.Domain.Route, err = ParseRoute(row[2]); err != nil {
+		return rec, fmt.Errorf("column route: %w", err)
+	}
+	if rec.Domain.Kind, err = ParseKind(row[3]); err != nil {
+		return rec, fmt.Errorf("column kind: %w", err)
+	}
+	if row[4] != "" {
+		rec.Domain.Addresses = splitList(row[4])
+	}
+	if fields&fieldDelayAfter != 0 {
+		rec.Lifetimes.DelayAfter = &row[5]
+	}
+	if fields&fieldMaxAge != 0 {
+		rec.Lifetimes.MaxAge = &row[6]
+	}
+	return rec, nil
+}

@@ -1,0 +1,369 @@
+package directory
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/netip"
+	"strings"
+	"unicode/utf8"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// recordJSON is a Record in JSON: the account's fields, and its domains beside
+// them. All are written, for what is left out stays as it is when the file is read.
+type recordJSON struct {
+	Login     mail.Login   `json:"login"`
+	Addresses []netip.Addr `json:"addresses"`
+	Plan      Plan         `json:"plan"`
+	Quota     quotaJSON    `json:"quota"`
+	Contact   mail.Address `json:"contact"`
+	Locale    Locale       `json:"locale"`
+	Access    Access       `json:"access"`
+	Inactive  boolOrString `json:"inactive"`
+	Route     Route        `json:"route"`
+	Aliases   []string     `json:"aliases"`
+	Filtered  boolOrString `json:"filtered"`
+	Domains   []domainJSON `json:"domains"`
+
+	// An object that tells all else, as an exported one does, tells all of these, too.
+	Filter map[string]string `json:"filter"`
+
+	// What "bsmtpd account show -o json" tells beside them is read and passed over.
+	Version    json.RawMessage `json:"version,omitempty"`
+	Created    json.RawMessage `json:"created,omitempty"`
+	Changed    json.RawMessage `json:"changed,omitempty"`
+	QuotaBytes json.RawMessage `json:"quota_bytes,omitempty"`
+	UsedBytes  json.RawMessage `json:"used_bytes,omitempty"`
+	Messages   json.RawMessage `json:"messages,omitempty"`
+}
+
+// isListOutput reports what "bsmtpd account list -o json" wrote: it leaves out what is empty.
+func (j *recordJSON) isListOutput() bool { return j.Created != nil && j.Changed != nil }
+
+type domainJSON struct {
+	Name  mail.Domain `json:"domain"`
+	Route *Route      `json:"route"` // nil: not told
+
+	// Not written for a domain that is pushed, which older builds can read then.
+	Kind         *DomainKind `json:"kind,omitempty"`
+	Addresses    []string    `json:"addresses,omitempty"`
+	RawLifetimes             // likewise, for one that has none
+
+	Filter map[string]string `json:"filter"`
+
+	Login   mail.Login      `json:"account,omitempty"` // of domains alone
+	Version json.RawMessage `json:"version,omitempty"` // as of recordJSON
+	Created json.RawMessage `json:"created,omitempty"`
+	Changed json.RawMessage `json:"changed,omitempty"`
+}
+
+// domain is what the object says of the route and the kind, and which of it. Who names the kind has told all
+// addresses: an export leaves out a list that is empty.
+func (j *domainJSON) domain() (Domain, Fields) {
+	d := Domain{Name: j.Name, Addresses: j.Addresses}
+	if j.Route != nil {
+		d.Route = *j.Route
+	}
+	if j.Kind != nil {
+		d.Kind = *j.Kind
+	} else if len(j.Addresses) > 0 {
+		d.Kind = KindMailbox // to check them by; whether it is one is seen later
+	}
+	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil)
+}
+
+// quotaJSON is read from a number of bytes or a text such as "20MiB".
+type quotaJSON int64
+
+func (q *quotaJSON) UnmarshalJSON(b []byte) error {
+	if len(b) > 0 && b[0] == '"' {
+		var s string
+		if err := json.Unmarshal(b, &s); err != nil {
+			return err
+		}
+		n, err := mail.ParseQuota(s)
+		*q = quotaJSON(n)
+		return err
+	}
+	var n int64
+	if err := json.Unmarshal(b, &n); err != nil {
+		return err
+	}
+	*q = quotaJSON(n)
+	return nil
+}
+
+// boolOrString is a text, or true or false.
+type boolOrString string
+
+func (s *boolOrString) UnmarshalJSON(b []byte) error {
+	switch string(b) {
+	case "true", "false", "0", "1":
+		*s = boolOrString(b)
+		return nil
+	}
+	return json.Unmarshal(b, (*string)(s))
+}
+
+// MarshalJSON writes true and false as such.
+func (s boolOrString) MarshalJSON() ([]byte, error) {
+	if s == "true" || s == "false" {
+		return []byte(s), nil
+	}
+	return json.Marshal(string(s))
+}
+
+// readJSON reads one object from each line, or those of a list or of several lines each, as
+// jq writes them.
+func readJSON[T any](r io.Reader, name string, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
+	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
+	for n := 1; ; n++ { // the first that is not white space stands within the buffer, or the file is none of ours
+		b, err := in.Peek(n)
+		switch {
+		case err != nil:
+		case strings.ContainsRune(" \t\n", rune(b[n-1])):
+			continue
+		case b[n-1] == '[', b[n-1] == '{' && isLoneBrace(in, n):
+			return readJSONValues(in, name, b[n-1] == '[', parse)
+		}
+		return readJSONLines(in, name, parse)
+	}
+}
+
+// isLoneBrace reports whether nothing but the opening brace stands on a line.
+func isLoneBrace(in *bufio.Reader, n int) bool {
+	for n++; ; n++ {
+		b, err := in.Peek(n)
+		if err != nil || b[n-1] == '\n' {
+			return err == nil
+		}
+		if b[n-1] != ' ' && b[n-1] != '\t' {
+			return false
+		}
+	}
+}
+
+func readJSONLines[T any](r io.Reader, name string, parse func(line []byte) (T, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		lines := bufio.NewScanner(r)
+		lines.Buffer(make([]byte, 0, 64<<10), MaxRecordBytes)
+		n := 0
+		for lines.Scan() {
+			n++
+			if len(bytes.TrimSpace(lines.Bytes())) == 0 {
+				continue
+			}
+			rec, err := parse(lines.Bytes())
+			if err != nil {
+				err = &LineError{File: name, Line: n, Err: err}
+			}
+			if !yield(withLine(rec, n), err) {
+				return
+			}
+		}
+		if err := lines.Err(); err != nil {
+			if errors.Is(err, bufio.ErrTooLong) {
+				err = fmt.Errorf("the line is longer than %s", mail.Size(MaxRecordBytes))
+			}
+			var zero T
+			yield(zero, &LineError{File: name, Line: n + 1, Err: err, Fatal: true})
+		}
+	}
+}
+
+// readJSONValues reads objects that stand in a list, or behind each other.
+func readJSONValues[T any](r io.Reader, name string, isArray bool, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		lines := &lineCounter{r: r}
+		budget := textfile.NewBudget(lines, MaxRecordBytes)
+		dec := json.NewDecoder(budget)
+		var zero T
+		var err error
+		if isArray {
+			_, err = dec.Token()
+		}
+		for err == nil && dec.More() {
+			budget.Refill()
+			var object json.RawMessage
+			if err = dec.Decode(&object); err != nil {
+				break
+			}
+			rec, perr := parse(object)
+			if perr != nil {
+				perr = &LineError{File: name, Line: lines.lineAt(dec.InputOffset()), Err: perr}
+			}
+			if !yield(withLine(rec, lines.lineAt(dec.InputOffset())), perr) {
+				return
+			}
+		}
+		if err == nil && isArray {
+			_, err = dec.Token()
+		}
+		if err != nil {
+			offset := dec.InputOffset()
+			if syntaxErr := new(json.SyntaxError); errors.As(err, &syntaxErr) {
+				offset = max(offset, syntaxErr.Offset)
+			}
+			yield(zero, &LineError{File: name, Line: lines.lineAt(offset), Err: err, Fatal: true})
+		}
+	}
+}
+
+// lineCounter knows where the lines end that were read and not yet asked for.
+type lineCounter struct {
+	r           io.Reader
+	offset      int64
+	lineEnds    []int64
+	linesPassed int
+}
+
+func (l *lineCounter) Read(p []byte) (int, error) {
+	n, err := l.r.Read(p)
+	for i, c := range p[:n] {
+		if c == '\n' {
+			l.lineEnds = append(l.lineEnds, l.offset+int64(i))
+		}
+	}
+	l.offset += int64(n)
+	return n, err
+}
+
+// lineAt is the line of a place. Places are asked for in order.
+func (l *lineCounter) lineAt(offset int64) int {
+	for len(l.lineEnds) > 0 && l.lineEnds[0] < offset {
+		l.lineEnds = l.lineEnds[1:]
+		l.linesPassed++
+	}
+	return l.linesPassed + 1
+}
+
+// parseJSON reads an account. others are the names of what can stand in its filter.
+func parseJSON(line []byte, extra []string) (Record, error) {
+	var j recordJSON
+	if err := unmarshalStrict(line, &j); err != nil {
+		return Record{}, err
+	}
+	rec := Record{Account: Account{Login: trimSpace(j.Login), Addresses: j.Addresses, Plan: normalizeEnum(j.Plan), Quota: int64(j.Quota), Contact: trimSpace(j.Contact),
+		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases}, Filter: j.Filter}
+	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // programs write what they mean
+		rec.Account.Inactive = reason
+	} else if err := setInactive(&rec, reason); err != nil {
+		return Record{}, err
+	}
+	if err := setFiltered(&rec, string(trimSpace(j.Filtered))); err != nil {
+		return Record{}, fmt.Errorf("filtered: %w", err)
+	}
+	rec.Fields = presentFields(line, columnNames())
+	for _, d := range j.Domains {
+		rec.addDomain(d.domain())
+		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // as an export has it
+			d.RawLifetimes = d.RawLifetimes.fillMissing()
+		}
+		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonical says what is wrong with it
+		if d.RawLifetimes != (RawLifetimes{}) {
+			if rec.Lifetimes == nil {
+				rec.Lifetimes = map[mail.Domain]RawLifetimes{}
+			}
+			rec.Lifetimes[name] = d.RawLifetimes
+		}
+		if d.Filter != nil {
+			if rec.DomainFilters == nil {
+				rec.DomainFilters = map[mail.Domain]map[string]string{}
+			}
+			rec.DomainFilters[name] = d.Filter
+		}
+	}
+	if rec.Fields == AllFields() {
+		fillMissingColumns(rec.Filter, extra)
+		for _, values := range rec.DomainFilters { //deterministic: each is on its own
+			fillMissingColumns(values, extra)
+		}
+	}
+	if j.isListOutput() {
+		rec.Fields = AllFields()
+	}
+	return canonicalize(rec)
+}
+
+// fillMissingColumns adds what a set leaves out; nil: the file does not speak of it.
+func fillMissingColumns(values map[string]string, names []string) {
+	for _, name := range names {
+		if _, present := values[name]; values != nil && !present {
+			values[name] = ""
+		}
+	}
+}
+
+func trimSpace[S ~string](s S) S { return S(strings.TrimSpace(string(s))) }
+
+// normalizeEnum is one of a fixed list, which people write in capitals, too.
+func normalizeEnum[S ~string](s S) S { return trimSpace(S(strings.ToLower(string(s)))) }
+
+// presentFields tells which of the known names an object has.
+func presentFields(object []byte, known []string) (fields Fields) {
+	var given map[string]json.RawMessage
+	if json.Unmarshal(object, &given) != nil {
+		return 0 // it was read before
+	}
+	for i, name := range known {
+		for key := range given { //deterministic: the result is a set
+			if strings.EqualFold(key, name) { // as encoding/json matches names
+				fields |= 1 << i
+			}
+		}
+	}
+	return fields
+}
+
+func toRecordJSON(rec Record) recordJSON {
+	a := rec.Account
+	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
+		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
+	if a.Filtered {
+		j.Filtered = "true"
+	}
+	if j.Addresses == nil {
+		j.Addresses = []netip.Addr{}
+	}
+	if j.Aliases == nil {
+		j.Aliases = []string{}
+	}
+	if j.Filter == nil {
+		j.Filter = map[string]string{}
+	}
+	for _, d := range rec.Domains {
+		dj := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.DomainFilters[d.Name], RawLifetimes: rec.Lifetimes[d.Name]}
+		if !d.IsPushed() {
+			dj.Kind, dj.Addresses = &d.Kind, d.Addresses
+		}
+		if dj.Filter == nil {
+			dj.Filter = map[string]string{}
+		}
+		j.Domains = append(j.Domains, dj)
+	}
+	return j
+}
+
+// unmarshalStrict reads exactly one value, all of whose fields must be known.
+func unmarshalStrict(data []byte, v any) error {
+	if !utf8.Valid(data) {
+		return errors.New("not UTF-8 text; save the file as UTF-8, or convert it with iconv")
+	}
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(v); err != nil {
+		return err
+	}
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("unexpected data after the JSON object")
+	}
+	return nil
+}

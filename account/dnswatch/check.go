@@ -1,0 +1,147 @@
+package dnswatch
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/relay"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// checkTimeout is what one resolver gets for one question: enough to ask it a second time.
+const checkTimeout = 8 * time.Second
+
+// What is kept of a stranger's records.
+const (
+	maxFoundRecords = 10
+	maxRecordBytes  = 500 // bytes
+)
+
+// recordCheck is about one record. judge gives its verdict, what is found and what is wanted.
+type recordCheck struct {
+	topic    findings.RecordKind
+	name     string
+	evaluate func(context.Context, host.DNS) findings.Finding
+}
+
+// CheckDomain says what stands in DNS now. It is one try, and nothing is written down. mail.Unavailable: the
+// resolvers cannot be believed.
+func (w *Watcher) CheckDomain(ctx context.Context, acct *directory.Account, d *directory.Domain) (findings.Findings, error) {
+	stored, err := w.deps.Findings.Status(findings.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
+	}
+	env := w.currentEnv(ctx)
+	if env.problem != "" {
+		return nil, mail.Fail(mail.Unavailable, env.problem)
+	}
+	results, err := w.checkDomain(ctx, env, acct, d, stored.Faults.Has(findings.SPF))
+	if ctx.Err() != nil && results != nil { // the caller hears what there was time for
+		return results, nil
+	}
+	return results, err
+}
+
+// checkDomain asks about all that is watched of a domain. The SPF record is, while the domain sends by us, and then
+// until it is right (wrongSPF). A look that was cut short comes with the context's error.
+func (w *Watcher) checkDomain(ctx context.Context, env *environment, acct *directory.Account, d *directory.Domain, wrongSPF bool) (findings.Findings, error) {
+	checks := []recordCheck{env.mxCheck(d.Name)}
+	if d.IsPushed() {
+		checks = append(checks, env.bypassCheck("mail.", acct, d), env.bypassCheck("mx.", acct, d))
+	}
+	if len(env.sources) > 0 || env.sourcesIncomplete {
+		sent, err := w.hasSentRecently(d)
+		if err != nil {
+			return nil, err
+		}
+		if sent || wrongSPF {
+			checks = append(checks, env.spfCheck(d.Name))
+		}
+	}
+	keys, err := w.deps.Relay.DKIM(d.Login, d.Name)
+	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged key signs nothing
+		return nil, err
+	}
+	if k := keys.ActiveKey(); k != nil {
+		published, _ := dnsrecords.DKIMRecords(d.Name, k)
+		for _, r := range published {
+			checks = append(checks, dkimCheck(r))
+		}
+	}
+	return env.runChecks(ctx, checks), ctx.Err()
+}
+
+// hasSentRecently reports whether mail has left in a domain's name in this month or the one before.
+func (w *Watcher) hasSentRecently(d *directory.Domain) (sent bool, err error) {
+	month := relay.MonthOf(w.deps.Now())
+	for _, m := range []relay.Month{month, month.Add(-1)} {
+		for u := range w.deps.Relay.Usage(d.Login, m, &err) {
+			if u.Domain == d.Name && u.Out.Messages > 0 {
+				return true, nil
+			}
+		}
+	}
+	return false, err
+}
+
+// runChecks asks the questions, of which the first is about the domain itself. Where the domain is gone, or nobody
+// answers for it, the others are spared.
+func (env *environment) runChecks(ctx context.Context, checks []recordCheck) (out findings.Findings) {
+	resolvers := make([]host.DNS, len(env.resolvers))
+	for i, r := range env.resolvers {
+		resolvers[i] = newCachingResolver(r.DNS)
+	}
+	for i, c := range checks {
+		f := findings.Finding{Verdict: findings.NoAnswer}
+		if i == 0 || out[0].Verdict != findings.NoAnswer {
+			f = confirmedFinding(ctx, resolvers, c)
+		}
+		f.Kind, f.Name = c.topic, c.name
+		if out = append(out, f); f.Verdict == findings.NXDomain {
+			break
+		}
+	}
+	return out
+}
+
+// confirmedFinding is what the resolvers say together. That a record is right, the first to answer says alone; a fault
+// takes two that see the same one.
+func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) findings.Finding {
+	var first *findings.Finding
+	for _, dns := range resolvers {
+		checkCtx, cancel := context.WithTimeout(ctx, checkTimeout)
+		f := c.evaluate(checkCtx, dns)
+		cancel()
+		f.Kind, f.Found = c.topic, truncateRecords(f.Found)
+		switch {
+		case f.Verdict.IsUnknown():
+		case first == nil && f.Verdict == findings.OK:
+			return f
+		case first == nil:
+			first = &f
+		case first.Equivalent(f):
+			return *first
+		default:
+			return findings.Finding{Verdict: findings.Inconsistent}
+		}
+	}
+	return findings.Finding{Verdict: findings.NoAnswer}
+}
+
+// truncateRecords bounds what is found.
+func truncateRecords(found []string) []string {
+	found = slices.Clone(found[:min(len(found), maxFoundRecords)])
+	for i, text := range found {
+		if len(text) > maxRecordBytes {
+			text = text[:maxRecordBytes] + "…"
+		}
+		found[i] = strings.ToValidUTF8(text, "?")
+	}
+	return found
+}

@@ -1,0 +1,311 @@
+package dnswatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/relay"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+const (
+	day          = 24 * time.Hour
+	scanInterval = 2 * time.Hour // each simulated minute costs a little
+)
+
+// fakeResolver is a resolver. Its records are by "NAME TYPE"; a name that ends in .example and has none has our MX
+// records, unless it begins with mail. or mx. The one value "gone" is a name that is not there, and "silent" one
+// that nobody answers for.
+type fakeResolver struct {
+	records  sync.Map     // of []string
+	override atomic.Value // string: stands for every value, as in an outage
+	queries  atomic.Int64 // questions on the wire
+}
+
+func (r *fakeResolver) lookup(ctx context.Context, name, kind string) (values []string, err error) {
+	r.queries.Add(1)
+	name = normalizeHost(name)
+	if v, ok := r.records.Load(name + " " + kind); ok {
+		values = v.([]string)
+	} else if kind == "MX" {
+		values = []string{"10 mx1.provider.example.", "20 mx2.provider.example."}
+	}
+	if override, _ := r.override.Load().(string); override != "" {
+		values = []string{override}
+	}
+	switch {
+	case len(values) == 0:
+		return nil, host.NotFound(name, host.ErrNoRecord)
+	case values[0] == "gone":
+		return nil, host.NotFound(name, host.ErrNoName)
+	case values[0] == "silent":
+		host.Sleep(ctx, 11*time.Second)
+		return nil, &net.DNSError{Err: "no answer", Name: name, IsTemporary: true}
+	}
+	return values, nil
+}
+
+func (r *fakeResolver) MX(ctx context.Context, domain string) (out []*net.MX, _ bool, err error) {
+	values, err := r.lookup(ctx, domain, "MX")
+	for _, v := range values {
+		mx := &net.MX{}
+		fmt.Sscan(v, &mx.Pref, &mx.Host)
+		out = append(out, mx)
+	}
+	return out, false, err
+}
+
+func (r *fakeResolver) Addrs(ctx context.Context, name string) (out []netip.Addr, _ bool, err error) {
+	r.queries.Add(1) // A and AAAA
+	values, err := r.lookup(ctx, name, "A")
+	for _, v := range values {
+		out = append(out, netip.MustParseAddr(v))
+	}
+	return out, false, err
+}
+
+func (r *fakeResolver) TXT(ctx context.Context, name string) ([]string, error) {
+	return r.lookup(ctx, name, "TXT")
+}
+
+func (r *fakeResolver) Names(_ context.Context, a netip.Addr) ([]string, error) {
+	return nil, host.NotFound(a.String(), host.ErrNoName)
+}
+
+// fixture is a provider with two resolvers, in a bubble.
+type fixture struct {
+	*fakeResolver // the first resolver
+	second        *fakeResolver
+	t             *testing.T
+	db            *kv.Store
+	writeLock     chan struct{} // 1 deep: who has filled it changes rows
+	config        Config
+	watcher       *Watcher
+
+	hasOlderMember atomic.Bool  // a member knows no such commands
+	nodesDown      atomic.Int64 // so many of the two nodes do not say from where they send
+	include        atomic.Value // string: relay.spf.include
+	repliesToDrop  atomic.Int64 // so many answers to commands with letters do not arrive
+	commands       atomic.Int64
+	logBytes       atomic.Int64
+	notices        []string // "DOMAIN KIND", guarded by turn
+}
+
+var providerMXHosts = []string{"MX1.provider.example.", "mx2.provider.example"}
+
+func runScenario(t *testing.T, scenario func(fx *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 8 << 20, MemTableBytes: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { db.Close() })
+		fx := &fixture{fakeResolver: &fakeResolver{}, second: &fakeResolver{}, t: t, db: db, writeLock: make(chan struct{}, 1),
+			config: Config{Enabled: true, ScanInterval: scanInterval, RecheckInterval: 30 * time.Minute, RemindAfter: 7 * scanInterval}}
+		fx.publish("mx1.provider.example A", "203.0.113.1")
+		fx.publish("mx2.provider.example A", "203.0.113.2")
+		fx.watcher = fx.startWatcher()
+		scenario(fx)
+	})
+}
+
+// startWatcher starts one, which leads.
+func (fx *fixture) startWatcher() *Watcher {
+	w := New(fx.config, providerMXHosts, Deps{Findings: fx.reader(), Directory: directory.Reader{R: fx.db}, Relay: relay.Reader{R: fx.db}, Store: fx, DNS: fx,
+		SPF: func() (bool, mail.Domain) {
+			include, _ := fx.include.Load().(string)
+			return true, mail.Domain(include)
+		},
+		Sources: func(context.Context) ([]netip.Addr, bool) {
+			down := fx.nodesDown.Load()
+			return []netip.Addr{netip.MustParseAddr("203.0.113.25"), netip.MustParseAddr("203.0.113.26")}[:2-down], down == 0
+		},
+		ComposeNotice: func(r findings.Notice) (spool.Enqueue, []byte, error) {
+			to := spool.Target{Queue: spool.MailboxQueue(r.Status.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
+			return notice.AboutDNS(r, notice.People{To: []spool.Target{to}}, "mx1.provider.example", "", now())
+		},
+		Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	ctx, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { w.Run(ctx) })
+	fx.t.Cleanup(func() { stop(); wg.Wait() })
+	return w
+}
+
+func now() mail.Time { return mail.At(time.Now()) }
+
+func (fx *fixture) reader() findings.Reader { return findings.Reader{R: fx.db} }
+
+func (fx *fixture) Each() []host.Resolver {
+	return []host.Resolver{{Address: "first", DNS: fx.fakeResolver}, {Address: "second", DNS: fx.second}}
+}
+
+func (fx *fixture) publish(record string, values ...string) {
+	fx.records.Store(record, values)
+	fx.second.records.Store(record, values)
+}
+
+// fixMX gives a domain our MX records.
+func (fx *fixture) fixMX(domain string) {
+	fx.records.Delete(domain + " MX")
+	fx.second.records.Delete(domain + " MX")
+}
+
+func (fx *fixture) apply(do func(tx kv.Tx) error) error {
+	fx.writeLock <- struct{}{}
+	defer func() { <-fx.writeLock }()
+	tx := fx.db.Begin()
+	if err := do(tx); err != nil {
+		return errors.Join(err, tx.Discard())
+	}
+	return tx.Commit()
+}
+
+func (fx *fixture) mustApply(do func(tx kv.Tx) error) {
+	fx.t.Helper()
+	if err := fx.apply(do); err != nil {
+		fx.t.Fatal(err)
+	}
+}
+
+func (fx *fixture) MayWatch() error {
+	if fx.hasOlderMember.Load() {
+		return errors.New("node old runs an older build")
+	}
+	return nil
+}
+
+func (fx *fixture) NoteDNS(_ context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	fx.commands.Add(1)
+	fx.logBytes.Add(int64(len(kv.Encode(machine.Looked{Note: c, Letter: envelope})) + len(body)))
+	err := fx.apply(func(tx kv.Tx) error {
+		d, err := directory.Reader{R: tx}.Domain(c.Status.Domain)
+		if err == nil {
+			err = c.Apply(tx, now(), d != nil && d.Login == c.Status.Login)
+		}
+		if err == nil && len(body) > 0 {
+			fx.notices = append(fx.notices, fmt.Sprint(c.Status.Domain, " ", c.Notice))
+		}
+		return err
+	})
+	if err == nil && len(body) > 0 && fx.repliesToDrop.Add(-1) >= 0 {
+		err = mail.Fail(mail.Unavailable, "the leader was lost")
+	}
+	return spool.EnqueueResult{ID: 1}, err
+}
+
+// ProposeCommand implements command.Proposer.
+func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case findings.AdvanceScan:
+		return nil, fx.AdvanceDNS(ctx, cmd)
+	}
+	return nil, req.Unsupported()
+}
+
+func (fx *fixture) AdvanceDNS(_ context.Context, c findings.AdvanceScan) error {
+	fx.commands.Add(1)
+	fx.logBytes.Add(int64(len(kv.Encode(c))))
+	return fx.apply(c.Apply)
+}
+
+// addCustomers adds accounts with the domain LOGIN.example, and a server at 192.0.2.10.
+func (fx *fixture) addCustomers(logins ...string) {
+	for batch := range slices.Chunk(logins, directory.MaxBatch) {
+		accounts, domains := directory.PutAccounts{By: "op"}, directory.PutDomains{By: "op"}
+		for _, login := range batch {
+			accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login(login), Route: directory.Route{Host: "192.0.2.10"}}})
+			domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: mail.Domain(login + ".example"), Login: mail.Login(login)}})
+		}
+		fx.mustApply(func(tx kv.Tx) error {
+			_, err := accounts.Apply(tx, now())
+			_, derr := domains.Apply(tx, now())
+			return errors.Join(err, derr)
+		})
+	}
+}
+
+// addManyCustomers adds so many.
+func (fx *fixture) addManyCustomers(count int) (logins []string) {
+	for i := range count {
+		logins = append(logins, fmt.Sprintf("c%06d", i))
+	}
+	fx.addCustomers(logins...)
+	return logins
+}
+
+// recordSentMail lets mail leave in the name of a customer's domain.
+func (fx *fixture) recordSentMail(login string) {
+	fx.mustApply(func(tx kv.Tx) error {
+		_, err := (&relay.Submission{Client: relay.Client{Login: mail.Login(login)}, AccountDomain: mail.Domain(login + ".example"), Recipients: 1}).Charge(tx, now(), 100)
+		return err
+	})
+}
+
+// removeDomain takes LOGIN.example from its account.
+func (fx *fixture) removeDomain(login string) {
+	fx.mustApply(func(tx kv.Tx) error {
+		d, err := directory.Reader{R: tx}.Domain(mail.Domain(login + ".example"))
+		if err != nil {
+			return err
+		}
+		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), findings.MarkRemoved(tx, now(), findings.Key{Login: d.Login, Domain: d.Name}, d.Created, true))
+	})
+}
+
+func (fx *fixture) decide(d findings.Action) {
+	fx.mustApply(func(tx kv.Tx) error { return findings.Decide{Action: d}.Apply(tx, now()) })
+}
+
+// collectNotices lets time pass, and gives the letters that have left in it.
+func (fx *fixture) collectNotices(d time.Duration) (notices []string) {
+	time.Sleep(d)
+	fx.mustApply(func(kv.Tx) error { notices, fx.notices = fx.notices, nil; return nil })
+	slices.Sort(notices)
+	return notices
+}
+
+// wantNotices wants exactly these letters within a time.
+func (fx *fixture) wantNotices(d time.Duration, notices ...string) {
+	fx.t.Helper()
+	if got := fx.collectNotices(d); !slices.Equal(got, notices) {
+		fx.t.Fatalf("within %v came %q, not %q", d, got, notices)
+	}
+}
+
+func (fx *fixture) wantState(login string, state findings.State) {
+	fx.t.Helper()
+	row, err := fx.reader().Status(findings.Key{Login: mail.Login(login), Domain: mail.Domain(login + ".example")})
+	if got, _ := row.State(); err != nil || got != state {
+		fx.t.Fatalf("%s.example is %s, not %s: %+v, %v", login, got, state, row, err)
+	}
+}
+
+func (fx *fixture) wantWarning(want string) {
+	fx.t.Helper()
+	if got := strings.Join(fx.watcher.Warnings(), "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		fx.t.Fatalf("the warnings are %q, not %q", got, want)
+	}
+}

@@ -1,0 +1,67 @@
+package dnswatch
+
+import (
+	"flag"
+	"runtime"
+	"testing"
+	"time"
+
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/test/tier"
+)
+
+var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains has")
+
+// Of a hundred domains twenty send by us, two are wrong, and for three nobody answers. The first day finds all
+// that, and the second is as any other.
+func TestADayOfManyDomains(t *testing.T) {
+	tier.LongUnderRace(t)
+	runScenario(t, func(fx *fixture) {
+		fx.config.ScanInterval, fx.config.RemindAfter = day, 7*day
+		fx.config.MaxDailyNotices = *domains // the operator lets all letters go
+		fx.watcher.SetConfig(fx.config, providerMXHosts)
+		fx.watcher.SetLeader(false)
+		for i, login := range fx.addManyCustomers(*domains) {
+			switch i %= 100; {
+			case i < 2:
+				fx.publish(login+".example MX", foreignMX)
+			case i < 5:
+				fx.publish(login+".example MX", "silent")
+			case i < 25:
+				fx.recordSentMail(login)
+				fx.publish(login+".example TXT", "v=spf1 mx ip4:203.0.113.0/24 -all")
+			}
+		}
+		heap := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
+		}
+		queries := func() int64 { return fx.queries.Load() + fx.second.queries.Load() }
+		time.Sleep(time.Minute) // the database tidies up after the import
+		t.Logf("before: a heap of %d KiB, with the database and the zones", heap()>>10)
+		fx.watcher.SetLeader(true)
+		for n, wanted := range []int{*domains / 50, 0} {
+			startQueries, notices, peakQueries, peakHeap := queries(), 0, int64(0), int64(0)
+			fx.commands.Store(0)
+			fx.logBytes.Store(0)
+			for minute := range 24 * 60 {
+				before := queries()
+				notices += len(fx.collectNotices(time.Minute))
+				if peakQueries = max(peakQueries, queries()-before); minute%240 == 0 {
+					peakHeap = max(peakHeap, heap())
+				}
+			}
+			s, err := fx.reader().Summary(now(), fx.watcher.Rules(), 0)
+			if err != nil || !s.Scan.Done || s.Scan.Checked != *domains || notices != wanted || s.States[findings.StateUnknown] != *domains*3/100 {
+				t.Fatalf("day %d: %d letters, %+v, %v", n+1, notices, s, err)
+			}
+			t.Logf("day %d: round of %v; %d questions, %.1f a second in the busiest minute; %d letters; %d commands of %d KiB; a heap of %d KiB at most",
+				n+1, s.Scan.LastCompleted.Sub(s.Scan.Started).Round(time.Minute), queries()-startQueries, float64(peakQueries)/60, notices, fx.commands.Load(), fx.logBytes.Load()>>10, peakHeap>>10)
+			if limit := int64(*domains/scanBatchSize + 2); n > 0 && fx.commands.Load() > limit {
+				t.Errorf("%d commands on a day without a change; the round needs %d", fx.commands.Load(), limit)
+			}
+		}
+	})
+}

@@ -1,0 +1,88 @@
+package dnswatch
+
+import (
+	"context"
+	"slices"
+
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// What a domain publishes so that its mail is welcome elsewhere. account/dnsrecords judges it, as it does for
+// "bsmtpd spf check" and "bsmtpd dkim show".
+
+// maxRecommendedSPFBytes bounds the SPF record that is advised, which is made of the live one. None that long fits in an
+// answer by UDP, and a part of one would do harm.
+const maxRecommendedSPFBytes = 2000
+
+func (env *environment) spfCheck(domain mail.Domain) recordCheck {
+	return recordCheck{findings.SPF, string(domain), func(ctx context.Context, dns host.DNS) findings.Finding {
+		if env.sourcesIncomplete {
+			return findings.Finding{Verdict: findings.NoAnswer}
+		}
+		missing, conclusive := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, dns, domain, env.sources))
+		published := dnsrecords.ReadSPF(ctx, dns, string(domain))
+		slices.Sort(published.Records)
+		f := findings.Finding{Verdict: findings.SPFUnauthorized, Found: published.Records}
+		switch {
+		case conclusive && len(missing) == 0:
+			f.Verdict = findings.OK
+			return f
+		case !conclusive || published.LookupError != "", env.includeVerdict != findings.OK: // what we would advise may mend nothing
+			return findings.Finding{Verdict: findings.NoAnswer}
+		case len(published.Records) == 0:
+			f.Verdict = findings.NoSPF
+		case len(published.Problems) > 0:
+			f.Verdict, missing = findings.InvalidSPF, env.sources
+		}
+		recommended := published.Recommended(missing, string(env.include))
+		if slices.Equal(f.Found, []string{recommended}) { // he has done as he was told: it is the provider's record that lacks something
+			return findings.Finding{Verdict: findings.NoAnswer}
+		}
+		if len(recommended) > maxRecommendedSPFBytes {
+			recommended = new(dnsrecords.SPF).Recommended(env.sources, string(env.include))
+		}
+		f.Expected = []string{recommended}
+		return f
+	}}
+}
+
+// evaluateInclude says whether the record that customers are told to include allows all of our addresses.
+func (env *environment) evaluateInclude(ctx context.Context) findings.Verdict {
+	if env.include == "" || len(env.sources) == 0 || env.problem != "" {
+		return findings.OK
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	return env.runChecks(ctx, []recordCheck{{findings.SPF, string(env.include), func(ctx context.Context, dns host.DNS) findings.Finding {
+		switch missing, conclusive := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, dns, env.include, env.sources)); {
+		case !conclusive:
+			return findings.Finding{Verdict: findings.NoAnswer}
+		case len(missing) > 0:
+			return findings.Finding{Verdict: findings.SPFUnauthorized}
+		}
+		return findings.Finding{Verdict: findings.OK}
+	}}})[0].Verdict
+}
+
+// dkimCheck is about a record of the key that signs the domain's mail.
+func dkimCheck(r dnsrecords.Record) recordCheck {
+	return recordCheck{findings.DKIM, r.Name, func(ctx context.Context, dns host.DNS) findings.Finding {
+		state, _ := r.Verify(ctx, dns)
+		found, _ := dns.TXT(ctx, r.Name) // it is remembered
+		f := findings.Finding{Found: slices.Sorted(slices.Values(found))}
+		switch state {
+		case dnsrecords.Correct:
+			f.Verdict = findings.OK
+		case dnsrecords.Absent:
+			f.Verdict, f.Expected = findings.NoDKIMKey, []string{r.Text}
+		case dnsrecords.Incorrect:
+			f.Verdict, f.Expected = findings.WrongDKIMKey, []string{r.Text}
+		default:
+			f.Verdict = findings.NoAnswer
+		}
+		return f
+	}}
+}
