@@ -72,7 +72,7 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	denied := mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "<x@jansen.example>: Relay access denied"}
 	answered(denied)(w)
 	run(t, w.apply(func(m *spool.Txn) error {
-		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}}.Apply(m)
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.RelayDenied), Remote: "192.0.2.99:25", Reply: denied}}.Apply(m)
 	}))
 	for _, again := range []bool{false, true} {
 		if again {

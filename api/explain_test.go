@@ -223,7 +223,7 @@ func TestADomainIsChecked(t *testing.T) {
 // blamed is a push whose server refused everything.
 func blamed(w *town) {
 	if err := w.apply(func(m *spool.Txn) error {
-		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.10:25",
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.RelayDenied), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "Relay access denied"}}}.Apply(m)
 	}); err != nil {
 		w.t.Fatal(err)
@@ -233,7 +233,7 @@ func blamed(w *town) {
 // deserted is a push to a server that knows nobody.
 func deserted(w *town) {
 	if err := w.apply(func(m *spool.Txn) error {
-		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.Everybody), Remote: "192.0.2.10:25",
+		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.AllMail), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "User unknown in local recipient table"}}}.Apply(m)
 	}); err != nil {
 		w.t.Fatal(err)

@@ -242,7 +242,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	w.account("visser")
 	w.mail("account/visser", "a@b.example", "x@visser.example", 100, time.Hour)
 	run(t, w.apply(func(m *spool.Txn) error {
-		return spool.SetProblem{Queue: "account/visser", Rejection: &spool.Rejection{Category: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}}.Apply(m)
+		return spool.SetProblem{Queue: "account/visser", Rejection: &spool.Rejection{Category: uint8(replyclass.RelayDenied), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}}.Apply(m)
 	}))
 	w.recount()
 	o, err := w.admin.Overview(w.ctx())

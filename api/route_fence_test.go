@@ -25,7 +25,7 @@ func TestACustomersRouteStaysFencedUntilAnOperatorSetsIt(t *testing.T) {
 		a, _ := w.Directory().Account("jansen")
 		own, _ := w.Directory().Domain("jansen.example")
 		for _, d := range []*directory.Domain{nil, own} {
-			if p := w.server.resources.explain.ProbeRoute(t.Context(), a, d); errors.Is(p.Err, smtpclient.ErrFenced) != fenced {
+			if p := w.server.resources.explain.ProbeRoute(t.Context(), a, d); errors.Is(p.Err, smtpclient.ErrInternalRoute) != fenced {
 				t.Errorf("%s: the probe of domain %v gives %v", when, d, p.Err)
 			}
 		}

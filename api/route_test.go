@@ -175,7 +175,7 @@ func TestACustomerHasNobodyConnectedToWhereHeCannot(t *testing.T) {
 // A name that leads elsewhere by the time of the connection is looked at then.
 func TestTheFenceLooksWhenItDials(t *testing.T) {
 	o := &outside{banners: map[string]string{"198.51.100.7:25": "220 x", "10.0.0.5:25": "220 x", "100.64.0.9:25": "220 x"}}
-	f := (&smtpclient.Fence{Customer: []netip.Addr{netip.MustParseAddr("100.64.0.9"), netip.MustParseAddr("10.0.0.5")}}).Around(o)
+	f := (&smtpclient.RouteGuard{Customer: []netip.Addr{netip.MustParseAddr("100.64.0.9"), netip.MustParseAddr("10.0.0.5")}}).Wrap(o)
 	for address, open := range map[string]bool{"198.51.100.7:25": true, "198.51.100.7:22": false, "10.0.0.5:25": false, "100.64.0.9:25": true, "[::ffff:10.0.0.5]:25": false} {
 		c, err := f.Dial(t.Context(), "tcp", netip.Addr{}, address)
 		if (err == nil) != open {

@@ -123,7 +123,7 @@ type Deps struct {
 	Exits func() []ippool.Status
 	// Travel looks at the servers of a domain in the world as mail for it would; nil: there is no
 	// way to the world.
-	Travel func(context.Context, mail.Domain) ([]smtpclient.Sight, error)
+	Travel func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
 	// TryRule is the dry run of a rule.
 	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
 	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.

@@ -24,7 +24,7 @@ type judge struct {
 	dull    bool // learns nothing from what it is told
 }
 
-func (*judge) Try(_ context.Context, q policy.Inquiry, text policy.Text) (policy.Trial, error) {
+func (*judge) DryRun(_ context.Context, q policy.Inquiry, text policy.Text) (policy.Trial, error) {
 	b, err := io.ReadAll(text.Open())
 	if err != nil {
 		return policy.Trial{}, err
@@ -44,7 +44,7 @@ func (*judge) Try(_ context.Context, q policy.Inquiry, text policy.Text) (policy
 	return t, nil
 }
 
-func (j *judge) Teach(_ context.Context, l policy.Lesson, text policy.Text) error {
+func (j *judge) Train(_ context.Context, l policy.Lesson, text policy.Text) error {
 	b, err := io.ReadAll(text.Open())
 	if err != nil {
 		return err

@@ -14,12 +14,12 @@ import (
 
 // exits lets own mail leave from 203.0.113.1 and forwards from 203.0.113.2.
 func (w *world) exits() {
-	w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.Exit {
-		return func(s *spool.Sender) smtpclient.Exit {
+	w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
+		return func(s *spool.Sender) smtpclient.SourceIP {
 			if s != nil && s.Forwarded {
-				return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}
+				return smtpclient.SourceIP{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}
 			}
-			return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.1"), Name: "out.example.net"}}
+			return smtpclient.SourceIP{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.1"), Name: "out.example.net"}}
 		}
 	}
 }

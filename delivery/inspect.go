@@ -9,10 +9,10 @@ import (
 )
 
 // Inspect looks at the servers that mail for a domain in the world would go to, as a session would.
-func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.Sight, error) {
+func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	set := p.conf.Load()
 	c := p.smtpClient(set)
-	c.Life = ctx
+	c.ConnContext = ctx
 	if p.Exits != nil && set.Smarthost == "" {
 		if exit := p.Exits(d); exit != nil {
 			c.Sources = exit(nil).Sources()
@@ -23,7 +23,7 @@ func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.Sight
 		return nil, ref
 	}
 	out := c.Inspect(ctx, t)
-	if !t.World {
+	if !t.Outbound {
 		for i := range out {
 			out[i].Policy = "smarthost" // which looks after the rest of the way
 		}

@@ -14,7 +14,7 @@ func TestServersAreLookedAtFromWhereMailLeaves(t *testing.T) {
 	for _, pool := range []bool{false, true} {
 		story(t, func(t *testing.T, w *world) {
 			if w.exits(); !pool {
-				w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.Exit { return nil }
+				w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP { return nil }
 			}
 			w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.51")}
 			w.serve("192.0.2.51:25", &mx{offers: allOffers})

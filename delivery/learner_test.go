@@ -19,7 +19,7 @@ type pupil struct {
 	told []string
 }
 
-func (p *pupil) Pushed(login mail.Login, to mail.Address, said mail.Reply) {
+func (p *pupil) RecordPush(login mail.Login, to mail.Address, said mail.Reply) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.told = append(p.told, fmt.Sprintf("%s %s %d", login, to.Local(), said.Code))

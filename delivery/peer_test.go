@@ -124,7 +124,7 @@ func pushToPeer(t *testing.T, chunking, withTLS bool) {
 	w := newWorld(t)
 	defer w.close()
 	w.stop()
-	w.pusher = New(testConfig(), Deps{Host: host.System(), Self: Self{Node: "n1", Self: smtpclient.Self{Hostname: "bsmtp.example.net"}}, Spool: w, Rows: spool.Reader{R: w.db},
+	w.pusher = New(testConfig(), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: w, Rows: spool.Reader{R: w.db},
 		Directory: w.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
 		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
 	w.ended = make(chan struct{})

@@ -53,7 +53,7 @@ const (
 // Self is who this node is.
 type Self struct {
 	Node string // name in the cluster
-	smtpclient.Self
+	smtpclient.Identity
 }
 
 // Deps are what a Pusher works with.
@@ -75,9 +75,9 @@ type Deps struct {
 	Blocked   func(session.Blocked)               // hears that a receiver does not like an address of ours; likewise
 	Stops     func(*spool.Message) bool           // reports mail that a rule suspends, and that has no hold yet; likewise
 	Exits     Exits                               // of mail to the world; nil: it leaves as pushes do
-	Fences    smtpclient.Fences                   // restrict the routes that customers set
-	Guide     smtpclient.Guide                    // how mail travels to the world; nil: encrypted where that works
-	Board     *smtptrace.Board                    // nil: nobody looks on
+	Fences    smtpclient.RouteGuardFunc           // restrict the routes that customers set
+	Guide     smtpclient.PolicyResolver           // how mail travels to the world; nil: encrypted where that works
+	Board     *smtptrace.Registry                 // nil: nobody looks on
 	Log       *slog.Logger
 	MailLog   *metric.MailLog
 	Metrics   *metric.Registry
@@ -85,13 +85,13 @@ type Deps struct {
 
 // Exits says, for one session, from where mail to a domain in the world leaves: it depends on whose
 // it is. nil: all of it leaves as pushes do.
-type Exits func(mail.Domain) func(*spool.Sender) smtpclient.Exit
+type Exits func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP
 
 // Pusher is the part of a node that pushes mail.
 type Pusher struct {
 	Deps
 	metrics    *metrics
-	chance     *smtpclient.Chance
+	chance     *smtpclient.LockedRand
 	turns      turns
 	limiter    *rate.Limiter
 	wakes      *wakes
@@ -145,7 +145,7 @@ func New(cfg Config, d Deps) *Pusher {
 	if d.Stands == nil {
 		d.Stands = d.Now
 	}
-	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), chance: smtpclient.NewChance(d.Host.Rand("delivery")),
+	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), chance: smtpclient.NewLockedRand(d.Host.Rand("delivery")),
 		limiter: rate.NewLimiter(rate.Inf, session.LimitBurst), wakes: newWakes(wakeBound),
 		sessions: map[spool.QueueName]*localSession{}, ends: make(chan session.Result, 64),
 		starts: make(chan spool.QueueName, 64), given: make(chan *given), questions: make(chan *question), visits: make(chan *turned),
@@ -327,5 +327,5 @@ func (p *Pusher) shutdown(cancel, forget context.CancelFunc) {
 // Advice is what the sender of a message can do about a refusal by a server in the world; empty:
 // nothing is known.
 func (p *Pusher) Advice(host string, said mail.Reply) string {
-	return p.conf.Load().replies.Look(host, said).Advice
+	return p.conf.Load().replies.Match(host, said).Advice
 }

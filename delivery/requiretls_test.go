@@ -18,7 +18,7 @@ import (
 func (w *world) mxHosts(kinds ...string) (servers []*mx) {
 	conf, roots := certificate(w.t, "*.world.example")
 	w.pusher.Self.Roots = roots
-	w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{"*.world.example"}}}
+	w.pusher.Guide = strict{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{"*.world.example"}}}
 	w.dns.mx, w.dns.addrs = map[string][]*net.MX{}, map[string][]netip.Addr{}
 	for i, kind := range kinds {
 		name, ip := fmt.Sprintf("mx%d.world.example", i), fmt.Sprintf("192.0.2.%d", 10+i)

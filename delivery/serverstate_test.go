@@ -94,7 +94,7 @@ func TestAStrangersServerReturnsNoMail(t *testing.T) {
 		if said := m.said(); len(w.owed()) != 0 || strings.Contains(said, "BDAT") || strings.Contains(said, "DATA") {
 			t.Fatalf("%d returned; the server was told:\n%.1000s", len(w.owed()), said)
 		}
-		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Rejection.Category) != replyclass.Relay || f.Rejection.Reply.Code != 550 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.Class(f.Rejection.Category) != replyclass.RelayDenied || f.Rejection.Reply.Code != 550 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)
@@ -122,7 +122,7 @@ func TestAStrangerWhoSaysLaterIsToldToo(t *testing.T) {
 		w.mail("jansen", "2\r\n")
 		w.pass(time.Minute)
 		w.left(jansensQueue, 2)
-		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Rejection.Category) != replyclass.Relay || f.Rejection.Reply.Code != 454 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.Class(f.Rejection.Category) != replyclass.RelayDenied || f.Rejection.Reply.Code != 454 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)

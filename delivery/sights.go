@@ -105,7 +105,7 @@ func (p *Pusher) serversOf(ctx context.Context, d mail.Domain) string {
 	switch {
 	case len(mxs) > 0:
 		best := slices.MinFunc(mxs, func(a, b *net.MX) int { return cmp.Compare(a.Pref, b.Pref) })
-		if r := p.conf.Load().replies.Of(best.Host); r != "" {
+		if r := p.conf.Load().replies.Receiver(best.Host); r != "" {
 			return largeReceiver + r
 		}
 		return nameOf(mxs)

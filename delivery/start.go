@@ -40,7 +40,7 @@ func (p *Pusher) newSession(hard context.Context, it item, t *turned) *localSess
 		deps.Limiter = p.limiter
 	}
 	smtp := p.smtpClient(set)
-	smtp.Fences = p.Fences
+	smtp.RouteGuards = p.Fences
 	req := session.Request{Queue: it.Queue, Cause: it.Cause, Lanes: it.Lanes, Aside: it.Aside}
 	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOutbound() {
 		req.Exit = p.Exits(it.Queue.Domain())
@@ -53,8 +53,8 @@ func (p *Pusher) newSession(hard context.Context, it item, t *turned) *localSess
 
 // smtpClient returns a client that uses the next source address in the rotation.
 func (p *Pusher) smtpClient(set *setup) smtpclient.Client {
-	return smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide,
-		Turn: p.turns.next(), Chance: p.chance,
+	return smtpclient.Client{Host: p.Host, Self: &p.Self.Identity, Sources: set.sources, OwnNetworks: set.own, Policies: p.Guide,
+		SourceIndex: p.turns.next(), Rand: p.chance,
 		ConnectTimeout: set.ConnectTimeout, GreetingTimeout: set.GreetingTimeout}
 }
 

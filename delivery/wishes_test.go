@@ -15,12 +15,12 @@ import (
 )
 
 // strict is the policy of a domain, for all its servers.
-type strict struct{ tlspolicy.Policy }
+type strict struct{ tlspolicy.STSPolicy }
 
-func (s strict) Way(_ context.Context, at tlspolicy.Server) (tlspolicy.Way, error) {
-	return tlspolicy.BySTSPolicy(at.Domain, at.Host, &s.Policy), nil
+func (s strict) Resolve(_ context.Context, at tlspolicy.Server) (tlspolicy.HostPolicy, error) {
+	return tlspolicy.FromSTS(at.Domain, at.Host, &s.STSPolicy), nil
 }
-func (strict) Saw(tlspolicy.Seen) {}
+func (strict) RecordSession(tlspolicy.SessionResult) {}
 
 const outWorld = spool.QueueName("out/world.example")
 
@@ -39,7 +39,7 @@ func (w *world) toWorld(tls mail.TLS, body string) {
 
 func TestWhatIsWrongWithTLSKeepsMailBackButForWhoWantsItSent(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
-		w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeEnforce, Hosts: []string{"world.example"}}}
+		w.pusher.Guide = strict{tlspolicy.STSPolicy{Mode: tlspolicy.ModeEnforce, MX: []string{"world.example"}}}
 		w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		m := w.serve("192.0.2.10:25", &mx{offers: allOffers})
 		w.toWorld(mail.TLSAsUsual, "a secret")
@@ -69,16 +69,16 @@ type unread struct {
 	mended atomic.Bool
 }
 
-func (u *unread) Way(ctx context.Context, at tlspolicy.Server) (tlspolicy.Way, error) {
+func (u *unread) Resolve(ctx context.Context, at tlspolicy.Server) (tlspolicy.HostPolicy, error) {
 	if u.mended.Load() {
-		return u.strict.Way(ctx, at)
+		return u.strict.Resolve(ctx, at)
 	}
-	return tlspolicy.Way{Kind: tlspolicy.ByNone, Domain: at.Domain, Server: at.Host, Missing: &tlspolicy.Fault{Result: tlspolicy.PolicyFetch, Text: "no answer"}}, nil
+	return tlspolicy.HostPolicy{Kind: tlspolicy.KindNone, Domain: at.Domain, ServerName: at.Host, FetchFailure: &tlspolicy.Failure{Result: tlspolicy.PolicyFetchError, Text: "no answer"}}, nil
 }
 
 func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
-		policy := &unread{strict: strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{"world.example"}}}}
+		policy := &unread{strict: strict{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{"world.example"}}}}
 		w.pusher.Guide = policy
 		w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		conf, roots := certificate(t, "world.example")
@@ -109,7 +109,7 @@ func TestMailThatRequiresTLSGoesWhereItIsKept(t *testing.T) {
 		{"the certificate is another's", "world.example", "other.example", "the certificate is valid for other.example", append(slices.Clone(allOffers), "REQUIRETLS")},
 	} {
 		story(t, func(t *testing.T, w *world) {
-			w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{c.policy}}}
+			w.pusher.Guide = strict{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{c.policy}}}
 			w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 			conf, roots := certificate(t, c.certificate)
 			w.pusher.Self.Roots = roots

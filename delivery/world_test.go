@@ -104,8 +104,8 @@ func (w *world) config(change ...func(*Config)) Config {
 
 // deps are a node's, its spool aside.
 func (w *world) deps(node string, reg *metric.Registry) Deps {
-	return Deps{Host: w.host(), Self: Self{node, smtpclient.Self{Hostname: "bsmtp.example.net",
-		Listening: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
+	return Deps{Host: w.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
+		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
 		Mailboxes: w, Rows: spool.Reader{R: w.db}, Directory: w.dir, Settings: spool.DefaultSettings, Now: w.now, Arrivals: w.arrivals,
 		Log: slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }

@@ -35,47 +35,47 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// zone is DNS that knows texts alone.
-type zone map[string]string
+// txtZone is DNS that knows texts alone.
+type txtZone map[string]string
 
-func (z zone) TXT(_ context.Context, name string) ([]string, error) {
-	if text := z[strings.TrimSuffix(name, ".")]; text != "" {
-		return []string{text}, nil
+func (z txtZone) TXT(_ context.Context, name string) ([]string, error) {
+	if msg := z[strings.TrimSuffix(name, ".")]; msg != "" {
+		return []string{msg}, nil
 	}
 	return nil, host.NotFound(name, host.ErrNoName)
 }
 
-func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
+func (txtZone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
 	return nil, false, host.NotFound(name, host.ErrNoName)
 }
 
-func (zone) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+func (txtZone) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
 	return nil, false, host.NotFound(name, host.ErrNoName)
 }
 
-func (zone) Names(_ context.Context, a netip.Addr) ([]string, error) {
+func (txtZone) Names(_ context.Context, a netip.Addr) ([]string, error) {
 	return nil, host.NotFound(a.String(), host.ErrNoName)
 }
 
-// usualLetter has 4 KiB.
-const usualLetter = "Received: from mail.shop.example by mx.provider.example; Fri, 18 Dec 2026 12:00:00 +0000\r\n" +
+// sampleHeader has 4 KiB.
+const sampleHeader = "Received: from mail.shop.example by mx.provider.example; Fri, 18 Dec 2026 12:00:00 +0000\r\n" +
 	"Date: Fri, 18 Dec 2026 12:00:00 +0000\r\nFrom: \"The shop\" <anna@shop.example>\r\nTo: info@jansen.example\r\nSubject: The second machine\r\n" +
 	"Message-ID: <20261218120000.4ABCDEF@shop.example>\r\nMIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n"
 
-func letterOf(size int) string {
+func messageOfSize(size int) string {
 	const prose = "We could meet on Monday, if you have the drawings ready;\r\notherwise Peter sends them to the workshop, and I call you\r\nabout the price of the second machine.\r\n\r\n"
-	return usualLetter + strings.Repeat(prose, (size-len(usualLetter))/len(prose)+1)
+	return sampleHeader + strings.Repeat(prose, (size-len(sampleHeader))/len(prose)+1)
 }
 
-type quiet struct{}
+type nopLogger struct{}
 
-func (quiet) Infof(string, ...any)      {}
-func (quiet) Errorf(string, ...any)     {}
-func (quiet) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
+func (nopLogger) Infof(string, ...any)      {}
+func (nopLogger) Errorf(string, ...any)     {}
+func (nopLogger) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 
-// shop is a filter that knows a sender, his domain and the recipient.
-func shop(tb testing.TB) (f *Filter, signed string) {
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: quiet{}})
+// newWarmFilter is a filter that knows a sender, his domain and the recipient.
+func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: nopLogger{}})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -88,13 +88,13 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	received, rest, _ := strings.Cut(letterOf(4<<10), "\r\n")
+	received, rest, _ := strings.Cut(messageOfSize(4<<10), "\r\n")
 	var b bytes.Buffer
 	if err := dkim.Sign(&b, strings.NewReader(rest), &dkim.SignOptions{Domain: "shop.example", Selector: "s", Signer: secret,
 		HeaderCanonicalization: "relaxed", BodyCanonicalization: "relaxed"}); err != nil {
 		tb.Fatal(err)
 	}
-	c := &cluster{db: db}
+	c := &fakeCluster{db: db}
 	known := learned.Heard{Standing: learned.Known, Since: now(), Last: now()}
 	err = errors.Join(c.Learn(tb.Context(), learned.Learn{
 		Attempts:  []learned.Attempt{{Login: "jansen", Who: "shop.example", Met: learned.Met{First: now() - 1, Last: now(), Passed: now()}}},
@@ -104,13 +104,13 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 		tb.Fatal(err)
 	}
 	h := host.System()
-	h.DNS = zone{"shop.example": "v=spf1 ip4:192.0.2.0/24 -all", "_dmarc.shop.example": "v=DMARC1; p=reject",
+	h.DNS = txtZone{"shop.example": "v=spf1 ip4:192.0.2.0/24 -all", "_dmarc.shop.example": "v=DMARC1; p=reject",
 		"s._domainkey.shop.example": "v=DKIM1; p=" + base64.StdEncoding.EncodeToString(public)}
-	settings := Config{RefuseAt: 2, QuarantineLife: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}
+	settings := Config{DNSBLThreshold: 2, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
-		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Memory: learned.Reader{R: db}, Learner: c, Version: func() uint64 { return 1 }, Now: now,
-		Self: &smtpclient.Self{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Learned: learned.Reader{R: db}, Proposer: c, Version: func() uint64 { return 1 }, Now: now,
+		Self: &smtpclient.Identity{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 	})
 	if err != nil {
 		tb.Fatal(err)
@@ -119,33 +119,33 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 }
 
 var (
-	someone = policy.Visitor{Client: netip.MustParseAddrPort("192.0.2.7:25"), Helo: "mail.shop.example", From: "anna@shop.example"}
-	jansen  = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen", Filtered: true}, Domain: &directory.Domain{Name: "jansen.example", Login: "jansen"}}
+	sampleClient = policy.Visitor{Client: netip.MustParseAddrPort("192.0.2.7:25"), Helo: "mail.shop.example", From: "anna@shop.example"}
+	jansen       = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen", Filtered: true}, Domain: &directory.Domain{Name: "jansen.example", Login: "jansen"}}
 )
 
-// arrived is a message behind the field that the edge has put in front.
-func arrived(s string) policy.Text {
-	text := textOf(s)
-	text.Ours = 1
-	return text
+// receivedMessage is a message behind the field that the edge has put in front.
+func receivedMessage(s string) policy.Text {
+	msg := messageOf(s)
+	msg.Ours = 1
+	return msg
 }
 
-// come brings a message through the whole chain.
-func come(tb testing.TB, f *Filter, text policy.Text) policy.Outcome {
-	v := f.Visit(someone)
-	if err := errors.Join(v.Sender(tb.Context()), v.Recipient(tb.Context(), "info@jansen.example", jansen)); err != nil {
+// runChain brings a message through the whole chain.
+func runChain(tb testing.TB, f *Filter, msg policy.Text) policy.Outcome {
+	tx := f.Begin(sampleClient)
+	if err := errors.Join(tx.CheckSender(tb.Context()), tx.CheckRecipient(tb.Context(), "info@jansen.example", jansen)); err != nil {
 		tb.Fatal(err)
 	}
-	out, err := v.Message(tb.Context(), []mail.Address{"info@jansen.example"}, text)
+	out, err := tx.CheckMessage(tb.Context(), []mail.Address{"info@jansen.example"}, msg)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return out[0]
 }
 
-func TestALetterPassesTheWholeChain(t *testing.T) {
-	f, signed := shop(t)
-	o := come(t, f, arrived(signed))
+func TestMessagePassesWholeChain(t *testing.T) {
+	f, signed := newWarmFilter(t)
+	o := runChain(t, f, receivedMessage(signed))
 	for _, want := range []string{"spf=pass", "dkim=pass", "dmarc=pass"} {
 		if o.Verdict != policy.Accept || !strings.Contains(o.Fields, want) {
 			t.Errorf("%s for %s: want %s in\n%s", o.Verdict, o.Why, want, o.Fields)
@@ -156,17 +156,17 @@ func TestALetterPassesTheWholeChain(t *testing.T) {
 // Else one message would take as much memory as 64 KB for each of its recipients, and some of them
 // would have no mark, for want of room in the command that stores it.
 func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
-	f, _ := shop(t)
-	v := f.Visit(someone)
+	f, _ := newWarmFilter(t)
+	tx := f.Begin(sampleClient)
 	for i := range 1000 {
 		to := mail.Address(fmt.Sprintf("info@customer%d.example", i))
-		v.to = append(v.to, addressee{to: to, domain: to.Domain(), account: jansen.Account, rules: &policy.Rules{Subject: "[spam]", SpamScore: 100, CertainScore: 100}})
+		tx.rcpts = append(tx.rcpts, recipient{addr: to, domain: to.Domain(), account: jansen.Account, rules: &policy.Rules{Subject: "[spam]", SpamScore: 100, CertainScore: 100}})
 	}
-	text := arrived("Received: x\r\nX-Filler: " + strings.Repeat("x", 20_000) + "\r\nSubject: hello\r\n\r\n")
-	l := &look{Visit: v, text: text, own: make([][]policy.Finding, len(v.to)), fields: []string{"X-Engine: " + strings.Repeat("x", 20_000) + "\r\n"}}
-	l.read(t.Context())
-	l.finds(policy.Finding{Class: policy.Decided, Asks: policy.Tag})
-	out, err := l.outcomes()
+	msg := receivedMessage("Received: x\r\nX-Filler: " + strings.Repeat("x", 20_000) + "\r\nSubject: hello\r\n\r\n")
+	sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, len(tx.rcpts)), scannerHeaders: []string{"X-Engine: " + strings.Repeat("x", 20_000) + "\r\n"}}
+	sc.parse(t.Context())
+	sc.addFinding(policy.Finding{Class: policy.Decided, Asks: policy.Tag})
+	out, err := sc.outcomes()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,67 +176,67 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 			t.Fatalf("copy %d has %q", i, out[i].Fields)
 		}
 	}
-	if all > maxMarks {
+	if all > maxPrependBytes {
 		t.Errorf("there are %d bytes in front of all copies", all)
 	}
 }
 
-func TestAMilterPutsOneRecipientOff(t *testing.T) {
-	l := &look{Visit: &Visit{to: []addressee{{to: "a@jansen.example"}, {to: "b@jansen.example"}}}, own: make([][]policy.Finding, 2)}
-	l.judged(&scanner.Result{Refused: []scanner.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
-	if l.own[0][0].Asks != policy.Defer || l.own[1][0].Asks != policy.Reject {
-		t.Errorf("%+v", l.own)
+func TestMilterDefersOneRecipient(t *testing.T) {
+	sc := &messageScan{Transaction: &Transaction{rcpts: []recipient{{addr: "a@jansen.example"}, {addr: "b@jansen.example"}}}, rcptFindings: make([][]policy.Finding, 2)}
+	sc.addScanResult(&scanner.Result{Refused: []scanner.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
+	if sc.rcptFindings[0][0].Asks != policy.Defer || sc.rcptFindings[1][0].Asks != policy.Reject {
+		t.Errorf("%+v", sc.rcptFindings)
 	}
 }
 
-// interrupted are rows; something else happens while those of a domain are read.
-type interrupted struct {
+// hookedReader are rows; something else happens while those of a domain are read.
+type hookedReader struct {
 	kv.Reader
 	once *sync.Once
-	by   func()
+	hook func()
 }
 
-func (r interrupted) Get(key []byte) ([]byte, error) {
+func (r hookedReader) Get(key []byte) ([]byte, error) {
 	if bytes.HasSuffix(key, []byte("/jansen.example")) {
-		r.once.Do(r.by)
+		r.once.Do(r.hook)
 	}
 	return r.Reader.Get(key)
 }
 
-func TestAReloadCountsForWhoIsJustLookedUp(t *testing.T) {
-	f, _ := shop(t)
-	c := f.set.Load().Config
+func TestReloadDuringLookupInvalidatesRules(t *testing.T) {
+	f, _ := newWarmFilter(t)
+	c := f.config.Load().Config
 	c.Defaults = []string{"spam=reject"}
-	f.deps.Policy.R = interrupted{f.deps.Policy.R, new(sync.Once), func() {
+	f.deps.Policy.R = hookedReader{f.deps.Policy.R, new(sync.Once), func() {
 		if err := f.SetConfig(c); err != nil {
 			t.Error(err)
 		}
 	}}
-	if _, err := f.rulesOf(jansen); err != nil {
+	if _, err := f.rulesFor(jansen); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := f.rulesOf(jansen); err != nil || r.Spam != policy.Reject {
+	if r, err := f.rulesFor(jansen); err != nil || r.Spam != policy.Reject {
 		t.Errorf("after the reload his spam is still to be %s: %v", r.Spam, err)
 	}
 }
 
 // Run with -race.
 func TestMailComesWhileSettingsChange(t *testing.T) {
-	f, signed := shop(t)
-	c := f.set.Load().Config
+	f, signed := newWarmFilter(t)
+	c := f.config.Load().Config
 	var all sync.WaitGroup
 	for range 4 {
 		all.Go(func() {
 			for range 30 {
-				if f.Connect(someone.Client.Addr()) != nil {
+				if f.CheckConnection(sampleClient.Client.Addr()) != nil {
 					t.Error("he is refused")
 				}
-				come(t, f, arrived(signed))
+				runChain(t, f, receivedMessage(signed))
 			}
 		})
 	}
 	for i := range 60 {
-		c.Defaults, c.Sealers = []string{fmt.Sprint("spam-score=", 90+i)}, []string{fmt.Sprintf("list%d.example", i)}
+		c.Defaults, c.TrustedSealers = []string{fmt.Sprint("spam-score=", 90+i)}, []string{fmt.Sprintf("list%d.example", i)}
 		if err := f.SetConfig(c); err != nil {
 			t.Error(err)
 		}
@@ -245,35 +245,35 @@ func TestMailComesWhileSettingsChange(t *testing.T) {
 }
 
 // However often a server tries again, one of its tries must be in the right hour.
-func TestWhoeverTriesAgainHasHisTurn(t *testing.T) {
-	for _, every := range []time.Duration{15 * time.Minute, time.Hour, 4 * time.Hour, 6 * time.Hour} {
+func TestEveryRetryIntervalHitsExemptHour(t *testing.T) {
+	for _, interval := range []time.Duration{15 * time.Minute, time.Hour, 4 * time.Hour, 6 * time.Hour} {
 		for i := range 100 {
-			to, began, passed := mail.Address(fmt.Sprintf("name%d@jansen.example", i)), mail.At(time.Unix(1_800_000_000, 0)), time.Duration(0)
-			for !hasTurn(to, began.Add(passed)) && passed < 5*24*time.Hour {
-				passed += every
+			to, start, elapsed := mail.Address(fmt.Sprintf("name%d@jansen.example", i)), mail.At(time.Unix(1_800_000_000, 0)), time.Duration(0)
+			for !inExemptHour(to, start.Add(elapsed)) && elapsed < 5*24*time.Hour {
+				elapsed += interval
 			}
-			if passed >= 5*24*time.Hour {
-				t.Fatalf("who tries every %s never gets through to %s", every, to)
+			if elapsed >= 5*24*time.Hour {
+				t.Fatalf("who tries every %s never gets through to %s", interval, to)
 			}
 		}
 	}
 }
 
-func TestRulesOfSoManyCustomersAreKept(t *testing.T) {
+func TestRulesCacheIsBounded(t *testing.T) {
 	tier.LongUnderRace(t)
-	f, _ := shop(t)
-	for i := range maxWishes + 10 {
-		if _, err := f.rulesOf(directory.Destination{Account: &directory.Account{Login: mail.Login(fmt.Sprint("c", i))}}); err != nil {
+	f, _ := newWarmFilter(t)
+	for i := range maxCachedRules + 10 {
+		if _, err := f.rulesFor(directory.Destination{Account: &directory.Account{Login: mail.Login(fmt.Sprint("c", i))}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := len(f.wishes.rules); n == 0 || n > maxWishes {
+	if n := len(f.rulesCache.rules); n == 0 || n > maxCachedRules {
 		t.Errorf("those of %d", n)
 	}
 }
 
-// used is the processor time of this process so far: by the clock a busy machine says little.
-func used(tb testing.TB) time.Duration {
+// cpuTime is the processor time of this process so far: by the clock a busy machine says little.
+func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		tb.Fatal(err)
@@ -284,66 +284,66 @@ func used(tb testing.TB) time.Duration {
 // BenchmarkChain is what a message of 4 KiB costs, as a whole and in each stage, when DNS has
 // answered before.
 func BenchmarkChain(b *testing.B) {
-	f, signed := shop(b)
-	plain, ctx := arrived(letterOf(4<<10)), b.Context()
+	f, signed := newWarmFilter(b)
+	plain, ctx := receivedMessage(messageOfSize(4<<10)), b.Context()
 	run := func(name string, do func()) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
-			before := used(b)
+			before := cpuTime(b)
 			for b.Loop() {
 				do()
 			}
-			b.ReportMetric(float64((used(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 		})
 	}
-	run("all", func() { come(b, f, plain) })
-	run("all/signed", func() { come(b, f, arrived(signed)) })
+	run("all", func() { runChain(b, f, plain) })
+	run("all/signed", func() { runChain(b, f, receivedMessage(signed)) })
 
-	v := f.Visit(someone)
-	run("at MAIL", func() { v.Sender(ctx) })
-	run("SPF", func() { v.spf = nil; v.sender(ctx) })
-	v.Recipient(ctx, "info@jansen.example", jansen)
-	who := &v.to[0]
+	tx := f.Begin(sampleClient)
+	run("at MAIL", func() { tx.CheckSender(ctx) })
+	run("SPF", func() { tx.spf = nil; tx.checkSPF(ctx) })
+	tx.CheckRecipient(ctx, "info@jansen.example", jansen)
+	rcpt := &tx.rcpts[0]
 	for i, name := range []string{"blocked", "exists", "greylisted"} {
 		run("at RCPT/"+name, func() {
-			if err := atRcpt[i].ask(v, ctx, who); err != nil {
+			if err := rcptChecks[i].run(tx, ctx, rcpt); err != nil {
 				b.Fatal(err)
 			}
 		})
 	}
-	newLook := func(text policy.Text) *look {
-		l := &look{Visit: v, text: text, own: make([][]policy.Finding, 1)}
-		l.read(ctx)
-		return l
+	newScan := func(msg policy.Text) *messageScan {
+		sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, 1)}
+		sc.parse(ctx)
+		return sc
 	}
-	l := newLook(plain)
-	for _, stage := range atData {
+	sc := newScan(plain)
+	for _, stage := range dataStages {
 		run(stage.name, func() {
-			l.found, l.own[0], l.views = nil, nil, nil
-			stage.look(l, ctx)
+			sc.findings, sc.rcptFindings[0], sc.views = nil, nil, nil
+			stage.run(sc, ctx)
 		})
 	}
-	l = newLook(arrived(signed))
-	run("proof/signed", func() { l.proof(ctx) })
-	run("outcomes", func() { l.outcomes() })
+	sc = newScan(receivedMessage(signed))
+	run("proof/signed", func() { sc.checkAuth(ctx) })
+	run("outcomes", func() { sc.outcomes() })
 }
 
 // A customer with the filter has one domain that is only passed on.
 func TestADomainCanDoWithoutTheFilter(t *testing.T) {
-	f, signed := shop(t)
-	err := f.deps.Learner.(*cluster).apply(func(tx kv.Tx) error {
+	f, signed := newWarmFilter(t)
+	err := f.deps.Proposer.(*fakeCluster).apply(func(tx kv.Tx) error {
 		_, err := policy.Put{Whose: policy.Whose{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"filtering": "off"}}.Apply(tx)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o := come(t, f, arrived(signed)); o.Verdict != policy.Accept || o.Fields != "" {
+	if o := runChain(t, f, receivedMessage(signed)); o.Verdict != policy.Accept || o.Fields != "" {
 		t.Errorf("it was looked at: %+v", o)
 	}
 	other := jansen
 	other.Domain = &directory.Domain{Name: "other.example", Login: "jansen"}
-	if r, err := f.rulesOf(other); err != nil || r.Off {
+	if r, err := f.rulesFor(other); err != nil || r.Off {
 		t.Errorf("his other domain is without it, too: %v", err)
 	}
 }

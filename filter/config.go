@@ -13,19 +13,19 @@ import (
 
 // Config are the settings of the filter, under the key filter.
 type Config struct {
-	Defaults []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/reference/filter-settings.md for the keys."`
-	Trusted  []string `key:"trusted" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7" reload:"yes" doc:"IP addresses and networks of your own servers and customers. They are exempt from DNSBL checks, rate limits and greylisting."`
+	Defaults        []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/reference/filter-settings.md for the keys."`
+	TrustedNetworks []string `key:"trusted" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7" reload:"yes" doc:"IP addresses and networks of your own servers and customers. They are exempt from DNSBL checks, rate limits and greylisting."`
 
-	RefuseAt    float64 `key:"refuse_at" default:"2" reload:"yes" doc:"Total DNSBL weight at which a client's mail is rejected. Keep it above the weight of any single list, because every list has occasional false positives."`
-	Connections int     `key:"connections" default:"300" reload:"yes" doc:"Maximum connections per minute from one IP address (IPv6: /64). Further connections get 421 4.7.0. 0: unlimited."`
-	Messages    int     `key:"messages" default:"3000" reload:"yes" doc:"Maximum messages per minute from one IP address (IPv6: /64). Further messages get 450 4.7.1. 0: unlimited."`
+	DNSBLThreshold float64 `key:"refuse_at" default:"2" reload:"yes" doc:"Total DNSBL weight at which a client's mail is rejected. Keep it above the weight of any single list, because every list has occasional false positives."`
+	ConnectionRate int     `key:"connections" default:"300" reload:"yes" doc:"Maximum connections per minute from one IP address (IPv6: /64). Further connections get 421 4.7.0. 0: unlimited."`
+	MessageRate    int     `key:"messages" default:"3000" reload:"yes" doc:"Maximum messages per minute from one IP address (IPv6: /64). Further messages get 450 4.7.1. 0: unlimited."`
 
-	QuarantineLife  time.Duration `key:"quarantine_life" default:"720h" reload:"yes" doc:"Retention time for quarantined mail."`
-	QuarantineShare int           `key:"quarantine_share" default:"25" reload:"yes" doc:"Size of an account's quarantine, as a percentage of its quota. It does not count toward the quota. Mail that could not be inspected may use a further 100 percent."`
+	QuarantineRetention time.Duration `key:"quarantine_life" default:"720h" reload:"yes" doc:"Retention time for quarantined mail."`
+	QuarantineShare     int           `key:"quarantine_share" default:"25" reload:"yes" doc:"Size of an account's quarantine, as a percentage of its quota. It does not count toward the quota. Mail that could not be inspected may use a further 100 percent."`
 
 	DigestAt string `key:"digest_at" default:"07:00" reload:"yes" doc:"Local time at which the daily quarantine digest is sent. Customers can opt out with digest=off."`
 
-	Sealers []string `key:"sealers" default:"" reload:"yes" doc:"Trusted ARC sealers (RFC 8617): domains of mailing lists and forwarders whose authentication results are accepted."`
+	TrustedSealers []string `key:"sealers" default:"" reload:"yes" doc:"Trusted ARC sealers (RFC 8617): domains of mailing lists and forwarders whose authentication results are accepted."`
 
 	scanner.Config
 	Probe probe.Config `key:"ask" doc:"External checks before a message is accepted: DNSBL lookups and recipient verification."`
@@ -34,30 +34,30 @@ type Config struct {
 // Check reports every impossible value; each text begins with its key.
 func (c Config) Check() error {
 	var errs []error
-	bad := func(key, format string, args ...any) { errs = append(errs, fmt.Errorf(key+": "+format, args...)) }
+	invalid := func(key, format string, args ...any) { errs = append(errs, fmt.Errorf(key+": "+format, args...)) }
 	if _, err := policy.Parse(c.Defaults); err != nil {
-		bad("defaults", "%v", err)
+		invalid("defaults", "%v", err)
 	}
-	if _, err := mail.ParseNetworks(c.Trusted); err != nil {
-		bad("trusted", "%v", err)
+	if _, err := mail.ParseNetworks(c.TrustedNetworks); err != nil {
+		invalid("trusted", "%v", err)
 	}
-	if !(c.RefuseAt > 0) {
-		bad("refuse_at", "%v is not allowed; use a value greater than 0", c.RefuseAt)
+	if !(c.DNSBLThreshold > 0) {
+		invalid("refuse_at", "%v is not allowed; use a value greater than 0", c.DNSBLThreshold)
 	}
-	if c.Connections < 0 || c.Messages < 0 {
-		bad("connections", "neither connections nor messages may be negative; use 0 or more")
+	if c.ConnectionRate < 0 || c.MessageRate < 0 {
+		invalid("connections", "neither connections nor messages may be negative; use 0 or more")
 	}
-	if c.QuarantineLife < time.Hour || c.QuarantineLife > 10*365*24*time.Hour {
-		bad("quarantine_life", "%s is not allowed; use 1h to 87600h", c.QuarantineLife)
+	if c.QuarantineRetention < time.Hour || c.QuarantineRetention > 10*365*24*time.Hour {
+		invalid("quarantine_life", "%s is not allowed; use 1h to 87600h", c.QuarantineRetention)
 	}
 	if c.QuarantineShare < 1 || c.QuarantineShare > 1000 {
-		bad("quarantine_share", "%d is not allowed; use 1 to 1000", c.QuarantineShare)
+		invalid("quarantine_share", "%d is not allowed; use 1 to 1000", c.QuarantineShare)
 	}
 	if _, err := c.DigestTime(); err != nil {
-		bad("digest_at", "%v", err)
+		invalid("digest_at", "%v", err)
 	}
-	if _, err := parseDomains(c.Sealers); err != nil {
-		bad("sealers", "%v", err)
+	if _, err := parseDomains(c.TrustedSealers); err != nil {
+		invalid("sealers", "%v", err)
 	}
 	errs = append(errs, c.Config.Check())
 	if joined, ok := c.Probe.Check().(interface{ Unwrap() []error }); ok {

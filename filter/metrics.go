@@ -7,19 +7,19 @@ import (
 )
 
 type metrics struct {
-	refused  *prometheus.CounterVec
-	verdicts *prometheus.CounterVec
-	leaving  *prometheus.CounterVec
-	spent    *prometheus.CounterVec
-	panics   prometheus.Counter
+	rejected     *prometheus.CounterVec
+	verdicts     *prometheus.CounterVec
+	outbound     *prometheus.CounterVec
+	stageSeconds *prometheus.CounterVec
+	panics       prometheus.Counter
 }
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
-		refused:  r.CounterVec("filter_refused_total", "Connections, senders and recipients rejected or deferred by the filter, by reason.", "reason"),
-		verdicts: r.CounterVec("filter_verdicts_total", "Filter verdicts for inbound messages, counted per recipient.", "verdict"),
-		leaving:  r.CounterVec("filter_leaving_total", "Filter verdicts for outbound messages. The verdict tag means suspicious but still sent.", "verdict"),
-		spent:    r.CounterVec("filter_stage_seconds_total", "Time spent filtering messages, by stage.", "stage"),
-		panics:   r.Counter("filter_panics_total", "Messages that caused a panic in a filter stage. They are treated as unscanned. See the log for details, and please report the bug."),
+		rejected:     r.CounterVec("filter_refused_total", "Connections, senders and recipients rejected or deferred by the filter, by reason.", "reason"),
+		verdicts:     r.CounterVec("filter_verdicts_total", "Filter verdicts for inbound messages, counted per recipient.", "verdict"),
+		outbound:     r.CounterVec("filter_leaving_total", "Filter verdicts for outbound messages. The verdict tag means suspicious but still sent.", "verdict"),
+		stageSeconds: r.CounterVec("filter_stage_seconds_total", "Time spent filtering messages, by stage.", "stage"),
+		panics:       r.Counter("filter_panics_total", "Messages that caused a panic in a filter stage. They are treated as unscanned. See the log for details, and please report the bug."),
 	}
 }

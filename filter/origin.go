@@ -22,31 +22,31 @@ type origin struct {
 // "from [ADDRESS] (helo=HELO) by HOST".
 var (
 	receivedFrom = regexp.MustCompile(`(?is)^from\s+(\S+)(.*?)\sby\s+([^\s;]+)`)
-	inBrackets   = regexp.MustCompile(`(?i)[\[(](?:IPv6:)?([0-9a-f:.]+)[\])]`)
-	helloInside  = regexp.MustCompile(`(?i)\bhelo=([^\s)]+)`)
+	bracketedIP  = regexp.MustCompile(`(?i)[\[(](?:IPv6:)?([0-9a-f:.]+)[\])]`)
+	heloParam    = regexp.MustCompile(`(?i)\bhelo=([^\s)]+)`)
 	receivedFor  = regexp.MustCompile(`(?i)\sfor\s+<([^<>\s]+)>`)
 )
 
-// origin reads the header of a message that somebody has saved. Its client is who brought it to
+// parseOrigin reads the header of a message that somebody has saved. Its client is who brought it to
 // this system: that stands below the summary field or in the Received field of this server. Of a
 // message that did not come through here it is the topmost client that is not one of our own.
-func (f *Filter) origin(h mimeparse.Header) (out origin) {
-	set := f.set.Load()
-	below, certain := false, false
+func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
+	cfg := f.config.Load()
+	belowSummary, isOwnHop := false, false
 	for _, field := range h {
 		if strings.EqualFold(field.Name, policy.SummaryField) {
-			below = true
+			belowSummary = true
 		}
-		if certain || !strings.EqualFold(field.Name, "Received") {
+		if isOwnHop || !strings.EqualFold(field.Name, "Received") {
 			continue
 		}
-		client, helo, by := readReceived(field.Value)
-		certain = below || strings.EqualFold(by, f.deps.Hostname)
-		if certain || !out.client.IsValid() && client.IsValid() && !set.trusts(client) {
+		client, helo, by := parseReceived(field.Value)
+		isOwnHop = belowSummary || strings.EqualFold(by, f.deps.Hostname)
+		if isOwnHop || !out.client.IsValid() && client.IsValid() && !cfg.isTrusted(client) {
 			out.client, out.helo = client, helo
 		}
-		if m := receivedFor.FindStringSubmatch(field.Value); certain && m != nil {
-			out.add(m[1])
+		if m := receivedFor.FindStringSubmatch(field.Value); isOwnHop && m != nil {
+			out.addRecipient(m[1])
 		}
 	}
 	if path := strings.TrimSpace(h.Get("Return-Path")); path != "" {
@@ -61,35 +61,35 @@ func (f *Filter) origin(h mimeparse.Header) (out origin) {
 	}
 	for _, name := range []string{"Delivered-To", "X-Original-To", "Envelope-To", "To", "Cc"} {
 		for _, a := range h.Addresses(name) {
-			out.add(a.Addr)
+			out.addRecipient(a.Addr)
 		}
 	}
 	return out
 }
 
-// maxGuesses bounds how many recipients are looked up.
-const maxGuesses = 100
+// maxHeaderRecipients bounds how many recipients are looked up.
+const maxHeaderRecipients = 100
 
-func (o *origin) add(to string) {
-	if a, err := mail.ParseAddress(to); err == nil && len(o.to) < maxGuesses {
+func (o *origin) addRecipient(to string) {
+	if a, err := mail.ParseAddress(to); err == nil && len(o.to) < maxHeaderRecipients {
 		o.to = append(o.to, a)
 	}
 }
 
-func readReceived(value string) (client netip.Addr, helo, by string) {
+func parseReceived(value string) (client netip.Addr, helo, by string) {
 	m := receivedFrom.FindStringSubmatch(value)
 	if m == nil {
 		return netip.Addr{}, "", ""
 	}
 	helo, by = m[1], m[3]
-	for _, b := range inBrackets.FindAllStringSubmatch(m[1]+m[2], -1) {
+	for _, b := range bracketedIP.FindAllStringSubmatch(m[1]+m[2], -1) {
 		if a, err := netip.ParseAddr(b[1]); err == nil {
 			client = a.Unmap()
 			break
 		}
 	}
-	if said := helloInside.FindStringSubmatch(m[2]); said != nil {
-		helo = said[1]
+	if match := heloParam.FindStringSubmatch(m[2]); match != nil {
+		helo = match[1]
 	}
 	return client, helo, by
 }

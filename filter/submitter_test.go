@@ -31,76 +31,76 @@ func (openRelay) Message(context.Context, relay.Envelope, policy.Text) (relay.Ou
 }
 
 // withRelay runs a test with a relay, the provider's domain, and the customers jansen and bakker.
-func withRelay(t *testing.T, test func(*world)) {
-	tellIn(t, func(w *world) { w.relay, w.provider = openRelay{}, []mail.Domain{"provider.example"} }, nil, func(w *world) {
-		w.customer("jansen", false)
-		w.customer("bakker", true, "spoofing=strict")
-		test(w)
+func withRelay(t *testing.T, test func(*fixture)) {
+	runCustomFixture(t, func(fx *fixture) { fx.relay, fx.provider = openRelay{}, []mail.Domain{"provider.example"} }, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", false)
+		fx.addCustomer("bakker", true, "spoofing=strict")
+		test(fx)
 	})
 }
 
-func writtenBy(author string) string {
-	return strings.Replace(letter, "Anna <anna@world.example>", author, 1)
+func messageFrom(author string) string {
+	return strings.Replace(sampleMessage, "Anna <anna@world.example>", author, 1)
 }
 
 func TestMailBetweenCustomersGetsTheSpoofingCheck(t *testing.T) {
-	withRelay(t, func(w *world) {
-		w.dns.txt["_dmarc.jansen.example"] = "v=DMARC1; p=reject"
-		w.dns.txt["_dmarc.provider.example"] = "v=DMARC1; p=reject"
+	withRelay(t, func(fx *fixture) {
+		fx.dns.txt["_dmarc.jansen.example"] = "v=DMARC1; p=reject"
+		fx.dns.txt["_dmarc.provider.example"] = "v=DMARC1; p=reject"
 		domain, mailbox := []string{"books@bakker.example"}, []string{"bakker@provider.example"}
-		w.sends(jansensServer, "boss@bakker.example", writtenBy("boss@bakker.example"), domain, "550 5.7.1")
-		w.sends(jansensServer, "jansen@provider.example", writtenBy("billing@provider.example"), mailbox, "550 5.7.1")
-		w.sends(jansensServer, "jansen@provider.example", writtenBy(`"billing@provider.example" <jansen@provider.example>`), mailbox, "550 5.7.1")
-		w.sends(jansensServer, "jansen@provider.example", writtenBy("(jansen@provider.example)\r\nSender: billing@provider.example"), mailbox, "550 5.7.1")
+		fx.sendExpect(jansensServer, "boss@bakker.example", messageFrom("boss@bakker.example"), domain, "550 5.7.1")
+		fx.sendExpect(jansensServer, "jansen@provider.example", messageFrom("billing@provider.example"), mailbox, "550 5.7.1")
+		fx.sendExpect(jansensServer, "jansen@provider.example", messageFrom(`"billing@provider.example" <jansen@provider.example>`), mailbox, "550 5.7.1")
+		fx.sendExpect(jansensServer, "jansen@provider.example", messageFrom("(jansen@provider.example)\r\nSender: billing@provider.example"), mailbox, "550 5.7.1")
 		for _, c := range []struct {
 			from mail.Address
-			text string
+			msg  string
 			to   []string
 		}{
-			{"info@jansen.example", writtenBy("info@jansen.example"), domain},
-			{"jansen@provider.example", writtenBy("jansen@provider.example"), mailbox},
-			{"info@jansen.example", writtenBy(`"jansen@provider.example" <info@jansen.example>`), mailbox},
-			{"boss@bakker.example", w.signed("bakker.example", writtenBy("boss@bakker.example")), domain},
+			{"info@jansen.example", messageFrom("info@jansen.example"), domain},
+			{"jansen@provider.example", messageFrom("jansen@provider.example"), mailbox},
+			{"info@jansen.example", messageFrom(`"jansen@provider.example" <info@jansen.example>`), mailbox},
+			{"boss@bakker.example", fx.signDKIM("bakker.example", messageFrom("boss@bakker.example")), domain},
 		} {
-			w.sends(jansensServer, c.from, c.text, c.to, "250")
-			if got := w.one(); got.queue.IsQuarantine() || strings.Contains(got.text, policy.SpamFlag) {
-				t.Errorf("mail from <%s> is in %s:\n%s", c.from, got.queue, got.text)
+			fx.sendExpect(jansensServer, c.from, c.msg, c.to, "250")
+			if got := fx.takeOne(); got.queue.IsQuarantine() || strings.Contains(got.data, policy.SpamFlag) {
+				t.Errorf("mail from <%s> is in %s:\n%s", c.from, got.queue, got.data)
 			}
 		}
 	})
 }
 
 func TestMailThatACustomerForwardsBackDoesNotBounce(t *testing.T) {
-	withRelay(t, func(w *world) {
-		text := "Received: from mx.provider.example by mail.jansen.example; Sat, 1 Jan 2000 10:00:00 +0000\r\n" + writtenBy("boss@bakker.example")
+	withRelay(t, func(fx *fixture) {
+		msg := "Received: from mx.provider.example by mail.jansen.example; Sat, 1 Jan 2000 10:00:00 +0000\r\n" + messageFrom("boss@bakker.example")
 		to := []string{"books@bakker.example"}
-		w.sends(jansensServer, "boss@bakker.example", text, to, "250")
-		if got := went(w.came()); got != "quarantine/bakker books@bakker.example" {
+		fx.sendExpect(jansensServer, "boss@bakker.example", msg, to, "250")
+		if got := destinations(fx.takeCopies()); got != "quarantine/bakker books@bakker.example" {
 			t.Errorf("it goes to %s", got)
 		}
-		w.sends(stranger, anna, text, to, "550 5.7.1")
+		fx.sendExpect(externalIP, anna, msg, to, "550 5.7.1")
 	})
 }
 
 func TestASubmissionWithoutASenderDomainIsDeferred(t *testing.T) {
-	withRelay(t, func(w *world) {
-		w.forwards()
-		w.apply(func(tx kv.Tx) error { // now jansen's only domain is aligned with an unowned author too
-			_, err := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "x.jansen.example", Login: "bakker"}}}}.Apply(tx, w.now())
+	withRelay(t, func(fx *fixture) {
+		fx.addForwards()
+		fx.apply(func(tx kv.Tx) error { // now jansen's only domain is aligned with an unowned author too
+			_, err := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "x.jansen.example", Login: "bakker"}}}}.Apply(tx, fx.now())
 			return err
 		})
 		for _, from := range []mail.Address{"billing@provider.example", ""} {
-			w.sends(jansensServer, from, writtenBy("billing@provider.example, a@x.jansen.example"), []string{anna}, "451 4.7.1 the address in the From header")
+			fx.sendExpect(jansensServer, from, messageFrom("billing@provider.example, a@x.jansen.example"), []string{anna}, "451 4.7.1 the address in the From header")
 		}
 	})
 }
 
 func TestAForwardDoesNotBypassTheSpoofingCheck(t *testing.T) {
-	withRelay(t, func(w *world) {
-		w.forwards("info@jansen.example > books@bakker.example")
+	withRelay(t, func(fx *fixture) {
+		fx.addForwards("info@jansen.example > books@bakker.example")
 		for author, want := range map[string]string{"boss@bakker.example": "quarantine/bakker", "boss@jansen.example": "account/bakker"} {
-			w.sends(jansensServer, mail.Address(author), writtenBy(author), jansen, "250")
-			if got := went(w.came()); got != want+" books@bakker.example" {
+			fx.sendExpect(jansensServer, mail.Address(author), messageFrom(author), jansen, "250")
+			if got := destinations(fx.takeCopies()); got != want+" books@bakker.example" {
 				t.Errorf("mail from %s goes to %s", author, got)
 			}
 		}
@@ -108,20 +108,20 @@ func TestAForwardDoesNotBypassTheSpoofingCheck(t *testing.T) {
 }
 
 func TestBouncesReturnThroughTheCustomersDomain(t *testing.T) {
-	withRelay(t, func(w *world) {
-		w.forwards()
-		w.sends(jansensServer, "bakker@provider.example", writtenBy("bakker@provider.example"), []string{anna}, "250")
-		sender := w.one().copy.From
+	withRelay(t, func(fx *fixture) {
+		fx.addForwards()
+		fx.sendExpect(jansensServer, "bakker@provider.example", messageFrom("bakker@provider.example"), []string{anna}, "250")
+		sender := fx.takeOne().copy.From
 		if sender.Domain() != "jansen.example" {
 			t.Fatalf("the envelope sender is <%s>", sender)
 		}
-		w.sends(stranger, "", letter, []string{string(sender)}, "250")
-		if got := went(w.came()); got != "mailbox/bakker bakker@provider.example" {
+		fx.sendExpect(externalIP, "", sampleMessage, []string{string(sender)}, "250")
+		if got := destinations(fx.takeCopies()); got != "mailbox/bakker bakker@provider.example" {
 			t.Errorf("the bounce goes to %s", got)
 		}
 		const other = "SRS0=abcd=ef=world.example=anna@jansen.example" // made by the customer's own server
-		w.sends(stranger, "", letter, []string{other}, "250")
-		if got := went(w.came()); got != "account/jansen "+other {
+		fx.sendExpect(externalIP, "", sampleMessage, []string{other}, "250")
+		if got := destinations(fx.takeCopies()); got != "account/jansen "+other {
 			t.Errorf("a bounce for the customer's own SRS address goes to %s", got)
 		}
 	})
@@ -132,35 +132,35 @@ func TestForwardsDoNotAuthenticateAForgedAuthor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	withRelay(t, func(w *world) {
-		w.sealer.Store(&policy.Sealer{Domain: "srs.provider.example", Selector: "s", Key: key})
-		w.forwards("info@jansen.example > jan@else.example")
-		w.dns.txt["world.example"] = "v=spf1 ip4:203.0.113.0/24 -all"
-		forged := writtenBy("billing@provider.example")
+	withRelay(t, func(fx *fixture) {
+		fx.sealer.Store(&policy.Sealer{Domain: "srs.provider.example", Selector: "s", Key: key})
+		fx.addForwards("info@jansen.example > jan@else.example")
+		fx.dns.txt["world.example"] = "v=spf1 ip4:203.0.113.0/24 -all"
+		forged := messageFrom("billing@provider.example")
 		var returnAddress string
 		for _, c := range []struct {
-			client, text string
-			domain       mail.Domain
+			client, msg string
+			domain      mail.Domain
 		}{
-			{stranger, forged, "jansen.example"},
+			{externalIP, forged, "jansen.example"},
 			{jansensServer, forged, "jansen.example"},
-			{stranger, w.signed("provider.example", forged), "srs.provider.example"},
-			{jansensServer, writtenBy("jansen@provider.example"), "srs.provider.example"},
+			{externalIP, fx.signDKIM("provider.example", forged), "srs.provider.example"},
+			{jansensServer, messageFrom("jansen@provider.example"), "srs.provider.example"},
 		} {
-			w.sends(c.client, anna, c.text, jansen, "250")
-			got := w.one()
-			if sealed := strings.Contains(got.text, "ARC-Seal:"); got.copy.From.Domain() != c.domain || sealed != (c.domain != "jansen.example") {
-				t.Errorf("from %s it leaves as <%s>:\n%s", c.client, got.copy.From, got.text)
+			fx.sendExpect(c.client, anna, c.msg, jansen, "250")
+			got := fx.takeOne()
+			if sealed := strings.Contains(got.data, "ARC-Seal:"); got.copy.From.Domain() != c.domain || sealed != (c.domain != "jansen.example") {
+				t.Errorf("from %s it leaves as <%s>:\n%s", c.client, got.copy.From, got.data)
 			}
 			returnAddress = string(got.copy.From)
 		}
 		// With a null sender, SPF would check the HELO name.
-		w.sends(stranger, "", forged, []string{returnAddress}, "451 4.7.1")
-		w.sends(stranger, "", writtenBy("billing@provider.example, a@jansen.example"), jansen, "250")
-		if got := went(w.came()); got != "account/jansen info@jansen.example" {
+		fx.sendExpect(externalIP, "", forged, []string{returnAddress}, "451 4.7.1")
+		fx.sendExpect(externalIP, "", messageFrom("billing@provider.example, a@jansen.example"), jansen, "250")
+		if got := destinations(fx.takeCopies()); got != "account/jansen info@jansen.example" {
 			t.Errorf("without an unaligned domain it goes to %s", got)
 		}
-		w.dns.set(func() { w.dns.dead = "uncached.provider.example" })
-		w.sends(stranger, "", writtenBy("billing@uncached.provider.example, a@jansen.example"), jansen, "451 4.7.1 the address in the From header")
+		fx.dns.update(func() { fx.dns.hangOn = "uncached.provider.example" })
+		fx.sendExpect(externalIP, "", messageFrom("billing@uncached.provider.example, a@jansen.example"), jansen, "451 4.7.1 the address in the From header")
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 // nestedZIP returns a program inside as many archives as levels says.
 func nestedZIP(levels int) string {
-	name, content := "setup.exe", program
+	name, content := "setup.exe", windowsExe
 	for range levels {
 		var b strings.Builder
 		z := zip.NewWriter(&b)
@@ -29,7 +29,7 @@ func nestedZIP(levels int) string {
 }
 
 func TestALimitIsNoWayPastAFileSetting(t *testing.T) {
-	deep := attach("setup.exe", program)
+	deep := withAttachments("setup.exe", windowsExe)
 	for i := range 51 {
 		deep = fmt.Sprintf("Content-Type: multipart/mixed; boundary=b%d.\r\n\r\n--b%[1]d.\r\n%s\r\n--b%[1]d.--\r\n", i, deep)
 	}
@@ -40,28 +40,28 @@ func TestALimitIsNoWayPastAFileSetting(t *testing.T) {
 	for _, class := range attachment.Classes() {
 		off = append(off, string(class)+"=off")
 	}
-	tell(t, nil, func(w *world) {
-		w.customer("jansen", true, off...)
-		want := func(what, text string, queue spool.QueueName) {
-			w.sends(stranger, anna, text, jansen, "250")
-			if c := w.one(); c.queue != queue {
-				t.Errorf("%s: it went to %s: %s", what, c.queue, c.part.Reason)
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, off...)
+		want := func(name, text string, queue spool.QueueName) {
+			fx.sendExpect(externalIP, anna, text, jansen, "250")
+			if c := fx.takeOne(); c.queue != queue {
+				t.Errorf("%s: it went to %s: %s", name, c.queue, c.part.Reason)
 			}
 		}
-		w.wants("jansen", "spam-score=50", "certain-score=60")
-		for what, text := range map[string]string{
+		fx.setPolicy("jansen", "spam-score=50", "certain-score=60")
+		for name, text := range map[string]string{
 			"MIME depth":                  deep,
-			"MIME depth in an attachment": attach("a.eml", "MIME-Version: 1.0\r\n"+deep),
+			"MIME depth in an attachment": withAttachments("a.eml", "MIME-Version: 1.0\r\n"+deep),
 			"parts":                       parts(10_001),
-			"archive depth":               attach("a.zip", nestedZIP(13)),
+			"archive depth":               withAttachments("a.zip", nestedZIP(13)),
 		} {
-			w.wants("jansen", "windows-programs=off")
-			want(what+", nothing is forbidden", text, spool.AccountQueue("jansen"))
-			w.wants("jansen", "windows-programs=strict")
-			want(what, text, spool.QuarantineQueue("jansen"))
+			fx.setPolicy("jansen", "windows-programs=off")
+			want(name+", nothing is forbidden", text, spool.AccountQueue("jansen"))
+			fx.setPolicy("jansen", "windows-programs=strict")
+			want(name, text, spool.QuarantineQueue("jansen"))
 		}
 		want("many parts within the limit", parts(1500), spool.AccountQueue("jansen"))
-		want("a damaged archive", attach("a.gz", "\x1F\x8B\x08 no"), spool.AccountQueue("jansen"))
+		want("a damaged archive", withAttachments("a.gz", "\x1F\x8B\x08 no"), spool.AccountQueue("jansen"))
 	})
 }
 
@@ -74,17 +74,17 @@ func TestMailBeyondTheScannersLimit(t *testing.T) {
 		"quarantine": {spool.QuarantineQueue("jansen"), false},
 		"strict":     {spool.QuarantineQueue("jansen"), true},
 	} {
-		tell(t, func(c *config.Config) {
+		runFixture(t, func(c *config.Config) {
 			c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage, c.Filter.Clamd.WhenTooLarge = "clamd:3310", 1<<20, setting
-		}, func(w *world) {
-			w.net.plays("clamd:3310", clamd(func(string) string { return "stream: OK" }))
-			w.customer("jansen", true)
-			text := letter + strings.Repeat("ten boxes, please\r\n", 60_000)
-			w.sends(stranger, anna, text, jansen, "250")
-			if c := w.one(); c.queue != want.queue {
+		}, func(fx *fixture) {
+			fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: OK" }))
+			fx.addCustomer("jansen", true)
+			text := sampleMessage + strings.Repeat("ten boxes, please\r\n", 60_000)
+			fx.sendExpect(externalIP, anna, text, jansen, "250")
+			if c := fx.takeOne(); c.queue != want.queue {
 				t.Errorf("%s: inbound mail went to %s", setting, c.queue)
 			}
-			out, err := w.filter.Leaving(t.Context(), policy.Visitor{From: "info@jansen.example"}, "jansen", []mail.Address{"anna@world.example"},
+			out, err := fx.filter.ScanOutbound(t.Context(), policy.Visitor{From: "info@jansen.example"}, "jansen", []mail.Address{"anna@world.example"},
 				policy.Text{Size: int64(len(text)), Open: func() io.Reader { return strings.NewReader(text) }})
 			if err != nil || out.Unscanned != want.rejected || (out.Verdict == policy.Reject) != want.rejected {
 				t.Errorf("%s: outbound mail gets %+v, %v", setting, out, err)

@@ -45,7 +45,7 @@ type building struct {
 	c       *config.Config
 	mailLog *metric.MailLog
 	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
-	self    smtpclient.Self
+	self    smtpclient.Identity
 	mirrors screenedCluster
 
 	failedLogins *auth.FailureRecorder
@@ -53,7 +53,7 @@ type building struct {
 
 // build makes the parts; each gets what it needs and no more.
 func (n *Node) build() error {
-	b := &building{c: n.opts.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}}
+	b := &building{c: n.opts.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Identity{Hostname: n.hostname, ListenAddrs: n.listens}}
 	if b.c.Node.Cluster.Listen != "" {
 		b.fresh = barrier.New(n.cluster.Barrier).Wait
 	}
@@ -110,7 +110,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Memory: cl.Remembered(), Learner: cl, Fresh: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
+		Learned: cl.Remembered(), Proposer: cl, ReadBarrier: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, RouteGuards: n.routeFence, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.alarm.Operator() },
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
-		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.EnsureAccount, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.EnsureAccount, Forged: n.filter.IsForgedHeader, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
 		Rulebook: n.enforce.Recipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
@@ -189,7 +189,7 @@ func (n *Node) buildDelivery(b *building) {
 	n.alarm.SetOperator(c.SMTPD.Postmaster)
 	n.warner = notice.NewWarner(notice.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: replicated{cl}.limit,
 		Owners: n.noticeRouter().Owners, Warn: replicated{cl}.warn, Now: cl.Now, Log: n.log})
-	n.digester = notice.NewDigester(notice.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.Digests, Barred: n.filter.Barred, Reader: n.noticeRouter().ForDigest,
+	n.digester = notice.NewDigester(notice.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.DigestEnabled, Barred: n.filter.ReleaseRestriction, Reader: n.noticeRouter().ForDigest,
 		Private: n.noticeRouter().IsPrivate, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.accuser = notice.NewAccuser(notice.AccuserDeps{Hostname: n.hostname, People: n.noticeRouter().Contacts, Accuse: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
@@ -198,7 +198,7 @@ func (n *Node) buildDelivery(b *building) {
 	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
+		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
 		Remote:   remote,
@@ -220,7 +220,7 @@ func (n *Node) buildDelivery(b *building) {
 func (n *Node) buildHouse(b *building) {
 	c, cl := b.c, n.cluster
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
-	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
+	n.house.Also("filter memory", (&filter.Pruner{State: cl.Remembered(), Proposer: cl, Now: cl.Now}).Prune)
 	n.house.Also("mirrors", n.mirror.Load().Expire)
 	n.house.Also("removed domains", cl.ExpireDomains)
 	n.house.Also("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)

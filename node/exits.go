@@ -16,9 +16,9 @@ func (n *Node) watchExits(c *config.Config) {
 	cl := n.cluster
 	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
 		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
-	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.Listed,
+	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.LookupDNSBL,
 		Plain: n.pusher.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
-	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,
+	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.LookupDNSBL, Saw: n.outbound.Saw,
 		Note: letters.Customer,
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
 	n.dns = n.watchDNS(c)

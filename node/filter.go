@@ -19,8 +19,8 @@ type sieve struct{ *filter.Filter }
 
 var _ smtpd.Filter = sieve{}
 
-// Visit implements smtpd.Filter.
-func (s sieve) Visit(by policy.Visitor) smtpd.Visit { return s.Filter.Visit(by) }
+// Begin implements smtpd.Filter.
+func (s sieve) Begin(by policy.Visitor) smtpd.Visit { return s.Filter.Begin(by) }
 
 // setDigests says when customers hear of their quarantines, and whom they can ask.
 func (n *Node) setDigests(c *config.Config) {
@@ -33,8 +33,8 @@ func (n *Node) setDigests(c *config.Config) {
 	n.digester.SetOperator(c.SMTPD.Postmaster)
 }
 
-// routeFence implements smtpclient.Fences. It is a method because the API is built after its users.
-func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
+// routeFence implements smtpclient.RouteGuardFunc. It is a method because the API is built after its users.
+func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
 	return n.api.Topology().RouteFence(ctx, login)
 }
 
@@ -47,7 +47,7 @@ type pusherRef struct {
 // pushes do.
 func (r *pusherRef) sources() *smtpclient.Sources {
 	if p := r.Load(); p != nil {
-		return smtpclient.SourcesOf(p.Sources())
+		return smtpclient.NewSources(p.Sources())
 	}
 	return nil
 }

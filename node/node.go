@@ -83,7 +83,7 @@ type Node struct {
 	opts     Options
 	log      *slog.Logger
 	reg      *metric.Registry
-	board    *smtptrace.Board
+	board    *smtptrace.Registry
 	hostname string
 
 	cluster   *cluster.Node
@@ -112,7 +112,7 @@ type Node struct {
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
 	login     *loginevents.Server
-	policies  *resolver.Book
+	policies  *resolver.Resolver
 	delivery  *delivery.Pusher
 	house     *delivery.Housekeeper
 	bounce    *bounce.Server

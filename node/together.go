@@ -179,7 +179,7 @@ func (n *Node) calls() map[string]http.Handler {
 	calls := dispatch.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *dispatch.Lines { return n.lines }}.Calls()
 	calls[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	calls[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
-	maps.Copy(calls, n.board.Calls())
+	maps.Copy(calls, n.board.Handlers())
 	return calls
 }
 

@@ -12,17 +12,17 @@ import (
 
 // onlooker shows the sessions of all nodes to the API.
 type onlooker struct {
-	smtptrace.Nodes
+	smtptrace.Cluster
 	cluster *cluster.Node
 }
 
 var _ nodes.Sessions = onlooker{}
 
 func (n *Node) onlooker() onlooker {
-	return onlooker{smtptrace.Nodes{Here: n.board, Client: n.cluster.Client(), Others: n.cluster.Others}, n.cluster}
+	return onlooker{smtptrace.Cluster{Local: n.board, Client: n.cluster.Client(), Peers: n.cluster.Others}, n.cluster}
 }
 
 // Audit implements nodes.Sessions.
-func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Want) error {
+func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Filter) error {
 	return command.Do(ctx, o.cluster, machine.Traced{By: by, Account: w.Account, What: w.String()})
 }

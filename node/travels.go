@@ -20,7 +20,7 @@ import (
 // travels is what the settings say of how mail travels to the world.
 func travels(c *config.Config) resolver.Config {
 	own, _ := smtpclient.ParseNetworks(c.Delivery.OwnNetworks) // Check has refused what is none
-	return resolver.Config{Always: c.Delivery.AlwaysTLS, Own: own, Contact: mail.Address(c.Delivery.TLSReports)}
+	return resolver.Config{AlwaysTLS: c.Delivery.AlwaysTLS, OwnNetworks: own, Contact: mail.Address(c.Delivery.TLSReports)}
 }
 
 // smarthost reports whether all mail to the world goes to one server.

@@ -70,7 +70,7 @@ func TestHowMailTravelsIsAskedWhereItGoes(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if _, err := n.policies.Way(t.Context(), tlspolicy.Server{Domain: "world.example", Host: "mx.world.example", Port: 25, Signed: true, Addressed: true}); err != nil {
+	if _, err := n.policies.Resolve(t.Context(), tlspolicy.Server{Domain: "world.example", Host: "mx.world.example", Port: 25, MXSigned: true, AddrSigned: true}); err != nil {
 		t.Error(err)
 	}
 	mu.Lock()

@@ -20,7 +20,7 @@ type DeliveryProblem struct {
 
 // Rejection is what a server said, and what that is about.
 type Rejection struct {
-	Category uint8      `cbor:"1,keyasint"` // replyclass.About
+	Category uint8      `cbor:"1,keyasint"` // replyclass.Class
 	Reply    mail.Reply `cbor:"2,keyasint"`
 	Remote   string     `cbor:"3,keyasint,omitempty"` // the server, as a route names it
 }

@@ -248,7 +248,7 @@ func TestLongSRSSenderIsStoredUntilExpiry(t *testing.T) {
 		if _, fits := keys.Forward(long(i), "provider.example", f.now); fits {
 			t.Fatalf("%s fits", long(i))
 		}
-		a, _ := keys.Named(long(i), "provider.example", f.now)
+		a, _ := keys.ForwardToken(long(i), "provider.example", f.now)
 		if err := PutSRSSender(f.tx, f.now, a, long(i)); err != nil {
 			t.Fatal(err)
 		}

@@ -30,14 +30,14 @@ func PutSRSSender(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	if err != nil {
 		return err
 	}
-	origin, err := keys.Back(sender, now)
-	if err != nil || origin.Name == "" || from == "" || len(from) > srs.MaxAddress {
+	origin, err := keys.Reverse(sender, now)
+	if err != nil || origin.Token == "" || from == "" || len(from) > srs.MaxAddress {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid SRS address for %q", sender, from))
 	}
-	if err := tx.Set(srsSenderKey(origin.Day, origin.Name), []byte(from)); err != nil {
+	if err := tx.Set(srsSenderKey(origin.Day, origin.Token), []byte(from)); err != nil {
 		return err
 	}
-	expired := kv.Range{From: []byte(srsSenderPrefix), To: srsSenderKey(srs.Day(now.Add(-srs.Life))-1, "")}
+	expired := kv.Range{From: []byte(srsSenderPrefix), To: srsSenderKey(srs.Day(now.Add(-srs.MaxAge))-1, "")}
 	_, err = kv.DeleteFirst(tx, expired, maxPrunedPerPut)
 	return err
 }
@@ -49,11 +49,11 @@ func (r Reader) ReverseSRS(to mail.Address, now mail.Time) (mail.Address, error)
 	if err != nil {
 		return "", err
 	}
-	origin, err := keys.Back(to, now)
-	if err != nil || origin.Name == "" {
+	origin, err := keys.Reverse(to, now)
+	if err != nil || origin.Token == "" {
 		return origin.Address, err
 	}
-	from, err := r.R.Get(srsSenderKey(origin.Day, strings.ToLower(origin.Name)))
+	from, err := r.R.Get(srsSenderKey(origin.Day, strings.ToLower(origin.Token)))
 	if err == nil && from == nil {
 		err = srs.ErrExpired
 	}

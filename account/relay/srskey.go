@@ -9,7 +9,7 @@ import (
 
 // srsKeyring make the senders of forwarded mail, and know them again (srs). Older ones stay as long as there can
 // be something that they have made.
-var srsKeyring = keyring.Ring{Prefix: "RK/", Retention: srs.Life}
+var srsKeyring = keyring.Ring{Prefix: "RK/", Retention: srs.MaxAge}
 
 // PutKey adds a key, which is used from now on.
 type PutKey keyring.Put

@@ -22,7 +22,7 @@ type nobody struct {
 }
 
 // nobodyAt tells of it; nil: mail for the address is taken, as far as the filter knows. It goes by the same as
-// (*filter.Visit).exists.
+// (*filter.Transaction).exists.
 func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, error) {
 	dest, err := h.Node.Directory().Lookup(to)
 	d := dest.Domain

@@ -419,8 +419,8 @@ func (t *telling) ofWaiting(c *wire.Check) words {
 
 // aboutOf is how sentences call what a server that takes nothing says that about.
 func aboutOf(f spool.Rejection) string {
-	if a := replyclass.Reason(replyclass.About(f.Category), f.Reply); remedies[a] != "" {
+	if a := replyclass.RefineClass(replyclass.Class(f.Category), f.Reply); remedies[a] != "" {
 		return a.String()
 	}
-	return replyclass.Everybody.String()
+	return replyclass.AllMail.String()
 }

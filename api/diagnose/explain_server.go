@@ -13,17 +13,17 @@ import (
 )
 
 // remedies say what to do about a server that takes nothing, by what it says that about.
-var remedies = map[replyclass.About]string{
-	replyclass.Login:      "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
-	replyclass.Encryption: "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
-	replyclass.Name:       "the customer's server rejects this server's HELO name; ask the customer to exempt it from HELO checks, or correct node.hostname",
-	replyclass.Address:    "the customer must allowlist our source IPs (bsmtpd delivery sources)",
-	replyclass.Relay: "the server does not treat the domain as local; " +
+var remedies = map[replyclass.Class]string{
+	replyclass.AuthRequired: "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
+	replyclass.TLSRequired:  "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
+	replyclass.HeloName:     "the customer's server rejects this server's HELO name; ask the customer to exempt it from HELO checks, or correct node.hostname",
+	replyclass.SourceIP:     "the customer must allowlist our source IPs (bsmtpd delivery sources)",
+	replyclass.RelayDenied: "the server does not treat the domain as local; " +
 		"correct the route if it points to the wrong server (bsmtpd account route LOGIN HOST), or ask the customer to add the domain",
 	replyclass.Recipient:  "the server reports every queued recipient as unknown; either the customer must create the users, or the route points to the wrong server",
-	replyclass.Forwarding: "the customer must exempt this server from SPF and DMARC checks, because it relays mail from other senders",
+	replyclass.SenderAuth: "the customer must exempt this server from SPF and DMARC checks, because it relays mail from other senders",
 	replyclass.System:     "the customer must fix the problem reported in the server's reply",
-	replyclass.Everybody:  "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
+	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
 }
 
 // server says whether the customer's server takes mail at all. That stays true while he is
@@ -31,7 +31,7 @@ var remedies = map[replyclass.About]string{
 func (e *explaining) server() wire.Check {
 	t := e.trouble
 	if t == nil && e.partly() {
-		return endpoint.Verdict("server", wire.Bad, e.remedy(replyclass.Relay, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
+		return endpoint.Verdict("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
 			e.left.domain, e.lasting(e.left.since), e.left.reply)
 	}
 	if t == nil && e.left.unknown.Address != "" {
@@ -40,7 +40,7 @@ func (e *explaining) server() wire.Check {
 	if t == nil {
 		return endpoint.Verdict("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
-	advice := e.remedy(replyclass.About(t.Rejection.Category), t.Rejection.Reply)
+	advice := e.remedy(replyclass.Class(t.Rejection.Category), t.Rejection.Reply)
 	if t.Since < e.acct.Changed {
 		return endpoint.Verdict("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
 			"the customer's server refused all mail before the account was last changed: %s", t.Rejection.Reply)
@@ -62,8 +62,8 @@ func (e *explaining) unknownUser() string {
 }
 
 // remedy is what to do about a refusal.
-func (e *explaining) remedy(about replyclass.About, r mail.Reply) string {
-	return strings.ReplaceAll(remedies[replyclass.Reason(about, r)], "LOGIN", string(e.acct.Login))
+func (e *explaining) remedy(about replyclass.Class, r mail.Reply) string {
+	return strings.ReplaceAll(remedies[replyclass.RefineClass(about, r)], "LOGIN", string(e.acct.Login))
 }
 
 // partly reports a server that takes mail, and none for one of his domains.
@@ -97,7 +97,7 @@ func (e *explaining) readLeftover() {
 			if e.left.unknown.Address == "" && to.UnknownSince != 0 && to.LastReply.Permanent() {
 				e.left.unknown = to
 			}
-			if e.left.domain == "" && replyclass.Stranger(to.LastReply) {
+			if e.left.domain == "" && replyclass.IsRelayDenied(to.LastReply) {
 				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.LastReply
 			}
 		}
@@ -112,7 +112,7 @@ func (e *explaining) foreign() mail.Domain {
 	switch {
 	case e.partly():
 		return e.left.domain
-	case e.trouble == nil || !replyclass.Stranger(e.trouble.Rejection.Reply):
+	case e.trouble == nil || !replyclass.IsRelayDenied(e.trouble.Rejection.Reply):
 		return ""
 	case e.left.domain == "" && len(e.out.Domains) > 0:
 		return e.out.Domains[0].Domain

@@ -31,16 +31,16 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 	if err != nil {
 		return probe{Err: err}
 	}
-	t := smtpclient.Target{Text: route.String(), Port: route.Port}
+	t := smtpclient.Target{Name: route.String(), Port: route.Port}
 	if directory.IsCustomerRoute(acct, d) {
 		t.ChosenBy = acct.Login
 	}
 	for _, a := range addrs {
 		t.Hosts = append(t.Hosts, a.String())
 	}
-	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Self{Hostname: h.Hostname}, Sources: smtpclient.SourcesOf(h.Sources()),
-		Fences: h.Addresses.RouteFence, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, Life: ctx} // ctx ends it before
-	remote, banner, err := c.Hail(ctx, t)
+	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.Sources()),
+		RouteGuards: h.Addresses.RouteFence, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, ConnContext: ctx} // ctx ends it before
+	remote, banner, err := c.FetchBanner(ctx, t)
 	return probe{remote.String(), banner, err}
 }
 
@@ -49,7 +49,7 @@ func reachAdvice(err error, route directory.Route) string {
 	port := strconv.Itoa(int(route.Port))
 	var timeout net.Error
 	switch {
-	case errors.Is(err, smtpclient.ErrFenced):
+	case errors.Is(err, smtpclient.ErrInternalRoute):
 		return "if this address is intended, set the same route as an operator: bsmtpd account route, or bsmtpd domain route"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		return "the customer's connection is down, or a firewall drops traffic to port " + port +

@@ -28,7 +28,7 @@ type RouteHandler struct {
 	Host     host.Host
 	Hostname string
 	Sources  func() []netip.Addr
-	Travel   func(context.Context, mail.Domain) ([]smtpclient.Sight, error) // may be nil
+	Travel   func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
 
 	Accounts  *accounts.Handler
 	Addresses *topology.Addresses

@@ -38,7 +38,7 @@ type routeTrial struct {
 	h       *RouteHandler
 	acct    *directory.Account
 	route   directory.Route
-	fence   *smtpclient.Fence // nil for an operator's route
+	fence   *smtpclient.RouteGuard // nil for an operator's route
 	done    func()
 	book    i18n.Catalog
 	sources string
@@ -106,7 +106,7 @@ func (t *routeTrial) leadsSomewhere(ctx context.Context) bool {
 		t.found(name, wire.Bad, "nowhere", "nowhere")
 		return false
 	}
-	if t.fence != nil && t.fence.BarsPort(t.route.Port) {
+	if t.fence != nil && t.fence.BlocksPort(t.route.Port) {
 		t.found(name, wire.Bad, "port", "port")
 		return false
 	}
@@ -119,7 +119,7 @@ func (t *routeTrial) leadsSomewhere(ctx context.Context) bool {
 	}
 	var texts []string
 	for _, a := range addrs {
-		if t.fence != nil && t.fence.Bars(a) {
+		if t.fence != nil && t.fence.Blocks(a) {
 			t.barred(name, a)
 			return false
 		}
@@ -138,7 +138,7 @@ func (t *routeTrial) barred(name string, a netip.Addr) {
 	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
 		inside, advice = "private", "private"
 		for _, his := range t.fence.Customer {
-			if smtpclient.Reaches(his, nil) && line == "" {
+			if smtpclient.IsAllowedAddr(his, nil) && line == "" {
 				advice, line = "private-line", his.String()
 			}
 		}
@@ -159,13 +159,13 @@ func (t *routeTrial) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
 	h := t.h.Host
 	if t.fence != nil {
-		h.Net = t.fence.Around(h.Net)
+		h.Net = t.fence.Wrap(h.Net)
 	}
-	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: t.h.Hostname}, Sources: smtpclient.SourcesOf(t.h.Sources()),
-		ConnectTimeout: routeConnect, GreetingTimeout: routeAnswer, Life: ctx}
-	conn, ref := c.Connect(ctx, smtpclient.Target{Text: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.Sources()),
+		ConnectTimeout: routeConnect, GreetingTimeout: routeAnswer, ConnContext: ctx}
+	conn, ref := c.Connect(ctx, smtpclient.Target{Name: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
 	if ref == nil {
-		t.found(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxWordsBytes))
+		t.found(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
 		return conn
 	}
 	remote, words := ref.Remote, ref.Error()
@@ -177,9 +177,9 @@ func (t *routeTrial) connect(ctx context.Context) *smtpclient.Conn {
 	switch {
 	case ref.Loop:
 		says("loop")
-	case errors.Is(ref.Err, smtpclient.ErrFenced):
+	case errors.Is(ref.Err, smtpclient.ErrInternalRoute):
 		t.found(name, wire.Bad, "inside", "inside", "address", remote)
-	case ref.Unreached && strings.Contains(words, "refused"):
+	case ref.Unreachable && strings.Contains(words, "refused"):
 		says("closed")
 	case ref.Reply.Code != 0:
 		says("unwilling")
@@ -201,36 +201,36 @@ func (t *routeTrial) ask(c *smtpclient.Conn, domains []mail.Domain) {
 			return
 		}
 		stage := replyclass.Mail
-		a, err := c.Ask("MAIL FROM:<>")
+		a, err := c.Command("MAIL FROM:<>")
 		if err == nil && a.Positive() {
 			stage = replyclass.Rcpt
-			a, err = c.Ask("RCPT TO:<postmaster@" + string(d) + ">")
+			a, err = c.Command("RCPT TO:<postmaster@" + string(d) + ">")
 		}
 		if err != nil {
 			t.found("domain", wire.Warn, "broken", "broken", "domain", string(d), "words", err.Error())
 			return
 		}
 		t.judge(d, stage, a.Reply)
-		if _, err := c.Ask("RSET"); err != nil {
+		if _, err := c.Command("RSET"); err != nil {
 			return
 		}
 	}
 }
 
 func (t *routeTrial) judge(d mail.Domain, stage replyclass.Stage, r mail.Reply) {
-	about, _ := replyclass.Refusal{Stage: stage, Reply: r}.Judge()
+	about, _ := replyclass.Rejection{Stage: stage, Reply: r}.Classify()
 	v, sentence, advice := wire.Bad, "refused", "refused"
 	switch {
 	case r.Positive():
 		v, sentence = wire.OK, "domain"
-	case replyclass.Stranger(r): // also with a code for now
-		sentence, advice = "stranger", replyclass.Relay.String()
+	case replyclass.IsRelayDenied(r): // also with a code for now
+		sentence, advice = "stranger", replyclass.RelayDenied.String()
 	case r.Temporary():
 		v, sentence, advice = wire.Warn, "later", "later"
-	case replyclass.NoSuchUser(r):
+	case replyclass.IsUnknownUser(r):
 		v, sentence, advice = wire.Warn, "postmaster", "postmaster"
-	case about == replyclass.Relay, about == replyclass.Login, about == replyclass.Encryption:
+	case about == replyclass.RelayDenied, about == replyclass.AuthRequired, about == replyclass.TLSRequired:
 		advice = about.String()
 	}
-	t.found("domain", v, sentence, advice, "domain", string(d), "words", smtpclient.Printable(r.String(), smtpclient.MaxWordsBytes))
+	t.found("domain", v, sentence, advice, "domain", string(d), "words", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
 }

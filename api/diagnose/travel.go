@@ -39,7 +39,7 @@ func (h *RouteHandler) checkTravel(ctx context.Context, in *struct {
 		out.Problem = err.Error()
 	}
 	for _, f := range found {
-		one := wire.TravelServer{Host: f.Host, Policy: f.Policy, Owner: f.Owner, Text: f.Text, Must: f.Must, TLS: f.TLS, Names: f.Names, Issuer: f.Issuer, Until: f.Until, Problem: f.Problem, Remark: f.Remark}
+		one := wire.TravelServer{Host: f.Host, Policy: f.Policy, Owner: f.PolicyDomain, Text: f.PolicyText, Must: f.Enforced, TLS: f.TLS, Names: f.DNSNames, Issuer: f.Issuer, Until: f.NotAfter, Problem: f.Problem, Remark: f.Warning}
 		if f.Remote.IsValid() {
 			one.Remote = f.Remote.String()
 		}

@@ -51,7 +51,7 @@ func (h *SampleHandler) teachFilter(ctx context.Context, in *struct {
 		l.Of = name
 		return h.shown(ctx, file, func(text policy.Text) error {
 			p.Seen++
-			switch err := h.Filter.Teach(ctx, l, text); {
+			switch err := h.Filter.Train(ctx, l, text); {
 			case err == nil:
 				p.Done++
 			case mail.KindOf(err) == mail.Invalid:

@@ -24,10 +24,10 @@ import (
 
 // Filter looks at messages that somebody shows it.
 type Filter interface {
-	// Try says what would become of a message. It leaves no trace.
-	Try(context.Context, policy.Inquiry, policy.Text) (policy.Trial, error)
-	// Teach lets all nodes know what somebody says of a message.
-	Teach(context.Context, policy.Lesson, policy.Text) error
+	// DryRun says what would become of a message. It leaves no trace.
+	DryRun(context.Context, policy.Inquiry, policy.Text) (policy.Trial, error)
+	// Train lets all nodes know what somebody says of a message.
+	Train(context.Context, policy.Lesson, policy.Text) error
 }
 
 // Limits of messages that are shown to the filter.
@@ -117,7 +117,7 @@ func (h *SampleHandler) tryFilter(ctx context.Context, in *TrialQuery) (*huma.St
 			return h.shown(ctx, file, func(text policy.Text) error {
 				ctx, cancel := context.WithTimeout(ctx, trialTime)
 				defer cancel()
-				t, err := h.Filter.Try(ctx, q, text)
+				t, err := h.Filter.DryRun(ctx, q, text)
 				if err != nil {
 					return err
 				}

@@ -20,9 +20,9 @@ import (
 // Sessions shows the SMTP sessions of all nodes.
 type Sessions interface {
 	Live(context.Context) wire.Live
-	Watch(context.Context, smtptrace.Want) (*smtptrace.Viewer, error)
+	Watch(context.Context, smtptrace.Filter) (*smtptrace.Viewer, error)
 	// Audit notes who traces.
-	Audit(ctx context.Context, by string, w smtptrace.Want) error
+	Audit(ctx context.Context, by string, w smtptrace.Filter) error
 }
 
 const (
@@ -57,7 +57,7 @@ func (h *TraceHandler) live(ctx context.Context, _ *struct{}) (*endpoint.Respons
 }
 
 func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
-	want, err := smtptrace.ParseWant(*in)
+	want, err := smtptrace.ParseFilter(*in)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (h *TraceHandler) untilOver(ctx context.Context) error {
 }
 
 // noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
-func (h *TraceHandler) noteTrace(ctx context.Context, want smtptrace.Want) {
+func (h *TraceHandler) noteTrace(ctx context.Context, want smtptrace.Filter) {
 	by := endpoint.CallerOf(ctx).Name
 	h.Log.Info("SMTP trace started", "by", by, "of", want.String())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)

@@ -41,5 +41,5 @@ type Forwarding interface {
 
 // Filter is the part of filtering.Filter that this package uses.
 type Filter interface {
-	Teach(context.Context, policy.Lesson, policy.Text) error
+	Train(context.Context, policy.Lesson, policy.Text) error
 }

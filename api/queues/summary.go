@@ -305,5 +305,5 @@ func holdOut(h *spool.Hold) *wire.Hold {
 }
 
 func addTrouble(out *wire.QueueSummary, t *spool.DeliveryProblem) {
-	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.About(t.Rejection.Category).String(), t.Rejection.Reply.String(), t.Since.Std()
+	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.Class(t.Rejection.Category).String(), t.Rejection.Reply.String(), t.Since.Std()
 }

@@ -18,7 +18,7 @@ func TeachStored(ctx context.Context, rd spool.Reader, filter Filter, l policy.L
 	}
 	defer b.Close()
 	l.Of = "message " + m.ID.String()
-	return filter.Teach(ctx, l, policy.Text{Open: func() io.Reader { return b }, Size: m.Size})
+	return filter.Train(ctx, l, policy.Text{Open: func() io.Reader { return b }, Size: m.Size})
 }
 
 // teach lets the filter learn what somebody decides about mail in quarantine, for the account

@@ -30,8 +30,8 @@ type cachedAddresses struct {
 	until time.Time
 }
 
-// RouteFence implements smtpclient.Fences for pushes and callouts.
-func (t *Addresses) RouteFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
+// RouteFence implements smtpclient.RouteGuardFunc for pushes and callouts.
+func (t *Addresses) RouteFence(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
 	acct, err := t.Node.Directory().Account(login)
 	if acct, err = endpoint.Found(acct, err, "account", login); err != nil {
 		return nil, err
@@ -56,8 +56,8 @@ func (t *Addresses) cachedOwnAddresses(ctx context.Context) ([]netip.Addr, error
 }
 
 // FenceFor builds the fence of an account. own returns the cluster's addresses.
-func (t *Addresses) FenceFor(ctx context.Context, acct *directory.Account, own func(context.Context) ([]netip.Addr, error)) (*smtpclient.Fence, error) {
-	f := &smtpclient.Fence{Customer: slices.Clone(acct.Addresses)}
+func (t *Addresses) FenceFor(ctx context.Context, acct *directory.Account, own func(context.Context) ([]netip.Addr, error)) (*smtpclient.RouteGuard, error) {
+	f := &smtpclient.RouteGuard{Customer: slices.Clone(acct.Addresses)}
 	now, life := endpoint.SessionClock(t.Node)
 	online, err := t.Node.Directory().Presence(acct.Login, now, life)
 	if err != nil && mail.KindOf(err) != mail.Broken {

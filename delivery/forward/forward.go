@@ -90,14 +90,14 @@ func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Expansi
 // none that leads back, though it looks like one; empty without an error: it is an address like
 // others.
 func (d *Desk) Back(to mail.Address) (mail.Address, error) {
-	if !srs.Is(to) {
+	if !srs.IsAddress(to) {
 		return "", nil
 	}
 	origin, err := d.deps.Relay.ReverseSRS(to, d.deps.Now())
 	switch {
 	case err == nil:
 		return origin, nil
-	case !errors.Is(err, srs.ErrNone) && !errors.Is(err, srs.ErrForged) && !errors.Is(err, srs.ErrExpired):
+	case !errors.Is(err, srs.ErrNotSRS) && !errors.Is(err, srs.ErrForged) && !errors.Is(err, srs.ErrExpired):
 		return "", err
 	}
 	if ours := to.Domain() == d.Domain() || strings.EqualFold(string(to.Domain()), d.deps.Hostname) || slices.Contains(d.deps.Directory.ProviderDomains, to.Domain()); !ours {

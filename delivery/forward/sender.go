@@ -182,6 +182,6 @@ func (d *Desk) rewrite(sender mail.Address, domain mail.Domain) (address, behind
 	if address, fits := keys.Forward(sender, domain, now); fits {
 		return address, "", nil
 	}
-	address, _ = keys.Named(sender, domain, now)
+	address, _ = keys.ForwardToken(sender, domain, now)
 	return address, sender, nil
 }

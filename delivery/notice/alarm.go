@@ -145,7 +145,7 @@ func alarmLetter(t *spool.DeliveryProblem, who People, hostname string, now mail
 	if err != nil {
 		return nil, err
 	}
-	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.Reason(replyclass.About(t.Rejection.Category), t.Rejection.Reply).String(), "trouble-kept"} {
+	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.RefineClass(replyclass.Class(t.Rejection.Category), t.Rejection.Reply).String(), "trouble-kept"} {
 		if i > 0 {
 			l.BlankLine()
 		}

@@ -99,7 +99,7 @@ func alarmed(t *testing.T, locale mailgen.Locale, tell func(w *troubles)) {
 	})
 }
 
-func (w *troubles) begins(q spool.QueueName, about replyclass.About) {
+func (w *troubles) begins(q spool.QueueName, about replyclass.Class) {
 	w.all[q] = &spool.DeliveryProblem{Queue: q, Since: ours.At(time.Now()), Rejection: spool.Rejection{Category: uint8(about), Remote: "mail.jansen.example:25",
 		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
 }
@@ -108,7 +108,7 @@ func (w *troubles) begins(q spool.QueueName, about replyclass.About) {
 func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
 		alarmed(t, l, func(w *troubles) {
-			w.begins("account/jansen", replyclass.Relay)
+			w.begins("account/jansen", replyclass.RelayDenied)
 			w.passes(alarmAfter - time.Minute)
 			if len(w.letters) != 0 {
 				t.Fatal("told at once")
@@ -142,8 +142,8 @@ func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 // each domain.
 func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
 	alarmed(t, mailgen.English, func(w *troubles) {
-		w.begins("out/a.example", replyclass.Login)
-		w.begins("out/b.example", replyclass.Login)
+		w.begins("out/a.example", replyclass.AuthRequired)
+		w.begins("out/b.example", replyclass.AuthRequired)
 		w.passes(3 * time.Hour)
 		if len(w.letters) != 1 || len(w.about[0]) != 2 || strings.Contains(w.letters[0], "Cc:") {
 			t.Fatal(w.about, w.letters)
@@ -154,7 +154,7 @@ func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
 // An operator has taken out what waited: people hear of the server when more mail waits for it.
 func TestNobodyIsToldThatNothingWaits(t *testing.T) {
 	alarmed(t, mailgen.English, func(w *troubles) {
-		w.begins("account/jansen", replyclass.Relay)
+		w.begins("account/jansen", replyclass.RelayDenied)
 		w.empty = true
 		w.passes(3 * time.Hour)
 		if len(w.letters) != 0 {
@@ -170,7 +170,7 @@ func TestNobodyIsToldThatNothingWaits(t *testing.T) {
 
 // Whatever a server can be in trouble for has its sentence, in both languages.
 func TestEachTroubleHasItsAdvice(t *testing.T) {
-	for about := replyclass.Login; about.String() != ""; about++ {
+	for about := replyclass.AuthRequired; about.String() != ""; about++ {
 		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 			if sentences[l]["trouble-"+about.String()] == "" {
 				t.Errorf("%s has no sentence about %s", l, about)
@@ -184,7 +184,7 @@ func TestAnOperatorWithoutAMailboxIsToldInTheLog(t *testing.T) {
 	for _, unread := range []bool{false, true} {
 		alarmed(t, mailgen.English, func(w *troubles) {
 			w.unread = unread
-			w.begins("account/jansen", replyclass.Relay)
+			w.begins("account/jansen", replyclass.RelayDenied)
 			w.passes(time.Hour)
 			if said := strings.Contains(w.log.String(), "smtpd.postmaster not notified"); len(w.letters) != 1 || said != unread {
 				t.Errorf("unread %v: %d letters; the log:\n%s", unread, len(w.letters), &w.log)

@@ -17,7 +17,7 @@ func (p *pipe) read() {
 		}
 	}()
 	for {
-		a, err := p.c.ReadAnswer()
+		a, err := p.c.ReadResponse()
 		if err != nil {
 			p.lose(err)
 			return
@@ -40,8 +40,8 @@ func (p *pipe) read() {
 func (p *pipe) match(r mail.Reply) (done *job, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.led.expects) == 1 && p.c.Chatters() {
-		return nil, &smtpclient.Nonsense{Text: "the server sent more replies than expected"}
+	if len(p.led.expects) == 1 && p.c.HasUnexpectedData() {
+		return nil, &smtpclient.ProtocolError{Text: "the server sent more replies than expected"}
 	}
 	if done, err = p.led.answered(r); err == nil {
 		p.expectSoon()
@@ -59,6 +59,6 @@ func (p *pipe) expectSoon() {
 	if len(p.led.expects) > 0 && p.led.expects[0].kind == expectFinal {
 		limit = p.c.cfg.DataTimeout
 	}
-	p.c.Watch.Firm(len(p.led.expects) > 0 && p.led.expects[0].kind == expectFinal && p.led.expects[0].job.sent)
-	p.c.Watch.Set(limit)
+	p.c.Watchdog.SetCritical(len(p.led.expects) > 0 && p.led.expects[0].kind == expectFinal && p.led.expects[0].job.sent)
+	p.c.Watchdog.SetTimeout(limit)
 }

@@ -33,12 +33,12 @@ var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN
 // greet makes use of the connection. There is but one: the session ends when it is over, or was not
 // good for anything. Then nothing has been tried, for the customer's own program has not reached his
 // server: no attempt has failed.
-func (t *ATRN) greet(ctx context.Context, s *Session) (*conn, *smtpclient.Refusal) {
-	var ref *smtpclient.Refusal
+func (t *ATRN) greet(ctx context.Context, s *Session) (*conn, *smtpclient.ConnectError) {
+	var ref *smtpclient.ConnectError
 	select {
 	case c := <-t.Conn:
 		var nc *smtpclient.Conn
-		if nc, ref = s.client.Greet(ctx, c); ref == nil {
+		if nc, ref = s.client.ConnectODMR(ctx, c); ref == nil {
 			return &conn{Conn: nc, cfg: s.cfg, limiter: s.client.limiter}, nil
 		}
 		s.status.note(func(n *notes) {
@@ -46,7 +46,7 @@ func (t *ATRN) greet(ctx context.Context, s *Session) (*conn, *smtpclient.Refusa
 			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxReplyTextBytes)
 		})
 	default:
-		ref = &smtpclient.Refusal{Err: errors.New("the customer's ATRN connection has closed")}
+		ref = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
 	}
 	s.control.halt()
 	return nil, ref

@@ -22,7 +22,7 @@ type client struct {
 }
 
 // connect tries a target's servers in order until one greets.
-func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.Refusal) {
+func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
 	nc, ref := c.Connect(ctx, t)
 	if ref != nil {
 		return nil, ref
@@ -32,15 +32,15 @@ func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtp
 
 // OutboundTarget is where the mail for a domain in the world goes.
 func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
-	d mail.Domain) (smtpclient.Target, *smtpclient.Refusal) {
+	d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
 	if cfg.Smarthost == "" {
-		return c.Find(ctx, d, uint16(cfg.OutPort))
+		return c.ResolveMX(ctx, d, uint16(cfg.OutPort))
 	}
 	name, port, err := SplitHost(cfg.Smarthost, cfg.OutPort)
 	if err != nil {
-		return smtpclient.Target{}, &smtpclient.Refusal{Err: err}
+		return smtpclient.Target{}, &smtpclient.ConnectError{Err: err}
 	}
-	return smtpclient.Target{Text: cfg.Smarthost, Hosts: []string{name}, Port: port}, nil
+	return smtpclient.Target{Name: cfg.Smarthost, Hosts: []string{name}, Port: port}, nil
 }
 
 // conn is a connection over which a session sends mail.
@@ -56,7 +56,7 @@ func (c *conn) explain(err error) error {
 	if errors.As(err, &u) || errors.Is(err, errOver) {
 		return err
 	}
-	return c.Explain(err)
+	return c.DescribeError(err)
 }
 
 // errOver ends a connection whose queue may belong to another session by now.

@@ -33,7 +33,7 @@ func (c *control) halt() { c.once.Do(func() { close(c.stop); c.hangUp() }) }
 func (s *Session) Halt() { s.control.halt() }
 
 // Hurry shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
-func (s *Session) Hurry() { s.client.Watches.Hurry(SignOfLife) }
+func (s *Session) Hurry() { s.client.Watchdogs.AbortStalled(SignOfLife) }
 
 func (s *Session) halted() bool {
 	select {

@@ -62,7 +62,7 @@ type Deps struct {
 	Saw        func(relay.Evidence)
 	Blocked    func(Blocked)
 
-	Board   *smtptrace.Board
+	Board   *smtptrace.Registry
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *Metrics
@@ -95,9 +95,9 @@ type Mailboxes interface {
 
 // Learner hears what the servers of customers with the filter say of their recipients.
 type Learner interface {
-	// Pushed is told a server's reply for a recipient whose mail it has taken, or of whom it
+	// RecordPush is told a server's reply for a recipient whose mail it has taken, or of whom it
 	// says that there is no such user. It must not wait.
-	Pushed(login mail.Login, to mail.Address, said mail.Reply)
+	RecordPush(login mail.Login, to mail.Address, said mail.Reply)
 }
 
 // Slots lets the scheduler reuse the slot of a session that is waiting for a remote server.

@@ -53,13 +53,13 @@ func (s *Session) lanes(f *feed) {
 	l.appear()
 	defer l.tap.Close()
 	var t smtpclient.Target
-	var ref *smtpclient.Refusal
+	var ref *smtpclient.ConnectError
 	s.seek(func() { t, ref = s.target(f.p) })
 	if ref != nil {
 		l.refused(ref)
 		return
 	}
-	t.Quiet, t.RequireTLS = s.quiet(), f.p.requireTLS && t.World
+	t.NoReport, t.RequireTLS = s.quiet(), f.p.requireTLS && t.Outbound
 	l.t = t
 	further := func() {
 		wg.Go(func() {
@@ -88,14 +88,14 @@ func (s *Session) lanes(f *feed) {
 }
 
 // connect gives a connection to the server of a target.
-func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.Refusal) {
+func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
 	if s.req.ATRN != nil {
 		return s.req.ATRN.greet(ctx, s)
 	}
 	return s.client.connect(ctx, t)
 }
 
-func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.Refusal) {
+func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.ConnectError) {
 	if s.queue.IsOutbound() {
 		if t, ref, ours := s.moved(); ours {
 			return t, ref
@@ -110,7 +110,7 @@ func (l *lane) join() {
 	defer l.handBack()
 	l.appear()
 	defer l.tap.Close()
-	c, ref := l.s.connect(smtptrace.With(l.s.control.dialling, l.tap), l.t)
+	c, ref := l.s.connect(smtptrace.NewContext(l.s.control.dialling, l.tap), l.t)
 	if ref != nil {
 		l.tap.Note(ref.Error())
 		return
@@ -151,8 +151,8 @@ func (l *lane) run(c *conn) {
 	s := l.s
 	for l.ready() {
 		if c == nil {
-			var ref *smtpclient.Refusal
-			if s.seek(func() { c, ref = s.connect(smtptrace.With(s.control.dialling, l.tap), l.t) }); ref != nil {
+			var ref *smtpclient.ConnectError
+			if s.seek(func() { c, ref = s.connect(smtptrace.NewContext(s.control.dialling, l.tap), l.t) }); ref != nil {
 				if l.back() || l.loosen(ref) {
 					continue
 				}
@@ -184,7 +184,7 @@ func (l *lane) push(c *conn) error {
 	if l.noChunking {
 		c.Ext.Chunking = false
 	}
-	c.Fence = s.fence
+	c.WriteFence = s.fence
 	l.answered.Store(0)
 	l.moved.Store(0)
 	p := &pipe{c: c, self: s.client.Self, unsafe: l.unsafe, ctx: s.control.ctx, led: &l.led, local: s.results.local, spoil: s.results.spoil, stopping: s.halted,
@@ -291,7 +291,7 @@ func (l *lane) close(j *job) {
 // hear believes the answers that came before a connection broke: a recipient who was
 // refused has been refused, though the server hung up with that.
 func (l *lane) hear(c *conn, why error) {
-	var odd *smtpclient.Nonsense
+	var odd *smtpclient.ProtocolError
 	if errors.As(why, &odd) {
 		return // the server's answers and our commands do not fit together
 	}
@@ -317,7 +317,7 @@ func (l *lane) lost(c *conn, err error) (again bool) {
 	if errors.As(err, &bye) {
 		words = smtpclient.Printable(bye.reply.String(), spool.MaxReplyTextBytes)
 		if s.queue.IsOutbound() {
-			s.feedback.slows(s.feedback.replies.Look(c.Host, bye.reply), c.Host, c.Local, bye.reply)
+			s.feedback.slows(s.feedback.replies.Match(c.Host, bye.reply), c.Host, c.Local, bye.reply)
 		}
 	}
 	answered, moved := l.answered.Load(), l.moved.Load()
@@ -333,7 +333,7 @@ func (l *lane) lost(c *conn, err error) (again bool) {
 			l.f.gone()
 		}
 	}
-	again = l.luck.goesOn(answered, moved, c.Watch.Fired())
+	again = l.luck.goesOn(answered, moved, c.Watchdog.Fired())
 	if moved == 0 && l.another(c) {
 		l.pass(c)
 		again = true
@@ -373,9 +373,9 @@ func (s *Session) firstByte() {
 
 // refused ends a pass whose servers cannot be used. A final refusal is the answer
 // to all its mail; otherwise the mail stays.
-func (l *lane) refused(ref *smtpclient.Refusal) {
-	s, f, final := l.s, l.f, ref.Final && !l.stood // a server that has talked to us does exist
-	if s.halted() && !final {                      // we ended it ourselves
+func (l *lane) refused(ref *smtpclient.ConnectError) {
+	s, f, final := l.s, l.f, ref.AppliesToAll && !l.stood // a server that has talked to us does exist
+	if s.halted() && !final {                             // we ended it ourselves
 		return
 	}
 	l.tap.Note(ref.Error())

@@ -159,7 +159,7 @@ func (l *ledger) answered(r mail.Reply) (done *job, err error) {
 		return nil, &hangup{r}
 	}
 	if len(l.expects) == 0 {
-		return nil, &smtpclient.Nonsense{Text: fmt.Sprintf("the server sent a reply with no command pending: %s", r)}
+		return nil, &smtpclient.ProtocolError{Text: fmt.Sprintf("the server sent a reply with no command pending: %s", r)}
 	}
 	e := l.expects[0]
 	l.expects = l.expects[1:]
@@ -187,7 +187,7 @@ func (l *ledger) answered(r mail.Reply) (done *job, err error) {
 }
 
 func unexpected(r mail.Reply) error {
-	return &smtpclient.Nonsense{Text: fmt.Sprintf("unexpected reply for this command: %s", r)}
+	return &smtpclient.ProtocolError{Text: fmt.Sprintf("unexpected reply for this command: %s", r)}
 }
 
 // goAhead reports that the text may come. The first digit says so (RFC 5321 section 4.2.1): there are

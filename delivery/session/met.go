@@ -33,17 +33,17 @@ type Met struct {
 const lookAgain = time.Minute
 
 // meets notes servers that cannot be used.
-func (fb *remoteFeedback) meets(ref *smtpclient.Refusal) {
-	if ref.Final || !fb.queue.IsOutbound() || fb.ours {
+func (fb *remoteFeedback) meets(ref *smtpclient.ConnectError) {
+	if ref.AppliesToAll || !fb.queue.IsOutbound() || fb.ours {
 		return
 	}
 	if ref.Reply.Code != 0 {
-		fb.slows(fb.replies.Look(ref.Host, ref.Reply), ref.Host, ref.Local, ref.Reply)
+		fb.slows(fb.replies.Match(ref.Host, ref.Reply), ref.Host, ref.Local, ref.Reply)
 	}
 	words := smtpclient.Printable(ref.Error(), spool.MaxReplyTextBytes)
 	fb.status.note(func(n *notes) {
 		switch {
-		case ref.Unreached:
+		case ref.Unreachable:
 			n.met = Met{How: Unreached, Words: words, For: min(lookAgain, fb.settings.OutboundRetryMin/2)}
 		case ref.Reply.Code != 0 && n.met.How == Unmet:
 			n.met = Met{How: Slowed, Words: words}
@@ -53,21 +53,21 @@ func (fb *remoteFeedback) meets(ref *smtpclient.Refusal) {
 
 // moved is where the mail for a domain goes that has become a customer's since it was sent: in DNS its
 // servers are this one, and so the mail would go back to its sender.
-func (s *Session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bool) {
+func (s *Session) moved() (t smtpclient.Target, ref *smtpclient.ConnectError, ours bool) {
 	d, err := s.deps.Directory.Domain(s.queue.Domain())
 	if err != nil {
-		return t, &smtpclient.Refusal{Err: err}, true
+		return t, &smtpclient.ConnectError{Err: err}, true
 	}
 	if d == nil {
 		return t, nil, false
 	}
 	if !d.IsPushed() { // since a moment: see box
 		s.feedback.ours = true
-		return t, &smtpclient.Refusal{Err: errors.New("the domain was just changed to local delivery")}, true
+		return t, &smtpclient.ConnectError{Err: errors.New("the domain was just changed to local delivery")}, true
 	}
 	a, err := s.deps.Directory.Account(d.Login)
 	if err != nil {
-		return t, &smtpclient.Refusal{Err: err}, true
+		return t, &smtpclient.ConnectError{Err: err}, true
 	}
 	s.feedback.ours = true
 	t, ref = routeTarget(d.Login, routeOf(a, d))

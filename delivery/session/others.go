@@ -24,24 +24,24 @@ type others struct {
 
 // another reports whether there is one more server to ask.
 func (l *lane) another(c *conn) bool {
-	return !c.Last && !l.others.over && l.others.passed < maxServers-1
+	return !c.LastServer && !l.others.over && l.others.passed < maxServers-1
 }
 
 // pass leaves a server for the next one, which gets what this one has put off.
 func (l *lane) pass(c *conn) {
 	l.others.passed++
 	l.f.passed.Store(true)
-	l.t.Passed = append(slices.Clip(l.t.Passed), c.Remote)
+	l.t.Exclude = append(slices.Clip(l.t.Exclude), c.Remote)
 	l.led.renew(true)
 }
 
 // back returns to the first server when no other could be reached, for what the feed may still
 // give; false: that one has taken nothing either. What was put off stays so.
 func (l *lane) back() bool {
-	if len(l.t.Passed) == 0 || l.s.halted() {
+	if len(l.t.Exclude) == 0 || l.s.halted() {
 		return false
 	}
-	l.t.Passed, l.others.over = nil, true
+	l.t.Exclude, l.others.over = nil, true
 	for _, j := range slices.Clone(l.led.jobs) {
 		if l.tell(j) {
 			l.close(j)

@@ -12,9 +12,9 @@ import (
 
 // passPlan divides a queue into passes, one for each route or source address, and tracks which are pending.
 type passPlan struct {
-	turned *ATRN                               // nil if the session opens its own connections
-	routes *routes                             // nil for an outbound queue
-	exit   func(*spool.Sender) smtpclient.Exit // see Request.Exit
+	turned *ATRN                                   // nil if the session opens its own connections
+	routes *routes                                 // nil for an outbound queue
+	exit   func(*spool.Sender) smtpclient.SourceIP // see Request.Exit
 	passes []*pass
 	head   *headPage
 	feed   *feed // of the current pass
@@ -22,9 +22,9 @@ type passPlan struct {
 
 // pass is one route of the session, or one exit, and how far it has come.
 type pass struct {
-	route   accountRoute    // of an account queue
-	exit    smtpclient.Exit // of a queue to the world, if passPlan.exit is there
-	after   mail.ID         // all messages up to here were handed out
+	route   accountRoute        // of an account queue
+	exit    smtpclient.SourceIP // of a queue to the world, if passPlan.exit is there
+	after   mail.ID             // all messages up to here were handed out
 	pending bool
 	failed  bool
 	cut     bool // the session ended before it had handed out everything

@@ -39,7 +39,7 @@ const bodyAgain = 5 * time.Minute
 // other.
 type pipe struct {
 	c       *conn
-	self    *smtpclient.Self
+	self    *smtpclient.Identity
 	unsafe  mail.Reply // to those whose mail does not go over a lax connection
 	ctx     context.Context
 	body    func(*job) (bodyReader, error)
@@ -74,7 +74,7 @@ func (p *pipe) push(in <-chan *job) (err error) {
 	p.changed = make(chan struct{}, 1)
 	p.ended = make(chan struct{})
 	p.win = newWindow(int64(p.c.cfg.WindowBytes))
-	p.c.Watch.Set(p.c.cfg.CommandTimeout)
+	p.c.Watchdog.SetTimeout(p.c.cfg.CommandTimeout)
 	go p.read()
 	var j *job
 	for err == nil {
@@ -94,7 +94,7 @@ func (p *pipe) push(in <-chan *job) (err error) {
 	case p.ctx.Err() == nil:
 		// The network took no more. The reader may still find the server's
 		// last words, which say more than a broken pipe.
-		p.c.Watch.Set(quitWait)
+		p.c.Watchdog.SetTimeout(quitWait)
 		<-p.ended
 	default:
 		p.lose(err)
@@ -115,7 +115,7 @@ func (p *pipe) lose(err error) {
 		p.err = err
 	}
 	p.mu.Unlock()
-	p.c.Cut() // ends a write that the server does not take
+	p.c.Abort() // ends a write that the server does not take
 }
 
 func (p *pipe) poke() {
@@ -309,7 +309,7 @@ func (p *pipe) resync() error {
 	p.led.sync, p.led.dirty = false, false
 	p.led.expect(expectRset, nil, 0)
 	p.mu.Unlock()
-	p.c.Say("RSET")
+	p.c.WriteCommand("RSET")
 	return p.await(p.idle)
 }
 
@@ -318,8 +318,8 @@ func (p *pipe) quit() {
 	p.mu.Lock()
 	p.led.expect(expectQuit, nil, 0)
 	p.mu.Unlock()
-	p.c.Say("QUIT")
-	p.c.Watch.Set(quitWait)
+	p.c.WriteCommand("QUIT")
+	p.c.Watchdog.SetTimeout(quitWait)
 	if err := p.await(p.idle); err != nil {
 		return // the server has gone first
 	}

@@ -40,11 +40,11 @@ func (p *pipe) prepare(j *job) bool {
 		return false
 	}
 	if j.eightBitRefused() {
-		return p.convert(j, sevenbit.LookAtSigned)
+		return p.convert(j, sevenbit.NewForcedPlan)
 	}
 	// A PIX hides what the server behind it offers; see doc/design/delivery.md.
 	if !e.EightBit && !p.c.PIX {
-		return p.convert(j, sevenbit.Look)
+		return p.convert(j, sevenbit.NewPlan)
 	}
 	r, err := p.body(j)
 	if err != nil {
@@ -57,22 +57,24 @@ func (p *pipe) prepare(j *job) bool {
 		p.spoil(j, err)
 		return false
 	}
-	return !long || p.convert(j, sevenbit.LookAtLines)
+	return !long || p.convert(j, sevenbit.NewLongLinePlan)
 }
 
 // eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
 // message is then converted to 7-bit, whatever the server advertises.
 func (j *job) eightBitRefused() bool {
-	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.LastReply) })
+	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.Is8BitRejection(r.LastReply) })
 }
 
 // retryAsSevenBit turns the first rejection of 8-bit data into a deferral. The reply is stored with
 // the recipient, so the next attempt converts the message, also after a restart or on another node.
 func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string) {
-	if rr.Status != spool.Failed || remote == "" || !replyclass.OfForm(rr.Reply) {
+	if rr.Status != spool.Failed || remote == "" || !replyclass.Is8BitRejection(rr.Reply) {
 		return
 	}
-	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Address == rr.Address && replyclass.OfForm(r.LastReply) }) {
+	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool {
+		return r.Address == rr.Address && replyclass.Is8BitRejection(r.LastReply)
+	}) {
 		rr.Status = spool.Deferred
 	}
 }
@@ -85,7 +87,7 @@ func (p *pipe) convert(j *job, look func(func() (io.ReadCloser, error)) (*sevenb
 		r, err := p.body(j)
 		return &exactly{ReadCloser: r, left: j.msg.Size, size: j.msg.Size}, err
 	})
-	if err != nil && !sevenbit.IsTooMany(err) {
+	if err != nil && !sevenbit.IsTooManyParts(err) {
 		p.spoil(j, err)
 		return false
 	}

@@ -48,7 +48,7 @@ func (fb *remoteFeedback) reacts(j *job, rr *spool.RecipientResult, host string)
 	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || fb.cfg.Smarthost != "" {
 		return 0
 	}
-	m, r := &j.msg, fb.replies.Look(host, rr.Reply)
+	m, r := &j.msg, fb.replies.Match(host, rr.Reply)
 	fb.slows(r, host, j.source, rr.Reply)
 	if r.Spam {
 		fb.accuses(m, rr, host)
@@ -56,11 +56,11 @@ func (fb *remoteFeedback) reacts(j *job, rr *spool.RecipientResult, host string)
 	// What is about our address is no fault of the message: it waits until the operator has done
 	// something, or for as long as any mail.
 	// IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed temporarily.
-	retry := r.Listed || r.IPv4 && j.source.Is6()
-	if r.Source || retry && (m.Attempts == 0 || fb.now().Sub(m.Arrived) < listedFor) {
+	retry := r.Blocklisted || r.RetryIPv4 && j.source.Is6()
+	if r.SourceBlocked || retry && (m.Attempts == 0 || fb.now().Sub(m.Arrived) < listedFor) {
 		rr.Status = spool.Deferred
 	}
-	return r.Later
+	return r.RetryAfter
 }
 
 // accuses tells whose mail was called spam. What a customer only passes on, or returns, was written by
@@ -73,16 +73,16 @@ func (fb *remoteFeedback) accuses(m *spool.Message, rr *spool.RecipientResult, h
 		return
 	}
 	who := relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}
-	if fb.replies.Of(host) != "" || fb.complaints.Counts(who, *fb.peer.Load(), time.Now()) {
+	if fb.replies.Receiver(host) != "" || fb.complaints.Counts(who, *fb.peer.Load(), time.Now()) {
 		fb.saw(relay.Evidence{Client: who, Kind: relay.RejectedAsSpam, Detail: rr.Reply.String()})
 	}
 }
 
 // slows notes what a reply means for other mail to the same servers.
-func (fb *remoteFeedback) slows(r providers.Reaction, host string, source netip.Addr, reply mail.Reply) {
+func (fb *remoteFeedback) slows(r providers.Action, host string, source netip.Addr, reply mail.Reply) {
 	words := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
-	if r.Source && fb.blocked != nil {
-		name := fb.replies.Of(host)
+	if r.SourceBlocked && fb.blocked != nil {
+		name := fb.replies.Receiver(host)
 		if name == "" {
 			name = host
 		}
@@ -92,7 +92,7 @@ func (fb *remoteFeedback) slows(r providers.Reaction, host string, source netip.
 	case r.Pause > 0:
 		fb.status.note(func(n *notes) { n.met = Met{How: Paused, Words: words, For: r.Pause} })
 		fb.control.halt()
-	case r.Slow || r.Source:
+	case r.Throttle || r.SourceBlocked:
 		fb.status.note(func(n *notes) {
 			if n.met.How != Paused {
 				n.met = Met{How: Slowed, Words: words}

@@ -18,7 +18,7 @@ type resultRecorder struct {
 	log      *slog.Logger
 	mailLog  *metric.MailLog
 	metrics  *Metrics
-	board    *smtptrace.Board
+	board    *smtptrace.Registry
 	feedback *remoteFeedback
 	status   *status
 	clerk    *clerk // set when the claim is granted
@@ -101,8 +101,8 @@ func (rec *resultRecorder) count(f spool.DeliveryStatus) {
 	rec.metrics.fate(f)
 	switch f {
 	case spool.Sent:
-		rec.board.Count(smtptrace.Out)
+		rec.board.Inc(smtptrace.Out)
 	case spool.Deferred:
-		rec.board.Count(smtptrace.Deferred)
+		rec.board.Inc(smtptrace.Deferred)
 	}
 }

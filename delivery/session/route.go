@@ -154,11 +154,11 @@ func (r *routes) outdated() bool {
 }
 
 // routeTarget is the target of a customer's route.
-func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclient.Refusal) {
+func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclient.ConnectError) {
 	if r.Host == "" {
-		return smtpclient.Target{}, &smtpclient.Refusal{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
+		return smtpclient.Target{}, &smtpclient.ConnectError{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
 	}
-	t := smtpclient.Target{Text: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}
+	t := smtpclient.Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}
 	if r.byCustomer {
 		t.ChosenBy = login
 	}

@@ -20,8 +20,8 @@ func (p *pipe) send(j *job) error {
 	}
 	r = j.converted(r)
 	defer r.Close()
-	j.introduce(p.c.Tap)
-	p.c.Tap.Message("sending mail")
+	j.introduce(p.c.Trace)
+	p.c.Trace.CountMessage("sending mail")
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.stepwise(j, r)
@@ -46,10 +46,10 @@ func (p *pipe) envelope(j *job, more func()) {
 	more()
 	p.mu.Unlock()
 	if dirty {
-		p.c.Say("RSET")
+		p.c.WriteCommand("RSET")
 	}
 	for _, line := range j.commands(&p.c.Ext) {
-		p.c.Say(line)
+		p.c.WriteCommand(line)
 	}
 }
 
@@ -69,12 +69,12 @@ func (p *pipe) chunked(j *job, r bodyReader) error {
 }
 
 func (p *pipe) chunk(j *job, r bodyReader) error {
-	p.c.Say("BDAT " + strconv.FormatInt(j.size(), 10) + " LAST")
+	p.c.WriteCommand("BDAT " + strconv.FormatInt(j.size(), 10) + " LAST")
 	return p.write(j, r, p.c.W)
 }
 
 func (p *pipe) write(j *job, r bodyReader, w interface{ Write([]byte) (int, error) }) error {
-	p.c.Tap.Text(j.size())
+	p.c.Trace.RecordData(j.size())
 	if j.size() == 0 {
 		p.leaving(j)
 		return nil
@@ -102,7 +102,7 @@ func (p *pipe) write(j *job, r bodyReader, w interface{ Write([]byte) (int, erro
 // with it.
 func (p *pipe) grouped(j *job, r bodyReader) error {
 	p.envelope(j, func() { p.led.expect(expectData, j, 0) })
-	p.c.Say("DATA")
+	p.c.WriteCommand("DATA")
 	if err := p.await(func() bool { return j.data.Code != 0 }); err != nil || !goAhead(j.data) {
 		return err
 	}
@@ -229,7 +229,7 @@ func (p *pipe) step(kind expectKind, j *job, n int, line string) error {
 	p.mu.Lock()
 	p.led.expect(kind, j, n)
 	p.mu.Unlock()
-	p.c.Say(line)
+	p.c.WriteCommand(line)
 	return p.await(p.idle)
 }
 

@@ -49,7 +49,7 @@ type serverState struct {
 	also   []mail.Domain // those of them that are still to be probed
 
 	blame *refusal // the last refusal that was not about the message or its recipient
-	about replyclass.About
+	about replyclass.Class
 	texts int  // such refusals after DATA
 	sure  bool // the server refuses mail for every recipient
 
@@ -144,7 +144,7 @@ func (k *serverState) recordProbe(p probe, reply mail.Reply) {
 
 // rejectsDomain reports whether a reply to a postmaster probe rejects the whole domain. Postfix denies
 // relaying with a 4xx code.
-func rejectsDomain(r mail.Reply) bool { return r.Permanent() || replyclass.Stranger(r) }
+func rejectsDomain(r mail.Reply) bool { return r.Permanent() || replyclass.IsRelayDenied(r) }
 
 func (k *serverState) probed(r *refusal) bool {
 	_, ok := k.probes[r.probe()]
@@ -154,17 +154,17 @@ func (k *serverState) probed(r *refusal) bool {
 // decide judges a permanent refusal other than an unknown user. since is when the route in use was set,
 // changed is when any route of the queue was, and old means that the message has been tried for five days.
 func (k *serverState) decide(r *refusal, since, changed mail.Time, old bool) replyclass.Decision {
-	about, what := replyclass.Refusal{Stage: r.stage, Reply: r.to.Reply, Taken: k.takes == r.server}.Judge()
+	about, what := replyclass.Rejection{Stage: r.stage, Reply: r.to.Reply, AcceptedOthers: k.takes == r.server}.Classify()
 	switch {
 	case about == replyclass.Message && k.takes != r.server && k.rejectsEveryMessage(r):
 		if len(k.pending) >= MaxPending {
-			return replyclass.Keep
+			return replyclass.Defer
 		}
-		return replyclass.Ask
-	case what == replyclass.Ask:
+		return replyclass.Undecided
+	case what == replyclass.Undecided:
 		about, what = k.decideUnexplained(r, about, k.proven(since), old)
 	}
-	if what == replyclass.Keep && about != replyclass.Unclear {
+	if what == replyclass.Defer && about != replyclass.Unknown {
 		k.suspect(r, about, changed)
 	}
 	return what
@@ -182,27 +182,27 @@ func (k *serverState) rejectsEveryMessage(r *refusal) bool {
 
 // decideUnexplained judges a refusal whose reply does not show whether the server works. Before DATA
 // the postmaster probe decides. After DATA no probe is possible, so only repetition does.
-func (k *serverState) decideUnexplained(r *refusal, about replyclass.About, proven, old bool) (replyclass.About, replyclass.Decision) {
+func (k *serverState) decideUnexplained(r *refusal, about replyclass.Class, proven, old bool) (replyclass.Class, replyclass.Decision) {
 	reply, probed := k.probes[r.probe()]
 	early := r.stage < replyclass.Data
 	switch {
 	case early && reply.Positive(), proven && r.often(), !early && old:
-		return about, replyclass.Return
+		return about, replyclass.Bounce
 	case early && !probed:
-		return about, replyclass.Ask
+		return about, replyclass.Undecided
 	case proven, early && !reply.Permanent() && !old:
-		return replyclass.Unclear, replyclass.Keep
+		return replyclass.Unknown, replyclass.Defer
 	case about == replyclass.Recipient:
-		return replyclass.Relay, replyclass.Keep
+		return replyclass.RelayDenied, replyclass.Defer
 	}
-	return replyclass.Everybody, replyclass.Keep
+	return replyclass.AllMail, replyclass.Defer
 }
 
 // suspect notes a refusal as a possible fault of the server. A working server is not suspected if it has
 // accepted other mail while this message waited, or if the sender may be forged.
-func (k *serverState) suspect(r *refusal, about replyclass.About, changed mail.Time) {
+func (k *serverState) suspect(r *refusal, about replyclass.Class, changed mail.Time) {
 	m := &r.job.msg
-	forged := about == replyclass.Forwarding || about == replyclass.Login && m.From.Domain() == r.domain()
+	forged := about == replyclass.SenderAuth || about == replyclass.AuthRequired && m.From.Domain() == r.domain()
 	if k.success > changed && (m.Arrived < k.success || forged) {
 		return
 	}
@@ -244,7 +244,7 @@ func (k *serverState) nextProbe(server string, last bool) mail.Address {
 // nextPostmaster returns the postmaster of another domain of the customer, after the server has denied
 // relaying for one. If the server accepts it, mail for the other domains must not wait.
 func (k *serverState) nextPostmaster() mail.Address {
-	if k.about != replyclass.Relay || k.others == nil {
+	if k.about != replyclass.RelayDenied || k.others == nil {
 		return ""
 	}
 	if k.also == nil {

@@ -57,15 +57,15 @@ type Request struct {
 	ATRN  *ATRN  // nil if the session opens its own connections
 
 	// Exit chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
-	Exit func(*spool.Sender) smtpclient.Exit
+	Exit func(*spool.Sender) smtpclient.SourceIP
 }
 
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
 	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, cause: req.Cause}
 	s.control.init(ctx)
-	smtp.Life, smtp.Rushed = s.control.ctx, s.control.rushed
-	smtp.Connected, smtp.Watches = s.firstByte, smtpclient.NewWatches()
+	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.rushed
+	smtp.OnConnect, smtp.Watchdogs = s.firstByte, smtpclient.NewWatchdogSet()
 	s.client = client{Client: smtp, cfg: cfg, limiter: d.Limiter}
 	s.plan = passPlan{turned: req.ATRN, exit: req.Exit}
 

@@ -81,7 +81,7 @@ func (rp *refusalPolicy) forAnother(d *refusal) bool {
 
 // findsLate reports a refusal that came after the text, for one recipient or another.
 func (rp *refusalPolicy) findsLate(d *refusal) bool {
-	return d.stage == replyclass.Final && rp.queue.IsAccount() && replyclass.OfOne(d.to.Reply)
+	return d.stage == replyclass.EndOfData && rp.queue.IsAccount() && replyclass.IsPerRecipient(d.to.Reply)
 }
 
 // apart gives those recipients a message of their own, or with few others, who may have been refused it for

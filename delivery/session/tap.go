@@ -7,20 +7,20 @@ import "bsmtpd/mail/smtptrace"
 // introduce says whose a job is.
 func (j *job) introduce(to *smtptrace.Session) {
 	if j.msg.Sender != nil {
-		to.Of(j.msg.Sender.Login)
+		to.SetAccount(j.msg.Sender.Login)
 	}
-	if !to.Traced() {
+	if !to.IsTracing() {
 		return
 	}
-	to.Names(j.msg.From)
+	to.MatchAddress(j.msg.From)
 	for i := range j.to {
-		to.Names(j.to[i].Address)
+		to.MatchAddress(j.to[i].Address)
 	}
 }
 
 // appear shows the lane to those who look on; its tap is to be closed.
 func (l *lane) appear() {
-	l.tap = l.s.deps.Board.Outgoing(string(l.s.queue), l.s.queue.Login())
+	l.tap = l.s.deps.Board.OpenOutbound(string(l.s.queue), l.s.queue.Login())
 	for _, j := range l.led.jobs { // who looks for an address wants to see it, too, if no connection stands
 		j.introduce(l.tap)
 	}

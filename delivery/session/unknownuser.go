@@ -36,13 +36,13 @@ func grace(acceptsOthers, acceptedBefore bool) (time.Duration, string) {
 // isUnknownUser reports whether a customer's server refuses the recipient as such. A full or disabled
 // mailbox does not count, because the server evidently has that user.
 func (rp *refusalPolicy) isUnknownUser(stage replyclass.Stage, reply mail.Reply) bool {
-	if rp.plan.routes == nil || !reply.Permanent() || replyclass.OfMailbox(reply) {
+	if rp.plan.routes == nil || !reply.Permanent() || replyclass.IsMailboxError(reply) {
 		return false
 	}
 	if stage >= replyclass.Data {
-		return replyclass.OfOne(reply)
+		return replyclass.IsPerRecipient(reply)
 	}
-	about, _ := replyclass.Refusal{Stage: stage, Reply: reply}.Judge()
+	about, _ := replyclass.Rejection{Stage: stage, Reply: reply}.Classify()
 	return about == replyclass.Recipient
 }
 
@@ -87,9 +87,9 @@ func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.De
 	switch {
 	case rp.forAnother(r):
 	case now >= until:
-		return replyclass.Return
+		return replyclass.Bounce
 	case !acceptsOthers && canProbe && !final && !k.probed(r):
-		return replyclass.Ask
+		return replyclass.Undecided
 	default:
 		if !acceptsOthers && canProbe {
 			rp.checkUsers(r, !first && k.success < since)
@@ -97,7 +97,7 @@ func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.De
 		r.to.Reply.Text = withDeadline(r.to.Reply.Text, reason, until)
 	}
 	r.to.StartsGrace = first
-	return replyclass.Keep
+	return replyclass.Defer
 }
 
 // awaitsUsers reports whether a recipient is within emptyDomainGrace, and the server has accepted no
@@ -125,9 +125,9 @@ func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
 	case !k.probes[p].Permanent():
 		return
 	case p.to.IsOffice() && k.success <= rp.plan.changed(): // the route probably leads to the wrong host
-		found.Category = uint8(replyclass.Relay)
+		found.Category = uint8(replyclass.RelayDenied)
 	case !p.to.IsOffice() && r.history.Known && idle: // the server has lost its users
-		found.Category = uint8(replyclass.Everybody)
+		found.Category = uint8(replyclass.AllMail)
 	default:
 		return
 	}

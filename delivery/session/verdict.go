@@ -76,8 +76,8 @@ func (rp *refusalPolicy) judged(j *job, c *conn, to []spool.RecipientResult) (su
 	}
 	for i, rr := range to {
 		d := refusal{job: &job{msg: j.msg, shares: j.shares}, stage: j.stage(i), shared: j.accepted() > 1, to: rr, server: c.server(), host: c.Host}
-		if rr.Status == spool.Deferred && replyclass.Stranger(rr.Reply) {
-			k.suspect(&d, replyclass.Relay, rp.plan.changed())
+		if rr.Status == spool.Deferred && replyclass.IsRelayDenied(rr.Reply) {
+			k.suspect(&d, replyclass.RelayDenied, rp.plan.changed())
 		}
 		if rr.Status == spool.Failed {
 			if d.unknownUser = rp.isUnknownUser(d.stage, rr.Reply); d.unknownUser {
@@ -107,11 +107,11 @@ func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
 		what = rp.decideOther(r)
 	}
 	switch {
-	case what == replyclass.Ask && !final:
+	case what == replyclass.Undecided && !final:
 		return false
-	case what != replyclass.Return:
+	case what != replyclass.Bounce:
 		r.to.Status = spool.Deferred
-	case r.stage == replyclass.Rcpt && replyclass.NoSuchUser(r.to.Reply):
+	case r.stage == replyclass.Rcpt && replyclass.IsUnknownUser(r.to.Reply):
 		rp.teaches(r.to)
 	}
 	return true
@@ -121,11 +121,11 @@ func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
 func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 	old := rp.tired(&r.job.msg)
 	what := rp.serverState.decide(r, rp.plan.since(), rp.plan.changed(), old)
-	if what == replyclass.Keep && old && rp.serverState.success > rp.now().Add(-lively) {
-		what = replyclass.Return // the server accepts other mail, and forged mail would fill the queue
+	if what == replyclass.Defer && old && rp.serverState.success > rp.now().Add(-lively) {
+		what = replyclass.Bounce // the server accepts other mail, and forged mail would fill the queue
 	}
-	if what == replyclass.Return && rp.forAnother(r) {
-		return replyclass.Keep // the next attempt splits the recipients
+	if what == replyclass.Bounce && rp.forAnother(r) {
+		return replyclass.Defer // the next attempt splits the recipients
 	}
 	return what
 }
@@ -133,7 +133,7 @@ func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 // teaches passes on what a customer's server has said of a recipient.
 func (rp *refusalPolicy) teaches(r spool.RecipientResult) {
 	if rp.learner != nil && rp.plan.routes != nil && rp.plan.routes.account != nil && rp.plan.routes.account.Filtered {
-		rp.learner.Pushed(rp.queue.Login(), r.Address, r.Reply)
+		rp.learner.RecordPush(rp.queue.Login(), r.Address, r.Reply)
 	}
 }
 
@@ -183,14 +183,14 @@ func (s *Session) resolve(final bool) {
 }
 
 // blames notes a server that greets nobody.
-func (rp *refusalPolicy) blames(ref *smtpclient.Refusal) {
-	if !rp.judges() || !ref.Reply.Permanent() || ref.Final {
+func (rp *refusalPolicy) blames(ref *smtpclient.ConnectError) {
+	if !rp.judges() || !ref.Reply.Permanent() || ref.AppliesToAll {
 		return
 	}
 	k := &rp.serverState
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.about, _ = replyclass.Refusal{Stage: replyclass.Connect, Reply: ref.Reply}.Judge()
+	k.about, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: ref.Reply}.Classify()
 	k.blame, k.sure = &refusal{to: spool.RecipientResult{Reply: ref.Reply}, server: ref.Remote}, true
 }
 
@@ -211,7 +211,7 @@ func (s *Session) tell(ctx context.Context) {
 	defer cancel()
 	if found != nil {
 		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
-			"about", replyclass.About(found.Category), "remote", found.Remote, "words", found.Reply.String())
+			"about", replyclass.Class(found.Category), "remote", found.Remote, "words", found.Reply.String())
 	}
 	if err := s.deps.Spool.Blame(ctx, spool.SetProblem{Queue: s.queue, Rejection: found, Reset: s.policy.serverState.old(s.plan.changed())}); err != nil {
 		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
@@ -226,7 +226,7 @@ func (j *job) stage(i int) replyclass.Stage {
 	case !j.rcpt[i].Positive():
 		return replyclass.Rcpt
 	case j.final.Code != 0:
-		return replyclass.Final
+		return replyclass.EndOfData
 	}
 	return replyclass.Data
 }

@@ -24,7 +24,7 @@ type watchdog struct {
 
 // StallTimeout is longer than any wait of a session without a byte or an answer.
 func StallTimeout(c *Config) time.Duration {
-	return time.Minute + max(smtpclient.MaxPlaces*c.ConnectTimeout, greetings*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
+	return time.Minute + max(smtpclient.MaxAddrs*c.ConnectTimeout, greetings*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
 }
 
 // watch begins to watch over the session.

@@ -94,7 +94,7 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		atrn.Conn <- local
 		now := func() mail.Time { return mail.At(time.Now()) }
 		s := New(t.Context(), Request{Queue: spool.AccountQueue("jansen"), ATRN: atrn}, cfg,
-			smtpclient.Client{Self: &smtpclient.Self{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
+			smtpclient.Client{Self: &smtpclient.Identity{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
 			Deps{Spool: store, Rows: store, Directory: store, Now: now, Stands: now, Log: log,
 				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
 		go s.Run(t.Context())

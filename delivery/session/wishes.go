@@ -13,7 +13,7 @@ const maxLooked = 1000
 // want it to travel (RFC 8689). Who is wrong here gets his answer.
 func (p *pipe) fitting(j *job) bool {
 	switch tls := j.msg.TLS; {
-	case p.c.Lax && tls != mail.TLSOptional: // l.loosen has made it for others
+	case p.c.SkipPolicy && tls != mail.TLSOptional: // l.loosen has made it for others
 		p.local(j, j.all(spool.Deferred, p.unsafe))
 		return false
 	case tls == mail.TLSRequired:
@@ -43,15 +43,15 @@ func (s *Session) quiet() bool {
 
 // loosen lets those messages go that are to arrive whatever is wrong with a domain's TLS, where that
 // keeps the others back: they may tell its postmaster. false: there are none.
-func (l *lane) loosen(ref *smtpclient.Refusal) bool {
-	if !ref.Unsafe || l.t.Lax || l.t.RequireTLS || l.s.halted() {
+func (l *lane) loosen(ref *smtpclient.ConnectError) bool {
+	if !ref.PolicyFailed || l.t.SkipPolicy || l.t.RequireTLS || l.s.halted() {
 		return false
 	}
 	var err error
 	looked, now := 0, l.s.deps.Now()
 	for m := range l.s.deps.Rows.Messages(l.s.queue, 0, &err) {
 		if m.TLS == mail.TLSOptional && m.Hold == nil && m.RetryAt <= now {
-			l.t.Lax = true
+			l.t.SkipPolicy = true
 			l.unsafe = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpclient.Printable(ref.Error(), spool.MaxReplyTextBytes)}
 			return true
 		}

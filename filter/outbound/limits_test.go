@@ -165,7 +165,7 @@ type judge struct {
 	says policy.Leaving
 }
 
-func (j judge) Leaving(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
+func (j judge) ScanOutbound(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
 	return j.says, nil
 }
 

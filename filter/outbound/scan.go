@@ -13,23 +13,23 @@ import (
 
 // Filter looks for viruses and spam in what customers send; filter.Filter does.
 type Filter interface {
-	// Holds names the engine that is down, while mail to the world has to wait for it; empty: none.
-	Holds() string
-	Leaving(ctx context.Context, by policy.Visitor, from mail.Login, to []mail.Address, text policy.Text) (policy.Leaving, error)
+	// UnavailableScanner names the engine that is down, while mail to the world has to wait for it; empty: none.
+	UnavailableScanner() string
+	ScanOutbound(ctx context.Context, by policy.Visitor, from mail.Login, to []mail.Address, text policy.Text) (policy.Leaving, error)
 }
 
 // noFilter is that of a desk without one.
 type noFilter struct{}
 
-func (noFilter) Holds() string { return "" }
+func (noFilter) UnavailableScanner() string { return "" }
 
-func (noFilter) Leaving(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
+func (noFilter) ScanOutbound(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
 	return policy.Leaving{}, nil
 }
 
 // checked puts a recipient off while nobody can look at the message: its text need not come.
 func (v *visit) checked(_ context.Context, to mail.Address) error {
-	if engine := v.desk.deps.Filter.Holds(); engine != "" {
+	if engine := v.desk.deps.Filter.UnavailableScanner(); engine != "" {
 		return refuse("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+engine)
 	}
 	return nil
@@ -42,7 +42,7 @@ func (v *visit) scanned(ctx context.Context) error {
 	if l.Addr.IsValid() {
 		by.Client = netip.AddrPortFrom(l.Addr, 0)
 	}
-	said, err := v.desk.deps.Filter.Leaving(ctx, by, l.Client.Login, l.To, v.text)
+	said, err := v.desk.deps.Filter.ScanOutbound(ctx, by, l.Client.Login, l.To, v.text)
 	switch {
 	case err != nil:
 		return err

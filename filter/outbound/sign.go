@@ -149,8 +149,8 @@ func (v *visit) whole() (io.Reader, error) {
 		return io.NopCloser(io.MultiReader(strings.NewReader(fields), v.text.Open())), nil
 	}
 	text, _ := open()
-	plan, err := sevenbit.LookAtLines(open)
-	if err != nil && !sevenbit.IsTooMany(err) { // that one leaves as it is
+	plan, err := sevenbit.NewLongLinePlan(open)
+	if err != nil && !sevenbit.IsTooManyParts(err) { // that one leaves as it is
 		return nil, err
 	}
 	if plan != nil {

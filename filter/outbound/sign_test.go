@@ -196,7 +196,7 @@ func TestTheSignatureOfAMessageWithLongLinesHoldsWhereItArrives(t *testing.T) {
 	} {
 		out := w.sent(text)
 		open := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(out)), nil }
-		plan, err := sevenbit.LookAtLines(open)
+		plan, err := sevenbit.NewLongLinePlan(open)
 		if err != nil || plan == nil {
 			t.Fatalf("%s: it leaves as it is, %v", name, err)
 		}

@@ -65,9 +65,9 @@ var _ Directory = directory.Reader{}
 // RecipientDeps is what Recipients work with.
 type RecipientDeps struct {
 	Host      host.Host
-	Self      *smtpclient.Self
+	Self      *smtpclient.Identity
 	Sources   func() *smtpclient.Sources // addresses that pushes come from: customers' firewalls know those; nil: the system chooses
-	Fences    smtpclient.Fences          // restrict the routes that customers set
+	Fences    smtpclient.RouteGuardFunc  // restrict the routes that customers set
 	Directory Directory
 	Learner   Learner
 	Log       *slog.Logger
@@ -251,7 +251,7 @@ func (r *Recipients) server(route serverKey) *server {
 			}
 		}
 	}
-	s = &server{target: smtpclient.Target{Text: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
+	s = &server{target: smtpclient.Target{Name: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
 	r.servers[route] = s
 	return s
 }

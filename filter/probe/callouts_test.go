@@ -162,7 +162,7 @@ func visitOf(t *testing.T, p *played, tell func(w *story)) {
 		}
 		w := &story{t: t, p: p, o: &office{}, log: &told{}}
 		w.Recipients = NewRecipients(CallOuts{Wait: 5 * time.Second, PerMinute: 30}, RecipientDeps{
-			Host: host.Host{Net: p, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Self{Hostname: "mx1.provider.example"},
+			Host: host.Host{Net: p, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Identity{Hostname: "mx1.provider.example"},
 			Directory: w.o, Learner: w.o, Log: slog.New(slog.NewTextHandler(w.log, nil)), Metrics: metric.New()})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})

@@ -20,8 +20,8 @@ func (customerRoutes) Account(login mail.Login) (*directory.Account, error) {
 
 func TestACalloutOnACustomersRouteIsFencedDespiteAnOpenConnection(t *testing.T) {
 	visitOf(t, &played{rcpt: knows(unknownUser, "anna", "bert")}, func(w *story) {
-		w.deps.Fences = func(context.Context, mail.Login) (*smtpclient.Fence, error) {
-			return &smtpclient.Fence{Cluster: []netip.Addr{netip.MustParseAddr("192.0.2.10")}}, nil
+		w.deps.Fences = func(context.Context, mail.Login) (*smtpclient.RouteGuard, error) {
+			return &smtpclient.RouteGuard{Cluster: []netip.Addr{netip.MustParseAddr("192.0.2.10")}}, nil
 		}
 		w.ask("anna", Exists)
 		w.deps.Directory = customerRoutes{w.o}

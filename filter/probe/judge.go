@@ -44,9 +44,9 @@ func judge(reply, madeUp mail.Reply, taken bool) Outcome {
 		return Exists
 	case !reply.Permanent():
 		return Silent
-	case replyclass.NoSuchUser(reply) && taken:
+	case replyclass.IsUnknownUser(reply) && taken:
 		return NoSuchUser
-	case !replyclass.NoSuchUser(reply) && !taken && reply.Code == madeUp.Code && reply.Status == madeUp.Status:
+	case !replyclass.IsUnknownUser(reply) && !taken && reply.Code == madeUp.Code && reply.Status == madeUp.Status:
 		return Refuses
 	}
 	return Unclear

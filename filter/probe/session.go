@@ -202,7 +202,7 @@ func (l *line) check(h *habit, domain mail.Domain) error {
 		if err != nil {
 			return err
 		}
-		if reply.Positive() || to != master && reply.Permanent() && replyclass.OfMailbox(reply) {
+		if reply.Positive() || to != master && reply.Permanent() && replyclass.IsMailboxError(reply) {
 			l.note(func() {
 				h.taken, h.bare = time.Now(), to == master
 				if to != master {
@@ -222,7 +222,7 @@ func (l *line) check(h *habit, domain mail.Domain) error {
 
 // silent is the answer of a server that did not come to the question.
 func silent(err error) Found {
-	var r *smtpclient.Refusal
+	var r *smtpclient.ConnectError
 	if errors.As(err, &r) && r.Reply.Permanent() {
 		return Found{Outcome: Refuses, Reply: r.Reply}
 	}
@@ -232,7 +232,7 @@ func silent(err error) Found {
 func (l *line) found(v *visit, reply mail.Reply, o Outcome) Found {
 	f := Found{Outcome: o, Reply: reply}
 	if l.conn != nil {
-		f.Passed = Passed(reply, v.to, l.conn.Name, l.conn.Host)
+		f.Passed = Passed(reply, v.to, l.conn.ServerName, l.conn.Host)
 	}
 	return f
 }
@@ -319,14 +319,14 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 		}
 		from += " SMTPUTF8"
 	}
-	a, err := l.conn.Ask(from)
+	a, err := l.conn.Command(from)
 	if err != nil {
 		return mail.Reply{}, err
 	}
 	if !a.Positive() { // it takes no notifications: nothing can be learned
-		return mail.Reply{}, &smtpclient.Refusal{Reply: a.Reply, Err: errors.New("the server rejects the null sender")}
+		return mail.Reply{}, &smtpclient.ConnectError{Reply: a.Reply, Err: errors.New("the server rejects the null sender")}
 	}
-	if a, err = l.conn.Ask("RCPT TO:<" + to.Wire() + ">"); err != nil {
+	if a, err = l.conn.Command("RCPT TO:<" + to.Wire() + ">"); err != nil {
 		return mail.Reply{}, err
 	}
 	l.asked++
@@ -334,14 +334,14 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 		l.drop()
 		return a.Reply, nil
 	}
-	if rset, err := l.conn.Ask("RSET"); err != nil || !rset.Positive() {
+	if rset, err := l.conn.Command("RSET"); err != nil || !rset.Positive() {
 		l.drop()
 	}
 	return a.Reply, nil
 }
 
 func (l *line) connect() error {
-	c := smtpclient.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, Fences: l.r.deps.Fences, ConnectTimeout: serverTime, GreetingTimeout: serverTime, Life: l.r.life}
+	c := smtpclient.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, RouteGuards: l.r.deps.Fences, ConnectTimeout: serverTime, GreetingTimeout: serverTime, ConnContext: l.r.life}
 	if l.r.deps.Sources != nil {
 		c.Sources = l.r.deps.Sources()
 	}

@@ -14,12 +14,12 @@ type converter struct {
 	out  bytes.Buffer
 	err  error
 
-	folder folder
+	folder headerFolder
 
-	labelled bool    // the header has said how the part is encoded
-	text     encoder // of the part; nil: none of its content has come
-	eol      []byte  // a line end that belongs to the next boundary, if one follows (RFC 2046 section 5.1.1)
-	keep     [2]byte // what eol holds
+	wroteEncoding bool    // the header has said how the part is encoded
+	enc           encoder // of the part; nil: none of its content has come
+	eol           []byte  // a line end that belongs to the next boundary, if one follows (RFC 2046 section 5.1.1)
+	eolBuf        [2]byte // what eol holds
 }
 
 func (c *converter) Read(p []byte) (int, error) {
@@ -36,56 +36,56 @@ func (c *converter) step() error {
 	e, err := c.next()
 	if err != nil {
 		if err == io.EOF {
-			c.finish(true)
+			c.finishPart(true)
 		}
 		return err
 	}
 	switch e.kind {
-	case field:
-		c.field(e)
-	case headerEnd:
-		c.headerEnd()
+	case eventField:
+		c.writeField(e)
+	case eventHeaderEnd:
+		c.finishHeader()
 		c.out.Write(e.data)
-	case content:
-		c.newline()
+	case eventContent:
+		c.flushEOL()
 		c.encoder().write(e.data)
-	case lineEnd:
-		c.eol = c.keep[:copy(c.keep[:], e.data)]
-	case boundary:
-		c.finish(false)
-		c.labelled = false
+	case eventLineEnd:
+		c.eol = c.eolBuf[:copy(c.eolBuf[:], e.data)]
+	case eventBoundary:
+		c.finishPart(false)
+		c.wroteEncoding = false
 		c.out.Write(e.data)
 	}
 	return nil
 }
 
-// treatment is what is done with the part that the last event belongs to.
-func (c *converter) treatment() treatment {
+// partAction is what is done with the part that the last event belongs to.
+func (c *converter) partAction() action {
 	if c.part < len(c.plan.parts) {
 		return c.plan.parts[c.part]
 	}
-	return asItIs
+	return unchanged
 }
 
-// label is the Content-Transfer-Encoding that a part gets; "": it keeps its own.
-func (t treatment) label() string {
-	switch t & how {
+// transferEncoding is the Content-Transfer-Encoding that a part gets; "": it keeps its own.
+func (a action) transferEncoding() string {
+	switch a & actionMask {
 	case relabel:
 		return "7bit"
-	case quoted:
+	case encodeQP:
 		return "quoted-printable"
-	case based:
+	case encodeBase64:
 		return "base64"
 	}
 	return ""
 }
 
-func (c *converter) field(e event) {
-	label := c.treatment().label()
-	if label == "" || e.long || !isNamed(e.data, "content-transfer-encoding") {
+func (c *converter) writeField(e event) {
+	encoding := c.partAction().transferEncoding()
+	if encoding == "" || e.partial || !hasFieldName(e.data, "content-transfer-encoding") {
 		data := e.data
-		if !c.plan.eight && !c.sealed() {
-			data = asciiField(e)
+		if !c.plan.allow8Bit && !c.keepsSignedPart() {
+			data = encodeField(e)
 		}
 		if c.plan.fold {
 			c.folder.out = &c.out
@@ -95,78 +95,78 @@ func (c *converter) field(e event) {
 		c.out.Write(data)
 		return
 	}
-	if !c.labelled {
-		c.out.WriteString("Content-Transfer-Encoding: " + label + "\r\n")
+	if !c.wroteEncoding {
+		c.out.WriteString("Content-Transfer-Encoding: " + encoding + "\r\n")
 	}
-	c.labelled = true
+	c.wroteEncoding = true
 }
 
-// headerEnd adds what the header lacks.
-func (c *converter) headerEnd() {
-	t := c.treatment()
-	if t&unnamed != 0 {
+// finishHeader adds what the header lacks.
+func (c *converter) finishHeader() {
+	act := c.partAction()
+	if act&addMIMEVersion != 0 {
 		c.out.WriteString("MIME-Version: 1.0\r\n")
 	}
-	if t&named != 0 {
+	if act&addCharset != 0 {
 		c.out.WriteString("Content-Type: text/plain; charset=utf-8\r\n")
 	}
-	if label := t.label(); label != "" && !c.labelled {
-		c.out.WriteString("Content-Transfer-Encoding: " + label + "\r\n")
+	if encoding := act.transferEncoding(); encoding != "" && !c.wroteEncoding {
+		c.out.WriteString("Content-Transfer-Encoding: " + encoding + "\r\n")
 	}
-	c.labelled = false
+	c.wroteEncoding = false
 }
 
-func (c *converter) newline() {
+func (c *converter) flushEOL() {
 	if c.eol != nil {
 		c.encoder().newline(c.eol)
 		c.eol = nil
 	}
 }
 
-// finish ends the content of a part; last: the message ends, and no boundary follows.
-func (c *converter) finish(last bool) {
+// finishPart ends the content of a part; last: the message ends, and no boundary follows.
+func (c *converter) finishPart(last bool) {
 	if last {
-		c.newline()
+		c.flushEOL()
 	}
-	if c.text != nil {
-		c.text.finish()
-		if _, ok := c.text.(*baser); ok && last {
+	if c.enc != nil {
+		c.enc.finish()
+		if _, ok := c.enc.(*base64Encoder); ok && last {
 			c.out.WriteString("\r\n")
 		}
 	}
 	c.out.Write(c.eol)
-	c.text, c.eol = nil, nil
+	c.enc, c.eol = nil, nil
 }
 
 func (c *converter) encoder() encoder {
-	if c.text != nil {
-		return c.text
+	if c.enc != nil {
+		return c.enc
 	}
-	t := c.treatment() & how
-	eight := func(how func(byte) string) passer {
-		if c.plan.eight || c.sealed() {
-			how = nil
+	act := c.partAction() & actionMask
+	newPassthrough := func(replace func(byte) string) passthrough {
+		if c.plan.allow8Bit || c.keepsSignedPart() {
+			replace = nil
 		}
-		return passer{&c.out, how}
+		return passthrough{&c.out, replace}
 	}
 	switch {
-	case c.kind != leaf: // before the first and after the last part, where nobody looks
-		c.text = &wrapper{passer: eight(func(byte) string { return "?" })}
-	case t == quoted:
-		c.text = &quoter{&c.out, quotedprintable.NewWriter(&c.out)}
-	case t == based:
-		c.text = newBaser(&c.out)
-	case t == escaped:
-		c.text = &wrapper{passer: eight(func(b byte) string { return string([]byte{'=', hex[b>>4], hex[b&15]}) }), soft: "="}
-	case t == cleaned:
-		c.text = &wrapper{passer: eight(func(byte) string { return "" })}
+	case c.kind != kindLeaf: // before the first and after the last part, where nobody looks
+		c.enc = &lineWrapper{passthrough: newPassthrough(func(byte) string { return "?" })}
+	case act == encodeQP:
+		c.enc = &qpEncoder{&c.out, quotedprintable.NewWriter(&c.out)}
+	case act == encodeBase64:
+		c.enc = newBase64Encoder(&c.out)
+	case act == repairQP:
+		c.enc = &lineWrapper{passthrough: newPassthrough(func(b byte) string { return string([]byte{'=', hexDigits[b>>4], hexDigits[b&15]}) }), softBreak: "="}
+	case act == repairBase64:
+		c.enc = &lineWrapper{passthrough: newPassthrough(func(byte) string { return "" })}
 	default:
-		c.text = &passer{out: &c.out}
+		c.enc = &passthrough{out: &c.out}
 	}
-	return c.text
+	return c.enc
 }
 
-const hex = "0123456789ABCDEF"
+const hexDigits = "0123456789ABCDEF"
 
 // encoder writes the content of one part.
 type encoder interface {
@@ -175,14 +175,14 @@ type encoder interface {
 	finish()
 }
 
-// passer writes everything as it is, but for octets above 127.
-type passer struct {
-	out   *bytes.Buffer
-	eight func(byte) string // nil: these, too
+// passthrough writes everything as it is, but for octets above 127.
+type passthrough struct {
+	out         *bytes.Buffer
+	replace8Bit func(byte) string // nil: these, too
 }
 
-func (p *passer) write(text []byte) {
-	if p.eight == nil || isASCII(text) {
+func (p *passthrough) write(text []byte) {
+	if p.replace8Bit == nil || isASCII(text) {
 		p.out.Write(text)
 		return
 	}
@@ -190,65 +190,65 @@ func (p *passer) write(text []byte) {
 		if b < 0x80 {
 			p.out.WriteByte(b)
 		} else {
-			p.out.WriteString(p.eight(b))
+			p.out.WriteString(p.replace8Bit(b))
 		}
 	}
 }
 
-func (p *passer) newline(eol []byte) { p.out.Write(eol) }
-func (p *passer) finish()            {}
+func (p *passthrough) newline(eol []byte) { p.out.Write(eol) }
+func (p *passthrough) finish()            {}
 
-// quoter writes quoted-printable, each line by itself.
-type quoter struct {
+// qpEncoder writes quoted-printable, each line by itself.
+type qpEncoder struct {
 	out  *bytes.Buffer
 	line *quotedprintable.Writer
 }
 
-func (q *quoter) write(text []byte) {
+func (q *qpEncoder) write(text []byte) {
 	q.line.Binary = true // a single CR or LF is text, too
 	q.line.Write(text)
 }
 
-func (q *quoter) newline([]byte) {
+func (q *qpEncoder) newline([]byte) {
 	q.line.Close()
 	q.out.WriteString("\r\n")
 	q.line = quotedprintable.NewWriter(q.out)
 }
 
-func (q *quoter) finish() { q.line.Close() }
+func (q *qpEncoder) finish() { q.line.Close() }
 
-// baser writes base64 in lines of 76 characters.
-type baser struct {
+// base64Encoder writes base64 in lines of 76 characters.
+type base64Encoder struct {
 	out     *bytes.Buffer
-	at      int
+	column  int
 	encoder io.WriteCloser
 }
 
-func newBaser(out *bytes.Buffer) *baser {
-	b := &baser{out: out}
+func newBase64Encoder(out *bytes.Buffer) *base64Encoder {
+	b := &base64Encoder{out: out}
 	b.encoder = base64.NewEncoder(base64.StdEncoding, b)
 	return b
 }
 
 // Write takes what is encoded.
-func (b *baser) Write(p []byte) (int, error) {
+func (b *base64Encoder) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
-		if b.at == 76 {
+		if b.column == 76 {
 			b.out.WriteString("\r\n")
-			b.at = 0
+			b.column = 0
 		}
-		k := min(len(p), 76-b.at)
+		k := min(len(p), 76-b.column)
 		b.out.Write(p[:k])
-		b.at += k
+		b.column += k
 		p = p[k:]
 	}
 	return n, nil
 }
 
-func (b *baser) write(text []byte)  { b.encoder.Write(text) }
-func (b *baser) newline(eol []byte) { b.encoder.Write(eol) }
-func (b *baser) finish()            { b.encoder.Close() }
+func (b *base64Encoder) write(text []byte)  { b.encoder.Write(text) }
+func (b *base64Encoder) newline(eol []byte) { b.encoder.Write(eol) }
+func (b *base64Encoder) finish()            { b.encoder.Close() }
 
-// sealed reports a part whose octets are signed, and stay.
-func (c *converter) sealed() bool { return c.signed && !c.plan.breaks }
+// keepsSignedPart reports a part whose octets are signed, and stay.
+func (c *converter) keepsSignedPart() bool { return c.signed && !c.plan.convertSigned }

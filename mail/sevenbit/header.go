@@ -7,16 +7,16 @@ import (
 	"unicode/utf8"
 )
 
-func isNamed(f []byte, name string) bool {
+func hasFieldName(f []byte, name string) bool {
 	i := bytes.IndexByte(f, ':')
 	return i >= 0 && strings.EqualFold(string(bytes.TrimRight(f[:i], " \t")), name)
 }
 
-// asciiField is a field with encoded words (RFC 2047) for what is 8-bit in it. Where
+// encodeField is a field with encoded words (RFC 2047) for what is 8-bit in it. Where
 // there can be none, as in an address itself, it stays as it is: servers that offer no
 // 8BITMIME take such a header all the same.
-func asciiField(e event) []byte {
-	if e.long || isASCII(e.data) {
+func encodeField(e event) []byte {
+	if e.partial || isASCII(e.data) {
 		return e.data
 	}
 	name, value, ok := strings.Cut(string(e.data), ":")
@@ -24,13 +24,13 @@ func asciiField(e event) []byte {
 		return e.data
 	}
 	var out string
-	switch style(strings.ToLower(strings.TrimRight(name, " \t"))) {
-	case untouched:
+	switch styleOf(strings.ToLower(strings.TrimRight(name, " \t"))) {
+	case styleVerbatim:
 		return e.data
-	case addresses:
+	case styleAddresses:
 		out = encodePhrases(value)
-	case parameters:
-		out = encodeQuoted(value)
+	case styleParameters:
+		out = encodeParameters(value)
 	default:
 		out = encodeText(value)
 	}
@@ -41,53 +41,53 @@ func asciiField(e event) []byte {
 type fieldStyle byte
 
 const (
-	text       fieldStyle = iota // anywhere
-	addresses                    // for names and comments
-	parameters                   // in quotes: not allowed, and what Outlook and Gmail write and read
-	untouched                    // nowhere
+	styleText       fieldStyle = iota // anywhere
+	styleAddresses                    // for names and comments
+	styleParameters                   // in quotes: not allowed, and what Outlook and Gmail write and read
+	styleVerbatim                     // nowhere
 )
 
-func style(name string) fieldStyle {
+func styleOf(name string) fieldStyle {
 	switch strings.TrimPrefix(name, "resent-") {
 	case "from", "to", "cc", "bcc", "sender", "reply-to", "disposition-notification-to":
-		return addresses
+		return styleAddresses
 	case "content-type", "content-disposition":
-		return parameters
+		return styleParameters
 	case "received", "return-path", "message-id", "in-reply-to", "references", "date", "mime-version", "dkim-signature",
 		"authentication-results", "arc-seal", "arc-message-signature", "arc-authentication-results":
-		return untouched
+		return styleVerbatim
 	}
-	return text
+	return styleText
 }
 
 // encodeText encodes from the first to the last word that is 8-bit: white space between
 // two encoded words is not shown, so what stands between them is encoded with them.
 func encodeText(s string) string {
-	first := strings.IndexFunc(s, isEight)
+	first := strings.IndexFunc(s, isNonASCII)
 	if first < 0 {
 		return s
 	}
-	last := strings.LastIndexFunc(s, isEight)
+	last := strings.LastIndexFunc(s, isNonASCII)
 	from := strings.LastIndexAny(s[:first], " \t\r\n") + 1
 	to := len(s)
 	if i := strings.IndexAny(s[last:], " \t\r\n"); i >= 0 {
 		to = last + i
 	}
-	return s[:from] + words(unfold(s[from:to])) + s[to:]
+	return s[:from] + encodeWords(unfold(s[from:to])) + s[to:]
 }
 
-func isEight(r rune) bool { return r >= 0x80 }
+func isNonASCII(r rune) bool { return r >= 0x80 }
 
 // encodePhrases encodes names: words and quoted strings that stand together. Comments
 // are encoded by themselves; what has an @ is an address.
 func encodePhrases(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
-		n := endOf(s, "<>,;:()")
+		n := indexUnquoted(s, "<>,;:()")
 		phrase := s[:n]
-		if text := strings.TrimSpace(phrase); strings.IndexFunc(text, isEight) >= 0 && !strings.Contains(text, "@") {
+		if text := strings.TrimSpace(phrase); strings.IndexFunc(text, isNonASCII) >= 0 && !strings.Contains(text, "@") {
 			at := strings.Index(phrase, text)
-			phrase = phrase[:at] + words(unquote(unfold(text))) + phrase[at+len(text):]
+			phrase = phrase[:at] + encodeWords(unquote(unfold(text))) + phrase[at+len(text):]
 		}
 		b.WriteString(phrase)
 		if s = s[n:]; s == "" {
@@ -116,8 +116,8 @@ func encodePhrases(s string) string {
 	return b.String()
 }
 
-// endOf is where the first of stops stands in s that is not quoted.
-func endOf(s, stops string) int {
+// indexUnquoted is where the first of stops stands in s that is not quoted.
+func indexUnquoted(s, delims string) int {
 	quoted := false
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {
@@ -125,22 +125,22 @@ func endOf(s, stops string) int {
 			i++
 		case c == '"':
 			quoted = !quoted
-		case !quoted && strings.IndexByte(stops, c) >= 0:
+		case !quoted && strings.IndexByte(delims, c) >= 0:
 			return i
 		}
 	}
 	return len(s)
 }
 
-// encodeQuoted encodes the values of parameters, each as a whole.
-func encodeQuoted(s string) string {
+// encodeParameters encodes the values of parameters, each as a whole.
+func encodeParameters(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
-		n := min(endOf(s, ";")+1, len(s))
+		n := min(indexUnquoted(s, ";")+1, len(s))
 		key, value, ok := strings.Cut(s[:n], "=")
-		if ok && strings.IndexFunc(value, isEight) >= 0 {
+		if ok && strings.IndexFunc(value, isNonASCII) >= 0 {
 			text := strings.TrimRight(value, "; \t\r\n")
-			b.WriteString(key + `="` + words(unquote(unfold(text))) + `"` + value[len(text):])
+			b.WriteString(key + `="` + encodeWords(unquote(unfold(text))) + `"` + value[len(text):])
 		} else {
 			b.WriteString(s[:n])
 		}
@@ -168,19 +168,19 @@ func unquote(s string) string {
 
 func unfold(s string) string { return strings.NewReplacer("\r", "", "\n", "").Replace(s) }
 
-// wordOctets is how much of a text in one-octet characters fits into an encoded word of
+// maxWordOctets is how much of a text in one-octet characters fits into an encoded word of
 // 75 characters, all of them quoted.
-const wordOctets = 18
+const maxWordOctets = 18
 
-// words are encoded words, one in a line. Text that is no UTF-8 is taken for what western
+// encodeWords are encoded words, one in a line. Text that is no UTF-8 is taken for what western
 // mail without a name for its characters has always been.
-func words(s string) string {
+func encodeWords(s string) string {
 	if utf8.ValidString(s) {
 		return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", s), "?= =?", "?=\r\n =?")
 	}
 	var out []string
 	for len(s) > 0 {
-		n := min(len(s), wordOctets)
+		n := min(len(s), maxWordOctets)
 		out = append(out, encodeWord(s[:n]))
 		s = s[n:]
 	}
@@ -197,7 +197,7 @@ func encodeWord(s string) string {
 		case '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z':
 			b.WriteByte(c)
 		default:
-			b.WriteString("=" + string(hex[c>>4]) + string(hex[c&15]))
+			b.WriteString("=" + string(hexDigits[c>>4]) + string(hexDigits[c&15]))
 		}
 	}
 	return b.String() + "?="

@@ -14,98 +14,98 @@ const (
 
 // HasLongLine reads a message through and reports a line that SMTP does not have.
 func HasLongLine(r io.Reader) (bool, error) {
-	var l lines
+	var l lineChecker
 	_, err := io.Copy(&l, r)
-	if err == errLong {
+	if err == errLineTooLong {
 		return true, nil
 	}
 	return false, err
 }
 
-// lines is a writer that fails at the first line that is too long.
-type lines struct{ at int }
+// lineChecker is a writer that fails at the first line that is too long.
+type lineChecker struct{ column int }
 
-var errLong = errors.New("line too long")
+var errLineTooLong = errors.New("line too long")
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *lineChecker) Write(p []byte) (int, error) {
 	n := len(p)
 	for {
 		i := bytes.IndexByte(p, '\n')
 		if i < 0 {
-			if l.at += len(p); l.at > maxLine+1 { // the last may be a CR
-				return 0, errLong
+			if l.column += len(p); l.column > maxLine+1 { // the last may be a CR
+				return 0, errLineTooLong
 			}
 			return n, nil
 		}
-		if l.at+i > maxLine+1 {
-			return 0, errLong
+		if l.column+i > maxLine+1 {
+			return 0, errLineTooLong
 		}
-		l.at, p = 0, p[i+1:]
+		l.column, p = 0, p[i+1:]
 	}
 }
 
 func hasLongLine(field []byte) bool {
-	_, err := new(lines).Write(field)
+	_, err := new(lineChecker).Write(field)
 	return err != nil
 }
 
-// folder writes a header with lines that are short enough. A field is broken before a
+// headerFolder writes a header with lines that are short enough. A field is broken before a
 // blank, which changes nothing (RFC 5322 section 2.2.3); where there is none, one comes in,
 // behind a comma or the like if possible.
-type folder struct {
-	out  *bytes.Buffer
-	at   int
-	last byte
+type headerFolder struct {
+	out    *bytes.Buffer
+	column int
+	last   byte
 }
 
-func (f *folder) write(p []byte) {
+func (f *headerFolder) write(p []byte) {
 	for _, b := range p {
 		switch {
 		case b == '\n':
-			f.at = -1
+			f.column = -1
 		case b == '\r':
-		case f.at >= foldAt && (b == ' ' || b == '\t'):
+		case f.column >= foldAt && (b == ' ' || b == '\t'):
 			f.out.WriteString("\r\n")
-			f.at = 0
-		case f.at >= foldAt && bytes.IndexByte([]byte(",;:"), f.last) >= 0,
-			f.at >= breakAt && b&0xc0 != 0x80: // not within a character
+			f.column = 0
+		case f.column >= foldAt && bytes.IndexByte([]byte(",;:"), f.last) >= 0,
+			f.column >= breakAt && b&0xc0 != 0x80: // not within a character
 			f.out.WriteString("\r\n ")
-			f.at = 1
+			f.column = 1
 		}
 		f.out.WriteByte(b)
-		f.at++
+		f.column++
 		f.last = b
 	}
 }
 
-// wrapper writes content that is encoded already, and breaks lines where its encoding lets
+// lineWrapper writes content that is encoded already, and breaks lines where its encoding lets
 // one do so.
-type wrapper struct {
-	passer
-	soft   string // says that a line goes on: "=" in quoted-printable
-	at     int
-	escape int // octets of an escape that are still to come
+type lineWrapper struct {
+	passthrough
+	softBreak  string // says that a line goes on: "=" in quoted-printable
+	column     int
+	escapeLeft int // octets of an escape that are still to come
 }
 
-func (w *wrapper) write(text []byte) {
+func (w *lineWrapper) write(text []byte) {
 	for i := range text {
-		if w.at >= foldAt && w.escape == 0 {
-			w.out.WriteString(w.soft + "\r\n")
-			w.at = 0
+		if w.column >= foldAt && w.escapeLeft == 0 {
+			w.out.WriteString(w.softBreak + "\r\n")
+			w.column = 0
 		}
 		before := w.out.Len()
-		w.passer.write(text[i : i+1])
-		w.at += w.out.Len() - before
+		w.passthrough.write(text[i : i+1])
+		w.column += w.out.Len() - before
 		switch {
-		case w.escape > 0:
-			w.escape--
-		case text[i] == '=' && w.soft != "":
-			w.escape = 2
+		case w.escapeLeft > 0:
+			w.escapeLeft--
+		case text[i] == '=' && w.softBreak != "":
+			w.escapeLeft = 2
 		}
 	}
 }
 
-func (w *wrapper) newline(eol []byte) {
-	w.at, w.escape = 0, 0
-	w.passer.newline(eol)
+func (w *lineWrapper) newline(eol []byte) {
+	w.column, w.escapeLeft = 0, 0
+	w.passthrough.newline(eol)
 }

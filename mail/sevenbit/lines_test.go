@@ -15,7 +15,7 @@ func TestLongLinesAreBrokenWhereItDoesNotHurt(t *testing.T) {
 	text := strings.Repeat("a café = b ", 400)
 	var qp strings.Builder
 	for _, b := range []byte(text) {
-		qp.WriteString("=" + string(hex[b>>4]) + string(hex[b&15]))
+		qp.WriteString("=" + string(hexDigits[b>>4]) + string(hexDigits[b&15]))
 	}
 	to := strings.TrimSuffix(strings.Repeat("Anna Smit <anna@world.example>, ", 100), ", ")
 	for _, c := range []struct {
@@ -25,9 +25,9 @@ func TestLongLinesAreBrokenWhereItDoesNotHurt(t *testing.T) {
 		{"base64", base64.StdEncoding.EncodeToString([]byte(text)), func(r io.Reader) io.Reader { return base64.NewDecoder(base64.StdEncoding, r) }},
 		{"quoted-printable", qp.String(), func(r io.Reader) io.Reader { return quotedprintable.NewReader(r) }},
 	} {
-		for name, look := range map[string]func(func() (io.ReadCloser, error)) (*Plan, error){"7-bit": Look, "8-bit": LookAtLines} {
+		for name, planner := range map[string]func(func() (io.ReadCloser, error)) (*Plan, error){"7-bit": NewPlan, "8-bit": NewLongLinePlan} {
 			in := "To: " + to + "\r\nX-Key: " + strings.Repeat("k", 3000) + "\r\nContent-Transfer-Encoding: " + c.encoding + "\r\n\r\n" + c.body + "\r\n"
-			out := convertFor(t, in, look)
+			out := convertWith(t, in, planner)
 			if hasLongLine([]byte(out)) {
 				t.Errorf("%s, %s: long lines are left", c.encoding, name)
 			}

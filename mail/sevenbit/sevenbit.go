@@ -21,63 +21,63 @@ import (
 
 // Limits of what is converted. Mail that people send stays far below them.
 const (
-	maxParts = 10_000
-	maxDepth = 100 // multiparts and messages within each other
-	maxField = 64 << 10
-	lineSize = 64 << 10 // longer lines come in pieces
+	maxParts       = 10_000
+	maxDepth       = 100 // multiparts and messages within each other
+	maxField       = 64 << 10
+	lineBufferSize = 64 << 10 // longer lines come in pieces
 )
 
-// ErrTooMany is the answer for a message with more parts than are converted.
-var ErrTooMany = fmt.Errorf("the message has more than %d MIME parts or more than %d nesting levels", maxParts, maxDepth)
+// ErrTooManyParts is the answer for a message with more parts than are converted.
+var ErrTooManyParts = fmt.Errorf("the message has more than %d MIME parts or more than %d nesting levels", maxParts, maxDepth)
 
-// treatment is what is done with a part.
-type treatment byte
+// action is what is done with a part.
+type action byte
 
 const (
-	asItIs  treatment = iota
-	relabel           // it says 8bit or binary and is 7-bit, or holds what is converted
-	quoted            // to quoted-printable
-	based             // to base64
-	escaped           // it says quoted-printable, with 8-bit octets in it: these are quoted, too
-	cleaned           // it says base64, with 8-bit octets in it: nobody decodes these
-	named   = 1 << 6  // and is given a charset: it has no Content-Type and is UTF-8
-	unnamed = 1 << 7  // and is given a MIME-Version
-	how     = named - 1
+	unchanged      action   = iota
+	relabel                 // it says 8bit or binary and is 7-bit, or holds what is converted
+	encodeQP                // to quoted-printable
+	encodeBase64            // to base64
+	repairQP                // it says quoted-printable, with 8-bit octets in it: these are quoted, too
+	repairBase64            // it says base64, with 8-bit octets in it: nobody decodes these
+	addCharset     = 1 << 6 // and is given a charset: it has no Content-Type and is UTF-8
+	addMIMEVersion = 1 << 7 // and is given a MIME-Version
+	actionMask     = addCharset - 1
 )
 
 // Plan says how a message becomes 7-bit text, or one without long lines.
 type Plan struct {
-	parts []treatment
-	size  int64
-	eight bool // the server takes 8-bit text
-	fold  bool // a line of a header, or of what nobody reads, is too long
+	parts     []action
+	size      int64
+	allow8Bit bool // the server takes 8-bit text
+	fold      bool // a line of a header, or of what nobody reads, is too long
 
-	breaks bool // signatures, too
+	convertSigned bool // signatures, too
 }
 
 // Size is the number of octets that Reader gives.
 func (p *Plan) Size() int64 { return p.size }
 
-// Look reads a message through; open gives it from its beginning, each time the same.
+// NewPlan reads a message through; open gives it from its beginning, each time the same.
 // A nil plan says that it is 7-bit text already, and has no long lines.
-func Look(open func() (io.ReadCloser, error)) (*Plan, error) { return look(open, Plan{}) }
+func NewPlan(open func() (io.ReadCloser, error)) (*Plan, error) { return newPlan(open, Plan{}) }
 
-// LookAtSigned is Look for a server that has refused 8-bit text: what is signed gets another form, too.
-func LookAtSigned(open func() (io.ReadCloser, error)) (*Plan, error) {
-	return look(open, Plan{breaks: true})
+// NewForcedPlan is Look for a server that has refused 8-bit text: what is signed gets another form, too.
+func NewForcedPlan(open func() (io.ReadCloser, error)) (*Plan, error) {
+	return newPlan(open, Plan{convertSigned: true})
 }
 
-// LookAtLines is Look for a server that takes 8-bit text.
-func LookAtLines(open func() (io.ReadCloser, error)) (*Plan, error) {
-	return look(open, Plan{eight: true})
+// NewLongLinePlan is Look for a server that takes 8-bit text.
+func NewLongLinePlan(open func() (io.ReadCloser, error)) (*Plan, error) {
+	return newPlan(open, Plan{allow8Bit: true})
 }
 
-func look(open func() (io.ReadCloser, error), how Plan) (*Plan, error) {
+func newPlan(open func() (io.ReadCloser, error), opts Plan) (*Plan, error) {
 	r, err := open()
 	if err != nil {
 		return nil, err
 	}
-	p, err := survey(r, how)
+	p, err := analyze(r, opts)
 	r.Close()
 	if p == nil || err != nil {
 		return nil, err
@@ -95,12 +95,12 @@ func (p *Plan) Reader(r io.Reader) io.Reader {
 	return &converter{walker: newWalker(r), plan: p}
 }
 
-// survey finds out what each part needs.
-func survey(r io.Reader, how Plan) (*Plan, error) {
+// analyze finds out what each part needs.
+func analyze(r io.Reader, opts Plan) (*Plan, error) {
 	w := newWalker(r)
-	var parts []measure
-	eight, long := false, false
-	p, takesEight := &how, how.eight
+	var parts []partStats
+	has8Bit, hasLong := false, false
+	p, allow8Bit := &opts, opts.allow8Bit
 	for {
 		e, err := w.next()
 		if err == io.EOF {
@@ -110,38 +110,38 @@ func survey(r io.Reader, how Plan) (*Plan, error) {
 			return nil, err
 		}
 		for len(parts) <= w.part {
-			parts = append(parts, measure{utf8: true})
+			parts = append(parts, partStats{validUTF8: true})
 		}
-		m := &parts[w.part]
+		stats := &parts[w.part]
 		switch e.kind {
-		case field:
-			eight = eight || !isASCII(e.data)
+		case eventField:
+			has8Bit = has8Bit || !isASCII(e.data)
 			p.fold = p.fold || hasLongLine(e.data)
-		case headerEnd:
-			m.entity = w.entity
-			m.signed = m.signed && !how.breaks
-		case content:
-			if w.kind == leaf {
-				m.count(e.data)
-				long = long || m.long
+		case eventHeaderEnd:
+			stats.entity = w.entity
+			stats.signed = stats.signed && !opts.convertSigned
+		case eventContent:
+			if w.kind == kindLeaf {
+				stats.addLine(e.data)
+				hasLong = hasLong || stats.hasLongLine
 			} else {
 				p.fold = p.fold || len(e.data) > maxLine
 			}
-			eight = eight || m.eight > 0 || w.kind != leaf && !isASCII(e.data)
+			has8Bit = has8Bit || stats.nonASCII > 0 || w.kind != kindLeaf && !isASCII(e.data)
 		}
 	}
-	if !long && !p.fold && (!eight || takesEight) {
+	if !hasLong && !p.fold && (!has8Bit || allow8Bit) {
 		return nil, nil
 	}
-	p.parts = make([]treatment, len(parts))
-	sealed := slices.ContainsFunc(parts, func(m measure) bool { return m.signed && m.eight > 0 && !m.long })
+	p.parts = make([]action, len(parts))
+	hasSigned8Bit := slices.ContainsFunc(parts, func(stats partStats) bool { return stats.signed && stats.nonASCII > 0 && !stats.hasLongLine })
 	for i := range parts {
-		if m := &parts[i]; !takesEight && (m.kind == leaf || !sealed) || m.long && m.kind == leaf {
-			p.parts[i] = m.treatment(i == 0)
+		if stats := &parts[i]; !allow8Bit && (stats.kind == kindLeaf || !hasSigned8Bit) || stats.hasLongLine && stats.kind == kindLeaf {
+			p.parts[i] = stats.chooseAction(i == 0)
 		}
 	}
 	return p, nil
 }
 
-// IsTooMany reports that a message has too many parts to be converted.
-func IsTooMany(err error) bool { return errors.Is(err, ErrTooMany) }
+// IsTooManyParts reports that a message has too many parts to be converted.
+func IsTooManyParts(err error) bool { return errors.Is(err, ErrTooManyParts) }

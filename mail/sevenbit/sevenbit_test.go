@@ -18,11 +18,11 @@ import (
 )
 
 // convert is a message as a 7-bit server gets it.
-func convert(t interface{ Fatal(...any) }, msg string) string { return convertFor(t, msg, Look) }
+func convert(t interface{ Fatal(...any) }, msg string) string { return convertWith(t, msg, NewPlan) }
 
-// convertFor is a message as a server gets it for which look has looked at it.
-func convertFor(t interface{ Fatal(...any) }, msg string, look func(func() (io.ReadCloser, error)) (*Plan, error)) string {
-	p, err := look(func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(msg)), nil })
+// convertWith is a message as a server gets it for which look has looked at it.
+func convertWith(t interface{ Fatal(...any) }, msg string, planner func(func() (io.ReadCloser, error)) (*Plan, error)) string {
+	p, err := planner(func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(msg)), nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func convertFor(t interface{ Fatal(...any) }, msg string, look func(func() (io.R
 func crlf(s string) string { return strings.ReplaceAll(strings.TrimPrefix(s, "\n"), "\n", "\r\n") }
 
 func TestPlainMailStaysAsItIs(t *testing.T) {
-	p, err := Look(func() (io.ReadCloser, error) {
+	p, err := NewPlan(func() (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader("Content-Transfer-Encoding: 8bit\r\n\r\nonly said to be\r\n")), nil
 	})
 	if p != nil || err != nil {
@@ -186,7 +186,7 @@ caf=C3=A9 =C3=A9
 // part is a message or a part of one, made at random.
 type part struct {
 	header []string
-	text   string // of a leaf
+	body   string // of a leaf
 	parts  []part
 }
 
@@ -205,7 +205,7 @@ func drawPart(t *rapid.T, depth int) part {
 		}
 		return p
 	}
-	p.text = rapid.OneOf(contents...).Draw(t, "text")
+	p.body = rapid.OneOf(contents...).Draw(t, "text")
 	p.header = []string{rapid.SampledFrom([]string{"", "Content-Type: text/plain; charset=utf-8\r\n", "Content-Type: application/octet-stream\r\n"}).Draw(t, "type"),
 		rapid.SampledFrom([]string{"", "Content-Transfer-Encoding: 8bit\r\n", "content-transfer-encoding : BINARY\r\n"}).Draw(t, "encoding")}
 	return p
@@ -213,22 +213,22 @@ func drawPart(t *rapid.T, depth int) part {
 
 func (p *part) write(b *strings.Builder, n *int) {
 	if p.parts == nil {
-		b.WriteString(strings.Join(p.header, "") + "\r\n" + p.text)
+		b.WriteString(strings.Join(p.header, "") + "\r\n" + p.body)
 		return
 	}
 	*n++
-	mark := fmt.Sprintf("=_%d", *n)
-	fmt.Fprintf(b, "Content-Type: multipart/mixed;\r\n boundary=\"%s\"\r\n\r\nprologue é\r\n", mark)
+	delimiter := fmt.Sprintf("=_%d", *n)
+	fmt.Fprintf(b, "Content-Type: multipart/mixed;\r\n boundary=\"%s\"\r\n\r\nprologue é\r\n", delimiter)
 	for i := range p.parts {
-		b.WriteString("--" + mark + "\r\n")
+		b.WriteString("--" + delimiter + "\r\n")
 		p.parts[i].write(b, n)
 		b.WriteString("\r\n")
 	}
-	b.WriteString("--" + mark + "--\r\n")
+	b.WriteString("--" + delimiter + "--\r\n")
 }
 
-// leaves are the decoded contents, as Go's own library finds them.
-func leaves(t *rapid.T, contentType, encoding string, r io.Reader) (out []string) {
+// decodeLeaves are the decoded contents, as Go's own library finds them.
+func decodeLeaves(t *rapid.T, contentType, encoding string, r io.Reader) (out []string) {
 	if kind, params, _ := mime.ParseMediaType(contentType); strings.HasPrefix(kind, "multipart/") {
 		m := multipart.NewReader(r, params["boundary"])
 		for {
@@ -239,7 +239,7 @@ func leaves(t *rapid.T, contentType, encoding string, r io.Reader) (out []string
 			if err != nil {
 				t.Fatal(err)
 			}
-			out = append(out, leaves(t, p.Header.Get("Content-Type"), p.Header.Get("Content-Transfer-Encoding"), p)...)
+			out = append(out, decodeLeaves(t, p.Header.Get("Content-Type"), p.Header.Get("Content-Transfer-Encoding"), p)...)
 		}
 	}
 	switch encoding {
@@ -255,12 +255,12 @@ func leaves(t *rapid.T, contentType, encoding string, r io.Reader) (out []string
 	return append(out, string(b))
 }
 
-func read(t *rapid.T, msg string) []string {
+func decodeMessage(t *rapid.T, msg string) []string {
 	m, err := netmail.ReadMessage(strings.NewReader(msg))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return leaves(t, m.Header.Get("Content-Type"), m.Header.Get("Content-Transfer-Encoding"), m.Body)
+	return decodeLeaves(t, m.Header.Get("Content-Type"), m.Header.Get("Content-Transfer-Encoding"), m.Body)
 }
 
 // Whoever decodes the converted message has the same parts, to the octet; all of it is
@@ -280,20 +280,20 @@ func TestEveryPartSaysTheSame(t *testing.T) {
 		if again := convert(t, out); again != out {
 			t.Fatalf("converted twice it changed:\n%q\n%q", out, again)
 		}
-		sameParts(t, in, out)
-		wrapped := convertFor(t, in, LookAtLines)
+		assertSameParts(t, in, out)
+		wrapped := convertWith(t, in, NewLongLinePlan)
 		if hasLongLine([]byte(out)) || hasLongLine([]byte(wrapped)) {
 			t.Fatalf("long lines are left:\n%q\n%q", out, wrapped)
 		}
 		if !hasLongLine([]byte(in)) && wrapped != in {
 			t.Fatalf("without need\n%q\nbecame\n%q", in, wrapped)
 		}
-		sameParts(t, in, wrapped)
+		assertSameParts(t, in, wrapped)
 	})
 }
 
-func sameParts(t *rapid.T, in, out string) {
-	before, after := read(t, in), read(t, out)
+func assertSameParts(t *rapid.T, in, out string) {
+	before, after := decodeMessage(t, in), decodeMessage(t, out)
 	if len(before) != len(after) {
 		t.Fatalf("%d parts became %d:\n%q\n%q", len(before), len(after), in, out)
 	}
@@ -357,7 +357,7 @@ the café list
 
 // A line end falls between two pieces of a line that is read in pieces.
 func TestALineEndIsNotTornApart(t *testing.T) {
-	text := "é" + strings.Repeat("x", lineSize-3)
+	text := "é" + strings.Repeat("x", lineBufferSize-3)
 	got := convert(t, "Subject: x\r\n\r\n"+text+"\r\nend\r\n")
 	if strings.Contains(got, "=0D") || !strings.HasSuffix(got, "x\r\nend\r\n") {
 		t.Fatalf("%q", got[len(got)-100:])
@@ -369,8 +369,8 @@ func TestTooManyPartsAreNotConverted(t *testing.T) {
 		"parts":   "Content-Type: multipart/mixed; boundary=a\r\n\r\n" + strings.Repeat("--a\r\n\r\n", maxParts) + "é",
 		"forward": strings.Repeat("Content-Type: message/rfc822\r\n\r\n", maxParts) + "é",
 	} {
-		_, err := Look(func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(msg)), nil })
-		if !IsTooMany(err) {
+		_, err := NewPlan(func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(msg)), nil })
+		if !IsTooManyParts(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -382,7 +382,7 @@ func FuzzConvert(f *testing.F) {
 	f.Add([]byte("--\r\n é:\r\r\n\nContent-Type: message/rfc822\n\n\xff"))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(in)), nil }
-		p, err := Look(open)
+		p, err := NewPlan(open)
 		if err != nil || p == nil {
 			return
 		}

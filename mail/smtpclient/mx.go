@@ -16,34 +16,34 @@ import (
 // maxMX is how many hosts of a domain are looked at.
 const maxMX = 20
 
-// final makes the refusal of everything for a domain: no retry can help.
-func final(code int, status mail.Status, format string, args ...any) *Refusal {
+// domainError makes the refusal of everything for a domain: no retry can help.
+func domainError(code int, status mail.Status, format string, args ...any) *ConnectError {
 	text := fmt.Sprintf(format, args...)
-	return &Refusal{Final: true, Reply: mail.Reply{Code: code, Status: status, Text: text}, Err: errors.New(text)}
+	return &ConnectError{AppliesToAll: true, Reply: mail.Reply{Code: code, Status: status, Text: text}, Err: errors.New(text)}
 }
 
-// Find finds the servers of a domain in the world (RFC 5321 section 5.1).
-func (c *Client) Find(ctx context.Context, d mail.Domain, port uint16) (Target, *Refusal) {
-	t := Target{Text: string(d), Port: port, World: true}
+// ResolveMX finds the servers of a domain in the world (RFC 5321 section 5.1).
+func (c *Client) ResolveMX(ctx context.Context, d mail.Domain, port uint16) (Target, *ConnectError) {
+	t := Target{Name: string(d), Port: port, Outbound: true}
 	if lit, ok := strings.CutPrefix(string(d), "["); ok {
 		lit = strings.TrimPrefix(strings.TrimSuffix(lit, "]"), "ipv6:")
 		a, err := netip.ParseAddr(lit)
 		switch {
 		case err != nil:
-			return t, final(550, mail.Status{5, 1, 2}, "the address literal %s is not an IP address", d)
-		case !c.owns(a):
-			return t, final(550, mail.Status{5, 1, 2}, "outbound mail cannot be sent to an address literal such as %s", d)
+			return t, domainError(550, mail.Status{5, 1, 2}, "the address literal %s is not an IP address", d)
+		case !c.inOwnNetworks(a):
+			return t, domainError(550, mail.Status{5, 1, 2}, "outbound mail cannot be sent to an address literal such as %s", d)
 		}
 		t.Hosts = []string{lit}
 		return t, nil
 	}
 	mxs, signed, err := c.Host.DNS.MX(ctx, string(d))
-	t.Vouch = signed || len(mxs) == 0 // without records it is the domain's own address that counts
+	t.MXSigned = signed || len(mxs) == 0 // without records it is the domain's own address that counts
 	switch {
 	case len(mxs) > 0:
 		return c.mxTarget(t, d, mxs)
 	case err != nil && !host.IsNotFound(err):
-		return t, &Refusal{Err: fmt.Errorf("MX lookup for %s failed: %w", d, host.Plain(err))}
+		return t, &ConnectError{Err: fmt.Errorf("MX lookup for %s failed: %w", d, host.Plain(err))}
 	}
 	// "If an empty list of MXs is returned, the address is treated as if it was
 	// associated with an implicit MX RR, with a preference of 0, pointing to
@@ -52,36 +52,36 @@ func (c *Client) Find(ctx context.Context, d mail.Domain, port uint16) (Target, 
 	return t, nil
 }
 
-func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *Refusal) {
-	t.MX = true
+func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *ConnectError) {
+	t.FromMX = true
 	mxs = slices.Clone(mxs)
 	// RFC 7505: a single MX record with an empty name says "no mail here".
 	mxs = slices.DeleteFunc(mxs, func(m *net.MX) bool { return m.Host == "." || m.Host == "" })
 	if len(mxs) == 0 {
-		return t, final(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
+		return t, domainError(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
 	}
 	// "the sender-SMTP MUST randomize them to spread the load" (section 5.1)
-	c.Chance.shuffle(len(mxs), func(i, j int) { mxs[i], mxs[j] = mxs[j], mxs[i] })
+	c.Rand.shuffle(len(mxs), func(i, j int) { mxs[i], mxs[j] = mxs[j], mxs[i] })
 	slices.SortStableFunc(mxs, func(a, b *net.MX) int { return int(a.Pref) - int(b.Pref) })
 	for i, m := range mxs {
-		if c.Self.isMe(m.Host) {
+		if c.Self.isOwnName(m.Host) {
 			// Mail must only go to servers that are preferred to ourselves.
 			mxs = slices.DeleteFunc(mxs[:i], func(o *net.MX) bool { return o.Pref == m.Pref })
 			break
 		}
 	}
 	if len(mxs) == 0 {
-		return t, loopsOut(d)
+		return t, mxLoopError(d)
 	}
-	t.More = len(mxs) > maxMX
+	t.Truncated = len(mxs) > maxMX
 	for _, m := range mxs[:min(len(mxs), maxMX)] {
 		t.Hosts = append(t.Hosts, strings.TrimSuffix(strings.ToLower(m.Host), "."))
 	}
 	return t, nil
 }
 
-func loopsOut(d mail.Domain) *Refusal {
-	r := final(554, mail.Status{5, 4, 6}, "mail for %s loops back to this server: its MX records point here, but the domain is not configured", d)
-	r.Loop = true
-	return r
+func mxLoopError(d mail.Domain) *ConnectError {
+	cerr := domainError(554, mail.Status{5, 4, 6}, "mail for %s loops back to this server: its MX records point here, but the domain is not configured", d)
+	cerr.Loop = true
+	return cerr
 }

@@ -18,50 +18,50 @@ const (
 	maxReplyLine  = 4096 // the size of the connection's read buffer
 	maxReplyLines = 128
 
-	MaxWordsBytes = 1024 // of its text that are kept
+	MaxReplyText = 1024 // of its text that are kept
 )
 
-// Nonsense is what a mail server never says. The connection is dropped: whatever
+// ProtocolError is what a mail server never says. The connection is dropped: whatever
 // comes next cannot be matched to a command.
-type Nonsense struct{ Text string }
+type ProtocolError struct{ Text string }
 
-func (e *Nonsense) Error() string { return e.Text }
+func (e *ProtocolError) Error() string { return e.Text }
 
-// Answer is a reply with its lines as they came, for EHLO.
-type Answer struct {
+// Response is a reply with its lines as they came, for EHLO.
+type Response struct {
 	mail.Reply
 	lines []string // without the code, at most maxReplyLines
 }
 
-// readAnswer reads one reply of one or more lines (RFC 5321 section 4.2). Memory
+// readResponse reads one reply of one or more lines (RFC 5321 section 4.2). Memory
 // is bounded here, time by the connection's watch. mayTurn is for the greeting: some servers
 // begin it with 220 to see who speaks too early, and refuse with its last line.
-func readAnswer(r *bufio.Reader, mayTurn bool, seen *smtptrace.Session) (Answer, error) {
-	var a Answer
-	for len(a.lines) < maxReplyLines {
+func readResponse(r *bufio.Reader, isBanner bool, trace *smtptrace.Session) (Response, error) {
+	var resp Response
+	for len(resp.lines) < maxReplyLines {
 		line, err := r.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return a, &Nonsense{fmt.Sprintf("the server sent a reply line of more than %d bytes", maxReplyLine)}
+			return resp, &ProtocolError{fmt.Sprintf("the server sent a reply line of more than %d bytes", maxReplyLine)}
 		}
 		if err != nil {
-			return a, err
+			return resp, err
 		}
-		seen.Got(line)
+		trace.ReplyReceived(line)
 		code, more, text, ok := cutReplyLine(line)
-		if ok && mayTurn && a.Code/100 == 2 && code/100 > 3 {
-			a = Answer{}
+		if ok && isBanner && resp.Code/100 == 2 && code/100 > 3 {
+			resp = Response{}
 		}
-		if !ok || a.Code != 0 && code/100 != a.Code/100 {
-			return a, &Nonsense{fmt.Sprintf("the server sent a malformed reply: %q", Printable(string(line), 80))}
+		if !ok || resp.Code != 0 && code/100 != resp.Code/100 {
+			return resp, &ProtocolError{fmt.Sprintf("the server sent a malformed reply: %q", Printable(string(line), 80))}
 		}
-		a.Code = code
-		a.lines = append(a.lines, text)
+		resp.Code = code
+		resp.lines = append(resp.lines, text)
 		if !more {
-			a.Reply = makeReply(code, a.lines)
-			return a, nil
+			resp.Reply = makeReply(code, resp.lines)
+			return resp, nil
 		}
 	}
-	return a, &Nonsense{fmt.Sprintf("the server sent a reply of more than %d lines", maxReplyLines)}
+	return resp, &ProtocolError{fmt.Sprintf("the server sent a reply of more than %d lines", maxReplyLines)}
 }
 
 // cutReplyLine reads "250-text", "250 text" or "250".
@@ -99,12 +99,12 @@ func makeReply(code int, lines []string) mail.Reply {
 		if i > 0 {
 			b.WriteByte('\n')
 		}
-		if b.Len() > 4*MaxWordsBytes {
+		if b.Len() > 4*MaxReplyText {
 			break
 		}
 		b.WriteString(line)
 	}
-	r.Text = Printable(b.String(), MaxWordsBytes)
+	r.Text = Printable(b.String(), MaxReplyText)
 	return r
 }
 

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-func parse(s string) (Answer, error) {
-	return readAnswer(bufio.NewReaderSize(strings.NewReader(s), maxReplyLine), false, nil)
+func parse(s string) (Response, error) {
+	return readResponse(bufio.NewReaderSize(strings.NewReader(s), maxReplyLine), false, nil)
 }
 
 func TestRepliesAreRead(t *testing.T) {
@@ -30,11 +30,11 @@ func TestRepliesAreRead(t *testing.T) {
 	}
 }
 
-func TestNonsenseIsRefused(t *testing.T) {
+func TestMalformedRepliesAreRejected(t *testing.T) {
 	for _, in := range []string{"hello\r\n", "25 ok\r\n", "150 early\r\n", "999 x\r\n", "250_x\r\n", "\r\n",
 		"250-a\r\n550 b\r\n", "220 " + strings.Repeat("x", 5000), strings.Repeat("220-x\r\n", 1000)} {
 		_, err := parse(in)
-		if _, ok := err.(*Nonsense); !ok {
+		if _, ok := err.(*ProtocolError); !ok {
 			t.Errorf("%.20q: %v", in, err)
 		}
 	}
@@ -44,18 +44,18 @@ func TestNonsenseIsRefused(t *testing.T) {
 }
 
 // Postfix's postscreen greets with 220, listens for a while, and then refuses whom a block list has.
-func TestTheLastWordOfAGreetingCounts(t *testing.T) {
+func TestLastBannerLineDecides(t *testing.T) {
 	for in, want := range map[string]mail.Reply{
 		"220-mx ESMTP\r\n521 5.7.1 blocked using bl.example\r\n":     {Code: 521, Status: mail.Status{5, 7, 1}, Text: "blocked using bl.example"},
 		"220-mx ESMTP\r\n421-4.3.2 too many\r\n421 4.3.2 of you\r\n": {Code: 421, Status: mail.Status{4, 3, 2}, Text: "too many\nof you"},
 		"220-mx ESMTP\r\n220 mx ESMTP\r\n":                           {Code: 220, Text: "mx ESMTP\nmx ESMTP"},
 	} {
-		if a, err := readAnswer(bufio.NewReader(strings.NewReader(in)), true, nil); err != nil || a.Reply != want {
+		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, nil); err != nil || a.Reply != want {
 			t.Errorf("%q: %+v, %v", in, a.Reply, err)
 		}
 	}
 	for _, in := range []string{"554-no\r\n220 yes\r\n", "220-a\r\n521-b\r\n220 c\r\n", "220-a\r\n354 b\r\n"} {
-		if a, err := readAnswer(bufio.NewReader(strings.NewReader(in)), true, nil); err == nil {
+		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, nil); err == nil {
 			t.Errorf("%q is read as %+v", in, a.Reply)
 		}
 	}
@@ -92,7 +92,7 @@ func FuzzReply(f *testing.F) {
 		if a.Code < 200 || a.Code > 599 {
 			t.Fatalf("code %d", a.Code)
 		}
-		if len(a.Text) > MaxWordsBytes || !utf8.ValidString(a.Text) || strings.ContainsAny(a.Text, "\r\x00\x1b") {
+		if len(a.Text) > MaxReplyText || !utf8.ValidString(a.Text) || strings.ContainsAny(a.Text, "\r\x00\x1b") {
 			t.Fatalf("text %q", a.Text)
 		}
 		if a.Status != (mail.Status{}) && int(a.Status[0]) != a.Code/100 {

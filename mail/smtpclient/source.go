@@ -8,12 +8,12 @@ import (
 // Sources are the addresses that connections leave from (B13), one list per family.
 // Nil is like an empty one.
 type Sources struct {
-	v4, v6 []netip.Addr
-	names  map[netip.Addr]string // for EHLO, of those that have one; others say Self.Hostname
+	v4, v6    []netip.Addr
+	heloNames map[netip.Addr]string // for EHLO, of those that have one; others say Self.Hostname
 }
 
-// Exit is from where one message leaves: an address of each family, as far as there is one.
-type Exit struct{ V4, V6 Source }
+// SourceIP is from where one message leaves: an address of each family, as far as there is one.
+type SourceIP struct{ V4, V6 Source }
 
 // Source is an address, and the name that belongs to it: receivers compare what EHLO says with the
 // PTR record of the address that they see.
@@ -23,23 +23,23 @@ type Source struct {
 }
 
 // Sources are those of an exit.
-func (e Exit) Sources() *Sources {
-	s := &Sources{names: map[netip.Addr]string{}}
-	for _, from := range []Source{e.V4, e.V6} {
-		if from.Addr.IsValid() {
-			s.add(from.Addr)
-			s.names[from.Addr.Unmap()] = from.Name
+func (ip SourceIP) Sources() *Sources {
+	s := &Sources{heloNames: map[netip.Addr]string{}}
+	for _, src := range []Source{ip.V4, ip.V6} {
+		if src.Addr.IsValid() {
+			s.add(src.Addr)
+			s.heloNames[src.Addr.Unmap()] = src.Name
 		}
 	}
 	return s
 }
 
-// name is the one of an address; empty: it has none.
-func (s *Sources) name(a netip.Addr) string {
+// heloName is the one of an address; empty: it has none.
+func (s *Sources) heloName(a netip.Addr) string {
 	if s == nil {
 		return ""
 	}
-	return s.names[a]
+	return s.heloNames[a]
 }
 
 // ParseSources reads a setting. Its errors begin with the key source_addresses.
@@ -55,8 +55,8 @@ func ParseSources(list []string) (*Sources, error) {
 	return s, nil
 }
 
-// SourcesOf makes Sources of addresses.
-func SourcesOf(list []netip.Addr) *Sources {
+// NewSources makes Sources of addresses.
+func NewSources(list []netip.Addr) *Sources {
 	s := &Sources{}
 	for _, a := range list {
 		s.add(a)
@@ -79,7 +79,7 @@ func (s *Sources) All() []netip.Addr { return append(append([]netip.Addr(nil), s
 // configured address it is the zero Addr: the system chooses. ok false: only the
 // other family has addresses, so dest must not be tried, as the customer's
 // firewall would not know us.
-func (s *Sources) pick(turn uint64, dest netip.Addr) (src netip.Addr, ok bool) {
+func (s *Sources) pick(index uint64, dest netip.Addr) (src netip.Addr, ok bool) {
 	if s == nil {
 		return netip.Addr{}, true
 	}
@@ -90,5 +90,5 @@ func (s *Sources) pick(turn uint64, dest netip.Addr) (src netip.Addr, ok bool) {
 	if len(list) == 0 {
 		return netip.Addr{}, len(s.v4)+len(s.v6) == 0
 	}
-	return list[turn%uint64(len(list))], true
+	return list[index%uint64(len(list))], true
 }

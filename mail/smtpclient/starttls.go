@@ -21,136 +21,136 @@ const (
 	TLSVerify        TLSPolicy = "verify"  // STARTTLS with a valid certificate for the host, or no mail
 )
 
-// tlsChoice is a policy, and what came of it so far.
-type tlsChoice struct {
-	policy TLSPolicy
-	way    *tlspolicy.Way // to a server in the world; nil: policy alone counts
-	host   string         // whose certificate it must be, for TLSVerify
-	old    bool           // a handshake failed before: offer what servers of 2008 know
-	broken error          // why it goes without; nil: it does not
+// tlsAttempt is a policy, and what came of it so far.
+type tlsAttempt struct {
+	routePolicy  TLSPolicy
+	domainPolicy *tlspolicy.HostPolicy // to a server in the world; nil: policy alone counts
+	host         string                // whose certificate it must be, for TLSVerify
+	legacy       bool                  // a handshake failed before: offer what servers of 2008 know
+	fallbackErr  error                 // why it goes without; nil: it does not
 }
 
-func newChoice(policy TLSPolicy, h server) tlsChoice {
-	t := tlsChoice{policy: policy, way: h.way, host: h.name}
-	if w := h.way; w != nil {
-		t.host = w.Server
-		if w.Clear != "" && !w.Strict() {
-			t.broken = &tlspolicy.Fault{Result: tlspolicy.Failure, Text: w.Clear}
+func newTLSAttempt(policy TLSPolicy, h server) tlsAttempt {
+	t := tlsAttempt{routePolicy: policy, domainPolicy: h.policy, host: h.name}
+	if p := h.policy; p != nil {
+		t.host = p.ServerName
+		if p.CleartextReason != "" && !p.RequiresTLS() {
+			t.fallbackErr = &tlspolicy.Failure{Result: tlspolicy.ValidationFailure, Text: p.CleartextReason}
 		}
 	}
 	return t
 }
 
-// must gives who forbids clear text; "": nobody.
-func (t *tlsChoice) must() string {
+// requiredBy gives who forbids clear text; "": nobody.
+func (t *tlsAttempt) requiredBy() string {
 	switch {
-	case t.way != nil && t.way.Strict():
-		return t.way.Wants()
-	case t.policy == TLSRequire, t.policy == TLSVerify:
-		return fmt.Sprintf("the route's TLS policy is %q", t.policy)
+	case t.domainPolicy != nil && t.domainPolicy.RequiresTLS():
+		return t.domainPolicy.RequiredBy()
+	case t.routePolicy == TLSRequire, t.routePolicy == TLSVerify:
+		return fmt.Sprintf("the route's TLS policy is %q", t.routePolicy)
 	}
 	return ""
 }
 
-// encrypt obeys the TLS policy (RFC 3207). Encryption without a known certificate, or an
+// startTLS obeys the TLS policy (RFC 3207). Encryption without a known certificate, or an
 // old one, is better than none, so the opportunistic policy takes what there is.
-func (c *Conn) encrypt(ctx context.Context, self *Self, t tlsChoice) *Refusal {
+func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *ConnectError {
 	switch {
-	case t.policy == TLSNone:
-		return c.clear("TLS is disabled")
-	case t.broken != nil:
-		errors.As(t.broken, &c.Fault)
-		return c.clear(t.broken.Error())
+	case t.routePolicy == TLSNone:
+		return c.useCleartext("TLS is disabled")
+	case t.fallbackErr != nil:
+		errors.As(t.fallbackErr, &c.TLSFailure)
+		return c.useCleartext(t.fallbackErr.Error())
 	case !c.Ext.StartTLS:
-		return c.without(t, mail.Reply{}, "the server does not offer STARTTLS")
+		return c.handleNoStartTLS(t, mail.Reply{}, "the server does not offer STARTTLS")
 	}
-	a, err := c.Ask("STARTTLS")
+	resp, err := c.Command("STARTTLS")
 	switch {
 	case err != nil:
-		return c.unencrypted(t, err)
-	case !a.Positive():
-		return c.without(t, a.Reply, "the server rejected STARTTLS: "+a.String())
+		return c.handleTLSFailure(t, err)
+	case !resp.Positive():
+		return c.handleNoStartTLS(t, resp.Reply, "the server rejected STARTTLS: "+resp.String())
 	case c.r.Buffered() > 0:
-		return c.unencrypted(t, &Nonsense{"the server sent extra data after its STARTTLS reply"})
+		return c.handleTLSFailure(t, &ProtocolError{"the server sent extra data after its STARTTLS reply"})
 	}
 	tc := tls.Client(c.raw, c.tlsConfig(self, t))
 	if err := tc.HandshakeContext(ctx); err != nil {
-		r := c.unencrypted(t, fmt.Errorf("TLS: %w", c.Explain(err)))
-		r.oldTLS = t.must() == "" && !t.old
-		return r
+		cerr := c.handleTLSFailure(t, fmt.Errorf("TLS: %w", c.DescribeError(err)))
+		cerr.retryLegacyTLS = t.requiredBy() == "" && !t.legacy
+		return cerr
 	}
 	c.net, c.Secure = tc, true
 	st := tc.ConnectionState()
 	c.TLS = tls.VersionName(st.Version) + " " + tls.CipherSuiteName(st.CipherSuite)
-	c.Tap.Note(c.TLS)
-	c.buffer()
-	c.Watch.kick()
-	r := c.hello(self, "") // RFC 3207 section 4.2: forget all, say EHLO again
-	if r != nil && r.Reply.Code == 0 && !r.Loop {
+	c.Trace.Note(c.TLS)
+	c.resetBuffers()
+	c.Watchdog.kick()
+	cerr := c.hello(self, "") // RFC 3207 section 4.2: forget all, say EHLO again
+	if cerr != nil && cerr.Reply.Code == 0 && !cerr.Loop {
 		// In TLS 1.3 the client is done first: a server that does not like the handshake, for it wants
 		// a certificate of ours, says so only now.
-		return c.unencrypted(t, fmt.Errorf("TLS: %w", r.Err))
+		return c.handleTLSFailure(t, fmt.Errorf("TLS: %w", cerr.Err))
 	}
-	return r
+	return cerr
 }
 
-// without is what becomes of a connection whose server does not know TLS.
-func (c *Conn) without(t tlsChoice, said mail.Reply, why string) *Refusal {
-	c.Fault = &tlspolicy.Fault{Result: tlspolicy.NoStartTLS, Text: why}
-	if must := t.must(); must != "" {
-		r := c.refuse(mail.Reply{}, fmt.Errorf("%s: %s, and %s", c.Host, why, must))
-		if t.way == nil {
-			r.Reply = said
+// handleNoStartTLS is what becomes of a connection whose server does not know TLS.
+func (c *Conn) handleNoStartTLS(t tlsAttempt, reply mail.Reply, reason string) *ConnectError {
+	c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.NoStartTLS, Text: reason}
+	if requiredBy := t.requiredBy(); requiredBy != "" {
+		cerr := c.connectError(mail.Reply{}, fmt.Errorf("%s: %s, and %s", c.Host, reason, requiredBy))
+		if t.domainPolicy == nil {
+			cerr.Reply = reply
 		}
-		r.Unsafe = t.way != nil
-		return r
+		cerr.PolicyFailed = t.domainPolicy != nil
+		return cerr
 	}
-	return c.clear(why)
+	return c.useCleartext(reason)
 }
 
-// clear goes on without TLS.
-func (c *Conn) clear(why string) *Refusal {
-	c.TLS = "none: " + why
+// useCleartext goes on without TLS.
+func (c *Conn) useCleartext(reason string) *ConnectError {
+	c.TLS = "none: " + reason
 	return nil
 }
 
-// unencrypted asks for a new connection without TLS, where that is allowed.
-func (c *Conn) unencrypted(t tlsChoice, err error) *Refusal {
-	if c.Fault == nil {
-		c.Fault = &tlspolicy.Fault{Result: tlspolicy.Failure, Text: err.Error()}
+// handleTLSFailure asks for a new connection without TLS, where that is allowed.
+func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
+	if c.TLSFailure == nil {
+		c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.ValidationFailure, Text: err.Error()}
 	}
-	c.Tap.Note(err.Error())
-	must := t.must()
-	if t.way != nil && must != "" {
-		err = fmt.Errorf("%s: %w, and %s", c.Host, c.Fault, must)
+	c.Trace.Note(err.Error())
+	requiredBy := t.requiredBy()
+	if t.domainPolicy != nil && requiredBy != "" {
+		err = fmt.Errorf("%s: %w, and %s", c.Host, c.TLSFailure, requiredBy)
 	}
-	r := c.refuse(mail.Reply{}, err)
-	r.noTLS, r.Unsafe = must == "", t.way != nil && must != ""
-	return r
+	cerr := c.connectError(mail.Reply{}, err)
+	cerr.retryCleartext, cerr.PolicyFailed = requiredBy == "", t.domainPolicy != nil && requiredBy != ""
+	return cerr
 }
 
 // tlsConfig is that of the policy, or of a server in the world. Its certificate is looked at here in
 // any case, for the domain may want to hear what is wrong with it.
-func (c *Conn) tlsConfig(self *Self, t tlsChoice) *tls.Config {
+func (c *Conn) tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 	conf := tlsConfig(self, t)
-	if t.way != nil {
+	if t.domainPolicy != nil {
 		conf.VerifyConnection = func(st tls.ConnectionState) error {
 			c.Certificates = st.PeerCertificates
-			return c.check(self, t.way)
+			return c.verifyCertificates(self, t.domainPolicy)
 		}
 	}
 	return conf
 }
 
-func tlsConfig(self *Self, t tlsChoice) *tls.Config {
+func tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 	c := &tls.Config{ServerName: t.host, InsecureSkipVerify: true, MinVersion: tls.VersionTLS10}
 	switch {
-	case t.policy == TLSVerify:
+	case t.routePolicy == TLSVerify:
 		return &tls.Config{ServerName: t.host, RootCAs: self.Roots, MinVersion: tls.VersionTLS12}
-	case t.way != nil && t.way.Must:
+	case t.domainPolicy != nil && t.domainPolicy.Enforce:
 		c.MinVersion = tls.VersionTLS12
-	case t.must() != "":
-	case t.old:
+	case t.requiredBy() != "":
+	case t.legacy:
 		// A short hello, and no signatures: some know only those that nobody makes now.
 		c.MaxVersion = tls.VersionTLS12
 		c.CipherSuites = []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_RSA_WITH_AES_128_CBC_SHA256,

@@ -32,7 +32,7 @@ func TestServersOf2008GetTheirMailEncrypted(t *testing.T) {
 		server.Certificates = []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}
 		a, b := net.Pipe()
 		go func() { tls.Server(a, server).Handshake(); a.Close() }()
-		if err := tls.Client(b, tlsConfig(&Self{}, tlsChoice{host: "old.example"})).Handshake(); err != nil {
+		if err := tls.Client(b, tlsConfig(&Identity{}, tlsAttempt{host: "old.example"})).Handshake(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		b.Close()

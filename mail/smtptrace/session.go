@@ -17,110 +17,110 @@ import (
 
 // What is kept of a session that somebody may ask for later: its first lines, and its last.
 const (
-	keptFirst    = 24
-	keptLines    = 64
+	backlogHead  = 24
+	maxBacklog   = 64
 	maxLineBytes = 512
 )
 
 // Session is one SMTP session. Its methods may be called by any goroutine, and on nil.
 type Session struct {
-	board  *Board
-	number uint64
-	since  time.Time
-	out    bool
-	via    string
+	registry *Registry
+	id       uint64
+	started  time.Time
+	outbound bool
+	via      string
 
 	mu       sync.Mutex // guards the rest; nothing waits under it
 	peer     netip.Addr
 	account  mail.Login
-	doing    string
+	state    string
 	messages int
-	trace    *traced // nil: nobody traces
+	trace    *traceState // nil: nobody traces
 }
 
-// traced is what a session has while somebody traces any.
-type traced struct {
-	data, astray bool // the last command was DATA; it was refused, and text may follow all the same
+// traceState is what a session has while somebody traces any.
+type traceState struct {
+	afterData, dataRejected bool // the last command was DATA; it was refused, and text may follow all the same
 
-	of      *[]*Viewer // whom views are of
-	views   []view
-	kept    []wire.TraceLine
-	skipped int  // behind the first of those
-	whole   bool // kept from its beginning
-	plain   bool // the last command was shown, so that a reply can give nothing away
+	viewers   *[]*Viewer // whom views are of
+	matches   []viewerMatch
+	backlog   []wire.TraceLine
+	skipped   int  // behind the first of those
+	fromStart bool // kept from its beginning
+	verbatim  bool // the last command was shown, so that a reply can give nothing away
 }
 
-// view is what one viewer has found in a session.
-type view struct {
+// viewerMatch is what one viewer has found in a session.
+type viewerMatch struct {
 	*Viewer
 	client, account, address bool // what he asks for holds, or has
-	shown                    bool
+	streaming                bool
 }
 
-// Traced reports whether it is worth the while to tell more than what it is doing.
-func (s *Session) Traced() bool { return s != nil && s.board.Traced() }
+// IsTracing reports whether it is worth the while to tell more than what it is doing.
+func (s *Session) IsTracing() bool { return s != nil && s.registry.IsTracing() }
 
-// traced does something while somebody traces, and shows the session to those whom it now concerns.
-func (s *Session) traced(do func(*traced)) {
-	if !s.Traced() {
+// withTrace does something while somebody traces, and shows the session to those whom it now concerns.
+func (s *Session) withTrace(fn func(*traceState)) {
+	if !s.IsTracing() {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := s.board.viewers.Load()
-	if all == nil {
+	viewers := s.registry.viewers.Load()
+	if viewers == nil {
 		return
 	}
 	if s.trace == nil {
-		s.trace = &traced{}
+		s.trace = &traceState{}
 	}
 	t := s.trace
-	t.follow(all)
-	do(t)
-	for i := range t.views {
-		v := &t.views[i]
-		v.client = v.client || v.want.Client.Contains(s.peer)
-		v.account = v.account || v.want.Account == s.account
-		if !v.shown && v.client && v.account && v.address {
-			v.shown = true
-			s.catchUp(v.Viewer)
+	t.syncViewers(viewers)
+	fn(t)
+	for i := range t.matches {
+		v := &t.matches[i]
+		v.client = v.client || v.filter.Client.Contains(s.peer)
+		v.account = v.account || v.filter.Account == s.account
+		if !v.streaming && v.client && v.account && v.address {
+			v.streaming = true
+			s.replayBacklog(v.Viewer)
 		}
 	}
 }
 
-// follow gives each viewer a view, and drops those of others.
-func (t *traced) follow(all *[]*Viewer) {
-	if t.of == all {
+// syncViewers gives each viewer a view, and drops those of others.
+func (t *traceState) syncViewers(viewers *[]*Viewer) {
+	if t.viewers == viewers {
 		return
 	}
-	t.of = all
-	t.views = slices.DeleteFunc(t.views, func(v view) bool { return !slices.Contains(*all, v.Viewer) })
-	for _, v := range *all {
-		if !slices.ContainsFunc(t.views, func(o view) bool { return o.Viewer == v }) {
-			t.views = append(t.views, view{Viewer: v, client: !v.want.Client.IsValid(), account: v.want.Account == "", address: v.want.Address == ""})
+	t.viewers = viewers
+	t.matches = slices.DeleteFunc(t.matches, func(v viewerMatch) bool { return !slices.Contains(*viewers, v.Viewer) })
+	for _, v := range *viewers {
+		if !slices.ContainsFunc(t.matches, func(o viewerMatch) bool { return o.Viewer == v }) {
+			t.matches = append(t.matches, viewerMatch{Viewer: v, client: !v.filter.Client.IsValid(), account: v.filter.Account == "", address: v.filter.Address == ""})
 		}
 	}
 }
 
-// catchUp shows what was said before the session was found to be one that is asked for.
-func (s *Session) catchUp(v *Viewer) {
-	what := fmt.Sprintf("from %s on %s", s.peerName(), s.via)
-	if s.out {
-		what = "delivering " + s.via
+// replayBacklog shows what was said before the session was found to be one that is asked for.
+func (s *Session) replayBacklog(v *Viewer) {
+	desc := fmt.Sprintf("from %s on %s", s.peerName(), s.via)
+	if s.outbound {
+		desc = "delivering " + s.via
 	}
-	if !s.trace.whole {
-		what += "; session opened before the trace started"
+	if !s.trace.fromStart {
+		desc += "; session opened before the trace started"
 	}
-	first := s.line(wire.TraceOpen, what)
-	first.At = s.since
-	v.put(first)
-	for i, l := range s.trace.kept {
-		if i == keptFirst && s.trace.skipped > 0 {
-			gap := s.line(wire.TraceNote, fmt.Sprintf("lines omitted: %d", s.trace.skipped))
+	first := s.newLine(wire.TraceOpen, desc)
+	first.At = s.started
+	v.send(first)
+	for i, l := range s.trace.backlog {
+		if i == backlogHead && s.trace.skipped > 0 {
+			gap := s.newLine(wire.TraceNote, fmt.Sprintf("lines omitted: %d", s.trace.skipped))
 			gap.At = l.At
-			v.put(gap)
+			v.send(gap)
 		}
-		v.put(l)
+		v.send(l)
 	}
 }
 
@@ -131,8 +131,8 @@ func (s *Session) peerName() string {
 	return s.peer.String()
 }
 
-func (s *Session) line(kind, text string) wire.TraceLine {
-	return wire.TraceLine{At: time.Now(), Node: s.board.node, Session: s.number, Kind: kind, Text: printable(text)}
+func (s *Session) newLine(kind, text string) wire.TraceLine {
+	return wire.TraceLine{At: time.Now(), Node: s.registry.node, Session: s.id, Kind: kind, Text: printable(text)}
 }
 
 // printable is text that can steer no terminal.
@@ -148,99 +148,101 @@ func printable(text string) string {
 	}, text)
 }
 
-// add shows a line, and keeps it.
-func (s *Session) add(kind, text string) {
-	t, l := s.trace, s.line(kind, text)
-	for _, v := range t.views {
-		if v.shown {
-			v.put(l)
+// emit shows a line, and keeps it.
+func (s *Session) emit(kind, text string) {
+	t, l := s.trace, s.newLine(kind, text)
+	for _, v := range t.matches {
+		if v.streaming {
+			v.send(l)
 		}
 	}
-	if len(t.kept) == keptLines {
-		t.kept, t.skipped = slices.Delete(t.kept, keptFirst, keptFirst+1), t.skipped+1
+	if len(t.backlog) == maxBacklog {
+		t.backlog, t.skipped = slices.Delete(t.backlog, backlogHead, backlogHead+1), t.skipped+1
 	}
-	t.kept = append(t.kept, l)
+	t.backlog = append(t.backlog, l)
 }
 
-// Heard is a line of a client, without its end; nil: it was none that can be read. signsIn: it is a part of an AUTH exchange.
-func (s *Session) Heard(line []byte, signsIn bool) {
-	s.traced(func(t *traced) {
+// CommandReceived is a line of a client, without its end; nil: it was none that can be read. signsIn: it is a part of an AUTH exchange.
+func (s *Session) CommandReceived(line []byte, inAuth bool) {
+	s.withTrace(func(t *traceState) {
 		var text string
-		t.astray = t.astray && !backOnTrack.Match(line)
-		text, t.plain = command(string(line), signsIn || t.astray)
-		t.data = strings.EqualFold(strings.TrimSpace(text), "DATA")
-		s.add(wire.TraceClient, text)
+		t.dataRejected = t.dataRejected && !resyncCommand.Match(line)
+		text, t.verbatim = redactCommand(string(line), inAuth || t.dataRejected)
+		t.afterData = strings.EqualFold(strings.TrimSpace(text), "DATA")
+		s.emit(wire.TraceClient, text)
 	})
 }
 
-// Replied is what a client is answered: whole lines.
-func (s *Session) Replied(lines []byte) {
-	s.traced(func(t *traced) {
-		if t.data {
-			t.data, t.astray = false, !bytes.HasPrefix(lines, []byte("354"))
+// ReplySent is what a client is answered: whole lines.
+func (s *Session) ReplySent(lines []byte) {
+	s.withTrace(func(t *traceState) {
+		if t.afterData {
+			t.afterData, t.dataRejected = false, !bytes.HasPrefix(lines, []byte("354"))
 		}
 		for line := range bytes.Lines(lines) {
-			s.add(wire.TraceServer, reply(strings.TrimRight(string(line), "\r\n"), t.plain))
+			s.emit(wire.TraceServer, redactReply(strings.TrimRight(string(line), "\r\n"), t.verbatim))
 		}
 	})
 }
 
-// Sent is a command of ours. We log in nowhere, so it has no secret.
-func (s *Session) Sent(command string) {
-	s.traced(func(*traced) { s.add(wire.TraceClient, command) })
+// CommandSent is a command of ours. We log in nowhere, so it has no secret.
+func (s *Session) CommandSent(command string) {
+	s.withTrace(func(*traceState) { s.emit(wire.TraceClient, command) })
 }
 
-// Got is a line of another server's reply.
-func (s *Session) Got(line []byte) {
-	s.traced(func(*traced) { s.add(wire.TraceServer, strings.TrimRight(string(line), "\r\n")) })
+// ReplyReceived is a line of another server's reply.
+func (s *Session) ReplyReceived(line []byte) {
+	s.withTrace(func(*traceState) { s.emit(wire.TraceServer, strings.TrimRight(string(line), "\r\n")) })
 }
 
 // Note tells what else happens. Ask Traced first where making the text costs something.
 func (s *Session) Note(text string) {
-	s.traced(func(*traced) { s.add(wire.TraceNote, text) })
+	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, text) })
 }
 
-// Names says that a sender or a recipient has come up.
-func (s *Session) Names(a mail.Address) {
-	s.traced(func(t *traced) {
-		for i := range t.views {
-			t.views[i].address = t.views[i].address || t.views[i].want.names(a)
+// MatchAddress says that a sender or a recipient has come up.
+func (s *Session) MatchAddress(a mail.Address) {
+	s.withTrace(func(t *traceState) {
+		for i := range t.matches {
+			t.matches[i].address = t.matches[i].address || t.matches[i].filter.matchesAddress(a)
 		}
 	})
 }
 
-// Of says that the session is about an account, beside those that it was about before; empty says nothing.
-func (s *Session) Of(login mail.Login) {
+// SetAccount says that the session is about an account, beside those that it was about before; empty says nothing.
+func (s *Session) SetAccount(login mail.Login) {
 	if s != nil && login != "" {
-		s.set(func() { s.account = login })
-		s.traced(func(*traced) {})
+		s.update(func() { s.account = login })
+		s.withTrace(func(*traceState) {})
 	}
 }
 
-// Dials says which server is tried now.
-func (s *Session) Dials(server netip.AddrPort) {
-	s.set(func() { s.peer, s.doing = server.Addr().Unmap().WithZone(""), "connecting" })
-	s.traced(func(*traced) { s.add(wire.TraceNote, "connecting to "+server.String()) })
+// RecordDial says which server is tried now.
+func (s *Session) RecordDial(server netip.AddrPort) {
+	s.update(func() { s.peer, s.state = server.Addr().Unmap().WithZone(""), "connecting" })
+	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, "connecting to "+server.String()) })
 }
 
-// Meets is Dials for a server that has come by itself.
-func (s *Session) Meets(server netip.Addr) {
-	s.set(func() { s.peer = server.Unmap().WithZone("") })
+// RecordATRN is Dials for a server that has come by itself.
+func (s *Session) RecordATRN(server netip.Addr) {
+	s.update(func() { s.peer = server.Unmap().WithZone("") })
 	s.Note("using the customer's ATRN connection")
 }
 
-// Doing says what the session is at, in words of ours.
-func (s *Session) Doing(what string) { s.set(func() { s.doing = what }) }
+// SetState says what the session is at, in words of ours.
+func (s *Session) SetState(state string) { s.update(func() { s.state = state }) }
 
-// Message counts one, and says what follows.
-func (s *Session) Message(doing string) { s.set(func() { s.messages, s.doing = s.messages+1, doing }) }
-
-// Text stands for the text of a message.
-func (s *Session) Text(octets int64) {
-	s.traced(func(*traced) { s.add(wire.TraceNote, fmt.Sprintf("message data: %d bytes", octets)) })
+// CountMessage counts one, and says what follows.
+func (s *Session) CountMessage(state string) {
+	s.update(func() { s.messages, s.state = s.messages+1, state })
 }
 
-func (s *Session) set(change func()) {
+// RecordData stands for the text of a message.
+func (s *Session) RecordData(octets int64) {
+	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, fmt.Sprintf("message data: %d bytes", octets)) })
+}
+
+func (s *Session) update(change func()) {
 	if s != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -253,32 +255,32 @@ func (s *Session) Close() {
 	if s == nil {
 		return
 	}
-	s.board.mu.Lock()
-	_, open := s.board.sessions[s]
-	delete(s.board.sessions, s)
-	s.board.mu.Unlock()
+	s.registry.mu.Lock()
+	_, open := s.registry.sessions[s]
+	delete(s.registry.sessions, s)
+	s.registry.mu.Unlock()
 	if open {
-		s.traced(func(*traced) {
-			s.add(wire.TraceClose, "closed after "+time.Since(s.since).Round(time.Millisecond).String())
+		s.withTrace(func(*traceState) {
+			s.emit(wire.TraceClose, "closed after "+time.Since(s.started).Round(time.Millisecond).String())
 		})
 	}
 }
 
-func (s *Session) live() wire.LiveSession {
+func (s *Session) snapshot() wire.LiveSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return wire.LiveSession{Node: s.board.node, Session: s.number, Out: s.out, Via: s.via, Peer: s.peerName(), Account: s.account, Since: s.since, Doing: s.doing, Messages: s.messages}
+	return wire.LiveSession{Node: s.registry.node, Session: s.id, Out: s.outbound, Via: s.via, Peer: s.peerName(), Account: s.account, Since: s.started, Doing: s.state, Messages: s.messages}
 }
 
 type sessionKey struct{}
 
-// With lets whoever makes a connection under ctx tell s of it.
-func With(ctx context.Context, s *Session) context.Context {
+// NewContext lets whoever makes a connection under ctx tell s of it.
+func NewContext(ctx context.Context, s *Session) context.Context {
 	return context.WithValue(ctx, sessionKey{}, s)
 }
 
-// From is the session of With, or nil.
-func From(ctx context.Context) *Session {
+// FromContext is the session of With, or nil.
+func FromContext(ctx context.Context) *Session {
 	s, _ := ctx.Value(sessionKey{}).(*Session)
 	return s
 }

@@ -9,19 +9,19 @@ import (
 
 // Report is what a domain is told of a day (RFC 8460 section 4.4).
 type Report struct {
-	Organization string    `json:"organization-name"`
-	Range        dates     `json:"date-range"`
-	Contact      string    `json:"contact-info"`
-	ID           string    `json:"report-id"`
-	Policies     []summary `json:"policies"`
+	Organization string         `json:"organization-name"`
+	Range        dateRange      `json:"date-range"`
+	Contact      string         `json:"contact-info"`
+	ID           string         `json:"report-id"`
+	Policies     []policyResult `json:"policies"`
 }
 
-type dates struct {
+type dateRange struct {
 	Start string `json:"start-datetime"`
 	End   string `json:"end-datetime"`
 }
 
-type summary struct {
+type policyResult struct {
 	Policy struct {
 		Kind   Kind     `json:"policy-type"`
 		Text   []string `json:"policy-string,omitempty"`
@@ -29,49 +29,49 @@ type summary struct {
 		Hosts  []string `json:"mx-host,omitempty"`
 	} `json:"policy"`
 	Summary struct {
-		Good   int64 `json:"total-successful-session-count"`
-		Failed int64 `json:"total-failure-session-count"`
+		Successful int64 `json:"total-successful-session-count"`
+		Failed     int64 `json:"total-failure-session-count"`
 	} `json:"summary"`
-	Details []detail `json:"failure-details,omitempty"`
+	Details []failureDetail `json:"failure-details,omitempty"`
 }
 
-type detail struct {
-	Result string `json:"result-type"`
-	From   string `json:"sending-mta-ip,omitempty"`
-	Host   string `json:"receiving-mx-hostname,omitempty"`
-	Greets string `json:"receiving-mx-helo,omitempty"`
-	To     string `json:"receiving-ip,omitempty"`
-	N      int64  `json:"failed-session-count"`
-	Reason string `json:"failure-reason-code,omitempty"`
+type failureDetail struct {
+	Result      string `json:"result-type"`
+	SendingIP   string `json:"sending-mta-ip,omitempty"`
+	Host        string `json:"receiving-mx-hostname,omitempty"`
+	Helo        string `json:"receiving-mx-helo,omitempty"`
+	ReceivingIP string `json:"receiving-ip,omitempty"`
+	Count       int64  `json:"failed-session-count"`
+	Reason      string `json:"failure-reason-code,omitempty"`
 }
 
 // Report is the day's for a domain; r has who sends it.
-func (t *Tally) Report(domain string, r Report) ([]byte, error) {
-	r.Range = dates{t.Day + "T00:00:00Z", t.Day + "T23:59:59Z"}
-	for _, row := range t.of(domain) {
-		var p summary
-		p.Policy.Kind, p.Policy.Domain, p.Policy.Text, p.Policy.Hosts = row.Kind, row.Domain, row.Text, row.Hosts
-		p.Summary.Good = row.Good
-		for _, c := range row.Faults {
+func (d *DailyStats) Report(domain string, r Report) ([]byte, error) {
+	r.Range = dateRange{d.Day + "T00:00:00Z", d.Day + "T23:59:59Z"}
+	for _, stats := range d.forDomain(domain) {
+		var p policyResult
+		p.Policy.Kind, p.Policy.Domain, p.Policy.Text, p.Policy.Hosts = stats.Kind, stats.Domain, stats.Text, stats.Hosts
+		p.Summary.Successful = stats.Successful
+		for _, c := range stats.Failures {
 			p.Summary.Failed += c.N
-			p.Details = append(p.Details, detail{c.Result, c.From, c.Host, c.Greets, c.To, c.N, c.Text})
+			p.Details = append(p.Details, failureDetail{c.Result, c.SendingIP, c.Host, c.Helo, c.ReceivingIP, c.N, c.Reason})
 		}
 		r.Policies = append(r.Policies, p)
 	}
 	return json.MarshalIndent(r, "", " ")
 }
 
-// maxPlaces is how many places of a domain get its report.
-const maxPlaces = 4
+// maxReportURIs is how many places of a domain get its report.
+const maxReportURIs = 4
 
-// ReportTo reads the TXT records of _smtp._tls.DOMAIN, and gives where the domain wants its reports
+// ReportURIs reads the TXT records of _smtp._tls.DOMAIN, and gives where the domain wants its reports
 // (RFC 8460 section 3): URLs that begin with mailto: or https:. As with policies, one record counts or
 // none.
-func ReportTo(records []string) []string {
-	var found []string
+func ReportURIs(records []string) []string {
+	var uris []string
 	seen := false
 	for _, r := range records {
-		fields := tags(r)
+		fields := parseTags(r)
 		if len(fields) == 0 || fields[0] != [2]string{"v", "TLSRPTv1"} {
 			continue
 		}
@@ -81,18 +81,18 @@ func ReportTo(records []string) []string {
 		seen = true
 		for _, f := range fields {
 			if f[0] == "rua" {
-				found = places(f[1])
+				uris = parseRUA(f[1])
 			}
 		}
 	}
-	return found
+	return uris
 }
 
-func places(list string) (out []string) {
+func parseRUA(list string) (out []string) {
 	for text := range strings.SplitSeq(list, ",") {
 		text = strings.TrimSpace(text)
 		u, err := url.Parse(text)
-		if err != nil || len(out) == maxPlaces || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > unicode.MaxASCII }) {
+		if err != nil || len(out) == maxReportURIs || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > unicode.MaxASCII }) {
 			continue
 		}
 		if u.Scheme == "mailto" && strings.Contains(u.Opaque, "@") || u.Scheme == "https" && u.Host != "" && u.User == nil {

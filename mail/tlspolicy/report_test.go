@@ -8,23 +8,23 @@ import (
 	"testing"
 )
 
-func TestAReportTellsOfEachKindOfPolicyApart(t *testing.T) {
-	tally := Tally{Day: "2030-01-01"}
-	p, _ := ParsePolicy(simple)
-	see := func(w Way, host string, f *Fault, times int) {
+func TestReportSeparatesPolicyTypes(t *testing.T) {
+	stats := DailyStats{Day: "2030-01-01"}
+	p, _ := ParseSTSPolicy(samplePolicy)
+	record := func(hp HostPolicy, host string, f *Failure, times int) {
 		for range times {
-			tally.Add(&Seen{Way: &w, Server: Server{Host: host}, Fault: f, Remote: netip.MustParseAddrPort("198.51.100.7:25")})
+			stats.Add(&SessionResult{Policy: &hp, Server: Server{Host: host}, Failure: f, Remote: netip.MustParseAddrPort("198.51.100.7:25")})
 		}
 	}
-	see(BySTSPolicy("example.com", "mx1.example.com", &p), "mx1.example.com", nil, 3)
-	see(BySTSPolicy("example.com", "mx1.example.com", &p), "mx1.example.com", &Fault{Expired, "one"}, 2)
-	see(BySTSPolicy("example.com", "mx1.example.com", &p), "mx1.example.com", &Fault{Expired, "the same in other words"}, 1)
-	see(ByTLSA("mx1.example.com", nil, nil), "mx1.example.com", nil, 5) // of whichever domain
-	see(Way{Kind: ByNone, Domain: "example.com"}, "mx1.example.com", &Fault{NoStartTLS, ""}, 1)
-	if got := strings.Join(tally.Domains(), " "); got != "example.com mx1.example.com" {
+	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", nil, 3)
+	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", &Failure{CertExpired, "one"}, 2)
+	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", &Failure{CertExpired, "the same in other words"}, 1)
+	record(FromTLSA("mx1.example.com", nil, nil), "mx1.example.com", nil, 5) // of whichever domain
+	record(HostPolicy{Kind: KindNone, Domain: "example.com"}, "mx1.example.com", &Failure{NoStartTLS, ""}, 1)
+	if got := strings.Join(stats.Domains(), " "); got != "example.com mx1.example.com" {
 		t.Errorf("reports go to %s", got)
 	}
-	text, err := tally.Report("example.com", Report{Organization: "provider.example", Contact: "tls@provider.example", ID: "1@provider.example"})
+	text, err := stats.Report("example.com", Report{Organization: "provider.example", Contact: "tls@provider.example", ID: "1@provider.example"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,22 +61,22 @@ func TestWhereReportsGo(t *testing.T) {
 		"v=TLSRPTv2; rua=mailto:a@b.cd": "",
 		"v=TLSRPTv1; rua=mailto:a@b.cd|v=TLSRPTv1; rua=mailto:b@b.cd": "",
 	} {
-		if got := strings.Join(ReportTo(strings.Split(record, "|")), " "); got != want {
+		if got := strings.Join(ReportURIs(strings.Split(record, "|")), " "); got != want {
 			t.Errorf("%s: %q, want %q", record, got, want)
 		}
 	}
 }
 
-func FuzzReportTo(f *testing.F) {
+func FuzzReportURIs(f *testing.F) {
 	f.Add("v=TLSRPTv1; rua=mailto:tls@example.com,https://example.com/")
 	f.Fuzz(func(t *testing.T, record string) {
-		list := ReportTo([]string{record})
-		for _, place := range list {
-			if !strings.HasPrefix(place, "mailto:") && !strings.HasPrefix(strings.ToLower(place), "https:") && !strings.HasPrefix(strings.ToLower(place), "mailto:") || strings.ContainsAny(place, " \r\n") {
-				t.Fatalf("%q", place)
+		list := ReportURIs([]string{record})
+		for _, uri := range list {
+			if !strings.HasPrefix(uri, "mailto:") && !strings.HasPrefix(strings.ToLower(uri), "https:") && !strings.HasPrefix(strings.ToLower(uri), "mailto:") || strings.ContainsAny(uri, " \r\n") {
+				t.Fatalf("%q", uri)
 			}
 		}
-		if len(list) > maxPlaces {
+		if len(list) > maxReportURIs {
 			t.Fatal(list)
 		}
 	})

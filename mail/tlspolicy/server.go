@@ -14,23 +14,23 @@ type Server struct {
 
 	// What a resolver on this machine has checked the signatures of: that the domain has this server,
 	// and where it is.
-	Signed, Addressed bool
+	MXSigned, AddrSigned bool
 }
 
-// Seen is how a connection to a server began.
-type Seen struct {
-	Way    *Way
-	Server Server
-	Remote netip.AddrPort
-	Local  netip.Addr
-	Greets string // by which name
-	Fault  *Fault // nil: TLS is as it should be
-	Clear  bool   // mail goes there without TLS
-	Quiet  bool   // nobody is told: the connection is for reports
+// SessionResult is how a connection to a server began.
+type SessionResult struct {
+	Policy    *HostPolicy
+	Server    Server
+	Remote    netip.AddrPort
+	Local     netip.Addr
+	Helo      string   // by which name
+	Failure   *Failure // nil: TLS is as it should be
+	Cleartext bool     // mail goes there without TLS
+	NoReport  bool     // nobody is told: the connection is for reports
 }
 
-// Within reports whether a host is one of some domains', or below them.
-func Within(host string, domains []string) bool {
+// InDomains reports whether a host is one of some domains', or below them.
+func InDomains(host string, domains []string) bool {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	return slices.ContainsFunc(domains, func(d string) bool {
 		d = strings.ToLower(d)

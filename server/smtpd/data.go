@@ -31,7 +31,7 @@ func (s *session) Data(io.Reader) (err error) {
 		s.tx.body.close() // the rest of the message may take long to come
 		return s.broken(err)
 	}
-	s.tap.Text(s.tx.body.size)
+	s.tap.RecordData(s.tx.body.size)
 	if s.tx.proof != "" {
 		return s.prove()
 	}
@@ -42,8 +42,8 @@ func (s *session) Data(io.Reader) (err error) {
 		return s.broken(refused)
 	}
 	s.messages++
-	s.tap.Message("idle")
-	s.srv.deps.Board.Count(smtptrace.In)
+	s.tap.CountMessage("idle")
+	s.srv.deps.Board.Inc(smtptrace.In)
 	s.refused, s.noted = 0, 0
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedAs + id.String()}
 }
@@ -54,7 +54,7 @@ const queuedAs = "queued as "
 // receive reads the message into the body, behind its Received field.
 func (s *session) receive(r io.Reader) error {
 	t := &s.tx
-	t.header = header{maxBytes: int(s.set.MaxHeader), maxHops: s.set.MaxHops, forged: s.srv.deps.Filter.Forged}
+	t.header = header{maxBytes: int(s.set.MaxHeader), maxHops: s.set.MaxHops, forged: s.srv.deps.Filter.IsForgedHeader}
 	if s.leaves() {
 		t.header.forged = nil
 	}

@@ -44,15 +44,15 @@ type edge struct {
 
 var _ rules = edge{}
 
-func (e edge) connect(client netip.Addr) error { return passing(e.filter.Connect(client)) }
+func (e edge) connect(client netip.Addr) error { return passing(e.filter.CheckConnection(client)) }
 
 func (e edge) mail(s *session, env *mail.Envelope) error {
-	s.tx.visit = e.filter.Visit(s.visitor(env.From))
-	return passing(s.tx.visit.Sender(s.srv.looks))
+	s.tx.visit = e.filter.Begin(s.visitor(env.From))
+	return passing(s.tx.visit.CheckSender(s.srv.looks))
 }
 
 func (e edge) data(s *session) (sifted, error) {
-	if !s.tx.visit.Looks() && len(s.tx.onward) == 0 {
+	if !s.tx.visit.NeedsScan() && len(s.tx.onward) == 0 {
 		return s.tx.sift(nil)
 	}
 	outcomes := make([]policy.Outcome, len(s.tx.to))
@@ -74,8 +74,8 @@ func (e edge) judge(ctx context.Context, s *session, text policy.Text, outcomes 
 			to = append(to, s.tx.to[i].Address)
 		}
 	}
-	if len(to) > 0 && s.tx.visit.Looks() {
-		some, err := s.tx.visit.Message(ctx, to, text)
+	if len(to) > 0 && s.tx.visit.NeedsScan() {
+		some, err := s.tx.visit.CheckMessage(ctx, to, text)
 		if err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func (e edge) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
 	if err != nil || d.Account == nil {
 		return queue, err
 	}
-	return queue, passing(s.tx.visit.Recipient(s.srv.looks, to, d))
+	return queue, passing(s.tx.visit.CheckRecipient(s.srv.looks, to, d))
 }
 
 // belongs says whose mail it is, and whether he takes it.

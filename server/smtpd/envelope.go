@@ -147,7 +147,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	}
 	s.tx.to = append(s.tx.to, to)
 	s.tx.queues = append(s.tx.queues, queue)
-	s.tap.Of(queue.Login())
+	s.tap.SetAccount(queue.Login())
 	return nil
 }
 

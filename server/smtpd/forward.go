@@ -237,7 +237,7 @@ func (e edge) inspect(ctx context.Context, s *session, text policy.Text) (*forwa
 	if err != nil {
 		return nil, err
 	}
-	seen, err := s.tx.visit.Seen(ctx, text, sealer)
+	seen, err := s.tx.visit.VerifyAndSeal(ctx, text, sealer)
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) e
 		if end.Destination.Account == nil || end.Destination.Account.Login == o.login {
 			continue
 		}
-		switch outcome, err := visit.Forwarded(ctx, text, end.To, end.Destination); {
+		switch outcome, err := visit.CheckForward(ctx, text, end.To, end.Destination); {
 		case err != nil:
 			return err
 		case outcome.Verdict == policy.Defer:

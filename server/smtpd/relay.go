@@ -75,11 +75,11 @@ func (r relaying) begins(s *session, env *mail.Envelope) error {
 		return r.stranger(s)
 	}
 	s.sends.Store(who)
-	s.tap.Of(who.Login)
+	s.tap.SetAccount(who.Login)
 	// Where a customer writes to another one, the filter has the word; it knows him as one of ours.
 	v := s.visitor(env.From)
 	v.Client, v.Submitter = netip.AddrPort{}, who.Login
-	s.tx.visit = r.edge.filter.Visit(v)
+	s.tx.visit = r.edge.filter.Begin(v)
 	if err := r.relay.Sender(s.srv.looks, r.letter(s, env.From), s.tx.size); err != nil {
 		return refusalOf(passing(err))
 	}

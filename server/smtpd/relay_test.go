@@ -29,7 +29,7 @@ func (jansens) Message(_ context.Context, l relay.Envelope, _ policy.Text) (rela
 // forger takes every field in this server's name for a forged one.
 type forger struct{ Filter }
 
-func (forger) Forged([]byte) bool { return true }
+func (forger) IsForgedHeader([]byte) bool { return true }
 
 // relayed is a world with a listener for customers, and what that answers to a message.
 func relayed(t *testing.T) func(to, text string) string {

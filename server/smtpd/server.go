@@ -91,7 +91,7 @@ type Deps struct {
 	// not wait.
 	Denied func(c relay.Client, r mail.Reply, from, to mail.Address)
 
-	Board   *smtptrace.Board // nil: nobody looks on
+	Board   *smtptrace.Registry // nil: nobody looks on
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry
@@ -294,9 +294,9 @@ func (s *Server) admit(c net.Conn, l *listener) {
 // turnAway says 421 and closes, if there is a free slot to wait for the write.
 func (s *Server) turnAway(c net.Conn, set *settings, client netip.Addr, text string) {
 	reply := mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: set.Hostname + " " + text}
-	if s.deps.Board.Traced() {
-		t := s.deps.Board.Incoming("the gate", client)
-		t.Replied([]byte(reply.String()))
+	if s.deps.Board.IsTracing() {
+		t := s.deps.Board.OpenInbound("the gate", client)
+		t.ReplySent([]byte(reply.String()))
 		t.Close()
 	}
 	if s.doorman.names(client) {
@@ -354,7 +354,7 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 	if isOwn {
 		x.signed, x.signedSecure = &own.who, true
 	}
-	x.conn, x.tap = strict.New(c, set.wire, &s.pool, x), s.deps.Board.Incoming(l.name, client)
+	x.conn, x.tap = strict.New(c, set.wire, &s.pool, x), s.deps.Board.OpenInbound(l.name, client)
 	x.conn.Tap(x.tap)
 	handed := false
 	defer func() {

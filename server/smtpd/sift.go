@@ -18,51 +18,51 @@ import (
 
 // Filter says what of the mail that strangers bring may come in.
 type Filter interface {
-	// Connect may refuse a client before it is greeted.
-	Connect(client netip.Addr) error
-	// Visit begins with a message, when its sender is named.
-	Visit(v policy.Visitor) Visit
-	// Forged reports whether a field of a stranger's message, which is one of those in which
+	// CheckConnection may refuse a client before it is greeted.
+	CheckConnection(client netip.Addr) error
+	// Begin begins with a message, when its sender is named.
+	Begin(v policy.Visitor) Visit
+	// IsForgedHeader reports whether a field of a stranger's message, which is one of those in which
 	// this server speaks, would be taken for its own.
-	Forged(field []byte) bool
+	IsForgedHeader(field []byte) bool
 }
 
 // Visit is one message on its way through the filter. Its errors are *policy.Refusal, or else
 // faults, for which the client is asked to come again. It limits its time itself; ctx ends when
 // the server stops.
 type Visit interface {
-	// Sender may refuse the message for who sends it.
-	Sender(ctx context.Context) error
-	// Recipient may refuse it for whom it is. d is a customer.
-	Recipient(ctx context.Context, to mail.Address, d directory.Destination) error
-	// Seen says who has sent the message, for those who pass it on; by seals it. nil: nobody does.
-	Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error)
-	// Forwarded applies the spoofing check of a customer who receives the message through another
+	// CheckSender may refuse the message for who sends it.
+	CheckSender(ctx context.Context) error
+	// CheckRecipient may refuse it for whom it is. d is a customer.
+	CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error
+	// VerifyAndSeal says who has sent the message, for those who pass it on; by seals it. nil: nobody does.
+	VerifyAndSeal(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error)
+	// CheckForward applies the spoofing check of a customer who receives the message through another
 	// customer's forward. Seen must have been called.
-	Forwarded(ctx context.Context, text policy.Text, to mail.Address, d directory.Destination) (policy.Outcome, error)
-	// Looks reports whether a recipient wants the message to be looked at. It costs time.
-	Looks() bool
-	// Message says what becomes of it for each of its recipients, in their order. Recipient has
+	CheckForward(ctx context.Context, text policy.Text, to mail.Address, d directory.Destination) (policy.Outcome, error)
+	// NeedsScan reports whether a recipient wants the message to be looked at. It costs time.
+	NeedsScan() bool
+	// CheckMessage says what becomes of it for each of its recipients, in their order. Recipient has
 	// let them pass, and perhaps others who do not get the message all the same.
-	Message(ctx context.Context, to []mail.Address, text policy.Text) ([]policy.Outcome, error)
+	CheckMessage(ctx context.Context, to []mail.Address, text policy.Text) ([]policy.Outcome, error)
 }
 
 // passes is the Filter and Visit of a server that has none.
 type passes struct{}
 
-func (passes) Connect(netip.Addr) error                                             { return nil }
-func (passes) Visit(policy.Visitor) Visit                                           { return passes{} }
-func (passes) Forged([]byte) bool                                                   { return false }
-func (passes) Sender(context.Context) error                                         { return nil }
-func (passes) Recipient(context.Context, mail.Address, directory.Destination) error { return nil }
-func (passes) Looks() bool                                                          { return false }
-func (passes) Message(context.Context, []mail.Address, policy.Text) ([]policy.Outcome, error) {
+func (passes) CheckConnection(netip.Addr) error                                          { return nil }
+func (passes) Begin(policy.Visitor) Visit                                                { return passes{} }
+func (passes) IsForgedHeader([]byte) bool                                                { return false }
+func (passes) CheckSender(context.Context) error                                         { return nil }
+func (passes) CheckRecipient(context.Context, mail.Address, directory.Destination) error { return nil }
+func (passes) NeedsScan() bool                                                           { return false }
+func (passes) CheckMessage(context.Context, []mail.Address, policy.Text) ([]policy.Outcome, error) {
 	return nil, nil
 }
-func (passes) Seen(context.Context, policy.Text, *policy.Sealer) (policy.Seen, error) {
+func (passes) VerifyAndSeal(context.Context, policy.Text, *policy.Sealer) (policy.Seen, error) {
 	return policy.Seen{}, nil
 }
-func (passes) Forwarded(context.Context, policy.Text, mail.Address, directory.Destination) (policy.Outcome, error) {
+func (passes) CheckForward(context.Context, policy.Text, mail.Address, directory.Destination) (policy.Outcome, error) {
 	return policy.Outcome{}, nil
 }
 

@@ -28,13 +28,13 @@ func (f *faulty) fails(at string) error {
 	return nil
 }
 
-func (f *faulty) Visit(policy.Visitor) Visit   { return f }
-func (f *faulty) Looks() bool                  { return true }
-func (f *faulty) Sender(context.Context) error { return f.fails("MAIL") }
-func (f *faulty) Recipient(context.Context, mail.Address, directory.Destination) error {
+func (f *faulty) Begin(policy.Visitor) Visit        { return f }
+func (f *faulty) NeedsScan() bool                   { return true }
+func (f *faulty) CheckSender(context.Context) error { return f.fails("MAIL") }
+func (f *faulty) CheckRecipient(context.Context, mail.Address, directory.Destination) error {
 	return f.fails("RCPT")
 }
-func (f *faulty) Message(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
+func (f *faulty) CheckMessage(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
 	return make([]policy.Outcome, len(to)), f.fails("DATA")
 }
 
@@ -146,8 +146,8 @@ type keeps struct {
 	why string
 }
 
-func (k *keeps) Visit(policy.Visitor) Visit { return k }
-func (k *keeps) Message(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
+func (k *keeps) Begin(policy.Visitor) Visit { return k }
+func (k *keeps) CheckMessage(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
 	return slices.Repeat([]policy.Outcome{{Ruling: policy.Ruling{Verdict: policy.Quarantine, Why: k.why}}}, len(to)), nil
 }
 

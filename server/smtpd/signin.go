@@ -103,7 +103,7 @@ type signingIn struct {
 func (x signingIn) Next(response []byte) (challenge []byte, done bool, err error) {
 	defer x.s.caught(&err)
 	challenge, done, err = x.Exchange.Next(response)
-	x.s.tap.Of(x.Client().Login) // also of a wrong password
+	x.s.tap.SetAccount(x.Client().Login) // also of a wrong password
 	if err != nil {
 		return nil, false, x.s.say(refusalOfSignIn(err))
 	}

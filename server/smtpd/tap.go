@@ -16,25 +16,25 @@ var doings = map[string]string{
 
 func (s *session) tapCommand(verb string) {
 	if doing := doings[verb]; doing != "" {
-		s.tap.Doing(doing)
+		s.tap.SetState(doing)
 	}
 }
 
 // tapAddress is for MAIL and RCPT, before they are decided on: a refusal is what people look for.
 func (s *session) tapAddress(recipient bool) {
-	if !s.tap.Traced() {
+	if !s.tap.IsTracing() {
 		return
 	}
 	a, err := mail.ParseAddress(string(s.conn.Path()))
 	if err != nil {
 		return
 	}
-	s.tap.Names(a)
+	s.tap.MatchAddress(a)
 	if !recipient {
 		return
 	}
 	if d, err := s.srv.deps.Directory.Lookup(a); err == nil && d.Account != nil {
-		s.tap.Of(d.Account.Login)
+		s.tap.SetAccount(d.Account.Login)
 	}
 }
 
@@ -48,7 +48,7 @@ func (s *session) tapRefusal(f *strict.Fault) {
 	default:
 		return
 	}
-	s.srv.deps.Board.Count(smtptrace.Refused)
+	s.srv.deps.Board.Inc(smtptrace.Rejected)
 	switch verb := s.conn.Verb(); {
 	case s.told == nil || s.told.why == "":
 	case verb == "DATA" || verb == "BDAT": // why may quote the message
@@ -62,9 +62,9 @@ func (s *session) tapRefusal(f *strict.Fault) {
 func (s *session) tapCustomer() {
 	switch {
 	case s.signed != nil:
-		s.tap.Of(s.signed.Login)
-	case s.tap.Traced() && s.srv.deps.Turn != nil: // not by customer, which would keep an answer that came too early
+		s.tap.SetAccount(s.signed.Login)
+	case s.tap.IsTracing() && s.srv.deps.Turn != nil: // not by customer, which would keep an answer that came too early
 		login, _ := s.srv.deps.Turn.Customer(s.client)
-		s.tap.Of(login)
+		s.tap.SetAccount(login)
 	}
 }

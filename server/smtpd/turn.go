@@ -42,7 +42,7 @@ func (s *session) customer() mail.Login {
 		return ""
 	}
 	s.lives, s.located = login, true
-	s.tap.Of(login)
+	s.tap.SetAccount(login)
 	return login
 }
 

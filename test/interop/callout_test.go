@@ -39,7 +39,7 @@ func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
 	r := probe.NewRecipients(probe.CallOuts{Wait: harness.Timeout, PerMinute: 100}, probe.RecipientDeps{
 		Host: host.System(), Directory: routed(route), Learner: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
-		Self: &smtpclient.Self{Hostname: "mx1.provider.example", Listening: func() []netip.AddrPort { return nil }}})
+		Self: &smtpclient.Identity{Hostname: "mx1.provider.example", ListenAddrs: func() []netip.AddrPort { return nil }}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { r.Run(ctx); close(ended) }()

@@ -258,13 +258,13 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 	roots := x509.NewCertPool()
 	roots.AddCert(a.cert)
 	own := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	book := resolver.New(resolver.Config{Own: own}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	book := resolver.New(resolver.Config{OwnNetworks: own}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, end := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { book.Run(ctx); close(ended) }()
 	defer func() { end(); <-ended }()
-	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: "relay.provider.invalid", Roots: roots}, Own: own, Guide: book, Chance: smtpclient.NewChance(mrand.New(mrand.NewPCG(1, 2))),
-		ConnectTimeout: harness.Timeout, GreetingTimeout: harness.Timeout, Life: t.Context()}
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: "relay.provider.invalid", Roots: roots}, OwnNetworks: own, Policies: book, Rand: smtpclient.NewLockedRand(mrand.New(mrand.NewPCG(1, 2))),
+		ConnectTimeout: harness.Timeout, GreetingTimeout: harness.Timeout, ConnContext: t.Context()}
 	for _, m := range []struct{ domain, port, policy, problem string }{
 		{"good.example", port, "tlsa", ""},
 		{"alias.example", port, "tlsa", ""}, // the keys are those of the name behind it
@@ -277,7 +277,7 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 		{"moved.plain", port, "sts", "the MTA-STS policy of moved.plain does not list MX host mx.moved.plain"},
 	} {
 		n, _ := strconv.Atoi(m.port)
-		to, ref := c.Find(t.Context(), mail.Domain(m.domain), uint16(n))
+		to, ref := c.ResolveMX(t.Context(), mail.Domain(m.domain), uint16(n))
 		if ref != nil {
 			t.Errorf("%s: %v", m.domain, ref)
 			continue

@@ -47,7 +47,7 @@ func isBlocked(a netip.Addr, clusterAddrs []netip.Addr, allowed []netip.Prefix) 
 	case a.Is6() && (!globalUnicast.Contains(a) || inNetworks(a, tunnelPrefixes[:])):
 		return true
 	}
-	return !smtpclient.Reaches(a, nil) || slices.ContainsFunc(clusterAddrs, func(o netip.Addr) bool { return normalizeAddr(o) == a })
+	return !smtpclient.IsAllowedAddr(a, nil) || slices.ContainsFunc(clusterAddrs, func(o netip.Addr) bool { return normalizeAddr(o) == a })
 }
 
 // restrictedDialer dials for webhooks.

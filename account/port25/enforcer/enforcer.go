@@ -33,7 +33,7 @@ const (
 // Deps are what a Guard works with.
 type Deps struct {
 	Host      host.Host
-	Self      *smtpclient.Self
+	Self      *smtpclient.Identity
 	Reader    port25.Reader
 	Directory directory.Reader
 	Relay     relay.Reader

@@ -121,7 +121,7 @@ func withFixture(t *testing.T, c Config, test func(*fixture)) {
 			}
 			return err
 		}))
-		f.enforcer = New(c, Deps{Host: host.Host{Net: f, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Self{},
+		f.enforcer = New(c, Deps{Host: host.Host{Net: f, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Identity{},
 			Reader: port25.Reader{R: store}, Directory: directory.Reader{R: store}, Relay: relay.Reader{R: store}, Propose: f.propose,
 			Ready: func() bool { f.mu.Lock(); defer f.mu.Unlock(); return !f.hasOldNode },
 			SendNotice: func(ctx context.Context, rec *port25.Record, notice port25.Notice) error {

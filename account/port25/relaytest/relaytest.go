@@ -61,7 +61,7 @@ func ParseRecipient(local string) (cmd port25.ConfirmRelay, ok bool) {
 // Test is one of a server.
 type Test struct {
 	Host            host.Host
-	Self            *smtpclient.Self
+	Self            *smtpclient.Identity
 	Sources         *smtpclient.Sources // nil: the system chooses
 	Server          netip.AddrPort
 	Domain          mail.Domain
@@ -92,9 +92,9 @@ func (t *Test) Run(ctx context.Context) port25.ReportTest {
 	ctx, cancel := context.WithTimeout(ctx, port25.MaxTestDuration)
 	defer cancel()
 	t.report = port25.ReportTest{Token: t.Token}
-	c := smtpclient.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, Life: ctx, Sources: t.Sources}
-	var failure *smtpclient.Refusal
-	if t.conn, failure = c.Connect(ctx, smtpclient.Target{Text: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpclient.TLSNone}); failure != nil {
+	c := smtpclient.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx, Sources: t.Sources}
+	var failure *smtpclient.ConnectError
+	if t.conn, failure = c.Connect(ctx, smtpclient.Target{Name: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpclient.TLSNone}); failure != nil {
 		t.recordLine(port25.TranscriptLine{Text: failure.Error()})
 		t.report.Inconclusive = port25.Unreachable
 		return t.report
@@ -102,7 +102,7 @@ func (t *Test) Run(ctx context.Context) port25.ReportTest {
 	defer t.conn.Close()
 	t.recordLine(port25.TranscriptLine{Text: "220 " + t.conn.Banner})
 	t.report.Inconclusive = t.tryAllForms(ctx)
-	t.conn.Ask("QUIT") // all is known by now
+	t.conn.Command("QUIT") // all is known by now
 	return t.report
 }
 
@@ -164,7 +164,7 @@ func (t *Test) tryForm(n int, required bool) outcome {
 	if ok && r.Positive() {
 		if r, ok = t.sendCommand("DATA", 0); ok && r.Code == 354 {
 			t.recordLine(port25.TranscriptLine{Text: "(test message)", FromClient: true})
-			a, err := t.conn.Ask(t.message(n) + ".")
+			a, err := t.conn.Command(t.message(n) + ".")
 			if r, ok = t.recordReply(a, err, 0); !ok || r.Positive() {
 				return accepted // also where the answer is lost: it may be on its way
 			}
@@ -203,18 +203,18 @@ func (t *Test) markInconclusive(reason string) outcome {
 }
 
 func (t *Test) reset(o outcome) outcome {
-	t.conn.Ask("RSET") // if that fails, so does the next command
+	t.conn.Command("RSET") // if that fails, so does the next command
 	return o
 }
 
 // sendCommand says a command and notes both sides; not ok: the connection has ended.
 func (t *Test) sendCommand(command string, form int) (r mail.Reply, ok bool) {
 	t.recordLine(port25.TranscriptLine{Text: command, FromClient: true})
-	a, err := t.conn.Ask(command)
+	a, err := t.conn.Command(command)
 	return t.recordReply(a, err, form)
 }
 
-func (t *Test) recordReply(a smtpclient.Answer, err error, form int) (r mail.Reply, ok bool) {
+func (t *Test) recordReply(a smtpclient.Response, err error, form int) (r mail.Reply, ok bool) {
 	if err != nil {
 		t.recordLine(port25.TranscriptLine{Text: "(" + err.Error() + ")"})
 		return r, false

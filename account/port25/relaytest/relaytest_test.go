@@ -92,7 +92,7 @@ func TestOnlyARefusalOfTheRecipientCountsAsClosed(t *testing.T) {
 		{"hangs up at what was open", hangsUp, 3, "[]", port25.AmbiguousReply},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			test := Test{Host: host.Host{Net: fakeServer{respond: c.answer}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("192.0.2.10:25"),
+			test := Test{Host: host.Host{Net: fakeServer{respond: c.answer}}, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("192.0.2.10:25"),
 				Domain: "test.example", Token: token, LastRelayedForm: c.lastRelayedForm, Pause: 5 * time.Second, ShouldContinue: func() bool { return true }}
 			r := test.Run(t.Context())
 			if fmt.Sprint(r.AcceptedForms) != c.accepted || r.Inconclusive != c.inconclusive || strings.Contains(fmt.Sprint(r.Transcript), token) {
@@ -110,7 +110,7 @@ func TestItGoesSlowlyAndStopsAtTheFirstProof(t *testing.T) {
 				rcpts = append(rcpts, line)
 			}
 			return ""
-		}}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("[2001:db8::10]:25"),
+		}}}, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("[2001:db8::10]:25"),
 			Domain: "test.example", Token: token, LastRelayedForm: 3, Pause: 5 * time.Second, ShouldContinue: func() bool { return len(rcpts) < 2 }}
 		start := time.Now()
 		test.Run(t.Context())
@@ -149,7 +149,7 @@ func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
 		{"DATA", "554 no"}:                                              port25.AmbiguousReply,
 		{".", "550 no"}:                                                 port25.AmbiguousReply,
 	} {
-		test := Test{Host: host.Host{Net: fakeServer{respond: replyTo(answer[0], answer[1])}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"},
+		test := Test{Host: host.Host{Net: fakeServer{respond: replyTo(answer[0], answer[1])}}, Self: &smtpclient.Identity{Hostname: "mx.provider.example"},
 			Server: netip.MustParseAddrPort("192.0.2.10:25"), Domain: "tls.example", Token: token, Retest: true, ShouldContinue: func() bool { return true }}
 		if r := test.Run(t.Context()); r.Inconclusive != want || strings.Contains(fmt.Sprint(r.Transcript), "(inconclusive: ") != (want != "") {
 			t.Errorf("%s: %q", answer, r.Inconclusive)
@@ -158,7 +158,7 @@ func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
 }
 
 func TestOnlyTheEnvelopeHasTheToken(t *testing.T) {
-	test := Test{Self: &smtpclient.Self{}, Domain: "test.example", Token: token}
+	test := Test{Self: &smtpclient.Identity{}, Domain: "test.example", Token: token}
 	if text := test.message(1); strings.Contains(text, token) {
 		t.Error(text)
 	}

@@ -188,20 +188,20 @@ func (k *Keeper) choose() *ippool.Choice {
 
 // Exits is a delivery.Exits. One choice holds for a whole session: what was sent once must not seem
 // to go another way in the middle of it.
-func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.Exit {
+func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.all) == 0 {
 		return nil
 	}
 	choice := k.choose()
-	return func(s *spool.Sender) smtpclient.Exit {
+	return func(s *spool.Sender) smtpclient.SourceIP {
 		var who spool.Sender
 		if s != nil {
 			who = *s
 		}
 		v4, v6 := choice.Pick(string(to), string(who.Login), who.Forwarded)
-		return smtpclient.Exit{V4: source(v4), V6: source(v6)}
+		return smtpclient.SourceIP{V4: source(v4), V6: source(v6)}
 	}
 }
 

@@ -50,14 +50,14 @@ func builtinTable(t *testing.T) *Table {
 func TestSourceBlocksDoNotCountAsSpam(t *testing.T) {
 	table := builtinTable(t)
 	for _, c := range sourceBlocks {
-		if r := look(t, table, c.host, c.reply); !r.Source || r.Spam {
+		if r := matchReply(t, table, c.host, c.reply); !r.SourceBlocked || r.Spam {
 			t.Errorf("%s: %q gives %+v", c.host, c.reply, r)
 		}
 	}
 }
 
 func TestARewordedBlockIsStillRetried(t *testing.T) {
-	if r := look(t, builtinTable(t), microsoftMX, "550 5.7.1 Your network is on our block list (S3150)."); r != (Reaction{Listed: true}) {
+	if r := matchReply(t, builtinTable(t), microsoftMX, "550 5.7.1 Your network is on our block list (S3150)."); r != (Action{Blocklisted: true}) {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -80,7 +80,7 @@ func TestRecipientAndContentRejectionsStayPermanent(t *testing.T) {
 		{appleMX, "550 5.7.1 Rejected due to having a domain present in the Spamhaus DBL"},
 		{"mx00.emig.gmx.net", "550 Requested action not taken: mailbox unavailable"},
 	} {
-		if r := look(t, table, c.host, c.reply); r.Source || r.Listed || r.IPv4 {
+		if r := matchReply(t, table, c.host, c.reply); r.SourceBlocked || r.Blocklisted || r.RetryIPv4 {
 			t.Errorf("%s: %q gives %+v", c.host, c.reply, r)
 		}
 	}
@@ -101,16 +101,16 @@ func TestThirdPartiesCannotSuspendTheSourceIP(t *testing.T) {
 			sample{c.host, code + `5.1.3 <"` + text + `"@world.example>: invalid address`})
 	}
 	for _, c := range cases {
-		if look(t, table, c.host, c.reply).Source {
+		if matchReply(t, table, c.host, c.reply).SourceBlocked {
 			t.Errorf("%s: %q suspends the source IP", c.host, c.reply)
 		}
 	}
 	for _, r := range table.rules {
-		var reaction Reaction
-		if r.do != nil {
-			r.do(&reaction)
+		var action Action
+		if r.apply != nil {
+			r.apply(&action)
 		}
-		if reaction.Source && (r.receiver == Any || !slices.ContainsFunc(r.phrases, func(p phrase) bool { return p.anchored })) {
+		if action.SourceBlocked && (r.receiver == AnyReceiver || !slices.ContainsFunc(r.phrases, func(p phrase) bool { return p.anchored })) {
 			t.Errorf("a source rule needs a receiver and a ^ phrase: %s %v", r.receiver, r.phrases)
 		}
 	}
@@ -121,16 +121,16 @@ func TestPhrases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for reply, want := range map[string]Reaction{
+	for reply, want := range map[string]Action{
 		"550 5.7.1 too full":   {Advice: `Say "hello".`},
 		"550 5.7.1 empty":      {},
 		"550 5.7.10 too full":  {},
 		"550 5.0.0 5.7.1 full": {},
-		"550 Go away":          {Slow: true},
-		"550 5.7.999 go away":  {Slow: true},
+		"550 Go away":          {Throttle: true},
+		"550 5.7.999 go away":  {Throttle: true},
 		"550 please go away":   {},
 	} {
-		if got := look(t, table, "mx.world.example", reply); got != want {
+		if got := matchReply(t, table, "mx.world.example", reply); got != want {
 			t.Errorf("%q gives %+v, want %+v", reply, got, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func look(t *testing.T, table *Table, host, line string) Reaction {
+func matchReply(t *testing.T, table *Table, host, line string) Action {
 	t.Helper()
 	code, rest, _ := strings.Cut(line, " ")
 	status, text := mail.ParseStatus(rest)
@@ -16,10 +16,10 @@ func look(t *testing.T, table *Table, host, line string) Reaction {
 	for _, c := range code {
 		n = 10*n + int(c-'0')
 	}
-	return table.Look(host, mail.Reply{Code: n, Status: status, Text: text})
+	return table.Match(host, mail.Reply{Code: n, Status: status, Text: text})
 }
 
-func TestWhatLargeReceiversMean(t *testing.T) {
+func TestBuiltinRules(t *testing.T) {
 	table, err := New(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -27,28 +27,28 @@ func TestWhatLargeReceiversMean(t *testing.T) {
 	const google, outlook, yahoo = "aspmx.l.google.com", "shop-example.mail.protection.outlook.com.", "mta5.am0.yahoodns.net"
 	for _, c := range []struct {
 		host, reply string
-		want        Reaction
+		want        Action
 	}{
-		{google, "421 4.7.28 Gmail has detected an unusual rate of mail from your address.", Reaction{Slow: true}},
-		{google, "450 4.2.1 The user you are trying to contact is receiving mail too quickly.", Reaction{Later: time.Hour}},
-		{google, "550 5.7.1 Our system has detected that this message does not meet IPv6 sending guidelines.", Reaction{IPv4: true}},
-		{google, "550 5.1.1 The email account that you tried to reach does not exist.", Reaction{}},
-		{outlook, "451 4.7.650 The mail server [192.0.2.1] has been temporarily rate limited.", Reaction{Slow: true}},
-		{outlook, "550 5.7.1 Unfortunately, messages from [192.0.2.1] weren't sent. (S3150)", Reaction{Source: true}},
-		{outlook, "550 5.7.606 Access denied, banned sending IP [192.0.2.1].", Reaction{Source: true}},
-		{"mail.example.net", "554 5.7.1 Service unavailable; Client host [192.0.2.1] blocked using zen.spamhaus.org", Reaction{Listed: true}},
-		{"mail.example.net", "554 5.7.1 Service unavailable; Sender address [info@jansen.example] blocked using dbl.spamhaus.org", Reaction{}},
-		{yahoo, "421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred.", Reaction{Slow: true, Pause: 4 * time.Hour}},
-		{"mail.example.net", "421 4.7.0 Too many  connections from your host", Reaction{Slow: true}},
-		{"mail.example.net", "421 4.7.0 come back later", Reaction{}},
-		{"google.com.example.net", "421 4.7.28 unusual rate", Reaction{}},
-		{google, "421 14.7.281 nothing that we know", Reaction{}},
+		{google, "421 4.7.28 Gmail has detected an unusual rate of mail from your address.", Action{Throttle: true}},
+		{google, "450 4.2.1 The user you are trying to contact is receiving mail too quickly.", Action{RetryAfter: time.Hour}},
+		{google, "550 5.7.1 Our system has detected that this message does not meet IPv6 sending guidelines.", Action{RetryIPv4: true}},
+		{google, "550 5.1.1 The email account that you tried to reach does not exist.", Action{}},
+		{outlook, "451 4.7.650 The mail server [192.0.2.1] has been temporarily rate limited.", Action{Throttle: true}},
+		{outlook, "550 5.7.1 Unfortunately, messages from [192.0.2.1] weren't sent. (S3150)", Action{SourceBlocked: true}},
+		{outlook, "550 5.7.606 Access denied, banned sending IP [192.0.2.1].", Action{SourceBlocked: true}},
+		{"mail.example.net", "554 5.7.1 Service unavailable; Client host [192.0.2.1] blocked using zen.spamhaus.org", Action{Blocklisted: true}},
+		{"mail.example.net", "554 5.7.1 Service unavailable; Sender address [info@jansen.example] blocked using dbl.spamhaus.org", Action{}},
+		{yahoo, "421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred.", Action{Throttle: true, Pause: 4 * time.Hour}},
+		{"mail.example.net", "421 4.7.0 Too many  connections from your host", Action{Throttle: true}},
+		{"mail.example.net", "421 4.7.0 come back later", Action{}},
+		{"google.com.example.net", "421 4.7.28 unusual rate", Action{}},
+		{google, "421 14.7.281 nothing that we know", Action{}},
 	} {
-		if got := look(t, table, c.host, c.reply); got != c.want {
+		if got := matchReply(t, table, c.host, c.reply); got != c.want {
 			t.Errorf("%s: %s\n\tgives %+v, want %+v", c.host, c.reply, got, c.want)
 		}
 	}
-	if got := look(t, table, outlook, "550 5.7.515 Access denied, sending domain does not meet the required authentication level."); !strings.Contains(got.Advice, "DMARC") {
+	if got := matchReply(t, table, outlook, "550 5.7.515 Access denied, sending domain does not meet the required authentication level."); !strings.Contains(got.Advice, "DMARC") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -58,10 +58,10 @@ func TestAnOperatorsLinesComeFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := look(t, table, "mx1.mail.isp.example", "451 We are BUSY"); got.Pause != 2*time.Hour {
+	if got := matchReply(t, table, "mx1.mail.isp.example", "451 We are BUSY"); got.Pause != 2*time.Hour {
 		t.Errorf("%+v", got)
 	}
-	if got := look(t, table, "mx.google.com", "421 4.7.0 try later"); got != (Reaction{}) {
+	if got := matchReply(t, table, "mx.google.com", "421 4.7.0 try later"); got != (Action{}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -90,7 +90,7 @@ func FuzzLine(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, line string) {
 		if table, err := New([]string{line}); err == nil {
-			table.Look("mx.google.com", mail.Reply{Code: 421, Text: line})
+			table.Match("mx.google.com", mail.Reply{Code: 421, Text: line})
 		}
 	})
 }

@@ -8,14 +8,14 @@ import (
 )
 
 type metrics struct {
-	ways    *prometheus.CounterVec
-	fetches *prometheus.CounterVec
-	reports *prometheus.CounterVec
+	connections *prometheus.CounterVec
+	fetches     *prometheus.CounterVec
+	reports     *prometheus.CounterVec
 }
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
-		ways: r.CounterVec("tls_connections_total",
+		connections: r.CounterVec("tls_connections_total",
 			"Connections to remote mail servers, by the recipient domain's TLS policy (tlsa, sts, no-policy-found) and result: "+
 				"encrypted, clear, refused (the server did not meet the policy) or unknown (DNS lookup failed).", "policy", "result"),
 		fetches: r.CounterVec("tls_policies_fetched_total", "MTA-STS policy fetches, by result: ok or failed.", "result"),
@@ -23,21 +23,21 @@ func newMetrics(r *metric.Registry) *metrics {
 	}
 }
 
-func (m *metrics) saw(s *tlspolicy.Seen) {
+func (m *metrics) countSession(s *tlspolicy.SessionResult) {
 	result := "encrypted"
 	switch {
-	case s.Clear:
+	case s.Cleartext:
 		result = "clear"
-	case s.Fault != nil && s.Way.Strict():
+	case s.Failure != nil && s.Policy.RequiresTLS():
 		result = "refused"
 	}
-	m.ways.WithLabelValues(string(s.Way.Kind), result).Inc()
+	m.connections.WithLabelValues(string(s.Policy.Kind), result).Inc()
 }
 
-func (m *metrics) fetched(ok bool)    { m.fetches.WithLabelValues(word(ok)).Inc() }
-func (m *metrics) reported(sent bool) { m.reports.WithLabelValues(word(sent)).Inc() }
+func (m *metrics) countFetch(ok bool)    { m.fetches.WithLabelValues(resultLabel(ok)).Inc() }
+func (m *metrics) countReport(sent bool) { m.reports.WithLabelValues(resultLabel(sent)).Inc() }
 
-func word(ok bool) string {
+func resultLabel(ok bool) string {
 	if ok {
 		return "ok"
 	}

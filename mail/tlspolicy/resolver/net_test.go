@@ -14,49 +14,49 @@ import (
 	"bsmtpd/host"
 )
 
-func (w *town) host() host.Host {
-	return host.Host{Net: w, DNS: w, FS: w.fs, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
+func (f *fixture) host() host.Host {
+	return host.Host{Net: f, DNS: f, FS: f.fs, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 }
 
 // Listen implements host.Net.
-func (w *town) Listen(string, string) (net.Listener, error) { panic("nobody comes here") }
+func (f *fixture) Listen(string, string) (net.Listener, error) { panic("nobody comes here") }
 
 // ListenPacket implements host.Net.
-func (w *town) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody comes here") }
+func (f *fixture) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody comes here") }
 
 // Dial implements host.Net.
-func (w *town) Dial(_ context.Context, _ string, _ netip.Addr, address string) (net.Conn, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.dialled = append(w.dialled, address)
-	serve := w.servers[address]
+func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string) (net.Conn, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.dialled = append(f.dialled, address)
+	serve := f.servers[address]
 	if serve == nil {
 		return nil, fmt.Errorf("nobody listens on %s", address)
 	}
-	a, b := net.Pipe()
-	go serve(b)
-	return a, nil
+	client, server := net.Pipe()
+	go serve(server)
+	return client, nil
 }
 
-var _ host.DNSKeys = (*town)(nil)
+var _ host.DNSKeys = (*fixture)(nil)
 
-// find gives the answer of a map; nothing is not found.
-func find[T any](w *town, list map[string]T, name string) (T, bool, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+// lookup gives the answer of a map; nothing is not found.
+func lookup[T any](f *fixture, list map[string]T, name string) (T, bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	v, ok := list[name]
-	if err := w.broken[name]; err != nil {
+	if err := f.dnsErrors[name]; err != nil {
 		return v, false, err
 	}
 	if !ok {
 		return v, false, host.NotFound(name, host.ErrNoName)
 	}
-	return v, w.signed[name], nil
+	return v, f.signed[name], nil
 }
 
 // MX implements host.DNS.
-func (w *town) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
-	hosts, signed, err := find(w, w.mx, domain)
+func (f *fixture) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
+	hosts, signed, err := lookup(f, f.mx, domain)
 	var out []*net.MX
 	for i, h := range hosts {
 		out = append(out, &net.MX{Host: h + ".", Pref: uint16(i)})
@@ -65,46 +65,46 @@ func (w *town) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
 }
 
 // Addrs implements host.DNS.
-func (w *town) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
-	all := true
-	for w.alias[name] != "" {
-		all = all && w.signed[name]
-		name = w.alias[name]
+func (f *fixture) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+	allSigned := true
+	for f.cname[name] != "" {
+		allSigned = allSigned && f.signed[name]
+		name = f.cname[name]
 	}
-	a, signed, err := find(w, w.addrs, name)
+	a, signed, err := lookup(f, f.addrs, name)
 	if err != nil {
 		return nil, false, err
 	}
-	return []netip.Addr{a}, signed && all, nil
+	return []netip.Addr{a}, signed && allSigned, nil
 }
 
 // TXT implements host.DNS.
-func (w *town) TXT(_ context.Context, name string) ([]string, error) {
-	r, _, err := find(w, w.txt, name)
+func (f *fixture) TXT(_ context.Context, name string) ([]string, error) {
+	r, _, err := lookup(f, f.txt, name)
 	return r, err
 }
 
 // Names implements host.DNS.
-func (w *town) Names(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }
+func (f *fixture) Names(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }
 
 // TLSA implements host.DNSKeys.
-func (w *town) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error) {
-	w.mu.Lock()
-	w.asked = append(w.asked, name)
-	w.mu.Unlock()
-	return find(w, w.keys, name)
+func (f *fixture) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error) {
+	f.mu.Lock()
+	f.queries = append(f.queries, name)
+	f.mu.Unlock()
+	return lookup(f, f.tlsa, name)
 }
 
 // Alias implements host.DNSKeys.
-func (w *town) Alias(_ context.Context, name string) (string, bool, error) {
-	first := w.signed[name]
-	if w.alias[name] == "" {
-		return name, false, w.broken[name]
+func (f *fixture) Alias(_ context.Context, name string) (string, bool, error) {
+	firstSigned := f.signed[name]
+	if f.cname[name] == "" {
+		return name, false, f.dnsErrors[name]
 	}
-	for w.alias[name] != "" {
-		name = w.alias[name]
+	for f.cname[name] != "" {
+		name = f.cname[name]
 	}
-	return strings.ToLower(name), first, nil
+	return strings.ToLower(name), firstSigned, nil
 }
 
 // memFS is a disk in memory.

@@ -17,198 +17,198 @@ import (
 
 // Times of reports (RFC 8460 section 4.1).
 const (
-	reportSpread = 4 * time.Hour  // after the end of a day, they leave somewhere in here
-	reportAgain  = time.Hour      // after one could not be sent
-	reportLife   = 24 * time.Hour // after the end of a day, what has not been sent is forgotten
-	maxTallies   = 256 << 20      // bytes of the file
+	reportJitter     = 4 * time.Hour  // after the end of a day, they leave somewhere in here
+	reportRetryDelay = time.Hour      // after one could not be sent
+	maxReportAge     = 24 * time.Hour // after the end of a day, what has not been sent is forgotten
+	maxStatsBytes    = 256 << 20      // bytes of the file
 )
 
-// reports counts, and tells each domain once a day. Every node tells what it has seen itself: see
+// reportQueue counts, and tells each domain once a day. Every node tells what it has seen itself: see
 // doc/design/delivery.md.
-type reports struct {
-	mu    sync.Mutex      // guards what follows
-	Today tlspolicy.Tally `json:"today"`
-	Past  []*past         `json:"past"` // the oldest first
-	dirty bool            // the file does not know it all
+type reportQueue struct {
+	mu      sync.Mutex           // guards what follows
+	Today   tlspolicy.DailyStats `json:"today"`
+	Pending []*pendingDay        `json:"past"` // the oldest first
+	dirty   bool                 // the file does not know it all
 
-	chance *rand.Rand
+	rng *rand.Rand
 }
 
-// past is a day that is over.
-type past struct {
-	Tally tlspolicy.Tally      `json:"tally"`
+// pendingDay is a day that is over.
+type pendingDay struct {
+	Stats tlspolicy.DailyStats `json:"tally"`
 	Due   map[string]time.Time `json:"due"` // by domain that has not been told yet
 }
 
-func (r *reports) add(s *tlspolicy.Seen, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.turn(now)
-	r.Today.Add(s)
-	r.dirty = true
+func (q *reportQueue) add(s *tlspolicy.SessionResult, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.rollOver(now)
+	q.Today.Add(s)
+	q.dirty = true
 }
 
-// turn ends a day when its time has come, and draws the moments of its reports. r.mu is locked.
-func (r *reports) turn(now time.Time) {
+// rollOver ends a day when its time has come, and draws the moments of its reports. r.mu is locked.
+func (q *reportQueue) rollOver(now time.Time) {
 	day := now.UTC().Format(time.DateOnly)
-	if r.Today.Day == day {
+	if q.Today.Day == day {
 		return
 	}
-	if len(r.Today.Rows) > 0 {
-		p := &past{Tally: r.Today, Due: map[string]time.Time{}}
-		for _, d := range r.Today.Domains() {
-			p.Due[d] = end(r.Today.Day).Add(time.Duration(r.chance.Int64N(int64(reportSpread))))
+	if len(q.Today.Policies) > 0 {
+		p := &pendingDay{Stats: q.Today, Due: map[string]time.Time{}}
+		for _, d := range q.Today.Domains() {
+			p.Due[d] = endOfDay(q.Today.Day).Add(time.Duration(q.rng.Int64N(int64(reportJitter))))
 		}
-		r.Past = append(r.Past, p)
+		q.Pending = append(q.Pending, p)
 	}
-	r.Today, r.dirty = tlspolicy.Tally{Day: day}, true
+	q.Today, q.dirty = tlspolicy.DailyStats{Day: day}, true
 }
 
-// number makes a report another than all others.
-func (r *reports) number() uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.chance.Uint64()
+// newID makes a report another than all others.
+func (q *reportQueue) newID() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.rng.Uint64()
 }
 
-// end is when a day is over.
-func end(day string) time.Time {
+// endOfDay is when a day is over.
+func endOfDay(day string) time.Time {
 	t, _ := time.Parse(time.DateOnly, day)
 	return t.Add(24 * time.Hour)
 }
 
-// due takes out what is to be sent now.
-func (r *reports) due(now time.Time) map[*past][]string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.turn(now)
-	out := map[*past][]string{}
-	var keep []*past
-	for _, p := range r.Past {
+// takeDue takes out what is to be sent now.
+func (q *reportQueue) takeDue(now time.Time) map[*pendingDay][]string {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.rollOver(now)
+	out := map[*pendingDay][]string{}
+	var keep []*pendingDay
+	for _, p := range q.Pending {
 		for d, at := range p.Due {
 			if !now.Before(at) {
 				out[p] = append(out[p], d)
 				delete(p.Due, d)
-				r.dirty = true
+				q.dirty = true
 			}
 		}
-		if len(p.Due)+len(out[p]) > 0 && now.Before(end(p.Tally.Day).Add(reportLife)) {
+		if len(p.Due)+len(out[p]) > 0 && now.Before(endOfDay(p.Stats.Day).Add(maxReportAge)) {
 			keep = append(keep, p)
 		}
 	}
-	r.Past = keep
+	q.Pending = keep
 	return out
 }
 
-// later puts a report off that could not be sent.
-func (r *reports) later(p *past, domain string, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	p.Due[domain], r.dirty = now.Add(reportAgain), true
+// reschedule puts a report off that could not be sent.
+func (q *reportQueue) reschedule(p *pendingDay, domain string, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p.Due[domain], q.dirty = now.Add(reportRetryDelay), true
 }
 
-// tell sends the reports that are due.
-func (b *Book) tell(ctx context.Context, now time.Time) {
-	from := b.set.Load().Contact
-	for p, domains := range b.reports.due(now) {
+// sendDueReports sends the reports that are due.
+func (r *Resolver) sendDueReports(ctx context.Context, now time.Time) {
+	from := r.config.Load().Contact
+	for p, domains := range r.reports.takeDue(now) {
 		for _, d := range domains {
 			if from == "" || ctx.Err() != nil {
 				continue // nobody wants to send any; or they go again after the start, if at all
 			}
-			if err := b.report(ctx, from, p.Tally, d); err != nil {
-				b.deps.Log.Warn("cannot send TLS report; will retry", "domain", d, "day", p.Tally.Day, "error", err)
-				b.reports.later(p, d, now)
+			if err := r.sendReport(ctx, from, p.Stats, d); err != nil {
+				r.deps.Log.Warn("cannot send TLS report; will retry", "domain", d, "day", p.Stats.Day, "error", err)
+				r.reports.reschedule(p, d, now)
 			}
 		}
 	}
 }
 
-// report sends the one of a day and a domain, if that wants any.
-func (b *Book) report(ctx context.Context, from mail.Address, t tlspolicy.Tally, domain string) error {
-	records, err := b.deps.Host.DNS.TXT(ctx, "_smtp._tls."+domain)
+// sendReport sends the one of a day and a domain, if that wants any.
+func (r *Resolver) sendReport(ctx context.Context, from mail.Address, stats tlspolicy.DailyStats, domain string) error {
+	records, err := r.deps.Host.DNS.TXT(ctx, "_smtp._tls."+domain)
 	if err != nil && !host.IsNotFound(err) {
 		return err
 	}
-	places := tlspolicy.ReportTo(records)
-	if len(places) == 0 {
+	uris := tlspolicy.ReportURIs(records)
+	if len(uris) == 0 {
 		return nil
 	}
-	l := letter{from: from, domain: domain, day: t.Day, id: fmt.Sprintf("%s.%016x@%s", t.Day, b.reports.number(), from.Domain())}
-	text, err := t.Report(domain, tlspolicy.Report{Organization: string(from.Domain()), Contact: string(from), ID: l.id})
+	m := reportMail{from: from, domain: domain, day: stats.Day, id: fmt.Sprintf("%s.%016x@%s", stats.Day, r.reports.newID(), from.Domain())}
+	data, err := stats.Report(domain, tlspolicy.Report{Organization: string(from.Domain()), Contact: string(from), ID: m.id})
 	if err != nil {
 		return err
 	}
-	if l.packed, err = pack(text); err != nil {
+	if m.gzipped, err = compress(data); err != nil {
 		return err
 	}
 	sent := 0
-	for _, place := range places { // one that does not answer must not keep it from the others, nor give them two
-		if err = b.deliver(ctx, &l, place); err == nil {
+	for _, uri := range uris { // one that does not answer must not keep it from the others, nor give them two
+		if err = r.deliverReport(ctx, &m, uri); err == nil {
 			sent++
 		}
 	}
-	b.metrics.reported(sent > 0)
+	r.metrics.countReport(sent > 0)
 	if sent > 0 {
 		return nil
 	}
 	return err
 }
 
-func (b *Book) deliver(ctx context.Context, l *letter, place string) error {
-	rest, mailed := strings.CutPrefix(place, "mailto:")
-	if !mailed {
-		return b.web.post(ctx, place, l.packed)
+func (r *Resolver) deliverReport(ctx context.Context, m *reportMail, uri string) error {
+	rest, isMailto := strings.CutPrefix(uri, "mailto:")
+	if !isMailto {
+		return r.https.postReport(ctx, uri, m.gzipped)
 	}
 	rest, _, _ = strings.Cut(rest, "?")
-	text, err := url.PathUnescape(rest)
+	addr, err := url.PathUnescape(rest)
 	if err != nil {
 		return err
 	}
-	to, err := mail.ParseAddress(text)
+	to, err := mail.ParseAddress(addr)
 	if err != nil {
 		return err
 	}
-	return b.deps.Send(ctx, l.from, to, l.text(to, time.Now()))
+	return r.deps.Send(ctx, m.from, to, m.render(to, time.Now()))
 }
 
-// save writes down what was counted, and read takes it back: a day has more than one process.
-func (b *Book) save() {
-	r := &b.reports
-	r.mu.Lock()
-	text, err := []byte(nil), error(nil)
-	if r.dirty {
-		text, err = json.Marshal(r)
+// saveStats writes down what was counted, and read takes it back: a day has more than one process.
+func (r *Resolver) saveStats() {
+	q := &r.reports
+	q.mu.Lock()
+	data, err := []byte(nil), error(nil)
+	if q.dirty {
+		data, err = json.Marshal(q)
 	}
-	r.dirty = false
-	r.mu.Unlock()
-	fs, dir := b.deps.Host.FS, b.deps.Dir
-	if text == nil || dir == "" || b.set.Load().Contact == "" {
+	q.dirty = false
+	q.mu.Unlock()
+	fs, dir := r.deps.Host.FS, r.deps.Dir
+	if data == nil || dir == "" || r.config.Load().Contact == "" {
 		return
 	}
 	if err == nil {
 		err = fs.MkdirAll(dir, 0o700)
 	}
 	if err == nil {
-		err = host.WriteFile(fs, fs.PathJoin(dir, seenFile), text)
+		err = host.WriteFile(fs, fs.PathJoin(dir, statsFile), data)
 	}
 	if err != nil {
-		b.deps.Log.Warn("cannot save TLS report data; it will be lost on restart", "error", err)
+		r.deps.Log.Warn("cannot save TLS report data; it will be lost on restart", "error", err)
 	}
 }
 
-const seenFile = "seen.json"
+const statsFile = "seen.json"
 
-func (b *Book) readSeen() {
-	if b.deps.Dir == "" {
+func (r *Resolver) loadStats() {
+	if r.deps.Dir == "" {
 		return
 	}
-	fs := b.deps.Host.FS
-	text, err := host.ReadFile(fs, fs.PathJoin(b.deps.Dir, seenFile), maxTallies)
+	fs := r.deps.Host.FS
+	data, err := host.ReadFile(fs, fs.PathJoin(r.deps.Dir, statsFile), maxStatsBytes)
 	if err != nil {
 		return // there is none
 	}
-	if err := json.Unmarshal(text, &b.reports); err != nil {
-		b.deps.Log.Warn("cannot load TLS report data; starting with empty counters", "error", err)
-		b.reports.Today, b.reports.Past = tlspolicy.Tally{}, nil
+	if err := json.Unmarshal(data, &r.reports); err != nil {
+		r.deps.Log.Warn("cannot load TLS report data; starting with empty counters", "error", err)
+		r.reports.Today, r.reports.Pending = tlspolicy.DailyStats{}, nil
 	}
 }

@@ -232,7 +232,7 @@ func (c *Conn) readLine(by time.Time) (line []byte, n int, err error) {
 
 func (c *Conn) tapLine(line []byte) {
 	if c.tapReplies(); !c.reread {
-		c.tap.Heard(line, c.mode == answering)
+		c.tap.CommandReceived(line, c.mode == answering)
 	}
 	c.reread = false
 }

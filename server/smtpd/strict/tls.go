@@ -48,7 +48,7 @@ func (c *Conn) handshake() error {
 		return err
 	}
 	state := t.ConnectionState()
-	if c.tap.Traced() {
+	if c.tap.IsTracing() {
 		c.tap.Note(tls.VersionName(state.Version) + " " + tls.CipherSuiteName(state.CipherSuite))
 	}
 	c.conn, c.secured, c.greeted = t, &state, false

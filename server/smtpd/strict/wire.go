@@ -185,7 +185,7 @@ func (w *wire) Tap(t *smtptrace.Session) { w.tap = t }
 
 // tapReplies comes before the next command is told, too: a reply must not be taken for that one's.
 func (w *wire) tapReplies() {
-	w.tap.Replied(w.out[w.tapped:])
+	w.tap.ReplySent(w.out[w.tapped:])
 	w.tapped = len(w.out)
 }
 

@@ -1,0 +1,108 @@
+package filter
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"bsmtpd/filter/attachment"
+	"bsmtpd/filter/attachment/worker"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail/mimeparse"
+)
+
+// checkAttachments finds what recipients may not want, in attachments and in what lies in them: programs,
+// macros, and what nobody can look into (F9, F10).
+func (sc *messageScan) checkAttachments(ctx context.Context) {
+	if !slices.ContainsFunc(sc.views, hasAttachments) {
+		return
+	}
+	var findings []attachment.Finding
+	unavailable := false
+	report, err := sc.filter.workers.Look(ctx, func(submit func(worker.File) error) error {
+		findings = nil
+		inspect := func(f worker.File) error {
+			err := submit(f)
+			if errors.Is(err, worker.ErrBlind) { // the names of the other files tell something still
+				unavailable = true
+				return nil
+			}
+			return err
+		}
+		for i := range sc.views {
+			more, err := sc.walkAttachments(mimeparse.Mode(i), inspect)
+			if findings = append(findings, more...); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if sc.err != nil {
+		return
+	}
+	for _, f := range append(findings, report.Findings...) {
+		file := strings.Join(f.Path, policy.Within)
+		finding := policy.Finding{Stage: "files", Class: policy.HasFile, Setting: string(f.Class), File: file, Note: file + " " + f.What}
+		if !slices.Contains(sc.findings, finding) {
+			sc.addFinding(finding)
+		}
+	}
+	// Even a recipient who accepts unreadable files has not accepted what lies beyond a limit.
+	if slices.ContainsFunc(report.Findings, func(f attachment.Finding) bool { return f.Limit }) {
+		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Uninspected, Hides: policy.HiddenFiles,
+			Note: "attachments exceed an inspection limit and may contain a file type that the recipient does not accept"})
+	}
+	if sc.dryRun != nil {
+		sc.dryRun.workerMemory = report.Memory
+	}
+	if unavailable { // on this machine: the sender could come again for ever
+		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "attachments cannot be inspected on this server"})
+	}
+	if err != nil {
+		if ctx.Err() == nil {
+			sc.filter.deps.Log.Error("attachment inspection failed; message deferred", "error", err)
+		}
+		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Decided, Asks: policy.Defer, Note: "attachment inspection failed temporarily: " + err.Error()})
+	}
+}
+
+// hasAttachments reports whether a message has more than texts that people read.
+func hasAttachments(v mimeparse.Summary) bool {
+	return len(v.Parts) == mimeparse.MaxSummaryParts || slices.ContainsFunc(v.Parts, func(p mimeparse.PartInfo) bool {
+		switch p.Kind {
+		case mimeparse.Multipart:
+			return false
+		case mimeparse.Outside:
+			return len(p.Names) > 0
+		}
+		return len(p.Names) > 0 || p.Disposition == "attachment" || p.Type != "text/plain" && p.Type != "text/html"
+	})
+}
+
+// walkAttachments finds what the names and beginnings of attachments tell, and has those opened of which
+// that is not all.
+func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.File) error) (findings []attachment.Finding, err error) {
+	m, outlines := mimeparse.Open(sc.msg.Open(), mode), sc.views[mode].Parts
+	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
+		a := attachment.Attachment{Names: p.Names(), Type: p.Type}
+		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
+			continue
+		}
+		more, needsInspection := attachment.Glance(a, p.Peek(attachment.Head))
+		if findings = append(findings, more...); !needsInspection {
+			continue
+		}
+		var size int64
+		if n < len(outlines) {
+			size = outlines[n].Size // in base64: somewhat more than it will be
+		}
+		if err := inspect(worker.File{Attachment: a, Size: size, Content: p}); err != nil {
+			return findings, err
+		}
+	}
+	if err := m.Err(); err != nil {
+		sc.err = err // the message, not a cell
+	}
+	return findings, nil
+}

@@ -1,0 +1,83 @@
+package filter_test
+
+import (
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/filter/attachment"
+	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
+	"bsmtpd/node/config"
+	"bsmtpd/spool"
+)
+
+// windowsExe is the least that Windows takes for one of its programs.
+var windowsExe = "MZ" + strings.Repeat("\x00", 0x3A) + "\x40\x00\x00\x00PE\x00\x00"
+
+// withAttachments makes a message with files: name, content, name, content.
+func withAttachments(files ...string) string {
+	var b strings.Builder
+	b.WriteString("From: Anna <anna@world.example>\r\nTo: info@jansen.example\r\nSubject: the files\r\nMIME-Version: 1.0\r\n" +
+		"Content-Type: multipart/mixed; boundary=next\r\n\r\n--next\r\nContent-Type: text/plain\r\n\r\nHere they are.\r\n")
+	for i := 0; i < len(files); i += 2 {
+		fmt.Fprintf(&b, "--next\r\nContent-Type: application/octet-stream\r\nContent-Transfer-Encoding: base64\r\nContent-Disposition: attachment; filename=\"%s\"\r\n\r\n%s\r\n",
+			files[i], base64.StdEncoding.EncodeToString([]byte(files[i+1])))
+	}
+	return b.String() + "--next--\r\n"
+}
+
+// A class without a setting would be found, and let in.
+func TestEachClassOfFilesHasItsSetting(t *testing.T) {
+	var keys []attachment.Class
+	for _, s := range policy.All() {
+		if s.Group == policy.OfFiles || s.Group == policy.OfMacros {
+			keys = append(keys, attachment.Class(s.Key))
+		}
+	}
+	if !slices.Equal(keys, attachment.Classes()) {
+		t.Errorf("the settings are %q, the classes %q", keys, attachment.Classes())
+	}
+}
+
+func TestExecutableIsQuarantinedAndNamed(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		fx.sendExpect(externalIP, anna, withAttachments("photo.jpg", windowsExe, "setup.exe", windowsExe), []string{"info@jansen.example"}, "250")
+		c := fx.takeOne()
+		if c.queue != spool.QuarantineQueue("jansen") {
+			t.Errorf("it went to %s", c.queue)
+		}
+		for _, want := range []string{"photo.jpg is a Windows program with a misleading name [windows-renamed]", "setup.exe is a Windows program [windows-programs]"} {
+			if !strings.Contains(c.part.Reason, want) {
+				t.Errorf("the history says %q, and not %q", c.part.Reason, want)
+			}
+		}
+	})
+}
+
+func TestStrictSettingRejectsExecutables(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "windows-programs=strict")
+		fx.sendExpect(externalIP, anna, withAttachments("setup.exe", windowsExe, "game.bat", "x"), []string{"info@jansen.example"},
+			"550 5.7.1 the recipient does not accept this file type: setup.exe is a Windows program [windows-programs]")
+		fx.setPolicy("jansen", "windows-programs=off", "dos-programs=off")
+		fx.sendExpect(externalIP, anna, withAttachments("setup.exe", windowsExe, "game.bat", "x"), []string{"info@jansen.example"}, "250")
+		if c := fx.takeOne(); c.queue != spool.AccountQueue("jansen") {
+			t.Errorf("who wants programs finds them in %s", c.queue)
+		}
+	})
+}
+
+func TestNoAllowListLetsProgramsIn(t *testing.T) {
+	runFixture(t, func(c *config.Config) {}, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "world.example", Allow: true})
+		fx.sendExpect(externalIP, anna, fx.signDKIM("world.example", withAttachments("setup.exe", windowsExe)), []string{"info@jansen.example"}, "250")
+		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") {
+			t.Errorf("it went to %s", c.queue)
+		}
+	})
+}

@@ -1,0 +1,157 @@
+package filter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	runtime "runtime/metrics"
+	"slices"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+)
+
+// DryRun says what the filter would make of a message if it came now. It goes the way of real mail,
+// and on where that would end. Engines and DNS are asked; customers' servers are not. Nothing is
+// remembered.
+func (f *Filter) DryRun(ctx context.Context, q policy.Inquiry, msg policy.Text) (policy.Trial, error) {
+	view, err := mimeparse.Summarize(msg.Open(), mimeparse.Primary)
+	if err != nil {
+		return policy.Trial{}, fmt.Errorf("read the message: %w", err)
+	}
+	out, d, err := f.dryRunEnvelope(q, view.Header)
+	if err != nil {
+		return out, err
+	}
+	tx := f.Begin(out.By)
+	tx.dryRun = &dryRun{}
+	err = tx.CheckSender(ctx)
+	if err == nil {
+		err = tx.CheckRecipient(ctx, out.To, d)
+	}
+	if out.Looked = tx.NeedsScan(); err == nil && out.Looked {
+		var outcomes []policy.Outcome
+		if outcomes, err = tx.CheckMessage(ctx, []mail.Address{out.To}, msg); err == nil {
+			out.Outcome = outcomes[0]
+		}
+	}
+	out.Steps = tx.dryRun.steps
+	return out, err
+}
+
+// dryRunEnvelope is how the message would come, and to whom.
+func (f *Filter) dryRunEnvelope(q policy.Inquiry, h mimeparse.Header) (out policy.Trial, d directory.Destination, err error) {
+	orig := f.parseOrigin(h)
+	infer := func(field string, ok bool) bool {
+		if ok {
+			out.Taken = append(out.Taken, field)
+		}
+		return ok
+	}
+	out.To, out.By.Helo = q.To, q.Helo
+	client := q.Client
+	if infer("client", !client.IsValid() && orig.client.IsValid()) {
+		client = orig.client
+	}
+	// What another client calls itself says nothing of this one.
+	if infer("helo", q.Helo == "" && !q.Client.IsValid() && orig.helo != "") {
+		out.By.Helo = orig.helo
+	}
+	if client.IsValid() {
+		out.By.Client = addrPort(client)
+	}
+	if q.From != nil {
+		out.By.From = *q.From
+	} else if infer("from", orig.from != nil) {
+		out.By.From = *orig.from
+	}
+	if q.To != "" {
+		d, err = f.lookupCustomer(q.To)
+		out.Login = loginOf(d)
+		return out, d, err
+	}
+	for _, to := range orig.to {
+		if q.Domain != "" && to.Domain() != q.Domain {
+			continue
+		}
+		if d, err = f.lookupCustomer(to); err == nil {
+			infer("to", true)
+			out.To, out.Login = to, loginOf(d)
+			return out, d, nil
+		}
+		if mail.KindOf(err) != mail.NotFound {
+			return out, d, err
+		}
+	}
+	if q.Domain != "" {
+		out.To = mail.Address("postmaster@" + string(q.Domain)) // each domain has one
+		if d, err = f.lookupCustomer(out.To); mail.KindOf(err) == mail.NotFound {
+			err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer domain", q.Domain))
+		}
+		out.Login = loginOf(d)
+		return out, d, err
+	}
+	return out, d, mail.Fail(mail.Invalid, "no customer recipient found in the message headers; specify the recipient")
+}
+
+// lookupCustomer is whose an address is.
+func (f *Filter) lookupCustomer(to mail.Address) (directory.Destination, error) {
+	d, err := f.deps.Directory.Lookup(to)
+	if err == nil && d.Account == nil {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer address", to))
+	}
+	return d, err
+}
+
+func loginOf(d directory.Destination) mail.Login {
+	if d.Account == nil {
+		return ""
+	}
+	return d.Account.Login
+}
+
+// dryRun has what each stage says, and keeps them from leaving traces.
+type dryRun struct {
+	steps []policy.Step
+	note  string // of the stage that is being asked
+
+	workerMemory int64 // that the stage has used elsewhere
+}
+
+// allocatedBytes is how many bytes this process has ever allocated.
+func allocatedBytes() int64 {
+	s := []runtime.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	runtime.Read(s)
+	if s[0].Value.Kind() != runtime.KindUint64 {
+		return 0
+	}
+	return int64(s[0].Value.Uint64())
+}
+
+// runCheck lets a stage before the message speak. Only a fault is an error.
+func (d *dryRun) runCheck(name string, stage func() error) error {
+	allocBefore, start := allocatedBytes(), time.Now()
+	err := stage()
+	s := policy.Step{Name: name, Took: time.Since(start), Memory: allocatedBytes() - allocBefore, Note: d.note}
+	d.note = ""
+	if errors.As(err, &s.Refusal) {
+		err = nil
+	}
+	d.steps = append(d.steps, s)
+	return err
+}
+
+// wrapStage does the same with one that looks at the message. A trial has one recipient.
+func (d *dryRun) wrapStage(sc *messageScan, name string, stage func()) func() {
+	return func() {
+		d.workerMemory = 0
+		numShared, numRcpt, allocBefore, start := len(sc.findings), len(sc.rcptFindings[0]), allocatedBytes(), time.Now()
+		defer func() {
+			d.steps = append(d.steps, policy.Step{Name: name, Took: time.Since(start), Memory: allocatedBytes() - allocBefore + d.workerMemory, Findings: slices.Concat(sc.findings[numShared:], sc.rcptFindings[0][numRcpt:])})
+		}()
+		stage()
+	}
+}

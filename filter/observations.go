@@ -1,0 +1,160 @@
+package filter
+
+import (
+	"math"
+
+	"bsmtpd/filter/learned"
+	"bsmtpd/mail"
+)
+
+// observations is what a node has observed and not all nodes know. What stands here counts here at once.
+type observations struct {
+	greylist   map[greylistKey]learned.Met
+	recipients map[addressKey]learned.Heard
+	servers    map[domainKey]learned.Server
+	counters   map[counterKey]learned.Tried // since it was last told
+	full       bool                         // of those who have named unknown recipients, until some were told
+}
+
+type greylistKey struct {
+	login  mail.Login // empty: for all, see learned.Attempt.For
+	sender learned.Who
+}
+
+type addressKey struct {
+	login  mail.Login
+	domain mail.Domain
+	local  string
+}
+
+type domainKey struct {
+	login  mail.Login
+	domain mail.Domain
+}
+
+type counterKey struct {
+	login mail.Login // empty: of is a network
+	scope string
+}
+
+func newObservations() observations {
+	return observations{greylist: map[greylistKey]learned.Met{}, recipients: map[addressKey]learned.Heard{}, servers: map[domainKey]learned.Server{}, counters: map[counterKey]learned.Tried{}}
+}
+
+// size is how much of it has to be told.
+func (o *observations) size() int { return len(o.greylist) + len(o.recipients) + len(o.servers) }
+
+// count counts a recipient; true: there is something to tell. Most clients name only recipients
+// that exist, and are nobody's business: others hear of one when it names an unknown one.
+func (o *observations) count(now mail.Time, key counterKey, known bool) bool {
+	if _, ok := o.counters[key]; !ok && len(o.counters) >= maxRcptCounters && !o.evictCounters() {
+		return false
+	}
+	t := o.recentCounts(now, key)
+	if known {
+		t = t.With(now, 1, 0)
+	} else {
+		t = t.With(now, 0, 1)
+	}
+	o.counters[key] = t
+	return t.Unknown > 0
+}
+
+// busyServerThreshold is how many known recipients only a server of some size names. They speak for it when
+// it names unknown ones, so it is forgotten last.
+const busyServerThreshold = 8
+
+// evictCounters forgets who has named no unknown recipient; false: there are too many others.
+func (o *observations) evictCounters() bool {
+	if o.full {
+		return false
+	}
+	for _, limit := range []uint32{busyServerThreshold, math.MaxUint32} {
+		for k, t := range o.counters { // order does not matter: all such go
+			if t.Unknown == 0 && t.Known <= limit {
+				delete(o.counters, k)
+			}
+		}
+		if len(o.counters) < maxRcptCounters {
+			return true
+		}
+	}
+	o.full = true
+	return false
+}
+
+// recentCounts is what was counted of late and not told.
+func (o *observations) recentCounts(now mail.Time, key counterKey) learned.Tried {
+	if t := o.counters[key]; now.Sub(t.Began) < learned.HarvestWindow {
+		return t
+	}
+	return learned.Tried{}
+}
+
+func (o *observations) isDirty() bool {
+	if o.size() > 0 {
+		return true
+	}
+	for _, t := range o.counters {
+		if t.Unknown > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// buildCommand makes a command of what there is, or of as much as it may bring.
+func (o *observations) buildCommand() (c learned.Learn) {
+	full := func() bool { return c.Notes() == learned.MaxNotes }
+	for k, t := range o.counters {
+		if t.Unknown > 0 && !full() {
+			c.Tries = append(c.Tries, learned.Tries{Login: k.login, Of: k.scope, Known: t.Known, Unknown: t.Unknown})
+		}
+	}
+	for k, s := range o.servers {
+		if !full() {
+			c.Shown = append(c.Shown, learned.Shown{Login: k.login, Domain: k.domain, Server: s})
+		}
+	}
+	for k, h := range o.recipients {
+		if !full() {
+			c.Addresses = append(c.Addresses, learned.Address{Login: k.login, Domain: k.domain, Local: k.local, Heard: h})
+		}
+	}
+	for k, m := range o.greylist {
+		if !full() {
+			c.Attempts = append(c.Attempts, learned.Attempt{Login: k.login, Who: k.sender, Met: m})
+		}
+	}
+	return c
+}
+
+// removeCommitted takes off what all nodes know now, if nothing was observed since.
+func (o *observations) removeCommitted(c *learned.Learn) {
+	o.full = false
+	for _, t := range c.Tries {
+		k := counterKey{t.Login, t.Of}
+		remaining := o.counters[k]
+		remaining.Known -= min(remaining.Known, t.Known)
+		if remaining.Unknown -= min(remaining.Unknown, t.Unknown); remaining.Known+remaining.Unknown == 0 {
+			delete(o.counters, k)
+			continue
+		}
+		o.counters[k] = remaining
+	}
+	for _, s := range c.Shown {
+		if k := (domainKey{s.Login, s.Domain}); o.servers[k] == s.Server {
+			delete(o.servers, k)
+		}
+	}
+	for _, a := range c.Addresses {
+		if k := (addressKey{a.Login, a.Domain, a.Local}); o.recipients[k] == a.Heard {
+			delete(o.recipients, k)
+		}
+	}
+	for _, a := range c.Attempts {
+		if k := (greylistKey{a.Login, a.Who}); o.greylist[k] == a.Met {
+			delete(o.greylist, k)
+		}
+	}
+}

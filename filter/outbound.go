@@ -1,0 +1,98 @@
+package filter
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// What customers send to the world passes these stages. Who has sent it is known, so nobody asks
+// for proofs; and which files somebody wants is for those to say who get them.
+var outboundStages = []struct {
+	name string
+	run  func(*messageScan, context.Context)
+}{
+	{"reading", (*messageScan).parse},
+	{"engines", (*messageScan).runScanners},
+	{"structure", (*messageScan).checkStructure},
+	{"words", (*messageScan).classify},
+}
+
+// UnavailableScanner names the engine that is down, while mail to the world has to wait for it; empty: none.
+func (f *Filter) UnavailableScanner() string { return f.health.blockingScanner(time.Now()) }
+
+// ScanOutbound looks at a message that a customer sends to the world.
+func (f *Filter) ScanOutbound(ctx context.Context, client policy.Visitor, login mail.Login, to []mail.Address, msg policy.Text) (policy.Leaving, error) {
+	tx := f.Begin(client)
+	tx.owner = login
+	rules := policy.Resolve(tx.config.defaults)
+	account := &directory.Account{Login: login}
+	for _, a := range to {
+		tx.rcpts = append(tx.rcpts, recipient{addr: a, domain: a.Domain(), account: account, rules: &rules})
+	}
+	sc := &messageScan{Transaction: tx, msg: msg, outbound: true, rcptFindings: make([][]policy.Finding, len(tx.rcpts))}
+	for _, stage := range outboundStages {
+		sc.runStage(stage.name, func() { stage.run(sc, ctx) })
+	}
+	if sc.err != nil {
+		return policy.Leaving{}, sc.err
+	}
+	out := sc.outboundVerdict(&rules)
+	f.metrics.outbound.WithLabelValues(out.Verdict.String()).Inc()
+	return out, nil
+}
+
+// outboundVerdict judges it. It is refused for a virus, or where an engine would refuse it; what only the
+// classifier holds against it is a doubt.
+func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.Leaving) {
+	var scannerScore, classifierScore float64
+	var notes []string
+	verdict, unscanned := policy.Accept, ""
+	for _, f := range slices.Concat(append([][]policy.Finding{sc.findings}, sc.rcptFindings...)...) {
+		switch f.Class {
+		case policy.Virus:
+			return policy.Leaving{Verdict: policy.Reject, Virus: strings.TrimPrefix(f.Note, virusPrefix), Why: f.Note}
+		case policy.Unscanned:
+			if f.Hides&policy.HiddenVirus != 0 && verdict != policy.Reject { // a stage failed
+				verdict, out.Why = policy.Defer, f.Note
+			}
+		case policy.Decided:
+			if f.Hides&policy.HiddenVirus != 0 {
+				unscanned = f.Note
+			}
+			if verdict != policy.Reject && (f.Asks > verdict || f.Asks == policy.Reject) {
+				verdict, out.Why = f.Asks, f.Note
+			}
+		case policy.Opinion:
+			if f.Stage == "words" {
+				classifierScore = max(classifierScore, f.Score)
+			} else {
+				scannerScore += f.Score
+			}
+			if f.Score > 0 && f.Note != "" && !slices.Contains(notes, f.Note) {
+				notes = append(notes, f.Note)
+			}
+		}
+	}
+	out.Score = scannerScore + classifierScore
+	switch {
+	case verdict == policy.Reject || verdict == policy.Defer:
+		out.Verdict = verdict
+		return out
+	case scannerScore >= rejectScore:
+		out.Verdict = policy.Reject
+	case unscanned != "": // outbound mail has no quarantine
+		return policy.Leaving{Verdict: policy.Reject, Unscanned: true, Why: unscanned}
+	case verdict > policy.Accept || out.Score >= rules.SpamScore:
+		out.Verdict = policy.Tag
+	}
+	if out.Verdict > policy.Accept && len(notes) > 0 {
+		out.Why = strings.Join(notes, ", ")
+	}
+	return out
+}

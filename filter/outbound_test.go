@@ -1,0 +1,92 @@
+package filter_test
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+// scanOutbound is what the filter says of a message that jansen sends to the world.
+func (fx *fixture) scanOutbound(msg string) policy.Leaving {
+	fx.t.Helper()
+	raw := "Received: from pc by us; now\r\n" + msg
+	sender := policy.Visitor{Client: netip.MustParseAddrPort("192.0.2.10:0"), Helo: "pc", From: "info@jansen.example"}
+	out, err := fx.filter.ScanOutbound(fx.t.Context(), sender, "jansen", []mail.Address{"anna@else.example", "bob@else.example"},
+		policy.Text{Open: func() io.Reader { return strings.NewReader(raw) }, Size: int64(len(raw)), Ours: 1})
+	if err != nil {
+		fx.t.Fatal(err)
+	}
+	return out
+}
+
+func TestOutboundMailIsScanned(t *testing.T) {
+	runFixture(t, func(c *config.Config) { enableRspamd(c); c.Filter.Clamd.Address = "clamd:3310" }, func(fx *fixture) {
+		fx.net.handle("rspamd:11333", fakeRspamd(nil))
+		fx.net.handle("clamd:3310", fakeClamd(func(msg string) string {
+			if strings.Contains(msg, "evil") {
+				return "stream: Test.Evil FOUND"
+			}
+			return "stream: OK"
+		}))
+		for _, c := range []struct {
+			msg     string
+			verdict policy.Verdict
+			virus   string
+		}{
+			{messageWithScore("0"), policy.Accept, ""},
+			{messageWithScore("14.9"), policy.Tag, ""}, // it leaves, though the engine doubts it
+			{messageWithScore("15"), policy.Reject, ""},
+			{messageWithScore("15") + "evil\r\n", policy.Reject, "Test.Evil"},
+		} {
+			if got := fx.scanOutbound(c.msg); got.Verdict != c.verdict || got.Virus != c.virus {
+				t.Errorf("%+v, and it should be %s %s, for\n%s", got, c.verdict, c.virus, c.msg)
+			}
+		}
+		// Mail waits for an engine that it may not pass without, and need not come before that works.
+		if name := fx.filter.UnavailableScanner(); name != "" {
+			t.Errorf("mail waits for %s", name)
+		}
+		fx.net.handle("clamd:3310", func(c net.Conn) { c.Close() })
+		if got := fx.scanOutbound(messageWithScore("0")); got.Verdict != policy.Defer {
+			t.Errorf("without the scanner: %+v", got)
+		}
+		time.Sleep(time.Minute)
+		if name := fx.filter.UnavailableScanner(); name != "clamd" {
+			t.Errorf("mail waits for %q", name)
+		}
+	})
+}
+
+// What speaks against a message to its recipient is often only that he does not know its sender.
+func TestClassifierAloneDoesNotRejectOutboundMail(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		spam := "Subject: VIAGRA CHEAP!!! WIN $$$ NOW\r\n\r\nBuy cheap viagra pills online now, click here http://pills.example, lottery winner casino bonus!!!\r\n"
+		if got := fx.scanOutbound(spam); got.Verdict != policy.Tag {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+// An engine that takes a customer for a stranger holds his address against him, which changes or is a
+// telephone's, and would refuse what he writes.
+func TestScannersReceiveAuthenticatedUser(t *testing.T) {
+	runFixture(t, enableRspamd, func(fx *fixture) {
+		var user []string
+		fx.net.handle("rspamd:11333", fakeRspamd(func(r *http.Request) { user = append(user, r.Header.Get("User")) }))
+		fx.addCustomer("jansen", true)
+		fx.scanOutbound(sampleMessage)
+		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example"}, "250")
+		if want := []string{"jansen", ""}; !slices.Equal(user, want) {
+			t.Errorf("the engine was told of the users %q, want %q", user, want)
+		}
+	})
+}

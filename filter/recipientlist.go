@@ -1,0 +1,56 @@
+package filter
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// checkRecipientList applies recipients=listed to mail that is not filtered. It never contacts the
+// customer's server. An empty list or a damaged setting rejects no recipient.
+func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) error {
+	enforced, err := tx.filter.deps.Policy.ListEnforced(policy.Whose{Login: rcpt.account.Login, Domain: rcpt.domain})
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return err
+	}
+	if !enforced {
+		return nil
+	}
+	return tx.runCheck("recipient", func() error {
+		r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr)
+		if err != nil || !rcpt.isUnlisted(r) {
+			return err
+		}
+		return tx.rejectUnlisted(ctx, rcpt)
+	})
+}
+
+// isUnlisted reports whether the recipient's domain has a list that excludes the recipient.
+func (rcpt *recipient) isUnlisted(r learned.Recipient) bool {
+	return r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged && !rcpt.listExempt
+}
+
+// readBarrierTimeout limits the wait for an up-to-date recipient list.
+const readBarrierTimeout = 10 * time.Second
+
+// rejectUnlisted rejects a recipient that is not on the list. In a cluster it first catches up and reads the list again,
+// because the recipient may have been added on another node.
+func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) error {
+	if barrier := tx.filter.deps.ReadBarrier; barrier != nil && tx.dryRun == nil {
+		ctx, cancel := context.WithTimeout(ctx, readBarrierTimeout)
+		defer cancel()
+		if err := barrier(ctx); err != nil {
+			return fmt.Errorf("the recipient list may be out of date: %w", err)
+		}
+		if r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr); err != nil || !rcpt.isUnlisted(r) {
+			return err
+		}
+	}
+	tx.countRecipient(rcpt, false)
+	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
+		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", rcpt.addr, rcpt.domain)}, "")
+}

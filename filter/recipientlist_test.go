@@ -1,0 +1,83 @@
+package filter_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+func TestARecipientListAppliesWithoutTheFilter(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		for _, login := range []mail.Login{"jansen", "dormant", "empty", "off"} {
+			setting := "recipients=listed"
+			if login == "off" { // its activation record has outlived the setting
+				setting = "recipients=off"
+			}
+			fx.addCustomer(login, false, setting)
+			fx.apply(func(tx kv.Tx) (err error) {
+				if login != "empty" {
+					_, err = learned.Change{Domain: mail.Domain(login + ".example"), Add: []string{"info"}}.Apply(tx, fx.now(), login)
+				}
+				if login != "dormant" && err == nil {
+					err = tx.Set(policy.Whose{Login: login}.EnforcedKey(), nil)
+				}
+				return err
+			})
+		}
+		fx.sendExpect(externalIP, anna, sampleMessage, []string{"nobody@jansen.example"}, "550 5.1.1")
+		for _, to := range []string{"Info@jansen.example", "info+shop@jansen.example", "postmaster@jansen.example", "nobody@dormant.example", "nobody@empty.example", "nobody@off.example"} {
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{to}, "250")
+		}
+	})
+}
+
+// addRecipient adds a local part to the recipient list of jansen.example, and enforces the list.
+func (fx *fixture) addRecipient(local string) {
+	fx.apply(func(tx kv.Tx) error {
+		if _, err := (learned.Change{Domain: "jansen.example", Add: []string{local}}).Apply(tx, fx.now(), "jansen"); err != nil {
+			return err
+		}
+		return tx.Set(policy.Whose{Login: "jansen"}.EnforcedKey(), nil)
+	})
+}
+
+func TestForwardedAddressesAndThePostmasterNeedNotBeListed(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		runFixture(t, func(c *config.Config) { c.SMTPD.Postmaster = "admin@jansen.example" }, func(fx *fixture) {
+			fx.addCustomer("jansen", filtered, "recipients=listed")
+			fx.addRecipient("info")
+			fx.addForwards("sales@jansen.example > info@jansen.example")
+			for to, want := range map[string]string{"sales@jansen.example": "250", "postmaster": "250", "nobody@jansen.example": "550 5.1.1"} {
+				fx.sendExpect(externalIP, anna, sampleMessage, []string{to}, want)
+			}
+		})
+	}
+}
+
+func TestALaggingNodeDoesNotRejectANewRecipient(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		var connected atomic.Bool
+		runCustomFixture(t, func(fx *fixture) {
+			fx.readBarrier = func(context.Context) error {
+				if !connected.Load() {
+					return mail.Fail(mail.Unavailable, "no leader")
+				}
+				fx.addRecipient("new")
+				return nil
+			}
+		}, nil, func(fx *fixture) {
+			fx.addCustomer("jansen", filtered, "recipients=listed")
+			fx.addRecipient("info")
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"new@jansen.example"}, "451")
+			connected.Store(true)
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"new@jansen.example"}, "250")
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"nobody@jansen.example"}, "550 5.1.1")
+		})
+	}
+}

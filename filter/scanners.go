@@ -1,0 +1,173 @@
+package filter
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/scanner"
+	"bsmtpd/mail"
+)
+
+// runScanners asks all engines at once.
+func (sc *messageScan) runScanners(ctx context.Context) {
+	scanners := sc.filter.scanners.Engines()
+	if len(scanners) == 0 {
+		return
+	}
+	env := &scanner.Visit{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Host: sc.filter.deps.Hostname, Client: sc.client.Client, Helo: sc.client.Helo,
+		TLS: sc.client.TLS, Cipher: sc.client.Cipher, From: sc.client.From, Name: sc.reverseName(ctx), User: string(sc.owner), Outbound: sc.outbound}
+	for i := range sc.rcpts {
+		if sc.rcpts[i].rules != nil { // the others' mail is not an engine's business
+			env.To = append(env.To, sc.rcpts[i].addr)
+		}
+	}
+	m, err := sc.originalMessage()
+	if err != nil {
+		sc.err = err
+		return
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-postScanReserve))
+		defer cancel()
+	}
+	results := make([]scanner.Result, len(scanners))
+	var wg sync.WaitGroup
+	for i, s := range scanners {
+		wg.Go(func() {
+			results[i] = sc.filter.runScanner(ctx, s, env, m)
+			sc.filter.health.recordScan(&results[i])
+		})
+	}
+	wg.Wait()
+	for i := range results {
+		sc.addScanResult(&results[i])
+	}
+}
+
+// postScanReserve is what they leave of a message's time to the stages behind them.
+const postScanReserve = 5 * time.Second
+
+// runScanner asks one engine. What it cannot bear, or we not of it, it has not looked at.
+func (f *Filter) runScanner(ctx context.Context, s *scanner.Engine, env *scanner.Visit, m scanner.Message) (r scanner.Result) {
+	defer func() {
+		if p := recover(); p != nil {
+			f.logPanic(s.Name(), p)
+			r = scanner.Result{Engine: s.Name(), Missed: scanner.Broken, Why: "internal error while processing the scanner's response"}
+			if s.Needed() {
+				r.Action = scanner.Defer
+			}
+		}
+	}()
+	return s.Ask(ctx, env, m)
+}
+
+// originalMessage is the message without the field that this server has put in front: an engine that is
+// asked again knows it again.
+func (sc *messageScan) originalMessage() (scanner.Message, error) {
+	addedBytes, err := headerPrefixLen(sc.msg.Open(), sc.msg.Ours)
+	if err != nil {
+		return scanner.Message{}, fmt.Errorf("read the message: %w", err)
+	}
+	return scanner.Message{Size: sc.msg.Size - addedBytes, Open: func() io.Reader {
+		r := sc.msg.Open()
+		if _, err := io.CopyN(io.Discard, r, addedBytes); err != nil {
+			return errReader{err}
+		}
+		return r
+	}}, nil
+}
+
+type errReader struct{ err error }
+
+func (r errReader) Read([]byte) (int, error) { return 0, r.err }
+
+// headerPrefixLen is how many bytes the first n fields of a header have.
+func headerPrefixLen(r io.Reader, n int) (int64, error) {
+	buf := make([]byte, 4<<10) // our own field is much shorter
+	got, err := io.ReadFull(r, buf)
+	if err != nil && err != io.ErrUnexpectedEOF && err != io.EOF {
+		return 0, err
+	}
+	text, offset := string(buf[:got]), 0
+	for range n {
+		for {
+			i := strings.IndexByte(text[offset:], '\n')
+			if i < 0 {
+				return 0, fmt.Errorf("locally added headers exceed %d bytes", len(buf))
+			}
+			offset += i + 1
+			if offset >= len(text) || text[offset] != ' ' && text[offset] != '\t' {
+				break
+			}
+		}
+	}
+	return int64(offset), nil
+}
+
+// virusPrefix stands before the name of a virus.
+const virusPrefix = "virus "
+
+// rejectScore is the score on our scale at which an engine refuses.
+const rejectScore = 12.5
+
+// addScanResult puts an engine's word into findings.
+func (sc *messageScan) addScanResult(r *scanner.Result) {
+	switch {
+	case r.Missed != "" && r.Action == scanner.Defer:
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: "scanner unavailable: " + r.Engine + ": " + r.Why})
+		return
+	case r.Missed != "" && r.Action == scanner.Quarantine:
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Engine + ": " + r.Why})
+		return
+	case r.Missed != "":
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: "not scanned by " + r.Engine + ": " + r.Why})
+		return
+	case r.Virus != "":
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Virus, Note: virusPrefix + r.Virus,
+			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message contains a virus: " + r.Virus}})
+	case r.Scored && !r.Forced:
+		sc.hasScannerScore = true
+		sc.addFinding(policy.Finding{Stage: r.Engine, Score: r.Score * rejectScore / max(r.Threshold, 1), Note: r.Engine + ": " + formatReasons(r)})
+	case r.Action != scanner.None:
+		verdict := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Engine+": "+formatReasons(r), ": ")})
+	}
+	if r.Opinion != "" {
+		sc.addFinding(policy.Finding{Stage: r.Engine, Score: 3, Note: r.Opinion})
+	}
+	for _, f := range r.Fields {
+		sc.scannerHeaders = append(sc.scannerHeaders, f.String())
+	}
+	for _, rejected := range r.Refused {
+		for i := range sc.rcpts {
+			if sc.rcpts[i].addr != rejected.To {
+				continue
+			}
+			f := policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Engine + " for this recipient"}
+			if rejected.Reply.Temporary() { // he would find it in quarantine otherwise
+				f.Asks, f.Note = policy.Defer, "deferred by "+r.Engine+" for this recipient"
+			}
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], f)
+		}
+	}
+	if len(r.Ignored) > 0 {
+		sc.filter.deps.Log.Debug("ignoring message changes requested by a scanner", "engine", r.Engine, "changes", r.Ignored)
+	}
+}
+
+const maxReasons = 3
+
+func formatReasons(r *scanner.Result) string {
+	var out []string
+	for _, reason := range r.Reasons[:min(len(r.Reasons), maxReasons)] {
+		out = append(out, reason.Name)
+	}
+	return strings.Join(out, ", ")
+}

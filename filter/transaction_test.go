@@ -1,0 +1,43 @@
+package filter
+
+import (
+	"net"
+	"testing"
+
+	"github.com/miekg/dns"
+)
+
+// The machine's resolver may be slow, or far away, and engines wait for the name.
+func TestReverseNameUsesConfiguredResolver(t *testing.T) {
+	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	records := map[uint16]string{dns.TypePTR: "7.2.0.192.in-addr.arpa. 60 IN PTR mail.shop.example.", dns.TypeA: "mail.shop.example. 60 IN A 192.0.2.7"}
+	up, done := make(chan struct{}), make(chan struct{})
+	s := &dns.Server{PacketConn: c, NotifyStartedFunc: func() { close(up) }, Handler: dns.HandlerFunc(func(rw dns.ResponseWriter, q *dns.Msg) {
+		m := new(dns.Msg).SetReply(q)
+		m.RecursionAvailable = true
+		if record := records[q.Question[0].Qtype]; record != "" {
+			rr, err := dns.NewRR(record)
+			if err != nil {
+				panic(err)
+			}
+			m.Answer = []dns.RR{rr}
+		}
+		rw.WriteMsg(m)
+	})}
+	go func() { s.ActivateAndServe(); close(done) }()
+	<-up
+	defer func() { s.Shutdown(); <-done }()
+
+	f, _ := newWarmFilter(t) // the machine's knows no names
+	cfg := f.config.Load().Config
+	cfg.Probe.Resolver = []string{c.LocalAddr().String()}
+	if err := f.SetConfig(cfg); err != nil {
+		t.Fatal(err)
+	}
+	if name := f.Begin(sampleClient).reverseName(t.Context()); name != "mail.shop.example" {
+		t.Errorf("the client is called %q", name)
+	}
+}

@@ -1,0 +1,38 @@
+package replyclass
+
+import (
+	_ "embed"
+	"strings"
+	"testing"
+)
+
+//go:embed testdata/users.txt
+var userReplies string
+
+// The first column says whether the reply means "no such user", and nothing else.
+func TestIsUnknownUser(t *testing.T) {
+	seen := map[bool]int{}
+	for line := range strings.Lines(userReplies) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		word, text, _ := strings.Cut(line, " | ")
+		want := word == "nobody"
+		seen[want]++
+		if got := IsUnknownUser(parseReply(t, text)); got != want {
+			t.Errorf("%s\n\tis taken for no such user: %v", text, got)
+		}
+	}
+	if seen[true] < 10 || seen[false] < 10 {
+		t.Errorf("the table has %v lines", seen)
+	}
+}
+
+// What is about us or the message never marks an address.
+func TestUnknownUserImpliesRecipientClass(t *testing.T) {
+	for _, l := range loadCases(t) {
+		if class, _ := l.rejection.Classify(); IsUnknownUser(l.rejection.Reply) && class != Recipient && l.rejection.Stage == Rcpt {
+			t.Errorf("%s", l.text)
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package smtpclient
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"bsmtpd/mail"
+)
+
+// handshake goes from the banner to the point where mail can be sent.
+func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt) *ConnectError {
+	resp, err := c.readBanner()
+	if err != nil {
+		return c.connectError(mail.Reply{}, err)
+	}
+	c.Banner = resp.Text
+	if !resp.Positive() { // the first digit counts, here and below: others than 220 are seen (RFC 5321 section 4.2.1)
+		return c.connectError(resp.Reply, errors.New("the server rejected the session in its banner"))
+	}
+	c.PIX = IsPIX(strings.Join(resp.lines, "\n"))
+	if cerr := c.hello(self, c.firstWord(resp)); cerr != nil {
+		return cerr
+	}
+	return c.startTLS(ctx, self, attempt)
+}
+
+// hello says EHLO, or HELO to a server that does not know it.
+func (c *Conn) hello(self *Identity, bannerName string) *ConnectError {
+	if self.isOwnName(bannerName) {
+		return c.loopError()
+	}
+	if !c.PIX {
+		resp, err := c.Command("EHLO " + c.heloName)
+		switch {
+		case err != nil:
+			return c.connectError(mail.Reply{}, err)
+		case resp.Positive():
+			c.Ext = parseExtensions(resp.lines)
+			if c.ServerName = c.firstWord(resp); self.isOwnName(c.ServerName) {
+				return c.loopError()
+			}
+			return nil
+		case !resp.Permanent() || c.Secure:
+			return c.connectError(resp.Reply, errors.New("EHLO was refused"))
+		}
+	}
+	// RFC 5321 section 3.2: a server that does not know EHLO is asked with HELO.
+	c.Ext = Extensions{}
+	resp, err := c.Command("HELO " + c.heloName)
+	if err != nil {
+		return c.connectError(mail.Reply{}, err)
+	}
+	if !resp.Positive() {
+		return c.connectError(resp.Reply, errors.New("HELO was refused"))
+	}
+	c.ServerName = c.firstWord(resp)
+	return nil
+}
+
+func (c *Conn) firstWord(resp Response) string {
+	word, _, _ := strings.Cut(strings.TrimSpace(resp.lines[0]), " ")
+	return Printable(word, 255)
+}
+
+func (c *Conn) connectError(reply mail.Reply, err error) *ConnectError {
+	return &ConnectError{Host: c.Host, Remote: c.Remote.String(), Local: c.Local, Banner: c.Banner, Reply: reply, Err: err}
+}
+
+func (c *Conn) loopError() *ConnectError {
+	cerr := c.connectError(mail.Reply{}, errLoop)
+	cerr.Loop = true
+	return cerr
+}
+
+var errLoop = errors.New("route loops back to this server: the destination has this server's host name or address; change the route")

@@ -1,0 +1,51 @@
+package resolver
+
+import (
+	"context"
+	"fmt"
+
+	"bsmtpd/host"
+	"bsmtpd/mail/tlspolicy"
+)
+
+// resolveDANE looks for the keys of a server (RFC 7672 section 2.2). They are only asked for where DNSSEC
+// vouches for the server and its address: anything else proves nothing, and many name servers of
+// unsigned domains fail at the question. One that fails here may be an attacker's, so the server
+// gets no mail now.
+func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy tlspolicy.HostPolicy, found bool, err error) {
+	dns, ok := r.deps.Host.DNS.(host.DNSKeys)
+	if !ok || !s.MXSigned {
+		return policy, false, nil
+	}
+	lookupError := func(record string, err error) error {
+		return &tlspolicy.Failure{Result: tlspolicy.DNSSECInvalid, Text: fmt.Sprintf("cannot look up %s to validate the server's identity: %v", record, host.Plain(err))}
+	}
+	cname, firstSigned, err := dns.Alias(ctx, s.Host)
+	if err != nil {
+		return policy, false, lookupError("the CNAME records of "+s.Host, err)
+	}
+	// "the TLSA base domain": the end of a chain that is signed as a whole, or else the name itself,
+	// if that is signed (section 2.2.2).
+	var bases []string
+	if s.AddrSigned {
+		bases = append(bases, cname)
+	}
+	if cname != s.Host && (s.AddrSigned || firstSigned) {
+		bases = append(bases, s.Host)
+	}
+	for _, base := range bases {
+		records, signed, err := dns.TLSA(ctx, fmt.Sprintf("_%d._tcp.%s", s.Port, base))
+		switch {
+		case host.IsNotFound(err), err == nil && !signed:
+			continue
+		case err != nil:
+			return policy, false, lookupError("the TLSA records of "+base, err)
+		}
+		names := []string{s.Host, s.Domain}
+		if canonical, _, err := dns.Alias(ctx, s.Domain); err == nil {
+			names = append(names, canonical)
+		}
+		return tlspolicy.FromTLSA(base, records, names), true, nil
+	}
+	return policy, false, nil
+}
