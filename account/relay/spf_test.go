@@ -13,7 +13,7 @@ func TestSPFProblemIsNotifiedAtMostWeekly(t *testing.T) {
 	now := mail.At(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC))
 	for i, step := range []struct {
 		after           time.Duration
-		wrong           bool
+		failing         bool
 		changed, notify bool
 	}{
 		{0, false, false, false},
@@ -27,7 +27,7 @@ func TestSPFProblemIsNotifiedAtMostWeekly(t *testing.T) {
 	} {
 		now = now.Add(step.after)
 		tx := db.Begin()
-		notify, err := RecordSPFStatus{Login: "jansen", Domain: "jansen.example", Failing: step.wrong}.Apply(tx, now)
+		notify, err := RecordSPFStatus{Login: "jansen", Domain: "jansen.example", Failing: step.failing}.Apply(tx, now)
 		if cerr := tx.Commit(); cerr != nil {
 			t.Fatal(cerr)
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 func TestBodyCanonicalization(t *testing.T) {
-	for _, c := range []struct{ text, relaxed, simple string }{
+	for _, c := range []struct{ body, relaxed, simple string }{
 		{"", "", "\r\n"},
 		{"\r\n\r\n", "", "\r\n"},
 		{" \r\n\t\r\n", "", " \r\n\t\r\n"},
@@ -19,13 +19,13 @@ func TestBodyCanonicalization(t *testing.T) {
 		{"a\rb \r c\r", "a\rb \r c\r\r\n", "a\rb \r c\r\r\n"},
 		{"\r\r\n", "\r\r\n", "\r\r\n"},
 	} {
-		for i := range len(c.text) + 1 { // wherever it is parted
+		for i := range len(c.body) + 1 { // wherever it is parted
 			for relaxed, want := range map[bool]string{true: c.relaxed, false: c.simple} {
 				b := newBodyHash(relaxed)
-				b.write([]byte(c.text[:i]))
-				b.write([]byte(c.text[i:]))
+				b.write([]byte(c.body[:i]))
+				b.write([]byte(c.body[i:]))
 				if sum := sha256.Sum256([]byte(want)); !bytes.Equal(b.sum(), sum[:]) {
-					t.Errorf("%q, relaxed %t, parted at %d, is not %q", c.text, relaxed, i, want)
+					t.Errorf("%q, relaxed %t, parted at %d, is not %q", c.body, relaxed, i, want)
 				}
 			}
 		}

@@ -187,7 +187,7 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 	v := New(z, Settings{})
 	good := signWith(t, sampleMessage, dkim.SignOptions{})
 	for _, c := range []struct {
-		what, from, to string
+		name, from, to string
 		want           Result
 	}{
 		{"as it is", "", "", Pass},
@@ -218,11 +218,11 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 		{"an endless list", "h=From", "h=From" + strings.Repeat(":a", maxSignedHeaders), Policy},
 	} {
 		if c.from != "" && !strings.Contains(good, c.from) {
-			t.Fatalf("%s: %q is not in %s", c.what, c.from, good)
+			t.Fatalf("%s: %q is not in %s", c.name, c.from, good)
 		}
 		p := v.Verify(t.Context(), message(strings.Replace(good, c.from, c.to, 1)))
 		if len(p.DKIM) != 1 || p.DKIM[0].Result != c.want || (c.want == Pass) != (p.DKIM[0].Reason == "") {
-			t.Errorf("%s: %+v, want %s", c.what, p.DKIM, c.want)
+			t.Errorf("%s: %+v, want %s", c.name, p.DKIM, c.want)
 		}
 	}
 }

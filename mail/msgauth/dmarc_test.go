@@ -26,53 +26,53 @@ func spfPass(d string) SPF { return SPF{Result: Pass, Domain: mail.Domain(d)} }
 
 func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 	for _, c := range []struct {
-		what  string
-		zone  []string // at _dmarc.
-		from  string
-		spf   string // the domain for which it passes
-		want  Result
-		wish  DMARCPolicy
-		exist string // a name that exists beside
+		name   string
+		zone   []string // at _dmarc.
+		from   string
+		spf    string // the domain for which it passes
+		want   Result
+		policy DMARCPolicy
+		exist  string // a name that exists beside
 	}{
-		{what: "nobody publishes anything", from: "a.example", spf: "a.example", want: None},
-		{what: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, wish: PolicyReject},
-		{what: "somebody else", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: PolicyReject},
-		{what: "nobody has proved anything", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, wish: PolicyQuarantine},
-		{what: "a domain below", zone: []string{"a.example p=reject"}, from: "a.example", spf: "bounce.a.example", want: Pass, wish: PolicyReject},
-		{what: "a domain above", zone: []string{"a.example p=reject; sp=none"}, from: "news.a.example", spf: "a.example", want: Pass, exist: "news.a.example"},
-		{what: "a domain beside", zone: []string{"a.example p=reject"}, from: "news.a.example", spf: "bounce.a.example", want: Pass, wish: PolicyReject},
-		{what: "strict: a domain below does not do", zone: []string{"a.example p=reject; aspf=s"}, from: "a.example", spf: "bounce.a.example", want: Fail, wish: PolicyReject},
-		{what: "strict: the same does", zone: []string{"a.example p=reject; aspf=S"}, from: "a.example", spf: "a.example", want: Pass, wish: PolicyReject},
-		{what: "strict for DKIM says nothing of SPF", zone: []string{"a.example p=reject; adkim=s"}, from: "a.example", spf: "b.a.example", want: Pass, wish: PolicyReject},
+		{name: "nobody publishes anything", from: "a.example", spf: "a.example", want: None},
+		{name: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, policy: PolicyReject},
+		{name: "somebody else", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, policy: PolicyReject},
+		{name: "nobody has proved anything", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "a domain below", zone: []string{"a.example p=reject"}, from: "a.example", spf: "bounce.a.example", want: Pass, policy: PolicyReject},
+		{name: "a domain above", zone: []string{"a.example p=reject; sp=none"}, from: "news.a.example", spf: "a.example", want: Pass, exist: "news.a.example"},
+		{name: "a domain beside", zone: []string{"a.example p=reject"}, from: "news.a.example", spf: "bounce.a.example", want: Pass, policy: PolicyReject},
+		{name: "strict: a domain below does not do", zone: []string{"a.example p=reject; aspf=s"}, from: "a.example", spf: "bounce.a.example", want: Fail, policy: PolicyReject},
+		{name: "strict: the same does", zone: []string{"a.example p=reject; aspf=S"}, from: "a.example", spf: "a.example", want: Pass, policy: PolicyReject},
+		{name: "strict for DKIM says nothing of SPF", zone: []string{"a.example p=reject; adkim=s"}, from: "a.example", spf: "b.a.example", want: Pass, policy: PolicyReject},
 
-		{what: "sp is for domains below that exist", zone: []string{"a.example p=reject; sp=quarantine; np=none"}, from: "x.a.example", want: Fail, wish: PolicyQuarantine, exist: "x.a.example"},
-		{what: "np for those that do not", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, wish: PolicyReject},
-		{what: "no np: sp", zone: []string{"a.example p=none; sp=quarantine"}, from: "x.a.example", want: Fail, wish: PolicyQuarantine},
-		{what: "neither: p", zone: []string{"a.example p=reject"}, from: "x.a.example", want: Fail, wish: PolicyReject},
-		{what: "sp is not for the domain itself", zone: []string{"a.example p=none; sp=reject"}, from: "a.example", want: Fail},
-		{what: "its own record goes before its organisation's", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "x.a.example", want: Fail},
-		{what: "a record between is not asked", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "y.x.a.example", want: Fail, wish: PolicyReject},
+		{name: "sp is for domains below that exist", zone: []string{"a.example p=reject; sp=quarantine; np=none"}, from: "x.a.example", want: Fail, policy: PolicyQuarantine, exist: "x.a.example"},
+		{name: "np for those that do not", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, policy: PolicyReject},
+		{name: "no np: sp", zone: []string{"a.example p=none; sp=quarantine"}, from: "x.a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "neither: p", zone: []string{"a.example p=reject"}, from: "x.a.example", want: Fail, policy: PolicyReject},
+		{name: "sp is not for the domain itself", zone: []string{"a.example p=none; sp=reject"}, from: "a.example", want: Fail},
+		{name: "its own record goes before its organisation's", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "x.a.example", want: Fail},
+		{name: "a record between is not asked", zone: []string{"a.example p=reject", "x.a.example p=none"}, from: "y.x.a.example", want: Fail, policy: PolicyReject},
 
-		{what: "t=y: one step less", zone: []string{"a.example p=reject; t=y"}, from: "a.example", want: Fail, wish: PolicyQuarantine},
-		{what: "t=y: quarantine", zone: []string{"a.example p=quarantine; t=y"}, from: "a.example", want: Fail},
-		{what: "t=y: none", zone: []string{"a.example p=none; t=y"}, from: "a.example", want: Fail},
-		{what: "pct is history", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, wish: PolicyReject},
+		{name: "t=y: one step less", zone: []string{"a.example p=reject; t=y"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "t=y: quarantine", zone: []string{"a.example p=quarantine; t=y"}, from: "a.example", want: Fail},
+		{name: "t=y: none", zone: []string{"a.example p=none; t=y"}, from: "a.example", want: Fail},
+		{name: "pct is history", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, policy: PolicyReject},
 
-		{what: "psd=n: a department on its own", zone: []string{"a.example p=reject", "x.a.example p=none; psd=n"}, from: "x.a.example", spf: "a.example", want: Fail},
-		{what: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, wish: PolicyQuarantine},
-		{what: "psd=y: customers of a registry are strangers", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, wish: PolicyReject},
-		{what: "psd=y: one of them is himself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, wish: PolicyReject},
-		{what: "psd=y: his own record goes first", zone: []string{"co.example p=reject; psd=y", "a.co.example p=none"}, from: "x.a.co.example", want: Fail},
-		{what: "psd=y: the registry writes itself", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "co.example", want: Pass, wish: PolicyReject},
-		{what: "psd=y: its customers do not write for it", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "a.co.example", want: Fail, wish: PolicyReject},
-		{what: "a top-level domain that forgets psd=y is no organisation", zone: []string{"example p=reject"}, from: "a.example", spf: "b.example", want: Fail, wish: PolicyReject},
+		{name: "psd=n: a department on its own", zone: []string{"a.example p=reject", "x.a.example p=none; psd=n"}, from: "x.a.example", spf: "a.example", want: Fail},
+		{name: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, policy: PolicyQuarantine},
+		{name: "psd=y: customers of a registry are strangers", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, policy: PolicyReject},
+		{name: "psd=y: one of them is himself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, policy: PolicyReject},
+		{name: "psd=y: his own record goes first", zone: []string{"co.example p=reject; psd=y", "a.co.example p=none"}, from: "x.a.co.example", want: Fail},
+		{name: "psd=y: the registry writes itself", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "co.example", want: Pass, policy: PolicyReject},
+		{name: "psd=y: its customers do not write for it", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "a.co.example", want: Fail, policy: PolicyReject},
+		{name: "a top-level domain that forgets psd=y is no organisation", zone: []string{"example p=reject"}, from: "a.example", spf: "b.example", want: Fail, policy: PolicyReject},
 
-		{what: "no p, but reports", zone: []string{"a.example rua=mailto:d@a.example"}, from: "a.example", want: Fail},
-		{what: "no p, no reports", zone: []string{"a.example adkim=r"}, from: "a.example", want: None},
-		{what: "a wrong p", zone: []string{"a.example p=all"}, from: "a.example", want: None},
-		{what: "a wrong sp makes p none", zone: []string{"a.example p=reject; sp=all; rua=mailto:d@a.example"}, from: "a.example", want: Fail},
-		{what: "two records are none", zone: []string{"a.example p=reject", "a.example p=none"}, from: "a.example", want: None},
-		{what: "odd, but clear", zone: []string{"a.example  P = Reject ;; x ;"}, from: "a.example", want: Fail, wish: PolicyReject},
+		{name: "no p, but reports", zone: []string{"a.example rua=mailto:d@a.example"}, from: "a.example", want: Fail},
+		{name: "no p, no reports", zone: []string{"a.example adkim=r"}, from: "a.example", want: None},
+		{name: "a wrong p", zone: []string{"a.example p=all"}, from: "a.example", want: None},
+		{name: "a wrong sp makes p none", zone: []string{"a.example p=reject; sp=all; rua=mailto:d@a.example"}, from: "a.example", want: Fail},
+		{name: "two records are none", zone: []string{"a.example p=reject", "a.example p=none"}, from: "a.example", want: None},
+		{name: "odd, but clear", zone: []string{"a.example  P = Reject ;; x ;"}, from: "a.example", want: Fail, policy: PolicyReject},
 	} {
 		z := newZone()
 		for _, r := range c.zone {
@@ -87,8 +87,8 @@ func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 			m.SPF = spfPass(c.spf)
 		}
 		p := New(z, Settings{}).Verify(t.Context(), m)
-		if p.DMARC.Result != c.want || p.DMARC.Policy != c.wish {
-			t.Errorf("%s: %+v, want %s %s", c.what, p.DMARC, c.want, c.wish)
+		if p.DMARC.Result != c.want || p.DMARC.Policy != c.policy {
+			t.Errorf("%s: %+v, want %s %s", c.name, p.DMARC, c.want, c.policy)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
 	for _, c := range []struct {
 		from    []string
 		want    Result
-		wish    DMARCPolicy
+		policy  DMARCPolicy
 		authors int
 	}{
 		{[]string{"a@good.example"}, Pass, PolicyNone, 1},
@@ -137,8 +137,8 @@ func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
 		m := message(messageFrom(c.from...))
 		m.SPF = spfPass("good.example")
 		d := v.Verify(t.Context(), m).DMARC
-		if d.Result != c.want || d.Policy != c.wish || len(d.Authors) != c.authors || (d.Result == Pass) != (d.Reason == "") {
-			t.Errorf("%q: %+v, want %s %s and %d authors", c.from, d, c.want, c.wish, c.authors)
+		if d.Result != c.want || d.Policy != c.policy || len(d.Authors) != c.authors || (d.Result == Pass) != (d.Reason == "") {
+			t.Errorf("%q: %+v, want %s %s and %d authors", c.from, d, c.want, c.policy, c.authors)
 		}
 	}
 }

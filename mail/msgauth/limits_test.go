@@ -108,11 +108,11 @@ func TestDNSCacheTTLs(t *testing.T) {
 		cache := newDNSCache(z)
 		for _, c := range []struct {
 			name string
-			life time.Duration
+			ttl  time.Duration
 		}{{"a.example", positiveTTL}, {"none.example", negativeTTL}, {"down.example", errorTTL}} {
 			z.queries = nil
 			_, first := cache.TXT(t.Context(), c.name)
-			time.Sleep(c.life - 1)
+			time.Sleep(c.ttl - 1)
 			_, again := cache.TXT(t.Context(), c.name)
 			if len(z.queries) != 1 || host.IsNotFound(first) != host.IsNotFound(again) || (first == nil) != (again == nil) {
 				t.Errorf("%s: asked %q, %v then %v", c.name, z.queries, first, again)
@@ -120,7 +120,7 @@ func TestDNSCacheTTLs(t *testing.T) {
 			time.Sleep(time.Nanosecond)
 			_, _ = cache.TXT(t.Context(), c.name)
 			if len(z.queries) != 2 {
-				t.Errorf("%s was not asked again after %s", c.name, c.life)
+				t.Errorf("%s was not asked again after %s", c.name, c.ttl)
 			}
 		}
 	})
@@ -183,7 +183,7 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 	m := signWith(t, sampleMessage, dkim.SignOptions{BodyCanonicalization: "simple"})
 	m = signWith(t, m, dkim.SignOptions{BodyCanonicalization: "relaxed"})
 	for _, c := range []struct {
-		what            string
+		name            string
 		tail            io.Reader
 		relaxed, simple Result
 	}{
@@ -198,10 +198,10 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 		p := v.Verify(t.Context(), Message{Open: func() io.Reader { return io.MultiReader(strings.NewReader(m), c.tail) }})
 		runtime.ReadMemStats(&after)
 		if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
-			t.Errorf("%s: %d octets were allocated", c.what, n)
+			t.Errorf("%s: %d octets were allocated", c.name, n)
 		}
 		if p.DKIM[0].Result != c.relaxed || p.DKIM[1].Result != c.simple {
-			t.Errorf("%s: %+v", c.what, p.DKIM)
+			t.Errorf("%s: %+v", c.name, p.DKIM)
 		}
 	}
 }

@@ -67,8 +67,8 @@ func TestOnlySealersOnOurListCanVouch(t *testing.T) {
 	v := New(z, Settings{AuthservID: "mx.example.net", TrustedSealers: []mail.Domain{"list.example", "relay.example"}})
 	passResults := "dkim=pass (good; dmarc=fail) header.d=bank.example; dmarc=pass (p=reject) header.from=bank.example"
 	for _, c := range []struct {
-		what    string
-		way     []string // who has passed it on, and what he saw
+		name    string
+		hops    []string // who has passed it on, and what he saw
 		vouched bool
 	}{
 		{"a list that we know", []string{"list.example " + passResults}, true},
@@ -82,16 +82,16 @@ func TestOnlySealersOnOurListCanVouch(t *testing.T) {
 		{"a stranger before one who saw it pass", []string{"evil.example x=y", "list.example " + passResults}, true},
 	} {
 		m := messageFrom("boss@bank.example")
-		for _, hop := range c.way {
+		for _, hop := range c.hops {
 			d, results, _ := strings.Cut(hop, " ")
 			m = addARCSet(t, m, d, results)
 		}
 		p := v.Verify(t.Context(), message(m))
-		if p.ARC.Result != Pass || len(p.ARC.Sealers) != len(c.way) || p.DMARC.Result != Fail || p.DMARC.Vouched != c.vouched {
-			t.Errorf("%s: %+v %+v", c.what, p.ARC, p.DMARC)
+		if p.ARC.Result != Pass || len(p.ARC.Sealers) != len(c.hops) || p.DMARC.Result != Fail || p.DMARC.Vouched != c.vouched {
+			t.Errorf("%s: %+v %+v", c.name, p.ARC, p.DMARC)
 		}
 		if changed := v.Verify(t.Context(), message(m+"more")); changed.ARC.Result != Fail || changed.DMARC.Vouched {
-			t.Errorf("%s, and changed since: %+v %+v", c.what, changed.ARC, changed.DMARC)
+			t.Errorf("%s, and changed since: %+v %+v", c.name, changed.ARC, changed.DMARC)
 		}
 	}
 }
