@@ -68,9 +68,9 @@ func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c endpoint
 	switch {
 	case conn == nil:
 	case p.class == classOperator || p.class == classLoginHook:
-		return conn.place.Work(), true
+		return conn.place.MarkBusy(), true
 	case s.shares.acquire(p, cfg.MaxConnections):
-		done := conn.place.Work()
+		done := conn.place.MarkBusy()
 		return func() { done(); s.shares.release(p) }, true
 	}
 	return func() {}, true

@@ -113,7 +113,7 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the token file (setting api.token_file): %w", err)
 	}
-	data, err = textfile.Whole(data)
+	data, err = textfile.Decode(data)
 	var more []token
 	if err == nil {
 		more, err = parseTokens(data)

@@ -68,7 +68,7 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 	case who.User() != "":
 		err = s.asPerson(&c, who.User())
 	case who.OIDCDigest() != "":
-		if s.deps.Issuer == nil || !s.deps.Issuer.Trusted() {
+		if s.deps.Issuer == nil || !s.deps.Issuer.Enabled() {
 			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
 		}

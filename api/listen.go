@@ -13,14 +13,14 @@ import (
 // limit enforces api.max_connections. When all slots are taken, a new connection evicts another that
 // is not protected by admitRequest or atWork. It gets 503 only if all are protected.
 func (s *Server) limit(l net.Listener, name string) net.Listener {
-	return &limitListener{Listener: l, places: host.NewPlaces(s.config().MaxConnections, 0),
+	return &limitListener{Listener: l, places: host.NewConnLimiter(s.config().MaxConnections, 0),
 		refused: func() { s.metrics.refused.WithLabelValues("connections").Inc() },
 		dropped: func() { s.metrics.refused.WithLabelValues("idle").Inc() }}
 }
 
 type limitListener struct {
 	net.Listener
-	places           *host.Places
+	places           *host.ConnLimiter
 	refused, dropped func()
 }
 
@@ -33,7 +33,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		place := l.places.Enter(c.RemoteAddr(), func() { l.dropped(); c.Close() })
+		place := l.places.Acquire(c.RemoteAddr(), func() { l.dropped(); c.Close() })
 		if place != nil {
 			return &limitedConn{c, place}, nil
 		}
@@ -45,11 +45,11 @@ func (l *limitListener) Accept() (net.Conn, error) {
 
 type limitedConn struct {
 	net.Conn
-	place *host.Place
+	place *host.ConnSlot
 }
 
 func (c *limitedConn) Close() error {
-	defer c.place.Leave()
+	defer c.place.Release()
 	return c.Conn.Close()
 }
 
@@ -73,7 +73,7 @@ func connOf(r *http.Request) *limitedConn {
 func atWork(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c := connOf(r); c != nil {
-			defer c.place.Work()()
+			defer c.place.MarkBusy()()
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -67,7 +67,7 @@ type fixedIssuer struct {
 	authenticated time.Time
 }
 
-func (fixedIssuer) Trusted() bool { return true }
+func (fixedIssuer) Enabled() bool { return true }
 
 func (i fixedIssuer) Redeem(context.Context, wire.Issued) (identity.Vouched, error) {
 	return identity.Vouched{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, Authenticated: i.authenticated}, nil

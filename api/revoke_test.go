@@ -32,7 +32,7 @@ type radiusGate struct {
 	password *atomic.Value
 }
 
-func (g radiusGate) Recheck(_ context.Context, _ mail.Login, password credentials.Clear, _ time.Time) error {
+func (g radiusGate) Recheck(_ context.Context, _ mail.Login, password credentials.Cleartext, _ time.Time) error {
 	if string(password) != g.password.Load() {
 		return mail.Fail(mail.Denied, "rejected")
 	}

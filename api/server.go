@@ -191,7 +191,7 @@ type Server struct {
 	admin, tcp http.Handler
 	local      http.Handler // the calls alone
 	pages      atomic.Pointer[http.Handler]
-	certs      atomic.Pointer[host.Certs] // of the TCP address; nil: plain HTTP
+	certs      atomic.Pointer[host.CertReloader] // of the TCP address; nil: plain HTTP
 
 	resources resources
 

@@ -106,9 +106,9 @@ func newTown(t testing.TB) *town {
 // quickDesk keeps passwords in a form that costs nothing.
 type quickDesk struct{}
 
-func (quickDesk) Secret() string { return drawnSecret() }
+func (quickDesk) GenerateSecret() string { return drawnSecret() }
 
-func (quickDesk) Keep(_ context.Context, password string, _, _ bool) (pwhash.Hash, error) {
+func (quickDesk) HashPassword(_ context.Context, password string, _, _ bool) (pwhash.Hash, error) {
 	return pwhash.NewScram(password, []byte("salt"), true)
 }
 
@@ -199,7 +199,7 @@ func (w *town) RemoveForward(_ context.Context, c relay.RemoveForward) error {
 	return w.apply(func(m *spool.Txn) error { _, err := c.Apply(m.Tx); return err })
 }
 
-func (w *town) PutSecrets(_ context.Context, c credentials.Put) (done []credentials.Done, err error) {
+func (w *town) PutSecrets(_ context.Context, c credentials.Put) (done []credentials.PutResult, err error) {
 	err = w.apply(func(m *spool.Txn) error {
 		done, err = c.Apply(m.Tx, m.Now, func(c relay.Client) (mail.Time, error) {
 			a, err := directory.Reader{R: m.Tx}.Account(c.Login)
@@ -605,7 +605,7 @@ func (o *outside) MX(_ context.Context, domain string) ([]*net.MX, bool, error) 
 		return mx, false, nil
 	}
 	if domain == o.none {
-		return nil, false, host.NotFound(domain, host.ErrNoName)
+		return nil, false, host.NotFoundError(domain, host.ErrNoName)
 	}
 	return nil, false, &net.DNSError{Err: "no such host", Name: domain, IsNotFound: true}
 }
@@ -619,7 +619,7 @@ func (o *outside) Addrs(_ context.Context, name string) ([]netip.Addr, bool, err
 
 func (o *outside) TXT(context.Context, string) ([]string, error) { return nil, errors.ErrUnsupported }
 
-func (o *outside) Names(context.Context, netip.Addr) ([]string, error) {
+func (o *outside) PTR(context.Context, netip.Addr) ([]string, error) {
 	return nil, errors.ErrUnsupported
 }
 

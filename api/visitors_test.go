@@ -112,16 +112,16 @@ func (g gate) Authenticate(ctx context.Context, name, password string, from neti
 	if a, err = endpoint.Found(a, err, "account", who.Login); err != nil {
 		return credentials.Grant{}, err
 	}
-	grant := credentials.Grant{Client: who, Created: a.Created}
-	if grant.Set, err = identity.PassOf(g.w.server.deps.Node.Secrets(), who.Login, a.Created); grant.Set == 0 {
-		grant.Radius = credentials.Clear(password)
+	grant := credentials.Grant{Client: who, AccountCreated: a.Created}
+	if grant.SetAt, err = identity.PassOf(g.w.server.deps.Node.Secrets(), who.Login, a.Created); grant.SetAt == 0 {
+		grant.RadiusPassword = credentials.Cleartext(password)
 	}
 	return grant, err
 }
 
-func (gate) Recheck(context.Context, mail.Login, credentials.Clear, time.Time) error { return nil }
+func (gate) Recheck(context.Context, mail.Login, credentials.Cleartext, time.Time) error { return nil }
 
-func (g gate) CheckPerson(_ context.Context, name string, hash pwhash.Hash, password string, _ netip.Addr) error {
+func (g gate) CheckUser(_ context.Context, name string, hash pwhash.Hash, password string, _ netip.Addr) error {
 	if yes, err := hash.Is(password); !yes || err != nil {
 		return mail.Fail(mail.Denied, fmt.Sprint("the password of "+name+" is another one: ", err))
 	}
@@ -135,14 +135,14 @@ func (g gate) CheckCode(_ context.Context, _ mail.Login, from netip.Addr, check 
 	return check()
 }
 
-func (gate) Bother(netip.Addr) error { return nil }
-func (gate) IsClosed(error) bool     { return false }
+func (gate) LimitMailRequest(netip.Addr) error { return nil }
+func (gate) IsDisabled(error) bool             { return false }
 
-func (gate) Tries(string, netip.Addr) (int, time.Duration) { return 2, time.Minute }
-func (gate) NewFactor() credentials.Clear                  { return "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" }
-func (gate) SpareCodes() []string                          { return []string{"spare one", "spare two"} }
+func (gate) RemainingAttempts(string, netip.Addr) (int, time.Duration) { return 2, time.Minute }
+func (gate) NewTOTPSecret() credentials.Cleartext                      { return "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" }
+func (gate) NewRecoveryCodes() []string                                { return []string{"spare one", "spare two"} }
 
-func (gate) CodeStep(_ credentials.Clear, code string, now time.Time) uint64 {
+func (gate) TOTPStep(_ credentials.Cleartext, code string, now time.Time) uint64 {
 	if code != "right" {
 		return 0
 	}

@@ -28,7 +28,7 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 	if err != nil {
 		return pki.Token{}, err
 	}
-	t, record, err := pki.NewToken(host.Bytes(n.host.Rand("cluster-token")), n.identity.Cluster, pki.FingerprintOf(ca.Cert), uses, n.Now().Std().Add(life))
+	t, record, err := pki.NewToken(host.RandReader(n.host.Rand("cluster-token")), n.identity.Cluster, pki.FingerprintOf(ca.Cert), uses, n.Now().Std().Add(life))
 	if err != nil {
 		return pki.Token{}, err
 	}
@@ -74,7 +74,7 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 	if err != nil {
 		return reply, err
 	}
-	after, cert, err := ca.Admit(host.Bytes(n.host.Rand("cluster-admit")), r, record, ok, holder, n.Now())
+	after, cert, err := ca.Admit(host.RandReader(n.host.Rand("cluster-admit")), r, record, ok, holder, n.Now())
 	if err != nil {
 		return reply, err
 	}

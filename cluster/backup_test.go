@@ -233,7 +233,7 @@ func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 	for cut := int64(1); ; cut += 7 {
 		disk := vfs.NewCrashableMem()
 		var after *vfs.MemFS
-		count := &countingFS{FS: host.MadeFS(disk)}
+		count := &countingFS{FS: host.MemFS(disk)}
 		count.at(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})
@@ -345,7 +345,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 	for cut := int64(1); ; cut += 8 {
 		g := &world{t: t, disk: vfsCrashable(t, before)}
 		var after *vfs.MemFS
-		count := &countingFS{FS: host.MadeFS(g.disk)}
+		count := &countingFS{FS: host.MemFS(g.disk)}
 		count.at(cut, func() {
 			after = g.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})
@@ -361,7 +361,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		}
 		if after != nil {
 			g.disk = after
-			h.FS = host.MadeFS(after)
+			h.FS = host.MemFS(after)
 			if _, err := Rescue(h, "/data", "n2", atrest.Given{}); err != nil {
 				t.Fatalf("cut at %d: %v", cut, err)
 			}
@@ -447,7 +447,7 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	if err := errors.Join(from.Write(tx), tx.Commit(), db.Flush(), db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	snaps := snapshots.In(host.MadeFS(disk), "/data/snapshots")
+	snaps := snapshots.In(host.MemFS(disk), "/data/snapshots")
 	metas, err := snaps.List()
 	if err != nil {
 		t.Fatal(err)

@@ -113,7 +113,7 @@ func (n *steward) nextKeys(id *pki.Identity, now time.Time) (*pki.Identity, erro
 	if err != nil {
 		return nil, err
 	}
-	cert, err := ca.Sign(host.Bytes(n.host.Rand("cluster-keys")), request, n.opts.Node, now)
+	cert, err := ca.Sign(host.RandReader(n.host.Rand("cluster-keys")), request, n.opts.Node, now)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 	if err := n.mayRotate(); err != nil {
 		return done, err
 	}
-	ca, err := pki.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.Now().Std())
+	ca, err := pki.NewAuthority(host.RandReader(n.host.Rand("cluster-authority")), n.identity.Cluster, n.Now().Std())
 	if err != nil {
 		return done, err
 	}

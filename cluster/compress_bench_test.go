@@ -57,13 +57,13 @@ func BenchmarkCompression(b *testing.B) {
 
 // weigh tells the processor time, which other programs on the machine do not change much.
 func weigh(b *testing.B, plain int, pack func() int) {
-	packed, began := 0, host.Spent()
+	packed, began := 0, host.CPUTime()
 	for b.Loop() {
 		packed = pack()
 	}
 	b.ReportMetric(float64(plain)/1e6, "MB")
 	b.ReportMetric(100*float64(packed)/float64(plain), "%left")
-	b.ReportMetric((host.Spent()-began).Seconds()*1e9/float64(plain*b.N), "cpu-ms/MB")
+	b.ReportMetric((host.CPUTime()-began).Seconds()*1e9/float64(plain*b.N), "cpu-ms/MB")
 }
 
 func tableOf(b *testing.B, rows [][2][]byte, how *sstable.CompressionProfile) int {

@@ -28,7 +28,7 @@ import (
 
 func givenKeys(seeds ...uint64) (g atrest.Given) {
 	for _, seed := range seeds {
-		key, _ := atrest.NewKey(host.Bytes(rand.New(rand.NewPCG(seed, 0))))
+		key, _ := atrest.NewKey(host.RandReader(rand.New(rand.NewPCG(seed, 0))))
 		g.Keys, g.From = append(g.Keys, key), "the file"
 	}
 	return g
@@ -40,7 +40,7 @@ var randSeed atomic.Uint64
 // startWith starts the node with keys, on files that stand on its disk.
 func (w *world) startWith(files vfs.FS, given atrest.Given) error {
 	h, o := w.options(false)
-	h.FS, h.Rand = host.MadeFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
+	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
 	o.Given, o.Still, o.Heartbeat, o.MemTableBytes, o.CacheBytes = given, true, time.Second, 256<<10, 1<<20
 	n, err := Open(h, o)
 	if err != nil {

@@ -299,7 +299,7 @@ func TestAPowerCutWhileRowsAreTakenIn(t *testing.T) {
 		f.node.Close()
 		var mu sync.Mutex
 		var after *vfs.MemFS
-		count := &countingFS{FS: host.MadeFS(f.disk)}
+		count := &countingFS{FS: host.MemFS(f.disk)}
 		f.fs = count
 		f.join(p)
 		count.at(count.n.Load()+cut, func() {
@@ -365,11 +365,11 @@ func (f *follower) state() string {
 	} else if strings.Contains(all, ".rows") {
 		is = "a part"
 	}
-	log, err := raftlog.Check(host.MadeFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
+	log, err := raftlog.Check(host.MemFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	db, err := datadir.OpenState(host.MadeFS(f.disk), "/data", datadir.Quiet{}, kv.Options{FS: host.MadeFS(f.disk), ReadOnly: true})
+	db, err := datadir.OpenState(host.MemFS(f.disk), "/data", datadir.Quiet{}, kv.Options{FS: host.MemFS(f.disk), ReadOnly: true})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -476,7 +476,7 @@ func TestAFollowerThatCannotTakeTheRowsTriesAgain(t *testing.T) {
 	}
 	f := p.follower("n2")
 	f.node.Close()
-	disk := &noTablesFS{FS: host.MadeFS(f.disk)}
+	disk := &noTablesFS{FS: host.MemFS(f.disk)}
 	disk.times.Store(2)
 	f.fs = disk
 	f.join(p)
@@ -504,6 +504,6 @@ func (f *noTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 
 // nobody is a host and options for a directory of which only the files matter.
 func nobody(disk *vfs.MemFS, dir, node string) (host.Host, Options) {
-	h := host.Host{FS: host.MadeFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
+	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
 	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), SegmentBytes: 16 << 10, LogBytes: 16 << 10}
 }

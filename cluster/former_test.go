@@ -70,7 +70,7 @@ func diskWith(t *testing.T, packed string) *vfs.MemFS {
 		if h.Typeflag == tar.TypeDir {
 			err = disk.MkdirAll(name, 0o700)
 		} else {
-			err = errors.Join(disk.MkdirAll(path.Dir(name), 0o700), host.WriteFile(host.MadeFS(disk), name, b))
+			err = errors.Join(disk.MkdirAll(path.Dir(name), 0o700), host.WriteFile(host.MemFS(disk), name, b))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -69,7 +69,7 @@ func (n *members) makeKeys() (*pki.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	random := host.Bytes(n.host.Rand("cluster-keys"))
+	random := host.RandReader(n.host.Rand("cluster-keys"))
 	key, err := pki.NewKey(random)
 	if err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func (n *members) authority() (*pki.Authority, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	ca, err := pki.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.opts.Wall())
+	ca, err := pki.NewAuthority(host.RandReader(n.host.Rand("cluster-authority")), n.identity.Cluster, n.opts.Wall())
 	if err != nil {
 		return nil, err
 	}

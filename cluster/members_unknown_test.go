@@ -30,7 +30,7 @@ func forged(t *testing.T, pem []byte, cluster, node string) *pki.Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
-	random := host.Bytes(host.System().Rand("forged"))
+	random := host.RandReader(host.System().Rand("forged"))
 	key, err := pki.NewKey(random)
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestMostKnowANodeBeforeItVotes(t *testing.T) {
 	know := 0
 	for _, o := range s.nodes {
 		var p datadir.Peers
-		text, err := host.ReadFile(host.MadeFS(o.disk), path.Join(o.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
+		text, err := host.ReadFile(host.MemFS(o.disk), path.Join(o.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
 		if err == nil {
 			err = json.Unmarshal(text, &p)
 		}

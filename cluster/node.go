@@ -77,7 +77,7 @@ type Options struct {
 	Screen func(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error)
 
 	// Confined gives what this process has given up; likewise.
-	Confined func() *host.Confinement
+	Confined func() *host.SandboxStatus
 
 	ApplyTimeout  time.Duration // 10 s: how long a command may wait to be committed
 	Heartbeat     time.Duration // 50 ms: Election of a node that is alone

@@ -40,7 +40,7 @@ func newWorld(t *testing.T) *world {
 func (w *world) options(init bool) (host.Host, Options) {
 	fail := make(chan error, 1) // the callback can outlive its node, so it must not read w.fail
 	w.fail = fail
-	h := host.Host{FS: host.MadeFS(w.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
+	h := host.Host{FS: host.MemFS(w.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
 		Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { fail <- err }}
 }
@@ -228,7 +228,7 @@ func TestAFailingDiskStopsTheNodeAndAcknowledgesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.account("jansen", 1<<20)
 	w.node.Close()
-	broken := &failingFS{FS: host.MadeFS(w.disk)}
+	broken := &failingFS{FS: host.MemFS(w.disk)}
 	h, o := w.options(false)
 	h.FS = broken
 	n, err := Open(h, o)

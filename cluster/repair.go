@@ -52,7 +52,7 @@ func (n *ground) requestRepair(damage error) (advice string, requested bool) {
 
 // repairAtStart requests a resync if damage has ended a start, and reports whether to start over.
 func (n *Node) repairAtStart(err error) bool {
-	if !kv.IsDamage(err) && !errors.Is(err, datadir.ErrDamaged) || host.Barred(n.host.FS, n.opts.Dir, err) != nil {
+	if !kv.IsDamage(err) && !errors.Is(err, datadir.ErrDamaged) || host.ExplainPermissionError(n.host.FS, n.opts.Dir, err) != nil {
 		return false
 	}
 	if n.Failed() != nil || n.opts.restartOf != nil { // Options.Fatal has been called, or this is the second attempt

@@ -125,7 +125,7 @@ func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 	for cut := int64(1); ; cut += 11 {
 		disk := vfs.NewCrashableMem()
 		var after *vfs.MemFS
-		count := &countingFS{FS: host.MadeFS(disk)}
+		count := &countingFS{FS: host.MemFS(disk)}
 		count.at(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})

@@ -217,7 +217,7 @@ func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	begin := func(files vfs.FS) *datadir.Resync {
-		h.FS = host.MadeFS(files)
+		h.FS = host.MemFS(files)
 		r, err := datadir.LoadResync(h, "/data")
 		if err == nil {
 			err = r.Begin(h, "/data", "", atrest.Given{})

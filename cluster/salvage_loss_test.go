@@ -137,7 +137,7 @@ func TestSalvageNoticesDamageThatAppearsWhileItRuns(t *testing.T) {
 	w.node.Close()
 	h, _ := nobody(w.disk, "/new", "n1")
 	damaged := false
-	h.FS = host.MadeFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	h.FS = host.MemFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpMkdirAll && op.Path == "/new" && !damaged {
 			damaged = true
 			for name := range allFiles(w.disk, "/data/state") {
@@ -282,7 +282,7 @@ func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
 		slices.Sort(names)
 		disks[fmt.Sprint(names)] = disk
 	}
-	h.FS = host.MadeFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	h.FS = host.MemFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpRename {
 			record()
 		}

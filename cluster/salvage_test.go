@@ -104,7 +104,7 @@ func filesOf(disk *vfs.MemFS) map[string]string {
 	for _, dir := range []string{"/data", "/data/state", "/data/log", "/data/shelf", "/data/snapshots"} {
 		names, _ := disk.List(dir)
 		for _, name := range names {
-			if data, err := host.ReadFile(host.MadeFS(disk), path.Join(dir, name), 1<<30); err == nil && name != "LOCK" {
+			if data, err := host.ReadFile(host.MemFS(disk), path.Join(dir, name), 1<<30); err == nil && name != "LOCK" {
 				all[path.Join(dir, name)] = string(data)
 			}
 		}

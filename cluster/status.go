@@ -61,7 +61,7 @@ type SelfStatus struct {
 
 	Encryption Encryption `json:"encryption,omitzero"`
 
-	Confinement *host.Confinement `json:"confinement,omitempty"` // likewise
+	Confinement *host.SandboxStatus `json:"confinement,omitempty"` // likewise
 }
 
 // Status asks all members how they are. It waits statusTime for those that do not

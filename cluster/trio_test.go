@@ -47,7 +47,7 @@ func (s *several) options(o *one) (host.Host, Options) {
 	if s.real != "" {
 		dir = filepath.Join(s.real, o.name)
 	} else {
-		o.slow = &slowFS{FS: host.MadeFS(o.disk)}
+		o.slow = &slowFS{FS: host.MemFS(o.disk)}
 		h.FS = o.slow
 	}
 	opts := Options{Dir: dir, Node: o.name, Listen: o.address, Settings: machine.DefaultSettings(), Registry: metric.New(), Election: time.Second, ApplyTimeout: time.Minute,

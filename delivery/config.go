@@ -126,7 +126,7 @@ func (c Config) Check() error {
 // WithResolver returns a Host that uses Resolver for its lookups, or machine if Resolver is empty.
 func (c *Config) WithResolver(machine host.Host) host.Host {
 	if servers, err := c.resolver(); err == nil && len(servers) > 0 {
-		return machine.WithResolver(host.DNSAt(servers))
+		return machine.WithResolver(host.NewDNS(servers))
 	}
 	return machine
 }

@@ -540,5 +540,5 @@ func (d *memDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, erro
 	return nil, false, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
 }
 
-func (d *memDNS) TXT(context.Context, string) ([]string, error)       { return nil, io.EOF }
-func (d *memDNS) Names(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }
+func (d *memDNS) TXT(context.Context, string) ([]string, error)     { return nil, io.EOF }
+func (d *memDNS) PTR(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }

@@ -42,19 +42,19 @@ func (z txtZone) TXT(_ context.Context, name string) ([]string, error) {
 	if msg := z[strings.TrimSuffix(name, ".")]; msg != "" {
 		return []string{msg}, nil
 	}
-	return nil, host.NotFound(name, host.ErrNoName)
+	return nil, host.NotFoundError(name, host.ErrNoName)
 }
 
 func (txtZone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
-	return nil, false, host.NotFound(name, host.ErrNoName)
+	return nil, false, host.NotFoundError(name, host.ErrNoName)
 }
 
 func (txtZone) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
-	return nil, false, host.NotFound(name, host.ErrNoName)
+	return nil, false, host.NotFoundError(name, host.ErrNoName)
 }
 
-func (txtZone) Names(_ context.Context, a netip.Addr) ([]string, error) {
-	return nil, host.NotFound(a.String(), host.ErrNoName)
+func (txtZone) PTR(_ context.Context, a netip.Addr) ([]string, error) {
+	return nil, host.NotFoundError(a.String(), host.ErrNoName)
 }
 
 // sampleHeader has 4 KiB.

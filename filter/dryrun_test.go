@@ -38,7 +38,7 @@ func (emptyNetwork) Addrs(_ context.Context, name string) ([]netip.Addr, bool, e
 	return nil, false, nxdomain(name)
 }
 func (emptyNetwork) TXT(_ context.Context, name string) ([]string, error) { return nil, nxdomain(name) }
-func (emptyNetwork) Names(_ context.Context, a netip.Addr) ([]string, error) {
+func (emptyNetwork) PTR(_ context.Context, a netip.Addr) ([]string, error) {
 	return nil, nxdomain(a.String())
 }
 func (emptyNetwork) Listen(string, string) (net.Listener, error) { return nil, errors.ErrUnsupported }

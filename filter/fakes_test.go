@@ -49,7 +49,7 @@ func lookup[K comparable, T any](ctx context.Context, d *fakeDNS, records map[K]
 		return out, ctx.Err()
 	}
 	if !ok {
-		return out, host.NotFound(fmt.Sprint(name), host.ErrNoName)
+		return out, host.NotFoundError(fmt.Sprint(name), host.ErrNoName)
 	}
 	return out, nil
 }
@@ -72,7 +72,7 @@ func (d *fakeDNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, e
 	return []netip.Addr{a}, false, nil
 }
 
-func (d *fakeDNS) Names(ctx context.Context, a netip.Addr) ([]string, error) {
+func (d *fakeDNS) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 	name, err := lookup(ctx, d, d.ptr, a)
 	if err != nil {
 		return nil, err

@@ -112,7 +112,7 @@ type parsedConfig struct {
 func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewPanel(d.Host.Net, d.Log, d.Metrics),
-		workers: worker.New(d.Host.Cell, maxWorkers).Tell(d.Log, d.Metrics)}
+		workers: worker.New(d.Host.StartWorker, maxWorkers).Tell(d.Log, d.Metrics)}
 	var err error
 	if f.dnsbl, err = probe.NewBlockLists(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err

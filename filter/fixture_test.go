@@ -122,7 +122,7 @@ func newFixture(t *testing.T) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fx := &fixture{t: t, cfg: config.Default(), db: db, reg: metric.New(), keepBodies: true, fs: host.MadeFS(vfs.NewMem()), tempDir: "tmp",
+	fx := &fixture{t: t, cfg: config.Default(), db: db, reg: metric.New(), keepBodies: true, fs: host.MemFS(vfs.NewMem()), tempDir: "tmp",
 		dns: &fakeDNS{txt: map[string]string{}, a: map[string]netip.Addr{}, ptr: map[netip.Addr]string{}}, net: newFakeNet()}
 	fx.version.Store(1)
 	fx.cfg.SMTPD.Listen, fx.cfg.SMTPD.GreetWait = []string{"edge:25"}, 0
@@ -139,7 +139,7 @@ func (fx *fixture) serve() (stop func()) {
 	limits := func() directory.Limits {
 		return directory.Limits{Quota: 100 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 24 * time.Hour}
 	}
-	h := host.Host{Net: fx.net, DNS: fx.dns, FS: fx.fs, Cell: fx.startWorker, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
+	h := host.Host{Net: fx.net, DNS: fx.dns, FS: fx.fs, StartWorker: fx.startWorker, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	log := slog.New(slog.NewTextHandler(&fx.log, nil))
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,

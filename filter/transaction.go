@@ -181,7 +181,7 @@ func (tx *Transaction) reverseName(ctx context.Context) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, reverseDNSTimeout)
 	defer cancel()
-	names, err := tx.config.dns.Names(ctx, tx.clientIP.Unmap().WithZone(""))
+	names, err := tx.config.dns.PTR(ctx, tx.clientIP.Unmap().WithZone(""))
 	if err != nil || len(names) == 0 {
 		return ""
 	}

@@ -10,8 +10,8 @@ import (
 
 // Limits on a dial through the configured resolver. What is left of the caller's time is for the fallback.
 const (
-	maxNameLookup  = 2 * time.Second
-	maxNameConnect = 5 * time.Second
+	nameLookupTimeout  = 2 * time.Second
+	nameConnectTimeout = 5 * time.Second
 )
 
 // WithResolver returns a Host that sends its lookups to dns, including those for names that are dialled.
@@ -52,20 +52,20 @@ func (n resolvingNet) needsLookup(name string) bool {
 	if _, err := netip.ParseAddr(name); err == nil || !strings.Contains(name, ".") {
 		return false
 	}
-	return n.system == nil || len(n.system.files.known(name)) == 0
+	return n.system == nil || len(n.system.files.lookupHost(name)) == 0
 }
 
 // dialResolved connects to an address that the configured resolver has for name. It returns nil if that fails.
 func (n resolvingNet) dialResolved(ctx context.Context, network string, local netip.Addr, name, port string) net.Conn {
-	limit := maxNameLookup + maxNameConnect
-	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(end)/2)
+	timeout := nameLookupTimeout + nameConnectTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	lookup, stop := context.WithTimeout(ctx, maxNameLookup)
+	lookupCtx, stop := context.WithTimeout(ctx, nameLookupTimeout)
 	defer stop()
-	addrs, _, err := n.dns.Addrs(lookup, name)
+	addrs, _, err := n.dns.Addrs(lookupCtx, name)
 	if err != nil {
 		return nil
 	}

@@ -26,14 +26,14 @@ func (n *recordingNet) Dial(_ context.Context, _ string, _ netip.Addr, address s
 }
 
 func TestDialledNamesGoToTheConfiguredResolverBeforeTheSystem(t *testing.T) {
-	system := nameServer(t, func(_ string, q dns.Question, _ *dns.Msg) { t.Errorf("the system was asked for %s", q.Name) })
-	configured := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+	system := startNameServer(t, func(_ string, q dns.Question, _ *dns.Msg) { t.Errorf("the system was asked for %s", q.Name) })
+	configured := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
 		switch {
 		case q.Qtype != dns.TypeA, q.Name == "clamd.container.example.":
 		case q.Name == "split.example.":
-			m.Answer = append(m.Answer, record(t, q.Name+" 60 A 192.0.2.2"))
+			m.Answer = append(m.Answer, parseRR(t, q.Name+" 60 A 192.0.2.2"))
 		default:
-			m.Answer = append(m.Answer, record(t, q.Name+" 60 A 192.0.2.1"))
+			m.Answer = append(m.Answer, parseRR(t, q.Name+" 60 A 192.0.2.1"))
 		}
 	})
 	for name, want := range map[string]string{

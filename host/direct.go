@@ -3,20 +3,20 @@ package host
 import "unsafe"
 
 const (
-	// Block is the unit in which writes go past the kernel's cache: see Direct.
-	Block = 4096
+	// BlockSize is the unit in which writes go past the kernel's cache: see Direct.
+	BlockSize = 4096
 
-	// DirectFrom is the size from which on they do. Smaller ones are soon read again, and cost little in the cache.
-	DirectFrom = 64 << 10
+	// MinDirectWrite is the size from which on they do. Smaller ones are soon read again, and cost little in the cache.
+	MinDirectWrite = 64 << 10
 )
 
-// Aligned is memory of whole blocks, n bytes at least.
-func Aligned(n int) []byte {
-	n = (n + Block - 1) &^ (Block - 1)
-	b := make([]byte, n+Block)
-	skip := -intoBlock(b) & (Block - 1)
+// AlignedBuffer is memory of whole blocks, n bytes at least.
+func AlignedBuffer(n int) []byte {
+	n = (n + BlockSize - 1) &^ (BlockSize - 1)
+	b := make([]byte, n+BlockSize)
+	skip := -blockOffset(b) & (BlockSize - 1)
 	return b[skip : skip+n : skip+n]
 }
 
-// intoBlock is how far behind the beginning of a block memory begins.
-func intoBlock(b []byte) int { return int(uintptr(unsafe.Pointer(&b[0])) % Block) }
+// blockOffset is how far behind the beginning of a block memory begins.
+func blockOffset(b []byte) int { return int(uintptr(unsafe.Pointer(&b[0])) % BlockSize) }

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// direct writes what is large past the kernel's cache.
-type direct struct {
+// directFile writes what is large past the kernel's cache.
+type directFile struct {
 	vfs.File
-	past vfs.File // the same file, and past the cache; nil: the file system cannot
+	uncached vfs.File // the same file, and past the cache; nil: the file system cannot
 }
 
 // Direct makes large writes to f go past the kernel's cache, where the system can.
@@ -20,11 +20,11 @@ type direct struct {
 //
 // A log of mail is written once and little of it is read. In the cache each page of
 // it costs more processor time than all else on the way of a large message.
-func Direct(f, again vfs.File) (vfs.File, error) {
-	if !setDirect(again.Fd()) {
-		return f, again.Close()
+func Direct(f, reopened vfs.File) (vfs.File, error) {
+	if !setDirect(reopened.Fd()) {
+		return f, reopened.Close()
 	}
-	return &direct{File: f, past: again}, nil
+	return &directFile{File: f, uncached: reopened}, nil
 }
 
 func setDirect(fd uintptr) bool {
@@ -41,30 +41,30 @@ func setDirect(fd uintptr) bool {
 
 // WriteAt implements vfs.File. Whole blocks go past the cache, what is before and
 // behind them through it; so no block is ever written in both ways at once.
-func (d *direct) WriteAt(p []byte, off int64) (int, error) {
-	if len(p) < DirectFrom || d.past == nil || intoBlock(p) != int(off%Block) {
+func (d *directFile) WriteAt(p []byte, off int64) (int, error) {
+	if len(p) < MinDirectWrite || d.uncached == nil || blockOffset(p) != int(off%BlockSize) {
 		return d.File.WriteAt(p, off)
 	}
-	from := int(-off & (Block - 1))
-	to := from + (len(p)-from)&^(Block-1)
-	if n, err := d.File.WriteAt(p[:from], off); err != nil {
+	start := int(-off & (BlockSize - 1))
+	end := start + (len(p)-start)&^(BlockSize-1)
+	if n, err := d.File.WriteAt(p[:start], off); err != nil {
 		return n, err
 	}
-	_, err := d.past.WriteAt(p[from:to], off+int64(from))
+	_, err := d.uncached.WriteAt(p[start:end], off+int64(start))
 	if errors.Is(err, syscall.EINVAL) { // blocks are larger here, or it is not possible at all
-		err, d.past, to = d.past.Close(), nil, from
+		err, d.uncached, end = d.uncached.Close(), nil, start
 	}
 	if err != nil {
-		return from, err
+		return start, err
 	}
-	n, err := d.File.WriteAt(p[to:], off+int64(to))
-	return to + n, err
+	n, err := d.File.WriteAt(p[end:], off+int64(end))
+	return end + n, err
 }
 
 // Close implements vfs.File.
-func (d *direct) Close() error {
-	if d.past == nil {
+func (d *directFile) Close() error {
+	if d.uncached == nil {
 		return d.File.Close()
 	}
-	return errors.Join(d.File.Close(), d.past.Close())
+	return errors.Join(d.File.Close(), d.uncached.Close())
 }

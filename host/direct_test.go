@@ -14,7 +14,7 @@ import (
 
 // What is appended in pieces of all sizes is read as it was written, also while it
 // is being written.
-func TestLargeWritesGoPastTheCacheAndAreReadAsTheyWere(t *testing.T) {
+func TestDirectWritesRoundTrip(t *testing.T) {
 	for name, fs := range map[string]vfs.FS{"disk": vfs.Default, "memory": vfs.NewMem()} {
 		t.Run(name, func(t *testing.T) {
 			file := "log"
@@ -36,8 +36,8 @@ func TestLargeWritesGoPastTheCacheAndAreReadAsTheyWere(t *testing.T) {
 					t.Fatal(err)
 				}
 				for range 12 {
-					skip := []int{len(want) % Block, len(want) % Block, rng.IntN(Block)}[rng.IntN(3)] // some lie otherwise than in the file
-					p := Aligned(4 * DirectFrom)[skip:][:rng.IntN(3*DirectFrom)]
+					skip := []int{len(want) % BlockSize, len(want) % BlockSize, rng.IntN(BlockSize)}[rng.IntN(3)] // some lie otherwise than in the file
+					p := AlignedBuffer(4 * MinDirectWrite)[skip:][:rng.IntN(3*MinDirectWrite)]
 					for i := range p {
 						p[i] = byte(rng.Uint32())
 					}
@@ -48,10 +48,10 @@ func TestLargeWritesGoPastTheCacheAndAreReadAsTheyWere(t *testing.T) {
 					if err := f.SyncData(); err != nil {
 						t.Fatal(err)
 					}
-					at := rng.IntN(len(want))
-					got := make([]byte, len(want)-at)
-					if _, err := f.ReadAt(got, int64(at)); err != nil && err != io.EOF || !bytes.Equal(got, want[at:]) {
-						t.Fatalf("bytes %d to %d are read otherwise, %v", at, len(want), err)
+					offset := rng.IntN(len(want))
+					got := make([]byte, len(want)-offset)
+					if _, err := f.ReadAt(got, int64(offset)); err != nil && err != io.EOF || !bytes.Equal(got, want[offset:]) {
+						t.Fatalf("bytes %d to %d are read otherwise, %v", offset, len(want), err)
 					}
 				}
 				if err := f.Close(); err != nil {

@@ -21,8 +21,8 @@ type DNS interface {
 	// Addrs gives the addresses of a host, IPv4 first.
 	Addrs(ctx context.Context, name string) (addrs []netip.Addr, signed bool, err error)
 	TXT(ctx context.Context, name string) ([]string, error)
-	// Names gives the PTR records.
-	Names(ctx context.Context, addr netip.Addr) ([]string, error)
+	// PTR gives the PTR records.
+	PTR(ctx context.Context, addr netip.Addr) ([]string, error)
 }
 
 // DNS4 is what a DNS may know beside that: a question for IPv4 addresses alone. Block lists answer
@@ -31,14 +31,14 @@ type DNS4 interface {
 	Addrs4(ctx context.Context, name string) ([]netip.Addr, error)
 }
 
-// DNSKeys is what a DNS may know beside that, where a resolver on this machine checks signatures: what
+// DANEResolver is what a DNS may know beside that, where a resolver on this machine checks signatures: what
 // is needed to know a mail server by its key (RFC 7672).
-type DNSKeys interface {
+type DANEResolver interface {
 	// TLSA gives the records of a name such as _25._tcp.mx.example.
 	TLSA(ctx context.Context, name string) (records []TLSA, signed bool, err error)
-	// Alias gives the name to which the CNAME records of a host lead in the end; its own, if it has
+	// CNAME gives the name to which the CNAME records of a host lead in the end; its own, if it has
 	// none. signed is about the first of them alone: those behind it may be anybody's.
-	Alias(ctx context.Context, name string) (target string, signed bool, err error)
+	CNAME(ctx context.Context, name string) (target string, signed bool, err error)
 }
 
 // TLSA says which certificate a server has (RFC 6698 section 2.1).
@@ -53,9 +53,9 @@ var (
 	ErrNoRecord = errors.New("no DNS record of this type")
 )
 
-// NotFound makes the error of a DNS for a name; why is ErrNoName or ErrNoRecord.
-func NotFound(name string, why error) error {
-	return &net.DNSError{Err: why.Error(), UnwrapErr: why, Name: name, IsNotFound: true}
+// NotFoundError makes the error of a DNS for a name; why is ErrNoName or ErrNoRecord.
+func NotFoundError(name string, cause error) error {
+	return &net.DNSError{Err: cause.Error(), UnwrapErr: cause, Name: name, IsNotFound: true}
 }
 
 // IsNotFound reports whether a DNS error says that the name or record is

@@ -10,50 +10,50 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// watched calls back before every change of a disk and after it.
-type watched struct {
+// hookFS calls back before every change of a disk and after it.
+type hookFS struct {
 	vfs.FS
-	step func()
+	hook func()
 }
 
-func (w *watched) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	w.step()
-	f, err := w.FS.Create(name, c)
-	w.step()
-	return &watchedFile{f, w}, err
+func (h *hookFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	h.hook()
+	f, err := h.FS.Create(name, c)
+	h.hook()
+	return &hookFile{f, h}, err
 }
 
-func (w *watched) Rename(from, to string) error {
-	w.step()
-	defer w.step()
-	return w.FS.Rename(from, to)
+func (h *hookFS) Rename(from, to string) error {
+	h.hook()
+	defer h.hook()
+	return h.FS.Rename(from, to)
 }
 
-func (w *watched) OpenDir(name string) (vfs.File, error) {
-	w.step()
-	f, err := w.FS.OpenDir(name)
-	return &watchedFile{f, w}, err
+func (h *hookFS) OpenDir(name string) (vfs.File, error) {
+	h.hook()
+	f, err := h.FS.OpenDir(name)
+	return &hookFile{f, h}, err
 }
 
-type watchedFile struct {
+type hookFile struct {
 	vfs.File
-	w *watched
+	fs *hookFS
 }
 
-func (f *watchedFile) Write(p []byte) (int, error) {
+func (f *hookFile) Write(p []byte) (int, error) {
 	half := len(p) / 2
 	if _, err := f.File.Write(p[:half]); err != nil {
 		return 0, err
 	}
-	f.w.step()
+	f.fs.hook()
 	_, err := f.File.Write(p[half:])
-	f.w.step()
+	f.fs.hook()
 	return len(p), err
 }
 
-func (f *watchedFile) Sync() error {
-	f.w.step()
-	defer f.w.step()
+func (f *hookFile) Sync() error {
+	f.fs.hook()
+	defer f.fs.hook()
 	return f.File.Sync()
 }
 
@@ -61,32 +61,32 @@ func (f *watchedFile) Sync() error {
 // file is the old one or the new one; and the new one once WriteFile has returned.
 func TestWriteFileIsAtomic(t *testing.T) {
 	before, after := bytes.Repeat([]byte("old"), 3000), bytes.Repeat([]byte("newer"), 4000)
-	for _, there := range []bool{true, false} {
-		cuts, old := 0, 0
+	for _, exists := range []bool{true, false} {
+		crashes, old := 0, 0
 		for seed := range uint64(200) {
 			disk := vfs.NewCrashableMem()
 			if err := errors.Join(disk.MkdirAll("/d", 0o700), SyncDir(disk, "/")); err != nil {
 				t.Fatal(err)
 			}
-			if there {
+			if exists {
 				if err := WriteFile(disk, "/d/f", before); err != nil {
 					t.Fatal(err)
 				}
 			}
 			rng := rand.New(rand.NewPCG(seed, 1))
-			var kept []*vfs.MemFS
-			cut := func() {
-				kept = append(kept, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}))
+			var clones []*vfs.MemFS
+			crash := func() {
+				clones = append(clones, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}))
 			}
-			if err := WriteFile(&watched{disk, cut}, "/d/f", after); err != nil {
+			if err := WriteFile(&hookFS{disk, crash}, "/d/f", after); err != nil {
 				t.Fatal(err)
 			}
-			for i, fs1 := range kept {
-				cuts++
+			for i, fs1 := range clones {
+				crashes++
 				got, err := ReadFile(fs1, "/d/f", 1<<20)
 				switch {
 				case err == nil && bytes.Equal(got, after):
-				case there && err == nil && bytes.Equal(got, before), !there && errors.Is(err, fs.ErrNotExist):
+				case exists && err == nil && bytes.Equal(got, before), !exists && errors.Is(err, fs.ErrNotExist):
 					old++
 				default:
 					t.Fatalf("seed %d, cut %d: %d bytes, %v", seed, i, len(got), err)
@@ -97,8 +97,8 @@ func TestWriteFileIsAtomic(t *testing.T) {
 				t.Fatalf("seed %d: after WriteFile has returned: %d bytes, %v", seed, len(got), err)
 			}
 		}
-		if old == 0 || old == cuts {
-			t.Errorf("of %d cuts %d left the old state: the test sees one side only", cuts, old)
+		if old == 0 || old == crashes {
+			t.Errorf("of %d cuts %d left the old state: the test sees one side only", crashes, old)
 		}
 	}
 }

@@ -32,14 +32,14 @@ type Host struct {
 	// Name is the host's full name; "localhost" where it is not known.
 	Name func() string
 
-	// OpenFiles is how many files and connections this process may have open.
+	// MaxOpenFiles is how many files and connections this process may have open.
 	// nil: nobody knows.
-	OpenFiles func() uint64
+	MaxOpenFiles func() uint64
 
-	// Cell starts this program once more, as a process that only looks into files (CellWord), and
+	// StartWorker starts this program once more, as a process that only looks into files (WorkerFlag), and
 	// gives its input and output. Close ends it, and tells how it ended. nil: there are no
 	// processes, as in a simulation.
-	Cell func() (io.ReadWriteCloser, error)
+	StartWorker func() (io.ReadWriteCloser, error)
 
 	// KeyCommand runs the command that gives the operator's key, and returns what it prints.
 	KeyCommand func(command string) ([]byte, error)
@@ -75,25 +75,25 @@ type FS interface {
 	// time as well. Close ends it.
 	Watch(dir string) (changed <-chan struct{}, stop io.Closer, err error)
 
-	// OpenPlain opens a regular file in a directory where strangers may put
+	// OpenRegular opens a regular file in a directory where strangers may put
 	// things: not a link, wherever it points, and nothing that would block, such
-	// as a pipe. For those the error is ErrNotPlain.
-	OpenPlain(name string) (io.ReadCloser, error)
+	// as a pipe. For those the error is ErrNotRegular.
+	OpenRegular(name string) (io.ReadCloser, error)
 
-	// OpenDropped is OpenPlain for files whose owner counts.
-	OpenDropped(name string) (*Dropped, error)
+	// OpenOwned is OpenPlain for files whose owner counts.
+	OpenOwned(name string) (*OwnedFile, error)
 
-	// OpenFolder opens the directory called name in a directory where strangers may put
+	// OpenSubdir opens the directory called name in a directory where strangers may put
 	// things, and makes it if it is not there. For a link, wherever it points, the error
-	// is ErrLink.
-	OpenFolder(around, name string) (Folder, error)
+	// is ErrSymlink.
+	OpenSubdir(parent, name string) (Dir, error)
 
 	// Chmod sets the permission bits of a file, where the system has them.
 	Chmod(name string, mode uint32) error
 }
 
-// ErrNotPlain is OpenPlain's answer to what is no regular file.
-var ErrNotPlain = errors.New("not a regular file")
+// ErrNotRegular is OpenPlain's answer to what is no regular file.
+var ErrNotRegular = errors.New("not a regular file")
 
 // ReadFile reads a whole file of at most limit bytes.
 func ReadFile(fs vfs.FS, name string, limit int64) ([]byte, error) {
@@ -104,9 +104,9 @@ func ReadFile(fs vfs.FS, name string, limit int64) ([]byte, error) {
 	return readAll(f, name, limit)
 }
 
-// ReadPlain is ReadFile for a directory where strangers may put things.
-func ReadPlain(fs FS, name string, limit int64) ([]byte, error) {
-	f, err := fs.OpenPlain(name)
+// ReadRegular is ReadFile for a directory where strangers may put things.
+func ReadRegular(fs FS, name string, limit int64) ([]byte, error) {
+	f, err := fs.OpenRegular(name)
 	if err != nil {
 		return nil, err
 	}

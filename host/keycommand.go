@@ -15,56 +15,56 @@ import (
 	"time"
 )
 
-// KeyWord is the first of two arguments of this program when it is to run the command that gives the operator's
-// key, and do nothing else; the second is that command. See CellWord for its form.
-const KeyWord = "-ask-for-the-key"
+// KeyHelperFlag is the first of two arguments of this program when it is to run the command that gives the operator's
+// key, and do nothing else; the second is that command. See WorkerFlag for its form.
+const KeyHelperFlag = "-ask-for-the-key"
 
 // Bounds of that command.
 const (
-	keyTime    = 30 * time.Second
-	maxKeyText = 64 << 10
-	maxKeySaid = 300 // of what it says when it fails
+	keyCommandTimeout = 30 * time.Second
+	maxKeyStdout      = 64 << 10
+	maxKeyStderr      = 300 // of what it says when it fails
 )
 
 // runKeyCommand gives what the command prints. No error has any of that.
 func runKeyCommand(ctx context.Context, command string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, keyTime)
+	ctx, cancel := context.WithTimeout(ctx, keyCommandTimeout)
 	defer cancel()
-	out, said := &bounded{most: maxKeyText}, &bounded{most: maxKeySaid}
+	stdout, stderr := &limitedBuffer{limit: maxKeyStdout}, &limitedBuffer{limit: maxKeyStderr}
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, said, time.Second
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdout, stderr, time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with what it has started
 	switch err := cmd.Run(); {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, fmt.Errorf("timed out after %s", keyTime)
+		return nil, fmt.Errorf("timed out after %s", keyCommandTimeout)
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // an agent that it has left behind
-		if words := strings.Join(strings.Fields(string(said.kept)), " "); words != "" {
-			return nil, fmt.Errorf("%w: %q", err, words)
+		if detail := strings.Join(strings.Fields(string(stderr.data)), " "); detail != "" {
+			return nil, fmt.Errorf("%w: %q", err, detail)
 		}
 		return nil, err
-	case out.more:
-		return nil, fmt.Errorf("output exceeds %d bytes", maxKeyText)
+	case stdout.truncated:
+		return nil, fmt.Errorf("output exceeds %d bytes", maxKeyStdout)
 	}
-	return out.kept, nil
+	return stdout.data, nil
 }
 
-// bounded keeps the beginning of what is written.
-type bounded struct {
-	most int
-	kept []byte
-	more bool
+// limitedBuffer keeps the beginning of what is written.
+type limitedBuffer struct {
+	limit     int
+	data      []byte
+	truncated bool
 }
 
 // Write implements io.Writer.
-func (b *bounded) Write(p []byte) (int, error) {
-	n := min(len(p), b.most-len(b.kept))
-	b.kept, b.more = append(b.kept, p[:n]...), b.more || n < len(p)
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	n := min(len(p), b.limit-len(b.data))
+	b.data, b.truncated = append(b.data, p[:n]...), b.truncated || n < len(p)
 	return len(p), nil
 }
 
-// keyAnswer is a line from the process of KeyWord. Any byte asks for one.
-type keyAnswer struct {
+// keyResponse is a line from the process of KeyHelperFlag. Any byte asks for one.
+type keyResponse struct {
 	Text  []byte
 	Error string
 }
@@ -72,23 +72,23 @@ type keyAnswer struct {
 // ServeKeyCommand is that process. It ends with its input, and so with its parent, and ends the command then.
 func ServeKeyCommand(command string, in io.Reader, out io.Writer) {
 	ctx, cancel := context.WithCancel(context.Background())
-	asked := make(chan struct{})
+	requests := make(chan struct{})
 	go func() {
-		defer close(asked)
+		defer close(requests)
 		defer cancel()
-		for one := make([]byte, 1); ; asked <- struct{}{} {
-			if _, err := io.ReadFull(in, one); err != nil {
+		for buf := make([]byte, 1); ; requests <- struct{}{} {
+			if _, err := io.ReadFull(in, buf); err != nil {
 				return
 			}
 		}
 	}()
-	for range asked {
-		text, err := runKeyCommand(ctx, command)
-		answer := keyAnswer{Text: text}
+	for range requests {
+		output, err := runKeyCommand(ctx, command)
+		resp := keyResponse{Text: output}
 		if err != nil {
-			answer.Error = err.Error()
+			resp.Error = err.Error()
 		}
-		if json.NewEncoder(out).Encode(answer) != nil {
+		if json.NewEncoder(out).Encode(resp) != nil {
 			return
 		}
 	}
@@ -99,35 +99,35 @@ type KeyProcess struct {
 	command string
 
 	mu      sync.Mutex // one question at a time
-	ask     *os.File
-	hear    *os.File
-	answers *json.Decoder
-	lost    error // why it answers no more
+	stdin   *os.File
+	stdout  *os.File
+	decoder *json.Decoder
+	err     error // why it answers no more
 }
 
-// StartKeyProcess starts this program again with KeyWord. Close it.
+// StartKeyProcess starts this program again with KeyHelperFlag. Close it.
 func StartKeyProcess(command string) (*KeyProcess, error) {
 	program, err := ownProgram()
 	if err != nil {
 		return nil, err
 	}
-	theirIn, ask, err := os.Pipe()
+	childStdin, stdin, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer theirIn.Close()
-	hear, theirOut, err := os.Pipe()
+	defer childStdin.Close()
+	stdout, childStdout, err := os.Pipe()
 	if err != nil {
-		return nil, errors.Join(err, ask.Close())
+		return nil, errors.Join(err, stdin.Close())
 	}
-	defer theirOut.Close()
+	defer childStdout.Close()
 	keepInherited()
-	cmd := &exec.Cmd{Path: program, Args: []string{"bsmtpd", KeyWord, command}, Stdin: theirIn, Stdout: theirOut, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	cmd := &exec.Cmd{Path: program, Args: []string{"bsmtpd", KeyHelperFlag, command}, Stdin: childStdin, Stdout: childStdout, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := withoutPrivileges(cmd.Start); err != nil {
-		return nil, errors.Join(err, ask.Close(), hear.Close())
+		return nil, errors.Join(err, stdin.Close(), stdout.Close())
 	}
 	go cmd.Wait() // no zombie stays
-	return &KeyProcess{command: command, ask: ask, hear: hear, answers: json.NewDecoder(hear)}, nil
+	return &KeyProcess{command: command, stdin: stdin, stdout: stdout, decoder: json.NewDecoder(stdout)}, nil
 }
 
 // Run is Host.KeyCommand. p may be nil: the server was started without a command.
@@ -137,36 +137,36 @@ func (p *KeyProcess) Run(command string) ([]byte, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var answer keyAnswer
-	if p.lost == nil {
-		p.hear.SetReadDeadline(time.Now().Add(2 * keyTime))
-		if _, p.lost = p.ask.Write([]byte{'\n'}); p.lost == nil {
-			p.lost = p.answers.Decode(&answer)
+	var resp keyResponse
+	if p.err == nil {
+		p.stdout.SetReadDeadline(time.Now().Add(2 * keyCommandTimeout))
+		if _, p.err = p.stdin.Write([]byte{'\n'}); p.err == nil {
+			p.err = p.decoder.Decode(&resp)
 		}
 	}
 	switch {
-	case p.lost != nil:
-		return nil, fmt.Errorf("the key helper process is not responding (%w); restart the server", p.lost)
-	case answer.Error != "":
-		return nil, errors.New(answer.Error)
+	case p.err != nil:
+		return nil, fmt.Errorf("the key helper process is not responding (%w); restart the server", p.err)
+	case resp.Error != "":
+		return nil, errors.New(resp.Error)
 	}
-	return answer.Text, nil
+	return resp.Text, nil
 }
 
 // Close lets the process end.
-func (p *KeyProcess) Close() error { return errors.Join(p.ask.Close(), p.hear.Close()) }
+func (p *KeyProcess) Close() error { return errors.Join(p.stdin.Close(), p.stdout.Close()) }
 
-// Within reports whether a file stands in a directory or below it, also by way of links.
-func Within(dir, name string) bool {
-	real := func(name string) string {
-		if linked, err := filepath.EvalSymlinks(name); err == nil {
-			name = linked
+// IsInDir reports whether a file stands in a directory or below it, also by way of links.
+func IsInDir(dir, name string) bool {
+	resolve := func(name string) string {
+		if target, err := filepath.EvalSymlinks(name); err == nil {
+			name = target
 		}
-		if whole, err := filepath.Abs(name); err == nil {
-			name = whole
+		if abs, err := filepath.Abs(name); err == nil {
+			name = abs
 		}
 		return name
 	}
-	rest, err := filepath.Rel(real(dir), real(name))
-	return err == nil && filepath.IsLocal(rest)
+	rel, err := filepath.Rel(resolve(dir), resolve(name))
+	return err == nil && filepath.IsLocal(rel)
 }

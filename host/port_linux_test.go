@@ -25,11 +25,11 @@ func TestAPortIsChosenWhenTheOtherEndIsKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	late := 0
-	if cerr := raw.Control(func(fd uintptr) { late, err = unix.GetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT) }); cerr != nil || err != nil {
+	noPort := 0
+	if cerr := raw.Control(func(fd uintptr) { noPort, err = unix.GetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT) }); cerr != nil || err != nil {
 		t.Fatal(cerr, err)
 	}
-	if late != 1 {
+	if noPort != 1 {
 		t.Error("the port was taken for this address as a whole")
 	}
 	if from := c.LocalAddr().(*net.TCPAddr); from.IP.String() != "127.0.0.77" || from.Port == 0 {

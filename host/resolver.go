@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	udpBytes   = 1232 // what passes every network in one piece (RFC 9715)
-	maxAliases = 16   // CNAMEs that are followed in an answer
+	ednsBufferSize = 1232 // what passes every network in one piece (RFC 9715)
+	maxCNAMEs      = 16   // CNAMEs that are followed in an answer
 
-	// patience is how long an answer is first waited for. A question that was lost, as many are when
+	// firstQueryTimeout is how long an answer is first waited for. A question that was lost, as many are when
 	// thousands of queues begin, would cost the whole time that resolv.conf allows.
-	patience = time.Second
+	firstQueryTimeout = time.Second
 )
 
 // resolver asks the name servers of the machine's resolv.conf.
 type resolver struct {
-	files   names
+	files   resolverFiles
 	port    string   // of the servers
 	servers []string // with their ports; nil: those of the file
 
-	lately answers
+	cache dnsCache
 }
 
 var (
@@ -40,11 +40,11 @@ var (
 )
 
 func systemDNS() *resolver {
-	return &resolver{files: names{conf: resolvConf, hosts: hostsFile}, port: "53"}
+	return &resolver{files: resolverFiles{confPath: resolvConf, hostsPath: hostsFile}, port: "53"}
 }
 
-// DNSAt asks these name servers, and knows nothing of the machine's files.
-func DNSAt(servers []netip.AddrPort) DNS {
+// NewDNS asks these name servers, and knows nothing of the machine's files.
+func NewDNS(servers []netip.AddrPort) DNS {
 	r := &resolver{}
 	for _, s := range servers {
 		r.servers = append(r.servers, s.String())
@@ -52,8 +52,8 @@ func DNSAt(servers []netip.AddrPort) DNS {
 	return r
 }
 
-// at is the name servers with their ports.
-func (r *resolver) at(conf dns.ClientConfig) (out []string) {
+// serverAddrs is the name servers with their ports.
+func (r *resolver) serverAddrs(conf dns.ClientConfig) (out []string) {
 	if r.servers != nil {
 		return r.servers
 	}
@@ -63,38 +63,38 @@ func (r *resolver) at(conf dns.ClientConfig) (out []string) {
 	return out
 }
 
-// found is what a question brought.
-type found struct {
+// lookupResult is what a question brought.
+type lookupResult struct {
 	records []dns.RR // of the type that was asked for
 	name    string   // whose records they are: the one that was asked for, or what it is an alias of
 	signed  bool
 }
 
 func (r *resolver) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
-	f, err := r.ask(ctx, domain, dns.TypeMX)
+	res, err := r.lookup(ctx, domain, dns.TypeMX)
 	if err != nil {
 		return nil, false, err
 	}
 	var out []*net.MX
-	for _, rr := range f.records {
+	for _, rr := range res.records {
 		mx := rr.(*dns.MX)
 		out = append(out, &net.MX{Host: mx.Mx, Pref: mx.Preference})
 	}
 	slices.SortStableFunc(out, func(a, b *net.MX) int { return cmp.Compare(a.Pref, b.Pref) })
-	return out, f.signed, nil
+	return out, res.signed, nil
 }
 
 // Addrs asks for both families at once. One that fails matters only where the other has
 // nothing: then nobody can say that the host has no address.
 func (r *resolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
-	if list := r.files.known(name); len(list) > 0 {
+	if list := r.files.lookupHost(name); len(list) > 0 {
 		return list, false, nil
 	}
-	var v4, v6 found
+	var v4, v6 lookupResult
 	var err4, err6 error
 	var wg sync.WaitGroup
-	wg.Go(func() { v4, err4 = r.ask(ctx, name, dns.TypeA) })
-	wg.Go(func() { v6, err6 = r.ask(ctx, name, dns.TypeAAAA) })
+	wg.Go(func() { v4, err4 = r.lookup(ctx, name, dns.TypeA) })
+	wg.Go(func() { v6, err6 = r.lookup(ctx, name, dns.TypeAAAA) })
 	wg.Wait()
 	var out []netip.Addr
 	for _, rr := range append(v4.records, v6.records...) {
@@ -122,9 +122,9 @@ func (r *resolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, 
 
 // Addrs4 implements DNS4.
 func (r *resolver) Addrs4(ctx context.Context, name string) ([]netip.Addr, error) {
-	f, err := r.ask(ctx, name, dns.TypeA)
+	res, err := r.lookup(ctx, name, dns.TypeA)
 	var out []netip.Addr
-	for _, rr := range f.records {
+	for _, rr := range res.records {
 		if a, ok := netip.AddrFromSlice(rr.(*dns.A).A.To4()); ok {
 			out = append(out, a)
 		}
@@ -133,29 +133,29 @@ func (r *resolver) Addrs4(ctx context.Context, name string) ([]netip.Addr, error
 }
 
 func (r *resolver) TXT(ctx context.Context, name string) ([]string, error) {
-	f, err := r.ask(ctx, name, dns.TypeTXT)
+	res, err := r.lookup(ctx, name, dns.TypeTXT)
 	var out []string
-	for _, rr := range f.records {
+	for _, rr := range res.records {
 		out = append(out, strings.Join(rr.(*dns.TXT).Txt, ""))
 	}
 	return out, err
 }
 
-func (r *resolver) Names(ctx context.Context, addr netip.Addr) ([]string, error) {
+func (r *resolver) PTR(ctx context.Context, addr netip.Addr) ([]string, error) {
 	name, err := dns.ReverseAddr(addr.Unmap().WithZone("").String())
 	if err != nil {
 		return nil, err
 	}
-	f, err := r.ask(ctx, name, dns.TypePTR)
+	res, err := r.lookup(ctx, name, dns.TypePTR)
 	var out []string
-	for _, rr := range f.records {
+	for _, rr := range res.records {
 		out = append(out, rr.(*dns.PTR).Ptr)
 	}
 	return out, err
 }
 
-// absolute is a name as it is asked for.
-func absolute(name string) (string, bool) {
+// toFQDN is a name as it is asked for.
+func toFQDN(name string) (string, bool) {
 	name = strings.TrimSuffix(name, ".")
 	if strings.ContainsFunc(name, func(r rune) bool { return r > 0x7f }) {
 		a, err := idna.Lookup.ToASCII(name)
@@ -171,74 +171,74 @@ func absolute(name string) (string, bool) {
 	return dns.Fqdn(name), ok
 }
 
-// ask asks the servers in turn: all of them for a moment, and then as often and as long as
+// lookup asks the servers in turn: all of them for a moment, and then as often and as long as
 // resolv.conf says. Only an answer that is certain ends it; a server that cannot tell is followed by
 // the next.
-func (r *resolver) ask(ctx context.Context, name string, kind uint16) (found, error) {
-	fqdn, ok := absolute(name)
+func (r *resolver) lookup(ctx context.Context, name string, qtype uint16) (lookupResult, error) {
+	fqdn, ok := toFQDN(name)
 	if !ok {
-		return found{}, NotFound(name, ErrNoName)
+		return lookupResult{}, NotFoundError(name, ErrNoName)
 	}
-	q := asked(fqdn, kind)
-	if f, ok := r.lately.get(q, time.Now()); ok {
-		return f, nil
+	key := newCacheKey(fqdn, qtype)
+	if res, ok := r.cache.get(key, time.Now()); ok {
+		return res, nil
 	}
 	conf := r.files.config()
-	var last error
-	limit := time.Duration(conf.Timeout) * time.Second
-	for try := range conf.Attempts + 1 {
-		wait := limit
-		if try == 0 {
-			wait = min(patience, limit)
+	var lastErr error
+	timeout := time.Duration(conf.Timeout) * time.Second
+	for attempt := range conf.Attempts + 1 {
+		wait := timeout
+		if attempt == 0 {
+			wait = min(firstQueryTimeout, timeout)
 		}
-		for _, server := range r.at(conf) {
-			m, err := exchange(ctx, server, fqdn, kind, wait)
+		for _, server := range r.serverAddrs(conf) {
+			m, err := exchange(ctx, server, fqdn, qtype, wait)
 			if ctx.Err() != nil {
-				return found{}, failed(name, ctx.Err())
+				return lookupResult{}, temporaryDNSError(name, ctx.Err())
 			}
 			if err != nil {
-				last = err
+				lastErr = err
 				continue
 			}
-			f, err := read(m, fqdn, kind)
+			res, err := parseResponse(m, fqdn, qtype)
 			if err != nil {
-				return f, NotFound(name, err)
+				return res, NotFoundError(name, err)
 			}
 			a, err := netip.ParseAddrPort(server)
-			f.signed = m.AuthenticatedData && err == nil && a.Addr().Unmap().IsLoopback()
-			r.lately.put(q, f, time.Now())
-			return f, nil
+			res.signed = m.AuthenticatedData && err == nil && a.Addr().Unmap().IsLoopback()
+			r.cache.put(key, res, time.Now())
+			return res, nil
 		}
 	}
-	return found{}, failed(name, last)
+	return lookupResult{}, temporaryDNSError(name, lastErr)
 }
 
-// failed is the error of a question that nobody has answered.
-func failed(name string, err error) error {
-	var n net.Error
-	late := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &n) && n.Timeout()
-	return &net.DNSError{Err: fmt.Sprint(plainWords(err)), UnwrapErr: err, Name: name, IsTimeout: late, IsTemporary: true}
+// temporaryDNSError is the error of a question that nobody has answered.
+func temporaryDNSError(name string, err error) error {
+	var netErr net.Error
+	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &netErr) && netErr.Timeout()
+	return &net.DNSError{Err: fmt.Sprint(describeError(err)), UnwrapErr: err, Name: name, IsTimeout: timedOut, IsTemporary: true}
 }
 
 // exchange asks one server: by UDP, and by TCP if the answer does not fit. A server that
 // does not know EDNS is asked without it.
-func exchange(ctx context.Context, server, fqdn string, kind uint16, limit time.Duration) (*dns.Msg, error) {
+func exchange(ctx context.Context, server, fqdn string, qtype uint16, timeout time.Duration) (*dns.Msg, error) {
 	q := new(dns.Msg)
-	q.SetQuestion(fqdn, kind)
+	q.SetQuestion(fqdn, qtype)
 	q.AuthenticatedData = true // "tell me whether it was signed" (RFC 6840 section 5.7)
-	q.SetEdns0(udpBytes, false)
-	m, err := send(ctx, "udp", server, q, limit)
+	q.SetEdns0(ednsBufferSize, false)
+	m, err := sendQuery(ctx, "udp", server, q, timeout)
 	if err == nil && (m.Rcode == dns.RcodeFormatError || m.Rcode == dns.RcodeNotImplemented || m.Rcode == dns.RcodeBadVers) {
 		q.Extra = nil
-		m, err = send(ctx, "udp", server, q, limit)
+		m, err = sendQuery(ctx, "udp", server, q, timeout)
 	}
 	if err == nil && m.Truncated {
-		m, err = send(ctx, "tcp", server, q, limit)
+		m, err = sendQuery(ctx, "tcp", server, q, timeout)
 	}
 	switch {
 	case err != nil:
 		return nil, err
-	case !m.Response || len(m.Question) != 1 || !strings.EqualFold(m.Question[0].Name, fqdn) || m.Question[0].Qtype != kind:
+	case !m.Response || len(m.Question) != 1 || !strings.EqualFold(m.Question[0].Name, fqdn) || m.Question[0].Qtype != qtype:
 		return nil, errors.New("the name server's response does not match the query")
 	case m.Truncated:
 		return nil, errors.New("the name server returned a truncated response")
@@ -250,10 +250,10 @@ func exchange(ctx context.Context, server, fqdn string, kind uint16, limit time.
 	return m, nil
 }
 
-func send(ctx context.Context, network, server string, q *dns.Msg, limit time.Duration) (*dns.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func sendQuery(ctx context.Context, network, server string, q *dns.Msg, timeout time.Duration) (*dns.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c := &dns.Client{Net: network, Timeout: limit}
+	c := &dns.Client{Net: network, Timeout: timeout}
 	conn, err := c.DialContext(ctx, server)
 	if err != nil {
 		return nil, err
@@ -267,31 +267,31 @@ func send(ctx context.Context, network, server string, q *dns.Msg, limit time.Du
 	return m, err
 }
 
-// read takes what belongs to the question out of an answer: the records of the name, or of
+// parseResponse takes what belongs to the question out of an answer: the records of the name, or of
 // the name that it is an alias of.
-func read(m *dns.Msg, fqdn string, kind uint16) (found, error) {
+func parseResponse(m *dns.Msg, fqdn string, qtype uint16) (lookupResult, error) {
 	name := fqdn
-	for range maxAliases {
+	for range maxCNAMEs {
 		i := slices.IndexFunc(m.Answer, func(rr dns.RR) bool {
-			_, alias := rr.(*dns.CNAME)
-			return alias && strings.EqualFold(rr.Header().Name, name)
+			_, isCNAME := rr.(*dns.CNAME)
+			return isCNAME && strings.EqualFold(rr.Header().Name, name)
 		})
-		if i < 0 || kind == dns.TypeCNAME { // who asks for an alias wants the record itself
+		if i < 0 || qtype == dns.TypeCNAME { // who asks for an alias wants the record itself
 			break
 		}
 		name = m.Answer[i].(*dns.CNAME).Target
 	}
-	f := found{name: name}
+	res := lookupResult{name: name}
 	for _, rr := range m.Answer {
-		if h := rr.Header(); h.Rrtype == kind && h.Class == dns.ClassINET && strings.EqualFold(h.Name, name) {
-			f.records = append(f.records, rr)
+		if h := rr.Header(); h.Rrtype == qtype && h.Class == dns.ClassINET && strings.EqualFold(h.Name, name) {
+			res.records = append(res.records, rr)
 		}
 	}
 	switch {
-	case len(f.records) > 0:
-		return f, nil
+	case len(res.records) > 0:
+		return res, nil
 	case m.Rcode == dns.RcodeNameError:
-		return f, ErrNoName
+		return res, ErrNoName
 	}
-	return f, ErrNoRecord
+	return res, ErrNoRecord
 }

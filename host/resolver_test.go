@@ -15,15 +15,15 @@ import (
 	"github.com/miekg/dns"
 )
 
-// nameServer is a name server on loopback, and a resolver whose machine's files name it.
-func nameServer(t *testing.T, answer func(network string, q dns.Question, m *dns.Msg)) *resolver {
+// startNameServer is a name server on loopback, and a resolver whose machine's files name it.
+func startNameServer(t *testing.T, handler func(network string, q dns.Question, m *dns.Msg)) *resolver {
 	t.Helper()
-	udp, tcp := onePort(t)
+	udp, tcp := listenUDPAndTCP(t)
 	serve := func(network string, s *dns.Server) {
 		s.Handler = dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 			m := new(dns.Msg).SetReply(q)
 			m.RecursionAvailable = true
-			answer(network, q.Question[0], m)
+			handler(network, q.Question[0], m)
 			if len(m.Question) > 0 { // else it is lost
 				w.WriteMsg(m)
 			}
@@ -37,11 +37,11 @@ func nameServer(t *testing.T, answer func(network string, q dns.Question, m *dns
 	serve("udp", &dns.Server{PacketConn: udp})
 	serve("tcp", &dns.Server{Listener: tcp})
 	dir := t.TempDir()
-	r := &resolver{files: names{conf: filepath.Join(dir, "resolv.conf"), hosts: filepath.Join(dir, "hosts")}}
+	r := &resolver{files: resolverFiles{confPath: filepath.Join(dir, "resolv.conf"), hostsPath: filepath.Join(dir, "hosts")}}
 	_, r.port, _ = net.SplitHostPort(udp.LocalAddr().String())
 	for path, text := range map[string]string{
-		r.files.conf:  "nameserver 127.0.0.1\nsearch corp.example\noptions timeout:30 attempts:1 ndots:5\n",
-		r.files.hosts: "192.0.2.7 Mail.Inside.Example mail # the old one\n2001:db8::7 mail\n",
+		r.files.confPath:  "nameserver 127.0.0.1\nsearch corp.example\noptions timeout:30 attempts:1 ndots:5\n",
+		r.files.hostsPath: "192.0.2.7 Mail.Inside.Example mail # the old one\n2001:db8::7 mail\n",
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -50,8 +50,8 @@ func nameServer(t *testing.T, answer func(network string, q dns.Question, m *dns
 	return r
 }
 
-// onePort is a port that is free for both.
-func onePort(t *testing.T) (net.PacketConn, net.Listener) {
+// listenUDPAndTCP is a port that is free for both.
+func listenUDPAndTCP(t *testing.T) (net.PacketConn, net.Listener) {
 	t.Helper()
 	for range 100 {
 		udp, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -67,7 +67,7 @@ func onePort(t *testing.T) (net.PacketConn, net.Listener) {
 	return nil, nil
 }
 
-func record(t *testing.T, text string) dns.RR {
+func parseRR(t *testing.T, text string) dns.RR {
 	rr, err := dns.NewRR(text)
 	if err != nil {
 		t.Error(err)
@@ -75,9 +75,9 @@ func record(t *testing.T, text string) dns.RR {
 	return rr
 }
 
-func TestAServerThatCannotTellIsNoAnswer(t *testing.T) {
+func TestServerFailureIsTemporary(t *testing.T) {
 	for _, code := range []int{dns.RcodeServerFailure, dns.RcodeRefused} {
-		r := nameServer(t, func(_ string, _ dns.Question, m *dns.Msg) { m.Rcode = code })
+		r := startNameServer(t, func(_ string, _ dns.Question, m *dns.Msg) { m.Rcode = code })
 		if _, _, err := r.MX(context.Background(), "customer.example"); err == nil || IsNotFound(err) {
 			t.Errorf("%s for MX: %v", dns.RcodeToString[code], err)
 		}
@@ -85,14 +85,14 @@ func TestAServerThatCannotTellIsNoAnswer(t *testing.T) {
 }
 
 // The machine's files allow one attempt of 30 seconds: a packet that gets lost must not cost that.
-func TestAQuestionThatWasLostIsAskedAgainSoon(t *testing.T) {
-	var asked atomic.Int32
-	r := nameServer(t, func(_ string, _ dns.Question, m *dns.Msg) {
-		if asked.Add(1) == 1 {
+func TestLostQueryIsRetriedEarly(t *testing.T) {
+	var queries atomic.Int32
+	r := startNameServer(t, func(_ string, _ dns.Question, m *dns.Msg) {
+		if queries.Add(1) == 1 {
 			m.Question = nil
 			return
 		}
-		m.Answer = []dns.RR{record(t, "customer.example. 300 IN MX 10 mail.customer.example.")}
+		m.Answer = []dns.RR{parseRR(t, "customer.example. 300 IN MX 10 mail.customer.example.")}
 	})
 	if mx, _, err := r.MX(context.Background(), "customer.example"); err != nil || len(mx) != 1 {
 		t.Errorf("%v, %v", mx, err)
@@ -101,7 +101,7 @@ func TestAQuestionThatWasLostIsAskedAgainSoon(t *testing.T) {
 
 func TestAFailureOfOneFamilyIsNotFinal(t *testing.T) {
 	for _, bad := range []uint16{dns.TypeA, dns.TypeAAAA} {
-		r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
 			if q.Qtype == bad {
 				m.Rcode = dns.RcodeServerFailure
 			}
@@ -113,9 +113,9 @@ func TestAFailureOfOneFamilyIsNotFinal(t *testing.T) {
 }
 
 func TestAWildcardOfASearchDomainGetsNothing(t *testing.T) {
-	r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
 		if strings.HasSuffix(q.Name, ".corp.example.") {
-			m.Answer = append(m.Answer, record(t, q.Name+" 60 IN MX 10 mail.corp.example."), record(t, q.Name+" 60 IN A 192.0.2.1"))
+			m.Answer = append(m.Answer, parseRR(t, q.Name+" 60 IN MX 10 mail.corp.example."), parseRR(t, q.Name+" 60 IN A 192.0.2.1"))
 			return
 		}
 		m.Rcode = dns.RcodeNameError
@@ -130,22 +130,22 @@ func TestAWildcardOfASearchDomainGetsNothing(t *testing.T) {
 	}
 }
 
-func TestNoNameAndNoRecordAreToldApart(t *testing.T) {
-	r := nameServer(t, func(string, dns.Question, *dns.Msg) {})
+func TestNoRecordDiffersFromNoName(t *testing.T) {
+	r := startNameServer(t, func(string, dns.Question, *dns.Msg) {})
 	if _, _, err := r.MX(context.Background(), "customer.example"); !errors.Is(err, ErrNoRecord) || !IsNotFound(err) {
 		t.Error(err)
 	}
 }
 
 func TestAnAnswerTooLongForUDPComesByTCP(t *testing.T) {
-	r := nameServer(t, func(network string, q dns.Question, m *dns.Msg) {
+	r := startNameServer(t, func(network string, q dns.Question, m *dns.Msg) {
 		if network == "udp" {
 			m.Truncated = true
-			m.Answer = []dns.RR{record(t, q.Name+" 60 IN MX 99 part.example.")}
+			m.Answer = []dns.RR{parseRR(t, q.Name+" 60 IN MX 99 part.example.")}
 			return
 		}
 		for i := range 60 {
-			m.Answer = append(m.Answer, record(t, fmt.Sprintf("%s 60 IN MX %d a-long-name-of-a-server-%d.example.", q.Name, 60-i, i)))
+			m.Answer = append(m.Answer, parseRR(t, fmt.Sprintf("%s 60 IN MX %d a-long-name-of-a-server-%d.example.", q.Name, 60-i, i)))
 		}
 	})
 	mx, _, err := r.MX(context.Background(), "customer.example")
@@ -154,17 +154,17 @@ func TestAnAnswerTooLongForUDPComesByTCP(t *testing.T) {
 	}
 }
 
-func TestADomainThatTakesNoMailSaysSo(t *testing.T) {
-	r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
-		m.Answer = []dns.RR{record(t, q.Name+" 60 IN MX 0 .")}
+func TestNullMX(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		m.Answer = []dns.RR{parseRR(t, q.Name+" 60 IN MX 0 .")}
 	})
 	if mx, _, err := r.MX(context.Background(), "customer.example"); err != nil || len(mx) != 1 || mx[0].Host != "." {
 		t.Fatal(mx, err)
 	}
 }
 
-func TestTheMachinesOwnNamesAreAskedOfNobody(t *testing.T) {
-	r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+func TestHostsFileNamesSkipDNS(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
 		t.Errorf("asked for %s", q.Name)
 	})
 	for name, want := range map[string]string{
@@ -181,10 +181,10 @@ func TestTheMachinesOwnNamesAreAskedOfNobody(t *testing.T) {
 }
 
 func TestAnAliasIsFollowed(t *testing.T) {
-	r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
-		m.Answer = []dns.RR{record(t, q.Name+" 60 IN CNAME real.example.")}
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		m.Answer = []dns.RR{parseRR(t, q.Name+" 60 IN CNAME real.example.")}
 		if q.Qtype == dns.TypeA {
-			m.Answer = append(m.Answer, record(t, "other.example. 60 IN A 192.0.2.8"), record(t, "real.example. 60 IN A 192.0.2.9"))
+			m.Answer = append(m.Answer, parseRR(t, "other.example. 60 IN A 192.0.2.8"), parseRR(t, "real.example. 60 IN A 192.0.2.9"))
 		}
 	})
 	if a, _, err := r.Addrs(context.Background(), "www.example"); err != nil || len(a) != 1 || a[0] != netip.MustParseAddr("192.0.2.9") {
@@ -192,16 +192,16 @@ func TestAnAliasIsFollowed(t *testing.T) {
 	}
 }
 
-func TestTheKeyOfAServerIsFoundBehindItsAlias(t *testing.T) {
-	r := nameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+func TestTLSAFollowsCNAME(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
 		m.AuthenticatedData = q.Qtype != dns.TypeA
 		switch {
 		case q.Qtype == dns.TypeTLSA && q.Name == "_25._tcp.mx.customer.example.":
-			m.Answer = []dns.RR{record(t, q.Name+" 60 IN CNAME keys.host.example."), record(t, "keys.host.example. 60 IN TLSA 3 1 1 0a0b")}
+			m.Answer = []dns.RR{parseRR(t, q.Name+" 60 IN CNAME keys.host.example."), parseRR(t, "keys.host.example. 60 IN TLSA 3 1 1 0a0b")}
 		case q.Name == "mx.customer.example.":
-			m.Answer = []dns.RR{record(t, q.Name+" 60 IN CNAME mail.host.example.")}
+			m.Answer = []dns.RR{parseRR(t, q.Name+" 60 IN CNAME mail.host.example.")}
 			if q.Qtype == dns.TypeA {
-				m.Answer = append(m.Answer, record(t, "mail.host.example. 60 IN A 192.0.2.9"))
+				m.Answer = append(m.Answer, parseRR(t, "mail.host.example. 60 IN A 192.0.2.9"))
 			}
 		}
 	})
@@ -210,10 +210,10 @@ func TestTheKeyOfAServerIsFoundBehindItsAlias(t *testing.T) {
 	if err != nil || !signed || len(keys) != 1 || keys[0].Usage != 3 || string(keys[0].Data) != "\x0a\x0b" {
 		t.Errorf("keys %v, signed %v, %v", keys, signed, err)
 	}
-	if name, signed, err := r.Alias(ctx, "mx.customer.example"); name != "mail.host.example" || !signed || err != nil {
+	if name, signed, err := r.CNAME(ctx, "mx.customer.example"); name != "mail.host.example" || !signed || err != nil {
 		t.Errorf("the alias leads to %q, signed %v, %v", name, signed, err)
 	}
-	if name, _, err := r.Alias(ctx, "mail.host.example"); name != "mail.host.example" || err != nil {
+	if name, _, err := r.CNAME(ctx, "mail.host.example"); name != "mail.host.example" || err != nil {
 		t.Errorf("no alias: %q, %v", name, err)
 	}
 }

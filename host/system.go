@@ -24,21 +24,21 @@ func System() Host {
 		Net:  systemNet{},
 		DNS:  systemDNS(),
 		FS:   systemFS{vfs.Default},
-		Name: systemName,
-		OpenFiles: func() uint64 {
+		Name: systemHostname,
+		MaxOpenFiles: func() uint64 {
 			var r unix.Rlimit
 			if unix.Getrlimit(unix.RLIMIT_NOFILE, &r) != nil {
 				return 0
 			}
 			return uint64(r.Cur) // FreeBSD has it with a sign
 		},
-		Cell:       systemCells(),
-		KeyCommand: func(command string) ([]byte, error) { return runKeyCommand(context.Background(), command) },
-		Rand:       func(string) *rand.Rand { return rand.New(strong{}) },
+		StartWorker: newWorkerStarter(),
+		KeyCommand:  func(command string) ([]byte, error) { return runKeyCommand(context.Background(), command) },
+		Rand:        func(string) *rand.Rand { return rand.New(cryptoSource{}) },
 	}
 }
 
-func systemName() string {
+func systemHostname() string {
 	name, err := os.Hostname()
 	if err != nil || name == "" {
 		return "localhost"
@@ -46,18 +46,18 @@ func systemName() string {
 	return name
 }
 
-type strong struct{}
+type cryptoSource struct{}
 
 // Uint64 draws from the operating system; crypto/rand.Read never fails.
-func (strong) Uint64() uint64 {
+func (cryptoSource) Uint64() uint64 {
 	var b [8]byte
 	crand.Read(b[:])
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// NewRSA draws a key from the operating system. It is no part of a Host, for package rsa takes chance
+// GenerateRSAKey draws a key from the operating system. It is no part of a Host, for package rsa takes chance
 // from nobody else; a test gets the same keys each time by testing/cryptotest.
-func NewRSA(bits int) (*rsa.PrivateKey, error) { return rsa.GenerateKey(crand.Reader, bits) }
+func GenerateRSAKey(bits int) (*rsa.PrivateKey, error) { return rsa.GenerateKey(crand.Reader, bits) }
 
 type systemNet struct{}
 
@@ -96,18 +96,18 @@ func (systemFS) InodesFree(path string) (free, total uint64, err error) {
 	return uint64(st.Ffree), uint64(st.Files), nil
 }
 
-// OpenPlain looks at what it has opened: the name may mean something else by then.
-func (systemFS) OpenPlain(name string) (io.ReadCloser, error) {
+// OpenRegular looks at what it has opened: the name may mean something else by then.
+func (systemFS) OpenRegular(name string) (io.ReadCloser, error) {
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) { // a link, a socket
-		return nil, ErrNotPlain
+		return nil, ErrNotRegular
 	}
 	if err != nil {
 		return nil, err
 	}
 	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 		f.Close()
-		return nil, cmp.Or(err, ErrNotPlain)
+		return nil, cmp.Or(err, ErrNotRegular)
 	}
 	return f, nil
 }

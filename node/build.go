@@ -116,9 +116,9 @@ func (n *Node) buildDesks(b *building) error {
 		return err
 	}
 	b.failedLogins = &auth.FailureRecorder{Directory: cl.Directory(), Relay: cl.Relay(), Sessions: replicated{cl}.sessionsOf,
-		KnownAddress: func(login mail.Login, a netip.Addr) bool { return n.signin.AtHome(login, a) },
-		Record:       func(client relay.Client, r mail.Reply) { n.witness.Refused(client, r, "", "") }}
-	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: b.failedLogins.WrongPassword, Log: n.log, Metrics: n.reg})
+		IsKnownAddress: func(login mail.Login, a netip.Addr) bool { return n.signin.IsKnownAddress(login, a) },
+		Record:         func(client relay.Client, r mail.Reply) { n.witness.Refused(client, r, "", "") }}
+	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.fresh, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.New(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().OutboundBlock, Filter: n.filter, Sources: n.exitsOf, Log: n.log, Metrics: n.reg,
@@ -149,10 +149,10 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
 		Smarthost:  n.smarthost,
-		SignIn:     desk{n.signin, b.failedLogins.Rejected},
+		SignIn:     desk{n.signin, b.failedLogins.RecordRejection},
 		Grants:     n.signin,
 		Turn:       n.turn,
-		Turning:    turning{n.signin.Turning()},
+		Turning:    turning{n.signin.ForATRN()},
 		Denied:     n.witness.Refused,
 		Forwarding: n.forward,
 		Proofs:     n.access,

@@ -28,12 +28,12 @@ func (n *Node) confine() error {
 	return nil
 }
 
-func confinementOf(c *host.Confinement) *wire.Confinement { return (*wire.Confinement)(c) }
+func confinementOf(c *host.SandboxStatus) *wire.Confinement { return (*wire.Confinement)(c) }
 
 // unseen are warnings about files that the confinement has come to hide.
 func (n *Node) unseen() []string {
 	if c := n.confined.Load(); c == nil || !c.Landlock {
 		return nil
 	}
-	return append(n.opts.Config.Unseen(n.opts.Host.FS), host.UnseenNames(n.opts.Host.FS)...)
+	return append(n.opts.Config.Unseen(n.opts.Host.FS), host.ResolverFileWarnings(n.opts.Host.FS)...)
 }

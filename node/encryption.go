@@ -15,7 +15,7 @@ import (
 
 // NewKey draws a key, and gives its name and its line for a file.
 func NewKey(h host.Host) (name, line string) {
-	key, line := atrest.NewKey(host.Bytes(h.Rand("operator's key")))
+	key, line := atrest.NewKey(host.RandReader(h.Rand("operator's key")))
 	return key.Name(), line
 }
 
@@ -57,9 +57,9 @@ func (o *Options) reloadKeyConfig() (keysource.Config, error) {
 	if o.Source.FS != nil {
 		next, err := config.Load(o.Source)
 		if err == nil {
-			err = host.Outside(o.Host.FS, next.Node.Encryption.KeyFile)
+			err = host.CheckSandboxAccess(o.Host.FS, next.Node.Encryption.KeyFile)
 		}
-		if errors.Is(err, host.ErrOutside) {
+		if errors.Is(err, host.ErrOutsideSandbox) {
 			return keysource.Config{}, mail.Fail(mail.Conflict, err.Error())
 		}
 		if err != nil {

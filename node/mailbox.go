@@ -64,11 +64,11 @@ func (n *Node) leapUIDs(ctx context.Context) error {
 }
 
 // porter signs in those who come.
-type porter struct{ *auth.Desk }
+type porter struct{ *auth.Authenticator }
 
 var _ mailbox.SignIn = porter{}
 
 // Begin implements mailbox.SignIn.
 func (c porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
-	return c.Desk.Begin(ctx, mechanism, from)
+	return c.Authenticator.Begin(ctx, mechanism, from)
 }

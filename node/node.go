@@ -75,7 +75,7 @@ type Options struct {
 	Unlogged func() error // why the last lines of the log were lost; nil: nobody asks
 
 	// Confine is called when the ports are bound and the folders made; nil: the process is not the node's alone.
-	Confine func() (host.Confinement, error)
+	Confine func() (host.SandboxStatus, error)
 }
 
 // Node is one server: everything between the network and the disk.
@@ -93,7 +93,7 @@ type Node struct {
 	refusals  *recorder.Recorder
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
-	signin    *auth.Desk
+	signin    *auth.Authenticator
 	exits     *monitor.Keeper
 	srsMX     *forward.MXChecker
 	servers   *monitor.Customers
@@ -135,7 +135,7 @@ type Node struct {
 	needFactor atomic.Bool                   // the provider's people must have a second factor
 	issuer     *oidc.Issuer                  // who knows them elsewhere
 
-	confined atomic.Pointer[host.Confinement] // nil: nothing is known
+	confined atomic.Pointer[host.SandboxStatus] // nil: nothing is known
 
 	ready    atomic.Bool
 	begin    chan struct{} // closed when ready is set

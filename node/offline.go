@@ -20,7 +20,7 @@ import (
 
 // inData lets what is made in the data directory belong to whose that is.
 func inData(h host.Host, c config.Node) host.Host {
-	h.FS = host.Heir(h.FS, c.DataDir)
+	h.FS = host.InheritOwner(h.FS, c.DataDir)
 	return h
 }
 

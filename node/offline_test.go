@@ -14,7 +14,7 @@ import (
 // A restore in a script has nobody to tell how far it is, and nothing to go on with.
 func TestHalfABackupIsRefused(t *testing.T) {
 	disk := vfs.NewMem()
-	h := host.Host{FS: host.MadeFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
+	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	for _, text := range []string{"", "half of it"} {
 		if _, err := Restore(h, config.Node{DataDir: "/data", Name: "n1"}, strings.NewReader(text), nil); err == nil || !strings.Contains(err.Error(), "nothing was restored") {
 			t.Errorf("%q: %v", text, err)

@@ -29,8 +29,8 @@ func (n *Node) setPortal(c *portal.Config) {
 	if !c.Enabled {
 		c.OIDC.Issuer = ""
 	}
-	n.issuer.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, Secret: c.OIDC.Secret, Back: back,
-		Claim: c.OIDC.Claim, Operators: c.OIDC.Operators, Helpdesk: c.OIDC.Helpdesk})
+	n.issuer.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, ClientSecret: c.OIDC.Secret, RedirectURL: back,
+		GroupsClaim: c.OIDC.Claim, OperatorGroups: c.OIDC.Operators, HelpdeskGroups: c.OIDC.Helpdesk})
 }
 
 // voucher is the server that knows the provider's people, as the API asks it.
@@ -40,14 +40,14 @@ var _ identity.Issuer = voucher{}
 
 // Ask implements identity.Issuer.
 func (v voucher) Ask(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
-	out.URL, out.Keep, err = v.Issuer.Ask(ctx, a.Again)
+	out.URL, out.Keep, err = v.Issuer.AuthURL(ctx, a.Again)
 	return out, err
 }
 
 // Redeem implements identity.Issuer.
 func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.Vouched, error) {
 	p, err := v.Issuer.Redeem(ctx, a.Keep, a.State, a.Code)
-	out := identity.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.Authenticated}
+	out := identity.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.AuthTime}
 	switch {
 	case p.Operator:
 		out.Role = users.Operator

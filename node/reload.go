@@ -109,8 +109,8 @@ func (o *Options) fitted(c *config.Config) *config.Config {
 }
 
 func (o *Options) openFiles() uint64 {
-	if o.Host.OpenFiles == nil {
+	if o.Host.MaxOpenFiles == nil {
 		return 0
 	}
-	return o.Host.OpenFiles()
+	return o.Host.MaxOpenFiles()
 }

@@ -11,7 +11,7 @@ import (
 
 // desk is where customers sign in, as SMTP wants to see it.
 type desk struct {
-	*auth.Desk
+	*auth.Authenticator
 	turnedAway func(relay.Client, netip.Addr, error)
 }
 
@@ -19,7 +19,7 @@ var _ smtpd.SignIn = desk{}
 
 // Begin implements smtpd.SignIn.
 func (d desk) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.Exchange, error) {
-	x, err := d.Desk.Begin(ctx, mechanism, client)
+	x, err := d.Authenticator.Begin(ctx, mechanism, client)
 	if err != nil {
 		return nil, err
 	}

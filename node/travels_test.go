@@ -31,8 +31,8 @@ func (u unasked) MX(context.Context, string) ([]*net.MX, bool, error) { return n
 func (u unasked) Addrs(context.Context, string) ([]netip.Addr, bool, error) {
 	return nil, false, u.no()
 }
-func (u unasked) TXT(context.Context, string) ([]string, error)       { return nil, u.no() }
-func (u unasked) Names(context.Context, netip.Addr) ([]string, error) { return nil, u.no() }
+func (u unasked) TXT(context.Context, string) ([]string, error)     { return nil, u.no() }
+func (u unasked) PTR(context.Context, netip.Addr) ([]string, error) { return nil, u.no() }
 
 // DANE needs a resolver on this machine, and delivery.resolver names it: another one says of no key
 // that it is signed, and a server that shows the wrong certificate would get mail.

@@ -27,13 +27,13 @@ func (n *Node) openTurn() *etrn.Desk {
 }
 
 // turning signs in those who come.
-type turning struct{ auth.Turning }
+type turning struct{ auth.ATRNAuthenticator }
 
 var _ smtpd.SignIn = turning{}
 
 // Begin implements smtpd.SignIn.
 func (t turning) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.Exchange, error) {
-	return t.Turning.Begin(ctx, mechanism, client)
+	return t.ATRNAuthenticator.Begin(ctx, mechanism, client)
 }
 
 // reached says where customers find the relay. What only this machine reaches nobody is told.

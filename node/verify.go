@@ -33,6 +33,6 @@ func Salvage(h host.Host, c config.Node, to string, progress func(what string, d
 		return nil, err
 	}
 	h = inData(h, c)
-	h.FS = host.Heir(h.FS, to)
+	h.FS = host.InheritOwner(h.FS, to)
 	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Given: given, Progress: progress})
 }

@@ -62,7 +62,7 @@ func TestTheAddressLimitIsNotShownAsWrongCodes(t *testing.T) {
 	// Passwords above the length limit count without being hashed.
 	var guesses sync.WaitGroup
 	for i := range 40 {
-		guesses.Go(func() { h.browser().logIn("pieter", strings.Repeat("x", pwhash.MaxPassword+1+i)) })
+		guesses.Go(func() { h.browser().logIn("pieter", strings.Repeat("x", pwhash.MaxPasswordBytes+1+i)) })
 	}
 	guesses.Wait()
 	b.send("/login/code", "code", "000000").reads("/login/code", "Too many attempts from your IP address")

@@ -39,7 +39,7 @@ type disk struct {
 func newDisk() *disk { return diskOf(vfs.NewCrashableMem(), newLogDisk()) }
 
 func diskOf(mem *vfs.MemFS, log *logDisk) *disk {
-	return &disk{FS: host.MadeFS(mem), mem: mem, log: log}
+	return &disk{FS: host.MemFS(mem), mem: mem, log: log}
 }
 
 // inLog reports whether a file is one of the log's.

@@ -21,8 +21,8 @@ type DNS struct {
 }
 
 var (
-	_ host.DNS     = (*DNS)(nil)
-	_ host.DNSKeys = (*DNS)(nil)
+	_ host.DNS          = (*DNS)(nil)
+	_ host.DANEResolver = (*DNS)(nil)
 )
 
 // dnsLatency is how long an answer takes; dnsPatience how long one that does not
@@ -114,8 +114,8 @@ func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
 	return nil, notFound(name)
 }
 
-// Names implements host.DNS; there are none.
-func (d *DNS) Names(ctx context.Context, a netip.Addr) ([]string, error) {
+// PTR implements host.DNS; there are none.
+func (d *DNS) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 	if err := d.ask(ctx, a.String()); err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (d *DNS) SetTLSA(mx string, record host.TLSA) {
 	d.tlsa["_25._tcp."+mx] = []host.TLSA{record}
 }
 
-// TLSA implements host.DNSKeys.
+// TLSA implements host.DANEResolver.
 func (d *DNS) TLSA(ctx context.Context, name string) ([]host.TLSA, bool, error) {
 	if err := d.ask(ctx, name); err != nil {
 		return nil, false, err
@@ -145,7 +145,7 @@ func (d *DNS) TLSA(ctx context.Context, name string) ([]host.TLSA, bool, error) 
 	return nil, false, notFound(name)
 }
 
-// Alias implements host.DNSKeys. There are no CNAME records.
-func (d *DNS) Alias(ctx context.Context, name string) (string, bool, error) {
+// CNAME implements host.DANEResolver. There are no CNAME records.
+func (d *DNS) CNAME(ctx context.Context, name string) (string, bool, error) {
 	return name, false, d.ask(ctx, name)
 }

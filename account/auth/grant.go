@@ -16,19 +16,19 @@ import (
 const watchInterval = 5 * time.Second
 
 // Check is Authenticate for callers that keep nothing open.
-func (d *Desk) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
-	g, err := d.Authenticate(ctx, name, password, from)
+func (a *Authenticator) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
+	g, err := a.Authenticate(ctx, name, password, from)
 	return g.Client, err
 }
 
-// grant describes a login with the secret that find read. password is empty if the mechanism does not reveal it.
-func (d *Desk) grant(who *client, password string) credentials.Grant {
-	g := credentials.Grant{Client: who.Client, Set: who.set}
-	if who.account != nil {
-		g.Created = who.account.Created
+// newGrant describes a login with the secret that find read. password is empty if the mechanism does not reveal it.
+func (a *Authenticator) newGrant(id *identity, password string) credentials.Grant {
+	g := credentials.Grant{Client: id.Client, SetAt: id.setAt}
+	if id.account != nil {
+		g.AccountCreated = id.account.Created
 	}
-	if who.elsewhere() && d.set.Load().Radius.rechecks() {
-		g.Radius = credentials.Clear(password)
+	if id.lacksLocalHash() && a.settings.Load().Radius.recheckEnabled() {
+		g.RadiusPassword = credentials.Cleartext(password)
 	}
 	return g
 }
@@ -47,55 +47,55 @@ func errPasswordChanged() error {
 // session must end; the text is for the client. After any other error the caller defers the operation and keeps the session.
 //
 // It reads only local state, except when a RADIUS password is due for a recheck.
-func (d *Desk) Validate(ctx context.Context, g credentials.Grant) error {
-	a, err := d.deps.Directory.Account(g.Client.Login)
+func (a *Authenticator) Validate(ctx context.Context, g credentials.Grant) error {
+	account, err := a.deps.Directory.Account(g.Client.Login)
 	switch {
 	case err != nil:
 		return unavailable(err)
-	case a == nil || a.Created != g.Created:
+	case account == nil || account.Created != g.AccountCreated:
 		return mail.Fail(mail.Denied, "the account has been removed")
-	case a.Inactive != "":
+	case account.Inactive != "":
 		return mail.Fail(mail.Denied, "the account is disabled")
 	}
-	set, err := d.secretSet(g)
+	setAt, err := a.secretSetAt(g)
 	switch {
 	case err != nil:
 		return unavailable(err)
-	case set != g.Set:
+	case setAt != g.SetAt:
 		return errPasswordChanged()
-	case g.Radius != "":
-		return d.Recheck(ctx, g.Client.Login, g.Radius, time.Time{})
+	case g.RadiusPassword != "":
+		return a.Recheck(ctx, g.Client.Login, g.RadiusPassword, time.Time{})
 	}
 	return nil
 }
 
-// secretSet returns when the current secret of a grant's client was set, or 0 if it has no valid one.
+// secretSetAt returns when the current secret of a grant's client was set, or 0 if it has no valid one.
 // Rehashing a password does not change that time.
-func (d *Desk) secretSet(g credentials.Grant) (mail.Time, error) {
+func (a *Authenticator) secretSetAt(g credentials.Grant) (mail.Time, error) {
 	if g.ATRN {
-		t, err := d.deps.Secrets.Turning(g.Client.Login)
-		if t == nil || t.Of != g.Created {
+		t, err := a.deps.Secrets.ATRNSecret(g.Client.Login)
+		if t == nil || t.AccountCreated != g.AccountCreated {
 			return 0, err
 		}
-		return t.Set, nil
+		return t.SetAt, nil
 	}
-	s, err := d.deps.Secrets.Secret(g.Client)
-	if s == nil || s.Of != g.Created || s.Revoked != 0 {
+	s, err := a.deps.Secrets.Secret(g.Client)
+	if s == nil || s.AccountCreated != g.AccountCreated || s.Revoked != 0 {
 		return 0, err
 	}
-	return s.Set, nil
+	return s.SetAt, nil
 }
 
 // Watch validates a grant in the background, so that idle connections and long transfers end too. It calls revoked
 // at most once, with the error of Validate. stop ends the watch and waits for it; it may be called repeatedly.
-func (d *Desk) Watch(ctx context.Context, g credentials.Grant, revoked func(error)) (stop func()) {
+func (a *Authenticator) Watch(ctx context.Context, g credentials.Grant, onRevoked func(error)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for host.Sleep(ctx, watchInterval) == nil {
-			if err := d.Validate(ctx, g); mail.KindOf(err) == mail.Denied {
-				revoked(err)
+			if err := a.Validate(ctx, g); mail.KindOf(err) == mail.Denied {
+				onRevoked(err)
 				return
 			}
 		}

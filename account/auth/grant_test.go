@@ -20,50 +20,50 @@ import (
 
 const atrnSecret = "0123456789abcdef"
 
-func (w *world) login(name, password string) credentials.Grant {
-	w.t.Helper()
-	g, err := w.desk.Turning().check(w.t.Context(), name, password, home1)
+func (f *fixture) login(name, password string) credentials.Grant {
+	f.t.Helper()
+	g, err := f.auth.ForATRN().authenticate(f.t.Context(), name, password, customerAddr)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return g
 }
 
-func (w *world) wantValid(what string, g credentials.Grant, valid bool) {
-	w.t.Helper()
-	if err := w.desk.Validate(w.t.Context(), g); valid && err != nil || !valid && mail.KindOf(err) != mail.Denied {
-		w.t.Errorf("%s: Validate returned %v; want valid = %v", what, err, valid)
+func (f *fixture) wantValid(desc string, g credentials.Grant, valid bool) {
+	f.t.Helper()
+	if err := f.auth.Validate(f.t.Context(), g); valid && err != nil || !valid && mail.KindOf(err) != mail.Denied {
+		f.t.Errorf("%s: Validate returned %v; want valid = %v", desc, err, valid)
 	}
 }
 
 func TestAGrantEndsOnlyWithItsOwnCredential(t *testing.T) {
-	remove := func(c credentials.Remove) func(*world) { return func(w *world) { w.apply(c.Apply) } }
+	remove := func(c credentials.Remove) func(*fixture) { return func(f *fixture) { f.apply(c.Apply) } }
 	for name, c := range map[string]struct {
-		change                 func(*world)
+		change                 func(*fixture)
 		password, server, atrn bool // still valid
 	}{
-		"new password":     {func(w *world) { w.password("jansen", "goed 2") }, false, true, true},
+		"new password":     {func(f *fixture) { f.setPassword("jansen", "goed 2") }, false, true, true},
 		"password removed": {remove(credentials.Remove{Login: "jansen"}), false, true, true},
 		"server removed":   {remove(credentials.Remove{Login: "jansen", Server: "office"}), true, false, true},
-		"new ATRN secret":  {func(w *world) { w.keep("jansen", "", atrnSecret+"2") }, true, true, false},
-		"ATRN removed":     {remove(credentials.Remove{Login: "jansen", Turn: true}), true, true, false},
-		"account closed":   {func(w *world) { w.account("jansen", func(a *directory.Account) { a.Inactive = "unpaid" }) }, false, false, false},
-		"account edited":   {func(w *world) { w.account("jansen", func(a *directory.Account) { a.Quota = 1 << 30 }) }, true, true, true},
-		"password rehashed": {func(w *world) {
-			s, _ := w.desk.deps.Secrets.Secret(relay.Client{Login: "jansen"})
-			w.apply(credentials.Renew{Login: "jansen", Was: s.Hash, Hash: pwhash.Hash("$other$form")}.Apply)
+		"new ATRN secret":  {func(f *fixture) { f.putSecret("jansen", "", atrnSecret+"2") }, true, true, false},
+		"ATRN removed":     {remove(credentials.Remove{Login: "jansen", ATRN: true}), true, true, false},
+		"account closed":   {func(f *fixture) { f.putAccount("jansen", func(a *directory.Account) { a.Inactive = "unpaid" }) }, false, false, false},
+		"account edited":   {func(f *fixture) { f.putAccount("jansen", func(a *directory.Account) { a.Quota = 1 << 30 }) }, true, true, true},
+		"password rehashed": {func(f *fixture) {
+			s, _ := f.auth.deps.Secrets.Secret(relay.Client{Login: "jansen"})
+			f.apply(credentials.Renew{Login: "jansen", OldHash: s.Hash, Hash: pwhash.Hash("$other$form")}.Apply)
 		}, true, true, true},
 	} {
-		in(t, func(w *world) {
-			w.password("jansen", "goed 1")
-			w.password("jansen/office", "goed office")
-			w.keep("jansen", "", atrnSecret)
-			password, server, atrn := w.login("jansen", "goed 1"), w.login("jansen/office", "goed office"), w.login("jansen", atrnSecret)
+		withFixture(t, func(f *fixture) {
+			f.setPassword("jansen", "goed 1")
+			f.setPassword("jansen/office", "goed office")
+			f.putSecret("jansen", "", atrnSecret)
+			password, server, atrn := f.login("jansen", "goed 1"), f.login("jansen/office", "goed office"), f.login("jansen", atrnSecret)
 			time.Sleep(time.Second)
-			c.change(w)
-			w.wantValid(name+", password", password, c.password)
-			w.wantValid(name+", sending account", server, c.server)
-			w.wantValid(name+", ATRN", atrn, c.atrn)
+			c.change(f)
+			f.wantValid(name+", password", password, c.password)
+			f.wantValid(name+", sending account", server, c.server)
+			f.wantValid(name+", ATRN", atrn, c.atrn)
 		})
 	}
 }
@@ -82,51 +82,51 @@ func (r flakyReader) Get(key []byte) ([]byte, error) {
 }
 
 func TestAWatchSurvivesReadErrorsAndReportsRevocation(t *testing.T) {
-	in(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		var broken, revoked atomic.Bool
-		w.desk.deps.Secrets.R = flakyReader{w.rows, &broken}
-		w.password("jansen", "goed 1")
-		defer w.desk.Watch(w.t.Context(), w.login("jansen", "goed 1"), func(error) { revoked.Store(true) })()
+		f.auth.deps.Secrets.R = flakyReader{f.store, &broken}
+		f.setPassword("jansen", "goed 1")
+		defer f.auth.Watch(f.t.Context(), f.login("jansen", "goed 1"), func(error) { revoked.Store(true) })()
 		broken.Store(true)
 		if time.Sleep(time.Minute + time.Second); revoked.Load() {
-			w.t.Error("a read error ended the session")
+			f.t.Error("a read error ended the session")
 		}
 		broken.Store(false)
-		w.password("jansen", "goed 2")
+		f.setPassword("jansen", "goed 2")
 		if time.Sleep(watchInterval); !revoked.Load() {
-			w.t.Error("the session outlived its password")
+			f.t.Error("the session outlived its password")
 		}
 	})
 }
 
 func TestARevokedSecretFailsTemporarily(t *testing.T) {
-	in(t, func(w *world) {
-		w.password("jansen/office", "goed office")
-		g := w.login("jansen/office", "goed office")
-		w.apply(func(tx kv.Tx) error {
+	withFixture(t, func(f *fixture) {
+		f.setPassword("jansen/office", "goed office")
+		g := f.login("jansen/office", "goed office")
+		f.apply(func(tx kv.Tx) error {
 			_, err := credentials.RevokeIssued(tx, mail.At(time.Now()), "jansen", "")
 			return err
 		})
-		w.wantValid("revoked", g, false)
-		w.want("jansen/office", "goed office", home1, mail.Conflict.String()+": the secret of jansen/office was revoked")
-		w.want("jansen/office", "a guess", home1, mail.Denied.String())
+		f.wantValid("revoked", g, false)
+		f.wantLogin("jansen/office", "goed office", customerAddr, mail.Conflict.String()+": the secret of jansen/office was revoked")
+		f.wantLogin("jansen/office", "a guess", customerAddr, mail.Denied.String())
 	})
 }
 
-// radiusWorld has a RADIUS server that accepts the passwords in accepted, or gives no usable answer if that is nil.
-type radiusWorld struct {
-	*world
+// radiusFixture has a RADIUS server that accepts the passwords in accepted, or gives no usable answer if that is nil.
+type radiusFixture struct {
+	*fixture
 	accepted atomic.Pointer[map[string]bool]
 	requests atomic.Int64
 }
 
-func newRadiusWorld(t *testing.T, passwords ...string) *radiusWorld {
-	w := &radiusWorld{world: newWorld(t)}
-	w.accept(passwords...)
-	w.cfg.Radius.Timeout, w.cfg.Radius.Recheck = 30*time.Second, time.Hour
-	w.asksRadius(RadiusServer{Secret: "s3cret", Address: accessServer(t, func(p *radius.Packet) (*radius.Packet, bool) {
-		w.requests.Add(1)
-		switch accepted := w.accepted.Load(); {
+func newRadiusFixture(t *testing.T, passwords ...string) *radiusFixture {
+	f := &radiusFixture{fixture: newFixture(t)}
+	f.accept(passwords...)
+	f.cfg.Radius.Timeout, f.cfg.Radius.RecheckInterval = 30*time.Second, time.Hour
+	f.useRadius(RadiusServer{Secret: "s3cret", Address: startRadiusServer(t, func(p *radius.Packet) (*radius.Packet, bool) {
+		f.requests.Add(1)
+		switch accepted := f.accepted.Load(); {
 		case accepted == nil:
 			return p.Response(radius.CodeAccessChallenge), true
 		case (*accepted)[rfc2865.UserPassword_GetString(p)]:
@@ -134,93 +134,93 @@ func newRadiusWorld(t *testing.T, passwords ...string) *radiusWorld {
 		}
 		return p.Response(radius.CodeAccessReject), true
 	})})
-	return w
+	return f
 }
 
-func (w *radiusWorld) accept(passwords ...string) {
+func (f *radiusFixture) accept(passwords ...string) {
 	accepted := map[string]bool{}
 	for _, p := range passwords {
 		accepted[p] = true
 	}
-	w.accepted.Store(&accepted)
+	f.accepted.Store(&accepted)
 }
 
 // elapse ages the latest RADIUS answers.
-func (w *radiusWorld) elapse(d time.Duration) {
-	for _, e := range w.desk.rechecks.entries("jansen") {
-		e.asked = e.asked.Add(-d)
+func (f *radiusFixture) elapse(age time.Duration) {
+	for _, e := range f.auth.rechecks.entries("jansen") {
+		e.requestedAt = e.requestedAt.Add(-age)
 	}
 }
 
 func TestARadiusPasswordIsRecheckedAtTheIntervalButNotEndedByAnOutage(t *testing.T) {
-	w := newRadiusWorld(t, "old")
-	g := w.login("jansen", "old")
-	if w.wantValid("before the interval", g, true); w.requests.Load() != 1 {
-		t.Errorf("%d requests before the interval; want 1", w.requests.Load())
+	f := newRadiusFixture(t, "old")
+	g := f.login("jansen", "old")
+	if f.wantValid("before the interval", g, true); f.requests.Load() != 1 {
+		t.Errorf("%d requests before the interval; want 1", f.requests.Load())
 	}
-	w.accepted.Store(nil)
-	w.elapse(time.Hour)
-	w.wantValid("during an outage", g, true)
+	f.accepted.Store(nil)
+	f.elapse(time.Hour)
+	f.wantValid("during an outage", g, true)
 
-	w.accept("new")
-	w.elapse(recheckRetry)
-	w.wantValid("after the change", g, false)
-	before := w.requests.Load()
-	w.elapse(time.Hour)
-	if w.wantValid("later", g, false); w.requests.Load() != before {
+	f.accept("new")
+	f.elapse(recheckRetry)
+	f.wantValid("after the change", g, false)
+	before := f.requests.Load()
+	f.elapse(time.Hour)
+	if f.wantValid("later", g, false); f.requests.Load() != before {
 		t.Error("a rejected password was sent again")
 	}
-	w.want("jansen", "old", home1, mail.Denied.String()) // although the login cache has it
+	f.wantLogin("jansen", "old", customerAddr, mail.Denied.String()) // although the login cache has it
 }
 
 func TestALoginWithAnotherPasswordTriggersARecheck(t *testing.T) {
-	w := newRadiusWorld(t, "old", "phone")
-	old, phone := w.login("jansen", "old"), w.login("jansen", "phone")
-	w.wantValid("one of two passwords", old, true)
-	w.accept("new", "phone")
-	w.wantValid("the new password", w.login("jansen", "new"), true)
-	w.wantValid("the unchanged password", phone, true)
+	f := newRadiusFixture(t, "old", "phone")
+	old, phone := f.login("jansen", "old"), f.login("jansen", "phone")
+	f.wantValid("one of two passwords", old, true)
+	f.accept("new", "phone")
+	f.wantValid("the new password", f.login("jansen", "new"), true)
+	f.wantValid("the unchanged password", phone, true)
 
-	gone, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	w.desk.Validate(gone, old) // must not postpone the recheck
-	w.wantValid("the old password", old, false)
+	f.auth.Validate(canceled, old) // must not postpone the recheck
+	f.wantValid("the old password", old, false)
 }
 
 func TestAnEarlierRejectionDoesNotEndALaterSessionFromAnotherNode(t *testing.T) {
-	w := newRadiusWorld(t)
-	if err := w.desk.Recheck(t.Context(), "jansen", "restored", time.Now()); mail.KindOf(err) != mail.Denied {
+	f := newRadiusFixture(t)
+	if err := f.auth.Recheck(t.Context(), "jansen", "restored", time.Now()); mail.KindOf(err) != mail.Denied {
 		t.Fatalf("Recheck returned %v for a rejected password", err)
 	}
-	w.accept("restored")
-	w.elapse(time.Second)
-	if err := w.desk.Recheck(t.Context(), "jansen", "restored", time.Now()); err != nil {
+	f.accept("restored")
+	f.elapse(time.Second)
+	if err := f.auth.Recheck(t.Context(), "jansen", "restored", time.Now()); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestOneTimePasswordsAreNotKeptOrRechecked(t *testing.T) {
-	w := newRadiusWorld(t, "123456")
-	w.cfg.Radius.Recheck = 0
-	w.desk.SetConfig(w.cfg)
-	g := w.login("jansen", "123456")
-	w.accept("654321")
-	w.login("jansen", "654321")
-	if w.wantValid("a used code", g, true); g.Radius != "" || w.requests.Load() != 2 {
-		t.Errorf("the code was kept, or there were %d requests instead of 2", w.requests.Load())
+	f := newRadiusFixture(t, "123456")
+	f.cfg.Radius.RecheckInterval = 0
+	f.auth.SetConfig(f.cfg)
+	g := f.login("jansen", "123456")
+	f.accept("654321")
+	f.login("jansen", "654321")
+	if f.wantValid("a used code", g, true); g.RadiusPassword != "" || f.requests.Load() != 2 {
+		t.Errorf("the code was kept, or there were %d requests instead of 2", f.requests.Load())
 	}
 }
 
 func TestAReusedLoginDoesNotAcceptTheCachedRadiusPassword(t *testing.T) {
-	w := newRadiusWorld(t, "former")
-	w.login("jansen", "former")
-	w.accept("new")
-	who, err := w.desk.find("jansen")
+	f := newRadiusFixture(t, "former")
+	f.login("jansen", "former")
+	f.accept("new")
+	id, err := f.auth.lookup("jansen")
 	if err != nil {
 		t.Fatal(err)
 	}
-	who.account.Created++
-	if err := w.desk.judge(t.Context(), &who, "former", home1); mail.KindOf(err) != mail.Denied {
+	id.account.Created++
+	if err := f.auth.checkPassword(t.Context(), &id, "former", customerAddr); mail.KindOf(err) != mail.Denied {
 		t.Errorf("the former customer's password gave %v", err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// accessServer answers Access-Requests as a test says.
-func accessServer(t *testing.T, answer func(p *radius.Packet) (reply *radius.Packet, sign bool)) string {
+// startRadiusServer answers Access-Requests as a test says.
+func startRadiusServer(t *testing.T, handler func(p *radius.Packet) (reply *radius.Packet, sign bool)) string {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -32,18 +32,18 @@ func accessServer(t *testing.T, answer func(p *radius.Packet) (reply *radius.Pac
 				return
 			}
 			p, err := radius.Parse(buf[:n], []byte("s3cret"))
-			if err != nil || authentic(buf[:n], []byte("s3cret"), buf[:n], true) != nil {
+			if err != nil || checkMessageAuthenticator(buf[:n], []byte("s3cret"), buf[:n], true) != nil {
 				t.Errorf("a request is not as it should be: %v", err)
 				continue
 			}
-			reply, sign := answer(p)
+			reply, sign := handler(p)
 			if reply == nil {
 				continue
 			}
 			if sign {
 				reply.Add(messageAuthenticator, make([]byte, 16))
 				b, _ := reply.MarshalBinary() // with the authenticator of the request
-				reply.Set(messageAuthenticator, signed(b, []byte("s3cret")))
+				reply.Set(messageAuthenticator, signPacket(b, []byte("s3cret")))
 			}
 			if b, err := reply.Encode(); err == nil {
 				conn.WriteTo(b, from)
@@ -53,30 +53,30 @@ func accessServer(t *testing.T, answer func(p *radius.Packet) (reply *radius.Pac
 	return conn.LocalAddr().String()
 }
 
-func (w *world) asksRadius(servers ...RadiusServer) {
-	w.cfg.Radius.Servers, w.cfg.Radius.Realm = servers, "@adsl"
-	w.desk.SetConfig(w.cfg)
+func (f *fixture) useRadius(servers ...RadiusServer) {
+	f.cfg.Radius.Servers, f.cfg.Radius.Realm = servers, "@adsl"
+	f.auth.SetConfig(f.cfg)
 }
 
-func honest(p *radius.Packet) (*radius.Packet, bool) {
+func defaultRadiusHandler(p *radius.Packet) (*radius.Packet, bool) {
 	if rfc2865.UserName_GetString(p) == "jansen@adsl" && rfc2865.UserPassword_GetString(p) == "goed zo" {
 		return p.Response(radius.CodeAccessAccept), true
 	}
 	return p.Response(radius.CodeAccessReject), true
 }
 
-func TestRadiusKnowsThePasswordsThatAreNotHere(t *testing.T) {
-	w := newWorld(t)
-	w.account("piet")
-	w.password("piet", "goed hier")
-	w.cfg.Radius.Authenticator = true
-	w.cfg.Radius.Timeout = 10 * time.Second
-	w.asksRadius(RadiusServer{Address: accessServer(t, honest), Secret: "s3cret"})
-	w.want("jansen@provider.example", "goed zo", home1, "jansen")
-	w.want("jansen", "fout", home1, "denied")
-	w.want("jansen", strings.Repeat("x", 200), home1, "denied")
-	w.want("piet", "goed hier", home1, "piet")
-	w.want("piet", "goed zo", home1, "denied") // has one here, so nobody else is asked
+func TestRadiusVerifiesAccountsWithoutLocalPassword(t *testing.T) {
+	f := newFixture(t)
+	f.putAccount("piet")
+	f.setPassword("piet", "goed hier")
+	f.cfg.Radius.RequireAuthenticator = true
+	f.cfg.Radius.Timeout = 10 * time.Second
+	f.useRadius(RadiusServer{Address: startRadiusServer(t, defaultRadiusHandler), Secret: "s3cret"})
+	f.wantLogin("jansen@provider.example", "goed zo", customerAddr, "jansen")
+	f.wantLogin("jansen", "fout", customerAddr, "denied")
+	f.wantLogin("jansen", strings.Repeat("x", 200), customerAddr, "denied")
+	f.wantLogin("piet", "goed hier", customerAddr, "piet")
+	f.wantLogin("piet", "goed zo", customerAddr, "denied") // has one here, so nobody else is asked
 }
 
 // Silence, and answers that nobody may believe, say nothing of the password.
@@ -88,40 +88,40 @@ func TestASilentRadiusServerIsNoWrongPassword(t *testing.T) {
 		return r, false
 	}
 	unsigned := func(p *radius.Packet) (*radius.Packet, bool) { return p.Response(radius.CodeAccessAccept), false }
-	for what, answer := range map[string]func(*radius.Packet) (*radius.Packet, bool){"silent": silent, "forged": forged, "unsigned": unsigned} {
-		w := newWorld(t)
-		w.cfg.Radius.Authenticator = true
-		w.asksRadius(RadiusServer{Address: accessServer(t, answer), Secret: "s3cret"})
-		if got := w.asks("jansen", "goed zo", home1); !strings.HasPrefix(got, mail.Unavailable.String()) {
-			t.Errorf("a %s server: %s", what, got)
+	for name, handler := range map[string]func(*radius.Packet) (*radius.Packet, bool){"silent": silent, "forged": forged, "unsigned": unsigned} {
+		f := newFixture(t)
+		f.cfg.Radius.RequireAuthenticator = true
+		f.useRadius(RadiusServer{Address: startRadiusServer(t, handler), Secret: "s3cret"})
+		if got := f.tryLogin("jansen", "goed zo", customerAddr); !strings.HasPrefix(got, mail.Unavailable.String()) {
+			t.Errorf("a %s server: %s", name, got)
 		}
-		if what == "unsigned" {
-			w.cfg.Radius.Authenticator, w.cfg.Radius.Timeout = false, 10*time.Second
-			w.desk.SetConfig(w.cfg)
-			w.want("jansen", "goed zo", home1, "jansen")
+		if name == "unsigned" {
+			f.cfg.Radius.RequireAuthenticator, f.cfg.Radius.Timeout = false, 10*time.Second
+			f.auth.SetConfig(f.cfg)
+			f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 		}
 	}
 }
 
 func TestTheNextRadiusServerIsAsked(t *testing.T) {
-	w := newWorld(t)
-	asked := make(chan bool, 100)
-	dead := accessServer(t, func(*radius.Packet) (*radius.Packet, bool) { asked <- true; return nil, false })
-	w.cfg.Remember = 0
-	w.asksRadius(RadiusServer{Address: dead, Secret: "s3cret"}, RadiusServer{Address: accessServer(t, honest), Secret: "s3cret"})
-	w.cfg.Radius.Timeout = time.Second
-	w.desk.SetConfig(w.cfg)
+	f := newFixture(t)
+	requests := make(chan bool, 100)
+	dead := startRadiusServer(t, func(*radius.Packet) (*radius.Packet, bool) { requests <- true; return nil, false })
+	f.cfg.CacheTTL = 0
+	f.useRadius(RadiusServer{Address: dead, Secret: "s3cret"}, RadiusServer{Address: startRadiusServer(t, defaultRadiusHandler), Secret: "s3cret"})
+	f.cfg.Radius.Timeout = time.Second
+	f.auth.SetConfig(f.cfg)
 	for range 5 {
-		w.want("jansen", "goed zo", home1, "jansen")
+		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 	}
-	if n := len(asked); n > radiusTries {
+	if n := len(requests); n > radiusTries {
 		t.Errorf("the silent server was asked %d times, want it asked last after the first login", n)
 	}
 }
 
 // Access servers lock a line after a few wrong passwords, and a mail program tries its old one all day.
-func TestAPasswordWithAccentsCostsFewQuestions(t *testing.T) {
-	latin := func(s string) string {
+func TestAccentedPasswordNeedsFewRequests(t *testing.T) {
+	toWindows1252 := func(s string) string {
 		s, err := charmap.Windows1252.NewEncoder().String(s)
 		if err != nil {
 			t.Fatal(err)
@@ -129,37 +129,37 @@ func TestAPasswordWithAccentsCostsFewQuestions(t *testing.T) {
 		return s
 	}
 	const right, wrong = "Zürich, 5 €", "Genève, 5 €"
-	for there, known := range map[string]string{"UTF-8": right, "Windows": latin(right), "a Mac's letters": norm.NFD.String(right)} {
-		var asked atomic.Int32
-		w := newWorld(t)
-		w.cfg.Remember, w.cfg.Radius.Timeout = 0, 10*time.Second
-		w.asksRadius(RadiusServer{Secret: "s3cret", Address: accessServer(t, func(p *radius.Packet) (*radius.Packet, bool) {
-			asked.Add(1)
-			if rfc2865.UserPassword_GetString(p) == known {
+	for serverEncoding, stored := range map[string]string{"UTF-8": right, "Windows": toWindows1252(right), "a Mac's letters": norm.NFD.String(right)} {
+		var requests atomic.Int32
+		f := newFixture(t)
+		f.cfg.CacheTTL, f.cfg.Radius.Timeout = 0, 10*time.Second
+		f.useRadius(RadiusServer{Secret: "s3cret", Address: startRadiusServer(t, func(p *radius.Packet) (*radius.Packet, bool) {
+			requests.Add(1)
+			if rfc2865.UserPassword_GetString(p) == stored {
 				return p.Response(radius.CodeAccessAccept), true
 			}
 			return p.Response(radius.CodeAccessReject), true
 		})})
-		for _, one := range []struct {
+		for _, tc := range []struct {
 			program string
-			spelt   func(string) string
-		}{{"a telephone", strings.Clone}, {"an old Outlook", latin}, {"a Mac", norm.NFD.String}} {
-			program, spelt := one.program, one.spelt
-			if there == "a Mac's letters" && program != "a Mac" {
+			encode  func(string) string
+		}{{"a telephone", strings.Clone}, {"an old Outlook", toWindows1252}, {"a Mac", norm.NFD.String}} {
+			program, encode := tc.program, tc.encode
+			if serverEncoding == "a Mac's letters" && program != "a Mac" {
 				continue // only who types them so gets in, as ever
 			}
 			for try := range 2 {
-				asked.Store(0)
-				if _, err := w.desk.ask(t.Context(), "jansen", spelt(right), home1); err != nil {
-					t.Errorf("%s, with %s there: %v", program, there, err)
+				requests.Store(0)
+				if _, err := f.auth.checkLogin(t.Context(), "jansen", encode(right), customerAddr); err != nil {
+					t.Errorf("%s, with %s there: %v", program, serverEncoding, err)
 				}
-				if n := asked.Load(); n > 2 || try > 0 && n != 1 && there != "a Mac's letters" {
-					t.Errorf("%s, with %s there: a right password cost %d questions in round %d", program, there, n, try)
+				if n := requests.Load(); n > 2 || try > 0 && n != 1 && serverEncoding != "a Mac's letters" {
+					t.Errorf("%s, with %s there: a right password cost %d questions in round %d", program, serverEncoding, n, try)
 				}
 			}
-			asked.Store(0)
-			if _, err := w.desk.ask(t.Context(), "jansen", spelt(wrong+program), home1); err == nil || asked.Load() > 2 {
-				t.Errorf("%s, with %s there: a wrong password cost %d questions: %v", program, there, asked.Load(), err)
+			requests.Store(0)
+			if _, err := f.auth.checkLogin(t.Context(), "jansen", encode(wrong+program), customerAddr); err == nil || requests.Load() > 2 {
+				t.Errorf("%s, with %s there: a wrong password cost %d questions: %v", program, serverEncoding, requests.Load(), err)
 			}
 		}
 	}

@@ -14,70 +14,70 @@ import (
 
 // Limits of RADIUS rechecks.
 const (
-	maxRecheckAccounts  = 50_000           // in each generation of the table
-	maxRecheckPasswords = 8                // per account; the oldest is dropped
-	maxRechecks         = radiusTurns / 4  // concurrent ones, so that an outage leaves slots for logins
-	recheckRetry        = 30 * time.Second // after RADIUS did not answer
+	maxRecheckAccounts  = 50_000                // in each generation of the table
+	maxRecheckPasswords = 8                     // per account; the oldest is dropped
+	maxRechecks         = maxRadiusRequests / 4 // concurrent ones, so that an outage leaves slots for logins
+	recheckRetry        = 30 * time.Second      // after RADIUS did not answer
 )
 
-func (r *Radius) rechecks() bool { return r.Recheck > 0 && len(r.Servers) > 0 }
+func (r *RadiusConfig) recheckEnabled() bool { return r.RecheckInterval > 0 && len(r.Servers) > 0 }
 
 // recheckTable holds the latest RADIUS answer for each password that sessions on this node use. All sessions with
 // one password share its rechecks. A password that is not in the table is due, so eviction only costs a request.
 type recheckTable struct {
-	mu         sync.Mutex // guards the rest, and all entries
-	young, old map[mail.Login][]*recheckEntry
-	running    int
+	mu                sync.Mutex // guards the rest, and all entries
+	current, previous map[mail.Login][]*recheckEntry
+	running           int
 }
 
 type recheckEntry struct {
-	digest  proof
-	answer  answer
-	asked   time.Time     // start of the latest request; zero if the next one is due now
-	failed  bool          // that request got no answer
-	pending chan struct{} // closed when the running request ends; nil if there is none
+	digest      cacheKey
+	result      checkResult
+	requestedAt time.Time     // start of the latest request; zero if the next one is due now
+	failed      bool          // that request got no answer
+	pending     chan struct{} // closed when the running request ends; nil if there is none
 }
 
-func (e *recheckEntry) due(interval time.Duration) bool {
+func (e *recheckEntry) isDue(interval time.Duration) bool {
 	if e.failed {
 		interval = min(interval, recheckRetry)
 	}
-	return e.answer != wrong && (e.asked.IsZero() || time.Since(e.asked) >= interval)
+	return e.result != resultRejected && (e.requestedAt.IsZero() || time.Since(e.requestedAt) >= interval)
 }
 
 // entries returns an account's entries and keeps them in the young generation.
 func (t *recheckTable) entries(login mail.Login) []*recheckEntry {
-	all, ok := t.young[login]
-	if !ok && t.old[login] != nil {
-		all = t.old[login]
-		t.store(login, all)
+	entries, ok := t.current[login]
+	if !ok && t.previous[login] != nil {
+		entries = t.previous[login]
+		t.store(login, entries)
 	}
-	return all
+	return entries
 }
 
-func (t *recheckTable) store(login mail.Login, all []*recheckEntry) {
-	if t.young == nil || len(t.young) >= maxRecheckAccounts {
-		t.young, t.old = map[mail.Login][]*recheckEntry{}, t.young
+func (t *recheckTable) store(login mail.Login, entries []*recheckEntry) {
+	if t.current == nil || len(t.current) >= maxRecheckAccounts {
+		t.current, t.previous = map[mail.Login][]*recheckEntry{}, t.current
 	}
-	t.young[login] = all
+	t.current[login] = entries
 }
 
 // find returns a password's entry, or nil.
-func (t *recheckTable) find(login mail.Login, digest proof) *recheckEntry {
-	all := t.entries(login)
-	if i := slices.IndexFunc(all, func(e *recheckEntry) bool { return e.digest == digest }); i >= 0 {
-		return all[i]
+func (t *recheckTable) find(login mail.Login, digest cacheKey) *recheckEntry {
+	entries := t.entries(login)
+	if i := slices.IndexFunc(entries, func(e *recheckEntry) bool { return e.digest == digest }); i >= 0 {
+		return entries[i]
 	}
 	return nil
 }
 
 // ensure returns a password's entry, which it adds if necessary.
-func (t *recheckTable) ensure(login mail.Login, digest proof) *recheckEntry {
+func (t *recheckTable) ensure(login mail.Login, digest cacheKey) *recheckEntry {
 	e := t.find(login, digest)
 	if e == nil {
 		e = &recheckEntry{digest: digest}
-		all := append(t.entries(login), e)
-		t.store(login, all[max(0, len(all)-maxRecheckPasswords):])
+		entries := append(t.entries(login), e)
+		t.store(login, entries[max(0, len(entries)-maxRecheckPasswords):])
 	}
 	return e
 }
@@ -85,74 +85,74 @@ func (t *recheckTable) ensure(login mail.Login, digest proof) *recheckEntry {
 // accept records that RADIUS accepted a password. A new one makes the account's other passwords due. They are not
 // rejected outright, because RADIUS may accept several.
 func (t *recheckTable) accept(login mail.Login, e *recheckEntry) {
-	if e.answer != right {
+	if e.result != resultAccepted {
 		for _, other := range t.entries(login) {
 			if other != e {
-				other.asked = time.Time{}
+				other.requestedAt = time.Time{}
 			}
 		}
 	}
-	e.answer = right
+	e.result = resultAccepted
 }
 
-func (d *Desk) recheckDigest(login mail.Login, password string) proof {
-	h := hmac.New(sha256.New, d.memory.key)
-	h.Write([]byte(string(login) + "\x00" + written(password)))
-	return proof(h.Sum(nil))
+func (a *Authenticator) recheckDigest(login mail.Login, password string) cacheKey {
+	h := hmac.New(sha256.New, a.cache.hmacKey)
+	h.Write([]byte(string(login) + "\x00" + normalizePassword(password)))
+	return cacheKey(h.Sum(nil))
 }
 
-// askRadius verifies the password of a login, and applies the answer to the account's open sessions.
-func (d *Desk) askRadius(ctx context.Context, set *Radius, login mail.Login, password string) (bool, error) {
-	asked := time.Now()
-	yes, err := d.radius.knows(ctx, set, login, password)
-	if err != nil || !set.rechecks() {
-		return yes, err
+// verifyRadius verifies the password of a login, and applies the answer to the account's open sessions.
+func (a *Authenticator) verifyRadius(ctx context.Context, cfg *RadiusConfig, login mail.Login, password string) (bool, error) {
+	requestedAt := time.Now()
+	accepted, err := a.radius.verify(ctx, cfg, login, password)
+	if err != nil || !cfg.recheckEnabled() {
+		return accepted, err
 	}
-	t, digest := &d.rechecks, d.recheckDigest(login, password)
+	t, digest := &a.rechecks, a.recheckDigest(login, password)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if yes {
+	if accepted {
 		e := t.ensure(login, digest)
-		e.asked, e.failed = asked, false
+		e.requestedAt, e.failed = requestedAt, false
 		t.accept(login, e)
 	} else if e := t.find(login, digest); e != nil { // wrong guesses get no entry
-		e.answer, e.asked = wrong, asked
+		e.result, e.requestedAt = resultRejected, requestedAt
 	}
-	return yes, nil
+	return accepted, nil
 }
 
 // recheckRejected reports whether RADIUS has rejected a password since the login cache stored it as correct.
-func (d *Desk) recheckRejected(who *client, password string) bool {
-	if !who.elsewhere() {
+func (a *Authenticator) recheckRejected(id *identity, password string) bool {
+	if !id.lacksLocalHash() {
 		return false
 	}
-	t, digest := &d.rechecks, d.recheckDigest(who.Login, password)
+	t, digest := &a.rechecks, a.recheckDigest(id.Login, password)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.find(who.Login, digest)
-	return e != nil && e.answer == wrong
+	e := t.find(id.Login, digest)
+	return e != nil && e.result == resultRejected
 }
 
 // Recheck returns mail.Denied if RADIUS no longer accepts the password that opened a session. It sends a request only
 // when one is due, and returns nil if RADIUS does not answer. Its only other error is for the end of ctx.
 //
 // opened is the time of the login, if another node may have verified it. A rejection from before then does not count.
-func (d *Desk) Recheck(ctx context.Context, login mail.Login, password credentials.Clear, opened time.Time) error {
-	set := &d.set.Load().Radius
-	if !set.rechecks() {
+func (a *Authenticator) Recheck(ctx context.Context, login mail.Login, password credentials.Cleartext, loginTime time.Time) error {
+	cfg := &a.settings.Load().Radius
+	if !cfg.recheckEnabled() {
 		return nil
 	}
-	t, digest := &d.rechecks, d.recheckDigest(login, string(password))
-	for asked := false; ; asked = true {
+	t, digest := &a.rechecks, a.recheckDigest(login, string(password))
+	for attempted := false; ; attempted = true {
 		t.mu.Lock()
 		e := t.ensure(login, digest)
-		if !asked && e.answer == wrong && e.asked.Before(opened) {
-			e.answer, e.asked = unseen, time.Time{}
+		if !attempted && e.result == resultRejected && e.requestedAt.Before(loginTime) {
+			e.result, e.requestedAt = resultUnknown, time.Time{}
 		}
-		rejected, pending, outage := e.answer == wrong, e.pending, e.failed
-		start := pending == nil && e.due(set.Recheck) && t.running < maxRechecks && (!asked || e.asked.IsZero())
+		rejected, pending, outage := e.result == resultRejected, e.pending, e.failed
+		start := pending == nil && e.isDue(cfg.RecheckInterval) && t.running < maxRechecks && (!attempted || e.requestedAt.IsZero())
 		if start {
-			e.asked, e.pending = time.Now(), make(chan struct{})
+			e.requestedAt, e.pending = time.Now(), make(chan struct{})
 			t.running++
 		}
 		t.mu.Unlock()
@@ -160,7 +160,7 @@ func (d *Desk) Recheck(ctx context.Context, login mail.Login, password credentia
 		case rejected:
 			return errPasswordChanged()
 		case start:
-			d.recheck(ctx, set, login, password, e)
+			a.recheck(ctx, cfg, login, password, e)
 		case pending == nil || outage:
 			return nil
 		default:
@@ -176,22 +176,22 @@ func (d *Desk) Recheck(ctx context.Context, login mail.Login, password credentia
 }
 
 // recheck sends the request that Recheck has marked as pending, and records the result.
-func (d *Desk) recheck(ctx context.Context, set *Radius, login mail.Login, password credentials.Clear, e *recheckEntry) {
-	yes, err := d.radius.knows(ctx, set, login, string(password))
-	if err == nil && !yes {
-		d.deps.Log.Info("RADIUS no longer accepts a password; closing the sessions that used it", "account", string(login))
+func (a *Authenticator) recheck(ctx context.Context, cfg *RadiusConfig, login mail.Login, password credentials.Cleartext, e *recheckEntry) {
+	accepted, err := a.radius.verify(ctx, cfg, login, string(password))
+	if err == nil && !accepted {
+		a.deps.Log.Info("RADIUS no longer accepts a password; closing the sessions that used it", "account", string(login))
 	}
-	t := &d.rechecks
+	t := &a.rechecks
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case err == nil && yes:
+	case err == nil && accepted:
 		e.failed = false
 		t.accept(login, e)
 	case err == nil:
-		e.failed, e.answer = false, wrong
+		e.failed, e.result = false, resultRejected
 	case ctx.Err() != nil:
-		e.asked = time.Time{} // a client must not be able to postpone the recheck by disconnecting
+		e.requestedAt = time.Time{} // a client must not be able to postpone the recheck by disconnecting
 	default:
 		e.failed = true
 	}

@@ -23,7 +23,7 @@ func newSemaphores(size int) *semaphores {
 	return &semaphores{size: size, used: map[string]*semaphore{}}
 }
 
-// acquire waits for a token of key, in order of arrival. ctx comes from waitLimit.
+// acquire waits for a token of key, in order of arrival. ctx comes from withQueueTimeout.
 func (s *semaphores) acquire(ctx context.Context, key string) (release func(), err error) {
 	s.mu.Lock()
 	sem := s.used[key]
@@ -33,7 +33,7 @@ func (s *semaphores) acquire(ctx context.Context, key string) (release func(), e
 	}
 	sem.users++
 	s.mu.Unlock()
-	leave := func() {
+	unref := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if sem.users--; sem.users == 0 {
@@ -42,9 +42,9 @@ func (s *semaphores) acquire(ctx context.Context, key string) (release func(), e
 	}
 	select {
 	case sem.tokens <- struct{}{}:
-		return func() { <-sem.tokens; leave() }, nil
+		return func() { <-sem.tokens; unref() }, nil
 	case <-ctx.Done():
-		leave()
-		return nil, waitError(ctx)
+		unref()
+		return nil, queueError(ctx)
 	}
 }

@@ -105,7 +105,7 @@ func setRoute(r *Record, s string) (err error) {
 }
 
 func setFiltered(r *Record, s string) error {
-	yes, known := textfile.YesOrNo(s)
+	yes, known := textfile.ParseBool(s)
 	if !known {
 		return fmt.Errorf("%q is neither yes nor no", s)
 	}
@@ -162,7 +162,7 @@ func csvRow(rec Record) []string {
 // csvLayout describes the CSV form of a record type.
 type csvLayout[T any] struct {
 	schema textfile.Schema
-	warn   textfile.Warn
+	warn   textfile.WarnFunc
 
 	// parser returns the function that reads a row. at maps cells to schema.Names, and fields is the set of those present.
 	parser func(indexes []int, fields Fields) func(cells []string) (T, error)
@@ -172,7 +172,7 @@ type csvLayout[T any] struct {
 func readCSV[T any](r io.Reader, name string, layout csvLayout[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.With(layout.schema.Names[:1]))
+		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.MatchColumns(layout.schema.Names[:1]))
 		if errors.Is(err, io.EOF) {
 			return
 		}

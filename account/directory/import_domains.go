@@ -37,7 +37,7 @@ func (l RawLifetimes) fillMissing() RawLifetimes {
 type ExtraColumns struct {
 	Names []string
 	Check func(map[string]string) error
-	Warn  textfile.Warn // receives notices about unknown columns
+	Warn  textfile.WarnFunc // receives notices about unknown columns
 }
 
 func (e *ExtraColumns) check(values map[string]string) error {

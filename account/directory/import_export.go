@@ -72,7 +72,7 @@ func ReadRecords(r io.Reader, name string, format Format, extra ExtraColumns) it
 		}}
 		return readFile(r, name, format, layout, parse)
 	}
-	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
+	in := bufio.NewReaderSize(textfile.NewDecoder(r), 64<<10)
 	if isLegacyExport(in) {
 		return readJSON(in, name, func(line []byte) (Record, error) { return check(parseLegacyJSON(line, extra.Names)) })
 	}

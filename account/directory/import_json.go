@@ -124,7 +124,7 @@ func (s boolOrString) MarshalJSON() ([]byte, error) {
 // readJSON reads one object from each line, or those of a list or of several lines each, as
 // jq writes them.
 func readJSON[T any](r io.Reader, name string, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
-	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
+	in := bufio.NewReaderSize(textfile.NewDecoder(r), 64<<10)
 	for n := 1; ; n++ { // the first that is not white space stands within the buffer, or the file is none of ours
 		b, err := in.Peek(n)
 		switch {
@@ -183,7 +183,7 @@ func readJSONLines[T any](r io.Reader, name string, parse func(line []byte) (T, 
 func readJSONValues[T any](r io.Reader, name string, isArray bool, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		lines := &lineCounter{r: r}
-		budget := textfile.NewBudget(lines, MaxRecordBytes)
+		budget := textfile.NewRecordLimiter(lines, MaxRecordBytes)
 		dec := json.NewDecoder(budget)
 		var zero T
 		var err error
@@ -191,7 +191,7 @@ func readJSONValues[T any](r io.Reader, name string, isArray bool, parse func(ob
 			_, err = dec.Token()
 		}
 		for err == nil && dec.More() {
-			budget.Refill()
+			budget.Reset()
 			var object json.RawMessage
 			if err = dec.Decode(&object); err != nil {
 				break

@@ -136,7 +136,7 @@ const reasonPrefix = "inactive: "
 
 // formatReason writes why an account is inactive so that setInactive reads it back.
 func formatReason(reason string) string {
-	if _, known := textfile.YesOrNo(reason); reason != "" && (known || isStatusKeyword(reason) || isPlaceholder(reason) || strings.HasPrefix(reason, reasonPrefix)) {
+	if _, known := textfile.ParseBool(reason); reason != "" && (known || isStatusKeyword(reason) || isPlaceholder(reason) || strings.HasPrefix(reason, reasonPrefix)) {
 		return reasonPrefix + reason
 	}
 	return reason
@@ -160,7 +160,7 @@ func setInactive(r *Record, s string) error {
 		r.Account.Inactive = reason
 		return nil
 	}
-	yes, known := textfile.YesOrNo(s)
+	yes, known := textfile.ParseBool(s)
 	if isStatusKeyword(s) {
 		yes, known = strings.HasPrefix(strings.ToLower(s), "in"), true
 	}

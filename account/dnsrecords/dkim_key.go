@@ -19,7 +19,7 @@ const keyBits = 2048
 
 // NewRSA draws a key, in PKCS #1.
 func NewRSA() ([]byte, error) {
-	k, err := host.NewRSA(keyBits)
+	k, err := host.GenerateRSAKey(keyBits)
 	if err != nil {
 		return nil, err
 	}

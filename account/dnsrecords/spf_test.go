@@ -25,7 +25,7 @@ func (z zone) TXT(_ context.Context, name string) ([]string, error) {
 		return nil, errors.New("server failure")
 	}
 	if z[name] == nil {
-		return nil, host.NotFound(name, host.ErrNoName)
+		return nil, host.NotFoundError(name, host.ErrNoName)
 	}
 	return z[name], nil
 }
@@ -40,8 +40,8 @@ func (z zone) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error
 	return []netip.Addr{netip.MustParseAddr("192.0.2.99")}, false, err
 }
 
-func (z zone) Names(context.Context, netip.Addr) ([]string, error) {
-	return nil, host.NotFound("", host.ErrNoName)
+func (z zone) PTR(context.Context, netip.Addr) ([]string, error) {
+	return nil, host.NotFoundError("", host.ErrNoName)
 }
 
 func newTestZone() zone {

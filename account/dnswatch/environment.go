@@ -31,13 +31,13 @@ type environment struct {
 func (w *Watcher) resolvers(cfg *settings) []host.Resolver {
 	dns := w.deps.DNS
 	if configured, _ := cfg.parseResolvers(); len(configured) > 0 { // Check has seen them
-		dns = host.DNSAt(configured)
+		dns = host.NewDNS(configured)
 	}
-	multi, ok := dns.(host.Several)
+	multi, ok := dns.(host.MultiResolver)
 	if !ok {
 		return nil
 	}
-	resolvers := multi.Each()
+	resolvers := multi.Resolvers()
 	return resolvers[:min(len(resolvers), maxResolvers)]
 }
 

@@ -57,9 +57,9 @@ func (r *fakeResolver) lookup(ctx context.Context, name, kind string) (values []
 	}
 	switch {
 	case len(values) == 0:
-		return nil, host.NotFound(name, host.ErrNoRecord)
+		return nil, host.NotFoundError(name, host.ErrNoRecord)
 	case values[0] == "gone":
-		return nil, host.NotFound(name, host.ErrNoName)
+		return nil, host.NotFoundError(name, host.ErrNoName)
 	case values[0] == "silent":
 		host.Sleep(ctx, 11*time.Second)
 		return nil, &net.DNSError{Err: "no answer", Name: name, IsTemporary: true}
@@ -90,8 +90,8 @@ func (r *fakeResolver) TXT(ctx context.Context, name string) ([]string, error) {
 	return r.lookup(ctx, name, "TXT")
 }
 
-func (r *fakeResolver) Names(_ context.Context, a netip.Addr) ([]string, error) {
-	return nil, host.NotFound(a.String(), host.ErrNoName)
+func (r *fakeResolver) PTR(_ context.Context, a netip.Addr) ([]string, error) {
+	return nil, host.NotFoundError(a.String(), host.ErrNoName)
 }
 
 // fixture is a provider with two resolvers, in a bubble.
@@ -158,7 +158,7 @@ func now() mail.Time { return mail.At(time.Now()) }
 
 func (fx *fixture) reader() findings.Reader { return findings.Reader{R: fx.db} }
 
-func (fx *fixture) Each() []host.Resolver {
+func (fx *fixture) Resolvers() []host.Resolver {
 	return []host.Resolver{{Address: "first", DNS: fx.fakeResolver}, {Address: "second", DNS: fx.second}}
 }
 

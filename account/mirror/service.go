@@ -90,7 +90,7 @@ func New(cfg Config, deps Deps) *Service {
 		jobs: make(chan *resendJob, maxJobs), jobSlots: make(chan struct{}, maxJobs),
 		copies: deps.Metrics.CounterVec("mirror_copies_total", "Attempts by this node to create an encrypted mirror copy, by result: made, no-key, no-room or failed. The message is accepted in all cases.", "result"),
 		resent: deps.Metrics.Counter("mirror_resent_total", "Messages that this node has resent from mirror copies.")}
-	s.rng <- host.Bytes(deps.Host.Rand("mirror"))
+	s.rng <- host.RandReader(deps.Host.Rand("mirror"))
 	s.SetConfig(cfg)
 	var damaged int
 	var err error

@@ -11,10 +11,10 @@ import (
 	"bsmtpd/host"
 )
 
-// whyOf matches error text, so it must stay in step with the wording of host.Plain.
+// whyOf matches error text, so it must stay in step with the wording of host.SimplifyError.
 func TestWhyOfRecognizesTimeouts(t *testing.T) {
 	for _, err := range []error{os.ErrDeadlineExceeded, context.DeadlineExceeded, syscall.ETIMEDOUT, &net.DNSError{IsTimeout: true}} {
-		text := host.Plain(&net.OpError{Op: "dial", Net: "tcp", Err: err}).Error()
+		text := host.SimplifyError(&net.OpError{Op: "dial", Net: "tcp", Err: err}).Error()
 		if got := whyOf(text, true); got != wire.WaitsTimeout {
 			t.Errorf("whyOf(%q) = %q, want %q", text, got, wire.WaitsTimeout)
 		}

@@ -34,7 +34,7 @@ type ImportedFile struct {
 func (f *ImportedFile) Open() io.Reader { return bytes.NewReader(f.data) }
 
 // WarnTo returns a function that reports ignored input to the client.
-func (f *ImportedFile) WarnTo(p *Reporter) textfile.Warn {
+func (f *ImportedFile) WarnTo(p *Reporter) textfile.WarnFunc {
 	return func(line int, text string) { p.Warn(fmt.Sprintf("%s:%d: %s", f.Name, line, text)) }
 }
 

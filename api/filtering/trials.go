@@ -135,10 +135,10 @@ func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(polic
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for b, err := range textfile.Mails(file, maxShown) {
+	for b, err := range textfile.Messages(file, maxShown) {
 		if err != nil {
 			var long *http.MaxBytesError
-			if errors.Is(err, textfile.ErrNoMail) || errors.As(err, &long) {
+			if errors.Is(err, textfile.ErrNotMessage) || errors.As(err, &long) {
 				err = endpoint.Invalid(err)
 			}
 			return err

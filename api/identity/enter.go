@@ -21,8 +21,8 @@ import (
 // Issuer is another server that finds out who the provider's people are (OpenID Connect). What it answers
 // somebody is looked at here and by it: there is no call by which one could vouch for himself.
 type Issuer interface {
-	// Trusted reports whether there is one just now.
-	Trusted() bool
+	// Enabled reports whether there is one just now.
+	Enabled() bool
 	// Ask says where somebody proves who he is.
 	Ask(context.Context, wire.Ask) (wire.Asked, error)
 	// Redeem asks the issuer whom it has meant by its answer.
@@ -76,14 +76,14 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 // unsaid leaves out of an error what a stranger must not learn, and tells how often he may try.
 func (h *SessionHandler) unsaid(b *wire.LogIn, from netip.Addr, err error) error {
 	kind := mail.KindOf(err)
-	if b.Link != "" || b.Issued != nil || b.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Gate.IsClosed(err) {
+	if b.Link != "" || b.Issued != nil || b.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Gate.IsDisabled(err) {
 		return err
 	}
 	text := err.Error()
 	if kind == mail.Denied {
 		text = NotTogether
 	}
-	left, wait := h.Gate.Tries(b.Name, from)
+	left, wait := h.Gate.RemainingAttempts(b.Name, from)
 	return &mail.Error{Kind: kind, Err: &wire.WrongLogIn{Text: text, Tries: wire.Tries{Left: left, Wait: int((wait + time.Second - 1) / time.Second)}}}
 }
 
@@ -108,7 +108,7 @@ func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token str
 			return e, err
 		}
 		if p != nil && !p.Disabled {
-			err := h.Gate.CheckPerson(ctx, name, p.Hash, b.Password, from)
+			err := h.Gate.CheckUser(ctx, name, p.Hash, b.Password, from)
 			if err == nil {
 				e.Session.Principal, e.Session.OwnerCreated, e.Session.PasswordSetAt, e.Lifetime = users.UserPrincipal(name), p.Created, p.PasswordSetAt, staffLife
 				return e, nil
@@ -130,8 +130,8 @@ func (h *SessionHandler) byAccount(ctx context.Context, e *users.StartSession, b
 	if err != nil {
 		return err
 	}
-	e.Session.Principal, e.Session.OwnerCreated, e.Session.PasswordSetAt = users.AccountPrincipal(g.Client.Login), g.Created, g.Set
-	e.Session.SealedPassword, err = sealPassword(token, g.Radius)
+	e.Session.Principal, e.Session.OwnerCreated, e.Session.PasswordSetAt = users.AccountPrincipal(g.Client.Login), g.AccountCreated, g.SetAt
+	e.Session.SealedPassword, err = sealPassword(token, g.RadiusPassword)
 	return err
 }
 
@@ -175,7 +175,7 @@ func (h *SessionHandler) byLink(ctx context.Context, e *users.StartSession, link
 }
 
 func (h *SessionHandler) byIssuer(ctx context.Context, e *users.StartSession, answer *wire.Issued) error {
-	if h.Issuer == nil || !h.Issuer.Trusted() {
+	if h.Issuer == nil || !h.Issuer.Enabled() {
 		return noIssuer()
 	}
 	who, err := h.Issuer.Redeem(ctx, *answer)
@@ -194,7 +194,7 @@ func noIssuer() error {
 }
 
 func (h *SessionHandler) askIssuer(ctx context.Context, in *struct{ Body wire.Ask }) (*endpoint.Response[wire.Asked], error) {
-	if h.Issuer == nil || !h.Issuer.Trusted() {
+	if h.Issuer == nil || !h.Issuer.Enabled() {
 		return nil, noIssuer()
 	}
 	out, err := h.Issuer.Ask(ctx, in.Body)
@@ -251,8 +251,8 @@ func NotClosed(a *directory.Account) error {
 // PassOf is when the password of an account was set; 0: none is kept here.
 func PassOf(secrets credentials.Reader, login mail.Login, made mail.Time) (mail.Time, error) {
 	k, err := secrets.Secret(relay.Client{Login: login})
-	if err != nil || k == nil || k.Of != made {
+	if err != nil || k == nil || k.AccountCreated != made {
 		return 0, err
 	}
-	return k.Set, nil
+	return k.SetAt, nil
 }

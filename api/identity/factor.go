@@ -17,10 +17,10 @@ import (
 
 // Codes are those of a second factor.
 type Codes interface {
-	NewFactor() credentials.Clear
-	SpareCodes() []string
-	// CodeStep says for which step of time a code is right; 0: for none near now.
-	CodeStep(secret credentials.Clear, code string, now time.Time) uint64
+	NewTOTPSecret() credentials.Cleartext
+	NewRecoveryCodes() []string
+	// TOTPStep says for which step of time a code is right; 0: for none near now.
+	TOTPStep(secret credentials.Cleartext, code string, now time.Time) uint64
 }
 
 // FactorOf is the second factor of somebody; nil: he has none.
@@ -43,7 +43,7 @@ func (h *SessionHandler) checkCode(ctx context.Context, e *users.StartSession, f
 	if err := command.Do(ctx, h.People, users.CountTOTPAttempt{Principal: e.Session.Principal}); err != nil {
 		return err
 	}
-	if e.TOTPStep = h.Gate.CodeStep(f.Secret, code, h.Node.Now().Std()); e.TOTPStep > f.LastStep {
+	if e.TOTPStep = h.Gate.TOTPStep(f.Secret, code, h.Node.Now().Std()); e.TOTPStep > f.LastStep {
 		return nil
 	}
 	if e.TOTPStep != 0 {
@@ -68,7 +68,7 @@ func (h *SessionHandler) newFactor(ctx context.Context, _ *struct{}) (*endpoint.
 	if err != nil {
 		return nil, err
 	}
-	secret := string(h.Gate.NewFactor())
+	secret := string(h.Gate.NewTOTPSecret())
 	_, name, _ := strings.Cut(string(one.Principal), "/")
 	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, name, secret)}}, nil
 }
@@ -90,13 +90,13 @@ func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.Pu
 	if f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated); err != nil || f != nil {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "two-factor authentication is already enabled; disable it first")))
 	}
-	secret := credentials.Clear(in.Body.Secret)
-	step := h.Gate.CodeStep(secret, in.Body.Code, h.Node.Now().Std())
+	secret := credentials.Cleartext(in.Body.Secret)
+	step := h.Gate.TOTPStep(secret, in.Body.Code, h.Node.Now().Std())
 	if step == 0 {
 		return nil, mail.Fail(mail.Invalid, "incorrect code; check your phone's clock and enter the current code")
 	}
 	c := users.PutTOTP{Principal: one.Principal, Secret: secret, Step: step, OwnerCreated: one.OwnerCreated, By: string(one.Principal)}
-	codes := h.Gate.SpareCodes()
+	codes := h.Gate.NewRecoveryCodes()
 	for _, code := range codes {
 		c.RecoveryCodes = append(c.RecoveryCodes, spareOf(code))
 	}

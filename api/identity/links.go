@@ -25,7 +25,7 @@ func (h *SessionHandler) sendLink(ctx context.Context, in *struct{ Body wire.Lin
 	if err := cmp.Or(h.People.Ready(), h.People.Letters()); err != nil {
 		return nil, err
 	}
-	if err := h.Gate.Bother(from); err != nil {
+	if err := h.Gate.LimitMailRequest(from); err != nil {
 		return nil, err
 	}
 	err := h.Invite(ctx, &in.Body, from)

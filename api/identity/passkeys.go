@@ -71,7 +71,7 @@ func (h *SessionHandler) question(about string) (q wire.PasskeyQuestion, err err
 	if err != nil {
 		return q, err
 	}
-	random := sha256.Sum256([]byte(h.SignIn.Secret()))
+	random := sha256.Sum256([]byte(h.SignIn.GenerateSecret()))
 	return wire.PasskeyQuestion{Host: site.Host, Challenge: webauthn.NewChallenge(keys[0], about, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
 }
 

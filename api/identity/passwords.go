@@ -19,10 +19,10 @@ import (
 
 // SignIn is what the API needs of the desk where customers sign in.
 type SignIn interface {
-	// Secret makes up a password.
-	Secret() string
-	// Keep makes the form in which one is kept.
-	Keep(ctx context.Context, password string, scram, drawn bool) (pwhash.Hash, error)
+	// GenerateSecret makes up a password.
+	GenerateSecret() string
+	// HashPassword makes the form in which one is kept.
+	HashPassword(ctx context.Context, password string, scram, drawn bool) (pwhash.Hash, error)
 }
 
 // PasswordHandler sets, removes and imports the passwords of accounts and their servers.
@@ -57,17 +57,17 @@ func (h *PasswordHandler) listPasswords(_ context.Context, in *endpoint.LoginPat
 	return h.Streams.Stream(func(emit func(any) error) error {
 		rows := h.Node.Secrets()
 		var err error
-		for k := range rows.Of(login, &err) {
-			if k.Of != acct.Created {
+		for k := range rows.List(login, &err) {
+			if k.AccountCreated != acct.Created {
 				continue
 			}
-			if err := emit(wire.PasswordInfo{Name: k.Client.String(), For: "mail", Form: k.Hash.Form(), Set: k.Set.Std(), By: k.By, Revoked: k.Revoked.Std()}); err != nil {
+			if err := emit(wire.PasswordInfo{Name: k.Client.String(), For: "mail", Form: k.Hash.Scheme(), Set: k.SetAt.Std(), By: k.By, Revoked: k.Revoked.Std()}); err != nil {
 				return err
 			}
 		}
-		t, terr := rows.Turning(login)
-		if t != nil && t.Of == acct.Created {
-			terr = emit(wire.PasswordInfo{Name: string(login), For: "atrn", Set: t.Set.Std(), By: t.By})
+		t, terr := rows.ATRNSecret(login)
+		if t != nil && t.AccountCreated == acct.Created {
+			terr = emit(wire.PasswordInfo{Name: string(login), For: "atrn", Set: t.SetAt.Std(), By: t.By})
 		}
 		return errors.Join(err, terr)
 	}), nil
@@ -129,17 +129,17 @@ func (h *PasswordHandler) putSecret(ctx context.Context, who relay.Client, want 
 		if want.Password != "" || want.Hash != "" {
 			return nil, mail.Fail(mail.Invalid, "the ATRN secret is always generated, because it is stored in cleartext")
 		}
-		out.Secret = h.SignIn.Secret()
-		it.Turn = credentials.Clear(out.Secret)
+		out.Secret = h.SignIn.GenerateSecret()
+		it.ATRNSecret = credentials.Cleartext(out.Secret)
 	case want.Hash != "":
 		it.Hash, err = h.brought(ctx, want.Hash)
 	case want.Password != "":
 		if err = checkPassword(who.Login, want.Password); err == nil {
-			it.Hash, err = h.SignIn.Keep(ctx, want.Password, want.Scram, false)
+			it.Hash, err = h.SignIn.HashPassword(ctx, want.Password, want.Scram, false)
 		}
 	default:
-		out.Secret = h.SignIn.Secret()
-		it.Hash, err = h.SignIn.Keep(ctx, out.Secret, want.Scram, true)
+		out.Secret = h.SignIn.GenerateSecret()
+		it.Hash, err = h.SignIn.HashPassword(ctx, out.Secret, want.Scram, true)
 	}
 	if err != nil {
 		return nil, err
@@ -157,8 +157,8 @@ func checkPassword(login mail.Login, password string) error {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastPassword))
 	case password == string(login):
 		return mail.Fail(mail.Invalid, "the password must not be the same as the login")
-	case len(password) > pwhash.MaxPassword:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", pwhash.MaxPassword))
+	case len(password) > pwhash.MaxPasswordBytes:
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", pwhash.MaxPasswordBytes))
 	}
 	return nil
 }
@@ -171,12 +171,12 @@ func (h *PasswordHandler) brought(ctx context.Context, text string) (pwhash.Hash
 	if c := endpoint.CallerOf(ctx); c.Account != "" || c.Partner != "" {
 		return "", mail.Fail(mail.Denied, "hash: only an operator may supply a password hash; send the password itself")
 	}
-	hash, password, err := pwhash.Brought(text)
+	hash, password, err := pwhash.Import(text)
 	if err != nil {
 		return "", endpoint.Invalid(err)
 	}
 	if password != "" {
-		return h.SignIn.Keep(ctx, password, false, false)
+		return h.SignIn.HashPassword(ctx, password, false, false)
 	}
 	return hash, nil
 }
@@ -189,5 +189,5 @@ func (h *PasswordHandler) removePassword(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Node, credentials.Remove{Login: login, Turn: in.ATRN, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, credentials.Remove{Login: login, ATRN: in.ATRN, By: endpoint.CallerOf(ctx).Name})
 }

@@ -101,7 +101,7 @@ func (m *passwordImporter) findConflicts() error {
 
 // add checks a line and appends it to the batch.
 func (m *passwordImporter) add(line pwhash.Line) error {
-	given, _, hashErr := pwhash.Brought(line.Hash)
+	given, _, hashErr := pwhash.Import(line.Hash)
 	acct, err := m.account(line.Name)
 	if err == nil {
 		err = m.file.Conflicts.Check(line.Number, passwordAssignment(acct.Login, line.Number))
@@ -124,7 +124,7 @@ func (m *passwordImporter) add(line pwhash.Line) error {
 	switch {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return err
-	case old == nil || old.Of != acct.Created:
+	case old == nil || old.AccountCreated != acct.Created:
 	case given != "" && old.Hash == given: // setting it again would end the customer's sessions
 		m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
 		return nil

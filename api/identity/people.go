@@ -42,17 +42,17 @@ type Gate interface {
 	// Authenticate is Check for a login that opens a session.
 	Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 	// Recheck returns mail.Denied if RADIUS no longer accepts the password of a session that began at opened.
-	Recheck(ctx context.Context, login mail.Login, password credentials.Clear, opened time.Time) error
-	CheckPerson(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error
+	Recheck(ctx context.Context, login mail.Login, password credentials.Cleartext, opened time.Time) error
+	CheckUser(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error
 	// CheckCode runs the check of a second-factor code under the wrong-password limit. login is an
 	// account's, or "person/NAME".
 	CheckCode(ctx context.Context, login mail.Login, from netip.Addr, check func() error) error
-	Bother(from netip.Addr) error
-	// Tries says how often a name and a wrong password may still be given, and when there is another try
+	LimitMailRequest(from netip.Addr) error
+	// RemainingAttempts says how often a name and a wrong password may still be given, and when there is another try
 	// once there is none; -1: nobody counts.
-	Tries(name string, from netip.Addr) (left int, wait time.Duration)
-	// IsClosed reports an error of Check that says that the password was right, but the account is closed.
-	IsClosed(error) bool
+	RemainingAttempts(name string, from netip.Addr) (left int, wait time.Duration)
+	// IsDisabled reports an error of Check that says that the password was right, but the account is closed.
+	IsDisabled(error) bool
 	Codes
 }
 
@@ -125,14 +125,14 @@ func (h *UserHandler) putPerson(ctx context.Context, in *struct {
 		if password != "" {
 			return nil, mail.Fail(mail.Invalid, "specify a password or generate one, not both")
 		}
-		out.Secret = h.SignIn.Secret()
+		out.Secret = h.SignIn.GenerateSecret()
 		password = out.Secret
 	}
 	if password != "" {
 		if err := checkOwn(name, password); err != nil {
 			return nil, err
 		}
-		if c.Hash, err = h.SignIn.Keep(ctx, password, false, out.Secret != ""); err != nil {
+		if c.Hash, err = h.SignIn.HashPassword(ctx, password, false, out.Secret != ""); err != nil {
 			return nil, err
 		}
 	}
@@ -179,14 +179,14 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 	if p, err = endpoint.Found(p, err, "user", name); err != nil {
 		return nil, err
 	}
-	if err := oldPassword(h.Gate.CheckPerson(ctx, name, p.Hash, in.Body.Old, endpoint.FromOf(ctx))); err != nil {
+	if err := oldPassword(h.Gate.CheckUser(ctx, name, p.Hash, in.Body.Old, endpoint.FromOf(ctx))); err != nil {
 		return nil, err
 	}
 	if err := checkOwn(name, in.Body.New); err != nil {
 		return nil, err
 	}
 	c := users.Put{Name: name, By: endpoint.CallerOf(ctx).Name}
-	if c.Hash, err = h.SignIn.Keep(ctx, in.Body.New, false, false); err != nil {
+	if c.Hash, err = h.SignIn.HashPassword(ctx, in.Body.New, false, false); err != nil {
 		return nil, err
 	}
 	return nil, command.Do(ctx, h.People, c)

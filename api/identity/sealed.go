@@ -42,7 +42,7 @@ func tokenCipher(token string) (cipher.AEAD, []byte, error) {
 }
 
 // sealPassword encrypts a password for the session of a token. It returns nil for an empty password.
-func sealPassword(token string, password credentials.Clear) ([]byte, error) {
+func sealPassword(token string, password credentials.Cleartext) ([]byte, error) {
 	if password == "" {
 		return nil, nil
 	}
@@ -56,7 +56,7 @@ func sealPassword(token string, password credentials.Clear) ([]byte, error) {
 }
 
 // OpenPassword reverses sealPassword.
-func OpenPassword(token string, sealed []byte) (credentials.Clear, error) {
+func OpenPassword(token string, sealed []byte) (credentials.Cleartext, error) {
 	if len(sealed) == 0 {
 		return "", nil
 	}
@@ -69,7 +69,7 @@ func OpenPassword(token string, sealed []byte) (credentials.Clear, error) {
 	if err != nil || end < 0 {
 		return "", mail.Fail(mail.Denied, "the session record is corrupt; log in again")
 	}
-	return credentials.Clear(padded[:end]), nil
+	return credentials.Cleartext(padded[:end]), nil
 }
 
 // RecheckSession returns mail.Denied if RADIUS no longer accepts the password that opened a session. It then deletes

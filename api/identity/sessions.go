@@ -64,7 +64,7 @@ func (h *SessionHandler) RegisterSessions(a huma.API) {
 
 // newToken draws a token, and gives what is kept of it.
 func (h *SessionHandler) newToken() (string, users.Digest) {
-	token := sessionBegins + h.SignIn.Secret()
+	token := sessionBegins + h.SignIn.GenerateSecret()
 	return token, sha256.Sum256([]byte(token))
 }
 

@@ -133,7 +133,7 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	}
 	c := relay.PutDKIM{Login: login, Domain: domain, By: endpoint.CallerOf(ctx).Name}
 	if c.RSA, err = dnsrecords.NewRSA(); err == nil && in.Body.Ed25519 {
-		c.Ed25519, err = dnsrecords.NewEd25519(host.Bytes(h.Host.Rand("dkim")))
+		c.Ed25519, err = dnsrecords.NewEd25519(host.RandReader(h.Host.Rand("dkim")))
 	}
 	if err != nil {
 		return nil, err

@@ -50,7 +50,7 @@ func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.
 		err = errors.New("no A or AAAA record")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look up %s: %w", route.Host, host.Plain(err))
+		return nil, fmt.Errorf("look up %s: %w", route.Host, host.SimplifyError(err))
 	}
 	return addrs, nil
 }

@@ -133,7 +133,7 @@ func (h *EventHandler) changedWebhook(ctx context.Context, at WebhookPath, c eve
 
 func (h *EventHandler) webhookSecret() []byte {
 	secret := make([]byte, events.SecretBytes)
-	io.ReadFull(host.Bytes(h.Host.Rand("webhook-secret")), secret) // chance never ends
+	io.ReadFull(host.RandReader(h.Host.Rand("webhook-secret")), secret) // chance never ends
 	return secret
 }
 

@@ -213,7 +213,7 @@ func TestRewritingLeavesTheLastRoomToTheMail(t *testing.T) {
 func TestATemporaryFileIsReadOnlyByWhoMadeIt(t *testing.T) {
 	disk := vfs.NewMem()
 	keys := encrypting(disk).keys
-	f, err := keys.Scratch(host.MadeFS(disk), "/").Create("/body", vfs.WriteCategoryUnspecified)
+	f, err := keys.Scratch(host.MemFS(disk), "/").Create("/body", vfs.WriteCategoryUnspecified)
 	must(t, err)
 	_, err = f.Write([]byte(letter))
 	must(t, err)

@@ -97,7 +97,7 @@ func (g Given) lacks(what, name string) error {
 // Parse reads keys as people save them: one in a line, hexadecimal or in base64, with comments behind #.
 // No error has any of the text.
 func Parse(file []byte) (keys []Key, err error) {
-	text, err := textfile.Whole(file)
+	text, err := textfile.Decode(file)
 	if err != nil {
 		return nil, errors.New("not a text file; " + makeOne)
 	}

@@ -38,7 +38,7 @@ type ring struct {
 
 // New gives Keys that stand in memory only, and have no data key yet.
 func New(chance *rand.Rand) *Keys {
-	k := &Keys{chance: host.Bytes(chance)}
+	k := &Keys{chance: host.RandReader(chance)}
 	k.ring.Store(&ring{})
 	return k
 }

@@ -23,7 +23,7 @@ func chance(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
 
 func given(seeds ...uint64) (g Given) {
 	for _, seed := range seeds {
-		key, _ := NewKey(host.Bytes(chance(seed)))
+		key, _ := NewKey(host.RandReader(chance(seed)))
 		g.Keys, g.From = append(g.Keys, key), "the file"
 	}
 	return g
@@ -64,7 +64,7 @@ func TestAKeyIsTheSameHoweverItWasSaved(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	_, line := NewKey(host.Bytes(chance(1)))
+	_, line := NewKey(host.RandReader(chance(1)))
 	f.Add([]byte(line))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if keys, err := Parse(text); (err == nil) != (len(keys) > 0) || len(text) < 43*len(keys) {
@@ -171,7 +171,7 @@ func unsealed(backup io.Reader, g Given) ([]byte, error) {
 
 func TestABackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 	text := make([]byte, 200<<10)
-	host.Bytes(chance(4)).Read(text)
+	host.RandReader(chance(4)).Read(text)
 	text = append(text, strings.Repeat("Dear Jansen, ", 10_000)...)
 	backup := sealed(t, text)
 	if bytes.Contains(backup, []byte("Jansen")) || len(backup) > 210<<10 {

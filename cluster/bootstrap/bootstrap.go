@@ -201,7 +201,7 @@ func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the join key: %w", err)
 	}
-	key, err := pki.NewKey(host.Bytes(h.Rand("node-key")))
+	key, err := pki.NewKey(host.RandReader(h.Rand("node-key")))
 	if err != nil {
 		return nil, err
 	}

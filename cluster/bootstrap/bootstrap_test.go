@@ -59,7 +59,7 @@ func atTheGate(t *testing.T, story func(g *gate)) {
 			t.Fatal(err)
 		}
 		g.token, g.record = tok.Text(), rec
-		g.host = host.Host{Net: g.net.Machine(netip.MustParseAddr("10.0.0.9")), FS: host.MadeFS(g.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(9, 9)) }}
+		g.host = host.Host{Net: g.net.Machine(netip.MustParseAddr("10.0.0.9")), FS: host.MemFS(g.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(9, 9)) }}
 		l := g.member(random)
 		defer l.Close()
 		story(g)
@@ -129,7 +129,7 @@ func (g *gate) knock(change ...func(*bootstrap.JoinOptions)) (bootstrap.Joined, 
 // powerFails is the disk after a power cut: of what was not synced nothing is left.
 func (g *gate) powerFails() {
 	g.disk = g.disk.CrashClone(vfs.CrashCloneCfg{})
-	g.host.FS = host.MadeFS(g.disk)
+	g.host.FS = host.MemFS(g.disk)
 }
 
 func (g *gate) files() string {
@@ -216,7 +216,7 @@ func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
 		if _, err := g.knock(); err != nil {
 			t.Fatal(err)
 		}
-		g.seen, g.disk, g.host.FS = nil, then, host.MadeFS(then)
+		g.seen, g.disk, g.host.FS = nil, then, host.MemFS(then)
 		if got := g.files(); got != "identity.json join.pem" {
 			t.Fatal("after a power cut in the directory: " + got)
 		}

@@ -171,7 +171,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 // ExplainPermissions is err, or what to do where the directory belongs to another user: that is no
 // damage, and nothing is to be restored.
 func ExplainPermissions(h host.Host, dir string, err error) error {
-	if why := host.Barred(h.FS, dir, err); why != nil {
+	if why := host.ExplainPermissionError(h.FS, dir, err); why != nil {
 		return &mail.Error{Kind: mail.Denied, Err: why}
 	}
 	return err

@@ -62,7 +62,7 @@ func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
 	if s.state != nil {
 		defer s.state.Close()
 	}
-	if why := host.Barred(h.FS, o.From, err); why != nil {
+	if why := host.ExplainPermissionError(h.FS, o.From, err); why != nil {
 		return nil, why
 	}
 	if err != nil {

@@ -90,7 +90,7 @@ func Verify(h host.Host, dir, node string, given atrest.Given, progress func(wha
 	}
 	v := &verification{host: h, report: &Report{Dir: dir}, progress: progress}
 	id, fresh, err := Look(h, dir, node, false)
-	if why := host.Barred(h.FS, dir, err); why != nil {
+	if why := host.ExplainPermissionError(h.FS, dir, err); why != nil {
 		return nil, why
 	}
 	switch {
@@ -109,7 +109,7 @@ func Verify(h host.Host, dir, node string, given atrest.Given, progress func(wha
 		return v.report, nil
 	}
 	db, err := OpenState(h.FS, dir, Quiet{}, kv.Options{FS: v.keys.Over(h.FS), ReadOnly: true, MustExist: true})
-	if why := host.Barred(h.FS, dir, err); why != nil {
+	if why := host.ExplainPermissionError(h.FS, dir, err); why != nil {
 		return nil, why
 	}
 	if errors.Is(err, syscall.EAGAIN) {
@@ -149,7 +149,7 @@ func (v *verification) unlock(id Identity, given atrest.Given) error {
 		return nil
 	}
 	if err != nil {
-		return cmp.Or(host.Barred(v.host.FS, v.report.Dir, err), err)
+		return cmp.Or(host.ExplainPermissionError(v.host.FS, v.report.Dir, err), err)
 	}
 	v.keys = safe.Keys
 	if key, has := safe.Key(); has && safe.Sound() {

@@ -202,7 +202,7 @@ func (m *Monitor) weigh(dir string) (sum int64) {
 		case is.IsDir():
 			sum += m.weigh(path)
 		default:
-			sum += host.OnDisk(is)
+			sum += host.AllocatedSize(is)
 		}
 	}
 	return sum

@@ -46,7 +46,7 @@ func TestAFileSystemWithoutASizeIsNotFull(t *testing.T) {
 func TestMailIsRefusedWhileSpaceIsShortAndTakenAgainAfter(t *testing.T) {
 	mem := vfs.NewMem()
 	var told []Level
-	s := NewMonitor(host.MadeFS(mem), "/", Thresholds{SoftBytes: 1000, HardBytes: 100}, slog.New(slog.DiscardHandler),
+	s := NewMonitor(host.MemFS(mem), "/", Thresholds{SoftBytes: 1000, HardBytes: 100}, slog.New(slog.DiscardHandler),
 		metric.New(), Hooks{Changed: func(r Level) { told = append(told, r) }})
 	for _, step := range []struct {
 		free uint64

@@ -29,7 +29,7 @@ func Load(h host.Host, c Config) (given atrest.Given, err error) {
 	switch {
 	case c.KeyFile != "":
 		given.From = "node.encryption.key_file " + c.KeyFile
-		if host.Within(c.DataDir, c.KeyFile) {
+		if host.IsInDir(c.DataDir, c.KeyFile) {
 			err = errors.New("the key file is inside the data directory, so any copy of the data includes the key; move it, preferably to another disk")
 		} else {
 			text, err = host.ReadFile(h.FS, c.KeyFile, atrest.MaxText)

@@ -37,14 +37,14 @@ func (l *Link) accept() {
 			l.metrics.dropped.WithLabelValues("full").Inc()
 			raw.Close()
 		}
-		place := l.gate.Enter(raw.RemoteAddr(), drop)
+		place := l.gate.Acquire(raw.RemoteAddr(), drop)
 		if place == nil {
 			drop()
 			continue
 		}
 		l.wg.Go(func() {
 			tc, c := l.shake(raw)
-			place.Leave()
+			place.Release()
 			if tc != nil {
 				l.hand(tc, c)
 			}

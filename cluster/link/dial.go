@@ -50,7 +50,7 @@ func (l *Link) tryDial(ctx context.Context, node, proto string) (*tls.Conn, erro
 func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.Conn, *conn, error) {
 	raw, err := l.host.Net.Dial(ctx, "tcp", netip.Addr{}, address)
 	if err != nil {
-		return nil, nil, fmt.Errorf("connect to node %s at %s: %w", node, address, host.Plain(err))
+		return nil, nil, fmt.Errorf("connect to node %s at %s: %w", node, address, host.SimplifyError(err))
 	}
 	id := l.opts.Identity()
 	c := newConn(raw)
@@ -75,7 +75,7 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	}
 	if err != nil {
 		c.Close()
-		return nil, nil, fmt.Errorf("node %s at %s: %w", node, address, host.Plain(err))
+		return nil, nil, fmt.Errorf("node %s at %s: %w", node, address, host.SimplifyError(err))
 	}
 	return tc, c, nil
 }

@@ -44,10 +44,10 @@ func (h hello) check() error {
 func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error) {
 	var g greeting
 	if err := writeFrame(rw, hello{Instance: l.instance, Version: l.opts.Version, Probe: probe}, maxGreeting); err != nil {
-		return g, fmt.Errorf("greet node %s: %w", node, host.Plain(err))
+		return g, fmt.Errorf("greet node %s: %w", node, host.SimplifyError(err))
 	}
 	if err := readFrame(rw, &g, maxGreeting); err != nil {
-		return g, fmt.Errorf("node %s did not answer the greeting: %w; check its log", node, host.Plain(err))
+		return g, fmt.Errorf("node %s did not answer the greeting: %w; check its log", node, host.SimplifyError(err))
 	}
 	if g.Refused != "" {
 		return g, &pki.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s rejects this node: %s", node, g.Refused[:min(len(g.Refused), maxWords)])}

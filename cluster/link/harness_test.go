@@ -276,7 +276,7 @@ func wantReason(t *testing.T, err error, r pki.Reason, words string) {
 	}
 }
 
-func chanceReader(name string) io.Reader { return host.Bytes(chance(name)) }
+func chanceReader(name string) io.Reader { return host.RandReader(chance(name)) }
 
 // drained is a connection whose Read passes over what comes, to its end.
 type drained struct{ net.Conn }

@@ -158,7 +158,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	defer cancel()
 	a, err := ask(ctx, h, o, r)
 	if err != nil {
-		return nil, pki.JoinReply{}, fmt.Errorf("join cluster %s at %s: %w", o.Token.Cluster, o.Address, host.Plain(err))
+		return nil, pki.JoinReply{}, fmt.Errorf("join cluster %s at %s: %w", o.Token.Cluster, o.Address, host.SimplifyError(err))
 	}
 	switch {
 	case a.Reason != "":

@@ -138,8 +138,8 @@ type Link struct {
 	instance string // names this process, among all that ever had the node's name
 	words    *rate.Limiter
 
-	listener net.Listener // nil: only dial
-	gate     *host.Places // of handshakes
+	listener net.Listener      // nil: only dial
+	gate     *host.ConnLimiter // of handshakes
 	peers    peers
 	raft     *Raft
 	calls    calls
@@ -158,7 +158,7 @@ func Open(h host.Host, o Options) (*Link, error) {
 	l := &Link{opts: o, host: h, log: o.Log, metrics: newMetrics(o.Registry), node: id.Node,
 		instance: fmt.Sprintf("%016x", h.Rand("link-instance").Uint64()), words: rate.NewLimiter(rate.Every(time.Second), 20)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.gate = host.NewPlaces(o.Handshakes, max(1, o.Handshakes/ofOneNetwork))
+	l.gate = host.NewConnLimiter(o.Handshakes, max(1, o.Handshakes/ofOneNetwork))
 	l.peers.open()
 	l.raft = &Raft{link: l, ready: make(chan net.Conn, raftBacklog), closed: make(chan struct{})}
 	l.joins.open()
@@ -169,7 +169,7 @@ func Open(h host.Host, o Options) (*Link, error) {
 	var err error
 	if l.listener, err = h.Net.Listen("tcp", o.Listen); err != nil {
 		l.Close()
-		return nil, fmt.Errorf("listen for other nodes on %s: %w; %s", o.Listen, host.Plain(err), host.ListenHint(err))
+		return nil, fmt.Errorf("listen for other nodes on %s: %w; %s", o.Listen, host.SimplifyError(err), host.ListenHint(err))
 	}
 	l.wg.Go(l.accept)
 	return l, nil
@@ -234,6 +234,6 @@ func (l *Link) warn(text string, peer net.Addr, err error) {
 		l.metrics.refused.WithLabelValues(string(r.Reason)).Inc()
 	}
 	if l.words.Allow() {
-		l.log.Warn(text, "from", peer.String(), "error", host.Plain(err))
+		l.log.Warn(text, "from", peer.String(), "error", host.SimplifyError(err))
 	}
 }

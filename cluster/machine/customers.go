@@ -110,7 +110,7 @@ func removeAccount(m *moves, c directory.RemoveAccount) error {
 	if c.KeepUsage {
 		forget = relay.DeleteAccount
 	}
-	return errors.Join(quota.SetWarning(m.Tx, c.Login, quota.Warning{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
+	return errors.Join(quota.SetWarning(m.Tx, c.Login, quota.Warning{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.DeleteAccount(m.Tx, c.Login))
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.

@@ -84,7 +84,7 @@ func putServer(m *moves, c relay.PutServer) error {
 func removeServer(m *moves, c relay.RemoveServer) error {
 	was, err := c.Apply(m.Tx)
 	if err == nil {
-		err = credentials.ForgetServer(m.Tx, was.Client())
+		err = credentials.DeleteServer(m.Tx, was.Client())
 	}
 	if err != nil {
 		return err

@@ -173,7 +173,7 @@ func (s *Salvage) lockUnremoved() error {
 		s.uncertain[login] = true
 		s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login),
 			Text: "the account was to be removed, but has mail; its passwords are deleted. If the login has a new owner, remove the former owner's mail first"})
-		if err := credentials.Forget(s.Tx, login); err != nil {
+		if err := credentials.DeleteAccount(s.Tx, login); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // putSecrets sets secrets of accounts that there are, and of their sending accounts.
-func putSecrets(m *moves, c credentials.Put) ([]credentials.Done, error) {
+func putSecrets(m *moves, c credentials.Put) ([]credentials.PutResult, error) {
 	if err := checkIssuer(m, c); err != nil {
 		return nil, err
 	}
@@ -29,7 +29,7 @@ func putSecrets(m *moves, c credentials.Put) ([]credentials.Done, error) {
 		it := &c.Items[i]
 		names = append(names, it.Client().String())
 		rec.Action, rec.Object = "password set", "account/"+string(it.Login)
-		rec.After = notedSecret(it.Server, it.Turn != "")
+		rec.After = notedSecret(it.Server, it.ATRNSecret != "")
 	}
 	if len(names) > 1 { // one line for an import: more would push all others out
 		rec.Action, rec.Object, rec.After = "password import", fmt.Sprintf("%d accounts", len(names)), strings.Join(names, "\n")
@@ -66,13 +66,13 @@ func removeSecret(m *moves, c credentials.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}
-	if c.Server == "" && !c.Turn && m.Since(15) {
+	if c.Server == "" && !c.ATRN && m.Since(15) {
 		// Sessions from before the password was set would become valid again.
 		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(c.Login)}).Apply(m.Tx); err != nil {
 			return err
 		}
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: notedSecret(c.Server, c.Turn)})
+	return m.note(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: notedSecret(c.Server, c.ATRN)})
 }
 
 // notedSecret says which one it is, and nothing of it. Its form would not do either: builds that do

@@ -42,7 +42,7 @@ func newWrittenWith(t *testing.T, keys *atrest.Keys, segment int) *written {
 	return s
 }
 
-func (s *written) files() host.FS { return host.MadeFS(s.fs) }
+func (s *written) files() host.FS { return host.MemFS(s.fs) }
 
 func (s *written) open() {
 	s.t.Helper()

@@ -30,7 +30,7 @@ func TestASegmentThatCouldNotBeBegunCanBeBegunAgain(t *testing.T) {
 	if err := disk.MkdirAll("log", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	files := walFS{&fewFS{FS: host.MadeFS(disk)}, MaxSegment, nil}
+	files := walFS{&fewFS{FS: host.MemFS(disk)}, MaxSegment, nil}
 	if _, err := files.Create("log", "1.wal", 64<<10); !errors.Is(err, syscall.EMFILE) {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func (f *plainFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func TestAFileSystemThatCannotSetRoomAsideIsFilledWithZeros(t *testing.T) {
-	disk := &plainFS{FS: host.MadeFS(vfs.NewMem())}
+	disk := &plainFS{FS: host.MemFS(vfs.NewMem())}
 	f, err := walFS{fs: disk}.Create("", "1"+Suffix, 3<<20+17)
 	if err != nil {
 		t.Fatal(err)

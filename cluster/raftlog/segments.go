@@ -174,9 +174,9 @@ func (s *segments) newLock(info types.SegmentInfo) (*lock, error) {
 // pen begins a batch at a place.
 func (s *segments) pen(out io.WriterAt, at int64) pen {
 	if s.memory == nil {
-		s.memory = host.Aligned(int(min(penBytes, 2*s.files.segment)))
+		s.memory = host.AlignedBuffer(int(min(penBytes, 2*s.files.segment)))
 	}
-	skip := int(at % host.Block)
+	skip := int(at % host.BlockSize)
 	return pen{out: out, random: s.keys.Random, memory: s.memory, base: at - int64(skip), from: skip, to: skip, summed: skip, began: at}
 }
 

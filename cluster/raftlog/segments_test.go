@@ -110,9 +110,9 @@ func TestALargeBatchEndsWithABlockOfTheDisk(t *testing.T) {
 	for i := range 20 {
 		s.add(1)
 		s.synced++
-		store(t, s.w, [][]*raft.Log{{{Index: s.synced, Data: make([]byte, host.DirectFrom+i*517)}}})
+		store(t, s.w, [][]*raft.Log{{{Index: s.synced, Data: make([]byte, host.MinDirectWrite+i*517)}}})
 		var e raft.Log
-		if end := s.w.Keys()[1]; end%host.Block != 0 || s.w.GetLog(s.synced, &e) != nil || e.Extensions != nil {
+		if end := s.w.Keys()[1]; end%host.BlockSize != 0 || s.w.GetLog(s.synced, &e) != nil || e.Extensions != nil {
 			t.Fatalf("it ends at %d, and is read with %d bytes of extensions", end, len(e.Extensions))
 		}
 	}

@@ -146,7 +146,7 @@ func (w *pen) encrypt(p []byte, stream cipher.Stream) {
 // zeros puts less than a block of them.
 func (w *pen) zeros(n int64) { w.put(zeroBlock[:n]) }
 
-var zeroBlock [host.Block]byte
+var zeroBlock [host.BlockSize]byte
 
 // checksum is that of the batch so far.
 func (w *pen) checksum() uint32 {
@@ -176,7 +176,7 @@ func (w *pen) entry(e *raft.Log, l *lock, last bool) {
 	}
 	at, err := e.AppendedAt.MarshalBinary()
 	n := int64(len(head) + len(e.Data) + 2 + l.counterLen() + len(at))
-	if err == nil && n > maxFrame-host.Block {
+	if err == nil && n > maxFrame-host.BlockSize {
 		err = fmt.Errorf("entry %d is too large for the Raft log: %d bytes", e.Index, n)
 	}
 	if err != nil {
@@ -184,8 +184,8 @@ func (w *pen) entry(e *raft.Log, l *lock, last bool) {
 		return
 	}
 	fill := int64(0)
-	if end := w.at() + frameLen + framed(n) + frameLen; last && end-w.began >= host.DirectFrom {
-		fill = -end & (host.Block - 1)
+	if end := w.at() + frameLen + framed(n) + frameLen; last && end-w.began >= host.MinDirectWrite {
+		fill = -end & (host.BlockSize - 1)
 	}
 	var counter []byte
 	var stream cipher.Stream

@@ -18,7 +18,7 @@ import (
 // folder is a disk with an empty folder for snapshots.
 func folder(t *testing.T) host.FS {
 	t.Helper()
-	files := host.MadeFS(vfs.NewMem())
+	files := host.MemFS(vfs.NewMem())
 	if err := files.MkdirAll("/snapshots", 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -50,21 +50,21 @@ type Line struct {
 //   - plain lines: whom, then perhaps what the line does, then perhaps why. That is how access
 //     maps of Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of
 //     networks on the web look. Where a line does not say what it does, it is what otherwise says.
-func ReadFile(file io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
-	in := bufio.NewReaderSize(textfile.Text(file), 64<<10)
+func ReadFile(file io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
+	in := bufio.NewReaderSize(textfile.NewDecoder(file), 64<<10)
 	begin, _ := in.Peek(4 << 10)
 	first := strings.TrimLeft(string(begin), " \t\n")
 	switch {
 	case strings.HasPrefix(first, "{"):
 		return readObjects(in, otherwise, warn)
-	case heads().In(string(begin)):
+	case heads().HasHeader(string(begin)):
 		return readTable(in, otherwise, warn)
 	}
 	return readPlain(in, otherwise)
 }
 
 // heads tells the first line of a table.
-func heads() textfile.Columns { return textfile.With(Columns()[:1]) }
+func heads() textfile.HeaderMatcher { return textfile.MatchColumns(Columns()[:1]) }
 
 // parseLines returns the entries that parse finds in each line.
 func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line) ([]Entry, error)) iter.Seq2[Line, error] {
@@ -113,21 +113,21 @@ func checkIgnorable(kind, name string) error {
 }
 
 // matchColumns returns the index in Columns of each column of a table, or -1 if the column is ignored.
-func matchColumns(t *textfile.Reader, warn textfile.Warn) ([]int, error) {
+func matchColumns(t *textfile.Reader, warn textfile.WarnFunc) ([]int, error) {
 	at, err := t.Match(fileSchema(), nil)
 	if err != nil {
 		return nil, err
 	}
 	for i, name := range t.Names() {
 		if err := checkIgnorable("column", name); at[i] < 0 && err != nil {
-			return nil, &textfile.Error{Line: t.HeadLine(), Err: fmt.Errorf("%w; nothing was read", err), Fatal: true}
+			return nil, &textfile.Error{Line: t.HeaderLine(), Err: fmt.Errorf("%w; nothing was read", err), Fatal: true}
 		}
 	}
 	t.WarnIgnored(warn)
 	return at, nil
 }
 
-func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
+func readTable(in io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		var at []int
 		t, err := textfile.NewReader(in, MaxLineBytes, heads())
@@ -200,7 +200,7 @@ func (e *Entry) set(column, s string) (err error) {
 	case "domain":
 		e.Domain, err = mail.ParseDomain(idn.ToASCII(s))
 	case "final":
-		final, known := textfile.YesOrNo(s)
+		final, known := textfile.ParseBool(s)
 		if !known {
 			return fmt.Errorf("column final: %q is neither yes nor no", s)
 		}

@@ -17,7 +17,7 @@ import (
 const maxReportedFields = 100
 
 // readObjects reads JSON objects, one per line. It reports each ignored field once.
-func readObjects(in io.Reader, defaults Entry, warn textfile.Warn) iter.Seq2[Line, error] {
+func readObjects(in io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	schema, reported := fileSchema(), map[string]bool{}
 	return parseLines(textfile.Lines(in, MaxLineBytes), func(line textfile.Line) ([]Entry, error) {
 		e, err := parseObject(line.Text, defaults)
@@ -62,7 +62,7 @@ func parseObject(line string, e Entry) (Entry, error) {
 
 // saysActive reports whether a field only confirms that its entry is in force.
 func saysActive(name, value string) bool {
-	yes, known := textfile.YesOrNo(value)
+	yes, known := textfile.ParseBool(value)
 	switch strings.TrimPrefix(strings.ToLower(strings.ReplaceAll(name, "_", "")), "is") {
 	case "active", "enabled", "valid":
 		return known && yes

@@ -74,7 +74,7 @@ func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 				yield(line, err) // the pending entry is dropped, because its action may be in the unread line
 				return
 			}
-			if strings.HasPrefix(line.Text, ";") || strings.HasPrefix(line.Text, "//") || textfile.IsSeparator(line.Text) {
+			if strings.HasPrefix(line.Text, ";") || strings.HasPrefix(line.Text, "//") || textfile.IsSepDirective(line.Text) {
 				continue
 			}
 			switch {

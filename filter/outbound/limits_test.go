@@ -36,7 +36,7 @@ func (limitsDNS) Addrs(context.Context, string) ([]netip.Addr, bool, error) {
 
 func (limitsDNS) TXT(context.Context, string) ([]string, error) { return nil, nil }
 
-func (limitsDNS) Names(context.Context, netip.Addr) ([]string, error) { return nil, nil }
+func (limitsDNS) PTR(context.Context, netip.Addr) ([]string, error) { return nil, nil }
 
 const limitsNow = mail.Time(1_766_966_400_000_000)
 

@@ -54,9 +54,9 @@ func (n *signNames) answer(ctx context.Context, from map[string][]string, name s
 	case found != nil:
 		return found, nil
 	case exists:
-		return nil, host.NotFound(name, host.ErrNoRecord)
+		return nil, host.NotFoundError(name, host.ErrNoRecord)
 	}
-	return nil, host.NotFound(name, host.ErrNoName)
+	return nil, host.NotFoundError(name, host.ErrNoName)
 }
 
 func (n *signNames) MX(ctx context.Context, name string) (out []*net.MX, _ bool, err error) {
@@ -79,8 +79,8 @@ func (n *signNames) TXT(ctx context.Context, name string) ([]string, error) {
 	return n.answer(ctx, n.txt, name)
 }
 
-func (n *signNames) Names(context.Context, netip.Addr) ([]string, error) {
-	return nil, host.NotFound("", host.ErrNoName)
+func (n *signNames) PTR(context.Context, netip.Addr) ([]string, error) {
+	return nil, host.NotFoundError("", host.ErrNoName)
 }
 
 func (n *signNames) set(do func()) {
@@ -147,7 +147,7 @@ func (w *signWorld) apply(do func(kv.Tx) error) {
 // key gives a domain a new key, and gives its records.
 func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []dnsrecords.Record {
 	w.t.Helper()
-	chance := host.Bytes(rand.New(rand.NewPCG(uint64(len(domain)), uint64(w.now()))))
+	chance := host.RandReader(rand.New(rand.NewPCG(uint64(len(domain)), uint64(w.now()))))
 	if login != "" {
 		w.register(login, domain)
 	}

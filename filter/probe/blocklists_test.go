@@ -88,7 +88,7 @@ func (z *zones) Addrs4(ctx context.Context, name string) ([]netip.Addr, error) {
 		text = z.has["*."+zone]
 	}
 	if text == "" {
-		return nil, host.NotFound(name, host.ErrNoName)
+		return nil, host.NotFoundError(name, host.ErrNoName)
 	}
 	var out []netip.Addr
 	for _, a := range strings.Fields(text) {
@@ -104,7 +104,7 @@ func (z *zones) MX(context.Context, string) ([]*net.MX, bool, error) {
 	return nil, false, errors.ErrUnsupported
 }
 func (z *zones) TXT(context.Context, string) ([]string, error) { return nil, errors.ErrUnsupported }
-func (z *zones) Names(context.Context, netip.Addr) ([]string, error) {
+func (z *zones) PTR(context.Context, netip.Addr) ([]string, error) {
 	return nil, errors.ErrUnsupported
 }
 

@@ -99,7 +99,7 @@ func (c *Config) DNS(machine host.DNS) (host.DNS, error) {
 	if len(servers) == 0 || err != nil {
 		return machine, err
 	}
-	return host.DNSAt(servers), nil
+	return host.NewDNS(servers), nil
 }
 
 // servers are those of Resolver.

@@ -13,57 +13,57 @@ import (
 	"bsmtpd/host"
 )
 
-// Want says whether one part of the confinement is to be.
-type Want string
+// Mode says whether one part of the confinement is to be.
+type Mode string
 
 // As the configuration writes them.
 const (
-	Auto    Want = "auto"    // where the system can
-	Require Want = "require" // or the node does not start
-	Off     Want = "off"
+	Auto    Mode = "auto"    // where the system can
+	Require Mode = "require" // or the node does not start
+	Off     Mode = "off"
 )
 
-// Plan is what a node wants, and what it needs of the files beside the system's own.
-type Plan struct {
-	Privileges, Landlock, Seccomp Want
+// Policy is what a node wants, and what it needs of the files beside the system's own.
+type Policy struct {
+	Privileges, Landlock, Seccomp Mode
 
-	Read  []string // files, which may be replaced, and folders
-	Write []string // folders
-	Drop  []string // folders into which others put things, of any kind
+	ReadPaths []string // files, which may be replaced, and folders
+	WriteDirs []string // folders
+	DropDirs  []string // folders into which others put things, of any kind
 }
 
-// Node confines a server that has bound its ports and made its folders. An error: what is
+// ConfineNode confines a server that has bound its ports and made its folders. An error: what is
 // required cannot be had.
-func Node(p Plan) (c host.Confinement, err error) {
-	c.User, c.Root = host.UserName(os.Geteuid()), os.Geteuid() == 0
-	part := func(key string, want Want, do func() error) (done bool, whyNot string) {
-		if want == Off {
+func ConfineNode(p Policy) (status host.SandboxStatus, err error) {
+	status.User, status.Root = host.UserName(os.Geteuid()), os.Geteuid() == 0
+	apply := func(key string, mode Mode, enable func() error) (enabled bool, reason string) {
+		if mode == Off {
 			return false, "node.confine." + key + " is off"
 		}
-		failed := do()
-		if failed == nil {
+		enableErr := enable()
+		if enableErr == nil {
 			return true, ""
 		}
-		if want == Require {
-			err = errors.Join(err, fmt.Errorf("node.confine.%s is required but unavailable: %w; fix the cause or set it to auto", key, failed))
+		if mode == Require {
+			err = errors.Join(err, fmt.Errorf("node.confine.%s is required but unavailable: %w; fix the cause or set it to auto", key, enableErr))
 		}
-		return false, failed.Error()
+		return false, enableErr.Error()
 	}
-	c.Unprivileged, c.WhyPrivileged = part("privileges", p.Privileges, func() error {
-		if err := dropCapabilities(); err != nil || !c.Root {
+	status.Unprivileged, status.WhyPrivileged = apply("privileges", p.Privileges, func() error {
+		if err := dropCapabilities(); err != nil || !status.Root {
 			return err
 		}
 		return errors.New("running as root, and node.user is not set to another user")
 	})
-	c.Capabilities = capabilityNames()
-	c.Landlock, c.WhyNoLandlock = part("landlock", p.Landlock, func() error {
-		v := viewOf(p)
+	status.Capabilities = capabilityNames()
+	status.Landlock, status.WhyNoLandlock = apply("landlock", p.Landlock, func() error {
+		v := allowedPaths(p)
 		if err := seeOnly(v); err != nil {
 			return err
 		}
-		c.Reads, c.Writes = v.told()
+		status.Reads, status.Writes = v.summary()
 		return nil
 	})
-	c.Seccomp, c.WhyNoSeccomp = part("seccomp", p.Seccomp, filterNode)
-	return c, err
+	status.Seccomp, status.WhyNoSeccomp = apply("seccomp", p.Seccomp, filterNode)
+	return status, err
 }

@@ -17,25 +17,25 @@ import (
 
 // What may be done, by the kind of place.
 const (
-	toRead = ll.AccessFSReadFile | ll.AccessFSReadDir
-	toRun  = toRead | ll.AccessFSExecute
-	toFill = ll.AccessFSWriteFile | ll.AccessFSTruncate
+	accessRead      = ll.AccessFSReadFile | ll.AccessFSReadDir
+	accessExec      = accessRead | ll.AccessFSExecute
+	accessOverwrite = ll.AccessFSWriteFile | ll.AccessFSTruncate
 
 	// Refer: files of the log are linked into the shelf, and rows that came are moved into place.
-	toWrite = toRead | toFill | ll.AccessFSMakeReg | ll.AccessFSMakeDir | ll.AccessFSMakeSock | ll.AccessFSRemoveFile | ll.AccessFSRemoveDir | ll.AccessFSRefer
+	accessWrite = accessRead | accessOverwrite | ll.AccessFSMakeReg | ll.AccessFSMakeDir | ll.AccessFSMakeSock | ll.AccessFSRemoveFile | ll.AccessFSRemoveDir | ll.AccessFSRefer
 	// To set aside a link or a pipe is to make one.
-	toTidy = toWrite | ll.AccessFSMakeSym | ll.AccessFSMakeFifo
+	accessDropDir = accessWrite | ll.AccessFSMakeSym | ll.AccessFSMakeFifo
 
-	onFiles = ll.AccessFSReadFile | ll.AccessFSExecute | toFill // the others are for folders only
+	fileAccessMask = ll.AccessFSReadFile | ll.AccessFSExecute | accessOverwrite // the others are for folders only
 )
 
-// allFiles is all that landlock knows of files, and not of sockets: those of clamd and milters come
+// landlockConfig is all that landlock knows of files, and not of sockets: those of clamd and milters come
 // and go with their folders, and mail would wait.
-func allFiles() landlock.Config { return landlock.V5.BestEffort() }
+func landlockConfig() landlock.Config { return landlock.V5.BestEffort() }
 
-// hasLandlock says why this kernel's is of no use.
-func hasLandlock() error {
-	if err := hasThreads(); err != nil {
+// checkLandlock says why this kernel's is of no use.
+func checkLandlock() error {
+	if err := checkProcTasks(); err != nil {
 		return err
 	}
 	switch version, err := ll.LandlockGetABIVersion(); {
@@ -52,26 +52,26 @@ func hasLandlock() error {
 }
 
 func (v view) rules() (out []landlock.Rule) {
-	allow := func(what landlock.AccessFSSet, names ...string) {
+	allow := func(access landlock.AccessFSSet, names ...string) {
 		for _, name := range names {
-			may := what
-			if !isFolder(name) {
-				may &= onFiles
+			allowed := access
+			if !isDir(name) {
+				allowed &= fileAccessMask
 			}
-			out = append(out, landlock.PathAccess(may, name).IgnoreIfMissing())
+			out = append(out, landlock.PathAccess(allowed, name).IgnoreIfMissing())
 		}
 	}
-	allow(toRead, v.read...)
-	allow(toRun, v.run...)
-	allow(toWrite, v.write...)
-	allow(toTidy, v.drop...)
-	allow(toFill, "/dev/null", "/proc") // see introduce; no rule can name a process that is still to come
+	allow(accessRead, v.read...)
+	allow(accessExec, v.exec...)
+	allow(accessWrite, v.write...)
+	allow(accessDropDir, v.drop...)
+	allow(accessOverwrite, "/dev/null", "/proc") // see introduce; no rule can name a process that is still to come
 	return out
 }
 
 // seeOnly takes all other files from all threads.
 func seeOnly(v view) error {
-	if err := hasLandlock(); err != nil {
+	if err := checkLandlock(); err != nil {
 		return err
 	}
 	// Go reads these once, when they are first needed, from wherever system and environment say.
@@ -79,29 +79,29 @@ func seeOnly(v view) error {
 	_ = time.Local.String()
 
 	rules := v.rules()
-	if err := rehearse(rules, slices.Concat(v.named, v.write)); err != nil {
+	if err := dryRunRules(rules, slices.Concat(v.configured, v.write)); err != nil {
 		return err
 	}
-	return allFiles().RestrictPaths(rules...)
+	return landlockConfig().RestrictPaths(rules...)
 }
 
-// rehearse tries the rules on a thread of its own, for there is no way back: on some file systems,
+// dryRunRules tries the rules on a thread of its own, for there is no way back: on some file systems,
 // such as 9p, landlock does not know a folder again, and a relative name may have no whole one that this user can follow.
-func rehearse(rules []landlock.Rule, names []string) error {
-	set, _, err := landlock.Config{HandledAccessFS: allFiles().HandledAccessFS}.BestEffort().NewRulesetFD(rules...)
+func dryRunRules(rules []landlock.Rule, names []string) error {
+	rulesetFD, _, err := landlock.Config{HandledAccessFS: landlockConfig().HandledAccessFS}.BestEffort().NewRulesetFD(rules...)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(set)
+	defer unix.Close(rulesetFD)
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		err := errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), ll.LandlockRestrictSelf(set, 0))
+		err := errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), ll.LandlockRestrictSelf(rulesetFD, 0))
 		for _, name := range names {
-			f, shut := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
-			if shut == nil {
+			f, openErr := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
+			if openErr == nil {
 				f.Close()
-			} else if errors.Is(shut, fs.ErrPermission) && unix.Access(name, unix.R_OK) == nil {
+			} else if errors.Is(openErr, fs.ErrPermission) && unix.Access(name, unix.R_OK) == nil {
 				err = fmt.Errorf("landlock would block access to %s: the file system is unsupported, or this user cannot access a parent directory", name)
 			}
 		}
@@ -112,8 +112,8 @@ func rehearse(rules []landlock.Rule, names []string) error {
 
 // seeNothing takes all files. It is a second wall behind the cell's filter, so a kernel without it is no news.
 func seeNothing() error {
-	if hasLandlock() != nil {
+	if checkLandlock() != nil {
 		return nil
 	}
-	return allFiles().RestrictPaths()
+	return landlockConfig().RestrictPaths()
 }

@@ -18,10 +18,10 @@ type User struct {
 	groups   []int
 }
 
-// Find looks for a user by name or number; nil: this process runs as that one already. A number
+// TargetUser looks for a user by name or number; nil: this process runs as that one already. A number
 // that the system has no name for, as is usual in containers, is its own group.
-func Find(name string) (*User, error) {
-	u, err := lookUp(name)
+func TargetUser(name string) (*User, error) {
+	u, err := lookupUser(name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -33,11 +33,11 @@ func Find(name string) (*User, error) {
 	return u, nil
 }
 
-func lookUp(name string) (*User, error) {
-	known, err := user.Lookup(name)
-	if number, nerr := strconv.ParseUint(name, 10, 31); err != nil && nerr == nil {
-		if known, err = user.LookupId(name); err != nil {
-			return &User{Name: name, uid: int(number), gid: int(number)}, nil
+func lookupUser(name string) (*User, error) {
+	entry, err := user.Lookup(name)
+	if uid, nerr := strconv.ParseUint(name, 10, 31); err != nil && nerr == nil {
+		if entry, err = user.LookupId(name); err != nil {
+			return &User{Name: name, uid: int(uid), gid: int(uid)}, nil
 		}
 	}
 	if errors.As(err, new(user.UnknownUserError)) {
@@ -46,12 +46,12 @@ func lookUp(name string) (*User, error) {
 	if err != nil {
 		return nil, err
 	}
-	groups, err := known.GroupIds()
+	groups, err := entry.GroupIds()
 	if err != nil {
 		return nil, fmt.Errorf("look up groups of %s: %w", name, err)
 	}
 	var ids []int
-	for _, text := range append([]string{known.Uid, known.Gid}, groups...) {
+	for _, text := range append([]string{entry.Uid, entry.Gid}, groups...) {
 		id, err := strconv.Atoi(text)
 		if err != nil {
 			return nil, err
@@ -61,8 +61,8 @@ func lookUp(name string) (*User, error) {
 	return &User{Name: name, uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
 }
 
-// Give makes a folder for the user, who may have no right to, unless something is there.
-func (u *User) Give(dir string) (made bool, err error) {
+// CreateDir makes a folder for the user, who may have no right to, unless something is there.
+func (u *User) CreateDir(dir string) (created bool, err error) {
 	dir = filepath.Clean(dir)
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -76,15 +76,15 @@ func (u *User) Give(dir string) (made bool, err error) {
 	return true, os.Lchown(dir, u.uid, u.gid)
 }
 
-// Become gives up root. Of its rights the one to bind low ports stays, until Node takes it.
-func (u *User) Become() error {
-	if err := keepingLowPorts(u.change); err != nil {
+// Switch gives up root. Of its rights the one to bind low ports stays, until Node takes it.
+func (u *User) Switch() error {
+	if err := keepingLowPorts(u.setIDs); err != nil {
 		return fmt.Errorf("cannot switch to user %s: %w", u.Name, err)
 	}
 	return nil
 }
 
-func (u *User) change() error {
+func (u *User) setIDs() error {
 	if err := syscall.Setgroups(u.groups); err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"unicode"
 )
 
-// Warn receives a notice about input that was ignored. A nil Warn discards it.
-type Warn func(line int, text string)
+// WarnFunc receives a notice about input that was ignored. A nil Warn discards it.
+type WarnFunc func(line int, text string)
 
 // Schema describes the columns that an importer understands.
 type Schema struct {
@@ -21,34 +21,34 @@ type Schema struct {
 
 // Resembles reports whether an unknown name may be meant for known. A name that begins with # never is.
 func (s Schema) Resembles(name, known string) bool {
-	return !strings.HasPrefix(name, "#") && (s.Similar[fold(name)] == known || resembles(name, known))
+	return !strings.HasPrefix(name, "#") && (s.Similar[foldName(name)] == known || resembles(name, known))
 }
 
 // Match returns each column's index in schema.Names, or -1 if the column is ignored. Case, spaces,
 // hyphens and underscores do not matter. A column that resembles a missing one is a fatal *Error,
 // because ignoring it would drop values that were meant to be imported.
-func (t *Reader) Match(schema Schema, warn Warn) ([]int, error) {
+func (t *Reader) Match(schema Schema, warn WarnFunc) ([]int, error) {
 	fail := func(format string, args ...any) ([]int, error) {
-		return nil, &Error{Line: t.HeadLine(), Err: fmt.Errorf(format, args...), Fatal: true}
+		return nil, &Error{Line: t.HeaderLine(), Err: fmt.Errorf(format, args...), Fatal: true}
 	}
 	index := map[string]int{}
 	for i, name := range schema.Names {
-		index[fold(name)], t.known[fold(name)] = i, true
+		index[foldName(name)], t.knownNames[foldName(name)] = i, true
 	}
-	at, present := make([]int, len(t.names)), make([]bool, len(schema.Names))
+	indexes, present := make([]int, len(t.names)), make([]bool, len(schema.Names))
 	for i, name := range t.names {
-		k, known := index[fold(name)]
+		k, known := index[foldName(name)]
 		switch {
 		case !known || strings.HasPrefix(name, "#"):
-			at[i] = -1
+			indexes[i] = -1
 		case present[k]:
 			return fail("column %q appears twice", schema.Names[k])
 		default:
-			at[i], present[k] = k, true
+			indexes[i], present[k] = k, true
 		}
 	}
 	for i, name := range t.names {
-		if at[i] >= 0 || name == "" {
+		if indexes[i] >= 0 || name == "" {
 			continue
 		}
 		for k, known := range schema.Names {
@@ -62,29 +62,29 @@ func (t *Reader) Match(schema Schema, warn Warn) ([]int, error) {
 		return fail("the column %s is missing", schema.Names[0])
 	}
 	t.WarnIgnored(warn)
-	return at, nil
+	return indexes, nil
 }
 
 // Ignore makes Read return the cells of a column without validating them.
 func (t *Reader) Ignore(column int) { t.ignored[column] = true }
 
 // WarnIgnored reports the title lines and the ignored columns.
-func (t *Reader) WarnIgnored(warn Warn) {
+func (t *Reader) WarnIgnored(warn WarnFunc) {
 	if warn == nil {
 		return
 	}
-	if t.titles {
-		warn(t.HeadLine(), "the text above this header row is ignored")
+	if t.hasTitles {
+		warn(t.HeaderLine(), "the text above this header row is ignored")
 	}
 	for i, name := range t.names {
 		if t.ignored[i] {
-			warn(t.HeadLine(), fmt.Sprintf("column %q is ignored", name))
+			warn(t.HeaderLine(), fmt.Sprintf("column %q is ignored", name))
 		}
 	}
 }
 
-// fold returns the form in which column names are compared.
-func fold(name string) string {
+// foldName returns the form in which column names are compared.
+func foldName(name string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || unicode.Is(unicode.Pd, r) || r == '_' {
 			return -1
@@ -101,12 +101,12 @@ func resembles(name, known string) bool {
 	if strings.Contains(words(name), words(known)) {
 		return true
 	}
-	name, known = fold(name), fold(known)
-	edits := 1
+	name, known = foldName(name), foldName(known)
+	maxEdits := 1
 	if len(known) > 5 {
-		edits = 2
+		maxEdits = 2
 	}
-	return len(name) <= len(known)+edits && Distance(name, known) <= edits
+	return len(name) <= len(known)+maxEdits && EditDistance(name, known) <= maxEdits
 }
 
 // checkHeader recognizes the header row of a second table that was appended to the first.
@@ -117,24 +117,24 @@ func (t *Reader) checkHeader(line int, cells []string) (repeated bool, err error
 		if cell == "" {
 			continue
 		}
-		if !t.known[fold(cell)] {
+		if !t.knownNames[foldName(cell)] {
 			return false, nil
 		}
 		names++
 	}
-	same := slices.EqualFunc(cells, t.names, func(cell, name string) bool { return fold(cell) == fold(name) })
+	same := slices.EqualFunc(cells, t.names, func(cell, name string) bool { return foldName(cell) == foldName(name) })
 	switch {
 	case same && len(cells) == 1:
 		return false, &Error{Line: line, Err: fmt.Errorf("%q may be a repeated header or a value; remove the line, or add a second column", t.names[0])}
 	case !same && names > 1:
-		return false, &Error{Line: line, Fatal: true, Err: fmt.Errorf("a second table starts here with different columns from line %d and was not read; import it as a separate file", t.HeadLine())}
+		return false, &Error{Line: line, Fatal: true, Err: fmt.Errorf("a second table starts here with different columns from line %d and was not read; import it as a separate file", t.HeaderLine())}
 	}
 	return same, nil
 }
 
-// Distance is the number of single-byte edits, and swaps of neighbours, that
+// EditDistance is the number of single-byte edits, and swaps of neighbours, that
 // turn a into b.
-func Distance(a, b string) int {
+func EditDistance(a, b string) int {
 	rows := make([][]int, len(a)+1)
 	for i := range rows {
 		rows[i] = make([]int, len(b)+1)

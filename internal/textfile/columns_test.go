@@ -24,7 +24,7 @@ func TestColumnsAreMatchedIgnoredOrRefused(t *testing.T) {
 		"login,spam score,spam_score\n":     `line 1: column "spam-score" appears twice`,
 		"login,quota\nlogin,inactive\n":     "[0 1] line 2: a second table starts here with different columns",
 	} {
-		r, err := NewReader(strings.NewReader(text), 1<<10, With([]string{"login"}))
+		r, err := NewReader(strings.NewReader(text), 1<<10, MatchColumns([]string{"login"}))
 		if err != nil {
 			t.Fatal(err)
 		}

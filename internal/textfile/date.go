@@ -9,20 +9,20 @@ import (
 )
 
 var (
-	dateAndClock = regexp.MustCompile(`^(.+?)(?:(?:T|,? )(\d{1,2}:\d\d.*))?$`)
-	yearLast     = regexp.MustCompile(`^(\d{1,2}) (\d{1,2}) (\d{4})$`)
+	dateTimePattern = regexp.MustCompile(`^(.+?)(?:(?:T|,? )(\d{1,2}:\d\d.*))?$`)
+	yearLastPattern = regexp.MustCompile(`^(\d{1,2}) (\d{1,2}) (\d{4})$`)
 )
 
 // ParseTime reads a date with an optional time of day, in RFC 3339 or as a spreadsheet rewrites it.
 // The default zone is UTC. It rejects two-digit years, and dates whose day and month could be swapped.
 func ParseTime(s string) (time.Time, error) {
 	invalid := fmt.Errorf("%q is not a date with a four-digit year; write it as 2026-12-31 or 2026-12-31T18:00:00Z", s)
-	parts := dateAndClock.FindStringSubmatch(strings.Join(strings.Fields(s), " "))
+	parts := dateTimePattern.FindStringSubmatch(strings.Join(strings.Fields(s), " "))
 	if parts == nil {
 		return time.Time{}, invalid
 	}
 	date := strings.Join(strings.FieldsFunc(parts[1], func(r rune) bool { return strings.ContainsRune(" -/.,", r) }), " ")
-	if m := yearLast.FindStringSubmatch(date); m != nil {
+	if m := yearLastPattern.FindStringSubmatch(date); m != nil {
 		first, _ := strconv.Atoi(m[1])
 		second, _ := strconv.Atoi(m[2])
 		if first != second && min(first, second) > 0 && max(first, second) <= 12 {

@@ -24,12 +24,12 @@ type Line struct {
 // A read error, or a line of more than maxBytes, ends the sequence with a fatal *Error.
 func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
-		in := bufio.NewScanner(text)
-		in.Buffer(nil, maxBytes)
+		scanner := bufio.NewScanner(text)
+		scanner.Buffer(nil, maxBytes)
 		number, margin := 0, maxBytes
-		for in.Scan() && in.Err() == nil { // after a read error the last line may be incomplete
+		for scanner.Scan() && scanner.Err() == nil { // after a read error the last line may be incomplete
 			number++
-			line := Line{Number: number, Raw: in.Text()}
+			line := Line{Number: number, Raw: scanner.Text()}
 			if line.Text = Trim(line.Raw); line.Text == "" || line.Text[0] == '#' {
 				continue
 			}
@@ -39,7 +39,7 @@ func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 				return
 			}
 		}
-		err := in.Err()
+		err := scanner.Err()
 		if errors.Is(err, bufio.ErrTooLong) {
 			err = fmt.Errorf("the line is longer than %d bytes", maxBytes)
 		}
@@ -50,8 +50,8 @@ func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 }
 
 // IsLDIF reports whether a file that begins with this text is LDIF (RFC 2849).
-func IsLDIF(begin string) bool {
-	for line := range strings.Lines(begin) {
+func IsLDIF(prefix string) bool {
+	for line := range strings.Lines(prefix) {
 		if line = strings.ToLower(line); Trim(line) != "" && line[0] != '#' && line[0] != ' ' {
 			return strings.HasPrefix(line, "dn:") || strings.ReplaceAll(Trim(line), " ", "") == "version:1"
 		}

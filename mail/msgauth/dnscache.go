@@ -176,6 +176,6 @@ func (r spfResolver) LookupAddr(ctx context.Context, addr string) ([]string, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	list, err := r.dns.Names(ctx, a)
+	list, err := r.dns.PTR(ctx, a)
 	return list, dnsError(err)
 }

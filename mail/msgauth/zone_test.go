@@ -56,7 +56,7 @@ func queryZone[T any](ctx context.Context, z *zone, kind, name string, records m
 		}
 	}
 	if _, ok := dns.IsDomainName(name); !ok || strings.Contains(name, "..") || name == "" {
-		return nil, host.NotFound(name, host.ErrNoName)
+		return nil, host.NotFoundError(name, host.ErrNoName)
 	}
 	for range 10 {
 		if z.alias[name] == "" {
@@ -71,9 +71,9 @@ func queryZone[T any](ctx context.Context, z *zone, kind, name string, records m
 		return nil, &net.DNSError{Err: "no answer", Name: name, IsTimeout: true}
 	}
 	if z.exists(name) {
-		return nil, host.NotFound(name, host.ErrNoRecord)
+		return nil, host.NotFoundError(name, host.ErrNoRecord)
 	}
-	return nil, host.NotFound(name, host.ErrNoName)
+	return nil, host.NotFoundError(name, host.ErrNoName)
 }
 
 // exists knows that a name with others below it is there, too (RFC 8020).
@@ -115,7 +115,7 @@ func (z *zone) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, erro
 	return list, false, err
 }
 
-func (z *zone) Names(ctx context.Context, a netip.Addr) ([]string, error) {
+func (z *zone) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 	name, err := dns.ReverseAddr(a.String())
 	if err != nil {
 		return nil, err

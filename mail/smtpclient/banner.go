@@ -31,7 +31,7 @@ func (c *Client) FetchBanner(ctx context.Context, t Target) (remote netip.AddrPo
 		if err != nil {
 			conn.Close()
 			if ctx.Err() != nil {
-				err = host.Plain(ctx.Err())
+				err = host.SimplifyError(ctx.Err())
 			}
 			return nil, conn.connectError(mail.Reply{}, fmt.Errorf("connected, but received no banner: %w", err))
 		}

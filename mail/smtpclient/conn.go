@@ -223,7 +223,7 @@ func (c *Conn) DescribeError(err error) error {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}
-	return host.Plain(err)
+	return host.SimplifyError(err)
 }
 
 var errClosed = errors.New("the server closed the connection")

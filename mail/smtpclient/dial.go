@@ -128,7 +128,7 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 				missing++
 			}
 			var policyErr *tlspolicy.Failure
-			last = moreSevere(last, &ConnectError{Err: fmt.Errorf("host %s: %w", name, host.Plain(err)), PolicyFailed: errors.As(err, &policyErr)})
+			last = moreSevere(last, &ConnectError{Err: fmt.Errorf("host %s: %w", name, host.SimplifyError(err)), PolicyFailed: errors.As(err, &policyErr)})
 			continue
 		}
 		for k, a := range h.addrs {
@@ -213,7 +213,7 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 		defer cancel()
 		addrs, signed, err = c.Host.DNS.Addrs(ctx, name)
 		if err == nil && len(addrs) == 0 {
-			err = host.NotFound(name, host.ErrNoRecord)
+			err = host.NotFoundError(name, host.ErrNoRecord)
 		}
 		if err != nil {
 			return nil, false, err
@@ -280,7 +280,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 		if dctx.Err() != nil && ctx.Err() == nil {
 			err = fmt.Errorf("connection to %s timed out after %s", dest, time.Since(start).Round(time.Second))
 		} else {
-			err = fmt.Errorf("connect to %s: %w", dest, host.Plain(err))
+			err = fmt.Errorf("connect to %s: %w", dest, host.SimplifyError(err))
 		}
 		cerr := fail(err)
 		cerr.Unreachable = true

@@ -43,7 +43,7 @@ func (c *Client) ResolveMX(ctx context.Context, d mail.Domain, port uint16) (Tar
 	case len(mxs) > 0:
 		return c.mxTarget(t, d, mxs)
 	case err != nil && !host.IsNotFound(err):
-		return t, &ConnectError{Err: fmt.Errorf("MX lookup for %s failed: %w", d, host.Plain(err))}
+		return t, &ConnectError{Err: fmt.Errorf("MX lookup for %s failed: %w", d, host.SimplifyError(err))}
 	}
 	// "If an empty list of MXs is returned, the address is treated as if it was
 	// associated with an implicit MX RR, with a preference of 0, pointing to

@@ -55,7 +55,7 @@ func (w *Watchdog) SetCritical(on bool) { w.critical.Store(on) }
 // and still arrives is progress, too: on a slow line our system has enough for minutes.
 func (w *Watchdog) abortIfStalled(timeout time.Duration) {
 	if w.critical.Load() {
-		host.Probe(w.nc, timeout)
+		host.SetKeepAlive(w.nc, timeout)
 	}
 	kicks, unacked := w.kicks.Load(), host.Unacked(w.nc)
 	time.AfterFunc(timeout, func() {

@@ -79,13 +79,13 @@ func (s *schema) paths(prefix string, v reflect.Value, live bool) (out []Path) {
 	return out
 }
 
-// outside is a host.ErrOutside if a reload would take over a path that the node does not see.
+// outside is a host.ErrOutsideSandbox if a reload would take over a path that the node does not see.
 func (c *Config) outside(files host.FS) error {
 	for _, p := range c.Paths() {
 		if !p.live {
 			continue
 		}
-		if err := host.Outside(files, p.Name); err != nil {
+		if err := host.CheckSandboxAccess(files, p.Name); err != nil {
 			return fmt.Errorf("%s: %w", p.Key, err)
 		}
 	}
@@ -95,7 +95,7 @@ func (c *Config) outside(files host.FS) error {
 // Unseen tells of the paths that the node has lost sight of: a folder was replaced, or a link leads elsewhere.
 func (c *Config) Unseen(files host.FS) (out []string) {
 	for _, p := range c.Paths() {
-		if err := host.Outside(files, p.Name); err != nil {
+		if err := host.CheckSandboxAccess(files, p.Name); err != nil {
 			out = append(out, fmt.Sprintf("%s: %v", p.Key, err))
 		}
 	}

@@ -142,7 +142,7 @@ func (l *loading) file() error {
 		}
 		return fmt.Errorf("read the configuration file %s: %w", l.o.File, err)
 	}
-	if data, err = textfile.Whole(data); err != nil {
+	if data, err = textfile.Decode(data); err != nil {
 		return fmt.Errorf("read the configuration file %s: %w", l.o.File, err)
 	}
 	for i, line := range bytes.Split(data, []byte("\n")) {

@@ -50,7 +50,7 @@ type memFS struct{ host.FS }
 
 func fsWith(t *testing.T, name, text string) host.FS {
 	t.Helper()
-	fs := noWatch{memFS{host.MadeFS(vfs.NewMem())}}
+	fs := noWatch{memFS{host.MemFS(vfs.NewMem())}}
 	if err := host.WriteFile(fs, name, []byte(text)); err != nil {
 		t.Fatal(err)
 	}

@@ -92,7 +92,7 @@ func nearest(name string, names []string) string {
 	}
 	best, least := "", 1+max(1, len(name)/3)
 	for _, n := range names {
-		if d := textfile.Distance(strings.ToLower(name), n); d < least {
+		if d := textfile.EditDistance(strings.ToLower(name), n); d < least {
 			best, least = n, d
 		}
 	}

@@ -67,11 +67,11 @@ func (l *loading) secret(path, filePath, file string, dst reflect.Value) {
 	}
 	data, err := host.ReadFile(l.o.FS, file, maxSecret)
 	if err == nil {
-		data, err = textfile.Whole(data)
+		data, err = textfile.Decode(data)
 	}
 	var big *host.LimitError
 	switch text := strings.Trim(strings.TrimRight(string(data), " \t\n"), "\n"); {
-	case errors.Is(err, host.ErrOutside):
+	case errors.Is(err, host.ErrOutsideSandbox):
 		l.outside = fmt.Errorf("%s: %w", filePath, err)
 	case errors.As(err, &big):
 		l.add(l.where(filePath), filePath, fmt.Sprintf("%s is larger than %d bytes; is it the right file?", file, big.Limit))

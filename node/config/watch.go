@@ -144,7 +144,7 @@ func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) 
 		err = fmt.Errorf("%s is empty; restore its contents, or put {} in it to use all defaults", w.o.File)
 	}
 	w.mu.Lock()
-	w.emptied, w.outside = empty, errors.Is(err, host.ErrOutside)
+	w.emptied, w.outside = empty, errors.Is(err, host.ErrOutsideSandbox)
 	w.mu.Unlock()
 	if err != nil {
 		if asked || err.Error() != w.failed {

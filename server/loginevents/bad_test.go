@@ -21,26 +21,26 @@ type swapper struct {
 	swap func()
 }
 
-func (s swapper) OpenFolder(around, name string) (host.Folder, error) {
-	f, err := s.FS.OpenFolder(around, name)
+func (s swapper) OpenSubdir(around, name string) (host.Dir, error) {
+	f, err := s.FS.OpenSubdir(around, name)
 	s.swap()
 	return swappedFolder{f, s.swap}, err
 }
 
 type swappedFolder struct {
-	host.Folder
+	host.Dir
 	swap func()
 }
 
-func (f swappedFolder) List() ([]string, error) { f.swap(); return f.Folder.List() }
+func (f swappedFolder) List() ([]string, error) { f.swap(); return f.Dir.List() }
 
-func (f swappedFolder) Stat(n string) (fs.FileInfo, error) { f.swap(); return f.Folder.Stat(n) }
+func (f swappedFolder) Stat(n string) (fs.FileInfo, error) { f.swap(); return f.Dir.Stat(n) }
 
-func (f swappedFolder) Write(n string, b []byte) error { f.swap(); return f.Folder.Write(n, b) }
+func (f swappedFolder) Write(n string, b []byte) error { f.swap(); return f.Dir.Write(n, b) }
 
-func (f swappedFolder) Take(n, as string) error { f.swap(); return f.Folder.Take(n, as) }
+func (f swappedFolder) MoveIn(n, as string) error { f.swap(); return f.Dir.MoveIn(n, as) }
 
-func (f swappedFolder) RemoveAll(n string) error { f.swap(); return f.Folder.RemoveAll(n) }
+func (f swappedFolder) RemoveAll(n string) error { f.swap(); return f.Dir.RemoveAll(n) }
 
 func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 	root := t.TempDir()

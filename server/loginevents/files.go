@@ -38,7 +38,7 @@ type progress struct {
 // watchFiles reads dropped files until ctx ends.
 func (s *Server) watchFiles(ctx context.Context) error {
 	var p progress
-	host.Follow(ctx, s.host.FS, s.dir, s.cfg.Files.Rescan, func() { s.readFiles(ctx, &p) }, func(err error) {
+	host.WatchDir(ctx, s.host.FS, s.dir, s.cfg.Files.Rescan, func() { s.readFiles(ctx, &p) }, func(err error) {
 		s.log.Warn("cannot watch the login directory; falling back to polling", "dir", s.dir, "every", s.cfg.Files.Rescan, "error", err)
 	})
 	return nil
@@ -138,10 +138,10 @@ func (s *Server) content(path, name string) ([]byte, error) {
 	if len(name) > maxNameBytes {
 		return nil, &badFile{fmt.Sprintf("the name is longer than %d bytes", maxNameBytes)}
 	}
-	data, err := host.ReadPlain(s.host.FS, path, maxFileBytes)
+	data, err := host.ReadRegular(s.host.FS, path, maxFileBytes)
 	var large *host.LimitError
 	switch {
-	case errors.Is(err, host.ErrNotPlain):
+	case errors.Is(err, host.ErrNotRegular):
 		return nil, &badFile{"not a regular file; links are not followed"}
 	case errors.Is(err, fs.ErrPermission):
 		return nil, &badFile{"permission denied; check the file's owner and mode"}
@@ -165,10 +165,10 @@ func (s *Server) makeDir() error {
 
 // openBad opens bad/. Whoever may write into the watched directory could put a link there,
 // and so have the server write and remove elsewhere: a directory takes its place.
-func (s *Server) openBad() (host.Folder, error) {
+func (s *Server) openBad() (host.Dir, error) {
 	for tries := 3; ; tries-- {
-		bad, err := s.host.FS.OpenFolder(s.dir, badDir)
-		if !errors.Is(err, host.ErrLink) || tries == 0 {
+		bad, err := s.host.FS.OpenSubdir(s.dir, badDir)
+		if !errors.Is(err, host.ErrSymlink) || tries == 0 {
 			return bad, err
 		}
 		s.log.Warn("removing a link found in place of the directory for bad login files", "why", err)
@@ -191,7 +191,7 @@ func (s *Server) setAside(name, reason string) error {
 	if err := bad.Write(kept+reasonSuffix, []byte(words)); err != nil {
 		return fmt.Errorf("invalid file (%s); cannot write the reason file: %w", reason, err)
 	}
-	if err := bad.Take(name, kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := bad.MoveIn(name, kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("invalid file (%s); cannot move it to %s/: %w", reason, badDir, err)
 	}
 	s.metrics.files.WithLabelValues("bad").Inc()
@@ -210,7 +210,7 @@ func keptName(name string) string {
 }
 
 // tidyBad removes the oldest files beyond maxBad.
-func (s *Server) tidyBad(bad host.Folder) {
+func (s *Server) tidyBad(bad host.Dir) {
 	names, err := bad.List()
 	if err != nil {
 		s.log.Warn("cannot list bad login files", "dir", s.host.FS.PathJoin(s.dir, badDir), "error", err)

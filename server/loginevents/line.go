@@ -40,7 +40,7 @@ type fileEvent struct {
 // repeats nothing of one that does not begin like an event: a password or token
 // may stand there by mistake, and errors are kept and logged.
 func parseFile(data []byte, stripRealm bool) ([]fileEvent, error) {
-	data, err := textfile.Whole(data)
+	data, err := textfile.Decode(data)
 	if err != nil {
 		return nil, err
 	}

@@ -162,7 +162,7 @@ func newWorld(t *testing.T, cfg Config) *world {
 		t.Fatal(err)
 	}
 	w := &world{t: t, book: &book{}, socket: newSocket(), log: &strings.Builder{}, reg: metric.New()}
-	outside := madeUp{w.socket, host.MadeFS(vfs.NewMem())}
+	outside := madeUp{w.socket, host.MemFS(vfs.NewMem())}
 	w.fs = outside
 	logger := slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	w.server = New(cfg, host.Host{Net: outside, FS: outside}, "/data", w.book, logger, w.reg)

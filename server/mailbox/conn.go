@@ -24,7 +24,7 @@ import (
 
 const proxyWait = 5 * time.Second
 
-// SignIn finds out who it is that gives a name and a password; auth.Desk does. Its errors: mail.Denied
+// SignIn finds out who it is that gives a name and a password; auth.Authenticator does. Its errors: mail.Denied
 // for a wrong one, Limit and Unavailable where he has to come again.
 type SignIn interface {
 	Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
@@ -53,7 +53,7 @@ type Conn struct {
 	Log      *slog.Logger // knows protocol and client
 
 	door  *Door
-	place *host.Place
+	place *host.ConnSlot
 	visit *Visit // nil: nobody has logged in
 
 	cancel  context.CancelCauseFunc // ends the context of Protocol.Serve
@@ -95,7 +95,7 @@ func (c *Conn) leave() {
 	} else if why := c.whyNot(); why != "" {
 		c.Log.Info("client disconnected without logging in", "why", why)
 	}
-	c.place.Leave()
+	c.place.Release()
 }
 
 // whyNot is empty for who only looks whether the port is open, as load balancers do.
@@ -219,7 +219,7 @@ func (c *Conn) enter(ctx context.Context, g credentials.Grant, err error) (*Visi
 		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this account already has %d connections; close a mail client and try again", most))
 	}
 	if c.visit == nil {
-		c.place.Work()
+		c.place.MarkBusy()
 	} else { // his last try has come so far, and no further
 		c.unwatch()
 		d.count(d.visits, c.visit.Login, -1)

@@ -68,8 +68,8 @@ type Desk struct {
 	deps    Deps
 	set     atomic.Pointer[settings]
 	m       metrics
-	certs   *host.Certs // nil: there is no TLS
-	places  *host.Places
+	certs   *host.CertReloader // nil: there is no TLS
+	places  *host.ConnLimiter
 	doors   []*Door
 	grown   chan mail.Login // see Grown
 	temps   atomic.Uint64   // numbers temporary files
@@ -91,7 +91,7 @@ type metrics struct {
 
 // New makes a desk. It opens nothing; see Listen.
 func New(c Config, d Deps) *Desk {
-	desk := &Desk{deps: d, places: host.NewPlaces(c.MaxConnections, 0), grown: make(chan mail.Login, maxGrown),
+	desk := &Desk{deps: d, places: host.NewConnLimiter(c.MaxConnections, 0), grown: make(chan mail.Login, maxGrown),
 		visits: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, borrows: map[mail.Login]int{}, m: metrics{
 			connections: d.Metrics.GaugeVec("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
 			refused:     d.Metrics.CounterVecWithValues("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),

@@ -139,7 +139,7 @@ func (d *Door) accept(ctx context.Context, at port, p Protocol, running *sync.Wa
 			continue
 		}
 		pause = 0
-		if place := d.desk.places.Enter(nc.RemoteAddr(), func() { nc.Close() }); place != nil {
+		if place := d.desk.places.Acquire(nc.RemoteAddr(), func() { nc.Close() }); place != nil {
 			running.Go(func() { d.serve(ctx, &Conn{Conn: nc, TLSFirst: at.secure, door: d, place: place}, p) })
 			continue
 		}

@@ -20,7 +20,7 @@ const noticesHour = 20
 // giveBack tells the sender of a file's mail that nobody takes it. Programs mostly send as a user of
 // this machine, whose mail the postmaster gets. So does he if there is no way to the sender. An error
 // is one of the node: it is tried again.
-func (k *Collector) giveBack(ctx context.Context, name string, by *host.Dropped, l maildrop.Letter, text []byte, why string) error {
+func (k *Collector) giveBack(ctx context.Context, name string, by *host.OwnedFile, l maildrop.Letter, text []byte, why string) error {
 	if time.Since(k.hour) >= time.Hour {
 		k.hour, k.told = time.Now(), 0
 	}

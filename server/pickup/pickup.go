@@ -108,7 +108,7 @@ func (k *Collector) Run(ctx context.Context) error {
 		return nil
 	}
 	k.recall()
-	host.Follow(ctx, k.deps.Host.FS, k.dir, rescan, func() { k.look(ctx) }, nil)
+	host.WatchDir(ctx, k.deps.Host.FS, k.dir, rescan, func() { k.look(ctx) }, nil)
 	return nil
 }
 
@@ -205,7 +205,7 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 	if len(name) > maxName {
 		return k.refuse(name, "file name too long")
 	}
-	f, err := k.deps.Host.FS.OpenDropped(k.path(name))
+	f, err := k.deps.Host.FS.OpenOwned(k.path(name))
 	var data []byte
 	if err == nil {
 		data, err = io.ReadAll(io.LimitReader(f, maildrop.MaxFile+1))
@@ -214,7 +214,7 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil // somebody took it back
-	case errors.Is(err, host.ErrNotPlain):
+	case errors.Is(err, host.ErrNotRegular):
 		return k.refuse(name, "not a regular file, or has multiple hard links")
 	case errors.Is(err, fs.ErrPermission):
 		return k.refuse(name, "the server has no permission to read the file")

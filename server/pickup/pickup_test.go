@@ -109,7 +109,7 @@ func newMachine(t *testing.T, c Config) *machine {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	m := &machine{t: t, db: db, boss: "boss@else.example", files: &stubborn{FS: host.MadeFS(vfs.NewMem())}}
+	m := &machine{t: t, db: db, boss: "boss@else.example", files: &stubborn{FS: host.MemFS(vfs.NewMem())}}
 	m.files.spool = func() int { return len(m.kept) }
 	m.start(c)
 	return m

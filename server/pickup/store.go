@@ -55,7 +55,7 @@ func refused(err error) error {
 type parcel struct {
 	*Collector
 	set  *Config
-	by   *host.Dropped
+	by   *host.OwnedFile
 	name string
 
 	env     mail.Envelope
@@ -70,7 +70,7 @@ type parcel struct {
 
 // store gives a message to the spool. For recipients who cannot have it, or not now, it stays behind in
 // files; these are there before the spool has it, for the node may end at any time.
-func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l maildrop.Letter, text []byte) error {
+func (k *Collector) store(ctx context.Context, name string, by *host.OwnedFile, l maildrop.Letter, text []byte) error {
 	p := &parcel{Collector: k, set: k.set.Load(), by: by, name: name}
 	if k.deps.Fresh != nil { // whoever is behind the others does not know all customers
 		if err := k.deps.Fresh(ctx); err != nil {

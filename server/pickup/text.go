@@ -13,7 +13,7 @@ import (
 )
 
 // received is the trace field of a message (RFC 5321 section 4.4), which says who has written it.
-func received(hostname, name string, from *host.Dropped, now time.Time) string {
+func received(hostname, name string, from *host.OwnedFile, now time.Time) string {
 	user := ""
 	if from.User != "" {
 		user = " (" + from.User + ")"

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// Grants detects that the credential of an authenticated client was revoked; auth.Desk implements it.
+// Grants detects that the credential of an authenticated client was revoked; auth.Authenticator implements it.
 type Grants interface {
 	// Validate returns mail.Denied for a revoked credential. Other errors are temporary.
 	Validate(context.Context, credentials.Grant) error

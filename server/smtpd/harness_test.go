@@ -132,7 +132,7 @@ func (w *world) serve() *world {
 	w.t.Helper()
 	w.reg = metric.New()
 	log := slog.New(slog.NewTextHandler(lockedWriter{w}, nil))
-	s, err := New(w.cfg, Deps{Host: host.Host{Net: w.net, FS: host.MadeFS(w.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: w, Directory: w, Usage: usage{w},
+	s, err := New(w.cfg, Deps{Host: host.Host{Net: w.net, FS: host.MemFS(w.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: w, Directory: w, Usage: usage{w},
 		DirectoryVersion: w.directoryVersion,
 		Limits:           func() directory.Limits { return directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30} },
 		Admit: func() error {

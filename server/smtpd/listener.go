@@ -29,7 +29,7 @@ type listener struct {
 	old      bool               // devices may come that know no newer TLS than that of 1999
 	optional bool               // nobody has asked for its address: it may be taken
 
-	tls   *host.Certs // nil: no STARTTLS
+	tls   *host.CertReloader // nil: no STARTTLS
 	ports []net.Listener
 }
 

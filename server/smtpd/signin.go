@@ -15,7 +15,7 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// SignIn finds out who a client is that gives a name and a password; auth.Desk does.
+// SignIn finds out who a client is that gives a name and a password; auth.Authenticator does.
 type SignIn interface {
 	// Mechanisms are those that a client may use, in the order in which they are offered. secure:
 	// nobody listens to the connection.

@@ -196,7 +196,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewMem()
 		putCert(t, disk, "old.example")
-		c, err := host.LoadCerts(host.MadeFS(disk), slog.New(slog.DiscardHandler), "cert.pem", "key.pem")
+		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.DiscardHandler), "cert.pem", "key.pem")
 		check(t, err)
 		name := func() string {
 			got, err := c.Config().GetCertificate(nil)
@@ -210,17 +210,17 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 		if got := name(); got != "old.example" {
 			t.Errorf("looked at once, got %s", got)
 		}
-		time.Sleep(host.CertEvery)
+		time.Sleep(host.CertPollInterval)
 		if got := name(); got != "new.example" {
 			t.Errorf("got %s", got)
 		}
 		check(t, host.WriteFile(disk, "cert.pem", []byte("nonsense")))
-		time.Sleep(host.CertEvery)
+		time.Sleep(host.CertPollInterval)
 		if got := name(); got != "new.example" {
 			t.Errorf("after a bad file: %s", got)
 		}
 		putCert(t, disk, "newest.example")
-		time.Sleep(host.CertEvery)
+		time.Sleep(host.CertPollInterval)
 		if got := name(); got != "newest.example" {
 			t.Errorf("got %s", got)
 		}
@@ -228,7 +228,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 }
 
 func TestMissingCertificateIsSaidClearly(t *testing.T) {
-	_, err := host.LoadCerts(host.MadeFS(vfs.NewMem()), nil, "cert.pem", "key.pem")
+	_, err := host.LoadCerts(host.MemFS(vfs.NewMem()), nil, "cert.pem", "key.pem")
 	if err == nil || !strings.Contains(err.Error(), "tls_cert") || !strings.Contains(err.Error(), "cert.pem") {
 		t.Errorf("got %v", err)
 	}
@@ -240,7 +240,7 @@ func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
 		disk, log := vfs.NewMem(), &bytes.Buffer{}
 		const day = 24 * time.Hour
 		putCertFor(t, disk, "mx.example", 90*day)
-		c, err := host.LoadCerts(host.MadeFS(disk), slog.New(slog.NewTextHandler(log, nil)), "cert.pem", "key.pem")
+		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.NewTextHandler(log, nil)), "cert.pem", "key.pem")
 		check(t, err)
 		want := func(say string) {
 			t.Helper()
@@ -256,14 +256,14 @@ func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
 		want("expired on 2000-03-31")
 
 		putCertFor(t, disk, "mx.example", 6*day) // some live for days: theirs is no news on the first
-		time.Sleep(host.CertEvery)
+		time.Sleep(host.CertPollInterval)
 		want("")
 
 		// The tool that renews them writes a key that the server may not read, or only one of the two.
 		check(t, host.WriteFile(disk, "key.pem", []byte("of another")))
 		log.Reset()
 		for range 30 * 6 {
-			time.Sleep(host.CertEvery)
+			time.Sleep(host.CertPollInterval)
 			c.Config().GetCertificate(nil)
 		}
 		want("still using the previous one, which expires on 2000-04-0")
@@ -271,7 +271,7 @@ func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
 			t.Errorf("the log has it %d times in half an hour", n)
 		}
 		putCertFor(t, disk, "mx.example", 90*day)
-		time.Sleep(host.CertEvery)
+		time.Sleep(host.CertPollInterval)
 		want("")
 	})
 }

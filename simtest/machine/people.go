@@ -37,7 +37,7 @@ func newVisitors(base *baseModel, spoolState *spoolModel) *visitors {
 	}
 }
 
-const factorSecret credentials.Clear = "JBSWY3DPEHPK3PXP"
+const factorSecret credentials.Cleartext = "JBSWY3DPEHPK3PXP"
 
 var devices = []string{"phone", "laptop"}
 

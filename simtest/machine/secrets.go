@@ -28,15 +28,15 @@ func (g *relayGenerator) secret() proposal {
 	case 0:
 		return proposal{fields: credentials.Remove{Login: login, Server: server, By: "op"}}
 	case 1:
-		return proposal{fields: credentials.Remove{Login: login, Turn: true, By: "op"}}
+		return proposal{fields: credentials.Remove{Login: login, ATRN: true, By: "op"}}
 	case 2:
-		return proposal{fields: credentials.Renew{Login: login, Server: server, Was: pick(g.rng, someHashes...), Hash: pick(g.rng, someHashes...)}}
+		return proposal{fields: credentials.Renew{Login: login, Server: server, OldHash: pick(g.rng, someHashes...), Hash: pick(g.rng, someHashes...)}}
 	}
 	c := credentials.Put{By: "op"}
 	for range 1 + g.rng.IntN(3) {
 		it := credentials.Item{Login: pick(g.rng, logins...), Server: server, Hash: pick(g.rng, someHashes...)}
 		if g.rng.IntN(3) == 0 {
-			it = credentials.Item{Login: login, Turn: pick[credentials.Clear](g.rng, drawn, "short")}
+			it = credentials.Item{Login: login, ATRNSecret: pick[credentials.Cleartext](g.rng, drawn, "short")}
 		}
 		c.Items = append(c.Items, it)
 	}
@@ -48,15 +48,15 @@ type secretsKept map[relay.Client]pwhash.Hash
 
 const atrn = " atrn"
 
-func (m *relayClientModel) putSecrets(c credentials.Put, done []credentials.Done) {
+func (m *relayClientModel) putSecrets(c credentials.Put, done []credentials.PutResult) {
 	for i, it := range c.Items {
 		who, value, err := it.Client(), it.Hash, done[i].Err()
-		if it.Turn != "" {
-			who.Server, value = atrn, pwhash.Hash(it.Turn)
+		if it.ATRNSecret != "" {
+			who.Server, value = atrn, pwhash.Hash(it.ATRNSecret)
 		}
 		_, known := m.accounts[it.Login]
 		switch {
-		case it.Turn == "short":
+		case it.ATRNSecret == "short":
 			want(err, true, mail.Invalid)
 		case !known || it.Server != "" && (it.Server != "office" || !m.servers[it.Client()]):
 			want(err, true, mail.NotFound)
@@ -72,7 +72,7 @@ func (m *relayClientModel) putSecrets(c credentials.Put, done []credentials.Done
 
 func (m *relayClientModel) removeSecret(c credentials.Remove, err error) {
 	who := relay.Client{Login: c.Login, Server: c.Server}
-	if c.Turn {
+	if c.ATRN {
 		who.Server = atrn
 	}
 	_, there := m.secrets[who]
@@ -82,7 +82,7 @@ func (m *relayClientModel) removeSecret(c credentials.Remove, err error) {
 
 func (m *relayClientModel) renewSecret(c credentials.Renew, err error) {
 	want(err, false, 0)
-	if who := (relay.Client{Login: c.Login, Server: c.Server}); m.secrets[who] == c.Was {
+	if who := (relay.Client{Login: c.Login, Server: c.Server}); m.secrets[who] == c.OldHash {
 		m.secrets[who] = c.Hash
 	}
 }
@@ -97,11 +97,11 @@ func (m *relayClientModel) checkSecrets(node *replica) {
 	rows, have := credentials.Reader{R: node.store}, secretsKept{}
 	var err error
 	for _, login := range logins {
-		for s := range rows.Of(login, &err) {
+		for s := range rows.List(login, &err) {
 			have[s.Client] = s.Hash
 		}
 		must(err)
-		turning, err := rows.Turning(login)
+		turning, err := rows.ATRNSecret(login)
 		must(err)
 		if turning != nil {
 			have[relay.Client{Login: login, Server: atrn}] = pwhash.Hash(turning.Secret)

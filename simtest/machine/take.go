@@ -56,7 +56,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
 		m.screening.ruled(index, p, r)
 	case credentials.Put:
-		m.clients.putSecrets(c, answer[[]credentials.Done](r))
+		m.clients.putSecrets(c, answer[[]credentials.PutResult](r))
 	case credentials.Remove:
 		m.clients.removeSecret(c, r.Err)
 	case credentials.Renew:

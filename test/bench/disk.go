@@ -69,7 +69,7 @@ func writeAlone(name string, piece, pieces int) (fresh, used time.Duration, err 
 		return 0, 0, err
 	}
 	defer f.Close()
-	text := host.Aligned(piece)
+	text := host.AlignedBuffer(piece)
 	rand.NewChaCha8([32]byte{}).Read(text)
 	if err := f.Preallocate(0, int64(len(text))*int64(pieces)); err != nil {
 		return 0, 0, err

@@ -40,7 +40,7 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	if put.RSA, err = dnsrecords.NewRSA(); err != nil {
 		t.Fatal(err)
 	}
-	put.Ed25519, _ = dnsrecords.NewEd25519(host.Bytes(host.System().Rand("dkim")))
+	put.Ed25519, _ = dnsrecords.NewEd25519(host.RandReader(host.System().Rand("dkim")))
 	tx := db.Begin()
 	selector, err := put.Apply(tx, now())
 	if err == nil {

@@ -163,7 +163,7 @@ stub-zone:
 `))
 	tlsDaemon(t, unbound, "-d", "-c", conf)
 	reachable(t, "127.0.0.1:"+resolver)
-	dns := host.DNSAt([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:" + resolver)})
+	dns := host.NewDNS([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:" + resolver)})
 	harness.Until(t, "the zone is signed", func() bool {
 		_, signed, err := dns.Addrs(t.Context(), "ns.example")
 		return err == nil && signed

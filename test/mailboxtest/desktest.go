@@ -62,7 +62,7 @@ type Office struct {
 func New(t testing.TB, with Options) *Office {
 	t.Helper()
 	o := &Office{t: t, host: host.System()}
-	o.host.FS = host.MadeFS(vfs.NewMem())
+	o.host.FS = host.MemFS(vfs.NewMem())
 	if with.Net != nil {
 		o.host.Net = with.Net
 	}
@@ -94,7 +94,7 @@ func New(t testing.TB, with Options) *Office {
 	n := o.Node
 	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Keeper: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
 		Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
-		SignIn: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Keeper: n, Log: log, Metrics: reg})}}
+		SignIn: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
 	if with.Deps != nil {
 		with.Deps(&deps)
 	}
@@ -106,10 +106,10 @@ func New(t testing.TB, with Options) *Office {
 	return o
 }
 
-type porter struct{ *auth.Desk }
+type porter struct{ *auth.Authenticator }
 
 func (p porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
-	return p.Desk.Begin(ctx, mechanism, from)
+	return p.Authenticator.Begin(ctx, mechanism, from)
 }
 
 func (o *Office) must(err error) {
@@ -119,7 +119,7 @@ func (o *Office) must(err error) {
 }
 
 func (o *Office) certify(certFile, keyFile string) {
-	chance := host.Bytes(o.host.Rand("certificate"))
+	chance := host.RandReader(o.host.Rand("certificate"))
 	key, err := ecdsa.GenerateKey(elliptic.P256(), chance)
 	o.must(err)
 	form := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{Hostname}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0)}

@@ -10,7 +10,7 @@ import (
 // Records that do not decode are skipped, because no login can use them.
 func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (servers []string, err error) {
 	var issued []Secret
-	for s := range (Reader{tx}).Of(login, &err) {
+	for s := range (Reader{tx}).List(login, &err) {
 		if s.Client.Server != "" && s.By == issuer && s.Revoked == 0 {
 			issued = append(issued, s)
 		}
@@ -20,7 +20,7 @@ func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (ser
 	}
 	for _, s := range issued {
 		s.Revoked = now
-		if err := tx.Set(key(secretRows, s.Client), kv.Encode(s)); err != nil {
+		if err := tx.Set(key(secretPrefix, s.Client), kv.Encode(s)); err != nil {
 			return nil, err
 		}
 		servers = append(servers, s.Client.Server)

@@ -34,34 +34,34 @@ import (
 
 // Config says whom is believed, and about what.
 type Config struct {
-	Issuer   string // https://login.provider.example; empty: nobody
-	ClientID string
-	Secret   string // of this client; empty: it has none
-	Back     string // where browsers come back to
-	Claim    string // that has somebody's groups
+	Issuer       string // https://login.provider.example; empty: nobody
+	ClientID     string
+	ClientSecret string // of this client; empty: it has none
+	RedirectURL  string // where browsers come back to
+	GroupsClaim  string // that has somebody's groups
 
-	Operators, Helpdesk []string // groups
+	OperatorGroups, HelpdeskGroups []string // groups
 }
 
 // String leaves the secret out.
 func (c Config) String() string { return "issuer " + c.Issuer }
 
-// Person is somebody whom the issuer knows. Only Issuer and Subject together are his own.
-type Person struct {
+// User is somebody whom the issuer knows. Only Issuer and Subject together are his own.
+type User struct {
 	Issuer, Subject, Name string
 	Operator, Helpdesk    bool
-	Authenticated         time.Time // auth_time of the ID token; zero if it has none
+	AuthTime              time.Time // auth_time of the ID token; zero if it has none
 }
 
 // Bounds.
 const (
-	askLimit   = 10 * time.Second // for one request to the issuer
-	trustFor   = time.Hour        // that it is believed about its own addresses; keys are looked for when they change
-	keepBytes  = 32
-	maxName    = 64 // letters
-	maxAddrs   = 4
-	maxHeaders = 32 << 10
-	maxAnswer  = 1 << 20
+	requestTimeout   = 10 * time.Second // for one request to the issuer
+	discoveryTTL     = time.Hour        // that it is believed about its own addresses; keys are looked for when they change
+	seedBytes        = 32
+	maxNameLen       = 64 // letters
+	maxAddrs         = 4
+	maxHeaderBytes   = 32 << 10
+	maxResponseBytes = 1 << 20
 )
 
 // Issuer is the server that is asked. Make it with New.
@@ -69,36 +69,36 @@ type Issuer struct {
 	host host.Host
 	http *http.Client
 
-	mu     sync.Mutex // guards the rest; nothing is asked while it is held
-	set    Config
-	known  *oidc.Provider // nil: not asked yet
-	until  time.Time
-	chance io.Reader
+	mu      sync.Mutex // guards the rest; nothing is asked while it is held
+	cfg     Config
+	cached  *oidc.Provider // nil: not asked yet
+	expires time.Time
+	rand    io.Reader
 }
 
 // New makes one that believes nobody until SetConfig.
 func New(h host.Host) *Issuer {
-	i := &Issuer{host: h, chance: host.Bytes(h.Rand("issuer"))}
-	i.http = &http.Client{Timeout: askLimit,
+	i := &Issuer{host: h, rand: host.RandReader(h.Rand("issuer"))}
+	i.http = &http.Client{Timeout: requestTimeout,
 		// The client's secret must not follow a redirection to somebody else.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: bounded{&http.Transport{DialContext: i.dial, MaxResponseHeaderBytes: maxHeaders, IdleConnTimeout: time.Minute,
+		Transport: limitedTransport{&http.Transport{DialContext: i.dial, MaxResponseHeaderBytes: maxHeaderBytes, IdleConnTimeout: time.Minute,
 			TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}}}}
 	return i
 }
 
-// bounded cuts off answers that are longer than any issuer's.
-type bounded struct{ http.RoundTripper }
+// limitedTransport cuts off answers that are longer than any issuer's.
+type limitedTransport struct{ http.RoundTripper }
 
-func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
-	a, err := b.RoundTripper.RoundTrip(r)
+func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := t.RoundTripper.RoundTrip(r)
 	if err == nil {
-		a.Body = struct {
+		resp.Body = struct {
 			io.Reader
 			io.Closer
-		}{io.LimitReader(a.Body, maxAnswer), a.Body}
+		}{io.LimitReader(resp.Body, maxResponseBytes), resp.Body}
 	}
-	return a, err
+	return resp, err
 }
 
 func (i *Issuer) dial(ctx context.Context, _, address string) (net.Conn, error) {
@@ -126,166 +126,166 @@ func (i *Issuer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 func (i *Issuer) SetConfig(c Config) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if c.Issuer != i.set.Issuer {
-		i.known = nil
+	if c.Issuer != i.cfg.Issuer {
+		i.cached = nil
 	}
-	i.set = c
+	i.cfg = c
 }
 
-// Trusted reports whether anybody is believed.
-func (i *Issuer) Trusted() bool {
+// Enabled reports whether anybody is believed.
+func (i *Issuer) Enabled() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.set.Issuer != ""
+	return i.cfg.Issuer != ""
 }
 
 // provider is what the issuer says about itself, and the settings of now.
 func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 	i.mu.Lock()
-	p, until, set := i.known, i.until, i.set
+	p, expires, cfg := i.cached, i.expires, i.cfg
 	i.mu.Unlock()
-	if set.Issuer == "" {
-		return nil, set, mail.Fail(mail.NotFound, "single sign-on is not configured")
+	if cfg.Issuer == "" {
+		return nil, cfg, mail.Fail(mail.NotFound, "single sign-on is not configured")
 	}
-	if p != nil && time.Now().Before(until) {
-		return p, set, nil
+	if p != nil && time.Now().Before(expires) {
+		return p, cfg, nil
 	}
-	fresh, err := oidc.NewProvider(oidc.ClientContext(ctx, i.http), set.Issuer)
+	fresh, err := oidc.NewProvider(oidc.ClientContext(ctx, i.http), cfg.Issuer)
 	switch {
 	case err != nil && p != nil:
-		return p, set, nil // what it said before is likely to be so still
+		return p, cfg, nil // what it said before is likely to be so still
 	case err != nil:
-		return nil, set, silent(set, err)
+		return nil, cfg, unavailableError(cfg, err)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.set.Issuer == set.Issuer {
-		i.known, i.until = fresh, time.Now().Add(trustFor)
+	if i.cfg.Issuer == cfg.Issuer {
+		i.cached, i.expires = fresh, time.Now().Add(discoveryTTL)
 	}
-	return fresh, set, nil
+	return fresh, cfg, nil
 }
 
-func silent(set Config, err error) error {
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("identity provider %s is unavailable: %w", set.Issuer, host.Plain(err))}
+func unavailableError(cfg Config, err error) error {
+	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("identity provider %s is unavailable: %w", cfg.Issuer, host.SimplifyError(err))}
 }
 
 // derive gives what stands for a text that only the browser has.
-func derive(keep, what string) string {
-	h := hmac.New(sha256.New, []byte(keep))
-	h.Write([]byte(what))
+func derive(seed, label string) string {
+	h := hmac.New(sha256.New, []byte(seed))
+	h.Write([]byte(label))
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil))
 }
 
-func (i *Issuer) client(p *oidc.Provider, set Config) *oauth2.Config {
-	var about struct {
+func (i *Issuer) oauthConfig(p *oidc.Provider, cfg Config) *oauth2.Config {
+	var metadata struct {
 		Scopes []string `json:"scopes_supported"`
 	}
-	p.Claims(&about) // who does not say it gets the usual ones
+	p.Claims(&metadata) // who does not say it gets the usual ones
 	scopes := []string{oidc.ScopeOpenID, "profile", "email"}
-	if slices.Contains(about.Scopes, "groups") {
+	if slices.Contains(metadata.Scopes, "groups") {
 		scopes = append(scopes, "groups") // others refuse a scope that they do not know
 	}
-	return &oauth2.Config{ClientID: set.ClientID, ClientSecret: set.Secret, Endpoint: p.Endpoint(), RedirectURL: set.Back, Scopes: scopes}
+	return &oauth2.Config{ClientID: cfg.ClientID, ClientSecret: cfg.ClientSecret, Endpoint: p.Endpoint(), RedirectURL: cfg.RedirectURL, Scopes: scopes}
 }
 
-// Ask says where somebody proves who he is, and what his browser keeps until it comes back. again: he is
+// AuthURL says where somebody proves who he is, and what his browser keeps until it comes back. again: he is
 // to prove it anew, although the issuer knows him.
-func (i *Issuer) Ask(ctx context.Context, again bool) (url, keep string, err error) {
-	p, set, err := i.provider(ctx)
+func (i *Issuer) AuthURL(ctx context.Context, forceLogin bool) (url, seed string, err error) {
+	p, cfg, err := i.provider(ctx)
 	if err != nil {
 		return "", "", err
 	}
-	random := make([]byte, keepBytes)
+	random := make([]byte, seedBytes)
 	i.mu.Lock()
-	io.ReadFull(i.chance, random) // never fails
+	io.ReadFull(i.rand, random) // never fails
 	i.mu.Unlock()
-	keep = base64.RawURLEncoding.EncodeToString(random)
-	more := []oauth2.AuthCodeOption{oidc.Nonce(derive(keep, "nonce")), oauth2.S256ChallengeOption(derive(keep, "verifier"))}
-	if again {
+	seed = base64.RawURLEncoding.EncodeToString(random)
+	opts := []oauth2.AuthCodeOption{oidc.Nonce(derive(seed, "nonce")), oauth2.S256ChallengeOption(derive(seed, "verifier"))}
+	if forceLogin {
 		// max_age obliges the issuer to return auth_time (OpenID Connect Core, section 3.1.2.1).
-		more = append(more, oauth2.SetAuthURLParam("prompt", "login"), oauth2.SetAuthURLParam("max_age", "0"))
+		opts = append(opts, oauth2.SetAuthURLParam("prompt", "login"), oauth2.SetAuthURLParam("max_age", "0"))
 	}
-	return i.client(p, set).AuthCodeURL(derive(keep, "state"), more...), keep, nil
+	return i.oauthConfig(p, cfg).AuthCodeURL(derive(seed, "state"), opts...), seed, nil
 }
 
 // Redeem gives whom the issuer has meant. mail.Denied: nobody, or the answer is to another question.
-func (i *Issuer) Redeem(ctx context.Context, keep, state, code string) (Person, error) {
-	if len(keep) != base64.RawURLEncoding.EncodedLen(keepBytes) || code == "" || subtle.ConstantTimeCompare([]byte(state), []byte(derive(keep, "state"))) != 1 {
-		return Person{}, mail.Fail(mail.Denied, "the sign-on response does not match a request from this browser; log in again")
+func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, error) {
+	if len(seed) != base64.RawURLEncoding.EncodedLen(seedBytes) || code == "" || subtle.ConstantTimeCompare([]byte(state), []byte(derive(seed, "state"))) != 1 {
+		return User{}, mail.Fail(mail.Denied, "the sign-on response does not match a request from this browser; log in again")
 	}
-	p, set, err := i.provider(ctx)
+	p, cfg, err := i.provider(ctx)
 	if err != nil {
-		return Person{}, err
+		return User{}, err
 	}
 	ctx = oidc.ClientContext(ctx, i.http)
-	token, err := i.client(p, set).Exchange(ctx, code, oauth2.VerifierOption(derive(keep, "verifier")))
-	var refused *oauth2.RetrieveError
-	if errors.As(err, &refused) {
-		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", set.Issuer, cmp.Or(plain(refused.ErrorCode), refused.Response.Status)))
+	token, err := i.oauthConfig(p, cfg).Exchange(ctx, code, oauth2.VerifierOption(derive(seed, "verifier")))
+	var retrieveErr *oauth2.RetrieveError
+	if errors.As(err, &retrieveErr) {
+		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", cfg.Issuer, cmp.Or(stripUnprintable(retrieveErr.ErrorCode), retrieveErr.Response.Status)))
 	}
 	if err != nil {
-		return Person{}, silent(set, err)
+		return User{}, unavailableError(cfg, err)
 	}
 	raw, _ := token.Extra("id_token").(string)
-	id, err := p.Verifier(&oidc.Config{ClientID: set.ClientID}).Verify(ctx, raw)
-	if err == nil && subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(derive(keep, "nonce"))) != 1 {
+	id, err := p.Verifier(&oidc.Config{ClientID: cfg.ClientID}).Verify(ctx, raw)
+	if err == nil && subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(derive(seed, "nonce"))) != 1 {
 		err = errors.New("nonce mismatch")
 	}
 	if err == nil && id.Subject == "" {
 		err = errors.New("missing subject claim")
 	}
 	if err != nil {
-		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("invalid ID token from %s: %v", set.Issuer, err))
+		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("invalid ID token from %s: %v", cfg.Issuer, err))
 	}
-	return i.person(ctx, p, set, id, token)
+	return i.loadUser(ctx, p, cfg, id, token)
 }
 
-// person reads what is said of somebody. The groups may stand in the token, or have to be asked for.
-func (i *Issuer) person(ctx context.Context, p *oidc.Provider, set Config, id *oidc.IDToken, token *oauth2.Token) (Person, error) {
-	said := claims{}
-	if err := id.Claims(&said); err != nil {
-		return Person{}, silent(set, err)
+// loadUser reads what is said of somebody. The groups may stand in the token, or have to be asked for.
+func (i *Issuer) loadUser(ctx context.Context, p *oidc.Provider, cfg Config, id *oidc.IDToken, token *oauth2.Token) (User, error) {
+	userClaims := claims{}
+	if err := id.Claims(&userClaims); err != nil {
+		return User{}, unavailableError(cfg, err)
 	}
-	var authenticated time.Time
-	if seconds, ok := said["auth_time"].(float64); ok { // before UserInfo is merged in
-		authenticated = time.Unix(int64(seconds), 0)
+	var authTime time.Time
+	if seconds, ok := userClaims["auth_time"].(float64); ok { // before UserInfo is merged in
+		authTime = time.Unix(int64(seconds), 0)
 	}
-	if _, ok := said[set.Claim]; !ok && p.UserInfoEndpoint() != "" {
-		more, err := p.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if _, ok := userClaims[cfg.GroupsClaim]; !ok && p.UserInfoEndpoint() != "" {
+		info, err := p.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
-			return Person{}, silent(set, err)
+			return User{}, unavailableError(cfg, err)
 		}
-		rest := claims{}
+		infoClaims := claims{}
 		// "The sub Claim in the UserInfo Response MUST be verified to exactly match the sub Claim in the
 		// ID Token" (OpenID Connect Core, section 5.3.2).
-		if more.Subject != id.Subject || more.Claims(&rest) != nil {
-			return Person{}, mail.Fail(mail.Denied, "the UserInfo response from "+set.Issuer+" does not match the ID token")
+		if info.Subject != id.Subject || info.Claims(&infoClaims) != nil {
+			return User{}, mail.Fail(mail.Denied, "the UserInfo response from "+cfg.Issuer+" does not match the ID token")
 		}
-		for name, v := range rest {
-			if _, ok := said[name]; !ok {
-				said[name] = v
+		for name, v := range infoClaims {
+			if _, ok := userClaims[name]; !ok {
+				userClaims[name] = v
 			}
 		}
 	}
-	groups := said.list(set.Claim)
-	in := func(any []string) bool {
-		return slices.ContainsFunc(groups, func(g string) bool { return slices.Contains(any, g) })
+	groups := userClaims.list(cfg.GroupsClaim)
+	inAnyGroup := func(wanted []string) bool {
+		return slices.ContainsFunc(groups, func(g string) bool { return slices.Contains(wanted, g) })
 	}
-	return Person{Issuer: id.Issuer, Subject: id.Subject, Name: said.name(id.Subject), Operator: in(set.Operators), Helpdesk: in(set.Helpdesk), Authenticated: authenticated}, nil
+	return User{Issuer: id.Issuer, Subject: id.Subject, Name: userClaims.displayName(id.Subject), Operator: inAnyGroup(cfg.OperatorGroups), Helpdesk: inAnyGroup(cfg.HelpdeskGroups), AuthTime: authTime}, nil
 }
 
 // claims are what is said of somebody, in whatever type the issuer likes.
 type claims map[string]any
 
-func (c claims) text(name string) string { s, _ := c[name].(string); return plain(s) }
+func (c claims) text(name string) string { s, _ := c[name].(string); return stripUnprintable(s) }
 
 // list is a claim of several texts, or of one.
 func (c claims) list(name string) (out []string) {
 	if s, ok := c[name].(string); ok {
 		return []string{s}
 	}
-	all, _ := c[name].([]any)
-	for _, v := range all {
+	values, _ := c[name].([]any)
+	for _, v := range values {
 		if s, ok := v.(string); ok {
 			out = append(out, s)
 		}
@@ -293,18 +293,18 @@ func (c claims) list(name string) (out []string) {
 	return out
 }
 
-// name is how people call him. It proves nothing, so an address that nobody has verified is left out.
-func (c claims) name(subject string) string {
+// displayName is how people call him. It proves nothing, so an address that nobody has verified is left out.
+func (c claims) displayName(subject string) string {
 	address := ""
 	if v := c["email_verified"]; v == true || v == "true" {
 		address = c.text("email")
 	}
-	name := []rune(cmp.Or(c.text("preferred_username"), address, c.text("name"), plain(subject)))
-	return string(name[:min(len(name), maxName)])
+	name := []rune(cmp.Or(c.text("preferred_username"), address, c.text("name"), stripUnprintable(subject)))
+	return string(name[:min(len(name), maxNameLen)])
 }
 
-// plain leaves out what does not show.
-func plain(s string) string {
+// stripUnprintable leaves out what does not show.
+func stripUnprintable(s string) string {
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) || unicode.Is(unicode.Cf, r) {
 			return -1

@@ -13,12 +13,12 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// login is somebody's browser that was sent to the issuer and back.
-type login struct{ keep, state, code string }
+// callback is somebody's browser that was sent to the issuer and back.
+type callback struct{ seed, state, code string }
 
-func sent(t *testing.T, i *Issuer) login {
+func authorize(t *testing.T, i *Issuer) callback {
 	t.Helper()
-	address, keep, err := i.Ask(t.Context(), false)
+	address, seed, err := i.AuthURL(t.Context(), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,46 +28,46 @@ func sent(t *testing.T, i *Issuer) login {
 		t.Fatal(err)
 	}
 	r.Body.Close()
-	back, err := url.Parse(r.Header.Get("Location"))
-	if err != nil || !strings.HasPrefix(back.String(), "https://mail.provider.example/login/issuer?") {
-		t.Fatalf("the browser is sent to %s: %v", back, err)
+	redirect, err := url.Parse(r.Header.Get("Location"))
+	if err != nil || !strings.HasPrefix(redirect.String(), "https://mail.provider.example/login/issuer?") {
+		t.Fatalf("the browser is sent to %s: %v", redirect, err)
 	}
-	return login{keep, back.Query().Get("state"), back.Query().Get("code")}
+	return callback{seed, redirect.Query().Get("state"), redirect.Query().Get("code")}
 }
 
-func begin(t *testing.T) (*harness.Issuer, Config) {
-	world := harness.NewIssuer()
-	t.Cleanup(world.Close)
-	return world, Config{Issuer: world.URL, ClientID: world.Client, Secret: world.Secret, Back: "https://mail.provider.example/login/issuer",
-		Claim: "groups", Operators: []string{"mail-admins"}, Helpdesk: []string{"support", "sales"}}
+func startIssuer(t *testing.T) (*harness.Issuer, Config) {
+	idp := harness.NewIssuer()
+	t.Cleanup(idp.Close)
+	return idp, Config{Issuer: idp.URL, ClientID: idp.Client, ClientSecret: idp.Secret, RedirectURL: "https://mail.provider.example/login/issuer",
+		GroupsClaim: "groups", OperatorGroups: []string{"mail-admins"}, HelpdeskGroups: []string{"support", "sales"}}
 }
 
 // The question is one node's, the answer comes to the other.
-func TestTheIssuerSaysWhoSomebodyIs(t *testing.T) {
-	world, c := begin(t)
+func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
+	idp, c := startIssuer(t)
 	one, two := New(host.System()), New(host.System())
 	one.SetConfig(c)
 	two.SetConfig(c)
-	type said = map[string]any
-	for name, w := range map[string]struct {
-		token, info said
+	type claimSet = map[string]any
+	for name, tc := range map[string]struct {
+		token, info claimSet
 		want        string
 	}{
-		"groups in the token":        {said{"sub": "17", "groups": []string{"x", "mail-admins"}, "preferred_username": "anna"}, nil, "17 anna operator"},
-		"one group":                  {said{"sub": "17", "groups": "sales", "name": "Anna"}, nil, "17 Anna helpdesk"},
-		"groups when asked":          {said{"sub": "17"}, said{"sub": "17", "groups": []string{"support"}, "email": "anna@x.example", "email_verified": "true"}, "17 anna@x.example helpdesk"},
-		"an address nobody verified": {said{"sub": "17", "groups": []string{}, "email": "boss@x.example"}, nil, "17 17"},
-		"a name with tricks":         {said{"sub": "17", "groups": []string{}, "preferred_username": "a\u202enna\n<b>"}, nil, "17 anna<b>"},
-		"of another person":          {said{"sub": "17"}, said{"sub": "18", "groups": []string{"mail-admins"}}, "does not match the ID token"},
-		"no sub":                     {said{"groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"for another client":         {said{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"of another issuer":          {said{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"too old":                    {said{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"to another question":        {said{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"groups in the token":        {claimSet{"sub": "17", "groups": []string{"x", "mail-admins"}, "preferred_username": "anna"}, nil, "17 anna operator"},
+		"one group":                  {claimSet{"sub": "17", "groups": "sales", "name": "Anna"}, nil, "17 Anna helpdesk"},
+		"groups when asked":          {claimSet{"sub": "17"}, claimSet{"sub": "17", "groups": []string{"support"}, "email": "anna@x.example", "email_verified": "true"}, "17 anna@x.example helpdesk"},
+		"an address nobody verified": {claimSet{"sub": "17", "groups": []string{}, "email": "boss@x.example"}, nil, "17 17"},
+		"a name with tricks":         {claimSet{"sub": "17", "groups": []string{}, "preferred_username": "a\u202enna\n<b>"}, nil, "17 anna<b>"},
+		"of another person":          {claimSet{"sub": "17"}, claimSet{"sub": "18", "groups": []string{"mail-admins"}}, "does not match the ID token"},
+		"no sub":                     {claimSet{"groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"for another client":         {claimSet{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"of another issuer":          {claimSet{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"too old":                    {claimSet{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"to another question":        {claimSet{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
 	} {
-		world.Says(w.token, w.info)
-		l := sent(t, one)
-		p, err := two.Redeem(t.Context(), l.keep, l.state, l.code)
+		idp.Says(tc.token, tc.info)
+		cb := authorize(t, one)
+		p, err := two.Redeem(t.Context(), cb.seed, cb.state, cb.code)
 		got := strings.TrimSpace(p.Subject + " " + p.Name)
 		if p.Operator {
 			got += " operator"
@@ -81,47 +81,47 @@ func TestTheIssuerSaysWhoSomebodyIs(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		if !strings.HasSuffix(got, w.want) && !(err != nil && strings.Contains(got, w.want)) || err == nil && p.Issuer != world.URL {
-			t.Errorf("%s: %s of %s, want %s", name, got, p.Issuer, w.want)
+		if !strings.HasSuffix(got, tc.want) && !(err != nil && strings.Contains(got, tc.want)) || err == nil && p.Issuer != idp.URL {
+			t.Errorf("%s: %s of %s, want %s", name, got, p.Issuer, tc.want)
 		}
 	}
-	if q := world.Asked(); q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("scope") != "openid profile email groups" {
+	if q := idp.Asked(); q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("scope") != "openid profile email groups" {
 		t.Errorf("it was asked %v", q)
 	}
 }
 
-func TestAnAnswerIsGoodOnceAndInOneBrowser(t *testing.T) {
-	world, c := begin(t)
+func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
+	idp, c := startIssuer(t)
 	i := New(host.System())
-	if _, _, err := i.Ask(t.Context(), false); mail.KindOf(err) != mail.NotFound || i.Trusted() {
+	if _, _, err := i.AuthURL(t.Context(), false); mail.KindOf(err) != mail.NotFound || i.Enabled() {
 		t.Errorf("nobody is believed, and yet: %v", err)
 	}
 	i.SetConfig(c)
-	world.Says(map[string]any{"sub": "17", "groups": []string{"mail-admins"}}, nil)
-	mine, his := sent(t, i), sent(t, i)
-	for name, l := range map[string]login{
-		"his answer with my question": {mine.keep, mine.state, his.code},
-		"his state":                   {mine.keep, his.state, mine.code},
-		"his browser":                 {his.keep, mine.state, mine.code},
-		"nothing kept":                {"", derive("", "state"), mine.code},
-		"no answer":                   {mine.keep, mine.state, ""},
+	idp.Says(map[string]any{"sub": "17", "groups": []string{"mail-admins"}}, nil)
+	own, other := authorize(t, i), authorize(t, i)
+	for name, cb := range map[string]callback{
+		"his answer with my question": {own.seed, own.state, other.code},
+		"his state":                   {own.seed, other.state, own.code},
+		"his browser":                 {other.seed, own.state, own.code},
+		"nothing kept":                {"", derive("", "state"), own.code},
+		"no answer":                   {own.seed, own.state, ""},
 	} {
-		if p, err := i.Redeem(t.Context(), l.keep, l.state, l.code); mail.KindOf(err) != mail.Denied {
+		if p, err := i.Redeem(t.Context(), cb.seed, cb.state, cb.code); mail.KindOf(err) != mail.Denied {
 			t.Errorf("%s: %v, %v", name, p, err)
 		}
 	}
-	if _, err := i.Redeem(t.Context(), mine.keep, mine.state, mine.code); err != nil {
+	if _, err := i.Redeem(t.Context(), own.seed, own.state, own.code); err != nil {
 		t.Error(err)
 	}
-	if p, err := i.Redeem(t.Context(), mine.keep, mine.state, mine.code); mail.KindOf(err) != mail.Denied {
+	if p, err := i.Redeem(t.Context(), own.seed, own.state, own.code); mail.KindOf(err) != mail.Denied {
 		t.Errorf("a second time: %v, %v", p, err)
 	}
-	if text := fmt.Sprintf("%v %+v %s", c, c, c); strings.Contains(text, world.Secret) {
+	if text := fmt.Sprintf("%v %+v %s", c, c, c); strings.Contains(text, idp.Secret) {
 		t.Errorf("the settings tell their secret: %s", text)
 	}
-	world.Close()
+	idp.Close()
 	i.SetConfig(Config{Issuer: "http://127.0.0.1:1"})
-	if _, _, err := i.Ask(t.Context(), false); mail.KindOf(err) != mail.Unavailable {
+	if _, _, err := i.AuthURL(t.Context(), false); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("an issuer that is not there: %v", err)
 	}
 }

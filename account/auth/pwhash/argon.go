@@ -16,13 +16,13 @@ const (
 	maxKeyBytes    = 64
 )
 
-var errDear = errors.New("verification would take too much time or memory")
+var errTooExpensive = errors.New("verification would take too much time or memory")
 
-type argon func(password, salt []byte, time, memory uint32, threads uint8, keyLen uint32) []byte
+type argonKeyFunc func(password, salt []byte, time, memory uint32, threads uint8, keyLen uint32) []byte
 
-// readArgon reads "v=19$m=19456,t=2,p=1$SALT$KEY".
-func readArgon(key argon) func(string) (checker, error) {
-	return func(rest string) (checker, error) {
+// argonParser reads "v=19$m=19456,t=2,p=1$SALT$KEY".
+func argonParser(deriveKey argonKeyFunc) func(string) (verifier, error) {
+	return func(rest string) (verifier, error) {
 		parts := strings.Split(rest, "$")
 		if len(parts) != 4 || parts[0] != "v=19" {
 			return nil, errors.New("expected version 19, cost parameters, salt and key")
@@ -33,7 +33,7 @@ func readArgon(key argon) func(string) (checker, error) {
 			return nil, errors.New("expected cost parameters in the form m=19456,t=2,p=1")
 		}
 		if memory > maxArgonMemory || time > maxArgonTime || lanes > maxArgonLanes {
-			return nil, errDear
+			return nil, errTooExpensive
 		}
 		salt, serr := base64.RawStdEncoding.DecodeString(parts[2])
 		want, kerr := base64.RawStdEncoding.DecodeString(parts[3])
@@ -41,7 +41,7 @@ func readArgon(key argon) func(string) (checker, error) {
 			return nil, errors.New("invalid salt, key or cost parameters")
 		}
 		return func(password string) bool {
-			got := key([]byte(password), salt, time, memory, lanes, uint32(len(want)))
+			got := deriveKey([]byte(password), salt, time, memory, lanes, uint32(len(want)))
 			return subtle.ConstantTimeCompare(got, want) == 1
 		}, nil
 	}

@@ -6,21 +6,21 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// maxBcrypt is a cost of two seconds.
-const maxBcrypt = 14
+// maxBcryptCost is a cost of two seconds.
+const maxBcryptCost = 14
 
-// readBcrypt reads "COST$SALTKEY". The letters a, b and y name repairs of old programs; the hashes
+// bcryptParser reads "COST$SALTKEY". The letters a, b and y name repairs of old programs; the hashes
 // are the same.
-func readBcrypt(begins string) func(string) (checker, error) {
-	return func(rest string) (checker, error) {
-		whole := []byte(begins + rest)
-		cost, err := bcrypt.Cost(whole)
-		if err != nil || len(whole) != 60 {
+func bcryptParser(prefix string) func(string) (verifier, error) {
+	return func(rest string) (verifier, error) {
+		encoded := []byte(prefix + rest)
+		cost, err := bcrypt.Cost(encoded)
+		if err != nil || len(encoded) != 60 {
 			return nil, errors.New("expected 60 characters")
 		}
-		if cost > maxBcrypt {
-			return nil, errDear
+		if cost > maxBcryptCost {
+			return nil, errTooExpensive
 		}
-		return func(password string) bool { return bcrypt.CompareHashAndPassword(whole, []byte(password)) == nil }, nil
+		return func(password string) bool { return bcrypt.CompareHashAndPassword(encoded, []byte(password)) == nil }, nil
 	}
 }

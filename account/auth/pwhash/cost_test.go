@@ -11,7 +11,7 @@ import (
 func TestTheCostOfEverySchemeIsBounded(t *testing.T) {
 	const argonTail = "$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA"
 	key := strings.Repeat("A", 43)
-	for format, most := range map[string]int{
+	for format, limit := range map[string]int{
 		"$argon2id$v=19$m=%d,t=1,p=1" + argonTail:         64 << 10,
 		"$argon2i$v=19$m=64,t=%d,p=1" + argonTail:         10,
 		"$argon2id$v=19$m=64,t=1,p=%d" + argonTail:        8,
@@ -20,14 +20,14 @@ func TestTheCostOfEverySchemeIsBounded(t *testing.T) {
 		"$6$rounds=%d$ab$" + key + key:                    1_000_000,
 		"SCRAM-SHA-256$%d:YQ==$" + key + "=:" + key + "=": 1_000_000,
 	} {
-		if _, _, err := Brought(fmt.Sprintf(format, most)); err != nil {
-			t.Errorf("%s with %d: %v", format, most, err)
+		if _, _, err := Import(fmt.Sprintf(format, limit)); err != nil {
+			t.Errorf("%s with %d: %v", format, limit, err)
 		}
-		over := fmt.Sprintf(format, most+1)
-		if _, _, err := Brought(over); !errors.Is(err, errDear) {
+		over := fmt.Sprintf(format, limit+1)
+		if _, _, err := Import(over); !errors.Is(err, errTooExpensive) {
 			t.Errorf("importing %s: %v", over, err)
 		}
-		if _, err := Hash(over).Is("password"); !errors.Is(err, errDear) {
+		if _, err := Hash(over).Is("password"); !errors.Is(err, errTooExpensive) {
 			t.Errorf("checking the stored %s: %v", over, err)
 		}
 	}

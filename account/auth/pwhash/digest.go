@@ -24,8 +24,8 @@ var digests = map[string]struct {
 	"MD5": {md5.New, false}, "PLAIN-MD5": {md5.New, false}, "LDAP-MD5": {md5.New, false}, "SMD5": {md5.New, true},
 }
 
-// readDigest reads "NAME}VALUE". The value is in base64, or in hex where it has the length for that.
-func readDigest(rest string) (checker, error) {
+// parseDigest reads "NAME}VALUE". The value is in base64, or in hex where it has the length for that.
+func parseDigest(rest string) (verifier, error) {
 	name, value, ok := strings.Cut(rest, "}")
 	d, known := digests[name]
 	if !ok || !known {
@@ -43,6 +43,6 @@ func readDigest(rest string) (checker, error) {
 		h := d.hash()
 		h.Write([]byte(password))
 		h.Write(b[n:])
-		return same(h.Sum(nil), string(b[:n]))
+		return constantTimeEqual(h.Sum(nil), string(b[:n]))
 	}, nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // decodeScheme removes Dovecot's encoding suffix from a scheme name, as in {PLAIN.HEX}, and decodes the value.
-// A binary digest is returned in hex, which readDigest tries first.
+// A binary digest is returned in hex, which parseDigest tries first.
 func decodeScheme(name, value string) (scheme, decoded string, err error) {
 	scheme, encoding, _ := strings.Cut(name, ".")
 	var raw []byte
@@ -35,8 +35,8 @@ func decodeScheme(name, value string) (scheme, decoded string, err error) {
 // checkCleartext rejects a password that cannot be used to log in.
 func checkCleartext(password string) error {
 	switch {
-	case len(password) > MaxPassword:
-		return fmt.Errorf("the password is longer than %d bytes", MaxPassword)
+	case len(password) > MaxPasswordBytes:
+		return fmt.Errorf("the password is longer than %d bytes", MaxPasswordBytes)
 	case strings.ContainsFunc(password, func(r rune) bool { return r != '\t' && r < unicode.MaxASCII && unicode.IsControl(r) }):
 		return errors.New("the password contains a line break or another control character")
 	}

@@ -23,7 +23,7 @@ type Line struct {
 	Expires time.Time // when shadow(5) disables the login; zero if never
 }
 
-const maxLine = 64 << 10
+const maxLineBytes = 64 << 10
 
 // radiusPassword matches a password attribute in FreeRADIUS's users(5).
 var radiusPassword = regexp.MustCompile(`(?im)^[^#:\n]*\s[a-z0-9]+-Password\s*[:=]?=`)
@@ -32,37 +32,37 @@ var radiusPassword = regexp.MustCompile(`(?im)^[^#:\n]*\s[a-z0-9]+-Password\s*[:
 // passwd-file, and tables whose first line names a column for the login and one for the hash.
 // An error is a *textfile.Error; unless that is Fatal, the next line can be read. Errors never quote
 // a value. The Line that comes with an error has its Name set if the name could be read.
-func ReadFile(file io.Reader, warn textfile.Warn) iter.Seq2[Line, error] {
+func ReadFile(file io.Reader, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
-		in := bufio.NewReaderSize(textfile.Text(file), maxLine)
-		peeked, _ := in.Peek(maxLine)
-		begin := string(peeked)
+		in := bufio.NewReaderSize(textfile.NewDecoder(file), maxLineBytes)
+		peeked, _ := in.Peek(maxLineBytes)
+		prefix := string(peeked)
 		switch {
-		case textfile.IsLDIF(begin), radiusPassword.MatchString(begin):
+		case textfile.IsLDIF(prefix), radiusPassword.MatchString(prefix):
 			yield(Line{}, &textfile.Error{Line: 1, Fatal: true,
 				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to LOGIN:HASH lines, or authenticate against RADIUS (signin.radius)")})
-		case heads().In(begin) || startsAsTable(begin):
+		case headerMatcher().HasHeader(prefix) || startsAsTable(prefix):
 			readTable(in, warn, yield)
 		default:
-			readColons(in, yield)
+			readPasswd(in, yield)
 		}
 	}
 }
 
 // startsAsTable reports whether the first entry has no colon before another separator.
-func startsAsTable(begin string) bool {
-	for line := range textfile.Lines(strings.NewReader(begin), maxLine) {
+func startsAsTable(prefix string) bool {
+	for line := range textfile.Lines(strings.NewReader(prefix), maxLineBytes) {
 		i := strings.IndexAny(line.Text, ":,;\t|")
 		return i < 0 || line.Text[i] != ':'
 	}
 	return false
 }
 
-func readColons(in io.Reader, yield func(Line, error) bool) {
-	for text, err := range textfile.Lines(in, maxLine) {
+func readPasswd(in io.Reader, yield func(Line, error) bool) {
+	for text, err := range textfile.Lines(in, maxLineBytes) {
 		var line Line
 		if err == nil {
-			if line, err = parseColons(text); err != nil {
+			if line, err = parsePasswdLine(text); err != nil {
 				err = &textfile.Error{Line: text.Number, Err: err}
 			}
 		}
@@ -72,15 +72,15 @@ func readColons(in io.Reader, yield func(Line, error) bool) {
 	}
 }
 
-// parseColons reads NAME:HASH, and checks the further fields of shadow(5) or of Dovecot's
+// parsePasswdLine reads NAME:HASH, and checks the further fields of shadow(5) or of Dovecot's
 // user:password:uid:gid:gecos:home:shell:extra_fields.
-func parseColons(text textfile.Line) (Line, error) {
+func parsePasswdLine(text textfile.Line) (Line, error) {
 	name, rest, ok := strings.Cut(text.Text, ":")
 	if !ok {
 		return Line{Number: text.Number}, errors.New("missing colon between login and hash")
 	}
 	line := Line{Number: text.Number, Name: name, Hash: rest}
-	if strings.HasPrefix(rest, scramBegins) { // which has colons itself
+	if strings.HasPrefix(rest, scramPrefix) { // which has colons itself
 		return line, nil
 	}
 	fields := strings.Split(rest, ":")
@@ -137,8 +137,8 @@ var (
 	disabledColumns = []string{"inactive", "disabled", "locked"}
 )
 
-// heads tells the first line of a table.
-func heads() textfile.Columns { return textfile.With(nameColumns, hashColumns) }
+// headerMatcher tells the first line of a table.
+func headerMatcher() textfile.HeaderMatcher { return textfile.MatchColumns(nameColumns, hashColumns) }
 
 // tableSchema selects the columns to read: the login, the hash, and the columns that qualify them.
 func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
@@ -147,12 +147,12 @@ func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
 	for _, names := range [][]string{nameColumns, hashColumns} {
 		i := slices.IndexFunc(names, present)
 		if i < 0 {
-			return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true, Err: errors.New("expected LOGIN:HASH lines, or a header row with the columns login and hash")}
+			return schema, &textfile.Error{Line: t.HeaderLine(), Fatal: true, Err: errors.New("expected LOGIN:HASH lines, or a header row with the columns login and hash")}
 		}
 		schema.Names = append(schema.Names, names[i])
 	}
 	if i := slices.IndexFunc(t.Names(), restrictingColumn.MatchString); i >= 0 {
-		return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true,
+		return schema, &textfile.Error{Line: t.HeaderLine(), Fatal: true,
 			Err: fmt.Errorf("column %q may disable logins, so nothing was read; remove the disabled lines, and put # before the column's name", t.Names()[i])}
 	}
 	for _, name := range slices.Concat([]string{"domain"}, enabledColumns, disabledColumns) {
@@ -163,16 +163,16 @@ func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
 	return schema, nil
 }
 
-func readTable(in io.Reader, warn textfile.Warn, yield func(Line, error) bool) {
+func readTable(in io.Reader, warn textfile.WarnFunc, yield func(Line, error) bool) {
 	var schema textfile.Schema
-	var at []int
-	t, err := textfile.NewReader(in, maxLine, heads())
+	var indexes []int
+	t, err := textfile.NewReader(in, maxLineBytes, headerMatcher())
 	if err == nil {
 		t.HideValues()
 		schema, err = tableSchema(t)
 	}
 	if err == nil {
-		at, err = t.Match(schema, warn)
+		indexes, err = t.Match(schema, warn)
 	}
 	if err != nil {
 		if !errors.Is(err, io.EOF) {
@@ -187,24 +187,24 @@ func readTable(in io.Reader, warn textfile.Warn, yield func(Line, error) bool) {
 		}
 		var line Line
 		if err == nil {
-			if line, err = parseRow(schema.Names, at, cells); err != nil {
+			if line, err = parseRow(schema.Names, indexes, cells); err != nil {
 				err = &textfile.Error{Line: n, Err: err}
 			}
 			line.Number = n
 		}
-		var bad *textfile.Error
-		if !yield(line, err) || errors.As(err, &bad) && bad.Fatal {
+		var lineErr *textfile.Error
+		if !yield(line, err) || errors.As(err, &lineErr) && lineErr.Fatal {
 			return
 		}
 	}
 }
 
 // parseRow reads a table row. at maps its cells to names, which come from tableSchema.
-func parseRow(names []string, at []int, cells []string) (line Line, err error) {
-	line.Name, line.Hash = cells[slices.Index(at, 0)], cells[slices.Index(at, 1)]
+func parseRow(names []string, indexes []int, cells []string) (line Line, err error) {
+	line.Name, line.Hash = cells[slices.Index(indexes, 0)], cells[slices.Index(indexes, 1)]
 	for k := 2; k < len(names); k++ {
-		cell := cells[slices.Index(at, k)]
-		yes, known := textfile.YesOrNo(cell)
+		cell := cells[slices.Index(indexes, k)]
+		yes, known := textfile.ParseBool(cell)
 		switch {
 		case names[k] == "domain":
 			if cell != "" && !strings.Contains(line.Name, "@") {

@@ -8,13 +8,13 @@ import (
 func TestEncodingSuffixesAreDecoded(t *testing.T) {
 	for _, text := range []string{"{PLAIN.HEX}70617373776f7264", "{plain.b64}cGFzc3dvcmQ=", "{SHA.BASE64}W6ph5Mm5Pz8GgiULbPgzG37mj9g=",
 		"{CRYPT.B64}JDEkc2FsdHNhbHQkcWpYTXZiRXc4b2FMLkN6ZmxEdGFLLw=="} {
-		h, cleartext, err := Brought(text)
+		h, cleartext, err := Import(text)
 		if matches, _ := h.Is("password"); err != nil || cleartext != "password" && !matches {
 			t.Errorf("%s: cleartext %q, %v", text, cleartext, err)
 		}
 	}
 	for _, text := range []string{"{PLAIN.HEX}secret", "{PLAIN.B64}c2VjcmV0Cg==", "{secret", "{secret}1", "{PLAIN}" + strings.Repeat("secret", 50)} {
-		if _, _, err := Brought(text); err == nil || strings.Contains(strings.ToLower(err.Error()), "secret") {
+		if _, _, err := Import(text); err == nil || strings.Contains(strings.ToLower(err.Error()), "secret") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/xdg-go/scram"
 )
 
-const long = "geheim wachtwoord, langer dan vierenzestig letters, want dat telt bij sha-crypt mee, ja"
+const longPassword = "geheim wachtwoord, langer dan vierenzestig letters, want dat telt bij sha-crypt mee, ja"
 
 // What openssl passwd, crypt(3) and LDAP tools have made of passwords is understood.
 func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
-	for _, c := range []struct{ form, text, password string }{
+	for _, c := range []struct{ scheme, text, password string }{
 		{"md5-crypt", "$1$saltsalt$qjXMvbEw8oaL.CzflDtaK/", "password"},
 		{"md5-crypt", "$1$saltsalt$Hm78HsBqobrczbT3OEZzQ1", "geheim wachtwoord, lang"},
 		{"md5-crypt", "$1$ab$e2KlfqG5YBMTjSz7XF.Eu1", "x"},
@@ -21,13 +21,13 @@ func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 		{"md5-crypt", "{MD5-CRYPT}$1$ab$e2KlfqG5YBMTjSz7XF.Eu1", "x"},
 		{"sha256-crypt", "$5$saltsalt$xueeM1aiE64gpoERqopsuidlWgyKdhWcChnN3IzD3S8", "geheim wachtwoord, lang"},
 		{"sha256-crypt", "$5$ab$5ydlOaPxAq0VpamGFK.BZgHF7HlR0erJsH.F7VB19f0", "x"},
-		{"sha256-crypt", "$5$rounds=77777$short$OuznfmPWn7iNtKGT4xZD6Dmbo6L2EzHX62WOEDU1.wA", long},
+		{"sha256-crypt", "$5$rounds=77777$short$OuznfmPWn7iNtKGT4xZD6Dmbo6L2EzHX62WOEDU1.wA", longPassword},
 		{"sha512-crypt", "$6$ab$jnZj29NS/hK2GaouP6AGMIBwD6owZFRejcn9QRdlwSjZaVr.fR9dH2TXrKL/PaacUXwtGfI.4O9zxvy2k6fbE1", "x"},
-		{"sha512-crypt", "$6$rounds=1400$anotherlongsalts$HdjXfD7fhOAdN4GgPQK6AtP.tpcKwVyQJxQNBMVJ2RceypyCN1j872BA4Lvrxj5hBcJWWPSKxyyCDDkxWu66x.", long},
-		{"sha512-crypt", "{CRYPT}$6$0123456789abcdef$WWFvNDpChlB6dF2NSpSNu2639Nk1y2J6bwAxuD6/hpHyRWp5hXs6J86qAPIqzrfmmlc7V3gNu.JS5d9zNKbUz0", long},
-		{"bcrypt", "$2a$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", long},
-		{"bcrypt", "$2b$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", long},
-		{"bcrypt", "{BLF-CRYPT}$2y$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", long},
+		{"sha512-crypt", "$6$rounds=1400$anotherlongsalts$HdjXfD7fhOAdN4GgPQK6AtP.tpcKwVyQJxQNBMVJ2RceypyCN1j872BA4Lvrxj5hBcJWWPSKxyyCDDkxWu66x.", longPassword},
+		{"sha512-crypt", "{CRYPT}$6$0123456789abcdef$WWFvNDpChlB6dF2NSpSNu2639Nk1y2J6bwAxuD6/hpHyRWp5hXs6J86qAPIqzrfmmlc7V3gNu.JS5d9zNKbUz0", longPassword},
+		{"bcrypt", "$2a$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
+		{"bcrypt", "$2b$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
+		{"bcrypt", "{BLF-CRYPT}$2y$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
 		{"digest", "{SSHA}yI6cZwQadOA1e+/f+T+H3eCQQhRzYWx0", "password"},
 		{"digest", "{ssha256}eje4XIkY6sGakInA+loqtNzj+QUo3N7sEIsj3fNge5lzYWx0", "password"},
 		{"digest", "{SMD5}swXK27O85U86pZxk/sAN6nNhbHQ=", "password"},
@@ -36,9 +36,9 @@ func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 		{"digest", "{PLAIN-MD5}5f4dcc3b5aa765d61d8327deb882cf99", "password"},
 		{"digest", "{SSHA512.HEX}fa6a2185b3e0a9a85ef41ffb67ef3c1fb6f74980f8ebf970e4e72e353ed9537d593083c201dfd6e43e1c8a7aac2bc8dbb119c7dfb7d4b8f131111395bd70e97f73616c74", "password"},
 	} {
-		h, clear, err := Brought(c.text)
-		if err != nil || clear != "" || h.Form() != c.form || h.Lasts() {
-			t.Errorf("%s: form %s, clear %q, %v", c.text, h.Form(), clear, err)
+		h, cleartext, err := Import(c.text)
+		if err != nil || cleartext != "" || h.Scheme() != c.scheme || h.IsCurrent() {
+			t.Errorf("%s: form %s, clear %q, %v", c.text, h.Scheme(), cleartext, err)
 			continue
 		}
 		for password, want := range map[string]bool{c.password: true, "x" + c.password: false, "": false} {
@@ -49,8 +49,8 @@ func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeTakenSaysWhy(t *testing.T) {
-	for text, why := range map[string]string{
+func TestImportErrorsGiveReason(t *testing.T) {
+	for text, reason := range map[string]string{
 		"":                              "locked",
 		"!":                             "locked",
 		"*":                             "locked",
@@ -66,20 +66,20 @@ func TestWhatCannotBeTakenSaysWhy(t *testing.T) {
 		"$2b$31$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y":                                                  "too much time",
 		"$argon2id$v=19$m=4194304,t=3,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA":                                           "too much time or memory",
 	} {
-		_, clear, err := Brought(text)
-		if err == nil || !strings.Contains(err.Error(), why) || clear != "" {
-			t.Errorf("%q: %v, want something with %q", text, err, why)
+		_, cleartext, err := Import(text)
+		if err == nil || !strings.Contains(err.Error(), reason) || cleartext != "" {
+			t.Errorf("%q: %v, want something with %q", text, err, reason)
 		}
 	}
-	if _, clear, err := Brought("{PLAIN}ge{he}im"); clear != "ge{he}im" || err != nil {
-		t.Errorf("a password in clear came as %q, %v", clear, err)
+	if _, cleartext, err := Import("{PLAIN}ge{he}im"); cleartext != "ge{he}im" || err != nil {
+		t.Errorf("a password in clear came as %q, %v", cleartext, err)
 	}
 }
 
-func TestOurOwnFormLasts(t *testing.T) {
+func TestNewHashIsCurrent(t *testing.T) {
 	h := New("geheim", []byte("0123456789abcdef"))
-	if yes, err := h.Is("geheim"); !yes || err != nil || !h.Lasts() || h.Form() != "argon2id" {
-		t.Errorf("%s: %v, %v, lasts %v", string(h), yes, err, h.Lasts())
+	if yes, err := h.Is("geheim"); !yes || err != nil || !h.IsCurrent() || h.Scheme() != "argon2id" {
+		t.Errorf("%s: %v, %v, lasts %v", string(h), yes, err, h.IsCurrent())
 	}
 	if no, err := h.Is("Geheim"); no || err != nil {
 		t.Errorf("another password: %v, %v", no, err)
@@ -96,11 +96,11 @@ func TestScramKeysServeBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys, ok := h.Scram()
-	if is, err := h.Is("pâsswörd"); !is || err != nil || !ok || !h.Lasts() {
-		t.Fatalf("PLAIN: %v, %v; keys %v", is, err, ok)
+	keys, ok := h.ScramKeys()
+	if matches, err := h.Is("pâsswörd"); !matches || err != nil || !ok || !h.IsCurrent() {
+		t.Fatalf("PLAIN: %v, %v; keys %v", matches, err, ok)
 	}
-	if is, _ := h.Is("passwörd"); is {
+	if matches, _ := h.Is("passwörd"); matches {
 		t.Error("another password is right")
 	}
 	server, _ := scram.SHA256.NewServer(func(string) (scram.StoredCredentials, error) { return keys, nil })
@@ -108,13 +108,13 @@ func TestScramKeysServeBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, s, said := client.NewConversation(), server.NewConversation(), ""
+	c, s, msg := client.NewConversation(), server.NewConversation(), ""
 	for !c.Done() {
-		if said, err = c.Step(said); err != nil {
+		if msg, err = c.Step(msg); err != nil {
 			t.Fatal(err)
 		}
 		if !c.Done() {
-			if said, err = s.Step(said); err != nil {
+			if msg, err = s.Step(msg); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -122,29 +122,29 @@ func TestScramKeysServeBothWays(t *testing.T) {
 	if !c.Valid() || !s.Valid() {
 		t.Error("client and server do not agree")
 	}
-	if again, _, err := Brought(string(h)); again != h || err != nil {
+	if imported, _, err := Import(string(h)); imported != h || err != nil {
 		t.Errorf("the form does not come back: %v", err)
 	}
 }
 
-func FuzzBrought(f *testing.F) {
+func FuzzImport(f *testing.F) {
 	for _, s := range []string{"$1$ab$e2KlfqG5YBMTjSz7XF.Eu1", "{SSHA}yI6cZwQadOA1e+/f+T+H3eCQQhRzYWx0", "{PLAIN}x", "!", "{", "}", "{}", "$5$rounds=1000$$",
 		"SCRAM-SHA-256$4096:YQ==$YQ==:YQ==", "{SCRAM-SHA-256}4096,YQ==,YQ==,YQ==", "$2b$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y",
 		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA", "{MD5}$1$ab$e2KlfqG5YBMTjSz7XF.Eu1"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		h, clear, err := Brought(text)
+		h, cleartext, err := Import(text)
 		if err != nil {
-			if h.Form() != "unknown" && clear != "" {
+			if h.Scheme() != "unknown" && cleartext != "" {
 				t.Errorf("%q: an error, and a password", text)
 			}
 			return
 		}
-		if (h == "") == (clear == "") {
+		if (h == "") == (cleartext == "") {
 			t.Fatalf("%q is both a hash and a password, or neither", text)
 		}
-		if _, _, err := read(h); h != "" && err != nil {
+		if _, _, err := parse(h); h != "" && err != nil {
 			t.Errorf("%q was taken and cannot be read: %v", text, err)
 		}
 	})

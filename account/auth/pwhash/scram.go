@@ -18,33 +18,33 @@ import (
 // Keys for SCRAM-SHA-256 (RFC 7677) stand in the form that PostgreSQL has, too:
 // SCRAM-SHA-256$ROUNDS:SALT$STOREDKEY:SERVERKEY. They are kept in place of argon2id, not beside it:
 // who has stolen both would guess by the weaker one.
-const scramBegins = "SCRAM-SHA-256$"
+const scramPrefix = "SCRAM-SHA-256$"
 
 // Rounds of PBKDF2. RFC 7677 wants 4096 at least, and the client has to do them, too: for a secret
 // that was drawn they are enough.
 const (
-	roundsDrawn  = 4096
-	roundsChosen = 600_000
-	maxRounds    = 1_000_000
+	generatedSecretRounds = 4096
+	userPasswordRounds    = 600_000
+	maxRounds             = 1_000_000
 )
 
 // NewScram makes the form of a password that also SCRAM-SHA-256 can check. drawn: a machine has
 // made it up, and nobody can guess it.
-func NewScram(password string, salt []byte, drawn bool) (Hash, error) {
-	rounds := roundsChosen
-	if drawn {
-		rounds = roundsDrawn
+func NewScram(password string, salt []byte, generated bool) (Hash, error) {
+	rounds := userPasswordRounds
+	if generated {
+		rounds = generatedSecretRounds
 	}
-	k, err := keysOf(password, scram.KeyFactors{Salt: string(salt), Iters: rounds})
+	k, err := deriveScramKeys(password, scram.KeyFactors{Salt: string(salt), Iters: rounds})
 	if err != nil {
 		return "", errors.New("the password contains characters that SCRAM does not allow")
 	}
 	b64 := base64.StdEncoding.EncodeToString
-	return Hash(fmt.Sprintf("%s%d:%s$%s:%s", scramBegins, rounds, b64(salt), b64(k.StoredKey), b64(k.ServerKey))), nil
+	return Hash(fmt.Sprintf("%s%d:%s$%s:%s", scramPrefix, rounds, b64(salt), b64(k.StoredKey), b64(k.ServerKey))), nil
 }
 
-// keysOf does what a client does (RFC 5802 section 3).
-func keysOf(password string, f scram.KeyFactors) (scram.StoredCredentials, error) {
+// deriveScramKeys does what a client does (RFC 5802 section 3).
+func deriveScramKeys(password string, f scram.KeyFactors) (scram.StoredCredentials, error) {
 	prepared, err := stringprep.SASLprep.Prepare(password)
 	if err != nil {
 		return scram.StoredCredentials{}, err
@@ -53,26 +53,26 @@ func keysOf(password string, f scram.KeyFactors) (scram.StoredCredentials, error
 	if err != nil {
 		return scram.StoredCredentials{}, err
 	}
-	sign := func(what string) []byte {
+	sign := func(label string) []byte {
 		m := hmac.New(sha256.New, salted)
-		m.Write([]byte(what))
+		m.Write([]byte(label))
 		return m.Sum(nil)
 	}
 	stored := sha256.Sum256(sign("Client Key"))
 	return scram.StoredCredentials{KeyFactors: f, StoredKey: stored[:], ServerKey: sign("Server Key")}, nil
 }
 
-// Scram gives the keys; false: there are none.
-func (h Hash) Scram() (scram.StoredCredentials, bool) {
-	rest, ok := strings.CutPrefix(string(h), scramBegins)
+// ScramKeys gives the keys; false: there are none.
+func (h Hash) ScramKeys() (scram.StoredCredentials, bool) {
+	rest, ok := strings.CutPrefix(string(h), scramPrefix)
 	if !ok {
 		return scram.StoredCredentials{}, false
 	}
-	k, err := scramKeys(rest)
+	k, err := parseScramKeys(rest)
 	return k, err == nil
 }
 
-func scramKeys(rest string) (k scram.StoredCredentials, err error) {
+func parseScramKeys(rest string) (k scram.StoredCredentials, err error) {
 	factors, keys, _ := strings.Cut(rest, "$")
 	rounds, salt, _ := strings.Cut(factors, ":")
 	stored, server, _ := strings.Cut(keys, ":")
@@ -80,7 +80,7 @@ func scramKeys(rest string) (k scram.StoredCredentials, err error) {
 		return k, errors.New("missing or invalid iteration count")
 	}
 	if k.Iters > maxRounds {
-		return k, errDear
+		return k, errTooExpensive
 	}
 	s, err := base64.StdEncoding.DecodeString(salt)
 	if k.Salt = string(s); err == nil {
@@ -95,29 +95,29 @@ func scramKeys(rest string) (k scram.StoredCredentials, err error) {
 	return k, nil
 }
 
-func readScram(rest string) (checker, error) {
-	k, err := scramKeys(rest)
+func parseScram(rest string) (verifier, error) {
+	k, err := parseScramKeys(rest)
 	if err != nil {
 		return nil, err
 	}
 	return func(password string) bool {
-		got, err := keysOf(password, k.KeyFactors)
+		got, err := deriveScramKeys(password, k.KeyFactors)
 		return err == nil && subtle.ConstantTimeCompare(got.StoredKey, k.StoredKey) == 1
 	}, nil
 }
 
-// MadeUp gives keys for a name that has none, the same each time: so nobody learns by SCRAM which
+// FakeScramKeys gives keys for a name that has none, the same each time: so nobody learns by SCRAM which
 // names there are. by is a secret of the server.
-func MadeUp(name string, by []byte) scram.StoredCredentials {
-	draw := func(what string) []byte {
-		m := hmac.New(sha256.New, by)
-		m.Write([]byte(what + "\x00" + name))
+func FakeScramKeys(name string, secret []byte) scram.StoredCredentials {
+	derive := func(label string) []byte {
+		m := hmac.New(sha256.New, secret)
+		m.Write([]byte(label + "\x00" + name))
 		return m.Sum(nil)
 	}
-	rounds := roundsDrawn
-	if draw("rounds")[0]%2 == 1 {
-		rounds = roundsChosen
+	rounds := generatedSecretRounds
+	if derive("rounds")[0]%2 == 1 {
+		rounds = userPasswordRounds
 	}
-	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(draw("salt")[:SaltBytes]), Iters: rounds},
-		StoredKey: draw("stored"), ServerKey: draw("server")}
+	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(derive("salt")[:SaltBytes]), Iters: rounds},
+		StoredKey: derive("stored"), ServerKey: derive("server")}
 }

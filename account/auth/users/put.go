@@ -49,7 +49,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("user %s: invalid role %.40q; use operator, helpdesk or partner", name, user.Role))
 	}
 	if c.Hash != "" {
-		if len(c.Hash) > pwhash.MaxHash {
+		if len(c.Hash) > pwhash.MaxHashBytes {
 			return nil, nil, mail.Fail(mail.Invalid, "the password hash is too long")
 		}
 		user.Hash, user.PasswordSetAt = c.Hash, now

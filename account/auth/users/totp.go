@@ -67,13 +67,13 @@ func (c CountTOTPAttempt) Apply(tx kv.Tx, now mail.Time) error {
 
 // PutTOTP gives somebody a second factor, or takes it.
 type PutTOTP struct {
-	Principal     Principal         `cbor:"1,keyasint"`
-	Secret        credentials.Clear `cbor:"2,keyasint,omitempty"` // empty: he has none any more
-	Step          uint64            `cbor:"3,keyasint,omitempty"` // of the code by which he has shown that it works
-	RecoveryCodes []Digest          `cbor:"4,keyasint,omitempty"`
-	OwnerCreated  mail.Time         `cbor:"5,keyasint,omitempty"`
-	By            string            `cbor:"6,keyasint"`
-	Reason        string            `cbor:"7,keyasint,omitempty"`
+	Principal     Principal             `cbor:"1,keyasint"`
+	Secret        credentials.Cleartext `cbor:"2,keyasint,omitempty"` // empty: he has none any more
+	Step          uint64                `cbor:"3,keyasint,omitempty"` // of the code by which he has shown that it works
+	RecoveryCodes []Digest              `cbor:"4,keyasint,omitempty"`
+	OwnerCreated  mail.Time             `cbor:"5,keyasint,omitempty"`
+	By            string                `cbor:"6,keyasint"`
+	Reason        string                `cbor:"7,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.

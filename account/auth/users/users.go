@@ -185,11 +185,11 @@ type Session struct {
 
 // TOTP is a second proof of who somebody is (RFC 6238), beside the password.
 type TOTP struct {
-	Secret        credentials.Clear `cbor:"1,keyasint"`           // in base32, as people type it
-	LastStep      uint64            `cbor:"2,keyasint"`           // of the code that was used last: none is good twice
-	RecoveryCodes []Digest          `cbor:"3,keyasint,omitempty"` // codes for the day when the telephone is gone
-	EnabledAt     mail.Time         `cbor:"4,keyasint"`
-	OwnerCreated  mail.Time         `cbor:"5,keyasint,omitempty"` // as of a Session
+	Secret        credentials.Cleartext `cbor:"1,keyasint"`           // in base32, as people type it
+	LastStep      uint64                `cbor:"2,keyasint"`           // of the code that was used last: none is good twice
+	RecoveryCodes []Digest              `cbor:"3,keyasint,omitempty"` // codes for the day when the telephone is gone
+	EnabledAt     mail.Time             `cbor:"4,keyasint"`
+	OwnerCreated  mail.Time             `cbor:"5,keyasint,omitempty"` // as of a Session
 
 	Attempts     int       `cbor:"6,keyasint,omitempty"` // since the last right code, or the last wait
 	FirstAttempt mail.Time `cbor:"7,keyasint,omitempty"` // when they began

@@ -99,7 +99,7 @@ func (s Server) exchange(ctx context.Context, p *radius.Packet, ackCode radius.C
 	}
 	conn, err := s.Net.Dial(ctx, "udp", netip.Addr{}, s.Address.String())
 	if err != nil {
-		return host.Plain(err)
+		return host.SimplifyError(err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -114,7 +114,7 @@ func (s Server) exchange(ctx context.Context, p *radius.Packet, ackCode radius.C
 			}
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("%s: %w", s.Address, host.Plain(err))
+			return fmt.Errorf("%s: %w", s.Address, host.SimplifyError(err))
 		}
 	}
 	return fmt.Errorf("no response from %s after %d requests; check that it accepts requests from this node and that the shared secret matches", s.Address, maxAttempts)

@@ -100,7 +100,7 @@ func (w *world) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error
 	return []netip.Addr{netip.MustParseAddr(a)}, false, nil
 }
 
-func (w *world) Names(_ context.Context, a netip.Addr) ([]string, error) {
+func (w *world) PTR(_ context.Context, a netip.Addr) ([]string, error) {
 	name, err := w.answer(w.ptr, a.String())
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (w *world) answer(from map[string]string, about string) (string, error) {
 	case w.down:
 		return "", errors.New("the name server returned SERVFAIL")
 	case s == "":
-		return "", host.NotFound(about, host.ErrNoName)
+		return "", host.NotFoundError(about, host.ErrNoName)
 	default:
 		return s, nil
 	}
@@ -168,7 +168,7 @@ func of(n ...int) (c PoolConfig) {
 // story runs a node with 192.0.2.1 to 192.0.2.3, whose names are right.
 func story(t *testing.T, tell func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, ptr: map[string]string{}, back: map[string]string{}, gone: map[string]bool{}, lists: map[string][]string{}, fs: host.MadeFS(vfs.NewMem())}
+		w := &world{t: t, ptr: map[string]string{}, back: map[string]string{}, gone: map[string]bool{}, lists: map[string][]string{}, fs: host.MemFS(vfs.NewMem())}
 		if err := w.fs.MkdirAll("data", 0o700); err != nil {
 			t.Fatal(err)
 		}

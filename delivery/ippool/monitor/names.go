@@ -84,7 +84,7 @@ func (k *Keeper) checkName(ctx context.Context, e *exit) {
 func (k *Keeper) absent(a netip.Addr) string {
 	l, err := k.deps.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
-		return fmt.Sprintf("not configured on this host: %v", host.Plain(err))
+		return fmt.Sprintf("not configured on this host: %v", host.SimplifyError(err))
 	}
 	l.Close()
 	return ""
@@ -96,9 +96,9 @@ func (k *Keeper) misnamed(ctx context.Context, a ippool.Address) (string, error)
 	ctx, cancel := context.WithTimeout(ctx, namesTime)
 	defer cancel()
 	dns := k.deps.DNS()
-	names, err := dns.Names(ctx, a.Addr)
+	names, err := dns.PTR(ctx, a.Addr)
 	if err != nil && !host.IsNotFound(err) {
-		return "", host.Plain(err)
+		return "", host.SimplifyError(err)
 	}
 	for i := range names {
 		names[i] = strings.ToLower(strings.TrimSuffix(names[i], "."))
@@ -111,7 +111,7 @@ func (k *Keeper) misnamed(ctx context.Context, a ippool.Address) (string, error)
 	}
 	back, _, err := dns.Addrs(ctx, a.Name)
 	if err != nil && !host.IsNotFound(err) {
-		return "", host.Plain(err)
+		return "", host.SimplifyError(err)
 	}
 	if !slices.ContainsFunc(back, func(b netip.Addr) bool { return b.Unmap() == a.Addr }) {
 		return fmt.Sprintf("%s does not resolve to this address; add an A or AAAA record", a.Name), nil

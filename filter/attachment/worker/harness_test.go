@@ -26,7 +26,7 @@ import (
 
 // TestMain is a cell, too, where a pool has started this program again.
 func TestMain(m *testing.M) {
-	if len(os.Args) == 2 && os.Args[1] == host.CellWord {
+	if len(os.Args) == 2 && os.Args[1] == host.WorkerFlag {
 		os.Exit(beCell())
 	}
 	goleak.VerifyTestMain(m)
@@ -35,10 +35,10 @@ func TestMain(m *testing.M) {
 func beCell() int {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 	server, before := os.Getppid(), ways()
-	refused := sandbox.Cell(4 * HardMemory) // the race detector needs several times what the program does
+	refused := sandbox.ConfineWorker(4 * HardMemory) // the race detector needs several times what the program does
 	limits := attachment.Usual()
 	limits.Time /= 10
-	err := serve(Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }}, limits,
+	err := serve(Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.CPUTime, Alone: func() bool { return os.Getppid() != server }}, limits,
 		func(l *attachment.Look, a attachment.Attachment, size int64, r io.Reader) {
 			behave(l, a, size, r, before)
 		})
@@ -102,7 +102,7 @@ type world struct {
 
 func newWorld(t testing.TB, most int) *world {
 	w := &world{t: t, log: &bytes.Buffer{}, reg: metric.New()}
-	w.Pool = New(host.System().Cell, most).Tell(slog.New(slog.NewTextHandler(w.log, nil)), w.reg)
+	w.Pool = New(host.System().StartWorker, most).Tell(slog.New(slog.NewTextHandler(w.log, nil)), w.reg)
 	t.Cleanup(w.Close)
 	return w
 }

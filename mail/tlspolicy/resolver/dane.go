@@ -13,14 +13,14 @@ import (
 // unsigned domains fail at the question. One that fails here may be an attacker's, so the server
 // gets no mail now.
 func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy tlspolicy.HostPolicy, found bool, err error) {
-	dns, ok := r.deps.Host.DNS.(host.DNSKeys)
+	dns, ok := r.deps.Host.DNS.(host.DANEResolver)
 	if !ok || !s.MXSigned {
 		return policy, false, nil
 	}
 	lookupError := func(record string, err error) error {
-		return &tlspolicy.Failure{Result: tlspolicy.DNSSECInvalid, Text: fmt.Sprintf("cannot look up %s to validate the server's identity: %v", record, host.Plain(err))}
+		return &tlspolicy.Failure{Result: tlspolicy.DNSSECInvalid, Text: fmt.Sprintf("cannot look up %s to validate the server's identity: %v", record, host.SimplifyError(err))}
 	}
-	cname, firstSigned, err := dns.Alias(ctx, s.Host)
+	cname, firstSigned, err := dns.CNAME(ctx, s.Host)
 	if err != nil {
 		return policy, false, lookupError("the CNAME records of "+s.Host, err)
 	}
@@ -42,7 +42,7 @@ func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy 
 			return policy, false, lookupError("the TLSA records of "+base, err)
 		}
 		names := []string{s.Host, s.Domain}
-		if canonical, _, err := dns.Alias(ctx, s.Domain); err == nil {
+		if canonical, _, err := dns.CNAME(ctx, s.Domain); err == nil {
 			names = append(names, canonical)
 		}
 		return tlspolicy.FromTLSA(base, records, names), true, nil

@@ -118,7 +118,7 @@ func describeError(err error) error {
 	if cause := errors.Unwrap(err); cause != nil {
 		err = cause // of *url.Error
 	}
-	return host.Plain(err)
+	return host.SimplifyError(err)
 }
 
 // postReport brings a report (RFC 8460 section 5.4).

@@ -38,7 +38,7 @@ func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string
 	return client, nil
 }
 
-var _ host.DNSKeys = (*fixture)(nil)
+var _ host.DANEResolver = (*fixture)(nil)
 
 // lookup gives the answer of a map; nothing is not found.
 func lookup[T any](f *fixture, list map[string]T, name string) (T, bool, error) {
@@ -49,7 +49,7 @@ func lookup[T any](f *fixture, list map[string]T, name string) (T, bool, error) 
 		return v, false, err
 	}
 	if !ok {
-		return v, false, host.NotFound(name, host.ErrNoName)
+		return v, false, host.NotFoundError(name, host.ErrNoName)
 	}
 	return v, f.signed[name], nil
 }
@@ -84,10 +84,10 @@ func (f *fixture) TXT(_ context.Context, name string) ([]string, error) {
 	return r, err
 }
 
-// Names implements host.DNS.
-func (f *fixture) Names(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }
+// PTR implements host.DNS.
+func (f *fixture) PTR(context.Context, netip.Addr) ([]string, error) { return nil, io.EOF }
 
-// TLSA implements host.DNSKeys.
+// TLSA implements host.DANEResolver.
 func (f *fixture) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error) {
 	f.mu.Lock()
 	f.queries = append(f.queries, name)
@@ -95,8 +95,8 @@ func (f *fixture) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error
 	return lookup(f, f.tlsa, name)
 }
 
-// Alias implements host.DNSKeys.
-func (f *fixture) Alias(_ context.Context, name string) (string, bool, error) {
+// CNAME implements host.DANEResolver.
+func (f *fixture) CNAME(_ context.Context, name string) (string, bool, error) {
 	firstSigned := f.signed[name]
 	if f.cname[name] == "" {
 		return name, false, f.dnsErrors[name]
@@ -112,7 +112,7 @@ type memFS struct{ vfs.FS }
 
 func (memFS) InodesFree(string) (uint64, uint64, error)        { return 0, 0, nil }
 func (memFS) Watch(string) (<-chan struct{}, io.Closer, error) { panic("nobody watches") }
-func (memFS) OpenPlain(string) (io.ReadCloser, error)          { panic("nobody does this") }
-func (memFS) OpenDropped(string) (*host.Dropped, error)        { panic("nobody does this") }
-func (memFS) OpenFolder(string, string) (host.Folder, error)   { panic("nobody does this") }
+func (memFS) OpenRegular(string) (io.ReadCloser, error)        { panic("nobody does this") }
+func (memFS) OpenOwned(string) (*host.OwnedFile, error)        { panic("nobody does this") }
+func (memFS) OpenSubdir(string, string) (host.Dir, error)      { panic("nobody does this") }
 func (memFS) Chmod(string, uint32) error                       { return nil }

@@ -39,7 +39,7 @@ func hasRecipientHeader(text string) bool {
 		if strings.Contains(line.Text, "@") {
 			break
 		}
-		if textfile.Columns(isRecipientHeader).In(line.Text) {
+		if textfile.HeaderMatcher(isRecipientHeader).HasHeader(line.Text) {
 			return true
 		}
 	}

@@ -39,7 +39,7 @@ type recipientsFound struct {
 // an overlooked address would bounce.
 func findRecipients(in io.Reader, domain mail.Domain) (recipientsFound, error) {
 	found := recipientsFound{domain: domain}
-	data, err := io.ReadAll(io.LimitReader(textfile.Text(in), maxRecipientFile+1))
+	data, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), maxRecipientFile+1))
 	if err != nil {
 		return found, err
 	}
@@ -160,7 +160,7 @@ func (f *recipientsFound) readList(text string) {
 			f.refuse(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
 			continue
 		}
-		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSeparator(line.Text) {
+		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSepDirective(line.Text) {
 			lines = append(lines, line)
 			hasAddresses = hasAddresses || strings.Contains(line.Text, "@")
 			if _, domain, ok := strings.Cut(tableKey(line.Text), "@"); ok {

@@ -81,7 +81,7 @@ func (a *App) Connect() (*client.Client, error) {
 	if a.caFile != "" {
 		sec.CA, err = host.ReadFile(a.Host.FS, a.caFile, maxCABytes)
 		if err == nil {
-			sec.CA, err = textfile.Whole(sec.CA)
+			sec.CA, err = textfile.Decode(sec.CA)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the CA certificates: %w", err)
@@ -139,7 +139,7 @@ func (a *App) token() (string, error) {
 func (a *App) ReadTokenFile(file string) (string, error) {
 	b, err := host.ReadFile(a.Host.FS, file, maxTokenBytes)
 	if err == nil {
-		b, err = textfile.Whole(b)
+		b, err = textfile.Decode(b)
 	}
 	var large *host.LimitError
 	switch {
@@ -153,7 +153,7 @@ func (a *App) ReadTokenFile(file string) (string, error) {
 
 // ReadTokenLine reads a token from standard input.
 func (a *App) ReadTokenLine() (string, error) {
-	line, err := bufio.NewReader(textfile.Text(io.LimitReader(a.In, maxTokenBytes))).ReadString('\n')
+	line, err := bufio.NewReader(textfile.NewDecoder(io.LimitReader(a.In, maxTokenBytes))).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read the token: %w", err)
 	}

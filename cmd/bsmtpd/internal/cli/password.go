@@ -64,7 +64,7 @@ func (b byteByByte) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(
 
 func ReadSecret(in io.Reader) (string, error) {
 	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
-	line = textfile.Letters(strings.TrimRight(line, "\r\n"))
+	line = textfile.ToUTF8(strings.TrimRight(line, "\r\n"))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}

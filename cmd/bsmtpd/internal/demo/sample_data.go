@@ -340,23 +340,23 @@ func (townDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error)
 	if name == "mx1.lijnwerk.example" || name == "mx2.lijnwerk.example" {
 		return []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, 25})}, false, nil
 	}
-	return nil, false, host.NotFound(name, host.ErrNoName)
+	return nil, false, host.NotFoundError(name, host.ErrNoName)
 }
 
-// Each implements host.Several: the town's two resolvers always agree.
-func (d townDNS) Each() []host.Resolver {
+// Resolvers implements host.MultiResolver: the town's two resolvers always agree.
+func (d townDNS) Resolvers() []host.Resolver {
 	return []host.Resolver{{Address: "ns1", DNS: d}, {Address: "ns2", DNS: d}}
 }
 
 // TXT implements host.DNS.
 func (townDNS) TXT(_ context.Context, name string) ([]string, error) {
 	if strings.Contains(name, "_") || strings.HasPrefix(name, "jansen-installatie") {
-		return nil, host.NotFound(name, host.ErrNoRecord)
+		return nil, host.NotFoundError(name, host.ErrNoRecord)
 	}
 	return []string{"v=spf1 ip4:127.0.0.0/8 -all"}, nil
 }
 
-// Names implements host.DNS.
-func (townDNS) Names(_ context.Context, a netip.Addr) ([]string, error) {
+// PTR implements host.DNS.
+func (townDNS) PTR(_ context.Context, a netip.Addr) ([]string, error) {
 	return []string{"mail.customer.example."}, nil
 }

@@ -131,7 +131,7 @@ func ReadSavedMessage(r io.Reader) (l SavedMessage, err error) {
 	if b, _ := in.Peek(4); bytes.Equal(b, []byte{0xd0, 0xcf, 0x11, 0xe0}) {
 		return l, errors.New("the Outlook .msg format is not supported; open the message in Outlook and copy its \"Internet headers\" (File > Properties) into a text file")
 	}
-	saved, err := io.ReadAll(io.LimitReader(textfile.Text(in), MaxSavedBytes))
+	saved, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), MaxSavedBytes))
 	if err != nil {
 		return l, err
 	}

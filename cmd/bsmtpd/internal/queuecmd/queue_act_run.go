@@ -77,7 +77,7 @@ func actOnQueues(a *cli.App, c *cobra.Command, v Verb, act *wire.Action, queues 
 // so that any number of them needs little memory.
 func actOnIDs(a *cli.App, c *cobra.Command, v Verb, act wire.Action, in io.Reader) error {
 	var total wire.Progress
-	lines := bufio.NewScanner(textfile.Text(in))
+	lines := bufio.NewScanner(textfile.NewDecoder(in))
 	for n := 1; lines.Scan(); n++ {
 		f := strings.Fields(lines.Text())
 		if len(f) == 0 {

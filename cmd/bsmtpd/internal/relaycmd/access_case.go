@@ -278,7 +278,7 @@ it, run "bsmtpd header check FILE".`,
 				return err
 			}
 			defer f.Close()
-			text, err := io.ReadAll(io.LimitReader(textfile.Text(f), monitorcmd.MaxSavedBytes))
+			text, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(f), monitorcmd.MaxSavedBytes))
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[1], err)
 			}

@@ -12,15 +12,15 @@ import (
 )
 
 // IsAttachmentWorker reports whether a server has started this process to look into files.
-func IsAttachmentWorker(args []string) bool { return len(args) == 2 && args[1] == host.CellWord }
+func IsAttachmentWorker(args []string) bool { return len(args) == 2 && args[1] == host.WorkerFlag }
 
 // RunAttachmentWorker does it until the server closes the input or ends. A service manager sends its
 // signals to all processes of a service, also while messages are looked at: they do not count here.
 func RunAttachmentWorker() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	server := os.Getppid()
-	refused := sandbox.Cell(worker.HardMemory)
-	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }})
+	refused := sandbox.ConfineWorker(worker.HardMemory)
+	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.CPUTime, Alone: func() bool { return os.Getppid() != server }})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

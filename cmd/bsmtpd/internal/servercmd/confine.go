@@ -13,7 +13,7 @@ import (
 func asUser(source config.Options, conf *config.Config, mayBeNew bool, first func() error) (made bool, err error) {
 	var user *sandbox.User
 	if conf.Node.User != "" {
-		if user, err = sandbox.Find(conf.Node.User); err != nil {
+		if user, err = sandbox.TargetUser(conf.Node.User); err != nil {
 			return false, fmt.Errorf("node.user: %w", err)
 		}
 	}
@@ -21,12 +21,12 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 		return false, first()
 	}
 	if mayBeNew {
-		if made, err = user.Give(conf.Node.DataDir); err != nil {
+		if made, err = user.CreateDir(conf.Node.DataDir); err != nil {
 			return false, fmt.Errorf("create the data directory for %s: %w", user.Name, err)
 		}
 	}
 	if err = first(); err == nil {
-		if err = user.Become(); err != nil {
+		if err = user.Switch(); err != nil {
 			err = fmt.Errorf("node.user: %w", err)
 		}
 	}
@@ -41,26 +41,26 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 }
 
 // confinement gives what confines this process when its node has been built.
-func confinement(source config.Options, conf *config.Config, handed *host.Handed) func() (host.Confinement, error) {
+func confinement(source config.Options, conf *config.Config, handed *host.InheritedSockets) func() (host.SandboxStatus, error) {
 	want := conf.Node.Confine
-	plan := sandbox.Plan{Privileges: sandbox.Want(want.Privileges), Landlock: sandbox.Want(want.Landlock), Seccomp: sandbox.Want(want.Seccomp)}
+	plan := sandbox.Policy{Privileges: sandbox.Mode(want.Privileges), Landlock: sandbox.Mode(want.Landlock), Seccomp: sandbox.Mode(want.Seccomp)}
 	if source.File != "" {
-		plan.Read = append(plan.Read, source.File)
+		plan.ReadPaths = append(plan.ReadPaths, source.File)
 	}
 	for _, p := range conf.Paths() {
 		switch p.Use {
 		case config.Reads:
-			plan.Read = append(plan.Read, p.Name)
+			plan.ReadPaths = append(plan.ReadPaths, p.Name)
 		case config.Writes:
-			plan.Write = append(plan.Write, p.Name)
+			plan.WriteDirs = append(plan.WriteDirs, p.Name)
 		case config.Takes:
-			plan.Drop = append(plan.Drop, p.Name)
+			plan.DropDirs = append(plan.DropDirs, p.Name)
 		}
 	}
-	return func() (host.Confinement, error) {
-		if err := handed.Unused(); err != nil {
-			return host.Confinement{}, err
+	return func() (host.SandboxStatus, error) {
+		if err := handed.CheckAllUsed(); err != nil {
+			return host.SandboxStatus{}, err
 		}
-		return sandbox.Node(plan)
+		return sandbox.ConfineNode(plan)
 	}
 }

@@ -25,7 +25,7 @@ func startKeyProcess(a *cli.App, command string) (end func(), err error) {
 }
 
 // IsKeyProcess reports whether a server has started this process for that.
-func IsKeyProcess(args []string) bool { return len(args) == 3 && args[1] == host.KeyWord }
+func IsKeyProcess(args []string) bool { return len(args) == 3 && args[1] == host.KeyHelperFlag }
 
 // RunKeyProcess does it until the server ends. Signals to all processes of a service do not count here; they are
 // taken and not ignored, which the command would inherit.

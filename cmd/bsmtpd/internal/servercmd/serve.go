@@ -126,7 +126,7 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joins bool, f
 	if err != nil {
 		return err
 	}
-	handed, err := host.TakeHanded(a.Host.Net, a.Getenv("LISTEN_PID"), a.Getenv("LISTEN_FDS"))
+	handed, err := host.InheritSockets(a.Host.Net, a.Getenv("LISTEN_PID"), a.Getenv("LISTEN_FDS"))
 	if err != nil {
 		return err
 	}

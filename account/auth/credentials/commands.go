@@ -1,0 +1,176 @@
+package credentials
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/relay"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Limits.
+const (
+	MaxBatch         = 500 // items in one Put
+	MinATRNSecretLen = 16  // characters of a drawn secret
+	maxATRNSecretLen = 64
+)
+
+// Put sets secrets. The items are independent: one that fails leaves the others.
+type Put struct {
+	Items []Item `cbor:"1,keyasint"`
+	By    string `cbor:"2,keyasint"`
+}
+
+// Result implements command.WithResult.
+func (Put) Result() (_ []PutResult) { return }
+
+// Item is one secret to set.
+type Item struct {
+	Login      mail.Login  `cbor:"1,keyasint"`
+	Server     string      `cbor:"2,keyasint,omitempty"` // the sending account; empty: the account itself
+	Hash       pwhash.Hash `cbor:"3,keyasint,omitempty"`
+	ATRNSecret Cleartext   `cbor:"4,keyasint,omitempty"` // instead of Hash: what it collects mail by
+}
+
+// Client is whose secret it is.
+func (it *Item) Client() relay.Client { return relay.Client{Login: it.Login, Server: it.Server} }
+
+// PutResult says what became of an item.
+type PutResult struct {
+	Created bool   // there was none before
+	Kind    uint8  // a mail.Kind when it failed
+	Text    string // why; empty: done
+}
+
+// Err is the failure as an error, or nil.
+func (r *PutResult) Err() error {
+	if r.Text == "" {
+		return nil
+	}
+	return mail.Fail(mail.Kind(r.Kind), r.Text)
+}
+
+func failedResult(kind mail.Kind, format string, args ...any) PutResult {
+	return PutResult{Kind: uint8(kind), Text: fmt.Sprintf(format, args...)}
+}
+
+// Apply sets the secrets. made says when a client's account was made, or that there is no such
+// client.
+func (c Put) Apply(tx kv.Tx, now mail.Time, accountCreated func(relay.Client) (mail.Time, error)) ([]PutResult, error) {
+	out := make([]PutResult, len(c.Items))
+	for i := range c.Items {
+		it := &c.Items[i]
+		if i >= MaxBatch {
+			out[i] = failedResult(mail.Limit, "too many secrets in one command: %d (limit %d)", len(c.Items), MaxBatch)
+			continue
+		}
+		if err := it.validate(); err != nil {
+			out[i] = failedResult(mail.Invalid, "%s: %v", it.Client(), err)
+			continue
+		}
+		created, err := accountCreated(it.Client())
+		if err != nil && (kv.IsDamage(err) || mail.KindOf(err) != mail.NotFound && mail.KindOf(err) != mail.Broken) {
+			return nil, err
+		} else if err != nil {
+			out[i] = failedResult(mail.KindOf(err), "%v", err)
+			continue
+		}
+		prefix, value := secretPrefix, kv.Encode(Secret{Hash: it.Hash, SetAt: now, By: c.By, AccountCreated: created})
+		if it.ATRNSecret != "" {
+			prefix, value = atrnPrefix, kv.Encode(ATRNSecret{Secret: it.ATRNSecret, SetAt: now, By: c.By, AccountCreated: created})
+		}
+		prev, err := tx.Get(key(prefix, it.Client()))
+		if err == nil {
+			err = tx.Set(key(prefix, it.Client()), value)
+		}
+		if err != nil {
+			return nil, err
+		}
+		out[i].Created = prev == nil
+	}
+	return out, nil
+}
+
+// validate asks only what every build asks alike. Which forms of hashes there are is no matter of the
+// rows: a newer node may know more.
+func (it *Item) validate() error {
+	isATRN := it.ATRNSecret != ""
+	switch {
+	case isATRN == (it.Hash != ""):
+		return errors.New("specify either a password hash or an ATRN secret")
+	case isATRN && it.Server != "":
+		return errors.New("an ATRN secret belongs to the account, not to a sending account")
+	case isATRN && (len(it.ATRNSecret) < MinATRNSecretLen || len(it.ATRNSecret) > maxATRNSecretLen):
+		return fmt.Errorf("an ATRN secret must have %d to %d characters", MinATRNSecretLen, maxATRNSecretLen)
+	case len(it.Hash) > pwhash.MaxHashBytes || strings.ContainsFunc(string(it.Hash), func(r rune) bool { return r <= ' ' || r > '~' }):
+		return fmt.Errorf("the hash is longer than %d characters, or not printable", pwhash.MaxHashBytes)
+	}
+	return nil
+}
+
+// Remove takes a secret away: the client cannot sign in any more.
+type Remove struct {
+	Login  mail.Login `cbor:"1,keyasint"`
+	Server string     `cbor:"2,keyasint,omitempty"`
+	ATRN   bool       `cbor:"3,keyasint,omitempty"` // the one that mail is collected by
+	By     string     `cbor:"4,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Remove) NoResult() {}
+
+// Apply does it; mail.NotFound: there is none.
+func (c Remove) Apply(tx kv.Tx) error {
+	k := key(secretPrefix, relay.Client{Login: c.Login, Server: c.Server})
+	if c.ATRN {
+		k = key(atrnPrefix, relay.Client{Login: c.Login})
+	}
+	prev, err := tx.Get(k)
+	if err == nil && prev == nil {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s has no such secret", relay.Client{Login: c.Login, Server: c.Server}))
+	}
+	if err != nil {
+		return err
+	}
+	return tx.Delete(k)
+}
+
+// Renew keeps the same password in a better form, once somebody has said it.
+type Renew struct {
+	Login   mail.Login  `cbor:"1,keyasint"`
+	Server  string      `cbor:"2,keyasint,omitempty"`
+	OldHash pwhash.Hash `cbor:"3,keyasint"`
+	Hash    pwhash.Hash `cbor:"4,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Renew) NoResult() {}
+
+// Apply does it, unless the secret is another by now.
+func (c Renew) Apply(tx kv.Tx) error {
+	client := relay.Client{Login: c.Login, Server: c.Server}
+	it := Item{Login: c.Login, Server: c.Server, Hash: c.Hash}
+	if err := it.validate(); err != nil {
+		return mail.Fail(mail.Invalid, err.Error())
+	}
+	s, err := Reader{tx}.Secret(client)
+	if err != nil || s == nil || s.Hash != c.OldHash {
+		return err
+	}
+	s.Hash = c.Hash
+	return tx.Set(key(secretPrefix, client), kv.Encode(s))
+}
+
+// DeleteServer removes what a sending account signs in by.
+func DeleteServer(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretPrefix, c)) }
+
+// DeleteAccount removes all that is kept of an account.
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	if err := kv.DeletePrefix(tx, key(secretPrefix, relay.Client{Login: login})); err != nil {
+		return err
+	}
+	return tx.Delete(key(atrnPrefix, relay.Client{Login: login}))
+}

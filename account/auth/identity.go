@@ -1,0 +1,143 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// identity is whom a name means, and what is known of him.
+type identity struct {
+	relay.Client
+	username string             // the name, in lower case
+	account  *directory.Account // nil: there is none
+	hash     pwhash.Hash        // empty: no password is kept here
+	setAt    mail.Time          // when hash was set
+	revoked  bool               // the partner who set hash no longer manages the account
+}
+
+// lookup says whom a name means. People type the login in any case, with the realm of their line or
+// the provider's domain behind it, or any address of theirs.
+func (a *Authenticator) lookup(name string) (identity, error) {
+	id := identity{username: strings.ToLower(strings.TrimSpace(name))}
+	client, ok, err := a.resolveUsername(id.username)
+	if err != nil {
+		return id, unavailable(err)
+	}
+	if !ok {
+		return id, nil
+	}
+	id.Client = client
+	if id.account, err = a.deps.Directory.Account(client.Login); err != nil || id.account == nil {
+		return id, wrapUnavailable(err)
+	}
+	s, err := a.deps.Secrets.Secret(client)
+	if err == nil && s != nil && s.AccountCreated == id.account.Created {
+		id.hash, id.setAt, id.revoked = s.Hash, s.SetAt, s.Revoked != 0
+	}
+	return id, wrapUnavailable(err)
+}
+
+func wrapUnavailable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return unavailable(err)
+}
+
+func (a *Authenticator) resolveUsername(username string) (client relay.Client, ok bool, err error) {
+	username = username[strings.LastIndexByte(username, '\\')+1:] // EXAMPLE\jansen
+	name, domain, _ := cutLast(username, "@")
+	name, server, _ := strings.Cut(name, "/")
+	if domain != "" {
+		addr, aerr := mail.ParseAddress(name + "@" + domain)
+		if aerr != nil {
+			return client, false, nil
+		}
+		match, err := a.deps.Directory.Lookup(addr)
+		if err != nil {
+			return client, false, err
+		}
+		if match.Account != nil {
+			name = string(match.Account.Login)
+		} else if match.Kind != directory.Unknown {
+			return client, false, nil
+		}
+	}
+	if server != "" {
+		name += "/" + server
+	}
+	client, perr := relay.ParseClient(name)
+	return client, perr == nil, nil
+}
+
+func cutLast(s, sep string) (before, after string, found bool) {
+	if i := strings.LastIndex(s, sep); i >= 0 {
+		return s[:i], s[i+len(sep):], true
+	}
+	return s, "", false
+}
+
+// elsewhere: his password is known by RADIUS, if at all, and may change there at any time.
+func (id *identity) lacksLocalHash() bool { return id.hash == "" }
+
+// loggableClient is the part of the typed name that names something that exists. Only this part of a failed
+// login may be logged or stored, because people type passwords as names.
+func (id *identity) loggableClient() relay.Client {
+	switch {
+	case id.account == nil:
+		return relay.Client{}
+	case id.hash == "":
+		return relay.Client{Login: id.Login}
+	}
+	return id.Client
+}
+
+// minLoggedNameLen is the length from which the first two characters of an unknown name are logged.
+const minLoggedNameLen = 6
+
+// deniedError says for the log what is wrong. A name that nobody has is shown by its beginning only:
+// people type passwords there.
+func (id *identity) deniedError() error {
+	if id.account == nil {
+		shown, n := id.username, utf8.RuneCountInString(id.username)
+		if n < minLoggedNameLen {
+			shown = ""
+		}
+		return mail.Fail(mail.Denied, fmt.Sprintf("unknown account %.2q… (%d characters)", shown, n))
+	}
+	if id.loggableClient() != id.Client {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no such sending account, or its secret is not set", id.Login))
+	}
+	if id.lacksLocalHash() {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no local password, and RADIUS is not configured or rejected the password", id.Client))
+	}
+	return mail.Fail(mail.Denied, fmt.Sprintf("wrong password for %s", id.Client))
+}
+
+// statusDisabled is the status for accounts that are: "user account disabled" in the registry of RFC 5248.
+var statusDisabled = mail.Status{5, 7, 13}
+
+func isDisabled(err error) bool {
+	var e *mail.Error
+	return errors.As(err, &e) && e.Status == statusDisabled
+}
+
+// checkEnabled is asked once the password was right: strangers do not hear of closed accounts.
+func (id *identity) checkEnabled() error {
+	if id.account.Inactive == "" && id.revoked {
+		return errRevoked(id.Client)
+	}
+	if id.account.Inactive == "" {
+		return nil
+	}
+	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", id.Login, id.account.Inactive))
+	err.Status = statusDisabled
+	return err
+}

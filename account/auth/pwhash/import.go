@@ -1,0 +1,77 @@
+package pwhash
+
+import (
+	"errors"
+	"strings"
+)
+
+// Why a line of a password file has nothing to bring.
+var (
+	ErrLocked  = errors.New("the login is locked or has no password in the source file")
+	errNotHash = errors.New("not a recognized hash; prefix a cleartext password with {PLAIN}")
+)
+
+// wrapperSchemes are names before a hash that has a form by itself.
+var wrapperSchemes = []string{"CRYPT", "BLF-CRYPT", "MD5-CRYPT", "SHA256-CRYPT", "SHA512-CRYPT", "ARGON2I", "ARGON2ID", "MD5"}
+
+// Import reads the hash of a password file of another system. Where it is a password in clear,
+// which only {PLAIN} or {CLEARTEXT} say, password is that, to be kept by New.
+func Import(text string) (h Hash, password string, err error) {
+	name, value, _ := strings.Cut(text, "}")
+	if name, hasScheme := strings.CutPrefix(name, "{"); hasScheme {
+		if name, value, err = decodeScheme(strings.ToUpper(name), value); err != nil {
+			return "", "", err
+		}
+		switch {
+		case (name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR") && value == "":
+			return "", "", ErrLocked
+		case name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR":
+			if err := checkCleartext(value); err != nil {
+				return "", "", err
+			}
+			return "", value, nil
+		case name == "SCRAM-SHA-256":
+			text = convertDovecotScram(value)
+		default:
+			text = "{" + name + "}" + value
+		}
+		for _, w := range wrapperSchemes {
+			if name == w && (strings.HasPrefix(value, "$") || name == "CRYPT") {
+				text = value
+			}
+		}
+	}
+	if text == "" || strings.ContainsAny(text[:1], "!*") || text == "x" || text == "NP" || text == "LK" {
+		return "", "", ErrLocked
+	}
+	h = Hash(text)
+	_, _, err = parse(h)
+	if errors.Is(err, errUnknownFormat) {
+		err = unsupportedHashError(text)
+	}
+	if err == nil && strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		err = errors.New("the hash contains a space or a character that is not printable ASCII")
+	}
+	return h, "", err
+}
+
+// convertDovecotScram reads "ROUNDS,SALT,STOREDKEY,SERVERKEY".
+func convertDovecotScram(value string) string {
+	if p := strings.Split(value, ","); len(p) == 4 {
+		return scramPrefix + p[0] + ":" + p[1] + "$" + p[2] + ":" + p[3]
+	}
+	return scramPrefix + value
+}
+
+// unsupportedHashError says more of forms that many have.
+func unsupportedHashError(text string) error {
+	switch {
+	case strings.HasPrefix(text, "$y$"), strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):
+		return errors.New("yescrypt and scrypt are not supported; set a new password for the customer")
+	case strings.HasPrefix(text, "$"):
+		return errors.New("unsupported crypt(3) format; set a new password for the customer")
+	case len(text) == 13 && strings.Trim(text, cryptAlphabet) == "":
+		return errors.New("DES hashes cover only eight characters and are not accepted; set a new password for the customer")
+	}
+	return errNotHash
+}

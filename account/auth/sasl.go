@@ -1,0 +1,133 @@
+package auth
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/emersion/go-sasl"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// Exchange is one attempt to sign in by SASL (RFC 4422). Its errors are those of Check, and
+// mail.Invalid where the client does not keep to the mechanism.
+type Exchange interface {
+	sasl.Server
+	// Client is who has signed in, once Next was done.
+	Client() relay.Client
+	// Grant is the result of the login, once Next was done.
+	Grant() credentials.Grant
+}
+
+// Mechanisms are those that a client may use, the best first. secure: nobody listens to the
+// connection. Else there are none, for all would tell the password or let somebody take the
+// connection over.
+func (a *Authenticator) Mechanisms(secure bool) []string {
+	switch {
+	case !secure:
+		return nil
+	case a.settings.Load().Scram:
+		return []string{"SCRAM-SHA-256", "PLAIN", "LOGIN"}
+	}
+	return []string{"PLAIN", "LOGIN"}
+}
+
+// Begin starts an exchange by one of them.
+func (a *Authenticator) Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error) {
+	return a.begin(ctx, mechanism, from, a.Authenticate)
+}
+
+// authFunc is Desk.Authenticate, or a substitute.
+type authFunc func(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
+
+func (a *Authenticator) begin(ctx context.Context, mechanism string, from netip.Addr, authenticate authFunc) (Exchange, error) {
+	base := attempt{auth: a, ctx: ctx, from: from, authenticate: authenticate}
+	switch strings.ToUpper(mechanism) {
+	case "PLAIN":
+		return &plainExchange{base}, nil
+	case "LOGIN":
+		return &loginExchange{attempt: base}, nil
+	case "SCRAM-SHA-256":
+		return newScram(base)
+	}
+	return nil, mail.Fail(mail.Invalid, "unsupported authentication mechanism")
+}
+
+// attempt is what all mechanisms have.
+type attempt struct {
+	auth         *Authenticator
+	ctx          context.Context
+	from         netip.Addr
+	authenticate authFunc
+	grant        credentials.Grant
+}
+
+func (a *attempt) Client() relay.Client { return a.grant.Client }
+
+func (a *attempt) Grant() credentials.Grant { return a.grant }
+
+func (a *attempt) check(name, password string) (err error) {
+	a.grant, err = a.authenticate(a.ctx, name, password, a.from)
+	return err
+}
+
+// checkAuthzID refuses who has signed in as one, and wants to act as another (RFC 4616 section 2).
+func (a *attempt) checkAuthzID(name string) error {
+	if name == "" {
+		return nil
+	}
+	other, ok, err := a.auth.resolveUsername(strings.ToLower(strings.TrimSpace(name)))
+	if err != nil {
+		return unavailable(err)
+	}
+	if !ok || other != a.Client() {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s may not authorize as another user", a.Client()))
+	}
+	return nil
+}
+
+// plainExchange is RFC 4616.
+type plainExchange struct{ attempt }
+
+func (p *plainExchange) Next(response []byte) (challenge []byte, done bool, err error) {
+	if response == nil {
+		return nil, false, nil // the client waits to be asked
+	}
+	parts := bytes.Split(response, []byte{0})
+	if len(parts) != 3 {
+		return nil, false, mail.Fail(mail.Invalid, "malformed PLAIN response: expected two identities and a password, separated by NUL bytes")
+	}
+	if err := p.check(string(parts[1]), string(parts[2])); err != nil {
+		return nil, false, err
+	}
+	return nil, true, p.checkAuthzID(string(parts[0]))
+}
+
+// loginExchange is the mechanism without a standard that older mail programs know alone. They want just
+// these words.
+type loginExchange struct {
+	attempt
+	name     string
+	hasName  bool
+	prompted bool
+}
+
+func (l *loginExchange) Next(response []byte) (challenge []byte, done bool, err error) {
+	switch {
+	case response == nil && !l.prompted:
+		l.prompted = true
+		return []byte("Username:"), false, nil
+	case !l.hasName:
+		l.name, l.hasName = string(response), true
+		return []byte("Password:"), false, nil
+	}
+	if err := l.check(l.name, string(response)); err != nil {
+		return nil, false, err
+	}
+	return nil, true, nil
+}

@@ -1,0 +1,101 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// ExplainPermissionError explains an error about a data directory where the cause is that the user who runs
+// this program may not read or write something in it: what that is, whose, and what to type.
+// It is nil where the cause is another, and on file systems that are not the system's.
+func ExplainPermissionError(fsys FS, dir string, err error) error {
+	if _, isSystem := fsys.(systemFS); err == nil || !isSystem {
+		return nil
+	}
+	// Some have made text of it.
+	if !errors.Is(err, fs.ErrPermission) && !strings.Contains(err.Error(), syscall.EACCES.Error()) {
+		return nil
+	}
+	dir = filepath.Clean(dir)
+	var deniedPath string
+	filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case deniedPath != "":
+			return fs.SkipAll
+		case e != nil && e.IsDir() && (e.Name() == "lost+found" || e.Name() == "logins"): // of others by nature
+			return fs.SkipDir
+		case err != nil && errors.Is(err, fs.ErrPermission), e != nil && !canAccess(name, e.IsDir()):
+			deniedPath = name
+			return fs.SkipAll
+		}
+		return nil
+	})
+	if deniedPath == "" {
+		return nil
+	}
+	return permissionError(dir, deniedPath)
+}
+
+// canAccess reports whether this process may do with a file what a server does.
+func canAccess(name string, isDir bool) bool {
+	mode := uint32(unix.R_OK | unix.W_OK)
+	if isDir {
+		mode |= unix.X_OK
+	}
+	return !errors.Is(unix.Faccessat(unix.AT_FDCWD, name, mode, unix.AT_EACCESS), fs.ErrPermission)
+}
+
+func permissionError(dir, deniedPath string) error {
+	currentUser, group := UserName(os.Geteuid()), groupName(os.Getegid())
+	owner, err := fileOwner(deniedPath)
+	if err != nil { // a folder above it bars the way
+		return fmt.Errorf("cannot access %s as user %s; give that user search permission on the parent directories (see namei -l %s)", deniedPath, currentUser, deniedPath)
+	}
+	dirOwner, err := fileOwner(dir)
+	chown := fmt.Sprintf("chown -R %s:%s %s", currentUser, group, dir)
+	switch {
+	case owner == os.Geteuid():
+		return fmt.Errorf("%s is owned by the current user %s, but its permissions deny access; run: chmod -R u+rwX %s", deniedPath, currentUser, dir)
+	case err == nil && dirOwner != os.Geteuid() && dirOwner != 0:
+		return fmt.Errorf("%s is owned by %s, but this program runs as %s: run it as %s; "+
+			"or, to transfer the directory to %s, stop all processes that use it and run as root: %s",
+			deniedPath, UserName(owner), currentUser, UserName(dirOwner), currentUser, chown)
+	}
+	return fmt.Errorf("%s is owned by %s, but this program runs as %s; no data was lost. Run as root: %s", deniedPath, UserName(owner), currentUser, chown)
+}
+
+func fileOwner(name string) (uid int, err error) {
+	info, err := os.Lstat(name)
+	if err != nil {
+		return 0, err
+	}
+	s, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return 0, errors.ErrUnsupported
+	}
+	return int(s.Uid), nil
+}
+
+// UserName is the name of a user, or his number.
+func UserName(uid int) string {
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(uid)
+}
+
+func groupName(gid int) string {
+	if g, err := user.LookupGroupId(strconv.Itoa(gid)); err == nil {
+		return g.Name
+	}
+	return strconv.Itoa(gid)
+}

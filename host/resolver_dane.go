@@ -1,0 +1,48 @@
+package host
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"strings"
+
+	"github.com/miekg/dns"
+)
+
+var _ DANEResolver = (*resolver)(nil)
+
+// TLSA implements DNSKeys.
+func (r *resolver) TLSA(ctx context.Context, name string) ([]TLSA, bool, error) {
+	res, err := r.lookup(ctx, name, dns.TypeTLSA)
+	if err != nil {
+		return nil, false, err
+	}
+	var out []TLSA
+	for _, rr := range res.records {
+		t := rr.(*dns.TLSA)
+		data, err := hex.DecodeString(t.Certificate)
+		if err != nil {
+			return nil, false, temporaryDNSError(name, fmt.Errorf("the name server returned a malformed TLSA record: %w", err))
+		}
+		out = append(out, TLSA{Usage: t.Usage, Selector: t.Selector, Matching: t.MatchingType, Data: data})
+	}
+	return out, res.signed, nil
+}
+
+// CNAME implements DNSKeys. The question for the addresses was asked before, so the resolver on this
+// machine has the answer; only for an alias it needs another one.
+func (r *resolver) CNAME(ctx context.Context, name string) (string, bool, error) {
+	res, err := r.lookup(ctx, name, dns.TypeA)
+	if err != nil && (!IsNotFound(err) || res.name == "") {
+		return "", false, err
+	}
+	target := strings.ToLower(strings.TrimSuffix(res.name, "."))
+	if fqdn, _ := toFQDN(name); strings.EqualFold(target+".", fqdn) {
+		return target, false, nil
+	}
+	first, err := r.lookup(ctx, name, dns.TypeCNAME)
+	if err != nil && !IsNotFound(err) {
+		return "", false, err
+	}
+	return target, first.signed, nil
+}

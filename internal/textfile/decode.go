@@ -1,0 +1,156 @@
+// Package textfile reads tables, mail and other files of text, as people and their programs save
+// them.
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
+)
+
+// NewDecoder gives a file as UTF-8 without a byte-order mark, its lines ended by \n alone. It
+// knows UTF-16 by its mark, or by the zeros beside the first two letters.
+func NewDecoder(r io.Reader) io.Reader {
+	in := bufio.NewReaderSize(r, 32<<10)
+	b, _ := in.Peek(4)
+	switch formatErr := rejectBinary(b); {
+	case formatErr != nil:
+		return errReader{formatErr}
+	case len(b) < 2:
+	case b[0] == 0xfe && b[1] == 0xff, b[0] == 0 && b[1] != 0:
+		return &newlineReader{r: &utf16Reader{r: in, order: binary.BigEndian}}
+	case b[0] == 0xff && b[1] == 0xfe, b[0] != 0 && b[1] == 0:
+		return &newlineReader{r: &utf16Reader{r: in, order: binary.LittleEndian}}
+	case b[0] == 0xef && b[1] == 0xbb:
+		if b, _ = in.Peek(3); len(b) == 3 && b[2] == 0xbf {
+			in.Discard(3)
+		}
+	}
+	return &newlineReader{r: in}
+}
+
+// errReader is a reader of a file that cannot be read as text.
+type errReader struct{ err error }
+
+func (r errReader) Read([]byte) (int, error) { return 0, r.err }
+
+// rejectBinary tells a file by its first bytes that is none of text.
+func rejectBinary(prefix []byte) error {
+	for _, format := range []struct{ magic, reason string }{
+		{"PK\x03\x04", "the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\""},
+		{"\xd0\xcf\x11\xe0", "the file is a legacy Excel workbook; save the sheet as \"CSV UTF-8\""},
+		{"\x1f\x8b\x08", "the file is compressed; decompress it first: zcat FILE | bsmtpd … -"},
+		{"%PDF", "the file is a PDF; save the table as \"CSV UTF-8\""},
+	} {
+		if bytes.HasPrefix(prefix, []byte(format.magic)) {
+			return errors.New(format.reason)
+		}
+	}
+	return nil
+}
+
+// Decode is Text for a small file that was read already, such as a list or a secret.
+func Decode(data []byte) ([]byte, error) {
+	text, err := io.ReadAll(NewDecoder(bytes.NewReader(data)))
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("the file contains truncated UTF-16; save it as UTF-8")
+	}
+	return bytes.TrimSuffix(text, []byte{dosEOF}), err
+}
+
+// ToUTF8 gives a word that was typed or saved somewhere as UTF-8. What is none has the letters of Windows.
+func ToUTF8(s string) string {
+	s = strings.TrimPrefix(s, string(bom))
+	if !utf8.ValidString(s) {
+		s, _ = charmap.Windows1252.NewDecoder().String(s) // never fails
+	}
+	return s
+}
+
+// isDoubleEncoded reports UTF-8 that a program has taken for letters of Windows and saved as such: KÃ¶ln.
+func isDoubleEncoded(s string) bool {
+	i := strings.IndexAny(s, "ÂÃ")
+	if i < 0 {
+		return false
+	}
+	original, err := charmap.Windows1252.NewEncoder().String(s)
+	return err == nil && utf8.ValidString(original)
+}
+
+const bom = '\ufeff'
+
+// utf16Reader turns UTF-16 into UTF-8.
+type utf16Reader struct {
+	r             *bufio.Reader
+	order         binary.ByteOrder
+	pending       []byte // not yet taken
+	highSurrogate rune   // the first half of a pair; 0: none
+}
+
+func (u *utf16Reader) Read(p []byte) (int, error) {
+	for len(u.pending) == 0 {
+		// What has come is given before more is waited for.
+		for u.pending = u.pending[:0]; len(u.pending) == 0 || u.r.Buffered() >= 2 && len(u.pending) < 16<<10; {
+			var unit [2]byte
+			if _, err := io.ReadFull(u.r, unit[:]); err != nil {
+				if len(u.pending) > 0 {
+					break
+				}
+				return 0, err // half a letter at the end is io.ErrUnexpectedEOF
+			}
+			u.decodeUnit(rune(u.order.Uint16(unit[:])))
+		}
+	}
+	n := copy(p, u.pending)
+	u.pending = u.pending[n:]
+	return n, nil
+}
+
+func (u *utf16Reader) decodeUnit(r rune) {
+	switch {
+	case u.highSurrogate != 0:
+		r, u.highSurrogate = utf16.DecodeRune(u.highSurrogate, r), 0
+	case r >= 0xd800 && r < 0xdc00:
+		u.highSurrogate = r
+		return
+	case r == bom:
+		return
+	}
+	u.pending = utf8.AppendRune(u.pending, r)
+}
+
+// newlineReader makes one \n of whatever ends a line: \r\n, the \r of old spreadsheets for
+// Macintosh, or the \r\r\n of scripts on Windows.
+type newlineReader struct {
+	r       io.Reader
+	afterCR bool // the last byte was a \r, whose line has ended
+}
+
+func (nr *newlineReader) Read(p []byte) (int, error) {
+	for {
+		n, err := nr.r.Read(p)
+		out := p[:0]
+		for _, c := range p[:n] {
+			switch {
+			case c == '\r' && nr.afterCR, c == '\n' && nr.afterCR:
+				nr.afterCR = c == '\r'
+				continue
+			case c == '\r':
+				nr.afterCR, c = true, '\n'
+			default:
+				nr.afterCR = false
+			}
+			out = append(out, c)
+		}
+		if len(out) > 0 || err != nil || len(p) == 0 {
+			return len(out), err
+		}
+	}
+}
