@@ -20,11 +20,11 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 	}
 	var findings []attachment.Finding
 	unavailable := false
-	report, err := sc.filter.workers.Look(ctx, func(submit func(worker.File) error) error {
+	report, err := sc.filter.workers.Inspect(ctx, func(submit func(worker.File) error) error {
 		findings = nil
 		inspect := func(f worker.File) error {
 			err := submit(f)
-			if errors.Is(err, worker.ErrBlind) { // the names of the other files tell something still
+			if errors.Is(err, worker.ErrUnavailable) { // the names of the other files tell something still
 				unavailable = true
 				return nil
 			}
@@ -43,7 +43,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 	}
 	for _, f := range append(findings, report.Findings...) {
 		file := strings.Join(f.Path, policy.Within)
-		finding := policy.Finding{Stage: "files", Class: policy.HasFile, Setting: string(f.Class), File: file, Note: file + " " + f.What}
+		finding := policy.Finding{Stage: "files", Class: policy.HasFile, Setting: string(f.Class), File: file, Note: file + " " + f.Description}
 		if !slices.Contains(sc.findings, finding) {
 			sc.addFinding(finding)
 		}
@@ -54,7 +54,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 			Note: "attachments exceed an inspection limit and may contain a file type that the recipient does not accept"})
 	}
 	if sc.dryRun != nil {
-		sc.dryRun.workerMemory = report.Memory
+		sc.dryRun.workerMemory = report.PeakMemory
 	}
 	if unavailable { // on this machine: the sender could come again for ever
 		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "attachments cannot be inspected on this server"})
@@ -89,7 +89,7 @@ func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.
 		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
-		more, needsInspection := attachment.Glance(a, p.Peek(attachment.Head))
+		more, needsInspection := attachment.Classify(a, p.Peek(attachment.HeadSize))
 		if findings = append(findings, more...); !needsInspection {
 			continue
 		}

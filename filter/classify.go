@@ -39,7 +39,7 @@ func (sc *messageScan) classify(context.Context) {
 
 // classifyFor asks it for one customer.
 func (sc *messageScan) classifyFor(login mail.Login) policy.Finding {
-	v := classifier.Judge(&sc.view, trainingData{sc.filter.recorder, login})
+	v := classifier.Classify(&sc.view, trainingData{sc.filter.recorder, login})
 	score := neutralScore + spamScale*v.Score
 	if v.Score < 0 {
 		score = neutralScore + hamScale*v.Score
@@ -53,9 +53,9 @@ type trainingData struct {
 	login    mail.Login
 }
 
-var _ classifier.Taught = trainingData{}
+var _ classifier.TokenStore = trainingData{}
 
-// Counts implements classifier.Taught. What cannot be read counts as nothing: the base still judges.
+// Counts implements classifier.TokenStore. What cannot be read counts as nothing: the base still judges.
 func (t trainingData) Counts(features []uint64, counts []classifier.Count) {
 	for _, login := range []mail.Login{"", t.login} {
 		trained, err := t.recorder.TokenCounts(login, features)

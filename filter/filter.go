@@ -112,7 +112,7 @@ type parsedConfig struct {
 func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewPanel(d.Host.Net, d.Log, d.Metrics),
-		workers: worker.New(d.Host.StartWorker, maxWorkers).Tell(d.Log, d.Metrics)}
+		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	var err error
 	if f.dnsbl, err = probe.NewBlockLists(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
@@ -163,7 +163,7 @@ func (f *Filter) Run(ctx context.Context) error {
 	defer f.scanners.Close()
 	defer f.workers.Close()
 	var group errgroup.Group
-	group.Go(func() error { f.workers.Try(ctx); return nil })
+	group.Go(func() error { f.workers.Prestart(ctx); return nil })
 	for _, run := range []func(context.Context) error{f.recorder.Run, f.dnsbl.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
 		group.Go(func() error { return run(ctx) })
 	}

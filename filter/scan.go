@@ -207,7 +207,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 // onlyUninspected reports whether the rules would deliver a message but for content that could not be inspected.
 func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
 	others := slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
-		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Closed)
+		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Unreadable)
 	})
 	return rules.Judge(others).Verdict < policy.Quarantine
 }

@@ -23,7 +23,7 @@ func (f *Filter) Train(ctx context.Context, sample policy.Lesson, msg policy.Tex
 	if err != nil {
 		return fmt.Errorf("read the message: %w", err)
 	}
-	features := classifier.Lesson(&view)
+	features := classifier.Tokens(&view)
 	if len(features) <= baseFeatureCount && view.Header.Get("Subject") == "" {
 		return mail.Fail(mail.Invalid, "cannot train on a message with no text and no subject")
 	}

@@ -9,11 +9,11 @@ import (
 
 const arMagic = "!<arch>\n"
 
-// ar looks into an archive of ar, as libraries and Debian's packages are
+// inspectAr looks into an archive of ar, as libraries and Debian's packages are
 // (man.freebsd.org/cgi/man.cgi?query=ar&sektion=5).
-func (l *Look) ar(f *file) error {
-	a := &archive{l: l, f: f}
-	if err := l.skip(io.LimitReader(f.r, int64(len(arMagic)))); err != nil {
+func (ins *Inspector) inspectAr(f *file) error {
+	a := &archive{ins: ins, f: f}
+	if err := ins.discard(io.LimitReader(f.r, int64(len(arMagic)))); err != nil {
 		return err
 	}
 	for {
@@ -23,7 +23,7 @@ func (l *Look) ar(f *file) error {
 		case io.EOF:
 			return nil
 		case io.ErrUnexpectedEOF:
-			return errCut
+			return errTruncated
 		default:
 			return err
 		}
@@ -31,20 +31,20 @@ func (l *Look) ar(f *file) error {
 		if err != nil || size < 0 || string(head[58:]) != "`\n" {
 			return errors.New("corrupt ar header")
 		}
-		content := &exactly{f.r, size}
+		content := &exactReader{f.r, size}
 		name := strings.TrimSuffix(strings.TrimSpace(string(head[:16])), "/")
-		if long, is := strings.CutPrefix(name, "#1/"); is { // the name stands before the file
-			n, _ := strconv.Atoi(long)
+		if nameLen, ok := strings.CutPrefix(name, "#1/"); ok { // the name stands before the file
+			n, _ := strconv.Atoi(nameLen)
 			raw, err := io.ReadAll(io.LimitReader(content, int64(min(max(n, 0), headSize))))
 			if err != nil {
 				return err
 			}
 			name = strings.TrimRight(string(raw), "\x00")
 		}
-		if err := a.member(plainName([]byte(name)), content.left, content); err != nil {
+		if err := a.inspectMember(decodeFileName([]byte(name)), content.remaining, content); err != nil {
 			return err
 		}
-		if err := l.skip(io.LimitReader(f.r, content.left+size%2)); err != nil {
+		if err := ins.discard(io.LimitReader(f.r, content.remaining+size%2)); err != nil {
 			return err
 		}
 	}

@@ -11,63 +11,63 @@ import (
 
 // archive is the look into one file that holds others.
 type archive struct {
-	l    *Look
-	f    *file
-	told []string // why files were shut: nobody wants to read that of each
+	ins      *Inspector
+	f        *file
+	reported []string // why files were shut: nobody wants to read that of each
 	inflater
 }
 
-// member looks at a file in the archive. size is what the archive says of its length; below 0:
+// inspectMember looks at a file in the archive. size is what the archive says of its length; below 0:
 // nothing. Its error is a limit.
-func (a *archive) member(name string, size int64, r io.Reader) error {
-	if err := a.l.says(size); err != nil {
+func (a *archive) inspectMember(name string, size int64, r io.Reader) error {
+	if err := a.ins.addDeclaredSize(size); err != nil {
 		return err
 	}
-	return a.l.inner(a.f, name, size, r)
+	return a.ins.inspectNested(a.f, name, size, r)
 }
 
-// shut judges a file by its name, for err keeps others from its content. Its error is a limit.
-func (a *archive) shut(name string, err error) error {
-	var why closed
-	if errors.Is(err, errEncrypted) || errors.As(err, &why) {
-		if slices.Contains(a.told, err.Error()) {
+// reportUnreadable judges a file by its name, for err keeps others from its content. Its error is a limit.
+func (a *archive) reportUnreadable(name string, err error) error {
+	var unreadable unreadableError
+	if errors.Is(err, errEncrypted) || errors.As(err, &unreadable) {
+		if slices.Contains(a.reported, err.Error()) {
 			err = io.EOF
 		} else {
-			a.told = append(a.told, err.Error())
+			a.reported = append(a.reported, err.Error())
 		}
 	}
-	return a.l.inner(a.f, name, -1, broken{err})
+	return a.ins.inspectNested(a.f, name, -1, errReader{err})
 }
 
-// broken is content that cannot be read.
-type broken struct{ err error }
+// errReader is content that cannot be read.
+type errReader struct{ err error }
 
-func (b broken) Read([]byte) (int, error) { return 0, b.err }
+func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// says counts how long files are as archives say it. Most of them are not unpacked to the end, so
+// addDeclaredSize counts how long files are as archives say it. Most of them are not unpacked to the end, so
 // this is what notices a bomb.
-func (l *Look) says(size int64) error {
+func (ins *Inspector) addDeclaredSize(size int64) error {
 	if size > 0 {
-		l.stated += min(size, l.limits.Bytes+1)
+		ins.declared += min(size, ins.limits.Bytes+1)
 	}
-	if l.stated > l.limits.Bytes {
-		return l.burst()
+	if ins.declared > ins.limits.Bytes {
+		return ins.sizeLimitError()
 	}
 	return nil
 }
 
-// burst is the limit for what is unpacked, when it was reached.
-func (l *Look) burst() limit {
-	return limit(fmt.Sprintf("it unpacks to more than %d MiB", l.limits.Bytes>>20))
+// sizeLimitError is the limit for what is unpacked, when it was reached.
+func (ins *Inspector) sizeLimitError() limitError {
+	return limitError(fmt.Sprintf("it unpacks to more than %d MiB", ins.limits.Bytes>>20))
 }
 
 // maxDictionary is what unpacking one file may need of memory.
 const maxDictionary = 64 << 20
 
-var errDictionary = exceeded(fmt.Sprintf("unpacking requires more than %d MiB of memory", maxDictionary>>20))
+var errDictionaryTooLarge = fileLimitError(fmt.Sprintf("unpacking requires more than %d MiB of memory", maxDictionary>>20))
 
-// plainName is a name as it stands in archives without a word on its characters.
-func plainName(raw []byte) string {
+// decodeFileName is a name as it stands in archives without a word on its characters.
+func decodeFileName(raw []byte) string {
 	if utf8.Valid(raw) {
 		return string(raw)
 	}
@@ -86,11 +86,11 @@ func plainName(raw []byte) string {
 // codePage437 has the upper half of the characters of DOS (unicode.org/Public/MAPPINGS/VENDORS/MICSFT/PC/CP437.TXT).
 const codePage437 = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐└┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u00A0"
 
-// onlyLimit leaves out errors that are none.
-func onlyLimit(err error) error {
-	var over limit
-	if errors.As(err, &over) {
-		return over
+// asLimitError leaves out errors that are none.
+func asLimitError(err error) error {
+	var limitErr limitError
+	if errors.As(err, &limitErr) {
+		return limitErr
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ import (
 // exe is the beginning of a Windows program, and some more.
 var exe = "MZ" + strings.Repeat("\x00", 0x3A) + "\x40\x00\x00\x00PE\x00\x00" + strings.Repeat("\x01code", 100)
 
-// photo begins like one, and does not get shorter when it is packed.
-func photo(size int) string {
+// fakeJPEG begins like one, and does not get shorter when it is packed.
+func fakeJPEG(size int) string {
 	out := []byte("\xFF\xD8\xFF\xE0\x00\x10JFIF")
 	for x := uint32(1); len(out) < size; {
 		x ^= x << 13
@@ -29,17 +29,17 @@ func photo(size int) string {
 	return string(out)
 }
 
-// packed is a file that is put into an archive.
-type packed struct{ name, content string }
+// testFile is a file that is put into an archive.
+type testFile struct{ name, content string }
 
-func zipped(t testing.TB, files ...packed) string {
+func makeZip(t testing.TB, files ...testFile) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
 	for _, f := range files {
-		add, err := w.Create(f.name)
+		fw, err := w.Create(f.name)
 		if err == nil {
-			_, err = io.WriteString(add, f.content)
+			_, err = io.WriteString(fw, f.content)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -51,7 +51,7 @@ func zipped(t testing.TB, files ...packed) string {
 	return out.String()
 }
 
-func tarred(t testing.TB, files ...packed) string {
+func makeTar(t testing.TB, files ...testFile) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -70,7 +70,7 @@ func tarred(t testing.TB, files ...packed) string {
 	return out.String()
 }
 
-func gzipped(t testing.TB, content string) string {
+func makeGzip(t testing.TB, content string) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
@@ -83,55 +83,55 @@ func gzipped(t testing.TB, content string) string {
 	return out.String()
 }
 
-// foundIn are findings as people read them.
-func foundIn(found []Finding) (out []string) {
-	for _, f := range found {
-		out = append(out, strings.Join(f.Path, " › ")+" "+f.What+" ["+string(f.Class)+"]")
+// formatFindings are findings as people read them.
+func formatFindings(findings []Finding) (out []string) {
+	for _, f := range findings {
+		out = append(out, strings.Join(f.Path, " › ")+" "+f.Description+" ["+string(f.Class)+"]")
 	}
 	return out
 }
 
-// finds looks at an attachment and compares all that is found with want.
-func finds(t *testing.T, name, content string, want ...string) {
+// wantFindings looks at an attachment and compares all that is found with want.
+func wantFindings(t *testing.T, name, content string, want ...string) {
 	t.Helper()
-	if got := foundIn(lookAt(name, []byte(content))); !slices.Equal(got, want) {
+	if got := formatFindings(inspectBytes(name, []byte(content))); !slices.Equal(got, want) {
 		t.Errorf("%s:\n got %q\nwant %q", name, got, want)
 	}
 }
 
-// bursts looks at a bomb with limits that are small, so that making one is quick: it is Closed, and
+// wantBombStopped looks at a bomb with limits that are small, so that making one is quick: it is Closed, and
 // costs no more than these allow.
-func bursts(t *testing.T, name, content, want string) {
+func wantBombStopped(t *testing.T, name, content, want string) {
 	t.Helper()
-	limits := Usual()
+	limits := DefaultLimits()
 	limits.Bytes = 8 << 20
-	l := Begin(limits)
+	ins := NewInspector(limits)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	l.Open(Attachment{Names: []string{name}}, int64(len(content)), strings.NewReader(content))
+	ins.Inspect(Attachment{Names: []string{name}}, int64(len(content)), strings.NewReader(content))
 	runtime.ReadMemStats(&after)
-	found := foundIn(l.Findings())
-	if !slices.ContainsFunc(found, func(s string) bool { return strings.Contains(s, want) && strings.HasSuffix(s, "[unreadable-files]") }) {
-		t.Errorf("%s: nobody says %q, but %q", name, want, found)
+	findings := formatFindings(ins.Findings())
+	if !slices.ContainsFunc(findings, func(s string) bool { return strings.Contains(s, want) && strings.HasSuffix(s, "[unreadable-files]") }) {
+		t.Errorf("%s: nobody says %q, but %q", name, want, findings)
 	}
-	if l.bytes > limits.Bytes+1<<20 {
-		t.Errorf("%s: %d bytes were unpacked", name, l.bytes)
+	if ins.bytes > limits.Bytes+1<<20 {
+		t.Errorf("%s: %d bytes were unpacked", name, ins.bytes)
 	}
-	const each = 100 << 10 // for every file, which is soon free again
-	if memory := int64(after.TotalAlloc - before.TotalAlloc); memory > 64<<20+2*int64(len(content))+each*int64(l.files) {
-		t.Errorf("%s: it took %d bytes of memory for %d files", name, memory, l.files)
+	const perFile = 100 << 10 // for every file, which is soon free again
+	if memory := int64(after.TotalAlloc - before.TotalAlloc); memory > 64<<20+2*int64(len(content))+perFile*int64(ins.files) {
+		t.Errorf("%s: it took %d bytes of memory for %d files", name, memory, ins.files)
 	}
 }
 
-const burst = "it unpacks to more than 8 MiB"
+const sizeLimitText = "it unpacks to more than 8 MiB"
 
-// opensAnything opens what a fuzzer has made up, with small limits. It may say anything, but neither
+// inspectFuzzInput opens what a fuzzer has made up, with small limits. It may say anything, but neither
 // panic nor take more than they allow.
-func opensAnything(t *testing.T, name string, data []byte, open func(*Look, *file) error) {
-	limits := Limits{Depth: 2, Files: 100, Bytes: 4 << 20, Held: 8 << 20}
-	l := Begin(limits)
-	_ = open(l, &file{names: []string{name}, r: bytes.NewReader(data), size: int64(len(data)), head: data[:min(len(data), headSize)]})
-	if l.bytes > 2*limits.Bytes {
-		t.Errorf("%d bytes were unpacked", l.bytes)
+func inspectFuzzInput(t *testing.T, name string, data []byte, inspect func(*Inspector, *file) error) {
+	limits := Limits{Depth: 2, Files: 100, Bytes: 4 << 20, Memory: 8 << 20}
+	ins := NewInspector(limits)
+	_ = inspect(ins, &file{names: []string{name}, r: bytes.NewReader(data), size: int64(len(data)), head: data[:min(len(data), headSize)]})
+	if ins.bytes > 2*limits.Bytes {
+		t.Errorf("%d bytes were unpacked", ins.bytes)
 	}
 }

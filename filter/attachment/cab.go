@@ -15,27 +15,27 @@ import (
 type cabFile struct {
 	name   string
 	size   int64
-	at     int64 // in the unpacked folder
+	offset int64 // in the unpacked folder
 	folder int
 }
 
 // cabFolder is a row of files that are packed together, in blocks.
 type cabFolder struct {
-	data   []byte // from the first block on
-	blocks int
-	method uint16
-	extra  int // bytes in the header of each block
+	data     []byte // from the first block on
+	blocks   int
+	method   uint16
+	reserved int // bytes in the header of each block
 }
 
-var errCab = errors.New("corrupt CAB archive")
+var errCorruptCab = errors.New("corrupt CAB archive")
 
-// cab looks into a cabinet.
-func (l *Look) cab(f *file) error {
-	data, err := l.all(f)
+// inspectCab looks into a cabinet.
+func (ins *Inspector) inspectCab(f *file) error {
+	data, err := ins.readAll(f)
 	if err != nil {
 		return err
 	}
-	folders, files, err := readCab(data)
+	folders, files, err := parseCab(data)
 	if err != nil {
 		return err
 	}
@@ -43,21 +43,21 @@ func (l *Look) cab(f *file) error {
 		if a.folder != b.folder {
 			return a.folder - b.folder
 		}
-		return int(a.at - b.at)
+		return int(a.offset - b.offset)
 	})
-	a := &archive{l: l, f: f}
+	a := &archive{ins: ins, f: f}
 	var r *cabReader
-	for _, one := range files {
-		if one.folder >= len(folders) {
-			err = a.shut(one.name, closed("part of it is in another CAB file"))
-		} else if why := folders[one.folder].shut(); why != nil {
-			err = a.shut(one.name, why)
+	for _, member := range files {
+		if member.folder >= len(folders) {
+			err = a.reportUnreadable(member.name, unreadableError("part of it is in another CAB file"))
+		} else if methodErr := folders[member.folder].checkSupported(); methodErr != nil {
+			err = a.reportUnreadable(member.name, methodErr)
 		} else {
-			if r == nil || r.folder != one.folder || r.pos > one.at {
-				r = &cabReader{cabFolder: folders[one.folder], folder: one.folder}
+			if r == nil || r.folder != member.folder || r.pos > member.offset {
+				r = &cabReader{cabFolder: folders[member.folder], folder: member.folder}
 			}
-			if err = onlyLimit(l.skip(io.LimitReader(r, one.at-r.pos))); err == nil {
-				err = a.member(one.name, one.size, &exactly{r, one.size})
+			if err = asLimitError(ins.discard(io.LimitReader(r, member.offset-r.pos))); err == nil {
+				err = a.inspectMember(member.name, member.size, &exactReader{r, member.size})
 			}
 		}
 		if err != nil {
@@ -67,67 +67,67 @@ func (l *Look) cab(f *file) error {
 	return nil
 }
 
-func (f *cabFolder) shut() error {
+func (f *cabFolder) checkSupported() error {
 	switch f.method & 0xF {
 	case 0, 1:
 		return nil
 	case 2:
-		return closed("Quantum compression is not supported")
+		return unreadableError("Quantum compression is not supported")
 	case 3:
-		return closed("LZX compression is not supported")
+		return unreadableError("LZX compression is not supported")
 	}
-	return errCab
+	return errCorruptCab
 }
 
-// readCab reads the lists of a cabinet.
-func readCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
+// parseCab reads the lists of a cabinet.
+func parseCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
 	if len(data) < 36 {
-		return nil, nil, errCab
+		return nil, nil, errCorruptCab
 	}
-	number := func(at int) int { return int(binary.LittleEndian.Uint16(data[at:])) }
-	flags, at := number(30), 36
-	extraFolder, extraBlock := 0, 0
+	uint16At := func(off int) int { return int(binary.LittleEndian.Uint16(data[off:])) }
+	flags, off := uint16At(30), 36
+	folderReserved, blockReserved := 0, 0
 	if flags&4 != 0 && len(data) >= 40 {
-		extraFolder, extraBlock = int(data[38]), int(data[39])
-		at += 4 + number(36)
+		folderReserved, blockReserved = int(data[38]), int(data[39])
+		off += 4 + uint16At(36)
 	}
-	texts := 0 // names of the cabinets before and behind this one
+	numNames := 0 // names of the cabinets before and behind this one
 	for _, bit := range []int{1, 2} {
 		if flags&bit != 0 {
-			texts += 2
+			numNames += 2
 		}
 	}
-	for range texts {
+	for range numNames {
 		end := -1
-		if at < len(data) {
-			end = bytes.IndexByte(data[at:], 0)
+		if off < len(data) {
+			end = bytes.IndexByte(data[off:], 0)
 		}
 		if end < 0 {
-			return nil, nil, errCab
+			return nil, nil, errCorruptCab
 		}
-		at += end + 1
+		off += end + 1
 	}
-	for range number(26) {
-		if at+8 > len(data) {
-			return nil, nil, errCab
+	for range uint16At(26) {
+		if off+8 > len(data) {
+			return nil, nil, errCorruptCab
 		}
-		start := min(int64(binary.LittleEndian.Uint32(data[at:])), int64(len(data)))
-		folders = append(folders, cabFolder{data: data[start:], blocks: number(at + 4), method: uint16(number(at + 6)), extra: extraBlock})
-		at += 8 + extraFolder
+		start := min(int64(binary.LittleEndian.Uint32(data[off:])), int64(len(data)))
+		folders = append(folders, cabFolder{data: data[start:], blocks: uint16At(off + 4), method: uint16(uint16At(off + 6)), reserved: blockReserved})
+		off += 8 + folderReserved
 	}
 	list := data[min(int64(binary.LittleEndian.Uint32(data[16:])), int64(len(data))):]
-	for range number(28) {
+	for range uint16At(28) {
 		if len(list) < 16 {
-			return nil, nil, errCab
+			return nil, nil, errCorruptCab
 		}
 		end := bytes.IndexByte(list[16:], 0)
 		if end < 0 {
-			return nil, nil, errCab
+			return nil, nil, errCorruptCab
 		}
 		files = append(files, cabFile{
-			name:   plainName(list[16 : 16+end]),
+			name:   decodeFileName(list[16 : 16+end]),
 			size:   int64(binary.LittleEndian.Uint32(list)),
-			at:     int64(binary.LittleEndian.Uint32(list[4:])),
+			offset: int64(binary.LittleEndian.Uint32(list[4:])),
 			folder: int(binary.LittleEndian.Uint16(list[8:])),
 		})
 		list = list[16+end+1:]
@@ -138,10 +138,10 @@ func readCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
 // cabReader unpacks a folder.
 type cabReader struct {
 	cabFolder
-	folder int
-	pos    int64
-	block  []byte // what of the present one nobody has read
-	before []byte // the one before it, to which a packed one refers
+	folder    int
+	pos       int64
+	block     []byte // what of the present one nobody has read
+	prevBlock []byte // the one before it, to which a packed one refers
 }
 
 func (r *cabReader) Read(p []byte) (int, error) {
@@ -150,7 +150,7 @@ func (r *cabReader) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		}
 		r.blocks--
-		if err := r.next(); err != nil {
+		if err := r.nextBlock(); err != nil {
 			r.blocks = 0
 			return 0, err
 		}
@@ -161,46 +161,46 @@ func (r *cabReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next unpacks a block.
-func (r *cabReader) next() error {
-	head := 8 + r.extra
-	if len(r.data) < head {
-		return errCut
+// nextBlock unpacks a block.
+func (r *cabReader) nextBlock() error {
+	headerLen := 8 + r.reserved
+	if len(r.data) < headerLen {
+		return errTruncated
 	}
-	packed, size := int(binary.LittleEndian.Uint16(r.data[4:])), int(binary.LittleEndian.Uint16(r.data[6:]))
-	if len(r.data) < head+packed {
-		return errCut
+	compressedLen, size := int(binary.LittleEndian.Uint16(r.data[4:])), int(binary.LittleEndian.Uint16(r.data[6:]))
+	if len(r.data) < headerLen+compressedLen {
+		return errTruncated
 	}
-	block := r.data[head : head+packed]
-	r.data = r.data[head+packed:]
+	block := r.data[headerLen : headerLen+compressedLen]
+	r.data = r.data[headerLen+compressedLen:]
 	if r.method&0xF == 0 {
 		r.block = block
 		return nil
 	}
 	if !bytes.HasPrefix(block, []byte("CK")) {
-		return errCab
+		return errCorruptCab
 	}
 	out := make([]byte, size)
-	if _, err := io.ReadFull(flate.NewReaderDict(bytes.NewReader(block[2:]), r.before), out); err != nil {
-		return errCab
+	if _, err := io.ReadFull(flate.NewReaderDict(bytes.NewReader(block[2:]), r.prevBlock), out); err != nil {
+		return errCorruptCab
 	}
-	r.block, r.before = out, out
+	r.block, r.prevBlock = out, out
 	return nil
 }
 
-// exactly reads so many bytes, or fails.
-type exactly struct {
-	r    io.Reader
-	left int64
+// exactReader reads so many bytes, or fails.
+type exactReader struct {
+	r         io.Reader
+	remaining int64
 }
 
-func (e *exactly) Read(p []byte) (int, error) {
-	if e.left == 0 {
+func (e *exactReader) Read(p []byte) (int, error) {
+	if e.remaining == 0 {
 		return 0, io.EOF
 	}
-	n, err := e.r.Read(p[:min(int64(len(p)), e.left)])
-	if e.left -= int64(n); err == io.EOF && e.left > 0 {
-		err = errCut
+	n, err := e.r.Read(p[:min(int64(len(p)), e.remaining)])
+	if e.remaining -= int64(n); err == io.EOF && e.remaining > 0 {
+		err = errTruncated
 	}
 	return n, err
 }

@@ -9,30 +9,30 @@ import (
 	"testing"
 )
 
-// cabbed is a cabinet with one folder, whose blocks are packed by method: 0 not at all, 1 MSZIP.
-func cabbed(t testing.TB, method uint16, files ...packed) string {
+// makeCab is a cabinet with one folder, whose blocks are packed by method: 0 not at all, 1 MSZIP.
+func makeCab(t testing.TB, method uint16, files ...testFile) string {
 	t.Helper()
 	le := binary.LittleEndian
-	var list, all []byte
+	var list, content []byte
 	for _, f := range files {
 		list = le.AppendUint32(list, uint32(len(f.content)))
-		list = le.AppendUint32(list, uint32(len(all)))
+		list = le.AppendUint32(list, uint32(len(content)))
 		list = append(list, make([]byte, 8)...)
 		list = append(list, f.name+"\x00"...)
-		all = append(all, f.content...)
+		content = append(content, f.content...)
 	}
-	const most = 32 << 10
-	var blocks, before []byte
+	const blockSize = 32 << 10
+	var blocks, prev []byte
 	count := 0
-	for ; len(all) > 0; count++ {
-		one := all[:min(most, len(all))]
-		all = all[len(one):]
-		data := one
+	for ; len(content) > 0; count++ {
+		block := content[:min(blockSize, len(content))]
+		content = content[len(block):]
+		data := block
 		if method == 1 {
 			var out bytes.Buffer
-			w, err := flate.NewWriterDict(&out, 9, before)
+			w, err := flate.NewWriterDict(&out, 9, prev)
 			if err == nil {
-				_, err = w.Write(one)
+				_, err = w.Write(block)
 			}
 			if err == nil {
 				err = w.Close()
@@ -40,43 +40,43 @@ func cabbed(t testing.TB, method uint16, files ...packed) string {
 			if err != nil {
 				t.Fatal(err)
 			}
-			data, before = append([]byte("CK"), out.Bytes()...), one
+			data, prev = append([]byte("CK"), out.Bytes()...), block
 		}
 		blocks = append(blocks, 0, 0, 0, 0)
 		blocks = le.AppendUint16(blocks, uint16(len(data)))
-		blocks = le.AppendUint16(blocks, uint16(len(one)))
+		blocks = le.AppendUint16(blocks, uint16(len(block)))
 		blocks = append(blocks, data...)
 	}
-	const lists = 36 + 8
+	const filesOffset = 36 + 8
 	out := append([]byte("MSCF"), make([]byte, 12)...)
-	out = le.AppendUint32(out, lists)
+	out = le.AppendUint32(out, filesOffset)
 	out = append(out, 0, 0, 0, 0, 3, 1, 1, 0)
 	out = le.AppendUint16(out, uint16(len(files)))
 	out = append(out, make([]byte, 6)...)
-	out = le.AppendUint32(out, uint32(lists+len(list)))
+	out = le.AppendUint32(out, uint32(filesOffset+len(list)))
 	out = le.AppendUint16(out, uint16(count))
 	out = le.AppendUint16(out, method)
 	return string(out) + string(list) + string(blocks)
 }
 
 func TestAProgramInACabinetIsFound(t *testing.T) {
-	files := []packed{{"photo.jpg", photo(90_000)}, {"text.txt", strings.Repeat("text ", 20_000)}, {"setup.exe", exe}}
-	finds(t, "stored.cab", cabbed(t, 0, files...), "stored.cab › setup.exe"+isProgram)
-	c := cabbed(t, 1, files...)
-	finds(t, "packed.cab", c, "packed.cab › setup.exe"+isProgram)
-	finds(t, "packed.zip", c, "packed.zip › setup.exe"+isProgram)
-	finds(t, "cut.cab", c[:1000], "cut.cab › photo.jpg cannot be inspected: it is truncated [unreadable-files]",
+	files := []testFile{{"photo.jpg", fakeJPEG(90_000)}, {"text.txt", strings.Repeat("text ", 20_000)}, {"setup.exe", exe}}
+	wantFindings(t, "stored.cab", makeCab(t, 0, files...), "stored.cab › setup.exe"+programFinding)
+	c := makeCab(t, 1, files...)
+	wantFindings(t, "packed.cab", c, "packed.cab › setup.exe"+programFinding)
+	wantFindings(t, "packed.zip", c, "packed.zip › setup.exe"+programFinding)
+	wantFindings(t, "cut.cab", c[:1000], "cut.cab › photo.jpg cannot be inspected: it is truncated [unreadable-files]",
 		"cut.cab › text.txt cannot be inspected: it is truncated [unreadable-files]",
-		"cut.cab › setup.exe"+isProgram,
+		"cut.cab › setup.exe"+programFinding,
 		"cut.cab › setup.exe cannot be inspected: it is truncated [unreadable-files]")
-	finds(t, "lzx.cab", cabbed(t, 3, files...), "lzx.cab › photo.jpg cannot be inspected: LZX compression is not supported [unreadable-files]",
-		"lzx.cab › setup.exe"+isProgram)
+	wantFindings(t, "lzx.cab", makeCab(t, 3, files...), "lzx.cab › photo.jpg cannot be inspected: LZX compression is not supported [unreadable-files]",
+		"lzx.cab › setup.exe"+programFinding)
 }
 
-func TestACabinetWhoseFilesAllBeginAtTheEndIsClosed(t *testing.T) {
+func TestCabBombIsUnreadable(t *testing.T) {
 	zeros := strings.Repeat("\x00", 1<<20)
-	c := cabbed(t, 1, packed{"a", zeros}, packed{"b", "text"})
-	bursts(t, "big.cab", strings.Replace(c, "\x00\x00\x10\x00\x00\x00\x00\x00", "\x00\x00\x00\x70\x00\x00\x00\x00", 1), burst)
+	c := makeCab(t, 1, testFile{"a", zeros}, testFile{"b", "text"})
+	wantBombStopped(t, "big.cab", strings.Replace(c, "\x00\x00\x10\x00\x00\x00\x00\x00", "\x00\x00\x00\x70\x00\x00\x00\x00", 1), sizeLimitText)
 }
 
 func FuzzCab(f *testing.F) {
@@ -85,7 +85,7 @@ func FuzzCab(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(data[:4000])
-	f.Add([]byte(cabbed(f, 0, packed{"a.txt", "text"}, packed{"b.txt", "more"})))
-	f.Add([]byte(cabbed(f, 1, packed{"a.txt", "text"}, packed{"b.txt", "more"})))
-	f.Fuzz(func(t *testing.T, data []byte) { opensAnything(t, "a.cab", data, (*Look).cab) })
+	f.Add([]byte(makeCab(f, 0, testFile{"a.txt", "text"}, testFile{"b.txt", "more"})))
+	f.Add([]byte(makeCab(f, 1, testFile{"a.txt", "text"}, testFile{"b.txt", "more"})))
+	f.Fuzz(func(t *testing.T, data []byte) { inspectFuzzInput(t, "a.cab", data, (*Inspector).inspectCab) })
 }

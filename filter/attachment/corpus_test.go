@@ -61,21 +61,21 @@ var corpus = map[string][]Class{
 	"rar5-subdirs.rar":    nil,
 }
 
-// lookAt is all that is found in one attachment.
-func lookAt(name string, content []byte) []Finding {
+// inspectBytes is all that is found in one attachment.
+func inspectBytes(name string, content []byte) []Finding {
 	a := Attachment{Names: []string{name}}
-	found, open := Glance(a, content[:min(len(content), Head)])
-	if !open {
-		return found
+	findings, needsInspection := Classify(a, content[:min(len(content), HeadSize)])
+	if !needsInspection {
+		return findings
 	}
-	l := Begin(Usual())
-	l.Open(a, int64(len(content)), bytes.NewReader(content))
-	return append(found, l.Findings()...)
+	ins := NewInspector(DefaultLimits())
+	ins.Inspect(a, int64(len(content)), bytes.NewReader(content))
+	return append(findings, ins.Findings()...)
 }
 
-// classes are those of findings, in order, without doubles.
-func classes(found []Finding) (out []Class) {
-	for _, f := range found {
+// findingClasses are those of findings, in order, without doubles.
+func findingClasses(findings []Finding) (out []Class) {
+	for _, f := range findings {
 		if !slices.Contains(out, f.Class) {
 			out = append(out, f.Class)
 		}
@@ -84,7 +84,7 @@ func classes(found []Finding) (out []Class) {
 	return out
 }
 
-func TestEachDocumentIsWhatItsReadmeTells(t *testing.T) {
+func TestCorpusMatchesReadme(t *testing.T) {
 	files, err := os.ReadDir("testdata/documents")
 	if err != nil {
 		t.Fatal(err)
@@ -94,8 +94,8 @@ func TestEachDocumentIsWhatItsReadmeTells(t *testing.T) {
 			continue
 		}
 		t.Run(file.Name(), func(t *testing.T) {
-			want, told := corpus[file.Name()]
-			if !told {
+			want, ok := corpus[file.Name()]
+			if !ok {
 				t.Fatal("the table has no such file")
 			}
 			content, err := os.ReadFile(filepath.Join("testdata/documents", file.Name()))
@@ -103,8 +103,8 @@ func TestEachDocumentIsWhatItsReadmeTells(t *testing.T) {
 				t.Fatal(err)
 			}
 			want = slices.Sorted(slices.Values(want))
-			if found := lookAt(file.Name(), content); !slices.Equal(classes(found), want) {
-				t.Errorf("found %v, not %v", found, want)
+			if findings := inspectBytes(file.Name(), content); !slices.Equal(findingClasses(findings), want) {
+				t.Errorf("found %v, not %v", findings, want)
 			}
 		})
 	}

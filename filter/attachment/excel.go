@@ -12,115 +12,115 @@ import (
 // learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xls). Excel 5 and 95 have the same.
 const (
 	recordFormula     = 0x0006
-	recordEndOf       = 0x000A
+	recordEOF         = 0x000A
 	recordDefinedName = 0x0018
-	recordPassword    = 0x002F
-	recordSheet       = 0x0085
+	recordFilePass    = 0x002F
+	recordBoundSheet  = 0x0085
 	recordArray       = 0x0221
-	recordBegin       = 0x0809
+	recordBOF         = 0x0809
 )
 
 // What a sheet is, as the record that names it says, and as its own first record says.
 const (
-	macroSheet  = 1
-	moduleSheet = 6 // VBA of Excel 5 and 95
+	sheetTypeMacro  = 1
+	sheetTypeModule = 6 // VBA of Excel 5 and 95
 
-	macroBegin  = 0x0040
-	moduleBegin = 0x0006
+	bofTypeMacro  = 0x0040
+	bofTypeModule = 0x0006
 )
 
 // workbook reads the records of one.
 type workbook struct {
-	d      *document
-	r      io.ReaderAt
-	locked bool // what most records hold is encrypted, but neither their kinds nor VBA
-	secret bool // the same, with a password that one has to know
-	old    bool // Excel 5 or 95
-	macros int  // sheets
-	auto   *sign
+	d             *oleDocument
+	r             io.ReaderAt
+	encrypted     bool // what most records hold is encrypted, but neither their kinds nor VBA
+	needsPassword bool // the same, with a password that one has to know
+	isBIFF5       bool // Excel 5 or 95
+	macroSheets   int  // sheets
+	autoRun       *indicator
 }
 
-// excel looks for what a workbook has beside VBA: sheets that are macros.
-func (d *document) excel(e *entry) error {
-	w := &workbook{d: d, r: d.s.view(e)}
-	r := w.from(0)
-	if !r.next() || r.kind != recordBegin || r.size < 4 {
-		return errSectors
+// inspectExcel looks for what a workbook has beside VBA: sheets that are macros.
+func (d *oleDocument) inspectExcel(e *cfbEntry) error {
+	w := &workbook{d: d, r: d.cf.readerAt(e)}
+	r := w.recordsAt(0)
+	if !r.next() || r.kind != recordBOF || r.size < 4 {
+		return errCorruptCFB
 	}
-	w.old = binary.LittleEndian.Uint16(r.content()) < 0x600
-	for r.next() && r.kind != recordEndOf {
+	w.isBIFF5 = binary.LittleEndian.Uint16(r.content()) < 0x600
+	for r.next() && r.kind != recordEOF {
 		switch r.kind {
-		case recordPassword:
-			w.locked, w.secret = true, !isPassword(excelPassword, r.content())
-		case recordSheet:
-			if err := w.sheet(r.content()); err != nil {
+		case recordFilePass:
+			w.encrypted, w.needsPassword = true, !verifyPassword(excelDefaultPassword, r.content())
+		case recordBoundSheet:
+			if err := w.inspectSheet(r.content()); err != nil {
 				return err
 			}
 		case recordDefinedName:
-			if w.auto == nil && !w.locked {
-				w.auto = autoOf("", w.definedName(r.content()))
+			if w.autoRun == nil && !w.encrypted {
+				w.autoRun = matchAutoRun("", w.definedName(r.content()))
 			}
 		}
 	}
-	d.macros.modules += w.macros
+	d.macros.modules += w.macroSheets
 	switch {
-	case w.macros == 0:
-	case w.auto != nil:
-		d.macros.finds(w.auto, "a macro sheet")
-	case w.locked && d.macros.hidden == "":
-		d.macros.hidden = "a macro sheet"
+	case w.macroSheets == 0:
+	case w.autoRun != nil:
+		d.macros.addIndicator(w.autoRun, "a macro sheet")
+	case w.encrypted && d.macros.unreadable == "":
+		d.macros.unreadable = "a macro sheet"
 	}
-	if w.secret && r.over == nil {
+	if w.needsPassword && r.limitErr == nil {
 		return errEncrypted
 	}
-	return r.over
+	return r.limitErr
 }
 
-// sheet looks at one that a record names. It is code if it holds formulas, for these are what runs.
-func (w *workbook) sheet(b []byte) error {
+// inspectSheet looks at one that a record names. It is code if it holds formulas, for these are what runs.
+func (w *workbook) inspectSheet(b []byte) error {
 	if len(b) < 6 {
 		return nil
 	}
-	r, kind, begin := w.from(int64(binary.LittleEndian.Uint32(b))), b[5], 0
-	if w.locked {
+	r, kind, bofType := w.recordsAt(int64(binary.LittleEndian.Uint32(b))), b[5], 0
+	if w.encrypted {
 		kind = 0
 	}
-	if r.next() && r.kind == recordBegin && r.size >= 4 {
-		begin = int(binary.LittleEndian.Uint16(r.content()[2:]))
+	if r.next() && r.kind == recordBOF && r.size >= 4 {
+		bofType = int(binary.LittleEndian.Uint16(r.content()[2:]))
 	}
-	if kind == moduleSheet || begin == moduleBegin {
-		w.macros++
-		w.d.macros.hidden = "an Excel 5 or 95 module"
+	if kind == sheetTypeModule || bofType == bofTypeModule {
+		w.macroSheets++
+		w.d.macros.unreadable = "an Excel 5 or 95 module"
 	}
-	if kind != macroSheet && begin != macroBegin {
-		return r.over
+	if kind != sheetTypeMacro && bofType != bofTypeMacro {
+		return r.limitErr
 	}
-	code := false
+	hasFormula := false
 	for depth := 1; depth > 0 && r.next(); {
 		switch r.kind {
-		case recordBegin:
+		case recordBOF:
 			depth++
-		case recordEndOf:
+		case recordEOF:
 			depth--
 		case recordFormula, recordArray:
-			code = true
-			if s := functionOf(r.content()); s != nil && !w.locked {
-				w.d.macros.finds(s, "a macro sheet")
+			hasFormula = true
+			if ind := matchBinaryFormula(r.content()); ind != nil && !w.encrypted {
+				w.d.macros.addIndicator(ind, "a macro sheet")
 			}
 		}
 	}
-	if code {
-		w.macros++
+	if hasFormula {
+		w.macroSheets++
 	}
-	return r.over
+	return r.limitErr
 }
 
-// functions are the numbers of those in the table of signs (Ftab there).
-var functions = map[uint16]string{110: "exec", 137: "fwriteln", 138: "fwrite", 149: "register", 150: "call"}
+// xlmFunctions are the numbers of those in the table of signs (Ftab there).
+var xlmFunctions = map[uint16]string{110: "exec", 137: "fwriteln", 138: "fwrite", 149: "register", 150: "call"}
 
-// functionOf is the first sign in a formula; nil: there is none. It looks for the bytes of a call, a
+// matchBinaryFormula is the first sign in a formula; nil: there is none. It looks for the bytes of a call, a
 // kind and a number, with the count of arguments between them if that may vary. Text does not look so.
-func functionOf(formula []byte) *sign {
+func matchBinaryFormula(formula []byte) *indicator {
 	for i := range len(formula) - 2 {
 		number := formula[i+1:]
 		switch formula[i] {
@@ -131,8 +131,8 @@ func functionOf(formula []byte) *sign {
 			continue
 		}
 		if len(number) >= 2 {
-			if s := formulas[functions[binary.LittleEndian.Uint16(number)]]; s != nil {
-				return s
+			if ind := formulaIndicators[xlmFunctions[binary.LittleEndian.Uint16(number)]]; ind != nil {
+				return ind
 			}
 		}
 	}
@@ -146,7 +146,7 @@ func (w *workbook) definedName(b []byte) string {
 	}
 	flags, length, name := binary.LittleEndian.Uint16(b), int(b[3]), b[14:]
 	wide := false
-	if !w.old {
+	if !w.isBIFF5 {
 		wide, name = name[0]&1 != 0, name[1:]
 	}
 	if flags&0x20 != 0 { // a built-in one: a number
@@ -154,52 +154,52 @@ func (w *workbook) definedName(b []byte) string {
 	}
 	text := string(name[:min(length, len(name))])
 	if wide {
-		text = vba.Text16(name[:min(2*length, len(name))])
+		text = vba.DecodeUTF16(name[:min(2*length, len(name))])
 	}
-	return autoName(strings.ToLower(text))
+	return autoRunPrefix(strings.ToLower(text))
 }
 
-// autoName is the one with which a name begins. Excel does not mind what follows.
-func autoName(name string) string {
-	for _, auto := range []string{"auto_open", "auto_close", "auto_activate", "auto_deactivate"} {
-		if strings.HasPrefix(name, auto) {
-			return auto
+// autoRunPrefix is the one with which a name begins. Excel does not mind what follows.
+func autoRunPrefix(name string) string {
+	for _, prefix := range []string{"auto_open", "auto_close", "auto_activate", "auto_deactivate"} {
+		if strings.HasPrefix(name, prefix) {
+			return prefix
 		}
 	}
 	return ""
 }
 
-// records are those of a workbook, from a place on.
-type records struct {
-	w    *workbook
-	at   int64
-	kind int
-	size int
-	seen int
-	over error // a limit
+// biffReader are those of a workbook, from a place on.
+type biffReader struct {
+	w        *workbook
+	offset   int64
+	kind     int
+	size     int
+	count    int
+	limitErr error // a limit
 }
 
-func (w *workbook) from(at int64) *records { return &records{w: w, at: at} }
+func (w *workbook) recordsAt(off int64) *biffReader { return &biffReader{w: w, offset: off} }
 
 // next goes to the next one, if there is one.
-func (r *records) next() bool {
-	if r.seen++; r.seen%1000 == 0 {
-		if r.over = r.w.d.l.room(); r.over != nil {
+func (r *biffReader) next() bool {
+	if r.count++; r.count%1000 == 0 {
+		if r.limitErr = r.w.d.ins.checkLimits(); r.limitErr != nil {
 			return false
 		}
 	}
 	var head [4]byte
-	if n, _ := r.w.r.ReadAt(head[:], r.at); n < len(head) {
+	if n, _ := r.w.r.ReadAt(head[:], r.offset); n < len(head) {
 		return false
 	}
 	r.kind, r.size = int(binary.LittleEndian.Uint16(head[:])), int(binary.LittleEndian.Uint16(head[2:]))
-	r.at += 4 + int64(r.size)
+	r.offset += 4 + int64(r.size)
 	return true
 }
 
 // content is that of the record; what is not there is zero.
-func (r *records) content() []byte {
+func (r *biffReader) content() []byte {
 	b := make([]byte, r.size)
-	_, _ = r.w.r.ReadAt(b, r.at-int64(r.size))
+	_, _ = r.w.r.ReadAt(b, r.offset-int64(r.size))
 	return b
 }

@@ -11,23 +11,23 @@ import (
 
 // file is one that is looked at: an attachment, or what lies in one.
 type file struct {
-	names []string // under which it may be saved, the likeliest first
-	mime  string   // media type, of an attachment
-	in    *file    // nil: the message
-	depth int
-	kind  *kind
-	head  []byte
-	size  int64 // what others say; never trusted
-	r     io.Reader
-	held  int64
+	names    []string // under which it may be saved, the likeliest first
+	mime     string   // media type, of an attachment
+	parent   *file    // nil: the message
+	depth    int
+	typ      *fileType
+	head     []byte
+	size     int64 // what others say; never trusted
+	r        io.Reader
+	buffered int64
 }
 
 // headSize is how much of a file says what it is.
 const headSize = 4 << 10
 
-// peek reads the beginning of a file. Afterwards f.r gives all of it, with the error that ended it.
-func (f *file) peek() (err error) {
-	if m, is := f.r.(*memory); is {
+// readHead reads the beginning of a file. Afterwards f.r gives all of it, with the error that ended it.
+func (f *file) readHead() (err error) {
+	if m, ok := f.r.(*memReader); ok {
 		n := min(len(m.content), headSize)
 		f.head = m.content[:n:n]
 		return nil
@@ -54,8 +54,8 @@ func (f *file) name() string {
 
 // path names the file and those that it lies in.
 func (f *file) path() (out []string) {
-	for ; f != nil; f = f.in {
-		name := shownName(f.name())
+	for ; f != nil; f = f.parent {
+		name := displayName(f.name())
 		if name == "" {
 			name = "an unnamed file"
 		}
@@ -67,8 +67,8 @@ func (f *file) path() (out []string) {
 
 // inDocument reports whether the file lies in a document, however deep.
 func (f *file) inDocument() bool {
-	for f = f.in; f != nil; f = f.in {
-		if f.kind != nil && f.kind.document {
+	for f = f.parent; f != nil; f = f.parent {
+		if f.typ != nil && f.typ.document {
 			return true
 		}
 	}
@@ -78,186 +78,186 @@ func (f *file) inDocument() bool {
 // What those who open files say of them. Any other error means that the file is damaged.
 var errEncrypted = errors.New("it is encrypted")
 
-// closed is why nobody can look into a file that is neither encrypted nor damaged.
-type closed string
+// unreadableError is why nobody can look into a file that is neither encrypted nor damaged.
+type unreadableError string
 
-func (c closed) Error() string { return string(c) }
+func (e unreadableError) Error() string { return string(e) }
 
-// exceeded is a closed whose cause is a limit on one file. Other files are still inspected.
-type exceeded string
+// fileLimitError is a closed whose cause is a limit on one file. Other files are still inspected.
+type fileLimitError string
 
-func (e exceeded) Error() string { return string(e) }
-func (e exceeded) Unwrap() error { return closed(e) }
+func (e fileLimitError) Error() string { return string(e) }
+func (e fileLimitError) Unwrap() error { return unreadableError(e) }
 
 // readAtMost reads all of r. If there are more than most bytes, it returns the first ones and an exceeded.
-func readAtMost(r io.Reader, most int64) ([]byte, error) {
-	text, err := io.ReadAll(io.LimitReader(r, most+1))
-	if int64(len(text)) > most {
-		return text[:most], exceeded("part of it is too large")
+func readAtMost(r io.Reader, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if int64(len(data)) > limit {
+		return data[:limit], fileLimitError("part of it is too large")
 	}
-	return text, err
+	return data, err
 }
 
-// limit is a limit of the whole look. Whoever gets it from a method of Look passes it on at once.
-type limit string
+// limitError is a limit of the whole look. Whoever gets it from a method of Look passes it on at once.
+type limitError string
 
-func (l limit) Error() string { return string(l) }
+func (e limitError) Error() string { return string(e) }
 
-// open looks into a file. Its error is a limit; whatever else is wrong has been noted.
-func (l *Look) open(f *file) error {
-	if l.over != nil {
-		l.findsLimit(f, "was not opened because "+l.over.Error())
-		return l.over
+// inspectContent looks into a file. Its error is a limit; whatever else is wrong has been noted.
+func (ins *Inspector) inspectContent(f *file) error {
+	if ins.limitErr != nil {
+		ins.reportLimit(f, "was not opened because "+ins.limitErr.Error())
+		return ins.limitErr
 	}
-	if f.kind == nil || f.kind.open == nil {
+	if f.typ == nil || f.typ.inspect == nil {
 		return nil
 	}
-	err := l.tryOpen(f)
-	l.leave(f)
-	return l.fails(f, err)
+	err := ins.inspectWithRecover(f)
+	ins.release(f)
+	return ins.reportError(f, err)
 }
 
-// fails notes why a file could not be read. What it returns is a limit.
-func (l *Look) fails(f *file, err error) error {
-	var over limit
-	var why closed
-	var beyond exceeded
+// reportError notes why a file could not be read. What it returns is a limit.
+func (ins *Inspector) reportError(f *file, err error) error {
+	var limitErr limitError
+	var unreadable unreadableError
+	var fileLimit fileLimitError
 	switch {
 	case err == nil:
-	case errors.As(err, &over):
-		if l.over == nil {
-			l.over = over
-			l.findsLimit(f, "cannot be inspected: "+over.Error())
+	case errors.As(err, &limitErr):
+		if ins.limitErr == nil {
+			ins.limitErr = limitErr
+			ins.reportLimit(f, "cannot be inspected: "+limitErr.Error())
 		}
-		return over
-	case errors.As(err, &beyond):
-		l.findsLimit(f, "cannot be inspected: "+beyond.Error())
+		return limitErr
+	case errors.As(err, &fileLimit):
+		ins.reportLimit(f, "cannot be inspected: "+fileLimit.Error())
 	case errors.Is(err, errEncrypted):
-		l.finds(f, Encrypted, "is encrypted")
-	case errors.As(err, &why):
-		l.finds(f, Closed, "cannot be inspected: "+why.Error())
-	case f.kind != nil:
-		l.finds(f, Closed, "cannot be inspected: this "+f.kind.name+" is damaged")
+		ins.report(f, Encrypted, "is encrypted")
+	case errors.As(err, &unreadable):
+		ins.report(f, Unreadable, "cannot be inspected: "+unreadable.Error())
+	case f.typ != nil:
+		ins.report(f, Unreadable, "cannot be inspected: this "+f.typ.name+" is damaged")
 	default:
-		l.finds(f, Closed, "cannot be read: it is damaged")
+		ins.report(f, Unreadable, "cannot be read: it is damaged")
 	}
 	return nil
 }
 
-// tryOpen bears what libraries do with files that nobody has tried on them.
-func (l *Look) tryOpen(f *file) (err error) {
+// inspectWithRecover bears what libraries do with files that nobody has tried on them.
+func (ins *Inspector) inspectWithRecover(f *file) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%v", p)
 		}
 	}()
-	return f.kind.open(l, f)
+	return f.typ.inspect(ins, f)
 }
 
-// inner looks at a file that lies in f, and into it. size is what f says of its length; below 0:
+// inspectNested looks at a file that lies in f, and into it. size is what f says of its length; below 0:
 // nothing. Its error is a limit, and is passed on at once.
-func (l *Look) inner(f *file, name string, size int64, r io.Reader) error {
+func (ins *Inspector) inspectNested(f *file, name string, size int64, r io.Reader) error {
 	var a Attachment
 	if name != "" {
 		a.Names = []string{name}
 	}
-	return l.attached(f, a, size, r)
+	return ins.inspectNestedAttachment(f, a, size, r)
 }
 
-// attached is inner for a file of which f says more than a name.
-func (l *Look) attached(f *file, a Attachment, size int64, r io.Reader) error {
-	if l.over != nil {
-		return l.over
+// inspectNestedAttachment is inner for a file of which f says more than a name.
+func (ins *Inspector) inspectNestedAttachment(f *file, a Attachment, size int64, r io.Reader) error {
+	if ins.limitErr != nil {
+		return ins.limitErr
 	}
-	in := &file{names: a.Names, mime: a.Type, in: f, depth: f.depth + 1, size: size}
-	if l.files++; l.files > l.limits.Files {
-		return limit(fmt.Sprintf("the message has more than %d files", l.limits.Files))
+	child := &file{names: a.Names, mime: a.Type, parent: f, depth: f.depth + 1, size: size}
+	if ins.files++; ins.files > ins.limits.Files {
+		return limitError(fmt.Sprintf("the message has more than %d files", ins.limits.Files))
 	}
-	in.r = r
-	if _, is := r.(*memory); !is {
-		in.r = &counted{l, r}
+	child.r = r
+	if _, ok := r.(*memReader); !ok {
+		child.r = &meteredReader{ins, r}
 	}
-	if err := in.peek(); err != nil {
-		l.judge(in)
-		return l.fails(in, err)
+	if err := child.readHead(); err != nil {
+		ins.classify(child)
+		return ins.reportError(child, err)
 	}
-	in.kind = kindOf(in)
-	l.judge(in)
-	if in.depth > l.limits.Depth && in.kind != nil && in.kind.open != nil {
-		return limit(fmt.Sprintf("files are nested more than %d levels deep", l.limits.Depth))
+	child.typ = detectType(child)
+	ins.classify(child)
+	if child.depth > ins.limits.Depth && child.typ != nil && child.typ.inspect != nil {
+		return limitError(fmt.Sprintf("files are nested more than %d levels deep", ins.limits.Depth))
 	}
-	return l.open(in)
+	return ins.inspectContent(child)
 }
 
-// memory is content that somebody holds already, so that whoever needs all of it need not copy it.
-type memory struct {
-	counted
+// memReader is content that somebody holds already, so that whoever needs all of it need not copy it.
+type memReader struct {
+	meteredReader
 	content []byte
 }
 
-func (l *Look) inMemory(content []byte) *memory {
-	return &memory{counted{l, bytes.NewReader(content)}, content}
+func (ins *Inspector) newMemReader(content []byte) *memReader {
+	return &memReader{meteredReader{ins, bytes.NewReader(content)}, content}
 }
 
-const errCut = closed("it is truncated")
+const errTruncated = unreadableError("it is truncated")
 
-// counted reads what is unpacked, up to the limits.
-type counted struct {
-	l *Look
-	r io.Reader
+// meteredReader reads what is unpacked, up to the limits.
+type meteredReader struct {
+	ins *Inspector
+	r   io.Reader
 }
 
-func (c *counted) Read(b []byte) (int, error) {
-	if err := c.l.room(); err != nil {
+func (m *meteredReader) Read(b []byte) (int, error) {
+	if err := m.ins.checkLimits(); err != nil {
 		return 0, err
 	}
-	n, err := c.r.Read(b)
-	c.l.bytes += int64(n)
+	n, err := m.r.Read(b)
+	m.ins.bytes += int64(n)
 	if err == io.ErrUnexpectedEOF {
-		err = errCut // else peek takes it for the end of a short file
+		err = errTruncated // else peek takes it for the end of a short file
 	}
 	return n, err
 }
 
-// room says whether the look may go on. What takes long without reading asks it now and then.
-func (l *Look) room() error {
+// checkLimits says whether the look may go on. What takes long without reading asks it now and then.
+func (ins *Inspector) checkLimits() error {
 	switch {
-	case l.bytes > l.limits.Bytes:
-		return l.burst()
-	case l.limits.Spent != nil && l.limits.Spent() > l.limits.Time:
-		return limit(fmt.Sprintf("inspection takes more than %s", l.limits.Time.Round(time.Second/10)))
+	case ins.bytes > ins.limits.Bytes:
+		return ins.sizeLimitError()
+	case ins.limits.CPUTime != nil && ins.limits.CPUTime() > ins.limits.Time:
+		return limitError(fmt.Sprintf("inspection takes more than %s", ins.limits.Time.Round(time.Second/10)))
 	}
 	return nil
 }
 
-// firstRoom is what is made ready for a file of which others say that it is that long.
-const firstRoom = 4 << 20
+// maxPrealloc is what is made ready for a file of which others say that it is that long.
+const maxPrealloc = 4 << 20
 
-// all holds the whole content in memory until the file is left. Who opens a file takes this, or
+// readAll holds the whole content in memory until the file is left. Who opens a file takes this, or
 // reads f.r once. An attachment itself leaves the room to what lies in it: its sender has sent each
 // byte, and a presentation in a ZIP file is as large as that.
-func (l *Look) all(f *file) ([]byte, error) {
-	if m, is := f.r.(*memory); is {
-		l.bytes += int64(len(m.content))
-		return m.content, l.room()
+func (ins *Inspector) readAll(f *file) ([]byte, error) {
+	if m, ok := f.r.(*memReader); ok {
+		ins.bytes += int64(len(m.content))
+		return m.content, ins.checkLimits()
 	}
-	room := max(f.size, headSize) + 1
-	if f.in != nil { // a stranger says so
-		room = min(room, firstRoom)
+	capacity := max(f.size, headSize) + 1
+	if f.parent != nil { // a stranger says so
+		capacity = min(capacity, maxPrealloc)
 	}
-	out := make([]byte, 0, room)
+	out := make([]byte, 0, capacity)
 	for {
 		if len(out) == cap(out) {
 			out = slices.Grow(out, len(out))
 		}
 		n, err := f.r.Read(out[len(out):cap(out)])
 		out = out[:len(out)+n]
-		f.held += int64(n)
-		if f.in != nil {
-			l.held += int64(n)
+		f.buffered += int64(n)
+		if f.parent != nil {
+			ins.buffered += int64(n)
 		}
-		if max(l.held, f.held) > l.limits.Held {
-			return nil, limit(fmt.Sprintf("inspection requires more than %d MiB of memory", l.limits.Held>>20))
+		if max(ins.buffered, f.buffered) > ins.limits.Memory {
+			return nil, limitError(fmt.Sprintf("inspection requires more than %d MiB of memory", ins.limits.Memory>>20))
 		}
 		if err == io.EOF {
 			return out, nil
@@ -268,16 +268,16 @@ func (l *Look) all(f *file) ([]byte, error) {
 	}
 }
 
-// leave gives back the room that all has taken.
-func (l *Look) leave(f *file) {
-	if f.in != nil {
-		l.held -= f.held
+// release gives back the room that all has taken.
+func (ins *Inspector) release(f *file) {
+	if f.parent != nil {
+		ins.buffered -= f.buffered
 	}
 }
 
-// skip reads what is left of a stream. Who unpacks what stands before something else, or may be
+// discard reads what is left of a stream. Who unpacks what stands before something else, or may be
 // without end, does it with this, for what libraries skip counts towards no limit.
-func (l *Look) skip(r io.Reader) error {
-	_, err := io.Copy(io.Discard, &counted{l, r})
+func (ins *Inspector) discard(r io.Reader) error {
+	_, err := io.Copy(io.Discard, &meteredReader{ins, r})
 	return err
 }

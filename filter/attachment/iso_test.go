@@ -7,10 +7,10 @@ import (
 	"unicode/utf16"
 )
 
-// isoImage is one of a CD with all files in a folder "docs". long: it has long names as well.
-func isoImage(long bool, files ...packed) string {
-	image := make([]byte, 20*isoSector)
-	put := func(sector int, content string) { copy(image[sector*isoSector:], content) }
+// makeISO is one of a CD with all files in a folder "docs". long: it has long names as well.
+func makeISO(joliet bool, files ...testFile) string {
+	image := make([]byte, 20*isoSectorSize)
+	put := func(sector int, content string) { copy(image[sector*isoSectorSize:], content) }
 	record := func(name string, sector, size int, folder byte) string {
 		r := make([]byte, 33, 255)
 		binary.LittleEndian.PutUint32(r[2:], uint32(sector))
@@ -24,29 +24,29 @@ func isoImage(long bool, files ...packed) string {
 		return string(r)
 	}
 	add := func(content string) (sector int) {
-		sector = len(image) / isoSector
+		sector = len(image) / isoSectorSize
 		image = append(image, content...)
-		image = append(image, make([]byte, (isoSector-len(image)%isoSector)%isoSector)...)
+		image = append(image, make([]byte, (isoSectorSize-len(image)%isoSectorSize)%isoSectorSize)...)
 		return sector
 	}
-	var at []int
+	var sectors []int
 	for _, f := range files {
-		at = append(at, add(f.content))
+		sectors = append(sectors, add(f.content))
 	}
-	tree := func(named func(string) string) string {
+	tree := func(encodeName func(string) string) string {
 		folder := record("\x00", 0, 0, 2) + record("\x01", 0, 0, 2)
 		for i, f := range files {
-			folder += record(named(f.name), at[i], len(f.content), 0)
+			folder += record(encodeName(f.name), sectors[i], len(f.content), 0)
 		}
-		root := record(named("docs"), add(folder), isoSector, 2)
-		return record("\x00", add(root), isoSector, 2)
+		root := record(encodeName("docs"), add(folder), isoSectorSize, 2)
+		return record("\x00", add(root), isoSectorSize, 2)
 	}
 	put(16, "\x01CD001\x01"+strings.Repeat("\x00", 149)+tree(func(s string) string {
 		base, ext := cutExt(strings.ToUpper(s))
 		return base[:min(8, len(base))] + "." + strings.ToUpper(ext) + ";1"
 	}))
 	put(17, "\xFFCD001\x01")
-	if long {
+	if joliet {
 		put(17, "\x02CD001\x01"+strings.Repeat("\x00", 81)+"%/E"+strings.Repeat("\x00", 65)+tree(func(s string) (out string) {
 			for _, u := range utf16.Encode([]rune(s)) {
 				out += string(binary.BigEndian.AppendUint16(nil, u))
@@ -59,27 +59,27 @@ func isoImage(long bool, files ...packed) string {
 }
 
 func TestAProgramInACDImageIsFound(t *testing.T) {
-	files := []packed{{"photo.jpg", photo(9000)}, {"invoice 2026.exe", exe}}
-	finds(t, "invoice.iso", isoImage(false, files...), "invoice.iso › DOCS./INVOICE .EXE"+isProgram)
-	finds(t, "invoice.img", isoImage(true, files...), "invoice.img › docs/invoice 2026.exe"+isProgram)
-	finds(t, "invoice.dat", isoImage(true, files...), "invoice.dat › docs/invoice 2026.exe"+isProgram)
-	finds(t, "iso.zip", zipped(t, packed{"invoice.iso", isoImage(true, files...)}), "iso.zip › invoice.iso › docs/invoice 2026.exe"+isProgram)
-	finds(t, "photos.iso", isoImage(true, files[0]))
+	files := []testFile{{"photo.jpg", fakeJPEG(9000)}, {"invoice 2026.exe", exe}}
+	wantFindings(t, "invoice.iso", makeISO(false, files...), "invoice.iso › DOCS./INVOICE .EXE"+programFinding)
+	wantFindings(t, "invoice.img", makeISO(true, files...), "invoice.img › docs/invoice 2026.exe"+programFinding)
+	wantFindings(t, "invoice.dat", makeISO(true, files...), "invoice.dat › docs/invoice 2026.exe"+programFinding)
+	wantFindings(t, "iso.zip", makeZip(t, testFile{"invoice.iso", makeISO(true, files...)}), "iso.zip › invoice.iso › docs/invoice 2026.exe"+programFinding)
+	wantFindings(t, "photos.iso", makeISO(true, files[0]))
 }
 
-func TestDiskImagesThatNobodyOpensHereAreClosed(t *testing.T) {
+func TestUnsupportedDiskImagesAreUnreadable(t *testing.T) {
 	empty := strings.Repeat("\x00", 512)
-	finds(t, "disk.vhd", strings.Repeat(empty, 100)+"conectix"+empty[8:], "disk.vhd cannot be inspected: VHD disk images are not supported [unreadable-files]")
-	finds(t, "disk.vhd", "conectix"+strings.Repeat(empty, 100), "disk.vhd cannot be inspected: it is a disk image (VHD), an unsupported format [unreadable-files]")
-	finds(t, "disk.img", "\xEB\x3C\x90MSDOS5.0"+empty[13:]+"\x55\xAA"+empty, "disk.img cannot be inspected: disk images are not supported [unreadable-files]")
-	finds(t, "disk.dat", strings.Repeat(empty, 100))
+	wantFindings(t, "disk.vhd", strings.Repeat(empty, 100)+"conectix"+empty[8:], "disk.vhd cannot be inspected: VHD disk images are not supported [unreadable-files]")
+	wantFindings(t, "disk.vhd", "conectix"+strings.Repeat(empty, 100), "disk.vhd cannot be inspected: it is a disk image (VHD), an unsupported format [unreadable-files]")
+	wantFindings(t, "disk.img", "\xEB\x3C\x90MSDOS5.0"+empty[13:]+"\x55\xAA"+empty, "disk.img cannot be inspected: disk images are not supported [unreadable-files]")
+	wantFindings(t, "disk.dat", strings.Repeat(empty, 100))
 }
 
 func FuzzISO(f *testing.F) {
-	f.Add([]byte(isoImage(false, packed{"a.txt", "text"}))[isoFirst:])
-	f.Add([]byte(isoImage(true, packed{"a.txt", "text"}))[isoFirst:])
-	begin := make([]byte, isoFirst)
+	f.Add([]byte(makeISO(false, testFile{"a.txt", "text"}))[isoDescriptorOffset:])
+	f.Add([]byte(makeISO(true, testFile{"a.txt", "text"}))[isoDescriptorOffset:])
+	systemArea := make([]byte, isoDescriptorOffset)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		opensAnything(t, "a.iso", append(begin[:isoFirst:isoFirst], data...), (*Look).iso)
+		inspectFuzzInput(t, "a.iso", append(systemArea[:isoDescriptorOffset:isoDescriptorOffset], data...), (*Inspector).inspectISO)
 	})
 }

@@ -10,181 +10,181 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// macros are those of one document.
-type macros struct {
-	modules int    // that hold code
-	hidden  string // what of them cannot be read, though it runs
-	signs   map[Class]string
+// macroSummary are those of one document.
+type macroSummary struct {
+	modules    int    // that hold code
+	unreadable string // what of them cannot be read, though it runs
+	indicators map[Class]string
 }
 
-// maxSource is how much source of one project is read.
-const maxSource = 16 << 20
+// maxSourceSize is how much source of one project is read.
+const maxSourceSize = 16 << 20
 
-// projects finds the macros (VBA) in a compound file that is a part of owner, or owner itself.
+// inspectVBA finds the macros (VBA) in a compound file that is a part of owner, or owner itself.
 // c is OldMacros or NewMacros, by owner's format.
-func (l *Look) projects(owner *file, c Class, compound []byte) error {
-	s, err := openSectors(compound)
+func (ins *Inspector) inspectVBA(owner *file, c Class, compound []byte) error {
+	cf, err := parseCFB(compound)
 	if err != nil {
 		return err
 	}
-	var m macros
-	err = l.readProjects(s, &m)
-	l.tell(owner, c, &m)
-	if err == nil && s.damaged {
-		err = errSectors
+	var m macroSummary
+	err = ins.readProjects(cf, &m)
+	ins.reportMacros(owner, c, &m)
+	if err == nil && cf.damaged {
+		err = errCorruptCFB
 	}
 	return err
 }
 
-// source finds the macros in the text of one module that belongs to owner.
-func (l *Look) source(owner *file, c Class, module, text string) {
-	var m macros
-	if l.read(&m, module, text); m.modules == 0 {
+// inspectMacroSource finds the macros in the text of one module that belongs to owner.
+func (ins *Inspector) inspectMacroSource(owner *file, c Class, module, text string) {
+	var m macroSummary
+	if ins.scanModule(&m, module, text); m.modules == 0 {
 		return
 	}
-	l.finds(owner, c, "has macros in "+module)
-	l.tellSigns(owner, &m)
+	ins.report(owner, c, "has macros in "+module)
+	ins.reportIndicators(owner, &m)
 }
 
-// tell notes what was found in all modules of a document.
-func (l *Look) tell(owner *file, c Class, m *macros) {
+// reportMacros notes what was found in all modules of a document.
+func (ins *Inspector) reportMacros(owner *file, c Class, m *macroSummary) {
 	switch {
 	case m.modules == 1:
-		l.finds(owner, c, "has macros in 1 module")
+		ins.report(owner, c, "has macros in 1 module")
 	case m.modules > 1:
-		l.finds(owner, c, fmt.Sprintf("has macros in %d modules", m.modules))
-	case m.hidden != "":
-		l.finds(owner, c, "has compiled macros without source code")
+		ins.report(owner, c, fmt.Sprintf("has macros in %d modules", m.modules))
+	case m.unreadable != "":
+		ins.report(owner, c, "has compiled macros without source code")
 	}
-	l.tellSigns(owner, m)
-	if m.hidden != "" {
-		l.finds(owner, AutoMacros, "has macros that may run automatically: "+m.hidden+" cannot be read")
+	ins.reportIndicators(owner, m)
+	if m.unreadable != "" {
+		ins.report(owner, AutoMacros, "has macros that may run automatically: "+m.unreadable+" cannot be read")
 	}
 }
 
-func (l *Look) tellSigns(owner *file, m *macros) {
+func (ins *Inspector) reportIndicators(owner *file, m *macroSummary) {
 	for _, c := range []Class{AutoMacros, SuspiciousMacros} {
-		if what := m.signs[c]; what != "" {
-			l.finds(owner, c, "has a macro that "+what)
+		if desc := m.indicators[c]; desc != "" {
+			ins.report(owner, c, "has a macro that "+desc)
 		}
 	}
 }
 
 // readProjects reads all projects of a compound file. Their storages are named VBA, wherever they are.
-func (l *Look) readProjects(s *sectors, m *macros) error {
-	return s.root.walk(func(e *entry) error {
-		if !e.storage || !strings.EqualFold(e.name, "VBA") {
+func (ins *Inspector) readProjects(cf *cfbFile, m *macroSummary) error {
+	return cf.root.walk(func(e *cfbEntry) error {
+		if !e.isStorage || !strings.EqualFold(e.name, "VBA") {
 			return nil
 		}
-		return l.readProject(s, e, m)
+		return ins.readProject(cf, e, m)
 	})
 }
 
 // readProject reads one. What its list of modules does not name is searched for source all the same.
-func (l *Look) readProject(s *sectors, storage *entry, m *macros) error {
-	modules, err := l.listOf(s, storage)
-	if onlyLimit(err) != nil {
+func (ins *Inspector) readProject(cf *cfbFile, storage *cfbEntry, m *macroSummary) error {
+	modules, err := ins.listModules(cf, storage)
+	if asLimitError(err) != nil {
 		return err
 	}
-	listed, left := err == nil, maxSource
-	for _, e := range storage.holds {
+	listed, remaining := err == nil, maxSourceSize
+	for _, e := range storage.children {
 		key := strings.ToLower(e.name)
 		module, named := modules[key]
-		if e.storage || !named && (key == "dir" || key == "_vba_project" || strings.HasPrefix(key, "__srp_")) {
+		if e.isStorage || !named && (key == "dir" || key == "_vba_project" || strings.HasPrefix(key, "__srp_")) {
 			continue
 		}
-		packed, err := l.stream(s, e)
+		compressed, err := ins.readStream(cf, e)
 		if err != nil {
 			return err
 		}
 		if !named {
-			module = vba.Module{Name: e.name, Offset: vba.Find(packed)}
+			module = vba.Module{Name: e.name, Offset: vba.FindSource(compressed)}
 		}
-		if len(packed) == 0 || module.Offset < 0 && listed {
+		if len(compressed) == 0 || module.Offset < 0 && listed {
 			continue
 		}
-		text, err := vba.Source(packed, module.Offset, left)
-		l.bytes += int64(len(text))
-		left -= len(text)
-		l.read(m, module.Name, string(text))
+		text, err := vba.ExtractSource(compressed, module.Offset, remaining)
+		ins.bytes += int64(len(text))
+		remaining -= len(text)
+		ins.scanModule(m, module.Name, string(text))
 		if errors.Is(err, vba.ErrTooLong) {
-			return exceeded(fmt.Sprintf("its macro source code is larger than %d MiB", maxSource>>20))
+			return fileLimitError(fmt.Sprintf("its macro source code is larger than %d MiB", maxSourceSize>>20))
 		}
 		if err != nil || isBlank(text) { // Office runs the compiled code that stands beside it
-			m.hidden = "the source of " + shownName(module.Name)
+			m.unreadable = "the source of " + displayName(module.Name)
 		}
-		if err := l.room(); err != nil {
+		if err := ins.checkLimits(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// listOf are the modules that a project names, by their streams in small letters.
-func (l *Look) listOf(s *sectors, storage *entry) (map[string]vba.Module, error) {
+// listModules are the modules that a project names, by their streams in small letters.
+func (ins *Inspector) listModules(cf *cfbFile, storage *cfbEntry) (map[string]vba.Module, error) {
 	out := map[string]vba.Module{}
 	dir := storage.find("dir")
 	if dir == nil {
-		return out, errSectors
+		return out, errCorruptCFB
 	}
-	packed, err := l.stream(s, dir)
+	compressed, err := ins.readStream(cf, dir)
 	if err != nil {
 		return nil, err
 	}
-	list, err := vba.Unpack(packed, maxSource)
-	modules, err2 := vba.Modules(list)
-	for _, one := range modules {
-		out[strings.ToLower(one.Stream)] = one
+	list, err := vba.Decompress(compressed, maxSourceSize)
+	modules, err2 := vba.ParseModules(list)
+	for _, module := range modules {
+		out[strings.ToLower(module.Stream)] = module
 	}
 	return out, errors.Join(err, err2)
 }
 
 func isBlank(text []byte) bool { return len(bytes.Trim(text, " \t\r\n\x00")) == 0 }
 
-// stream reads one of a compound file, as far as there is something, and no more than source may have.
-func (l *Look) stream(s *sectors, e *entry) ([]byte, error) {
-	out, err := io.ReadAll(&counted{l, io.LimitReader(s.open(e), maxSource)})
-	if onlyLimit(err) != nil {
+// readStream reads one of a compound file, as far as there is something, and no more than source may have.
+func (ins *Inspector) readStream(cf *cfbFile, e *cfbEntry) ([]byte, error) {
+	out, err := io.ReadAll(&meteredReader{ins, io.LimitReader(cf.open(e), maxSourceSize)})
+	if asLimitError(err) != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-// read looks for signs in the source of a module. It breaks off when the look has no room any more.
-func (l *Look) read(m *macros, module, text string) {
-	code, auto, lines := false, (*sign)(nil), 0
+// scanModule looks for signs in the source of a module. It breaks off when the look has no room any more.
+func (ins *Inspector) scanModule(m *macroSummary, module, text string) {
+	hasCode, autoRun, lines := false, (*indicator)(nil), 0
 	for line := range vba.Lines(text) {
-		if lines++; (lines%1000 == 0 || len(line.Code) > 1000) && l.room() != nil {
+		if lines++; (lines%1000 == 0 || len(line.Code) > 1000) && ins.checkLimits() != nil {
 			return
 		}
 		if strings.HasPrefix(line.Code, "attribute ") || strings.HasPrefix(line.Code, "option ") {
 			continue
 		}
-		code = true
-		if m.signs[AutoMacros] == "" {
+		hasCode = true
+		if m.indicators[AutoMacros] == "" {
 			for statement := range strings.SplitSeq(line.Code, ":") {
-				if auto != nil && !isEnd(statement) { // else Office has written the frame, and nobody anything into it
-					m.finds(auto, module)
+				if autoRun != nil && !isProcedureEnd(statement) { // else Office has written the frame, and nobody anything into it
+					m.addIndicator(autoRun, module)
 				}
-				auto = nil
-				if name := procedureOf(statement); name != "" {
-					auto = autoOf(module, name)
+				autoRun = nil
+				if name := procedureName(statement); name != "" {
+					autoRun = matchAutoRun(module, name)
 				}
 			}
 		}
-		if m.signs[SuspiciousMacros] == "" {
-			if call := callOf(line); call != nil {
-				m.finds(call, module)
+		if m.indicators[SuspiciousMacros] == "" {
+			if call := matchCall(line); call != nil {
+				m.addIndicator(call, module)
 			}
 		}
 	}
-	if code {
+	if hasCode {
 		m.modules++
 	}
 }
 
-// procedureOf is the name of the procedure that begins with a statement; empty: none does.
-func procedureOf(statement string) string {
+// procedureName is the name of the procedure that begins with a statement; empty: none does.
+func procedureName(statement string) string {
 	for {
 		word, rest := cutWord(statement)
 		switch word {
@@ -199,29 +199,29 @@ func procedureOf(statement string) string {
 	}
 }
 
-// isEnd reports whether a statement ends a procedure.
-func isEnd(statement string) bool {
+// isProcedureEnd reports whether a statement ends a procedure.
+func isProcedureEnd(statement string) bool {
 	end, rest := cutWord(statement)
-	what, _ := cutWord(rest)
-	return end == "end" && (what == "sub" || what == "function")
+	keyword, _ := cutWord(rest)
+	return end == "end" && (keyword == "sub" || keyword == "function")
 }
 
 // cutWord cuts the first word off.
 func cutWord(code string) (word, rest string) {
 	code = strings.TrimLeft(code, " \t")
 	end := 0
-	for end < len(code) && isLetter(code[end]) {
+	for end < len(code) && isIdentChar(code[end]) {
 		end++
 	}
 	return code[:end], code[end:]
 }
 
-// finds notes the first sign of each class.
-func (m *macros) finds(s *sign, module string) {
-	if m.signs == nil {
-		m.signs = map[Class]string{}
+// addIndicator notes the first sign of each class.
+func (m *macroSummary) addIndicator(ind *indicator, module string) {
+	if m.indicators == nil {
+		m.indicators = map[Class]string{}
 	}
-	if m.signs[s.class] == "" {
-		m.signs[s.class] = s.does + ": " + s.word + " in " + shownName(module)
+	if m.indicators[ind.class] == "" {
+		m.indicators[ind.class] = ind.behavior + ": " + ind.keyword + " in " + displayName(module)
 	}
 }

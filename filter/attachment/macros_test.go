@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func read(t testing.TB, name string) []byte {
+func readTestdata(t testing.TB, name string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join("testdata/documents", name))
 	if err != nil {
@@ -21,10 +21,10 @@ func read(t testing.TB, name string) []byte {
 	return content
 }
 
-// partOf is a part of a document of 2007 or later.
-func partOf(t testing.TB, name, part string) []byte {
+// readPart is a part of a document of 2007 or later.
+func readPart(t testing.TB, name, part string) []byte {
 	t.Helper()
-	z, err := zip.NewReader(bytes.NewReader(read(t, name)), int64(len(read(t, name))))
+	z, err := zip.NewReader(bytes.NewReader(readTestdata(t, name)), int64(len(readTestdata(t, name))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,18 +48,18 @@ func TestProjectsOfOtherDocumentsAreRead(t *testing.T) {
 		"62629_target.xlsm xl/vbaProject.bin":         nil, // seven modules, and not a line of code
 	} {
 		document, part, _ := strings.Cut(name, " ")
-		l := Begin(Usual())
-		if err := l.projects(&file{names: []string{document}}, NewMacros, partOf(t, document, part)); err != nil {
+		ins := NewInspector(DefaultLimits())
+		if err := ins.inspectVBA(&file{names: []string{document}}, NewMacros, readPart(t, document, part)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if got := classes(l.Findings()); !slices.Equal(got, want) {
-			t.Errorf("%s: found %v, not %v", name, told(l.Findings()), want)
+		if got := findingClasses(ins.Findings()); !slices.Equal(got, want) {
+			t.Errorf("%s: found %v, not %v", name, sortedFindings(ins.Findings()), want)
 		}
 	}
 }
 
-// asModule is text as Office packs it, but for the packing.
-func asModule(text string) string {
+// compressVBA is text as Office packs it, but for the packing.
+func compressVBA(text string) string {
 	out := "\x01"
 	for len(text) > 0 {
 		var chunk strings.Builder
@@ -72,11 +72,11 @@ func asModule(text string) string {
 	return out
 }
 
-// compiled stands before the source of a module.
-const compiled = "\x01\x16compiled code"
+// compiledCode stands before the source of a module.
+const compiledCode = "\x01\x16compiled code"
 
-// aProject is one of VBA with these modules, in a storage.
-func aProject(modules map[string]string) map[string]string {
+// makeVBAProject is one of VBA with these modules, in a storage.
+func makeVBAProject(modules map[string]string) map[string]string {
 	out := map[string]string{"VBA/_VBA_PROJECT": "\xCC\x61"}
 	list := u16(3) + u32(2) + u16(1252) + u16(9) + u32(4) + "\x01\x00\x00\x00\x02\x00"
 	for _, name := range slices.Sorted(func(yield func(string) bool) {
@@ -86,15 +86,15 @@ func aProject(modules map[string]string) map[string]string {
 			}
 		}
 	}) {
-		list += u16(0x19) + u32(len(name)) + name + u16(0x1A) + u32(len(name)) + name + u16(0x32) + u32(2*len(name)) + wide(name) +
-			u16(0x31) + u32(4) + u32(len(compiled)) + u16(0x2B) + u32(0)
-		out["VBA/"+name] = compiled + modules[name]
+		list += u16(0x19) + u32(len(name)) + name + u16(0x1A) + u32(len(name)) + name + u16(0x32) + u32(2*len(name)) + utf16String(name) +
+			u16(0x31) + u32(4) + u32(len(compiledCode)) + u16(0x2B) + u32(0)
+		out["VBA/"+name] = compiledCode + modules[name]
 	}
-	out["VBA/dir"] = asModule(list + u16(0x10) + u32(0))
+	out["VBA/dir"] = compressVBA(list + u16(0x10) + u32(0))
 	return out
 }
 
-func TestWhatMacrosDoIsTold(t *testing.T) {
+func TestMacroIndicatorsAreReported(t *testing.T) {
 	const opens, closes = "has a macro that runs when the document is opened: ", "has a macro that runs when the document is closed: "
 	for _, c := range []struct{ source, auto, suspicious string }{
 		{"Sub Sum()\nx = 1\nEnd Sub", "", ""},
@@ -133,63 +133,63 @@ func TestWhatMacrosDoIsTold(t *testing.T) {
 			if c.suspicious != "" {
 				want = append(want, "a.doc "+c.suspicious+" [suspicious-macros]")
 			}
-			streams := with(streamsOf(t, read(t, "SampleDoc.doc")), "Macros/", aProject(map[string]string{"Module1": asModule(strings.ReplaceAll(source, "\n", end))}))
-			expect(t, "a.doc", made{streams: streams}.bytes(), want...)
+			streams := withStreams(readStreams(t, readTestdata(t, "SampleDoc.doc")), "Macros/", makeVBAProject(map[string]string{"Module1": compressVBA(strings.ReplaceAll(source, "\n", end))}))
+			wantUnordered(t, "a.doc", cfbBuilder{streams: streams}.bytes(), want...)
 		}
 	}
 }
 
 func TestAModuleNamedAsAnAutoMacroRunsItsMain(t *testing.T) {
-	streams := with(streamsOf(t, read(t, "SampleDoc.doc")), "Macros/", aProject(map[string]string{"AutoClose": asModule("Attribute VB_Name = \"AutoClose\"\nSub Main()\nBeep\nEnd Sub")}))
-	expect(t, "a.doc", made{streams: streams}.bytes(), "a.doc has macros in 1 module [old-macros]",
+	streams := withStreams(readStreams(t, readTestdata(t, "SampleDoc.doc")), "Macros/", makeVBAProject(map[string]string{"AutoClose": compressVBA("Attribute VB_Name = \"AutoClose\"\nSub Main()\nBeep\nEnd Sub")}))
+	wantUnordered(t, "a.doc", cfbBuilder{streams: streams}.bytes(), "a.doc has macros in 1 module [old-macros]",
 		"a.doc has a macro that runs when the document is closed: AutoClose in AutoClose [auto-macros]")
 }
 
 func TestMacrosWithoutSourceAreNotOverlooked(t *testing.T) {
 	code := "Attribute VB_Name = \"M\"\nSub S()\nEnd Sub\n"
-	only := []string{"a.doc has compiled macros without source code [old-macros]",
+	compiledOnly := []string{"a.doc has compiled macros without source code [old-macros]",
 		"a.doc has macros that may run automatically: the source of M cannot be read [auto-macros]"}
 	for name, c := range map[string]struct {
 		source string
 		change func(project map[string]string)
 		want   []string
 	}{
-		"no source":      {"", nil, only},
-		"zeros":          {strings.Repeat("\x00", 100), nil, only},
-		"spaces":         {asModule("     "), nil, only},
-		"damaged source": {"\x01\x00\x00\x07", nil, only},
-		"cut off": {asModule(code + strings.Repeat("'", 300))[:200], nil, []string{"a.doc has macros in 1 module [old-macros]",
+		"no source":      {"", nil, compiledOnly},
+		"zeros":          {strings.Repeat("\x00", 100), nil, compiledOnly},
+		"spaces":         {compressVBA("     "), nil, compiledOnly},
+		"damaged source": {"\x01\x00\x00\x07", nil, compiledOnly},
+		"cut off": {compressVBA(code + strings.Repeat("'", 300))[:200], nil, []string{"a.doc has macros in 1 module [old-macros]",
 			"a.doc has macros that may run automatically: the source of M cannot be read [auto-macros]"}},
-		"no list":      {asModule(code), func(p map[string]string) { delete(p, "VBA/dir") }, []string{"a.doc has macros in 1 module [old-macros]"}},
-		"another list": {asModule(code), func(p map[string]string) { p["VBA/dir"] = aProject(nil)["VBA/dir"] }, []string{"a.doc has macros in 1 module [old-macros]"}},
-		"neither":      {"", func(p map[string]string) { delete(p, "VBA/dir") }, only},
+		"no list":      {compressVBA(code), func(p map[string]string) { delete(p, "VBA/dir") }, []string{"a.doc has macros in 1 module [old-macros]"}},
+		"another list": {compressVBA(code), func(p map[string]string) { p["VBA/dir"] = makeVBAProject(nil)["VBA/dir"] }, []string{"a.doc has macros in 1 module [old-macros]"}},
+		"neither":      {"", func(p map[string]string) { delete(p, "VBA/dir") }, compiledOnly},
 	} {
 		t.Run(name, func(t *testing.T) {
-			project := aProject(map[string]string{"M": c.source})
+			project := makeVBAProject(map[string]string{"M": c.source})
 			if c.change != nil {
 				c.change(project)
 			}
-			expect(t, "a.doc", made{streams: with(streamsOf(t, read(t, "SampleDoc.doc")), "Macros/", project)}.bytes(), c.want...)
+			wantUnordered(t, "a.doc", cfbBuilder{streams: withStreams(readStreams(t, readTestdata(t, "SampleDoc.doc")), "Macros/", project)}.bytes(), c.want...)
 		})
 	}
 }
 
 func TestBasicOfOtherDocumentsIsReadByTheSameTable(t *testing.T) {
-	l := Begin(Usual())
+	ins := NewInspector(DefaultLimits())
 	owner := &file{names: []string{"a.odt"}}
-	l.source(owner, NewMacros, "Empty", "REM  *****  BASIC  *****\n\n")
-	l.source(owner, NewMacros, "Module1", "REM  *****  BASIC  *****\n\nSub AutoOpen\nKill f\nEnd Sub\n")
-	l.source(owner, NewMacros, "Module2", "Sub Main\nBeep\nEnd Sub\n")
+	ins.inspectMacroSource(owner, NewMacros, "Empty", "REM  *****  BASIC  *****\n\n")
+	ins.inspectMacroSource(owner, NewMacros, "Module1", "REM  *****  BASIC  *****\n\nSub AutoOpen\nKill f\nEnd Sub\n")
+	ins.inspectMacroSource(owner, NewMacros, "Module2", "Sub Main\nBeep\nEnd Sub\n")
 	want := []string{"a.odt has a macro that runs when the document is opened: AutoOpen in Module1 [auto-macros]",
 		"a.odt has a macro that writes or deletes files: Kill in Module1 [suspicious-macros]",
 		"a.odt has macros in Module1 [new-macros]"}
-	if got := told(l.Findings()); !slices.Equal(got, want) {
+	if got := sortedFindings(ins.Findings()); !slices.Equal(got, want) {
 		t.Errorf("found %q", got)
 	}
 }
 
-func TestMacrosOfNobodyAreDamaged(t *testing.T) {
-	if err := Begin(Usual()).projects(&file{}, NewMacros, []byte("no compound file")); !errors.Is(err, errSectors) {
+func TestInvalidVBAContainerIsCorrupt(t *testing.T) {
+	if err := NewInspector(DefaultLimits()).inspectVBA(&file{}, NewMacros, []byte("no compound file")); !errors.Is(err, errCorruptCFB) {
 		t.Errorf("%v", err)
 	}
 }

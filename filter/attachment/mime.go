@@ -10,23 +10,23 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-var errNothing = errors.New("no readable parts")
+var errNoParts = errors.New("no readable parts")
 
 // isMessage reports whether a file is a message, or a web page in the form of one.
 func isMessage(f *file) bool {
-	if isSigned(f.head) {
+	if isSignedData(f.head) {
 		return true
 	}
-	score, need := 0, 2
+	score, minScore := 0, 2
 	if _, ext := cutExt(f.name()); ext == "eml" || ext == "mht" || ext == "mhtml" || f.mime == "message/rfc822" {
-		need = 1
+		minScore = 1
 	} else if bytes.IndexByte(f.head, 0) >= 0 {
 		return false
 	}
 	text := strings.TrimLeft(string(bytes.TrimPrefix(f.head, []byte("\xEF\xBB\xBF"))), " \t\r\n")
-	for first := true; score < need; first = false {
-		line, rest, whole := strings.Cut(text, "\n")
-		if text = rest; !whole || strings.TrimSpace(line) == "" {
+	for first := true; score < minScore; first = false {
+		line, rest, complete := strings.Cut(text, "\n")
+		if text = rest; !complete || strings.TrimSpace(line) == "" {
 			break
 		}
 		name, value, isField := strings.Cut(line, ":")
@@ -38,15 +38,15 @@ func isMessage(f *file) bool {
 		case strings.HasPrefix(strings.ToLower(strings.TrimSpace(value)), "multipart/"):
 			return true
 		default:
-			score += weightOf(strings.ToLower(name))
+			score += headerWeight(strings.ToLower(name))
 		}
 	}
-	return score >= need
+	return score >= minScore
 }
 
-// weightOf says how much a field tells that a text is a message. Notes and letters have From, To and
+// headerWeight says how much a field tells that a text is a message. Notes and letters have From, To and
 // Subject, too.
-func weightOf(field string) int {
+func headerWeight(field string) int {
 	switch field {
 	case "received", "return-path", "message-id", "mime-version", "delivered-to", "dkim-signature", "authentication-results", "x-mozilla-status",
 		"content-transfer-encoding", "arc-seal", "received-spf", "x-received", "x-original-to", "envelope-to":
@@ -61,13 +61,13 @@ func weightOf(field string) int {
 	return 0
 }
 
-// maxTwice is how long a message may be that is read in two ways, for it is held in memory meanwhile.
-const maxTwice = 24 << 20
+// maxReparseSize is how long a message may be that is read in two ways, for it is held in memory meanwhile.
+const maxReparseSize = 24 << 20
 
-// message looks at a message that is a file, as the server looks at those that it takes. Mail that is
+// inspectMessage looks at a message that is a file, as the server looks at those that it takes. Mail that is
 // encrypted for its recipient (S/MIME, PGP) is what both sides want, and no finding.
-func (l *Look) message(f *file) error {
-	if isSigned(f.head) {
+func (ins *Inspector) inspectMessage(f *file) error {
+	if isSignedData(f.head) {
 		r, err := signedContent(f.r)
 		if err != nil || r == nil {
 			return err
@@ -82,45 +82,45 @@ func (l *Look) message(f *file) error {
 		}
 		_, _ = r.Discard(1)
 	}
-	held := &file{in: f.in, size: f.size, r: io.LimitReader(r, maxTwice)}
-	defer l.leave(held)
-	begin, err := l.all(held)
+	buffered := &file{parent: f.parent, size: f.size, r: io.LimitReader(r, maxReparseSize)}
+	defer ins.release(buffered)
+	data, err := ins.readAll(buffered)
 	if err != nil {
 		return err
 	}
-	odd, err := l.attachments(f, io.MultiReader(bytes.NewReader(begin), r), mimeparse.Primary)
-	if err != nil || !odd.Ambiguous() {
+	anomalies, err := ins.inspectMIMEParts(f, io.MultiReader(bytes.NewReader(data), r), mimeparse.Primary)
+	if err != nil || !anomalies.Ambiguous() {
 		return err
 	}
-	if len(begin) == maxTwice {
-		return exceeded("its MIME structure is ambiguous, and it is too long to check both interpretations")
+	if len(data) == maxReparseSize {
+		return fileLimitError("its MIME structure is ambiguous, and it is too long to check both interpretations")
 	}
-	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Alternate)
+	_, err = ins.inspectMIMEParts(f, bytes.NewReader(data), mimeparse.Alternate)
 	return err
 }
 
-// attachments looks at the files in a message.
-func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Mode) (mimeparse.Anomalies, error) {
-	m, content := mimeparse.Open(r, how), false
+// inspectMIMEParts looks at the files in a message.
+func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode) (mimeparse.Anomalies, error) {
+	m, hasContent := mimeparse.Open(r, mode), false
 	for p := m.Next(); p != nil; p = m.Next() {
 		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.NestedMessage {
 			continue
 		}
-		content = content || len(p.Peek(1)) > 0
+		hasContent = hasContent || len(p.Peek(1)) > 0
 		a := Attachment{Names: p.Names(), Type: p.Type}
 		if len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
-		if err := l.attached(f, a, -1, p); err != nil {
+		if err := ins.inspectNestedAttachment(f, a, -1, p); err != nil {
 			return 0, err
 		}
 	}
-	if m.Err() == nil && m.Anomalies().Unreadable() && content { // else it is the header alone, which reports of failed mail have
-		const why = "its MIME parts cannot be parsed"
+	if m.Err() == nil && m.Anomalies().Unreadable() && hasContent { // else it is the header alone, which reports of failed mail have
+		const reason = "its MIME parts cannot be parsed"
 		if m.Anomalies().Uninspected() {
-			return m.Anomalies(), exceeded(why)
+			return m.Anomalies(), fileLimitError(reason)
 		}
-		return m.Anomalies(), closed(why)
+		return m.Anomalies(), unreadableError(reason)
 	}
 	return m.Anomalies(), m.Err()
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// activeMime packs a compound file as Word does.
-func activeMime(t testing.TB, compound []byte) string {
+// makeActiveMime packs a compound file as Word does.
+func makeActiveMime(t testing.TB, compound []byte) string {
 	t.Helper()
 	var out bytes.Buffer
 	out.WriteString("ActiveMime\x00\x00\x01\xF0\x04\x00\x00\x00\xFF\xFF\xFF\xFF\x00\x00\x07\xF0\x00\x78\x00\x00\x04\x00\x00\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x8C\x00\x00")
@@ -20,13 +20,13 @@ func activeMime(t testing.TB, compound []byte) string {
 	return out.String()
 }
 
-func mail(name, content string) string {
+func makeMessage(name, content string) string {
 	return "MIME-Version: 1.0\r\nContent-Type: multipart/related; boundary=\"x\"\r\n\r\n--x\r\nContent-Type: text/html\r\n\r\n<p>hello\r\n--x\r\n" +
 		"Content-Location: file:///C:/x/" + name + "\r\nContent-Disposition: attachment; filename=\"" + name + "\"\r\nContent-Transfer-Encoding: base64\r\nContent-Type: application/x-mso\r\n\r\n" +
-		in64(content) + "\r\n--x--\r\n"
+		base64Lines(content) + "\r\n--x--\r\n"
 }
 
-func TestMessagesAreToldByTheirFirstFields(t *testing.T) {
+func TestMessagesAreDetectedByHeaders(t *testing.T) {
 	for text, want := range map[string]bool{
 		"Received: from a by b; Mon, 1 Jan 2024 00:00:00 +0000\r\nFrom: a\r\n\r\nhello":            true,
 		"Return-Path: <a@example.net>\nReceived: from a\n by b\n\n":                                true,
@@ -49,23 +49,23 @@ func TestMessagesAreToldByTheirFirstFields(t *testing.T) {
 }
 
 func TestWhatIsAttachedToAMessageIsFound(t *testing.T) {
-	holding(t, "a.eml", mail("setup.exe", setupExe), "a.eml › setup.exe windows-programs")
-	holding(t, "a.eml", mail("a.eml", mail("setup.exe", setupExe)), "a.eml › a.eml › setup.exe windows-programs")
-	holding(t, "a.doc", mail("editdata.mso", activeMime(t, read(t, "SimpleMacro.doc"))), "a.doc › editdata.mso old-macros")
-	holding(t, "a.eml", "From: a\nTo: b\n\nhello\nbegin 644 setup.exe\n$35J0  \n`\nend\n", "a.eml › setup.exe dos-programs")
+	wantClasses(t, "a.eml", makeMessage("setup.exe", setupExe), "a.eml › setup.exe windows-programs")
+	wantClasses(t, "a.eml", makeMessage("a.eml", makeMessage("setup.exe", setupExe)), "a.eml › a.eml › setup.exe windows-programs")
+	wantClasses(t, "a.doc", makeMessage("editdata.mso", makeActiveMime(t, readTestdata(t, "SimpleMacro.doc"))), "a.doc › editdata.mso old-macros")
+	wantClasses(t, "a.eml", "From: a\nTo: b\n\nhello\nbegin 644 setup.exe\n$35J0  \n`\nend\n", "a.eml › setup.exe dos-programs")
 }
 
 func TestAMessageThatProgramsReadInTwoWaysIsReadInBoth(t *testing.T) {
-	two := "Content-Type: text/plain\r\n" + mail("setup.exe", setupExe) // which of the types counts?
-	holding(t, "a.eml", two, "a.eml › setup.exe windows-programs")
-	holding(t, "a.eml", strings.Replace(mail("setup.exe", setupExe), "\r\n\r\n", "\r\nContent-Type: text/plain\r\n\r\n", 1), "a.eml › setup.exe windows-programs")
+	ambiguous := "Content-Type: text/plain\r\n" + makeMessage("setup.exe", setupExe) // which of the types counts?
+	wantClasses(t, "a.eml", ambiguous, "a.eml › setup.exe windows-programs")
+	wantClasses(t, "a.eml", strings.Replace(makeMessage("setup.exe", setupExe), "\r\n\r\n", "\r\nContent-Type: text/plain\r\n\r\n", 1), "a.eml › setup.exe windows-programs")
 }
 
 func TestAReportWithTheHeaderOfAMessageAloneIsClean(t *testing.T) {
-	header, _, _ := strings.Cut(mail("a", "a"), "\r\n\r\n")
-	holding(t, "a.eml", header+"\r\n\r\n")
-	holding(t, "a.eml", header+"\r\n")
-	holding(t, "a.eml", header+"\r\n\r\nwhere is it?\r\n", "a.eml unreadable-files")
+	header, _, _ := strings.Cut(makeMessage("a", "a"), "\r\n\r\n")
+	wantClasses(t, "a.eml", header+"\r\n\r\n")
+	wantClasses(t, "a.eml", header+"\r\n")
+	wantClasses(t, "a.eml", header+"\r\n\r\nwhere is it?\r\n", "a.eml unreadable-files")
 }
 
 // der is a value with its tag, as in ASN.1.
@@ -75,20 +75,20 @@ func der(tag byte, content string) string {
 }
 
 func TestSignedMailIsReadAndSealedMailIsLeftAlone(t *testing.T) {
-	text := mail("setup.exe", setupExe)
+	text := makeMessage("setup.exe", setupExe)
 	signed := func(content string) string {
-		return der(tagSequence, signedData+der(0xA0, der(tagSequence, "\x02\x01\x01"+der(0x31, "")+
+		return der(tagSequence, oidSignedData+der(0xA0, der(tagSequence, "\x02\x01\x01"+der(0x31, "")+
 			der(tagSequence, "\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x07\x01"+content)+der(0xA0, "certificates")+der(0x31, ""))))
 	}
-	holding(t, "smime.p7m", signed(der(0xA0, der(tagOctets, text))), "smime.p7m › setup.exe windows-programs")
-	pieces := "\xA0\x80\x24\x80" + der(tagOctets, text[:100]) + der(tagOctets, text[100:]) + "\x00\x00\x00\x00"
-	holding(t, "smime.p7m", signed(pieces), "smime.p7m › setup.exe windows-programs")
-	holding(t, "smime.p7s", signed(""))
-	holding(t, "smime.p7m", strings.Replace(signed(""), signedData, signedData[:10]+"\x03", 1))
+	wantClasses(t, "smime.p7m", signed(der(0xA0, der(tagOctetString, text))), "smime.p7m › setup.exe windows-programs")
+	pieces := "\xA0\x80\x24\x80" + der(tagOctetString, text[:100]) + der(tagOctetString, text[100:]) + "\x00\x00\x00\x00"
+	wantClasses(t, "smime.p7m", signed(pieces), "smime.p7m › setup.exe windows-programs")
+	wantClasses(t, "smime.p7s", signed(""))
+	wantClasses(t, "smime.p7m", strings.Replace(signed(""), oidSignedData, oidSignedData[:10]+"\x03", 1))
 }
 
 func TestAUUEncodedFileIsFound(t *testing.T) {
-	holding(t, "a.uue", "begin 644 setup.exe\n$35J0  \n`\nend\n", "a.uue › setup.exe dos-programs")
-	holding(t, "a.txt", "As you asked:\n\nbegin 644 a.txt\n#86)C\n`\nend\n")
-	holding(t, "a.txt", "We begin 644 days later\nbegin 644\n")
+	wantClasses(t, "a.uue", "begin 644 setup.exe\n$35J0  \n`\nend\n", "a.uue › setup.exe dos-programs")
+	wantClasses(t, "a.txt", "As you asked:\n\nbegin 644 a.txt\n#86)C\n`\nend\n")
+	wantClasses(t, "a.txt", "We begin 644 days later\nbegin 644\n")
 }

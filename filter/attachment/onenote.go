@@ -9,99 +9,99 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// noteFile begins a file in a section, with its length and 12 bytes behind it (FileDataStoreObject,
+// oneNoteFileGUID begins a file in a section, with its length and 12 bytes behind it (FileDataStoreObject,
 // [MS-ONESTORE] 2.6.13, learn.microsoft.com/en-us/openspecs/office_file_formats/ms-onestore).
-const noteFile = "\xE7\x16\xE3\xBD\x65\x26\x11\x45\xA4\xC4\x8D\x4D\x0B\x7A\x9E\xAC"
+const oneNoteFileGUID = "\xE7\x16\xE3\xBD\x65\x26\x11\x45\xA4\xC4\x8D\x4D\x0B\x7A\x9E\xAC"
 
-// oneNote looks at the files in a section of a notebook.
-func (l *Look) oneNote(f *file) error {
-	all, err := l.all(f)
+// inspectOneNote looks at the files in a section of a notebook.
+func (ins *Inspector) inspectOneNote(f *file) error {
+	data, err := ins.readAll(f)
 	if err != nil {
 		return err
 	}
-	names, cut := noteNames(all), false
+	names, truncated := oneNoteFileNames(data), false
 	var files [][]byte
-	for rest := all; ; {
-		i := bytes.Index(rest, []byte(noteFile))
+	for rest := data; ; {
+		i := bytes.Index(rest, []byte(oneNoteFileGUID))
 		if i < 0 {
 			break
 		}
-		rest = rest[i+len(noteFile):]
+		rest = rest[i+len(oneNoteFileGUID):]
 		if len(rest) < 20 {
-			cut = true
+			truncated = true
 			break
 		}
 		length := binary.LittleEndian.Uint64(rest)
 		rest = rest[20:]
-		cut = cut || length > uint64(len(rest))
+		truncated = truncated || length > uint64(len(rest))
 		length = min(length, uint64(len(rest)))
 		files = append(files, rest[:length])
 		rest = rest[length:]
 	}
 	// Which name belongs to which file stands elsewhere. Each says what it is without the other.
-	together := len(names) == 1 && len(files) == 1
-	for _, one := range files {
+	paired := len(names) == 1 && len(files) == 1
+	for _, content := range files {
 		name := ""
-		if together {
+		if paired {
 			name = names[0]
 		}
-		if err := l.inner(f, name, int64(len(one)), l.inMemory(one)); err != nil {
+		if err := ins.inspectNested(f, name, int64(len(content)), ins.newMemReader(content)); err != nil {
 			return err
 		}
 	}
 	for _, name := range names {
-		if !together && len(files) > 0 {
-			l.judge(&file{names: []string{name}, in: f, depth: f.depth + 1})
+		if !paired && len(files) > 0 {
+			ins.classify(&file{names: []string{name}, parent: f, depth: f.depth + 1})
 		}
 	}
-	if len(names) >= maxFindings || bytes.Count(all, []byte(noteName)) > maxNoteNames {
-		return exceeded("it lists too many files")
+	if len(names) >= maxFindings || bytes.Count(data, []byte(oneNoteNameProperty)) > maxOneNoteNames {
+		return fileLimitError("it lists too many files")
 	}
-	if cut {
+	if truncated {
 		return errors.New("an embedded file is truncated")
 	}
 	return nil
 }
 
-// noteName is the property EmbeddedFileName ([MS-ONE] 2.1.12), whose value is a text in UTF-16 behind
+// oneNoteNameProperty is the property EmbeddedFileName ([MS-ONE] 2.1.12), whose value is a text in UTF-16 behind
 // its length.
-const noteName = "\x9C\x1D\x00\x1C"
+const oneNoteNameProperty = "\x9C\x1D\x00\x1C"
 
-// maxNoteNames is how often a section may name files. It keeps old versions of its pages.
-const maxNoteNames = 10_000
+// maxOneNoteNames is how often a section may name files. It keeps old versions of its pages.
+const maxOneNoteNames = 10_000
 
-// noteNames are the names of files in a section.
-func noteNames(all []byte) (names []string) {
-	rest := all
-	for range maxNoteNames {
-		i := bytes.Index(rest, []byte(noteName))
+// oneNoteFileNames are the names of files in a section.
+func oneNoteFileNames(data []byte) (names []string) {
+	rest := data
+	for range maxOneNoteNames {
+		i := bytes.Index(rest, []byte(oneNoteNameProperty))
 		if i < 0 {
 			break
 		}
-		before := all[:len(all)-len(rest)+i]
-		rest = rest[i+len(noteName):]
-		if name := noteValue(before, rest); name != "" && !slices.Contains(names, name) && len(names) < maxFindings {
+		before := data[:len(data)-len(rest)+i]
+		rest = rest[i+len(oneNoteNameProperty):]
+		if name := oneNotePropertyValue(before, rest); name != "" && !slices.Contains(names, name) && len(names) < maxFindings {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// noteValue finds the value of a property in its set: their number, their ids, and their values in the
+// oneNotePropertyValue finds the value of a property in its set: their number, their ids, and their values in the
 // same order ([MS-ONESTORE] 2.6.7). before ends with the ids of those before it.
-func noteValue(before, behind []byte) string {
+func oneNotePropertyValue(before, after []byte) string {
 	for index := range 64 {
-		at := len(before) - 4*index - 2
-		if at < 0 {
+		off := len(before) - 4*index - 2
+		if off < 0 {
 			return ""
 		}
-		count := int(binary.LittleEndian.Uint16(before[at:]))
-		if count <= index || count > 64 || (count-index-1)*4 > len(behind) {
+		count := int(binary.LittleEndian.Uint16(before[off:]))
+		if count <= index || count > 64 || (count-index-1)*4 > len(after) {
 			continue
 		}
-		values := behind[(count-index-1)*4:]
+		values := after[(count-index-1)*4:]
 		for i := range index {
-			skip := noteLength(binary.LittleEndian.Uint32(before[at+2+4*i:]), values)
+			skip := oneNotePropertySize(binary.LittleEndian.Uint32(before[off+2+4*i:]), values)
 			if skip < 0 || skip > len(values) {
 				values = nil
 				break
@@ -113,15 +113,15 @@ func noteValue(before, behind []byte) string {
 		}
 		length := binary.LittleEndian.Uint32(values)
 		if length > 2 && length <= 1024 && length%2 == 0 && int(length) <= len(values)-4 {
-			return vba.Text16(values[4 : 4+length])
+			return vba.DecodeUTF16(values[4 : 4+length])
 		}
 	}
 	return ""
 }
 
-// noteLength is how long the value of a property is among the others ([MS-ONESTORE] 2.6.6); below 0:
+// oneNotePropertySize is how long the value of a property is among the others ([MS-ONESTORE] 2.6.6); below 0:
 // nobody can say.
-func noteLength(id uint32, values []byte) int {
+func oneNotePropertySize(id uint32, values []byte) int {
 	switch id >> 26 & 0x1F {
 	case 1, 2, 8, 10, 12: // none, or with the ids of objects
 		return 0

@@ -8,48 +8,48 @@ import (
 	"strings"
 )
 
-// openDocument looks at a document of LibreOffice or OpenOffice, as a ZIP file.
-func (l *Look) openDocument(f *file, parts []part) error {
-	o := &openParts{l: l, f: f, locked: map[string]bool{}}
-	for _, one := range parts { // first, for it says what nobody can read
-		if one.name == "META-INF/manifest.xml" {
-			if err := o.manifest(one); err != nil {
+// inspectODF looks at a document of LibreOffice or OpenOffice, as a ZIP file.
+func (ins *Inspector) inspectODF(f *file, parts []documentPart) error {
+	o := &odfDocument{ins: ins, f: f, encrypted: map[string]bool{}}
+	for _, p := range parts { // first, for it says what nobody can read
+		if p.name == "META-INF/manifest.xml" {
+			if err := o.readManifest(p); err != nil {
 				return err
 			}
 		}
 	}
-	for _, one := range parts {
-		if o.locked[one.name] {
+	for _, p := range parts {
+		if o.encrypted[p.name] {
 			continue
 		}
-		if err := o.part(one); onlyLimit(err) != nil {
+		if err := o.inspectPart(p); asLimitError(err) != nil {
 			return err
-		} else if errors.As(err, new(exceeded)) { // reported at once, so that a later error cannot hide it
-			l.findsLimit(f, "cannot be inspected: "+err.Error())
+		} else if errors.As(err, new(fileLimitError)) { // reported at once, so that a later error cannot hide it
+			ins.reportLimit(f, "cannot be inspected: "+err.Error())
 		} else if err != nil {
-			o.wrong = err
+			o.err = err
 		}
 	}
-	return o.end()
+	return o.finish()
 }
 
-// openParts are the parts of one document.
-type openParts struct {
-	l      *Look
-	f      *file
-	locked map[string]bool // modules of macros that are encrypted
-	auto   bool            // an event of the document runs a macro
-	wrong  error
+// odfDocument are the parts of one document.
+type odfDocument struct {
+	ins       *Inspector
+	f         *file
+	encrypted map[string]bool // modules of macros that are encrypted
+	autoRun   bool            // an event of the document runs a macro
+	err       error
 }
 
-// manifest reads which parts are encrypted: those with an element encryption-data (OpenDocument 1.2,
+// readManifest reads which parts are encrypted: those with an element encryption-data (OpenDocument 1.2,
 // part 3, 3.4.1, docs.oasis-open.org/office/v1.2).
-func (o *openParts) manifest(p part) error {
+func (o *odfDocument) readManifest(p documentPart) error {
 	r, err := p.open()
 	if err != nil {
 		return err
 	}
-	x, name := newMarkup(r), ""
+	x, name := newXMLScanner(r), ""
 	for x.next() {
 		switch x.name {
 		case "file-entry":
@@ -58,18 +58,18 @@ func (o *openParts) manifest(p part) error {
 			if !strings.Contains("/"+name, "/Basic/") {
 				return errEncrypted
 			}
-			o.locked[name] = true
+			o.encrypted[name] = true
 		}
 	}
 	return x.err
 }
 
-// part looks at one of them. Those of a document in the document stand in a folder of their own.
-func (o *openParts) part(p part) error {
+// inspectPart looks at one of them. Those of a document in the document stand in a folder of their own.
+func (o *odfDocument) inspectPart(p documentPart) error {
 	folder, name := "", p.name
-	for _, one := range []string{"Basic/", "Scripts/"} {
-		if i := strings.Index("/"+name, "/"+one); i >= 0 {
-			folder, name = one, name[i+len(one):]
+	for _, prefix := range []string{"Basic/", "Scripts/"} {
+		if i := strings.Index("/"+name, "/"+prefix); i >= 0 {
+			folder, name = prefix, name[i+len(prefix):]
 			break
 		}
 	}
@@ -84,34 +84,34 @@ func (o *openParts) part(p part) error {
 	defer func() { _ = r.Close() }()
 	switch {
 	case folder == "Basic/":
-		return o.l.basic(o.f, newMarkup(r))
+		return o.ins.inspectBasic(o.f, newXMLScanner(r))
 	case folder == "Scripts/":
-		return o.script(base, r)
+		return o.inspectScript(base, r)
 	case base == "content.xml":
-		found, err := hasEvents(newMarkup(r))
-		o.auto = o.auto || found
+		autoRun, err := hasAutoRunEvent(newXMLScanner(r))
+		o.autoRun = o.autoRun || autoRun
 		return err
 	case strings.HasSuffix(base, ".xml"):
 		return nil
-	case namesProgram(base):
-		return o.l.inner(o.f, base, p.size, r)
+	case isProgramName(base):
+		return o.ins.inspectNested(o.f, base, p.size, r)
 	}
 	head := make([]byte, 8)
 	n, err := io.ReadFull(r, head)
 	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		return err
 	}
-	if in := (&file{head: head[:n]}); programOf(in) == nil && !begins(compoundFile, "PK\x03\x04")(in) {
+	if child := (&file{head: head[:n]}); detectProgram(child) == nil && !hasMagic(oleMagic, "PK\x03\x04")(child) {
 		return nil
 	}
-	return o.l.inner(o.f, base, p.size, io.MultiReader(bytes.NewReader(head[:n]), r))
+	return o.ins.inspectNested(o.f, base, p.size, io.MultiReader(bytes.NewReader(head[:n]), r))
 }
 
-// basic reads the modules in a part, or in a document of one file.
-func (l *Look) basic(f *file, x *markup) error {
+// inspectBasic reads the modules in a part, or in a document of one file.
+func (ins *Inspector) inspectBasic(f *file, x *xmlScanner) error {
 	for x.next() {
 		if x.name == "module" {
-			if err := l.module(f, x, x.attribute("name")); err != nil {
+			if err := ins.inspectBasicModule(f, x, x.attribute("name")); err != nil {
 				return err
 			}
 		}
@@ -119,36 +119,36 @@ func (l *Look) basic(f *file, x *markup) error {
 	return x.err
 }
 
-// module reads the source that follows a tag.
-func (l *Look) module(f *file, x *markup, name string) error {
-	text, err := x.text(maxSource)
-	l.source(f, NewMacros, name, text)
+// inspectBasicModule reads the source that follows a tag.
+func (ins *Inspector) inspectBasicModule(f *file, x *xmlScanner, name string) error {
+	text, err := x.readText(maxSourceSize)
+	ins.inspectMacroSource(f, NewMacros, name, text)
 	return err
 }
 
-// script looks at a macro in another language than Basic.
-func (o *openParts) script(name string, r io.Reader) error {
+// inspectScript looks at a macro in another language than Basic.
+func (o *odfDocument) inspectScript(name string, r io.Reader) error {
 	if name == "parcel-descriptor.xml" { // the list of what is there
 		return nil
 	}
-	text, err := readAtMost(r, maxSource)
+	text, err := readAtMost(r, maxSourceSize)
 	if len(bytes.TrimSpace(text)) > 0 {
-		o.l.finds(o.f, NewMacros, "has macros in "+shownName(name))
-		o.l.source(o.f, NewMacros, name, string(text))
+		o.ins.report(o.f, NewMacros, "has macros in "+displayName(name))
+		o.ins.inspectMacroSource(o.f, NewMacros, name, string(text))
 	}
 	return err
 }
 
-// hasEvents reports whether something that happens to a document by itself runs a macro. Events of the
+// hasAutoRunEvent reports whether something that happens to a document by itself runs a macro. Events of the
 // whole document stand before its text (OpenDocument 1.2, part 1, 3.12); their names are from there
 // and from LibreOffice (api.libreoffice.org, GlobalEventBroadcaster).
-func hasEvents(x *markup) (bool, error) {
+func hasAutoRunEvent(x *xmlScanner) (bool, error) {
 	for x.next() {
 		switch x.name {
 		case "body":
 			return false, nil
 		case "event-listener":
-			if isOwnEvent(x) {
+			if isAutoRunEvent(x) {
 				return true, nil
 			}
 		}
@@ -156,18 +156,18 @@ func hasEvents(x *markup) (bool, error) {
 	return false, x.err
 }
 
-func isOwnEvent(x *markup) bool {
+func isAutoRunEvent(x *xmlScanner) bool {
 	return slices.Contains([]string{"dom:load", "dom:unload", "dom:DOMFocusIn", "office:new", "office:load-finished", "office:view-created",
 		"office:prepare-unload", "on-load", "on-new", "on-unload", "on-focus"}, x.attribute("event-name"))
 }
 
-// end says what all parts together tell.
-func (o *openParts) end() error {
-	if len(o.locked) > 0 { // the document opens without a password, and its macros run without one
-		o.l.finds(o.f, NewMacros, "has password-protected macros")
+// finish says what all parts together tell.
+func (o *odfDocument) finish() error {
+	if len(o.encrypted) > 0 { // the document opens without a password, and its macros run without one
+		o.ins.report(o.f, NewMacros, "has password-protected macros")
 	}
-	if o.auto && o.l.has(o.f, NewMacros) {
-		o.l.finds(o.f, AutoMacros, "has a macro that runs automatically on a document event")
+	if o.autoRun && o.ins.hasFinding(o.f, NewMacros) {
+		o.ins.report(o.f, AutoMacros, "has a macro that runs automatically on a document event")
 	}
-	return o.wrong
+	return o.err
 }

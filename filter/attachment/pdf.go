@@ -19,57 +19,57 @@ import (
 // isPDF reports whether a file is one. Readers take it if it begins anywhere in the first 1024 bytes
 // (PDF Reference 1.7, appendix H, note 13); so may a script, or a message, which others run or read.
 func isPDF(f *file) bool {
-	if begins("%PDF")(f) {
+	if hasMagic("%PDF")(f) {
 		return true
 	}
-	names := namesOf(f)
+	names := analyzeNames(f)
 	return names.ext == "pdf" && names.program == nil && bytes.Contains(f.head[:min(len(f.head), 1024)], []byte("%PDF-"))
 }
 
-// pdf looks at the files in a PDF document, such as the XML of an invoice. Their streams always stand
+// inspectPDF looks at the files in a PDF document, such as the XML of an invoice. Their streams always stand
 // in the document as they are; what names them may be packed with other objects.
-func (l *Look) pdf(f *file) error {
-	if _, is := f.r.(*memory); !is && l.held+f.size > l.limits.Held {
-		return largePDF(f.r)
+func (ins *Inspector) inspectPDF(f *file) error {
+	if _, ok := f.r.(*memReader); !ok && ins.buffered+f.size > ins.limits.Memory {
+		return scanLargePDF(f.r)
 	}
-	all, err := l.all(f)
+	data, err := ins.readAll(f)
 	if err != nil {
 		return err
 	}
-	lock := lockOf(all)
-	if lock != nil && lock.secret == nil {
+	enc := findPDFEncryption(data)
+	if enc != nil && enc.fileKey == nil {
 		return errEncrypted
 	}
-	d := &pdfDocument{l: l, f: f, all: all, lock: lock, names: map[int]string{}}
-	files, err := d.files()
+	d := &pdfDocument{ins: ins, f: f, data: data, enc: enc, names: map[int]string{}}
+	files, err := d.embeddedFiles()
 	if err != nil {
 		return err
 	}
 	for _, s := range files {
-		r, err := s.open(lock)
+		r, err := s.open(enc)
 		if err != nil {
 			return err
 		}
-		if err := l.inner(f, d.names[s.number], -1, r); err != nil {
+		if err := ins.inspectNested(f, d.names[s.number], -1, r); err != nil {
 			return err
 		}
 	}
 	if len(d.names) >= maxPDFNames {
-		return exceeded("it lists too many files")
+		return fileLimitError("it lists too many files")
 	}
 	return nil
 }
 
-// largePDF looks at a document for which there is no room, such as the one file in a large archive. Hardly
+// scanLargePDF looks at a document for which there is no room, such as the one file in a large archive. Hardly
 // any has more in it than pages.
-func largePDF(r io.Reader) error {
-	const longest = 40 // bytes that a word may need to be seen whole
-	text, kept := make([]byte, 64<<10), 0
+func scanLargePDF(r io.Reader) error {
+	const overlap = 40 // bytes that a word may need to be seen whole
+	buf, kept := make([]byte, 64<<10), 0
 	for {
-		n, err := r.Read(text[kept:])
-		seen := text[:kept+n]
-		if notOnlyPages.Match(seen) {
-			return exceeded("it is too large to check its embedded files")
+		n, err := r.Read(buf[kept:])
+		window := buf[:kept+n]
+		if pdfEmbedOrEncryptPattern.Match(window) {
+			return fileLimitError("it is too large to check its embedded files")
 		}
 		if err == io.EOF {
 			return nil
@@ -77,47 +77,47 @@ func largePDF(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		kept = copy(text, seen[max(0, len(seen)-longest):])
+		kept = copy(buf, window[max(0, len(window)-overlap):])
 	}
 }
 
-var notOnlyPages = regexp.MustCompile(`/E(?:mbeddedFile[^s]|F\s*<<|ncrypt\s)`)
+var pdfEmbedOrEncryptPattern = regexp.MustCompile(`/E(?:mbeddedFile[^s]|F\s*<<|ncrypt\s)`)
 
 // pdfDocument is one whose files are looked for.
 type pdfDocument struct {
-	l     *Look
+	ins   *Inspector
 	f     *file
-	all   []byte
-	lock  *pdfLock       // nil: it is not encrypted
+	data  []byte
+	enc   *pdfEncryption // nil: it is not encrypted
 	names map[int]string // of files, by the number of the object that holds them
 }
 
-// id is that of an object: its number, and its generation.
-type id struct{ number, generation int }
+// pdfObjectID is that of an object: its number, and its generation.
+type pdfObjectID struct{ number, generation int }
 
 // pdfStream is an object with content.
 type pdfStream struct {
-	id
-	about  []byte // its dictionary
-	packed []byte
-	end    int // where it ends in the document
+	pdfObjectID
+	dict []byte // its dictionary
+	raw  []byte
+	end  int // where it ends in the document
 }
 
-// files finds the streams that hold a file, and their names.
-func (d *pdfDocument) files() (out []pdfStream, err error) {
+// embeddedFiles finds the streams that hold a file, and their names.
+func (d *pdfDocument) embeddedFiles() (out []pdfStream, err error) {
 	seen := map[int]bool{}
-	err = d.streams("/EmbeddedFile", func(s pdfStream) {
+	err = d.forEachStream("/EmbeddedFile", func(s pdfStream) {
 		seen[s.number] = true
 		out = append(out, s)
 	})
 	if err != nil {
 		return nil, err
 	}
-	d.readNames(d.all, d.lock)
+	d.readNames(d.data, d.enc)
 	if len(out) > len(d.names) {
-		err = d.streams("/ObjStm", func(s pdfStream) {
-			if r, err := s.open(d.lock); err == nil {
-				text, _ := io.ReadAll(&counted{d.l, io.LimitReader(r, maxObjects)})
+		err = d.forEachStream("/ObjStm", func(s pdfStream) {
+			if r, err := s.open(d.enc); err == nil {
+				text, _ := io.ReadAll(&meteredReader{d.ins, io.LimitReader(r, maxObjectStreamSize)})
 				d.readNames(text, nil)
 			}
 		})
@@ -126,10 +126,10 @@ func (d *pdfDocument) files() (out []pdfStream, err error) {
 		if err != nil || seen[number] {
 			continue
 		}
-		err = d.l.room()
-		if at := bytes.Index(d.all, fmt.Appendf(nil, "\n%d 0 obj", number)); at >= 0 {
-			if i := bytes.Index(d.all[at:min(len(d.all), at+64)], []byte("<<")); i >= 0 {
-				if s, ok := streamAround(d.all, at+i+2); ok {
+		err = d.ins.checkLimits()
+		if off := bytes.Index(d.data, fmt.Appendf(nil, "\n%d 0 obj", number)); off >= 0 {
+			if i := bytes.Index(d.data[off:min(len(d.data), off+64)], []byte("<<")); i >= 0 {
+				if s, ok := pdfStreamAt(d.data, off+i+2); ok {
 					out = append(out, s)
 				}
 			}
@@ -138,19 +138,19 @@ func (d *pdfDocument) files() (out []pdfStream, err error) {
 	return out, err
 }
 
-// streams finds those with a word in their dictionary. Its error is a limit.
-func (d *pdfDocument) streams(word string, found func(pdfStream)) error {
+// forEachStream finds those with a word in their dictionary. Its error is a limit.
+func (d *pdfDocument) forEachStream(keyword string, fn func(pdfStream)) error {
 	end := 0 // of the last one: in it may stand anything
-	for at := range places(d.all, word) {
-		if behind := d.all[at+len(word):]; at < end || len(behind) > 0 && behind[0] == 's' { // the list of files
+	for off := range indexAll(d.data, keyword) {
+		if after := d.data[off+len(keyword):]; off < end || len(after) > 0 && after[0] == 's' { // the list of files
 			continue
 		}
-		if err := d.l.room(); err != nil {
+		if err := d.ins.checkLimits(); err != nil {
 			return err
 		}
-		if s, ok := streamAround(d.all, at); ok {
+		if s, ok := pdfStreamAt(d.data, off); ok {
 			end = s.end
-			found(s)
+			fn(s)
 		}
 	}
 	return nil
@@ -159,19 +159,19 @@ func (d *pdfDocument) streams(word string, found func(pdfStream)) error {
 // maxPDFNames is how many files a document may name.
 const maxPDFNames = 1000
 
-// maxObjects is how much is read of objects that are packed together.
-const maxObjects = 4 << 20
+// maxObjectStreamSize is how much is read of objects that are packed together.
+const maxObjectStreamSize = 4 << 20
 
-// fileOf is what says in which object a file stands.
-var fileOf = regexp.MustCompile(`/EF\s*<<\s*/U?F\s+(\d+)\s+\d+\s+R`)
+// pdfFileRefPattern is what says in which object a file stands.
+var pdfFileRefPattern = regexp.MustCompile(`/EF\s*<<\s*/U?F\s+(\d+)\s+\d+\s+R`)
 
-// fileName is its name, as a text or in hex. The one in Unicode is the last that counts.
-var fileName = regexp.MustCompile(`/(UF|F)\s*(?:\(((?:\\.|[^\\)])*)\)|<([0-9A-Fa-f\s]*)>)`)
+// pdfFileNamePattern is its name, as a text or in hex. The one in Unicode is the last that counts.
+var pdfFileNamePattern = regexp.MustCompile(`/(UF|F)\s*(?:\(((?:\\.|[^\\)])*)\)|<([0-9A-Fa-f\s]*)>)`)
 
 // readNames reads those that stand in a text.
-func (d *pdfDocument) readNames(text []byte, lock *pdfLock) {
-	for at := range places(text, "/EF") {
-		m := fileOf.FindSubmatch(text[at:min(len(text), at+100)])
+func (d *pdfDocument) readNames(text []byte, enc *pdfEncryption) {
+	for off := range indexAll(text, "/EF") {
+		m := pdfFileRefPattern.FindSubmatch(text[off:min(len(text), off+100)])
 		if m == nil {
 			continue
 		}
@@ -179,56 +179,56 @@ func (d *pdfDocument) readNames(text []byte, lock *pdfLock) {
 		if err != nil || len(d.names) >= maxPDFNames {
 			return
 		}
-		from, to := dictionary(text, at)
-		owner := idBefore(text, from)
-		for _, one := range fileName.FindAllSubmatch(text[from:to], -1) {
-			name := pdfText(lock.text(owner, pdfBytes(one[2], one[3])))
-			if old := d.names[number]; old == "" || string(one[1]) == "UF" && name != "" {
+		from, to := pdfDictBounds(text, off)
+		owner := pdfObjectIDBefore(text, from)
+		for _, match := range pdfFileNamePattern.FindAllSubmatch(text[from:to], -1) {
+			name := decodePDFText(enc.decryptString(owner, decodePDFString(match[2], match[3])))
+			if old := d.names[number]; old == "" || string(match[1]) == "UF" && name != "" {
 				d.names[number] = name
 			}
 		}
 	}
 }
 
-// places are where a word stands in a text.
-func places(text []byte, word string) func(func(int) bool) {
+// indexAll are where a word stands in a text.
+func indexAll(text []byte, keyword string) func(func(int) bool) {
 	return func(yield func(int) bool) {
-		for at := 0; ; at += len(word) {
-			i := bytes.Index(text[at:], []byte(word))
+		for off := 0; ; off += len(keyword) {
+			i := bytes.Index(text[off:], []byte(keyword))
 			if i < 0 {
 				return
 			}
-			if at += i; !yield(at) {
+			if off += i; !yield(off) {
 				return
 			}
 		}
 	}
 }
 
-// maxDictionaryText is how far a dictionary is looked for to both sides.
-const maxDictionaryText = 8 << 10
+// maxPDFDictSize is how far a dictionary is looked for to both sides.
+const maxPDFDictSize = 8 << 10
 
-// dictionary is the one that a place lies in, without its brackets.
-func dictionary(text []byte, at int) (from, to int) {
+// pdfDictBounds is the one that a place lies in, without its brackets.
+func pdfDictBounds(text []byte, off int) (from, to int) {
 	depth := 0
-	for from = at; from >= 2 && from > at-maxDictionaryText; from-- {
+	for from = off; from >= 2 && from > off-maxPDFDictSize; from-- {
 		switch string(text[from-2 : from]) {
 		case ">>":
 			depth++
 			from--
 		case "<<":
 			if depth--; depth < 0 {
-				return from, dictionaryEnd(text, at)
+				return from, pdfDictEnd(text, off)
 			}
 			from--
 		}
 	}
-	return max(0, from), dictionaryEnd(text, at)
+	return max(0, from), pdfDictEnd(text, off)
 }
 
-func dictionaryEnd(text []byte, at int) int {
-	depth, to := 0, at
-	for ; to+1 < min(len(text), at+maxDictionaryText); to++ {
+func pdfDictEnd(text []byte, off int) int {
+	depth, to := 0, off
+	for ; to+1 < min(len(text), off+maxPDFDictSize); to++ {
 		switch string(text[to : to+2]) {
 		case "<<":
 			depth++
@@ -243,21 +243,21 @@ func dictionaryEnd(text []byte, at int) int {
 	return to
 }
 
-var objectHead = regexp.MustCompile(`(\d+)\s+(\d+)\s+obj\s*<<$`)
+var pdfObjectHeaderPattern = regexp.MustCompile(`(\d+)\s+(\d+)\s+obj\s*<<$`)
 
-// idBefore is that of the object whose dictionary begins there.
-func idBefore(text []byte, from int) (out id) {
-	if m := objectHead.FindSubmatch(text[max(0, from-40):from]); m != nil {
+// pdfObjectIDBefore is that of the object whose dictionary begins there.
+func pdfObjectIDBefore(text []byte, from int) (out pdfObjectID) {
+	if m := pdfObjectHeaderPattern.FindSubmatch(text[max(0, from-40):from]); m != nil {
 		out.number, _ = strconv.Atoi(string(m[1]))
 		out.generation, _ = strconv.Atoi(string(m[2]))
 	}
 	return out
 }
 
-// streamAround is the object in whose dictionary a place lies.
-func streamAround(text []byte, at int) (s pdfStream, ok bool) {
-	from, to := dictionary(text, at)
-	s.id, s.about = idBefore(text, from), text[from:to]
+// pdfStreamAt is the object in whose dictionary a place lies.
+func pdfStreamAt(text []byte, off int) (s pdfStream, ok bool) {
+	from, to := pdfDictBounds(text, off)
+	s.pdfObjectID, s.dict = pdfObjectIDBefore(text, from), text[from:to]
 	rest := text[min(len(text), to+2):]
 	i := bytes.Index(rest[:min(len(rest), 32)], []byte("stream"))
 	if i < 0 {
@@ -266,7 +266,7 @@ func streamAround(text []byte, at int) (s pdfStream, ok bool) {
 	rest = rest[i+len("stream"):]
 	rest = bytes.TrimPrefix(bytes.TrimPrefix(rest, []byte("\r")), []byte("\n"))
 	length := -1
-	if m := streamLength.FindSubmatch(s.about); m != nil {
+	if m := pdfLengthPattern.FindSubmatch(s.dict); m != nil {
 		length, _ = strconv.Atoi(string(m[1]))
 	}
 	if length < 0 || length > len(rest) || !bytes.HasPrefix(bytes.TrimLeft(rest[length:min(len(rest), length+20)], " \r\n"), []byte("endstream")) {
@@ -274,19 +274,19 @@ func streamAround(text []byte, at int) (s pdfStream, ok bool) {
 			length = len(rest)
 		}
 	}
-	s.packed, s.end = rest[:length], len(text)-len(rest)+length
+	s.raw, s.end = rest[:length], len(text)-len(rest)+length
 	return s, true
 }
 
 var (
-	streamLength  = regexp.MustCompile(`/Length\s+(\d+)`)
-	streamFilters = regexp.MustCompile(`/Filter\s*(\[[^\]]*\]|/\w+)`)
+	pdfLengthPattern = regexp.MustCompile(`/Length\s+(\d+)`)
+	pdfFilterPattern = regexp.MustCompile(`/Filter\s*(\[[^\]]*\]|/\w+)`)
 )
 
 // open unpacks a stream.
-func (s *pdfStream) open(lock *pdfLock) (io.Reader, error) {
-	r := lock.open(s.id, bytes.NewReader(s.packed))
-	m := streamFilters.FindSubmatch(s.about)
+func (s *pdfStream) open(enc *pdfEncryption) (io.Reader, error) {
+	r := enc.decryptStream(s.pdfObjectID, bytes.NewReader(s.raw))
+	m := pdfFilterPattern.FindSubmatch(s.dict)
 	if m == nil {
 		return r, nil
 	}
@@ -297,35 +297,35 @@ func (s *pdfStream) open(lock *pdfLock) (io.Reader, error) {
 			if err != nil {
 				return nil, err
 			}
-			r = cutShort{z}
+			r = lenientZlibReader{z}
 		case "ASCIIHexDecode", "AHx":
-			r = &hexReader{t: newRichText(r), depth: 1}
+			r = &hexReader{s: newRTFScanner(r), depth: 1}
 		case "ASCII85Decode", "A85":
 			text, _ := io.ReadAll(r)
 			text, _, _ = bytes.Cut(bytes.TrimPrefix(bytes.TrimSpace(text), []byte("<~")), []byte("~"))
 			r = ascii85.NewDecoder(bytes.NewReader(text))
 		default:
-			return nil, closed("an embedded file uses the unsupported encoding " + shown(filter, 40))
+			return nil, unreadableError("an embedded file uses the unsupported encoding " + sanitizeText(filter, 40))
 		}
 	}
 	return r, nil
 }
 
-// cutShort bears what PDF readers bear: a wrong sum, and a stream without an end.
-type cutShort struct{ r io.Reader }
+// lenientZlibReader bears what PDF readers bear: a wrong sum, and a stream without an end.
+type lenientZlibReader struct{ r io.Reader }
 
-func (c cutShort) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
+func (z lenientZlibReader) Read(b []byte) (int, error) {
+	n, err := z.r.Read(b)
 	if errors.Is(err, zlib.ErrChecksum) || err == io.ErrUnexpectedEOF {
 		err = io.EOF
 	}
 	return n, err
 }
 
-// pdfText is a text, in UTF-16 if it begins with a mark that says so.
-func pdfText(text []byte) string {
+// decodePDFText is a text, in UTF-16 if it begins with a mark that says so.
+func decodePDFText(text []byte) string {
 	if !bytes.HasPrefix(text, []byte("\xFE\xFF")) {
-		return plainText(text)
+		return decodeCString(text)
 	}
 	var units []uint16
 	for text = text[2:]; len(text) >= 2; text = text[2:] {
@@ -334,30 +334,30 @@ func pdfText(text []byte) string {
 	return string(utf16.Decode(units))
 }
 
-// pdfBytes is a string as it was meant (PDF Reference 1.7, 3.2.3).
-func pdfBytes(plain, inHex []byte) (out []byte) {
-	if inHex != nil {
-		digits := strings.Join(strings.Fields(string(inHex)), "")
+// decodePDFString is a string as it was meant (PDF Reference 1.7, 3.2.3).
+func decodePDFString(literal, hexText []byte) (out []byte) {
+	if hexText != nil {
+		digits := strings.Join(strings.Fields(string(hexText)), "")
 		out, _ = hex.DecodeString(digits + strings.Repeat("0", len(digits)%2))
 		return out
 	}
-	for i := 0; i < len(plain); i++ {
-		c := plain[i]
-		if c != '\\' || i+1 == len(plain) {
+	for i := 0; i < len(literal); i++ {
+		c := literal[i]
+		if c != '\\' || i+1 == len(literal) {
 			out = append(out, c)
 			continue
 		}
 		i++
-		switch c = plain[i]; {
+		switch c = literal[i]; {
 		case c >= '0' && c <= '7':
 			n := 0
-			end := min(len(plain), i+3)
-			for ; i < end && plain[i] >= '0' && plain[i] <= '7'; i++ {
-				n = n*8 + int(plain[i]-'0')
+			end := min(len(literal), i+3)
+			for ; i < end && literal[i] >= '0' && literal[i] <= '7'; i++ {
+				n = n*8 + int(literal[i]-'0')
 			}
 			i--
 			out = append(out, byte(n))
-		case c == '\r' && i+1 < len(plain) && plain[i+1] == '\n':
+		case c == '\r' && i+1 < len(literal) && literal[i+1] == '\n':
 			i++
 		case c == '\r' || c == '\n':
 		default:

@@ -7,30 +7,30 @@ import (
 	"github.com/nwaples/rardecode/v2"
 )
 
-// rar looks into a RAR archive.
-func (l *Look) rar(f *file) error {
+// inspectRAR looks into a RAR archive.
+func (ins *Inspector) inspectRAR(f *file) error {
 	r, err := rardecode.NewReader(f.r, rardecode.MaxDictionarySize(maxDictionary), rardecode.SkipCheck)
 	if err != nil {
-		return rarFails(err)
+		return mapRARError(err)
 	}
-	a := &archive{l: l, f: f}
+	a := &archive{ins: ins, f: f}
 	for {
 		h, err := r.Next()
 		if err == io.EOF {
 			return nil
 		}
 		if err != nil {
-			return rarFails(err)
+			return mapRARError(err)
 		}
 		switch {
 		case h.IsDir:
 			continue
 		case h.Encrypted:
-			err = a.shut(h.Name, errEncrypted)
+			err = a.reportUnreadable(h.Name, errEncrypted)
 		default:
-			err = a.member(h.Name, h.UnPackedSize, rarContent{r})
+			err = a.inspectMember(h.Name, h.UnPackedSize, rarMemberReader{r})
 			if err == nil && h.Solid { // else the library steps over what is packed
-				err = onlyLimit(l.skip(rarContent{r}))
+				err = asLimitError(ins.discard(rarMemberReader{r}))
 			}
 		}
 		if err != nil {
@@ -39,21 +39,21 @@ func (l *Look) rar(f *file) error {
 	}
 }
 
-// rarContent is a file in a RAR archive, with errors that are understood here.
-type rarContent struct{ r io.Reader }
+// rarMemberReader is a file in a RAR archive, with errors that are understood here.
+type rarMemberReader struct{ r io.Reader }
 
-func (c rarContent) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
+func (m rarMemberReader) Read(b []byte) (int, error) {
+	n, err := m.r.Read(b)
 	if err != nil && err != io.EOF {
-		err = rarFails(err)
+		err = mapRARError(err)
 	}
 	return n, err
 }
 
-// rarFails says what an error of the library means.
-func rarFails(err error) error {
-	is := func(these ...error) bool {
-		for _, e := range these {
+// mapRARError says what an error of the library means.
+func mapRARError(err error) error {
+	isAny := func(targets ...error) bool {
+		for _, e := range targets {
 			if errors.Is(err, e) {
 				return true
 			}
@@ -61,16 +61,16 @@ func rarFails(err error) error {
 		return false
 	}
 	switch {
-	case is(rardecode.ErrArchiveEncrypted, rardecode.ErrArchivedFileEncrypted):
+	case isAny(rardecode.ErrArchiveEncrypted, rardecode.ErrArchivedFileEncrypted):
 		return errEncrypted
-	case is(rardecode.ErrDictionaryTooLarge):
-		return errDictionary
-	case is(rardecode.ErrUnsupportedDecoder, rardecode.ErrUnknownDecoder, rardecode.ErrMultipleDecoders, rardecode.ErrUnknownVersion):
-		return closed("this RAR version is not supported")
-	case is(rardecode.ErrMultiVolume, rardecode.ErrInvalidFileBlock, rardecode.ErrBadVolumeNumber):
-		return closed("it is part of a multi-volume RAR archive")
-	case is(io.ErrUnexpectedEOF):
-		return errCut
+	case isAny(rardecode.ErrDictionaryTooLarge):
+		return errDictionaryTooLarge
+	case isAny(rardecode.ErrUnsupportedDecoder, rardecode.ErrUnknownDecoder, rardecode.ErrMultipleDecoders, rardecode.ErrUnknownVersion):
+		return unreadableError("this RAR version is not supported")
+	case isAny(rardecode.ErrMultiVolume, rardecode.ErrInvalidFileBlock, rardecode.ErrBadVolumeNumber):
+		return unreadableError("it is part of a multi-volume RAR archive")
+	case isAny(io.ErrUnexpectedEOF):
+		return errTruncated
 	}
 	return err
 }

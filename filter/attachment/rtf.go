@@ -8,199 +8,199 @@ import (
 	"strings"
 )
 
-// rtf looks at the objects in an RTF document, which stand there in hex, and at its template.
-func (l *Look) rtf(f *file) error {
-	t := newRichText(f.r)
-	for t.find() {
-		if t.template != "" {
-			l.template(f, t.template)
-			t.template = ""
+// inspectRTF looks at the objects in an RTF document, which stand there in hex, and at its template.
+func (ins *Inspector) inspectRTF(f *file) error {
+	s := newRTFScanner(f.r)
+	for s.next() {
+		if s.template != "" {
+			ins.checkTemplate(f, s.template)
+			s.template = ""
 			continue
 		}
-		if err := l.object(f, &hexReader{t: t, depth: 1}); err != nil {
+		if err := ins.inspectOLE1Object(f, &hexReader{s: s, depth: 1}); err != nil {
 			return err
 		}
 	}
-	return t.err
+	return s.err
 }
 
-// object looks at one as OLE 1.0 wrote it ([MS-OLEDS] 2.2.4 and 2.2.5,
+// inspectOLE1Object looks at one as OLE 1.0 wrote it ([MS-OLEDS] 2.2.4 and 2.2.5,
 // learn.microsoft.com/en-us/openspecs/windows_protocols/ms-oleds): a version, a kind, three names,
 // each with its length, and the length of the content.
-func (l *Look) object(f *file, r io.Reader) error {
-	b := bufio.NewReaderSize(&counted{l, r}, headSize)
+func (ins *Inspector) inspectOLE1Object(f *file, r io.Reader) error {
+	b := bufio.NewReaderSize(&meteredReader{ins, r}, headSize)
 	head, err := b.Peek(headSize)
 	if err != nil && err != io.EOF {
 		return err
 	}
-	w := &words32{b: head}
-	w.next()
-	w.next()
+	fields := &uint32Reader{b: head}
+	fields.next()
+	fields.next()
 	class := ""
 	for i := range 3 {
-		length := int(w.next())
-		if length > len(w.b) {
-			w.b = nil
+		length := int(fields.next())
+		if length > len(fields.b) {
+			fields.b = nil
 			break
 		}
 		if i == 0 {
-			class = plainText(w.b[:length])
+			class = decodeCString(fields.b[:length])
 		}
-		w.b = w.b[length:]
+		fields.b = fields.b[length:]
 	}
-	size := int64(w.next())
-	at := len(head) - len(w.b)
-	if i := bytes.Index(head, []byte(compoundFile)); i >= 0 && (len(w.b) == 0 || i < at) { // the header is a wrong one, and Word bears it
-		at, size, class = i, -1, ""
+	size := int64(fields.next())
+	off := len(head) - len(fields.b)
+	if i := bytes.Index(head, []byte(oleMagic)); i >= 0 && (len(fields.b) == 0 || i < off) { // the header is a wrong one, and Word bears it
+		off, size, class = i, -1, ""
 	}
 	name := ""
 	if strings.EqualFold(class, "Package") {
 		// The same as in an Ole10Native stream, behind its length.
-		begin := binary.LittleEndian.AppendUint32(nil, uint32(size))
-		var behind int
-		name, behind = packageName(append(begin, head[at:]...))
-		at += behind - len(begin)
-		size -= int64(behind - len(begin))
+		sizePrefix := binary.LittleEndian.AppendUint32(nil, uint32(size))
+		var dataOff int
+		name, dataOff = parsePackageHeader(append(sizePrefix, head[off:]...))
+		off += dataOff - len(sizePrefix)
+		size -= int64(dataOff - len(sizePrefix))
 	}
-	if _, err := b.Discard(at); err != nil {
+	if _, err := b.Discard(off); err != nil {
 		return err
 	}
-	return l.inner(f, name, size, b)
+	return ins.inspectNested(f, name, size, b)
 }
 
-// richText reads RTF as far as objects need it.
-type richText struct {
+// rtfScanner reads RTF as far as objects need it.
+type rtfScanner struct {
 	r        *bufio.Reader
 	template string // was found instead of an object
 	err      error
 }
 
-func newRichText(r io.Reader) *richText { return &richText{r: bufio.NewReaderSize(r, 32<<10)} }
+func newRTFScanner(r io.Reader) *rtfScanner { return &rtfScanner{r: bufio.NewReaderSize(r, 32<<10)} }
 
-// find goes behind the next \objdata, or a template.
-func (t *richText) find() bool {
+// next goes behind the next \objdata, or a template.
+func (s *rtfScanner) next() bool {
 	for {
-		_, err := t.r.ReadSlice('\\')
+		_, err := s.r.ReadSlice('\\')
 		if err == bufio.ErrBufferFull {
 			continue
 		}
 		if err != nil {
-			return t.fails(err)
+			return s.setErr(err)
 		}
-		word, number, err := t.word()
+		word, number, err := s.readControlWord()
 		switch {
 		case err != nil:
-			return t.fails(err)
+			return s.setErr(err)
 		case word == "objdata":
 			return true
 		case word == "template":
-			text, _ := t.r.Peek(maxTemplate)
+			text, _ := s.r.Peek(maxTemplateLen)
 			if text, _, _ = bytes.Cut(text, []byte("}")); len(text) > 0 {
-				t.template = string(text)
+				s.template = string(text)
 				return true
 			}
 		case word == "bin":
-			if _, err := t.r.Discard(number); err != nil {
-				return t.fails(err)
+			if _, err := s.r.Discard(number); err != nil {
+				return s.setErr(err)
 			}
 		}
 	}
 }
 
-// maxTemplate is how much of the name of a template is read.
-const maxTemplate = 300
+// maxTemplateLen is how much of the name of a template is read.
+const maxTemplateLen = 300
 
-func (t *richText) fails(err error) bool {
+func (s *rtfScanner) setErr(err error) bool {
 	if err != io.EOF {
-		t.err = err
+		s.err = err
 	}
 	return false
 }
 
-// maxWord is how long a control word is at most (RTF specification 1.9.1, "Control Word").
-const maxWord = 32
+// maxControlWordLen is how long a control word is at most (RTF specification 1.9.1, "Control Word").
+const maxControlWordLen = 32
 
-// word reads a control word behind its \, with its number and the space that ends it. Empty: it is a
+// readControlWord reads a control word behind its \, with its number and the space that ends it. Empty: it is a
 // single character.
-func (t *richText) word() (word string, number int, err error) {
-	text, err := t.r.Peek(2*maxWord + 2)
+func (s *rtfScanner) readControlWord() (word string, number int, err error) {
+	text, err := s.r.Peek(2*maxControlWordLen + 2)
 	if len(text) == 0 {
 		return "", 0, err
 	}
 	n := 0
-	for n < len(text) && n < maxWord && (text[n]|0x20 >= 'a' && text[n]|0x20 <= 'z') {
+	for n < len(text) && n < maxControlWordLen && (text[n]|0x20 >= 'a' && text[n]|0x20 <= 'z') {
 		n++
 	}
 	word = string(text[:n])
 	if n == 0 {
-		_, err = t.r.Discard(1)
+		_, err = s.r.Discard(1)
 		return "", 0, err
 	}
-	minus := n < len(text) && text[n] == '-'
-	if minus {
+	negative := n < len(text) && text[n] == '-'
+	if negative {
 		n++
 	}
 	for ; n < len(text) && text[n] >= '0' && text[n] <= '9'; n++ {
 		number = min(number*10+int(text[n]-'0'), 1<<30)
 	}
-	if minus {
+	if negative {
 		number = 0
 	}
 	if n < len(text) && text[n] == ' ' {
 		n++
 	}
-	_, err = t.r.Discard(n)
+	_, err = s.r.Discard(n)
 	return word, number, err
 }
 
 // hexReader gives the content of an object, up to the end of its group.
 type hexReader struct {
-	t     *richText
-	depth int  // of groups
-	skip  int  // the depth at which a group began that is no part of it; 0: none
-	bin   int  // bytes that follow as they are
-	half  bool // a digit was read
-	high  byte
+	s            *rtfScanner
+	depth        int  // of groups
+	skipDepth    int  // the depth at which a group began that is no part of it; 0: none
+	binRemaining int  // bytes that follow as they are
+	hasHigh      bool // a digit was read
+	high         byte
 }
 
 func (h *hexReader) Read(b []byte) (int, error) {
 	n := 0
 	for n < len(b) && h.depth > 0 {
-		c, err := h.t.r.ReadByte()
+		c, err := h.s.r.ReadByte()
 		if err != nil {
 			h.depth = 0
-			if !h.t.fails(err) && h.t.err != nil {
+			if !h.s.setErr(err) && h.s.err != nil {
 				return n, err
 			}
 			break
 		}
 		digit := hexDigit(c)
 		switch {
-		case h.bin > 0:
-			h.bin--
+		case h.binRemaining > 0:
+			h.binRemaining--
 			b[n] = c
 			n++
 		case c == '{':
 			h.depth++
-			if next, _ := h.t.r.Peek(2); h.skip == 0 && string(next) == `\*` {
-				h.skip = h.depth
+			if next, _ := h.s.r.Peek(2); h.skipDepth == 0 && string(next) == `\*` {
+				h.skipDepth = h.depth
 			}
 		case c == '}':
-			if h.skip == h.depth {
-				h.skip = 0
+			if h.skipDepth == h.depth {
+				h.skipDepth = 0
 			}
 			h.depth--
 		case c == '\\':
-			word, number, err := h.t.word()
+			word, number, err := h.s.readControlWord()
 			if err == nil && word == "bin" {
-				h.bin = number
+				h.binRemaining = number
 			}
-		case h.skip > 0 || digit > 15:
-		case h.half:
-			b[n], h.half = h.high<<4|digit, false
+		case h.skipDepth > 0 || digit > 15:
+		case h.hasHigh:
+			b[n], h.hasHigh = h.high<<4|digit, false
 			n++
 		default:
-			h.high, h.half = digit, true
+			h.high, h.hasHigh = digit, true
 		}
 	}
 	if n == 0 && len(b) > 0 {

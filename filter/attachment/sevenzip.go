@@ -8,47 +8,47 @@ import (
 	"github.com/bodgit/sevenzip"
 )
 
-// sevenZip looks into a 7z archive.
-func (l *Look) sevenZip(f *file) error {
-	data, err := l.all(f)
+// inspectSevenZip looks into a 7z archive.
+func (ins *Inspector) inspectSevenZip(f *file) error {
+	data, err := ins.readAll(f)
 	if err != nil {
 		return err
 	}
-	return l.sevenZipOf(f, data)
+	return ins.inspectSevenZipData(f, data)
 }
 
-func (l *Look) sevenZipOf(f *file, data []byte) error {
-	head, err := readSevenHeader(data)
+func (ins *Inspector) inspectSevenZipData(f *file, data []byte) error {
+	head, err := readSevenZipHeader(data)
 	if err != nil {
 		return err
 	}
-	if head.files > l.limits.Files {
-		return l.tooMany()
+	if head.files > ins.limits.Files {
+		return ins.fileCountError()
 	}
 	r, err := sevenzip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
 		return err
 	}
-	a := &archive{l: l, f: f}
-	left := make([]int, len(head.folders)) // files in each folder that are to come
-	for _, one := range r.File {
-		if one.UncompressedSize > 0 {
-			left[one.Stream]++
+	a := &archive{ins: ins, f: f}
+	remaining := make([]int, len(head.folders)) // files in each folder that are to come
+	for _, member := range r.File {
+		if member.UncompressedSize > 0 {
+			remaining[member.Stream]++
 		}
 	}
-	for _, one := range r.File {
-		if strings.HasSuffix(one.Name, "/") && one.UncompressedSize == 0 {
+	for _, member := range r.File {
+		if strings.HasSuffix(member.Name, "/") && member.UncompressedSize == 0 {
 			continue
 		}
-		folder := sevenFolder{}
-		if one.UncompressedSize > 0 {
-			folder = head.folders[one.Stream]
-			left[one.Stream]--
+		folder := sevenZipFolder{}
+		if member.UncompressedSize > 0 {
+			folder = head.folders[member.Stream]
+			remaining[member.Stream]--
 		}
-		if why := folder.shut(); why != nil {
-			err = a.shut(one.Name, why)
+		if methodErr := folder.checkSupported(); methodErr != nil {
+			err = a.reportUnreadable(member.Name, methodErr)
 		} else {
-			err = a.seven(one, folder.size > 0 && left[one.Stream] > 0)
+			err = a.inspectSevenZipMember(member, folder.size > 0 && remaining[member.Stream] > 0)
 		}
 		if err != nil {
 			return err
@@ -57,32 +57,32 @@ func (l *Look) sevenZipOf(f *file, data []byte) error {
 	return nil
 }
 
-// shut is why a folder is not unpacked.
-func (f *sevenFolder) shut() error {
+// checkSupported is why a folder is not unpacked.
+func (f *sevenZipFolder) checkSupported() error {
 	switch {
 	case f.encrypted:
 		return errEncrypted
-	case f.dictionary > maxDictionary:
-		return errDictionary
-	case f.method != "":
-		return closed("7z method " + f.method + " is not supported")
+	case f.dictSize > maxDictionary:
+		return errDictionaryTooLarge
+	case f.unknownMethod != "":
+		return unreadableError("7z method " + f.unknownMethod + " is not supported")
 	}
 	return nil
 }
 
-// seven looks at one file. more: others are unpacked from the same stream behind it.
-func (a *archive) seven(one *sevenzip.File, more bool) error {
-	r, err := one.Open()
+// inspectSevenZipMember looks at one file. more: others are unpacked from the same stream behind it.
+func (a *archive) inspectSevenZipMember(member *sevenzip.File, drain bool) error {
+	r, err := member.Open()
 	if err != nil {
-		return a.shut(one.Name, err)
+		return a.reportUnreadable(member.Name, err)
 	}
 	defer r.Close()
-	if err := a.member(one.Name, int64(min(one.UncompressedSize, 1<<62)), r); err != nil || !more {
+	if err := a.inspectMember(member.Name, int64(min(member.UncompressedSize, 1<<62)), r); err != nil || !drain {
 		return err
 	}
-	return onlyLimit(a.l.skip(r)) // else the next one says that the stream is damaged
+	return asLimitError(a.ins.discard(r)) // else the next one says that the stream is damaged
 }
 
-func (l *Look) tooMany() limit {
-	return limit(fmt.Sprintf("the message has more than %d files", l.limits.Files))
+func (ins *Inspector) fileCountError() limitError {
+	return limitError(fmt.Sprintf("the message has more than %d files", ins.limits.Files))
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// sevened is a 7z archive whose files are packed together, with a method that has these properties.
+// makeSevenZip is a 7z archive whose files are packed together, with a method that has these properties.
 // content is what they are when it has done its work.
-func sevened(method, props, content string, files ...packed) string {
+func makeSevenZip(method, props, content string, files ...testFile) string {
 	number := func(n int) string { // in its longest form
 		return "\xFF" + string(binary.LittleEndian.AppendUint64(nil, uint64(n)))
 	}
@@ -42,11 +42,11 @@ func sevened(method, props, content string, files ...packed) string {
 		"\x0C" + number(size) + "\x00" +
 		"\x08\x0D" + number(len(files)) + "\x09" + sizes + "\x00\x00" +
 		"\x05" + number(len(files)) + "\x11" + number(len(names)+1) + "\x00" + names + "\x00\x00"
-	return sevenWhole(content, head)
+	return wrapSevenZip(content, head)
 }
 
-// sevenWhole puts a header behind content, and before it where that stands.
-func sevenWhole(content, head string) string {
+// wrapSevenZip puts a header behind content, and before it where that stands.
+func wrapSevenZip(content, head string) string {
 	le := binary.LittleEndian
 	start := le.AppendUint64(nil, uint64(len(content)))
 	start = le.AppendUint64(start, uint64(len(head)))
@@ -54,8 +54,8 @@ func sevenWhole(content, head string) string {
 	return "7z\xBC\xAF\x27\x1C\x00\x04" + string(le.AppendUint32(nil, crc32.ChecksumIEEE(start))) + string(start) + content + head
 }
 
-// lzmaed is content as LZMA packs it, and its properties.
-func lzmaed(t testing.TB, content string) (props, packed string) {
+// compressLZMA is content as LZMA packs it, and its properties.
+func compressLZMA(t testing.TB, content string) (props, compressed string) {
 	t.Helper()
 	var out bytes.Buffer
 	w, err := lzma.WriterConfig{Size: int64(len(content)), SizeInHeader: true, DictCap: 1 << 16}.NewWriter(&out)
@@ -72,36 +72,36 @@ func lzmaed(t testing.TB, content string) (props, packed string) {
 }
 
 func TestAProgramInA7zArchiveIsFound(t *testing.T) {
-	files := []packed{{"photo.jpg", photo(30_000)}, {"setup.exe", exe}, {"b.jpg", photo(100)}}
-	all := files[0].content + files[1].content + files[2].content
-	finds(t, "a.7z", sevened("\x00", "", all, files...), "a.7z › setup.exe"+isProgram)
-	props, packed := lzmaed(t, all)
-	solid := sevened(sevenLZMA, props, packed, files...)
-	finds(t, "solid.7z", solid, "solid.7z › setup.exe"+isProgram)
-	finds(t, "solid.zip", solid, "solid.zip › setup.exe"+isProgram)
-	finds(t, "cut.7z", solid[:len(solid)-10], "cut.7z cannot be inspected: this 7z archive is damaged [unreadable-files]")
+	files := []testFile{{"photo.jpg", fakeJPEG(30_000)}, {"setup.exe", exe}, {"b.jpg", fakeJPEG(100)}}
+	data := files[0].content + files[1].content + files[2].content
+	wantFindings(t, "a.7z", makeSevenZip("\x00", "", data, files...), "a.7z › setup.exe"+programFinding)
+	props, compressed := compressLZMA(t, data)
+	solid := makeSevenZip(sevenZipLZMA, props, compressed, files...)
+	wantFindings(t, "solid.7z", solid, "solid.7z › setup.exe"+programFinding)
+	wantFindings(t, "solid.zip", solid, "solid.zip › setup.exe"+programFinding)
+	wantFindings(t, "cut.7z", solid[:len(solid)-10], "cut.7z cannot be inspected: this 7z archive is damaged [unreadable-files]")
 }
 
 func TestAnEncrypted7zArchiveIsNotTried(t *testing.T) {
 	// Trying a password would take until the end of the world: 2 to the power of 62 rounds.
-	locked := sevened(sevenAES, "\x3E", "secret", packed{"a.txt", "secre"}, packed{"setup.exe", "t"})
-	finds(t, "locked.7z", locked, "locked.7z › a.txt is encrypted [encrypted-files]", "locked.7z › setup.exe"+isProgram)
+	encrypted := makeSevenZip(sevenZipAES, "\x3E", "secret", testFile{"a.txt", "secre"}, testFile{"setup.exe", "t"})
+	wantFindings(t, "locked.7z", encrypted, "locked.7z › a.txt is encrypted [encrypted-files]", "locked.7z › setup.exe"+programFinding)
 }
 
-func Test7zBombsAreClosed(t *testing.T) {
+func Test7zBombsAreUnreadable(t *testing.T) {
 	tier.NoRace(t)
-	props, packedText := lzmaed(t, "text")
+	props, packedText := compressLZMA(t, "text")
 	huge := props[:1] + "\x00\x00\x00\x80"
-	bursts(t, "dictionary.7z", sevened(sevenLZMA, huge, packedText, packed{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
-	bursts(t, "dictionary2.7z", sevened(sevenLZMA2, "\x28", "\x00", packed{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
+	wantBombStopped(t, "dictionary.7z", makeSevenZip(sevenZipLZMA, huge, packedText, testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
+	wantBombStopped(t, "dictionary2.7z", makeSevenZip(sevenZipLZMA2, "\x28", "\x00", testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
 
 	zeros := strings.Repeat("\x00", 9<<20)
-	props, packedZeros := lzmaed(t, zeros)
-	bursts(t, "zeros.7z", sevened(sevenLZMA, props, packedZeros, packed{"a.txt", zeros}), burst)
+	props, packedZeros := compressLZMA(t, zeros)
+	wantBombStopped(t, "zeros.7z", makeSevenZip(sevenZipLZMA, props, packedZeros, testFile{"a.txt", zeros}), sizeLimitText)
 
 	// A header of a few bytes that speaks of four billion streams.
-	bursts(t, "streams.7z", sevenWhole("", "\x01\x04\x06\x00\xF0\xFF\xFF\xFF\xFF\x0A\x01"), "this 7z archive is damaged")
-	bursts(t, "files.7z", sevenWhole("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged")
+	wantBombStopped(t, "streams.7z", wrapSevenZip("", "\x01\x04\x06\x00\xF0\xFF\xFF\xFF\xFF\x0A\x01"), "this 7z archive is damaged")
+	wantBombStopped(t, "files.7z", wrapSevenZip("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged")
 }
 
 func FuzzSevenHeader(f *testing.F) {
@@ -112,10 +112,10 @@ func FuzzSevenHeader(f *testing.F) {
 		}
 		f.Add(data)
 	}
-	f.Add([]byte(sevened("\x00", "", "text", packed{"a.txt", "text"})))
+	f.Add([]byte(makeSevenZip("\x00", "", "text", testFile{"a.txt", "text"})))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		h, err := readSevenHeader(data)
-		if err == nil && (h.files > maxSevenCount || len(h.folders) > maxSevenCount) {
+		h, err := readSevenZipHeader(data)
+		if err == nil && (h.files > maxSevenZipCount || len(h.folders) > maxSevenZipCount) {
 			t.Errorf("%d files in %d folders", h.files, len(h.folders))
 		}
 	})

@@ -7,52 +7,52 @@ import (
 	"io"
 )
 
-// signedData is the type of what is signed, and may have its content with it (RFC 5652, 5.1).
-const signedData = "\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x07\x02"
+// oidSignedData is the type of what is signed, and may have its content with it (RFC 5652, 5.1).
+const oidSignedData = "\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x07\x02"
 
-// isSigned reports whether a file is one of S/MIME that is signed, such as smime.p7m.
-func isSigned(head []byte) bool {
-	return len(head) > 0 && head[0] == tagSequence && bytes.Contains(head[:min(len(head), 20)], []byte(signedData))
+// isSignedData reports whether a file is one of S/MIME that is signed, such as smime.p7m.
+func isSignedData(head []byte) bool {
+	return len(head) > 0 && head[0] == tagSequence && bytes.Contains(head[:min(len(head), 20)], []byte(oidSignedData))
 }
 
 // Tags of ASN.1 (X.690, 8).
 const (
-	tagEnd         = 0x00
-	tagOctets      = 0x04
-	tagManyOctets  = 0x24 // several pieces of one string
-	tagObject      = 0x06
-	tagSequence    = 0x30
-	tagFirstInside = 0xA0
+	tagEnd                    = 0x00
+	tagOctetString            = 0x04
+	tagConstructedOctetString = 0x24 // several pieces of one string
+	tagOID                    = 0x06
+	tagSequence               = 0x30
+	tagContext0               = 0xA0
 )
 
 // signedContent is the mail that somebody has signed; nil: it is elsewhere.
 func signedContent(r io.Reader) (io.Reader, error) {
-	b := &asn1{r: bufio.NewReader(r)}
+	b := &berReader{r: bufio.NewReader(r)}
 	// The sequences around it, its type, a version, names of digests, and the content's own type.
-	for _, step := range []struct{ into bool }{{true}, {false}, {true}, {true}, {false}, {false}, {true}, {false}} {
-		_, length, err := b.head()
-		if err == nil && !step.into {
+	for _, step := range []struct{ descend bool }{{true}, {false}, {true}, {true}, {false}, {false}, {true}, {false}} {
+		_, length, err := b.readHeader()
+		if err == nil && !step.descend {
 			err = b.skip(length, 0)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	tag, _, err := b.head()
-	if err != nil || tag != tagFirstInside {
+	tag, _, err := b.readHeader()
+	if err != nil || tag != tagContext0 {
 		return nil, err
 	}
 	return b, nil
 }
 
-// asn1 reads what is encoded as BER or DER, and as a reader the strings that follow.
-type asn1 struct {
-	r    *bufio.Reader
-	left int // bytes of this string
+// berReader reads what is encoded as BER or DER, and as a reader the strings that follow.
+type berReader struct {
+	r         *bufio.Reader
+	remaining int // bytes of this string
 }
 
-// head reads what stands before a value. length below 0: it has an end instead.
-func (b *asn1) head() (tag byte, length int, err error) {
+// readHeader reads what stands before a value. length below 0: it has an end instead.
+func (b *berReader) readHeader() (tag byte, length int, err error) {
 	if tag, err = b.r.ReadByte(); err != nil {
 		return 0, 0, err
 	}
@@ -76,13 +76,13 @@ func (b *asn1) head() (tag byte, length int, err error) {
 }
 
 // skip skips a value whose head was read.
-func (b *asn1) skip(length, depth int) error {
+func (b *berReader) skip(length, depth int) error {
 	if length >= 0 {
 		_, err := b.r.Discard(length)
 		return err
 	}
 	for depth < 20 {
-		tag, length, err := b.head()
+		tag, length, err := b.readHeader()
 		if err != nil || tag == tagEnd {
 			return err
 		}
@@ -93,19 +93,19 @@ func (b *asn1) skip(length, depth int) error {
 	return errors.New("ASN.1 values nested too deeply")
 }
 
-func (b *asn1) Read(p []byte) (int, error) {
-	for b.left == 0 {
-		tag, length, err := b.head()
+func (b *berReader) Read(p []byte) (int, error) {
+	for b.remaining == 0 {
+		tag, length, err := b.readHeader()
 		switch {
 		case err != nil:
 			return 0, err
-		case tag == tagOctets && length >= 0:
-			b.left = length
-		case tag != tagManyOctets && tag != tagEnd: // certificates
+		case tag == tagOctetString && length >= 0:
+			b.remaining = length
+		case tag != tagConstructedOctetString && tag != tagEnd: // certificates
 			return 0, io.EOF
 		}
 	}
-	n, err := b.r.Read(p[:min(len(p), b.left)])
-	b.left -= n
+	n, err := b.r.Read(p[:min(len(p), b.remaining)])
+	b.remaining -= n
 	return n, err
 }

@@ -10,26 +10,26 @@ import (
 // isTar reports whether a file begins with the header of a tar archive. Old ones have no mark there,
 // but all have a checksum: the sum of all bytes, as if itself were spaces.
 func isTar(f *file) bool {
-	const header, sum = 512, 148
-	if len(f.head) < header {
+	const headerSize, sumOffset = 512, 148
+	if len(f.head) < headerSize {
 		return false
 	}
-	told, err := strconv.ParseInt(strings.Trim(string(f.head[sum:sum+8]), " \x00"), 8, 64)
+	stored, err := strconv.ParseInt(strings.Trim(string(f.head[sumOffset:sumOffset+8]), " \x00"), 8, 64)
 	if err != nil {
 		return false
 	}
-	is := int64(8 * ' ')
-	for i, b := range f.head[:header] {
-		if i < sum || i >= sum+8 {
-			is += int64(b)
+	computed := int64(8 * ' ')
+	for i, b := range f.head[:headerSize] {
+		if i < sumOffset || i >= sumOffset+8 {
+			computed += int64(b)
 		}
 	}
-	return is == told
+	return computed == stored
 }
 
-// tar looks into a tar archive.
-func (l *Look) tar(f *file) error {
-	a := &archive{l: l, f: f}
+// inspectTar looks into a tar archive.
+func (ins *Inspector) inspectTar(f *file) error {
+	a := &archive{ins: ins, f: f}
 	r := tar.NewReader(f.r)
 	for {
 		h, err := r.Next()
@@ -37,7 +37,7 @@ func (l *Look) tar(f *file) error {
 			return nil
 		}
 		if err == io.ErrUnexpectedEOF {
-			return errCut
+			return errTruncated
 		}
 		if err != nil {
 			return err
@@ -46,7 +46,7 @@ func (l *Look) tar(f *file) error {
 		case tar.TypeLink, tar.TypeSymlink, tar.TypeChar, tar.TypeBlock, tar.TypeDir, tar.TypeFifo, tar.TypeXGlobalHeader:
 			continue
 		}
-		if err := a.member(plainName([]byte(h.Name)), h.Size, r); err != nil {
+		if err := a.inspectMember(decodeFileName([]byte(h.Name)), h.Size, r); err != nil {
 			return err
 		}
 	}

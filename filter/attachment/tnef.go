@@ -10,71 +10,71 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-func isTNEF(f *file) bool { return begins("\x78\x9F\x3E\x22")(f) }
+func isTNEF(f *file) bool { return hasMagic("\x78\x9F\x3E\x22")(f) }
 
 // What stands in a winmail.dat that matters here ([MS-OXTNEF] 2.1.3.4,
 // learn.microsoft.com/en-us/openspecs/exchange_server_protocols/ms-oxtnef).
 const (
-	tnefBegin      = 0x00069002 // of an attachment: attAttachRenddata
+	tnefRendData   = 0x00069002 // of an attachment: attAttachRenddata
 	tnefTitle      = 0x00018010
 	tnefData       = 0x0006800F
 	tnefProperties = 0x00069005 // attAttachment
-	tnefHead       = 1 + 4 + 4  // whose, which, and how long
+	tnefHeaderSize = 1 + 4 + 4  // whose, which, and how long
 )
 
-// tnefFile is an attachment.
-type tnefFile struct {
-	title   string
-	names   []string // better ones
-	display string   // what people see, which need not be a name
-	data    []byte
+// tnefAttachment is an attachment.
+type tnefAttachment struct {
+	title       string
+	names       []string // better ones
+	displayName string   // what people see, which need not be a name
+	data        []byte
 }
 
-// tnef looks into what Outlook packs attachments in. Gateways cut it off, and change it without a new
+// inspectTNEF looks into what Outlook packs attachments in. Gateways cut it off, and change it without a new
 // sum, so whatever is there counts.
-func (l *Look) tnef(f *file) error {
-	all, err := l.all(f)
+func (ins *Inspector) inspectTNEF(f *file) error {
+	data, err := ins.readAll(f)
 	if err != nil {
 		return err
 	}
-	if len(all) < 6 {
-		return errNothing
+	if len(data) < 6 {
+		return errNoParts
 	}
-	var file *tnefFile
-	for rest := all[6:]; len(rest) >= tnefHead; {
+	var att *tnefAttachment
+	for rest := data[6:]; len(rest) >= tnefHeaderSize; {
 		if rest[0] != 1 && rest[0] != 2 { // the message, or one of its attachments
-			if err := l.tnefFile(f, file); err != nil {
+			if err := ins.inspectTNEFAttachment(f, att); err != nil {
 				return err
 			}
-			return errNothing
+			return errNoParts
 		}
 		id, length := binary.LittleEndian.Uint32(rest[1:]), int(binary.LittleEndian.Uint32(rest[5:]))
-		rest = rest[tnefHead:]
+		rest = rest[tnefHeaderSize:]
 		value := rest[:min(length, len(rest))]
 		rest = rest[min(length+2, len(rest)):] // a sum stands behind it
-		if id == tnefBegin {
-			if err := l.tnefFile(f, file); err != nil {
+		if id == tnefRendData {
+			if err := ins.inspectTNEFAttachment(f, att); err != nil {
 				return err
 			}
-			file = nil
+			att = nil
 		}
-		if file == nil {
-			file = &tnefFile{}
+		if att == nil {
+			att = &tnefAttachment{}
 		}
 		switch id {
 		case tnefTitle:
-			file.title = plainText(value)
+			att.title = decodeCString(value)
 		case tnefData:
-			file.data = value
+			att.data = value
 		case tnefProperties:
-			file.properties(value)
+			att.parseProperties(value)
 		}
 	}
-	return l.tnefFile(f, file)
+	return ins.inspectTNEFAttachment(f, att)
 }
 
-// tnefFile looks at an attachment.
-func (l *Look) tnefFile(f *file, t *tnefFile) error {
+// inspectTNEFAttachment looks at an attachment.
+func (ins *Inspector) inspectTNEFAttachment(f *file, t *tnefAttachment) error {
 	if t == nil || len(t.data) == 0 {
 		return nil
 	}
@@ -82,17 +82,17 @@ func (l *Look) tnefFile(f *file, t *tnefFile) error {
 	if t.title != "" && !slices.Contains(names, t.title) {
 		names = append(names, t.title)
 	}
-	if len(names) == 0 && t.display != "" {
-		names = []string{t.display}
+	if len(names) == 0 && t.displayName != "" {
+		names = []string{t.displayName}
 	}
-	if len(names) == 0 && begins("\x78\x9F\x3E\x22")(&file{head: t.data}) {
+	if len(names) == 0 && hasMagic("\x78\x9F\x3E\x22")(&file{head: t.data}) {
 		names = []string{"an attached message"}
 	}
-	return l.attached(f, Attachment{Names: names}, int64(len(t.data)), l.inMemory(t.data))
+	return ins.inspectNestedAttachment(f, Attachment{Names: names}, int64(len(t.data)), ins.newMemReader(t.data))
 }
 
-// plainText is a text that ends with a zero.
-func plainText(b []byte) string {
+// decodeCString is a text that ends with a zero.
+func decodeCString(b []byte) string {
 	b, _, _ = bytes.Cut(b, []byte{0})
 	if utf8.Valid(b) {
 		return string(b)
@@ -112,60 +112,60 @@ const (
 	propertyData        = 0x3701
 )
 
-// properties reads a list of them ([MS-OXTNEF] 2.1.3.4 and 2.1.3.5): what they are, and values whose
+// parseProperties reads a list of them ([MS-OXTNEF] 2.1.3.4 and 2.1.3.5): what they are, and values whose
 // length is a multiple of four.
-func (t *tnefFile) properties(b []byte) {
-	r := &words32{b: b}
-	found := map[uint16]string{}
+func (t *tnefAttachment) parseProperties(b []byte) {
+	r := &uint32Reader{b: b}
+	strs := map[uint16]string{}
 	for count := r.next(); count > 0 && len(r.b) > 0; count-- {
 		head := r.next()
 		kind, id := uint16(head), uint16(head>>16)
 		if id >= 0x8000 { // it has a name
-			r.take(16)
+			r.readPadded(16)
 			if r.next() == 1 {
-				r.take(r.next())
+				r.readPadded(r.next())
 			} else {
 				r.next()
 			}
 		}
 		values := uint32(1)
-		many := kind&0x1000 != 0
+		multiValued := kind&0x1000 != 0
 		kind &^= 0x1000
-		size, fixed := sizeOf(kind)
+		size, fixed := mapiTypeSize(kind)
 		if !fixed && size == 0 {
 			return // of a kind that nobody knows, so the next cannot be found
 		}
-		if many || !fixed {
+		if multiValued || !fixed {
 			values = r.next()
 		}
 		for ; values > 0 && len(r.b) > 0; values-- {
 			if fixed {
-				r.take(size)
+				r.readPadded(size)
 				continue
 			}
-			value := r.take(r.next())
+			value := r.readPadded(r.next())
 			switch {
 			case id == propertyData && kind == 0x0D && len(value) > 16: // behind the id of its interface: a message, or an object
 				t.data = value[16:]
 			case id == propertyData && kind != 0x0D && len(t.data) == 0:
 				t.data = value
 			case kind == 0x1E:
-				found[id] = plainText(value)
+				strs[id] = decodeCString(value)
 			case kind == 0x1F:
-				found[id] = vba.Text16(value)
+				strs[id] = vba.DecodeUTF16(value)
 			}
 		}
 	}
 	for _, id := range []uint16{propertyLongName, propertyName} {
-		if name := found[id]; name != "" && !slices.Contains(t.names, name) {
+		if name := strs[id]; name != "" && !slices.Contains(t.names, name) {
 			t.names = append(t.names, name)
 		}
 	}
-	t.display = found[propertyDisplayName]
+	t.displayName = strs[propertyDisplayName]
 }
 
-// sizeOf is how long values of a kind are ([MS-OXCDATA] 2.11.1); not fixed: a length stands before them.
-func sizeOf(kind uint16) (size uint32, fixed bool) {
+// mapiTypeSize is how long values of a kind are ([MS-OXCDATA] 2.11.1); not fixed: a length stands before them.
+func mapiTypeSize(kind uint16) (size uint32, fixed bool) {
 	switch kind {
 	case 0x02, 0x03, 0x04, 0x0A, 0x0B: // short ones are filled up
 		return 4, true
@@ -179,23 +179,23 @@ func sizeOf(kind uint16) (size uint32, fixed bool) {
 	return 0, false
 }
 
-// words32 reads numbers of 32 bits, and what has a length. Behind its end all is zero.
-type words32 struct{ b []byte }
+// uint32Reader reads numbers of 32 bits, and what has a length. Behind its end all is zero.
+type uint32Reader struct{ b []byte }
 
-func (w *words32) next() uint32 {
-	if len(w.b) < 4 {
-		w.b = nil
+func (r *uint32Reader) next() uint32 {
+	if len(r.b) < 4 {
+		r.b = nil
 		return 0
 	}
-	n := binary.LittleEndian.Uint32(w.b)
-	w.b = w.b[4:]
+	n := binary.LittleEndian.Uint32(r.b)
+	r.b = r.b[4:]
 	return n
 }
 
-// take takes so many bytes, and what fills them up to a multiple of four.
-func (w *words32) take(length uint32) []byte {
-	n := min(int(length), len(w.b))
-	out := w.b[:n]
-	w.b = w.b[min((n+3)&^3, len(w.b)):]
+// readPadded takes so many bytes, and what fills them up to a multiple of four.
+func (r *uint32Reader) readPadded(length uint32) []byte {
+	n := min(int(length), len(r.b))
+	out := r.b[:n]
+	r.b = r.b[min((n+3)&^3, len(r.b)):]
 	return out
 }

@@ -12,141 +12,141 @@ import (
 // Nobody has published this format. What stands here is what the sources of libvisio
 // (VSDDocumentStructure.h, VSDInternalStream.cpp) and Apache POI (hdgf) tell, and the test documents.
 const (
-	visioTrailer = 0x24 // where the stream tells of the first block
-	visioPointer = 18   // bytes that tell of a block: its kind, a number, offset, length, and form
-	visioPieces  = 0x0D
-	visioPiece   = 0x1F
+	visioTrailerOffset = 0x24 // where the stream tells of the first block
+	visioPointerSize   = 18   // bytes that tell of a block: its kind, a number, offset, length, and form
+	visioOLEList       = 0x0D
+	visioOLEData       = 0x1F
 
-	maxVisioBlocks = 100_000
-	maxVisioDepth  = 20
-	maxVisioList   = 2 << 20  // bytes
-	maxVisioBlock  = 32 << 20 // of one with content
+	maxVisioBlocks    = 100_000
+	maxVisioDepth     = 20
+	maxVisioListSize  = 2 << 20  // bytes
+	maxVisioBlockSize = 32 << 20 // of one with content
 )
 
-// visio reads a drawing.
-type visio struct {
-	d    *document
-	r    *view
-	seen map[uint32]bool // lists, by their offsets
-	left int             // blocks
+// visioParser reads a drawing.
+type visioParser struct {
+	d          *oleDocument
+	r          *cfbReaderAt
+	seen       map[uint32]bool // lists, by their offsets
+	blocksLeft int             // blocks
 }
 
-// visio looks for the macros and objects of a drawing.
-func (d *document) visio(e *entry) error {
-	v := &visio{d: d, r: d.s.view(e), seen: map[uint32]bool{}, left: maxVisioBlocks}
-	first := make([]byte, visioPointer)
-	if n, _ := v.r.ReadAt(first, visioTrailer); n < len(first) {
-		return errSectors
+// inspectVisio looks for the macros and objects of a drawing.
+func (d *oleDocument) inspectVisio(e *cfbEntry) error {
+	v := &visioParser{d: d, r: d.cf.readerAt(e), seen: map[uint32]bool{}, blocksLeft: maxVisioBlocks}
+	first := make([]byte, visioPointerSize)
+	if n, _ := v.r.ReadAt(first, visioTrailerOffset); n < len(first) {
+		return errCorruptCFB
 	}
-	return v.list(first, 0)
+	return v.walkList(first, 0)
 }
 
-// block is what a pointer points to, unpacked, and where its content begins.
-func (v *visio) block(pointer []byte, most int) (content []byte, shift int, err error) {
-	offset, length, form := binary.LittleEndian.Uint32(pointer[8:]), binary.LittleEndian.Uint32(pointer[12:]), pointer[16]
-	r := &counted{v.d.l, io.NewSectionReader(v.r, int64(offset), min(int64(length), int64(most)+1))}
+// readBlock is what a pointer points to, unpacked, and where its content begins.
+func (v *visioParser) readBlock(pointer []byte, limit int) (content []byte, shift int, err error) {
+	offset, length, format := binary.LittleEndian.Uint32(pointer[8:]), binary.LittleEndian.Uint32(pointer[12:]), pointer[16]
+	r := &meteredReader{v.d.ins, io.NewSectionReader(v.r, int64(offset), min(int64(length), int64(limit)+1))}
 	if content, err = io.ReadAll(r); err != nil {
 		return nil, 0, err
 	}
-	if form&2 != 0 {
-		content, shift = unpackVisio(content, most), 4
-		v.d.l.bytes += int64(len(content))
+	if format&2 != 0 {
+		content, shift = decompressVisio(content, limit), 4
+		v.d.ins.bytes += int64(len(content))
 	}
-	if len(content) > most {
-		return nil, 0, exceeded("part of it is too large")
+	if len(content) > limit {
+		return nil, 0, fileLimitError("part of it is too large")
 	}
-	return content, shift, v.d.l.room()
+	return content, shift, v.d.ins.checkLimits()
 }
 
-// list goes through the blocks that one tells of.
-func (v *visio) list(pointer []byte, depth int) error {
+// walkList goes through the blocks that one tells of.
+func (v *visioParser) walkList(pointer []byte, depth int) error {
 	offset := binary.LittleEndian.Uint32(pointer[8:])
 	if v.seen[offset] {
 		return nil
 	}
 	if depth > maxVisioDepth {
-		return v.d.fails(exceeded("its parts are nested too deeply"))
+		return v.d.recordError(fileLimitError("its parts are nested too deeply"))
 	}
 	v.seen[offset] = true
-	b, shift, err := v.block(pointer, maxVisioList)
+	b, shift, err := v.readBlock(pointer, maxVisioListSize)
 	if err != nil || len(b) < shift+4 {
-		return v.d.fails(err)
+		return v.d.recordError(err)
 	}
-	at := int64(binary.LittleEndian.Uint32(b[shift:])) + int64(shift) - 4 // a size, a count, and a number stand before the pointers
-	if at < 0 || at+12 > int64(len(b)) {
+	off := int64(binary.LittleEndian.Uint32(b[shift:])) + int64(shift) - 4 // a size, a count, and a number stand before the pointers
+	if off < 0 || off+12 > int64(len(b)) {
 		return nil
 	}
-	count := binary.LittleEndian.Uint32(b[at+4:])
-	var pieces []byte
-	for b = b[at+12:]; count > 0 && len(b) >= visioPointer; count-- {
-		one := b[:visioPointer]
-		b = b[visioPointer:]
-		if v.left--; v.left < 0 {
-			return exceeded("it has too many parts")
+	count := binary.LittleEndian.Uint32(b[off+4:])
+	var oleData []byte
+	for b = b[off+12:]; count > 0 && len(b) >= visioPointerSize; count-- {
+		child := b[:visioPointerSize]
+		b = b[visioPointerSize:]
+		if v.blocksLeft--; v.blocksLeft < 0 {
+			return fileLimitError("it has too many parts")
 		}
-		kind, form := binary.LittleEndian.Uint32(one), one[16]
+		kind, format := binary.LittleEndian.Uint32(child), child[16]
 		switch {
-		case pointer[0] == visioPieces && kind == visioPiece:
-			var piece []byte
-			piece, _, err = v.block(one, maxVisioBlock-len(pieces))
-			pieces = append(pieces, piece[min(4, len(piece)):]...)
-		case form>>4 == 5:
-			err = v.list(one, depth+1)
-		case form>>4 >= 8:
-			err = v.page(one)
+		case pointer[0] == visioOLEList && kind == visioOLEData:
+			var chunk []byte
+			chunk, _, err = v.readBlock(child, maxVisioBlockSize-len(oleData))
+			oleData = append(oleData, chunk[min(4, len(chunk)):]...)
+		case format>>4 == 5:
+			err = v.walkList(child, depth+1)
+		case format>>4 >= 8:
+			err = v.inspectPage(child)
 		}
-		if err := v.d.fails(err); err != nil {
+		if err := v.d.recordError(err); err != nil {
 			return err
 		}
 	}
-	if len(pieces) == 0 {
+	if len(oleData) == 0 {
 		return nil
 	}
-	return v.d.fails(v.d.compound(pieces))
+	return v.d.recordError(v.d.inspectNestedOLE(oleData))
 }
 
-// page looks for the objects that stand among the shapes of a page, in one piece.
-func (v *visio) page(pointer []byte) error {
-	b, _, err := v.block(pointer, maxVisioBlock)
+// inspectPage looks for the objects that stand among the shapes of a page, in one piece.
+func (v *visioParser) inspectPage(pointer []byte) error {
+	b, _, err := v.readBlock(pointer, maxVisioBlockSize)
 	for err == nil {
-		i := bytes.Index(b, []byte(compoundHead))
+		i := bytes.Index(b, []byte(cfbSignature))
 		if i < 0 {
 			return nil
 		}
-		if err = v.d.fails(v.d.compound(b[i:])); err == nil {
-			err = v.d.l.room()
+		if err = v.d.recordError(v.d.inspectNestedOLE(b[i:])); err == nil {
+			err = v.d.ins.checkLimits()
 		}
-		b = b[i+len(compoundHead):]
+		b = b[i+len(cfbSignature):]
 	}
 	return err
 }
 
-// unpackVisio unpacks a block: a byte of flags, then eight items, each a byte or two that tell where
+// decompressVisio unpacks a block: a byte of flags, then eight items, each a byte or two that tell where
 // in the last 4096 bytes something stood, and how long it was. It stops behind so many bytes.
-func unpackVisio(packed []byte, most int) (out []byte) {
+func decompressVisio(compressed []byte, limit int) (out []byte) {
 	const window = 4096
-	for len(packed) > 0 && len(out) <= most {
-		flags := packed[0]
-		packed = packed[1:]
-		for bit := 0; bit < 8 && len(packed) > 0; bit++ {
+	for len(compressed) > 0 && len(out) <= limit {
+		flags := compressed[0]
+		compressed = compressed[1:]
+		for bit := 0; bit < 8 && len(compressed) > 0; bit++ {
 			if flags>>bit&1 != 0 {
-				out = append(out, packed[0])
-				packed = packed[1:]
+				out = append(out, compressed[0])
+				compressed = compressed[1:]
 				continue
 			}
-			if len(packed) < 2 {
+			if len(compressed) < 2 {
 				return out
 			}
-			from, length := int(packed[0])|int(packed[1]&0xF0)<<4, int(packed[1]&15)+3
-			packed = packed[2:]
-			back := (len(out) - from - 18) & (window - 1)
-			if back == 0 {
-				back = window
+			from, length := int(compressed[0])|int(compressed[1]&0xF0)<<4, int(compressed[1]&15)+3
+			compressed = compressed[2:]
+			distance := (len(out) - from - 18) & (window - 1)
+			if distance == 0 {
+				distance = window
 			}
 			for range length {
 				c := byte(0)
-				if back <= len(out) {
-					c = out[len(out)-back]
+				if distance <= len(out) {
+					c = out[len(out)-distance]
 				}
 				out = append(out, c)
 			}

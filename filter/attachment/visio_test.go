@@ -6,44 +6,44 @@ import (
 )
 
 func TestPackedBlocksOfDrawingsAreUnpacked(t *testing.T) {
-	for packed, want := range map[string]string{
+	for compressed, want := range map[string]string{
 		"\xFFabcdefgh\x01i": "abcdefghi",
 		"\x07abc\xEE\xF3":   "abcabcabc",          // 3 back, 6 long: it copies what it writes
 		"\x01a\x10\x00":     "a" + "\x00\x00\x00", // before the beginning stand zeros
 		"\x01a\xEE":         "a",                  // cut off
 		"\x01a\xEE\xFF":     strings.Repeat("a", 19),
 	} {
-		if got := unpackVisio([]byte(packed), 1000); string(got) != want {
-			t.Errorf("%q: %q, not %q", packed, got, want)
+		if got := decompressVisio([]byte(compressed), 1000); string(got) != want {
+			t.Errorf("%q: %q, not %q", compressed, got, want)
 		}
 	}
-	if got := unpackVisio([]byte("\x01a"+strings.Repeat("\x00"+strings.Repeat("\xEE\xFF", 8), 1000)), 1000); len(got) > 1000+8*18 {
+	if got := decompressVisio([]byte("\x01a"+strings.Repeat("\x00"+strings.Repeat("\xEE\xFF", 8), 1000)), 1000); len(got) > 1000+8*18 {
 		t.Errorf("%d bytes, and 1000 were asked for", len(got))
 	}
 }
 
-// aDrawing has one list of two pieces, in which a compound file stands.
-func aDrawing(content string, kind int) string {
+// makeVisio has one list of two pieces, in which a compound file stands.
+func makeVisio(content string, kind int) string {
 	pointer := func(kind, offset, length, form int) string {
 		return u32(kind) + u32(0) + u32(offset) + u32(length) + u16(form)
 	}
 	list := func(pointers ...string) string {
 		return u32(8) + u32(0) + u32(len(pointers)) + u32(0) + strings.Join(pointers, "")
 	}
-	const head = visioTrailer + visioPointer
+	const head = visioTrailerOffset + visioPointerSize
 	half := len(content) / 2
 	one, two := "\x00\x00\x00\x00"+content[:half], "\x00\x00\x00\x00"+content[half:]
-	pieces := list(pointer(visioPiece, head, len(one), 0x40), pointer(visioPiece, head+len(one), len(two), 0x40))
-	atPieces := head + len(content) + 8
-	top := list(pointer(kind, atPieces, len(pieces), 0x50))
-	return strings.Repeat("\x00", visioTrailer) + pointer(0x14, atPieces+len(pieces), len(top), 0x50) + one + two + pieces + top
+	oleList := list(pointer(visioOLEData, head, len(one), 0x40), pointer(visioOLEData, head+len(one), len(two), 0x40))
+	listOffset := head + len(content) + 8
+	top := list(pointer(kind, listOffset, len(oleList), 0x50))
+	return strings.Repeat("\x00", visioTrailerOffset) + pointer(0x14, listOffset+len(oleList), len(top), 0x50) + one + two + oleList + top
 }
 
 func TestMacrosOfDrawingsAreFound(t *testing.T) {
-	project := string(made{streams: aProject(map[string]string{"M": asModule("Attribute\nSub A()\nBeep\nEnd Sub")})}.bytes())
-	expect(t, "a.vsd", made{streams: map[string]string{"VisioDocument": aDrawing(project, visioPieces)}}.bytes(), "a.vsd has macros in 1 module [old-macros]")
-	expect(t, "a.vsd", made{streams: map[string]string{"VisioDocument": aDrawing(project, 0x17)}}.bytes())
-	document := string(read(t, "SimpleMacro.doc"))
-	expect(t, "a.vsd", made{streams: map[string]string{"VisioDocument": aDrawing(document, visioPieces)}}.bytes(),
+	project := string(cfbBuilder{streams: makeVBAProject(map[string]string{"M": compressVBA("Attribute\nSub A()\nBeep\nEnd Sub")})}.bytes())
+	wantUnordered(t, "a.vsd", cfbBuilder{streams: map[string]string{"VisioDocument": makeVisio(project, visioOLEList)}}.bytes(), "a.vsd has macros in 1 module [old-macros]")
+	wantUnordered(t, "a.vsd", cfbBuilder{streams: map[string]string{"VisioDocument": makeVisio(project, 0x17)}}.bytes())
+	document := string(readTestdata(t, "SimpleMacro.doc"))
+	wantUnordered(t, "a.vsd", cfbBuilder{streams: map[string]string{"VisioDocument": makeVisio(document, visioOLEList)}}.bytes(),
 		"a.vsd > an embedded Word document has macros in 1 module [old-macros]")
 }

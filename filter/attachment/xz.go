@@ -15,12 +15,12 @@ import (
 
 const xzMagic = "\xFD7zXZ\x00"
 
-var errXZ = errors.New("corrupt xz file")
+var errCorruptXZ = errors.New("corrupt xz file")
 
 // xzBlock is a piece that is unpacked by itself.
 type xzBlock struct {
-	packed     []byte
-	dictionary uint64
+	compressed []byte
+	dictSize   uint64
 	size       int64
 }
 
@@ -30,13 +30,13 @@ type xzReader struct {
 	r      io.Reader
 }
 
-func newXZ(data []byte) (*xzReader, error) {
+func newXZReader(data []byte) (*xzReader, error) {
 	x := &xzReader{}
 	for bytes.HasPrefix(data, []byte(xzMagic)) && len(data) > 12 {
-		sum := xzSum(data[7])
+		checkSize := xzCheckSize(data[7])
 		data = data[12:]
 		for len(data) > 0 && data[0] != 0 { // 0: the list of blocks
-			b, rest, err := readXZBlock(data, sum)
+			b, rest, err := readXZBlock(data, checkSize)
 			if err != nil {
 				return nil, err
 			}
@@ -55,8 +55,8 @@ func newXZ(data []byte) (*xzReader, error) {
 	return x, nil
 }
 
-// xzSum is how long the checksums are (2.1.1.2).
-func xzSum(kind byte) int {
+// xzCheckSize is how long the checksums are (2.1.1.2).
+func xzCheckSize(kind byte) int {
 	if kind &= 0xF; kind == 0 {
 		return 0
 	}
@@ -64,45 +64,45 @@ func xzSum(kind byte) int {
 }
 
 // readXZBlock reads where a block ends, without unpacking it.
-func readXZBlock(data []byte, sum int) (b xzBlock, rest []byte, err error) {
-	head := (int(data[0]) + 1) * 4
-	if head > len(data) {
-		return b, nil, errXZ
+func readXZBlock(data []byte, checkSize int) (b xzBlock, rest []byte, err error) {
+	headerLen := (int(data[0]) + 1) * 4
+	if headerLen > len(data) {
+		return b, nil, errCorruptXZ
 	}
-	s := &xzNumbers{data[2:head]}
+	r := &varintReader{data[2:headerLen]}
 	flags := data[1]
 	for _, bit := range []byte{0x40, 0x80} { // sizes, which the pieces tell as well
 		if flags&bit != 0 {
-			s.next()
+			r.next()
 		}
 	}
-	if flags&3 != 0 || s.next() != 0x21 || s.next() != 1 || len(s.rest) == 0 || s.rest[0] > 40 {
-		return b, nil, closed("it uses an unsupported xz filter")
+	if flags&3 != 0 || r.next() != 0x21 || r.next() != 1 || len(r.rest) == 0 || r.rest[0] > 40 {
+		return b, nil, unreadableError("it uses an unsupported xz filter")
 	}
-	b.dictionary = uint64(2|s.rest[0]&1) << (s.rest[0]/2 + 11)
-	b.packed = data[head:]
-	end, size := lzma2Size(b.packed)
+	b.dictSize = uint64(2|r.rest[0]&1) << (r.rest[0]/2 + 11)
+	b.compressed = data[headerLen:]
+	end, size := lzma2Size(b.compressed)
 	b.size = size
-	b.packed = b.packed[:end]
-	end = head + (end+3)/4*4 + sum
+	b.compressed = b.compressed[:end]
+	end = headerLen + (end+3)/4*4 + checkSize
 	return b, data[min(end, len(data)):], nil
 }
 
 // lzma2Size walks through the pieces of LZMA2: where they end, and how long they are unpacked.
 func lzma2Size(data []byte) (end int, size int64) {
 	for end < len(data) {
-		piece := data[end:]
-		control := piece[0]
+		chunk := data[end:]
+		control := chunk[0]
 		switch {
 		case control == 0:
 			return end + 1, size
-		case control < 0x80 && len(piece) >= 3: // not packed
-			n := int(binary.BigEndian.Uint16(piece[1:])) + 1
+		case control < 0x80 && len(chunk) >= 3: // not packed
+			n := int(binary.BigEndian.Uint16(chunk[1:])) + 1
 			size += int64(n)
 			end += 3 + n
-		case control >= 0x80 && len(piece) >= 6:
-			size += int64(control&0x1F)<<16 + int64(binary.BigEndian.Uint16(piece[1:])) + 1
-			end += 5 + int(binary.BigEndian.Uint16(piece[3:])) + 1
+		case control >= 0x80 && len(chunk) >= 6:
+			size += int64(control&0x1F)<<16 + int64(binary.BigEndian.Uint16(chunk[1:])) + 1
+			end += 5 + int(binary.BigEndian.Uint16(chunk[3:])) + 1
 			if control >= 0xC0 { // how it is packed changes
 				end++
 			}
@@ -113,12 +113,12 @@ func lzma2Size(data []byte) (end int, size int64) {
 	return len(data), size
 }
 
-// xzNumbers reads numbers of 7 bits a byte (1.2).
-type xzNumbers struct{ rest []byte }
+// varintReader reads numbers of 7 bits a byte (1.2).
+type varintReader struct{ rest []byte }
 
-func (s *xzNumbers) next() uint64 {
-	n, size := binary.Uvarint(s.rest)
-	s.rest = s.rest[max(size, 0):]
+func (r *varintReader) next() uint64 {
+	n, size := binary.Uvarint(r.rest)
+	r.rest = r.rest[max(size, 0):]
 	return n
 }
 
@@ -142,11 +142,11 @@ func (x *xzReader) Read(p []byte) (int, error) {
 		}
 		b := x.blocks[0]
 		x.blocks = x.blocks[1:]
-		needs := max(min(b.dictionary, uint64(b.size)), lzma.MinDictCap)
-		if needs > maxDictionary {
-			return 0, errDictionary
+		dictSize := max(min(b.dictSize, uint64(b.size)), lzma.MinDictCap)
+		if dictSize > maxDictionary {
+			return 0, errDictionaryTooLarge
 		}
-		r, err := lzma.Reader2Config{DictCap: int(needs)}.NewReader2(bytes.NewReader(b.packed))
+		r, err := lzma.Reader2Config{DictCap: int(dictSize)}.NewReader2(bytes.NewReader(b.compressed))
 		if err != nil {
 			return 0, err
 		}

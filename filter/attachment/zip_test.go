@@ -16,70 +16,70 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-const isProgram = " is a Windows program [windows-programs]"
+const programFinding = " is a Windows program [windows-programs]"
 
 func TestAProgramInAZIPFileIsFoundHoweverItIsSent(t *testing.T) {
-	z := zipped(t, packed{"photo.jpg", photo(9000)}, packed{"setup.exe", exe})
-	finds(t, "invoice.zip", z, "invoice.zip › setup.exe"+isProgram)
-	finds(t, "invoice.rar", z, "invoice.rar › setup.exe"+isProgram)
-	finds(t, "twice.zip", zipped(t, packed{"invoice.zip", z}), "twice.zip › invoice.zip › setup.exe"+isProgram)
-	finds(t, "up.zip", zipped(t, packed{"../../Start Menu/run.exe", exe}), "up.zip › ../../Start Menu/run.exe"+isProgram)
-	finds(t, "back.zip", zipped(t, packed{`folder\run.exe`, exe}), `back.zip › folder\run.exe`+isProgram)
-	finds(t, "front.zip", "From here on it is a ZIP file.\r\n"+z, "front.zip › setup.exe"+isProgram)
-	finds(t, "photo.zip", photo(5000)+z, "photo.zip › setup.exe"+isProgram)
-	finds(t, "behind.zip", z+"\r\n-- \r\nsent by a mail program", "behind.zip › setup.exe"+isProgram)
+	z := makeZip(t, testFile{"photo.jpg", fakeJPEG(9000)}, testFile{"setup.exe", exe})
+	wantFindings(t, "invoice.zip", z, "invoice.zip › setup.exe"+programFinding)
+	wantFindings(t, "invoice.rar", z, "invoice.rar › setup.exe"+programFinding)
+	wantFindings(t, "twice.zip", makeZip(t, testFile{"invoice.zip", z}), "twice.zip › invoice.zip › setup.exe"+programFinding)
+	wantFindings(t, "up.zip", makeZip(t, testFile{"../../Start Menu/run.exe", exe}), "up.zip › ../../Start Menu/run.exe"+programFinding)
+	wantFindings(t, "back.zip", makeZip(t, testFile{`folder\run.exe`, exe}), `back.zip › folder\run.exe`+programFinding)
+	wantFindings(t, "front.zip", "From here on it is a ZIP file.\r\n"+z, "front.zip › setup.exe"+programFinding)
+	wantFindings(t, "photo.zip", fakeJPEG(5000)+z, "photo.zip › setup.exe"+programFinding)
+	wantFindings(t, "behind.zip", z+"\r\n-- \r\nsent by a mail program", "behind.zip › setup.exe"+programFinding)
 
 	long := strings.Repeat("long", 10_000) + ".exe"
-	if found := lookAt("long.zip", []byte(zipped(t, packed{long, exe}))); len(found) != 1 || found[0].Class != WindowsProgram || len(found[0].Path[1]) > 100 {
-		t.Errorf("long name: %q", foundIn(found))
+	if findings := inspectBytes("long.zip", []byte(makeZip(t, testFile{long, exe}))); len(findings) != 1 || findings[0].Class != WindowsProgram || len(findings[0].Path[1]) > 100 {
+		t.Errorf("long name: %q", formatFindings(findings))
 	}
 }
 
-func TestHonestZIPFilesAreClean(t *testing.T) {
-	finds(t, "empty.zip", zipped(t))
-	finds(t, "folder.zip", zipped(t, packed{"empty/", ""}, packed{"nothing.txt", ""}))
-	finds(t, "photos.zip", zipped(t, packed{"a.jpg", photo(90_000)}, packed{"b.jpg", photo(100)}))
-	finds(t, "page.zip", "<html>This file is no longer there.</html>")
+func TestBenignZIPFilesAreClean(t *testing.T) {
+	wantFindings(t, "empty.zip", makeZip(t))
+	wantFindings(t, "folder.zip", makeZip(t, testFile{"empty/", ""}, testFile{"nothing.txt", ""}))
+	wantFindings(t, "photos.zip", makeZip(t, testFile{"a.jpg", fakeJPEG(90_000)}, testFile{"b.jpg", fakeJPEG(100)}))
+	wantFindings(t, "page.zip", "<html>This file is no longer there.</html>")
 }
 
 // A ZIP file has two lists of its files. Mail scanners have read one, and customers' programs the other.
 func TestAFileThatOnlyOneListOfAZIPFileNamesIsFound(t *testing.T) {
-	clean, dirty := zipMade(zipFile{name: "a.txt", content: "text"}), zipMade(zipFile{name: "setup.exe", content: exe})
-	finds(t, "headers.zip", dirty.locals+clean.whole(), "headers.zip › setup.exe"+isProgram)
+	clean, dirty := makeRawZip(zipFile{name: "a.txt", content: "text"}), makeRawZip(zipFile{name: "setup.exe", content: exe})
+	wantFindings(t, "headers.zip", dirty.locals+clean.assemble(), "headers.zip › setup.exe"+programFinding)
 
-	both := zipMade(zipFile{name: "a.txt", local: "setup.exe", content: exe})
-	if got := classes(lookAt("names.zip", []byte(both.whole()))); !containsAll(got, WindowsProgram) {
+	both := makeRawZip(zipFile{name: "a.txt", localName: "setup.exe", content: exe})
+	if got := findingClasses(inspectBytes("names.zip", []byte(both.assemble()))); !containsAll(got, WindowsProgram) {
 		t.Errorf("names differ: %v", got)
 	}
-	other := zipMade(zipFile{name: "setup.exe", local: "a.txt", content: exe})
-	if got := classes(lookAt("names.zip", []byte(other.whole()))); !containsAll(got, WindowsProgram) {
+	other := makeRawZip(zipFile{name: "setup.exe", localName: "a.txt", content: exe})
+	if got := findingClasses(inspectBytes("names.zip", []byte(other.assemble()))); !containsAll(got, WindowsProgram) {
 		t.Errorf("names differ: %v", got)
 	}
 	// A second directory, which some take: its comment ends with the first.
-	second := clean.whole() + dirty.whole()
-	finds(t, "second.zip", second, "second.zip › setup.exe"+isProgram)
+	second := clean.assemble() + dirty.assemble()
+	wantFindings(t, "second.zip", second, "second.zip › setup.exe"+programFinding)
 }
 
 func TestADamagedZIPFileIsReadAsFarAsItGoes(t *testing.T) {
-	z := zipped(t, packed{"setup.exe", exe}, packed{"photo.jpg", photo(100_000)}, packed{"last.jpg", photo(100_000)})
-	finds(t, "cut.zip", z[:len(z)/3], "cut.zip › setup.exe"+isProgram)
-	finds(t, "directory.zip", z[:len(z)-60], "directory.zip › setup.exe"+isProgram)
+	z := makeZip(t, testFile{"setup.exe", exe}, testFile{"photo.jpg", fakeJPEG(100_000)}, testFile{"last.jpg", fakeJPEG(100_000)})
+	wantFindings(t, "cut.zip", z[:len(z)/3], "cut.zip › setup.exe"+programFinding)
+	wantFindings(t, "directory.zip", z[:len(z)-60], "directory.zip › setup.exe"+programFinding)
 
-	stored := zipMade(zipFile{name: "a.dat", content: photo(1000)[20:]}).whole()
-	finds(t, "stored.zip", stored[:500], "stored.zip › a.dat cannot be inspected: it is truncated [unreadable-files]")
+	stored := makeRawZip(zipFile{name: "a.dat", content: fakeJPEG(1000)[20:]}).assemble()
+	wantFindings(t, "stored.zip", stored[:500], "stored.zip › a.dat cannot be inspected: it is truncated [unreadable-files]")
 
-	inner := zipped(t, packed{"a.jpg", photo(100_000)}, packed{"b.zip", photo(2000)})
-	z = zipped(t, packed{"photo.jpg", photo(100_000)}, packed{"inner.zip", inner})
-	finds(t, "outer.zip", z[:len(z)-50_000], "outer.zip › inner.zip cannot be inspected: it is truncated [unreadable-files]")
+	inner := makeZip(t, testFile{"a.jpg", fakeJPEG(100_000)}, testFile{"b.zip", fakeJPEG(2000)})
+	z = makeZip(t, testFile{"photo.jpg", fakeJPEG(100_000)}, testFile{"inner.zip", inner})
+	wantFindings(t, "outer.zip", z[:len(z)-50_000], "outer.zip › inner.zip cannot be inspected: it is truncated [unreadable-files]")
 }
 
 func TestAnEncryptedZIPFileSaysSoOnceAndItsNamesCount(t *testing.T) {
-	locked := func(name string) zipFile { return zipFile{name: name, content: "\x01\x02\x03 secret", flags: 1} }
-	z := zipMade(locked("a.txt"), locked("b.txt"), locked("setup.exe"), zipFile{name: "open.scr", content: exe})
-	finds(t, "locked.zip", z.whole(),
+	encrypted := func(name string) zipFile { return zipFile{name: name, content: "\x01\x02\x03 secret", flags: 1} }
+	z := makeRawZip(encrypted("a.txt"), encrypted("b.txt"), encrypted("setup.exe"), zipFile{name: "open.scr", content: exe})
+	wantFindings(t, "locked.zip", z.assemble(),
 		"locked.zip › a.txt is encrypted [encrypted-files]",
-		"locked.zip › setup.exe"+isProgram,
-		"locked.zip › open.scr"+isProgram)
+		"locked.zip › setup.exe"+programFinding,
+		"locked.zip › open.scr"+programFinding)
 }
 
 func TestWhateverMethodAZIPFileUses(t *testing.T) {
@@ -90,97 +90,97 @@ func TestWhateverMethodAZIPFileUses(t *testing.T) {
 	}
 	_, _ = io.WriteString(w, exe)
 	_ = w.Close()
-	var l bytes.Buffer
-	lw, err := lzma.WriterConfig{Size: int64(len(exe)), SizeInHeader: true}.NewWriter(&l)
+	var lzmaBuf bytes.Buffer
+	lw, err := lzma.WriterConfig{Size: int64(len(exe)), SizeInHeader: true}.NewWriter(&lzmaBuf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, _ = io.WriteString(lw, exe)
 	_ = lw.Close()
-	asLZMA := "\x10\x02\x05\x00" + l.String()[:5] + l.String()[13:]
+	asLZMA := "\x10\x02\x05\x00" + lzmaBuf.String()[:5] + lzmaBuf.String()[13:]
 
 	for _, c := range []struct {
 		method  uint16
 		content string
 		want    string
 	}{
-		{0, exe, isProgram},
-		{14, asLZMA, isProgram},
-		{95, x.String(), isProgram},
+		{0, exe, programFinding},
+		{14, asLZMA, programFinding},
+		{95, x.String(), programFinding},
 		{9, "\x01", " cannot be inspected: its compression (Deflate64) is not supported [unreadable-files]"},
 		{93, "\x01", " cannot be inspected: its compression (Zstandard) is not supported [unreadable-files]"},
 		{77, "\x01", " cannot be inspected: its compression (method 77) is not supported [unreadable-files]"},
 	} {
 		name := "a.dat"
 		want := "m.zip › a.dat" + c.want
-		if c.want == isProgram {
+		if c.want == programFinding {
 			name, want = "a.exe", "m.zip › a.exe"+c.want
 		}
-		finds(t, "m.zip", zipMade(zipFile{name: name, content: c.content, method: c.method, size: len(exe)}).whole(), want)
+		wantFindings(t, "m.zip", makeRawZip(zipFile{name: name, content: c.content, method: c.method, size: len(exe)}).assemble(), want)
 	}
 }
 
-func TestNamesInZIPFilesAreReadInTheirOwnLetters(t *testing.T) {
-	finds(t, "dos.zip", zipMade(zipFile{name: "gr\x81\xE1e.exe", content: exe}).whole(), "dos.zip › grüße.exe"+isProgram)
-	finds(t, "utf.zip", zipMade(zipFile{name: "grüße.exe", content: exe}).whole(), "utf.zip › grüße.exe"+isProgram)
-	finds(t, "nul.zip", zipMade(zipFile{name: "setup.exe\x00.txt", content: exe}).whole(), "nul.zip › setup.exe"+isProgram)
+func TestZIPNameCharsetsAreDecoded(t *testing.T) {
+	wantFindings(t, "dos.zip", makeRawZip(zipFile{name: "gr\x81\xE1e.exe", content: exe}).assemble(), "dos.zip › grüße.exe"+programFinding)
+	wantFindings(t, "utf.zip", makeRawZip(zipFile{name: "grüße.exe", content: exe}).assemble(), "utf.zip › grüße.exe"+programFinding)
+	wantFindings(t, "nul.zip", makeRawZip(zipFile{name: "setup.exe\x00.txt", content: exe}).assemble(), "nul.zip › setup.exe"+programFinding)
 }
 
 // People put a ZIP file into another one, which does not get shorter by that.
 func TestAZIPFileInAZIPFileIsNotCopied(t *testing.T) {
-	inner := zipMade(zipFile{name: "photo.jpg", content: photo(100) + strings.Repeat("photo", 8<<20)}, zipFile{name: "setup.exe", content: exe}).whole()
-	finds(t, "outer.zip", zipMade(zipFile{name: "inner.zip", content: inner}).whole(), "outer.zip › inner.zip › setup.exe"+isProgram)
+	inner := makeRawZip(zipFile{name: "photo.jpg", content: fakeJPEG(100) + strings.Repeat("photo", 8<<20)}, zipFile{name: "setup.exe", content: exe}).assemble()
+	wantFindings(t, "outer.zip", makeRawZip(zipFile{name: "inner.zip", content: inner}).assemble(), "outer.zip › inner.zip › setup.exe"+programFinding)
 }
 
-func TestPartsOfAZIPFileInSeveralFilesAreClosed(t *testing.T) {
-	z := "PK\x07\x08" + zipMade(zipFile{name: "photo.jpg", content: photo(50_000)}).locals
-	finds(t, "holiday.z01", z[:30_000], "holiday.z01 cannot be inspected: it is part of a split ZIP archive [unreadable-files]")
-	finds(t, "holiday.z02", photo(5000)[100:], "holiday.z02 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
-	finds(t, "holiday.7z.002", photo(5000)[100:], "holiday.7z.002 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
+func TestSplitZIPIsUnreadable(t *testing.T) {
+	z := "PK\x07\x08" + makeRawZip(zipFile{name: "photo.jpg", content: fakeJPEG(50_000)}).locals
+	wantFindings(t, "holiday.z01", z[:30_000], "holiday.z01 cannot be inspected: it is part of a split ZIP archive [unreadable-files]")
+	wantFindings(t, "holiday.z02", fakeJPEG(5000)[100:], "holiday.z02 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
+	wantFindings(t, "holiday.7z.002", fakeJPEG(5000)[100:], "holiday.7z.002 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
 }
 
-func TestZIPBombsAreClosed(t *testing.T) {
+func TestZIPBombsAreUnreadable(t *testing.T) {
 	tier.NoRace(t)
 	zeros := strings.Repeat("\x00", 2<<20)
-	flat := zipped(t, packed{"zeros", zeros})
-	var many []packed
+	flat := makeZip(t, testFile{"zeros", zeros})
+	var many []testFile
 	for i := range 17 {
-		many = append(many, packed{fmt.Sprint(i, ".zip"), flat})
+		many = append(many, testFile{fmt.Sprint(i, ".zip"), flat})
 	}
-	bursts(t, "42.zip", zipped(t, many...), burst)
+	wantBombStopped(t, "42.zip", makeZip(t, many...), sizeLimitText)
 
-	lie := zipMade(zipFile{name: "a.txt", content: deflated(t, 10<<20), method: 8, size: 1000})
-	bursts(t, "lie.zip", lie.whole(), burst)
+	understated := makeRawZip(zipFile{name: "a.txt", content: deflateZeros(t, 10<<20), method: 8, size: 1000})
+	wantBombStopped(t, "lie.zip", understated.assemble(), sizeLimitText)
 
-	gz := gzipped(t, strings.Repeat("\x00", 10<<20))
+	gz := makeGzip(t, strings.Repeat("\x00", 10<<20))
 	inside := zipFile{name: "lie.gz", content: gz[:len(gz)-4] + "\x01\x00\x00\x00"}
-	bursts(t, "gz.zip", zipMade(inside).whole(), burst)
+	wantBombStopped(t, "gz.zip", makeRawZip(inside).assemble(), sizeLimitText)
 
 	// All members of the directory have the same content.
-	same := zipMade(zipFile{name: "a", content: deflated(t, 1<<20), method: 8, size: 1 << 20})
+	same := makeRawZip(zipFile{name: "a", content: deflateZeros(t, 1<<20), method: 8, size: 1 << 20})
 	same.directory = strings.Repeat(same.directory, 40)
 	same.files = 40
-	bursts(t, "overlap.zip", same.whole(), burst)
+	wantBombStopped(t, "overlap.zip", same.assemble(), sizeLimitText)
 
 	deep := "text"
 	for i := range 20 {
-		deep = zipped(t, packed{fmt.Sprint(i, ".zip"), deep})
+		deep = makeZip(t, testFile{fmt.Sprint(i, ".zip"), deep})
 	}
-	bursts(t, "deep.zip", deep, "files are nested more than 10 levels deep")
+	wantBombStopped(t, "deep.zip", deep, "files are nested more than 10 levels deep")
 
-	full := zipMade(zipFile{name: "a", content: ""})
+	full := makeRawZip(zipFile{name: "a", content: ""})
 	full.directory, full.files = strings.Repeat(full.directory, 100_000), 100_000
-	bursts(t, "many.zip", full.whole(), "the message has more than 10000 files")
+	wantBombStopped(t, "many.zip", full.assemble(), "the message has more than 10000 files")
 }
 
 // zipFile is one that a test puts into a ZIP file, as nobody else would.
 type zipFile struct {
-	name    string
-	local   string // name in its own header; empty: the same
-	content string // packed
-	method  uint16
-	flags   uint16
-	size    int // unpacked; 0: as packed
+	name      string
+	localName string // name in its own header; empty: the same
+	content   string // packed
+	method    uint16
+	flags     uint16
+	size      int // unpacked; 0: as packed
 }
 
 // zipParts are the pieces of a ZIP file.
@@ -189,34 +189,34 @@ type zipParts struct {
 	files             int
 }
 
-func zipMade(files ...zipFile) (out zipParts) {
+func makeRawZip(files ...zipFile) (out zipParts) {
 	le := binary.LittleEndian
 	for _, f := range files {
-		if f.local == "" {
-			f.local = f.name
+		if f.localName == "" {
+			f.localName = f.name
 		}
 		if f.size == 0 {
 			f.size = len(f.content)
 		}
-		same := le.AppendUint16(nil, 20)
-		same = le.AppendUint16(same, f.flags)
-		same = le.AppendUint16(same, f.method)
-		same = le.AppendUint32(same, 0)
-		same = le.AppendUint32(same, crc32.ChecksumIEEE([]byte(f.content)))
-		same = le.AppendUint32(same, uint32(len(f.content)))
-		same = le.AppendUint32(same, uint32(f.size))
-		name := func(s string) []byte { return le.AppendUint16(bytes.Clone(same), uint16(len(s))) }
+		common := le.AppendUint16(nil, 20)
+		common = le.AppendUint16(common, f.flags)
+		common = le.AppendUint16(common, f.method)
+		common = le.AppendUint32(common, 0)
+		common = le.AppendUint32(common, crc32.ChecksumIEEE([]byte(f.content)))
+		common = le.AppendUint32(common, uint32(len(f.content)))
+		common = le.AppendUint32(common, uint32(f.size))
+		name := func(s string) []byte { return le.AppendUint16(bytes.Clone(common), uint16(len(s))) }
 		entry := append(name(f.name), make([]byte, 12)...)
 		entry = le.AppendUint32(entry, uint32(len(out.locals)))
 		out.directory += "PK\x01\x02\x14\x00" + string(entry) + f.name
-		out.locals += "PK\x03\x04" + string(name(f.local)) + "\x00\x00" + f.local + f.content
+		out.locals += "PK\x03\x04" + string(name(f.localName)) + "\x00\x00" + f.localName + f.content
 		out.files++
 	}
 	return out
 }
 
-// whole is the ZIP file.
-func (z zipParts) whole() string {
+// assemble is the ZIP file.
+func (z zipParts) assemble() string {
 	le := binary.LittleEndian
 	end := le.AppendUint16([]byte("PK\x05\x06\x00\x00\x00\x00"), uint16(z.files))
 	end = le.AppendUint16(end, uint16(z.files))
@@ -225,14 +225,14 @@ func (z zipParts) whole() string {
 	return z.locals + z.directory + string(end) + "\x00\x00"
 }
 
-// deflated are so many zeros.
-func deflated(t testing.TB, size int64) string {
+// deflateZeros are so many zeros.
+func deflateZeros(t testing.TB, size int64) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
-	add, err := w.Create("a")
+	fw, err := w.Create("a")
 	if err == nil {
-		_, err = io.CopyN(add, zeros{}, size)
+		_, err = io.CopyN(fw, zeroReader{}, size)
 	}
 	if err == nil {
 		err = w.Close()
@@ -255,9 +255,9 @@ func deflated(t testing.TB, size int64) string {
 	return string(content)
 }
 
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
+func (zeroReader) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
 func containsAll(got []Class, want ...Class) bool {
 	for _, w := range want {
@@ -269,9 +269,9 @@ func containsAll(got []Class, want ...Class) bool {
 }
 
 func FuzzZIP(f *testing.F) {
-	a, b := zipFile{name: "a.txt", content: "text"}, zipFile{name: "b.txt", local: "b.exe", content: "more"}
-	f.Add([]byte(zipMade(a, b).whole()))
-	f.Add([]byte(zipMade(a, b).locals + zipMade(b).whole()))
-	f.Add([]byte(zipped(f, packed{"a.txt", "text"}, packed{"b.zip", zipped(f, packed{"c.txt", "text"})})))
-	f.Fuzz(func(t *testing.T, data []byte) { opensAnything(t, "a.zip", data, (*Look).zip) })
+	a, b := zipFile{name: "a.txt", content: "text"}, zipFile{name: "b.txt", localName: "b.exe", content: "more"}
+	f.Add([]byte(makeRawZip(a, b).assemble()))
+	f.Add([]byte(makeRawZip(a, b).locals + makeRawZip(b).assemble()))
+	f.Add([]byte(makeZip(f, testFile{"a.txt", "text"}, testFile{"b.zip", makeZip(f, testFile{"c.txt", "text"})})))
+	f.Fuzz(func(t *testing.T, data []byte) { inspectFuzzInput(t, "a.zip", data, (*Inspector).inspectZip) })
 }

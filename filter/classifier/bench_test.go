@@ -7,54 +7,54 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// BenchmarkJudge tells what a message costs; mimeparse.Summarize is not in it.
-func BenchmarkJudge(b *testing.B) {
+// BenchmarkClassify tells what a message costs; mimeparse.Summarize is not in it.
+func BenchmarkClassify(b *testing.B) {
 	prose := strings.Repeat("We could meet on Monday, if you have the drawings ready; otherwise Peter sends them to the workshop, "+
 		"and I call you about the price of the second machine. ", 100)
 	for _, c := range []struct {
 		name  string
 		bytes int
 	}{{"4KiB", 4 << 10}, {"16KiB", 16 << 10}} {
-		v := look(b, "From: Anna <anna@example.net>\nTo: Karl <karl@example.com>\nSubject: The second machine\n\n"+prose[:min(c.bytes, len(prose))])
-		b.Run(c.name, func(b *testing.B) { judge(b, v, nil) })
+		msg := summarize(b, "From: Anna <anna@example.net>\nTo: Karl <karl@example.com>\nSubject: The second machine\n\n"+prose[:min(c.bytes, len(prose))])
+		b.Run(c.name, func(b *testing.B) { benchClassify(b, msg, nil) })
 		b.Run(c.name+"/taught", func(b *testing.B) {
-			m := memory{}
-			m.teach(v, 1, 1)
-			judge(b, v, m)
+			m := memStore{}
+			m.train(msg, 1, 1)
+			benchClassify(b, msg, m)
 		})
 	}
-	var all []*mimeparse.Summary
-	for _, s := range samples(b, "check.tar.gz") {
-		all = append(all, look(b, s.text))
+	var msgs []*mimeparse.Summary
+	for _, s := range loadSamples(b, "check.tar.gz") {
+		msgs = append(msgs, summarize(b, s.text))
 	}
 	b.Run("judged", func(b *testing.B) {
 		b.ReportAllocs()
 		for i := 0; b.Loop(); i++ {
-			Judge(all[i%len(all)], nil)
+			Classify(msgs[i%len(msgs)], nil)
 		}
 	})
 }
 
-func judge(b *testing.B, v *mimeparse.Summary, t Taught) {
+func benchClassify(b *testing.B, msg *mimeparse.Summary, store TokenStore) {
 	b.ReportAllocs()
 	for b.Loop() {
-		Judge(v, t)
+		Classify(msg, store)
 	}
 }
 
-// FuzzJudge holds that nothing breaks the classifier, and that it says the same each time.
-func FuzzJudge(f *testing.F) {
+// FuzzClassify holds that nothing breaks the classifier, and that it says the same each time.
+func FuzzClassify(f *testing.F) {
 	f.Add("From: a@b\nSubject: =?utf-8?q?=C3?= [x] Re: 100%\n\nhttp://1.2.3.4/%41 v1agra $5 £6 \xe2\x80\x99 \xc3\x84 日本 a@b !!!")
 	f.Add("Content-Type: text/html\n\n<a href='http://a.example/x'>http://b.example</a><form action=x><img src=y>")
 	f.Add("Reply-To: <@>\nMessage-ID: >\n\n>\n|\n____________________\n--------------------listinfo")
 	f.Fuzz(func(t *testing.T, text string) {
-		v := look(t, text)
-		m := memory{}
-		m.teach(v, 1, 0)
-		if len(Lesson(v)) > MaxMarks {
-			t.Fatalf("a lesson of %d marks", len(Lesson(v)))
+		msg := summarize(t, text)
+		m := memStore{}
+		m.train(msg, 1, 0)
+		if len(Tokens(msg)) > MaxTokens {
+			t.Fatalf("a lesson of %d marks", len(Tokens(msg)))
 		}
-		a, b := Judge(v, m), Judge(v, m)
+		a, b := Classify(msg, m), Classify(msg, m)
 		if a.Score != b.Score || a.Score != a.Score {
 			t.Fatalf("judged %v, then %v", a, b)
 		}

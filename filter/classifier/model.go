@@ -9,38 +9,38 @@ import (
 // ./filter/classifier/train FILE…` makes it. base.md tells of what.
 //
 //go:embed base.model
-var base string
+var baseModel string
 
 // Model is what was learned of many messages: a weight for each shape, and a table of words.
 //
 // The file has 2 bytes for each shape and 4 for each slot of the table, the least significant
 // first: 8 bits are the weight, 24 are of the hash and tell words apart that share a slot.
-type Model struct{ table, shapes string }
+type Model struct{ table, traits string }
 
 const (
-	slots    = 1 << 16
-	unit     = 1.0 / 256 // of all weights
-	fileSize = 2*Shapes + 4*slots
+	tableSlots = 1 << 16
+	weightUnit = 1.0 / 256 // of all weights
+	fileSize   = 2*NumTraits + 4*tableSlots
 )
 
 // Base returns the model that is built in.
-func Base() Model { return Open(base) }
+func Base() Model { return ParseModel(baseModel) }
 
-// Open reads a model. One of another size is of another version, and knows nothing.
-func Open(file string) Model {
+// ParseModel reads a model. One of another size is of another version, and knows nothing.
+func ParseModel(file string) Model {
 	if len(file) != fileSize {
 		file = string(make([]byte, fileSize))
 	}
-	return Model{shapes: file[:2*Shapes], table: file[2*Shapes:]}
+	return Model{traits: file[:2*NumTraits], table: file[2*NumTraits:]}
 }
 
-func (m Model) shape(s shape) int {
-	return int(int16(uint16(m.shapes[2*s]) | uint16(m.shapes[2*s+1])<<8))
+func (m Model) traitWeight(t trait) int {
+	return int(int16(uint16(m.traits[2*t]) | uint16(m.traits[2*t+1])<<8))
 }
 
-// find returns the weight of a word and its slot, and 0 for one that nobody knows.
-func (m Model) find(h uint64) (weight, slot int) {
-	for i := int(h % slots); ; i = (i + 1) % slots {
+// lookup returns the weight of a word and its slot, and 0 for one that nobody knows.
+func (m Model) lookup(h uint64) (weight, slot int) {
+	for i := int(h % tableSlots); ; i = (i + 1) % tableSlots {
 		e := m.table[4*i : 4*i+4]
 		entry := uint32(e[0]) | uint32(e[1])<<8 | uint32(e[2])<<16 | uint32(e[3])<<24
 		if entry == 0 {
@@ -58,15 +58,15 @@ type Weight struct {
 	Value   float64
 }
 
-// NewModel writes a model. Features with the least to say are left out if there are too many;
+// EncodeModel writes a model. Features with the least to say are left out if there are too many;
 // the order decides between equals.
-func NewModel(weights []Weight) string {
+func EncodeModel(weights []Weight) string {
 	file := make([]byte, fileSize)
-	table := file[2*Shapes:]
-	free := slots * 3 / 4
+	table := file[2*NumTraits:]
+	free := tableSlots * 3 / 4
 	for _, w := range weights {
-		value := math.Round(w.Value / unit)
-		if w.Feature < Shapes {
+		value := math.Round(w.Value / weightUnit)
+		if w.Feature < NumTraits {
 			v := uint16(int16(max(-math.MaxInt16, min(value, math.MaxInt16))))
 			file[2*w.Feature], file[2*w.Feature+1] = byte(v), byte(v>>8)
 			continue
@@ -75,13 +75,13 @@ func NewModel(weights []Weight) string {
 		if v == 0 || free == 0 {
 			continue
 		}
-		i := w.Feature % slots
+		i := w.Feature % tableSlots
 		for table[4*i] != 0 {
-			i = (i + 1) % slots
+			i = (i + 1) % tableSlots
 		}
 		free--
-		print := w.Feature >> 40
-		table[4*i], table[4*i+1], table[4*i+2], table[4*i+3] = byte(v), byte(print), byte(print>>8), byte(print>>16)
+		fingerprint := w.Feature >> 40
+		table[4*i], table[4*i+1], table[4*i+2], table[4*i+3] = byte(v), byte(fingerprint), byte(fingerprint>>8), byte(fingerprint>>16)
 	}
 	return string(file)
 }

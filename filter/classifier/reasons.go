@@ -7,8 +7,8 @@ import (
 
 // How many reasons are told of each kind.
 const (
-	topWords  = 4
-	topShapes = 3
+	maxWordReasons  = 4
+	maxTraitReasons = 3
 )
 
 // reason is a word or shape and what it says.
@@ -17,21 +17,21 @@ type reason struct {
 	text   string
 }
 
-// top keeps the strongest reasons for either side.
-type top struct {
-	words  [2][topWords]reason
-	shapes [2][topShapes]reason
+// topReasons keeps the strongest reasons for either side.
+type topReasons struct {
+	words  [2][maxWordReasons]reason
+	traits [2][maxTraitReasons]reason
 }
 
-func side(weight int) int {
+func classIndex(weight int) int {
 	if weight > 0 {
 		return 1
 	}
 	return 0
 }
 
-func (t *top) word(weight int, text string) {
-	list := t.words[side(weight)][:]
+func (t *topReasons) addWord(weight int, text string) {
+	list := t.words[classIndex(weight)][:]
 	if len(text) <= 4 || len(text) >= 40 || max(weight, -weight) <= list[len(list)-1].weight {
 		return
 	}
@@ -40,15 +40,15 @@ func (t *top) word(weight int, text string) {
 			return
 		}
 	}
-	insert(list, reason{max(weight, -weight), text})
+	insertReason(list, reason{max(weight, -weight), text})
 }
 
-func (t *top) shape(weight int, text string) {
-	insert(t.shapes[side(weight)][:], reason{max(weight, -weight), text})
+func (t *topReasons) addTrait(weight int, text string) {
+	insertReason(t.traits[classIndex(weight)][:], reason{max(weight, -weight), text})
 }
 
-// insert puts a reason where it belongs in a list, the strongest first.
-func insert(list []reason, r reason) {
+// insertReason puts a reason where it belongs in a list, the strongest first.
+func insertReason(list []reason, r reason) {
 	for i := range list {
 		if list[i].weight < r.weight {
 			list[i], r = r, list[i]
@@ -57,20 +57,20 @@ func insert(list []reason, r reason) {
 }
 
 // reasons tells why: what was taught first, then words, then shapes.
-func (r *reader) reasons(unwanted bool, alike, rest float64) []string {
-	reasons := make([]string, 0, 3+topShapes)
-	kind, to := "wanted", 0
-	if unwanted {
-		kind, to, alike, rest = "unwanted", 1, -alike, -rest
+func (e *extractor) reasons(spam bool, similarity, tokenScore float64) []string {
+	reasons := make([]string, 0, 3+maxTraitReasons)
+	label, class := "wanted", 0
+	if spam {
+		label, class, similarity, tokenScore = "unwanted", 1, -similarity, -tokenScore
 	}
-	if alike < -0.2 {
-		reasons = append(reasons, "similar to a message trained as "+kind)
+	if similarity < -0.2 {
+		reasons = append(reasons, "similar to a message trained as "+label)
 	}
-	if rest < -0.2 {
-		reasons = append(reasons, "words, sender or subject match mail trained as "+kind)
+	if tokenScore < -0.2 {
+		reasons = append(reasons, "words, sender or subject match mail trained as "+label)
 	}
 	var b strings.Builder
-	for _, w := range r.top.words[to] {
+	for _, w := range e.top.words[class] {
 		if w.weight == 0 {
 			break
 		}
@@ -82,7 +82,7 @@ func (r *reader) reasons(unwanted bool, alike, rest float64) []string {
 	if b.Len() > 0 {
 		reasons = append(reasons, "words: "+b.String())
 	}
-	for _, s := range r.top.shapes[to] {
+	for _, s := range e.top.traits[class] {
 		if s.weight > 0 {
 			reasons = append(reasons, s.text)
 		}

@@ -13,12 +13,12 @@ func TestTheMeasuredDocumentsAreClean(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	for name, content := range map[string]string{"invoice.pdf": invoicePDF(chance), "invoice.docx": invoiceDocx(chance), "hours.xlsx": workbook(chance)} {
 		a := attachment.Attachment{Names: []string{name}}
-		found, open := attachment.Glance(a, []byte(content[:attachment.Head]))
+		found, open := attachment.Classify(a, []byte(content[:attachment.HeadSize]))
 		if !open {
 			t.Errorf("%s was not inspected", name)
 		}
-		l := attachment.Begin(attachment.Usual())
-		l.Open(a, int64(len(content)), bytes.NewReader([]byte(content)))
+		l := attachment.NewInspector(attachment.DefaultLimits())
+		l.Inspect(a, int64(len(content)), bytes.NewReader([]byte(content)))
 		if found = append(found, l.Findings()...); len(found) > 0 {
 			t.Errorf("%s: %+v", name, found)
 		}

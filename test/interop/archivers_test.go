@@ -29,10 +29,10 @@ var archivers = []struct {
 	{"7zip", "stored.7z", "7zz a -bd -m0=Copy stored.7z letters", attachment.WindowsRenamed},
 	{"7zip", "each.7z", "7zz a -bd -ms=off each.7z letters", attachment.WindowsRenamed},
 	{"7zip", "usual.zip", "7zz a -bd -tzip usual.zip letters", attachment.WindowsRenamed},
-	{"7zip", "deflate64.zip", "7zz a -bd -tzip -mm=Deflate64 deflate64.zip letters", attachment.Closed},
+	{"7zip", "deflate64.zip", "7zz a -bd -tzip -mm=Deflate64 deflate64.zip letters", attachment.Unreadable},
 	{"7zip", "bzip2.zip", "7zz a -bd -tzip -mm=BZip2 bzip2.zip letters", attachment.WindowsRenamed},
 	{"7zip", "lzma.zip", "7zz a -bd -tzip -mm=LZMA lzma.zip letters", attachment.WindowsRenamed},
-	{"7zip", "ppmd.zip", "7zz a -bd -tzip -mm=PPMd ppmd.zip letters", attachment.Closed},
+	{"7zip", "ppmd.zip", "7zz a -bd -tzip -mm=PPMd ppmd.zip letters", attachment.Unreadable},
 	{"zip", "zip.zip", "zip -qr zip.zip letters", attachment.WindowsRenamed},
 	{"zip", "piped.zip", "zip -qr - letters >piped.zip", attachment.WindowsRenamed}, // sizes stand behind the files
 	{"zip", "joined.exe.zip", "zip -qr inner.zip letters && cat letters/readme.txt inner.zip >joined.exe.zip && zip -qA joined.exe.zip", attachment.WindowsRenamed},

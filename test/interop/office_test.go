@@ -237,12 +237,12 @@ func hasProject(content []byte) bool {
 // lookedAt is all that is found in one attachment.
 func lookedAt(name string, content []byte) []attachment.Finding {
 	a := attachment.Attachment{Names: []string{name}}
-	found, open := attachment.Glance(a, content[:min(len(content), attachment.Head)])
+	found, open := attachment.Classify(a, content[:min(len(content), attachment.HeadSize)])
 	if !open {
 		return found
 	}
-	l := attachment.Begin(attachment.Usual())
-	l.Open(a, int64(len(content)), bytes.NewReader(content))
+	l := attachment.NewInspector(attachment.DefaultLimits())
+	l.Inspect(a, int64(len(content)), bytes.NewReader(content))
 	return append(found, l.Findings()...)
 }
 

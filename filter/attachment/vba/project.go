@@ -29,10 +29,10 @@ const (
 	recordNameUnicode   = 0x0047
 )
 
-var errDir = errors.New("corrupt module list")
+var errCorruptDir = errors.New("corrupt module list")
 
-// Modules reads the unpacked dir stream of a project. With an error it gives those before the damage.
-func Modules(dir []byte) (out []Module, err error) {
+// ParseModules reads the unpacked dir stream of a project. With an error it gives those before the damage.
+func ParseModules(dir []byte) (out []Module, err error) {
 	var m Module
 	for len(dir) >= 6 {
 		id, size := binary.LittleEndian.Uint16(dir), int64(binary.LittleEndian.Uint32(dir[2:]))
@@ -43,7 +43,7 @@ func Modules(dir []byte) (out []Module, err error) {
 			size = 6 // and says 4
 		}
 		if size > int64(len(dir)-6) {
-			return out, errDir
+			return out, errCorruptDir
 		}
 		content := dir[6 : 6+size]
 		dir = dir[6+size:]
@@ -51,29 +51,29 @@ func Modules(dir []byte) (out []Module, err error) {
 		case recordName:
 			m.Name = string(content)
 		case recordNameUnicode:
-			m.Name = Text16(content)
+			m.Name = DecodeUTF16(content)
 		case recordStream:
 			m.Stream = string(content)
 		case recordStreamUnicode:
-			m.Stream = Text16(content)
+			m.Stream = DecodeUTF16(content)
 		case recordOffset:
 			if size != 4 {
-				return out, errDir
+				return out, errCorruptDir
 			}
 			m.Offset = int(binary.LittleEndian.Uint32(content))
 		case recordModuleEnd:
 			if len(out) == maxModules {
-				return out, errDir
+				return out, errCorruptDir
 			}
 			out = append(out, m)
 			m = Module{}
 		}
 	}
-	return out, errDir
+	return out, errCorruptDir
 }
 
-// Text16 is text in UTF-16, up to its end or the first zero.
-func Text16(b []byte) string {
+// DecodeUTF16 is text in UTF-16, up to its end or the first zero.
+func DecodeUTF16(b []byte) string {
 	units := make([]uint16, 0, len(b)/2)
 	for ; len(b) >= 2; b = b[2:] {
 		u := binary.LittleEndian.Uint16(b)
@@ -85,31 +85,31 @@ func Text16(b []byte) string {
 	return string(utf16.Decode(units))
 }
 
-// Source is the source of a module in its stream. Where the offset is wrong, it is searched for.
-func Source(stream []byte, offset, most int) ([]byte, error) {
+// ExtractSource is the source of a module in its stream. Where the offset is wrong, it is searched for.
+func ExtractSource(stream []byte, offset, limit int) ([]byte, error) {
 	if offset >= 0 && offset < len(stream) {
-		if text, err := Unpack(stream[offset:], most); err == nil && len(text) > 0 {
+		if text, err := Decompress(stream[offset:], limit); err == nil && len(text) > 0 {
 			return text, nil
 		}
 	}
-	at := Find(stream)
-	if at < 0 {
+	off := FindSource(stream)
+	if off < 0 {
 		return nil, ErrDamaged
 	}
-	return Unpack(stream[at:], most)
+	return Decompress(stream[off:], limit)
 }
 
-// Find is where packed source begins in a stream of which nobody tells; below 0: nowhere. All source
+// FindSource is where packed source begins in a stream of which nobody tells; below 0: nowhere. All source
 // begins with the word Attribute, of which the packed form has eight letters in a row.
-func Find(stream []byte) int {
+func FindSource(stream []byte) int {
 	from := 0
 	for {
 		i := bytes.Index(stream[from:], []byte("\x00Attribut"))
 		if i < 0 {
 			return -1
 		}
-		if at := from + i - 3; at >= 0 && stream[at] == 1 {
-			return at
+		if off := from + i - 3; off >= 0 && stream[off] == 1 {
+			return off
 		}
 		from += i + 1
 	}

@@ -10,23 +10,23 @@ import (
 )
 
 func TestPackedTextIsUnpacked(t *testing.T) {
-	for packed, want := range map[string]string{
+	for compressed, want := range map[string]string{
 		"012FB000236161616263646582660070616768696A013808616B6C00306D6E6F700671027004107273747576107778797A003C": "#aaabcdefaaaaghijaaaaaklaaamnopqaaaaaaaaaaaarstuvwxyzaaa",
 		"0127B000417474726962757400652056425F4E616D0065203D202261220D800A61626364656606F0000D0A":                 "Attribute VB_Name = \"a\"\r\nabcdefAttribute\r\n",
 		"01023061626300000000": "abc", // not packed, with zeros behind it
 	} {
-		b, err := hex.DecodeString(packed)
+		b, err := hex.DecodeString(compressed)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := Unpack(b, 1<<20); err != nil || string(got) != want {
+		if got, err := Decompress(b, 1<<20); err != nil || string(got) != want {
 			t.Errorf("%q, %v; not %q", got, err, want)
 		}
 	}
 }
 
 func TestDamagedTextIsReadUpToTheDamage(t *testing.T) {
-	for name, c := range map[string]struct{ packed, want string }{
+	for name, c := range map[string]struct{ compressed, want string }{
 		"nothing":                     {"", ""},
 		"another beginning":           {"\x02\x02\xB0\x00ab", ""},
 		"no chunk":                    {"\x01\x02\x10\x00ab", ""},
@@ -35,7 +35,7 @@ func TestDamagedTextIsReadUpToTheDamage(t *testing.T) {
 		"half a reference":            {"\x01\x03\xB0\x02a\x00", "a"},
 		"a chunk with more than 4096": {"\x01\x06\xB0\x06a\xFF\x0F\xFF\x0F", strings.Repeat("a", chunkSize)},
 	} {
-		if got, err := Unpack([]byte(c.packed), 1<<20); !errors.Is(err, ErrDamaged) || string(got) != c.want {
+		if got, err := Decompress([]byte(c.compressed), 1<<20); !errors.Is(err, ErrDamaged) || string(got) != c.want {
 			t.Errorf("%s: %d bytes, %v", name, len(got), err)
 		}
 	}
@@ -43,28 +43,28 @@ func TestDamagedTextIsReadUpToTheDamage(t *testing.T) {
 
 func TestTextThatExpandsWithoutEndIsCutOff(t *testing.T) {
 	chunk := "\x03\xB0\x02a\xFC\x0F" // one byte, and a reference that repeats it 4095 times
-	got, err := Unpack([]byte("\x01"+strings.Repeat(chunk, 100_000)), 1<<20)
+	got, err := Decompress([]byte("\x01"+strings.Repeat(chunk, 100_000)), 1<<20)
 	if !errors.Is(err, ErrTooLong) || len(got) != 1<<20 {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
 
-// field is a record of a dir stream.
-func field(id uint16, content string) string {
+// dirRecord is a record of a dir stream.
+func dirRecord(id uint16, content string) string {
 	b := binary.LittleEndian.AppendUint16(nil, id)
 	return string(binary.LittleEndian.AppendUint32(b, uint32(len(content)))) + content
 }
 
 func TestModulesAreListedInAnyOrderOfTheirRecords(t *testing.T) {
 	version := "\x09\x00\x04\x00\x00\x00" + "\x01\x00\x00\x00\x02\x00" // says 4, and has 6
-	list := field(3, "\xE4\x04") + version +
-		field(recordName, "M?") + field(recordNameUnicode, "M\x00\x16\x04") + field(recordStream, "S1") + field(0x7777, "new") + field(recordOffset, "\x10\x00\x00\x00") + field(recordModuleEnd, "") +
-		field(recordOffset, "\x20\x00\x00\x00") + field(recordStreamUnicode, "S\x002\x00") + field(recordName, "Two") + field(recordModuleEnd, "")
+	list := dirRecord(3, "\xE4\x04") + version +
+		dirRecord(recordName, "M?") + dirRecord(recordNameUnicode, "M\x00\x16\x04") + dirRecord(recordStream, "S1") + dirRecord(0x7777, "new") + dirRecord(recordOffset, "\x10\x00\x00\x00") + dirRecord(recordModuleEnd, "") +
+		dirRecord(recordOffset, "\x20\x00\x00\x00") + dirRecord(recordStreamUnicode, "S\x002\x00") + dirRecord(recordName, "Two") + dirRecord(recordModuleEnd, "")
 	want := []Module{{"M\u0416", "S1", 16}, {"Two", "S2", 32}}
-	if got, err := Modules([]byte(list + field(recordEnd, ""))); err != nil || !slices.Equal(got, want) {
+	if got, err := ParseModules([]byte(list + dirRecord(recordEnd, ""))); err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, %v", got, err)
 	}
-	if got, err := Modules([]byte(list + "\x10")); err == nil || !slices.Equal(got, want) {
+	if got, err := ParseModules([]byte(list + "\x10")); err == nil || !slices.Equal(got, want) {
 		t.Errorf("without an end: %v, %v", got, err)
 	}
 }
@@ -99,13 +99,13 @@ func FuzzModule(f *testing.F) {
 	}
 	f.Add([]byte("Sub A() _\n: x = \"b\"\"\" ' c"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		const most = 1 << 16
-		text, err := Source(b, 0, most)
-		if len(text) > most || err == nil && len(text) == 0 && Find(b) >= 0 {
+		const limit = 1 << 16
+		text, err := ExtractSource(b, 0, limit)
+		if len(text) > limit || err == nil && len(text) == 0 && FindSource(b) >= 0 {
 			t.Errorf("%d bytes, %v", len(text), err)
 		}
-		list, _ := Modules(text)
-		more, _ := Modules(b)
+		list, _ := ParseModules(text)
+		more, _ := ParseModules(b)
 		if len(list)+len(more) > len(text)+len(b) {
 			t.Error("modules from nowhere")
 		}

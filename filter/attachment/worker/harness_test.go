@@ -27,20 +27,20 @@ import (
 // TestMain is a cell, too, where a pool has started this program again.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == host.WorkerFlag {
-		os.Exit(beCell())
+		os.Exit(runWorker())
 	}
 	goleak.VerifyTestMain(m)
 }
 
-func beCell() int {
+func runWorker() int {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
-	server, before := os.Getppid(), ways()
-	refused := sandbox.ConfineWorker(4 * HardMemory) // the race detector needs several times what the program does
-	limits := attachment.Usual()
+	server, before := os.Getppid(), allowedOperations()
+	refused := sandbox.ConfineWorker(4 * HardMemoryLimit) // the race detector needs several times what the program does
+	limits := attachment.DefaultLimits()
 	limits.Time /= 10
-	err := serve(Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.CPUTime, Alone: func() bool { return os.Getppid() != server }}, limits,
-		func(l *attachment.Look, a attachment.Attachment, size int64, r io.Reader) {
-			behave(l, a, size, r, before)
+	err := serve(Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != server }}, limits,
+		func(ins *attachment.Inspector, a attachment.Attachment, size int64, r io.Reader) {
+			faultyInspect(ins, a, size, r, before)
 		})
 	if err != nil {
 		return 1
@@ -48,8 +48,8 @@ func beCell() int {
 	return 0
 }
 
-// behave is what libraries do with files of these names.
-func behave(l *attachment.Look, a attachment.Attachment, size int64, r io.Reader, before []string) {
+// faultyInspect is what libraries do with files of these names.
+func faultyInspect(ins *attachment.Inspector, a attachment.Attachment, size int64, r io.Reader, before []string) {
 	switch a.Names[0] {
 	case "crash.zip":
 		io.ReadFull(r, make([]byte, 1000))
@@ -60,21 +60,21 @@ func behave(l *attachment.Look, a attachment.Attachment, size int64, r io.Reader
 			_ = i
 		}
 	case "huge.zip":
-		for all := make([]byte, maxMemory+1); ; runtime.KeepAlive(all) {
+		for buf := make([]byte, maxMemory+1); ; runtime.KeepAlive(buf) {
 			time.Sleep(time.Millisecond)
 		}
 	case "bomb.zip":
 		_ = bytes.Repeat([]byte{1}, 4<<30)
 	case "ways out.zip":
-		if left := ways(); len(before) != 4 || len(left) > 0 {
+		if left := allowedOperations(); len(before) != 4 || len(left) > 0 {
 			panic("before: " + strings.Join(before, ", ") + "; now: " + strings.Join(left, ", "))
 		}
 	}
-	l.Open(a, size, r)
+	ins.Inspect(a, size, r)
 }
 
-// ways gives what this process can still do beside reading and writing what is open.
-func ways() (out []string) {
+// allowedOperations gives what this process can still do beside reading and writing what is open.
+func allowedOperations() (out []string) {
 	if f, err := os.Open("/dev/null"); err == nil {
 		out = append(out, "open a file")
 		f.Close()
@@ -92,35 +92,35 @@ func ways() (out []string) {
 	return out
 }
 
-// world is a pool with real processes.
-type world struct {
+// fixture is a pool with real processes.
+type fixture struct {
 	*Pool
 	t   testing.TB
 	log *bytes.Buffer
 	reg *metric.Registry
 }
 
-func newWorld(t testing.TB, most int) *world {
-	w := &world{t: t, log: &bytes.Buffer{}, reg: metric.New()}
-	w.Pool = New(host.System().StartWorker, most).Tell(slog.New(slog.NewTextHandler(w.log, nil)), w.reg)
-	t.Cleanup(w.Close)
-	return w
+func newFixture(t testing.TB, size int) *fixture {
+	fx := &fixture{t: t, log: &bytes.Buffer{}, reg: metric.New()}
+	fx.Pool = New(host.System().StartWorker, size).Instrument(slog.New(slog.NewTextHandler(fx.log, nil)), fx.reg)
+	t.Cleanup(fx.Close)
+	return fx
 }
 
-// damaged is what package attachment finds in a ZIP file that is none.
-func damaged(name string) File {
-	return file(name, "PK\x03\x04 and then something else")
+// damagedZip is what package attachment finds in a ZIP file that is none.
+func damagedZip(name string) File {
+	return newFile(name, "PK\x03\x04 and then something else")
 }
 
-func file(name, content string) File {
+func newFile(name, content string) File {
 	return File{Attachment: attachment.Attachment{Names: []string{name}, Type: "application/zip"}, Size: int64(len(content)), Content: strings.NewReader(content)}
 }
 
-// looks gives what is found in files of these names, each as "name: what".
-func (w *world) looks(ctx context.Context, names ...string) ([]string, error) {
-	report, err := w.Look(ctx, func(look func(File) error) error {
+// inspectFiles gives what is found in files of these names, each as "name: what".
+func (fx *fixture) inspectFiles(ctx context.Context, names ...string) ([]string, error) {
+	report, err := fx.Inspect(ctx, func(inspect func(File) error) error {
 		for _, name := range names {
-			if err := look(damaged(name)); err != nil {
+			if err := inspect(damagedZip(name)); err != nil {
 				return err
 			}
 		}
@@ -128,15 +128,15 @@ func (w *world) looks(ctx context.Context, names ...string) ([]string, error) {
 	})
 	var out []string
 	for _, f := range report.Findings {
-		out = append(out, strings.Join(f.Path, "/")+": "+f.What)
+		out = append(out, strings.Join(f.Path, "/")+": "+f.Description)
 	}
 	return out, err
 }
 
-func (w *world) wants(names []string, want ...string) {
-	w.t.Helper()
-	got, err := w.looks(context.Background(), names...)
+func (fx *fixture) wantFindings(names []string, want ...string) {
+	fx.t.Helper()
+	got, err := fx.inspectFiles(context.Background(), names...)
 	if err != nil || !slices.Equal(got, want) {
-		w.t.Errorf("found %q, %v\nwant  %q\nlog: %s", got, err, want, w.log)
+		fx.t.Errorf("found %q, %v\nwant  %q\nlog: %s", got, err, want, fx.log)
 	}
 }

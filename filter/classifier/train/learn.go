@@ -65,10 +65,10 @@ func learn(all []*message) []classifier.Weight {
 	learned := make([]classifier.Weight, len(known))
 	for i, id := range known {
 		learned[i] = classifier.Weight{Feature: id, Value: weights[i]}
-		if id < classifier.Shapes {
+		if id < classifier.NumTraits {
 			learned[i].Value *= shapeSize
 		}
-		if id == classifier.Always {
+		if id == classifier.BiasFeature {
 			learned[i].Value -= limit
 		}
 	}
@@ -98,7 +98,7 @@ func frequencies(examples []example, known []uint64, weights []float64) {
 	}
 	one := 2 * cost
 	for i, w := range uses {
-		if known[i] >= classifier.Shapes {
+		if known[i] >= classifier.NumTraits {
 			rate := (w.unwanted + one) / (all.unwanted + 2*one) * (all.wanted + 2*one) / (w.wanted + one)
 			weights[i] += float64(naive * math.Log(rate))
 		}
@@ -151,7 +151,7 @@ func vocabulary(all []*message) []uint64 {
 		for i+n < len(uses) && uses[i+n].feature == uses[i].feature {
 			n++
 		}
-		if n >= fewOrigin || uses[i].feature < classifier.Shapes {
+		if n >= fewOrigin || uses[i].feature < classifier.NumTraits {
 			known = append(known, uses[i].feature)
 		}
 	}
@@ -170,7 +170,7 @@ func examplesOf(all []*message, known []uint64) []example {
 		for _, f := range m.learned {
 			if at, ok := slices.BinarySearch(known, f); ok {
 				e.at = append(e.at, int32(at))
-				if f < classifier.Shapes {
+				if f < classifier.NumTraits {
 					shapes++ // they stand first
 				}
 			}

@@ -34,7 +34,7 @@ func main() {
 	case *show > 0:
 		showStrongest(all, *show)
 	default:
-		if err := os.WriteFile(*out, []byte(classifier.NewModel(learn(all))), 0o644); err != nil {
+		if err := os.WriteFile(*out, []byte(classifier.EncodeModel(learn(all))), 0o644); err != nil {
 			fail(err)
 		}
 		fmt.Printf("%s: trained on %d messages\n", *out, len(all))

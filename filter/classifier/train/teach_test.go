@@ -21,7 +21,7 @@ func TestTheBaseIsWhatThisCommandMakes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if classifier.NewModel(learn(all)) != string(want) {
+	if classifier.EncodeModel(learn(all)) != string(want) {
 		t.Error("base.model is of another version; run go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz")
 	}
 }

@@ -53,14 +53,14 @@ func crossValidate(all []*message, parts int, apart bool) {
 	}
 }
 
-// score is what classifier.Judge says, without the rounding of a written model.
+// score is what classifier.Classify says, without the rounding of a written model.
 func score(weights []classifier.Weight, features []uint64) float64 {
 	shapes, sum, known := 0.0, 0.0, 0
 	for _, f := range features {
 		i, ok := slices.BinarySearchFunc(weights, f, func(w classifier.Weight, f uint64) int { return cmp.Compare(w.Feature, f) })
 		switch {
 		case !ok:
-		case f < classifier.Shapes:
+		case f < classifier.NumTraits:
 			shapes += weights[i].Value
 		default:
 			sum += weights[i].Value

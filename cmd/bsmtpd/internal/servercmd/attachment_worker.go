@@ -19,8 +19,8 @@ func IsAttachmentWorker(args []string) bool { return len(args) == 2 && args[1] =
 func RunAttachmentWorker() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	server := os.Getppid()
-	refused := sandbox.ConfineWorker(worker.HardMemory)
-	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.CPUTime, Alone: func() bool { return os.Getppid() != server }})
+	refused := sandbox.ConfineWorker(worker.HardMemoryLimit)
+	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != server }})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

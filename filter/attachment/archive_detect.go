@@ -1,0 +1,219 @@
+package attachment
+
+import (
+	"bytes"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ulikunitz/xz/lzma"
+)
+
+// isOtherArchive recognises what hardly anybody sends. Archives of these kinds are Closed if there
+// is no reader for them here.
+func isOtherArchive(f *file) bool {
+	return hasMagic("MSCF\x00\x00\x00\x00", arMagic)(f) || isLZMA(f) || unsupportedFormat(f.head) != ""
+}
+
+// inspectOtherArchive looks into one of them.
+func (ins *Inspector) inspectOtherArchive(f *file) error {
+	switch {
+	case hasMagic("MSCF")(f):
+		f.typ = &fileType{name: "CAB archive"}
+		return ins.inspectCab(f)
+	case hasMagic(arMagic)(f):
+		return ins.inspectAr(f)
+	case isLZMA(f):
+		r, err := lzma.ReaderConfig{DictCap: maxDictionary}.NewReader(f.r)
+		if err != nil {
+			return err
+		}
+		if h, ok := r.Header(); ok {
+			if err := ins.addDeclaredSize(h.Size); err != nil {
+				return err
+			}
+		}
+		return ins.inspectNested(f, unpackedName(f.name()), -1, r)
+	}
+	return unreadableError("it is " + unsupportedFormat(f.head) + ", an unsupported format")
+}
+
+// database: Access runs macros, too, and nobody has written down where they stand.
+func (ins *Inspector) inspectAccess(*file) error {
+	return unreadableError("Access databases are not supported")
+}
+
+// unsupportedFormat names an archive or image that nobody can look into here; empty: the beginning is of none.
+func unsupportedFormat(head []byte) string {
+	magicAt := func(i int, magic string) bool { return len(head) >= i && bytes.HasPrefix(head[i:], []byte(magic)) }
+	for _, k := range []struct {
+		magicAt     int
+		magic, name string
+	}{
+		{0, "RE~^", "a RAR 1.4 archive"},
+		{0, "\x28\xB5\x2F\xFD", "a Zstandard file"},
+		{0, "\x04\x22\x4D\x18", "an LZ4 file"},
+		{0, "LZIP", "an lzip file"},
+		{0, "\x1F\x9D", "a Unix compress file (.Z)"},
+		{0, "\x1F\xA0", "a Unix compress file (.Z)"},
+		{7, "**ACE**", "an ACE archive"},
+		{0, "ISc(", "an InstallShield cabinet"},
+		{0, "070701", "a cpio archive"},
+		{0, "070702", "a cpio archive"},
+		{0, "070707", "a cpio archive"},
+		{0, "xar!", "a xar archive"},
+		{0, "ZOO ", "a zoo archive"},
+		{0, "SIT!", "a StuffIt archive"},
+		{0, "StuffIt ", "a StuffIt archive"},
+		{0, "ALZ\x01", "an ALZ archive"},
+		{0, "EGGA", "an EGG archive"},
+		{0, "\xED\xAB\xEE\xDB", "an RPM package"},
+		{0, "MSWIM\x00\x00\x00", "a Windows image (WIM)"},
+		{0, "conectix", "a disk image (VHD)"},
+		{0, "vhdxfile", "a disk image (VHDX)"},
+		{0, "KDMV", "a disk image (VMDK)"},
+		{0, "QFI\xFB", "a disk image (QCOW)"},
+		{0, "hsqs", "a SquashFS image"},
+	} {
+		if magicAt(k.magicAt, k.magic) {
+			return k.name
+		}
+	}
+	switch {
+	case len(head) > 20 && magicAt(2, "-l") && (head[4] == 'h' || head[4] == 'z') && head[6] == '-':
+		return "an LZH archive"
+	case len(head) > 26 && magicAt(0, "\xC7\x71") && head[21] == 0 && head[20] > 1 && 25+int(head[20]) < len(head) && head[25+int(head[20])] == 0:
+		return "a cpio archive" // an old one: the name ends where its length says
+	case len(head) > 10 && magicAt(0, "\x60\xEA") && int(head[3])<<8|int(head[2]) <= 2600 && head[4] >= 30 && head[4] <= 60 && head[10] == 2:
+		return "an ARJ archive" // what follows is the first header: its length, and that it is that of the archive
+	}
+	return ""
+}
+
+// isLZMA reports whether a file begins like one of the old LZMA format, which has no mark: usual
+// properties, a usual dictionary, and a size that may be.
+func isLZMA(f *file) bool {
+	h := f.head
+	return len(h) > 14 && h[0] == 0x5D && h[1] == 0 && h[2] == 0 && h[13] == 0 &&
+		(bytes.Equal(h[5:13], bytes.Repeat([]byte{0xFF}, 8)) || h[10] == 0 && h[11] == 0 && h[12] == 0)
+}
+
+// mayHideArchive reports whether a file may be an archive or image although it begins like none. Images
+// of CDs begin with empty room, and whoever opens a ZIP file looks at its end.
+func mayHideArchive(f *file) bool {
+	if len(f.head) == headSize && !slices.ContainsFunc(f.head, func(b byte) bool { return b != 0 }) {
+		return true
+	}
+	return f.hasExt(diskImageExts) || f.hasExt(containerExts) || slices.ContainsFunc(f.names, volumeNamePattern.MatchString)
+}
+
+// Names by which programs open a file although it begins like something else.
+const (
+	diskImageExts = "iso img udf vhd dmg"
+	archiveExts   = "zip rar 7z tar gz tgz bz2 tbz xz z cab arj lzh"
+	containerExts = archiveExts + " docx docm xlsx xlsm pptx pptm"
+)
+
+// hasArchiveExt reports whether a program for archives opens a file, for its name.
+func hasArchiveExt(f *file) bool { return f.hasExt(archiveExts) }
+
+// inspectNamedArchive looks at what begins as something else, such as a PDF document, and may have an
+// archive behind that. It is looked at as what it begins with, too.
+func (ins *Inspector) inspectNamedArchive(f *file) error {
+	data, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	for _, typ := range fileTypes() {
+		if typ.name == typeNamedArchive || typ.inspect == nil || !typ.match(f) {
+			continue
+		}
+		if typ.name != "archive" { // else that is what its reader does
+			if err := ins.inspectAppended(f, data, false); err != nil {
+				return err
+			}
+		}
+		f.typ, f.r = &typ, ins.newMemReader(data)
+		return typ.inspect(ins, f)
+	}
+	return nil
+}
+
+// hasExt reports whether a name of a file ends in one of these.
+func (f *file) hasExt(exts string) bool {
+	return slices.ContainsFunc(f.names, func(name string) bool {
+		_, ext := cutExt(strings.TrimRight(name, ". "))
+		return slices.Contains(strings.Fields(exts), ext)
+	})
+}
+
+// volumeNamePattern is how the second and all later parts are named of an archive in several files. They
+// begin in the middle of something.
+var volumeNamePattern = regexp.MustCompile(`(?i)\.(z\d\d|(zip|7z|rar|tar|tgz|gz|iso)\.\d{3})$`)
+
+// inspectHiddenArchive looks whether there is something.
+func (ins *Inspector) inspectHiddenArchive(f *file) error {
+	if len(f.head) > 0 && slices.ContainsFunc(f.names, volumeNamePattern.MatchString) {
+		return unreadableError("it is part of a multi-volume archive")
+	}
+	head, err := f.peek(isoDescriptorOffset + isoSectorSize)
+	if err != nil {
+		return err
+	}
+	switch {
+	case isISO(head):
+		f.typ = &fileType{name: "CD image"}
+		return ins.inspectISO(f)
+	case len(head) > isoDescriptorOffset+6 && string(head[isoDescriptorOffset+1:isoDescriptorOffset+6]) == "BEA01":
+		return unreadableError("UDF disk images are not supported")
+	case !f.hasExt(diskImageExts) && !f.hasExt(containerExts): // it only begins with empty room
+		return nil
+	}
+	data, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	return ins.inspectAppended(f, data, f.hasExt(diskImageExts))
+}
+
+// peek is so much of a file, which can be read from its beginning all the same.
+func (f *file) peek(limit int) ([]byte, error) {
+	if m, ok := f.r.(*memReader); ok {
+		return m.content[:min(limit, len(m.content))], nil
+	}
+	head := make([]byte, limit)
+	n, err := io.ReadFull(f.r, head)
+	f.r = io.MultiReader(bytes.NewReader(head[:n]), f.r)
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		err = nil
+	}
+	return head[:n], err
+}
+
+// inspectAppended looks at archives that stand behind something else, and at images that say at their end
+// what they are.
+func (ins *Inspector) inspectAppended(f *file, data []byte, isImage bool) error {
+	const footerSize = 512
+	footer := data[max(0, len(data)-footerSize):]
+	switch {
+	case bytes.HasPrefix(footer, []byte("conectix")):
+		return unreadableError("VHD disk images are not supported")
+	case bytes.HasPrefix(footer, []byte("koly")):
+		return unreadableError("DMG disk images are not supported")
+	case isImage && len(data) >= footerSize && data[510] == 0x55 && data[511] == 0xAA:
+		return unreadableError("disk images are not supported")
+	case bytes.Contains(data, []byte(zipEndSig)):
+		return ins.inspectZipData(f, data)
+	}
+	const maxSearch = 1 << 20 // so far behind the beginning others look for them
+	prefix := data[:min(len(data), maxSearch)]
+	if off := bytes.Index(prefix, []byte("Rar!\x1A\x07")); off >= 0 {
+		f.r = bytes.NewReader(data[off:])
+		return ins.inspectRAR(f)
+	}
+	if off := bytes.Index(prefix, []byte("7z\xBC\xAF\x27\x1C")); off >= 0 {
+		return ins.inspectSevenZipData(f, data[off:])
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package attachment
+
+import (
+	"bytes"
+	"encoding/binary"
+	"strings"
+)
+
+// Excel opens sheets that are no compound files, too, and these may be macros: those of Excel 2 to 4,
+// and SYLK, a text. Old programs write both, as reports.
+
+// isBIFF reports whether a file begins as the sheets of Excel 2 to 4 do, or as later ones that
+// somebody took out of their compound file.
+func isBIFF(f *file) bool {
+	return hasMagic("\x09\x00\x04\x00", "\x09\x02\x06\x00", "\x09\x04\x06\x00", "\x09\x08\x08\x00", "\x09\x08\x10\x00")(f)
+}
+
+// inspectBIFF looks for formulas in sheets that say that they are macros.
+func (ins *Inspector) inspectBIFF(f *file) error {
+	content, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	var m macroSummary
+	w := &workbook{d: &oleDocument{ins: ins, f: f}, r: bytes.NewReader(content)}
+	inMacroSheet := false
+	for r := w.recordsAt(0); r.next(); {
+		switch r.kind &^ 0x0E00 { // Excel 3 and 4 have numbers of their own for the same
+		case recordBOF &^ 0x0E00:
+			b := r.content()
+			inMacroSheet = len(b) >= 4 && binary.LittleEndian.Uint16(b[2:]) == bofTypeMacro
+		case recordFormula:
+			if inMacroSheet {
+				m.modules, inMacroSheet = m.modules+1, false
+				m.unreadable = "a name in a macro sheet"
+			}
+		}
+		if r.limitErr != nil {
+			return r.limitErr
+		}
+	}
+	ins.reportMacros(f, OldMacros, &m)
+	return ins.checkLimits()
+}
+
+// isSYLK reports whether a file may be one. So may be a table of addresses (ID;PLZ;…); it has no
+// lines that make it a macro.
+func isSYLK(f *file) bool { return hasMagic("ID;P")(f) }
+
+// inspectSYLK looks for the lines of a macro sheet: an option, and cells with expressions
+// (outflank.nl/upload/sylksum.txt).
+func (ins *Inspector) inspectSYLK(f *file) error {
+	content, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	var m macroSummary
+	isMacroSheet, hasFormula := false, false
+	for line := range bytes.Lines(content) {
+		fields := strings.Split(strings.ToLower(strings.TrimSpace(string(line[:min(len(line), maxSYLKLine)]))), ";")
+		for _, field := range fields[1:] {
+			switch {
+			case fields[0] == "o" && field == "e":
+				isMacroSheet = true
+			case fields[0] == "c" && strings.HasPrefix(field, "e"):
+				hasFormula = true
+				if word, _ := cutWord(field[1:]); formulaIndicators[word] != nil {
+					m.addIndicator(formulaIndicators[word], "a macro sheet")
+				}
+			case fields[0] == "nn" && strings.HasPrefix(field, "n"):
+				if ind := matchAutoRun("", autoRunPrefix(field[1:])); ind != nil {
+					m.addIndicator(ind, "a macro sheet")
+				}
+			}
+		}
+	}
+	if isMacroSheet && hasFormula {
+		m.modules = 1
+		ins.reportMacros(f, OldMacros, &m)
+	}
+	return ins.checkLimits()
+}
+
+// maxSYLKLine is how much of a line is looked at. Excel takes 260 letters.
+const maxSYLKLine = 4096

@@ -1,0 +1,88 @@
+package attachment
+
+import (
+	"bytes"
+	"strings"
+)
+
+// fileType is what a file turns out to be.
+type fileType struct {
+	name     string // in words
+	match    func(*file) bool
+	inspect  func(*Inspector, *file) error // nil: nothing can be in it
+	document bool                          // people read or fill it in: a program inside is no part of it
+	safe     bool                          // no program runs it, whatever it is called
+}
+
+// typeNamedArchive is the kind of what only its name calls an archive.
+const typeNamedArchive = "file with an archive extension"
+
+// fileTypes are all that are known, in the order in which they are asked for. What the beginning
+// tells comes before what only the name says.
+func fileTypes() []fileType {
+	return []fileType{
+		{name: "ZIP file", match: hasMagic("PK\x03\x04", "PK\x05\x06", "PK\x07\x08", "PK00PK\x03\x04"), inspect: (*Inspector).inspectZip},
+		{name: "RAR archive", match: hasMagic("Rar!\x1A\x07"), inspect: (*Inspector).inspectRAR},
+		{name: "7z archive", match: hasMagic("7z\xBC\xAF\x27\x1C"), inspect: (*Inspector).inspectSevenZip},
+		{name: "gzip file", match: hasMagic("\x1F\x8B"), inspect: (*Inspector).inspectGzip},
+		{name: "bzip2 file", match: hasMagic("BZh"), inspect: (*Inspector).inspectBzip2},
+		{name: "xz file", match: hasMagic("\xFD7zXZ\x00"), inspect: (*Inspector).inspectXZ},
+		{name: "tar archive", match: isTar, inspect: (*Inspector).inspectTar},
+		{name: "archive", match: isOtherArchive, inspect: (*Inspector).inspectOtherArchive},
+		{name: typeNamedArchive, match: hasArchiveExt, inspect: (*Inspector).inspectNamedArchive},
+
+		{name: "Office document", match: hasMagic("\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1"), inspect: (*Inspector).inspectOLE, document: true},
+		{name: "Excel sheet", match: isBIFF, inspect: (*Inspector).inspectBIFF, document: true},
+		{name: "SYLK sheet", match: isSYLK, inspect: (*Inspector).inspectSYLK, document: true},
+		{name: "Access database", match: hasMagic("\x00\x01\x00\x00Standard Jet DB", "\x00\x01\x00\x00Standard ACE DB"), inspect: (*Inspector).inspectAccess, document: true},
+		{name: "RTF document", match: hasMagic("{\\rt"), inspect: (*Inspector).inspectRTF, document: true},
+		{name: "OneNote section", match: hasMagic("\xE4\x52\x5C\x7B\x8C\xD8\xA7\x4D"), inspect: (*Inspector).inspectOneNote, document: true},
+		{name: "PDF document", match: isPDF, inspect: (*Inspector).inspectPDF, document: true, safe: true},
+		{name: "ActiveMime file", match: hasMagic("ActiveMime"), inspect: (*Inspector).inspectActiveMime, document: true},
+		{name: "XML document", match: isXML, inspect: (*Inspector).inspectXML, document: true},
+
+		{name: "winmail.dat", match: isTNEF, inspect: (*Inspector).inspectTNEF},
+		{name: "uuencoded file", match: isUUEncoded, inspect: (*Inspector).inspectUUEncoded},
+		{name: "message", match: isMessage, inspect: (*Inspector).inspectMessage},
+		{name: "web page", match: isHTML, inspect: (*Inspector).inspectHTML},
+		{name: "archive", match: mayHideArchive, inspect: (*Inspector).inspectHiddenArchive}, // by its name alone
+
+		{name: "picture", safe: true, match: hasMagic("\xFF\xD8\xFF", "\x89PNG\r\n", "GIF87a", "GIF89a", "II*\x00", "MM\x00*", "\x00\x00\x01\x00", "8BPS")},
+		{name: "audio or video file", safe: true, match: isMedia},
+	}
+}
+
+// detectType is what a file is; nil: nothing of which more is to be said.
+func detectType(f *file) *fileType {
+	for _, typ := range fileTypes() {
+		if typ.match(f) {
+			return &typ
+		}
+	}
+	return nil
+}
+
+func hasMagic(magics ...string) func(*file) bool {
+	return func(f *file) bool {
+		for _, magic := range magics {
+			if bytes.HasPrefix(f.head, []byte(magic)) {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+func isMedia(f *file) bool {
+	return hasMagic("RIFF", "ID3", "OggS", "fLaC", "\x1A\x45\xDF\xA3")(f) || len(f.head) > 12 && string(f.head[4:8]) == "ftyp"
+}
+
+// headText is how a text begins, without what may stand before it, as ASCII in small letters.
+func (f *file) headText(limit int) string {
+	head := f.head[:min(len(f.head), limit)]
+	if bytes.HasPrefix(head, []byte("\xFF\xFE")) || bytes.HasPrefix(head, []byte("\xFE\xFF")) { // UTF-16
+		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
+	}
+	head = bytes.TrimPrefix(head, []byte("\xEF\xBB\xBF"))
+	return strings.ToLower(string(bytes.TrimLeft(head, " \t\r\n")))
+}

@@ -1,0 +1,321 @@
+package attachment
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"html"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// xmlScanner reads XML tag by tag, and never gives up: documents that programs open need not be well
+// formed. Text costs next to nothing unless it is asked for.
+type xmlScanner struct {
+	r           *bufio.Reader
+	name        string // of the element that begins, without its namespace; see known
+	attrs       []byte // valid until the next tag
+	selfClosing bool   // <name/>
+	err         error  // of the reader
+	tagBuf      []byte // memory for tags in several pieces
+}
+
+// maxTagSize is how much of a tag is read. Drawings have whole pictures in one.
+const maxTagSize = 32 << 10
+
+func newXMLScanner(r io.Reader) *xmlScanner {
+	b := bufio.NewReaderSize(r, maxTagSize)
+	head, _ := b.Peek(4)
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(head) == 4 && (order.Uint16(head) == 0xFEFF || order.Uint16(head) == '<' && order.Uint16(head[2:]) < 0x80) {
+			b = bufio.NewReaderSize(&utf16Reader{r: b, order: order}, maxTagSize)
+			break
+		}
+	}
+	return &xmlScanner{r: b}
+}
+
+// next goes to the next element that begins. False: there is none.
+func (x *xmlScanner) next() bool {
+	for x.skipTo('<') {
+		c, err := x.r.ReadByte()
+		if err != nil {
+			return x.setErr(err)
+		}
+		switch {
+		case c == '!':
+			x.skipComment()
+		case c == '/' || c == '?':
+		case c > ' ':
+			_ = x.r.UnreadByte()
+			return x.readTag()
+		}
+	}
+	return false
+}
+
+func (x *xmlScanner) setErr(err error) bool {
+	if err != io.EOF {
+		x.err = err
+	}
+	return false
+}
+
+// skipTo goes behind the next c.
+func (x *xmlScanner) skipTo(c byte) bool {
+	for {
+		_, err := x.r.ReadSlice(c)
+		if err == nil {
+			return true
+		}
+		if err != bufio.ErrBufferFull {
+			return x.setErr(err)
+		}
+	}
+}
+
+// skipComment skips one, for there may be tags in it.
+func (x *xmlScanner) skipComment() {
+	if head, _ := x.r.Peek(2); string(head) != "--" {
+		return
+	}
+	for tail := ""; ; { // a slice that is full may end between the dashes
+		text, err := x.r.ReadSlice('>')
+		if bytes.HasSuffix(text, []byte("-->")) || len(text) < 3 && strings.HasSuffix(tail+string(text), "-->") {
+			return
+		}
+		if tail = ""; err == bufio.ErrBufferFull {
+			tail = string(text[len(text)-2:])
+		} else if err != nil {
+			x.setErr(err)
+			return
+		}
+	}
+}
+
+// readTag reads the one that begins here.
+func (x *xmlScanner) readTag() bool {
+	text, err := x.r.ReadSlice('>')
+	quote := openQuoteAfter(text, 0)
+	if err == nil && quote != 0 { // this > belongs to a value
+		x.tagBuf = append(x.tagBuf[:0], text...)
+		for err == nil && quote != 0 && len(x.tagBuf) < maxTagSize {
+			text, err = x.r.ReadSlice('>')
+			quote = openQuoteAfter(text, quote)
+			x.tagBuf = append(x.tagBuf, text...)
+		}
+		text = x.tagBuf
+	}
+	if err != nil && err != bufio.ErrBufferFull {
+		return x.setErr(err)
+	}
+	if err != nil && !x.skipTo('>') {
+		return false
+	}
+	if err == nil {
+		text = text[:len(text)-1]
+	}
+	x.selfClosing = err == nil && len(text) > 0 && text[len(text)-1] == '/'
+	from, end := 0, 0
+	for end < len(text) && text[end] > ' ' && text[end] != '/' {
+		if end++; text[end-1] == ':' {
+			from = end
+		}
+	}
+	x.name, x.attrs = internName(text[from:end]), text[end:]
+	return true
+}
+
+// internName is the name of an element that somebody here asks for. All others are the same, and cost nothing.
+func internName(name []byte) string {
+	for _, known := range [...]string{"binData", "VBProjectData", "EmbeddedDocumentBinaryObject", "AttachmentBinaryObject", "binary-data", "part", "binaryData",
+		"customUI", "document", "module", "source-code", "event-listener", "body", "file-entry", "encryption-data", "Relationship", "f"} {
+		if len(name) == len(known) && string(name) == known {
+			return known
+		}
+	}
+	return "?"
+}
+
+// openQuoteAfter is the quotation mark that is open behind a text, if quote is open before it; 0: none.
+func openQuoteAfter(text []byte, quote byte) byte {
+	for _, c := range text {
+		switch {
+		case c == quote:
+			quote = 0
+		case quote == 0 && (c == '"' || c == '\''):
+			quote = c
+		}
+	}
+	return quote
+}
+
+// attribute is a value of the tag, whatever its namespace; empty: it has none.
+func (x *xmlScanner) attribute(name string) string {
+	for rest := x.attrs; ; {
+		i := bytes.IndexByte(rest, '=')
+		if i < 0 {
+			return ""
+		}
+		key := bytes.TrimSpace(rest[:i])
+		rest = bytes.TrimLeft(rest[i+1:], " \t\r\n")
+		if len(rest) == 0 {
+			return ""
+		}
+		end := bytes.IndexByte(rest[1:], rest[0]) + 1
+		if end == 0 {
+			return ""
+		}
+		if string(key[bytes.LastIndexAny(key, ": \t\r\n")+1:]) == name {
+			return html.UnescapeString(string(rest[1:end]))
+		}
+		rest = rest[end+1:]
+	}
+}
+
+// readText is what stands between the tag and the next one, as people read it.
+func (x *xmlScanner) readText(limit int64) (string, error) {
+	if x.selfClosing {
+		return "", nil
+	}
+	raw, err := readAtMost(&charDataReader{x: x}, limit)
+	if bytes.IndexByte(raw, '&') < 0 {
+		return string(raw), err
+	}
+	return html.UnescapeString(string(raw)), err
+}
+
+// base64Reader is the same, if it is a file in base64.
+func (x *xmlScanner) base64Reader() io.Reader {
+	if x.selfClosing {
+		return strings.NewReader("")
+	}
+	return base64.NewDecoder(base64.RawStdEncoding, &base64Filter{r: &charDataReader{x: x}})
+}
+
+// charDataReader reads the text up to the next tag.
+type charDataReader struct {
+	x       *xmlScanner
+	inCDATA bool
+	eof     bool
+}
+
+const cdataPrefix = "![CDATA["
+
+func (c *charDataReader) Read(b []byte) (int, error) {
+	for !c.eof && len(b) > 0 {
+		text, err := c.x.r.Peek(1)
+		if err != nil {
+			return 0, err
+		}
+		if !c.inCDATA && text[0] == '<' {
+			if head, _ := c.x.r.Peek(1 + len(cdataPrefix)); string(head[1:]) != cdataPrefix {
+				break
+			}
+			_, _ = c.x.r.Discard(1 + len(cdataPrefix))
+			c.inCDATA = true
+			continue
+		}
+		text, _ = c.x.r.Peek(min(len(b), c.x.r.Buffered()))
+		stop := byte('<')
+		if c.inCDATA {
+			stop = ']'
+		}
+		n := bytes.IndexByte(text, stop)
+		if n < 0 {
+			n = len(text)
+		}
+		if n == 0 { // ] in a section
+			if head, _ := c.x.r.Peek(3); string(head) == "]]>" {
+				_, _ = c.x.r.Discard(3)
+				c.inCDATA = false
+				continue
+			}
+			n = 1
+		}
+		n = copy(b, text[:n])
+		_, _ = c.x.r.Discard(n)
+		return n, nil
+	}
+	if len(b) == 0 {
+		return 0, nil
+	}
+	c.eof = true
+	return 0, io.EOF
+}
+
+// base64Filter leaves of a text what is base64. Some programs write the ends of lines as &#13;.
+type base64Filter struct {
+	r        io.Reader
+	inEntity bool
+}
+
+func (f *base64Filter) Read(b []byte) (int, error) {
+	for {
+		n, err := f.r.Read(b)
+		out := 0
+		for _, c := range b[:n] {
+			switch {
+			case f.inEntity:
+				f.inEntity = c != ';'
+			case c == '&':
+				f.inEntity = true
+			case c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '+' || c == '/':
+				b[out] = c
+				out++
+			}
+		}
+		if out > 0 || err != nil || len(b) == 0 {
+			return out, err
+		}
+	}
+}
+
+// utf16Reader gives UTF-16 as UTF-8.
+type utf16Reader struct {
+	r     io.Reader
+	order binary.ByteOrder
+	raw   []byte // was read, and not decoded yet
+	out   []byte // was decoded, and not given yet
+	err   error
+}
+
+func (u *utf16Reader) Read(b []byte) (int, error) {
+	for len(u.out) == 0 {
+		if u.err != nil {
+			return 0, u.err
+		}
+		u.fill()
+	}
+	n := copy(b, u.out)
+	u.out = u.out[n:]
+	return n, nil
+}
+
+func (u *utf16Reader) fill() {
+	const step = 4 << 10
+	raw := slices.Grow(u.raw, step)
+	n, err := u.r.Read(raw[len(raw) : len(raw)+step])
+	raw, u.err = raw[:len(raw)+n], err
+	u.out = u.out[:0]
+	for len(raw) >= 2 {
+		r, length := rune(u.order.Uint16(raw)), 2
+		if utf16.IsSurrogate(r) {
+			if len(raw) < 4 && u.err == nil {
+				break
+			}
+			if len(raw) >= 4 {
+				if r = utf16.DecodeRune(r, rune(u.order.Uint16(raw[2:]))); r != utf8.RuneError {
+					length = 4
+				}
+			}
+		}
+		u.out = utf8.AppendRune(u.out, r)
+		raw = raw[length:]
+	}
+	u.raw = append(u.raw[:0], raw...)
+}

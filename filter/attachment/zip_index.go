@@ -1,0 +1,278 @@
+package attachment
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+	"strings"
+)
+
+// This file finds what is in a ZIP file, whoever reads it. There is a directory at its end, and a
+// header before each file. Most programs go by the first, some by the second, and what they say
+// need not be the same. The format: APPNOTE.TXT, pkware.cachefly.net/webdocs/casestudies/APPNOTE.TXT;
+// numbers below are its sections.
+
+// zipMember is a file in a ZIP file, as one of its headers tells.
+type zipMember struct {
+	name       string
+	flags      uint16
+	method     uint16
+	crc        uint32
+	size       int64  // unpacked, as the header says
+	compressed []byte // up to the end of the ZIP file, where no header tells its length
+	offset     int    // where its own header begins
+	unlisted   bool   // the directory does not name it
+}
+
+// zipIndex is all that is in a ZIP file.
+type zipIndex struct {
+	data       []byte
+	members    []zipMember
+	intact     bool // it has a directory, and each file stands where that says
+	split      bool // others belong to it
+	overLimit  bool // there is more than anybody may look at
+	maxMembers int
+	usedRanges [][2]int // from where to where headers and files stand
+}
+
+const (
+	zipLocalSig     = "PK\x03\x04"
+	zipDirectorySig = "PK\x01\x02"
+	zipEndSig       = "PK\x05\x06"
+	zipEnd64Sig     = "PK\x06\x06"
+	zipLocator64Sig = "PK\x06\x07"
+
+	// Sizes of headers without what varies.
+	zipLocalSize     = 30
+	zipDirectorySize = 46
+	zipEndSize       = 22
+
+	zipFlagEncrypted  = 1 << 0 // flags, 4.4.4
+	zipFlagDescriptor = 1 << 3 // sizes stand behind the file
+)
+
+// indexZip finds at most so many files.
+func indexZip(data []byte, maxMembers int) *zipIndex {
+	z := &zipIndex{data: data, maxMembers: maxMembers}
+	z.split = bytes.HasPrefix(data, []byte("PK\x07\x08")) && !bytes.Contains(data, []byte(zipEndSig)) // 8.5.4
+	z.readDirectory()
+	z.findUnlisted()
+	return z
+}
+
+func (z *zipIndex) add(m zipMember) {
+	if z.overLimit = z.overLimit || len(z.members) >= z.maxMembers; !z.overLimit {
+		z.members = append(z.members, m)
+	}
+}
+
+// readDirectory reads the one to which the last end record points.
+func (z *zipIndex) readDirectory() {
+	end := bytes.LastIndex(z.data, []byte(zipEndSig))
+	if end < 0 || len(z.data)-end < zipEndSize {
+		return
+	}
+	if disk := binary.LittleEndian.Uint16(z.data[end+4:]); disk != 0 && disk != 0xFFFF {
+		z.split = true
+	}
+	size := int64(binary.LittleEndian.Uint32(z.data[end+12:]))
+	off := int64(binary.LittleEndian.Uint32(z.data[end+16:]))
+	dirEnd := end
+	if locator := end - 20; locator >= 0 && string(z.data[locator:locator+4]) == zipLocator64Sig { // 4.3.15
+		if e := bytes.LastIndex(z.data[:locator], []byte(zipEnd64Sig)); e >= 0 && locator-e >= 56 {
+			dirEnd = e
+			size = int64(binary.LittleEndian.Uint64(z.data[e+40:]))
+			off = int64(binary.LittleEndian.Uint64(z.data[e+48:]))
+		}
+	}
+	// What stands before the first file moves all others.
+	baseOffset := 0
+	start := int64(dirEnd) - size
+	if start >= 0 && start <= int64(dirEnd) && z.hasSigAt(int(start), zipDirectorySig) && off <= start {
+		baseOffset = int(start - off)
+	} else if start = off; start < 0 || start > int64(dirEnd) || size > 0 && !z.hasSigAt(int(start), zipDirectorySig) {
+		return
+	}
+	z.intact = true
+	pos := int(start)
+	for z.hasSigAt(pos, zipDirectorySig) && !z.overLimit {
+		next := z.readDirEntry(pos, baseOffset)
+		if next < 0 {
+			z.intact = false
+			break
+		}
+		pos = next
+	}
+	z.usedRanges = append(z.usedRanges, [2]int{int(start), pos})
+}
+
+func (z *zipIndex) hasSigAt(off int, sig string) bool {
+	return off >= 0 && off <= len(z.data) && bytes.HasPrefix(z.data[off:], []byte(sig))
+}
+
+// readDirEntry reads one of the directory, and the header that it names. It returns where the next one
+// stands, or -1.
+func (z *zipIndex) readDirEntry(pos, baseOffset int) int {
+	h := z.data[pos:]
+	if len(h) < zipDirectorySize {
+		return -1
+	}
+	nameLen, extraLen := int(binary.LittleEndian.Uint16(h[28:])), int(binary.LittleEndian.Uint16(h[30:]))
+	next := zipDirectorySize + nameLen + extraLen + int(binary.LittleEndian.Uint16(h[32:]))
+	if next > len(h) {
+		return -1
+	}
+	m := zipMember{flags: binary.LittleEndian.Uint16(h[8:]), method: binary.LittleEndian.Uint16(h[10:]), crc: binary.LittleEndian.Uint32(h[16:])}
+	sizes := []int64{int64(binary.LittleEndian.Uint32(h[24:])), int64(binary.LittleEndian.Uint32(h[20:])), int64(binary.LittleEndian.Uint32(h[42:]))}
+	extra := h[zipDirectorySize+nameLen : zipDirectorySize+nameLen+extraLen]
+	m.name = zipName(h[zipDirectorySize:zipDirectorySize+nameLen], extra)
+	applyZip64Sizes(extra, sizes)
+	m.size = sizes[0]
+	off := sizes[2] + int64(baseOffset)
+	if off < 0 || off > int64(len(z.data)) || !z.hasSigAt(int(off), zipLocalSig) {
+		off = sizes[2] // a program that does not count what stands before
+	}
+	if off < 0 || off > int64(len(z.data)) {
+		off = int64(len(z.data))
+	}
+	z.addListed(m, int(off), sizes[1])
+	return pos + next
+}
+
+// addListed adds a file that the directory names, and once more if its own header says something else.
+func (z *zipIndex) addListed(m zipMember, off int, compressedLen int64) {
+	m.offset = off
+	local, length, dataOff := z.readLocalHeader(off)
+	if dataOff < 0 {
+		z.intact = false
+		z.add(m)
+		return
+	}
+	m.compressed = z.data[dataOff:]
+	if compressedLen >= 0 && compressedLen <= int64(len(m.compressed)) {
+		m.compressed = m.compressed[:compressedLen]
+	} else {
+		z.intact = false
+	}
+	end := dataOff + len(m.compressed)
+	z.add(m)
+	hasSize := local.flags&zipFlagDescriptor == 0 || length > 0
+	if hasSize && length < compressedLen {
+		end = dataOff + int(length)
+	}
+	z.usedRanges = append(z.usedRanges, [2]int{off, end})
+	if hasSize && length != compressedLen || local.method != m.method || (local.flags^m.flags)&zipFlagEncrypted != 0 || local.name != m.name && isProgramName(local.name) {
+		local.unlisted = true
+		z.add(local)
+	}
+}
+
+// isProgramName reports whether a name promises a program.
+func isProgramName(name string) bool {
+	n := analyzeNames(&file{names: []string{name}})
+	return n.program != nil || n.classID != ""
+}
+
+// readLocalHeader reads the header before a file. length: how long it says that the packed file is; begin:
+// where that begins, or -1.
+func (z *zipIndex) readLocalHeader(off int) (m zipMember, length int64, dataOff int) {
+	if !z.hasSigAt(off, zipLocalSig) || len(z.data)-off < zipLocalSize {
+		return m, 0, -1
+	}
+	h := z.data[off:]
+	nameLen, extraLen := int(binary.LittleEndian.Uint16(h[26:])), int(binary.LittleEndian.Uint16(h[28:]))
+	if zipLocalSize+nameLen+extraLen > len(h) {
+		return m, 0, -1
+	}
+	extra := h[zipLocalSize+nameLen : zipLocalSize+nameLen+extraLen]
+	m = zipMember{flags: binary.LittleEndian.Uint16(h[6:]), method: binary.LittleEndian.Uint16(h[8:]), crc: binary.LittleEndian.Uint32(h[14:]), offset: off}
+	m.name = zipName(h[zipLocalSize:zipLocalSize+nameLen], extra)
+	sizes := []int64{int64(binary.LittleEndian.Uint32(h[22:])), int64(binary.LittleEndian.Uint32(h[18:]))}
+	applyZip64Sizes(extra, sizes)
+	m.size = sizes[0]
+	dataOff = off + zipLocalSize + nameLen + extraLen
+	m.compressed = z.data[dataOff:]
+	if n := sizes[1]; n >= 0 && n <= int64(len(m.compressed)) && (n > 0 || m.flags&zipFlagDescriptor == 0) {
+		m.compressed = m.compressed[:n]
+	}
+	return m, sizes[1], dataOff
+}
+
+// findUnlisted finds files that the directory does not name, or all if there is none.
+func (z *zipIndex) findUnlisted() {
+	slices.SortFunc(z.usedRanges, func(a, b [2]int) int { return a[0] - b[0] })
+	pos := 0
+	for _, t := range z.usedRanges {
+		if t[0] > pos {
+			z.scanGap(pos, t[0])
+		}
+		pos = max(pos, t[1])
+	}
+	z.scanGap(pos, len(z.data))
+}
+
+// scanGap finds them between two places.
+func (z *zipIndex) scanGap(pos, end int) {
+	for pos < end && !z.overLimit {
+		next := bytes.Index(z.data[pos:end], []byte("PK"))
+		if next < 0 {
+			return
+		}
+		pos += next
+		if z.hasSigAt(pos, zipDirectorySig) && z.intact { // another directory
+			if next := z.readDirEntry(pos, 0); next > 0 {
+				pos = next
+				continue
+			}
+		}
+		m, _, dataOff := z.readLocalHeader(pos)
+		if dataOff < 0 {
+			pos += 2
+			continue
+		}
+		m.unlisted = true
+		z.add(m)
+		pos = dataOff
+		if len(m.compressed) < len(z.data)-dataOff {
+			pos += len(m.compressed)
+		}
+	}
+}
+
+// applyZip64Sizes replaces sizes that did not fit (4.5.3).
+func applyZip64Sizes(extra []byte, sizes []int64) {
+	field := zipExtraField(extra, 0x0001)
+	for i, s := range sizes {
+		if s == 0xFFFFFFFF && len(field) >= 8 {
+			sizes[i] = int64(binary.LittleEndian.Uint64(field))
+			field = field[8:]
+		}
+	}
+}
+
+// zipExtraField is one of the fields of a header that not all have (4.5.1).
+func zipExtraField(extra []byte, id uint16) []byte {
+	for len(extra) >= 4 {
+		size := int(binary.LittleEndian.Uint16(extra[2:]))
+		if size > len(extra)-4 {
+			return nil
+		}
+		if binary.LittleEndian.Uint16(extra) == id {
+			return extra[4 : 4+size]
+		}
+		extra = extra[4+size:]
+	}
+	return nil
+}
+
+// zipName is a file's name. It may have two, of which that of a program counts (4.6.9).
+func zipName(raw, extra []byte) string {
+	name := decodeFileName(raw)
+	if prefix, _, ok := strings.Cut(name, "\x00"); ok && isProgramName(prefix) { // some programs stop there
+		name = prefix
+	}
+	if unicodePath := zipExtraField(extra, 0x7075); len(unicodePath) > 5 && (name == "" || isProgramName(string(unicodePath[5:]))) {
+		name = string(unicodePath[5:])
+	}
+	return name
+}

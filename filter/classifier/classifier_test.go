@@ -1,0 +1,167 @@
+package classifier
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/test/external"
+	"bsmtpd/test/tier"
+)
+
+// sample is a message as text.
+type sample struct{ folder, name, text string }
+
+// loadSamples reads an archive of judged mail.
+func loadSamples(tb testing.TB, name string) []sample {
+	tb.Helper()
+	f, err := os.Open(external.Path(tb, "corpus/judged/"+name))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer f.Close()
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	var corpus []sample
+	for t := tar.NewReader(z); ; {
+		h, err := t.Next()
+		if err == io.EOF {
+			return corpus
+		}
+		if err != nil {
+			tb.Fatal(err)
+		}
+		if h.Typeflag != tar.TypeReg {
+			continue
+		}
+		text, err := io.ReadAll(t)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		corpus = append(corpus, sample{path.Base(path.Dir(h.Name)), path.Base(h.Name), string(text)})
+	}
+}
+
+func summarize(tb testing.TB, text string) *mimeparse.Summary {
+	tb.Helper()
+	v, err := mimeparse.Summarize(strings.NewReader(text), mimeparse.Primary)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return &v
+}
+
+// TestBaseModelAccuracy measures with mail that the base was not taught with.
+func TestBaseModelAccuracy(t *testing.T) {
+	tier.NoRace(t)
+	corpus := loadSamples(t, "check.tar.gz")
+	marked, total := map[string]int{}, map[string]int{}
+	for _, s := range corpus {
+		total[s.folder]++
+		v := Classify(summarize(t, s.text), nil)
+		if v.IsSpam() {
+			marked[s.folder]++
+		}
+		if v.IsSpam() && s.folder != "spam" {
+			t.Logf("%s is wanted, and marked: %+.2f %q", s.name, v.Score, v.Reasons)
+		}
+	}
+	t.Logf("            %9s %9s %9s", "unwanted", "wanted", "hard")
+	t.Logf("of          %9d %9d %9d", total["spam"], total["ham"], total["hard"])
+	t.Logf("words marks %9d %9d %9d", marked["spam"], marked["ham"], marked["hard"])
+	t.Logf("to reach    %9d %9d %9d", (total["spam"]*96+99)/100, 0, 4)
+	if marked["spam"]*100 < total["spam"]*95 || marked["ham"] > 0 || marked["hard"] > 4 {
+		t.Error("worse than it was: 95 % of the unwanted, none of the wanted, 4 of the hard ones")
+	}
+	compareBogofilter(t, corpus)
+}
+
+// compareBogofilter logs what it makes of the same mail, if it is there.
+func compareBogofilter(t *testing.T, corpus []sample) {
+	if tier.Pick(true, true, false) {
+		return // the comparison asserts nothing, so only the long tier pays for it
+	}
+	program, err := exec.LookPath("bogofilter")
+	if err != nil {
+		t.Log("bogofilter is not installed; nothing to compare with")
+		return
+	}
+	training, home := loadSamples(t, "teach.tar.gz"), t.TempDir()
+	run := func(samples []sample, args ...string) int {
+		dir, names := t.TempDir(), ""
+		for _, s := range samples {
+			name := filepath.Join(dir, s.folder+s.name)
+			if err := os.WriteFile(name, []byte(s.text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			names += name + "\n"
+		}
+		cmd := exec.Command(program, append([]string{"-C", "-d", home, "-b"}, args...)...)
+		cmd.Stdin = strings.NewReader(names)
+		out, err := cmd.Output()
+		if err != nil && cmd.ProcessState.ExitCode() > 2 { // up to 2 it is a verdict
+			t.Fatalf("%v: %v", cmd, err)
+		}
+		return strings.Count(string(out), "X-Bogosity: Spam")
+	}
+	inFolders := func(samples []sample, folders ...string) (matched []sample) {
+		for _, s := range samples {
+			if slices.Contains(folders, s.folder) {
+				matched = append(matched, s)
+			}
+		}
+		return matched
+	}
+	run(inFolders(training, "spam"), "-s")
+	run(inFolders(training, "ham", "hard"), "-n")
+	t.Logf("bogofilter  %9d %9d %9d", run(inFolders(corpus, "spam"), "-v"), run(inFolders(corpus, "ham"), "-v"), run(inFolders(corpus, "hard"), "-v"))
+}
+
+// A line between people says nothing that the base was taught: that is no sign of unwanted mail, and what
+// else may speak against it, as a program that writes no Message-ID, is not enough.
+func TestShortMessageIsHam(t *testing.T) {
+	for _, text := range []string{"Beste Kees, kun je me morgen bellen?\r\nGroeten, Anna", "test", "hello", "ok, see you at 12", "Kan het ook om half drie?",
+		"Geachte heer, bijgaand de factuur van november.", "Guten Tag, anbei das Angebot. Mit freundlichen Grüßen", "Liggen onder de mat."} {
+		for _, header := range []string{"Subject: hello\r\n", "Subject: Offerte\r\nDate: Mon, 21 Dec 2026 12:00:00 +0100\r\nMessage-ID: <abc@dakwerk.example>\r\n", ""} {
+			v := Classify(summarize(t, "From: Anna Smit <anna@dakwerk.example>\r\nTo: info@jansen.example\r\n"+header+"\r\n"+text+"\r\n"), nil)
+			if v.Score > -0.2 {
+				t.Errorf("%q has %+.2f: %q", header+text, v.Score, v.Reasons)
+			}
+		}
+	}
+}
+
+// businessSamples are ordinary ones, as small companies and their customers write them; the base was not taught with
+// these. See train/letters.txt for the form of the file.
+func businessSamples(tb testing.TB) (corpus []sample) {
+	tb.Helper()
+	text, err := os.ReadFile("testdata/letters.txt")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	for _, entry := range strings.Split("\n"+string(text), "\n= ")[1:] {
+		subject, body, _ := strings.Cut(entry, "\n")
+		corpus = append(corpus, sample{"letters", subject, "From: Anna Smit <anna@dakwerk.example>\nTo: info@jansen.example\nSubject: " + subject +
+			"\nDate: Mon, 21 Dec 2026 12:00:00 +0100\nMessage-ID: <abc@dakwerk.example>\n\n" + body})
+	}
+	return corpus
+}
+
+// Companies write of invoices, offers, prices and payments all day. Nobody may miss such a letter because of its words.
+func TestBusinessMailIsHam(t *testing.T) {
+	for _, s := range businessSamples(t) {
+		if v := Classify(summarize(t, s.text), nil); v.IsSpam() {
+			t.Errorf("%q has %+.2f: %q", s.name, v.Score, v.Reasons)
+		}
+	}
+}

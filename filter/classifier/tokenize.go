@@ -1,0 +1,207 @@
+package classifier
+
+import "strings"
+
+// MaxWords is how many words of a message are read, all its texts together.
+const MaxWords = 1500
+
+// maxWordLen is how long a word may be, in bytes. What is longer is no word of a language.
+const maxWordLen = 24
+
+// section says where a word stood. The same word means something else in a subject.
+type section uint64
+
+// The places. Each begins the hashes of its words.
+const (
+	sectionBody    section = 0xcbf29ce484222325
+	sectionSubject section = 0x9ae16a3b2f90404f
+	sectionLead    section = 0x3949c7dec6a0a6e5 // of a text
+	sectionLink    section = 0xc949c7dec6a0a6e5
+)
+
+const (
+	fnvPrime    = 0x100000001b3 // FNV-1a
+	goldenRatio = 0x9e3779b97f4a7c15
+)
+
+// The classes of what is no word. What a number, link or address is exactly tells nothing that
+// holds for the next message.
+const (
+	classLink = iota + 1
+	classAddress
+	classPrice
+	classPercentage
+	classAlphanumeric
+	classExclamation
+	classNumber // and its length, up to 5
+)
+
+// classHash hashes a class.
+func (sec section) classHash(class int) uint64 { return mix(uint64(sec) + uint64(class)*goldenRatio) }
+
+// mix spreads what differs in few bits over all of them.
+func mix(h uint64) uint64 {
+	h ^= h >> 32
+	h *= goldenRatio
+	return h ^ h>>29
+}
+
+// kinds of bytes.
+const (
+	charAlpha = 1 << iota
+	charDigit
+	charCJK       // the first byte of a character of a language that puts no spaces between words
+	charSeparator // ends a chunk
+)
+
+// charKinds and lower are tables of what would be many comparisons for each byte.
+var charKinds, lowerTable = func() (k, l [256]byte) {
+	for c := range 256 {
+		l[c] = byte(c)
+		switch {
+		case 'a' <= c && c <= 'z':
+			k[c] = charAlpha
+		case 'A' <= c && c <= 'Z':
+			k[c], l[c] = charAlpha, byte(c)+'a'-'A'
+		case '0' <= c && c <= '9':
+			k[c] = charDigit
+		case c == '\'':
+			k[c] = charAlpha
+		case c <= ' ' || c == '<' || c == '>' || c == '"' || c == '(' || c == ')' || c == ',' || c == ';':
+			k[c] = charSeparator
+		case 0xE3 <= c && c <= 0xED:
+			k[c] = charCJK
+		case c >= 0x80:
+			k[c] = charAlpha
+		}
+	}
+	return k, l
+}()
+
+// tokenize reads the words of a text.
+func (e *extractor) tokenize(sec section, text string) {
+	e.prev, e.prev2 = 0, 0
+	for i := 0; i < len(text); {
+		if i == 0 || text[i-1] == '\n' {
+			if sec == sectionBody && (text[i] == '>' || text[i] == '|') {
+				e.numQuoted++
+				end := strings.IndexByte(text[i:], '\n')
+				if end < 0 {
+					return
+				}
+				i += end + 1
+				continue
+			}
+		}
+		if charKinds[text[i]] == charSeparator {
+			i++
+			continue
+		}
+		end, colon, at := i, 0, 0
+		for end < len(text) && charKinds[text[end]] != charSeparator {
+			if c := text[end]; c == ':' {
+				colon = end
+			} else if c == '@' {
+				at = end
+			}
+			end++
+		}
+		switch {
+		case sec == sectionBody && colon > i && strings.HasPrefix(text[colon:end], "://"):
+			e.addFeature(sec, sec.classHash(classLink), text, i, end, true)
+		case at > i && end > at+1:
+			e.addFeature(sec, sec.classHash(classAddress), text, i, end, true)
+		default:
+			e.tokenizeChunk(sec, text, i, end)
+		}
+		if e.numWords >= MaxWords {
+			return
+		}
+		i = end
+	}
+}
+
+// tokenizeChunk reads the words between two blanks.
+func (e *extractor) tokenizeChunk(sec section, text string, i, end int) {
+	for i < end {
+		c := text[i]
+		kind := charKinds[c]
+		if kind == 0 || c == 0xE2 && i+1 < end && text[i+1] == 0x80 { // typographic signs
+			switch {
+			case c == '!':
+				e.addFeature(sec, sec.classHash(classExclamation), text, i, i+1, true)
+			case c == 0xE2:
+				i += 2
+			}
+			i++
+			continue
+		}
+		if kind == charCJK {
+			next := min(i+3, end)
+			h := uint64(sec)
+			for _, c := range []byte(text[i:next]) {
+				h = (h ^ uint64(c)) * fnvPrime
+			}
+			e.addFeature(sec, mix(h), text, i, next, false)
+			i = next
+			continue
+		}
+		start, digits, h := i, 0, uint64(sec)
+		for ; i < end; i++ {
+			c := text[i]
+			kind := charKinds[c]
+			if kind != charAlpha && kind != charDigit || c == 0xE2 && i+1 < end && text[i+1] == 0x80 {
+				break
+			}
+			if kind == charDigit {
+				digits++
+			}
+			l := lowerTable[c]
+			if 0x80 <= c && c <= 0x9E && text[i-min(i, 1)] == 0xC3 { // À to Þ
+				l += 0x20
+			}
+			h = (h ^ uint64(l)) * fnvPrime
+		}
+		e.addWord(sec, text, start, i, digits, h)
+		e.countUpper(text[start:i])
+	}
+}
+
+// addWord tells the classes of words apart.
+func (e *extractor) addWord(sec section, text string, start, end, digits int, h uint64) {
+	n, class := end-start, 0
+	switch {
+	case digits == 0 && n > maxWordLen:
+		e.addTrait(longWord, n < 80)
+		return
+	case digits > 0 && start > 0 && hasCurrencySuffix(text[:start]):
+		class = classPrice
+	case digits > 0 && end < len(text) && text[end] == '%':
+		class = classPercentage
+	case digits == n:
+		class = classNumber + min(n, 5)
+	case digits > 0 && n > 5:
+		class = classAlphanumeric
+	}
+	if class > 0 {
+		h = sec.classHash(class)
+	} else {
+		h = mix(h)
+	}
+	e.addFeature(sec, h, text, start, end, class > 0)
+}
+
+// hasCurrencySuffix says whether text ends with the sign of a currency.
+func hasCurrencySuffix(text string) bool {
+	return text[len(text)-1] == '$' || strings.HasSuffix(text, "€") || strings.HasSuffix(text, "£")
+}
+
+// countUpper counts letters.
+func (e *extractor) countUpper(word string) {
+	for i := range len(word) {
+		if 'A' <= word[i] && word[i] <= 'Z' {
+			e.numUpper++
+		}
+	}
+	e.numChars += len(word)
+}
