@@ -143,7 +143,7 @@ func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	w.refuses = mail.Fail(mail.LowSpace, "the mail store is low on disk space: 900MiB free of 40GiB, threshold 1GiB")
 	w.setDeps(func(d *Deps) {
 		d.Disk = func() (diagnose.Disk, error) {
-			return diagnose.Disk{Total: 40 << 30, Free: 900 << 20, Ours: 2 << 30}, nil
+			return diagnose.Disk{Total: 40 << 30, Free: 900 << 20, DataDir: 2 << 30}, nil
 		}
 	})
 	o, err := w.admin.Overview(w.ctx())

@@ -48,7 +48,7 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 // joinPatience is how long a request to join may wait for its entry.
 const joinPatience = 20 * time.Second
 
-// admit implements link.Joiner. Any member may decide, for the rows have the last word.
+// admit implements link.JoinHandler. Any member may decide, for the rows have the last word.
 func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error) {
 	var reply pki.JoinReply
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)

@@ -36,7 +36,7 @@ func (w *world) backup() ([]byte, dump.Info) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if info.Bytes != int64(b.Len()) || info.Lost != 0 {
+	if info.Bytes != int64(b.Len()) || info.LostChunks != 0 {
 		w.t.Errorf("%+v; %d bytes were written", info, b.Len())
 	}
 	return b.Bytes(), info
@@ -58,8 +58,8 @@ func restored(t *testing.T, disk *vfs.MemFS, backup []byte) *world {
 func (w *world) sound() {
 	w.t.Helper()
 	h, o := nobody(w.disk, "/data", "n1")
-	report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
-	if err != nil || !report.Sound() || report.Refuses() {
+	report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Keyring{}, nil)
+	if err != nil || !report.OK() || report.BlocksStart() {
 		w.t.Errorf("verify finds %+v, %v", report, err)
 	}
 }
@@ -139,8 +139,8 @@ func TestABackupBecomesANewCluster(t *testing.T) {
 	if v.node.Identity().Cluster == old {
 		t.Error("it takes itself for the old cluster")
 	}
-	if applied := v.node.fsm.machine.Applied(); applied < info.Entry {
-		t.Errorf("entry %d was applied, and the backup ends at %d", applied, info.Entry)
+	if applied := v.node.fsm.machine.Applied(); applied < info.Applied {
+		t.Errorf("entry %d was applied, and the backup ends at %d", applied, info.Applied)
 	}
 	for cut := range uint64(3) {
 		more := v.some(rng, 30)
@@ -351,7 +351,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		})
 		h, _ := nobody(g.disk, "/data", "n2")
 		h.FS = count
-		done, err := Rescue(h, "/data", "n2", atrest.Given{})
+		done, err := Rescue(h, "/data", "n2", atrest.Keyring{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -362,7 +362,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		if after != nil {
 			g.disk = after
 			h.FS = host.MemFS(after)
-			if _, err := Rescue(h, "/data", "n2", atrest.Given{}); err != nil {
+			if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
 				t.Fatalf("cut at %d: %v", cut, err)
 			}
 		}
@@ -456,7 +456,7 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := &world{t: t, disk: disk}
-	if _, err := Rescue(h, "/data", "n2", atrest.Given{}); err != nil {
+	if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
 		t.Fatal(err)
 	}
 	w.alone("", bodies)

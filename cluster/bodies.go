@@ -30,13 +30,13 @@ import (
 
 type bodies struct {
 	*store
-	chunks  *bodystore.Log   // as they stand in the log
-	shelf   *bodystore.Shelf // files that were kept of it
-	streams streams          // copies that are being made, and keep the log as it is
-	tight   atomic.Bool      // the next cut of the log is to keep as little as it can
-	unread  misses           // of whoever cuts the log
-	waste   chan struct{}    // 1 deep: Reclaim was called
-	rekey   chan chan error  // see rekeyLog
+	chunks  *bodystore.Log      // as they stand in the log
+	shelf   *bodystore.Retained // files that were kept of it
+	streams streams             // copies that are being made, and keep the log as it is
+	tight   atomic.Bool         // the next cut of the log is to keep as little as it can
+	unread  misses              // of whoever cuts the log
+	waste   chan struct{}       // 1 deep: Reclaim was called
+	rekey   chan chan error     // see rekeyLog
 }
 
 // Spool reads the spool as applied here.

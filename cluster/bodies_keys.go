@@ -74,11 +74,11 @@ func (n *Node) rekeyStep() (short error) {
 		return short
 	}
 	kept := n.shelf.All()
-	kept = slices.DeleteFunc(kept, func(f bodystore.File) bool { return f.DataKey == current })
+	kept = slices.DeleteFunc(kept, func(f bodystore.Segment) bool { return f.DataKey == current })
 	for _, f := range kept { // until one has gone: one that cannot be read holds up no other
 		if err := n.roomFor(f.Name(), f.Bytes); err != nil {
 			short = err
-		} else if !n.tidied(f, epoch, n.unshelve(f)) || !n.shelf.Has(f.Min) {
+		} else if !n.tidied(f, epoch, n.unshelve(f)) || !n.shelf.Has(f.MinIndex) {
 			return nil
 		}
 	}
@@ -91,5 +91,5 @@ func (n *bodies) roomFor(what string, bytes int64) error {
 	if err := n.Short(); err != nil {
 		return err
 	}
-	return atrest.Room(n.host.FS, path.Join(n.opts.Dir, datadir.StateDir), what, bytes)
+	return atrest.CheckFreeSpace(n.host.FS, path.Join(n.opts.Dir, datadir.StateDir), what, bytes)
 }

@@ -37,7 +37,7 @@ func TestLogAndShelfLoseTheirOldKeysAndNoMail(t *testing.T) {
 		if files, _ := w.node.shelf.Size(); files == 0 {
 			t.Fatal("nothing is on the shelf")
 		}
-		key := w.node.dataKeys.Begin()
+		key := w.node.dataKeys.Rotate()
 		for steps := 0; !slices.Equal(slices.Collect(maps.Keys(w.node.keysInLog())), []uint32{key}); steps++ {
 			if err := w.node.rekeyLog(); err != nil || steps > 1000 {
 				t.Fatalf("after %d steps towards key %d: %v: %v", steps, key, w.node.keysInLog(), err)
@@ -70,7 +70,7 @@ func TestAFileWithADamagedHeaderStaysOnTheShelf(t *testing.T) {
 	}
 	f.WriteAt([]byte{0xff}, 1)
 	f.Close()
-	w.node.dataKeys.Begin()
+	w.node.dataKeys.Rotate()
 	for range 50 {
 		w.node.rekeyLog()
 	}

@@ -145,8 +145,8 @@ func comeHome(t *testing.T, seed uint64) {
 		t.Fatal(err)
 	}
 	h, _ := w.options(false)
-	report, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil)
-	if err != nil || !report.Sound() {
+	report, err := datadir.Verify(h, "/data", "n1", atrest.Keyring{}, nil)
+	if err != nil || !report.OK() {
 		t.Errorf("verify finds %+v, %v", report, err)
 	}
 }

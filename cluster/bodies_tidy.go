@@ -43,15 +43,15 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 		return false, err
 	}
 	key, _ := n.logs.Key(s)
-	f := bodystore.FileOf(s, info.Size(), key)
-	if waits, err := n.Spool().Bodies().BytesInLog(f.Min-1, f.Max); err != nil || waits < f.Worth(tight) && !must {
+	f := bodystore.NewSegment(s, info.Size(), key)
+	if waits, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex); err != nil || waits < f.MinLiveBytes(tight) && !must {
 		return false, err
 	}
 	if err := n.shelf.Link(dir, f); err != nil { // no room for a name, or no links on this file system
 		n.log.Warn("cannot retain a Raft log segment; copying its mail to the state store instead", "error", err)
 		return false, nil
 	}
-	if err := n.patience.Until("a retained segment", func() error { return host.SyncDir(n.host.FS, n.shelf.Dir) }); err != nil {
+	if err := n.patience.Retry("a retained segment", func() error { return host.SyncDir(n.host.FS, n.shelf.Dir) }); err != nil {
 		return false, err
 	}
 	err = n.writeOwn(func(tx kv.Tx) error {
@@ -83,12 +83,12 @@ func (n *bodies) tidy(tight bool) {
 	if tight {
 		look = files
 	}
-	var later []bodystore.File // to bring mail home takes room, and the others give some
-	for _, f := range n.shelf.Some(look) {
-		waits, err := n.Spool().Bodies().BytesInLog(f.Min-1, f.Max)
+	var later []bodystore.Segment // to bring mail home takes room, and the others give some
+	for _, f := range n.shelf.NextBatch(look) {
+		waits, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex)
 		switch {
 		case err != nil:
-		case waits >= f.Worth(tight) && (tight || !n.HasMirrors()):
+		case waits >= f.MinLiveBytes(tight) && (tight || !n.HasMirrors()):
 			continue
 		case waits > 0 && tight:
 			later = append(later, f)
@@ -109,7 +109,7 @@ func (n *bodies) tidy(tight bool) {
 
 // tidied tells what became of a file, and whether to go on with others. One whose mail or
 // rows cannot be read stays as it is.
-func (n *bodies) tidied(f bodystore.File, epoch uint64, err error) (goOn bool) {
+func (n *bodies) tidied(f bodystore.Segment, epoch uint64, err error) (goOn bool) {
 	unread := (*unreadError)(nil)
 	switch {
 	case n.streams.lasts(epoch) != nil: // all rows were exchanged, and none names a file any more
@@ -125,8 +125,8 @@ func (n *bodies) tidied(f bodystore.File, epoch uint64, err error) (goOn bool) {
 }
 
 // unshelve brings home what still waits in a file, and removes it.
-func (n *bodies) unshelve(f bodystore.File) error {
-	if err := n.bringHome(f.Min-1, f.Max, false); err != nil {
+func (n *bodies) unshelve(f bodystore.Segment) error {
+	if err := n.bringHome(f.MinIndex-1, f.MaxIndex, false); err != nil {
 		return err
 	}
 	if err := n.writeOwn(func(tx kv.Tx) error { return tx.Delete(f.Key()) }); err != nil {

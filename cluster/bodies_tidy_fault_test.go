@@ -30,7 +30,7 @@ func (s *shelfFS) on(do func(name string) error) { s.before.Store(&do) }
 
 func (s *shelfFS) at(name string) error {
 	do := s.before.Load()
-	if do == nil || path.Base(path.Dir(name)) != datadir.ShelfDir {
+	if do == nil || path.Base(path.Dir(name)) != datadir.RetainedDir {
 		return nil
 	}
 	return (*do)(name)
@@ -93,7 +93,7 @@ func TestAFileThatLeavesTheShelfUnderItsReaderIsNoDamage(t *testing.T) {
 	w.on(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
 	disk.on(func(string) error {
 		disk.before.Store(nil)
-		for _, f := range w.node.shelf.Some(1000) {
+		for _, f := range w.node.shelf.NextBatch(1000) {
 			if err := w.node.unshelve(f); err != nil {
 				t.Error(err)
 			}
@@ -151,8 +151,8 @@ func TestKeptFilesStayWhileRowsAreCopied(t *testing.T) {
 	for range 5 {
 		w.node.tidy(false)
 	}
-	if _, err := io.ReadAll(s); err != nil || s.Info().Lost > 0 {
-		t.Errorf("%d texts are not in the backup, %v", s.Info().Lost, err)
+	if _, err := io.ReadAll(s); err != nil || s.Info().LostChunks > 0 {
+		t.Errorf("%d texts are not in the backup, %v", s.Info().LostChunks, err)
 	}
 }
 
@@ -162,11 +162,11 @@ func TestWhereRoomIsShortFilesWithoutMailGoFirst(t *testing.T) {
 	w, ids := shelvedMail(t)
 	disk := &shelfFS{}
 	w.on(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
-	files := w.node.shelf.Some(1000)
-	slices.SortFunc(files, func(a, b bodystore.File) int { return cmp.Compare(a.Min, b.Min) })
+	files := w.node.shelf.NextBatch(1000)
+	slices.SortFunc(files, func(a, b bodystore.Segment) int { return cmp.Compare(a.MinIndex, b.MinIndex) })
 	empty := files[len(files)/2]
 	for n, id := range ids {
-		if at := uint64(id) / (mail.MaxPlace + 1); n%3 == 0 || at >= empty.Min && at <= empty.Max {
+		if at := uint64(id) / (mail.MaxPlace + 1); n%3 == 0 || at >= empty.MinIndex && at <= empty.MaxIndex {
 			w.delivered(id)
 		}
 	}

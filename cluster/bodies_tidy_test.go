@@ -74,7 +74,7 @@ func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
 	w.crash(2)
 	w.start(false)
 	w.reads(ids, half+3)
-	if names, err := w.disk.List("/data/" + datadir.ShelfDir); err != nil || len(names) != now {
+	if names, err := w.disk.List("/data/" + datadir.RetainedDir); err != nil || len(names) != now {
 		t.Errorf("%d files are kept, and there are %q, %v", now, names, err)
 	}
 }
@@ -85,17 +85,17 @@ func TestAKeptFileThatIsLostIsNoticedAtTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, o := w.options(false)
-	if r, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil); err != nil || !r.Sound() {
+	if r, err := datadir.Verify(h, "/data", "n1", atrest.Keyring{}, nil); err != nil || !r.OK() {
 		t.Fatalf("verify finds %+v, %v", r, err)
 	}
-	names, err := w.disk.List("/data/" + datadir.ShelfDir)
+	names, err := w.disk.List("/data/" + datadir.RetainedDir)
 	if err != nil || len(names) == 0 {
 		t.Fatal(names, err)
 	}
-	if err := w.disk.Remove(path.Join("/data", datadir.ShelfDir, names[0])); err != nil {
+	if err := w.disk.Remove(path.Join("/data", datadir.RetainedDir, names[0])); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil); err != nil || !r.Refuses() {
+	if r, err := datadir.Verify(h, "/data", "n1", atrest.Keyring{}, nil); err != nil || !r.BlocksStart() {
 		t.Errorf("verify finds %+v, %v", r, err)
 	}
 	if _, err := Open(h, o); err == nil || !strings.Contains(err.Error(), names[0]) {

@@ -240,7 +240,7 @@ func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 		if !step.diverged {
 			continue
 		}
-		if r, err := datadir.LoadResync(f.node.host, "/data"); r == nil || !r.Forked() {
+		if r, err := datadir.LoadResync(f.node.host, "/data"); r == nil || !r.IsForked() {
 			t.Fatalf("%s: the resync request is %+v (error: %v)", step.name, r, err)
 		}
 		f.node.Close()

@@ -95,7 +95,7 @@ func (n *clocks) compareClocks(ctx context.Context) bool {
 		return false
 	}
 	if len(all) >= most { // older builds do not tell their time
-		n.clock.Agree(middle(all), n.place().now)
+		n.clock.SetQuorumOffset(middle(all), n.place().now)
 	}
 	n.timed.Store(true)
 	return true
@@ -120,4 +120,4 @@ func middle(all []time.Duration) time.Duration {
 
 // ClockOff is how far this node's wall clock is ahead of the others' as it last was; zero
 // where there are none.
-func (n *clocks) ClockOff() time.Duration { return n.clock.Off() }
+func (n *clocks) ClockOff() time.Duration { return n.clock.Skew() }

@@ -57,19 +57,19 @@ func (n *Node) unlessFailed(end func() error) (ended bool, err error) {
 func (n *Node) unlessShort(end func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- end() }()
-	again := time.NewTicker(fulldisk.Pause)
+	again := time.NewTicker(fulldisk.RetryInterval)
 	defer again.Stop()
-	for short, all := time.Duration(0), time.Duration(0); ; all += fulldisk.Pause {
+	for short, all := time.Duration(0), time.Duration(0); ; all += fulldisk.RetryInterval {
 		select {
 		case err := <-done:
 			return err
 		case <-again.C:
 		}
 		why := n.Short()
-		if why == nil && (n.logs.Writing.Lasts(fulldisk.Pause) || n.applying.Lasts(fulldisk.Pause)) {
+		if why == nil && (n.logs.Writing.HasRunFor(fulldisk.RetryInterval) || n.applying.HasRunFor(fulldisk.RetryInterval)) {
 			why = errStalled
 		}
-		if short += fulldisk.Pause; why == nil {
+		if short += fulldisk.RetryInterval; why == nil {
 			short = 0
 		}
 		if all >= closeLimit {

@@ -20,7 +20,7 @@ func TestANodeStopsThoughItsDiskStandsStill(t *testing.T) {
 	release := disk.stalled()
 	defer release()
 	go w.mail("stuck", "jansen")
-	for !w.node.logs.Writing.Lasts(time.Millisecond) {
+	for !w.node.logs.Writing.HasRunFor(time.Millisecond) {
 		time.Sleep(time.Millisecond)
 	}
 	closed := make(chan error, 1)

@@ -112,17 +112,17 @@ func (s *streams) lasts(epoch uint64) error {
 	return nil
 }
 
-// copyRows freezes the rows, and gives them as a stream; see dump.Make.
-func (n *bodies) copyRows(without ...string) (*dump.Copy, error) {
+// copyRows freezes the rows, and gives them as a stream; see dump.NewStream.
+func (n *bodies) copyRows(without ...string) (*dump.Stream, error) {
 	from, err := n.source(false)
 	if err != nil {
 		return nil, err
 	}
-	return dump.Make(from, without...)
+	return dump.NewStream(from, without...)
 }
 
 // copyForFollower is copyRows for one, in the newest format that all members read.
-func (n *bodies) copyForFollower() (*dump.Copy, error) {
+func (n *bodies) copyForFollower() (*dump.Stream, error) {
 	level, err := n.Speaks()
 	if err != nil {
 		return nil, err
@@ -131,10 +131,10 @@ func (n *bodies) copyForFollower() (*dump.Copy, error) {
 	if err != nil {
 		return nil, err
 	}
-	if level < dump.Since {
-		return dump.Make(from, directory.LocalPartPrefix)
+	if level < dump.MinProtocol {
+		return dump.NewStream(from, directory.LocalPartPrefix)
 	}
-	return dump.Make(from)
+	return dump.NewStream(from)
 }
 
 // source freezes the rows for a stream.
@@ -142,13 +142,13 @@ func (n *bodies) source(follower bool) (from dump.Source, err error) {
 	epoch := n.streams.begin()
 	from = dump.Source{
 		Cluster: n.identity.Cluster, Node: n.identity.Node,
-		Frozen: n.db.Snapshot(), Now: n.db, Log: bodystore.New(n.logs.WAL, n.shelf, n.damaged),
-		Lasts: func() error { return n.streams.lasts(epoch) },
-		End:   func(all bool) { n.streams.end(follower && all) },
+		Snapshot: n.db.Snapshot(), Live: n.db, Log: bodystore.New(n.logs.WAL, n.shelf, n.damaged),
+		CheckValid: func() error { return n.streams.lasts(epoch) },
+		OnClose:    func(all bool) { n.streams.end(follower && all) },
 	}
 	if from.Term, err = n.logs.GetUint64([]byte(raftlog.CurrentTerm)); err != nil {
 		n.streams.end(false)
-		return from, errors.Join(err, from.Frozen.Close())
+		return from, errors.Join(err, from.Snapshot.Close())
 	}
 	return from, nil
 }
@@ -219,7 +219,7 @@ type sealedBackup struct {
 }
 
 // seal reads the rows as a restore would while it encrypts them: whoever fetches them may have no key to do so.
-func seal(rows *dump.Copy, keys *atrest.Keys, key atrest.Key) *sealedBackup {
+func seal(rows *dump.Stream, keys *atrest.Keys, key atrest.Key) *sealedBackup {
 	r, w := io.Pipe()
 	s := &sealedBackup{PipeReader: r, ended: make(chan struct{})}
 	go func() {

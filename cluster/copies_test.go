@@ -22,7 +22,7 @@ import (
 )
 
 // copy reads a stream of the node's rows to its end.
-func (w *world) copy() (*dump.Copy, []byte) {
+func (w *world) copy() (*dump.Stream, []byte) {
 	w.t.Helper()
 	s, err := w.node.copyRows()
 	if err != nil {
@@ -42,14 +42,14 @@ func (w *world) copy() (*dump.Copy, []byte) {
 // taken are rows made of a stream.
 func taken(t *testing.T, stream []byte) (*kv.Store, *dump.Reader, error) {
 	t.Helper()
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: datadir.Quiet{}})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: datadir.DiscardLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in, err := dump.Open(bytes.NewReader(stream))
 	if err == nil {
 		err = db.Replace("tables", func(put func(k, v []byte) error) error {
-			return in.Take(datadir.OwnRows(datadir.Origin{ID: "1-1", Index: 1, Term: 1, Applied: in.Head.Applied}), put)
+			return in.Import(datadir.LocalRecords(datadir.Origin{ID: "1-1", Index: 1, Term: 1, Applied: in.Header.Applied}), put)
 		})
 	}
 	return db, in, err
@@ -117,8 +117,8 @@ func TestRowsThatWereCopiedAreTheSameRows(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer db.Close()
-			if in.Head.Applied != s.Head.Applied || in.Lost != 0 {
-				t.Errorf("%+v, %d lost", in.Head, in.Lost)
+			if in.Header.Applied != s.Header.Applied || in.LostChunks != 0 {
+				t.Errorf("%+v, %d lost", in.Header, in.LostChunks)
 			}
 			there := spool.Reader{R: db}
 			if hashOf(t, w.node.Spool()) != hashOf(t, there) {
@@ -139,7 +139,7 @@ func TestRowsThatWereCopiedAreTheSameRows(t *testing.T) {
 			}
 			m, err := machine.Load(db)
 			o, oerr := datadir.LoadOrigin(db)
-			if err != nil || oerr != nil || m.Applied() != s.Head.Applied || m.Settings() != w.node.Settings() || o.Applied != s.Head.Applied {
+			if err != nil || oerr != nil || m.Applied() != s.Header.Applied || m.Settings() != w.node.Settings() || o.Applied != s.Header.Applied {
 				t.Errorf("%+v, %+v, %v, %v", m, o, err, oerr)
 			}
 			if strays, err := there.Bodies().LogChunks(0, m.Applied(), 0, 1<<20); err != nil || len(strays.Chunks) != 0 {
@@ -221,7 +221,7 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	from.Log = failingLogs{} // what is left of the log later cannot be read at all
-	s, err := dump.Make(from)
+	s, err := dump.NewStream(from)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -241,8 +241,8 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	if in.Lost != uint64(left) || s.Info().Lost != in.Lost {
-		t.Errorf("%d are lost; %d were left in the log", in.Lost, left)
+	if in.LostChunks != uint64(left) || s.Info().LostChunks != in.LostChunks {
+		t.Errorf("%d are lost; %d were left in the log", in.LostChunks, left)
 	}
 	there, good := spool.Reader{R: db, Log: failingLogs{}}, 0
 	for n, id := range ids {

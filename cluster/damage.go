@@ -36,7 +36,7 @@ type dropper struct {
 	noSuccessor atomic.Bool   // this node is damaged and could not give up leadership
 
 	mu      sync.Mutex // guards the rest
-	dropped datadir.Dropped
+	dropped datadir.DroppedRecords
 	files   map[string]bool // damaged files that were examined; true if all their damage was dropped
 }
 
@@ -144,7 +144,7 @@ func (n *Node) dropRecords(e machine.Expendable, cause *kv.DamageError) error {
 	return nil
 }
 
-func (n *Node) droppedSoFar() datadir.Dropped {
+func (n *Node) droppedSoFar() datadir.DroppedRecords {
 	n.dropper.mu.Lock()
 	defer n.dropper.mu.Unlock()
 	return n.dropper.dropped

@@ -41,10 +41,10 @@ func flipBit(t testing.TB, disk vfs.FS, name string, at int64) {
 // damageMiddleOf flips a bit so that the middle one of a stopped node's records with a prefix is unreadable.
 func damageMiddleOf(t testing.TB, disk *vfs.MemFS, prefix string) {
 	t.Helper()
-	damageMiddleOfEncrypted(t, disk, prefix, atrest.Given{})
+	damageMiddleOfEncrypted(t, disk, prefix, atrest.Keyring{})
 }
 
-func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, given atrest.Given) {
+func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, given atrest.Keyring) {
 	t.Helper()
 	h, _ := nobody(disk, "/data", "")
 	safe, err := datadir.Unlock(h, "/data", datadir.Identity{}, given)
@@ -52,7 +52,7 @@ func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, given
 		t.Fatal(err)
 	}
 	read := func(do func(db *kv.Store) error) error {
-		db, err := datadir.OpenState(h.FS, "/data", datadir.Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
+		db, err := datadir.OpenState(h.FS, "/data", datadir.DiscardLogger{}, kv.Options{FS: safe.Keys.WrapFS(h.FS), ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,7 +163,7 @@ func TestARescueDropsDamagedHistory(t *testing.T) {
 	w.crash(1)
 	damageMiddleOf(t, w.disk, "Hi/")
 	h, _ := nobody(w.disk, "/data", "n1")
-	if _, err := Rescue(h, "/data", "n1", atrest.Given{}); err != nil {
+	if _, err := Rescue(h, "/data", "n1", atrest.Keyring{}); err != nil {
 		t.Fatal(err)
 	}
 	w.sound()

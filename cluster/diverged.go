@@ -116,7 +116,7 @@ func (n *memory) diverge(index, leaderTerm uint64, leaderHas standing) {
 	n.metrics.diverged.Set(1)
 	r := datadir.Resync{Diverged: true, Reason: fmt.Sprintf("at %s the leader's log conflicted with this node's at entry %d; this node had applied %d entries",
 		n.opts.Wall().UTC().Format("2006-01-02 15:04:05 UTC"), index, n.applied.load().Index)}
-	r.Raise(leaderTerm, leaderHas.Index, leaderHas.Term)
+	r.RaisePromises(leaderTerm, leaderHas.Index, leaderHas.Term)
 	err := r.Request(n.host, n.opts.Dir) // if this fails, the next start finds the same conflict
 	n.fail(errors.Join(fmt.Errorf("%w: %s. Keep its data directory, which may hold the only copy of some messages, and start the node again: it then copies the leader's state and requeues them",
 		errDiverged, r.Reason), err))

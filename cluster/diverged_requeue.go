@@ -116,7 +116,7 @@ func (n *recovery) scan() []*oldState {
 		s := &oldState{dir: path.Join(n.opts.Dir, name), reason: "reason not recorded", manual: true}
 		if i := slices.IndexFunc(known, func(k *oldState) bool { return k.dir == s.dir }); i >= 0 {
 			s = known[i]
-		} else if r, _ := datadir.ResyncOf(n.host, s.dir); r != nil {
+		} else if r, _ := datadir.LoadOldResync(n.host, s.dir); r != nil {
 			s.reason, s.manual = r.Reason, r.Manual
 		}
 		dirs = append(dirs, s)

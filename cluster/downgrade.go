@@ -110,7 +110,7 @@ type Downgraded struct {
 // and until the last write this build starts on it, too.
 func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgraded, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, dir, err) }()
-	id, fresh, err := datadir.Look(h, dir, node, false)
+	id, fresh, err := datadir.LoadIdentity(h, dir, node, false)
 	if err != nil {
 		return done, err
 	}
@@ -138,7 +138,7 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 
 // stepBackAlone is Node.StepBack of a node that nobody else could ask.
 func stepBackAlone(ctx context.Context, h host.Host, dir, node string) error {
-	db, err := datadir.OpenState(h.FS, dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
+	db, err := datadir.OpenState(h.FS, dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
 	if err != nil {
 		return err
 	}

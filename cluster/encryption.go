@@ -19,7 +19,7 @@ import (
 type encryption struct {
 	*bodies
 	safeTurn  chan struct{} // 1 deep: holds a token while safe is used
-	safe      *atrest.Safe
+	safe      *atrest.KeyStore
 	keyed     chan struct{}              // 1 deep: there is another data key for new files
 	backupKey atomic.Pointer[atrest.Key] // nil: backups are in clear
 
@@ -45,14 +45,14 @@ func (n *encryption) Encryption() Encryption {
 }
 
 // Scratch gives the file system for who keeps mail in temporary files in dir: see atrest.Keys.Scratch.
-func (n *encryption) Scratch(dir string) host.FS { return n.dataKeys.Scratch(n.host.FS, dir) }
+func (n *encryption) Scratch(dir string) host.FS { return n.dataKeys.TempFS(n.host.FS, dir) }
 
 // unlock reads the data keys, and changes nothing.
 func (n *encryption) unlock() (err error) {
 	if n.safe, err = datadir.Unlock(n.host, n.opts.Dir, n.identity, n.opts.Given); err != nil {
 		return err
 	}
-	n.dataKeys, n.rowFiles = n.safe.Keys, n.safe.Keys.Over(n.host.FS)
+	n.dataKeys, n.rowFiles = n.safe.Keys, n.safe.Keys.WrapFS(n.host.FS)
 	return nil
 }
 
@@ -76,11 +76,11 @@ func (n *encryption) followAtStart() error {
 // FollowKey does what the settings ask for: it switches encryption on or off, or exchanges the operator's key, and
 // with it the data key; anew: that one in any case. Files are rewritten afterwards. The caller sees to it that the
 // next start is given the first of the keys. After an error all is as before, unless that says which keys to keep.
-func (n *encryption) FollowKey(given atrest.Given, anew bool) error {
+func (n *encryption) FollowKey(given atrest.Keyring, anew bool) error {
 	n.safeTurn <- struct{}{}
 	defer func() { <-n.safeTurn }()
-	changed, err := n.safe.Follow(given, anew, n.markEncrypted)
-	if changed && err != nil && !n.safe.Sound() {
+	changed, err := n.safe.Apply(given, anew, n.markEncrypted)
+	if changed && err != nil && !n.safe.IsIntact() {
 		n.tellStuck(err)
 		n.wakeRewriting() // which mends it
 	}
@@ -140,7 +140,7 @@ func (n *encryption) wakeRewriting() {
 
 // mendSafe writes the data keys again if one of their files is not as it should be. The caller has the turn.
 func (n *encryption) mendSafe() error {
-	needed, err := n.safe.Mend()
+	needed, err := n.safe.Repair()
 	if needed && err == nil {
 		n.log.Warn("rewrote a missing, damaged or outdated copy of the data keys", "dir", n.opts.Dir)
 	}
@@ -248,17 +248,17 @@ func (n *encryption) oldLog() (bytes int64, some bool) {
 
 // leftovers are the files that are not under the current data key.
 type leftovers struct {
-	state      []atrest.Old
+	state      []atrest.StaleFile
 	some       bool  // there are any, here or elsewhere
 	bytes, log int64 // of all; of log and shelf
 }
 
 // oldFiles counts them, in the order in which rows wander: those that are received soon go by themselves.
 func (n *encryption) oldFiles() (l leftovers, err error) {
-	received, rerr := n.rowFiles.Old(path.Join(n.opts.Dir, datadir.SnapshotDir))
-	received = slices.DeleteFunc(received, func(f atrest.Old) bool { return !snapshots.IsStream(f.Name) })
-	tables, terr := n.rowFiles.Old(n.snaps.Tables())
-	l.state, err = n.rowFiles.Old(path.Join(n.opts.Dir, datadir.StateDir))
+	received, rerr := n.rowFiles.StaleFiles(path.Join(n.opts.Dir, datadir.SnapshotDir))
+	received = slices.DeleteFunc(received, func(f atrest.StaleFile) bool { return !snapshots.IsStream(f.Name) })
+	tables, terr := n.rowFiles.StaleFiles(n.snaps.Tables())
+	l.state, err = n.rowFiles.StaleFiles(path.Join(n.opts.Dir, datadir.StateDir))
 	if err = errors.Join(rerr, terr, err); err != nil {
 		return l, err
 	}
@@ -278,14 +278,14 @@ func (n *encryption) dropKeys() error {
 	if old, err := n.oldFiles(); err != nil || old.some {
 		return err
 	}
-	if n.safe.Stale() {
+	if n.safe.HasStaleKeys() {
 		// No crash may bring back a file that was replaced or removed.
-		for _, sub := range []string{datadir.StateDir, datadir.SnapshotDir, datadir.LogDir, datadir.ShelfDir} {
+		for _, sub := range []string{datadir.StateDir, datadir.SnapshotDir, datadir.LogDir, datadir.RetainedDir} {
 			if err := host.SyncDir(n.host.FS, path.Join(n.opts.Dir, sub)); err != nil {
 				return err
 			}
 		}
-		if err := n.safe.Drop(func() error { return n.setFormat(datadir.Format) }); err != nil {
+		if err := n.safe.DropStaleKeys(func() error { return n.setFormat(datadir.Format) }); err != nil {
 			return err
 		}
 	}

@@ -26,10 +26,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func givenKeys(seeds ...uint64) (g atrest.Given) {
+func givenKeys(seeds ...uint64) (g atrest.Keyring) {
 	for _, seed := range seeds {
 		key, _ := atrest.NewKey(host.RandReader(rand.New(rand.NewPCG(seed, 0))))
-		g.Keys, g.From = append(g.Keys, key), "the file"
+		g.Keys, g.Source = append(g.Keys, key), "the file"
 	}
 	return g
 }
@@ -38,7 +38,7 @@ func givenKeys(seeds ...uint64) (g atrest.Given) {
 var randSeed atomic.Uint64
 
 // startWith starts the node with keys, on files that stand on its disk.
-func (w *world) startWith(files vfs.FS, given atrest.Given) error {
+func (w *world) startWith(files vfs.FS, given atrest.Keyring) error {
 	h, o := w.options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
 	o.Given, o.Still, o.Heartbeat, o.MemTableBytes, o.CacheBytes = given, true, time.Second, 256<<10, 1<<20
@@ -145,11 +145,11 @@ func (o *outages) record(on bool) {
 func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
 	tier.LongUnderRace(t)
 	off := givenKeys(1)
-	off.Off = true
-	for name, c := range map[string]struct{ before, during, after atrest.Given }{
-		"on":          {atrest.Given{}, givenKeys(1), givenKeys(1)},
+	off.DecryptOnly = true
+	for name, c := range map[string]struct{ before, during, after atrest.Keyring }{
+		"on":          {atrest.Keyring{}, givenKeys(1), givenKeys(1)},
 		"another key": {givenKeys(1), givenKeys(2, 1), givenKeys(2)},
-		"off":         {givenKeys(1), off, atrest.Given{}},
+		"off":         {givenKeys(1), off, atrest.Keyring{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
 					v.ok(v.startWith(v.disk, c.after))
 					v.holds(bodies)
 					v.ok(v.node.Close())
-					on := c.after.On()
+					on := c.after.ShouldEncrypt()
 					if format := v.node.Identity().Format; (format == datadir.FormatEncrypted) != on || (len(telltales(v.disk)) == 0) != on {
 						t.Fatalf("format %d; in clear: %v", format, telltales(v.disk))
 					}
@@ -195,7 +195,7 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 		w.crash(1)
 		before := allFiles(w.disk, "/data")
 		h, _ := w.options(false)
-		for _, g := range []atrest.Given{{}, {Off: true}, givenKeys(2)} {
+		for _, g := range []atrest.Keyring{{}, {DecryptOnly: true}, givenKeys(2)} {
 			_, verify := datadir.Verify(h, "/data", "n1", g, nil)
 			_, rescue := Rescue(h, "/data", "n1", g)
 			for _, err := range []error{w.startWith(w.disk, g), verify, rescue} {
@@ -219,7 +219,7 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 			t.Error("after a rescue an older build would start on it")
 		}
 
-		w.ok(errors.Join(w.disk.Remove("/data/"+atrest.SafeName), w.disk.Remove("/data/"+atrest.CopyName)))
+		w.ok(errors.Join(w.disk.Remove("/data/"+atrest.KeyStoreName), w.disk.Remove("/data/"+atrest.KeyStoreCopyName)))
 		if err := w.startWith(w.disk, givenKeys(1)); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "lacks both") {
 			t.Errorf("without data keys: %v", err)
 		}
@@ -229,7 +229,7 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, disk: vfs.NewCrashableMem()}
-		w.ok(w.startWith(w.disk, atrest.Given{}))
+		w.ok(w.startWith(w.disk, atrest.Keyring{}))
 		bodies := w.secretMail()
 		var plain, sealed bytes.Buffer
 		_, err := w.node.Backup(t.Context(), &plain)
@@ -237,19 +237,19 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 		info, err := w.node.Backup(t.Context(), &sealed)
 		w.ok(err)
 		left, _, err := w.node.OpenBackup()
-		if w.ok(errors.Join(err, left.Close(), w.node.Close())); w.node.streams.some() || info.Rows == 0 || bytes.Contains(sealed.Bytes(), []byte("jansen")) {
+		if w.ok(errors.Join(err, left.Close(), w.node.Close())); w.node.streams.some() || info.Records == 0 || bytes.Contains(sealed.Bytes(), []byte("jansen")) {
 			t.Errorf("%+v", info)
 		}
 		for _, backup := range [][]byte{plain.Bytes(), sealed.Bytes()} {
 			v := &world{t: t, disk: vfs.NewCrashableMem()}
 			h, _ := v.options(false)
-			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Given: givenKeys(2, 1)}
+			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Keyring: givenKeys(2, 1)}
 			if _, err := datadir.Restore(h, o, bytes.NewReader(backup[:len(backup)-1])); mail.KindOf(err) != mail.Broken || len(allFiles(v.disk, "/")) > 0 {
 				t.Errorf("one that was cut off: %v", err)
 			}
 			_, err := datadir.Restore(h, o, bytes.NewReader(backup))
 			v.ok(err)
-			if r, err := datadir.Verify(h, "/data", "n1", givenKeys(2), nil); err != nil || !r.Sound() || len(telltales(v.disk)) > 0 {
+			if r, err := datadir.Verify(h, "/data", "n1", givenKeys(2), nil); err != nil || !r.OK() || len(telltales(v.disk)) > 0 {
 				t.Errorf("%+v, %v; in clear: %v", r, err, telltales(v.disk))
 			}
 			v.ok(v.startWith(v.disk, givenKeys(2)))
@@ -285,7 +285,7 @@ func TestRowsOfAnotherNodeWaitEncryptedAndKeepTheirKey(t *testing.T) {
 
 func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, before := range []atrest.Given{{}, givenKeys(1)} {
+		for _, before := range []atrest.Keyring{{}, givenKeys(1)} {
 			w := &world{t: t, disk: vfs.NewCrashableMem()}
 			w.ok(w.startWith(w.disk, before))
 			w.ok(w.node.Close())
@@ -327,7 +327,7 @@ func TestTheLogIsRewrittenOnlyWhereThereIsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, disk: vfs.NewCrashableMem()}
 		w.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})
-		w.ok(w.startWith(w.disk, atrest.Given{}))
+		w.ok(w.startWith(w.disk, atrest.Keyring{}))
 		defer w.node.Close()
 		bodies := w.secretMail()
 		w.ok(w.node.FollowKey(givenKeys(1), false))

@@ -202,8 +202,8 @@ func (p *pair) admit(name string) {
 func (f *follower) verify() {
 	f.t.Helper()
 	h, o := f.options(false)
-	report, err := datadir.Verify(h, o.Dir, f.name, atrest.Given{}, nil)
-	if err != nil || !report.Sound() || report.Refuses() {
+	report, err := datadir.Verify(h, o.Dir, f.name, atrest.Keyring{}, nil)
+	if err != nil || !report.OK() || report.BlocksStart() {
 		f.t.Errorf("verify finds %+v, %v", report, err)
 	}
 }
@@ -369,7 +369,7 @@ func (f *follower) state() string {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	db, err := datadir.OpenState(host.MemFS(f.disk), "/data", datadir.Quiet{}, kv.Options{FS: host.MemFS(f.disk), ReadOnly: true})
+	db, err := datadir.OpenState(host.MemFS(f.disk), "/data", datadir.DiscardLogger{}, kv.Options{FS: host.MemFS(f.disk), ReadOnly: true})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -380,7 +380,7 @@ func (f *follower) state() string {
 		f.t.Fatal(err)
 	case o.ID == "":
 		return is + ", old rows, old log"
-	case o.Old(log.First()):
+	case o.SupersedesLog(log.First()):
 		return is + ", new rows, old log"
 	case log.Last() == 0:
 		return is + ", new rows, no log"

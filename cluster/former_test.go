@@ -157,7 +157,7 @@ func TestAPowerCutWhileRowsAreMovedLosesNothing(t *testing.T) {
 	for steps := range 12 {
 		w := &world{t: t, disk: formerDisk(t)}
 		h, o := nobody(w.disk, "/data", "n1")
-		db, err := datadir.OpenState(h.FS, o.Dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true})
+		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -202,7 +202,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 		}
 		h, o := nobody(w.disk, "/data", "n1")
 		if interrupted {
-			db, err := datadir.OpenState(h.FS, o.Dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true})
+			db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -224,7 +224,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 		if again, err := Downgrade(t.Context(), h, o.Dir, ""); err != nil || again.Moved != 0 {
 			t.Error(again, err)
 		}
-		db, err := datadir.OpenState(h.FS, o.Dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
+		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -278,7 +278,7 @@ func TestADirectoryOfBeforeTheFilterOpensWhole(t *testing.T) {
 	}
 	w.sound()
 	h, o := nobody(w.disk, "/data", "n1")
-	if id, _, err := datadir.Look(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
+	if id, _, err := datadir.LoadIdentity(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
 		t.Errorf("what the filter writes would stand in a directory of form %d, %v", id.Format, err)
 	}
 }

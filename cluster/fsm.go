@@ -42,11 +42,11 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	if f.node.Failed() != nil {
 		return out
 	}
-	f.node.applying.Begin()
+	f.node.applying.Start()
 	last := logs[len(logs)-1]
 	f.node.memory.applied.advance(standing{last.Index, last.Term})
 	done, effects, err := f.applyDroppingDamage(logs)
-	f.node.applying.End()
+	f.node.applying.Stop()
 	if err != nil {
 		f.node.fail(fmt.Errorf("apply: %w", err))
 		return out
@@ -105,7 +105,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 			return nil, nil, err
 		}
 		if len(l.Data) > body.MinLogChunkBytes { // else no body can stand in it
-			f.node.chunks.Keep(l.Index, l.Data)
+			f.node.chunks.Cache(l.Index, l.Data)
 		}
 		effects = append(effects, done[i].Effects...)
 		f.node.flow.Add(f.machine.Now(), done[i].Flow)
@@ -124,7 +124,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 	if f.node.shown.members.Swap(f.machine.Members()) != f.machine.Members() || f.node.book.Load().overtaken(f.machine.Applied()) {
 		f.node.rosterChanged(f.machine.Applied())
 	}
-	f.node.clock.Applied(f.machine.Now())
+	f.node.clock.AdvanceTo(f.machine.Now())
 	f.node.metrics.applied.Set(float64(f.machine.Applied()))
 	return done, effects, nil
 }

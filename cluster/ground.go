@@ -25,7 +25,7 @@ type ground struct {
 	dataKeys *atrest.Keys // never nil: encryption may be switched on while the node runs
 	log      *slog.Logger
 	metrics  metrics
-	patience *fulldisk.Patience
+	patience *fulldisk.Retrier
 	damage   damage
 
 	identityTurn chan struct{} // 1 deep: holds a token while the identity on the disk is changed
@@ -49,7 +49,7 @@ func (n *ground) fail(err error) {
 	}
 	n.failMu.Lock()
 	first := n.failed == nil
-	full := fulldisk.Full(err)
+	full := fulldisk.IsFull(err)
 	switch {
 	case kv.IsDamage(err):
 		err = fmt.Errorf("%w; %s", err, advice)
@@ -92,7 +92,7 @@ func (n *ground) Identity() datadir.Identity { return n.identity }
 func (n *ground) changeIdentity(change func(*datadir.Identity)) error {
 	n.identityTurn <- struct{}{}
 	defer func() { <-n.identityTurn }()
-	id, fresh, err := datadir.Look(n.host, n.opts.Dir, n.opts.Node, false)
+	id, fresh, err := datadir.LoadIdentity(n.host, n.opts.Dir, n.opts.Node, false)
 	if err == nil && fresh {
 		err = fmt.Errorf("data directory %s no longer exists", n.opts.Dir)
 	}
@@ -105,7 +105,7 @@ func (n *ground) changeIdentity(change func(*datadir.Identity)) error {
 
 // Short is why the node cannot write now although its disk works: no room, or no
 // file descriptor. nil: it can.
-func (n *ground) Short() error { return n.patience.Short() }
+func (n *ground) Short() error { return n.patience.WriteError() }
 
 // damage counts the failed reads of the state store and the log since the start, and keeps
 // the latest for the status. Each reader also gets its own error.

@@ -32,29 +32,29 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if in.Head.Applied < meta.Index {
-		return dump.Damaged("it ends at entry %d, but should include entry %d", in.Head.Applied, meta.Index)
+	if in.Header.Applied < meta.Index {
+		return dump.DamageErrorf("it ends at entry %d, but should include entry %d", in.Header.Applied, meta.Index)
 	}
-	if err := n.requireProtocol(in.Head.Protocol()); err != nil {
+	if err := n.requireProtocol(in.Header.Protocol()); err != nil {
 		return err
 	}
-	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}
+	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Header.Applied}
 	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error {
-		return in.Take(datadir.OwnRows(o), n.checkHistory(meta, put))
+		return in.Import(datadir.LocalRecords(o), n.checkHistory(meta, put))
 	})
 	if err != nil {
 		return err
 	}
-	if in.Lost > 0 {
-		n.log.Error("the snapshot lacks message bodies that the sending node could not read", "node", in.Head.Node, "chunks", in.Lost)
+	if in.LostChunks > 0 {
+		n.log.Error("the snapshot lacks message bodies that the sending node could not read", "node", in.Header.Node, "chunks", in.LostChunks)
 	}
-	n.log.Info("installed a snapshot from another node", "node", in.Head.Node, "entry", in.Head.Applied, "rows", in.Rows)
+	n.log.Info("installed a snapshot from another node", "node", in.Header.Node, "entry", in.Header.Applied, "rows", in.Records)
 	return nil
 }
 
 // installed makes the promise of a stream that was taken in, and removes the stream.
 func (n *Node) installed(meta *raft.SnapshotMeta) error {
-	err := n.patience.Until("snapshot metadata", func() error { return n.snaps.Promise(meta) })
+	err := n.patience.Retry("snapshot metadata", func() error { return n.snaps.Promise(meta) })
 	return errors.Join(err, n.snaps.Abandon())
 }
 
@@ -102,9 +102,9 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 	n.shown.members.Store(m.Members())
 	n.rosterChanged(m.Applied())
 	n.outbox.lost()
-	n.clock.Applied(m.Now())
+	n.clock.AdvanceTo(m.Now())
 	n.metrics.applied.Set(float64(m.Applied()))
-	if err := errors.Join(n.patience.Until("cleanup of retained segments", n.shelf.Clear), n.logs.Overtake(meta.Index, meta.Term)); err != nil {
+	if err := errors.Join(n.patience.Retry("cleanup of retained segments", n.shelf.Clear), n.logs.Overtake(meta.Index, meta.Term)); err != nil {
 		return err
 	}
 	n.tellShelf()
@@ -157,7 +157,7 @@ func (n *Node) dropOldLog() error {
 		return err
 	}
 	ends, err := n.logs.Ends()
-	if err != nil || !o.Old(ends.First) {
+	if err != nil || !o.SupersedesLog(ends.First) {
 		return err
 	}
 	return n.logs.DeleteRange(ends.First, ends.Last)

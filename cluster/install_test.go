@@ -60,8 +60,8 @@ func TestAStreamThatIsOfNoUseIsRefusedAtOnce(t *testing.T) {
 	_, stream := w.copy()
 	altered := bytes.Clone(stream)
 	altered[len(altered)/2] ^= 1
-	head := dump.Head{Format: dump.Format, Data: dump.DataFormat, Cluster: "another", Node: "n7", Applied: 1000}
-	newer := dump.Head{Format: dump.Format, Data: dump.DataFormat + 100, Cluster: w.node.identity.Cluster}
+	head := dump.Header{Format: dump.Format, DataFormat: dump.DataFormat, Cluster: "another", Node: "n7", Applied: 1000}
+	newer := dump.Header{Format: dump.Format, DataFormat: dump.DataFormat + 100, Cluster: w.node.identity.Cluster}
 	before := w.snapshotFiles()
 	half := len(stream) / 2
 	for _, c := range []struct {
@@ -193,7 +193,7 @@ func TestAStreamThatHasNoRoomIsRefusedAtOnce(t *testing.T) {
 	}
 	defer n.Close()
 	w.node = n
-	head := dump.Head{Format: dump.Format, Data: dump.DataFormat, Cluster: n.identity.Cluster, Node: "n7", Applied: 1000, Bytes: 100 << 20}
+	head := dump.Header{Format: dump.Format, DataFormat: dump.DataFormat, Cluster: n.identity.Cluster, Node: "n7", Applied: 1000, Bytes: 100 << 20}
 	if err := w.sent(1000, 9, head.Encode()); mail.KindOf(err) != mail.Limit {
 		t.Error(err)
 	}

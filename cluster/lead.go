@@ -22,7 +22,7 @@ type lead struct {
 	raft     *raft.Raft
 	trans    *rafttransport.Transport // raft's; nil: there is no link
 	leads    atomic.Bool              // this node, with all that was committed before applied here
-	applying fulldisk.Stretch         // entries are being applied
+	applying fulldisk.Stopwatch       // entries are being applied
 	touch    touch                    // with a leader
 	answers  answers                  // of the others, while this node leads
 	lonely   atomic.Pointer[string]   // what the others answer while there is no leader

@@ -71,7 +71,7 @@ func (n *store) requireProtocol(version int) error {
 	if version <= max(n.identity.Protocol, int(n.shown.required.Load())) {
 		return nil
 	}
-	err := n.patience.Until("the data directory's identity", func() error {
+	err := n.patience.Retry("the data directory's identity", func() error {
 		return n.changeIdentity(func(id *datadir.Identity) { id.Protocol = max(id.Protocol, version) })
 	})
 	if err != nil {

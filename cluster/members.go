@@ -163,7 +163,7 @@ func (b *book) overtaken(applied uint64) bool { return b.filed && applied >= b.p
 // loadPeers reads the file, if there is one. Rows that catch up do without a damaged
 // one, so it stops nobody.
 func (n *members) loadPeers() {
-	text, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
+	text, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, datadir.PeersName), datadir.MaxPeersBytes)
 	p := &datadir.Peers{}
 	if err == nil {
 		err = json.Unmarshal(text, p)

@@ -36,8 +36,8 @@ func (n *Node) openLink() error {
 	}
 	n.keys.identity.Store(id)
 	n.link, err = link.Open(n.host, link.Options{
-		Listen: n.opts.Listen, Version: n.opts.Version, Identity: n.keys.identity.Load, Judge: n.judge, Member: n.isMember,
-		Address: n.address, Calls: n.handler(), Join: n.admit, Knows: n.knows, Wall: n.opts.Wall, Log: n.log, Registry: n.opts.Registry,
+		Listen: n.opts.Listen, Version: n.opts.Version, Identity: n.keys.identity.Load, Authorize: n.judge, IsMember: n.isMember,
+		Address: n.address, RPCHandler: n.handler(), Join: n.admit, IsKnownToken: n.knows, Wall: n.opts.Wall, Log: n.log, Registry: n.opts.Registry,
 	})
 	return err
 }

@@ -185,7 +185,7 @@ func (n *steward) hearMoved(ctx context.Context, m moving, direct bool) error {
 		return err
 	}
 	if known != m.Address {
-		if err := n.link.CheckMove(ctx, m.Node, m.Instance, m.Address); err != nil {
+		if err := n.link.CheckAddressChange(ctx, m.Node, m.Instance, m.Address); err != nil {
 			return err
 		}
 		n.log.Info("a node has changed its address", "node", m.Node, "address", m.Address, "before", known)

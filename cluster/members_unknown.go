@@ -133,7 +133,7 @@ func (n *members) askMembers() {
 }
 
 func (n *members) callMembers(ctx context.Context, node string) (t telling, err error) {
-	err = n.ask(ctx, node, pathMembers, nil, &t, datadir.MaxPeersFile)
+	err = n.ask(ctx, node, pathMembers, nil, &t, datadir.MaxPeersBytes)
 	return t, err
 }
 
@@ -141,7 +141,7 @@ func (n *members) callMembers(ctx context.Context, node string) (t telling, err 
 // say more. A list without this node says nothing that it could use: whoever believes that
 // does not answer it.
 func (n *members) hearMembers(p *datadir.Peers) {
-	if len(p.Members) > membership.MaxMembers || !p.Lists(n.opts.Node, nil) {
+	if len(p.Members) > membership.MaxMembers || !p.Contains(n.opts.Node, nil) {
 		return
 	}
 	b := bookFromPeers(p)
@@ -191,7 +191,7 @@ func (n *members) acquainted(m membership.Member, conf raft.Configuration) bool 
 		if voters[i] != n.opts.Node {
 			t, err = n.callMembers(ctx, voters[i])
 		}
-		if err == nil && !(t.Kept && t.Lists(m.Node, m.Key)) {
+		if err == nil && !(t.Kept && t.Contains(m.Node, m.Key)) {
 			err = errNotKnown
 		}
 		return err

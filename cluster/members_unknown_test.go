@@ -54,8 +54,8 @@ func forged(t *testing.T, pem []byte, cluster, node string) *pki.Identity {
 func impostor(t *testing.T, id *pki.Identity, listen, member string) *link.Link {
 	t.Helper()
 	k, err := link.Open(host.System(), link.Options{Listen: listen, Identity: func() *pki.Identity { return id }, Address: func(string) (string, bool) { return member, true },
-		Calls: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }),
-		Log:   slog.New(slog.DiscardHandler), Registry: metric.New()})
+		RPCHandler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }),
+		Log:        slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,14 +188,14 @@ func TestMostKnowANodeBeforeItVotes(t *testing.T) {
 	know := 0
 	for _, o := range s.nodes {
 		var p datadir.Peers
-		text, err := host.ReadFile(host.MemFS(o.disk), path.Join(o.opts.Dir, datadir.PeersName), datadir.MaxPeersFile)
+		text, err := host.ReadFile(host.MemFS(o.disk), path.Join(o.opts.Dir, datadir.PeersName), datadir.MaxPeersBytes)
 		if err == nil {
 			err = json.Unmarshal(text, &p)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o != n4 && p.Lists("n4", me.Key) {
+		if o != n4 && p.Contains("n4", me.Key) {
 			know++
 		}
 	}

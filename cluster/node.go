@@ -43,8 +43,8 @@ type Options struct {
 	Settings machine.Settings
 	Provider []mail.Domain // the provider's own mail domains, for Directory
 
-	Given   atrest.Given // the operator's keys at the start; see Node.FollowKey
-	offline bool         // for a command, and no server: the keys only unlock
+	Given   atrest.Keyring // the operator's keys at the start; see Node.FollowKey
+	offline bool           // for a command, and no server: the keys only unlock
 
 	// The port for other nodes. Listen empty: this node is alone, and has none.
 	Listen    string        // HOST:PORT
@@ -207,7 +207,7 @@ func open(h host.Host, o Options) (*Node, error) {
 		return nil, errors.Join(err, cerr)
 	}
 	if !o.Still {
-		n.patience.Allow()
+		n.patience.Enable()
 	}
 	close(n.started)
 	n.wg.Go(n.leadLoop)
@@ -229,17 +229,17 @@ func open(h host.Host, o Options) (*Node, error) {
 	return n, nil
 }
 
-// openIdentity is datadir.Look for a start: it makes the directory of a new node, and
+// openIdentity is datadir.LoadIdentity for a start: it makes the directory of a new node, and
 // refuses one whose node was not let in.
 func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (datadir.Identity, error) {
-	id, fresh, err := datadir.Look(h, dir, node, init)
+	id, fresh, err := datadir.LoadIdentity(h, dir, node, init)
 	switch {
 	case err != nil:
 		return datadir.Identity{}, err
 	case fresh:
 		id, err = datadir.New(h, dir, node, now)
 	case id.Joined:
-		err = bootstrap.MustBeAdmitted(h, dir, id)
+		err = bootstrap.CheckAdmitted(h, dir, id)
 	}
 	if err != nil {
 		return id, err
@@ -260,7 +260,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 		n.metrics = newMetrics(o.Registry)
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.patience = fulldisk.New(n.log, n.stop, n.failing)
+	n.patience = fulldisk.NewRetrier(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})
 	n.identityTurn = make(chan struct{}, 1)
 	n.dropper.reports, n.dropper.files = make(chan *kv.DamageError, maxDamageReports), map[string]bool{}
@@ -299,7 +299,7 @@ func (n *Node) openStores() error {
 	if err := n.unlock(); err != nil {
 		return err
 	}
-	for _, sub := range []string{datadir.LogDir, datadir.StateDir, datadir.SnapshotDir, datadir.ShelfDir} {
+	for _, sub := range []string{datadir.LogDir, datadir.StateDir, datadir.SnapshotDir, datadir.RetainedDir} {
 		if err := n.host.FS.MkdirAll(path.Join(n.opts.Dir, sub), 0o700); err != nil {
 			return fmt.Errorf("create data subdirectory: %w", err)
 		}
@@ -333,8 +333,8 @@ func (n *Node) openStores() error {
 	if err := n.finishInstall(); err != nil {
 		return err
 	}
-	if n.shelf, err = bodystore.OpenShelf(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.ShelfDir), n.db); err == nil {
-		err = n.shelf.Sweep()
+	if n.shelf, err = bodystore.OpenRetained(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.RetainedDir), n.db); err == nil {
+		err = n.shelf.RemoveOrphans()
 	}
 	if err != nil {
 		return err
@@ -365,7 +365,7 @@ func (n *Node) openRows() (err error) {
 	if n.dropper.dropped, err = datadir.LoadDropped(n.host, n.opts.Dir); err != nil {
 		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
 	}
-	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, n.stateLogger(), kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
+	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, n.stateLogger(), kv.Options{FS: fulldisk.StateFS{FS: n.rowFiles, Retrier: n.patience}, CacheBytes: n.opts.CacheBytes,
 		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, MustExist: n.identity.Ready, OnDamage: n.stateDamaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
@@ -392,7 +392,7 @@ func (n *Node) checkContinuity(applied uint64) error {
 	if err != nil {
 		return err
 	}
-	return datadir.Continuity(n.opts.Dir, n.identity.Ready, ends, applied, from, metas)
+	return datadir.CheckContinuity(n.opts.Dir, n.identity.Ready, ends, applied, from, metas)
 }
 
 // IsLeader reports whether this node orders commands now.

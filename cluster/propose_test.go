@@ -123,7 +123,7 @@ func TestWhatComesWhileABatchIsOnItsWaySharesTheNext(t *testing.T) {
 		})
 	}
 	send()
-	for !w.node.logs.Writing.Lasts(0) { // the first is being written
+	for !w.node.logs.Writing.HasRunFor(0) { // the first is being written
 		time.Sleep(time.Millisecond)
 	}
 	for range 20 {

@@ -30,7 +30,7 @@ const (
 // stalled reports whether this node waits for its disk for too long to lead.
 func (n *lead) stalled() bool {
 	most := max(stallTime, stallTerms*n.opts.Election)
-	return n.logs.Writing.Lasts(most) || n.applying.Lasts(most)
+	return n.logs.Writing.HasRunFor(most) || n.applying.HasRunFor(most)
 }
 
 var errStalled = errors.New("this node's disk is stalled")

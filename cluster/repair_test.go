@@ -137,7 +137,7 @@ func (s *several) keepsOnlyCopy(t *testing.T, o *one, it spool.Item, text string
 	if o.removeDamagedStates(); !strings.Contains(fmt.Sprint(o.Warnings()), "Keep /data/damaged-1") {
 		t.Fatalf("a later check has not kept the damaged state; the node warns of %q", o.Warnings())
 	}
-	after, _ := salvaged(t, o.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Given{})
+	after, _ := salvaged(t, o.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Keyring{})
 	after.holds(map[mail.ID]string{it.ID: text})
 	if err := o.disk.RemoveAll("/data/damaged-1"); err != nil || strings.Contains(fmt.Sprint(o.Warnings()), "damaged-1") {
 		t.Errorf("after the removal the node warns of %q: %v", o.Warnings(), err)

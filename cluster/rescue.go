@@ -37,7 +37,7 @@ type Rescued struct {
 // The rows of members go, and the authority that vouched for them, so that whatever is
 // left of the old cluster does not take this node for one of its own. What ends early
 // is done by another call.
-func Rescue(h host.Host, dir, node string, given atrest.Given) (Rescued, error) {
+func Rescue(h host.Host, dir, node string, given atrest.Keyring) (Rescued, error) {
 	n, err := openStill(h, Options{Dir: dir, Node: node, Given: given, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		return Rescued{}, err
@@ -72,7 +72,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 			return done, err
 		}
 	}
-	alone := datadir.Alone(n.host, n.opts.Node, n.identity.Created)
+	alone := datadir.SingleNodeIdentity(n.host, n.opts.Node, n.identity.Created)
 	done.Cluster = alone.Cluster
 	return done, n.changeIdentity(func(id *datadir.Identity) {
 		alone.Format, alone.Protocol = id.Format, id.Protocol // it may be encrypted
@@ -145,7 +145,7 @@ func openStill(h host.Host, o Options) (n *Node, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, o.Dir, err) }()
 	o = o.withDefaults()
 	o.offline = true
-	id, _, err := datadir.Look(h, o.Dir, o.Node, false)
+	id, _, err := datadir.LoadIdentity(h, o.Dir, o.Node, false)
 	if err != nil {
 		return nil, err
 	}

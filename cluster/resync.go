@@ -37,8 +37,8 @@ func canResync(h host.Host, dir, node string) bool { return len(otherVoters(h, d
 // lacks the node itself.
 func otherVoters(h host.Host, dir, node string) (voters []string) {
 	var p datadir.Peers
-	text, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersFile)
-	if err != nil || json.Unmarshal(text, &p) != nil || !p.Lists(node, nil) {
+	text, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersBytes)
+	if err != nil || json.Unmarshal(text, &p) != nil || !p.Contains(node, nil) {
 		return nil
 	}
 	for _, m := range p.Members {
@@ -76,7 +76,7 @@ func beginResync(h host.Host, o Options) (*datadir.Resync, error) {
 		o.Log.Warn("the requested resync is cancelled: this node has no other voter to copy from", "reason", r.Reason)
 		return nil, datadir.CancelResync(h, o.Dir)
 	}
-	if r.OldDir == "" && !r.Forked() {
+	if r.OldDir == "" && !r.IsForked() {
 		data, _ := host.ReadFile(h.FS, path.Join(o.Dir, datadir.AppliedName), appliedBytes)
 		committed := decodeApplied(data).latest(standing{r.CommitIndex, r.CommitTerm})
 		r.CommitIndex, r.CommitTerm = committed.Index, committed.Term
@@ -122,8 +122,8 @@ func (n *memory) askPromises(r *datadir.Resync) error {
 		cancel()
 		missing := slices.DeleteFunc(n.Others(), func(o string) bool { return slices.Contains(got.certain, o) })
 		if len(missing) == 0 && len(got.certain) > 0 {
-			r.Raise(got.term, got.longest.Index, got.longest.Term)
-			r.Raise(0, got.had.Index, got.had.Term)
+			r.RaisePromises(got.term, got.longest.Index, got.longest.Term)
+			r.RaisePromises(0, got.had.Index, got.had.Term)
 			r.Unknown = false
 			return nil
 		}

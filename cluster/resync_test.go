@@ -220,7 +220,7 @@ func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
 		h.FS = host.MemFS(files)
 		r, err := datadir.LoadResync(h, "/data")
 		if err == nil {
-			err = r.Begin(h, "/data", "", atrest.Given{})
+			err = r.Begin(h, "/data", "", atrest.Keyring{})
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -114,7 +114,7 @@ func TestANodeWhoseClockIsAheadKeepsItsPlaceWhenTheAuthorityIsExchanged(t *testi
 	if done, err := l.Rotate(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
 		t.Fatalf("%+v, %v", done, err)
 	}
-	l.link.Revoke("n3") // and it comes back
+	l.link.Disconnect("n3") // and it comes back
 	s.eventually("it is reached", func() error {
 		_, err := l.askStatus(t.Context(), "n3")
 		return err

@@ -36,15 +36,15 @@ func (w *world) withoutEarlyLog() {
 }
 
 // salvaged salvages a stopped node's disk, verifies the result, and opens it offline.
-func salvaged(t *testing.T, disk *vfs.MemFS, from string, given atrest.Given) (*world, *datadir.Salvaged) {
+func salvaged(t *testing.T, disk *vfs.MemFS, from string, given atrest.Keyring) (*world, *datadir.SalvageResult) {
 	t.Helper()
 	h, o := nobody(disk, "/new", "")
 	o.Given = given
-	done, err := datadir.Salvage(h, datadir.SalvageOptions{From: from, To: o.Dir, Now: 1, Given: given})
+	done, err := datadir.Salvage(h, datadir.SalvageOptions{From: from, To: o.Dir, Now: 1, Keyring: given})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if report, err := datadir.Verify(h, o.Dir, o.Node, given, nil); err != nil || !report.Sound() {
+	if report, err := datadir.Verify(h, o.Dir, o.Node, given, nil); err != nil || !report.OK() {
 		t.Errorf("verify finds %+v, %v\n%+v", report, err, done)
 	}
 	n, err := openStill(h, o)
@@ -111,7 +111,7 @@ func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
 			change(w, spool.Item{Queue: queue, ID: sent.ID})
 			w.node.Close()
 			damageMiddleOf(t, w.disk, prefix)
-			after, done := salvaged(t, w.disk, "/data", atrest.Given{})
+			after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
 			m, _, err := after.node.Spool().Message(queue, sent.ID)
 			q, _, qerr := after.node.Spool().Queue(queue)
 			w.ok(errors.Join(err, qerr))
@@ -170,11 +170,11 @@ func TestSalvageKeepsOrListsAMessageThatWasStagedAtTheLastFlush(t *testing.T) {
 	disk := w.disk.CrashClone(vfs.CrashCloneCfg{})
 	damageMiddleOf(t, disk, "Hi/") // any gap makes the salvage discard incomplete bodies early
 	damageInLog(t, disk, text[:100])
-	if _, done := salvaged(t, disk, "/data", atrest.Given{}); done.Lost == 0 {
+	if _, done := salvaged(t, disk, "/data", atrest.Keyring{}); done.Lost == 0 {
 		t.Errorf("the loss is not reported: %+v", done)
 	}
 	damageMiddleOf(t, w.disk, "b/")
-	after, _ := salvaged(t, w.disk, "/data", atrest.Given{})
+	after, _ := salvaged(t, w.disk, "/data", atrest.Keyring{})
 	after.holds(map[mail.ID]string{sent.ID: text})
 }
 
@@ -191,7 +191,7 @@ func TestSalvageIgnoresAnOutdatedQuota(t *testing.T) {
 	w.ok(err)
 	w.crash(1)
 	damageMiddleOf(t, w.disk, "A/")
-	after, done := salvaged(t, w.disk, "/data", atrest.Given{})
+	after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
 	if q, _, err := after.node.Spool().Queue("account/small"); q.Held != 1 || done.Lost > 0 {
 		t.Errorf("%d messages are held: %v; %+v", q.Held, err, done)
 	}
@@ -216,7 +216,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &world{t: t}
-			db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 10, MemTableBytes: 1 << 18, Logger: datadir.Quiet{}})
+			db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 10, MemTableBytes: 1 << 18, Logger: datadir.DiscardLogger{}})
 			w.ok(err)
 			defer db.Close()
 			tx := kv.Direct{Store: db}
@@ -292,7 +292,7 @@ func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
 		w.ok(datadir.RequestResync(h, "/data", "test"))
 		r, err := datadir.LoadResync(h, "/data")
 		w.ok(err)
-		w.ok(r.Begin(h, "/data", "", atrest.Given{}))
+		w.ok(r.Begin(h, "/data", "", atrest.Keyring{}))
 		n, err := openStill(nobody(w.disk, "/data", "n1"))
 		w.ok(err)
 		w.ok(n.closeStores())
@@ -300,7 +300,7 @@ func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
 	record()
 	for files, disk := range disks {
 		t.Run(files, func(t *testing.T) {
-			after, _ := salvaged(t, disk, "/data", atrest.Given{})
+			after, _ := salvaged(t, disk, "/data", atrest.Keyring{})
 			after.holds(map[mail.ID]string{sent.ID: "acknowledged"})
 		})
 	}
@@ -311,7 +311,7 @@ func TestSalvageListsOldStatesThatItDoesNotRead(t *testing.T) {
 	w := newWorld(t)
 	w.node.Close()
 	w.ok(w.disk.MkdirAll("/data/diverged-1", 0o700))
-	if _, done := salvaged(t, w.disk, "/data", atrest.Given{}); !strings.Contains(fmt.Sprint(done.Findings), "/data/diverged-1") {
+	if _, done := salvaged(t, w.disk, "/data", atrest.Keyring{}); !strings.Contains(fmt.Sprint(done.Findings), "/data/diverged-1") {
 		t.Errorf("the findings are %+v", done.Findings)
 	}
 }
@@ -340,7 +340,7 @@ func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 	bodies[sent.ID] = "only in the log, between us"
 	w.crash(1)
 	h, _ := nobody(w.disk, "/new", "n1")
-	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Given: givenKeys(2)}); err == nil {
+	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Keyring: givenKeys(2)}); err == nil {
 		t.Fatal("the salvage has accepted a wrong key")
 	}
 	damageMiddleOfEncrypted(t, w.disk, "A/", given)
@@ -377,7 +377,7 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 		if len(want) < len(copies) {
 			damageInLog(t, disk, copies[0])
 		}
-		after, done := salvaged(t, disk, "/data", atrest.Given{})
+		after, done := salvaged(t, disk, "/data", atrest.Keyring{})
 		var got []string
 		var err error
 		for c := range after.node.Mirrors().Copies(ref, &err) {
@@ -418,7 +418,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	w.ok(errors.Join(w.node.db.Flush(), w.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
 	w.node.Close()
 	damageMiddleOf(t, w.disk, "m/")
-	after, done := salvaged(t, w.disk, "/data", atrest.Given{})
+	after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
 	after.holds(map[mail.ID]string{kept: "in the log"})
 	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || done.Messages != 1 {
 		t.Errorf("the hold is %v: %+v", m.Hold, done)

@@ -113,7 +113,7 @@ func filesOf(disk *vfs.MemFS) map[string]string {
 }
 
 // salvage salvages a disk, and checks that every message is either kept or listed.
-func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.Salvaged, missing int) {
+func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.SalvageResult, missing int) {
 	t.Helper()
 	before := filesOf(disk)
 	h, o := nobody(disk, "/new", "n1")
@@ -124,7 +124,7 @@ func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.Salvaged, 
 	if !maps.Equal(before, filesOf(disk)) {
 		t.Error("the damaged directory has changed")
 	}
-	if report, err := datadir.Verify(h, o.Dir, o.Node, o.Given, nil); err != nil || !report.Sound() {
+	if report, err := datadir.Verify(h, o.Dir, o.Node, o.Given, nil); err != nil || !report.OK() {
 		t.Fatalf("verify finds %+v, %v\n%+v", report, err, done)
 	}
 	n, err := openStill(h, o)

@@ -46,8 +46,8 @@ func TestRowsThatCannotBeWrittenAreTriedAgainInTheirTime(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if took := time.Since(began); took < 2*fulldisk.Pause {
-		t.Errorf("three tries in %s; %s between two", took, fulldisk.Pause)
+	if took := time.Since(began); took < 2*fulldisk.RetryInterval {
+		t.Errorf("three tries in %s; %s between two", took, fulldisk.RetryInterval)
 	}
 	got, err := w.mail("meanwhile", "jansen")
 	if err != nil {

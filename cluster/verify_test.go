@@ -24,8 +24,8 @@ func TestVerifyTellsOfRowsThatWereSetAside(t *testing.T) {
 	w.node.Close()
 	h, o := w.options(false)
 	look := func() datadir.Check {
-		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
-		if err != nil || !report.Sound() || report.Refuses() {
+		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Keyring{}, nil)
+		if err != nil || !report.OK() || report.BlocksStart() {
 			t.Fatalf("%+v, %v", report, err)
 		}
 		at := slices.IndexFunc(report.Checks, func(c datadir.Check) bool { return c.Name == "rows set aside" })
@@ -34,7 +34,7 @@ func TestVerifyTellsOfRowsThatWereSetAside(t *testing.T) {
 		}
 		return report.Checks[at]
 	}
-	if c := look(); c.Warning || c.Count != 0 || c.Do != "" {
+	if c := look(); c.Warning || c.FaultCount != 0 || c.Advice != "" {
 		t.Errorf("nothing was set aside: %+v", c)
 	}
 	db, err := kv.Open("/data/state", kv.Options{FS: w.disk})
@@ -54,7 +54,7 @@ func TestVerifyTellsOfRowsThatWereSetAside(t *testing.T) {
 		}
 	}
 	c := look()
-	if !c.Warning || c.Count != 2 || c.Do == "" || c.Faults[0] != "2026-01-05T08:00:00Z: "+row.Reason {
+	if !c.Warning || c.FaultCount != 2 || c.Advice == "" || c.Faults[0] != "2026-01-05T08:00:00Z: "+row.Reason {
 		t.Errorf("two rows were set aside: %+v", c)
 	}
 }
@@ -77,7 +77,7 @@ func TestVerifyTellsTheHashOfTheRows(t *testing.T) {
 		}
 		w.node.Close()
 		h, o := w.options(false)
-		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
+		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Keyring{}, nil)
 		if err != nil || report.Applied < then.Applied() {
 			t.Fatalf("rows up to %d of %d, %v", report.Applied, then.Applied(), err)
 		}
@@ -101,7 +101,7 @@ func TestADirectoryOfAnotherFormIsRefused(t *testing.T) {
 	}
 	h, o := w.options(false)
 	for format, want := range map[int]string{0: "has format 1, but this build reads format 7", datadir.NewestFormat + 1: "has format 9"} {
-		id, _, err := datadir.Look(h, "/data", "n1", false)
+		id, _, err := datadir.LoadIdentity(h, "/data", "n1", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestADirectoryOfAnotherFormIsRefused(t *testing.T) {
 		}
 	}
 	w.start(false)
-	if id, _, err := datadir.Look(h, "/data", "n1", false); err != nil || id.Format != datadir.Format {
+	if id, _, err := datadir.LoadIdentity(h, "/data", "n1", false); err != nil || id.Format != datadir.Format {
 		t.Errorf("a directory of format %d became %+v, %v", datadir.OldestFormat, id, err)
 	}
 }

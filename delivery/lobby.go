@@ -111,8 +111,8 @@ func (l *lobby) BeginDial(cause spool.Cause, hurry context.CancelFunc) session.D
 	return g
 }
 
-// End implements session.Dial.
-func (g *guest) End() {
+// Stop implements session.Dial.
+func (g *guest) Stop() {
 	if !g.timer.Stop() {
 		g.lobby.leave(g)
 	}

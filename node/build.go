@@ -100,7 +100,7 @@ func (n *Node) buildDesks(b *building) error {
 		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.FollowKey, Log: n.log})
 	n.space = fulldisk.NewMonitor(h.FS, c.Node.DataDir, fulldisk.Thresholds(c.Node.LowSpace), n.log, n.reg, fulldisk.Hooks{
 		CheckDir:   cl.CheckPlace,
-		Changed:    func(l fulldisk.Level) { n.delivery.Pause(l == fulldisk.Critical) },
+		OnChange:   func(l fulldisk.Level) { n.delivery.Pause(l == fulldisk.Critical) },
 		Reclaim:    func() { cl.CutLog(); cl.Reclaim() },
 		WriteError: cl.Short,
 	})

@@ -24,7 +24,7 @@ func CheckKey(h host.Host, c config.Node) error { return keysource.Check(h, keyC
 
 func keyConfig(c config.Node) keysource.Config {
 	e := c.Encryption
-	return keysource.Config{DataDir: c.DataDir, KeyFile: e.KeyFile, KeyCommand: e.KeyCommand, Off: e.Off}
+	return keysource.Config{DataDir: c.DataDir, KeyFile: e.KeyFile, KeyCommand: e.KeyCommand, DecryptOnly: e.Off}
 }
 
 // exchangeKey is the operator's call.

@@ -34,7 +34,7 @@ func Init(h host.Host, c config.Node) (datadir.Identity, error) {
 }
 
 // Join lets a member, at an address, admit this node: see bootstrap.Join.
-func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.Joined, error) {
+func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.JoinResult, error) {
 	return bootstrap.Join(ctx, inData(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.Reached(),
 		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version})
 }
@@ -45,12 +45,12 @@ func IsMember(h host.Host, c config.Node) (bool, error) {
 }
 
 // MustExist refuses a data directory that a server with a port for other nodes would
-// have to make: see bootstrap.MustExist.
+// have to make: see bootstrap.CheckExists.
 func MustExist(h host.Host, c config.Node) error {
 	if c.Cluster.Listen == "" {
 		return nil
 	}
-	return bootstrap.MustExist(h, c.DataDir, c.Name)
+	return bootstrap.CheckExists(h, c.DataDir, c.Name)
 }
 
 // Bounds of waiting for a member that cannot admit a node yet: it may be starting, too.
@@ -61,7 +61,7 @@ const (
 
 // JoinPatiently is Join for a start: what may pass is tried again for a while. told is
 // given the errors.
-func JoinPatiently(ctx context.Context, h host.Host, c config.Node, address, token, version string, told func(error)) (bootstrap.Joined, error) {
+func JoinPatiently(ctx context.Context, h host.Host, c config.Node, address, token, version string, told func(error)) (bootstrap.JoinResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()
 	for {
@@ -93,7 +93,7 @@ func Restore(h host.Host, c config.Node, backup io.Reader, progress func(what st
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return datadir.Restore(inData(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Given: given}, &counted{r: backup, tell: progress})
+	return datadir.Restore(inData(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: given}, &counted{r: backup, tell: progress})
 }
 
 // counted tells how much was read.

@@ -24,7 +24,7 @@ func Verify(h host.Host, c config.Node, progress func(what string, done int64)) 
 }
 
 // Salvaged is the result of Salvage.
-type Salvaged = datadir.Salvaged
+type Salvaged = datadir.SalvageResult
 
 // Salvage copies everything readable from a stopped node's data directory into a new one: see datadir.Salvage.
 func Salvage(h host.Host, c config.Node, to string, progress func(what string, done int64)) (*Salvaged, error) {
@@ -34,5 +34,5 @@ func Salvage(h host.Host, c config.Node, to string, progress func(what string, d
 	}
 	h = inData(h, c)
 	h.FS = host.InheritOwner(h.FS, to)
-	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Given: given, Progress: progress})
+	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Keyring: given, Progress: progress})
 }

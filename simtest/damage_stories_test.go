@@ -127,7 +127,7 @@ func (n *Computer) damageRecord(prefix string) {
 	w := n.w
 	w.t.Helper()
 	read := func(do func(*kv.Store) error) error {
-		db, err := datadir.OpenState(n.disk, dataDir, datadir.Quiet{}, kv.Options{FS: n.disk, ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
+		db, err := datadir.OpenState(n.disk, dataDir, datadir.DiscardLogger{}, kv.Options{FS: n.disk, ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 		w.ok("open the state store", err)
 		defer db.Close()
 		return do(db)

@@ -178,7 +178,7 @@ func worldConfig() *config.Config {
 	// costs. Here it does it less often.
 	c.Node.Raft.Heartbeat = 10 * time.Second
 	c.Node.Cluster.Election = electionTime
-	c.Node.LowSpace.CheckEvery = 20 * time.Second
+	c.Node.LowSpace.CheckInterval = 20 * time.Second
 	c.Login.Files.Rescan = 10 * time.Minute
 	// So small that a power failure also meets snapshots, flushes and compactions.
 	c.Node.Raft.SnapshotBytes = 128 << 10

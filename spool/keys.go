@@ -36,7 +36,7 @@ import (
 //	w/sweep                   when the last sweep began
 //	w/owed                    the last Seq of an owed bounce
 //
-// Rows below own/ are this replica's own (local.go, cluster/datadir/own.go). All others are
+// Rows below own/ are this replica's own (local.go, cluster/datadir/local.go). All others are
 // the same on every replica, but for the form of b/ (Reader.Canonical).
 const (
 	queuePrefix       = "q/"

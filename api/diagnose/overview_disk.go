@@ -13,7 +13,7 @@ import (
 // Disk is the file system of the data directory, in bytes.
 type Disk struct {
 	Total, Free int64 // Total 0: not known
-	Ours        int64 // what the data directory has of it
+	DataDir     int64 // what the data directory has of it
 }
 
 // short reports a disk of which somebody must hear what would free it.
@@ -80,9 +80,9 @@ func (l *look) refuses(m *wire.ClusterMember) string {
 func (l *look) makeRoom(m *wire.ClusterMember) string {
 	text := ""
 	if d := l.around.disk; m.Node == l.h.Name && d.Total > 0 {
-		if used := d.Total - d.Free; d.Ours < used/2 {
+		if used := d.Total - d.Free; d.DataDir < used/2 {
 			text = fmt.Sprintf("Other files take up most of the space: of the %s in use, bsmtpd accounts for %s. "+
-				"To find them: du -xh $(df --output=target %s | tail -1) | sort -h | tail. ", mail.Size(used), mail.Size(d.Ours), l.h.DataDir)
+				"To find them: du -xh $(df --output=target %s | tail -1) | sort -h | tail. ", mail.Size(used), mail.Size(d.DataDir), l.h.DataDir)
 		}
 	}
 	if t := l.around.trash; t.Messages > 0 {

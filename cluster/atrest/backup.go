@@ -26,27 +26,27 @@ const (
 
 // Seal gives a writer whose bytes go to w as an encrypted backup. It is whole after Close.
 func (k *Keys) Seal(w io.Writer, key Key) (io.WriteCloser, error) {
-	to := recipient{key, make([]byte, saltBytes)}
-	k.Random(to.salt)
-	sealed, err := age.Encrypt(w, to)
+	rcpt := recipient{key, make([]byte, saltBytes)}
+	k.FillRandom(rcpt.salt)
+	encryptor, err := age.Encrypt(w, rcpt)
 	if err != nil {
 		return nil, err
 	}
-	packed, err := zstd.NewWriter(sealed, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(maxWindow), zstd.WithAllLitEntropyCompression(true))
-	return sealing{packed, sealed}, err
+	compressor, err := zstd.NewWriter(encryptor, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(maxWindow), zstd.WithAllLitEntropyCompression(true))
+	return sealWriter{compressor, encryptor}, err
 }
 
-type sealing struct {
+type sealWriter struct {
 	io.WriteCloser
-	sealed io.Closer
+	encryptor io.Closer
 }
 
 // Close implements io.Closer.
-func (s sealing) Close() error {
+func (s sealWriter) Close() error {
 	if err := s.WriteCloser.Close(); err != nil {
 		return err
 	}
-	return s.sealed.Close()
+	return s.encryptor.Close()
 }
 
 type recipient struct {
@@ -60,7 +60,7 @@ func (r recipient) Wrap(fileKey []byte) ([]*age.Stanza, error) {
 }
 
 // identity opens what a recipient has wrapped.
-type identity struct{ given Given }
+type identity struct{ keyring Keyring }
 
 // Unwrap implements age.Identity.
 func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
@@ -69,69 +69,69 @@ func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 		return nil, mail.Fail(mail.Denied, "the file was encrypted with age, not by bsmtpd; decrypt it first (age -d FILE | bsmtpd cluster restore -)")
 	}
 	salt, _ := hex.DecodeString(s.Args[1]) // a wrong one opens nothing
-	for _, key := range id.given.Keys {
+	for _, key := range id.keyring.Keys {
 		if fileKey, err := key.open(backupPurpose, salt, s.Body); err == nil {
 			return fileKey, nil
 		}
 	}
-	if id.given.Has(s.Args[0]) {
+	if id.keyring.Has(s.Args[0]) {
 		return nil, errors.New("cannot decrypt the file key")
 	}
-	return nil, id.given.lacks("the backup", s.Args[0])
+	return nil, id.keyring.missingKeyError("the backup", s.Args[0])
 }
 
 // Unseal gives what a backup holds, whether it is encrypted or not. Errors of kind Denied say that its key is not
 // given; those of kind Broken, also of the reader, that it was changed or cut off.
-func Unseal(backup io.Reader, given Given) (io.Reader, error) {
-	from := &source{r: backup}
-	in := bufio.NewReader(from)
-	if begin, _ := in.Peek(len(ageMagic)); !bytes.Equal(begin, []byte(ageMagic)) {
-		return in, from.failed
+func Unseal(backup io.Reader, keyring Keyring) (io.Reader, error) {
+	src := &sourceReader{r: backup}
+	in := bufio.NewReader(src)
+	if prefix, _ := in.Peek(len(ageMagic)); !bytes.Equal(prefix, []byte(ageMagic)) {
+		return in, src.readErr
 	}
-	opened, err := age.Decrypt(in, identity{given})
+	decryptor, err := age.Decrypt(in, identity{keyring})
 	if mail.KindOf(err) == mail.Denied {
 		return nil, err
 	}
 	if err != nil {
-		return nil, from.blame(err)
+		return nil, src.classifyError(err)
 	}
 	// With one goroutine it starts none, and need not be closed.
-	unpacked, err := zstd.NewReader(blaming{opened, from}, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
-	return blaming{unpacked, from}, err
+	decompressor, err := zstd.NewReader(classifyingReader{decryptor, src}, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+	return classifyingReader{decompressor, src}, err
 }
 
-// source remembers that a backup could not be read, which says nothing about what it holds.
-type source struct {
-	r      io.Reader
-	failed error
+// sourceReader remembers that a backup could not be read, which says nothing about what it holds.
+type sourceReader struct {
+	r       io.Reader
+	readErr error
 }
 
 // Read implements io.Reader.
-func (s *source) Read(p []byte) (int, error) {
+func (s *sourceReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	if err != nil && err != io.EOF {
-		s.failed = err
+		s.readErr = err
 	}
 	return n, err
 }
 
-func (s *source) blame(err error) error {
+func (s *sourceReader) classifyError(err error) error {
 	switch {
 	case err == nil, err == io.EOF, mail.KindOf(err) == mail.Broken:
 		return err
-	case s.failed != nil:
-		return s.failed
+	case s.readErr != nil:
+		return s.readErr
 	}
 	return mail.Fail(mail.Broken, fmt.Sprintf("the encrypted backup is modified or truncated: %s", err))
 }
 
-type blaming struct {
-	r    io.Reader
-	from *source
+type classifyingReader struct {
+	r   io.Reader
+	src *sourceReader
 }
 
 // Read implements io.Reader.
-func (b blaming) Read(p []byte) (int, error) {
-	n, err := b.r.Read(p)
-	return n, b.from.blame(err)
+func (c classifyingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	return n, c.src.classifyError(err)
 }

@@ -30,194 +30,196 @@ const (
 	filePurpose = "file"
 )
 
-// form says how a file stands on the disk. The zero value: in clear.
-type form struct {
-	number uint32       // of its data key
-	skip   int64        // bytes of its header
-	block  cipher.Block // nil: it is in clear
+// fileFormat says how a file stands on the disk. The zero value: in clear.
+type fileFormat struct {
+	keyID     uint32       // of its data key
+	headerLen int64        // bytes of its header
+	block     cipher.Block // nil: it is in clear
 }
 
-// newForm is that of a file that is begun now, with its header.
-func (k *Keys) newForm() (f form, header []byte, err error) {
-	number := k.Current()
-	if number == 0 {
+// newFormat is that of a file that is begun now, with its header.
+func (k *Keys) newFormat() (f fileFormat, header []byte, err error) {
+	keyID := k.Current()
+	if keyID == 0 {
 		return f, nil, nil
 	}
 	salt := make([]byte, saltBytes)
-	k.Random(salt)
-	header = append(binary.BigEndian.AppendUint32([]byte(fileMagic), number), salt...)
+	k.FillRandom(salt)
+	header = append(binary.BigEndian.AppendUint32([]byte(fileMagic), keyID), salt...)
 	header = binary.BigEndian.AppendUint32(header, crc32.ChecksumIEEE(header))
-	f, err = k.formOf(header)
+	f, err = k.parseHeader(header)
 	return f, header, err
 }
 
-// formOf is that of a file that begins so. With an error it still tells how long the header is.
-func (k *Keys) formOf(header []byte) (form, error) {
-	same := 0
+// parseHeader is that of a file that begins so. With an error it still tells how long the header is.
+func (k *Keys) parseHeader(header []byte) (fileFormat, error) {
+	matching := 0
 	for i := range min(len(header), len(fileMagic)) {
 		if header[i] == fileMagic[i] {
-			same++
+			matching++
 		}
 	}
-	f := form{skip: int64(len(header))}
+	f := fileFormat{headerLen: int64(len(header))}
 	switch {
-	case same < len(fileMagic)/2: // some wrong bits must not make it a file in clear
-		return form{}, nil
+	case matching < len(fileMagic)/2: // some wrong bits must not make it a file in clear
+		return fileFormat{}, nil
 	case len(header) < headerBytes: // a crash has torn it, and nothing follows
 		return f, nil
 	case crc32.ChecksumIEEE(header[:headerBytes-4]) != binary.BigEndian.Uint32(header[headerBytes-4:]):
 		return f, errors.New("header checksum mismatch")
 	}
 	rest := header[len(fileMagic):]
-	f.number = binary.BigEndian.Uint32(rest)
-	key, err := k.Derive(f.number, filePurpose, rest[4:4+saltBytes])
+	f.keyID = binary.BigEndian.Uint32(rest)
+	key, err := k.Derive(f.keyID, filePurpose, rest[4:4+saltBytes])
 	if err == nil {
 		f.block = newBlock(key)
 	}
 	return f, err
 }
 
-// readForm reads the header of a file, if it has one.
-func (k *Keys) readForm(f io.ReaderAt, name string) (form, error) {
-	if len(k.ring.Load().keys) == 0 {
-		return form{}, nil
+// readFormat reads the header of a file, if it has one.
+func (k *Keys) readFormat(f io.ReaderAt, name string) (fileFormat, error) {
+	if len(k.set.Load().keys) == 0 {
+		return fileFormat{}, nil
 	}
 	header := make([]byte, headerBytes)
 	n, err := f.ReadAt(header, 0)
 	if err != nil && err != io.EOF {
-		return form{}, err
+		return fileFormat{}, err
 	}
-	found, err := k.formOf(header[:n])
+	format, err := k.parseHeader(header[:n])
 	if err != nil {
-		return found, &damage{name, err}
+		return format, &headerError{name, err}
 	}
-	return found, nil
+	return format, nil
 }
 
-// damage is a header that cannot be used. pebble and mail.KindOf both know it for that.
-type damage struct {
-	name string
-	why  error
+// headerError is a header that cannot be used. pebble and mail.KindOf both know it for that.
+type headerError struct {
+	name  string
+	cause error
 }
 
-func (d *damage) Error() string { return fmt.Sprintf("%s cannot be decrypted: %s", d.name, d.why) }
-func (d *damage) Unwrap() error { return pebble.ErrCorruption }
-func (d *damage) Damaged()      {}
+func (e *headerError) Error() string {
+	return fmt.Sprintf("%s cannot be decrypted: %s", e.name, e.cause)
+}
+func (e *headerError) Unwrap() error { return pebble.ErrCorruption }
+func (e *headerError) Damaged()      {}
 
 // crypt encrypts or decrypts what stands at a place.
-func (f form) crypt(to, from []byte, at int64) {
-	var counter, before [aes.BlockSize]byte
-	binary.BigEndian.PutUint64(counter[8:], uint64(at/aes.BlockSize))
+func (f fileFormat) crypt(dst, src []byte, off int64) {
+	var counter, discard [aes.BlockSize]byte
+	binary.BigEndian.PutUint64(counter[8:], uint64(off/aes.BlockSize))
 	stream := cipher.NewCTR(f.block, counter[:])
-	stream.XORKeyStream(before[:at%aes.BlockSize], before[:at%aes.BlockSize])
-	stream.XORKeyStream(to, from)
+	stream.XORKeyStream(discard[:off%aes.BlockSize], discard[:off%aes.BlockSize])
+	stream.XORKeyStream(dst, src)
 }
 
-// stored is an open file on the disk. Places are those of what it holds.
-type stored struct {
-	form
-	disk  vfs.File
-	users int // guarded by file.mu; the last one closes it
+// diskFile is an open file on the disk. Places are those of what it holds.
+type diskFile struct {
+	fileFormat
+	disk vfs.File
+	refs int // guarded by file.mu; the last one closes it
 }
 
 // ReadAt implements io.ReaderAt.
-func (s *stored) ReadAt(p []byte, at int64) (int, error) {
-	n, err := s.disk.ReadAt(p, at+s.skip)
-	if s.block != nil {
-		s.crypt(p[:n], p[:n], at)
+func (d *diskFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := d.disk.ReadAt(p, off+d.headerLen)
+	if d.block != nil {
+		d.crypt(p[:n], p[:n], off)
 	}
 	return n, err
 }
 
-func (s *stored) stat() (vfs.FileInfo, error) {
-	info, err := s.disk.Stat()
-	if err != nil || s.skip == 0 {
+func (d *diskFile) stat() (vfs.FileInfo, error) {
+	info, err := d.disk.Stat()
+	if err != nil || d.headerLen == 0 {
 		return info, err
 	}
-	return shorter{info, s.skip}, nil
+	return payloadInfo{info, d.headerLen}, nil
 }
 
-type shorter struct {
+type payloadInfo struct {
 	vfs.FileInfo
-	by int64
+	headerLen int64
 }
 
 // Size implements fs.FileInfo.
-func (s shorter) Size() int64 { return max(0, s.FileInfo.Size()-s.by) }
+func (i payloadInfo) Size() int64 { return max(0, i.FileInfo.Size()-i.headerLen) }
 
-// pieceBytes are encrypted and written at once.
-const pieceBytes = 256 << 10
+// chunkBytes are encrypted and written at once.
+const chunkBytes = 256 << 10
 
 // file is a file as its user sees it. What stands behind it is exchanged when it is rewritten.
 type file struct {
-	place  *place
-	writes bool
+	path     *pathState
+	writable bool
 
-	mu  sync.Mutex // guards now and its users; never held while the disk is waited for
-	now *stored
+	mu      sync.Mutex // guards now and its users; never held while the disk is waited for
+	current *diskFile
 
-	at int64 // of the next Read or Write
+	offset int64 // of the next Read or Write
 
 	// Of one that is written, guarded by place.turn:
-	room  int64        // is set aside
-	owed  func() error // must succeed before a sync counts; nil: nothing
-	lost  error        // of a sync that its writer has not heard of
-	piece []byte
+	allocated  int64        // is set aside
+	beforeSync func() error // must succeed before a sync counts; nil: nothing
+	syncErr    error        // of a sync that its writer has not heard of
+	buf        []byte
 }
 
 var _ vfs.File = (*file)(nil)
 
-func (f *file) take() *stored {
+func (f *file) acquire() *diskFile {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.now.users++
-	return f.now
+	f.current.refs++
+	return f.current
 }
 
-func (f *file) give(s *stored) error {
+func (f *file) release(d *diskFile) error {
 	f.mu.Lock()
-	s.users--
-	last := s.users == 0
+	d.refs--
+	last := d.refs == 0
 	f.mu.Unlock()
 	if last {
-		return s.disk.Close()
+		return d.disk.Close()
 	}
 	return nil
 }
 
-// exchange puts the same bytes in another form behind f. The caller has the turn.
-func (f *file) exchange(next *stored) {
-	next.users = 1
+// swap puts the same bytes in another form behind f. The caller has the turn.
+func (f *file) swap(next *diskFile) {
+	next.refs = 1
 	f.mu.Lock()
-	old := f.now
-	f.now = next
+	old := f.current
+	f.current = next
 	f.mu.Unlock()
-	f.give(old) // nothing of it counts any more
+	f.release(old) // nothing of it counts any more
 }
 
 // Close implements io.Closer.
 func (f *file) Close() error {
-	f.place.turn <- struct{}{}
-	open := f.place.forget(f)
-	<-f.place.turn
-	if !open {
-		return errors.New(f.place.name + " is already closed")
+	f.path.sem <- struct{}{}
+	wasOpen := f.path.removeHandle(f)
+	<-f.path.sem
+	if !wasOpen {
+		return errors.New(f.path.name + " is already closed")
 	}
-	f.place.leave()
-	return f.give(f.now)
+	f.path.unref()
+	return f.release(f.current)
 }
 
 // ReadAt implements io.ReaderAt.
-func (f *file) ReadAt(p []byte, at int64) (int, error) {
-	s := f.take()
-	defer f.give(s)
-	return s.ReadAt(p, at)
+func (f *file) ReadAt(p []byte, off int64) (int, error) {
+	d := f.acquire()
+	defer f.release(d)
+	return d.ReadAt(p, off)
 }
 
 // Read implements io.Reader.
 func (f *file) Read(p []byte) (int, error) {
-	n, err := f.ReadAt(p, f.at)
-	if f.at += int64(n); n > 0 && err == io.EOF {
+	n, err := f.ReadAt(p, f.offset)
+	if f.offset += int64(n); n > 0 && err == io.EOF {
 		err = nil
 	}
 	return n, err
@@ -225,42 +227,42 @@ func (f *file) Read(p []byte) (int, error) {
 
 // Write implements io.Writer. After a short one the rest can be written again.
 func (f *file) Write(p []byte) (int, error) {
-	defer f.place.hold()()
-	n, err := f.write(p, f.at, func(p []byte, _ int64) (int, error) { return f.now.disk.Write(p) })
-	f.at += int64(n)
+	defer f.path.lock()()
+	n, err := f.write(p, f.offset, func(p []byte, _ int64) (int, error) { return f.current.disk.Write(p) })
+	f.offset += int64(n)
 	return n, err
 }
 
 // WriteAt implements io.WriterAt, for bytes that were written there before.
-func (f *file) WriteAt(p []byte, at int64) (int, error) {
-	defer f.place.hold()()
-	return f.write(p, at, f.now.disk.WriteAt)
+func (f *file) WriteAt(p []byte, off int64) (int, error) {
+	defer f.path.lock()()
+	return f.write(p, off, f.current.disk.WriteAt)
 }
 
 // write leaves p as it is: who waits for room writes it again.
-func (f *file) write(p []byte, at int64, to func([]byte, int64) (int, error)) (done int, err error) {
-	s := f.now
-	if s.block == nil {
-		return to(p, at)
+func (f *file) write(p []byte, off int64, writeAt func([]byte, int64) (int, error)) (written int, err error) {
+	d := f.current
+	if d.block == nil {
+		return writeAt(p, off)
 	}
-	for done < len(p) && err == nil {
-		n := min(len(p)-done, pieceBytes)
-		if len(f.piece) < n {
-			f.piece = make([]byte, min(2*n, pieceBytes))
+	for written < len(p) && err == nil {
+		n := min(len(p)-written, chunkBytes)
+		if len(f.buf) < n {
+			f.buf = make([]byte, min(2*n, chunkBytes))
 		}
-		s.crypt(f.piece[:n], p[done:done+n], at+int64(done))
-		n, err = to(f.piece[:n], s.skip+at+int64(done))
-		done += n
+		d.crypt(f.buf[:n], p[written:written+n], off+int64(written))
+		n, err = writeAt(f.buf[:n], d.headerLen+off+int64(written))
+		written += n
 	}
-	return done, err
+	return written, err
 }
 
 // Preallocate implements vfs.File.
-func (f *file) Preallocate(at, length int64) error {
-	defer f.place.hold()()
-	err := f.now.disk.Preallocate(f.now.skip+at, length)
+func (f *file) Preallocate(off, length int64) error {
+	defer f.path.lock()()
+	err := f.current.disk.Preallocate(f.current.headerLen+off, length)
 	if err == nil {
-		f.room = max(f.room, at+length)
+		f.allocated = max(f.allocated, off+length)
 	}
 	return err
 }
@@ -274,71 +276,71 @@ func (f *file) SyncData() error { return f.sync(vfs.File.SyncData) }
 // SyncTo implements vfs.File.
 func (f *file) SyncTo(length int64) (full bool, err error) {
 	err = f.sync(func(disk vfs.File) (err error) {
-		full, err = disk.SyncTo(f.now.skip + length)
+		full, err = disk.SyncTo(f.current.headerLen + length)
 		return err
 	})
 	return full, err
 }
 
 func (f *file) sync(sync func(vfs.File) error) error {
-	defer f.place.hold()()
-	if err := f.lost; err != nil {
-		f.lost = nil
+	defer f.path.lock()()
+	if err := f.syncErr; err != nil {
+		f.syncErr = nil
 		return err
 	}
-	if f.owed != nil {
-		if err := f.owed(); err != nil {
+	if f.beforeSync != nil {
+		if err := f.beforeSync(); err != nil {
 			return err
 		}
-		f.owed = nil
+		f.beforeSync = nil
 	}
-	return sync(f.now.disk)
+	return sync(f.current.disk)
 }
 
-// settle syncs what was written, before it is copied. The system tells of a failed write only once, so the error is
+// syncForRewrite syncs what was written, before it is copied. The system tells of a failed write only once, so the error is
 // kept for the writer. The caller has the turn.
-func (f *file) settle() error {
-	if f.lost == nil {
-		f.lost = f.now.disk.Sync()
+func (f *file) syncForRewrite() error {
+	if f.syncErr == nil {
+		f.syncErr = f.current.disk.Sync()
 	}
-	return f.lost
+	return f.syncErr
 }
 
 // Stat implements vfs.File.
 func (f *file) Stat() (vfs.FileInfo, error) {
-	s := f.take()
-	defer f.give(s)
-	return s.stat()
+	d := f.acquire()
+	defer f.release(d)
+	return d.stat()
 }
 
 // Prefetch implements vfs.File.
-func (f *file) Prefetch(at, length int64) error {
-	s := f.take()
-	defer f.give(s)
-	return s.disk.Prefetch(s.skip+at, length)
+func (f *file) Prefetch(off, length int64) error {
+	d := f.acquire()
+	defer f.release(d)
+	return d.disk.Prefetch(d.headerLen+off, length)
 }
 
 // Fd implements vfs.File. pebble only asks whether there is one.
 func (f *file) Fd() uintptr {
-	s := f.take()
-	defer f.give(s)
-	return s.disk.Fd()
+	d := f.acquire()
+	defer f.release(d)
+	return d.disk.Fd()
 }
 
-// begin makes a file in the form for new ones.
-func (k *Keys) begin(files vfs.FS, name string, c vfs.DiskWriteCategory) (*stored, error) {
-	form, header, err := k.newForm()
+// createFile makes a file in the form for new ones.
+func (k *Keys) createFile(fsys vfs.FS, name string, c vfs.DiskWriteCategory) (*diskFile, error) {
+	format, header, err := k.newFormat()
 	if err != nil {
 		return nil, err
 	}
-	disk, err := files.Create(name, c)
+	disk, err := fsys.Create(name, c)
 	if err != nil {
 		return nil, err
 	}
 	if header != nil {
 		if _, err := disk.Write(header); err != nil {
-			return nil, errors.Join(err, disk.Close(), files.Remove(name))
+			return nil, errors.Join(err, disk.Close(), fsys.Remove(name))
 		}
 	}
-	return &stored{form: form, disk: disk, users: 1}, nil
+	return &diskFile{fileFormat: format, disk: disk, refs: 1}, nil
 }

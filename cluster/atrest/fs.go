@@ -16,88 +16,88 @@ type FS struct {
 	vfs.FS
 	keys *Keys
 
-	mu     sync.Mutex // guards places, and their users
-	places map[string]*place
+	mu    sync.Mutex // guards places, and their users
+	paths map[string]*pathState
 }
 
 var _ vfs.FS = (*FS)(nil)
 
-// Over gives the FS that stands on files. A folder must have only one at a time.
-func (k *Keys) Over(files vfs.FS) *FS { return &FS{FS: files, keys: k, places: map[string]*place{}} }
+// WrapFS gives the FS that stands on files. A folder must have only one at a time.
+func (k *Keys) WrapFS(fsys vfs.FS) *FS { return &FS{FS: fsys, keys: k, paths: map[string]*pathState{}} }
 
-// place is a name that somebody has to do with.
-type place struct {
-	fs    *FS
-	name  string
-	users int
+// pathState is a name that somebody has to do with.
+type pathState struct {
+	fs   *FS
+	name string
+	refs int
 
-	turn chan struct{} // 1 deep: holds a token while the file is written, rewritten, opened or removed
-	open []*file       // that stand for the file of this name; guarded by turn
-	gone []*file       // that stood for an earlier one; likewise
+	sem      chan struct{} // 1 deep: holds a token while the file is written, rewritten, opened or removed
+	open     []*file       // that stand for the file of this name; guarded by turn
+	unlinked []*file       // that stood for an earlier one; likewise
 }
 
-// enter waits for the turn at a name. End with exit.
-func (s *FS) enter(name string) *place {
+// acquirePath waits for the turn at a name. End with exit.
+func (s *FS) acquirePath(name string) *pathState {
 	name = path.Clean(name)
 	s.mu.Lock()
-	p := s.places[name]
+	p := s.paths[name]
 	if p == nil {
-		p = &place{fs: s, name: name, turn: make(chan struct{}, 1)}
-		s.places[name] = p
+		p = &pathState{fs: s, name: name, sem: make(chan struct{}, 1)}
+		s.paths[name] = p
 	}
-	p.users++
+	p.refs++
 	s.mu.Unlock()
-	p.turn <- struct{}{}
+	p.sem <- struct{}{}
 	return p
 }
 
-func (p *place) exit() {
-	<-p.turn
-	p.leave()
+func (p *pathState) release() {
+	<-p.sem
+	p.unref()
 }
 
-func (p *place) leave() {
+func (p *pathState) unref() {
 	p.fs.mu.Lock()
 	defer p.fs.mu.Unlock()
-	if p.users--; p.users == 0 {
-		delete(p.fs.places, p.name)
+	if p.refs--; p.refs == 0 {
+		delete(p.fs.paths, p.name)
 	}
 }
 
-// hold waits for the turn, for who has the file open.
-func (p *place) hold() (release func()) {
-	p.turn <- struct{}{}
-	return func() { <-p.turn }
+// lock waits for the turn, for who has the file open.
+func (p *pathState) lock() (unlock func()) {
+	p.sem <- struct{}{}
+	return func() { <-p.sem }
 }
 
-func (p *place) hand(s *stored, writes bool) *file {
-	f := &file{place: p, now: s, writes: writes}
+func (p *pathState) newHandle(d *diskFile, writable bool) *file {
+	f := &file{path: p, current: d, writable: writable}
 	p.open = append(p.open, f)
 	p.fs.mu.Lock()
 	defer p.fs.mu.Unlock()
-	p.users++
+	p.refs++
 	return f
 }
 
-// forget reports whether f was open.
-func (p *place) forget(f *file) bool {
-	before := len(p.open) + len(p.gone)
-	is := func(g *file) bool { return g == f }
-	p.open, p.gone = slices.DeleteFunc(p.open, is), slices.DeleteFunc(p.gone, is)
-	return len(p.open)+len(p.gone) < before
+// removeHandle reports whether f was open.
+func (p *pathState) removeHandle(f *file) bool {
+	before := len(p.open) + len(p.unlinked)
+	matches := func(g *file) bool { return g == f }
+	p.open, p.unlinked = slices.DeleteFunc(p.open, matches), slices.DeleteFunc(p.unlinked, matches)
+	return len(p.open)+len(p.unlinked) < before
 }
 
-// vacated notes that the name is no longer that of the file that is open, unless there was an error.
-func (p *place) vacated(err error) error {
+// markUnlinked notes that the name is no longer that of the file that is open, unless there was an error.
+func (p *pathState) markUnlinked(err error) error {
 	if err == nil {
-		p.open, p.gone = nil, append(p.gone, p.open...)
+		p.open, p.unlinked = nil, append(p.unlinked, p.open...)
 	}
 	return err
 }
 
 // writer is who writes the file; nil: nobody.
-func (p *place) writer() *file {
-	if i := slices.IndexFunc(p.open, func(f *file) bool { return f.writes }); i >= 0 {
+func (p *pathState) writer() *file {
+	if i := slices.IndexFunc(p.open, func(f *file) bool { return f.writable }); i >= 0 {
 		return p.open[i]
 	}
 	return nil
@@ -105,72 +105,72 @@ func (p *place) writer() *file {
 
 // Create implements vfs.FS.
 func (s *FS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	p := s.enter(name)
-	defer p.exit()
-	made, err := s.keys.begin(s.FS, name, c)
-	if p.vacated(err) != nil {
+	p := s.acquirePath(name)
+	defer p.release()
+	created, err := s.keys.createFile(s.FS, name, c)
+	if p.markUnlinked(err) != nil {
 		return nil, err
 	}
-	return p.hand(made, true), nil
+	return p.newHandle(created, true), nil
 }
 
 // Open implements vfs.FS.
 func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	p := s.enter(name)
-	defer p.exit()
-	found, err := s.open(name, opts...)
+	p := s.acquirePath(name)
+	defer p.release()
+	opened, err := s.open(name, opts...)
 	if err != nil {
 		return nil, err
 	}
-	return p.hand(found, false), nil
+	return p.newHandle(opened, false), nil
 }
 
-func (s *FS) open(name string, opts ...vfs.OpenOption) (*stored, error) {
+func (s *FS) open(name string, opts ...vfs.OpenOption) (*diskFile, error) {
 	disk, err := s.FS.Open(name, opts...)
 	if err != nil {
 		return nil, err
 	}
-	form, err := s.keys.readForm(disk, name)
+	format, err := s.keys.readFormat(disk, name)
 	if err != nil {
 		disk.Close()
 		return nil, err
 	}
-	return &stored{form: form, disk: disk, users: 1}, nil
+	return &diskFile{fileFormat: format, disk: disk, refs: 1}, nil
 }
 
 // Stat implements vfs.FS: the size is that of what the file holds.
 func (s *FS) Stat(name string) (vfs.FileInfo, error) {
-	defer s.enter(name).exit()
-	info, form, err := s.look(name)
-	if damaged := (*damage)(nil); err != nil && !errors.As(err, &damaged) { // that is for who opens it
+	defer s.acquirePath(name).release()
+	info, format, err := s.statFormat(name)
+	if damaged := (*headerError)(nil); err != nil && !errors.As(err, &damaged) { // that is for who opens it
 		return nil, err
 	}
-	if form.skip > 0 {
-		info = shorter{info, form.skip}
+	if format.headerLen > 0 {
+		info = payloadInfo{info, format.headerLen}
 	}
 	return info, nil
 }
 
-// look never opens an empty file: a process loses its lock when it closes any descriptor of that one.
-func (s *FS) look(name string) (vfs.FileInfo, form, error) {
+// statFormat never opens an empty file: a process loses its lock when it closes any descriptor of that one.
+func (s *FS) statFormat(name string) (vfs.FileInfo, fileFormat, error) {
 	info, err := s.FS.Stat(name)
-	if err != nil || info.IsDir() || info.Size() == 0 || len(s.keys.ring.Load().keys) == 0 {
-		return info, form{}, err
+	if err != nil || info.IsDir() || info.Size() == 0 || len(s.keys.set.Load().keys) == 0 {
+		return info, fileFormat{}, err
 	}
 	disk, err := s.FS.Open(name)
 	if err != nil {
-		return nil, form{}, err
+		return nil, fileFormat{}, err
 	}
 	defer disk.Close()
-	found, err := s.keys.readForm(disk, name)
-	return info, found, err
+	format, err := s.keys.readFormat(disk, name)
+	return info, format, err
 }
 
 // Remove implements vfs.FS.
 func (s *FS) Remove(name string) error {
-	p := s.enter(name)
-	defer p.exit()
-	return p.vacated(s.FS.Remove(name))
+	p := s.acquirePath(name)
+	defer p.release()
+	return p.markUnlinked(s.FS.Remove(name))
 }
 
 // Rename implements vfs.FS. The header goes along: nothing in it depends on the name, so Link needs nothing.
@@ -179,11 +179,11 @@ func (s *FS) Rename(from, to string) error {
 	if from == to {
 		return s.FS.Rename(from, to)
 	}
-	first := s.enter(min(from, to))
-	defer first.exit()
-	second := s.enter(max(from, to))
-	defer second.exit()
-	return first.vacated(second.vacated(s.FS.Rename(from, to)))
+	first := s.acquirePath(min(from, to))
+	defer first.release()
+	second := s.acquirePath(max(from, to))
+	defer second.release()
+	return first.markUnlinked(second.markUnlinked(s.FS.Rename(from, to)))
 }
 
 // OpenReadWrite implements vfs.FS. Other bytes at the same place would give both away.

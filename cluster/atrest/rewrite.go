@@ -14,23 +14,23 @@ import (
 	"bsmtpd/mail"
 )
 
-// halfName is a file while it is rewritten.
-const halfName = "rewritten.tmp"
+// rewriteTempName is a file while it is rewritten.
+const rewriteTempName = "rewritten.tmp"
 
-// spareRoom is what rewriting leaves free on a disk, or a sixteenth of a small one.
-const spareRoom = 256 << 20
+// minFreeBytes is what rewriting leaves free on a disk, or a sixteenth of a small one.
+const minFreeBytes = 256 << 20
 
-// Old is a file that is not under the current data key, or not in clear where there is none.
-type Old struct {
+// StaleFile is a file that is not under the current data key, or not in clear where there is none.
+type StaleFile struct {
 	Name  string
 	Bytes int64
 }
 
-// Old lists them in a folder, with those whose header is damaged. What is begun after the call is not old.
-func (s *FS) Old(dir string) (old []Old, err error) {
+// StaleFiles lists them in a folder, with those whose header is damaged. What is begun after the call is not old.
+func (s *FS) StaleFiles(dir string) (stale []StaleFile, err error) {
 	var names []string
 	s.mu.Lock()
-	for name := range s.places { // one that is being made may not be in the folder yet
+	for name := range s.paths { // one that is being made may not be in the folder yet
 		if path.Dir(name) == path.Clean(dir) {
 			names = append(names, path.Base(name))
 		}
@@ -43,21 +43,21 @@ func (s *FS) Old(dir string) (old []Old, err error) {
 	names = append(names, listed...)
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		p := s.enter(path.Join(dir, name))
-		bytes, is, err := p.old()
-		p.exit()
-		if damaged := (*damage)(nil); err != nil && !errors.As(err, &damaged) {
+		p := s.acquirePath(path.Join(dir, name))
+		size, isStale, err := p.checkStale()
+		p.release()
+		if damaged := (*headerError)(nil); err != nil && !errors.As(err, &damaged) {
 			return nil, err
 		}
-		if is {
-			old = append(old, Old{p.name, bytes})
+		if isStale {
+			stale = append(stale, StaleFile{p.name, size})
 		}
 	}
-	return old, nil
+	return stale, nil
 }
 
-func (p *place) old() (bytes int64, is bool, err error) {
-	info, form, err := p.fs.look(p.name)
+func (p *pathState) checkStale() (size int64, isStale bool, err error) {
+	info, format, err := p.fs.statFormat(p.name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return 0, false, nil
@@ -66,8 +66,8 @@ func (p *place) old() (bytes int64, is bool, err error) {
 	case info.IsDir(), info.Size() == 0 && p.writer() == nil:
 		return 0, false, nil
 	}
-	unusable := form.skip > 0 && form.block == nil // a header that is damaged, or torn
-	return info.Size(), unusable || form.number != p.fs.keys.Current(), err
+	unusable := format.headerLen > 0 && format.block == nil // a header that is damaged, or torn
+	return info.Size(), unusable || format.keyID != p.fs.keys.Current(), err
 }
 
 // Rewrite brings a file under the current data key, if it is still there and old. Who has it open reads and writes
@@ -76,109 +76,109 @@ func (p *place) old() (bytes int64, is bool, err error) {
 // A crash leaves one or the other. One goroutine at a time may call it.
 func (s *FS) Rewrite(name string) error {
 	dir := path.Dir(name)
-	half := path.Join(dir, halfName)
-	if err := s.FS.Remove(half); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a crash
+	tmp := path.Join(dir, rewriteTempName)
+	if err := s.FS.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a crash
 		return err
 	}
-	p := s.enter(name)
-	defer p.exit()
-	bytes, is, err := p.old()
-	if !is || err != nil {
+	p := s.acquirePath(name)
+	defer p.release()
+	size, isStale, err := p.checkStale()
+	if !isStale || err != nil {
 		return err
 	}
 	if w := p.writer(); w != nil {
 		if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 			return nil
 		}
-		if err := w.settle(); err != nil {
+		if err := w.syncForRewrite(); err != nil {
 			return fmt.Errorf("rewrite %s: %w", name, err)
 		}
 	}
-	if err := Room(s.FS, dir, name, bytes); err != nil {
+	if err := CheckFreeSpace(s.FS, dir, name, size); err != nil {
 		return err
 	}
-	next, err := p.copyTo(half)
+	next, err := p.copyTo(tmp)
 	if err == nil {
-		if err = s.FS.Rename(half, name); err != nil {
+		if err = s.FS.Rename(tmp, name); err != nil {
 			next.disk.Close()
 		}
 	}
 	if err != nil {
-		s.FS.Remove(half) // or the next call does
+		s.FS.Remove(tmp) // or the next call does
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
-	p.exchange(next)
+	p.swapHandles(next)
 	return nil
 }
 
-// Room returns an error of kind LowSpace if so many bytes more in dir would leave too little for the mail.
-func Room(files vfs.FS, dir, what string, bytes int64) error {
-	if u, err := files.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
-		if need := uint64(bytes) + min(spareRoom, u.TotalBytes/16); u.AvailBytes < need {
-			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s free, but %s is needed to rewrite %s; free some space", mail.Size(u.AvailBytes), mail.Size(need), what))
+// CheckFreeSpace returns an error of kind LowSpace if so many bytes more in dir would leave too little for the mail.
+func CheckFreeSpace(fsys vfs.FS, dir, name string, size int64) error {
+	if u, err := fsys.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
+		if need := uint64(size) + min(minFreeBytes, u.TotalBytes/16); u.AvailBytes < need {
+			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s free, but %s is needed to rewrite %s; free some space", mail.Size(u.AvailBytes), mail.Size(need), name))
 		}
 	}
 	return nil
 }
 
 // copyTo makes a durable copy in the form for new files, and leaves it open.
-func (p *place) copyTo(name string) (*stored, error) {
-	from, err := p.fs.open(p.name, vfs.SequentialReadsOption)
+func (p *pathState) copyTo(name string) (*diskFile, error) {
+	src, err := p.fs.open(p.name, vfs.SequentialReadsOption)
 	if err != nil {
 		return nil, err
 	}
-	defer from.disk.Close()
-	to, err := p.fs.keys.begin(p.fs.FS, name, vfs.WriteCategoryUnspecified)
+	defer src.disk.Close()
+	dst, err := p.fs.keys.createFile(p.fs.FS, name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, err
 	}
-	if err = copyAll(to, from); err == nil {
-		if w := p.writer(); w != nil && w.room > 0 { // it was promised
-			err = to.disk.Preallocate(0, to.skip+w.room)
+	if err = copyAll(dst, src); err == nil {
+		if w := p.writer(); w != nil && w.allocated > 0 { // it was promised
+			err = dst.disk.Preallocate(0, dst.headerLen+w.allocated)
 		}
 	}
 	if err == nil {
-		err = to.disk.Sync()
+		err = dst.disk.Sync()
 	}
 	if err != nil {
-		return nil, errors.Join(err, to.disk.Close())
+		return nil, errors.Join(err, dst.disk.Close())
 	}
-	return to, nil
+	return dst, nil
 }
 
-func copyAll(to, from *stored) error {
-	piece := make([]byte, pieceBytes)
-	for at := int64(0); ; {
-		n, end := from.ReadAt(piece, at)
-		if end != nil && end != io.EOF {
-			return end
+func copyAll(dst, src *diskFile) error {
+	buf := make([]byte, chunkBytes)
+	for off := int64(0); ; {
+		n, readErr := src.ReadAt(buf, off)
+		if readErr != nil && readErr != io.EOF {
+			return readErr
 		}
-		if to.block != nil {
-			to.crypt(piece[:n], piece[:n], at)
+		if dst.block != nil {
+			dst.crypt(buf[:n], buf[:n], off)
 		}
-		if _, err := to.disk.Write(piece[:n]); err != nil || end == io.EOF {
+		if _, err := dst.disk.Write(buf[:n]); err != nil || readErr == io.EOF {
 			return err
 		}
-		at += int64(n)
+		off += int64(n)
 	}
 }
 
-// exchange lets all who have the file open go on in the one that has its name now.
-func (p *place) exchange(next *stored) {
+// swapHandles lets all who have the file open go on in the one that has its name now.
+func (p *pathState) swapHandles(next *diskFile) {
 	if w := p.writer(); w != nil {
 		// Until the folder is synced a crash may bring the old file back, without what is written from now on.
-		w.owed = func() error { return host.SyncDir(p.fs.FS, path.Dir(p.name)) }
-		w.exchange(next)
+		w.beforeSync = func() error { return host.SyncDir(p.fs.FS, path.Dir(p.name)) }
+		w.swap(next)
 	} else {
 		next.disk.Close() // it is synced
 	}
 	for _, f := range p.open {
-		if f.writes {
+		if f.writable {
 			continue
 		}
 		// Without a descriptor to spare it reads on in the old one, which holds the same.
 		if disk, err := p.fs.FS.Open(p.name, vfs.RandomReadsOption); err == nil {
-			f.exchange(&stored{form: next.form, disk: disk})
+			f.swap(&diskFile{fileFormat: next.fileFormat, disk: disk})
 		}
 	}
 }

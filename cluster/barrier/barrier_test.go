@@ -10,29 +10,29 @@ import (
 )
 
 // Many who ask for nobody's domains cost one barrier in a second, whether it works or not.
-func TestManyWhoMustBeSureShareABarrier(t *testing.T) {
-	for _, fails := range []error{nil, errors.New("no majority")} {
+func TestConcurrentCallersShareABarrier(t *testing.T) {
+	for _, wantErr := range []error{nil, errors.New("no majority")} {
 		synctest.Test(t, func(t *testing.T) {
 			barriers := 0
-			f := New(func(context.Context) error { barriers++; time.Sleep(100 * time.Millisecond); return fails })
-			ask := func() {
+			s := New(func(context.Context) error { barriers++; time.Sleep(100 * time.Millisecond); return wantErr })
+			waitAll := func() {
 				var wg sync.WaitGroup
 				for range 50 {
 					wg.Go(func() {
-						if err := f.Wait(t.Context()); err != fails {
-							t.Errorf("%v instead of %v", err, fails)
+						if err := s.Wait(t.Context()); err != wantErr {
+							t.Errorf("%v instead of %v", err, wantErr)
 						}
 					})
 				}
 				wg.Wait()
 			}
-			ask()
-			ask()
+			waitAll()
+			waitAll()
 			if barriers != 1 {
 				t.Errorf("%d barriers", barriers)
 			}
-			time.Sleep(2 * freshFor)
-			ask()
+			time.Sleep(2 * maxStaleness)
+			waitAll()
 			if barriers != 2 {
 				t.Errorf("%d barriers two seconds later", barriers)
 			}
@@ -40,17 +40,17 @@ func TestManyWhoMustBeSureShareABarrier(t *testing.T) {
 	}
 }
 
-func TestWhoWaitsForTheOtherNodesWaitsNoLongerThanHeMay(t *testing.T) {
+func TestWaitRespectsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := New(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		s := New(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
-				began := time.Now()
-				if err := f.Wait(ctx); err == nil || time.Since(began) > 10*time.Second {
-					t.Errorf("%v after %s", err, time.Since(began))
+				start := time.Now()
+				if err := s.Wait(ctx); err == nil || time.Since(start) > 10*time.Second {
+					t.Errorf("%v after %s", err, time.Since(start))
 				}
 			})
 		}

@@ -22,73 +22,75 @@ import (
 // or read lately are kept: new mail for a customer who is online is read within
 // milliseconds, and what a queue holds stands side by side.
 type Log struct {
-	log     logAndShelf
-	damaged func(*kv.DamageError)
+	source   combinedLog
+	onDamage func(*kv.DamageError)
 
 	mu    sync.Mutex // guards what follows
-	kept  map[uint64][]byte
+	cache map[uint64][]byte
 	order []uint64 // of kept, the oldest first
 	bytes int
 }
 
-// entries is the part of raft.LogStore that reads.
-type entries interface {
+// entryReader is the part of raft.LogStore that reads.
+type entryReader interface {
 	GetLog(index uint64, l *raft.Log) error
 }
 
 // Bounds of what Log keeps.
 const (
-	maxKept        = 2 << 20 // bytes of entries
-	maxKeptEntries = 1024
+	maxCacheBytes   = 2 << 20 // bytes of entries
+	maxCacheEntries = 1024
 )
 
 var _ body.Log = (*Log)(nil)
 
 // New reads from a log, and from the files that were kept of it; kept nil: there are
 // none. damaged, which may be nil, is told what cannot be read.
-func New(log entries, kept *Shelf, damaged func(*kv.DamageError)) *Log {
-	return &Log{log: logAndShelf{log, kept}, damaged: damaged, kept: map[uint64][]byte{}}
+func New(log entryReader, retained *Retained, onDamage func(*kv.DamageError)) *Log {
+	return &Log{source: combinedLog{log, retained}, onDamage: onDamage, cache: map[uint64][]byte{}}
 }
 
-// Keep keeps an entry for readers. data is not to be changed any more.
-func (c *Log) Keep(index uint64, data []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(data) > maxKept/2 || c.kept[index] != nil {
+// Cache keeps an entry for readers. data is not to be changed any more.
+func (l *Log) Cache(index uint64, data []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(data) > maxCacheBytes/2 || l.cache[index] != nil {
 		return
 	}
-	for c.bytes+len(data) > maxKept || len(c.order) >= maxKeptEntries {
-		c.bytes -= len(c.kept[c.order[0]])
-		delete(c.kept, c.order[0])
-		c.order = c.order[1:]
+	for l.bytes+len(data) > maxCacheBytes || len(l.order) >= maxCacheEntries {
+		l.bytes -= len(l.cache[l.order[0]])
+		delete(l.cache, l.order[0])
+		l.order = l.order[1:]
 	}
-	c.kept[index] = data
-	c.order = append(c.order, index)
-	c.bytes += len(data)
+	l.cache[index] = data
+	l.order = append(l.order, index)
+	l.bytes += len(data)
 }
 
 // entry gives an entry's data.
-func (c *Log) entry(index uint64) ([]byte, error) {
-	c.mu.Lock()
-	data := c.kept[index]
-	c.mu.Unlock()
+func (l *Log) entry(index uint64) ([]byte, error) {
+	l.mu.Lock()
+	data := l.cache[index]
+	l.mu.Unlock()
 	if data != nil {
 		return data, nil
 	}
-	var l raft.Log
-	err := c.log.GetLog(index, &l)
+	var entry raft.Log
+	err := l.source.GetLog(index, &entry)
 	if err == nil {
-		c.Keep(index, l.Data)
+		l.Cache(index, entry.Data)
 	}
-	return l.Data, err
+	return entry.Data, err
 }
 
-// gone reports that an entry was cut off the log, before or meanwhile.
-func gone(err error) bool { return errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, os.ErrClosed) }
+// isTruncated reports that an entry was cut off the log, before or meanwhile.
+func isTruncated(err error) bool {
+	return errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, os.ErrClosed)
+}
 
-// apart copies what is a small part of an entry: whoever keeps it for long, as each
+// cloneIfSmall copies what is a small part of an entry: whoever keeps it for long, as each
 // session does with what it sends next, would keep the whole entry in memory.
-func apart(entry, chunk []byte) []byte {
+func cloneIfSmall(entry, chunk []byte) []byte {
 	if len(chunk) >= len(entry)/2 {
 		return chunk
 	}
@@ -96,15 +98,15 @@ func apart(entry, chunk []byte) []byte {
 }
 
 // Chunk implements body.Log. Damage is told and counted.
-func (c *Log) Chunk(p body.LogPos) ([]byte, error) {
-	data, err := c.entry(p.Index)
+func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
+	data, err := l.entry(p.Index)
 	switch {
-	case gone(err):
+	case isTruncated(err):
 		return nil, &mail.Error{Op: "read a body", Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
 	case errors.Is(err, wal.ErrClosed):
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: fmt.Errorf("the Raft log: %w", err)}
 	}
-	if fulldisk.Passes(err) { // a file on the shelf is opened when it is read
+	if fulldisk.IsTransient(err) { // a file on the shelf is opened when it is read
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: err}
 	}
 	end := uint64(p.Offset) + uint64(p.Len)
@@ -115,30 +117,30 @@ func (c *Log) Chunk(p body.LogPos) ([]byte, error) {
 	case !p.Matches(data[p.Offset:end]):
 		err = errors.New("body checksum mismatch")
 	default:
-		return apart(data, data[p.Offset:end:end]), nil
+		return cloneIfSmall(data, data[p.Offset:end:end]), nil
 	}
 	d := &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", p.Index), Err: err}
 	d.Retry = func() error {
-		_, err := New(c.log.log, c.log.kept, nil).Chunk(p)
+		_, err := New(l.source.log, l.source.retained, nil).Chunk(p)
 		return err
 	}
-	if c.damaged != nil {
-		c.damaged(d)
+	if l.onDamage != nil {
+		l.onDamage(d)
 	}
 	return nil, d
 }
 
-// logAndShelf has the entries of the log, and of the files that were kept of it.
-type logAndShelf struct {
-	log  entries
-	kept *Shelf
+// combinedLog has the entries of the log, and of the files that were kept of it.
+type combinedLog struct {
+	log      entryReader
+	retained *Retained
 }
 
 // GetLog is that of raft.LogStore.
-func (e logAndShelf) GetLog(index uint64, into *raft.Log) error {
-	err := e.log.GetLog(index, into)
-	if e.kept != nil && gone(err) {
-		err = e.kept.GetLog(index, into)
+func (c combinedLog) GetLog(index uint64, entry *raft.Log) error {
+	err := c.log.GetLog(index, entry)
+	if c.retained != nil && isTruncated(err) {
+		err = c.retained.GetLog(index, entry)
 	}
 	return err
 }

@@ -15,43 +15,43 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-func TestABodyThatTheLogHasLostIsToldToItsReaderAlone(t *testing.T) {
-	log := entries1{1: []byte("0123456789")}
-	var told []*kv.DamageError
-	c := New(log, nil, func(d *kv.DamageError) { told = append(told, d) })
+func TestLostBodyFailsOnlyItsReader(t *testing.T) {
+	log := fakeLog{1: []byte("0123456789")}
+	var reported []*kv.DamageError
+	c := New(log, nil, func(d *kv.DamageError) { reported = append(reported, d) })
 	for _, p := range []body.LogPos{{Index: 1, Offset: 3, Len: 4, Checksum: 1}, {Index: 1, Offset: 8, Len: 4}, {Index: 2, Len: 1}} {
 		if _, err := c.Chunk(p); !kv.IsDamage(err) || !strings.Contains(err.Error(), fmt.Sprintf("Raft log entry %d is damaged", p.Index)) {
 			t.Errorf("%+v is read with %v", p, err)
 		}
 	}
-	if len(told) != 3 {
-		t.Errorf("damage was told %d times", len(told))
+	if len(reported) != 3 {
+		t.Errorf("damage was told %d times", len(reported))
 	}
 	if _, err := c.Chunk(body.LogPos{Index: 3}); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("an entry that was cut: %v", err)
 	}
 }
 
-func TestEntriesThatAreKeptAreBounded(t *testing.T) {
-	c := New(entries1{}, nil, nil)
+func TestEntryCacheIsBounded(t *testing.T) {
+	c := New(fakeLog{}, nil, nil)
 	for i := range uint64(1000) {
-		c.Keep(i, make([]byte, 10_000))
-		c.Keep(i, make([]byte, 10_000))
+		c.Cache(i, make([]byte, 10_000))
+		c.Cache(i, make([]byte, 10_000))
 	}
-	c.Keep(5000, make([]byte, maxKept))
-	if c.bytes > maxKept || len(c.kept) != c.bytes/10_000 || len(c.order) != len(c.kept) {
-		t.Errorf("%d bytes, %d entries, %d in order", c.bytes, len(c.kept), len(c.order))
+	c.Cache(5000, make([]byte, maxCacheBytes))
+	if c.bytes > maxCacheBytes || len(c.cache) != c.bytes/10_000 || len(c.order) != len(c.cache) {
+		t.Errorf("%d bytes, %d entries, %d in order", c.bytes, len(c.cache), len(c.order))
 	}
 }
 
-// entries1 is a log; entry 2 is damaged.
-type entries1 map[uint64][]byte
+// fakeLog is a log; entry 2 is damaged.
+type fakeLog map[uint64][]byte
 
-func (e entries1) GetLog(index uint64, l *raft.Log) error {
+func (f fakeLog) GetLog(index uint64, l *raft.Log) error {
 	if index == 2 {
 		return errors.New("the entry cannot be decoded")
 	}
-	data, ok := e[index]
+	data, ok := f[index]
 	if !ok {
 		return raft.ErrLogNotFound
 	}
@@ -73,7 +73,7 @@ func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
 // A session that keeps a small body must not keep 256 KiB of others with it.
 func TestASmallBodyDoesNotHoldItsEntryInMemory(t *testing.T) {
 	entry := bytes.Repeat([]byte("x"), 100<<10)
-	c := New(entries1{1: entry}, nil, nil)
+	c := New(fakeLog{1: entry}, nil, nil)
 	for length, shared := range map[int]bool{1 << 10: false, 90 << 10: true} {
 		b, err := c.Chunk(body.NewLogPos(1, 0, entry[:length]))
 		if err != nil || len(b) != length {

@@ -31,14 +31,14 @@ func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error
 	if err := pki.CheckNode(node); err != nil {
 		return datadir.Identity{}, err
 	}
-	id, fresh, err := datadir.Look(h, dir, node, true)
+	id, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err != nil {
 		return id, err
 	}
 	if !fresh {
 		return id, mail.Fail(mail.Exists, fmt.Sprintf("data directory %s already belongs to node %s of cluster %s", dir, id.Node, id.Cluster))
 	}
-	return datadir.Make(h, dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: datadir.NewClusterID(h), Node: node, Created: mail.At(now)})
+	return datadir.Create(h, dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: datadir.NewClusterID(h), Node: node, Created: mail.At(now)})
 }
 
 // JoinOptions say who wants to join which cluster.
@@ -55,11 +55,11 @@ type JoinOptions struct {
 	Timeout   time.Duration    // of asking; see link.JoinOptions
 }
 
-// Joined is what Join has led to.
-type Joined struct {
-	Identity datadir.Identity
-	Members  []pki.Member // those that the member told; nil with Already
-	Already  bool         // the directory is of this cluster: nobody was asked
+// JoinResult is what Join has led to.
+type JoinResult struct {
+	Identity      datadir.Identity
+	Members       []pki.Member // those that the member told; nil with Already
+	AlreadyMember bool         // the directory is of this cluster: nobody was asked
 }
 
 // Join makes the data directory of a node that joins a cluster, and lets a member admit
@@ -70,73 +70,73 @@ type Joined struct {
 //
 // Errors of kind Unavailable or Limit, and those of the network, may pass. After the
 // others the directory is left, if it is new: it holds nothing but the key.
-func Join(ctx context.Context, h host.Host, o JoinOptions) (Joined, error) {
+func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	if o.Wall == nil {
 		o.Wall = clock.Wall
 	}
 	t, err := o.check()
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
-	id, fresh, err := datadir.Look(h, o.Dir, o.Node, true)
+	id, fresh, err := datadir.LoadIdentity(h, o.Dir, o.Node, true)
 	switch {
 	case err != nil:
-		return Joined{}, err
+		return JoinResult{}, err
 	case !fresh && id.Cluster != t.Cluster:
-		return Joined{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %s of cluster %s, but the token is for cluster %s; "+
+		return JoinResult{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %s of cluster %s, but the token is for cluster %s; "+
 			"specify another directory with --data, or empty this one if its data is no longer needed",
 			o.Dir, id.Node, id.Cluster, t.Cluster))
 	}
 	admitted, err := isAdmitted(h, o.Dir, id, fresh)
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	if admitted {
-		return Joined{Identity: id, Already: true}, dropJoinKey(h, o.Dir)
+		return JoinResult{Identity: id, AlreadyMember: true}, removeJoinKey(h, o.Dir)
 	}
 	if err := t.Check(o.Wall()); err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	if fresh {
-		if id, err = datadir.Make(h, o.Dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: t.Cluster, Node: o.Node, Created: mail.At(o.Wall()), Joined: true}); err != nil {
-			return Joined{}, err
+		if id, err = datadir.Create(h, o.Dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: t.Cluster, Node: o.Node, Created: mail.At(o.Wall()), Joined: true}); err != nil {
+			return JoinResult{}, err
 		}
 	}
-	key, err := joinKey(h, o.Dir)
+	key, err := loadOrCreateJoinKey(h, o.Dir)
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
-	mine, reply, err := link.Join(ctx, h, link.JoinOptions{Address: o.Address, Token: t, Key: key, Node: o.Node, Advertise: o.Advertise,
-		Version: o.Version, Learner: o.Learner, Site: o.Site, Speaks: machine.Speaks, Wall: o.Wall, Timeout: o.Timeout})
+	cert, reply, err := link.Join(ctx, h, link.JoinOptions{Address: o.Address, Token: t, Key: key, Node: o.Node, Advertise: o.Advertise,
+		Version: o.Version, Learner: o.Learner, Site: o.Site, Protocol: machine.Speaks, Wall: o.Wall, Timeout: o.Timeout})
 	if err != nil {
-		return Joined{Identity: id}, err
+		return JoinResult{Identity: id}, err
 	}
 	// First whom it is to believe, for with its certificate it is a member.
 	if err := writeMembers(h, o.Dir, reply); err != nil {
-		return Joined{Identity: id}, err
+		return JoinResult{Identity: id}, err
 	}
-	if err := datadir.WriteCertificate(h, o.Dir, mine); err != nil {
-		return Joined{Identity: id}, err
+	if err := datadir.WriteCertificate(h, o.Dir, cert); err != nil {
+		return JoinResult{Identity: id}, err
 	}
-	return Joined{Identity: id, Members: reply.Members}, dropJoinKey(h, o.Dir)
+	return JoinResult{Identity: id, Members: reply.Members}, removeJoinKey(h, o.Dir)
 }
 
 // IsMember reports whether a data directory is of a node that is in a cluster, and so
 // has nothing to join.
 func IsMember(h host.Host, dir, node string) (bool, error) {
-	id, fresh, err := datadir.Look(h, dir, node, true)
+	id, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err != nil {
 		return false, datadir.ExplainPermissions(h, dir, err)
 	}
 	return isAdmitted(h, dir, id, fresh)
 }
 
-// MustExist refuses to let a server found a cluster by the way (C14). A server that others
+// CheckExists refuses to let a server found a cluster by the way (C14). A server that others
 // may join and that has no data directory is more often one whose disk was lost than the
 // first of a new cluster, and as one of its own it would know no domain and refuse all
 // customers' mail.
-func MustExist(h host.Host, dir, node string) error {
-	_, fresh, err := datadir.Look(h, dir, node, true)
+func CheckExists(h host.Host, dir, node string) error {
+	_, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err == nil && fresh {
 		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
 			dir, node))
@@ -186,14 +186,14 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	return false, nil
 }
 
-// joinKey reads or makes the key that the node asks with. Where there is none nobody
+// loadOrCreateJoinKey reads or makes the key that the node asks with. Where there is none nobody
 // has been asked yet.
-func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
+func loadOrCreateJoinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	name := path.Join(dir, joinKeyName)
-	text, err := host.ReadFile(h.FS, name, pki.MaxPEM)
+	data, err := host.ReadFile(h.FS, name, pki.MaxPEM)
 	switch {
 	case err == nil:
-		key, err := pki.ParseKey(text)
+		key, err := pki.ParseKey(data)
 		if err != nil {
 			return nil, fmt.Errorf("%s is damaged: %w; if this node never joined, empty %s and join again", name, err, dir)
 		}
@@ -205,13 +205,13 @@ func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if text, err = pki.MarshalKey(key); err != nil {
+	if data, err = pki.MarshalKey(key); err != nil {
 		return nil, err
 	}
-	return key, datadir.WriteSecret(h.FS, name, text)
+	return key, datadir.WriteSecret(h.FS, name, data)
 }
 
-func dropJoinKey(h host.Host, dir string) error {
+func removeJoinKey(h host.Host, dir string) error {
 	err := h.FS.Remove(path.Join(dir, joinKeyName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -222,8 +222,8 @@ func dropJoinKey(h host.Host, dir string) error {
 	return host.SyncDir(h.FS, dir)
 }
 
-// MustBeAdmitted refuses to start on a directory whose node was not let in yet.
-func MustBeAdmitted(h host.Host, dir string, id datadir.Identity) error {
+// CheckAdmitted refuses to start on a directory whose node was not let in yet.
+func CheckAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	admitted, err := isAdmitted(h, dir, id, false)
 	if err == nil && !admitted {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s has not finished joining cluster %s; "+

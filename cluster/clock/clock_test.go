@@ -14,19 +14,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// wrongClock is a wall clock that is wrong by some time.
-type wrongClock struct{ by atomic.Int64 }
+// skewedClock is a wall clock that is wrong by some time.
+type skewedClock struct{ skew atomic.Int64 }
 
-func (w *wrongClock) wrong(by time.Duration) { w.by.Store(int64(by)) }
-func (w *wrongClock) now() time.Time         { return time.Now().Add(time.Duration(w.by.Load())) }
+func (w *skewedClock) setSkew(skew time.Duration) { w.skew.Store(int64(skew)) }
+func (w *skewedClock) now() time.Time             { return time.Now().Add(time.Duration(w.skew.Load())) }
 
-// story runs a test in a bubble, where the monotonic clock is faked.
-func story(t *testing.T, machine time.Duration, tell func(w *wrongClock, c *Clock, log *bytes.Buffer)) {
+// withClock runs a test in a bubble, where the monotonic clock is faked.
+func withClock(t *testing.T, machine time.Duration, test func(w *skewedClock, c *Clock, log *bytes.Buffer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		w := &wrongClock{}
-		tell(w, New(w.now, mail.At(time.Now().Add(machine)), slog.New(slog.NewTextHandler(&log, nil)), NewMetrics(metric.New())), &log)
+		w := &skewedClock{}
+		test(w, New(w.now, mail.At(time.Now().Add(machine)), slog.New(slog.NewTextHandler(&log, nil)), NewMetrics(metric.New())), &log)
 	})
 }
 
@@ -40,34 +40,34 @@ func wantAhead(t *testing.T, c *Clock, want time.Duration) {
 	}
 }
 
-func TestALeapOfTheWallClockThatIsPutRightLeavesNoTrace(t *testing.T) {
-	story(t, 0, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
+func TestCorrectedWallClockJumpIsIgnored(t *testing.T) {
+	withClock(t, 0, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
 		time.Sleep(time.Hour)
 		wantAhead(t, c, 0)
-		w.wrong(7 * 24 * time.Hour)
+		w.setSkew(7 * 24 * time.Hour)
 		for range 9 {
 			wantAhead(t, c, 0)
 			time.Sleep(time.Minute)
 		}
-		w.wrong(0)
+		w.setSkew(0)
 		wantAhead(t, c, 0)
 		if n := strings.Count(log.String(), "wall clock jump"); n != 1 {
 			t.Errorf("told %d times: %s", n, log)
 		}
-		w.wrong(7 * 24 * time.Hour) // the doubt begins anew
+		w.setSkew(7 * 24 * time.Hour) // the doubt begins anew
 		wantAhead(t, c, 0)
 		time.Sleep(9 * time.Minute)
 		wantAhead(t, c, 0)
 	})
 }
 
-func TestALeapThatLastsIsBelievedAndAfterwardsTimeRunsOn(t *testing.T) {
-	story(t, 0, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
-		w.wrong(24 * time.Hour)
+func TestPersistentJumpIsAccepted(t *testing.T) {
+	withClock(t, 0, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
+		w.setSkew(24 * time.Hour)
 		c.Now()
-		time.Sleep(leapDoubt)
+		time.Sleep(jumpConfirmDelay)
 		wantAhead(t, c, 24*time.Hour)
-		w.wrong(0)
+		w.setSkew(0)
 		wantAhead(t, c, 24*time.Hour)
 		for range 64 { // however often it is asked
 			time.Sleep(time.Minute)
@@ -83,20 +83,20 @@ func TestALeapThatLastsIsBelievedAndAfterwardsTimeRunsOn(t *testing.T) {
 }
 
 func TestAClockThatIsSetBackOrALittleAhead(t *testing.T) {
-	story(t, 0, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
-		w.wrong(30 * time.Second)
+	withClock(t, 0, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
+		w.setSkew(30 * time.Second)
 		wantAhead(t, c, 30*time.Second)
-		w.wrong(-time.Hour)
+		w.setSkew(-time.Hour)
 		wantAhead(t, c, 30*time.Second)
 		time.Sleep(32 * time.Minute)
 		wantAhead(t, c, 0)
 		time.Sleep(time.Minute)
-		wantAhead(t, c, -time.Minute/slowdown) // it waits for the wall clock, the only one there is
+		wantAhead(t, c, -time.Minute/slewDivisor) // it waits for the wall clock, the only one there is
 	})
 }
 
 func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
-	story(t, time.Hour, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
+	withClock(t, time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
 		wantAhead(t, c, time.Hour)
 		c.Now()
 		if !strings.Contains(log.String(), "ahead of the wall clock") {
@@ -105,7 +105,7 @@ func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
 		time.Sleep(64 * time.Minute)
 		wantAhead(t, c, 59*time.Minute)
 	})
-	story(t, -7*24*time.Hour, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
+	withClock(t, -7*24*time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
 		wantAhead(t, c, 0) // it was down for a week
 		if log.Len() > 0 {
 			t.Error(log)
@@ -114,12 +114,12 @@ func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
 }
 
 func TestAnEntryFromTheFutureTakesTheClockAlong(t *testing.T) {
-	story(t, 0, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
-		c.Applied(mail.At(time.Now().Add(time.Second)))
+	withClock(t, 0, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
+		c.AdvanceTo(mail.At(time.Now().Add(time.Second)))
 		if log.Len() > 0 {
 			t.Error(log)
 		}
-		c.Applied(mail.At(time.Now().Add(2 * time.Hour)))
+		c.AdvanceTo(mail.At(time.Now().Add(2 * time.Hour)))
 		wantAhead(t, c, 2*time.Hour)
 		if !strings.Contains(log.String(), "has a timestamp far ahead") {
 			t.Error("nobody was told")
@@ -127,24 +127,24 @@ func TestAnEntryFromTheFutureTakesTheClockAlong(t *testing.T) {
 	})
 }
 
-func TestTheClockNeverGoesBack(t *testing.T) {
+func TestClockIsMonotonic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 9))
-		w := &wrongClock{}
+		w := &skewedClock{}
 		c := New(w.now, 0, slog.New(slog.DiscardHandler), NewMetrics(metric.New()))
 		last := c.Now()
 		for range 5000 {
 			switch rng.IntN(4) {
 			case 0:
-				w.wrong(time.Duration(rng.Int64N(int64(8*time.Hour))) - 4*time.Hour)
+				w.setSkew(time.Duration(rng.Int64N(int64(8*time.Hour))) - 4*time.Hour)
 			case 1:
-				c.Applied(last.Add(time.Duration(rng.Int64N(int64(10*time.Minute))) - 9*time.Minute))
+				c.AdvanceTo(last.Add(time.Duration(rng.Int64N(int64(10*time.Minute))) - 9*time.Minute))
 			default:
-				spent := time.Duration(rng.Int64N(int64(15 * time.Minute)))
+				elapsed := time.Duration(rng.Int64N(int64(15 * time.Minute)))
 				before := c.Now()
-				time.Sleep(spent)
-				if got := c.Now().Sub(before); got < spent-spent/slowdown-time.Microsecond {
-					t.Fatalf("in %s the clock went on by %s", spent, got)
+				time.Sleep(elapsed)
+				if got := c.Now().Sub(before); got < elapsed-elapsed/slewDivisor-time.Microsecond {
+					t.Fatalf("in %s the clock went on by %s", elapsed, got)
 				}
 			}
 			now := c.Now()
@@ -157,25 +157,25 @@ func TestTheClockNeverGoesBack(t *testing.T) {
 }
 
 func TestAClockThatMostNodesContradictIsNotFollowed(t *testing.T) {
-	story(t, 0, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
-		w.wrong(72 * time.Hour)
+	withClock(t, 0, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
+		w.setSkew(72 * time.Hour)
 		c.Now()
-		c.Agree(-72*time.Hour, mail.At(time.Now()))
+		c.SetQuorumOffset(-72*time.Hour, mail.At(time.Now()))
 		wantAhead(t, c, 0)
 		time.Sleep(time.Hour) // longer than a leap is doubted
 		wantAhead(t, c, 0)
 		if !bytes.Contains(log.Bytes(), []byte("wall clock differs from the majority")) {
 			t.Error("nobody was told")
 		}
-		w.wrong(0) // put right, and all are asked again
+		w.setSkew(0) // put right, and all are asked again
 		wantAhead(t, c, 0)
-		c.Agree(0, 0)
+		c.SetQuorumOffset(0, 0)
 		wantAhead(t, c, 0)
 	})
 	// A node that starts after a week off does not wait until its clock is believed.
-	story(t, -7*24*time.Hour, func(w *wrongClock, c *Clock, log *bytes.Buffer) {
-		w.wrong(-7 * 24 * time.Hour)
-		c.Agree(7*24*time.Hour, mail.At(time.Now().Add(-7*24*time.Hour)))
+	withClock(t, -7*24*time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
+		w.setSkew(-7 * 24 * time.Hour)
+		c.SetQuorumOffset(7*24*time.Hour, mail.At(time.Now().Add(-7*24*time.Hour)))
 		wantAhead(t, c, 0)
 	})
 }

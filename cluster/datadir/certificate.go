@@ -19,21 +19,21 @@ const (
 
 // WriteCertificate stores the node's key and certificate.
 func WriteCertificate(h host.Host, dir string, id *pki.Identity) error {
-	text, err := id.MarshalPEM()
+	data, err := id.MarshalPEM()
 	if err != nil {
 		return err
 	}
-	return WriteSecret(h.FS, path.Join(dir, CertificateName), text)
+	return WriteSecret(h.FS, path.Join(dir, CertificateName), data)
 }
 
 // WriteSecret is host.WriteFile for what nobody else may read, at any time.
-func WriteSecret(files host.FS, name string, data []byte) error {
+func WriteSecret(fsys host.FS, name string, data []byte) error {
 	tmp := name + ".tmp"
-	f, err := files.Create(tmp, vfs.WriteCategoryUnspecified)
+	f, err := fsys.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	err = files.Chmod(tmp, 0o600)
+	err = fsys.Chmod(tmp, 0o600)
 	if err == nil {
 		_, err = f.Write(append([]byte(nil), data...))
 	}
@@ -42,10 +42,10 @@ func WriteSecret(files host.FS, name string, data []byte) error {
 	}
 	err = cmp.Or(err, f.Close())
 	if err == nil {
-		err = files.Rename(tmp, name)
+		err = fsys.Rename(tmp, name)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	return host.SyncDir(files, files.PathDir(name))
+	return host.SyncDir(fsys, fsys.PathDir(name))
 }

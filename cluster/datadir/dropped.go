@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	droppedName = "dropped.json"
-	maxDropped  = 64 << 10 // bytes of that file
+	droppedName     = "dropped.json"
+	maxDroppedBytes = 64 << 10 // bytes of that file
 )
 
-// Dropped records that a node has dropped damaged records. It is a file, because it must not
+// DroppedRecords records that a node has dropped damaged records. It is a file, because it must not
 // depend on the damaged store.
-type Dropped struct {
+type DroppedRecords struct {
 	Count int       `json:"count"` // of key ranges
 	Last  mail.Time `json:"last"`
 	Kinds []string  `json:"kinds"`
@@ -32,8 +32,8 @@ type Dropped struct {
 }
 
 // LoadDropped reads the file, if there is one. With an error it returns the cautious assumption.
-func LoadDropped(h host.Host, dir string) (d Dropped, err error) {
-	data, err := host.ReadFile(h.FS, path.Join(dir, droppedName), maxDropped)
+func LoadDropped(h host.Host, dir string) (d DroppedRecords, err error) {
+	data, err := host.ReadFile(h.FS, path.Join(dir, droppedName), maxDroppedBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return d, nil
 	}
@@ -41,13 +41,13 @@ func LoadDropped(h host.Host, dir string) (d Dropped, err error) {
 		err = json.Unmarshal(data, &d)
 	}
 	if err != nil {
-		return Dropped{ReplayDiffers: true}, fmt.Errorf("read %s: %w", droppedName, err)
+		return DroppedRecords{ReplayDiffers: true}, fmt.Errorf("read %s: %w", droppedName, err)
 	}
 	return d, nil
 }
 
 // Add counts one more key range.
-func (d *Dropped) Add(e machine.Expendable, now mail.Time) {
+func (d *DroppedRecords) Add(e machine.Expendable, now mail.Time) {
 	d.Count, d.Last, d.ReplayDiffers = d.Count+1, now, d.ReplayDiffers || !e.Isolated
 	if !slices.Contains(d.Kinds, e.Name) {
 		d.Kinds = append(slices.Clip(d.Kinds), e.Name)
@@ -55,7 +55,7 @@ func (d *Dropped) Add(e machine.Expendable, now mail.Time) {
 }
 
 // Write replaces the file durably.
-func (d Dropped) Write(h host.Host, dir string) error {
+func (d DroppedRecords) Write(h host.Host, dir string) error {
 	data, err := json.MarshalIndent(d, "", "  ")
 	if err != nil {
 		return err
@@ -64,6 +64,6 @@ func (d Dropped) Write(h host.Host, dir string) error {
 }
 
 // String describes it for operators.
-func (d Dropped) String() string {
+func (d DroppedRecords) String() string {
 	return fmt.Sprintf("damaged records were dropped on this node (%s), most recently at %s", strings.Join(d.Kinds, ", "), d.Last.Std().Format(time.RFC3339))
 }

@@ -18,19 +18,19 @@ import (
 
 // Names in a data directory.
 const (
-	IdentityName = "identity.json"
-	LogDir       = "log"
-	StateDir     = "state"
-	SnapshotDir  = "snapshots"
-	ShelfDir     = "shelf"
-	MirrorDir    = "mirror" // belongs to package mirror
-	maxIdentity  = 64 << 10
+	IdentityName     = "identity.json"
+	LogDir           = "log"
+	StateDir         = "state"
+	SnapshotDir      = "snapshots"
+	RetainedDir      = "shelf"
+	MirrorDir        = "mirror" // belongs to package mirror
+	maxIdentityBytes = 64 << 10
 )
 
 // Format is the form of what stands in a data directory. 1, which was not written
 // down, had the texts of messages in rows; 2 has them in the log; 3 has files of the log
 // that were kept when it was cut, too (cluster/bodystore); 4 has the replica's own rows below own/
-// (own.go); 5 has what the filter writes, in rows of messages too (spool.Message.Fields). One
+// (local.go); 5 has what the filter writes, in rows of messages too (spool.Message.Fields). One
 // of an earlier form becomes one of now when its rows are moved, not before: until then the
 // build that made it starts on it. 6 is 5 with encryption at rest, for as long as that is on.
 const (
@@ -66,11 +66,11 @@ type Identity struct {
 	Protocol int `json:"protocol,omitempty"`
 }
 
-// Look says whose directory it is, and changes nothing; fresh: there is none, or an
+// LoadIdentity says whose directory it is, and changes nothing; fresh: there is none, or an
 // empty one and init says that this is meant. node empty: whoever's it is. Everything else
 // it refuses (C14): an empty directory is more often a disk that is not mounted than a new
 // node, and starting on it would look like a spool that has lost all its mail.
-func Look(h host.Host, dir, node string, init bool) (id Identity, fresh bool, err error) {
+func LoadIdentity(h host.Host, dir, node string, allowEmpty bool) (id Identity, fresh bool, err error) {
 	names, err := h.FS.List(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -82,7 +82,7 @@ func Look(h host.Host, dir, node string, init bool) (id Identity, fresh bool, er
 		return n == "lost+found" || n == IdentityName+".tmp" // a fresh file system; a crash while it was written
 	})
 	if len(names) == 0 {
-		if !init {
+		if !allowEmpty {
 			return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s exists but is empty; check that its disk is mounted, or, for a new node, start it once with --init", dir))
 		}
 		return id, true, nil
@@ -97,19 +97,19 @@ func Look(h host.Host, dir, node string, init bool) (id Identity, fresh bool, er
 
 // New makes the data directory of a node that founds a cluster.
 func New(h host.Host, dir, node string, now mail.Time) (Identity, error) {
-	return Make(h, dir, Identity{Format: Format, Cluster: NewClusterID(h), Node: node, Created: now})
+	return Create(h, dir, Identity{Format: Format, Cluster: NewClusterID(h), Node: node, Created: now})
 }
 
 // NewClusterID chooses one at random.
 func NewClusterID(h host.Host) string { return fmt.Sprintf("%016x", h.Rand("cluster-id").Uint64()) }
 
-// Alone is the identity of the only node of a new cluster, which has mail already.
-func Alone(h host.Host, node string, now mail.Time) Identity {
+// SingleNodeIdentity is the identity of the only node of a new cluster, which has mail already.
+func SingleNodeIdentity(h host.Host, node string, now mail.Time) Identity {
 	return Identity{Format: Format, Cluster: NewClusterID(h), Node: node, Created: now, Ready: true}
 }
 
-// Make makes a data directory for whoever it is.
-func Make(h host.Host, dir string, id Identity) (Identity, error) {
+// Create makes a data directory for whoever it is.
+func Create(h host.Host, dir string, id Identity) (Identity, error) {
 	if err := h.FS.MkdirAll(dir, 0o700); err != nil {
 		return id, fmt.Errorf("create data directory: %w", err)
 	}
@@ -138,7 +138,7 @@ func WriteIdentity(h host.Host, dir string, id Identity) error {
 }
 
 func readIdentity(h host.Host, dir, node string, names []string) (Identity, error) {
-	data, err := host.ReadFile(h.FS, path.Join(dir, IdentityName), maxIdentity)
+	data, err := host.ReadFile(h.FS, path.Join(dir, IdentityName), maxIdentityBytes)
 	if err != nil {
 		return Identity{}, fmt.Errorf("read the data directory's identity: %w", err)
 	}
@@ -171,8 +171,8 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 // ExplainPermissions is err, or what to do where the directory belongs to another user: that is no
 // damage, and nothing is to be restored.
 func ExplainPermissions(h host.Host, dir string, err error) error {
-	if why := host.ExplainPermissionError(h.FS, dir, err); why != nil {
-		return &mail.Error{Kind: mail.Denied, Err: why}
+	if permErr := host.ExplainPermissionError(h.FS, dir, err); permErr != nil {
+		return &mail.Error{Kind: mail.Denied, Err: permErr}
 	}
 	return err
 }

@@ -9,15 +9,15 @@ import (
 )
 
 // Unlock reads the data keys of a directory, if it has any, and changes nothing: see atrest.Unlock.
-func Unlock(h host.Host, dir string, id Identity, given atrest.Given) (*atrest.Safe, error) {
-	safe, err := atrest.Unlock(h.FS, dir, given, h.Rand("at-rest"))
+func Unlock(h host.Host, dir string, id Identity, keyring atrest.Keyring) (*atrest.KeyStore, error) {
+	keyStore, err := atrest.Unlock(h.FS, dir, keyring, h.Rand("at-rest"))
 	if err == nil {
-		if _, has := safe.Key(); !has && id.Format == FormatEncrypted {
-			err = mail.Fail(mail.Broken, fmt.Sprintf("data directory %s is encrypted, and lacks both %s and %s", dir, atrest.SafeName, atrest.CopyName))
+		if _, has := keyStore.Key(); !has && id.Format == FormatEncrypted {
+			err = mail.Fail(mail.Broken, fmt.Sprintf("data directory %s is encrypted, and lacks both %s and %s", dir, atrest.KeyStoreName, atrest.KeyStoreCopyName))
 		}
 	}
 	if mail.KindOf(err) == mail.Broken {
 		return nil, fmt.Errorf("%w; nothing can be decrypted without the data keys; move the directory aside and rejoin the cluster, or restore a backup", err)
 	}
-	return safe, err
+	return keyStore, err
 }

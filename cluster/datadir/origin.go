@@ -27,16 +27,16 @@ func LoadOrigin(r kv.Reader) (o Origin, err error) {
 	return o, err
 }
 
-// Old reports whether a log is of before the stream. What raft writes after it begins
+// SupersedesLog reports whether a log is of before the stream. What raft writes after it begins
 // behind the snapshot.
-func (o Origin) Old(first uint64) bool { return first > 0 && first <= o.Index }
+func (o Origin) SupersedesLog(first uint64) bool { return first > 0 && first <= o.Index }
 
-// explains reports whether the stream is why the log ends before the rows: they came
+// explainsShortLog reports whether the stream is why the log ends before the rows: they came
 // with it and not from this log, and nothing that came later was applied. term is the
 // one in which this node takes part: a log of before the stream, as from a backup, is
 // of an earlier one.
-func (o Origin) explains(log raftlog.Ends, applied uint64) bool {
-	return o.ID != "" && o.Applied == applied && log.Term >= o.Term && (log.Last == 0 || o.Old(log.First) || log.Last >= o.Index)
+func (o Origin) explainsShortLog(log raftlog.Ends, applied uint64) bool {
+	return o.ID != "" && o.Applied == applied && log.Term >= o.Term && (log.Last == 0 || o.SupersedesLog(log.First) || log.Last >= o.Index)
 }
 
 // Write notes it in its row.

@@ -16,8 +16,8 @@ import (
 // rows alone: after a failure of everybody's power nobody could tell where anybody is.
 const PeersName = "peers.json"
 
-// MaxPeersFile limits the size of the peers file.
-const MaxPeersFile = 1 << 20 // bytes
+// MaxPeersBytes limits the size of the peers file.
+const MaxPeersBytes = 1 << 20 // bytes
 
 // Peers is what stands in the file.
 type Peers struct {
@@ -35,16 +35,16 @@ type Peer struct {
 	Learner bool   `json:"learner,omitempty"`
 }
 
-// Lists reports whether a node is a member. key nil: with any key.
-func (p *Peers) Lists(node string, key []byte) bool {
+// Contains reports whether a node is a member. key nil: with any key.
+func (p *Peers) Contains(node string, key []byte) bool {
 	return slices.ContainsFunc(p.Members, func(m Peer) bool { return m.Node == node && (key == nil || bytes.Equal(m.Key, key)) })
 }
 
 // Write replaces the peers file of a data directory.
 func (p *Peers) Write(h host.Host, dir string) error {
-	text, err := json.MarshalIndent(p, "", "  ")
+	data, err := json.MarshalIndent(p, "", "  ")
 	if err != nil {
 		return err
 	}
-	return host.WriteFile(h.FS, path.Join(dir, PeersName), text)
+	return host.WriteFile(h.FS, path.Join(dir, PeersName), data)
 }

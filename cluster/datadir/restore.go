@@ -31,40 +31,40 @@ type RestoreOptions struct {
 	Node string    // the name of its node
 	Now  mail.Time // by the wall clock
 
-	Given atrest.Given // opens an encrypted backup, and encrypts the directory
+	Keyring atrest.Keyring // opens an encrypted backup, and encrypts the directory
 }
 
 // Restore makes a data directory of what Backup wrote: that of the only node of
 // a new cluster, with all mail, accounts and settings, and none of the members. A
 // backup that is not whole is refused, and nothing is left behind.
 func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
-	made, err := roomFor(h, o.Dir)
+	created, err := prepareTarget(h, o.Dir)
 	if err != nil {
 		return dump.Info{}, err
 	}
 	var in *dump.Reader
-	if r, err = atrest.Unseal(r, o.Given); err == nil {
+	if r, err = atrest.Unseal(r, o.Keyring); err == nil {
 		in, err = dump.Open(r)
 	}
 	if err == nil {
-		err = restoreRows(h, o, in)
+		err = restoreState(h, o, in)
 	}
 	if err != nil {
-		return dump.Info{}, errors.Join(notRestored(err), unmake(h.FS, o.Dir, made))
+		return dump.Info{}, errors.Join(restoreError(err), removePartialRestore(h.FS, o.Dir, created))
 	}
 	return in.Info(), nil
 }
 
-func notRestored(err error) error {
+func restoreError(err error) error {
 	if mail.KindOf(err) == mail.Broken {
 		return fmt.Errorf("nothing was restored, because the backup is incomplete or damaged (%w); use another copy or another backup", err)
 	}
 	return fmt.Errorf("nothing was restored: %w", err)
 }
 
-// roomFor refuses a directory in which something is. What a restoring that a crash has
+// prepareTarget refuses a directory in which something is. What a restoring that a crash has
 // ended left behind is removed.
-func roomFor(h host.Host, dir string) (fresh bool, err error) {
+func prepareTarget(h host.Host, dir string) (fresh bool, err error) {
 	names, err := h.FS.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
@@ -73,7 +73,7 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 		return false, fmt.Errorf("read data directory: %w", err)
 	}
 	if slices.Contains(names, restoringName) && !slices.Contains(names, IdentityName) {
-		return false, unmake(h.FS, dir, false)
+		return false, removePartialRestore(h.FS, dir, false)
 	}
 	names = slices.DeleteFunc(names, func(n string) bool { return n == "lost+found" || n == restoringName+".tmp" })
 	if len(names) > 0 {
@@ -82,17 +82,17 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 	return false, nil
 }
 
-// unmake removes what a restoring has made; the note that it is one last.
-func unmake(files host.FS, dir string, made bool) error {
+// removePartialRestore removes what a restoring has made; the note that it is one last.
+func removePartialRestore(fsys host.FS, dir string, created bool) error {
 	var errs []error
 	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, MirrorDir,
-		atrest.SafeName, atrest.SafeName + ".tmp", atrest.CopyName, atrest.CopyName + ".tmp", restoringName + ".tmp", restoringName} {
-		if err := files.RemoveAll(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		atrest.KeyStoreName, atrest.KeyStoreName + ".tmp", atrest.KeyStoreCopyName, atrest.KeyStoreCopyName + ".tmp", restoringName + ".tmp", restoringName} {
+		if err := fsys.RemoveAll(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}
-	if made && len(errs) == 0 {
-		if err := files.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if created && len(errs) == 0 {
+		if err := fsys.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}
@@ -102,11 +102,11 @@ func unmake(files host.FS, dir string, made bool) error {
 	return nil
 }
 
-func restoreRows(h host.Host, o RestoreOptions, in *dump.Reader) error {
-	return makeAlone(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
-		meta := snapshots.Alone(o.Node, in.Head.Applied, in.Head.Term)
+func restoreState(h host.Host, o RestoreOptions, in *dump.Reader) error {
+	return createSingleNode(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
+		meta := snapshots.Alone(o.Node, in.Header.Applied, in.Header.Term)
 		return meta, db.Replace(scratch, func(put func(key, value []byte) error) error {
-			return in.Take(OwnRows(originOf(meta)), func(key, value []byte) error {
+			return in.Import(LocalRecords(originOf(meta)), func(key, value []byte) error {
 				if bytes.HasPrefix(key, []byte(membership.Prefix)) {
 					return nil
 				}
@@ -125,20 +125,20 @@ func originOf(meta *raft.SnapshotMeta) Origin {
 // scratch is for kv.Store.Replace.
 type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 
-// makeAlone makes the data directory of the only node of a new cluster. It writes the identity last.
-func makeAlone(h host.Host, o RestoreOptions, fill stateFiller) error {
-	if err := begunRestoring(h, o.Dir); err != nil {
+// createSingleNode makes the data directory of the only node of a new cluster. It writes the identity last.
+func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
+	if err := beginRestore(h, o.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
 	}
-	id := Alone(h, o.Node, o.Now)
-	safe, err := Unlock(h, o.Dir, id, o.Given)
+	id := SingleNodeIdentity(h, o.Node, o.Now)
+	keyStore, err := Unlock(h, o.Dir, id, o.Keyring)
 	if err == nil {
-		_, err = safe.Follow(o.Given, false, func() error { id.Format = FormatEncrypted; return nil })
+		_, err = keyStore.Apply(o.Keyring, false, func() error { id.Format = FormatEncrypted; return nil })
 	}
 	if err != nil {
 		return err
 	}
-	meta, protocol, err := fillState(h.FS, o.Dir, safe.Keys, fill)
+	meta, protocol, err := fillState(h.FS, o.Dir, keyStore.Keys, fill)
 	if err != nil {
 		return err
 	}
@@ -158,8 +158,8 @@ func makeAlone(h host.Host, o RestoreOptions, fill stateFiller) error {
 	return host.SyncDir(h.FS, o.Dir)
 }
 
-// begunRestoring makes the folders, and first the note that they are not whole.
-func begunRestoring(h host.Host, dir string) error {
+// beginRestore makes the folders, and first the note that they are not whole.
+func beginRestore(h host.Host, dir string) error {
 	if err := h.FS.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -181,12 +181,12 @@ func begunRestoring(h host.Host, dir string) error {
 }
 
 // fillState creates the state database, and returns the protocol version that it requires.
-func fillState(files host.FS, dir string, keys *atrest.Keys, fill stateFiller) (meta *raft.SnapshotMeta, protocol int, err error) {
-	db, err := OpenState(files, dir, Quiet{}, kv.Options{FS: keys.Over(files)})
+func fillState(fsys host.FS, dir string, keys *atrest.Keys, fill stateFiller) (meta *raft.SnapshotMeta, protocol int, err error) {
+	db, err := OpenState(fsys, dir, DiscardLogger{}, kv.Options{FS: keys.WrapFS(fsys)})
 	if err != nil {
 		return nil, 0, err
 	}
-	if meta, err = fill(db, snapshots.In(files, path.Join(dir, SnapshotDir)).Tables()); err == nil {
+	if meta, err = fill(db, snapshots.In(fsys, path.Join(dir, SnapshotDir)).Tables()); err == nil {
 		protocol, err = machine.ActiveProtocol(db)
 	}
 	if err == nil {

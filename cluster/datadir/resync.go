@@ -29,12 +29,12 @@ const (
 	DivergedPrefix = "diverged-" // old state that may hold the only copy of messages; an operator removes it
 	DamagedPrefix  = "damaged-"  // old state that the node removes once the new state is known to replace it
 
-	resyncName = "resync.json"
-	reasonName = "reason.json" // copy of the marker in the subdirectory
-	maxResync  = 64 << 10      // bytes of the marker
-	maxReason  = 2 << 10       // bytes of Resync.Reason
-	maxCopied  = 1 << 20       // bytes of the identity or the data keys
-	maxOldDirs = 8             // with one prefix
+	resyncName     = "resync.json"
+	reasonName     = "reason.json" // copy of the marker in the subdirectory
+	maxResyncBytes = 64 << 10      // bytes of the marker
+	maxReasonBytes = 2 << 10       // bytes of Resync.Reason
+	maxCopyBytes   = 1 << 20       // bytes of the identity or the data keys
+	maxOldDirs     = 8             // with one prefix
 )
 
 // Resync is the content of the marker. The marker exists from the request until the node has caught up.
@@ -76,19 +76,19 @@ func (r Resync) Request(h host.Host, dir string) error {
 		if !earlier.Moved && (earlier.OldDir != "" || earlier.Diverged) {
 			return nil // it concerns the same files
 		}
-		r.Raise(earlier.Term, earlier.LastIndex, earlier.LastTerm)
+		r.RaisePromises(earlier.Term, earlier.LastIndex, earlier.LastTerm)
 		r.Unknown, r.CommitIndex, r.CommitTerm = earlier.Unknown, earlier.CommitIndex, earlier.CommitTerm
 	}
-	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), maxReason)], "")
+	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), maxReasonBytes)], "")
 	return r.Save(h, dir)
 }
 
-// Forked reports whether the old log conflicts with the leader's. The promises then come from the
+// IsForked reports whether the old log conflicts with the leader's. The promises then come from the
 // leader's log alone.
-func (r *Resync) Forked() bool { return r.Diverged && !r.Manual }
+func (r *Resync) IsForked() bool { return r.Diverged && !r.Manual }
 
-// Raise adds a term and a log position to the promises.
-func (r *Resync) Raise(term, lastIndex, lastTerm uint64) {
+// RaisePromises adds a term and a log position to the promises.
+func (r *Resync) RaisePromises(term, lastIndex, lastTerm uint64) {
 	r.Term = max(r.Term, term, lastTerm)
 	if lastTerm > r.LastTerm || lastTerm == r.LastTerm && lastIndex > r.LastIndex {
 		r.LastIndex, r.LastTerm = lastIndex, lastTerm
@@ -100,13 +100,13 @@ func LoadResync(h host.Host, dir string) (*Resync, error) {
 	return readResync(h, path.Join(dir, resyncName))
 }
 
-// ResyncOf returns the request for which an old state was moved into oldDir, or nil if that is not recorded.
-func ResyncOf(h host.Host, oldDir string) (*Resync, error) {
+// LoadOldResync returns the request for which an old state was moved into oldDir, or nil if that is not recorded.
+func LoadOldResync(h host.Host, oldDir string) (*Resync, error) {
 	return readResync(h, path.Join(oldDir, reasonName))
 }
 
 func readResync(h host.Host, name string) (*Resync, error) {
-	text, err := host.ReadFile(h.FS, name, maxResync)
+	data, err := host.ReadFile(h.FS, name, maxResyncBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -114,7 +114,7 @@ func readResync(h host.Host, name string) (*Resync, error) {
 		return nil, err
 	}
 	r := new(Resync)
-	if err := json.Unmarshal(text, r); err != nil {
+	if err := json.Unmarshal(data, r); err != nil {
 		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged: %v", name, err))
 	}
 	return r, nil
@@ -124,16 +124,16 @@ func readResync(h host.Host, name string) (*Resync, error) {
 func (r *Resync) Save(h host.Host, dir string) error { return r.write(h, path.Join(dir, resyncName)) }
 
 func (r *Resync) write(h host.Host, name string) error {
-	text, err := json.MarshalIndent(r, "", "  ")
+	data, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return err
 	}
-	return host.WriteFile(h.FS, name, append(text, '\n'))
+	return host.WriteFile(h.FS, name, append(data, '\n'))
 }
 
 // Begin moves the old log and state into r.OldDir, unless that has been done. The data directory then
 // looks like that of a node that has just joined.
-func (r *Resync) Begin(h host.Host, dir, node string, given atrest.Given) error {
+func (r *Resync) Begin(h host.Host, dir, node string, keyring atrest.Keyring) error {
 	if r.Moved {
 		return nil
 	}
@@ -148,7 +148,7 @@ func (r *Resync) Begin(h host.Host, dir, node string, given atrest.Given) error 
 		return fmt.Errorf("lock the state store; is a server running on it? %w", err)
 	}
 	if r.OldDir == "" {
-		if err := r.prepare(h, dir, id, given); err != nil {
+		if err := r.prepare(h, dir, id, keyring); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func (r *Resync) Begin(h host.Host, dir, node string, given atrest.Given) error 
 	if err := WriteIdentity(h, dir, id); err != nil {
 		return err
 	}
-	for _, name := range []string{AppliedName, LogDir, SnapshotDir, ShelfDir, StateDir} {
+	for _, name := range []string{AppliedName, LogDir, SnapshotDir, RetainedDir, StateDir} {
 		if err := move(h.FS, dir, old, name); err != nil {
 			return err
 		}
@@ -170,24 +170,24 @@ func (r *Resync) Begin(h host.Host, dir, node string, given atrest.Given) error 
 }
 
 // prepare saves the promises and the name of the subdirectory in the marker, before any file is moved.
-func (r *Resync) prepare(h host.Host, dir string, id Identity, given atrest.Given) error {
-	safe, err := Unlock(h, dir, id, given)
+func (r *Resync) prepare(h host.Host, dir string, id Identity, keyring atrest.Keyring) error {
+	keyStore, err := Unlock(h, dir, id, keyring)
 	if err != nil {
 		return err
 	}
-	if !r.Forked() && !r.readPromises(h.FS, dir, safe.Keys) {
+	if !r.IsForked() && !r.readPromises(h.FS, dir, keyStore.Keys) {
 		r.Unknown = true
 	}
 	prefix := DamagedPrefix
 	if r.Diverged {
 		prefix = DivergedPrefix
 	}
-	taken, err := OldDirs(h, dir, prefix)
+	existing, err := OldDirs(h, dir, prefix)
 	if err != nil {
 		return err
 	}
 	for i := 1; i <= maxOldDirs; i++ {
-		if name := fmt.Sprint(prefix, i); !slices.Contains(taken, name) {
+		if name := fmt.Sprint(prefix, i); !slices.Contains(existing, name) {
 			r.OldDir = name
 			return r.Save(h, dir)
 		}
@@ -196,25 +196,25 @@ func (r *Resync) prepare(h host.Host, dir string, id Identity, given atrest.Give
 }
 
 // readPromises adds the term and the end of the log, and reports whether both could be read.
-func (r *Resync) readPromises(files host.FS, dir string, keys *atrest.Keys) bool {
-	log, err := raftlog.Check(files, keys, path.Join(dir, LogDir), math.MaxUint64, false)
+func (r *Resync) readPromises(fsys host.FS, dir string, keys *atrest.Keys) bool {
+	log, err := raftlog.Check(fsys, keys, path.Join(dir, LogDir), math.MaxUint64, false)
 	if err != nil {
 		return false
 	}
-	r.Raise(log.Ends().Term, 0, 0)
-	metas, err := snapshots.In(files, path.Join(dir, SnapshotDir)).List()
+	r.RaisePromises(log.Ends().Term, 0, 0)
+	metas, err := snapshots.In(fsys, path.Join(dir, SnapshotDir)).List()
 	if len(metas) > 0 {
-		r.Raise(0, metas[0].Index, metas[0].Term)
+		r.RaisePromises(0, metas[0].Index, metas[0].Term)
 	}
 	last := log.Last()
 	if err != nil || log.Mark != "" || last < log.Synced || last == 0 {
 		return false
 	}
 	var entry raft.Log
-	if log, err = raftlog.Check(files, keys, path.Join(dir, LogDir), last-1, true); err != nil || log.GetLog(last, &entry) != nil {
+	if log, err = raftlog.Check(fsys, keys, path.Join(dir, LogDir), last-1, true); err != nil || log.GetLog(last, &entry) != nil {
 		return false
 	}
-	r.Raise(0, last, entry.Term)
+	r.RaisePromises(0, last, entry.Term)
 	return true
 }
 
@@ -223,11 +223,11 @@ func (r *Resync) makeOldDir(h host.Host, dir, old string) error {
 	if err := errors.Join(h.FS.MkdirAll(old, 0o700), host.SyncDir(h.FS, dir)); err != nil {
 		return err
 	}
-	for _, name := range []string{atrest.SafeName, atrest.CopyName, IdentityName} {
+	for _, name := range []string{atrest.KeyStoreName, atrest.KeyStoreCopyName, IdentityName} {
 		if _, err := h.FS.Stat(path.Join(old, name)); err == nil {
 			continue // the original may have been changed since
 		}
-		data, err := host.ReadFile(h.FS, path.Join(dir, name), maxCopied)
+		data, err := host.ReadFile(h.FS, path.Join(dir, name), maxCopyBytes)
 		if err == nil {
 			err = host.WriteFile(h.FS, path.Join(old, name), data)
 		}
@@ -239,23 +239,23 @@ func (r *Resync) makeOldDir(h host.Host, dir, old string) error {
 }
 
 // move renames a file or folder durably. An existing target is the result of an interrupted move, and is kept.
-func move(files host.FS, from, to, name string) error {
-	_, err := files.Stat(path.Join(to, name))
+func move(fsys host.FS, from, to, name string) error {
+	_, err := fsys.Stat(path.Join(to, name))
 	switch {
 	case err == nil:
-		if err = host.SyncDir(files, to); err == nil {
-			err = files.RemoveAll(path.Join(from, name))
+		if err = host.SyncDir(fsys, to); err == nil {
+			err = fsys.RemoveAll(path.Join(from, name))
 		}
 	case errors.Is(err, fs.ErrNotExist):
-		err = files.Rename(path.Join(from, name), path.Join(to, name))
+		err = fsys.Rename(path.Join(from, name), path.Join(to, name))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := host.SyncDir(files, to); err != nil {
+	if err := host.SyncDir(fsys, to); err != nil {
 		return err
 	}
-	return host.SyncDir(files, from)
+	return host.SyncDir(fsys, from)
 }
 
 // OldDirs returns the sorted names of the subdirectories with DivergedPrefix or DamagedPrefix.

@@ -30,12 +30,12 @@ type SalvageOptions struct {
 	Node string // the node's name; empty for the one in From
 	Now  mail.Time
 
-	Given    atrest.Given                  // opens From, and encrypts To
-	Progress func(what string, done int64) // may be nil
+	Keyring  atrest.Keyring                 // opens From, and encrypts To
+	Progress func(phase string, done int64) // may be nil
 }
 
-// Salvaged is the result of a salvage.
-type Salvaged struct {
+// SalvageResult is the result of a salvage.
+type SalvageResult struct {
 	From     string `json:"from"`
 	To       string `json:"to"`
 	Node     string `json:"node"`
@@ -50,11 +50,11 @@ type Salvaged struct {
 // Salvage copies everything readable from a damaged data directory into a new one, for the only node
 // of a new cluster. It does not change the damaged directory. The new one gets its identity last, so
 // no server starts on the result of an interrupted salvage, and the next salvage clears it.
-func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
+func Salvage(h host.Host, o SalvageOptions) (*SalvageResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, int64) {}
 	}
-	s := &salvage{host: h, opts: o, source: o.From, result: Salvaged{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
+	s := &salvage{host: h, opts: o, source: o.From, result: SalvageResult{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
 	if err := s.locate(); err != nil {
 		return nil, err
 	}
@@ -62,18 +62,18 @@ func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
 	if s.state != nil {
 		defer s.state.Close()
 	}
-	if why := host.ExplainPermissionError(h.FS, o.From, err); why != nil {
-		return nil, why
+	if permErr := host.ExplainPermissionError(h.FS, o.From, err); permErr != nil {
+		return nil, permErr
 	}
 	if err != nil {
 		return nil, err
 	}
-	made, err := roomFor(h, o.To)
+	created, err := prepareTarget(h, o.To)
 	if err != nil {
 		return nil, err
 	}
-	if err := makeAlone(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Given: o.Given}, s.fill); err != nil {
-		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), unmake(h.FS, o.To, made))
+	if err := createSingleNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring}, s.fill); err != nil {
+		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), removePartialRestore(h.FS, o.To, created))
 	}
 	return &s.result, nil
 }
@@ -84,13 +84,13 @@ type salvage struct {
 	opts   SalvageOptions
 	source string // opts.From, or the old state in it during a resync
 	moving bool   // the resync has not moved all folders to source yet
-	result Salvaged
+	result SalvageResult
 
-	log     *raftlog.Salvager
-	state   *kv.Store // nil if it cannot be opened and the log replaces it
-	gaps    kv.Gaps
-	covered uint64 // index of the newest snapshot; 0 if that is unknown
-	term    uint64 // the highest seen
+	log           *raftlog.Salvager
+	state         *kv.Store // nil if it cannot be opened and the log replaces it
+	gaps          kv.Gaps
+	snapshotIndex uint64 // index of the newest snapshot; 0 if that is unknown
+	term          uint64 // the highest seen
 }
 
 func (s *salvage) report(f spool.Finding) {
@@ -111,12 +111,12 @@ func (s *salvage) open() error {
 	if err != nil {
 		return err
 	}
-	safe, err := Unlock(h, dir, id, s.opts.Given)
+	keyStore, err := Unlock(h, dir, id, s.opts.Keyring)
 	if err != nil {
 		return err
 	}
 	var stateErr error
-	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, AllowIncomplete: true})
+	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), DiscardLogger{}, kv.Options{FS: keyStore.Keys.WrapFS(h.FS), ReadOnly: true, MustExist: true, AllowIncomplete: true})
 	switch {
 	case errors.Is(stateErr, syscall.EAGAIN):
 		return mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))
@@ -128,13 +128,13 @@ func (s *salvage) open() error {
 			return err
 		}
 	}
-	if s.log, err = raftlog.NewSalvager(h.FS, safe.Keys, s.folder(LogDir), s.folder(ShelfDir)); err != nil {
+	if s.log, err = raftlog.NewSalvager(h.FS, keyStore.Keys, s.folder(LogDir), s.folder(RetainedDir)); err != nil {
 		return err
 	}
 	if metas, _ := snapshots.In(h.FS, s.folder(SnapshotDir)).List(); len(metas) > 0 {
-		s.covered, s.term = metas[0].Index, metas[0].Term
+		s.snapshotIndex, s.term = metas[0].Index, metas[0].Term
 	}
-	s.result.FromLog = s.logIsComplete() && (stateErr != nil || !s.stateIsSound())
+	s.result.FromLog = s.isLogComplete() && (stateErr != nil || !s.isStateIntact())
 	if stateErr != nil && !s.result.FromLog {
 		return &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; the log does not reach back far enough to rebuild it, so nothing can be salvaged: restore a backup", stateErr)}
 	}
@@ -159,13 +159,13 @@ func (s *salvage) identify() (Identity, error) {
 	return id, nil
 }
 
-// logIsComplete reports whether every entry from the very first one is readable.
-func (s *salvage) logIsComplete() bool {
-	if s.log.First != 1 || s.log.Last < s.covered {
+// isLogComplete reports whether every entry from the very first one is readable.
+func (s *salvage) isLogComplete() bool {
+	if s.log.First != 1 || s.log.Last < s.snapshotIndex {
 		return false
 	}
 	if s.state != nil {
-		if from, err := LoadOrigin(s.state); err == nil && from.Old(s.log.First) { // a snapshot has replaced this log
+		if origin, err := LoadOrigin(s.state); err == nil && origin.SupersedesLog(s.log.First) { // a snapshot has replaced this log
 			return false
 		}
 	}
@@ -177,27 +177,27 @@ func (s *salvage) logIsComplete() bool {
 	return true
 }
 
-// stateIsSound reports whether all records of the state store are readable.
-func (s *salvage) stateIsSound() bool {
-	sound := len(s.gaps) == 0
-	return sound && s.state.Salvage(nil, func(_, _ []byte) error { return nil }, func([]byte) { sound = false }) == nil && sound
+// isStateIntact reports whether all records of the state store are readable.
+func (s *salvage) isStateIntact() bool {
+	intact := len(s.gaps) == 0
+	return intact && s.state.Salvage(nil, func(_, _ []byte) error { return nil }, func([]byte) { intact = false }) == nil && intact
 }
 
 // copyMirrorKeys copies the mirror keys, which are in neither the log nor the state.
 func (s *salvage) copyMirrorKeys() error {
-	files, from, to := s.host.FS, path.Join(s.opts.From, MirrorDir), path.Join(s.opts.To, MirrorDir)
-	names, err := files.List(from)
+	fsys, from, to := s.host.FS, path.Join(s.opts.From, MirrorDir), path.Join(s.opts.To, MirrorDir)
+	names, err := fsys.List(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err = errors.Join(err, files.MkdirAll(to, 0o700)); err != nil {
+	if err = errors.Join(err, fsys.MkdirAll(to, 0o700)); err != nil {
 		return err
 	}
 	for _, name := range names {
-		data, err := host.ReadFile(files, path.Join(from, name), maxMirrorFile)
+		data, err := host.ReadFile(fsys, path.Join(from, name), maxMirrorFile)
 		if err != nil {
 			s.report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("mirror keys are unreadable: %s", err)})
-		} else if err := host.WriteFile(files, path.Join(to, name), data); err != nil {
+		} else if err := host.WriteFile(fsys, path.Join(to, name), data); err != nil {
 			return err
 		}
 	}

@@ -19,15 +19,15 @@ func (s *salvage) locate() error {
 	var old, complete []string
 	for _, name := range slices.Concat(damaged, diverged) {
 		dir := path.Join(from, name)
-		if old = append(old, dir); s.hasServed(dir, true) {
+		if old = append(old, dir); s.wasReady(dir, true) {
 			complete = append(complete, dir)
 		}
 	}
 	r, err := LoadResync(s.host, from)
 	begun := r != nil && r.OldDir != ""
 	switch {
-	case r == nil && err == nil, s.hasServed(from, !begun), len(complete) == 0:
-	case begun && slices.Contains(complete, path.Join(from, r.OldDir)) && (r.Moved || s.hasServed(path.Join(from, r.OldDir), false)):
+	case r == nil && err == nil, s.wasReady(from, !begun), len(complete) == 0:
+	case begun && slices.Contains(complete, path.Join(from, r.OldDir)) && (r.Moved || s.wasReady(path.Join(from, r.OldDir), false)):
 		s.source, s.moving = path.Join(from, r.OldDir), !r.Moved
 	case len(complete) == 1: // a resync has interrupted an earlier one
 		s.source = complete[0]
@@ -42,9 +42,9 @@ func (s *salvage) locate() error {
 	return nil
 }
 
-// hasServed reports whether the state in a directory was ever complete. It returns ifUnknown if the
+// wasReady reports whether the state in a directory was ever complete. It returns ifUnknown if the
 // identity is unreadable.
-func (s *salvage) hasServed(dir string, ifUnknown bool) bool {
+func (s *salvage) wasReady(dir string, ifUnknown bool) bool {
 	id, err := readIdentity(s.host, dir, "", []string{LogDir, StateDir, SnapshotDir})
 	if err != nil {
 		return ifUnknown

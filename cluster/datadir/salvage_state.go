@@ -24,30 +24,30 @@ const progressRecords = 1000
 // fill builds the new state: it copies the readable records, repairs them, applies the rest of the
 // log, and repairs again.
 func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
-	var stored uint64 // an entry that the copied state has certainly applied
-	var from Origin
+	var minApplied uint64 // an entry that the copied state has certainly applied
+	var origin Origin
 	if s.result.FromLog {
 		s.gaps = nil
 	} else {
-		from, _ = LoadOrigin(s.state) // without it the log is taken to be the state's own
-		if err := db.Replace(scratch, func(put func(key, value []byte) error) error { return s.copyRecords(put, &stored) }); err != nil {
+		origin, _ = LoadOrigin(s.state) // without it the log is taken to be the state's own
+		if err := db.Replace(scratch, func(put func(key, value []byte) error) error { return s.copyRecords(put, &minApplied) }); err != nil {
 			return nil, err
 		}
 	}
 	tx := kv.Direct{Store: db}
-	repair, err := machine.NewSalvage(tx, s.gaps, max(stored, s.covered, from.Applied), s.report)
+	repair, err := machine.NewSalvage(tx, s.gaps, max(minApplied, s.snapshotIndex, origin.Applied), s.report)
 	if err != nil {
 		return nil, err
 	}
-	if repair.Entry = s.entry; from.Old(s.log.First) { // a snapshot has replaced this log
+	if repair.Entry = s.entry; origin.SupersedesLog(s.log.First) { // a snapshot has replaced this log
 		repair.Entry = func(uint64) (p machine.Position, entry []byte, ok bool) { return p, nil, false }
 	}
-	repair.Outdated = s.outdated
+	repair.Outdated = s.mayBeOutdated
 	s.reportGaps(repair.Gaps)
 	if err := repair.Prepare(s.opts.Now); err != nil {
 		return nil, err
 	}
-	if !from.Old(s.log.First) {
+	if !origin.SupersedesLog(s.log.First) {
 		if err := s.replay(repair); err != nil {
 			return nil, err
 		}
@@ -59,17 +59,17 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	for q := range (spool.Reader{R: db}).Queues("", &err) {
 		s.result.Messages += q.Messages
 	}
-	recorded, termErr := machine.NewestTerm(db) // a lower term would later look like divergence
+	stateTerm, termErr := machine.NewestTerm(db) // a lower term would later look like divergence
 	err = errors.Join(err, termErr)
-	meta := snapshots.Alone(s.result.Node, repair.Machine.Applied(), max(s.term, from.Term, recorded, 1))
-	for key, value := range OwnRows(originOf(meta)) {
+	meta := snapshots.Alone(s.result.Node, repair.Machine.Applied(), max(s.term, origin.Term, stateTerm, 1))
+	for key, value := range LocalRecords(originOf(meta)) {
 		err = errors.Join(err, tx.Set(key, value))
 	}
 	return meta, err
 }
 
-// outdated reports whether the damage may hide a newer version of a record than the one that was copied.
-func (s *salvage) outdated(key []byte) bool {
+// mayBeOutdated reports whether the damage may hide a newer version of a record than the one that was copied.
+func (s *salvage) mayBeOutdated(key []byte) bool {
 	if !s.gaps.Contains(key) {
 		return false
 	}
@@ -88,7 +88,7 @@ func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 
 // copyRecords passes the replicated records to put, with the bodies from the log. An unreadable chunk
 // becomes an empty record. It raises stored to the newest entry that has stored a body.
-func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64) error {
+func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uint64) error {
 	chunks := bodystore.New(s.log, nil, nil)
 	var stale []kv.Range // an older version of these could be deleted history, or a session that has ended
 	for _, gap := range s.gaps {
@@ -100,15 +100,15 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64)
 		if count++; count%progressRecords == 0 {
 			s.opts.Progress("records", count)
 		}
-		if _, own := spool.FromLegacyLocalKey(key, value); own || spool.IsLocalKey(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
+		if _, isLocal := spool.FromLegacyLocalKey(key, value); isLocal || spool.IsLocalKey(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
 			return nil
 		}
 		if id, ok := body.IDFromKey(key); ok {
-			*stored = max(*stored, machine.IndexOf(id))
+			*minApplied = max(*minApplied, machine.IndexOf(id))
 		}
-		if at, ok := body.DecodeLogPos(key, value); ok {
+		if pos, ok := body.DecodeLogPos(key, value); ok {
 			value = nil
-			if chunk, err := chunks.Chunk(at); err == nil {
+			if chunk, err := chunks.Chunk(pos); err == nil {
 				value = body.EncodeInline(chunk)
 			}
 		}
@@ -140,7 +140,7 @@ func (s *salvage) addGap(key []byte) {
 func (s *salvage) replay(repair *machine.Salvage) error {
 	last := s.log.Last
 	if !s.result.FromLog {
-		last = max(last, s.covered)
+		last = max(last, s.snapshotIndex)
 	}
 	repair.LastEntry = last
 	var unreadable uint64 // the first of the current run of unreadable entries

@@ -13,22 +13,22 @@ import (
 
 // OpenState opens the state database beside the caller: after an error that
 // pebble cannot undo its logger ends the goroutine.
-func OpenState(files host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.Store, error) {
+func OpenState(fsys host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.Store, error) {
 	var db *kv.Store
 	err := errors.New("cannot open the state store")
 	done := make(chan struct{})
 	o.Logger, o.Splits = log, machine.Splits()
 	go func() {
 		defer close(done)
-		db, err = kv.Open(files.PathJoin(dir, StateDir), o)
+		db, err = kv.Open(fsys.PathJoin(dir, StateDir), o)
 	}()
 	<-done
 	return db, err
 }
 
-// Quiet is a log of pebble's that nobody reads.
-type Quiet struct{}
+// DiscardLogger is a log of pebble's that nobody reads.
+type DiscardLogger struct{}
 
-func (Quiet) Infof(string, ...any)  {}
-func (Quiet) Errorf(string, ...any) {}
-func (Quiet) Fatalf(string, ...any) { runtime.Goexit() }
+func (DiscardLogger) Infof(string, ...any)  {}
+func (DiscardLogger) Errorf(string, ...any) {}
+func (DiscardLogger) Fatalf(string, ...any) { runtime.Goexit() }

@@ -21,7 +21,7 @@ type Level uint8
 
 // The levels, in order of severity.
 const (
-	Enough   Level = iota
+	OK       Level = iota
 	Low            // new mail is refused for now; queues drain
 	Critical       // nothing is done but recording what is in flight
 )
@@ -32,42 +32,42 @@ var levelNames = [...]string{"enough", "low", "out"}
 // bytes: the file system does not count them. The words name what is short.
 func levelOf(c Thresholds, disk vfs.DiskUsage, inodes, totalInodes uint64) (Level, string) {
 	free := mail.Size(disk.AvailBytes)
-	bytes := func(mark mail.Size) string {
-		return fmt.Sprintf("%s free of %s, threshold %s", free, mail.Size(disk.TotalBytes), mark)
+	bytesReason := func(threshold mail.Size) string {
+		return fmt.Sprintf("%s free of %s, threshold %s", free, mail.Size(disk.TotalBytes), threshold)
 	}
-	files := func(mark int64) string {
-		return fmt.Sprintf("%d inodes free of %d, threshold %d", inodes, totalInodes, mark)
+	inodesReason := func(threshold int64) string {
+		return fmt.Sprintf("%d inodes free of %d, threshold %d", inodes, totalInodes, threshold)
 	}
-	count, sized := totalInodes > 0, disk.TotalBytes > 0
+	hasInodes, hasSize := totalInodes > 0, disk.TotalBytes > 0
 	switch {
-	case sized && free < c.HardBytes:
-		return Critical, bytes(c.HardBytes)
-	case count && inodes < uint64(c.HardInodes):
-		return Critical, files(c.HardInodes)
-	case sized && free < c.SoftBytes:
-		return Low, bytes(c.SoftBytes)
-	case count && inodes < uint64(c.SoftInodes):
-		return Low, files(c.SoftInodes)
+	case hasSize && free < c.HardBytes:
+		return Critical, bytesReason(c.HardBytes)
+	case hasInodes && inodes < uint64(c.HardInodes):
+		return Critical, inodesReason(c.HardInodes)
+	case hasSize && free < c.SoftBytes:
+		return Low, bytesReason(c.SoftBytes)
+	case hasInodes && inodes < uint64(c.SoftInodes):
+		return Low, inodesReason(c.SoftInodes)
 	}
-	return Enough, ""
+	return OK, ""
 }
 
-// relieveEvery is the time between two calls of Hooks.Reclaim. Without them a node that
+// reclaimInterval is the time between two calls of Hooks.Reclaim. Without them a node that
 // takes no mail in, and has none left, would write no log and so never cut it.
-const relieveEvery = 10 * time.Second
+const reclaimInterval = 10 * time.Second
 
 // Thresholds are the free space limits of a Monitor. Below a soft limit, new mail is deferred. Below a hard limit, the
 // node stops processing mail. A limit of 0 is disabled.
 type Thresholds struct {
 	SoftBytes, HardBytes   mail.Size
 	SoftInodes, HardInodes int64
-	CheckEvery             time.Duration
+	CheckInterval          time.Duration
 }
 
 // Hooks connect a Monitor to the rest of the node. Each may be nil.
 type Hooks struct {
 	CheckDir   func()       // stops the node if the directory is gone
-	Changed    func(Level)  // called after each change of level
+	OnChange   func(Level)  // called after each change of level
 	Reclaim    func()       // frees unneeded log and state files; called periodically while space is short
 	WriteError func() error // returns why writes currently fail, regardless of the thresholds
 }
@@ -75,7 +75,7 @@ type Hooks struct {
 // Usage is the space on the data directory's file system, in bytes.
 type Usage struct {
 	Total, Free int64 // Total is 0 if it is unknown
-	Ours        int64 // used by the data directory
+	DataDir     int64 // used by the data directory
 }
 
 // Monitor watches the file system of the data directory.
@@ -87,12 +87,12 @@ type Monitor struct {
 	free  prometheus.Gauge
 	hooks Hooks
 
-	relieved time.Time // when Hooks.Reclaim was last called; for Check alone
+	lastReclaim time.Time // when Hooks.Reclaim was last called; for Check alone
 
-	mu    sync.Mutex // guards the rest
-	conf  Thresholds
-	level Level
-	words string
+	mu     sync.Mutex // guards the rest
+	conf   Thresholds
+	level  Level
+	reason string
 }
 
 // NewMonitor returns a Monitor for the file system of dir.
@@ -115,9 +115,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 	for {
 		m.Check()
 		m.mu.Lock()
-		every := m.conf.CheckEvery
+		interval := m.conf.CheckInterval
 		m.mu.Unlock()
-		if host.Sleep(ctx, max(every, 100*time.Millisecond)) != nil {
+		if host.Sleep(ctx, max(interval, 100*time.Millisecond)) != nil {
 			return nil
 		}
 	}
@@ -139,30 +139,30 @@ func (m *Monitor) Check() {
 	}
 	m.free.Set(float64(disk.AvailBytes))
 	m.mu.Lock()
-	was := m.level
-	m.level, m.words = levelOf(m.conf, disk, inodes, total)
+	prev := m.level
+	m.level, m.reason = levelOf(m.conf, disk, inodes, total)
 	if m.hooks.WriteError != nil {
 		if err := m.hooks.WriteError(); err != nil {
-			m.level, m.words = Critical, err.Error()
+			m.level, m.reason = Critical, err.Error()
 		}
 	}
-	now, words := m.level, m.words
+	level, reason := m.level, m.reason
 	m.mu.Unlock()
-	m.state.Set(float64(now))
-	if now != Enough && m.hooks.Reclaim != nil && time.Since(m.relieved) > relieveEvery {
-		m.relieved = time.Now()
+	m.state.Set(float64(level))
+	if level != OK && m.hooks.Reclaim != nil && time.Since(m.lastReclaim) > reclaimInterval {
+		m.lastReclaim = time.Now()
 		m.hooks.Reclaim()
 	}
-	if now == was {
+	if level == prev {
 		return
 	}
-	if now == Enough {
+	if level == OK {
 		m.log.Info("disk space recovered; accepting mail again", "directory", m.dir)
 	} else {
-		m.log.Error("low disk space; deferring new mail", "directory", m.dir, "state", levelNames[now], "reason", words)
+		m.log.Error("low disk space; deferring new mail", "directory", m.dir, "state", levelNames[level], "reason", reason)
 	}
-	if m.hooks.Changed != nil {
-		m.hooks.Changed(now)
+	if m.hooks.OnChange != nil {
+		m.hooks.OnChange(level)
 	}
 }
 
@@ -173,9 +173,9 @@ func (m *Monitor) Admit() error {
 	defer m.mu.Unlock()
 	switch m.level {
 	case Low:
-		return mail.Fail(mail.LowSpace, "the mail store is low on disk space: "+m.words)
+		return mail.Fail(mail.LowSpace, "the mail store is low on disk space: "+m.reason)
 	case Critical:
-		return mail.Fail(mail.Unavailable, wire.NoSpace+": "+m.words)
+		return mail.Fail(mail.Unavailable, wire.NoSpace+": "+m.reason)
 	}
 	return nil
 }
@@ -186,23 +186,23 @@ func (m *Monitor) Usage() (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
-	return Usage{Total: int64(disk.TotalBytes), Free: int64(disk.AvailBytes), Ours: m.weigh(m.dir)}, nil
+	return Usage{Total: int64(disk.TotalBytes), Free: int64(disk.AvailBytes), DataDir: m.dirSize(m.dir)}, nil
 }
 
-// weigh sums up the files of a folder. One that goes meanwhile is passed over.
-func (m *Monitor) weigh(dir string) (sum int64) {
+// dirSize sums up the files of a folder. One that goes meanwhile is passed over.
+func (m *Monitor) dirSize(dir string) (sum int64) {
 	names, err := m.fs.List(dir)
 	if err != nil {
 		return 0
 	}
 	for _, name := range names {
 		path := m.fs.PathJoin(dir, name)
-		switch is, err := m.fs.Stat(path); {
+		switch info, err := m.fs.Stat(path); {
 		case err != nil:
-		case is.IsDir():
-			sum += m.weigh(path)
+		case info.IsDir():
+			sum += m.dirSize(path)
 		default:
-			sum += host.AllocatedSize(is)
+			sum += host.AllocatedSize(info)
 		}
 	}
 	return sum

@@ -17,20 +17,20 @@ func TestWatermarksNameWhatIsShort(t *testing.T) {
 	for _, tt := range []struct {
 		bytes, inodes, total uint64
 		want                 Level
-		words                string
+		reason               string
 	}{
-		{5000, 100, 1000, Enough, ""},
-		{1000, 100, 1000, Enough, ""},
+		{5000, 100, 1000, OK, ""},
+		{1000, 100, 1000, OK, ""},
 		{999, 100, 1000, Low, "999B free"},
 		{99, 100, 1000, Critical, "99B free"},
 		{5000, 19, 1000, Low, "19 inodes free"},
 		{5000, 4, 1000, Critical, "4 inodes free"},
-		{5000, 0, 0, Enough, ""}, // btrfs and others count no inodes
+		{5000, 0, 0, OK, ""}, // btrfs and others count no inodes
 		{999, 4, 1000, Critical, "4 inodes"},
 	} {
-		got, words := levelOf(c, vfs.DiskUsage{AvailBytes: tt.bytes, TotalBytes: 1 << 20}, tt.inodes, tt.total)
-		if got != tt.want || !strings.Contains(words, tt.words) {
-			t.Errorf("%d bytes, %d inodes: %s %q, want %s %q", tt.bytes, tt.inodes, levelNames[got], words, levelNames[tt.want], tt.words)
+		got, reason := levelOf(c, vfs.DiskUsage{AvailBytes: tt.bytes, TotalBytes: 1 << 20}, tt.inodes, tt.total)
+		if got != tt.want || !strings.Contains(reason, tt.reason) {
+			t.Errorf("%d bytes, %d inodes: %s %q, want %s %q", tt.bytes, tt.inodes, levelNames[got], reason, levelNames[tt.want], tt.reason)
 		}
 	}
 }
@@ -38,16 +38,16 @@ func TestWatermarksNameWhatIsShort(t *testing.T) {
 // ramfs says that it has 0 of 0 bytes free.
 func TestAFileSystemWithoutASizeIsNotFull(t *testing.T) {
 	c := Thresholds{SoftBytes: 1000, HardBytes: 100, SoftInodes: 20, HardInodes: 5}
-	if got, words := levelOf(c, vfs.DiskUsage{}, 0, 0); got != Enough {
-		t.Errorf("%s %q", levelNames[got], words)
+	if got, reason := levelOf(c, vfs.DiskUsage{}, 0, 0); got != OK {
+		t.Errorf("%s %q", levelNames[got], reason)
 	}
 }
 
 func TestMailIsRefusedWhileSpaceIsShortAndTakenAgainAfter(t *testing.T) {
 	mem := vfs.NewMem()
-	var told []Level
+	var changes []Level
 	s := NewMonitor(host.MemFS(mem), "/", Thresholds{SoftBytes: 1000, HardBytes: 100}, slog.New(slog.DiscardHandler),
-		metric.New(), Hooks{Changed: func(r Level) { told = append(told, r) }})
+		metric.New(), Hooks{OnChange: func(r Level) { changes = append(changes, r) }})
 	for _, step := range []struct {
 		free uint64
 		want mail.Kind
@@ -58,7 +58,7 @@ func TestMailIsRefusedWhileSpaceIsShortAndTakenAgainAfter(t *testing.T) {
 			t.Errorf("with %d bytes free: %v, want kind %s", step.free, err, step.want)
 		}
 	}
-	if len(told) != 3 {
-		t.Errorf("told of changes %v, want low, out, enough", told)
+	if len(changes) != 3 {
+		t.Errorf("told of changes %v, want low, out, enough", changes)
 	}
 }

@@ -15,72 +15,72 @@ import (
 
 // How often it is looked whether the key in use is still given.
 const (
-	keyFileLook     = 15 * time.Second
-	keyCommandLook  = 15 * time.Minute
-	keyCommandAgain = time.Minute // while something is wrong
+	keyFilePollInterval     = 15 * time.Second
+	keyCommandPollInterval  = 15 * time.Minute
+	keyCommandRetryInterval = time.Minute // while something is wrong
 )
 
 // Deps are the dependencies of a Watcher.
 type Deps struct {
 	Host      host.Host
-	Reload    func() (Config, error)                     // reads the configuration that the next start would use
-	ActiveKey func() string                              // returns the name of the key in use, or "" if there is none
-	Apply     func(keys atrest.Given, rotate bool) error // switches the data directory to the keys
+	Reload    func() (Config, error)                       // reads the configuration that the next start would use
+	ActiveKey func() string                                // returns the name of the key in use, or "" if there is none
+	Apply     func(keys atrest.Keyring, rotate bool) error // switches the data directory to the keys
 	Log       *slog.Logger
 }
 
 // Watcher monitors the key source of a running node.
 type Watcher struct {
-	deps     Deps
-	turn     chan struct{}          // a lock, held while the keys are loaded and used
-	settings atomic.Pointer[Config] // as of the last reload
-	changed  chan struct{}          // signals a reload to Run
-	warning  atomic.Pointer[string]
+	deps    Deps
+	sem     chan struct{}          // a lock, held while the keys are loaded and used
+	config  atomic.Pointer[Config] // as of the last reload
+	changed chan struct{}          // signals a reload to Run
+	warning atomic.Pointer[string]
 }
 
 // NewWatcher returns a Watcher for the configuration that the node started with.
 func NewWatcher(c Config, deps Deps) *Watcher {
-	w := &Watcher{deps: deps, turn: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
-	w.settings.Store(&c)
+	w := &Watcher{deps: deps, sem: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	w.config.Store(&c)
 	return w
 }
 
 // Reload does what the settings ask for that the next start would read; anew: it is to be an exchange in any case.
-func (w *Watcher) Reload(anew bool) error {
-	w.turn <- struct{}{}
-	defer func() { <-w.turn }()
+func (w *Watcher) Reload(rotate bool) error {
+	w.sem <- struct{}{}
+	defer func() { <-w.sem }()
 	c, err := w.deps.Reload()
 	if err != nil {
 		return err
 	}
-	w.settings.Store(&c)
+	w.config.Store(&c)
 	select {
 	case w.changed <- struct{}{}:
 	default:
 	}
-	given, err := LoadDurable(w.deps.Host, c)
-	defer w.judgeKeys(given, err)
+	keyring, err := LoadDurable(w.deps.Host, c)
+	defer w.updateWarning(keyring, err)
 	switch {
 	case err != nil:
 		return err
-	case anew && given.Off:
+	case rotate && keyring.DecryptOnly:
 		return mail.Fail(mail.Conflict, "node.encryption.off is set; remove it first")
-	case anew && !given.On():
+	case rotate && !keyring.ShouldEncrypt():
 		return mail.Fail(mail.Conflict, `no key is configured: create one with "bsmtpd key new FILE" and set node.encryption.key_file`)
 	}
-	return w.deps.Apply(given, anew)
+	return w.deps.Apply(keyring, rotate)
 }
 
 // Run asks the file or the command from time to time, and changes nothing.
 func (w *Watcher) Run(ctx context.Context) error {
 	for {
 		var due <-chan time.Time
-		if c := w.settings.Load(); c.KeyFile != "" {
-			due = time.After(keyFileLook)
+		if c := w.config.Load(); c.KeyFile != "" {
+			due = time.After(keyFilePollInterval)
 		} else if c.KeyCommand != "" && w.warning.Load() == nil {
-			due = time.After(keyCommandLook)
+			due = time.After(keyCommandPollInterval)
 		} else if c.KeyCommand != "" {
-			due = time.After(keyCommandAgain)
+			due = time.After(keyCommandRetryInterval)
 		}
 		select {
 		case <-ctx.Done():
@@ -89,38 +89,38 @@ func (w *Watcher) Run(ctx context.Context) error {
 			continue
 		case <-due:
 		}
-		looked := make(chan struct{})
+		done := make(chan struct{})
 		go func() { // a stop does not wait for a command
-			defer close(looked)
-			w.turn <- struct{}{}
-			defer func() { <-w.turn }()
-			w.judgeKeys(Load(w.deps.Host, *w.settings.Load()))
+			defer close(done)
+			w.sem <- struct{}{}
+			defer func() { <-w.sem }()
+			w.updateWarning(Load(w.deps.Host, *w.config.Load()))
 		}()
 		select {
 		case <-ctx.Done():
-		case <-looked:
+		case <-done:
 		}
 	}
 }
 
-// judgeKeys notes what the next start would meet.
-func (w *Watcher) judgeKeys(given atrest.Given, err error) {
+// updateWarning notes what the next start would meet.
+func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
 	var warning string
 	switch inUse := w.deps.ActiveKey(); {
 	case err != nil:
 		warning = wire.Unstartable + err.Error()
-	case inUse != "" && len(given.Keys) == 0:
+	case inUse != "" && len(keyring.Keys) == 0:
 		warning = wire.Unstartable + fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
 			"restore the setting, and add node.encryption.off if you want to disable encryption", inUse)
-	case inUse != "" && !given.Has(inUse):
-		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, given.From)
-	case given.On() && given.Keys[0].Name() != inUse:
-		warning = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`, given.From, given.Keys[0].Name())
+	case inUse != "" && !keyring.Has(inUse):
+		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source)
+	case keyring.ShouldEncrypt() && keyring.Keys[0].Name() != inUse:
+		warning = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`, keyring.Source, keyring.Keys[0].Name())
 	default:
 		w.warning.Store(nil)
 		return
 	}
-	if before := w.warning.Swap(&warning); before == nil || *before != warning {
+	if prev := w.warning.Swap(&warning); prev == nil || *prev != warning {
 		w.deps.Log.Warn("the at-rest encryption key needs attention", "why", warning)
 	}
 }

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// transferTime bounds a change of the lead, and leaderLook is how often it is looked
+	// transferTimeout bounds a change of the lead, and leaderPollInterval is how often it is looked
 	// whether there is one.
-	transferTime = 15 * time.Second
-	leaderLook   = 20 * time.Millisecond
+	transferTimeout    = 15 * time.Second
+	leaderPollInterval = 20 * time.Millisecond
 
-	pathTransfer = "/v1/transfer" // a call to the leader: POST with the node in "to"
-	maxWords     = 4 << 10        // of an answer to it
+	pathTransfer     = "/v1/transfer" // a call to the leader: POST with the node in "to"
+	maxResponseBytes = 4 << 10        // of an answer to it
 )
 
 // Route is the pattern under which each node registers Serve for the other nodes.
@@ -35,57 +35,57 @@ type Node interface {
 	Identity() datadir.Identity
 	Leader() string
 	Roster() membership.Reader
-	Client() *http.Client                          // for RPCs to other members
-	Transfer(ctx context.Context, to string) error // works only on the leader
+	Client() *http.Client                              // for RPCs to other members
+	Transfer(ctx context.Context, target string) error // works only on the leader
 }
 
 // Transfer makes the named member the leader, or any other voter if to is empty. It returns the new leader.
-func Transfer(ctx context.Context, n Node, to string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, transferTime)
+func Transfer(ctx context.Context, n Node, target string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
-	before, err := checkTransfer(n, to)
-	if err != nil || to == before {
-		return before, err
+	oldLeader, err := checkTransfer(n, target)
+	if err != nil || target == oldLeader {
+		return oldLeader, err
 	}
-	if before == n.Identity().Node {
-		err = giveAway(ctx, n, to)
+	if oldLeader == n.Identity().Node {
+		err = transferLocal(ctx, n, target)
 	} else {
-		err = askToTransfer(ctx, n, before, to)
+		err = forwardTransfer(ctx, n, oldLeader, target)
 	}
 	if err != nil {
 		return "", err
 	}
 	for {
-		if now := n.Leader(); now != "" && now != before {
-			return now, nil
+		if leader := n.Leader(); leader != "" && leader != oldLeader {
+			return leader, nil
 		}
-		if err := host.Sleep(ctx, leaderLook); err != nil {
-			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", before))
+		if err := host.Sleep(ctx, leaderPollInterval); err != nil {
+			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", oldLeader))
 		}
 	}
 }
 
 // checkTransfer says who leads, and refuses what cannot be.
-func checkTransfer(n Node, to string) (leader string, err error) {
+func checkTransfer(n Node, target string) (leader string, err error) {
 	leader = n.Leader()
 	if leader == "" {
 		return "", mail.Fail(mail.Unavailable, "the cluster has no leader; run \"bsmtpd cluster status\" to see which nodes are reachable")
 	}
-	if to == "" {
+	if target == "" {
 		if !HasOtherVoter(n, leader) {
 			return "", mail.Fail(mail.Conflict, fmt.Sprintf("cannot transfer leadership: node %s is the only voter", leader))
 		}
 		return leader, nil
 	}
-	m, ok, err := n.Roster().Member(to)
+	m, ok, err := n.Roster().Member(target)
 	switch {
 	case err != nil:
 		return "", err
-	case to == leader:
+	case target == leader:
 	case !ok:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a cluster member; see \"bsmtpd cluster status\"", to))
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a cluster member; see \"bsmtpd cluster status\"", target))
 	case m.Learner:
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a non-voting learner and cannot become leader", to))
+		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a non-voting learner and cannot become leader", target))
 	}
 	return leader, nil
 }
@@ -101,15 +101,15 @@ func HasOtherVoter(n Node, node string) bool {
 	return false
 }
 
-func giveAway(ctx context.Context, n Node, to string) error {
-	if err := n.Transfer(ctx, to); err != nil {
+func transferLocal(ctx context.Context, n Node, target string) error {
+	if err := n.Transfer(ctx, target); err != nil {
 		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s remains the leader: %w", n.Identity().Node, err)}
 	}
 	return nil
 }
 
-func askToTransfer(ctx context.Context, n Node, leader, to string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+leader+pathTransfer+"?to="+url.QueryEscape(to), nil)
+func forwardTransfer(ctx context.Context, n Node, leader, target string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+leader+pathTransfer+"?to="+url.QueryEscape(target), nil)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func askToTransfer(ctx context.Context, n Node, leader, to string) error {
 		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %s: %w", leader, err)}
 	}
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxWords))
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if resp.StatusCode != http.StatusNoContent {
 		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text))))
 	}
@@ -127,9 +127,9 @@ func askToTransfer(ctx context.Context, n Node, leader, to string) error {
 
 // Serve handles a transfer request that a follower has forwarded.
 func Serve(n Node, w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), transferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), transferTimeout)
 	defer cancel()
-	if err := giveAway(ctx, n, r.URL.Query().Get("to")); err != nil {
+	if err := transferLocal(ctx, n, r.URL.Query().Get("to")); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

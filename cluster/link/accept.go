@@ -13,11 +13,11 @@ import (
 	"bsmtpd/host"
 )
 
-// acceptPause is how long nobody is accepted after an error, such as no free file
+// acceptRetryDelay is how long nobody is accepted after an error, such as no free file
 // descriptor.
-const acceptPause = 50 * time.Millisecond
+const acceptRetryDelay = 50 * time.Millisecond
 
-func (l *Link) accept() {
+func (l *Link) acceptLoop() {
 	for {
 		raw, err := l.listener.Accept()
 		if l.ctx.Err() != nil {
@@ -27,34 +27,34 @@ func (l *Link) accept() {
 			return
 		}
 		if err != nil {
-			if l.words.Allow() {
+			if l.logLimiter.Allow() {
 				l.log.Error("cannot accept a connection on the cluster port; retrying", "error", err)
 			}
-			host.Sleep(l.ctx, acceptPause)
+			host.Sleep(l.ctx, acceptRetryDelay)
 			continue
 		}
 		drop := func() {
 			l.metrics.dropped.WithLabelValues("full").Inc()
 			raw.Close()
 		}
-		place := l.gate.Acquire(raw.RemoteAddr(), drop)
-		if place == nil {
+		slot := l.handshakes.Acquire(raw.RemoteAddr(), drop)
+		if slot == nil {
 			drop()
 			continue
 		}
 		l.wg.Go(func() {
-			tc, c := l.shake(raw)
-			place.Release()
+			tc, c := l.handshake(raw)
+			slot.Release()
 			if tc != nil {
-				l.hand(tc, c)
+				l.dispatch(tc, c)
 			}
 		})
 	}
 }
 
-// shake brings a connection through TLS and greeting, in the time that there is for
+// handshake brings a connection through TLS and greeting, in the time that there is for
 // it. nil: nothing came of it, and it is closed.
-func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
+func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	c := newConn(raw)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
 	c.SetDeadline(time.Now().Add(l.opts.HandshakeTimeout))
@@ -71,7 +71,7 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 	if c.proto == protoJoin {
 		// What it wants belongs to the handshake: a stranger without a word takes the
 		// place of no node that joins.
-		if c.request, c.unread = readBytes(tc, pki.MaxJoin); c.unread != nil && !errors.Is(c.unread, errFrame) {
+		if c.joinRequest, c.joinReadErr = readRawFrame(tc, pki.MaxJoin); c.joinReadErr != nil && !errors.Is(c.joinReadErr, errFrame) {
 			l.metrics.dropped.WithLabelValues("handshake").Inc()
 			c.Close()
 			return nil, nil
@@ -79,17 +79,17 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 		c.SetDeadline(time.Now().Add(l.opts.JoinTimeout))
 		return tc, c
 	}
-	var verdict error
-	ca := pki.Behind(state.PeerCertificates, id.CA, l.opts.Member)
-	c.peer, verdict = pki.Verify(state.PeerCertificates[0], ca, l.opts.Wall(), l.opts.Judge)
-	if why := l.parted(state.PeerCertificates, id); verdict != nil && why != nil {
-		verdict = why
+	var rejectErr error
+	ca := pki.Behind(state.PeerCertificates, id.CA, l.opts.IsMember)
+	c.peer, rejectErr = pki.Verify(state.PeerCertificates[0], ca, l.opts.Wall(), l.opts.Authorize)
+	if removedErr := l.removedPeerError(state.PeerCertificates, id); rejectErr != nil && removedErr != nil {
+		rejectErr = removedErr
 	}
-	if err := l.answer(tc, c, verdict); err != nil {
-		if _, ok := err.(errProbe); !ok {
+	if err := l.answerHello(tc, c, rejectErr); err != nil {
+		if _, ok := err.(probeError); !ok {
 			l.warn("rejected a connection from another node", raw.RemoteAddr(), err)
 		}
-		l.part(tc, c)
+		l.lingerClose(tc, c)
 		return nil, nil
 	}
 	c.SetDeadline(time.Time{})
@@ -99,16 +99,16 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 // serverConfig is for one connection. Whoever offers to join and nothing else is let
 // through without a certificate, and gets to nothing else.
 func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
-	conf := l.base()
+	conf := l.baseTLSConfig()
 	conf.Certificates = []tls.Certificate{*id.TLS()}
-	conf.NextProtos = []string{protoRaft, protoCall}
+	conf.NextProtos = []string{protoRaft, protoRPC}
 	conf.ClientAuth = tls.RequireAnyClientCert
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
 		if s.NegotiatedProtocol == "" {
 			return errFrame
 		}
-		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.Behind(s.PeerCertificates, id.CA, l.opts.Member))
-		if err != nil && l.parted(s.PeerCertificates, id) != nil {
+		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.Behind(s.PeerCertificates, id.CA, l.opts.IsMember))
+		if err != nil && l.removedPeerError(s.PeerCertificates, id) != nil {
 			return nil // it is refused all the same
 		}
 		return err // the rest is said in words, see greeting
@@ -117,7 +117,7 @@ func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 		if !slices.Equal(h.SupportedProtos, []string{protoJoin}) {
 			return nil, nil
 		}
-		join := l.base()
+		join := l.baseTLSConfig()
 		join.Certificates = conf.Certificates
 		join.NextProtos = []string{protoJoin}
 		return join, nil
@@ -125,9 +125,9 @@ func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 	return conf
 }
 
-// parted is what a node is to hear that was removed before the authority was exchanged: its
+// removedPeerError is what a node is to hear that was removed before the authority was exchanged: its
 // certificate is none of this cluster any more. nil: it is no such node. Nobody is let in by it.
-func (l *Link) parted(chain []*x509.Certificate, id *pki.Identity) error {
+func (l *Link) removedPeerError(chain []*x509.Certificate, id *pki.Identity) error {
 	if len(chain) != 2 || chain[1].Equal(id.CA) {
 		return nil
 	}
@@ -136,41 +136,41 @@ func (l *Link) parted(chain []*x509.Certificate, id *pki.Identity) error {
 		return nil
 	}
 	var r *pki.Refusal
-	if !errors.As(l.opts.Judge(p), &r) || r.Reason != pki.Revoked {
+	if !errors.As(l.opts.Authorize(p), &r) || r.Reason != pki.Revoked {
 		return nil
 	}
 	return r
 }
 
-// hand gives a connection to those it is for.
-func (l *Link) hand(tc *tls.Conn, c *conn) {
-	l.metrics.accepted.WithLabelValues(use(c.proto)).Inc()
+// dispatch gives a connection to those it is for.
+func (l *Link) dispatch(tc *tls.Conn, c *conn) {
+	l.metrics.accepted.WithLabelValues(protoLabel(c.proto)).Inc()
 	switch c.proto {
 	case protoRaft:
 		l.raft.deliver(tc)
-	case protoCall:
-		l.calls.deliver(tc)
+	case protoRPC:
+		l.rpc.deliver(tc)
 	case protoJoin:
 		l.serveJoin(tc, c)
 	}
 }
 
 const (
-	partTime  = 2 * time.Second
-	partBytes = 1 << 20
+	lingerTimeout  = 2 * time.Second
+	maxLingerBytes = 1 << 20
 )
 
-// part closes a connection so that the last words arrive: what the other side is
+// lingerClose closes a connection so that the last words arrive: what the other side is
 // still sending is read and thrown away, or a reset would overtake them.
-func (l *Link) part(tc *tls.Conn, c *conn) {
+func (l *Link) lingerClose(tc *tls.Conn, c *conn) {
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(partTime))
+	c.SetDeadline(time.Now().Add(lingerTimeout))
 	if tc.CloseWrite() != nil {
 		return
 	}
 	b := make([]byte, 4<<10)
-	for n := 0; n < partBytes; {
+	for n := 0; n < maxLingerBytes; {
 		k, err := c.Read(b)
 		if n += k; err != nil {
 			return

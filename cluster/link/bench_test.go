@@ -11,25 +11,25 @@ import (
 // Over loopback: what a connection costs, and what one carries.
 
 func BenchmarkDial(b *testing.B) {
-	w := loopback(b)
-	x, y := w.start("x"), w.start("y")
+	f := loopback(b)
+	x, y := f.start("x"), f.start("y")
 	for b.Loop() {
 		c, err := x.Raft().Dial(raft.ServerAddress("y"), 0)
 		if err != nil {
 			b.Fatal(err)
 		}
-		there, err := y.Raft().Accept()
+		remote, err := y.Raft().Accept()
 		if err != nil {
 			b.Fatal(err)
 		}
 		c.Close()
-		there.Close()
+		remote.Close()
 	}
 }
 
 func BenchmarkCall4KiB(b *testing.B) {
-	w := loopback(b)
-	x, _ := w.start("x"), w.start("y")
+	f := loopback(b)
+	x, _ := f.start("x"), f.start("y")
 	body := strings.Repeat("x", 4<<10)
 	b.SetBytes(int64(len(body)))
 	b.SetParallelism(32) // 64 at a time on two processors
@@ -44,17 +44,17 @@ func BenchmarkCall4KiB(b *testing.B) {
 }
 
 func BenchmarkStream256KiB(b *testing.B) {
-	w := loopback(b)
-	x, y := w.start("x"), w.start("y")
-	mine, theirs := x.stream(y)
-	go io.Copy(io.Discard, theirs)
+	f := loopback(b)
+	x, y := f.start("x"), f.start("y")
+	local, remote := x.openStream(y)
+	go io.Copy(io.Discard, remote)
 	chunk := make([]byte, 256<<10)
 	b.SetBytes(int64(len(chunk)))
 	for b.Loop() {
-		if _, err := mine.Write(chunk); err != nil {
+		if _, err := local.Write(chunk); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-func loopback(b *testing.B) *world { return newWorld(b, nil) }
+func loopback(b *testing.B) *fixture { return newFixture(b, nil) }

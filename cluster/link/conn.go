@@ -14,27 +14,27 @@ import (
 // last heard, and can be closed without waiting for TLS.
 type conn struct {
 	net.Conn
-	heard  atomic.Int64 // nanoseconds, of the system's clock
-	once   sync.Once
-	closed error
+	lastRead atomic.Int64 // nanoseconds, of the system's clock
+	once     sync.Once
+	closeErr error
 
-	mu    sync.Mutex // guards what follows
-	ended bool
-	onEnd func(*conn)
+	mu       sync.Mutex // guards what follows
+	isClosed bool
+	onClose  func(*conn)
 
 	// What follows is set before the conn is in peers, and not changed then.
 	peer     pki.Peer
 	instance string
 	proto    string
-	dialed   bool
+	outbound bool
 
-	request []byte // of one who wants to join
-	unread  error  // why it is none
+	joinRequest []byte // of one who wants to join
+	joinReadErr error  // why it is none
 }
 
 func newConn(c net.Conn) *conn {
 	w := &conn{Conn: c}
-	w.heard.Store(time.Now().UnixNano())
+	w.lastRead.Store(time.Now().UnixNano())
 	return w
 }
 
@@ -42,7 +42,7 @@ func newConn(c net.Conn) *conn {
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		c.heard.Store(time.Now().UnixNano())
+		c.lastRead.Store(time.Now().UnixNano())
 	}
 	return n, err
 }
@@ -50,35 +50,35 @@ func (c *conn) Read(p []byte) (int, error) {
 // Close implements net.Conn. The second and later ones answer as the first.
 func (c *conn) Close() error {
 	c.once.Do(func() {
-		c.closed = c.Conn.Close()
+		c.closeErr = c.Conn.Close()
 		c.mu.Lock()
-		c.ended = true
-		f := c.onEnd
+		c.isClosed = true
+		f := c.onClose
 		c.mu.Unlock()
 		if f != nil {
 			f(c)
 		}
 	})
-	return c.closed
+	return c.closeErr
 }
 
-// whenEnded lets f be called once the connection is closed; at once if it is.
-func (c *conn) whenEnded(f func(*conn)) {
+// setOnClose lets f be called once the connection is closed; at once if it is.
+func (c *conn) setOnClose(f func(*conn)) {
 	c.mu.Lock()
-	c.onEnd = f
-	ended := c.ended
+	c.onClose = f
+	closed := c.isClosed
 	c.mu.Unlock()
-	if ended {
+	if closed {
 		f(c)
 	}
 }
 
-func (c *conn) silent(now time.Time) time.Duration {
-	return now.Sub(time.Unix(0, c.heard.Load()))
+func (c *conn) idleTime(now time.Time) time.Duration {
+	return now.Sub(time.Unix(0, c.lastRead.Load()))
 }
 
-// under is the conn that a TLS connection of this package lies on.
-func under(c net.Conn) *conn {
+// underlyingConn is the conn that a TLS connection of this package lies on.
+func underlyingConn(c net.Conn) *conn {
 	t, ok := c.(*tls.Conn)
 	if !ok {
 		return nil

@@ -14,7 +14,7 @@ import (
 // dial connects to a node, and returns when both sides know and want each other.
 func (l *Link) dial(ctx context.Context, node, proto string) (*tls.Conn, error) {
 	tc, err := l.tryDial(ctx, node, proto)
-	l.metrics.dialed.WithLabelValues(use(proto), outcome(err)).Inc()
+	l.metrics.dialed.WithLabelValues(protoLabel(proto), outcomeLabel(err)).Inc()
 	return tc, err
 }
 
@@ -24,7 +24,7 @@ func (l *Link) tryDial(ctx context.Context, node, proto string) (*tls.Conn, erro
 	defer context.AfterFunc(l.ctx, cancel)()
 	address, ok := l.opts.Address(node)
 	if !ok {
-		return nil, noAddress(node)
+		return nil, noAddressError(node)
 	}
 	tc, c, err := l.connect(ctx, node, address, proto)
 	if err != nil {
@@ -34,7 +34,7 @@ func (l *Link) tryDial(ctx context.Context, node, proto string) (*tls.Conn, erro
 	g, err := l.greet(tc, node, false)
 	if err == nil {
 		c.instance = g.Instance
-		err = l.enter(c, g.Version)
+		err = l.register(c, g.Version)
 	}
 	if !stop() {
 		err = errors.Join(ctx.Err(), err)
@@ -54,14 +54,14 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	}
 	id := l.opts.Identity()
 	c := newConn(raw)
-	c.proto, c.dialed = proto, true
-	conf := l.base()
+	c.proto, c.outbound = proto, true
+	conf := l.baseTLSConfig()
 	conf.NextProtos = []string{proto}
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.TLS(), nil }
 	conf.InsecureSkipVerify = true // VerifyConnection does it, by our own rules and with our own words
 	conf.VerifyConnection = func(s tls.ConnectionState) (err error) {
-		ca := pki.Behind(s.PeerCertificates, id.CA, l.opts.Member)
-		c.peer, err = pki.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Judge)
+		ca := pki.Behind(s.PeerCertificates, id.CA, l.opts.IsMember)
+		c.peer, err = pki.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Authorize)
 		return err
 	}
 	tc := tls.Client(c, conf)

@@ -24,8 +24,8 @@ func writeFrame(w io.Writer, v any, limit int) error {
 	return err
 }
 
-// readBytes gets the bytes of a frame, and not one more.
-func readBytes(r io.Reader, limit int) ([]byte, error) {
+// readRawFrame gets the bytes of a frame, and not one more.
+func readRawFrame(r io.Reader, limit int) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func readBytes(r io.Reader, limit int) ([]byte, error) {
 }
 
 func readFrame(r io.Reader, v any, limit int) error {
-	b, err := readBytes(r, limit)
+	b, err := readRawFrame(r, limit)
 	if err != nil {
 		return err
 	}

@@ -38,148 +38,148 @@ const (
 // nodeLine is a line between nodes: see simtest.Line.
 var nodeLine = simtest.Line{Latency: 2 * time.Millisecond, Window: 4 << 20}
 
-// world is a cluster's nodes on a network: a made-up one, or loopback.
-type world struct {
+// fixture is a cluster's nodes on a network: a made-up one, or loopback.
+type fixture struct {
 	t   testing.TB
 	net *simtest.Net // nil: loopback
 	ca  *pki.Authority
 
-	mu      sync.Mutex // guards what follows
-	book    map[string]string
-	revoked map[string]bool
-	next    byte
+	mu        sync.Mutex // guards what follows
+	addresses map[string]string
+	revoked   map[string]bool
+	next      byte
 }
 
 // node is one process.
 type node struct {
 	*link.Link
-	w       *world
+	f       *fixture
 	name    string
 	host    host.Host
 	machine *simtest.Machine
 	addr    netip.Addr
-	words   *strings.Builder // its log
+	log     *strings.Builder // its log
 	metrics *metric.Registry
 
-	mu  sync.Mutex // guards id
-	id  *pki.Identity
-	off time.Duration // how wrong its clock is
+	mu        sync.Mutex // guards id
+	id        *pki.Identity
+	clockSkew time.Duration // how wrong its clock is
 }
 
-func bubble(t *testing.T, f func(w *world)) {
+func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { f(newWorld(t, simtest.NewNet())) })
+	synctest.Test(t, func(t *testing.T) { test(newFixture(t, simtest.NewNet())) })
 }
 
-func newWorld(t testing.TB, n *simtest.Net) *world {
-	w := &world{t: t, net: n, book: map[string]string{}, revoked: map[string]bool{}}
-	w.ca = w.authority(1)
-	return w
+func newFixture(t testing.TB, n *simtest.Net) *fixture {
+	f := &fixture{t: t, net: n, addresses: map[string]string{}, revoked: map[string]bool{}}
+	f.ca = f.newCA(1)
+	return f
 }
 
-func chance(name string) *rand.Rand {
+func newRNG(name string) *rand.Rand {
 	h := fnv.New64a()
 	h.Write([]byte(name))
 	return rand.New(rand.NewPCG(h.Sum64(), 1))
 }
 
-func (w *world) authority(seed byte) *pki.Authority {
+func (f *fixture) newCA(seed byte) *pki.Authority {
 	a, err := pki.NewAuthority(rand.NewChaCha8([32]byte{seed}), cluster, time.Now())
-	w.must(err)
+	f.must(err)
 	return a
 }
 
-func (w *world) must(err error) {
-	w.t.Helper()
+func (f *fixture) must(err error) {
+	f.t.Helper()
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
-// identity makes a node's certificate.
-func (w *world) identity(ca *pki.Authority, name string) *pki.Identity {
-	w.t.Helper()
-	w.next++
-	random := rand.NewChaCha8([32]byte{w.next, 9})
+// newIdentity makes a node's certificate.
+func (f *fixture) newIdentity(ca *pki.Authority, name string) *pki.Identity {
+	f.t.Helper()
+	f.next++
+	random := rand.NewChaCha8([32]byte{f.next, 9})
 	key, err := pki.NewKey(random)
-	w.must(err)
+	f.must(err)
 	csr, err := pki.NewRequest(key, cluster, name)
-	w.must(err)
+	f.must(err)
 	cert, err := ca.Sign(random, csr, name, time.Now())
-	w.must(err)
+	f.must(err)
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
-	w.must(err)
+	f.must(err)
 	return id
 }
 
-// machine connects a computer to the network.
-func (w *world) machine() (host.Host, *simtest.Machine, netip.Addr) {
-	w.mu.Lock()
-	w.next++
-	addr := netip.AddrFrom4([4]byte{10, 0, 0, w.next})
-	w.mu.Unlock()
-	if w.net == nil {
+// newMachine connects a computer to the network.
+func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
+	f.mu.Lock()
+	f.next++
+	addr := netip.AddrFrom4([4]byte{10, 0, 0, f.next})
+	f.mu.Unlock()
+	if f.net == nil {
 		return host.System(), nil, netip.MustParseAddr("127.0.0.1")
 	}
-	m := w.net.Machine(addr)
-	w.net.SetLine(addr, nodeLine)
-	return host.Host{Net: m, Rand: func(name string) *rand.Rand { return chance(addr.String() + name) }}, m, addr
+	m := f.net.Machine(addr)
+	f.net.SetLine(addr, nodeLine)
+	return host.Host{Net: m, Rand: func(name string) *rand.Rand { return newRNG(addr.String() + name) }}, m, addr
 }
 
 // start runs a node of the cluster, and writes it into the address book.
-func (w *world) start(name string, change ...func(*node, *link.Options)) *node {
-	w.t.Helper()
-	n := &node{w: w, name: name, id: w.identity(w.ca, name)}
-	n.host, n.machine, n.addr = w.machine()
+func (f *fixture) start(name string, change ...func(*node, *link.Options)) *node {
+	f.t.Helper()
+	n := &node{f: f, name: name, id: f.newIdentity(f.ca, name)}
+	n.host, n.machine, n.addr = f.newMachine()
 	n.run(change...)
-	w.write(name, n.Addr().String())
+	f.setAddress(name, n.Addr().String())
 	return n
 }
 
-func (w *world) write(name, addr string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.book[name] = addr
+func (f *fixture) setAddress(name, addr string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.addresses[name] = addr
 }
 
 func (n *node) run(change ...func(*node, *link.Options)) {
-	n.w.t.Helper()
-	n.words, n.metrics = &strings.Builder{}, metric.New()
+	n.f.t.Helper()
+	n.log, n.metrics = &strings.Builder{}, metric.New()
 	o := link.Options{
 		Listen:   netip.AddrPortFrom(n.addr, 0).String(),
 		Version:  "test",
 		Identity: n.identity,
-		Judge: pki.RevokedFunc(func(p pki.Peer) bool {
-			n.w.mu.Lock()
-			defer n.w.mu.Unlock()
-			return n.w.revoked[p.Node] || n.w.revoked[p.Serial]
+		Authorize: pki.RevokedFunc(func(p pki.Peer) bool {
+			n.f.mu.Lock()
+			defer n.f.mu.Unlock()
+			return n.f.revoked[p.Node] || n.f.revoked[p.Serial]
 		}).Judge,
 		Address: func(name string) (string, bool) {
-			n.w.mu.Lock()
-			defer n.w.mu.Unlock()
-			a, ok := n.w.book[name]
+			n.f.mu.Lock()
+			defer n.f.mu.Unlock()
+			a, ok := n.f.addresses[name]
 			return a, ok
 		},
-		Wall:     func() time.Time { return time.Now().Add(n.off) },
-		Calls:    http.HandlerFunc(echo),
-		Log:      slog.New(slog.NewTextHandler(&locked{w: n.words}, nil)),
-		Registry: n.metrics,
+		Wall:       func() time.Time { return time.Now().Add(n.clockSkew) },
+		RPCHandler: http.HandlerFunc(echo),
+		Log:        slog.New(slog.NewTextHandler(&lockedWriter{w: n.log}, nil)),
+		Registry:   n.metrics,
 	}
-	for _, f := range change {
-		f(n, &o)
+	for _, apply := range change {
+		apply(n, &o)
 	}
 	var err error
 	n.Link, err = link.Open(n.host, o)
-	n.w.must(err)
-	n.w.t.Cleanup(func() { n.Close() })
+	n.f.must(err)
+	n.f.t.Cleanup(func() { n.Close() })
 }
 
-type locked struct {
+type lockedWriter struct {
 	mu sync.Mutex
 	w  io.Writer
 }
 
-func (l *locked) Write(p []byte) (int, error) {
+func (l *lockedWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.w.Write(p)
@@ -192,15 +192,15 @@ func (n *node) identity() *pki.Identity {
 }
 
 // echo answers a call with the caller's name and what it sent.
-func echo(w http.ResponseWriter, r *http.Request) {
+func echo(rw http.ResponseWriter, r *http.Request) {
 	p, ok := link.PeerOf(r)
 	if !ok {
-		http.Error(w, "nobody", http.StatusForbidden)
+		http.Error(rw, "nobody", http.StatusForbidden)
 		return
 	}
-	w.Header().Set("Caller", p.Node)
-	w.Header().Set("Serial", p.Serial)
-	io.Copy(w, r.Body)
+	rw.Header().Set("Caller", p.Node)
+	rw.Header().Set("Serial", p.Serial)
+	io.Copy(rw, r.Body)
 }
 
 // call makes a call and gives the answer.
@@ -220,24 +220,24 @@ func (n *node) call(to, body string) (answer, caller string, err error) {
 	return string(b), resp.Header.Get("Caller"), err
 }
 
-// stream opens a stream to a node and gives both of its ends.
-func (n *node) stream(to *node) (mine, theirs net.Conn) {
-	n.w.t.Helper()
-	mine, err := n.Raft().Dial(raft.ServerAddress(to.name), 0)
-	n.w.must(err)
-	theirs, err = to.Raft().Accept()
-	n.w.must(err)
-	return mine, theirs
+// openStream opens a stream to a node and gives both of its ends.
+func (n *node) openStream(to *node) (local, remote net.Conn) {
+	n.f.t.Helper()
+	local, err := n.Raft().Dial(raft.ServerAddress(to.name), 0)
+	n.f.must(err)
+	remote, err = to.Raft().Accept()
+	n.f.must(err)
+	return local, remote
 }
 
-// works says something over a stream in both directions.
-func works(a, b net.Conn) error {
-	for _, way := range [][2]net.Conn{{a, b}, {b, a}} {
-		if _, err := way[0].Write([]byte("hello")); err != nil {
+// checkRoundTrip says something over a stream in both directions.
+func checkRoundTrip(a, b net.Conn) error {
+	for _, pair := range [][2]net.Conn{{a, b}, {b, a}} {
+		if _, err := pair[0].Write([]byte("hello")); err != nil {
 			return err
 		}
 		buf := make([]byte, 5)
-		if _, err := io.ReadFull(way[1], buf); err != nil || string(buf) != "hello" {
+		if _, err := io.ReadFull(pair[1], buf); err != nil || string(buf) != "hello" {
 			return errors.Join(errors.New("read "+string(buf)), err)
 		}
 	}
@@ -252,36 +252,36 @@ func isClosed(c net.Conn) bool {
 	return err != nil && !(errors.As(err, &timeout) && timeout.Timeout())
 }
 
-// raw is TLS from a stranger's machine, with his own settings. The error is the
+// dialTLS is TLS from a stranger's machine, with his own settings. The error is the
 // handshake's or that of the first read after it: with TLS 1.3 a client learns of its
 // refusal only then.
-func (w *world) raw(to *node, conf *tls.Config) (*tls.Conn, error) {
-	h, _, _ := w.machine()
+func (f *fixture) dialTLS(to *node, conf *tls.Config) (*tls.Conn, error) {
+	h, _, _ := f.newMachine()
 	c, err := h.Net.Dial(context.Background(), "tcp", netip.Addr{}, to.Addr().String())
-	w.must(err)
+	f.must(err)
 	conf.InsecureSkipVerify = true
 	tc := tls.Client(c, conf)
-	w.t.Cleanup(func() { c.Close() })
+	f.t.Cleanup(func() { c.Close() })
 	if err := tc.Handshake(); err != nil {
 		return tc, err
 	}
 	return tc, nil
 }
 
-func wantReason(t *testing.T, err error, r pki.Reason, words string) {
+func wantReason(t *testing.T, err error, r pki.Reason, wantText string) {
 	t.Helper()
 	var refusal *pki.Refusal
-	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), words) {
-		t.Errorf("got %v, want a refusal %q with %q", err, r, words)
+	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), wantText) {
+		t.Errorf("got %v, want a refusal %q with %q", err, r, wantText)
 	}
 }
 
-func chanceReader(name string) io.Reader { return host.RandReader(chance(name)) }
+func randReader(name string) io.Reader { return host.RandReader(newRNG(name)) }
 
-// drained is a connection whose Read passes over what comes, to its end.
-type drained struct{ net.Conn }
+// drainingConn is a connection whose Read passes over what comes, to its end.
+type drainingConn struct{ net.Conn }
 
-func (d drained) Read(p []byte) (int, error) {
+func (d drainingConn) Read(p []byte) (int, error) {
 	_, err := io.Copy(io.Discard, d.Conn)
 	if err == nil {
 		err = io.EOF

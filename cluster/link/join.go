@@ -18,110 +18,110 @@ import (
 	"bsmtpd/mail"
 )
 
-// Joiner decides about a request to join, which is well formed. The context ends with
+// JoinHandler decides about a request to join, which is well formed. The context ends with
 // the time for the whole request. Whoever decides must have recorded the use of the
 // token before he returns; the same node may ask again when its answer was lost.
-type Joiner func(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error)
+type JoinHandler func(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error)
 
-// joinAnswer is what a new node gets: Reply, or why not.
-type joinAnswer struct {
-	Reply   *pki.JoinReply `json:"reply,omitempty"`
-	Refused string         `json:"refused,omitempty"`
-	Kind    string         `json:"kind,omitempty"` // of the error
-	Reason  pki.Reason     `json:"reason,omitempty"`
+// joinResponse is what a new node gets: Reply, or why not.
+type joinResponse struct {
+	Reply     *pki.JoinReply `json:"reply,omitempty"`
+	Rejection string         `json:"refused,omitempty"`
+	Kind      string         `json:"kind,omitempty"` // of the error
+	Reason    pki.Reason     `json:"reason,omitempty"`
 }
 
-// joins bounds what strangers may ask.
-type joins struct {
-	places chan struct{}
-	pace   *rate.Limiter
+// joinLimiter bounds what strangers may ask.
+type joinLimiter struct {
+	slots   chan struct{}
+	limiter *rate.Limiter
 }
 
-func (j *joins) open() {
-	j.places = make(chan struct{}, joinsAtATime)
-	j.pace = rate.NewLimiter(rate.Every(joinEvery), joinBurst)
+func (j *joinLimiter) open() {
+	j.slots = make(chan struct{}, maxConcurrentJoins)
+	j.limiter = rate.NewLimiter(rate.Every(joinInterval), joinBurst)
 }
 
 // serveJoin answers one request and closes the connection.
 func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
-	defer l.part(tc, c)
+	defer l.lingerClose(tc, c)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
-	r, token, err := pki.ParseJoin(c.request)
-	if c.unread != nil {
-		err = mail.Fail(mail.Invalid, c.unread.Error())
+	r, token, err := pki.ParseJoin(c.joinRequest)
+	if c.joinReadErr != nil {
+		err = mail.Fail(mail.Invalid, c.joinReadErr.Error())
 	}
 	// Strangers have some places and a pace, for each of them may cost an entry of the log.
 	// Who shows a token of the cluster is none.
-	if err != nil || !l.opts.Knows(token) {
+	if err != nil || !l.opts.IsKnownToken(token) {
 		select {
-		case l.joins.places <- struct{}{}:
-			defer func() { <-l.joins.places }()
+		case l.joins.slots <- struct{}{}:
+			defer func() { <-l.joins.slots }()
 		default:
-			l.turnAway(tc)
+			l.rejectOverLimit(tc)
 			return
 		}
-		if !l.joins.pace.Allow() {
-			l.turnAway(tc)
+		if !l.joins.limiter.Allow() {
+			l.rejectOverLimit(tc)
 			return
 		}
 	}
-	var a joinAnswer
+	var resp joinResponse
 	if err != nil {
-		a = refusal(err, l.node)
+		resp = joinRejection(err, l.node)
 	} else {
-		a, err = l.decide(r, c)
+		resp, err = l.handleJoin(r, c)
 	}
 	switch {
 	case err == nil:
 		l.metrics.joins.WithLabelValues("done").Inc()
-	case a.Refused != "" && a.Kind != mail.Other.String():
+	case resp.Rejection != "" && resp.Kind != mail.Other.String():
 		l.metrics.joins.WithLabelValues("refused").Inc()
 		l.warn("join request rejected", c.RemoteAddr(), err)
 	default:
 		l.metrics.joins.WithLabelValues("failed").Inc()
 		l.warn("join request failed", c.RemoteAddr(), err)
 	}
-	writeFrame(tc, a, pki.MaxJoinReply)
+	writeFrame(tc, resp, pki.MaxJoinReply)
 }
 
-func (l *Link) turnAway(tc *tls.Conn) {
+func (l *Link) rejectOverLimit(tc *tls.Conn) {
 	l.metrics.dropped.WithLabelValues("flood").Inc()
-	writeFrame(tc, joinAnswer{Kind: mail.Limit.String(), Refused: "too many join requests; try again in a minute"}, pki.MaxJoinReply)
+	writeFrame(tc, joinResponse{Kind: mail.Limit.String(), Rejection: "too many join requests; try again in a minute"}, pki.MaxJoinReply)
 }
 
-// decide answers a request that is well formed.
-func (l *Link) decide(r pki.JoinRequest, c *conn) (joinAnswer, error) {
+// handleJoin answers a request that is well formed.
+func (l *Link) handleJoin(r pki.JoinRequest, c *conn) (joinResponse, error) {
 	if l.opts.Join == nil {
 		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not accept join requests; use another member", l.node))
-		return refusal(err, l.node), err
+		return joinRejection(err, l.node), err
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, l.opts.JoinTimeout)
 	defer cancel()
 	reply, err := l.opts.Join(ctx, r, addressOf(c.RemoteAddr()))
 	if err != nil {
-		return refusal(err, l.node), fmt.Errorf("node %s at %s: %w", r.Node, r.Address, err)
+		return joinRejection(err, l.node), fmt.Errorf("node %s at %s: %w", r.Node, r.Address, err)
 	}
-	return joinAnswer{Reply: &reply}, nil
+	return joinResponse{Reply: &reply}, nil
 }
 
 // addressOf is who calls, as far as the network knows.
-func addressOf(a net.Addr) netip.Addr {
-	at, _ := netip.ParseAddrPort(a.String())
-	return at.Addr().Unmap()
+func addressOf(addr net.Addr) netip.Addr {
+	addrPort, _ := netip.ParseAddrPort(addr.String())
+	return addrPort.Addr().Unmap()
 }
 
-func refusal(err error, node string) joinAnswer {
+func joinRejection(err error, node string) joinResponse {
 	kind := mail.KindOf(err)
-	a := joinAnswer{Kind: kind.String(), Refused: err.Error()}
+	resp := joinResponse{Kind: kind.String(), Rejection: err.Error()}
 	if kind == mail.Other {
-		a.Refused = fmt.Sprintf("the request failed on node %s; check its log", node)
+		resp.Rejection = fmt.Sprintf("the request failed on node %s; check its log", node)
 	}
-	a.Refused = a.Refused[:min(len(a.Refused), maxWords)]
+	resp.Rejection = resp.Rejection[:min(len(resp.Rejection), maxReasonBytes)]
 	var r *pki.Refusal
 	if errors.As(err, &r) {
-		a.Reason = r.Reason
+		resp.Reason = r.Reason
 	}
-	return a
+	return resp
 }
 
 // JoinOptions are what a new node asks with.
@@ -134,7 +134,7 @@ type JoinOptions struct {
 	Version   string
 	Learner   bool
 	Site      string
-	Speaks    int              // see pki.JoinRequest
+	Protocol  int              // see pki.JoinRequest
 	Wall      func() time.Time // nil: the system's clock
 	Timeout   time.Duration    // 30 s
 }
@@ -153,29 +153,29 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	if err != nil {
 		return nil, pki.JoinReply{}, err
 	}
-	r.Version, r.Learner, r.Site, r.Speaks = o.Version, o.Learner, o.Site, o.Speaks
+	r.Version, r.Learner, r.Site, r.Speaks = o.Version, o.Learner, o.Site, o.Protocol
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	a, err := ask(ctx, h, o, r)
+	resp, err := requestJoin(ctx, h, o, r)
 	if err != nil {
 		return nil, pki.JoinReply{}, fmt.Errorf("join cluster %s at %s: %w", o.Token.Cluster, o.Address, host.SimplifyError(err))
 	}
 	switch {
-	case a.Reason != "":
-		return nil, pki.JoinReply{}, &pki.Refusal{Reason: a.Reason, Text: a.Refused}
-	case a.Refused != "":
-		return nil, pki.JoinReply{}, mail.Fail(mail.ParseKind(a.Kind), a.Refused)
-	case a.Reply == nil:
+	case resp.Reason != "":
+		return nil, pki.JoinReply{}, &pki.Refusal{Reason: resp.Reason, Text: resp.Rejection}
+	case resp.Rejection != "":
+		return nil, pki.JoinReply{}, mail.Fail(mail.ParseKind(resp.Kind), resp.Rejection)
+	case resp.Reply == nil:
 		return nil, pki.JoinReply{}, errFrame
 	}
-	id, err := a.Reply.Accept(o.Token, o.Key, o.Node, o.Wall())
-	return id, *a.Reply, err
+	id, err := resp.Reply.Accept(o.Token, o.Key, o.Node, o.Wall())
+	return id, *resp.Reply, err
 }
 
-func ask(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequest) (a joinAnswer, err error) {
+func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequest) (resp joinResponse, err error) {
 	raw, err := h.Net.Dial(ctx, "tcp", netip.Addr{}, o.Address)
 	if err != nil {
-		return a, err
+		return resp, err
 	}
 	c := newConn(raw)
 	defer c.Close()
@@ -195,16 +195,16 @@ func ask(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequest) (a 
 		},
 	})
 	if err := tc.Handshake(); err != nil {
-		return a, err
+		return resp, err
 	}
 	if tc.ConnectionState().NegotiatedProtocol != protoJoin {
-		return a, errFrame
+		return resp, errFrame
 	}
 	if err := writeFrame(tc, r, pki.MaxJoin); err != nil {
-		return a, err
+		return resp, err
 	}
-	err = readFrame(tc, &a, pki.MaxJoinReply)
-	return a, err
+	err = readFrame(tc, &resp, pki.MaxJoinReply)
+	return resp, err
 }
 
 // verifyMember checks that a chain is a member's, behind which stands the authority

@@ -21,10 +21,10 @@ import (
 )
 
 func TestNodesTalk(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
-		mine, theirs := a.stream(b)
-		w.must(works(mine, theirs))
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
+		local, remote := a.openStream(b)
+		f.must(checkRoundTrip(local, remote))
 		answer, caller, err := b.call("a", "good day")
 		if err != nil || answer != "good day" || caller != "b" {
 			t.Errorf("%q from %q, %v", answer, caller, err)
@@ -39,35 +39,38 @@ func TestNodesTalk(t *testing.T) {
 }
 
 // Whoever is not wanted learns why, where TLS leaves him a way to.
-func TestWhoIsNotLetIn(t *testing.T) {
+func TestPeerRejections(t *testing.T) {
 	tests := []struct {
-		name   string
-		set    func(w *world, a, b *node)
-		reason pki.Reason
-		words  string
+		name     string
+		set      func(f *fixture, a, b *node)
+		reason   pki.Reason
+		wantText string
 	}{
-		{"of another cluster with the same name", func(w *world, _, b *node) { b.id = w.identity(w.authority(2), "b") },
+		{"of another cluster with the same name", func(f *fixture, _, b *node) { b.id = f.newIdentity(f.newCA(2), "b") },
 			pki.Foreign, "not issued by the CA of this cluster"},
-		{"removed by name", func(w *world, _, _ *node) { w.revoked["b"] = true }, pki.Revoked, "node b was removed"},
-		{"removed by number", func(w *world, _, b *node) { w.revoked[pki.Serial(b.id.Cert())] = true }, pki.Revoked, "node b was removed"},
-		{"its clock is three hours behind", func(_ *world, _, b *node) { b.off = -3 * time.Hour },
+		{"removed by name", func(f *fixture, _, _ *node) { f.revoked["b"] = true }, pki.Revoked, "node b was removed"},
+		{"removed by number", func(f *fixture, _, b *node) { f.revoked[pki.Serial(b.id.Cert())] = true }, pki.Revoked, "node b was removed"},
+		{"its clock is three hours behind", func(_ *fixture, _, b *node) { b.clockSkew = -3 * time.Hour },
 			pki.Early, "1h0m0s too early); check NTP on this node"},
-		{"the other's clock is three hours behind", func(_ *world, a, _ *node) { a.off = -3 * time.Hour },
+		{"the other's clock is three hours behind", func(_ *fixture, a, _ *node) { a.clockSkew = -3 * time.Hour },
 			pki.Early, "node a rejects this node: the certificate of node b is not valid until"},
-		{"off for too long", func(_ *world, a, b *node) { a.off, b.off = pki.NodeLife+time.Hour, -time.Minute },
+		{"off for too long", func(_ *fixture, a, b *node) { a.clockSkew, b.clockSkew = pki.NodeLife+time.Hour, -time.Minute },
 			pki.Late, "node a rejects this node: the certificate of node b expired at"},
-		{"a wrong address", func(w *world, a, b *node) { w.book["c"] = w.book["a"]; w.book["a"] = w.start("d").Addr().String() },
+		{"a wrong address", func(f *fixture, a, b *node) {
+			f.addresses["c"] = f.addresses["a"]
+			f.addresses["a"] = f.start("d").Addr().String()
+		},
 			pki.Misnamed, "node d answered at the address of node a"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			bubble(t, func(w *world) {
-				a, b := w.start("a"), w.start("b")
-				test.set(w, a, b)
+			withFixture(t, func(f *fixture) {
+				a, b := f.start("a"), f.start("b")
+				test.set(f, a, b)
 				_, err := b.Raft().Dial("a", 0)
-				wantReason(t, err, test.reason, test.words)
+				wantReason(t, err, test.reason, test.wantText)
 				_, _, err = b.call("a", "x")
-				wantReason(t, err, test.reason, test.words)
+				wantReason(t, err, test.reason, test.wantText)
 				synctest.Wait()
 				if n := len(a.Peers()); n != 0 {
 					t.Errorf("a has %d peers", n)
@@ -78,28 +81,28 @@ func TestWhoIsNotLetIn(t *testing.T) {
 }
 
 func TestAClockOneHourOffIsNoReason(t *testing.T) {
-	for _, off := range []time.Duration{-time.Hour, time.Hour} {
-		bubble(t, func(w *world) {
-			a, b := w.start("a"), w.start("b")
-			b.off = off
-			mine, theirs := b.stream(a)
-			w.must(works(mine, theirs))
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+		withFixture(t, func(f *fixture) {
+			a, b := f.start("a"), f.start("b")
+			b.clockSkew = skew
+			local, remote := b.openStream(a)
+			f.must(checkRoundTrip(local, remote))
 		})
 	}
 }
 
 // Without a certificate there is no way to raft or to the calls, whatever is offered.
-func TestAStrangerGetsNowhere(t *testing.T) {
-	bubble(t, func(w *world) {
-		a := w.start("a")
-		stranger := w.identity(w.authority(2), "b").TLS()
+func TestUnauthenticatedClientIsRejected(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		a := f.start("a")
+		foreignCert := f.newIdentity(f.newCA(2), "b").TLS()
 		for _, protos := range [][]string{{raftProto}, {"h2"}, {joinProto, raftProto}, {raftProto, joinProto}, {"http/1.1"}, nil} {
-			for _, cert := range []*tls.Certificate{nil, stranger} {
+			for _, cert := range []*tls.Certificate{nil, foreignCert} {
 				conf := &tls.Config{NextProtos: protos}
 				if cert != nil {
 					conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 				}
-				tc, err := w.raw(a, conf)
+				tc, err := f.dialTLS(a, conf)
 				if err == nil {
 					fmt.Fprintf(tc, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
 					var n int
@@ -112,7 +115,7 @@ func TestAStrangerGetsNowhere(t *testing.T) {
 				}
 			}
 		}
-		if _, err := w.raw(a, &tls.Config{NextProtos: []string{joinProto}, MaxVersion: tls.VersionTLS12}); err == nil {
+		if _, err := f.dialTLS(a, &tls.Config{NextProtos: []string{joinProto}, MaxVersion: tls.VersionTLS12}); err == nil {
 			t.Error("TLS 1.2 was taken")
 		}
 		select {
@@ -138,28 +141,28 @@ func accepted(n *node) <-chan struct{} {
 }
 
 func TestARemovedNodeIsCutOff(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b, c := w.start("a"), w.start("b"), w.start("c")
-		fromB, atA := b.stream(a)
-		toB, atB := a.stream(b)
-		fromC, atC := c.stream(a)
+	withFixture(t, func(f *fixture) {
+		a, b, c := f.start("a"), f.start("b"), f.start("c")
+		fromB, atA := b.openStream(a)
+		toB, atB := a.openStream(b)
+		fromC, atC := c.openStream(a)
 		_, _, err := b.call("a", "x")
-		w.must(err)
-		w.mu.Lock()
-		w.revoked[pki.Serial(b.id.Cert())] = true
-		w.mu.Unlock()
+		f.must(err)
+		f.mu.Lock()
+		f.revoked[pki.Serial(b.id.Cert())] = true
+		f.mu.Unlock()
 		a.Recheck()
 		for i, s := range []io.ReadWriter{fromB, atA, toB, atB} {
 			if _, err := s.Read(make([]byte, 1)); err == nil {
 				t.Errorf("stream %d is open", i)
 			}
 		}
-		w.must(works(fromC, atC))
+		f.must(checkRoundTrip(fromC, atC))
 		_, _, err = b.call("a", "x")
 		wantReason(t, err, pki.Revoked, "node b was removed")
 		_, err = a.Raft().Dial("b", 0)
 		wantReason(t, err, pki.Revoked, "node b was removed")
-		a.Revoke("c")
+		a.Disconnect("c")
 		if !isClosed(fromC) {
 			t.Error("c's stream is open")
 		}
@@ -167,62 +170,62 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 }
 
 func TestACertificateIsRenewedUnderOpenStreams(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
-		mine, theirs := b.stream(a)
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
+		local, remote := b.openStream(a)
 		old := b.identity()
 		time.Sleep(time.Until(old.RenewAt()))
 		for _, n := range []*node{a, b} {
 			csr, err := n.identity().Request()
-			w.must(err)
-			cert, err := w.ca.Sign(chanceReader(n.name), csr, n.name, time.Now())
-			w.must(err)
+			f.must(err)
+			cert, err := f.ca.Sign(randReader(n.name), csr, n.name, time.Now())
+			f.must(err)
 			next, err := n.identity().Renewed(cert, n.identity().CA)
-			w.must(err)
+			f.must(err)
 			n.mu.Lock()
 			n.id = next
 			n.mu.Unlock()
 		}
 		time.Sleep(time.Until(old.Cert().NotAfter) + time.Hour) // the old ones are over
-		w.must(works(mine, theirs))
-		again, theirs := b.stream(a)
-		w.must(works(again, theirs))
+		f.must(checkRoundTrip(local, remote))
+		again, remote := b.openStream(a)
+		f.must(checkRoundTrip(again, remote))
 		if p := a.Peers(); len(p) != 1 || p[0].Conns != 2 {
 			t.Errorf("a knows %+v", p)
 		}
 		_, _, err := a.call("b", "x")
-		w.must(err)
+		f.must(err)
 	})
 }
 
 // Two processes with the identity of one node: a copied data directory.
-func TestTheSecondOfTwinsIsRefused(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
-		mine, theirs := a.stream(b)
-		w.must(works(mine, theirs))
-		twin := &node{w: w, name: "b", id: b.id}
-		twin.host, twin.machine, twin.addr = w.machine()
-		twin.run()
+func TestDuplicateNodeIsRejected(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
+		local, remote := a.openStream(b)
+		f.must(checkRoundTrip(local, remote))
+		duplicate := &node{f: f, name: "b", id: b.id}
+		duplicate.host, duplicate.machine, duplicate.addr = f.newMachine()
+		duplicate.run()
 		for range 3 {
-			_, err := twin.Raft().Dial("a", 0)
+			_, err := duplicate.Raft().Dial("a", 0)
 			wantReason(t, err, pki.Twin, "another process is already running as node b (at 10.0.0.")
-			_, _, err = twin.call("a", "x")
+			_, _, err = duplicate.call("a", "x")
 			wantReason(t, err, pki.Twin, "the data directory may have been copied")
 		}
-		_, err := twin.Raft().Dial("b", 0) // itself, it thinks
+		_, err := duplicate.Raft().Dial("b", 0) // itself, it thinks
 		wantReason(t, err, pki.Twin, "the answering node")
-		w.must(works(mine, theirs))
+		f.must(checkRoundTrip(local, remote))
 
 		// Nobody answers at b's address, but b is heard: the first one stays.
-		w.net.Refuse(b.addr, true)
-		_, err = twin.Raft().Dial("a", 0)
+		f.net.Refuse(b.addr, true)
+		_, err = duplicate.Raft().Dial("a", 0)
 		wantReason(t, err, pki.Twin, "another process is already running as node b (process ")
 		// And when b is silent, whoever comes is the node.
 		time.Sleep(6 * time.Second)
-		again, there := twin.stream(a)
-		w.must(works(again, there))
-		if !isClosed(mine) {
+		again, there := duplicate.openStream(a)
+		f.must(checkRoundTrip(again, there))
+		if !isClosed(local) {
 			t.Error("the old process still has a stream")
 		}
 	})
@@ -231,39 +234,39 @@ func TestTheSecondOfTwinsIsRefused(t *testing.T) {
 // The power of a node fails and comes back at once. Its old connections look alive,
 // and yet it is let in: it answers at its address.
 func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
-		mine, theirs := a.stream(b)
-		w.must(works(mine, theirs))
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
+		local, remote := a.openStream(b)
+		f.must(checkRoundTrip(local, remote))
 		addr := b.Addr().String()
 		b.machine.Fail(true)
 		b.Close()
-		b.machine = w.net.Machine(b.addr)
-		w.net.SetLine(b.addr, nodeLine)
+		b.machine = f.net.Machine(b.addr)
+		f.net.SetLine(b.addr, nodeLine)
 		b.host.Net = b.machine
-		b.host.Rand = w.start("x").host.Rand // another chance than in its first life
+		b.host.Rand = f.start("x").host.Rand // another chance than in its first life
 		b.run(func(_ *node, o *link.Options) { o.Listen = addr })
-		began := time.Now()
-		back, there := b.stream(a)
-		w.must(works(back, there))
-		if took := time.Since(began); took > 100*time.Millisecond {
+		start := time.Now()
+		back, there := b.openStream(a)
+		f.must(checkRoundTrip(back, there))
+		if took := time.Since(start); took > 100*time.Millisecond {
 			t.Errorf("it took %s", took)
 		}
-		if !isClosed(mine) {
+		if !isClosed(local) {
 			t.Error("the stream to the dead process is open")
 		}
 	})
 }
 
 func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a", func(_ *node, o *link.Options) { o.Handshakes = 8 }), w.start("b")
-		h, m, _ := w.machine()
-		began := time.Now()
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a", func(_ *node, o *link.Options) { o.MaxHandshakes = 8 }), f.start("b")
+		h, m, _ := f.newMachine()
+		start := time.Now()
 		var slow []io.Reader
 		for range 20 {
-			c, err := h.Net.Dial(w.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
-			w.must(err)
+			c, err := h.Net.Dial(f.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
+			f.must(err)
 			slow = append(slow, c)
 		}
 		synctest.Wait()
@@ -271,27 +274,27 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 		if n := m.Open(); n != 20 {
 			t.Errorf("%d ends", n)
 		}
-		mine, theirs := b.stream(a)
-		w.must(works(mine, theirs))
-		if took := time.Since(began); took > 2*time.Second {
+		local, remote := b.openStream(a)
+		f.must(checkRoundTrip(local, remote))
+		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("b waited %s", took)
 		}
 		for i, c := range slow {
 			if _, err := c.Read(make([]byte, 1)); err == nil {
 				t.Error("an answer to nothing")
 			}
-			if took := time.Since(began); i < 2 && took < 9*time.Second || took > 11*time.Second {
+			if took := time.Since(start); i < 2 && took < 9*time.Second || took > 11*time.Second {
 				t.Errorf("the slow connection %d was closed after %s", i, took)
 			}
 		}
 		// Through TLS, and then not a word.
 		cert := b.identity().TLS()
-		tc, err := w.raw(a, &tls.Config{NextProtos: []string{raftProto},
+		tc, err := f.dialTLS(a, &tls.Config{NextProtos: []string{raftProto},
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }})
-		w.must(err)
-		began = time.Now()
+		f.must(err)
+		start = time.Now()
 		tc.Read(make([]byte, 1))
-		if took := time.Since(began); took < 9*time.Second || took > 13*time.Second {
+		if took := time.Since(start); took < 9*time.Second || took > 13*time.Second {
 			t.Errorf("without a greeting it was closed after %s", took)
 		}
 	})
@@ -300,29 +303,29 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 // Silent strangers at many addresses hold all that a node can take at a time. Another node
 // gets in at once; and who has a /64 of IPv6 has no more than who has one address.
 func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
-	bubble(t, func(w *world) {
-		few := func(_ *node, o *link.Options) { o.Handshakes = 8 }
-		a, b := w.start("a", few), w.start("b")
+	withFixture(t, func(f *fixture) {
+		few := func(_ *node, o *link.Options) { o.MaxHandshakes = 8 }
+		a, b := f.start("a", few), f.start("b")
 		for range 12 {
-			h, _, _ := w.machine()
+			h, _, _ := f.newMachine()
 			for range 2 {
-				_, err := h.Net.Dial(w.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
-				w.must(err)
+				_, err := h.Net.Dial(f.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
+				f.must(err)
 			}
 		}
 		synctest.Wait()
-		began := time.Now()
-		mine, theirs := b.stream(a)
-		w.must(works(mine, theirs))
-		if took := time.Since(began); took > time.Second {
+		start := time.Now()
+		local, remote := b.openStream(a)
+		f.must(checkRoundTrip(local, remote))
+		if took := time.Since(start); took > time.Second {
 			t.Errorf("b waited %s", took)
 		}
 		time.Sleep(time.Minute)
 		open := 0
 		for i := range 4 {
-			m := w.net.Machine(netip.MustParseAddr(fmt.Sprintf("2001:db8::%d", i+1)))
-			c, err := m.Dial(w.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
-			w.must(err)
+			m := f.net.Machine(netip.MustParseAddr(fmt.Sprintf("2001:db8::%d", i+1)))
+			c, err := m.Dial(f.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
+			f.must(err)
 			c.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 				open++
@@ -336,14 +339,14 @@ func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
 
 // Streams that nobody closed, as after a cut line, give way to new ones.
 func TestTheStreamsOfOnePeerAreBounded(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
 		var all []io.ReadWriteCloser
 		for range 40 {
-			mine, theirs := b.stream(a)
-			w.must(works(mine, theirs))
+			local, remote := b.openStream(a)
+			f.must(checkRoundTrip(local, remote))
 			time.Sleep(time.Second)
-			all = append(all, mine)
+			all = append(all, local)
 		}
 		synctest.Wait()
 		if p := a.Peers(); len(p) != 1 || p[0].Conns != 16 {
@@ -356,8 +359,8 @@ func TestTheStreamsOfOnePeerAreBounded(t *testing.T) {
 }
 
 func TestManyCallsShareAConnection(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
 		var wg sync.WaitGroup
 		for i := range 200 {
 			wg.Go(func() {
@@ -384,20 +387,20 @@ func TestManyCallsShareAConnection(t *testing.T) {
 // A line that is cut under a call: it fails in the time of two pings, and works again
 // after that.
 func TestACallToASilentNodeEnds(t *testing.T) {
-	bubble(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+	withFixture(t, func(f *fixture) {
+		a, b := f.start("a"), f.start("b")
 		_, _, err := b.call("a", "x")
-		w.must(err)
-		w.net.Silence(a.addr, true)
-		began := time.Now()
+		f.must(err)
+		f.net.Silence(a.addr, true)
+		start := time.Now()
 		if _, _, err := b.call("a", "x"); err == nil {
 			t.Error("a call through a cut line worked")
 		}
-		if took := time.Since(began); took < 5*time.Second || took > 25*time.Second {
+		if took := time.Since(start); took < 5*time.Second || took > 25*time.Second {
 			t.Errorf("it ended after %s", took)
 		}
 		// Many at once share the time that it takes.
-		began = time.Now()
+		start = time.Now()
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
@@ -407,10 +410,10 @@ func TestACallToASilentNodeEnds(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if took := time.Since(began); took > 11*time.Second {
+		if took := time.Since(start); took > 11*time.Second {
 			t.Errorf("50 ended after %s", took)
 		}
-		w.net.Silence(a.addr, false)
+		f.net.Silence(a.addr, false)
 		time.Sleep(time.Second)
 		if _, _, err := b.call("a", "x"); err != nil {
 			t.Errorf("after the line is back: %v", err)
@@ -422,12 +425,12 @@ func TestACallToASilentNodeEnds(t *testing.T) {
 }
 
 func TestCloseEndsEverything(t *testing.T) {
-	bubble(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		waiting := func(_ *node, o *link.Options) {
-			o.Calls = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+			o.RPCHandler = http.HandlerFunc(func(f http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		}
-		a, b := w.start("a", waiting), w.start("b")
-		mine, theirs := b.stream(a)
+		a, b := f.start("a", waiting), f.start("b")
+		local, remote := b.openStream(a)
 		answered := make(chan error)
 		go func() {
 			_, _, err := b.call("a", "x")
@@ -435,7 +438,7 @@ func TestCloseEndsEverything(t *testing.T) {
 		}()
 		synctest.Wait()
 		a.Raft().Close()
-		if !isClosed(mine) || !isClosed(theirs) {
+		if !isClosed(local) || !isClosed(remote) {
 			t.Error("a stream outlived raft's side of the link")
 		}
 		if _, err := a.Raft().Accept(); err == nil {
@@ -463,14 +466,14 @@ func TestCloseEndsEverything(t *testing.T) {
 }
 
 func TestWhatIsNotTLSIsClosed(t *testing.T) {
-	bubble(t, func(w *world) {
-		a := w.start("a")
-		h, _, _ := w.machine()
+	withFixture(t, func(f *fixture) {
+		a := f.start("a")
+		h, _, _ := f.newMachine()
 		for _, text := range []string{"GET / HTTP/1.1\r\n\r\n", "\x16\x03\x01\xff\xff" + strings.Repeat("x", 1<<16), strings.Repeat("\x00", 100)} {
-			c, err := h.Net.Dial(w.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
-			w.must(err)
+			c, err := h.Net.Dial(f.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
+			f.must(err)
 			io.WriteString(c, text)
-			if !isClosed(drained{c}) {
+			if !isClosed(drainingConn{c}) {
 				t.Errorf("%.20q: open", text)
 			}
 			c.Close()
@@ -481,12 +484,12 @@ func TestWhatIsNotTLSIsClosed(t *testing.T) {
 // The removal falls between the look at the certificate and the taking in of the
 // connection, where Revoke does not see it yet.
 func TestANodeIsRemovedWhileItComesIn(t *testing.T) {
-	bubble(t, func(w *world) {
-		var looks atomic.Int32
-		a := w.start("a", func(_ *node, o *link.Options) {
-			o.Judge = pki.RevokedFunc(func(pki.Peer) bool { return looks.Add(1) > 1 }).Judge
+	withFixture(t, func(f *fixture) {
+		var checks atomic.Int32
+		a := f.start("a", func(_ *node, o *link.Options) {
+			o.Authorize = pki.RevokedFunc(func(pki.Peer) bool { return checks.Add(1) > 1 }).Judge
 		})
-		b := w.start("b")
+		b := f.start("b")
 		_, err := b.Raft().Dial("a", 0)
 		wantReason(t, err, pki.Revoked, "node b was removed")
 		time.Sleep(5 * time.Second)

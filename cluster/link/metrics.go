@@ -28,12 +28,12 @@ func newMetrics(r *metric.Registry) metrics {
 	}
 }
 
-// use is a protocol's name in the metrics.
-func use(proto string) string {
+// protoLabel is a protocol's name in the metrics.
+func protoLabel(proto string) string {
 	switch proto {
 	case protoRaft:
 		return "raft"
-	case protoCall:
+	case protoRPC:
 		return "call"
 	}
 	return "join"

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// peers are the open connections by node, and which process of that name they are
+// peerTable are the open connections by node, and which process of that name they are
 // with.
-type peers struct {
-	mu   sync.Mutex // guards what follows; no connection is closed or written to under it
-	all  map[string]*peer
-	shot bool // the Link is closed
+type peerTable struct {
+	mu     sync.Mutex // guards what follows; no connection is closed or written to under it
+	byNode map[string]*peer
+	closed bool // the Link is closed
 }
 
 type peer struct {
@@ -23,29 +23,29 @@ type peer struct {
 
 // PeerInfo is a node with which there are connections.
 type PeerInfo struct {
-	Node     string
-	Instance string // of its process
-	Version  string // of its program
-	Conns    int
-	Heard    time.Time // when it last said anything
-	Until    time.Time // the end of the oldest certificate that it showed
+	Node       string
+	Instance   string // of its process
+	Version    string // of its program
+	Conns      int
+	LastSeen   time.Time // when it last said anything
+	CertExpiry time.Time // the end of the oldest certificate that it showed
 }
 
-func (p *peers) open() { p.all = map[string]*peer{} }
+func (p *peerTable) open() { p.byNode = map[string]*peer{} }
 
-// twin reports whether another process than this instance has the node's name and
+// findDuplicate reports whether another process than this instance has the node's name and
 // was heard of within so long.
-func (p *peers) twin(node, instance string, within time.Duration) (other string, alive bool) {
+func (p *peerTable) findDuplicate(node, instance string, timeout time.Duration) (other string, alive bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := p.all[node]
-	if known == nil || known.instance == instance {
+	entry := p.byNode[node]
+	if entry == nil || entry.instance == instance {
 		return "", false
 	}
 	now := time.Now()
-	for c := range known.conns {
-		if c.silent(now) < within {
-			return known.instance, true
+	for c := range entry.conns {
+		if c.idleTime(now) < timeout {
+			return entry.instance, true
 		}
 	}
 	return "", false
@@ -54,100 +54,100 @@ func (p *peers) twin(node, instance string, within time.Duration) (other string,
 // add takes a connection in, and closes what has to give way: all of another
 // process with the name, and the longest silent one where there are too many.
 // false: the Link is closed.
-func (p *peers) add(c *conn, version string, limit int) (dropped int, ok bool) {
-	gone, dropped, ok := p.put(c, version, limit)
-	for _, g := range gone {
+func (p *peerTable) add(c *conn, version string, limit int) (dropped int, ok bool) {
+	evicted, dropped, ok := p.put(c, version, limit)
+	for _, g := range evicted {
 		g.Close()
 	}
 	return dropped, ok
 }
 
-func (p *peers) put(c *conn, version string, limit int) (gone []*conn, dropped int, ok bool) {
+func (p *peerTable) put(c *conn, version string, limit int) (evicted []*conn, dropped int, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.shot {
+	if p.closed {
 		return nil, 0, false
 	}
-	known := p.all[c.peer.Node]
-	if known == nil {
-		known = &peer{instance: c.instance, conns: map[*conn]struct{}{}}
-		p.all[c.peer.Node] = known
+	entry := p.byNode[c.peer.Node]
+	if entry == nil {
+		entry = &peer{instance: c.instance, conns: map[*conn]struct{}{}}
+		p.byNode[c.peer.Node] = entry
 	}
-	if known.instance != c.instance {
-		for o := range known.conns {
-			gone = append(gone, o)
+	if entry.instance != c.instance {
+		for o := range entry.conns {
+			evicted = append(evicted, o)
 		}
-		clear(known.conns)
-		known.instance = c.instance
+		clear(entry.conns)
+		entry.instance = c.instance
 	}
-	known.version = version
+	entry.version = version
 	var oldest *conn
-	same := 0
-	for o := range known.conns {
-		if o.proto != c.proto || o.dialed != c.dialed {
+	count := 0
+	for o := range entry.conns {
+		if o.proto != c.proto || o.outbound != c.outbound {
 			continue
 		}
-		same++
-		if oldest == nil || o.heard.Load() < oldest.heard.Load() {
+		count++
+		if oldest == nil || o.lastRead.Load() < oldest.lastRead.Load() {
 			oldest = o
 		}
 	}
-	if same >= limit {
-		gone, dropped = append(gone, oldest), 1
-		delete(known.conns, oldest)
+	if count >= limit {
+		evicted, dropped = append(evicted, oldest), 1
+		delete(entry.conns, oldest)
 	}
-	known.conns[c] = struct{}{}
-	return gone, dropped, true
+	entry.conns[c] = struct{}{}
+	return evicted, dropped, true
 }
 
-func (p *peers) remove(c *conn) {
+func (p *peerTable) remove(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := p.all[c.peer.Node]
-	if known == nil {
+	entry := p.byNode[c.peer.Node]
+	if entry == nil {
 		return
 	}
-	delete(known.conns, c)
-	if len(known.conns) == 0 {
-		delete(p.all, c.peer.Node)
+	delete(entry.conns, c)
+	if len(entry.conns) == 0 {
+		delete(p.byNode, c.peer.Node)
 	}
 }
 
-func (p *peers) closeIf(f func(*conn) bool) {
-	var gone []*conn
+func (p *peerTable) closeIf(f func(*conn) bool) {
+	var conns []*conn
 	p.mu.Lock()
-	for _, known := range p.all {
-		for c := range known.conns {
-			gone = append(gone, c)
+	for _, entry := range p.byNode {
+		for c := range entry.conns {
+			conns = append(conns, c)
 		}
 	}
 	p.mu.Unlock()
-	for _, c := range gone {
+	for _, c := range conns {
 		if f(c) {
 			c.Close()
 		}
 	}
 }
 
-func (p *peers) shut() {
+func (p *peerTable) close() {
 	p.mu.Lock()
-	p.shot = true
+	p.closed = true
 	p.mu.Unlock()
 	p.closeIf(func(*conn) bool { return true })
 }
 
-func (p *peers) list() []PeerInfo {
+func (p *peerTable) list() []PeerInfo {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var out []PeerInfo
-	for node, known := range p.all {
-		i := PeerInfo{Node: node, Instance: known.instance, Version: known.version, Conns: len(known.conns)}
-		for c := range known.conns {
-			if at := time.Unix(0, c.heard.Load()); at.After(i.Heard) {
-				i.Heard = at
+	for node, entry := range p.byNode {
+		i := PeerInfo{Node: node, Instance: entry.instance, Version: entry.version, Conns: len(entry.conns)}
+		for c := range entry.conns {
+			if at := time.Unix(0, c.lastRead.Load()); at.After(i.LastSeen) {
+				i.LastSeen = at
 			}
-			if i.Until.IsZero() || c.peer.NotAfter.Before(i.Until) {
-				i.Until = c.peer.NotAfter
+			if i.CertExpiry.IsZero() || c.peer.NotAfter.Before(i.CertExpiry) {
+				i.CertExpiry = c.peer.NotAfter
 			}
 		}
 		out = append(out, i)

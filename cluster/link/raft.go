@@ -19,10 +19,10 @@ import (
 // one that is dead by then would cost it a round. The operating system's keep-alive
 // ends those whose peer is gone.
 type Raft struct {
-	link   *Link
-	ready  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
+	link    *Link
+	backlog chan net.Conn
+	closed  chan struct{}
+	once    sync.Once
 }
 
 var _ raft.StreamLayer = (*Raft)(nil)
@@ -51,7 +51,7 @@ func (r *Raft) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn
 // Accept implements net.Listener.
 func (r *Raft) Accept() (net.Conn, error) {
 	select {
-	case c := <-r.ready:
+	case c := <-r.backlog:
 		return c, nil
 	case <-r.closed:
 		return nil, fmt.Errorf("accept Raft stream: %w", net.ErrClosed)
@@ -82,7 +82,7 @@ func (r *Raft) isClosed() bool {
 // accept; the dialing side tries again after that.
 func (r *Raft) deliver(c *tls.Conn) {
 	select {
-	case r.ready <- c:
+	case r.backlog <- c:
 		if !r.isClosed() {
 			return
 		}

@@ -23,24 +23,24 @@ type Pebble struct {
 
 var _ pebble.Logger = Pebble{}
 
-func (s Pebble) Infof(format string, args ...any) {
-	if s.Log.Enabled(context.Background(), slog.LevelDebug) {
-		s.Log.Debug("state: " + fmt.Sprintf(format, args...))
+func (p Pebble) Infof(format string, args ...any) {
+	if p.Log.Enabled(context.Background(), slog.LevelDebug) {
+		p.Log.Debug("state: " + fmt.Sprintf(format, args...))
 	}
 }
 
-func (s Pebble) Errorf(format string, args ...any) {
-	s.Log.Error("state: " + fmt.Sprintf(format, args...))
+func (p Pebble) Errorf(format string, args ...any) {
+	p.Log.Error("state: " + fmt.Sprintf(format, args...))
 }
 
-func (s Pebble) Fatalf(format string, args ...any) {
+func (p Pebble) Fatalf(format string, args ...any) {
 	err := stateError{text: fmt.Sprintf("state store: "+format, args...)}
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
 			err.cause = cause
 		}
 	}
-	s.Fail(err)
+	p.Fail(err)
 	runtime.Goexit()
 }
 
@@ -57,18 +57,18 @@ func (e stateError) Unwrap() error { return e.cause }
 // below is about elections. Of a node that is not reached raft tells at each try.
 func Raft(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.Error, DisableTime: true,
-		Output: slogWriter{log, rate.NewLimiter(rate.Every(raftLineEvery), raftLines)}})
+		Output: slogWriter{log, rate.NewLimiter(rate.Every(raftLogInterval), raftLogBurst)}})
 }
 
 // Bounds of raft's lines.
 const (
-	raftLines     = 20 // at once
-	raftLineEvery = 5 * time.Second
+	raftLogBurst    = 20 // at once
+	raftLogInterval = 5 * time.Second
 )
 
 type slogWriter struct {
-	log   *slog.Logger
-	lines *rate.Limiter
+	log     *slog.Logger
+	limiter *rate.Limiter
 }
 
 // Write implements io.Writer: one line of hclog.
@@ -79,7 +79,7 @@ func (w slogWriter) Write(p []byte) (int, error) {
 	case strings.HasPrefix(line, "[WARN]"), strings.HasPrefix(line, "[ERROR]"):
 		level = slog.LevelWarn // mostly another node is away; what is wrong with this one we say ourselves
 	}
-	if !w.lines.Allow() {
+	if !w.limiter.Allow() {
 		return len(p), nil
 	}
 	if _, rest, ok := strings.Cut(line, "] "); ok {

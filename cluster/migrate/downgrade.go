@@ -25,7 +25,7 @@ const FormatBefore = 3
 // Downgrade brings a directory that no server uses to the form of before, if all that stands
 // in it can be read then, and says how many rows it has moved.
 func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err error) {
-	db, err := datadir.OpenState(h.FS, dir, datadir.Quiet{}, kv.Options{FS: h.FS, MustExist: true})
+	db, err := datadir.OpenState(h.FS, dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
 	if err != nil {
 		return 0, err
 	}
@@ -100,13 +100,13 @@ func MoveBack(db *kv.Store) (moved int, err error) {
 
 func moveSomeBack(db *kv.Store) (n int, err error) {
 	tx := db.Begin()
-	err = tx.Delete([]byte(datadir.FormKey))
+	err = tx.Delete([]byte(datadir.LocalFormatKey))
 	for k, v := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
-		if string(k) == datadir.FormKey {
+		if string(k) == datadir.LocalFormatKey {
 			continue
 		}
 		var werr error
-		if !bytes.HasPrefix(k, []byte(datadir.FlowRows)) {
+		if !bytes.HasPrefix(k, []byte(datadir.TrafficPrefix)) {
 			werr = tx.Set(spool.LegacyLocalKey(k), bytes.Clone(v))
 		}
 		if werr = errors.Join(werr, tx.Delete(bytes.Clone(k))); werr != nil {

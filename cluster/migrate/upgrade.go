@@ -27,7 +27,7 @@ func Modernize(h host.Host, dir string, id datadir.Identity, db *kv.Store, log *
 			return id, err
 		}
 	}
-	form, err := db.Get([]byte(datadir.FormKey))
+	form, err := db.Get([]byte(datadir.LocalFormatKey))
 	if err != nil || form != nil {
 		return id, err
 	}
@@ -43,7 +43,7 @@ func Modernize(h host.Host, dir string, id datadir.Identity, db *kv.Store, log *
 	if err := mendLocals(db, log); err != nil {
 		return id, fmt.Errorf("rebuild the local part index: %w", err)
 	}
-	return id, change(db, func(tx kv.Tx) error { return tx.Set([]byte(datadir.FormKey), []byte(datadir.OwnForm)) })
+	return id, change(db, func(tx kv.Tx) error { return tx.Set([]byte(datadir.LocalFormatKey), []byte(datadir.LocalFormat)) })
 }
 
 func mendLocals(db *kv.Store, log *slog.Logger) error {

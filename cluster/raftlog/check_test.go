@@ -63,7 +63,7 @@ func (s *written) tryOpen() (err error) {
 		return err
 	}
 	stop := make(chan struct{})
-	s.w, err = Open(Options{FS: s.files(), Keys: s.keys, Dir: "log", Segment: s.segment, Last: log.Last(), Alone: true, Patience: fulldisk.New(slog.New(slog.DiscardHandler), stop, stop),
+	s.w, err = Open(Options{FS: s.files(), Keys: s.keys, Dir: "log", Segment: s.segment, Last: log.Last(), Alone: true, Patience: fulldisk.NewRetrier(slog.New(slog.DiscardHandler), stop, stop),
 		Logger: hclog.NewNullLogger(), Failed: func() error { return nil }, Fail: func(err error) { s.t.Error(err) }, Stored: func(int, time.Duration) {}})
 	return err
 }

@@ -23,7 +23,7 @@ const writeCategory = vfs.WriteCategoryUnspecified
 type walFS struct {
 	fs      host.FS
 	segment int64 // bytes
-	*fulldisk.Patience
+	*fulldisk.Retrier
 }
 
 var _ types.VFS = walFS{}
@@ -38,7 +38,7 @@ func (w walFS) ListDir(dir string) ([]string, error) {
 // Create implements types.VFS: the file's name is durable when it returns.
 // raft-wal does not come back to a segment that could not be begun, so it waits.
 func (w walFS) Create(dir, name string, size uint64) (f types.WritableFile, err error) {
-	err = w.Until("the next Raft log segment", func() error {
+	err = w.Retry("the next Raft log segment", func() error {
 		f, err = w.create(dir, name, size)
 		return err
 	})
@@ -55,7 +55,7 @@ func (w walFS) create(dir, name string, size uint64) (types.WritableFile, error)
 		return nil, err
 	}
 	// Room that is taken now cannot be missing when mail must be written.
-	err = fulldisk.TakeRoom(f, 0, int64(size), true)
+	err = fulldisk.Preallocate(f, 0, int64(size), true)
 	if err == nil {
 		err = errors.Join(f.Sync(), host.SyncDir(w.fs, dir))
 	}
@@ -94,7 +94,7 @@ func (w walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 		return nil, err
 	}
 	// A crash may have come before the segment had its room.
-	if err := fulldisk.TakeRoom(f, 0, w.segment, true); err != nil {
+	if err := fulldisk.Preallocate(f, 0, w.segment, true); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return w.direct(full, f, w.segment)
@@ -110,11 +110,11 @@ func (w walFS) direct(name string, f vfs.File, room int64) (types.WritableFile, 
 	if f, err = host.Direct(f, again); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return walFile{&fulldisk.Roomy{File: f, Wait: w.Patience, What: "the Raft log", Room: room}}, nil
+	return walFile{&fulldisk.PreallocFile{File: f, Retrier: w.Retrier, Label: "the Raft log", Allocated: room}}, nil
 }
 
 // walFile writes a segment. Its room is taken before; syncing data brings along the length,
 // and that is all there is to it.
-type walFile struct{ *fulldisk.Roomy }
+type walFile struct{ *fulldisk.PreallocFile }
 
 func (f walFile) Sync() error { return f.File.SyncData() }

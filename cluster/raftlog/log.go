@@ -30,7 +30,7 @@ type Options struct {
 	Segment  int    // bytes of a file: see SegmentBytes
 	Last     uint64 // the last entry, as Checked.Last gives it
 	Alone    bool   // entries are not read again soon: there is nobody to send them to
-	Patience *fulldisk.Patience
+	Patience *fulldisk.Retrier
 	Logger   hclog.Logger
 
 	// Failed is why the node writes nothing any more; nil: it does. Fail is told of an error
@@ -53,7 +53,7 @@ type Log struct {
 	opts Options
 
 	// Writing is under way while entries are made durable.
-	Writing fulldisk.Stretch
+	Writing fulldisk.Stopwatch
 
 	// turn holds a token while the log is changed. raft-wal has a mutex for that; who
 	// waits for it in a simulation, while another waits for a slow disk, would stop
@@ -106,14 +106,14 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if err := l.opts.Failed(); err != nil {
 		return err
 	}
-	if l.opts.Patience.Over() {
+	if l.opts.Patience.IsAborted() {
 		return mail.ErrEnding
 	}
 	began := time.Now()
-	l.Writing.Begin()
-	defer l.Writing.End()
+	l.Writing.Start()
+	defer l.Writing.Stop()
 	if err := l.inTurn(func() error { return l.store(logs) }); err != nil {
-		if !l.opts.Patience.GaveUp(err) {
+		if !l.opts.Patience.AbortIfStopping(err) {
 			l.opts.Fail(fmt.Errorf("write the Raft log: %w", err))
 		}
 		return err

@@ -22,7 +22,7 @@ import (
 // changes when a segment is begun or ended, and at elections.
 type metaFile struct {
 	fs   host.FS
-	wait *fulldisk.Patience // nil: nothing waits
+	wait *fulldisk.Retrier // nil: nothing waits
 	name string
 
 	mu   sync.Mutex // guards meta; held while the file is written, which nobody waits for but writers
@@ -143,7 +143,7 @@ func (m *metaFile) SetStable(key, value []byte) error {
 }
 
 func (m *metaFile) write() error {
-	return m.wait.Until("the Raft log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
+	return m.wait.Retry("the Raft log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
 }
 
 // Close implements io.Closer.

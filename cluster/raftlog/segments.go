@@ -127,7 +127,7 @@ func (s *segments) walk(file io.ReaderAt, info types.SegmentInfo) (l layout, err
 // follow gives the file that is written to a reader, which stays when it is full.
 func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
 	var f vfs.File
-	err := s.files.Until("the next Raft log segment", func() (err error) {
+	err := s.files.Retry("the next Raft log segment", func() (err error) {
 		f, err = s.files.fs.Open(path.Join(s.dir, segment.FileName(info)))
 		return err
 	})
@@ -177,7 +177,7 @@ func (s *segments) pen(out io.WriterAt, at int64) pen {
 		s.memory = host.AlignedBuffer(int(min(penBytes, 2*s.files.segment)))
 	}
 	skip := int(at % host.BlockSize)
-	return pen{out: out, random: s.keys.Random, memory: s.memory, base: at - int64(skip), from: skip, to: skip, summed: skip, began: at}
+	return pen{out: out, random: s.keys.FillRandom, memory: s.memory, base: at - int64(skip), from: skip, to: skip, summed: skip, began: at}
 }
 
 // Key is the number of the data key of a segment; 0: it is in clear. false: nothing is written in it, or it is gone.

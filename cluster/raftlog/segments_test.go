@@ -27,7 +27,7 @@ import (
 
 func someKeys(seed uint64) *atrest.Keys {
 	k := atrest.New(rand.New(rand.NewPCG(seed, 1)))
-	k.Begin()
+	k.Rotate()
 	return k
 }
 
@@ -147,7 +147,7 @@ func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 				t.Fatalf("key %d, entry %d: in clear where it should not be, or not where it should", key, e.Index)
 			}
 		}
-		keys.Begin()
+		keys.Rotate()
 	}
 	full, _ := s.w.Full()
 	last := slices.IndexFunc(full, func(f types.SegmentInfo) bool { key, _ := s.w.Key(f); return key == 1 })

@@ -19,7 +19,7 @@ var _ raft.StableStore = Stable{}
 
 // SetUint64 implements raft.StableStore.
 func (s Stable) SetUint64(key []byte, value uint64) error {
-	if err := s.WAL.SetUint64(key, value); err != nil && !s.opts.Patience.GaveUp(err) {
+	if err := s.WAL.SetUint64(key, value); err != nil && !s.opts.Patience.AbortIfStopping(err) {
 		s.opts.Fail(fmt.Errorf("save the Raft term: %w", err))
 	}
 	return nil

@@ -18,7 +18,7 @@ type receiver struct {
 	store *Store
 	id    string
 	f     vfs.File // nil: it is closed
-	seen  *dump.Watch
+	seen  *dump.Verifier
 }
 
 // spareRoom is what a disk must have left beside a stream and the rows made of it.
@@ -29,12 +29,12 @@ func receive(store *Store, id string) (*receiver, error) {
 		return nil, err
 	}
 	f, err := store.rows.Create(store.name(id, rowsSuffix), vfs.WriteCategoryUnspecified)
-	return &receiver{store: store, id: id, f: f, seen: dump.NewWatch(store.takes)}, err
+	return &receiver{store: store, id: id, f: f, seen: dump.NewVerifier(store.takes)}, err
 }
 
 // Write implements io.Writer.
 func (r *receiver) Write(p []byte) (int, error) {
-	if err := r.seen.See(p); err != nil {
+	if err := r.seen.Update(p); err != nil {
 		return 0, err
 	}
 	n, err := r.f.Write(bytes.Clone(p)) // the file system may change what it is given
@@ -45,7 +45,7 @@ func (r *receiver) Write(p []byte) (int, error) {
 }
 
 // takes refuses a stream that this node cannot take.
-func (s *Store) takes(head dump.Head) error {
+func (s *Store) takes(head dump.Header) error {
 	if head.Cluster != s.node.Cluster {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", head.Node, head.Cluster, s.node.Name, s.node.Cluster))
 	}
@@ -59,7 +59,7 @@ func (s *Store) takes(head dump.Head) error {
 
 // close makes the file durable, if it is what was sent.
 func (r *receiver) close() (size int64, err error) {
-	if size, err = r.seen.End(); err == nil {
+	if size, err = r.seen.Finish(); err == nil {
 		err = r.f.Sync()
 	}
 	err = errors.Join(err, r.f.Close())

@@ -44,7 +44,7 @@ type Node struct {
 	Cluster, Name string // whose rows are taken
 
 	// Copy makes a copy of the rows for a follower.
-	Copy func() (*dump.Copy, error)
+	Copy func() (*dump.Stream, error)
 
 	// Accept returns an error if a received snapshot that ends at index must be refused.
 	Accept func(index uint64) error
@@ -229,8 +229,8 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("create a snapshot for another node: %w", err)
 	}
-	if rows.Head.Applied < meta.Index {
-		return nil, nil, errors.Join(fmt.Errorf("a snapshot covers entry %d, but the state store ends at %d", meta.Index, rows.Head.Applied), rows.Close())
+	if rows.Header.Applied < meta.Index {
+		return nil, nil, errors.Join(fmt.Errorf("a snapshot covers entry %d, but the state store ends at %d", meta.Index, rows.Header.Applied), rows.Close())
 	}
 	meta.Size = rows.Size()
 	return meta, rows, nil

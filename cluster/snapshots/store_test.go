@@ -42,8 +42,8 @@ func stream(t *testing.T) []byte {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := dump.Make(dump.Source{Cluster: "c1", Node: "n1", Term: 1, Frozen: db.Snapshot(), Now: db,
-		Lasts: func() error { return nil }, End: func(bool) {}})
+	rows, err := dump.NewStream(dump.Source{Cluster: "c1", Node: "n1", Term: 1, Snapshot: db.Snapshot(), Live: db,
+		CheckValid: func() error { return nil }, OnClose: func(bool) {}})
 	if err != nil {
 		t.Fatal(err)
 	}

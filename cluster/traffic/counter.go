@@ -48,7 +48,7 @@ func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 	f.all, f.fresh = [flowMinutes]flowMinute{}, nil
 	f.since, f.first = int64(now/minute), true
 	var err error
-	for k, v := range r.Scan([]byte(datadir.FlowRows), kv.PrefixEnd([]byte(datadir.FlowRows)), &err) {
+	for k, v := range r.Scan([]byte(datadir.TrafficPrefix), kv.PrefixEnd([]byte(datadir.TrafficPrefix)), &err) {
 		var n [5]int64
 		for i := range n {
 			x, size := binary.Varint(v)
@@ -57,7 +57,7 @@ func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 			}
 			n[i], v = x, v[size:]
 		}
-		if len(k) == len(datadir.FlowRows) {
+		if len(k) == len(datadir.TrafficPrefix) {
 			f.since, f.first = n[0], false
 			continue
 		}
@@ -102,7 +102,7 @@ func (f *Counter) Write(tx kv.Tx) error {
 	}
 	if f.first {
 		f.first = false
-		if err := tx.Set([]byte(datadir.FlowRows), binary.AppendVarint(nil, f.since)); err != nil {
+		if err := tx.Set([]byte(datadir.TrafficPrefix), binary.AppendVarint(nil, f.since)); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (f *Counter) Write(tx kv.Tx) error {
 		for _, n := range [...]int64{m.at, m.In, m.Out, m.Quarantined, m.Rejected} {
 			v = binary.AppendVarint(v, n)
 		}
-		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.FlowRows), uint16(place)), v); err != nil {
+		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.TrafficPrefix), uint16(place)), v); err != nil {
 			return err
 		}
 	}

@@ -101,6 +101,6 @@ func (s *Session) seek(search func()) {
 		search()
 		return
 	}
-	defer s.deps.Slots.BeginDial(s.req.Cause, s.control.rush).End()
+	defer s.deps.Slots.BeginDial(s.req.Cause, s.control.rush).Stop()
 	search()
 }

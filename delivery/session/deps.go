@@ -108,8 +108,8 @@ type Slots interface {
 
 // Dial is a lookup or connection attempt in progress.
 type Dial interface {
-	// End is called once, when the attempt has succeeded or failed.
-	End()
+	// Stop is called once, when the attempt has succeeded or failed.
+	Stop()
 }
 
 // Complaints limits how often one network's spam rejections count against a customer's server.

@@ -170,11 +170,11 @@ type Log struct {
 
 // LowSpace is the watermarks of the data directory's file system.
 type LowSpace struct {
-	SoftBytes  mail.Size     `key:"soft_bytes" default:"1GiB" reload:"yes" doc:"Free space below which new mail is deferred. 0 disables the check."`
-	HardBytes  mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
-	SoftInodes int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is deferred. 0 disables the check. Ignored if the file system does not report inodes."`
-	HardInodes int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops processing mail. 0 disables the check."`
-	CheckEvery time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"Interval between free space checks."`
+	SoftBytes     mail.Size     `key:"soft_bytes" default:"1GiB" reload:"yes" doc:"Free space below which new mail is deferred. 0 disables the check."`
+	HardBytes     mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
+	SoftInodes    int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is deferred. 0 disables the check. Ignored if the file system does not report inodes."`
+	HardInodes    int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops processing mail. 0 disables the check."`
+	CheckInterval time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"Interval between free space checks."`
 }
 
 // Cluster is how this node takes part in a cluster of several.
@@ -258,7 +258,7 @@ func (n Node) Check() error {
 	bad.when(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
 	bad.when(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
 		"%d must not exceed soft_inodes (%d)", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
-	bad.between("low_space.check_every", n.LowSpace.CheckEvery, 100*time.Millisecond, time.Minute)
+	bad.between("low_space.check_every", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
 	n.Cluster.check(&bad)
 	n.Encryption.check(&bad)
 	bad.between("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)

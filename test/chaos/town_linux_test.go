@@ -138,7 +138,7 @@ func (w *town) access(i int) {
 func (w *town) rest() {
 	w.t.Helper()
 	close(w.stop)
-	w.load.End()
+	w.load.Stop()
 	w.wg.Wait()
 	for _, c := range w.customers {
 		if err := c.On(); err != nil {

@@ -19,7 +19,7 @@ func unreadable(prefix string) func(testing.TB, *filled, string) {
 	return func(t testing.TB, _ *filled, dir string) {
 		t.Helper()
 		read := func(do func(db *kv.Store) error) error {
-			db, err := kv.Open(filepath.Join(dir, "state"), kv.Options{FS: vfs.Default, ReadOnly: true, Logger: datadir.Quiet{}, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
+			db, err := kv.Open(filepath.Join(dir, "state"), kv.Options{FS: vfs.Default, ReadOnly: true, Logger: datadir.DiscardLogger{}, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -94,7 +94,7 @@ func TestSalvageKeepsEveryMessageOrReportsALoss(t *testing.T) {
 			if changed := before.differs(content(t, dir)); changed != "" {
 				t.Errorf("the salvage has changed %s", changed)
 			}
-			var result datadir.Salvaged
+			var result datadir.SalvageResult
 			if json.Unmarshal([]byte(out.Stdout), &result) != nil {
 				if _, err := os.Stat(salvaged); err == nil || !strings.Contains(out.Stderr, "nothing can be salvaged") {
 					t.Errorf("the salvage failed: %s", out.Stderr)

@@ -69,8 +69,8 @@ func (l *Load) ended() bool {
 	}
 }
 
-// End lets each sender finish the message that it is at.
-func (l *Load) End() {
+// Stop lets each sender finish the message that it is at.
+func (l *Load) Stop() {
 	close(l.stop)
 	l.wg.Wait()
 }

@@ -58,7 +58,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 		c.Close()
 	}
 	more(t, led, 100, "when the others have gone")
-	in.End()
+	in.Stop()
 	s.drain()
 	s.Stop()
 	audit(t, led, s)
@@ -92,7 +92,7 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	if !s.Alive() {
 		t.Fatal("the server has ended")
 	}
-	in.End()
+	in.Stop()
 	s.drain()
 	s.Stop()
 	audit(t, led, s)

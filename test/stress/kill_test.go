@@ -119,7 +119,7 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 		harness.Until(t, "there is load", func() bool { return led.Acked() >= 20*n })
 	}
 	time.Sleep(time.Second)
-	in.End()
+	in.Stop()
 	close(stop)
 	for range cap(done) {
 		<-done

@@ -71,7 +71,7 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
 	in.Send(6)
 	harness.Until(t, "much mail is queued", func() bool { return led.Acked() >= queued })
-	in.End()
+	in.Stop()
 	now, most, _ := s.Process().Memory()
 	t.Logf("%d queued; memory %d MiB, at most %d", led.Acked(), now>>20, most>>20)
 
@@ -107,7 +107,7 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	}
 	in.Send(3)
 	more(t, led, 100, "when the crowd has gone")
-	in.End()
+	in.Stop()
 	s.drain()
 	now, most, _ = s.Process().Memory()
 	t.Logf("drained: memory %d MiB, at most %d", now>>20, most>>20)

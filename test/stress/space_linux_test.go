@@ -162,7 +162,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	})
 	s.Kill()
 	s.Start()
-	in.End()
+	in.Stop()
 	harness.Drain(t, func() {}, s.Server) // by itself; what goes out makes room, and new mail would come in for ever
 	d.clear()
 	in.Send(6)
@@ -178,7 +178,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	s.Start()
 	d.clear()
 	more(t, led, 100, "when there is room again")
-	in.End()
+	in.Stop()
 	s.drain()
 	s.Stop()
 	audit(t, led, s)
@@ -231,7 +231,7 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 			c.Off(true)
 		}
 	}
-	in.End()
+	in.Stop()
 	starts := stop()
 	if !s.Alive() {
 		s.Start()
@@ -278,7 +278,7 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 		d.clear()
 		more(t, led, 50, "when there are inodes again")
 	}
-	in.End()
+	in.Stop()
 	if starts := stop(); starts > 1 {
 		t.Errorf("the server had to be started %d times", starts)
 	}
@@ -303,7 +303,7 @@ func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
 	s.Kill()
 	s.Start()
 	more(t, led, 100, "after a kill")
-	in.End()
+	in.Stop()
 	for _, c := range customers {
 		on(t, c)
 	}

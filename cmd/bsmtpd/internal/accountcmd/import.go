@@ -163,12 +163,12 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 	}
 	body := &counted{r: in}
 	meter := a.Meter(kind.what + "s")
-	defer meter.End()
+	defer meter.Stop()
 	var last wire.Progress
 	var changes []wire.Change
 	_, err = kind.call(cl, c.Context(), body, format, name, dryRun, func(p wire.Progress) {
 		if len(p.Errors)+len(p.Changes) > 0 {
-			meter.End()
+			meter.Stop()
 		}
 		for _, text := range p.Errors {
 			a.Note("bsmtpd: %s", output.Sanitize(text))
@@ -183,7 +183,7 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 		last = p
 		meter.Part(p.Done, body.n.Load(), total)
 	})
-	meter.End()
+	meter.Stop()
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)

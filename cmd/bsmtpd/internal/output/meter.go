@@ -68,8 +68,8 @@ func (m *Meter) draw(done int64, text string) {
 	m.width = max(m.width, len(text))
 }
 
-// End wipes the line.
-func (m *Meter) End() {
+// Stop wipes the line.
+func (m *Meter) Stop() {
 	if m.w != nil && m.width > 0 {
 		fmt.Fprintf(m.w, "\r%*s\r", m.width, "")
 		m.width = 0

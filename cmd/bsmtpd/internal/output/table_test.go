@@ -176,7 +176,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	m.Show(5, 10)
 	m.last = time.Time{}
 	m.Show(7, 0)
-	m.End()
+	m.Stop()
 	want := "\r[###############...............] 5 of 10 held" + "\r7 held" + strings.Repeat(" ", 39) + "\r" + strings.Repeat(" ", 45) + "\r"
 	if b.String() != want {
 		t.Errorf("got  %q\nwant %q", b.String(), want)
@@ -185,7 +185,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	b.Reset()
 	quiet.Show(1, 2)
 	quiet.Part(1, 1, 2)
-	quiet.End()
+	quiet.Stop()
 	if b.Len() != 0 {
 		t.Errorf("a meter that nobody looks at wrote %q", &b)
 	}

@@ -134,7 +134,7 @@ func leftOut(c *wire.MirrorCount) string {
 // followSending waits for its end.
 func followSending(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
 	meter := a.Meter("queued")
-	defer meter.End()
+	defer meter.Stop()
 	for {
 		m, err := cl.Mirror(ctx, name)
 		switch {

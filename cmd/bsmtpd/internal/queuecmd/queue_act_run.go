@@ -159,7 +159,7 @@ func Act(a *cli.App, c *cobra.Command, v Verb, act wire.Action, total *wire.Prog
 		}
 	}
 	meter := a.Meter(v.Done)
-	defer meter.End()
+	defer meter.Stop()
 	before := *total
 	var alike reasons
 	_, err = v.call(cl)(c.Context(), act, func(p wire.Progress) {
@@ -167,11 +167,11 @@ func Act(a *cli.App, c *cobra.Command, v Verb, act wire.Action, total *wire.Prog
 			if alike.more(text) {
 				continue
 			}
-			meter.End()
+			meter.Stop()
 			a.Note("bsmtpd: %s", output.Sanitize(text))
 		}
 		if p.Waits != "" {
-			meter.End()
+			meter.Stop()
 			a.Note("waiting up to 30 seconds: %s; press Ctrl-C to stop waiting", output.Sanitize(p.Waits))
 			if v.Name == HoldVerb.Name && act.Filter != nil && act.Filter.Account != "" {
 				a.Note("to hold the whole queue immediately, including new mail: bsmtpd queue hold account/%s", act.Filter.Account)
@@ -183,7 +183,7 @@ func Act(a *cli.App, c *cobra.Command, v Verb, act wire.Action, total *wire.Prog
 		total.MailboxCounts.Add(p.MailboxCounts)
 		meter.Show(total.Done, expected)
 	})
-	meter.End()
+	meter.Stop()
 	for _, why := range slices.Sorted(maps.Keys(alike)) {
 		if n := alike[why] - maxAlike; n > 0 {
 			a.Note("bsmtpd: another %s: %s", output.Plural(int64(n), "message"), output.Sanitize(why))

@@ -125,12 +125,12 @@ type told struct {
 
 // unreadable is the error of a backup that lacks what its node could not read itself.
 func unreadable(b node.BackupInfo) error {
-	if b.Lost == 0 {
+	if b.LostChunks == 0 {
 		return nil
 	}
 	return fmt.Errorf("the backup is missing %s of message data that node %s could not read from disk; "+
 		"back up from another node, and check \"bsmtpd status\" on the affected node",
-		output.Plural(int64(b.Lost), "chunk"), output.Sanitize(b.Node))
+		output.Plural(int64(b.LostChunks), "chunk"), output.Sanitize(b.Node))
 }
 
 func backupTo(ctx context.Context, a *cli.App, cl *client.Client, name string) (got client.Fetched, err error) {
@@ -236,7 +236,7 @@ there, the data directory is encrypted whether or not the backup was.`,
 			if err != nil {
 				return err
 			}
-			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Rows},
+			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records},
 				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serve(a)); err != nil {
 				return err
 			}

@@ -82,10 +82,10 @@ directory that already belongs to the cluster is left unchanged.`,
 				return err
 			}
 			told := fmt.Sprintf("node %s has joined cluster %s; start it with \"%s\"", j.Identity.Node, j.Identity.Cluster, o.serve(a))
-			if j.Already {
+			if j.AlreadyMember {
 				told = fmt.Sprintf("node %s already belongs to cluster %s; nothing was changed. If the node was removed from the cluster, empty %s and run this command again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
 			}
-			return a.PrintResult(map[string]any{"cluster": j.Identity.Cluster, "node": j.Identity.Node, "data": conf.Node.DataDir, "already": j.Already},
+			return a.PrintResult(map[string]any{"cluster": j.Identity.Cluster, "node": j.Identity.Node, "data": conf.Node.DataDir, "already": j.AlreadyMember},
 				"%s", told)
 		},
 	}
@@ -133,7 +133,7 @@ func join(ctx context.Context, a *cli.App, conf *config.Config, member string, t
 	j, err := node.JoinPatiently(ctx, a.Host, conf.Node, member, text, cli.Version(), func(err error) {
 		a.Note("bsmtpd: %s; retrying", output.Sanitize(err.Error()))
 	})
-	if err == nil && !j.Already {
+	if err == nil && !j.AlreadyMember {
 		a.Note("node %s has joined cluster %s", j.Identity.Node, j.Identity.Cluster)
 	}
 	return err

@@ -106,28 +106,28 @@ func verified(a *cli.App, r *node.Report) error {
 		for _, c := range r.Checks {
 			result := "OK"
 			switch {
-			case !c.Sound:
+			case !c.OK:
 				result = "BAD"
 			case c.Warning:
 				result = "WARN"
 			}
-			t.Row(c.Name, result, c.Found)
+			t.Row(c.Name, result, c.Summary)
 			for _, f := range c.Faults {
 				t.Note("fault", f)
 			}
-			if more := c.Count - int64(len(c.Faults)); more > 0 {
+			if more := c.FaultCount - int64(len(c.Faults)); more > 0 {
 				t.Note("fault", fmt.Sprintf("and %d more", more))
 			}
-			t.Note(a.Label("action", "do"), c.Do)
+			t.Note(a.Label("action", "do"), c.Advice)
 		}
 		if err := t.End(); err != nil {
 			return err
 		}
 	}
 	switch {
-	case r.Refuses():
+	case r.BlocksStart():
 		return &cli.ExitError{Code: cli.ExitRefused, Err: fmt.Errorf("a server will refuse to start on %s", r.Dir)}
-	case !r.Sound():
+	case !r.OK():
 		return fmt.Errorf("%s has problems, but the server can still start", r.Dir)
 	}
 	if a.JSON() {

@@ -20,74 +20,74 @@ import (
 // Reader reads a stream. What it gives is not to be believed before each has
 // returned without an error.
 type Reader struct {
-	Head Head
+	Header Header
 
 	r   *bufio.Reader
 	sum hash.Hash
 
 	key, value []byte // of the row that was read last
-	last       []byte // the key before
-	Rows       uint64
-	Lost       uint64 // of them chunks that could not be read
+	prevKey    []byte // the key before
+	Records    uint64
+	LostChunks uint64 // of them chunks that could not be read
 	bytes      int64
 }
 
 // Open reads the head.
 func Open(r io.Reader) (*Reader, error) {
 	in := &Reader{r: bufio.NewReaderSize(r, 256<<10), sum: sha256.New()}
-	begin := make([]byte, len(magic))
-	if err := in.full(begin); err != nil || string(begin) != magic {
-		return nil, errors.Join(Damaged("unrecognized file format"), notEOF(err))
+	prefix := make([]byte, len(magic))
+	if err := in.readFull(prefix); err != nil || string(prefix) != magic {
+		return nil, errors.Join(DamageErrorf("unrecognized file format"), ignoreEOF(err))
 	}
-	length, err := in.uvarint(maxHead)
+	length, err := in.readUvarint(maxHeaderBytes)
 	if err != nil {
 		return nil, err
 	}
-	head := make([]byte, length)
-	if err := in.full(head); err != nil {
+	header := make([]byte, length)
+	if err := in.readFull(header); err != nil {
 		return nil, err
 	}
-	if err := kv.Decode(head, &in.Head); err != nil {
-		return nil, Damaged("its header is invalid or from a newer build: %s", err)
+	if err := kv.Decode(header, &in.Header); err != nil {
+		return nil, DamageErrorf("its header is invalid or from a newer build: %s", err)
 	}
-	return in, in.Head.check()
+	return in, in.Header.check()
 }
 
-// notEOF is err where it is more than an end.
-func notEOF(err error) error {
+// ignoreEOF is err where it is more than an end.
+func ignoreEOF(err error) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil
 	}
 	return err
 }
 
-// full reads exactly so many bytes.
-func (in *Reader) full(b []byte) error {
+// readFull reads exactly so many bytes.
+func (in *Reader) readFull(b []byte) error {
 	if _, err := io.ReadFull(in.r, b); err != nil {
-		if e := notEOF(err); e != nil {
+		if e := ignoreEOF(err); e != nil {
 			return fmt.Errorf("read the backup or snapshot: %w", e)
 		}
-		return Damaged("it ends after record %d", in.Rows)
+		return DamageErrorf("it ends after record %d", in.Records)
 	}
 	in.sum.Write(b)
 	return nil
 }
 
-func (in *Reader) uvarint(most uint64) (uint64, error) {
+func (in *Reader) readUvarint(limit uint64) (uint64, error) {
 	var b [1]byte
 	n := uint64(0)
 	for shift := 0; shift < 64; shift += 7 {
-		if err := in.full(b[:]); err != nil {
+		if err := in.readFull(b[:]); err != nil {
 			return 0, err
 		}
 		if n |= uint64(b[0]&0x7f) << shift; b[0] < 0x80 {
-			if n > most {
+			if n > limit {
 				break
 			}
 			return n, nil
 		}
 	}
-	return 0, Damaged("a length after record %d exceeds %d", in.Rows, most)
+	return 0, DamageErrorf("a length after record %d exceeds %d", in.Records, limit)
 }
 
 // Each gives each row to put, in order of keys. Its slices are good until put
@@ -99,7 +99,7 @@ func (in *Reader) Each(put func(key, value []byte) error) error {
 			return err
 		}
 		if !more {
-			return in.end()
+			return in.readTrailer()
 		}
 		if err := put(in.key, in.value); err != nil {
 			return err
@@ -109,37 +109,37 @@ func (in *Reader) Each(put func(key, value []byte) error) error {
 
 func (in *Reader) next() (more bool, err error) {
 	var kind [1]byte
-	if err := in.full(kind[:]); err != nil {
+	if err := in.readFull(kind[:]); err != nil {
 		return false, err
 	}
 	if kind[0] == kindEnd {
 		return false, nil
 	}
-	if kind[0] != kindRow && kind[0] != kindLost {
-		return false, Damaged("invalid record type after record %d", in.Rows)
+	if kind[0] != kindRecord && kind[0] != kindLost {
+		return false, DamageErrorf("invalid record type after record %d", in.Records)
 	}
-	klen, err := in.uvarint(maxKey)
+	klen, err := in.readUvarint(maxKeyBytes)
 	if err != nil {
 		return false, err
 	}
-	vlen, err := in.uvarint(maxValue)
+	vlen, err := in.readUvarint(maxValueBytes)
 	if err != nil {
 		return false, err
 	}
-	in.last, in.key = in.key, in.last
+	in.prevKey, in.key = in.key, in.prevKey
 	if in.key, err = in.read(in.key, klen); err != nil {
 		return false, err
 	}
 	if in.value, err = in.read(in.value, vlen); err != nil {
 		return false, err
 	}
-	in.Rows++
+	in.Records++
 	in.bytes += recordBytes(len(in.key), len(in.value))
-	if bytes.Compare(in.key, in.last) <= 0 || in.Head.leaves(in.key) {
-		return false, Damaged("record %d (%q) is out of order or unexpected", in.Rows, in.key)
+	if bytes.Compare(in.key, in.prevKey) <= 0 || in.Header.excludes(in.key) {
+		return false, DamageErrorf("record %d (%q) is out of order or unexpected", in.Records, in.key)
 	}
 	if kind[0] == kindLost {
-		in.Lost++
+		in.LostChunks++
 		in.value = in.value[:min(len(in.value), body.LogPosBytes)]
 	}
 	return true, nil
@@ -150,58 +150,58 @@ func (in *Reader) read(b []byte, n uint64) ([]byte, error) {
 	const step = 1 << 20
 	b = b[:0]
 	for uint64(len(b)) < n {
-		at, more := len(b), int(min(step, n-uint64(len(b))))
-		if need := at + more; need > cap(b) {
+		off, more := len(b), int(min(step, n-uint64(len(b))))
+		if need := off + more; need > cap(b) {
 			b = append(make([]byte, 0, max(need, 2*cap(b))), b...)
 		}
-		b = b[:at+more]
-		if err := in.full(b[at:]); err != nil {
+		b = b[:off+more]
+		if err := in.readFull(b[off:]); err != nil {
 			return b, err
 		}
 	}
 	return b, nil
 }
 
-// end reads the trailer.
-func (in *Reader) end() error {
+// readTrailer reads the trailer.
+func (in *Reader) readTrailer() error {
 	var n [8]byte
-	if err := in.full(n[:]); err != nil {
+	if err := in.readFull(n[:]); err != nil {
 		return err
 	}
 	want := in.sum.Sum(nil)
 	got := make([]byte, len(want))
-	if err := in.full(got); err != nil {
+	if err := in.readFull(got); err != nil {
 		return err
 	}
 	switch {
 	case !bytes.Equal(got, want):
-		return Damaged("checksum mismatch")
-	case binary.BigEndian.Uint64(n[:]) != in.Rows, in.bytes != in.Head.Bytes:
-		return Damaged("found %d records and %d bytes, expected %d and %d", in.Rows, in.bytes, binary.BigEndian.Uint64(n[:]), in.Head.Bytes)
+		return DamageErrorf("checksum mismatch")
+	case binary.BigEndian.Uint64(n[:]) != in.Records, in.bytes != in.Header.Bytes:
+		return DamageErrorf("found %d records and %d bytes, expected %d and %d", in.Records, in.bytes, binary.BigEndian.Uint64(n[:]), in.Header.Bytes)
 	}
 	if _, err := in.r.ReadByte(); err == nil {
-		return Damaged("unexpected data after its end")
-	} else if e := notEOF(err); e != nil {
+		return DamageErrorf("unexpected data after its end")
+	} else if e := ignoreEOF(err); e != nil {
 		return fmt.Errorf("read the backup or snapshot: %w", e)
 	}
 	return nil
 }
 
-// Take gives the rows of a stream in order, with those that it leaves out: own, which are
+// Import gives the rows of a stream in order, with those that it leaves out: own, which are
 // those of whoever takes it, and in a stream of the former format the rows of local parts,
 // which follow from the accounts before them.
-func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte) error) error {
-	var locals directory.LocalPartIndexer
-	more := []struct {
-		at   string
-		rows iter.Seq2[[]byte, []byte]
+func (in *Reader) Import(local iter.Seq2[[]byte, []byte], put func(key, value []byte) error) error {
+	var localParts directory.LocalPartIndexer
+	pending := []struct {
+		prefix  string
+		records iter.Seq2[[]byte, []byte]
 	}{
-		{directory.LocalPartPrefix, func(yield func(k, v []byte) bool) { locals.Records()(yield) }},
-		{spool.LocalPrefix, own},
+		{directory.LocalPartPrefix, func(yield func(k, v []byte) bool) { localParts.Records()(yield) }},
+		{spool.LocalPrefix, local},
 	}
-	until := func(key string) error {
-		for ; len(more) > 0 && more[0].at < key; more = more[1:] {
-			for k, v := range more[0].rows {
+	flushBefore := func(key string) error {
+		for ; len(pending) > 0 && pending[0].prefix < key; pending = pending[1:] {
+			for k, v := range pending[0].records {
 				if err := put(k, v); err != nil {
 					return err
 				}
@@ -210,10 +210,10 @@ func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte
 		return nil
 	}
 	err := in.Each(func(k, v []byte) error {
-		if in.Head.Format == former {
-			locals.Add(k, v)
+		if in.Header.Format == legacyFormat {
+			localParts.Add(k, v)
 		}
-		if err := until(string(k)); err != nil {
+		if err := flushBefore(string(k)); err != nil {
 			return err
 		}
 		return put(k, v)
@@ -221,12 +221,12 @@ func (in *Reader) Take(own iter.Seq2[[]byte, []byte], put func(key, value []byte
 	if err != nil {
 		return err
 	}
-	return until("\xff")
+	return flushBefore("\xff")
 }
 
 // Info says what was read.
 func (in *Reader) Info() Info {
-	return in.Head.info(in.Rows, int64(len(in.Head.Encode()))+in.bytes+trailerBytes, in.Lost)
+	return in.Header.info(in.Records, int64(len(in.Header.Encode()))+in.bytes+trailerBytes, in.LostChunks)
 }
 
 // Check reads a whole stream, and says what is in it or wrong with it.

@@ -31,45 +31,45 @@ import (
 // there for whoever looks into it.
 //
 // ready is Identity.Ready, and state where the database says what it does.
-func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slog.Logger, state pebble.Logger) (uint64, error) {
-	snaps := snapshots.In(files, path.Join(dir, SnapshotDir))
+func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *slog.Logger, stateLogger pebble.Logger) (uint64, error) {
+	snaps := snapshots.In(fsys, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
-		return 0, damaged(errors.New(err.Error() + "; " + restore))
+		return 0, newDamagedError(errors.New(err.Error() + "; " + restoreAdvice))
 	}
-	log, err := raftlog.Check(files, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
+	log, err := raftlog.Check(fsys, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
 	if err != nil {
-		return 0, damaged(errors.New(err.Error() + "; " + salvageAdvice))
+		return 0, newDamagedError(errors.New(err.Error() + "; " + salvageAdvice))
 	}
 	problems, harmless := log.Problems(snapshots.Covered(metas))
 	if len(problems) > 0 {
-		return 0, damaged(errors.New(strings.Join(problems, "; ") + "; accepted mail would be missing: " + restore))
+		return 0, newDamagedError(errors.New(strings.Join(problems, "; ") + "; accepted mail would be missing: " + restoreAdvice))
 	}
 	for _, h := range harmless {
-		tell.Warn("an already applied part of the Raft log is damaged; check the disk; "+
+		logger.Warn("an already applied part of the Raft log is damaged; check the disk; "+
 			"messages stored in that part cannot be delivered, and \"bsmtpd spool verify\" lists them", "what", h)
 	}
 	if ready {
 		if log.Mark != "" {
-			tell.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.Mark)
+			logger.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.Mark)
 		}
-		applied, from, err := peekRows(files, dir, keys, state)
+		applied, origin, err := peekState(fsys, dir, keys, stateLogger)
 		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
 			return 0, err
 		}
-		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.Passes(err) { // peers would not help
-			return 0, &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; %s", err, restore)}
+		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.IsTransient(err) { // peers would not help
+			return 0, &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; %s", err, restoreAdvice)}
 		}
 		if err != nil {
-			return 0, damaged(fmt.Errorf("%w; %s", err, restore))
+			return 0, newDamagedError(fmt.Errorf("%w; %s", err, restoreAdvice))
 		}
-		if err := Continuity(dir, true, log.Ends(), applied, from, metas); err != nil {
+		if err := CheckContinuity(dir, true, log.Ends(), applied, origin, metas); err != nil {
 			return 0, err
 		}
 	}
-	done, err := log.Mend()
-	for _, d := range done {
-		tell.Info("repaired the Raft log after a crash", "what", d)
+	repairs, err := log.Mend()
+	for _, d := range repairs {
+		logger.Info("repaired the Raft log after a crash", "what", d)
 	}
 	return log.Last(), err
 }
@@ -82,7 +82,7 @@ type damagedError struct{ error }
 func (e damagedError) Is(target error) bool { return target == ErrDamaged }
 func (e damagedError) Unwrap() error        { return e.error }
 
-func damaged(err error) error { return &mail.Error{Kind: mail.Broken, Err: damagedError{err}} }
+func newDamagedError(err error) error { return &mail.Error{Kind: mail.Broken, Err: damagedError{err}} }
 
 // recordError is about a record that is readable but not understood, as it would be on every replica.
 type recordError struct{ error }
@@ -91,43 +91,43 @@ func (e recordError) Unwrap() error { return e.error }
 
 const salvageAdvice = `"bsmtpd spool salvage" recovers every readable message`
 
-// restore is the advice where a part of a data directory is lost.
-const restore = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all problems`
+// restoreAdvice is the advice where a part of a data directory is lost.
+const restoreAdvice = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all problems`
 
-// peekRows reads how far the rows are and where they came from, looks whether the files
+// peekState reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
-func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, from Origin, err error) {
-	db, err := OpenState(files, dir, log, kv.Options{FS: keys.Over(files), ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, origin Origin, err error) {
+	db, err := OpenState(fsys, dir, log, kv.Options{FS: keys.WrapFS(fsys), ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
-		return 0, from, err
+		return 0, origin, err
 	}
 	m, err := machine.Load(db)
 	if err != nil && !kv.IsDamage(err) {
 		err = recordError{err}
 	}
 	if err == nil {
-		from, err = LoadOrigin(db)
+		origin, err = LoadOrigin(db)
 	}
 	if err == nil {
-		_, err = bodystore.OpenShelf(files, keys, path.Join(dir, ShelfDir), db)
+		_, err = bodystore.OpenRetained(fsys, keys, path.Join(dir, RetainedDir), db)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
-		return 0, from, err
+		return 0, origin, err
 	}
-	return m.Applied(), from, nil
+	return m.Applied(), origin, nil
 }
 
-// Continuity refuses a log and rows that cannot belong together: a part of the
+// CheckContinuity refuses a log and rows that cannot belong together: a part of the
 // directory was lost or comes from another time. Going on would silently drop
 // acknowledged mail. Only rows that came with a stream may be ahead of the log, and
 // only as they came.
-func Continuity(dir string, ready bool, log raftlog.Ends, applied uint64, from Origin, metas []*raft.SnapshotMeta) error {
+func CheckContinuity(dir string, ready bool, log raftlog.Ends, applied uint64, origin Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+
 			"; part of the directory was lost or restored from a different backup; "+
 			"restore all of it from one backup, or recover readable mail with \"bsmtpd spool salvage\"")
 	}
-	explained := from.explains(log, applied)
+	explained := origin.explainsShortLog(log, applied)
 	switch {
 	case log.First > applied+1:
 		return broken("the state store ends at entry %d, but the Raft log begins at %d", applied, log.First)

@@ -23,39 +23,39 @@ const keyBytes = 32
 // Keys are the data keys of one data directory. With a nil *Keys nothing is encrypted. They are safe
 // for concurrent use.
 type Keys struct {
-	ring atomic.Pointer[ring]
+	set atomic.Pointer[keySet]
 
 	mu     sync.Mutex // guards chance
-	chance io.Reader
+	random io.Reader
 }
 
-// ring is the data keys at one time. It is never changed.
-type ring struct {
+// keySet is the data keys at one time. It is never changed.
+type keySet struct {
 	current uint32 // 0: new files are in clear
-	last    uint32 // no number is given twice
+	lastID  uint32 // no number is given twice
 	keys    map[uint32][keyBytes]byte
 }
 
 // New gives Keys that stand in memory only, and have no data key yet.
-func New(chance *rand.Rand) *Keys {
-	k := &Keys{chance: host.RandReader(chance)}
-	k.ring.Store(&ring{})
+func New(rng *rand.Rand) *Keys {
+	k := &Keys{random: host.RandReader(rng)}
+	k.set.Store(&keySet{})
 	return k
 }
 
-// Begin makes a new data key the current one, in memory only, and gives its number.
-func (k *Keys) Begin() uint32 {
-	r := k.withNew(k.ring.Load())
-	k.ring.Store(r)
-	return r.current
+// Rotate makes a new data key the current one, in memory only, and gives its number.
+func (k *Keys) Rotate() uint32 {
+	set := k.withNewKey(k.set.Load())
+	k.set.Store(set)
+	return set.current
 }
 
-func (k *Keys) withNew(old *ring) *ring {
+func (k *Keys) withNewKey(old *keySet) *keySet {
 	var key [keyBytes]byte
-	k.Random(key[:])
-	r := &ring{current: old.last + 1, last: old.last + 1, keys: map[uint32][keyBytes]byte{old.last + 1: key}}
-	maps.Copy(r.keys, old.keys)
-	return r
+	k.FillRandom(key[:])
+	set := &keySet{current: old.lastID + 1, lastID: old.lastID + 1, keys: map[uint32][keyBytes]byte{old.lastID + 1: key}}
+	maps.Copy(set.keys, old.keys)
+	return set
 }
 
 // Current is the number of the data key for new files; 0: they are written in clear. It may change at
@@ -64,18 +64,18 @@ func (k *Keys) Current() uint32 {
 	if k == nil {
 		return 0
 	}
-	return k.ring.Load().current
+	return k.set.Load().current
 }
 
 // Derive gives the key for one purpose and one file (HKDF, RFC 5869). The error, of kind mail.Broken, says
 // that there is no data key of that number.
-func (k *Keys) Derive(number uint32, purpose string, salt []byte) ([keyBytes]byte, error) {
+func (k *Keys) Derive(keyID uint32, purpose string, salt []byte) ([keyBytes]byte, error) {
 	if k != nil {
-		if key, ok := k.ring.Load().keys[number]; ok {
+		if key, ok := k.set.Load().keys[keyID]; ok {
 			return derive(key[:], purpose, salt), nil
 		}
 	}
-	return [keyBytes]byte{}, mail.Fail(mail.Broken, fmt.Sprintf("it is encrypted with data key %d, which this data directory does not have", number))
+	return [keyBytes]byte{}, mail.Fail(mail.Broken, fmt.Sprintf("it is encrypted with data key %d, which this data directory does not have", keyID))
 }
 
 func derive(secret []byte, purpose string, salt []byte) [keyBytes]byte {
@@ -86,9 +86,9 @@ func derive(secret []byte, purpose string, salt []byte) [keyBytes]byte {
 	return [keyBytes]byte(key)
 }
 
-// Random fills b, for salts. k must not be nil.
-func (k *Keys) Random(b []byte) {
+// FillRandom fills b, for salts. k must not be nil.
+func (k *Keys) FillRandom(b []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.chance.Read(b) // never fails
+	k.random.Read(b) // never fails
 }

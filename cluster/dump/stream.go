@@ -1,0 +1,255 @@
+package dump
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"iter"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+)
+
+// readAhead is about how much is read ahead, beside one row.
+const readAhead = 256 << 10
+
+// Source is what a stream is made of.
+type Source struct {
+	Cluster, Node string // whose rows they are
+
+	// Term is one in which the log is after the rows were frozen.
+	Term uint64
+
+	Snapshot *kv.Snapshot // the rows; the stream closes it
+	Live     kv.Reader    // the rows as they are meanwhile: what leaves the log comes there
+	Log      body.Log     // with a memory of its own
+
+	CheckValid func() error        // an error: the rows that were frozen are others by now
+	OnClose    func(complete bool) // is told when the stream is closed, and whether it was read to its end
+}
+
+// Stream is the sender's side of a stream: all rows as they were when they were
+// frozen. Close it soon, for it keeps rows that are deleted meanwhile on the disk.
+type Stream struct {
+	Header   Header
+	src      Source
+	excluded []string // begin the keys of rows that are left out
+
+	next    func() (k, v []byte, ok bool)
+	stop    func()
+	scanErr error // of next
+
+	buf        []byte
+	offset     int // of what was read of buf
+	bytesRead  int64
+	sum        hash.Hash
+	records    uint64
+	lostChunks uint64
+	err        error // io.EOF, or why it cannot go on
+	closed     bool
+	sem        chan struct{} // 1 deep: holds a token while it is read or closed
+}
+
+var _ io.ReadCloser = (*Stream)(nil)
+
+// NewStream begins a stream. It returns after a look at the lengths of all rows: how long
+// it will be is known before its first byte. Rows whose keys begin with one of without are
+// left out. Where those of local parts are, it has the former format. After an error the
+// source is closed.
+func NewStream(src Source, excluded ...string) (s *Stream, err error) {
+	s = &Stream{src: src, excluded: excluded, sum: sha256.New(), stop: func() {}, sem: make(chan struct{}, 1)}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, s.Close())
+		}
+	}()
+	m, err := machine.Load(src.Snapshot)
+	if err != nil {
+		return s, err
+	}
+	format := Format
+	if slices.Contains(excluded, directory.LocalPartPrefix) {
+		format = legacyFormat
+	}
+	s.Header = Header{Format: format, DataFormat: DataFormat, Cluster: src.Cluster, Node: src.Node, Applied: m.Applied(), Now: m.Now(), Term: src.Term}
+	s.Header.DataFormat = max(DataFormat, m.Protocol())
+	for k, v := range src.Snapshot.ScanSizes([]byte{0}, []byte{0xff}, body.LogPosBytes, &err) {
+		if !s.includes(k) {
+			continue
+		}
+		if err := s.probe(k, v); err != nil {
+			return s, err
+		}
+		length := v.Len
+		if pos, ok := logPosToInline(k, v.Bytes); ok {
+			length = 1 + int(pos.Len)
+		}
+		if length > maxValueBytes || len(k) > maxKeyBytes {
+			return s, fmt.Errorf("record %q is too large to copy: %d bytes (limit %d)", k, length, maxValueBytes)
+		}
+		s.Header.Bytes += recordBytes(len(k), length)
+	}
+	if err == nil {
+		err = src.CheckValid()
+	}
+	if err != nil {
+		return s, err
+	}
+	s.next, s.stop = iter.Pull2(src.Snapshot.Scan([]byte{0}, []byte{0xff}, &s.scanErr))
+	s.add(s.Header.Encode())
+	return s, nil
+}
+
+// probe reads the large values of the history, which Sizes skips. Damage that is found before the
+// stream begins can be dropped, and the stream made again.
+func (s *Stream) probe(key []byte, v kv.SizedValue) error {
+	if v.Len < kv.MinBlobBytes || !machine.HistoryKeys().Contains(key) {
+		return nil
+	}
+	_, err := s.src.Snapshot.Get(key)
+	return err
+}
+
+// Info says what was read of the stream.
+func (s *Stream) Info() Info { return s.Header.info(s.records, s.bytesRead, s.lostChunks) }
+
+// includes reports whether a row is part of the stream.
+func (s *Stream) includes(key []byte) bool {
+	return !spool.IsLocalKey(key) && !slices.ContainsFunc(s.excluded, func(p string) bool { return bytes.HasPrefix(key, []byte(p)) })
+}
+
+// Size is the length of the whole stream in bytes.
+func (s *Stream) Size() int64 {
+	return int64(len(s.Header.Encode())) + s.Header.Bytes + trailerBytes
+}
+
+// logPosToInline reports whether a row's chunk is fetched from the log for the stream. One
+// that is shorter than its place, which no command makes, could not be said to be
+// lost.
+func logPosToInline(key, value []byte) (body.LogPos, bool) {
+	pos, ok := body.DecodeLogPos(key, value)
+	return pos, ok && int(pos.Len) >= body.LogPosBytes && pos.Len < maxValueBytes
+}
+
+// Read implements io.Reader.
+func (s *Stream) Read(p []byte) (int, error) {
+	s.sem <- struct{}{}
+	defer func() { <-s.sem }()
+	for s.offset == len(s.buf) {
+		if s.err != nil {
+			return 0, s.err
+		}
+		s.buf, s.offset = s.buf[:0], 0
+		if err := s.fill(); err != nil {
+			s.buf, s.err = s.buf[:0], err
+		}
+	}
+	n := copy(p, s.buf[s.offset:])
+	s.offset += n
+	s.bytesRead += int64(n)
+	return n, nil
+}
+
+// fill puts the next rows into buf, and the trailer behind the last.
+func (s *Stream) fill() error {
+	for len(s.buf) < readAhead {
+		k, v, ok := s.next()
+		switch {
+		case s.scanErr != nil:
+			return s.scanErr
+		case !ok:
+			trailer := binary.BigEndian.AppendUint64([]byte{kindEnd}, s.records)
+			s.add(trailer)
+			s.add(s.sum.Sum(nil))
+			s.err = io.EOF
+		case s.includes(k):
+			if err := s.addRecord(k, v); err != nil {
+				return err
+			}
+		}
+		if !ok {
+			break
+		}
+	}
+	return s.src.CheckValid()
+}
+
+func (s *Stream) add(b []byte) {
+	s.sum.Write(b)
+	s.buf = append(s.buf, b...)
+}
+
+func (s *Stream) addRecord(k, v []byte) error {
+	kind, length := byte(kindRecord), len(v)
+	pos, inLog := logPosToInline(k, v)
+	var chunk []byte
+	if inLog {
+		length = 1 + int(pos.Len)
+		var err error
+		if chunk, err = s.fetchChunk(k, pos); err != nil {
+			return err
+		}
+	}
+	if inLog && chunk == nil {
+		kind = kindLost
+		s.lostChunks++
+	}
+	start := len(s.buf)
+	s.buf = append(s.buf, kind)
+	s.buf = binary.AppendUvarint(s.buf, uint64(len(k)))
+	s.buf = binary.AppendUvarint(s.buf, uint64(length))
+	s.buf = append(s.buf, k...)
+	switch {
+	case !inLog:
+		s.buf = append(s.buf, v...)
+	case chunk != nil:
+		s.buf = append(s.buf, body.EncodeInline(chunk)...)
+	default:
+		s.buf = append(s.buf, v...)
+		s.buf = append(s.buf, make([]byte, length-len(v))...)
+	}
+	s.sum.Write(s.buf[start:])
+	s.records++
+	return nil
+}
+
+// fetchChunk gives a chunk from the log, or from its row if it was brought home meanwhile;
+// nil: it cannot be read. Nobody may need it any more: then its row is gone by now.
+func (s *Stream) fetchChunk(key []byte, pos body.LogPos) ([]byte, error) {
+	chunk, err := s.src.Log.Chunk(pos)
+	if err == nil || mail.KindOf(err) == mail.Unavailable { // the log is closed
+		return chunk, err
+	}
+	v, err := s.src.Live.Get(key)
+	if err != nil && !kv.IsDamage(err) {
+		return nil, err
+	}
+	chunk, ok := body.DecodeInline(key, v)
+	if !ok || !pos.Matches(chunk) {
+		return nil, nil
+	}
+	return chunk, nil
+}
+
+// Close implements io.Closer. It may be called at any time and waits for a Read.
+func (s *Stream) Close() error {
+	s.sem <- struct{}{}
+	defer func() { <-s.sem }()
+	if s.closed {
+		return nil
+	}
+	s.closed = true
+	s.stop()
+	s.src.OnClose(s.err == io.EOF)
+	s.err, s.buf, s.offset = io.ErrClosedPipe, nil, 0
+	return s.src.Snapshot.Close()
+}
