@@ -37,7 +37,7 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 	}
 	// With one that names an authority of before a node would believe whoever has its key.
 	if now, err := n.authority(); err != nil || !now.Cert.Equal(ca.Cert) {
-		if derr := command.Do(ctx, n, membership.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
+		if derr := command.Do(ctx, n, membership.RevokeToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
 			err = errors.Join(err, derr)
 		}
 		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has just been rotated; try again"))
@@ -69,7 +69,7 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 	if err != nil {
 		return reply, err
 	}
-	holder := n.book.Load().by[r.Node].Holder()
+	holder := n.book.Load().by[r.Node].KeyFingerprint()
 	ca, err := n.authority()
 	if err != nil {
 		return reply, err
@@ -100,5 +100,5 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 // knows implements link.Options.Knows.
 func (n *steward) knows(t pki.Token) bool {
 	record, ok, err := n.Roster().Token(t.ID)
-	return err == nil && ok && record.Of(t)
+	return err == nil && ok && record.Matches(t)
 }

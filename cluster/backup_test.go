@@ -329,7 +329,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	body := text(999, 800)
-	c, err := machine.New(spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
+	c, err := machine.NewCommand(spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "r0@example.com"}}}}}, []byte(body))
 	if err != nil {
 		t.Fatal(err)
@@ -512,7 +512,7 @@ func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 }
 
 func entryOf(h machine.Header, c machine.Command) []byte {
-	entry, _ := machine.Join([]*machine.Command{&c})
+	entry, _ := machine.EncodeEntry([]*machine.Command{&c})
 	h.AppendTo(entry[:0])
 	return entry
 }

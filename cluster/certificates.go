@@ -68,7 +68,7 @@ func validAt(cert *x509.Certificate, t time.Time) bool {
 func (n *steward) enterRevived(id *pki.Identity) error {
 	b := n.book.Load()
 	m, ok := b.by[n.opts.Node]
-	if !ok || b.filed || n.entered == id || !id.Cert().NotAfter.After(m.Until.Std()) {
+	if !ok || b.filed || n.entered == id || !id.Cert().NotAfter.After(m.NotAfter.Std()) {
 		return nil
 	}
 	if err := n.enterKeys(id); err != nil {
@@ -86,7 +86,7 @@ func (n *steward) enterKeys(id *pki.Identity) error {
 	if m, ok, err := n.Roster().Member(n.opts.Node); err == nil && ok && m.Serial == peer.Serial {
 		return nil
 	}
-	_, err = command.Propose(n.ctx, n, membership.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, Until: mail.At(peer.NotAfter)})
+	_, err = command.Propose(n.ctx, n, membership.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, NotAfter: mail.At(peer.NotAfter)})
 	return err
 }
 
@@ -109,7 +109,7 @@ func (n *steward) nextKeys(id *pki.Identity, now time.Time) (*pki.Identity, erro
 	if n.next != nil && n.next != id && n.next.CA.Equal(ca.Cert) && now.Before(n.next.RenewAt()) {
 		return n.next, nil
 	}
-	request, err := id.Request()
+	request, err := id.CSR()
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (n *steward) nextKeys(id *pki.Identity, now time.Time) (*pki.Identity, erro
 	if err != nil {
 		return nil, err
 	}
-	n.next, err = id.Renewed(cert, ca.Cert)
+	n.next, err = id.WithCert(cert, ca.Cert)
 	return n.next, err
 }
 
@@ -125,7 +125,7 @@ func (n *steward) nextKeys(id *pki.Identity, now time.Time) (*pki.Identity, erro
 // new one, and each node that has applied it signs a new certificate for its own key
 // (renewKeys). Until all have, nodes with certificates of the old and of the new authority
 // meet, and so do those that were off in the meantime: they know each other by their keys,
-// which stay (pki.Behind).
+// which stay (pki.SelectCA).
 
 const (
 	rotateTime = 10 * time.Second // for the nodes that are there to take the new one
@@ -154,11 +154,11 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 	if err != nil {
 		return done, err
 	}
-	c := membership.Rotate{Cluster: n.identity.Cluster, Authority: text, By: by, Reason: reason}
+	c := membership.RotateCA{Cluster: n.identity.Cluster, Authority: text, By: by, Reason: reason}
 	if err := c.Check(); err != nil {
 		return done, err
 	}
-	r, err := propose[membership.Rotated](ctx, &n.proposer, c, nil)
+	r, err := propose[membership.RotateResult](ctx, &n.proposer, c, nil)
 	if err != nil {
 		return done, err
 	}
@@ -202,13 +202,13 @@ func (n *Node) mayRotate() error {
 	}
 	for _, m := range members {
 		live := 0
-		for _, c := range m.Earlier {
-			if c.Until > n.Now() {
+		for _, c := range m.PreviousCerts {
+			if c.NotAfter > n.Now() {
 				live++
 			}
 		}
-		if live >= membership.MaxEarlier/2 {
-			return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d unexpired certificates; rotate the cluster CA again when some have expired, which takes at most %s", m.Node, live+1, pki.NodeLife))
+		if live >= membership.MaxPreviousCerts/2 {
+			return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d unexpired certificates; rotate the cluster CA again when some have expired, which takes at most %s", m.Node, live+1, pki.NodeCertLifetime))
 		}
 	}
 	return nil

@@ -64,7 +64,7 @@ func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error)
 }
 
 // Accuse queues a letter about a server that is trusted less.
-func (n *proposer) Accuse(ctx context.Context, c machine.Accuse, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Accuse(ctx context.Context, c machine.SendAbuseNotice, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
@@ -86,7 +86,7 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 // NoteLists notes which block lists have a customer's server, and tells him the first time.
 // mail.NotFound: it is known.
 func (n *proposer) NoteLists(ctx context.Context, c relay.RecordListings, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.Listed{Note: c, Letter: letter}
+	all := machine.RecordListings{Update: c, Notice: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
 	}
@@ -96,7 +96,7 @@ func (n *proposer) NoteLists(ctx context.Context, c relay.RecordListings, letter
 // NotePublished notes whether a domain's record lets this server send, and tells the customer the
 // first time that it does not. mail.NotFound: it is known.
 func (n *proposer) NotePublished(ctx context.Context, c relay.RecordSPFStatus, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.Unpublished{Note: c, Letter: letter}
+	all := machine.RecordSPFStatus{Update: c, Notice: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
 	}
@@ -110,7 +110,7 @@ func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.R
 
 // Notify queues a letter that a dossier owes. mail.NotFound: it was written before.
 func (n *proposer) Notify(ctx context.Context, c port25.MarkNotified, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.Notify{Told: c, Letter: letter}, body)
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: letter}, body)
 	return err
 }
 
@@ -121,7 +121,7 @@ func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.R
 
 // HookEnded queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
 func (n *proposer) HookEnded(ctx context.Context, c events.MarkNotified, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.HookEnded{Told: c, Letter: letter}, body)
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: letter}, body)
 	return err
 }
 
@@ -137,15 +137,15 @@ func (n *proposer) Enter(ctx context.Context, c users.StartSession) error {
 }
 
 // Invite queues a letter with a link by which somebody can log in.
-func (n *proposer) Invite(ctx context.Context, c machine.Invite, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Invite(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
 	if !n.all(c) {
-		c.Enter = c.Enter.WithoutCredential()
+		c.Start = c.Start.WithoutCredential()
 	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
 // Order changes an account for a price.
-func (n *proposer) Order(ctx context.Context, c machine.Order, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Order(ctx context.Context, c machine.PlaceOrder, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
@@ -161,7 +161,7 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 
 // Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
 func (n *proposer) Inform(ctx context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.Inform{Step: c, Letter: letter}
+	all := machine.SendAnnouncement{Advance: c, Notice: letter}
 	if !n.all(all) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
 	}
@@ -181,12 +181,12 @@ func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
 
 // NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
 func (n *proposer) NoteDNS(ctx context.Context, c findings.Update, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return propose[spool.EnqueueResult](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
+	return propose[spool.EnqueueResult](ctx, n, machine.RecordDNSCheck{Update: c, Notice: letter}, body)
 }
 
 // RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
 func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
-	all := machine.RemoveWatched{Remove: c}
+	all := machine.RemoveWatchedDomain{Remove: c}
 	if !n.all(all) {
 		return command.Do(ctx, n, c)
 	}

@@ -105,9 +105,9 @@ func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spo
 }
 
 // Warn tells a customer that his quota fills up. While there are older members nobody is told.
-func (n *proposer) Warn(ctx context.Context, c machine.Warn, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Warn(ctx context.Context, c machine.SendQuotaWarning, body []byte) (spool.EnqueueResult, error) {
 	if !n.all(c) {
-		return spool.EnqueueResult{}, quota.NoWarningDueError(c.Login, c.Mark)
+		return spool.EnqueueResult{}, quota.NoWarningDueError(c.Login, c.Threshold)
 	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
@@ -183,7 +183,7 @@ func (n *proposer) LetOut(ctx context.Context, c spool.ReleaseQuarantine) (spool
 
 // SendOn releases a recipient's mail from a quarantine to where it is forwarded.
 func (n *proposer) SendOn(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
-	return propose[spool.EnqueueResult](ctx, n, machine.SendOn{Release: c, History: h}, nil)
+	return propose[spool.EnqueueResult](ctx, n, machine.ForwardQuarantined{Release: c, History: h}, nil)
 }
 
 // HoldQueue holds a whole queue, or lifts that.

@@ -108,7 +108,7 @@ func (n *comparing) compareLoop() {
 }
 
 func (n *comparing) compareAt(m moment) error {
-	mine := digest{Entry: m.entry, Build: fmt.Sprint(n.opts.Version, " ", machine.Speaks)}
+	mine := digest{Entry: m.entry, Build: fmt.Sprint(n.opts.Version, " ", machine.ProtocolVersion)}
 	n.tell(mine)
 	sum, err := digestRows(n.ctx, m.rows)
 	if err = errors.Join(err, m.rows.Close()); err != nil {

@@ -160,7 +160,7 @@ func (n *Node) dropWarning() string {
 }
 
 // applyDroppingDamage applies entries, and starts over if they have met damage that could be dropped.
-func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error) {
+func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
 	n, before := f.node, f.machine.Applied()
 	for retries := 0; ; retries++ {
 		done, effects, err := f.apply(logs)

@@ -238,7 +238,7 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	envelope := m.Envelope()
 	target := spool.Target{Queue: m.Queue, To: envelope.To}
 	envelope.To = nil
-	c := machine.Requeue{Hold: hold, Message: machine.Arrive{
+	c := machine.Requeue{Hold: hold, Message: machine.EnqueueFiltered{
 		Message: spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
 		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
 	}}

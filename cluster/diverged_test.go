@@ -70,7 +70,7 @@ func (s *several) fork(accept func(*one)) (holder, off, rolledBack *one) {
 
 func (o *one) store(t *testing.T, queue spool.QueueName, body string) spool.Item {
 	t.Helper()
-	c := machine.Arrive{Message: spool.EnqueueFiltered{
+	c := machine.EnqueueFiltered{Message: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)), Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@example.com"}}}}},
 		Copies:  []spool.Copy{{PrependHeaders: "X: y\r\n", Expires: o.Now().Add(time.Hour), QuarantineLimit: 1 << 30}},
 	}}

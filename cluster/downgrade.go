@@ -20,7 +20,7 @@ import (
 )
 
 // The way back to the release before has two steps. While all nodes run, the cluster steps
-// back (machine.StepBack). Then one node after the other is stopped, its directory is
+// back (machine.Downgrade). Then one node after the other is stopped, its directory is
 // brought to the form of before (Downgrade), and the older build started.
 
 const backPause = time.Second // for commands that were on their way when the level fell
@@ -41,16 +41,16 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	c := machine.StepBack{By: by, Most: machine.BackRows}
+	c := machine.Downgrade{By: by, Limit: machine.DowngradeBatch}
 	for pass := 0; ; pass++ { // until one finds nothing
 		changed := 0
 		for more := true; more; {
-			done, err := propose[machine.SteppedBack](ctx, &n.proposer, c, nil)
+			done, err := propose[machine.DowngradeResult](ctx, &n.proposer, c, nil)
 			if err != nil {
 				return rows, err
 			}
 			changed += done.Changed
-			c.By, c.After, c.Copies, more = "", done.Last, done.Copies, done.More
+			c.By, c.AfterLogin, c.AfterMessage, more = "", done.Last, done.Copies, done.More
 		}
 		if rows += changed; pass > 0 && changed == 0 {
 			return rows, nil
@@ -73,10 +73,10 @@ func (n *Node) allStepBack(ctx context.Context) error {
 		}
 	}
 	for _, m := range members {
-		switch level := max(m.Speaks, m.Self.Speaks); {
-		case level >= machine.Level(machine.StepBack{}) && ca != nil && m.precedes(ca.Cert):
+		switch level := max(m.Protocol, m.Self.Speaks); {
+		case level >= machine.RequiredProtocol(machine.Downgrade{}) && ca != nil && m.precedes(ca.Cert):
 			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no certificate from the current cluster CA, so the older build would reject it; start it and try again in a moment, or remove it", m.Node))
-		case level >= machine.Level(machine.StepBack{}):
+		case level >= machine.RequiredProtocol(machine.Downgrade{}):
 		case !m.Reachable:
 			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not answer (%s), and all nodes must take part; start it or remove it", m.Node, m.Why))
 		default:
@@ -93,7 +93,7 @@ func (m *MemberStatus) precedes(ca *x509.Certificate) bool {
 		return m.Self.Authority != "" && m.Self.Authority != pki.FingerprintOf(ca).String() // empty: an older build
 	}
 	const inexact = time.Minute // as clocks are
-	return m.Until.Std().Add(inexact - pki.NodeLife).Before(ca.NotBefore.Add(pki.Backdate))
+	return m.NotAfter.Std().Add(inexact - pki.NodeCertLifetime).Before(ca.NotBefore.Add(pki.Backdate))
 }
 
 // Downgraded says what Downgrade has done.
@@ -118,7 +118,7 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 		return done, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
 	done = Downgraded{Node: id.Node, Form: id.Format}
-	if id.Format <= migrate.FormatBefore {
+	if id.Format <= migrate.DowngradeFormat {
 		return done, nil
 	}
 	if id.Format == datadir.FormatEncrypted {
@@ -131,7 +131,7 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 		return done, err
 	}
 	if done.Moved, err = migrate.Downgrade(h, dir, id); err == nil {
-		done.Form = migrate.FormatBefore
+		done.Form = migrate.DowngradeFormat
 	}
 	return done, err
 }

@@ -206,7 +206,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := migrate.MoveBack(db); err != nil {
+			if _, err := migrate.DowngradeLocalRecords(db); err != nil {
 				t.Fatal(err)
 			}
 			if err := errors.Join(db.Flush(), db.Close()); err != nil {
@@ -218,7 +218,7 @@ func TestADirectoryGoesBackToTheFormOfBefore(t *testing.T) {
 			w.node.Close()
 		}
 		done, err := Downgrade(t.Context(), h, o.Dir, "")
-		if err != nil || done.Form != migrate.FormatBefore || done.Moved == 0 {
+		if err != nil || done.Form != migrate.DowngradeFormat || done.Moved == 0 {
 			t.Fatal(done, err)
 		}
 		if again, err := Downgrade(t.Context(), h, o.Dir, ""); err != nil || again.Moved != 0 {

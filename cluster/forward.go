@@ -124,7 +124,7 @@ func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusRequestTimeout)
 		return
 	}
-	h, arriving, err := machine.Vet(body.Bytes(), n.opts.Node)
+	h, arriving, err := machine.ValidateEntry(body.Bytes(), n.opts.Node)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -153,7 +153,7 @@ func (n *proposer) orderFor(h machine.Header, entry []byte) (uint64, error) {
 		return 0, raft.ErrNotLeader
 	}
 	defer n.asking.under.Done()
-	machine.Stamp(entry, n.Now())
+	machine.SetEntryTime(entry, n.Now())
 	f := n.raft.Apply(entry, n.opts.ApplyTimeout)
 	if err := f.Error(); err != nil {
 		return 0, err

@@ -79,7 +79,7 @@ func (f *fsm) tellDamage(effects []spool.Effect) {
 	}
 }
 
-func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error) {
+func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
 	size := 0
 	for _, l := range logs {
 		size += min(len(l.Data), 4<<10) + len(l.Data)/8 // the rows; bodies stay in the log
@@ -87,7 +87,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 	f.node.turn <- struct{}{}
 	defer func() { <-f.node.turn }()
 	tx := f.node.db.BeginSized(size)
-	done := make([]machine.Applied, len(logs))
+	done := make([]machine.ApplyResult, len(logs))
 	var effects []spool.Effect
 	for i, l := range logs {
 		f.bytes += int64(len(l.Data))
@@ -120,8 +120,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 	if err := errors.Join(f.node.flow.Write(tx), tx.Commit()); err != nil {
 		return nil, nil, err
 	}
-	f.node.shown.directory.Store(f.machine.Directory())
-	if f.node.shown.members.Swap(f.machine.Members()) != f.machine.Members() || f.node.book.Load().overtaken(f.machine.Applied()) {
+	f.node.shown.directory.Store(f.machine.DirectoryVersion())
+	if f.node.shown.members.Swap(f.machine.MembersVersion()) != f.machine.MembersVersion() || f.node.book.Load().overtaken(f.machine.Applied()) {
 		f.node.rosterChanged(f.machine.Applied())
 	}
 	f.node.clock.AdvanceTo(f.machine.Now())

@@ -68,7 +68,7 @@ func (n *ground) fail(err error) {
 			what = "the node must stop: the disk is full"
 		case errors.Is(err, errDiverged):
 			what = "the node must restart: it has diverged from the cluster"
-		case errors.Is(err, machine.ErrOlder):
+		case errors.Is(err, machine.ErrBuildTooOld):
 			what = "the node must stop: this build is too old for its cluster; its data is intact"
 		}
 		n.log.Error(what, "error", err)

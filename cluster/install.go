@@ -98,8 +98,8 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 		return err
 	}
 	f.bytes = 0
-	n.shown.directory.Store(m.Directory())
-	n.shown.members.Store(m.Members())
+	n.shown.directory.Store(m.DirectoryVersion())
+	n.shown.members.Store(m.MembersVersion())
 	n.rosterChanged(m.Applied())
 	n.outbox.lost()
 	n.clock.AdvanceTo(m.Now())

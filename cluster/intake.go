@@ -28,10 +28,10 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 	if m.Pickup != nil {
 		m.Pickup.Node = n.opts.Node
 	}
-	c := machine.Mirrored{
-		Carry:  machine.Carry{Message: m.Mail, History: m.History, Sent: m.Sent},
-		From:   m.Pickup,
-		Copies: m.MirrorCopies,
+	c := machine.EnqueueMirrored{
+		Relayed: machine.EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Sent},
+		Pickup:  m.Pickup,
+		Copies:  m.MirrorCopies,
 	}
 	if rescreen == nil || !n.Screens() {
 		return n.storeUnscreened(ctx, c, m.Rules.Marks, body)
@@ -45,39 +45,39 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		return m.Rules, nil
 	}
 	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
-		c.Carry.Message.Enqueue = e
+		c.Relayed.Message.Enqueue = e
 		return proposeScreened[spool.EnqueueResult](ctx, n, c, beside, screen)
 	})
 }
 
 // storeUnscreened proposes the simplest command from before protocol version 14 that has all parts of the message.
 // If a member does not support that command, the message is deferred before its body, which may be large, is read.
-func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, marks []rulebook.Mark, body io.Reader) (spool.EnqueueResult, error) {
+func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrored, marks []rulebook.Mark, body io.Reader) (spool.EnqueueResult, error) {
 	var command func() any
 	var kind mail.Kind
 	var unsupported string
 	switch {
 	case len(marks) > 0:
-		command = func() any { return machine.Ruled{Message: c, Marks: marks} }
+		command = func() any { return machine.EnqueueWithRules{Message: c, Marks: marks} }
 		kind, unsupported = mail.Limit, "system maintenance in progress; try again later"
 	case len(c.Copies) > 0:
 		command = func() any { return c }
 		kind, unsupported = mail.Unavailable, "system maintenance in progress; try again later"
-	case c.From != nil:
-		c.Carry.History.Submitter = "" // this command does not record the submitting account in the history
-		command = func() any { return machine.Collect{Carry: c.Carry, From: *c.From} }
+	case c.Pickup != nil:
+		c.Relayed.History.Submitter = "" // this command does not record the submitting account in the history
+		command = func() any { return machine.EnqueuePickup{Relayed: c.Relayed, Pickup: *c.Pickup} }
 		kind, unsupported = mail.Unavailable, "not all nodes support local submission yet"
-	case c.Carry.Sent != nil:
-		command = func() any { return c.Carry }
+	case c.Relayed.Submission != nil:
+		command = func() any { return c.Relayed }
 		kind, unsupported = mail.Limit, "outbound mail is unavailable during a system upgrade; try again later"
 	default:
-		return n.storeInbound(ctx, c.Carry.Message, c.Carry.History, body)
+		return n.storeInbound(ctx, c.Relayed.Message, c.Relayed.History, body)
 	}
 	if n.allowed(command()) != nil {
 		return spool.EnqueueResult{}, mail.Fail(kind, unsupported)
 	}
-	return n.keep(ctx, c.Carry.Message.Enqueue, body, func(e spool.Enqueue) any {
-		c.Carry.Message.Enqueue = e
+	return n.keep(ctx, c.Relayed.Message.Enqueue, body, func(e spool.Enqueue) any {
+		c.Relayed.Message.Enqueue = e
 		return command()
 	})
 }
@@ -85,13 +85,13 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.Mirrored, mark
 // storeInbound stores a message that has none of the optional parts. While a member does not support the filter, the
 // message is queued as if it had not been filtered.
 func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, seen history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
-	c := machine.Arrive{Message: m, History: seen}
-	counted := n.all(machine.Carry{})
+	c := machine.EnqueueFiltered{Message: m, History: seen}
+	counted := n.all(machine.EnqueueRelayed{})
 	if !counted && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
 		return spool.EnqueueResult{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
 	}
 	if !counted && !n.all(c) {
-		plain, answer := c.Plain()
+		plain, answer := c.Unfiltered()
 		out, err := n.Enqueue(ctx, plain, body)
 		if err != nil {
 			return out, err
@@ -101,7 +101,7 @@ func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, se
 	return n.keep(ctx, c.Message.Enqueue, body, func(m spool.Enqueue) any {
 		c.Message.Enqueue = m
 		if counted {
-			return machine.Carry{Message: c.Message, History: c.History}
+			return machine.EnqueueRelayed{Message: c.Message, History: c.History}
 		}
 		return c
 	})
@@ -174,7 +174,7 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 func (n *proposer) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m
-		return machine.Resend{Of: of, Message: a}
+		return machine.Resend{Mark: of, Message: a}
 	})
 }
 
@@ -222,12 +222,12 @@ func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen Scre
 }
 
 // ScreenedLetOut is LetOut with rule holds and mirror copies.
-func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredLetOut, screen Screen) (spool.ActResult, error) {
+func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredRelease, screen Screen) (spool.ActResult, error) {
 	return proposeScreened[spool.ActResult](ctx, n, c, nil, screen)
 }
 
 // ScreenedSendOn is SendOn with rule holds and mirror copies.
-func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredSendOn, screen Screen) (spool.EnqueueResult, error) {
+func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredForward, screen Screen) (spool.EnqueueResult, error) {
 	return proposeScreened[spool.EnqueueResult](ctx, n, c, nil, screen)
 }
 

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// A command is proposed when all members know it: see machine.Speaks. What mail cannot wait
+// A command is proposed when all members know it: see machine.ProtocolVersion. What mail cannot wait
 // for has a forerunner that older builds know and that does less.
 
 // Speaks is the newest level of commands that all members know.
@@ -42,7 +42,7 @@ func (n *store) recordedLevel() (level int, node string, err error) {
 	if k := n.shown.speaks.Load(); k != nil && k.version == version { // it is asked for every message
 		return k.level, k.node, nil
 	}
-	level, node, err = n.Roster().Speaks(machine.Speaks)
+	level, node, err = n.Roster().CommonProtocol(machine.ProtocolVersion)
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
 	}
@@ -58,11 +58,11 @@ func (n *store) protocol() int {
 	if err != nil || n.opts.alone { // the active version applies in any case
 		return 0
 	}
-	if level < machine.Speaks { // a member that reports less than the active version must stop at the entry
+	if level < machine.ProtocolVersion { // a member that reports less than the active version must stop at the entry
 		active, _ := machine.ActiveProtocol(n.db)
 		level = max(level, active)
 	}
-	return min(level, machine.Speaks)
+	return min(level, machine.ProtocolVersion)
 }
 
 // requireProtocol records in the data directory that only builds with a protocol version may open it.
@@ -92,20 +92,20 @@ type spoken struct {
 // all reports whether every member knows a command.
 func (n *store) all(fields any) bool {
 	least, err := n.Speaks()
-	return err == nil && least >= machine.Level(fields)
+	return err == nil && least >= machine.RequiredProtocol(fields)
 }
 
 // allowed refuses a command that a member does not know. Only those of newer levels than
 // the first cost a look at the rows.
 func (n *store) allowed(fields any) error {
-	if _, back := fields.(machine.StepBack); back || machine.Level(fields) <= 1 { // StepBack looks more closely
+	if _, back := fields.(machine.Downgrade); back || machine.RequiredProtocol(fields) <= 1 { // StepBack looks more closely
 		return nil
 	}
 	level, node, err := n.speaks()
 	if err != nil {
 		return err
 	}
-	return machine.MayPropose(fields, level, node)
+	return machine.CheckProposal(fields, level, node)
 }
 
 // givesUp is the level of builds that push no more while they hear of no leader.
@@ -115,14 +115,14 @@ const givesUp = 2
 // that was removed hears of none either.
 func (n *members) GivesUp(node string) bool {
 	m, known := n.book.Load().by[node]
-	return !known || m.Speaks >= givesUp
+	return !known || m.Protocol >= givesUp
 }
 
 // KnowsAccess reports whether all members know the port 25 commands.
 func (n *store) KnowsAccess() bool { return n.all(port25.ProcessDeadlines{}) }
 
 // MayWatch says why no DNS watch command can be proposed: a member would have to stop at it.
-func (n *store) MayWatch() error { return n.allowed(machine.Looked{}) }
+func (n *store) MayWatch() error { return n.allowed(machine.RecordDNSCheck{}) }
 
 // MayAnnounce says why nothing can be announced: a member would have to stop at it.
 func (n *store) MayAnnounce() error { return n.allowed(directory.Announce{}) }
@@ -147,7 +147,7 @@ func (n *store) MayMirror() error { return n.allowed(catalog.Configure{}) }
 func (n *store) CheckDomainRetention() error { return n.allowed(directory.PurgeDomain{}) }
 
 // SendsOn reports whether all members know SendOn.
-func (n *store) SendsOn() bool { return n.all(machine.SendOn{}) }
+func (n *store) SendsOn() bool { return n.all(machine.ForwardQuarantined{}) }
 
 // Screens reports whether all members support the screened commands.
 func (n *store) Screens() bool { return n.all(machine.Screened[spool.Act]{}) }

@@ -83,7 +83,7 @@ func (n *members) loadRoster(applied uint64) {
 	b.revoked = pki.RevokedSet(b.peers.Removed, b.peers.Revoked)
 	_, founded, aerr := n.Roster().Authority()
 	if b.partial = err != nil; b.partial {
-		b.damaged, _ = n.Roster().Unreadable()
+		b.damaged, _ = n.Roster().DamagedMembers()
 	}
 	if p := n.peers.Load(); p != nil && len(old.members) == 0 && (unread(err) || unread(rerr)) {
 		// At a start only the file has the members. An empty list would overwrite it, and prevent a resync.

@@ -74,7 +74,7 @@ func (n *members) makeKeys() (*pki.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	request, err := pki.NewRequest(key, n.identity.Cluster, n.opts.Node)
+	request, err := pki.NewCSR(key, n.identity.Cluster, n.opts.Node)
 	if err != nil {
 		return nil, err
 	}

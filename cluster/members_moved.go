@@ -123,7 +123,7 @@ func (n *steward) sayWhere(ctx context.Context) error {
 	ask, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
 	for _, err := range each(len(others), func(i int) error { _, err := n.askStatus(ask, others[i]); return err }) {
-		if r := (*pki.Refusal)(nil); errors.As(err, &r) && r.Reason == pki.Twin {
+		if r := (*pki.AuthError)(nil); errors.As(err, &r) && r.Reason == pki.DuplicateNode {
 			return err
 		}
 	}

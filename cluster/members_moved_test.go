@@ -107,7 +107,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	if err := n.sayWhere(t.Context()); trustReason(err) != pki.Twin && (err == nil || !strings.Contains(err.Error(), "another process is already running as node")) {
+	if err := n.sayWhere(t.Context()); trustReason(err) != pki.DuplicateNode && (err == nil || !strings.Contains(err.Error(), "another process is already running as node")) {
 		t.Errorf("the copy was told %v", err)
 	}
 	for _, o := range s.nodes {
@@ -116,7 +116,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		}
 		// The others ask at the address, even if nothing was heard from the node for long.
 		if o != real {
-			if err := o.hearMoved(t.Context(), moving{real.name, "copy", copied.address}, false); trustReason(err) != pki.Twin {
+			if err := o.hearMoved(t.Context(), moving{real.name, "copy", copied.address}, false); trustReason(err) != pki.DuplicateNode {
 				t.Errorf("%s says to the copy: %v", o.name, err)
 			}
 		}
@@ -129,7 +129,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 }
 
 func trustReason(err error) pki.Reason {
-	if r := (*pki.Refusal)(nil); errors.As(err, &r) {
+	if r := (*pki.AuthError)(nil); errors.As(err, &r) {
 		return r.Reason
 	}
 	return ""

@@ -28,10 +28,10 @@ func TestARosterSurvives(t *testing.T) {
 		t.Fatal(err)
 	}
 	fresh := func(name string) membership.Member {
-		return membership.Member{Node: name, Address: name + ":25", Speaks: machine.Speaks + 1, Key: []byte(strings.Repeat(name[:1], 32)), Serial: "serial of " + name,
-			Until: mail.At(time.Now().Add(pki.NodeLife))}
+		return membership.Member{Node: name, Address: name + ":25", Protocol: machine.ProtocolVersion + 1, Key: []byte(strings.Repeat(name[:1], 32)), Serial: "serial of " + name,
+			NotAfter: mail.At(time.Now().Add(pki.NodeCertLifetime))}
 	}
-	found := membership.Found{Cluster: w.node.Identity().Cluster, Authority: pem, First: fresh("n1")}
+	found := membership.InitCluster{Cluster: w.node.Identity().Cluster, Authority: pem, FirstMember: fresh("n1")}
 	version := w.node.RosterVersion()
 	if err := w.node.Found(t.Context(), found); err != nil {
 		t.Fatal(err)
@@ -56,17 +56,17 @@ func TestARosterSurvives(t *testing.T) {
 	}
 	m := fresh("b")
 	rec.Used = []pki.TokenUse{{Node: "b", Key: m.Key, At: w.node.Now()}}
-	if _, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec}); mail.KindOf(err) != mail.Denied {
+	if _, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Protocol: machine.ProtocolVersion, Key: m.Key, Serial: m.Serial, NotAfter: m.NotAfter, Token: rec}); mail.KindOf(err) != mail.Denied {
 		t.Error("a build that knows less than all members was let in", err)
 	}
-	a, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks + 1, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec})
+	a, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Protocol: machine.ProtocolVersion + 1, Key: m.Key, Serial: m.Serial, NotAfter: m.NotAfter, Token: rec})
 	if err != nil || a.Again {
 		t.Fatal(a, err)
 	}
-	if _, err := command.Propose(t.Context(), w.node, membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Speaks: machine.Speaks}); err != nil {
+	if _, err := command.Propose(t.Context(), w.node, membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Protocol: machine.ProtocolVersion}); err != nil {
 		t.Fatal(err)
 	}
-	if level, err := w.node.Speaks(); level != machine.Speaks || err != nil {
+	if level, err := w.node.Speaks(); level != machine.ProtocolVersion || err != nil {
 		t.Error("after one node went back to an older build all are said to speak", level, err)
 	}
 
@@ -79,7 +79,7 @@ func TestARosterSurvives(t *testing.T) {
 	if gone, err := command.Propose(t.Context(), w.node, membership.RemoveMember{Node: "b", By: "op", Reason: "it burned"}); err != nil || len(gone.Tokens) != 1 {
 		t.Fatal(gone, err)
 	}
-	if err := command.Do(t.Context(), w.node, membership.DropToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
+	if err := command.Do(t.Context(), w.node, membership.RevokeToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
 		t.Error(err)
 	}
 	var actions []string

@@ -56,22 +56,22 @@ type telling struct {
 	Kept bool `json:"kept"` // it stands in the file as well
 }
 
-// judge implements pki.Judge. It does not wait for anything.
+// judge implements pki.Authorizer. It does not wait for anything.
 func (n *members) judge(p pki.Peer) error {
 	b := n.book.Load()
 	if n.early(b) {
-		return pki.RevokedSet(nil, b.peers.Revoked).Judge(p)
+		return pki.RevokedSet(nil, b.peers.Revoked).Authorize(p)
 	}
-	if err := pki.RevokedSet(nil, b.peers.Revoked).Judge(p); err != nil {
+	if err := pki.RevokedSet(nil, b.peers.Revoked).Authorize(p); err != nil {
 		return err
 	}
-	if err := b.revoked.Judge(p); err != nil { // by its name: it may have come back with another key
+	if err := b.revoked.Authorize(p); err != nil { // by its name: it may have come back with another key
 		n.strange.ask()
 		return err
 	}
 	m, member := b.by[p.Node]
 	switch {
-	case member && (len(m.Key) == 0 || m.Holder() == p.Key): // a file of an older build has no keys
+	case member && (len(m.Key) == 0 || m.KeyFingerprint() == p.Key): // a file of an older build has no keys
 		return nil
 	case slices.Contains(b.damaged, p.Node): // nobody can say which key it has
 		return nil
@@ -81,13 +81,13 @@ func (n *members) judge(p pki.Peer) error {
 	if time.Now().UnixNano() < n.strange.lax.Load() {
 		return nil
 	}
-	return pki.Unknown(p)
+	return pki.UnknownKeyError(p)
 }
 
 // isMember reports whether a key is that of the member with its name.
 func (n *members) isMember(p pki.Peer) bool {
 	m := n.book.Load().by[p.Node]
-	if len(m.Key) > 0 && m.Holder() == p.Key {
+	if len(m.Key) > 0 && m.KeyFingerprint() == p.Key {
 		return true
 	}
 	n.strange.ask()

@@ -35,7 +35,7 @@ func forged(t *testing.T, pem []byte, cluster, node string) *pki.Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
-	request, err := pki.NewRequest(key, cluster, node)
+	request, err := pki.NewCSR(key, cluster, node)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	} {
 		client := impostor(t, id, "", l.address).Client()
 		_, term := l.leader()
-		c, err := machine.New(directory.PutAccounts{By: "x", Items: []directory.PutAccount{{Account: directory.Account{Login: "stranger"}}}}, nil)
+		c, err := machine.NewCommand(directory.PutAccounts{By: "x", Items: []directory.PutAccount{{Account: directory.Account{Login: "stranger"}}}}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 				resp.Body.Close()
 				t.Errorf("with %s the leader answers %s", name, resp.Status)
 			}
-			if r := (*pki.Refusal)(nil); err != nil && !errors.As(err, &r) {
+			if r := (*pki.AuthError)(nil); err != nil && !errors.As(err, &r) {
 				t.Errorf("with %s he is not told why: %v", name, err)
 			}
 		}

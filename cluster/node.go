@@ -354,7 +354,7 @@ func (n *Node) openStores() error {
 	if err := n.flow.Load(n.db, m.Now()); err != nil {
 		return err
 	}
-	m.InLog = true
+	m.BodiesInLog = true
 	n.clock = clock.New(n.opts.Wall, m.Now(), n.log, n.metrics.clock)
 	n.fsm = newFSM(n, m)
 	return nil
@@ -370,7 +370,7 @@ func (n *Node) openRows() (err error) {
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}
-	if n.identity, err = migrate.Modernize(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
+	if n.identity, err = migrate.Upgrade(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
 		return err
 	}
 	return n.followAtStart() // not before: the database's lock says that the directory is this process's

@@ -49,7 +49,7 @@ func newParcel(all []*proposal) *parcel {
 		commands[i] = &pr.Command
 	}
 	b := &parcel{proposals: all}
-	b.entry, b.ends = machine.Join(commands)
+	b.entry, b.ends = machine.EncodeEntry(commands)
 	return b
 }
 
@@ -89,7 +89,7 @@ func (b *parcel) tell(e ending) {
 		return
 	}
 	for _, pr := range b.proposals {
-		if pr.None() {
+		if pr.IsEmpty() {
 			pr.done <- machine.Reply{}
 			continue
 		}
@@ -101,7 +101,7 @@ func (b *parcel) tell(e ending) {
 // commands counts the proposals that are not barriers.
 func (b *parcel) commands() (n int) {
 	for _, pr := range b.proposals {
-		if !pr.None() {
+		if !pr.IsEmpty() {
 			n++
 		}
 	}
@@ -143,7 +143,7 @@ func (o *outbox) drop(b *parcel) {
 }
 
 // applied hears of an entry of a term that was applied here.
-func (o *outbox) applied(term uint64, a *machine.Applied) {
+func (o *outbox) applied(term uint64, a *machine.ApplyResult) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term > o.term {

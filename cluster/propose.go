@@ -206,13 +206,13 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 		return zero, err
 	}
 	switch fields.(type) {
-	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, machine.Mirrored, machine.Ruled, machine.Resend, folders.Append, spool.Stage,
-		machine.Screened[machine.Mirrored], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
+	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, spool.Stage,
+		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
 		if err := n.Behind(); err != nil {
 			return zero, err
 		}
 	}
-	c, err := machine.New(fields, beside)
+	c, err := machine.NewCommand(fields, beside)
 	if err != nil {
 		return zero, err
 	}

@@ -45,8 +45,8 @@ func TestNodesThatWereOffForLongFindEachOtherAgain(t *testing.T) {
 	s.eventually("the cluster knows their certificates", func() error {
 		all, err := s.nodes["n3"].Status(t.Context())
 		for _, m := range all {
-			if !m.Reachable || m.Until.Std().Before(wall.now()) {
-				err = errors.Join(err, errors.New(m.Node+": "+m.Until.Std().String()+" "+m.Why))
+			if !m.Reachable || m.NotAfter.Std().Before(wall.now()) {
+				err = errors.Join(err, errors.New(m.Node+": "+m.NotAfter.Std().String()+" "+m.Why))
 			}
 		}
 		return err

@@ -88,7 +88,7 @@ func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
 	s.founded(l)
 	before, err := l.authority()
 	if err == nil {
-		older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 2, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(pki.NodeLife)}
+		older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Protocol: 2, Key: make([]byte, 32), Serial: "9", NotAfter: l.Now().Add(pki.NodeCertLifetime)}
 		err = l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) })
 	}
 	if err != nil {
@@ -135,8 +135,8 @@ func TestAClockThatIsWeeksAheadMakesNoCertificates(t *testing.T) {
 	for range 40 {
 		n.look <- struct{}{}
 	}
-	if m, _, err := s.leader().Roster().Member("n3"); err != nil || len(m.Earlier) > 1 {
-		t.Errorf("it got %d certificates, %v", len(m.Earlier)+1, err)
+	if m, _, err := s.leader().Roster().Member("n3"); err != nil || len(m.PreviousCerts) > 1 {
+		t.Errorf("it got %d certificates, %v", len(m.PreviousCerts)+1, err)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	if done, err := l.Rotate(t.Context(), "op", ""); err != nil || !slices.Equal(done.Pending, []string{l.name}) {
 		t.Fatal(done, err)
 	}
-	for range 2 * membership.MaxEarlier {
+	for range 2 * membership.MaxPreviousCerts {
 		l.look <- struct{}{}
 	}
 	if err := os.Rename(inTheWay, inTheWay+".gone"); err != nil { // in one step, for the node writes there at once
@@ -177,8 +177,8 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 		}
 		return nil
 	})
-	if m := member(); len(m.Earlier) != 1 || m.Earlier[0].Serial != first {
-		t.Errorf("it got %d certificates", len(m.Earlier)+1)
+	if m := member(); len(m.PreviousCerts) != 1 || m.PreviousCerts[0].Serial != first {
+		t.Errorf("it got %d certificates", len(m.PreviousCerts)+1)
 	}
 }
 
@@ -191,12 +191,12 @@ func TestTheAuthorityIsNotExchangedMoreOftenThanNodesCanFollow(t *testing.T) {
 		if mail.KindOf(err) == mail.Limit && n > 3 {
 			break
 		}
-		if err != nil || len(done.Pending) > 0 || n > membership.MaxEarlier {
+		if err != nil || len(done.Pending) > 0 || n > membership.MaxPreviousCerts {
 			t.Fatalf("exchange %d: %+v, %v", n+1, done, err)
 		}
 	}
-	if m, _, err := l.Roster().Member(l.name); err != nil || len(m.Earlier) > membership.MaxEarlier/2 {
-		t.Errorf("there is no room for the certificate that replaces this one: %d, %v", len(m.Earlier), err)
+	if m, _, err := l.Roster().Member(l.name); err != nil || len(m.PreviousCerts) > membership.MaxPreviousCerts/2 {
+		t.Errorf("there is no room for the certificate that replaces this one: %d, %v", len(m.PreviousCerts), err)
 	}
 }
 
@@ -271,8 +271,8 @@ func TestTheClusterStepsBackWhenAllHaveTheNewAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	// As if it had got its certificate an hour ago.
-	m.Until = m.Until.Add(-time.Hour)
-	if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", Until: m.Until}); err != nil {
+	m.NotAfter = m.NotAfter.Add(-time.Hour)
+	if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", NotAfter: m.NotAfter}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
@@ -306,7 +306,7 @@ func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
 	}
 	off.Node = n
 	s.eventually("it hears that it was removed", func() error {
-		var r *pki.Refusal
+		var r *pki.AuthError
 		if _, err := off.askStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
 			return fmt.Errorf("it hears: %v", err)
 		}

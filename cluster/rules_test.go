@@ -17,7 +17,7 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 	s := newSeveral(t, 1, nil)
 	l := s.leader()
 	s.founded(l)
-	older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 12, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(pki.NodeLife)}
+	older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Protocol: 12, Key: make([]byte, 32), Serial: "9", NotAfter: l.Now().Add(pki.NodeCertLifetime)}
 	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
 		t.Fatal(err)
 	}

@@ -221,7 +221,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 			defer db.Close()
 			tx := kv.Direct{Store: db}
 			command := func(fields any, beside string) *machine.Command {
-				c, err := machine.New(fields, []byte(beside))
+				c, err := machine.NewCommand(fields, []byte(beside))
 				w.ok(err)
 				return &c
 			}
@@ -235,7 +235,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 			var it spool.Item // the middle one of the three
 			for i, commands := range [][]*machine.Command{{command(spool.Stage{}, "large")}, batch,
 				{command(directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "later", Quota: 1 << 20}}}}, "")}} {
-				entry, _ := machine.Join(commands)
+				entry, _ := machine.EncodeEntry(commands)
 				machine.Header{At: 1}.AppendTo(entry[:0])
 				done, err := m.Apply(tx, machine.Position{Index: uint64(i + 1), Term: 1}, entry)
 				w.ok(err)

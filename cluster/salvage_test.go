@@ -71,7 +71,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 			m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 				Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
 			out, err := w.node.keep(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
-				return machine.Arrive{Message: spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}
+				return machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}
 			})
 			must(nil, err)
 			s.bodies[body] = spool.Item{Queue: queue, ID: out.ID}

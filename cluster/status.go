@@ -136,7 +136,7 @@ func roleOf(node, leader string, conf raft.Configuration) string {
 // SelfStatus is this node's part of Status.
 func (n *Node) SelfStatus() SelfStatus {
 	s := SelfStatus{Term: n.raft.CurrentTerm(), Last: n.raft.LastIndex(), Committed: n.raft.CommitIndex(), Applied: n.raft.AppliedIndex(),
-		Version: n.opts.Version, Speaks: machine.Speaks, DiskFree: -1, Leaving: n.leaving(), Settled: n.company.settled.Load(), Clock: n.opts.Wall().Round(0).UTC()}
+		Version: n.opts.Version, Speaks: machine.ProtocolVersion, DiskFree: -1, Leaving: n.leaving(), Settled: n.company.settled.Load(), Clock: n.opts.Wall().Round(0).UTC()}
 	if !n.IsLeader() {
 		s.LastContact = time.Since(n.raft.LastContact())
 	}

@@ -114,13 +114,13 @@ func (n *steward) found() error {
 		return err
 	}
 	me := n.self()
-	me.Key, me.Serial, me.Until = peer.Key[:], peer.Serial, mail.At(peer.NotAfter)
-	return n.Found(n.ctx, membership.Found{Cluster: n.identity.Cluster, Authority: text, First: me})
+	me.Key, me.Serial, me.NotAfter = peer.Key[:], peer.Serial, mail.At(peer.NotAfter)
+	return n.Found(n.ctx, membership.InitCluster{Cluster: n.identity.Cluster, Authority: text, FirstMember: me})
 }
 
 // self is what this node says of itself.
 func (n *members) self() membership.Member {
-	return membership.Member{Node: n.opts.Node, Address: n.opts.Advertise, Site: n.opts.Site, Learner: n.opts.Learner, Version: n.opts.Version, Speaks: machine.Speaks}
+	return membership.Member{Node: n.opts.Node, Address: n.opts.Advertise, Site: n.opts.Site, Learner: n.opts.Learner, Version: n.opts.Version, Protocol: machine.ProtocolVersion}
 }
 
 // introduce brings this node's own row up to date. The file of members knows too little
@@ -131,15 +131,15 @@ func (n *steward) introduce() error {
 	me := n.self()
 	switch {
 	case !ok || b.filed:
-	case m.Speaks == me.Speaks:
+	case m.Protocol == me.Protocol:
 		n.introduced = true
 	case n.introduced: // the cluster has stepped back since (back.go)
-		me.Speaks = m.Speaks
+		me.Protocol = m.Protocol
 	}
-	if !ok || b.filed || m.Address == me.Address && m.Site == me.Site && m.Learner == me.Learner && m.Version == me.Version && m.Speaks == me.Speaks {
+	if !ok || b.filed || m.Address == me.Address && m.Site == me.Site && m.Learner == me.Learner && m.Version == me.Version && m.Protocol == me.Protocol {
 		return nil
 	}
-	_, err := command.Propose(n.ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Speaks: me.Speaks})
+	_, err := command.Propose(n.ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Protocol: me.Protocol})
 	return err
 }
 
@@ -227,7 +227,7 @@ func (n *steward) awaitRemoval(ctx context.Context, node string) error {
 }
 
 // Found makes a cluster of this node: its authority and first member.
-func (n *steward) Found(ctx context.Context, c membership.Found) error {
+func (n *steward) Found(ctx context.Context, c membership.InitCluster) error {
 	if err := c.Check(); err != nil {
 		return err
 	}

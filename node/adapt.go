@@ -32,7 +32,7 @@ func (n *Node) noticeRouter() notice.Router {
 }
 
 func (r replicated) accuse(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return r.Node.Accuse(ctx, machine.Accuse{Client: c, Since: since, Letter: letter}, body)
+	return r.Node.Accuse(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: letter}, body)
 }
 
 // limit is an account's quota; 0: there is none.
@@ -45,7 +45,7 @@ func (r replicated) limit(login mail.Login) int64 {
 }
 
 func (r replicated) warn(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return r.Node.Warn(ctx, machine.Warn{Login: login, Mark: mark, Letter: letter}, body)
+	return r.Node.Warn(ctx, machine.SendQuotaWarning{Login: login, Threshold: mark, Notice: letter}, body)
 }
 
 func (r replicated) limits() directory.Limits { return r.Node.Settings().Limits }

@@ -111,6 +111,6 @@ func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.L
 	if err != nil {
 		return err
 	}
-	_, err = v.Node.Invite(ctx, machine.Invite{Enter: e, Letter: letter}, body)
+	_, err = v.Node.Invite(ctx, machine.SendLoginLink{Start: e, Notice: letter}, body)
 	return err
 }

@@ -38,13 +38,13 @@ func (s shop) Offers() []wire.Offer { return s.shelf.Load().offers }
 // Order implements accounts.Shop. Where the provider cannot be told, the order counts all the same: the trail has it.
 func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	login, to := put.Items[0].Account.Login, s.shelf.Load().postmaster
-	c := machine.Order{Put: put, Offer: offer, Price: price}
+	c := machine.PlaceOrder{Put: put, Offer: offer, Price: price}
 	var body []byte
 	if to != "" {
 		who, err := s.noticeRouter().ForAddress(to)
 		if err == nil {
 			w := notice.Inviter{Hostname: s.hostname, Now: s.cluster.Now}
-			c.Letter, body, err = w.Ordered(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
+			c.Notice, body, err = w.Ordered(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
 		}
 		if err != nil {
 			s.log.Warn("cannot notify the provider of an order; it is recorded in the account's audit log", "account", login, "offer", offer, "error", err)

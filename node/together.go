@@ -52,7 +52,7 @@ func (t together) State(ctx context.Context) (wire.Cluster, error) {
 	for _, m := range members {
 		out.Members = append(out.Members, memberOf(m, out.Leader, last))
 	}
-	if b, err := t.Roster().Backup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
+	if b, err := t.Roster().LastBackup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
 		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
 	}
 	return out, nil
@@ -61,8 +61,8 @@ func (t together) State(ctx context.Context) (wire.Cluster, error) {
 // memberOf tells of one member; last is the leader's last entry.
 func memberOf(m cluster.MemberStatus, leader string, last uint64) wire.ClusterMember {
 	s := m.Self
-	out := wire.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Speaks),
-		CertificateUntil: m.Until.Std(), LastContactMS: -1, DiskFree: -1}
+	out := wire.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Protocol),
+		CertificateUntil: m.NotAfter.Std(), LastContactMS: -1, DiskFree: -1}
 	if !m.Reachable {
 		out.Reasons = []string{wire.NoAnswer}
 		if m.Why != "" {
@@ -119,7 +119,7 @@ func (t together) Tokens(context.Context) ([]wire.ClusterToken, error) {
 		if r.Expires <= t.Now() {
 			continue
 		}
-		tok := wire.ClusterToken{ID: r.ID, Uses: r.Uses, Expires: r.Expires.Std()}
+		tok := wire.ClusterToken{ID: r.ID, Uses: r.MaxUses, Expires: r.Expires.Std()}
 		for _, u := range r.Used {
 			tok.Used = append(tok.Used, u.Node)
 		}
@@ -130,7 +130,7 @@ func (t together) Tokens(context.Context) ([]wire.ClusterToken, error) {
 
 // DropToken implements nodes.Cluster.
 func (t together) DropToken(ctx context.Context, id, by string) error {
-	return command.Do(ctx, t.Node, membership.DropToken{ID: id, By: by})
+	return command.Do(ctx, t.Node, membership.RevokeToken{ID: id, By: by})
 }
 
 // Remove implements nodes.Cluster. Whoever leads and is to go gives the lead away first,
@@ -199,7 +199,7 @@ func (t together) Snapshot(context.Context) error {
 
 // BackedUp implements nodes.Cluster.
 func (t together) BackedUp(ctx context.Context, by string, bytes int64) error {
-	return command.Do(ctx, t.Node, membership.BackedUp{Node: t.Identity().Node, Bytes: bytes, By: by})
+	return command.Do(ctx, t.Node, membership.RecordBackup{Node: t.Identity().Node, Bytes: bytes, By: by})
 }
 
 // Backup implements nodes.Cluster.

@@ -13,7 +13,7 @@ import (
 
 func TestWhatIsToldOfAMember(t *testing.T) {
 	until := time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC)
-	row := membership.Member{Node: "b", Address: "b:2600", Site: "east", Version: "1.0", Speaks: 2, Until: mail.At(until)}
+	row := membership.Member{Node: "b", Address: "b:2600", Site: "east", Version: "1.0", Protocol: 2, NotAfter: mail.At(until)}
 	self := cluster.SelfStatus{Term: 3, Applied: 90, LastContact: 12 * time.Millisecond, Version: "1.1", DiskFree: 5}
 	for name, c := range map[string]struct {
 		m    cluster.MemberStatus

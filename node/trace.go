@@ -24,5 +24,5 @@ func (n *Node) onlooker() onlooker {
 
 // Audit implements nodes.Sessions.
 func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Filter) error {
-	return command.Do(ctx, o.cluster, machine.Traced{By: by, Account: w.Account, What: w.String()})
+	return command.Do(ctx, o.cluster, machine.AuditTrace{By: by, Account: w.Account, Description: w.String()})
 }

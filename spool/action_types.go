@@ -71,8 +71,8 @@ type HoldQueue struct {
 	RecordEnd bool `cbor:"6,keyasint,omitempty"`
 }
 
-// Since is the level of builds that know all that it says.
-func (c HoldQueue) Since() int { return recordEndVersion(c.RecordEnd) }
+// MinProtocol is the level of builds that know all that it says.
+func (c HoldQueue) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
 // Suspend stops delivery by a rule: everything, or one route's host, or one
 // domain's queue; Resume lifts it. Mail is still taken in and kept.
@@ -86,8 +86,8 @@ type Suspend struct {
 	RecordEnd bool `cbor:"6,keyasint,omitempty"` // it is kept when the suspension before ended, for Elapse
 }
 
-// Since is the level of builds that know all that it says.
-func (c Suspend) Since() int { return recordEndVersion(c.RecordEnd) }
+// MinProtocol is the level of builds that know all that it says.
+func (c Suspend) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
 func recordEndVersion(recordEnd bool) int {
 	if recordEnd {

@@ -30,8 +30,8 @@ type Claim struct {
 	RecordEnd bool `cbor:"7,keyasint,omitempty"` // it is kept when the queue's hold ended, for Elapse
 }
 
-// Since is the level of builds that know all that it says.
-func (c Claim) Since() int { return recordEndVersion(c.RecordEnd) }
+// MinProtocol is the level of builds that know all that it says.
+func (c Claim) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
 // Denial says why a claim was refused.
 type Denial uint8
@@ -71,8 +71,8 @@ type Settle struct {
 	PrevAttempt mail.Time `cbor:"4,keyasint,omitempty"` // ClaimResult.Tried: Moves.Pass hears why what was delivered is late
 }
 
-// Since is the level of builds that know all that it says.
-func (c Settle) Since() int { return resultsVersion(c.Results, c.PrevAttempt) }
+// MinProtocol is the level of builds that know all that it says.
+func (c Settle) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
 func prevAttemptVersion(at mail.Time) int {
 	if at != 0 {
@@ -149,8 +149,8 @@ type Finish struct {
 	PrevAttempt mail.Time `cbor:"14,keyasint,omitempty"` // as that Settle would say
 }
 
-// Since is the level of builds that know all that it says.
-func (c Finish) Since() int { return resultsVersion(c.Results, c.PrevAttempt) }
+// MinProtocol is the level of builds that know all that it says.
+func (c Finish) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
 // FinishResult answers a Finish with the queue's next attempt.
 type FinishResult struct {
@@ -213,8 +213,8 @@ type Expire struct {
 	SkipStoppedQueues bool `cbor:"-"` // it is an Elapse
 }
 
-// Since is the level of builds that know all that it says.
-func (c Expire) Since() int {
+// MinProtocol is the level of builds that know all that it says.
+func (c Expire) MinProtocol() int {
 	if c.SkipHeld || c.ReportBounces {
 		return 7
 	}

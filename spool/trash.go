@@ -33,8 +33,8 @@ func (e *TrashEntry) item() Item { return Item{Queue: e.Message.Queue, ID: e.Mes
 // trash.
 type SettleWithTrash Settle
 
-// Since is the level of builds that know all that it says.
-func (c SettleWithTrash) Since() int { return resultsVersion(c.Results, c.PrevAttempt) }
+// MinProtocol is the level of builds that know all that it says.
+func (c SettleWithTrash) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
 // Apply records what a session learned.
 func (c SettleWithTrash) Apply(txn *Txn) (SettleResult, error) {

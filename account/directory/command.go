@@ -60,8 +60,8 @@ type RemoveAccount struct {
 	KeepUsage bool `cbor:"3,keyasint,omitempty"`
 }
 
-// Since is the level of builds that know all of it: see cluster/machine/levels.go.
-func (c RemoveAccount) Since() int {
+// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+func (c RemoveAccount) MinProtocol() int {
 	if c.KeepUsage {
 		return 7
 	}

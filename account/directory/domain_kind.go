@@ -22,7 +22,7 @@ const (
 // MaxMailboxAddresses are listed on one domain.
 const MaxMailboxAddresses = 100
 
-// domainKindsVersion is that of builds that know them: see cluster/machine/levels.go.
+// domainKindsVersion is that of builds that know them: see cluster/machine/protocol_versions.go.
 const domainKindsVersion = 11
 
 // String is the word for a kind.
@@ -104,8 +104,8 @@ func (d Destination) Accepts(addr mail.Address) bool {
 	return false
 }
 
-// Since is the level of builds that know all of it: see cluster/machine/levels.go.
-func (c PutDomains) Since() int {
+// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+func (c PutDomains) MinProtocol() int {
 	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.CustomerRoute }) {
 		return RouteSettersVersion
 	}

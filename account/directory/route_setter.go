@@ -51,8 +51,8 @@ func IsCustomerRoute(a *Account, d *Domain) bool {
 	return a != nil && a.CustomerRoute
 }
 
-// Since returns the protocol version that the command needs.
-func (c PutAccounts) Since() int {
+// MinProtocol returns the protocol version that the command needs.
+func (c PutAccounts) MinProtocol() int {
 	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.CustomerRoute }) {
 		return RouteSettersVersion
 	}

@@ -56,7 +56,7 @@ func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
 }
 
 func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
-	if (PutAccounts{}).Since() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).Since() != 15 || (PutDomains{RouteBy: RouteByOperator}).Since() != 15 {
+	if (PutAccounts{}).MinProtocol() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).MinProtocol() != 15 || (PutDomains{RouteBy: RouteByOperator}).MinProtocol() != 15 {
 		t.Error("the commands have the wrong protocol versions")
 	}
 	fx := newFixture(t)

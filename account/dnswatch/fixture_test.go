@@ -199,7 +199,7 @@ func (fx *fixture) MayWatch() error {
 
 func (fx *fixture) NoteDNS(_ context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	fx.commands.Add(1)
-	fx.logBytes.Add(int64(len(kv.Encode(machine.Looked{Note: c, Letter: envelope})) + len(body)))
+	fx.logBytes.Add(int64(len(kv.Encode(machine.RecordDNSCheck{Update: c, Notice: envelope})) + len(body)))
 	err := fx.apply(func(tx kv.Tx) error {
 		d, err := directory.Reader{R: tx}.Domain(c.Status.Domain)
 		if err == nil {

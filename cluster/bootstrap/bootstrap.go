@@ -107,7 +107,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 		return JoinResult{}, err
 	}
 	cert, reply, err := link.Join(ctx, h, link.JoinOptions{Address: o.Address, Token: t, Key: key, Node: o.Node, Advertise: o.Advertise,
-		Version: o.Version, Learner: o.Learner, Site: o.Site, Protocol: machine.Speaks, Wall: o.Wall, Timeout: o.Timeout})
+		Version: o.Version, Learner: o.Learner, Site: o.Site, Protocol: machine.ProtocolVersion, Wall: o.Wall, Timeout: o.Timeout})
 	if err != nil {
 		return JoinResult{Identity: id}, err
 	}

@@ -68,7 +68,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 
 func (f *fixture) startMember(random *rand.ChaCha8) *link.Link {
 	key, err := pki.NewKey(random)
-	csr, cerr := pki.NewRequest(key, testCluster, "n1")
+	csr, cerr := pki.NewCSR(key, testCluster, "n1")
 	if err := errors.Join(err, cerr); err != nil {
 		f.t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func (f *fixture) handleJoin(_ context.Context, r pki.JoinRequest, _ netip.Addr)
 	if f.onRequest != nil {
 		f.onRequest()
 	}
-	if r.Speaks == 0 || r.Site != "east" || r.Version != "1.0" {
+	if r.Protocol == 0 || r.Site != "east" || r.Version != "1.0" {
 		f.t.Errorf("the node does not say what it is: %+v", r)
 	}
 	f.issued++
@@ -104,7 +104,7 @@ func (f *fixture) handleJoin(_ context.Context, r pki.JoinRequest, _ netip.Addr)
 		return pki.JoinReply{}, err
 	}
 	f.record = next
-	if f.memberKey, err = r.KeyOf(); err != nil {
+	if f.memberKey, err = r.KeyFingerprint(); err != nil {
 		return pki.JoinReply{}, err
 	}
 	if f.dropReply {

@@ -155,7 +155,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if id.Format > FormatEncrypted {
 		id.Format -= protocolOffset
 	}
-	if err := machine.Supported(id.Protocol); err != nil {
+	if err := machine.CheckProtocol(id.Protocol); err != nil {
 		return Identity{}, &mail.Error{Kind: mail.Denied, Err: fmt.Errorf("data directory %s: %w", dir, err)}
 	}
 	if id.Ready {

@@ -42,7 +42,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	if repair.Entry = s.entry; origin.SupersedesLog(s.log.First) { // a snapshot has replaced this log
 		repair.Entry = func(uint64) (p machine.Position, entry []byte, ok bool) { return p, nil, false }
 	}
-	repair.Outdated = s.mayBeOutdated
+	repair.IsOutdated = s.mayBeOutdated
 	s.reportGaps(repair.Gaps)
 	if err := repair.Prepare(s.opts.Now); err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uin
 	chunks := bodystore.New(s.log, nil, nil)
 	var stale []kv.Range // an older version of these could be deleted history, or a session that has ended
 	for _, gap := range s.gaps {
-		stale = append(stale, machine.StaleIn(gap.Range)...)
+		stale = append(stale, machine.StaleRangesIn(gap.Range)...)
 	}
 	var count int64
 	var lostErr error
@@ -104,7 +104,7 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uin
 			return nil
 		}
 		if id, ok := body.IDFromKey(key); ok {
-			*minApplied = max(*minApplied, machine.IndexOf(id))
+			*minApplied = max(*minApplied, machine.LogIndexOf(id))
 		}
 		if pos, ok := body.DecodeLogPos(key, value); ok {
 			value = nil
@@ -186,7 +186,7 @@ func (s *salvage) replay(repair *machine.Salvage) error {
 func (s *salvage) reportGaps(gaps kv.Gaps) {
 	for _, gap := range gaps {
 		text := fmt.Sprintf("records from %q to %q may be missing or outdated", gap.From, gap.To)
-		if kinds := machine.KindsIn(gap.Range); len(kinds) > 0 {
+		if kinds := machine.RecordKindsIn(gap.Range); len(kinds) > 0 {
 			text += ": " + strings.Join(kinds, ", ")
 		}
 		s.report(spool.Finding{Kind: spool.FindingCheck, Text: text})

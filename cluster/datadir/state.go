@@ -17,7 +17,7 @@ func OpenState(fsys host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.S
 	var db *kv.Store
 	err := errors.New("cannot open the state store")
 	done := make(chan struct{})
-	o.Logger, o.Splits = log, machine.Splits()
+	o.Logger, o.Splits = log, machine.SplitKeys()
 	go func() {
 		defer close(done)
 		db, err = kv.Open(fsys.PathJoin(dir, StateDir), o)

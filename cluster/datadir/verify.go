@@ -290,7 +290,7 @@ func (v *verifier) reportDamagedBlocks(db *kv.Store, firstErr error) {
 	for _, gap := range gaps {
 		e, ok := machine.ExpendableIn(gap.Range)
 		expendable = expendable && ok
-		c.addFault(fmt.Sprintf("%s: records from %q to %q: %s", gap.File, gap.From, gap.To, cmp.Or(e.Name, strings.Join(machine.KindsIn(gap.Range), ", "), "indexes")))
+		c.addFault(fmt.Sprintf("%s: records from %q to %q: %s", gap.File, gap.From, gap.To, cmp.Or(e.Name, strings.Join(machine.RecordKindsIn(gap.Range), ", "), "indexes")))
 	}
 	if expendable {
 		c.Advice = adviceExpendable

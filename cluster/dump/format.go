@@ -42,7 +42,7 @@ const (
 	Format       = 2 // see Head
 	legacyFormat = 1
 
-	MinProtocol = 2 // the level of builds that read Format: see machine.Speaks
+	MinProtocol = 2 // the level of builds that read Format: see machine.ProtocolVersion
 
 	kindEnd    = 0
 	kindRecord = 1
@@ -75,7 +75,7 @@ type Header struct {
 
 // Protocol returns the active protocol version of the state, or 0; see machine.ActiveProtocol.
 func (h Header) Protocol() int {
-	if h.DataFormat < machine.FirstStamped {
+	if h.DataFormat < machine.FirstStampedProtocol {
 		return 0
 	}
 	return h.DataFormat
@@ -111,7 +111,7 @@ func (h Header) check() error {
 	case h.DataFormat != DataFormat && h.Protocol() == 0:
 		return mail.Fail(mail.Denied, fmt.Sprintf("the records have format %d, but this build reads format %d; use the build that wrote them", h.DataFormat, DataFormat))
 	}
-	if err := machine.Supported(h.Protocol()); err != nil {
+	if err := machine.CheckProtocol(h.Protocol()); err != nil {
 		return &mail.Error{Kind: mail.Denied, Err: err}
 	}
 	return nil

@@ -71,7 +71,7 @@ func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	if c.proto == protoJoin {
 		// What it wants belongs to the handshake: a stranger without a word takes the
 		// place of no node that joins.
-		if c.joinRequest, c.joinReadErr = readRawFrame(tc, pki.MaxJoin); c.joinReadErr != nil && !errors.Is(c.joinReadErr, errFrame) {
+		if c.joinRequest, c.joinReadErr = readRawFrame(tc, pki.MaxJoinRequestBytes); c.joinReadErr != nil && !errors.Is(c.joinReadErr, errFrame) {
 			l.metrics.dropped.WithLabelValues("handshake").Inc()
 			c.Close()
 			return nil, nil
@@ -80,7 +80,7 @@ func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 		return tc, c
 	}
 	var rejectErr error
-	ca := pki.Behind(state.PeerCertificates, id.CA, l.opts.IsMember)
+	ca := pki.SelectCA(state.PeerCertificates, id.CA, l.opts.IsMember)
 	c.peer, rejectErr = pki.Verify(state.PeerCertificates[0], ca, l.opts.Wall(), l.opts.Authorize)
 	if removedErr := l.removedPeerError(state.PeerCertificates, id); rejectErr != nil && removedErr != nil {
 		rejectErr = removedErr
@@ -107,7 +107,7 @@ func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 		if s.NegotiatedProtocol == "" {
 			return errFrame
 		}
-		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.Behind(s.PeerCertificates, id.CA, l.opts.IsMember))
+		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.SelectCA(s.PeerCertificates, id.CA, l.opts.IsMember))
 		if err != nil && l.removedPeerError(s.PeerCertificates, id) != nil {
 			return nil // it is refused all the same
 		}
@@ -135,7 +135,7 @@ func (l *Link) removedPeerError(chain []*x509.Certificate, id *pki.Identity) err
 	if err != nil || p.Cluster != id.Cluster {
 		return nil
 	}
-	var r *pki.Refusal
+	var r *pki.AuthError
 	if !errors.As(l.opts.Authorize(p), &r) || r.Reason != pki.Revoked {
 		return nil
 	}

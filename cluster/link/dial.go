@@ -60,7 +60,7 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.TLS(), nil }
 	conf.InsecureSkipVerify = true // VerifyConnection does it, by our own rules and with our own words
 	conf.VerifyConnection = func(s tls.ConnectionState) (err error) {
-		ca := pki.Behind(s.PeerCertificates, id.CA, l.opts.IsMember)
+		ca := pki.SelectCA(s.PeerCertificates, id.CA, l.opts.IsMember)
 		c.peer, err = pki.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Authorize)
 		return err
 	}

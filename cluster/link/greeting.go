@@ -50,7 +50,7 @@ func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error
 		return g, fmt.Errorf("node %s did not answer the greeting: %w; check its log", node, host.SimplifyError(err))
 	}
 	if g.Rejection != "" {
-		return g, &pki.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s rejects this node: %s", node, g.Rejection[:min(len(g.Rejection), maxReasonBytes)])}
+		return g, &pki.AuthError{Reason: g.Reason, Text: fmt.Sprintf("node %s rejects this node: %s", node, g.Rejection[:min(len(g.Rejection), maxReasonBytes)])}
 	}
 	return g, hello{Instance: g.Instance, Version: g.Version}.check()
 }
@@ -80,7 +80,7 @@ func (l *Link) answerHello(rw io.ReadWriter, c *conn, rejectErr error) error {
 	if rejectErr != nil {
 		g.Rejection = rejectErr.Error()
 		g.Rejection = g.Rejection[:min(len(g.Rejection), maxReasonBytes)]
-		if r, ok := rejectErr.(*pki.Refusal); ok {
+		if r, ok := rejectErr.(*pki.AuthError); ok {
 			g.Reason = r.Reason
 		}
 	}
@@ -140,8 +140,8 @@ func (l *Link) checkDuplicate(p pki.Peer, h hello) error {
 	return duplicateNodeError(p.Node, "process "+other[:min(len(other), maxReasonBytes/10)])
 }
 
-func duplicateNodeError(node, other string) *pki.Refusal {
-	return &pki.Refusal{Reason: pki.Twin, Text: fmt.Sprintf("another process is already running as node %s (%s); the data directory may have been copied, or the node started twice. "+
+func duplicateNodeError(node, other string) *pki.AuthError {
+	return &pki.AuthError{Reason: pki.DuplicateNode, Text: fmt.Sprintf("another process is already running as node %s (%s); the data directory may have been copied, or the node started twice. "+
 		"Stop one of them; an additional node needs its own name and a join token", node, other)}
 }
 

@@ -103,7 +103,7 @@ func (f *fixture) newIdentity(ca *pki.Authority, name string) *pki.Identity {
 	random := rand.NewChaCha8([32]byte{f.next, 9})
 	key, err := pki.NewKey(random)
 	f.must(err)
-	csr, err := pki.NewRequest(key, cluster, name)
+	csr, err := pki.NewCSR(key, cluster, name)
 	f.must(err)
 	cert, err := ca.Sign(random, csr, name, time.Now())
 	f.must(err)
@@ -153,7 +153,7 @@ func (n *node) run(change ...func(*node, *link.Options)) {
 			n.f.mu.Lock()
 			defer n.f.mu.Unlock()
 			return n.f.revoked[p.Node] || n.f.revoked[p.Serial]
-		}).Judge,
+		}).Authorize,
 		Address: func(name string) (string, bool) {
 			n.f.mu.Lock()
 			defer n.f.mu.Unlock()
@@ -270,7 +270,7 @@ func (f *fixture) dialTLS(to *node, conf *tls.Config) (*tls.Conn, error) {
 
 func wantReason(t *testing.T, err error, r pki.Reason, wantText string) {
 	t.Helper()
-	var refusal *pki.Refusal
+	var refusal *pki.AuthError
 	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), wantText) {
 		t.Errorf("got %v, want a refusal %q with %q", err, r, wantText)
 	}

@@ -46,7 +46,7 @@ func (j *joinLimiter) open() {
 func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 	defer l.lingerClose(tc, c)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
-	r, token, err := pki.ParseJoin(c.joinRequest)
+	r, token, err := pki.ParseJoinRequest(c.joinRequest)
 	if c.joinReadErr != nil {
 		err = mail.Fail(mail.Invalid, c.joinReadErr.Error())
 	}
@@ -81,12 +81,12 @@ func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 		l.metrics.joins.WithLabelValues("failed").Inc()
 		l.warn("join request failed", c.RemoteAddr(), err)
 	}
-	writeFrame(tc, resp, pki.MaxJoinReply)
+	writeFrame(tc, resp, pki.MaxJoinReplyBytes)
 }
 
 func (l *Link) rejectOverLimit(tc *tls.Conn) {
 	l.metrics.dropped.WithLabelValues("flood").Inc()
-	writeFrame(tc, joinResponse{Kind: mail.Limit.String(), Rejection: "too many join requests; try again in a minute"}, pki.MaxJoinReply)
+	writeFrame(tc, joinResponse{Kind: mail.Limit.String(), Rejection: "too many join requests; try again in a minute"}, pki.MaxJoinReplyBytes)
 }
 
 // handleJoin answers a request that is well formed.
@@ -117,7 +117,7 @@ func joinRejection(err error, node string) joinResponse {
 		resp.Rejection = fmt.Sprintf("the request failed on node %s; check its log", node)
 	}
 	resp.Rejection = resp.Rejection[:min(len(resp.Rejection), maxReasonBytes)]
-	var r *pki.Refusal
+	var r *pki.AuthError
 	if errors.As(err, &r) {
 		resp.Reason = r.Reason
 	}
@@ -128,7 +128,7 @@ func joinRejection(err error, node string) joinResponse {
 type JoinOptions struct {
 	Address   string // of any member
 	Token     pki.Token
-	Key       *ecdsa.PrivateKey // kept before Join is called: see pki.NewJoin
+	Key       *ecdsa.PrivateKey // kept before Join is called: see pki.NewJoinRequest
 	Node      string
 	Advertise string // where the others reach the new node
 	Version   string
@@ -149,11 +149,11 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	if o.Timeout == 0 {
 		o.Timeout = 30 * time.Second
 	}
-	r, err := pki.NewJoin(o.Token, o.Key, o.Node, o.Advertise)
+	r, err := pki.NewJoinRequest(o.Token, o.Key, o.Node, o.Advertise)
 	if err != nil {
 		return nil, pki.JoinReply{}, err
 	}
-	r.Version, r.Learner, r.Site, r.Speaks = o.Version, o.Learner, o.Site, o.Protocol
+	r.Version, r.Learner, r.Site, r.Protocol = o.Version, o.Learner, o.Site, o.Protocol
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	resp, err := requestJoin(ctx, h, o, r)
@@ -162,7 +162,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	}
 	switch {
 	case resp.Reason != "":
-		return nil, pki.JoinReply{}, &pki.Refusal{Reason: resp.Reason, Text: resp.Rejection}
+		return nil, pki.JoinReply{}, &pki.AuthError{Reason: resp.Reason, Text: resp.Rejection}
 	case resp.Rejection != "":
 		return nil, pki.JoinReply{}, mail.Fail(mail.ParseKind(resp.Kind), resp.Rejection)
 	case resp.Reply == nil:
@@ -200,10 +200,10 @@ func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequ
 	if tc.ConnectionState().NegotiatedProtocol != protoJoin {
 		return resp, errFrame
 	}
-	if err := writeFrame(tc, r, pki.MaxJoin); err != nil {
+	if err := writeFrame(tc, r, pki.MaxJoinRequestBytes); err != nil {
 		return resp, err
 	}
-	err = readFrame(tc, &resp, pki.MaxJoinReply)
+	err = readFrame(tc, &resp, pki.MaxJoinReplyBytes)
 	return resp, err
 }
 

@@ -44,7 +44,7 @@ func (s *joinServer) join(_ context.Context, q pki.JoinRequest, _ netip.Addr) (p
 		return pki.JoinReply{}, err
 	}
 	s.records[t.ID] = next
-	if s.memberKeys[q.Node], err = q.KeyOf(); err != nil {
+	if s.memberKeys[q.Node], err = q.KeyFingerprint(); err != nil {
 		return pki.JoinReply{}, err
 	}
 	if s.dropReply {
@@ -56,7 +56,7 @@ func (s *joinServer) join(_ context.Context, q pki.JoinRequest, _ netip.Addr) (p
 func (s *joinServer) isKnownToken(t pki.Token) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.records[t.ID].Of(t)
+	return s.records[t.ID].Matches(t)
 }
 
 // startJoinServer is a member that lets nodes in, and a token.
@@ -131,14 +131,14 @@ func TestJoinRejections(t *testing.T) {
 			node     string
 			change   func(*link.JoinOptions)
 		}{
-			{"with a used token", pki.Spent, "was already used by node b", nil, "c", nil},
-			{"with a name that is taken", pki.Taken, "already has a member named b", func() pki.Token { return s.token(1, "u") }, "b",
+			{"with a used token", pki.TokenExhausted, "was already used by node b", nil, "c", nil},
+			{"with a name that is taken", pki.NameTaken, "already has a member named b", func() pki.Token { return s.token(1, "u") }, "b",
 				func(o *link.JoinOptions) { o.Key, _ = pki.NewKey(randReader("other")) }},
 			{"with a forged token", pki.BadToken, "does not recognize token", func() pki.Token { bad := tok; bad.Secret[0] ^= 1; return bad }, "c", nil},
-			{"another cluster", pki.Foreign, "the connection is not intercepted", func() pki.Token { bad := tok; bad.CA[0] ^= 1; return bad }, "c", nil},
-			{"with a clock far behind", pki.Early, "too early); check NTP on this node", func() pki.Token { return s.token(1, "v") }, "c",
+			{"another cluster", pki.ForeignCA, "the connection is not intercepted", func() pki.Token { bad := tok; bad.CA[0] ^= 1; return bad }, "c", nil},
+			{"with a clock far behind", pki.CertNotYetValid, "too early); check NTP on this node", func() pki.Token { return s.token(1, "v") }, "c",
 				func(o *link.JoinOptions) { o.Wall = func() time.Time { return time.Now().Add(-3 * time.Hour) } }},
-			{"with an expired token", pki.Expired, "expired at", func() pki.Token {
+			{"with an expired token", pki.TokenExpired, "expired at", func() pki.Token {
 				bad := s.token(1, "w")
 				time.Sleep(2 * time.Hour)
 				return bad

@@ -62,10 +62,10 @@ type Options struct {
 	// every connection, so what is renewed or removed counts from the next one on. They
 	// must not block, and Identity must never give nil.
 	Identity  func() *pki.Identity
-	Authorize pki.Judge
+	Authorize pki.Authorizer
 
 	// IsMember reports whether a node's key is a member's, so that it is believed although its
-	// certificate is of another authority of the same cluster: pki.Behind. It must not
+	// certificate is of another authority of the same cluster: pki.SelectCA. It must not
 	// block; nil: nobody is known.
 	IsMember func(pki.Peer) bool
 
@@ -229,7 +229,7 @@ func (l *Link) baseTLSConfig() *tls.Config {
 
 // warn tells of one who was not let in. Lines are limited: anybody can cause them.
 func (l *Link) warn(msg string, peer net.Addr, err error) {
-	var r *pki.Refusal
+	var r *pki.AuthError
 	if errors.As(err, &r) {
 		l.metrics.refused.WithLabelValues(string(r.Reason)).Inc()
 	}

@@ -47,20 +47,20 @@ func TestPeerRejections(t *testing.T) {
 		wantText string
 	}{
 		{"of another cluster with the same name", func(f *fixture, _, b *node) { b.id = f.newIdentity(f.newCA(2), "b") },
-			pki.Foreign, "not issued by the CA of this cluster"},
+			pki.ForeignCA, "not issued by the CA of this cluster"},
 		{"removed by name", func(f *fixture, _, _ *node) { f.revoked["b"] = true }, pki.Revoked, "node b was removed"},
 		{"removed by number", func(f *fixture, _, b *node) { f.revoked[pki.Serial(b.id.Cert())] = true }, pki.Revoked, "node b was removed"},
 		{"its clock is three hours behind", func(_ *fixture, _, b *node) { b.clockSkew = -3 * time.Hour },
-			pki.Early, "1h0m0s too early); check NTP on this node"},
+			pki.CertNotYetValid, "1h0m0s too early); check NTP on this node"},
 		{"the other's clock is three hours behind", func(_ *fixture, a, _ *node) { a.clockSkew = -3 * time.Hour },
-			pki.Early, "node a rejects this node: the certificate of node b is not valid until"},
-		{"off for too long", func(_ *fixture, a, b *node) { a.clockSkew, b.clockSkew = pki.NodeLife+time.Hour, -time.Minute },
-			pki.Late, "node a rejects this node: the certificate of node b expired at"},
+			pki.CertNotYetValid, "node a rejects this node: the certificate of node b is not valid until"},
+		{"off for too long", func(_ *fixture, a, b *node) { a.clockSkew, b.clockSkew = pki.NodeCertLifetime+time.Hour, -time.Minute },
+			pki.CertExpired, "node a rejects this node: the certificate of node b expired at"},
 		{"a wrong address", func(f *fixture, a, b *node) {
 			f.addresses["c"] = f.addresses["a"]
 			f.addresses["a"] = f.start("d").Addr().String()
 		},
-			pki.Misnamed, "node d answered at the address of node a"},
+			pki.NameMismatch, "node d answered at the address of node a"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -176,11 +176,11 @@ func TestACertificateIsRenewedUnderOpenStreams(t *testing.T) {
 		old := b.identity()
 		time.Sleep(time.Until(old.RenewAt()))
 		for _, n := range []*node{a, b} {
-			csr, err := n.identity().Request()
+			csr, err := n.identity().CSR()
 			f.must(err)
 			cert, err := f.ca.Sign(randReader(n.name), csr, n.name, time.Now())
 			f.must(err)
-			next, err := n.identity().Renewed(cert, n.identity().CA)
+			next, err := n.identity().WithCert(cert, n.identity().CA)
 			f.must(err)
 			n.mu.Lock()
 			n.id = next
@@ -209,18 +209,18 @@ func TestDuplicateNodeIsRejected(t *testing.T) {
 		duplicate.run()
 		for range 3 {
 			_, err := duplicate.Raft().Dial("a", 0)
-			wantReason(t, err, pki.Twin, "another process is already running as node b (at 10.0.0.")
+			wantReason(t, err, pki.DuplicateNode, "another process is already running as node b (at 10.0.0.")
 			_, _, err = duplicate.call("a", "x")
-			wantReason(t, err, pki.Twin, "the data directory may have been copied")
+			wantReason(t, err, pki.DuplicateNode, "the data directory may have been copied")
 		}
 		_, err := duplicate.Raft().Dial("b", 0) // itself, it thinks
-		wantReason(t, err, pki.Twin, "the answering node")
+		wantReason(t, err, pki.DuplicateNode, "the answering node")
 		f.must(checkRoundTrip(local, remote))
 
 		// Nobody answers at b's address, but b is heard: the first one stays.
 		f.net.Refuse(b.addr, true)
 		_, err = duplicate.Raft().Dial("a", 0)
-		wantReason(t, err, pki.Twin, "another process is already running as node b (process ")
+		wantReason(t, err, pki.DuplicateNode, "another process is already running as node b (process ")
 		// And when b is silent, whoever comes is the node.
 		time.Sleep(6 * time.Second)
 		again, there := duplicate.openStream(a)
@@ -487,7 +487,7 @@ func TestANodeIsRemovedWhileItComesIn(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		var checks atomic.Int32
 		a := f.start("a", func(_ *node, o *link.Options) {
-			o.Authorize = pki.RevokedFunc(func(pki.Peer) bool { return checks.Add(1) > 1 }).Judge
+			o.Authorize = pki.RevokedFunc(func(pki.Peer) bool { return checks.Add(1) > 1 }).Authorize
 		})
 		b := f.start("b")
 		_, err := b.Raft().Dial("a", 0)

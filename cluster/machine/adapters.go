@@ -17,50 +17,50 @@ import (
 //
 // The WithBody variants also pass the message data that accompanies the command. The NoReply variants reply with None.
 
-func handleWithBody[C, R any](apply func(*moves, C, []byte) (R, error)) deed {
-	return deed{
-		fields: reflect.TypeFor[C](),
-		reply:  reflect.TypeFor[R](),
-		apply: func(m *moves, c *Command) (any, error) {
-			var fields C
-			if err := kv.Decode(c.fields, &fields); err != nil {
+func handleWithBody[C, R any](apply func(*txn, C, []byte) (R, error)) handler {
+	return handler{
+		payloadType: reflect.TypeFor[C](),
+		replyType:   reflect.TypeFor[R](),
+		apply: func(tx *txn, c *Command) (any, error) {
+			var payload C
+			if err := kv.Decode(c.payload, &payload); err != nil {
 				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // not an answer: the log is damaged, or newer
 			}
-			return apply(m, fields, c.beside)
+			return apply(tx, payload, c.data)
 		},
-		read: func(fields []byte) error { return kv.Decode(fields, new(C)) },
+		checkPayload: func(payload []byte) error { return kv.Decode(payload, new(C)) },
 	}
 }
 
-func handle[C, R any](apply func(*moves, C) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (R, error) { return apply(m, c) })
+func handle[C, R any](apply func(*txn, C) (R, error)) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(tx, c) })
 }
 
-func handleNoReply[C any](apply func(*moves, C) error) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(m, c) })
+func handleNoReply[C any](apply func(*txn, C) error) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(tx, c) })
 }
 
-func onSpool[C, R any](apply func(C, *spool.Txn) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (R, error) { return apply(c, &m.Txn) })
+func onSpool[C, R any](apply func(C, *spool.Txn) (R, error)) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(c, &tx.Txn) })
 }
 
-func onSpoolNoReply[C any](apply func(C, *spool.Txn) error) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(c, &m.Txn) })
+func onSpoolNoReply[C any](apply func(C, *spool.Txn) error) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, &tx.Txn) })
 }
 
-func onSpoolWithBody[C, R any](apply func(C, *spool.Txn, []byte) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, body []byte) (R, error) { return apply(c, &m.Txn, body) })
+func onSpoolWithBody[C, R any](apply func(C, *spool.Txn, []byte) (R, error)) handler {
+	return handleWithBody(func(tx *txn, c C, body []byte) (R, error) { return apply(c, &tx.Txn, body) })
 }
 
-func onState[C, R any](apply func(C, kv.Tx, mail.Time) (R, error)) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (R, error) { return apply(c, m.Tx, m.Now) })
+func onState[C, R any](apply func(C, kv.Tx, mail.Time) (R, error)) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(c, tx.Tx, tx.Now) })
 }
 
-func onStateNoReply[C any](apply func(C, kv.Tx, mail.Time) error) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(c, m.Tx, m.Now) })
+func onStateNoReply[C any](apply func(C, kv.Tx, mail.Time) error) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, tx.Tx, tx.Now) })
 }
 
 // onStateUntimed is onStateNoReply for a command that does not need the time.
-func onStateUntimed[C any](apply func(C, kv.Tx) error) deed {
-	return handleWithBody(func(m *moves, c C, _ []byte) (None, error) { return None{}, apply(c, m.Tx) })
+func onStateUntimed[C any](apply func(C, kv.Tx) error) handler {
+	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, tx.Tx) })
 }

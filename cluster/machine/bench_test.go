@@ -18,7 +18,7 @@ import (
 // BenchmarkApply applies messages of 4 KiB for one account, 20 in an entry: what each
 // node does for each message of the cluster.
 func BenchmarkApply(b *testing.B) {
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: silent{}})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: quietLogger{}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func BenchmarkApply(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	m.InLog = true
+	m.BodiesInLog = true
 	index := uint64(0)
 	apply := func(entry []byte) {
 		index++
@@ -39,10 +39,10 @@ func BenchmarkApply(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	entry := func(fields any, body []byte, times int) []byte {
+	entry := func(payload any, body []byte, times int) []byte {
 		out := Header{At: 1}.AppendTo(nil)
 		for range times {
-			c, err := New(fields, body)
+			c, err := NewCommand(payload, body)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -51,27 +51,27 @@ func BenchmarkApply(b *testing.B) {
 		return out
 	}
 	apply(entry(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}, {Account: directory.Account{Login: "bakker"}}}}, nil, 1))
-	const together = 20
-	letter := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: 4096,
+	const batchSize = 20
+	msg := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: 4096,
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-	noted := Arrive{Message: spool.EnqueueFiltered{Enqueue: letter}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net"}}
-	counted := Carry{Message: noted.Message, History: noted.History}
-	filtered := noted
+	withHistory := EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: msg}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net"}}
+	withUsage := EnqueueRelayed{Message: withHistory.Message, History: withHistory.History}
+	filtered := withHistory
 	filtered.Message.Copies = []spool.Copy{{PrependHeaders: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
 	filtered.History.Decisions = []history.Decision{{Score: 120}}
 	for _, c := range []struct {
-		name   string
-		fields any
-		before any
-	}{{"without history", letter, Compare{}}, {"with history", noted, Compare{}}, {"and usage", counted, Compare{}}, {"filtered", filtered, Compare{}},
-		{"with history and another's feed", noted, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", noted, events.SetEnabled{Login: "jansen", Enabled: true}}} {
-		apply(entry(c.before, nil, 1))
-		mailed := entry(c.fields, make([]byte, 4096), together)
+		name    string
+		payload any
+		setup   any
+	}{{"without history", msg, Compare{}}, {"with history", withHistory, Compare{}}, {"and usage", withUsage, Compare{}}, {"filtered", filtered, Compare{}},
+		{"with history and another's feed", withHistory, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", withHistory, events.SetEnabled{Login: "jansen", Enabled: true}}} {
+		apply(entry(c.setup, nil, 1))
+		batch := entry(c.payload, make([]byte, 4096), batchSize)
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				if i%together == 0 {
-					apply(mailed)
+				if i%batchSize == 0 {
+					apply(batch)
 				}
 			}
 		})

@@ -28,11 +28,11 @@ type Kind uint64
 
 // Kinds that are asked for by name.
 const (
-	enqueue  Kind = 1
-	stepBack Kind = 26
-	compare  Kind = 27
-	arrive   Kind = 50
-	carry    Kind = 70
+	kindEnqueue         Kind = 1
+	kindDowngrade       Kind = 26
+	kindCompare         Kind = 27
+	kindEnqueueFiltered Kind = 50
+	kindEnqueueRelayed  Kind = 70
 )
 
 // commands is all that can be done, by number. To add one see CONTRIBUTING.md. No command was
@@ -40,241 +40,241 @@ const (
 //
 // Version is the newest one of the fields that this build knows, and level that of
 // builds that know that version: see Speaks. The adapters in the last column are in adapters.go.
-var commands = map[Kind]rule{
-	enqueue: {1, 1, rows, handleWithBody[spool.Enqueue]((*moves).Enqueue)},
-	2:       {1, 1, rows, onSpoolWithBody(spool.Stage.Apply)},
-	3:       {3, 1, rows, onSpool(spool.Claim.Apply)},
-	4:       {2, 1, rows, onSpool(spool.Settle.Apply)},
-	5:       {4, 1, rows, handle[spool.Finish](applyFinish)},
-	6:       {1, 1, rows, handle[spool.Trigger](applyTrigger)},
-	7:       {1, 1, rows, onSpool(spool.Sweep.Apply)},
-	8:       {2, 1, rows, onSpool(spool.Expire.Apply)},
-	9:       {3, 1, rows, handle[spool.Act](applyAct)},
-	10:      {2, 1, rows, handleNoReply[spool.HoldQueue](holdQueue)},
-	11:      {2, 1, rows, handleNoReply[spool.Suspend](applySuspend)},
-	12:      {1, 1, rows, onSpoolNoReply(spool.DiscardDSN.Apply)},
-	14:      {2, 2, rows, onSpool(spool.SettleWithTrash.Apply)},
-	15:      {1, 2, rows, handle[spool.ActWithTrash](takeOut)},
-	16:      {1, 2, rows, onSpoolNoReply(spool.SetProblem.Apply)},
-	17:      {1, 2, rows, handleWithBody[spool.NotifyProblems](applyTell)},
-	18:      {1, 8, rows, handle[spool.Release](applyRelease)},
-	19:      {1, 8, rows, onSpool(spool.ExpireWithGrace.Apply)},
+var commands = map[Kind]commandSpec{
+	kindEnqueue: {1, 1, noCache, handleWithBody[spool.Enqueue]((*txn).Enqueue)},
+	2:           {1, 1, noCache, onSpoolWithBody(spool.Stage.Apply)},
+	3:           {3, 1, noCache, onSpool(spool.Claim.Apply)},
+	4:           {2, 1, noCache, onSpool(spool.Settle.Apply)},
+	5:           {4, 1, noCache, handle[spool.Finish](applyFinish)},
+	6:           {1, 1, noCache, handle[spool.Trigger](applyTrigger)},
+	7:           {1, 1, noCache, onSpool(spool.Sweep.Apply)},
+	8:           {2, 1, noCache, onSpool(spool.Expire.Apply)},
+	9:           {3, 1, noCache, handle[spool.Act](applyAct)},
+	10:          {2, 1, noCache, handleNoReply[spool.HoldQueue](holdQueue)},
+	11:          {2, 1, noCache, handleNoReply[spool.Suspend](applySuspend)},
+	12:          {1, 1, noCache, onSpoolNoReply(spool.DiscardDSN.Apply)},
+	14:          {2, 2, noCache, onSpool(spool.SettleWithTrash.Apply)},
+	15:          {1, 2, noCache, handle[spool.ActWithTrash](actWithTrash)},
+	16:          {1, 2, noCache, onSpoolNoReply(spool.SetProblem.Apply)},
+	17:          {1, 2, noCache, handleWithBody[spool.NotifyProblems](notifyProblems)},
+	18:          {1, 8, noCache, handle[spool.Release](applyRelease)},
+	19:          {1, 8, noCache, onSpool(spool.ExpireWithGrace.Apply)},
 
-	20: {2, 1, rows, handle[directory.Event](applyLogin)},
-	21: {2, 1, accounts, handle[directory.PutAccounts](putAccounts)},
-	22: {2, 1, accounts, handle[directory.PutDomains](putDomains)},
-	23: {2, 1, accounts, handleNoReply[directory.RemoveAccount](removeAccount)},
-	24: {1, 1, accounts, handleNoReply[directory.RemoveDomain](removeDomain)},
-	25: {1, 2, rows, handle[directory.TimedEvent](applyTimedLogin)},
+	20: {2, 1, noCache, handle[directory.Event](applyLogin)},
+	21: {2, 1, accountCache, handle[directory.PutAccounts](putAccounts)},
+	22: {2, 1, accountCache, handle[directory.PutDomains](putDomains)},
+	23: {2, 1, accountCache, handleNoReply[directory.RemoveAccount](removeAccount)},
+	24: {1, 1, accountCache, handleNoReply[directory.RemoveDomain](removeDomain)},
+	25: {1, 2, noCache, handle[directory.TimedEvent](applyTimedLogin)},
 
-	stepBack: {2, 4, members, handle[StepBack](applyStepBack)},
-	compare:  {1, 2, rows, handleNoReply(func(*moves, Compare) error { return nil })}, // Applied.Compare tells of it
-	30:       {2, 1, rows, handleNoReply[Settings](putSettings)},
+	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
+	kindCompare:   {1, 2, noCache, handleNoReply(func(*txn, Compare) error { return nil })}, // Applied.Compare tells of it
+	30:            {2, 1, noCache, handleNoReply[Settings](putSettings)},
 
-	40: {1, 1, members, handleNoReply[membership.Found](applyFound)},
-	41: {1, 1, members, handleNoReply[membership.PutToken](putToken)},
-	42: {1, 1, members, handleNoReply[membership.DropToken](dropToken)},
-	43: {1, 1, members, handle[membership.Admit](applyAdmit)},
-	44: {1, 1, members, handle[membership.PutMember](putMember)},
-	45: {1, 1, members, handle[membership.RemoveMember](dropMember)},
-	46: {1, 3, members, handle[membership.Rotate](applyRotate)},
+	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
+	41: {1, 1, memberCache, handleNoReply[membership.PutToken](putToken)},
+	42: {1, 1, memberCache, handleNoReply[membership.RevokeToken](revokeToken)},
+	43: {1, 1, memberCache, handle[membership.Admit](applyAdmit)},
+	44: {1, 1, memberCache, handle[membership.PutMember](putMember)},
+	45: {1, 1, memberCache, handle[membership.RemoveMember](removeMemberWithGrace)},
+	46: {1, 3, memberCache, handle[membership.RotateCA](rotateCA)},
 
-	arrive: {1, 4, rows, handleWithBody[Arrive]((*moves).arrive)},
-	51:     {2, 4, rows, handleNoReply[history.RecordRefusals](recordHistory)},
-	52:     {1, 4, rows, handle[history.Expire](expireHistory)},
-	53:     {1, 4, rows, handleNoReply[learned.Learn](applyLearn)},
-	54:     {1, 4, rows, onState(learned.Expire.Apply)},
-	55:     {1, 4, accounts, handle[lists.Put](putLists)},
-	56:     {2, 4, accounts, handle[policy.Put](putPolicy)},
-	57:     {1, 4, rows, handle[spool.ReleaseQuarantine](letOut)},
-	58:     {1, 4, accounts, onState(policy.PutKey.Apply)},
-	59:     {1, 4, accounts, onState(lists.Expire.Apply)},
-	60:     {1, 4, rows, handle[learned.Change](changeRecipients)},
-	61:     {1, 4, rows, notifying[Warn]()},
-	62:     {1, 4, rows, handleWithBody[spool.Digest](applyDigest)},
+	kindEnqueueFiltered: {1, 4, noCache, handleWithBody[EnqueueFiltered]((*txn).enqueueWithHistory)},
+	51:                  {2, 4, noCache, handleNoReply[history.RecordRefusals](recordRefusals)},
+	52:                  {1, 4, noCache, handle[history.Expire](expireHistory)},
+	53:                  {1, 4, noCache, handleNoReply[learned.Learn](applyLearn)},
+	54:                  {1, 4, noCache, onState(learned.Expire.Apply)},
+	55:                  {1, 4, accountCache, handle[lists.Put](putLists)},
+	56:                  {2, 4, accountCache, handle[policy.Put](putPolicy)},
+	57:                  {1, 4, noCache, handle[spool.ReleaseQuarantine](releaseQuarantine)},
+	58:                  {1, 4, accountCache, onState(policy.PutKey.Apply)},
+	59:                  {1, 4, accountCache, onState(lists.Expire.Apply)},
+	60:                  {1, 4, noCache, handle[learned.Change](changeRecipients)},
+	61:                  {1, 4, noCache, handleNotice[SendQuotaWarning]()},
+	62:                  {1, 4, noCache, handleWithBody[spool.Digest](applyDigest)},
 
-	carry: {1, 6, rows, handleWithBody[Carry]((*moves).carry)},
-	71:    {1, 6, accounts, handleNoReply[relay.PutServer](putServer)},
-	72:    {1, 6, accounts, handleNoReply[relay.RemoveServer](removeServer)},
-	73:    {1, 6, rows, handle[credentials.Put](putSecrets)},
-	74:    {1, 6, rows, handleNoReply[credentials.Remove](removeSecret)},
-	75:    {1, 6, rows, onStateUntimed(credentials.Renew.Apply)},
-	76:    {1, 6, rows, handle[relay.RecordAbuse](applyTestify)},
-	77:    {1, 6, rows, handleNoReply[relay.SetStatus](setStatus)},
-	78:    {1, 6, rows, notifying[Accuse]()},
-	81:    {1, 6, rows, handle[relay.PutDKIM](putDKIM)},
-	82:    {1, 6, rows, handleNoReply[relay.ChangeDKIM](changeDKIM)},
-	83:    {1, 6, accounts, handleNoReply[relay.PutForward](putForward)},
-	84:    {1, 6, accounts, handleNoReply[relay.RemoveForward](removeForward)},
-	85:    {1, 6, accounts, onState(relay.PutKey.Apply)},
-	86:    {1, 6, rows, notifying[Listed]()},
-	90:    {1, 6, rows, onSpool(spool.RequestDelivery.Apply)},
-	91:    {1, 6, rows, onSpool(spool.TakeOver.Apply)},
-	92:    {1, 7, rows, onSpool(spool.WarnDelayed.Apply)},
-	93:    {1, 7, rows, onState(relay.Expire.Apply)},
-	94:    {1, 6, rows, handleWithBody[Collect]((*moves).collect)},
-	95:    {1, 7, rows, notifying[Unpublished]()},
+	kindEnqueueRelayed: {1, 6, noCache, handleWithBody[EnqueueRelayed]((*txn).enqueueRelayed)},
+	71:                 {1, 6, accountCache, handleNoReply[relay.PutServer](putServer)},
+	72:                 {1, 6, accountCache, handleNoReply[relay.RemoveServer](removeServer)},
+	73:                 {1, 6, noCache, handle[credentials.Put](putSecrets)},
+	74:                 {1, 6, noCache, handleNoReply[credentials.Remove](removeSecret)},
+	75:                 {1, 6, noCache, onStateUntimed(credentials.Renew.Apply)},
+	76:                 {1, 6, noCache, handle[relay.RecordAbuse](recordAbuse)},
+	77:                 {1, 6, noCache, handleNoReply[relay.SetStatus](setServerStatus)},
+	78:                 {1, 6, noCache, handleNotice[SendAbuseNotice]()},
+	81:                 {1, 6, noCache, handle[relay.PutDKIM](putDKIM)},
+	82:                 {1, 6, noCache, handleNoReply[relay.ChangeDKIM](changeDKIM)},
+	83:                 {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},
+	84:                 {1, 6, accountCache, handleNoReply[relay.RemoveForward](removeForward)},
+	85:                 {1, 6, accountCache, onState(relay.PutKey.Apply)},
+	86:                 {1, 6, noCache, handleNotice[RecordListings]()},
+	90:                 {1, 6, noCache, onSpool(spool.RequestDelivery.Apply)},
+	91:                 {1, 6, noCache, onSpool(spool.TakeOver.Apply)},
+	92:                 {1, 7, noCache, onSpool(spool.WarnDelayed.Apply)},
+	93:                 {1, 7, noCache, onState(relay.Expire.Apply)},
+	94:                 {1, 6, noCache, handleWithBody[EnqueuePickup]((*txn).enqueuePickup)},
+	95:                 {1, 7, noCache, handleNotice[RecordSPFStatus]()},
 
-	96:  {1, 8, rows, handleNoReply[users.Put](putPerson)},
-	97:  {1, 8, rows, handleNoReply[users.Remove](removePerson)},
-	98:  {2, 8, rows, handleNoReply[users.StartSession](applyEnter)},
-	99:  {1, 8, rows, handle[users.EndSessions](applyLeave)},
-	100: {1, 8, rows, handleNoReply[users.ViewAccount](applyLook)},
-	101: {1, 8, rows, onStateNoReply(users.CountTOTPAttempt.Apply)},
-	102: {1, 8, rows, handleNoReply[users.PutTOTP](putFactor)},
-	103: {1, 8, rows, handleNoReply[users.AssignPartner](applyBring)},
-	104: {1, 8, rows, handle[users.Expire](expirePeople)},
-	105: {2, 8, rows, notifying[Invite]()},
-	110: {1, 8, rows, handleNoReply[users.ViewMessage](applyOpen)},
+	96:  {1, 8, noCache, handleNoReply[users.Put](putUser)},
+	97:  {1, 8, noCache, handleNoReply[users.Remove](removeUser)},
+	98:  {2, 8, noCache, handleNoReply[users.StartSession](startSession)},
+	99:  {1, 8, noCache, handle[users.EndSessions](endSessions)},
+	100: {1, 8, noCache, handleNoReply[users.ViewAccount](viewAccount)},
+	101: {1, 8, noCache, onStateNoReply(users.CountTOTPAttempt.Apply)},
+	102: {1, 8, noCache, handleNoReply[users.PutTOTP](putTOTP)},
+	103: {1, 8, noCache, handleNoReply[users.AssignPartner](assignPartner)},
+	104: {1, 8, noCache, handle[users.Expire](expireSessions)},
+	105: {2, 8, noCache, handleNotice[SendLoginLink]()},
+	110: {1, 8, noCache, handleNoReply[users.ViewMessage](viewMessage)},
 
-	115: {1, 8, rows, handleNoReply[membership.BackedUp](backedUp)},
-	118: {1, 8, accounts, notifying[Order]()},
-	119: {1, 8, rows, handleNoReply[users.PutPasskey](putPasskey)},
-	120: {1, 8, rows, handleNoReply[users.RemovePasskey](removePasskey)},
+	115: {1, 8, noCache, handleNoReply[membership.RecordBackup](recordBackup)},
+	118: {1, 8, accountCache, handleNotice[PlaceOrder]()},
+	119: {1, 8, noCache, handleNoReply[users.PutPasskey](putPasskey)},
+	120: {1, 8, noCache, handleNoReply[users.RemovePasskey](removePasskey)},
 
-	122: {1, 8, rows, onStateNoReply(directory.Announce.Apply)},
-	123: {1, 8, rows, handleWithBody[Inform](applyInform)},
-	124: {1, 8, rows, onStateNoReply(directory.WithdrawAnnouncement.Apply)},
-	125: {1, 8, rows, onState(directory.ExpireAnnouncements.Apply)},
+	122: {1, 8, noCache, onStateNoReply(directory.Announce.Apply)},
+	123: {1, 8, noCache, handleWithBody[SendAnnouncement](sendAnnouncement)},
+	124: {1, 8, noCache, onStateNoReply(directory.WithdrawAnnouncement.Apply)},
+	125: {1, 8, noCache, onState(directory.ExpireAnnouncements.Apply)},
 
-	126: {1, 9, rows, handle[SendOn]((*moves).sendOn)},
+	126: {1, 9, noCache, handle[ForwardQuarantined]((*txn).forwardQuarantined)},
 
-	130: {1, 11, rows, handle[folders.Index](applySort)},
-	131: {1, 11, rows, onSpoolNoReply(folders.SetCluster.Apply)},
-	132: {1, 11, rows, onSpoolNoReply(folders.Manage.Apply)},
-	133: {1, 11, rows, onSpoolNoReply(folders.StoreFlags.Apply)},
-	134: {2, 11, rows, onSpool(folders.Delete.Apply)},
-	135: {1, 11, rows, handle[folders.Transfer](applyTransfer)},
-	136: {1, 11, rows, onSpoolWithBody(folders.Append.Apply)},
-	137: {1, 11, rows, handle[folders.AcquireLease](applyBorrow)},
-	138: {1, 11, rows, onSpool(folders.RenewLease.Apply)},
-	139: {2, 11, rows, onSpool(folders.ReleaseLease.Apply)},
+	130: {1, 11, noCache, handle[folders.Index](indexFolders)},
+	131: {1, 11, noCache, onSpoolNoReply(folders.SetCluster.Apply)},
+	132: {1, 11, noCache, onSpoolNoReply(folders.Manage.Apply)},
+	133: {1, 11, noCache, onSpoolNoReply(folders.StoreFlags.Apply)},
+	134: {2, 11, noCache, onSpool(folders.Delete.Apply)},
+	135: {1, 11, noCache, handle[folders.Transfer](applyTransfer)},
+	136: {1, 11, noCache, onSpoolWithBody(folders.Append.Apply)},
+	137: {1, 11, noCache, handle[folders.AcquireLease](acquireLease)},
+	138: {1, 11, noCache, onSpool(folders.RenewLease.Apply)},
+	139: {2, 11, noCache, onSpool(folders.ReleaseLease.Apply)},
 
-	140: {1, 12, accounts, handleNoReply[catalog.Configure](setMirror)},
-	141: {1, 12, rows, handleWithBody[Mirrored]((*moves).mirrored)},
-	142: {1, 12, rows, onSpoolNoReply(catalog.StoreCopies.Apply)},
-	143: {1, 12, rows, onStateNoReply(catalog.CountPasswordAttempt.Apply)},
-	144: {1, 12, rows, handleNoReply[catalog.ReportResend](reportSending)},
-	145: {1, 12, rows, handleWithBody[Resend]((*moves).resend)},
-	146: {1, 12, rows, onStateUntimed(catalog.ConfirmDestroyed.Apply)},
-	147: {1, 12, rows, handle[catalog.Expire](expireCopies)},
+	140: {1, 12, accountCache, handleNoReply[catalog.Configure](configureMirror)},
+	141: {1, 12, noCache, handleWithBody[EnqueueMirrored]((*txn).enqueueMirrored)},
+	142: {1, 12, noCache, onSpoolNoReply(catalog.StoreCopies.Apply)},
+	143: {1, 12, noCache, onStateNoReply(catalog.CountPasswordAttempt.Apply)},
+	144: {1, 12, noCache, handleNoReply[catalog.ReportResend](reportResend)},
+	145: {1, 12, noCache, handleWithBody[Resend]((*txn).resend)},
+	146: {1, 12, noCache, onStateUntimed(catalog.ConfirmDestroyed.Apply)},
+	147: {1, 12, noCache, handle[catalog.Expire](expireMirrorCopies)},
 
-	150: {1, 12, rows, accessing[port25.RequestException]()},
-	151: {1, 12, rows, accessing[port25.DecideException]()},
-	152: {1, 12, rows, accessing[port25.SetHomeOffice]()},
-	153: {1, 12, rows, accessing[port25.AddComplaint]()},
-	154: {1, 12, rows, accessing[port25.AddComment]()},
-	155: {1, 12, rows, accessing[port25.CloseCase]()},
-	156: {1, 12, rows, accessing[port25.RequestTest]()},
-	157: {1, 12, rows, accessing[port25.StartTest]()},
-	158: {1, 12, rows, accessing[port25.ReportTest]()},
-	159: {1, 12, rows, accessing[port25.ConfirmRelay]()},
-	160: {1, 12, rows, accessing[port25.ProcessDeadlines]()},
-	161: {1, 12, rows, accessing[port25.RecordCoA]()},
-	162: {1, 12, rows, accessing[port25.AuditDisconnect]()},
-	163: {1, 12, rows, accessing[port25.SetBaseline]()},
-	164: {1, 12, rows, notifying[Notify]()},
+	150: {1, 12, noCache, handlePort25[port25.RequestException]()},
+	151: {1, 12, noCache, handlePort25[port25.DecideException]()},
+	152: {1, 12, noCache, handlePort25[port25.SetHomeOffice]()},
+	153: {1, 12, noCache, handlePort25[port25.AddComplaint]()},
+	154: {1, 12, noCache, handlePort25[port25.AddComment]()},
+	155: {1, 12, noCache, handlePort25[port25.CloseCase]()},
+	156: {1, 12, noCache, handlePort25[port25.RequestTest]()},
+	157: {1, 12, noCache, handlePort25[port25.StartTest]()},
+	158: {1, 12, noCache, handlePort25[port25.ReportTest]()},
+	159: {1, 12, noCache, handlePort25[port25.ConfirmRelay]()},
+	160: {1, 12, noCache, handlePort25[port25.ProcessDeadlines]()},
+	161: {1, 12, noCache, handlePort25[port25.RecordCoA]()},
+	162: {1, 12, noCache, handlePort25[port25.AuditDisconnect]()},
+	163: {1, 12, noCache, handlePort25[port25.SetBaseline]()},
+	164: {1, 12, noCache, handleNotice[SendPort25Notice]()},
 
-	170: {1, 12, rows, notifying[Looked]()},
-	171: {1, 12, accounts, handleNoReply[RemoveWatched](removeWatched)},
-	172: {1, 12, rows, onStateUntimed(findings.AdvanceScan.Apply)},
-	173: {1, 12, rows, handleNoReply[findings.Decide](decideDNS)},
+	170: {1, 12, noCache, handleNotice[RecordDNSCheck]()},
+	171: {1, 12, accountCache, handleNoReply[RemoveWatchedDomain](removeWatchedDomain)},
+	172: {1, 12, noCache, onStateUntimed(findings.AdvanceScan.Apply)},
+	173: {1, 12, noCache, handleNoReply[findings.Decide](decideDNS)},
 
-	180: {1, 13, accounts, handle[rulebook.Add](addRule)},
-	181: {1, 13, accounts, handle[rulebook.Extend](extendRule)},
-	182: {1, 13, accounts, handle[rulebook.Remove](removeRule)},
-	183: {1, 13, accounts, handleNoReply[rulebook.Advance](advanceRule)},
-	184: {1, 13, rows, handleWithBody[Ruled]((*moves).ruled)},
-	185: {1, 13, rows, onSpool(rulebook.Catch.Apply)},
-	186: {1, 13, rows, onSpool(rulebook.Free.Apply)},
-	187: {1, 13, rows, onStateNoReply(rulebook.Count.Apply)},
+	180: {1, 13, accountCache, handle[rulebook.Add](addRule)},
+	181: {1, 13, accountCache, handle[rulebook.Extend](extendRule)},
+	182: {1, 13, accountCache, handle[rulebook.Remove](removeRule)},
+	183: {1, 13, accountCache, handleNoReply[rulebook.Advance](advanceRule)},
+	184: {1, 13, noCache, handleWithBody[EnqueueWithRules]((*txn).enqueueWithRules)},
+	185: {1, 13, noCache, onSpool(rulebook.Catch.Apply)},
+	186: {1, 13, noCache, onSpool(rulebook.Free.Apply)},
+	187: {1, 13, noCache, onStateNoReply(rulebook.Count.Apply)},
 
-	190: {1, 13, feeds, feeding[events.SetEnabled]()},
-	191: {1, 13, feeds, feeding[events.AddHook]()},
-	192: {1, 13, rows, feeding[events.RemoveHook]()},
-	193: {1, 13, rows, feeding[events.RotateSecret]()},
-	194: {1, 13, rows, feeding[events.ResumeHook]()},
-	195: {1, 13, rows, feeding[events.RecordProgress]()},
-	196: {1, 13, rows, feeding[events.RecordManualAttempt]()},
-	197: {1, 13, rows, feeding[events.Expire]()},
-	198: {1, 13, rows, notifying[HookEnded]()},
-	199: {1, 13, feeds, feeding[events.Pause]()},
+	190: {1, 13, feedCache, handleEvents[events.SetEnabled]()},
+	191: {1, 13, feedCache, handleEvents[events.AddHook]()},
+	192: {1, 13, noCache, handleEvents[events.RemoveHook]()},
+	193: {1, 13, noCache, handleEvents[events.RotateSecret]()},
+	194: {1, 13, noCache, handleEvents[events.ResumeHook]()},
+	195: {1, 13, noCache, handleEvents[events.RecordProgress]()},
+	196: {1, 13, noCache, handleEvents[events.RecordManualAttempt]()},
+	197: {1, 13, noCache, handleEvents[events.Expire]()},
+	198: {1, 13, noCache, handleNotice[SendWebhookNotice]()},
+	199: {1, 13, feedCache, handleEvents[events.Pause]()},
 
-	200: {1, 13, rows, handleNoReply[spool.SetLifetimes](setAges)},
-	201: {1, 13, rows, handle[spool.EnforceLifetimes](applyAge)},
-	202: {1, 13, rows, handleNoReply[Traced](applyTraced)},
+	200: {1, 13, noCache, handleNoReply[spool.SetLifetimes](setLifetimes)},
+	201: {1, 13, noCache, handle[spool.EnforceLifetimes](enforceLifetimes)},
+	202: {1, 13, noCache, handleNoReply[AuditTrace](auditTrace)},
 
-	210: {1, 14, rows, screened((*moves).screenedIntake)},
-	211: {1, 14, rows, screened((*moves).screenedRequeue)},
-	212: {1, 14, rows, screened((*moves).screenedLetOut)},
-	213: {1, 14, rows, screened((*moves).screenedSendOn)},
-	214: {1, 14, rows, screened((*moves).screenedResend)},
-	215: {1, 14, rows, screened((*moves).screenedEnqueue)},
+	210: {1, 14, noCache, handleScreened((*txn).screenedEnqueueMirrored)},
+	211: {1, 14, noCache, handleScreened((*txn).screenedRequeue)},
+	212: {1, 14, noCache, handleScreened((*txn).screenedRelease)},
+	213: {1, 14, noCache, handleScreened((*txn).screenedForward)},
+	214: {1, 14, noCache, handleScreened((*txn).screenedResend)},
+	215: {1, 14, noCache, handleScreened((*txn).screenedEnqueue)},
 
-	217: {1, 14, accounts, handle[directory.ExpireDomains](expireDomains)},
-	218: {1, 14, accounts, handleNoReply[directory.PurgeDomain](purgeDomain)},
-	219: {1, 14, rows, screened(screenedReassign)},
+	217: {1, 14, accountCache, handle[directory.ExpireDomains](expireDomains)},
+	218: {1, 14, accountCache, handleNoReply[directory.PurgeDomain](purgeDomain)},
+	219: {1, 14, noCache, handleScreened(screenedReassign)},
 
-	230: {1, 14, rows, screened(requeue)},
+	230: {1, 14, noCache, handleScreened(requeue)},
 }
 
-// rule is what a kind of command does. It returns the reply that the proposer gets. An
-// error that isAnswer is the proposer's, and leaves no trace in the rows; any other stops
+// commandSpec is what a kind of command does. It returns the reply that the proposer gets. An
+// error that isCommandError is the proposer's, and leaves no trace in the rows; any other stops
 // the node.
-type rule struct {
-	version uint64
-	level   int
-	changes subject
-	deed
+type commandSpec struct {
+	version     uint64
+	protocol    int
+	invalidates cacheKind
+	handler
 }
 
-// subject is what a command may change of what nodes keep in memory, beside the rows.
-type subject uint8
+// cacheKind is what a command may change of what nodes keep in memory, beside the rows.
+type cacheKind uint8
 
 const (
-	rows     subject = iota // nothing of it
-	accounts                // a look-up may find another account or domain, other wishes or lists of theirs, other rules, or another key that signs
-	members                 // there may be other members, tokens or revocations
-	feeds                   // events may be written where none were
+	noCache      cacheKind = iota // nothing of it
+	accountCache                  // a look-up may find another account or domain, other wishes or lists of theirs, other rules, or another key that signs
+	memberCache                   // there may be other members, tokens or revocations
+	feedCache                     // events may be written where none were
 )
 
-// deed is what a command does, and whether it can be read at all.
-type deed struct {
-	fields reflect.Type
-	reply  reflect.Type
-	apply  func(m *moves, c *Command) (any, error)
-	read   func(fields []byte) error
+// handler is what a command does, and whether it can be read at all.
+type handler struct {
+	payloadType  reflect.Type
+	replyType    reflect.Type
+	apply        func(tx *txn, c *Command) (any, error)
+	checkPayload func(payload []byte) error
 }
 
-// kinds is commands by the type of their fields.
-var kinds = func() map[reflect.Type]Kind {
-	all := map[reflect.Type]Kind{}
-	for kind, r := range commands { //deterministic: a map is made of it
-		all[r.fields] = kind
+// kindByType is commands by the type of their fields.
+var kindByType = func() map[reflect.Type]Kind {
+	byType := map[reflect.Type]Kind{}
+	for kind, spec := range commands { //deterministic: a map is made of it
+		byType[spec.payloadType] = kind
 	}
-	return all
+	return byType
 }()
 
-// moves is the room in which one command is applied.
+// txn is the room in which one command is applied.
 // Its methods are the operations that commands share; a command's handler is a function that takes it.
-type moves struct {
+type txn struct {
 	spool.Txn
-	settings *Settings
-	history  history.Writer
-	feeds    *events.GlobalState // nil: no events are written
-	fed      map[mail.Login]bool // the machine's
-	replay   *replayRules        // nil except in a salvage
+	settings   *Settings
+	history    history.Writer
+	feeds      *events.GlobalState // nil: no events are written
+	feedLogins map[mail.Login]bool // the machine's
+	replay     *replayRules        // nil except in a salvage
 }
 
 // None is the reply of a command that only succeeds or fails.
 type None struct{}
 
-// isAnswer reports whether an error of a rule is meant for whoever proposed the
+// isCommandError reports whether an error of a rule is meant for whoever proposed the
 // command. The kinds are those that depend on rows alone, so every replica
 // answers alike. Broken is one of them: the bytes of a row that does not decode
 // came from the log, and are the same everywhere. Bytes that this disk alone lost
 // fail their checksum (kv.DamageError) and stop the node before this is asked.
-func isAnswer(err error) bool {
+func isCommandError(err error) bool {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.NotFound, mail.Exists, mail.Conflict, mail.OverQuota, mail.Limit, mail.Denied, mail.Broken:
 		return true

@@ -8,8 +8,8 @@ import (
 )
 
 // putDKIM gives a customer's domain a key, or one of the provider's, which has no account.
-func putDKIM(m *moves, c relay.PutDKIM) (string, error) {
-	d, err := m.domain(c.Domain)
+func putDKIM(tx *txn, c relay.PutDKIM) (string, error) {
+	d, err := tx.domain(c.Domain)
 	if err != nil {
 		return "", err
 	}
@@ -23,24 +23,24 @@ func putDKIM(m *moves, c relay.PutDKIM) (string, error) {
 	case owner != c.Login:
 		return "", mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
 	}
-	selector, err := c.Apply(m.Tx, m.Now)
+	selector, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {
 		return "", err
 	}
-	return selector, m.audit(c.By, "dkim add", "domain/"+string(c.Domain), noted(map[string]any{"selector": selector, "ed25519": len(c.Ed25519) > 0}), "")
+	return selector, tx.audit(c.By, "dkim add", "domain/"+string(c.Domain), auditJSON(map[string]any{"selector": selector, "ed25519": len(c.Ed25519) > 0}), "")
 }
 
-func changeDKIM(m *moves, c relay.ChangeDKIM) error {
-	changed, err := c.Apply(m.Tx, m.Now, m.settings.Spool.OutboundLifetime)
+func changeDKIM(tx *txn, c relay.ChangeDKIM) error {
+	changed, err := c.Apply(tx.Tx, tx.Now, tx.settings.Spool.OutboundLifetime)
 	if err != nil || !changed {
 		return err
 	}
-	action, about := "dkim sign", map[string]any{"selector": c.Selector}
+	action, attrs := "dkim sign", map[string]any{"selector": c.Selector}
 	switch {
 	case c.Remove:
 		action = "dkim remove"
 	case c.Forced:
-		about["forced"] = true
+		attrs["forced"] = true
 	}
-	return m.audit(c.By, action, "domain/"+string(c.Domain), noted(about), "")
+	return tx.audit(c.By, action, "domain/"+string(c.Domain), auditJSON(attrs), "")
 }

@@ -22,139 +22,139 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The way back to the release before. It knows only commands of level SpokeBefore, and the
+// The way back to the release before. It knows only commands of level DowngradeProtocol, and the
 // rows that they write. So first the cluster steps back: from one entry of the log on no
 // member says that it knows more, and what newer commands have written is put as the release
-// before has it. Whoever adds such a row, or a field of one, takes it back here (tidyBack);
+// before has it. Whoever adds such a row, or a field of one, takes it back here (downgradeState);
 // test/upgrade walks the way with that program.
 //
 // A node of this build that starts says again what it knows. When all have, the step is
 // undone; while one is older, nothing newer is proposed anyhow.
 
-// SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
-const SpokeBefore = 1
+// DowngradeProtocol is the level of the build to which Downgrade leads back; test/upgrade walks there.
+const DowngradeProtocol = 1
 
-// BackRows are changed by one StepBack.
-const BackRows = 1000
+// DowngradeBatch are changed by one Downgrade.
+const DowngradeBatch = 1000
 
-// wipedRows of the filter's memory go for each of other rows. There may be millions, and they
+// deleteBatchFactor of the filter's memory go for each of other rows. There may be millions, and they
 // are only deleted.
-const wipedRows = 20
+const deleteBatchFactor = 20
 
-// StepBack is a part of the way: so many rows of each kind, those of presence after a login.
-type StepBack struct {
-	By    string     `cbor:"1,keyasint,omitempty"` // of the first part, for the audit
-	After mail.Login `cbor:"2,keyasint,omitempty"`
-	Most  int        `cbor:"3,keyasint"`
+// Downgrade is a part of the way: so many rows of each kind, those of presence after a login.
+type Downgrade struct {
+	By         string     `cbor:"1,keyasint,omitempty"` // of the first part, for the audit
+	AfterLogin mail.Login `cbor:"2,keyasint,omitempty"`
+	Limit      int        `cbor:"3,keyasint"`
 
-	// Copies is the message after which this part looks at messages.
-	Copies spool.Item `cbor:"4,keyasint,omitzero"`
+	// AfterMessage is the message after which this part looks at messages.
+	AfterMessage spool.Item `cbor:"4,keyasint,omitzero"`
 }
 
-// SteppedBack says what a StepBack did.
-type SteppedBack struct {
+// DowngradeResult says what a Downgrade did.
+type DowngradeResult struct {
 	Changed int        // rows
 	Last    mail.Login // the After of the next part
 	Copies  spool.Item // and its Copies
 	More    bool       // there is a next part
 }
 
-func applyStepBack(m *moves, c StepBack) (SteppedBack, error) {
-	if c.Most < 1 {
-		return SteppedBack{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
+func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
+	if c.Limit < 1 {
+		return DowngradeResult{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
-	if m.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
-		if err := events.RecordInterruption(m.Tx, m.Now); err != nil {
-			return SteppedBack{}, err
+	if tx.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
+		if err := events.RecordInterruption(tx.Tx, tx.Now); err != nil {
+			return DowngradeResult{}, err
 		}
 	}
-	if err := membership.Lower(m.Tx, SpokeBefore); err != nil {
-		return SteppedBack{}, err
+	if err := membership.Downgrade(tx.Tx, DowngradeProtocol); err != nil {
+		return DowngradeResult{}, err
 	}
-	if err := m.Tx.Delete([]byte(protocolKey)); err != nil {
-		return SteppedBack{}, err
+	if err := tx.Tx.Delete([]byte(protocolKey)); err != nil {
+		return DowngradeResult{}, err
 	}
 	if c.By != "" {
-		if err := m.audit(c.By, "cluster downgrade", "cluster", "", ""); err != nil {
-			return SteppedBack{}, err
+		if err := tx.audit(c.By, "cluster downgrade", "cluster", "", ""); err != nil {
+			return DowngradeResult{}, err
 		}
 	}
-	return tidyBack(&m.Txn, c)
+	return downgradeState(&tx.Txn, c)
 }
 
-// tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
+// downgradeState puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
 // folders, feeds, webhooks and the dossiers of package port25: that release passes over them, and customers find them again after the next upgrade.
-func tidyBack(m *spool.Txn, c StepBack) (done SteppedBack, err error) {
-	tidy := func(most int, changes func(int) (int, error)) {
+func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error) {
+	run := func(limit int, step func(int) (int, error)) {
 		if err == nil {
 			n := 0
-			n, err = changes(most)
-			done.Changed += n
-			done.More = done.More || n == most
+			n, err = step(limit)
+			res.Changed += n
+			res.More = res.More || n == limit
 		}
 	}
-	of := func(changes func(kv.Tx, int) (int, error)) func(int) (int, error) {
-		return func(most int) (int, error) { return changes(m.Tx, most) }
+	stateStep := func(step func(kv.Tx, int) (int, error)) func(int) (int, error) {
+		return func(limit int) (int, error) { return step(tx.Tx, limit) }
 	}
-	ofSpool := func(changes func(*spool.Txn, int) (int, error)) func(int) (int, error) {
-		return func(most int) (int, error) { return changes(m, most) }
+	spoolStep := func(step func(*spool.Txn, int) (int, error)) func(int) (int, error) {
+		return func(limit int) (int, error) { return step(tx, limit) }
 	}
-	tidy(c.Most, of(folders.Downgrade))
-	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
-	tidy(c.Most, ofSpool(catalog.Downgrade))
-	tidy(c.Most, ofSpool(spool.DowngradeTrash))
-	tidy(c.Most, of(spool.DeleteAllProblems))
-	tidy(c.Most*wipedRows, of(spool.DeleteAllAccepted))
-	tidy(c.Most, of(quota.DeleteWarnings))
-	tidy(c.Most*wipedRows, of(learned.Wipe))
-	tidy(c.Most, of(lists.TakeBack))
-	tidy(c.Most, of(policy.ForgetEnforced))
-	tidy(c.Most, of(findings.DeleteAll))
-	tidy(c.Most, of(rulebook.Wipe))
-	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Downgrade)
+	run(c.Limit, stateStep(folders.Downgrade))
+	run(c.Limit, func(limit int) (int, error) { return purgeRemovedDomains(tx, "", limit) })
+	run(c.Limit, spoolStep(catalog.Downgrade))
+	run(c.Limit, spoolStep(spool.DowngradeTrash))
+	run(c.Limit, stateStep(spool.DeleteAllProblems))
+	run(c.Limit*deleteBatchFactor, stateStep(spool.DeleteAllAccepted))
+	run(c.Limit, stateStep(quota.DeleteWarnings))
+	run(c.Limit*deleteBatchFactor, stateStep(learned.Wipe))
+	run(c.Limit, stateStep(lists.TakeBack))
+	run(c.Limit, stateStep(policy.ForgetEnforced))
+	run(c.Limit, stateStep(findings.DeleteAll))
+	run(c.Limit, stateStep(rulebook.Wipe))
+	run(c.Limit, (&history.Writer{Tx: tx.Tx}).Downgrade)
 	if err != nil {
-		return done, err
+		return res, err
 	}
 	changed := 0
-	if c.Copies == (spool.Item{}) { // logins first, and messages when these are through
-		if changed, done.Last, err = directory.DowngradePresence(m.Tx, c.After, c.Most); err != nil {
-			return done, err
+	if c.AfterMessage == (spool.Item{}) { // logins first, and messages when these are through
+		if changed, res.Last, err = directory.DowngradePresence(tx.Tx, c.AfterLogin, c.Limit); err != nil {
+			return res, err
 		}
-		done.Changed += changed
+		res.Changed += changed
 	}
-	if done.Last == "" {
-		changed, done.Copies, err = spool.DowngradeMessages(m, c.Copies, c.Most)
-		done.Changed += changed
+	if res.Last == "" {
+		changed, res.Copies, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
+		res.Changed += changed
 	}
-	tidy(c.Most, of(spool.DeleteAllDigestPositions))
-	tidy(c.Most, ofSpool(spool.DeleteAllDelayDSNs))
-	tidy(c.Most, of(spool.DeleteAllHoldEnds))
-	tidy(c.Most, of(spool.DeleteAllLifetimes))
-	tidy(c.Most, of(users.DeletePasskeys))
-	tidy(c.Most, of(directory.DeleteAnnouncements))
-	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})
-	if !done.More { // at last, for all domains are looked at
-		tidy(c.Most, of(directory.ClearRouteSetters))
-		tidy(c.Most, of(downgradeCredentials))
-		tidy(c.Most, func(most int) (int, error) { return directory.DowngradeDomains(m.Tx, m.Now, most) })
+	run(c.Limit, stateStep(spool.DeleteAllDigestPositions))
+	run(c.Limit, spoolStep(spool.DeleteAllDelayDSNs))
+	run(c.Limit, stateStep(spool.DeleteAllHoldEnds))
+	run(c.Limit, stateStep(spool.DeleteAllLifetimes))
+	run(c.Limit, stateStep(users.DeletePasskeys))
+	run(c.Limit, stateStep(directory.DeleteAnnouncements))
+	res.More = res.More || res.Last != "" || res.Copies != (spool.Item{})
+	if !res.More { // at last, for all domains are looked at
+		run(c.Limit, stateStep(directory.ClearRouteSetters))
+		run(c.Limit, stateStep(downgradeCredentials))
+		run(c.Limit, func(limit int) (int, error) { return directory.DowngradeDomains(tx.Tx, tx.Now, limit) })
 	}
-	return done, err
+	return res, err
 }
 
-// HasNewer reports whether there are rows that the release before does not read. What it
+// NeedsDowngrade reports whether there are rows that the release before does not read. What it
 // tries out in tx is to be thrown away.
-func (m *Machine) HasNewer(tx kv.Tx) (bool, error) {
+func (m *Machine) NeedsDowngrade(tx kv.Tx) (bool, error) {
 	if m.protocol != 0 {
 		return true, nil
 	}
-	over, made := kv.NewOverlay(tx), 0
-	newID := func() mail.ID { made++; return mail.NewID(m.applied+1, made-1) }
-	for c := (StepBack{Most: BackRows}); ; {
-		did, err := tidyBack(&m.begin(over, m.protocol, history.Writer{}, newID).Txn, c)
-		if err != nil || did.Changed > 0 || !did.More {
-			return did.Changed > 0, err
+	overlay, ids := kv.NewOverlay(tx), 0
+	newID := func() mail.ID { ids++; return mail.NewID(m.applied+1, ids-1) }
+	for c := (Downgrade{Limit: DowngradeBatch}); ; {
+		res, err := downgradeState(&m.begin(overlay, m.protocol, history.Writer{}, newID).Txn, c)
+		if err != nil || res.Changed > 0 || !res.More {
+			return res.Changed > 0, err
 		}
-		c.After, c.Copies = did.Last, did.Copies
+		c.AfterLogin, c.AfterMessage = res.Last, res.Copies
 	}
 }
 
@@ -168,25 +168,25 @@ func downgradeCredentials(tx kv.Tx, limit int) (int, error) {
 	return sessions + secrets, err
 }
 
-// Above reports whether an entry holds a command that builds of a level do not know.
-func Above(level int, entry []byte) bool {
-	h, all, err := decode(entry)
-	if h.Protocol > level {
+// ExceedsProtocol reports whether an entry holds a command that builds of a level do not know.
+func ExceedsProtocol(protocol int, entry []byte) bool {
+	h, cmds, err := decodeEntry(entry)
+	if h.Protocol > protocol {
 		return true
 	}
-	for _, c := range all {
-		if r, ok := commands[c.kind]; !ok || r.level > level || since(r, c.fields) > level {
+	for _, c := range cmds {
+		if spec, ok := commands[c.kind]; !ok || spec.protocol > protocol || payloadProtocol(spec, c.payload) > protocol {
 			return true
 		}
 	}
 	return err != nil
 }
 
-// since is the level that the values of a command's fields need; 0: any will do.
-func since(r rule, fields []byte) int {
-	c := reflect.New(r.fields)
-	if _, ok := c.Interface().(grown); !ok || kv.Decode(fields, c.Interface()) != nil {
+// payloadProtocol is the level that the values of a command's fields need; 0: any will do.
+func payloadProtocol(spec commandSpec, payload []byte) int {
+	c := reflect.New(spec.payloadType)
+	if _, ok := c.Interface().(versionedPayload); !ok || kv.Decode(payload, c.Interface()) != nil {
 		return 0
 	}
-	return c.Interface().(grown).Since()
+	return c.Interface().(versionedPayload).MinProtocol()
 }

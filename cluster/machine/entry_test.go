@@ -29,25 +29,25 @@ var update = flag.Bool("update", false, "write testdata anew")
 var samples = func() map[Kind]any {
 	all := map[Kind]any{}
 	for kind, r := range commands {
-		all[kind] = reflect.New(r.fields).Interface()
+		all[kind] = reflect.New(r.payloadType).Interface()
 	}
 	return all
 }()
 
-// fill gives every field a value of its own, so that a field that is added, lost
+// fillDistinct gives every field a value of its own, so that a field that is added, lost
 // or renumbered shows.
-func fill(v reflect.Value, n *int) {
+func fillDistinct(v reflect.Value, n *int) {
 	*n++
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fill(v.Elem(), n)
+		fillDistinct(v.Elem(), n)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(v.Index(0), n)
+		fillDistinct(v.Index(0), n)
 	case reflect.Array:
 		for i := range v.Len() {
-			fill(v.Index(i), n)
+			fillDistinct(v.Index(i), n)
 		}
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[netip.Addr]() {
@@ -56,7 +56,7 @@ func fill(v reflect.Value, n *int) {
 		}
 		for i := range v.NumField() {
 			if v.Type().Field(i).Tag.Get("cbor") != "-" {
-				fill(v.Field(i), n)
+				fillDistinct(v.Field(i), n)
 			}
 		}
 	case reflect.String:
@@ -67,8 +67,8 @@ func fill(v reflect.Value, n *int) {
 		v.SetInt(int64(*n))
 	case reflect.Map:
 		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fill(key, n)
-		fill(value, n)
+		fillDistinct(key, n)
+		fillDistinct(value, n)
 		v.Set(reflect.MakeMap(v.Type()))
 		v.SetMapIndex(key, value)
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
@@ -88,8 +88,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
-		fill(reflect.ValueOf(sample).Elem(), &n)
-		c := Command{kind: kind, version: versionOf(kind, sample), fields: kv.Encode(sample), beside: []byte("beside")}
+		fillDistinct(reflect.ValueOf(sample).Elem(), &n)
+		c := Command{kind: kind, version: payloadVersion(kind, sample), payload: kv.Encode(sample), data: []byte("beside")}
 		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4, 0}.AppendTo(nil)))
 	}
 	if *update {
@@ -114,14 +114,14 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h, cs, err := decode(data)
-		if err != nil || h.At != 0x0102030405060708 || len(cs) != 1 || cs[0].kind != kind || string(cs[0].beside) != "beside" {
+		h, cs, err := decodeEntry(data)
+		if err != nil || h.At != 0x0102030405060708 || len(cs) != 1 || cs[0].kind != kind || string(cs[0].data) != "beside" {
 			t.Errorf("%s: %d, %+v, %v", name, h.At, cs, err)
 			continue
 		}
-		back := reflect.New(reflect.TypeOf(samples[kind]).Elem())
-		if err := kv.Decode(cs[0].fields, back.Interface()); err != nil || !reflect.DeepEqual(back.Interface(), samples[kind]) {
-			t.Errorf("%s came back as %+v, %v", name, back.Elem(), err)
+		decoded := reflect.New(reflect.TypeOf(samples[kind]).Elem())
+		if err := kv.Decode(cs[0].payload, decoded.Interface()); err != nil || !reflect.DeepEqual(decoded.Interface(), samples[kind]) {
+			t.Errorf("%s came back as %+v, %v", name, decoded.Elem(), err)
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 // Logs hold entries of earlier builds, which said nothing but the time.
 func TestAnEntryOfTheFirstVersionCountsInAnyTerm(t *testing.T) {
 	at := mail.At(time.Now())
-	first := append(binary.BigEndian.AppendUint64([]byte{firstVersion}, uint64(at)), entryOf(at, accountCmd("a", 1000))[HeaderBytes:]...)
+	first := append(binary.BigEndian.AppendUint64([]byte{entryVersion1}, uint64(at)), entryOf(at, accountCmd("a", 1000))[HeaderBytes:]...)
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
 	replies, _ := r.apply(1, first)
@@ -140,7 +140,7 @@ func TestAnEntryOfTheFirstVersionCountsInAnyTerm(t *testing.T) {
 
 // An entry that was on its way to a leader of an earlier term changes nothing but the
 // time, wherever it turns up: its proposer has sent it again by then.
-func TestAnEntryOfAnotherTermIsPassedOver(t *testing.T) {
+func TestEntryOfAnotherTermIsSkipped(t *testing.T) {
 	at := mail.At(time.Now())
 	e := Header{At: at, Term: 3, Origin: 7, Seq: 9}.AppendTo(nil)
 	c := accountCmd("a", 1000)
@@ -165,16 +165,16 @@ func TestAnEntryHasOneFormAndBounds(t *testing.T) {
 	for range MaxCommands + 1 {
 		many = append(many, Command{kind: 8, version: 1})
 	}
-	if _, _, err := decode(entryOf(1, many...)); err == nil {
+	if _, _, err := decodeEntry(entryOf(1, many...)); err == nil {
 		t.Errorf("%d commands in one entry were taken", len(many))
 	}
-	if _, cs, err := decode(entryOf(1, many[1:]...)); err != nil || len(cs) != MaxCommands {
+	if _, cs, err := decodeEntry(entryOf(1, many[1:]...)); err != nil || len(cs) != MaxCommands {
 		t.Errorf("%d commands: %d, %v", MaxCommands, len(cs), err)
 	}
-	whole := entryOf(mail.Time(7), mailCmd("body", "account/a"), accountCmd("a", 1))
-	for n := range len(whole) {
-		h, cs, err := decode(whole[:n])
-		if err == nil && !bytes.Equal(entryOf(h.At, cs...), whole[:n]) {
+	entry := entryOf(mail.Time(7), mailCmd("body", "account/a"), accountCmd("a", 1))
+	for n := range len(entry) {
+		h, cs, err := decodeEntry(entry[:n])
+		if err == nil && !bytes.Equal(entryOf(h.At, cs...), entry[:n]) {
 			t.Errorf("the first %d bytes of an entry were taken for another", n)
 		}
 	}
@@ -187,7 +187,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Add(append(entryOf(1), bytes.Repeat([]byte{0xff}, 40)...))
 	f.Add(append(entryOf(1), 1, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		h, cs, err := decode(data)
+		h, cs, err := decodeEntry(data)
 		if err != nil {
 			return
 		}
@@ -196,16 +196,16 @@ func FuzzDecodeEntry(f *testing.F) {
 		}
 		size := 0
 		for _, c := range cs {
-			size += len(c.fields) + len(c.beside)
+			size += len(c.payload) + len(c.data)
 		}
 		if size > len(data) {
 			t.Fatalf("%d bytes of commands out of %d", size, len(data))
 		}
-		again, cs2, err := decode(entryOf(h.At, cs...))
+		again, cs2, err := decodeEntry(entryOf(h.At, cs...))
 		if err != nil || again.At != h.At || len(cs2) != len(cs) {
 			t.Fatalf("not stable: %v", err)
 		}
 	})
 }
 
-func (c *Command) appendTo(b []byte) []byte { return append(c.appendHead(b), c.beside...) }
+func (c *Command) appendTo(b []byte) []byte { return append(c.appendHead(b), c.data...) }

@@ -17,15 +17,15 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// feedOf is the kinds of an account's events, each with its state.
-func (r *replica) feedOf(t *testing.T, login mail.Login) string {
+// feedSummary is the kinds of an account's events, each with its state.
+func (r *replica) feedSummary(t *testing.T, login mail.Login) string {
 	t.Helper()
-	rows := events.Reader{R: r.db}
-	f, err := rows.Feed(login)
+	reader := events.Reader{R: r.db}
+	f, err := reader.Feed(login)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, _ := rows.Read(f, f.Dropped, nil, events.MaxPageEvents)
+	p, _ := reader.Read(f, f.Dropped, nil, events.MaxPageEvents)
 	var all []string
 	for _, e := range p.Events {
 		all = append(all, strings.Join(strings.Fields(string(e.Kind)+" "+e.Object+" "+e.State), ":"))
@@ -49,8 +49,8 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(port25.AddComplaint{Login: "anna", By: "op", Text: "spam"}),
 		cmd(relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op", Reason: "spam"}), cmd(closed), cmd(closed), cmd(undone), cmd(twice)))
 	want := "login logout refused deferred status:queue:held status:case:open status:server:unsafe status:account:inactive status:account:active"
-	if got := r.feedOf(t, "anna"); got != want || r.feedOf(t, "carla") != "" {
-		t.Errorf("anna has %q, want %q; carla %q", got, want, r.feedOf(t, "carla"))
+	if got := r.feedSummary(t, "anna"); got != want || r.feedSummary(t, "carla") != "" {
+		t.Errorf("anna has %q, want %q; carla %q", got, want, r.feedSummary(t, "carla"))
 	}
 }
 
@@ -58,19 +58,19 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 func TestNoEventsAreWrittenWhileAMemberIsOlder(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	member := membership.Member{Node: "n1", Address: "192.0.2.1:7946", Serial: "1", Key: make([]byte, 32), Until: 1 << 60, Speaks: Speaks}
-	speaks := func(level int) Command {
-		return cmd(membership.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Speaks: level})
+	member := membership.Member{Node: "n1", Address: "192.0.2.1:7946", Serial: "1", Key: make([]byte, 32), NotAfter: 1 << 60, Protocol: ProtocolVersion}
+	setProtocol := func(protocol int) Command {
+		return cmd(membership.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Protocol: protocol})
 	}
 	login := cmd(directory.Event{Kind: directory.EventStart, Login: "anna", Source: "cli"})
-	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(membership.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.SetEnabled{Login: "anna", Enabled: true}), login))
-	r.apply(2, entryOf(2000, speaks(eventsLevel-1), login))
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(membership.InitCluster{Cluster: "c", Authority: []byte("pem"), FirstMember: member}), cmd(events.SetEnabled{Login: "anna", Enabled: true}), login))
+	r.apply(2, entryOf(2000, setProtocol(eventsProtocol-1), login))
 	if err := r.m.Reload(r.db); err != nil { // as after a restart
 		t.Fatal(err)
 	}
 	r.apply(3, entryOf(3000, login))
-	r.apply(4, entryOf(4000, speaks(eventsLevel), login, login))
-	if got := r.feedOf(t, "anna"); got != "login gap:paused login login" {
+	r.apply(4, entryOf(4000, setProtocol(eventsProtocol), login, login))
+	if got := r.feedSummary(t, "anna"); got != "login gap:paused login login" {
 		t.Errorf("anna has %q", got)
 	}
 }

@@ -22,18 +22,18 @@ type Expendable struct {
 // HistoryKeys are all records of package history.
 func HistoryKeys() kv.Range { return kv.Prefix("H") }
 
-// removedAccounts hides the history of removed accounts from later accounts of the same name.
-func removedAccounts() kv.Range { return kv.Prefix("Hg/") }
+// removedAccountKeys hides the history of removed accounts from later accounts of the same name.
+func removedAccountKeys() kv.Range { return kv.Prefix("Hg/") }
 
-// Splits are the keys at which the state store begins a new file. They keep the history, which is
+// SplitKeys are the keys at which the state store begins a new file. They keep the history, which is
 // most of the records, out of the blocks that mail depends on.
-func Splits() [][]byte {
-	return [][]byte{HistoryKeys().From, removedAccounts().From, HistoryKeys().To}
+func SplitKeys() [][]byte {
+	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To}
 }
 
-// expendables lists the kinds that a key may belong to. Key prefixes never change.
-func expendables(key []byte) []Expendable {
-	all := []Expendable{
+// expendableKinds lists the kinds that a key may belong to. Key prefixes never change.
+func expendableKinds(key []byte) []Expendable {
+	kinds := []Expendable{
 		{"history", HistoryKeys(), true},
 		{"traffic statistics", kv.Prefix("own/flow"), true},
 		{"events", kv.Range{From: []byte("evtC/"), To: kv.Prefix("evtE/").To}, false},
@@ -47,22 +47,22 @@ func expendables(key []byte) []Expendable {
 	// The filter's caches lie between the recipient lists of the accounts, which are not expendable.
 	if end := bytes.IndexByte(key, 0); end > 0 && bytes.HasPrefix(key, []byte(learned.Prefix)) {
 		account := string(key[:end+1])
-		all = append(all,
+		kinds = append(kinds,
 			Expendable{"recipient cache", kv.Prefix(account + "a"), false},
 			Expendable{"greylist", kv.Range{From: []byte(account + "g"), To: kv.Prefix(account + "h").To}, false},
 			Expendable{"classifier tokens", kv.Prefix(account + "w"), false})
 	}
-	return all
+	return kinds
 }
 
 // ExpendableIn returns what to drop for damage in a key range. It returns false if the range
 // may hold any record that is not expendable.
 func ExpendableIn(damaged kv.Range) (Expendable, bool) {
-	for _, e := range expendables(damaged.From) {
+	for _, e := range expendableKinds(damaged.From) {
 		if !e.Keys.Covers(damaged) {
 			continue
 		}
-		if !damaged.Overlaps(removedAccounts()) { // otherwise all history has to go
+		if !damaged.Overlaps(removedAccountKeys()) { // otherwise all history has to go
 			e.Keys = damaged
 		}
 		return e, true
@@ -72,5 +72,5 @@ func ExpendableIn(damaged kv.Range) (Expendable, bool) {
 
 // IsExpendable reports whether the record with a key is expendable.
 func IsExpendable(key []byte) bool {
-	return slices.ContainsFunc(expendables(key), func(e Expendable) bool { return e.Keys.Contains(key) })
+	return slices.ContainsFunc(expendableKinds(key), func(e Expendable) bool { return e.Keys.Contains(key) })
 }

@@ -16,8 +16,8 @@ func domainCmd(login, domain string) Command {
 		Domain: directory.Domain{Name: mail.Domain(domain), Login: mail.Login(login)}}}})
 }
 
-// teach lets the filter know piet@a.example, of account a.
-func teach(at mail.Time) []Command {
+// trainingCmds lets the filter know piet@a.example, of account a.
+func trainingCmds(at mail.Time) []Command {
 	return []Command{
 		cmd(learned.Change{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
 		cmd(learned.Learn{
@@ -28,24 +28,24 @@ func teach(at mail.Time) []Command {
 	}
 }
 
-// knows says what is known of a.example and its account.
-func (r *replica) knows(login mail.Login) (known struct {
-	listed, heard, met, taught bool
+// learnedState says what is known of a.example and its account.
+func (r *replica) learnedState(login mail.Login) (known struct {
+	listed, cached, greylisted, trained bool
 }) {
 	r.t.Helper()
-	rows := learned.Reader{R: r.db}
-	piet, err := rows.Recipient(login, "piet@a.example", r.m.Now())
+	reader := learned.Reader{R: r.db}
+	piet, err := reader.Recipient(login, "piet@a.example", r.m.Now())
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	listed, _ := rows.Recipient(login, "listed@a.example", r.m.Now())
-	met, _ := rows.Met(login, "192.0.2.0/24", r.m.Now())
-	var words learned.Words
-	if err := words.Follow(rows, login); err != nil {
+	listed, _ := reader.Recipient(login, "listed@a.example", r.m.Now())
+	greylisted, _ := reader.Met(login, "192.0.2.0/24", r.m.Now())
+	var tokens learned.Words
+	if err := tokens.Follow(reader, login); err != nil {
 		r.t.Fatal(err)
 	}
-	spam, _ := words.Count(1)
-	known.listed, known.heard, known.met, known.taught = listed.Listed, piet.Heard.Standing == learned.Unknown, met.First != 0, spam == 1
+	spam, _ := tokens.Count(1)
+	known.listed, known.cached, known.greylisted, known.trained = listed.Listed, piet.Heard.Standing == learned.Unknown, greylisted.First != 0, spam == 1
 	return known
 }
 
@@ -53,73 +53,73 @@ func TestAnAccountOfTheSameNameInheritsNothing(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), accountCmd("bb", 0), domainCmd("a", "a.example")}, teach(at)...)...))
-	if k := r.knows("a"); !k.listed || !k.heard || !k.met || !k.taught {
+	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), accountCmd("bb", 0), domainCmd("a", "a.example")}, trainingCmds(at)...)...))
+	if k := r.learnedState("a"); !k.listed || !k.cached || !k.greylisted || !k.trained {
 		t.Fatalf("%+v", k)
 	}
 	r.apply(2, entryOf(at, cmd(directory.RemoveDomain{Name: "a.example"}), cmd(directory.RemoveAccount{Login: "a"})),
 		entryOf(at, accountCmd("a", 0), domainCmd("a", "a.example")))
-	if k := r.knows("a"); k.listed || k.heard || k.met || k.taught {
+	if k := r.learnedState("a"); k.listed || k.cached || k.greylisted || k.trained {
 		t.Errorf("%+v", k)
 	}
 }
 
-func TestADomainThatChangesHandsTakesNoListAlong(t *testing.T) {
+func TestMovedDomainLosesItsRecipientList(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), accountCmd("bb", 0), domainCmd("a", "a.example")}, teach(at)...)...))
+	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), accountCmd("bb", 0), domainCmd("a", "a.example")}, trainingCmds(at)...)...))
 	r.apply(2, entryOf(at, domainCmd("A", "A.example"))) // says the same as before
-	if k := r.knows("a"); !k.listed || !k.heard {
+	if k := r.learnedState("a"); !k.listed || !k.cached {
 		t.Errorf("%+v", k)
 	}
 	r.apply(3, entryOf(at, domainCmd("bb", "a.example")))
 	for _, login := range []mail.Login{"a", "bb"} {
-		if k := r.knows(login); k.listed || k.heard {
+		if k := r.learnedState(login); k.listed || k.cached {
 			t.Errorf("%s: %+v", login, k)
 		}
 	}
-	if k := r.knows("a"); !k.met || !k.taught {
+	if k := r.learnedState("a"); !k.greylisted || !k.trained {
 		t.Errorf("what is the account's own went with the domain: %+v", k)
 	}
 }
 
-func TestWhatIsRememberedOutlivesACrash(t *testing.T) {
+func TestLearnedStateSurvivesCrash(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
-	log := [][]byte{entryOf(at, accountCmd("a", 0), domainCmd("a", "a.example")), entryOf(at, teach(at)...)}
+	log := [][]byte{entryOf(at, accountCmd("a", 0), domainCmd("a", "a.example")), entryOf(at, trainingCmds(at)...)}
 	r := newReplica(t, vfs.NewCrashableMem())
 	r.apply(1, log...)
 	before := r.hash()
 	if err := r.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	r = r.cut(1)
+	r = r.crashAndRestart(1)
 	defer r.close()
 	r.apply(1, log...) // the log brings all of it again
-	if k := r.knows("a"); !k.listed || !k.heard || !k.met || !k.taught || r.hash() != before {
+	if k := r.learnedState("a"); !k.listed || !k.cached || !k.greylisted || !k.trained || r.hash() != before {
 		t.Errorf("%+v", k)
 	}
 }
 
-func TestTheWayBackForgetsWhatTheFilterKnew(t *testing.T) {
+func TestDowngradeDeletesLearnedState(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), domainCmd("a", "a.example")}, teach(at)...)...))
-	newer := func() bool {
+	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), domainCmd("a", "a.example")}, trainingCmds(at)...)...))
+	hasNewer := func() bool {
 		tx := r.db.Begin()
 		defer tx.Discard()
-		is, err := r.m.HasNewer(tx)
+		needed, err := r.m.NeedsDowngrade(tx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return is
+		return needed
 	}
-	if !newer() {
+	if !hasNewer() {
 		t.Error("the release before could start on rows that it does not know")
 	}
-	r.apply(2, entryOf(at, cmd(StepBack{Most: BackRows})))
-	if newer() {
+	r.apply(2, entryOf(at, cmd(Downgrade{Limit: DowngradeBatch})))
+	if hasNewer() {
 		t.Error("there still are such rows")
 	}
 }

@@ -9,67 +9,67 @@ import (
 	"bsmtpd/spool/history"
 )
 
-func putForward(m *moves, c relay.PutForward) error {
-	was, is, err := c.Apply(m.Tx, m.Now)
-	if err != nil || was != nil && was.KeepCopy == is.KeepCopy && slices.Equal(was.To, is.To) {
+func putForward(tx *txn, c relay.PutForward) error {
+	old, updated, err := c.Apply(tx.Tx, tx.Now)
+	if err != nil || old != nil && old.KeepCopy == updated.KeepCopy && slices.Equal(old.To, updated.To) {
 		return err
 	}
-	return m.audit(c.By, "forward add", "account/"+string(c.Login), notedForward(c.From, is), "")
+	return tx.audit(c.By, "forward add", "account/"+string(c.Login), forwardJSON(c.From, updated), "")
 }
 
-func removeForward(m *moves, c relay.RemoveForward) error {
-	was, err := c.Apply(m.Tx)
+func removeForward(tx *txn, c relay.RemoveForward) error {
+	old, err := c.Apply(tx.Tx)
 	if err != nil {
 		return err
 	}
-	return m.audit(c.By, "forward remove", "account/"+string(c.Login), notedForward(c.From, was), "")
+	return tx.audit(c.By, "forward remove", "account/"+string(c.Login), forwardJSON(c.From, old), "")
 }
 
-func notedForward(from mail.Address, f *relay.Forward) string {
-	return noted(map[string]any{"from": from, "to": f.To, "keep": f.KeepCopy})
+func forwardJSON(from mail.Address, f *relay.Forward) string {
+	return auditJSON(map[string]any{"from": from, "to": f.To, "keep": f.KeepCopy})
 }
 
-// passedOn puts the addresses whose mail an account forwards among the recipients of an attempt: they are
+// addForwards puts the addresses whose mail an account forwards among the recipients of an attempt: they are
 // those that it and the sender know.
-func passedOn(a *history.Attempt, all []history.Forward, kept bool) (events []history.Event) {
-	for _, p := range all {
-		if p.Login != a.Login {
+func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (events []history.Event) {
+	for _, fwd := range forwards {
+		if fwd.Login != a.Login {
 			continue
 		}
-		what := history.Forwarded
-		if p.KeepCopy {
-			what = history.Copied // he is among the recipients as it is
+		kind := history.Forwarded
+		if fwd.KeepCopy {
+			kind = history.Copied // he is among the recipients as it is
 		} else {
-			a.To = append(a.To, p.From)
+			a.To = append(a.To, fwd.From)
 		}
-		if kept {
-			to := make([]string, len(p.To))
+		if stored {
+			to := make([]string, len(fwd.To))
 			for i := range to {
-				to[i] = string(p.To[i])
+				to[i] = string(fwd.To[i])
 			}
-			events = append(events, history.Event{Kind: what, To: []mail.Address{p.From}, Text: "to " + strings.Join(to, ", ")})
+			events = append(events, history.Event{Kind: kind, To: []mail.Address{fwd.From}, Text: "to " + strings.Join(to, ", ")})
 		}
 	}
 	return events
 }
 
-// onlyPassed writes down a message for accounts that get nothing of it themselves, for they forward it
+// recordForwardOnly writes down a message for accounts that get nothing of it themselves, for they forward it
 // to other customers.
-func (m *moves) onlyPassed(c *Arrive, id mail.ID) error {
-	for i, p := range c.History.Forwards {
-		if c.before(len(c.Message.Enqueue.Targets), p.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == p.Login }) {
+func (tx *txn) recordForwardOnly(c *EnqueueFiltered, id mail.ID) error {
+	for i, fwd := range c.History.Forwards {
+		if c.hasEarlierTarget(len(c.Message.Enqueue.Targets), fwd.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login }) {
 			continue
 		}
-		if there, err := m.has(p.Login, "out/"); err != nil || !there {
+		if exists, err := tx.ownerExists(fwd.Login, "out/"); err != nil || !exists {
 			return err
 		}
-		a := history.Attempt{Login: p.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size}
-		events := passedOn(&a, c.History.Forwards, true)
-		if err := m.history.RecordArrival(id, &a); err != nil {
+		a := history.Attempt{Login: fwd.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size}
+		events := addForwards(&a, c.History.Forwards, true)
+		if err := tx.history.RecordArrival(id, &a); err != nil {
 			return err
 		}
 		for _, e := range events {
-			if err := m.history.RecordEvent(p.Login, id, e); err != nil {
+			if err := tx.history.RecordEvent(fwd.Login, id, e); err != nil {
 				return err
 			}
 		}

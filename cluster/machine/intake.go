@@ -14,24 +14,24 @@ import (
 
 // storeMessage stores new mail. If a limit defers the message or no target accepts it, the result has no ID and the
 // mirror copies are dropped. c.Rules is used only if applyRules is set.
-func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
+func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
 	// 1. Apply the operator rules, which may hold or defer the message.
 	var ruling rulebook.Ruling
 	if applyRules {
-		if ruling, err = m.evaluateRules(c.Rules.Marks, &c.Mail); err != nil {
+		if ruling, err = tx.evaluateRules(c.Rules.Marks, &c.Mail); err != nil {
 			return out, err
 		}
 	}
 	if ruling.Over != nil {
-		if out, err = m.DeferEnqueue(c.Mail, ruling.Over.Refusal()); err != nil {
+		if out, err = tx.DeferEnqueue(c.Mail, ruling.Over.Refusal()); err != nil {
 			return out, err
 		}
-		return out, m.keepCopies(c.MirrorCopies, &out)
+		return out, tx.storeMirrorCopies(c.MirrorCopies, &out)
 	}
 
 	// 2. Record the maildrop file, so that it is stored only once.
 	if c.Pickup != nil {
-		if err := c.Pickup.Apply(m.Tx); err != nil {
+		if err := c.Pickup.Apply(tx.Tx); err != nil {
 			return out, err
 		}
 	}
@@ -39,16 +39,16 @@ func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (ou
 	// 3. Charge the sending limits, which may also hold or defer the message.
 	var deferral *mail.Reply
 	if c.Sent != nil {
-		if deferral, err = m.chargeSender(c.Sent, &c.Mail); err != nil {
+		if deferral, err = tx.chargeSender(c.Sent, &c.Mail); err != nil {
 			return out, err
 		}
 	}
 
 	// 4. Queue the message and write its history.
 	if deferral != nil {
-		out, err = m.DeferEnqueue(c.Mail, *deferral)
+		out, err = tx.DeferEnqueue(c.Mail, *deferral)
 	} else {
-		out, err = m.arrive(Arrive{Message: c.Mail, History: c.History}, body)
+		out, err = tx.enqueueWithHistory(EnqueueFiltered{Message: c.Mail, History: c.History}, body)
 	}
 	if err != nil {
 		return out, err
@@ -56,80 +56,80 @@ func (m *moves) storeMessage(c intake.Message, applyRules bool, body []byte) (ou
 
 	// 5. Record the traffic. If nothing was queued, allow the maildrop file to be retried instead.
 	if out.ID != 0 {
-		err = m.recordTraffic(&c.Mail, &out)
+		err = tx.recordTraffic(&c.Mail, &out)
 	} else if c.Pickup != nil {
-		err = c.Pickup.Undo(m.Tx)
+		err = c.Pickup.Undo(tx.Tx)
 	}
 	if err != nil {
 		return out, err
 	}
 
 	// 6. Store the mirror copies of the targets that accepted the message.
-	if err := m.keepCopies(c.MirrorCopies, &out); err != nil || out.ID == 0 {
+	if err := tx.storeMirrorCopies(c.MirrorCopies, &out); err != nil || out.ID == 0 {
 		return out, err
 	}
 
 	// 7. Count the message for the rules that matched.
-	return out, ruling.Count(m.Tx, m.Now)
+	return out, ruling.Count(tx.Tx, tx.Now)
 }
 
 // evaluateRules adds the holds of the marked rules to a, and checks their rate limits.
-func (m *moves) evaluateRules(marks []rulebook.Mark, a *spool.EnqueueFiltered) (rulebook.Ruling, error) {
-	ruling, err := rulebook.Judge(&m.Txn, marks, a)
-	for err == nil && ruling.Over != nil && m.replay.waiveLimit() { // the other rules still apply
+func (tx *txn) evaluateRules(marks []rulebook.Mark, msg *spool.EnqueueFiltered) (rulebook.Ruling, error) {
+	ruling, err := rulebook.Judge(&tx.Txn, marks, msg)
+	for err == nil && ruling.Over != nil && tx.replay.waiveLimit() { // the other rules still apply
 		marks = slices.DeleteFunc(marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
-		ruling, err = rulebook.Judge(&m.Txn, marks, a)
+		ruling, err = rulebook.Judge(&tx.Txn, marks, msg)
 	}
 	return ruling, err
 }
 
 // chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is suspect.
 // If a limit is exceeded, it returns the reply that defers the message.
-func (m *moves) chargeSender(sent *relay.Submission, a *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
-	charged, err := sent.Charge(m.Tx, m.Now, a.Enqueue.Size)
+func (tx *txn) chargeSender(sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
+	charged, err := sub.Charge(tx.Tx, tx.Now, msg.Enqueue.Size)
 	if err != nil {
 		return nil, err
 	}
-	if charged.Rejection != nil && !m.replay.waiveLimit() {
+	if charged.Rejection != nil && !tx.replay.waiveLimit() {
 		return charged.Rejection, nil
 	}
 	if charged.HoldReason != "" {
-		a.Copies = m.held(a, charged.HoldReason)
+		msg.Copies = tx.holdOutboundCopies(msg, charged.HoldReason)
 	}
 	if charged.BecameSuspect {
-		err = m.trust(sent.Client, relay.Suspect, relay.Actor, relay.Burst.String())
+		err = tx.recordReputationChange(sub.Client, relay.Suspect, relay.Actor, relay.Burst.String())
 	}
 	return nil, err
 }
 
 // recordTraffic records the original senders of a queued message's forwarded copies, and counts the message in the
 // usage of its recipient domains.
-func (m *moves) recordTraffic(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
-	for _, one := range a.Copies {
-		if one.OriginalFrom != "" {
-			if err := relay.PutSRSSender(m.Tx, m.Now, one.From, one.OriginalFrom); err != nil {
+func (tx *txn) recordTraffic(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
+	for _, cp := range msg.Copies {
+		if cp.OriginalFrom != "" {
+			if err := relay.PutSRSSender(tx.Tx, tx.Now, cp.From, cp.OriginalFrom); err != nil {
 				return err
 			}
 		}
 	}
-	return m.got(a, out)
+	return tx.countInbound(msg, out)
 }
 
-// held gives the copies of a message of which none leaves for the world.
-func (m *moves) held(a *spool.EnqueueFiltered, why string) []spool.Copy {
-	copies := make([]spool.Copy, len(a.Enqueue.Targets))
-	copy(copies, a.Copies)
-	for i, t := range a.Enqueue.Targets {
+// holdOutboundCopies gives the copies of a message of which none leaves for the world.
+func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []spool.Copy {
+	copies := make([]spool.Copy, len(msg.Enqueue.Targets))
+	copy(copies, msg.Copies)
+	for i, t := range msg.Enqueue.Targets {
 		if t.Queue.IsOutbound() && rulebook.Passing(copies[i].Hold) {
-			copies[i].Hold = &spool.Hold{By: relay.Actor, Reason: why, At: m.Now}
+			copies[i].Hold = &spool.Hold{By: relay.Actor, Reason: reason, At: tx.Now}
 		}
 	}
 	return copies
 }
 
-// got counts a message for the domains of customers that it has come for.
-func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
-	for i, t := range a.Enqueue.Targets {
+// countInbound counts a message for the domains of customers that it has come for.
+func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
+	for i, t := range msg.Enqueue.Targets {
 		login := t.Queue.Login()
 		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
 			continue
@@ -139,7 +139,7 @@ func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 			if slices.ContainsFunc(t.To[:n], func(o mail.Recipient) bool { return o.Address.Domain() == domain }) {
 				continue
 			}
-			if err := relay.CountInbound(m.Tx, m.Now, login, domain, a.Enqueue.Size); err != nil {
+			if err := relay.CountInbound(tx.Tx, tx.Now, login, domain, msg.Enqueue.Size); err != nil {
 				return err
 			}
 		}
@@ -151,64 +151,64 @@ func (m *moves) got(a *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 // the format of an earlier one. The current format is Screened[Mirrored]. The two oldest, spool.Enqueue and Arrive,
 // consist of step 4 alone.
 
-// Carry is Arrive for a message that also counts for what customers send.
-type Carry struct {
-	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
-	History history.Arrival       `cbor:"2,keyasint"`
-	Sent    *relay.Submission     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
+// EnqueueRelayed is Arrive for a message that also counts for what customers send.
+type EnqueueRelayed struct {
+	Message    spool.EnqueueFiltered `cbor:"1,keyasint"`
+	History    history.Arrival       `cbor:"2,keyasint"`
+	Submission *relay.Submission     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
 }
 
-// Collect is Carry for mail that a local program has left in a file.
-type Collect struct {
-	Carry Carry        `cbor:"1,keyasint"`
-	From  relay.Pickup `cbor:"2,keyasint"`
+// EnqueuePickup is Carry for mail that a local program has left in a file.
+type EnqueuePickup struct {
+	Relayed EnqueueRelayed `cbor:"1,keyasint"`
+	Pickup  relay.Pickup   `cbor:"2,keyasint"`
 }
 
-// Mirrored is a message with encrypted copies, which are kept if it is.
-type Mirrored struct {
-	Carry  Carry                `cbor:"1,keyasint"`
-	From   *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in Collect
-	Copies []catalog.StagedCopy `cbor:"3,keyasint"`
+// EnqueueMirrored is a message with encrypted copies, which are kept if it is.
+type EnqueueMirrored struct {
+	Relayed EnqueueRelayed       `cbor:"1,keyasint"`
+	Pickup  *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in Collect
+	Copies  []catalog.StagedCopy `cbor:"3,keyasint"`
 }
 
-// Ruled is a message that operators' rules are about.
-type Ruled struct {
-	Message Mirrored        `cbor:"1,keyasint"`
+// EnqueueWithRules is a message that operators' rules are about.
+type EnqueueWithRules struct {
+	Message EnqueueMirrored `cbor:"1,keyasint"`
 	Marks   []rulebook.Mark `cbor:"2,keyasint"`
 }
 
-func (c *Carry) message() intake.Message {
-	return intake.Message{Mail: c.Message, History: c.History, Sent: c.Sent}
+func (c *EnqueueRelayed) message() intake.Message {
+	return intake.Message{Mail: c.Message, History: c.History, Sent: c.Submission}
 }
 
-func (c *Mirrored) message() intake.Message {
-	msg := c.Carry.message()
-	msg.Pickup, msg.MirrorCopies = c.From, c.Copies
+func (c *EnqueueMirrored) message() intake.Message {
+	msg := c.Relayed.message()
+	msg.Pickup, msg.MirrorCopies = c.Pickup, c.Copies
 	return msg
 }
 
-func (m *moves) carry(c Carry, body []byte) (spool.EnqueueResult, error) {
-	return m.storeMessage(c.message(), false, body)
+func (tx *txn) enqueueRelayed(c EnqueueRelayed, body []byte) (spool.EnqueueResult, error) {
+	return tx.storeMessage(c.message(), false, body)
 }
 
-func (m *moves) collect(c Collect, body []byte) (spool.EnqueueResult, error) {
-	msg := c.Carry.message()
-	msg.Pickup = &c.From
-	return m.storeMessage(msg, false, body)
+func (tx *txn) enqueuePickup(c EnqueuePickup, body []byte) (spool.EnqueueResult, error) {
+	msg := c.Relayed.message()
+	msg.Pickup = &c.Pickup
+	return tx.storeMessage(msg, false, body)
 }
 
-func (m *moves) mirrored(c Mirrored, body []byte) (spool.EnqueueResult, error) {
-	return m.storeMessage(c.message(), false, body)
+func (tx *txn) enqueueMirrored(c EnqueueMirrored, body []byte) (spool.EnqueueResult, error) {
+	return tx.storeMessage(c.message(), false, body)
 }
 
-func (m *moves) ruled(c Ruled, body []byte) (spool.EnqueueResult, error) {
+func (tx *txn) enqueueWithRules(c EnqueueWithRules, body []byte) (spool.EnqueueResult, error) {
 	msg := c.Message.message()
 	msg.Rules.Marks = c.Marks
-	return m.storeMessage(msg, true, body)
+	return tx.storeMessage(msg, true, body)
 }
 
-func (m *moves) screenedIntake(c Mirrored, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
+func (tx *txn) screenedEnqueueMirrored(c EnqueueMirrored, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	msg := c.message()
 	msg.Rules, msg.MirrorCopies = *rules, catalog.WithMissing(c.Copies, msg.Mail.Enqueue.Targets)
-	return m.storeMessage(msg, len(rules.Marks) > 0, body)
+	return tx.storeMessage(msg, len(rules.Marks) > 0, body)
 }

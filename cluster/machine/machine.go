@@ -2,7 +2,7 @@
 // rows that they make. The same entries give the same rows, to the byte, on every node.
 //
 // commands.go is all that can be done, and who does it: mostly a decider of its own (spool,
-// directory, cluster/membership). joint.go has the rules in which several of them have a part.
+// directory, cluster/membership). quota_login.go has the rules in which several of them have a part.
 package machine
 
 import (
@@ -28,20 +28,20 @@ const (
 // Machine applies entries. It is not safe for concurrent use; rows are read
 // beside it through a kv.Reader.
 type Machine struct {
-	// InLog leaves chunks of bodies where they stand, in the entries that Apply is
+	// BodiesInLog leaves chunks of bodies where they stand, in the entries that Apply is
 	// given: whoever reads them needs the log (spool.Reader.Log). Replicas with and
 	// without it may be mixed.
-	InLog bool
+	BodiesInLog bool
 
-	applied  uint64
-	now      mail.Time
-	settings Settings
-	protocol int                 // the active protocol version; see protocol.go
-	feeds    *events.GlobalState // see feedsIn
-	fed      map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
-	replay   *replayRules        // nil except in a salvage
+	applied    uint64
+	now        mail.Time
+	settings   Settings
+	protocol   int                 // the active protocol version; see protocol.go
+	feeds      *events.GlobalState // see loadFeedState
+	feedLogins map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
+	replay     *replayRules        // nil except in a salvage
 
-	directory, members uint64 // the commands of this process's life that may have changed them
+	directoryVersion, membersVersion uint64 // the commands of this process's life that may have changed them
 }
 
 // Reply is what one command led to.
@@ -52,7 +52,7 @@ type Reply struct {
 
 // Load reads a machine's state from its rows.
 func Load(r kv.Reader) (*Machine, error) {
-	m := &Machine{settings: firstSettings()}
+	m := &Machine{settings: initialSettings()}
 	v, err := r.Get([]byte(appliedKey))
 	if err != nil {
 		return nil, err
@@ -67,13 +67,13 @@ func Load(r kv.Reader) (*Machine, error) {
 	if m.protocol, err = ActiveProtocol(r); err != nil {
 		return nil, err
 	}
-	if err := Supported(m.protocol); err != nil {
+	if err := CheckProtocol(m.protocol); err != nil {
 		return nil, err
 	}
-	if m.feeds, err = feedsIn(r); err != nil {
+	if m.feeds, err = loadFeedState(r); err != nil {
 		return nil, err
 	}
-	if m.fed, err = (events.Reader{R: r}).EnabledLogins(); err != nil {
+	if m.feedLogins, err = (events.Reader{R: r}).EnabledLogins(); err != nil {
 		return nil, err
 	}
 	if v, err = r.Get([]byte(settingsKey)); err != nil || v == nil {
@@ -84,12 +84,12 @@ func Load(r kv.Reader) (*Machine, error) {
 
 // Reload makes m the machine of other rows, which have taken the place of its own.
 func (m *Machine) Reload(r kv.Reader) error {
-	other, err := Load(r)
+	loaded, err := Load(r)
 	if err != nil {
 		return err
 	}
-	other.InLog, other.directory, other.members = m.InLog, m.directory+1, m.members+1
-	*m = *other
+	loaded.BodiesInLog, loaded.directoryVersion, loaded.membersVersion = m.BodiesInLog, m.directoryVersion+1, m.membersVersion+1
+	*m = *loaded
 	return nil
 }
 
@@ -99,11 +99,11 @@ func (m *Machine) Applied() uint64 { return m.applied }
 // Now is the machine's time: that of the last entry, and it never goes back.
 func (m *Machine) Now() mail.Time { return m.now }
 
-// Directory changes when a look-up may find another account or domain.
-func (m *Machine) Directory() uint64 { return m.directory }
+// DirectoryVersion changes when a look-up may find another account or domain.
+func (m *Machine) DirectoryVersion() uint64 { return m.directoryVersion }
 
-// Members changes when there may be other members, tokens or revocations.
-func (m *Machine) Members() uint64 { return m.members }
+// MembersVersion changes when there may be other members, tokens or revocations.
+func (m *Machine) MembersVersion() uint64 { return m.membersVersion }
 
 // Settings are those in force.
 func (m *Machine) Settings() Settings { return m.settings }
@@ -111,8 +111,8 @@ func (m *Machine) Settings() Settings { return m.settings }
 // Position is where an entry stands in the log.
 type Position struct{ Index, Term uint64 }
 
-// Applied is what an entry led to.
-type Applied struct {
+// ApplyResult is what an entry led to.
+type ApplyResult struct {
 	Replies []Reply        // one for each command
 	Effects []spool.Effect // what the rows now ask for
 	Flow    spool.Flow     // how much mail it has moved
@@ -128,48 +128,48 @@ type Applied struct {
 // An entry at or below Applied was applied before: nothing is done. One that names
 // another term than its own is stale: its proposer has been told, or finds out by
 // the entries of the term, that it did not count, and may have proposed it again.
-func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
+func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error) {
 	if p.Index <= m.applied {
-		return Applied{}, nil
+		return ApplyResult{}, nil
 	}
-	h, all, err := decode(entry)
+	h, cmds, err := decodeEntry(entry)
 	if err != nil {
-		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
+		return ApplyResult{}, fmt.Errorf("log entry %d: %w", p.Index, err)
 	}
 	m.now = max(m.now, h.At)
-	done := Applied{Origin: h.Origin, Seq: h.Seq}
+	res := ApplyResult{Origin: h.Origin, Seq: h.Seq}
 	if h.Term != 0 && h.Term != p.Term {
-		done.Stale = true
-		return done, m.mark(tx, p.Index)
+		res.Stale = true
+		return res, m.setApplied(tx, p.Index)
 	}
-	if err := m.activate(tx, h.Protocol); err != nil {
-		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
+	if err := m.activateProtocol(tx, h.Protocol); err != nil {
+		return ApplyResult{}, fmt.Errorf("log entry %d: %w", p.Index, err)
 	}
 	protocol := max(m.protocol, h.Protocol)
 	if err := m.recordTerm(tx, p, protocol); err != nil {
-		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
+		return ApplyResult{}, fmt.Errorf("log entry %d: %w", p.Index, err)
 	}
-	done.Replies = make([]Reply, len(all))
-	place := 0
+	res.Replies = make([]Reply, len(cmds))
+	seq := 0
 	newID := func() mail.ID {
-		place++
-		return mail.NewID(p.Index, m.replay.place(place-1))
+		seq++
+		return mail.NewID(p.Index, m.replay.mapSeq(seq-1))
 	}
-	over := kv.NewOverlay(tx)
-	for i := range all {
-		past := history.Writer{Tx: over, Now: m.now, CommandID: mail.NewID(p.Index, i), LastID: mail.NewID(p.Index, place) - 1}
-		reply, mv, err := m.applyOne(over, p.Index, protocol, past, &all[i], newID)
+	overlay := kv.NewOverlay(tx)
+	for i := range cmds {
+		hist := history.Writer{Tx: overlay, Now: m.now, CommandID: mail.NewID(p.Index, i), LastID: mail.NewID(p.Index, seq) - 1}
+		reply, mtx, err := m.applyCommand(overlay, p.Index, protocol, hist, &cmds[i], newID)
 		if err != nil {
-			return Applied{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
+			return ApplyResult{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
 		}
-		done.Replies[i] = reply
-		done.Compare = done.Compare || all[i].kind == compare
-		if mv != nil {
-			done.Effects = append(done.Effects, mv.Effects...)
-			done.Flow.Add(mv.Flow)
+		res.Replies[i] = reply
+		res.Compare = res.Compare || cmds[i].kind == kindCompare
+		if mtx != nil {
+			res.Effects = append(res.Effects, mtx.Effects...)
+			res.Flow.Add(mtx.Flow)
 		}
 	}
-	return done, m.mark(tx, p.Index)
+	return res, m.setApplied(tx, p.Index)
 }
 
 // Skip notes an entry that carries no commands (Raft's own).
@@ -177,43 +177,43 @@ func (m *Machine) Skip(tx kv.Tx, index uint64) error {
 	if index <= m.applied {
 		return nil
 	}
-	return m.mark(tx, index)
+	return m.setApplied(tx, index)
 }
 
-func (m *Machine) mark(tx kv.Tx, index uint64) error {
+func (m *Machine) setApplied(tx kv.Tx, index uint64) error {
 	m.applied = index
 	b := binary.BigEndian.AppendUint64(nil, index)
 	return tx.Set([]byte(appliedKey), binary.BigEndian.AppendUint64(b, uint64(m.now)))
 }
 
-// ErrOlder says that the log holds what this build does not know.
-var ErrOlder = errors.New("this build is older than the build that wrote the data; upgrade it")
+// ErrBuildTooOld says that the log holds what this build does not know.
+var ErrBuildTooOld = errors.New("this build is older than the build that wrote the data; upgrade it")
 
-// applyOne applies one command; with the room in which it was, unless it has changed nothing.
-func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past history.Writer, c *Command, newID func() mail.ID) (Reply, *moves, error) {
-	r, ok := commands[c.kind]
-	if !ok || c.version > r.version {
-		return Reply{}, nil, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrOlder)
+// applyCommand applies one command; with the room in which it was, unless it has changed nothing.
+func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist history.Writer, c *Command, newID func() mail.ID) (Reply, *txn, error) {
+	spec, ok := commands[c.kind]
+	if !ok || c.version > spec.version {
+		return Reply{}, nil, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrBuildTooOld)
 	}
-	mv := m.begin(tx, max(protocol, r.level), past, newID)
-	if m.InLog {
-		mv.LocateChunk = func(chunk []byte) body.LogPos {
-			return body.NewLogPos(index, uint32(c.at), chunk)
+	mtx := m.begin(tx, max(protocol, spec.protocol), hist, newID)
+	if m.BodiesInLog {
+		mtx.LocateChunk = func(chunk []byte) body.LogPos {
+			return body.NewLogPos(index, uint32(c.dataOffset), chunk)
 		}
 	}
-	apply := r.apply
+	apply := spec.apply
 	if m.replay != nil {
 		apply = m.replay.apply
 	}
-	value, err := apply(mv, c)
-	if err == nil && mv.Since(15) {
+	value, err := apply(mtx, c)
+	if err == nil && mtx.Since(15) {
 		err = directory.CopyAudit(tx)
 	}
 	if err != nil {
 		tx.Discard()
 		// A file that cannot be read here may be sound elsewhere: an answer would
 		// make this replica another than the rest.
-		if kv.IsDamage(err) || !isAnswer(err) {
+		if kv.IsDamage(err) || !isCommandError(err) {
 			return Reply{}, nil, err
 		}
 		return Reply{Err: err}, nil, nil
@@ -221,30 +221,30 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past hist
 	if err := tx.Apply(); err != nil {
 		return Reply{}, nil, err
 	}
-	m.settings = *mv.settings
-	switch r.changes {
-	case accounts:
-		m.directory++
-	case members:
-		m.members++
+	m.settings = *mtx.settings
+	switch spec.invalidates {
+	case accountCache:
+		m.directoryVersion++
+	case memberCache:
+		m.membersVersion++
 	}
-	if c.kind == stepBack {
+	if c.kind == kindDowngrade {
 		m.protocol = 0
 	}
-	if r.changes == members || r.changes == feeds {
-		err = m.followFeeds(tx, r.changes)
+	if spec.invalidates == memberCache || spec.invalidates == feedCache {
+		err = m.reloadFeedState(tx, spec.invalidates)
 	}
-	return Reply{Value: value}, mv, err
+	return Reply{Value: value}, mtx, err
 }
 
 // begin makes the room in which rows of tx are changed by one command.
-func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func() mail.ID) *moves {
+func (m *Machine) begin(tx kv.Tx, protocol int, hist history.Writer, newID func() mail.ID) *txn {
 	settings := m.settings
-	mv := &moves{settings: &settings, history: past, feeds: m.feeds, fed: m.fed}
+	mtx := &txn{settings: &settings, history: hist, feeds: m.feeds, feedLogins: m.feedLogins}
 	if m.feeds != nil {
-		mv.history.Observer = listener{mv}
+		mtx.history.Observer = historyObserver{mtx}
 	}
-	mv.Txn = spool.Txn{Tx: tx, Now: m.now, Settings: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, OnDisposition: mv.passed,
-		OnChange: mv.changed, Folders: folderIndex{mv}, LeasedUntil: mv.lent, OnResume: spareAged}
-	return mv
+	mtx.Txn = spool.Txn{Tx: tx, Now: m.now, Settings: settings.Spool, Protocol: max(protocol, FirstStampedProtocol-1), NewID: newID, Charge: mtx.charge, Refund: mtx.refund, OnDisposition: mtx.recordDisposition,
+		OnChange: mtx.onMessageChange, Folders: folderIndex{mtx}, LeasedUntil: mtx.leasedUntil, OnResume: extendGrace}
+	return mtx
 }

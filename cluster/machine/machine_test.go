@@ -26,11 +26,11 @@ type replica struct {
 	m    *Machine
 }
 
-type silent struct{}
+type quietLogger struct{}
 
-func (silent) Infof(string, ...any)  {}
-func (silent) Errorf(string, ...any) {}
-func (silent) Fatalf(format string, args ...any) {
+func (quietLogger) Infof(string, ...any)  {}
+func (quietLogger) Errorf(string, ...any) {}
+func (quietLogger) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
 }
 
@@ -38,7 +38,7 @@ func newReplica(t *testing.T, disk *vfs.MemFS) *replica {
 	t.Helper()
 	r := &replica{t: t, disk: disk}
 	var err error
-	r.db, err = kv.Open("state", kv.Options{FS: disk, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: silent{}})
+	r.db, err = kv.Open("state", kv.Options{FS: disk, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: quietLogger{}})
 	if err == nil {
 		r.m, err = Load(r.db)
 	}
@@ -76,9 +76,9 @@ func (r *replica) hash() string {
 	return fmt.Sprintf("%x", h)
 }
 
-// cut ends the replica as a power cut would, keeping a random part of what was
+// crashAndRestart ends the replica as a power cut would, keeping a random part of what was
 // not synced, and starts it again from what is there.
-func (r *replica) cut(seed uint64) *replica {
+func (r *replica) crashAndRestart(seed uint64) *replica {
 	r.t.Helper()
 	after := r.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 1))})
 	r.close()
@@ -91,8 +91,8 @@ func (r *replica) close() {
 	}
 }
 
-func cmd(fields any) Command {
-	c, err := New(fields, nil)
+func cmd(payload any) Command {
+	c, err := NewCommand(payload, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -118,31 +118,31 @@ func mailCmd(body string, queues ...spool.QueueName) Command {
 		e.Targets = append(e.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("r%d@example.com", i))}}})
 	}
 	c := cmd(e)
-	c.beside = []byte(body)
+	c.data = []byte(body)
 	return c
 }
 
-// script makes a log of all kinds of commands, many of which fail. Item IDs are
+// randomLog makes a log of all kinds of commands, many of which fail. Item IDs are
 // guessed, as entries are made before they are applied.
-func script(seed uint64, n int) [][]byte {
+func randomLog(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	queues := []spool.QueueName{"account/a", "account/bb", "mailbox/a", "out/x.example", "account/nobody"}
 	queue := func() spool.QueueName { return queues[rng.IntN(len(queues))] }
 	entries := [][]byte{entryOf(at, accountCmd("a", 5000), accountCmd("bb", 1<<20))}
-	someID := func() mail.ID { return mail.NewID(1+uint64(rng.IntN(len(entries)+1)), rng.IntN(3)) }
-	one := func() Command {
+	randomID := func() mail.ID { return mail.NewID(1+uint64(rng.IntN(len(entries)+1)), rng.IntN(3)) }
+	randomCmd := func() Command {
 		switch rng.IntN(20) {
 		case 0:
-			return cmd(spool.Stage{Body: someID(), N: rng.IntN(2)}) // no chunk: fails
+			return cmd(spool.Stage{Body: randomID(), N: rng.IntN(2)}) // no chunk: fails
 		case 1:
 			c := cmd(spool.Stage{})
-			c.beside = []byte("chunk")
+			c.data = []byte("chunk")
 			return c
 		case 2, 3:
 			return cmd(spool.Claim{Queue: queue(), Node: "n1", Session: rng.Uint64N(3), Until: at.Add(time.Minute), Cause: spool.CauseNew})
 		case 4, 5:
-			return cmd(spool.Settle{Queue: queue(), Session: rng.Uint64N(3), Results: []spool.Result{{ID: someID(),
+			return cmd(spool.Settle{Queue: queue(), Session: rng.Uint64N(3), Results: []spool.Result{{ID: randomID(),
 				To: []spool.RecipientResult{{Address: "r0@example.com", Status: spool.DeliveryStatus(1 + rng.IntN(3)), Reply: mail.Reply{Code: 550, Text: "non \xe9"}}}}}})
 		case 6:
 			return cmd(spool.Finish{Queue: queue(), Session: rng.Uint64N(3), Outcome: spool.OutcomeFailed, Began: at})
@@ -153,13 +153,13 @@ func script(seed uint64, n int) [][]byte {
 		case 9:
 			return cmd(spool.Expire{Limit: rng.IntN(4)})
 		case 10, 11:
-			return cmd(spool.Act{Action: spool.Action(rng.IntN(8)), Items: []spool.Item{{Queue: queue(), ID: someID()}}, By: "op"})
+			return cmd(spool.Act{Action: spool.Action(rng.IntN(8)), Items: []spool.Item{{Queue: queue(), ID: randomID()}}, By: "op"})
 		case 12:
 			return cmd(spool.HoldQueue{Queue: queue(), Release: rng.IntN(3) > 0, By: "op"})
 		case 13:
 			return cmd(spool.Suspend{Scope: spool.Scope(queue()), Resume: rng.IntN(3) > 0, By: "op"})
 		case 14:
-			return cmd(spool.DiscardDSN{Key: spool.DSNKey{ID: someID(), Queue: queue(), Seq: rng.Uint64N(5)}})
+			return cmd(spool.DiscardDSN{Key: spool.DSNKey{ID: randomID(), Queue: queue(), Seq: rng.Uint64N(5)}})
 		case 15:
 			return cmd(directory.Event{Kind: directory.EventKind(rng.IntN(7)), Login: "a", Source: "http", NAS: "nas", Session: fmt.Sprint(rng.IntN(3))})
 		case 16:
@@ -183,16 +183,16 @@ func script(seed uint64, n int) [][]byte {
 		at = at.Add(time.Duration(rng.IntN(600)-100) * time.Second) // proposers' clocks are not one
 		var cs []Command
 		for range rng.IntN(4) {
-			cs = append(cs, one())
+			cs = append(cs, randomCmd())
 		}
 		entries = append(entries, entryOf(at, cs...))
 	}
 	return entries
 }
 
-func TestTheSameEntriesMakeTheSameRows(t *testing.T) {
+func TestSameEntriesProduceSameState(t *testing.T) {
 	for seed := range uint64(4) {
-		entries := script(seed, 300)
+		entries := randomLog(seed, 300)
 		one := newReplica(t, vfs.NewMem())
 		var want [][]Reply
 		failed := 0
@@ -211,9 +211,9 @@ func TestTheSameEntriesMakeTheSameRows(t *testing.T) {
 		two := newReplica(t, vfs.NewMem())
 		rng := rand.New(rand.NewPCG(seed, 3))
 		for i := 0; i < len(entries); {
-			if back := rng.IntN(i + 1); rng.IntN(3) == 0 { // Raft brings old entries again after a restart
+			if start := rng.IntN(i + 1); rng.IntN(3) == 0 { // Raft brings old entries again after a restart
 				before := two.hash()
-				replies, effects := two.apply(uint64(back+1), entries[back:i]...)
+				replies, effects := two.apply(uint64(start+1), entries[start:i]...)
 				if slices.ContainsFunc(replies, func(r []Reply) bool { return r != nil }) || effects != nil || two.hash() != before {
 					t.Fatalf("seed %d: entries up to %d were applied twice", seed, i)
 				}
@@ -235,11 +235,11 @@ func TestTheSameEntriesMakeTheSameRows(t *testing.T) {
 	}
 }
 
-func TestAReplicaThatIsCutOffAtAnyEntryCatchesUp(t *testing.T) {
+func TestReplicaCatchesUpAfterCrashAtAnyEntry(t *testing.T) {
 	for seed := range uint64(3) {
-		entries := script(seed+100, 150)
-		whole := newReplica(t, vfs.NewMem())
-		whole.apply(1, entries...)
+		entries := randomLog(seed+100, 150)
+		reference := newReplica(t, vfs.NewMem())
+		reference.apply(1, entries...)
 		r := newReplica(t, vfs.NewCrashableMem())
 		if err := r.db.Flush(); err != nil {
 			t.Fatal(err)
@@ -260,7 +260,7 @@ func TestAReplicaThatIsCutOffAtAnyEntryCatchesUp(t *testing.T) {
 			if rng.IntN(3) > 0 {
 				continue
 			}
-			r = r.cut(uint64(i))
+			r = r.crashAndRestart(uint64(i))
 			if got := r.m.Applied(); got > uint64(i) || got < flushed {
 				t.Fatalf("seed %d: after a cut at entry %d the rows say %d; flushed were %d", seed, i, got, flushed)
 			}
@@ -269,29 +269,29 @@ func TestAReplicaThatIsCutOffAtAnyEntryCatchesUp(t *testing.T) {
 				t.Fatalf("seed %d: applied %d after %d entries", seed, got, i)
 			}
 		}
-		if r.hash() != whole.hash() {
+		if r.hash() != reference.hash() {
 			t.Errorf("seed %d: rows differ after power cuts", seed)
 		}
 		r.close()
-		whole.close()
+		reference.close()
 	}
 }
 
 func TestAnEntryThatIsNotUnderstoodStopsAndChangesNothing(t *testing.T) {
 	at := mail.At(time.Now())
-	newer := accountCmd("c", 1)
-	newer.version = commands[newer.kind].version + 1
+	tooNew := accountCmd("c", 1)
+	tooNew.version = commands[tooNew.kind].version + 1
 	other := entryOf(at, accountCmd("c", 1))
 	other[0]++
 	torn := entryOf(at, accountCmd("c", 1), mailCmd("body", "account/c"))
-	rubbish := accountCmd("c", 1)
-	rubbish.fields = []byte{0xff}
+	corrupt := accountCmd("c", 1)
+	corrupt.payload = []byte{0xff}
 	for name, e := range map[string][]byte{
 		"unknown kind":   entryOf(at, accountCmd("c", 1), Command{kind: 9999, version: 1}),
-		"newer version":  entryOf(at, accountCmd("dd", 1), newer),
+		"newer version":  entryOf(at, accountCmd("dd", 1), tooNew),
 		"other entry":    other,
 		"cut off":        torn[:len(torn)-1],
-		"fields damaged": entryOf(at, accountCmd("dd", 1), rubbish),
+		"fields damaged": entryOf(at, accountCmd("dd", 1), corrupt),
 		"empty":          {},
 	} {
 		r := newReplica(t, vfs.NewMem())
@@ -316,18 +316,18 @@ func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 	at := mail.At(time.Now())
 	// It has taken room and a place in the queue before it finds that the
 	// bounce it would settle is not owed.
-	half := spool.Enqueue{Size: 4, SettlesDSN: &spool.DSNKey{ID: 1, Queue: "account/a", Seq: 1},
+	failing := spool.Enqueue{Size: 4, SettlesDSN: &spool.DSNKey{ID: 1, Queue: "account/a", Seq: 1},
 		Targets: []spool.Target{{Queue: "account/a", To: []mail.Recipient{{Address: "r@example.com"}}}}}
-	bad := cmd(half)
-	bad.beside = []byte("body")
-	r, only := newReplica(t, vfs.NewMem()), newReplica(t, vfs.NewMem())
+	bad := cmd(failing)
+	bad.data = []byte("body")
+	r, reference := newReplica(t, vfs.NewMem()), newReplica(t, vfs.NewMem())
 	defer r.close()
-	defer only.close()
-	for _, x := range []*replica{r, only} {
+	defer reference.close()
+	for _, x := range []*replica{r, reference} {
 		x.apply(1, entryOf(at, accountCmd("a", 1000)))
 	}
 	replies, effects := r.apply(2, entryOf(at, mailCmd("before", "account/a"), bad, mailCmd("after", "account/a")))
-	_, wantEffects := only.apply(2, entryOf(at, mailCmd("before", "account/a"), mailCmd("after", "account/a")))
+	_, wantEffects := reference.apply(2, entryOf(at, mailCmd("before", "account/a"), mailCmd("after", "account/a")))
 	got := replies[0]
 	if got[0].Err != nil || mail.KindOf(got[1].Err) != mail.NotFound || got[2].Err != nil {
 		t.Fatalf("replies: %+v", got)
@@ -338,12 +338,12 @@ func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 	if !slices.Equal(effects, wantEffects) {
 		t.Errorf("effects %v, want %v", effects, wantEffects)
 	}
-	if r.hash() != only.hash() {
+	if r.hash() != reference.hash() {
 		t.Error("the failed command left something behind")
 	}
 }
 
-func TestMachineTimeNeverGoesBack(t *testing.T) {
+func TestMachineTimeIsMonotonic(t *testing.T) {
 	r := newReplica(t, vfs.NewCrashableMem())
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r.apply(1, entryOf(at, accountCmd("a", 1<<20)))
@@ -365,7 +365,7 @@ func TestMachineTimeNeverGoesBack(t *testing.T) {
 			if err := r.db.Flush(); err != nil {
 				t.Fatal(err)
 			}
-			r = r.cut(1)
+			r = r.crashAndRestart(1)
 		}
 		r.apply(uint64(i+2), entryOf(at.Add(c.proposed), mailCmd("x", "account/a")))
 		if got := arrived().Sub(at); got != c.want {
@@ -375,15 +375,15 @@ func TestMachineTimeNeverGoesBack(t *testing.T) {
 	r.close()
 }
 
-func TestWhatDependsOnTheDiskIsNoAnswer(t *testing.T) {
+func TestDiskErrorsAreNotCommandErrors(t *testing.T) {
 	for kind := range mail.Broken + 1 {
 		err := fmt.Errorf("deep: %w", &mail.Error{Kind: kind, Err: errors.New("x")})
 		disk := kind == mail.Other || kind == mail.Unavailable || kind == mail.LowSpace
-		if isAnswer(err) == disk {
+		if isCommandError(err) == disk {
 			t.Errorf("an error of kind %s is an answer: %v", kind, !disk)
 		}
 	}
-	if isAnswer(errors.New("input/output error")) {
+	if isCommandError(errors.New("input/output error")) {
 		t.Error("a failing disk is taken for an answer")
 	}
 }

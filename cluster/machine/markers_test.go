@@ -19,17 +19,17 @@ func declaredResult(cmd reflect.Type) reflect.Type {
 func TestResultMarkersMatchCommandTable(t *testing.T) {
 	marked := 0
 	for _, r := range commands {
-		declared := declaredResult(r.fields)
+		declared := declaredResult(r.payloadType)
 		if declared == nil {
 			continue
 		}
 		marked++
-		if declared != r.reply {
-			t.Errorf("%v declares the result %v, but returns %v", r.fields, declared, r.reply)
+		if declared != r.replyType {
+			t.Errorf("%v declares the result %v, but returns %v", r.payloadType, declared, r.replyType)
 		}
-		for f := range r.fields.Fields() {
+		for f := range r.payloadType.Fields() {
 			if f.Anonymous && declaredResult(f.Type) != nil {
-				t.Errorf("%v inherits the marker of %v, so it could be proposed directly by accident", r.fields, f.Type)
+				t.Errorf("%v inherits the marker of %v, so it could be proposed directly by accident", r.payloadType, f.Type)
 			}
 		}
 	}

@@ -15,8 +15,8 @@ type Next struct {
 }
 
 func init() {
-	r := rule{1, Speaks, rows, handleWithBody(func(m *moves, c Next, _ []byte) (None, error) {
-		return None{}, m.note(directory.AuditRecord{By: "next", Action: "next", Object: "next/" + c.Text})
+	spec := commandSpec{1, ProtocolVersion, noCache, handleWithBody(func(tx *txn, c Next, _ []byte) (None, error) {
+		return None{}, tx.writeAudit(directory.AuditRecord{By: "next", Action: "next", Object: "next/" + c.Text})
 	})}
-	commands[900], kinds[r.fields] = r, 900
+	commands[900], kindByType[spec.payloadType] = spec, 900
 }

@@ -14,20 +14,20 @@ type noticeCommand interface {
 	notice() (notice, error)
 
 	// record stores the fact, and reports whether the notice is to be sent.
-	record(m *moves) (send bool, err error)
+	record(tx *txn) (send bool, err error)
 }
 
-// notifying adapts a noticeCommand to the command table.
-func notifying[C noticeCommand]() deed {
-	return handleWithBody(func(m *moves, c C, body []byte) (spool.EnqueueResult, error) {
+// handleNotice adapts a noticeCommand to the command table.
+func handleNotice[C noticeCommand]() handler {
+	return handleWithBody(func(tx *txn, c C, body []byte) (spool.EnqueueResult, error) {
 		n, err := c.notice()
 		if err != nil {
 			return spool.EnqueueResult{}, err
 		}
-		if send, err := c.record(m); err != nil || !send {
+		if send, err := c.record(tx); err != nil || !send {
 			return spool.EnqueueResult{}, err
 		}
-		return n.enqueue(m, body)
+		return n.enqueue(tx, body)
 	})
 }
 
@@ -46,10 +46,10 @@ func newNotice(message spool.Enqueue, description string) (notice, error) {
 }
 
 // enqueue queues the notice, even for accounts that are over quota.
-func (n notice) enqueue(m *moves, body []byte) (spool.EnqueueResult, error) {
-	m.chargeAnyway()
+func (n notice) enqueue(tx *txn, body []byte) (spool.EnqueueResult, error) {
+	tx.allowOverQuota()
 	if n.required {
-		return m.Enqueue(n.message, body)
+		return tx.Enqueue(n.message, body)
 	}
-	return m.EnqueueNotice(n.message, body)
+	return tx.EnqueueNotice(n.message, body)
 }

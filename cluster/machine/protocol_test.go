@@ -37,7 +37,7 @@ func applyStamped(t *testing.T, r *replica, protocol int, cs ...Command) int {
 func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	tx := r.db.Begin()
-	member := membership.Member{Node: "n1", Speaks: FirstStamped}
+	member := membership.Member{Node: "n1", Protocol: FirstStampedProtocol}
 	if err := errors.Join(tx.Set([]byte(membership.Prefix+"m/n1"), kv.Encode(member)), tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,10 @@ func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 		command        Command
 	}{
 		{"an entry of an older build", 0, 0, cmd(Compare{})},
-		{"a stamped entry", FirstStamped, FirstStamped, cmd(Compare{})},
-		{"an entry of a node that lags", 0, FirstStamped, cmd(Compare{})},
-		{"a downgrade", FirstStamped, 0, cmd(StepBack{Most: BackRows})},
-		{"an entry proposed before the downgrade", FirstStamped, 0, cmd(Compare{})},
+		{"a stamped entry", FirstStampedProtocol, FirstStampedProtocol, cmd(Compare{})},
+		{"an entry of a node that lags", 0, FirstStampedProtocol, cmd(Compare{})},
+		{"a downgrade", FirstStampedProtocol, 0, cmd(Downgrade{Limit: DowngradeBatch})},
+		{"an entry proposed before the downgrade", FirstStampedProtocol, 0, cmd(Compare{})},
 	} {
 		if got := applyStamped(t, r, step.protocol, step.command); got != step.want {
 			t.Errorf("after %s the active version is %d, want %d", step.name, got, step.want)
@@ -60,16 +60,16 @@ func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 
 func TestAnEntryOfANewerProtocolVersionStopsTheNode(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
-	entry := stampedEntry(Speaks+1, cmd(Compare{}))
+	entry := stampedEntry(ProtocolVersion+1, cmd(Compare{}))
 	tx := r.db.Begin()
 	defer tx.Discard()
-	if _, err := r.m.Apply(tx, Position{Index: 1, Term: 1}, entry); !errors.Is(err, ErrOlder) {
+	if _, err := r.m.Apply(tx, Position{Index: 1, Term: 1}, entry); !errors.Is(err, ErrBuildTooOld) {
 		t.Errorf("Apply returned %v", err)
 	}
-	if _, _, err := Vet(entry, "n1"); err == nil || !strings.Contains(err.Error(), "the leader, n1, runs an older build") {
+	if _, _, err := ValidateEntry(entry, "n1"); err == nil || !strings.Contains(err.Error(), "the leader, n1, runs an older build") {
 		t.Errorf("Vet returned %v", err)
 	}
-	if !Above(SpokeBefore, stampedEntry(FirstStamped)) {
+	if !ExceedsProtocol(DowngradeProtocol, stampedEntry(FirstStampedProtocol)) {
 		t.Error("a stamped entry counts as readable after a downgrade")
 	}
 }

@@ -21,18 +21,18 @@ import (
 
 // domainFixture is a machine with the accounts a and bb, in which a owns a.example with all kinds of data.
 type domainFixture struct {
-	*desk
+	*fixture
 	protocol int
 	original map[string]string
 }
 
 func newDomainFixture(t *testing.T, protocol int) *domainFixture {
-	f := &domainFixture{desk: newDesk(t), protocol: protocol}
+	f := &domainFixture{fixture: newFixture(t), protocol: protocol}
 	var recipients []string
 	for i := range 1200 { // several chunks
 		recipients = append(recipients, fmt.Sprint("user ", i))
 	}
-	f.run(assign("a"), relay.PutDKIM{Login: "a", Domain: "a.example", RSA: []byte("private key")},
+	f.run(assignDomain("a"), relay.PutDKIM{Login: "a", Domain: "a.example", RSA: []byte("private key")},
 		relay.PutForward{Login: "a", From: "info@a.example", To: []mail.Address{"x@world.example"}, MaxForwards: 9},
 		policy.Put{Whose: policy.Whose{Login: "a", Domain: "a.example"}, Set: policy.Settings{"spam": "reject"}},
 		learned.Change{Domain: "a.example", Replace: true, Add: recipients},
@@ -41,8 +41,8 @@ func newDomainFixture(t *testing.T, protocol int) *domainFixture {
 	return f
 }
 
-// assign gives a.example to each of the accounts in turn, in one command.
-func assign(logins ...mail.Login) (c directory.PutDomains) {
+// assignDomain gives a.example to each of the accounts in turn, in one command.
+func assignDomain(logins ...mail.Login) (c directory.PutDomains) {
 	for _, login := range logins {
 		c.Items = append(c.Items, directory.PutDomain{Domain: directory.Domain{Name: "a.example", Login: login}, IfVersion: directory.AnyVersion})
 	}
@@ -52,18 +52,18 @@ func assign(logins ...mail.Login) (c directory.PutDomains) {
 // run applies commands that must succeed, one per second, and returns the last reply.
 func (f *domainFixture) run(commands ...any) (reply any) {
 	f.t.Helper()
-	for _, fields := range commands {
-		if c, ok := fields.(spool.Reassign); ok {
-			fields = Screened[MirroredReassign]{Command: MirroredReassign{Reassign: c}}
+	for _, payload := range commands {
+		if c, ok := payload.(spool.Reassign); ok {
+			payload = Screened[MirroredReassign]{Command: MirroredReassign{Reassign: c}}
 		}
-		c, ok := fields.(Command)
+		c, ok := payload.(Command)
 		if !ok {
-			c = cmd(fields)
+			c = cmd(payload)
 		}
 		f.at = f.at.Add(time.Second)
 		replies, _ := f.apply(f.next, c.appendTo(Header{At: f.at, Protocol: f.protocol}.AppendTo(nil)))
 		if f.next++; replies[0][0].Err != nil {
-			f.t.Fatalf("%T: %v", fields, replies[0][0].Err)
+			f.t.Fatalf("%T: %v", payload, replies[0][0].Err)
 		}
 		reply = replies[0][0].Value
 	}
@@ -95,10 +95,10 @@ func TestDomainDataIsRestoredToTheSameAccount(t *testing.T) {
 	remove := directory.RemoveDomain{Name: "a.example"}
 	for name, leave := range map[string][]any{
 		"removed":                  {remove},
-		"removed under DNS watch":  {RemoveWatched{remove}},
-		"moved":                    {assign("bb")},
-		"moved twice in one batch": {assign("bb", "bb")},
-		"added to another account": {remove, assign("bb"), remove, directory.ExpireDomains{}},
+		"removed under DNS watch":  {RemoveWatchedDomain{remove}},
+		"moved":                    {assignDomain("bb")},
+		"moved twice in one batch": {assignDomain("bb", "bb")},
+		"added to another account": {remove, assignDomain("bb"), remove, directory.ExpireDomains{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newDomainFixture(t, 14)
@@ -107,10 +107,10 @@ func TestDomainDataIsRestoredToTheSameAccount(t *testing.T) {
 					t.Fatalf("after %T, %d records are still in effect", c, len(f.active()))
 				}
 			}
-			if some, err := (catalog.Reader{R: f.db}).HasMirrors(); err != nil || !some {
+			if found, err := (catalog.Reader{R: f.db}).HasMirrors(); err != nil || !found {
 				t.Errorf("the retained mirror does not count as a mirror: %v", err)
 			}
-			f.run(assign("a"))
+			f.run(assignDomain("a"))
 			if !maps.Equal(f.active(), f.original) || len(f.retained())+len(f.records("mird/")) > 0 {
 				t.Errorf("%d of %d records restored, %d still retained", len(f.active()), len(f.original), len(f.retained()))
 			}
@@ -123,9 +123,9 @@ func TestRetainedDomainDataIsDestroyed(t *testing.T) {
 	later := func(f *domainFixture) { f.at = f.at.Add(DefaultSettings().Spool.TrashRetention) }
 	for name, destroy := range map[string]func(*domainFixture){
 		"on expiry":              func(f *domainFixture) { f.run(remove); later(f); f.run(directory.ExpireDomains{}) },
-		"when added too late":    func(f *domainFixture) { f.run(remove); later(f); f.run(assign("a")) },
+		"when added too late":    func(f *domainFixture) { f.run(remove); later(f); f.run(assignDomain("a")) },
 		"with the account":       func(f *domainFixture) { f.run(remove, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000)) },
-		"by a downgrade":         func(f *domainFixture) { f.run(remove, StepBack{Most: BackRows}) },
+		"by a downgrade":         func(f *domainFixture) { f.run(remove, Downgrade{Limit: DowngradeBatch}) },
 		"under protocol 13":      func(f *domainFixture) { f.run(remove) },
 		"with a trash life of 0": func(f *domainFixture) { s := DefaultSettings(); s.Spool.TrashRetention = 0; f.run(s, remove) },
 		"by an operator's choice": func(f *domainFixture) {
@@ -142,7 +142,7 @@ func TestRetainedDomainDataIsDestroyed(t *testing.T) {
 			if len(f.retained()) > 0 || len(f.records("mird/")) != 1 {
 				t.Errorf("%d records are retained, and %d mirror keys are marked for destruction", len(f.retained()), len(f.records("mird/")))
 			}
-			if f.run(assign("a")); len(f.active()) > 0 {
+			if f.run(assignDomain("a")); len(f.active()) > 0 {
 				t.Errorf("%d records were restored", len(f.active()))
 			}
 		})
@@ -156,11 +156,11 @@ func (f *domainFixture) enqueue(notice bool, to ...mail.Address) mail.ID {
 	for _, a := range to {
 		e.Targets[0].To = append(e.Targets[0].To, mail.Recipient{Address: a})
 	}
-	c := cmd(Arrive{Message: spool.EnqueueFiltered{Enqueue: e}})
+	c := cmd(EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: e}})
 	if notice {
 		c = cmd(e)
 	}
-	c.beside = []byte(body)
+	c.data = []byte(body)
 	return f.run(c).(spool.EnqueueResult).ID
 }
 
@@ -169,14 +169,14 @@ func (f *domainFixture) wantQueued(q spool.QueueName, want ...string) {
 	var got []string
 	var err error
 	for m := range (spool.Reader{R: f.db}).Messages(q, 0, &err) {
-		var words []string
+		var parts []string
 		for _, r := range m.To {
-			words = append(words, string(r.Address))
+			parts = append(parts, string(r.Address))
 		}
 		if m.Hold != nil {
-			words = append(words, "held")
+			parts = append(parts, "held")
 		}
-		got = append(got, strings.Join(words, " "))
+		got = append(got, strings.Join(parts, " "))
 	}
 	if err != nil || !slices.Equal(got, want) {
 		f.t.Errorf("%s has %q, want %q (%v)", q, got, want, err)
@@ -187,7 +187,7 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 	f := newDomainFixture(t, 14)
 	c := spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{
 		f.enqueue(false, "1@a.example", "1@other.example"), f.enqueue(false, "2@a.example"), f.enqueue(true, "postmaster@a.example"), f.enqueue(false, "3@other.example")}}
-	f.run(operator(spool.ActHold, "account/a", c.IDs[1]), assign("bb"))
+	f.run(actCmd(spool.ActHold, "account/a", c.IDs[1]), assignDomain("bb"))
 
 	if got := f.run(c).(spool.ReassignResult); got.Moved != 1 || got.OverQuota != 1 { // the quota of bb has room for one
 		t.Errorf("%+v", got)
@@ -206,16 +206,16 @@ func TestReassignLeavesASuspensionBehind(t *testing.T) {
 	id := f.enqueue(false, "1@a.example", "1@other.example")
 	suspended := (&rulebook.Rule{ID: 1, Terms: rulebook.Terms{Action: rulebook.Suspend}}).Hold(&spool.Txn{})
 	hold := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "account/a", ID: id}}, By: suspended.By, Reason: suspended.Reason}
-	f.run(hold, assign("bb"), spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
+	f.run(hold, assignDomain("bb"), spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
 	f.wantQueued("account/a", "1@other.example held")
 	f.wantQueued("account/bb", "1@a.example")
 }
 
 func TestReassignDeliversToTheMailboxOfAMailboxDomain(t *testing.T) {
 	f := newDomainFixture(t, 14)
-	id, box := f.enqueue(false, "1@a.example"), assign("bb")
-	box.Items[0].Domain.Kind = directory.KindCatchAll
-	f.run(box, spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
+	id, mailboxDomain := f.enqueue(false, "1@a.example"), assignDomain("bb")
+	mailboxDomain.Items[0].Domain.Kind = directory.KindCatchAll
+	f.run(mailboxDomain, spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
 	f.wantQueued("account/a")
 	f.wantQueued("mailbox/bb", "1@a.example")
 }

@@ -25,19 +25,19 @@ func TestARecipientListIsEnforcedOnlyIfSetAtVersion15(t *testing.T) {
 	f.protocol = 15
 	f.run(policy.Put{Whose: domain, Set: policy.Settings{"spam": "tag"}}, policy.Put{Whose: account, Set: listed})
 	f.wantEnforced(false)
-	f.run(directory.RemoveDomain{Name: "a.example"}, assign("a"))
+	f.run(directory.RemoveDomain{Name: "a.example"}, assignDomain("a"))
 	f.wantEnforced(false)
 
 	f.run(policy.Put{Whose: domain, Set: listed})
 	f.wantEnforced(true)
-	f.run(directory.RemoveDomain{Name: "a.example"}, assign("a"))
+	f.run(directory.RemoveDomain{Name: "a.example"}, assignDomain("a"))
 	f.wantEnforced(true)
 	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": "off"}})
 	f.wantEnforced(false)
 	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": ""}})
 	f.wantEnforced(true)
 
-	f.run(directory.RemoveDomain{Name: "a.example"}, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000), assign("a"))
+	f.run(directory.RemoveDomain{Name: "a.example"}, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000), assignDomain("a"))
 	f.wantEnforced(false)
 }
 
@@ -47,7 +47,7 @@ func TestAccountAuditCopiesStartAtVersion15AndLeaveWithTheAccount(t *testing.T) 
 		t.Errorf("version 14 wrote %q", all)
 	}
 	f.protocol = 15
-	f.run(assign("bb"))
+	f.run(assignDomain("bb"))
 	if a, bb := f.records("za/a\x00"), f.records("za/bb\x00"); len(a) != 1 || len(bb) != 1 {
 		t.Errorf("the move is recorded as %q and %q", a, bb)
 	}

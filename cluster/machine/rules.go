@@ -10,9 +10,9 @@ import (
 	"bsmtpd/spool"
 )
 
-func addRule(m *moves, c rulebook.Add) (rulebook.Rule, error) {
+func addRule(tx *txn, c rulebook.Add) (rulebook.Rule, error) {
 	if login := c.Terms.When.Account; login != "" {
-		a, err := directory.Reader{R: m.Tx}.Account(login)
+		a, err := directory.Reader{R: tx.Tx}.Account(login)
 		if err == nil && a == nil {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("account: there is no account %s", login))
 		}
@@ -20,70 +20,70 @@ func addRule(m *moves, c rulebook.Add) (rulebook.Rule, error) {
 			return rulebook.Rule{}, err
 		}
 	}
-	r, err := c.Apply(m.Tx, m.Now)
+	r, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {
 		return r, err
 	}
-	return r, noteRule(m, r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: notedRule(m, &r), Reason: c.Reason})
+	return r, auditRule(tx, r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: ruleJSON(tx, &r), Reason: c.Reason})
 }
 
-func extendRule(m *moves, c rulebook.Extend) (rulebook.Rule, error) {
-	was, is, err := c.Apply(m.Tx, m.Now)
+func extendRule(tx *txn, c rulebook.Extend) (rulebook.Rule, error) {
+	old, updated, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {
-		return is, err
+		return updated, err
 	}
-	return is, noteRule(m, c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: notedRule(m, &was), After: notedRule(m, &is)})
+	return updated, auditRule(tx, c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: ruleJSON(tx, &old), After: ruleJSON(tx, &updated)})
 }
 
-func removeRule(m *moves, c rulebook.Remove) (rulebook.Rule, error) {
-	r, err := c.Apply(m.Tx, m.Now)
+func removeRule(tx *txn, c rulebook.Remove) (rulebook.Rule, error) {
+	r, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {
 		return r, err
 	}
-	return r, noteRule(m, c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: notedRule(m, &r), Reason: c.Reason})
+	return r, auditRule(tx, c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: ruleJSON(tx, &r), Reason: c.Reason})
 }
 
 // advanceRule leaves what a rule has done in the audit, when its rows go.
-func advanceRule(m *moves, c rulebook.Advance) error {
-	r, t, err := c.Apply(m.Tx, m.Now)
+func advanceRule(tx *txn, c rulebook.Advance) error {
+	r, t, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil || c.To != rulebook.Gone {
 		return err
 	}
 	if r.Stage != rulebook.Gone { // it was reopened: the leader scans the queues again
-		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
+		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectRules})
 		return nil
 	}
-	does, about := r.Terms.Audited(&m.Txn)
-	did := map[string]any{"does": does, "about": about, "matched": t.Matched}
+	action, conditions := r.Terms.Audited(&tx.Txn)
+	attrs := map[string]any{"does": action, "about": conditions, "matched": t.Matched}
 	if r.Terms.Action == rulebook.Limit {
-		did["put_off"] = t.PutOff
+		attrs["put_off"] = t.PutOff
 	}
-	return noteRule(m, c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: noted(did)})
+	return auditRule(tx, c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: auditJSON(attrs)})
 }
 
-// forgetRules ends those about an account that has gone.
-func forgetRules(m *moves, login mail.Login, by string) error {
-	ended, err := rulebook.Forget(m.Tx, m.Now, login)
+// removeAccountRules ends those about an account that has gone.
+func removeAccountRules(tx *txn, login mail.Login, by string) error {
+	ended, err := rulebook.Forget(tx.Tx, tx.Now, login)
 	for i := 0; i < len(ended) && err == nil; i++ {
-		err = noteRule(m, ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: notedRule(m, &ended[i]), Reason: "its account was removed"})
+		err = auditRule(tx, ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: ruleJSON(tx, &ended[i]), Reason: "its account was removed"})
 	}
 	return err
 }
 
-func noteRule(m *moves, id rulebook.ID, line directory.AuditRecord) error {
-	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
-	line.Object = fmt.Sprintf("rule/%d", id)
-	return m.note(line)
+func auditRule(tx *txn, id rulebook.ID, rec directory.AuditRecord) error {
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectRules})
+	rec.Object = fmt.Sprintf("rule/%d", id)
+	return tx.writeAudit(rec)
 }
 
-func notedRule(m *moves, r *rulebook.Rule) string {
-	does, about := r.Terms.Audited(&m.Txn)
-	all := map[string]any{"does": does, "about": about, "until": "never"}
+func ruleJSON(tx *txn, r *rulebook.Rule) string {
+	action, conditions := r.Terms.Audited(&tx.Txn)
+	attrs := map[string]any{"does": action, "about": conditions, "until": "never"}
 	if r.Until != 0 {
-		all["until"] = r.Until.Std().Format(time.RFC3339)
+		attrs["until"] = r.Until.Std().Format(time.RFC3339)
 	}
 	if r.Terms.Reply != "" {
-		all["reply"] = r.Terms.Reply
+		attrs["reply"] = r.Terms.Reply
 	}
-	return noted(all)
+	return auditJSON(attrs)
 }

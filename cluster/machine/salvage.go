@@ -29,8 +29,8 @@ type Salvage struct {
 	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
 	Gaps kv.Gaps
 
-	// Outdated reports whether the damage may hide the newest version of a record.
-	Outdated func(key []byte) bool
+	// IsOutdated reports whether the damage may hide the newest version of a record.
+	IsOutdated func(key []byte) bool
 
 	// Entry returns an earlier log entry, if it is readable.
 	Entry func(index uint64) (p Position, entry []byte, ok bool)
@@ -41,24 +41,24 @@ type Salvage struct {
 	// LastEntry is the index of the last log entry that Replay will get.
 	LastEntry uint64
 
-	uncertain map[mail.Login]bool      // accounts whose route may be wrong
-	named     map[uint64]map[int]bool  // see namedBodies
-	undeleted map[spool.QueueName]bool // in which a replay has skipped an IMAP deletion
-	unremoved map[mail.Login]bool      // accounts whose removal has failed in a replay
+	uncertainRoutes map[mail.Login]bool      // accounts whose route may be wrong
+	bodyRefs        map[uint64]map[int]bool  // see referencedBodies
+	skippedDeletes  map[spool.QueueName]bool // in which a replay has skipped an IMAP deletion
+	failedRemovals  map[mail.Login]bool      // accounts whose removal has failed in a replay
 }
 
 // NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
 // it continues after the entry atLeast. Applying an entry twice can duplicate a message but not lose one.
-func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Finding)) (s *Salvage, err error) {
+func NewSalvage(tx kv.Tx, gaps kv.Gaps, minIndex uint64, report func(spool.Finding)) (s *Salvage, err error) {
 	for _, record := range []struct {
 		key   string
-		sound func(value []byte) bool
+		valid func(value []byte) bool
 	}{
 		{appliedKey, func(v []byte) bool { return len(v) == 16 }},
 		{settingsKey, func(v []byte) bool { return kv.Decode(v, new(Settings)) == nil }},
 	} {
 		v, err := tx.Get([]byte(record.key))
-		if err == nil && v != nil && !record.sound(v) {
+		if err == nil && v != nil && !record.valid(v) {
 			gaps, err = append(gaps, kv.Gap{Range: kv.Prefix(record.key)}), tx.Delete([]byte(record.key))
 		}
 		if err != nil {
@@ -70,10 +70,10 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Findin
 		return nil, err
 	}
 	gaps = append(gaps, undecodable...)
-	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{},
-		undeleted: map[spool.QueueName]bool{}, unremoved: map[mail.Login]bool{}}
+	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, IsOutdated: func([]byte) bool { return false }, uncertainRoutes: map[mail.Login]bool{},
+		skippedDeletes: map[spool.QueueName]bool{}, failedRemovals: map[mail.Login]bool{}}
 	if s.Machine, err = Load(tx); err == nil && gaps.Contains([]byte(appliedKey)) {
-		err = s.Machine.Skip(tx, atLeast)
+		err = s.Machine.Skip(tx, minIndex)
 	}
 	return s, err
 }
@@ -91,33 +91,33 @@ func (s *Salvage) Prepare(now mail.Time) error {
 
 // Replay applies a log entry, and reports the mail in it that the damage has kept out.
 func (s *Salvage) Replay(p Position, entry []byte) (err error) {
-	_, all, _ := decode(entry) // Apply returns the error
+	_, cmds, _ := decodeEntry(entry) // Apply returns the error
 	var renumbered []spool.Item
 	if s.mayDiffer() {
-		if s.Machine.replay, renumbered, err = s.planIDs(p, entry, all); err != nil {
+		if s.Machine.replay, renumbered, err = s.planIDs(p, entry, cmds); err != nil {
 			return err
 		}
 	}
-	over := kv.NewOverlay(s.Tx)
-	done, err := s.Machine.Apply(over, p, entry)
+	overlay := kv.NewOverlay(s.Tx)
+	res, err := s.Machine.Apply(overlay, p, entry)
 	if s.Machine.replay = nil; err != nil {
 		return err
 	}
-	for i, reply := range done.Replies {
+	for i, reply := range res.Replies {
 		out, _ := reply.Value.(spool.EnqueueResult)
 		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
-		if s.mayDiffer() && all[i].kind == KindOf(directory.RemoveAccount{}) && mail.KindOf(reply.Err) != mail.NotFound {
-			if login := all[i].payload().(directory.RemoveAccount).Login; reply.Err != nil {
-				s.unremoved[login] = true
+		if s.mayDiffer() && cmds[i].kind == KindOf(directory.RemoveAccount{}) && mail.KindOf(reply.Err) != mail.NotFound {
+			if login := cmds[i].decodePayload().(directory.RemoveAccount).Login; reply.Err != nil {
+				s.failedRemovals[login] = true
 			} else {
-				delete(s.unremoved, login)
+				delete(s.failedRemovals, login)
 			}
 		}
 		switch {
 		case mail.KindOf(reply.Err) == mail.Broken:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a command in log entry %d, which may have stored a message, met a damaged record: %s", p.Index, reply.Err)})
 		case !s.mayDiffer(): // the result is the original one
-		case reply.Err != nil && all[i].storesMail():
+		case reply.Err != nil && cmds[i].storesMail():
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d could not be stored, as may have happened originally: %s", p.Index, reply.Err)})
 		case refused || out.ID == 0 && len(out.Targets) > 0:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d was rejected for its account or quota; it may have been rejected originally too", p.Index)})
@@ -125,7 +125,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 			s.Report(spool.Finding{Kind: spool.FindingCheck, Text: fmt.Sprintf("a command in log entry %d failed, as it may have originally: %s", p.Index, reply.Err)})
 		}
 	}
-	if err := over.Apply(); err != nil {
+	if err := overlay.Apply(); err != nil {
 		return err
 	}
 	return s.holdRenumbered(renumbered)
@@ -133,7 +133,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 
 // storesMail reports whether a command stores a message or a part of one.
 func (c *Command) storesMail() bool {
-	reply := commands[c.kind].reply
+	reply := commands[c.kind].replyType
 	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{})
 }
 
@@ -142,35 +142,35 @@ func (s *Salvage) Finish(now mail.Time) error {
 	if err := s.repair(now, spool.Salvage.Finish); err != nil {
 		return err
 	}
-	err := directory.Salvage{Tx: s.Tx}.EachOutdated(s.Outdated, func(login mail.Login, what string) {
-		if !s.uncertain[login] {
-			s.uncertain[login] = true
-			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: "the settings of " + what + " may be outdated; check the route, then release the queue"})
+	err := directory.Salvage{Tx: s.Tx}.EachOutdated(s.IsOutdated, func(login mail.Login, object string) {
+		if !s.uncertainRoutes[login] {
+			s.uncertainRoutes[login] = true
+			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: "the settings of " + object + " may be outdated; check the route, then release the queue"})
 		}
 	})
-	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Txn)); err != nil {
+	if err = errors.Join(err, catalog.DropUnreadable(&s.begin(now).Txn)); err != nil {
 		return err
 	}
-	for _, queue := range slices.Sorted(maps.Keys(s.undeleted)) {
+	for _, queue := range slices.Sorted(maps.Keys(s.skippedDeletes)) {
 		s.Report(spool.Finding{Kind: spool.FindingCheck, Queue: queue, Text: "messages that the customer deleted shortly before the server stopped are back"})
 	}
-	if err := s.lockUnremoved(); err != nil {
+	if err := s.lockFailedRemovals(); err != nil {
 		return err
 	}
-	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
+	for _, login := range slices.Sorted(maps.Keys(s.uncertainRoutes)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
-		if err := hold.Apply(&s.moves(now).Txn); err != nil {
+		if err := hold.Apply(&s.begin(now).Txn); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lockUnremoved denies access to the accounts that the replay could not remove. The login may have
+// lockFailedRemovals denies access to the accounts that the replay could not remove. The login may have
 // been given to another customer, who must not get the former customer's mail.
-func (s *Salvage) lockUnremoved() error {
-	for _, login := range slices.Sorted(maps.Keys(s.unremoved)) {
-		s.uncertain[login] = true
+func (s *Salvage) lockFailedRemovals() error {
+	for _, login := range slices.Sorted(maps.Keys(s.failedRemovals)) {
+		s.uncertainRoutes[login] = true
 		s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login),
 			Text: "the account was to be removed, but has mail; its passwords are deleted. If the login has a new owner, remove the former owner's mail first"})
 		if err := credentials.DeleteAccount(s.Tx, login); err != nil {
@@ -180,17 +180,17 @@ func (s *Salvage) lockUnremoved() error {
 	return nil
 }
 
-func (s *Salvage) moves(now mail.Time) *moves {
-	mv := s.Machine.begin(s.Tx, Speaks, history.Writer{Tx: s.Tx}, nil)
-	if mv.Now == 0 {
-		mv.Now = now
+func (s *Salvage) begin(now mail.Time) *txn {
+	tx := s.Machine.begin(s.Tx, ProtocolVersion, history.Writer{Tx: s.Tx}, nil)
+	if tx.Now == 0 {
+		tx.Now = now
 	}
-	mv.OnChange, mv.OnDisposition = nil, nil // folders.Salvage catches up
-	return mv
+	tx.OnChange, tx.OnDisposition = nil, nil // folders.Salvage catches up
+	return tx
 }
 
 func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs) error) error {
-	mv := s.moves(now)
+	tx := s.begin(now)
 	var err error
 	for login := range (quota.Reader{R: s.Tx}).All(&err) {
 		if err := quota.Set(s.Tx, login, quota.Usage{}); err != nil {
@@ -200,24 +200,24 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	queues := spool.Salvage{Txn: &mv.Txn, Gaps: s.Gaps, IsOutdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody,
-		Untraced: s.untraced}
+	queues := spool.Salvage{Txn: &tx.Txn, Gaps: s.Gaps, IsOutdated: s.IsOutdated, Report: s.Report, Envelope: s.envelopeFromHistory, Original: s.originalMessage, RestoreBody: s.restoreBody,
+		Untraced: s.findInHistory}
 	if err := step(queues, catalog.Reader{R: s.Tx}.VisitBodyRefs); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
 	}
-	if err := s.repairDirectory(mv.Now); err != nil {
+	if err := s.repairDirectory(tx.Now); err != nil {
 		return fmt.Errorf("repair the accounts: %w", err)
 	}
 	err = nil
 	for a := range (directory.Reader{R: s.Tx}).Accounts("", &err) {
 		bytes, messages, err := spool.Reader{R: s.Tx}.Usage(a.Login)
 		if err == nil {
-			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&mv.Txn, a.Login, a.Created, s.Gaps))
+			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&tx.Txn, a.Login, a.Created, s.Gaps))
 		}
 		if err != nil {
 			return fmt.Errorf("repair the quota and folders of account %s: %w", a.Login, err)
 		}
-		mv.Effects = nil
+		tx.Effects = nil
 	}
 	return err
 }
@@ -225,12 +225,12 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 	accounts := directory.Salvage{Tx: s.Tx, Now: now, Gaps: s.Gaps,
 		Created: func(login mail.Login) mail.Time {
-			box, _ := folders.Reader{R: s.Tx}.Mailbox(login) // folders of another creation time are deleted
-			return box.AccountCreated
+			mailbox, _ := folders.Reader{R: s.Tx}.Mailbox(login) // folders of another creation time are deleted
+			return mailbox.AccountCreated
 		},
-		Recreated: func(login mail.Login, what string) {
-			s.uncertain[login] = true
-			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: what + " was recreated without its settings; set them again, then release the queue"})
+		Recreated: func(login mail.Login, object string) {
+			s.uncertainRoutes[login] = true
+			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: object + " was recreated without its settings; set them again, then release the queue"})
 		}}
 	if err := accounts.Run(); err != nil {
 		return err
@@ -245,8 +245,8 @@ func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 	return err
 }
 
-// envelope returns the sender and the recipients of a message from the history, if that has them.
-func (s *Salvage) envelope(it spool.Item) (from mail.Address, to []mail.Address) {
+// envelopeFromHistory returns the sender and the recipients of a message from the history, if that has them.
+func (s *Salvage) envelopeFromHistory(it spool.Item) (from mail.Address, to []mail.Address) {
 	entries, _ := history.Reader{R: s.Tx}.Lookup(history.AttemptID{ID: it.ID}, it.Queue.Login())
 	for _, e := range entries {
 		for _, address := range e.To {

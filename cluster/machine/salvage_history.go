@@ -11,16 +11,16 @@ import (
 
 // The history is stored in files of its own, so it survives the loss of all other records of a message.
 
-// historyPage is how many history entries a salvage reads at once.
-const historyPage = 1000
+// historyPageSize is how many history entries a salvage reads at once.
+const historyPageSize = 1000
 
-// untraced returns the messages that may be queued according to the history, except the known ones. The history is
+// findInHistory returns the messages that may be queued according to the history, except the known ones. The history is
 // expendable, so an error only ends the search.
-func (s *Salvage) untraced(known func(spool.Item) bool) (items []spool.Item) {
+func (s *Salvage) findInHistory(known func(spool.Item) bool) (items []spool.Item) {
 	for _, state := range []history.State{history.StateWaiting, history.StateQuarantined} {
 		for page := (history.Page{More: true}); page.More; {
 			var err error
-			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{AllAccounts: true, State: state}, page.Next, historyPage); err != nil {
+			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{AllAccounts: true, State: state}, page.Next, historyPageSize); err != nil {
 				break
 			}
 			for _, e := range page.Entries {
@@ -54,7 +54,7 @@ func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 // loggedQueues returns a message in the account's and the outbound queues that its log entry stored it in, or the
 // guesses if the log no longer has the entry.
 func (s *Salvage) loggedQueues(e *history.Entry, guesses []spool.Item) (items []spool.Item) {
-	if r, ok := s.storeAgain(guesses[0]); ok {
+	if r, ok := s.reapplyEntry(guesses[0]); ok {
 		queues, _ := r.QueuesContaining(e.AttemptID.ID)
 		for _, q := range queues {
 			if q.IsOutbound() || q.Login() == e.Login {

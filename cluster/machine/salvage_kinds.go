@@ -8,8 +8,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// KindsIn names, for operators, the kinds of records in a key range that a salvage cannot rebuild.
-func KindsIn(keys kv.Range) (names []string) {
+// RecordKindsIn names, for operators, the kinds of records in a key range that a salvage cannot rebuild.
+func RecordKindsIn(keys kv.Range) (names []string) {
 	for _, kind := range []struct{ prefixes, name string }{
 		{"0/settings", "replicated settings"},
 		{"A/", "accounts"},
@@ -41,10 +41,10 @@ func KindsIn(keys kv.Range) (names []string) {
 	return names
 }
 
-// StaleIn returns the parts of a gap in which a salvage keeps no older version: the history, which
+// StaleRangesIn returns the parts of a gap in which a salvage keeps no older version: the history, which
 // may be that of a removed account, and portal sessions, which may have ended.
-func StaleIn(gap kv.Range) (stale []kv.Range) {
-	if gap.Overlaps(removedAccounts()) {
+func StaleRangesIn(gap kv.Range) (stale []kv.Range) {
+	if gap.Overlaps(removedAccountKeys()) {
 		stale = append(stale, HistoryKeys())
 	}
 	for _, r := range []kv.Range{HistoryKeys(), kv.Prefix("Px/")} {

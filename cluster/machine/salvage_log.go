@@ -13,9 +13,9 @@ import (
 // The log entry that stored a message often outlives the message's records. A salvage then takes the
 // lost envelope or body from there.
 
-// original returns a message as it was first stored, and its body, if the log still has them in one entry.
-func (s *Salvage) original(it spool.Item) (*spool.Message, []byte) {
-	r, ok := s.storeAgain(it)
+// originalMessage returns a message as it was first stored, and its body, if the log still has them in one entry.
+func (s *Salvage) originalMessage(it spool.Item) (*spool.Message, []byte) {
+	r, ok := s.reapplyEntry(it)
 	if !ok {
 		return nil, nil
 	}
@@ -30,29 +30,29 @@ func (s *Salvage) original(it spool.Item) (*spool.Message, []byte) {
 	return &msg, chunk
 }
 
-// storeAgain applies the entry that stored a message to a copy of the state, and returns that copy.
-func (s *Salvage) storeAgain(it spool.Item) (spool.Reader, bool) {
-	p, entry, ok := s.Entry(IndexOf(it.ID))
-	over := kv.NewOverlay(s.Tx)
-	if !ok || errors.Join(spool.HideMessage(over, it), kv.DeleteAll(over, body.Keys(it.ID))) != nil {
+// reapplyEntry applies the entry that stored a message to a copy of the state, and returns that copy.
+func (s *Salvage) reapplyEntry(it spool.Item) (spool.Reader, bool) {
+	p, entry, ok := s.Entry(LogIndexOf(it.ID))
+	overlay := kv.NewOverlay(s.Tx)
+	if !ok || errors.Join(spool.HideMessage(overlay, it), kv.DeleteAll(overlay, body.Keys(it.ID))) != nil {
 		return spool.Reader{}, false
 	}
-	trial := *s.Machine
-	trial.applied, trial.feeds, trial.fed = p.Index-1, nil, map[mail.Login]bool{}
-	done, err := trial.Apply(over, p, entry)
-	return spool.Reader{R: over}, err == nil && sameIDs(entry, done.Replies, it.ID)
+	dryRun := *s.Machine
+	dryRun.applied, dryRun.feeds, dryRun.feedLogins = p.Index-1, nil, map[mail.Login]bool{}
+	res, err := dryRun.Apply(overlay, p, entry)
+	return spool.Reader{R: overlay}, err == nil && sameIDs(entry, res.Replies, it.ID)
 }
 
 // sameIDs reports whether every message before the one with an ID was stored when an entry was applied
 // again. A message that was stored only the first time shifts the IDs of all later messages in the entry.
 func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
-	_, all, _ := decode(entry)
+	_, cmds, _ := decodeEntry(entry)
 	for i, reply := range replies {
 		out, enqueued := reply.Value.(spool.EnqueueResult)
 		if out.ID == id {
 			break
 		}
-		if reply.Err != nil && all[i].storesMail() || enqueued && out.ID == 0 {
+		if reply.Err != nil && cmds[i].storesMail() || enqueued && out.ID == 0 {
 			return false
 		}
 	}
@@ -60,9 +60,9 @@ func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
 }
 
 // sameEnvelope reports whether msg may be a later version of first.
-func sameEnvelope(first, msg *spool.Message) bool {
-	return first.From == msg.From && first.BodySize() == msg.BodySize() && !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool {
-		return !slices.ContainsFunc(first.To, func(r spool.Recipient) bool { return r.Address == to.Address })
+func sameEnvelope(original, msg *spool.Message) bool {
+	return original.From == msg.From && original.BodySize() == msg.BodySize() && !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool {
+		return !slices.ContainsFunc(original.To, func(r spool.Recipient) bool { return r.Address == to.Address })
 	})
 }
 
@@ -78,8 +78,8 @@ func (s *Salvage) restoreStaged() error {
 
 // restoreBody writes the chunks of a message's body that the log still has.
 func (s *Salvage) restoreBody(msg *spool.Message) error {
-	if first, chunk := s.original(spool.Item{Queue: msg.Queue, ID: msg.Body}); first != nil {
-		if !sameEnvelope(first, msg) { // the entry has assigned other IDs this time
+	if original, chunk := s.originalMessage(spool.Item{Queue: msg.Queue, ID: msg.Body}); original != nil {
+		if !sameEnvelope(original, msg) { // the entry has assigned other IDs this time
 			return nil
 		}
 		return body.Recount{Tx: s.Tx}.Restore(msg.Body, 0, chunk)
@@ -87,38 +87,38 @@ func (s *Salvage) restoreBody(msg *spool.Message) error {
 	if msg.BodySize() <= body.ChunkBytes {
 		return nil
 	}
-	return s.restoreChunks(msg.Body, IndexOf(msg.ID), msg.BodySize())
+	return s.restoreChunks(msg.Body, LogIndexOf(msg.ID), msg.BodySize())
 }
 
 // restoreChunks writes the chunks of a staged body from the log, up to the entry last or up to limit bytes.
 func (s *Salvage) restoreChunks(id body.ID, last uint64, limit int64) error {
 	bodies := body.Recount{Tx: s.Tx}
-	for index, size := IndexOf(id), int64(0); index <= last && size < limit; index++ {
+	for index, size := LogIndexOf(id), int64(0); index <= last && size < limit; index++ {
 		_, entry, _ := s.Entry(index)
-		_, commands, _ := decode(entry)
-		var firsts [][]byte
+		_, commands, _ := decodeEntry(entry)
+		var firstChunks [][]byte
 		for _, c := range commands {
 			var stage spool.Stage
 			switch {
-			case c.kind != KindOf(stage) || kv.Decode(c.fields, &stage) != nil:
+			case c.kind != KindOf(stage) || kv.Decode(c.payload, &stage) != nil:
 			case stage.Body == 0:
-				firsts = append(firsts, c.beside)
+				firstChunks = append(firstChunks, c.data)
 			case stage.Body == id:
-				if err := bodies.Restore(id, stage.N, c.beside); err != nil {
+				if err := bodies.Restore(id, stage.N, c.data); err != nil {
 					return err
 				}
-				size += int64(len(c.beside))
+				size += int64(len(c.data))
 			}
 		}
-		if index == IndexOf(id) && len(firsts) == 1 { // a first chunk does not name its body
-			if err := bodies.Restore(id, 0, firsts[0]); err != nil {
+		if index == LogIndexOf(id) && len(firstChunks) == 1 { // a first chunk does not name its body
+			if err := bodies.Restore(id, 0, firstChunks[0]); err != nil {
 				return err
 			}
-			size += int64(len(firsts[0]))
+			size += int64(len(firstChunks[0]))
 		}
 	}
 	return nil
 }
 
-// IndexOf returns the index of the log entry that assigned an ID.
-func IndexOf(id mail.ID) uint64 { return uint64(id) / (mail.MaxPlace + 1) }
+// LogIndexOf returns the index of the log entry that assigned an ID.
+func LogIndexOf(id mail.ID) uint64 { return uint64(id) / (mail.MaxPlace + 1) }

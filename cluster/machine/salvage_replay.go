@@ -16,15 +16,15 @@ import (
 // originally, the following IDs shift, and later entries name the wrong message or body. The log does not
 // record results, so a salvage gives each message that could be confused an ID that no later entry names.
 
-// unnamedPlaces is the offset of those IDs within their entry.
-const unnamedPlaces = (mail.MaxPlace + 1) / 2
+// spareSeqBase is the offset of those IDs within their entry.
+const spareSeqBase = (mail.MaxPlace + 1) / 2
 
 // replayRules change how a salvage applies an entry to a damaged state.
 type replayRules struct {
-	places    map[int]int              // the replacement for each place that an ID must not have
-	used      int                      // number of IDs that the entry has taken
-	waived    bool                     // a message was stored that would have been rejected
-	undeleted map[spool.QueueName]bool // see Salvage
+	seqMap         map[int]int              // the replacement for each place that an ID must not have
+	idsUsed        int                      // number of IDs that the entry has taken
+	waived         bool                     // a message was stored that would have been rejected
+	skippedDeletes map[spool.QueueName]bool // see Salvage
 }
 
 // waiveLimit reports whether a message above a quota or limit is stored anyway, because the damaged state may have
@@ -38,152 +38,152 @@ func (r *replayRules) waiveLimit() bool {
 
 // apply applies a command so that a different result loses no mail. IMAP commands name messages by UID, and UIDs
 // shift like IDs, so nothing is expunged, moved or marked as deleted.
-func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
-	mv.replay = r
-	mv.history.LastID = mail.NewID(IndexOf(mv.history.CommandID), mail.MaxPlace) // includes the replaced IDs
-	mv.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
-		res, err := mv.charge(q, size)
+func (r *replayRules) apply(tx *txn, c *Command) (any, error) {
+	tx.replay = r
+	tx.history.LastID = mail.NewID(LogIndexOf(tx.history.CommandID), mail.MaxPlace) // includes the replaced IDs
+	tx.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
+		res, err := tx.charge(q, size)
 		r.waived = r.waived || res.Refusal == spool.OverQuota
 		return res, err
 	}
-	mv.chargeAnyway()
-	switch fields := c.payload().(type) {
+	tx.allowOverQuota()
+	switch payload := c.decodePayload().(type) {
 	case folders.Delete:
-		r.undeleted[spool.InboundQueue(fields.Selection.Login, fields.Selection.Folder != folders.Waiting)] = true
+		r.skippedDeletes[spool.InboundQueue(payload.Selection.Login, payload.Selection.Folder != folders.Waiting)] = true
 		return folders.EditResult{}, nil
 	case folders.Transfer:
-		if fields.Move && fields.Selection.Folder != folders.Waiting {
+		if payload.Move && payload.Selection.Folder != folders.Waiting {
 			return folders.EditResult{}, nil
 		}
-		fields.Move = false // a copy takes the IDs that the move took
-		return fields.Apply(&mv.Txn)
+		payload.Move = false // a copy takes the IDs that the move took
+		return payload.Apply(&tx.Txn)
 	case folders.StoreFlags:
-		if fields.Op != folders.FlagsClear {
-			fields.FlagSet.Flags &^= folders.Deleted
+		if payload.Op != folders.FlagsClear {
+			payload.FlagSet.Flags &^= folders.Deleted
 		}
-		return None{}, fields.Apply(&mv.Txn)
+		return None{}, payload.Apply(&tx.Txn)
 	case folders.Append:
-		if _, err := (folders.Reader{R: mv.Tx}).Folder(fields.Login, fields.Folder); mail.KindOf(err) == mail.NotFound {
-			fields.Folder, r.waived = folders.Inbox, true
+		if _, err := (folders.Reader{R: tx.Tx}).Folder(payload.Login, payload.Folder); mail.KindOf(err) == mail.NotFound {
+			payload.Folder, r.waived = folders.Inbox, true
 		}
-		return fields.Apply(&mv.Txn, c.beside)
+		return payload.Apply(&tx.Txn, c.data)
 	}
-	return commands[c.kind].apply(mv, c)
+	return commands[c.kind].apply(tx, c)
 }
 
-// payload returns the decoded fields of a command, or nil if they do not decode.
-func (c *Command) payload() any {
-	r, ok := commands[c.kind]
+// decodePayload returns the decoded fields of a command, or nil if they do not decode.
+func (c *Command) decodePayload() any {
+	spec, ok := commands[c.kind]
 	if !ok {
 		return nil
 	}
-	fields := reflect.New(r.fields)
-	if kv.Decode(c.fields, fields.Interface()) != nil {
+	payload := reflect.New(spec.payloadType)
+	if kv.Decode(c.payload, payload.Interface()) != nil {
 		return nil
 	}
-	return fields.Elem().Interface()
+	return payload.Elem().Interface()
 }
 
-// place returns the place of an entry's next ID, given the regular one. r may be nil.
-func (r *replayRules) place(regular int) int {
+// mapSeq returns the place of an entry's next ID, given the regular one. r may be nil.
+func (r *replayRules) mapSeq(regular int) int {
 	if r == nil {
 		return regular
 	}
-	r.used = regular + 1
-	if other, ok := r.places[regular]; ok {
-		return other
+	r.idsUsed = regular + 1
+	if mapped, ok := r.seqMap[regular]; ok {
+		return mapped
 	}
 	return regular
 }
 
-func placeOf(id mail.ID) int { return int(id % (mail.MaxPlace + 1)) }
+func seqOf(id mail.ID) int { return int(id % (mail.MaxPlace + 1)) }
 
 // mayDiffer reports whether a command may have another result than originally.
 func (s *Salvage) mayDiffer() bool { return s.EntriesLost || len(s.Gaps) > 0 }
 
 // planIDs applies an entry to a copy of the state. It returns the rules for applying it safely, and the
 // messages that get another ID by them.
-func (s *Salvage) planIDs(p Position, entry []byte, all []Command) (*replayRules, []spool.Item, error) {
-	rules := &replayRules{places: map[int]int{}, undeleted: s.undeleted}
-	over, trial := kv.NewOverlay(s.Tx), *s.Machine
-	trial.feeds, trial.fed, trial.replay = nil, map[mail.Login]bool{}, rules
-	done, err := trial.Apply(over, p, entry)
+func (s *Salvage) planIDs(p Position, entry []byte, cmds []Command) (*replayRules, []spool.Item, error) {
+	rules := &replayRules{seqMap: map[int]int{}, skippedDeletes: s.skippedDeletes}
+	overlay, dryRun := kv.NewOverlay(s.Tx), *s.Machine
+	dryRun.feeds, dryRun.feedLogins, dryRun.replay = nil, map[mail.Login]bool{}, rules
+	res, err := dryRun.Apply(overlay, p, entry)
 	if err != nil {
 		return nil, nil, err
 	}
-	shifted := s.planBodies(p.Index, all, done.Replies, rules)
-	queuesOf := make([][]spool.QueueName, min(rules.used, unnamedPlaces))
+	shifted := s.planBodies(p.Index, cmds, res.Replies, rules)
+	queuesOf := make([][]spool.QueueName, min(rules.idsUsed, spareSeqBase))
 	count := map[spool.QueueName]int{}
-	for place := range queuesOf {
-		if queuesOf[place], err = (spool.Reader{R: over}).QueuesContaining(mail.NewID(p.Index, place)); err != nil {
+	for seq := range queuesOf {
+		if queuesOf[seq], err = (spool.Reader{R: overlay}).QueuesContaining(mail.NewID(p.Index, seq)); err != nil {
 			return nil, nil, err
 		}
-		for _, queue := range queuesOf[place] {
+		for _, queue := range queuesOf[seq] {
 			count[queue]++
 		}
 	}
-	var moved []spool.Item
-	for place, queues := range queuesOf {
+	var renumbered []spool.Item
+	for seq, queues := range queuesOf {
 		// Commands name a message by queue and ID, so only messages of one queue can be confused.
 		if shifted || slices.ContainsFunc(queues, func(q spool.QueueName) bool { return count[q] > 1 }) {
 			for _, queue := range queues {
-				rules.places[place] = unnamedPlaces + place
-				moved = append(moved, spool.Item{Queue: queue, ID: mail.NewID(p.Index, unnamedPlaces+place)})
+				rules.seqMap[seq] = spareSeqBase + seq
+				renumbered = append(renumbered, spool.Item{Queue: queue, ID: mail.NewID(p.Index, spareSeqBase+seq)})
 			}
 		}
 	}
-	return rules, moved, nil
+	return rules, renumbered, nil
 }
 
 // planBodies gives the staged bodies that begin in an entry the IDs by which later entries name them.
 // It reports whether there is a sign that the entry's IDs have shifted.
-func (s *Salvage) planBodies(index uint64, all []Command, replies []Reply, rules *replayRules) (shifted bool) {
-	var begun []int
+func (s *Salvage) planBodies(index uint64, cmds []Command, replies []Reply, rules *replayRules) (shifted bool) {
+	var started []int
 	shifted = rules.waived
 	for i, reply := range replies {
 		out, enqueued := reply.Value.(spool.EnqueueResult)
-		takesIDs := all[i].storesMail() || all[i].kind == KindOf(folders.Transfer{})
+		takesIDs := cmds[i].storesMail() || cmds[i].kind == KindOf(folders.Transfer{})
 		shifted = shifted || reply.Err != nil && takesIDs || enqueued && out.ID == 0 && len(out.Targets) > 0
-		if staged, ok := reply.Value.(spool.StageResult); ok && IndexOf(staged.Body) == index {
-			begun = append(begun, placeOf(staged.Body))
+		if staged, ok := reply.Value.(spool.StageResult); ok && LogIndexOf(staged.Body) == index {
+			started = append(started, seqOf(staged.Body))
 		}
 	}
-	if len(begun) == 0 {
+	if len(started) == 0 {
 		return shifted
 	}
-	named := slices.Sorted(maps.Keys(s.namedBodies(index)))
-	shifted = shifted || slices.ContainsFunc(named, func(place int) bool { return !slices.Contains(begun, place) })
-	for i, place := range begun {
+	referenced := slices.Sorted(maps.Keys(s.referencedBodies(index)))
+	shifted = shifted || slices.ContainsFunc(referenced, func(seq int) bool { return !slices.Contains(started, seq) })
+	for i, seq := range started {
 		switch {
-		case len(named) == len(begun):
-			rules.places[place] = named[i]
-		case shifted && place < unnamedPlaces: // it is unknown which of them later entries name
-			rules.places[place] = unnamedPlaces + place
+		case len(referenced) == len(started):
+			rules.seqMap[seq] = referenced[i]
+		case shifted && seq < spareSeqBase: // it is unknown which of them later entries name
+			rules.seqMap[seq] = spareSeqBase + seq
 		}
 	}
 	return shifted
 }
 
-// namedBodies returns the original places of an entry's staged bodies that later entries name.
+// referencedBodies returns the original places of an entry's staged bodies that later entries name.
 // The first call reads the rest of the log.
-func (s *Salvage) namedBodies(index uint64) map[int]bool {
-	if s.named != nil {
-		return s.named[index]
+func (s *Salvage) referencedBodies(index uint64) map[int]bool {
+	if s.bodyRefs != nil {
+		return s.bodyRefs[index]
 	}
-	s.named = map[uint64]map[int]bool{}
+	s.bodyRefs = map[uint64]map[int]bool{}
 	for i := index + 1; i <= s.LastEntry; i++ {
 		_, entry, _ := s.Entry(i)
-		_, all, _ := decode(entry)
-		for _, c := range all {
-			eachStagedBody(reflect.ValueOf(c.payload()), func(id spool.BodyID) {
-				if s.named[IndexOf(id)] == nil {
-					s.named[IndexOf(id)] = map[int]bool{}
+		_, cmds, _ := decodeEntry(entry)
+		for _, c := range cmds {
+			eachStagedBody(reflect.ValueOf(c.decodePayload()), func(id spool.BodyID) {
+				if s.bodyRefs[LogIndexOf(id)] == nil {
+					s.bodyRefs[LogIndexOf(id)] = map[int]bool{}
 				}
-				s.named[IndexOf(id)][placeOf(id)] = true
+				s.bodyRefs[LogIndexOf(id)][seqOf(id)] = true
 			})
 		}
 	}
-	return s.named[index]
+	return s.bodyRefs[index]
 }
 
 // eachStagedBody visits the staged bodies that a payload names. Many commands nest the few types that name one.
@@ -200,15 +200,15 @@ func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 			return
 		}
 		var id spool.BodyID
-		switch fields := v.Interface().(type) {
+		switch payload := v.Interface().(type) {
 		case spool.Stage:
-			id = fields.Body
+			id = payload.Body
 		case spool.Enqueue:
-			id = fields.Staged
+			id = payload.Staged
 		case folders.Append:
-			id = fields.Staged
+			id = payload.Staged
 		case catalog.StagedCopy:
-			id = fields.Body
+			id = payload.Body
 		default:
 			for i := range v.NumField() {
 				eachStagedBody(v.Field(i), visit)
@@ -222,7 +222,7 @@ func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 
 // holdRenumbered holds the queued messages that have got another ID, because later holds miss them too.
 func (s *Salvage) holdRenumbered(items []spool.Item) error {
-	mv := s.moves(s.Machine.Now())
+	tx := s.begin(s.Machine.Now())
 	for _, it := range items {
 		msg, ok, err := spool.Reader{R: s.Tx}.Message(it.Queue, it.ID)
 		if err != nil {
@@ -235,7 +235,7 @@ func (s *Salvage) holdRenumbered(items []spool.Item) error {
 			Text: "its original ID is uncertain, so it has a new one; it may have been rejected, delivered, held or removed already"}
 		if it.Queue.IsPushed() && (msg.Hold == nil || msg.Hold.Until != 0) {
 			f.Kind = spool.FindingHeld
-			if err := mv.HoldEnqueued(&msg, &spool.Hold{By: "salvage", Reason: f.Text, At: mv.Now}); err != nil {
+			if err := tx.HoldEnqueued(&msg, &spool.Hold{By: "salvage", Reason: f.Text, At: tx.Now}); err != nil {
 				return err
 			}
 		}

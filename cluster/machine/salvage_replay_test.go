@@ -22,35 +22,35 @@ import (
 
 const outQueue = "out/example.com"
 
-// logged is a command in a log entry.
-type logged struct {
-	fields any
-	beside string
+// loggedCommand is a command in a log entry.
+type loggedCommand struct {
+	payload any
+	data    string
 }
 
 func enqueueFor(queue spool.QueueName, size int64, staged spool.BodyID) spool.Enqueue {
 	return spool.Enqueue{Size: size, Staged: staged, Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "a@example.com"}}}}}
 }
 
-func small(queue spool.QueueName, body string) logged {
-	return logged{enqueueFor(queue, int64(len(body)), 0), body}
+func smallMessage(queue spool.QueueName, body string) loggedCommand {
+	return loggedCommand{enqueueFor(queue, int64(len(body)), 0), body}
 }
 
-// replayed salvages an empty state with damaged accounts. Entry 1 creates the account "small" with a quota of
+// salvageLog salvages an empty state with damaged accounts. Entry 1 creates the account "small" with a quota of
 // 128 KiB, and the given entries follow it.
-func replayed(t *testing.T, log ...[]logged) spool.Reader {
+func salvageLog(t *testing.T, log ...[]loggedCommand) spool.Reader {
 	account := directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "small", Quota: 1 << 17}}}}
 	var entries [][]byte
-	for _, all := range append([][]logged{{{fields: account}}}, log...) {
+	for _, all := range append([][]loggedCommand{{{payload: account}}}, log...) {
 		var commands []*Command
 		for _, l := range all {
-			c, err := New(l.fields, []byte(l.beside))
+			c, err := NewCommand(l.payload, []byte(l.data))
 			if err != nil {
 				t.Fatal(err)
 			}
 			commands = append(commands, &c)
 		}
-		entry, _ := Join(commands)
+		entry, _ := EncodeEntry(commands)
 		Header{At: 1}.AppendTo(entry[:0])
 		entries = append(entries, entry)
 	}
@@ -102,60 +102,60 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 		taken   int             // IDs that it took originally
 	}{"now rejected": {"account/lost", 1}, "now accepted": {"account/small", 0}} {
 		t.Run(name, func(t *testing.T) {
-			id := func(place int) mail.ID { return mail.NewID(2, c.taken+place) }
+			id := func(seq int) mail.ID { return mail.NewID(2, c.taken+seq) }
 			remove := spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: outQueue, ID: id(1)}}, By: "test"}
-			r := replayed(t,
-				[]logged{small(c.account, "x"), small(outQueue, "a"), small(outQueue, "b"), small(outQueue, "c"),
+			r := salvageLog(t,
+				[]loggedCommand{smallMessage(c.account, "x"), smallMessage(outQueue, "a"), smallMessage(outQueue, "b"), smallMessage(outQueue, "c"),
 					{spool.Stage{}, "d"}, {spool.Stage{}, "e"}, {spool.Stage{}, "f"}},
-				[]logged{{remove, ""}, {spool.Stage{Body: id(3), N: 1}, "D"}, {spool.Stage{Body: id(5), N: 1}, "F"}},
-				[]logged{{enqueueFor(outQueue, 2, id(3)), ""}},
-				[]logged{{Arrive{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, id(4))}}, ""}},
-				[]logged{{enqueueFor(outQueue, 2, id(5)), ""}})
+				[]loggedCommand{{remove, ""}, {spool.Stage{Body: id(3), N: 1}, "D"}, {spool.Stage{Body: id(5), N: 1}, "F"}},
+				[]loggedCommand{{enqueueFor(outQueue, 2, id(3)), ""}},
+				[]loggedCommand{{EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, id(4))}}, ""}},
+				[]loggedCommand{{enqueueFor(outQueue, 2, id(5)), ""}})
 			checkQueue(t, r, outQueue, "a held", "b held", "c held", "dD", "e", "fF")
 		})
 	}
 }
 
 func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
-	carry := func(sent *relay.Submission) Carry {
-		return Carry{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, Sent: sent}
+	relayed := func(sent *relay.Submission) EnqueueRelayed {
+		return EnqueueRelayed{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, Submission: sent}
 	}
-	sent := carry(&relay.Submission{Client: relay.Client{Login: "small"}, Recipients: 1, AccountDomain: "small.example", Plan: relay.Plan{Messages: 1}})
-	ruled := Ruled{Message: Mirrored{Carry: carry(nil)}, Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}}}
+	sent := relayed(&relay.Submission{Client: relay.Client{Login: "small"}, Recipients: 1, AccountDomain: "small.example", Plan: relay.Plan{Messages: 1}})
+	withRules := EnqueueWithRules{Message: EnqueueMirrored{Relayed: relayed(nil)}, Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}}}
 	rule := rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Limit, Rate: 1, Period: time.Hour}, By: "test", Reason: "test"}
 	t.Run("rule beside a hold rule", func(t *testing.T) {
 		const mailbox = "mailbox/small"
 		hold := rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "test", Reason: "test"}
-		both := Ruled{Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}, {ID: 2, Targets: []int{0}}}}
-		both.Message.Carry.Message.Enqueue = enqueueFor(mailbox, 1, 0)
-		checkQueue(t, replayed(t, []logged{{rule, ""}, {hold, ""}}, []logged{{both, "a"}}, []logged{{both, "b"}}), mailbox, "a held", "b held")
+		both := EnqueueWithRules{Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}, {ID: 2, Targets: []int{0}}}}
+		both.Message.Relayed.Message.Enqueue = enqueueFor(mailbox, 1, 0)
+		checkQueue(t, salvageLog(t, []loggedCommand{{rule, ""}, {hold, ""}}, []loggedCommand{{both, "a"}}, []loggedCommand{{both, "b"}}), mailbox, "a held", "b held")
 	})
-	for name, fields := range map[string]any{"sending limit": sent, "rule": ruled} {
+	for name, payload := range map[string]any{"sending limit": sent, "rule": withRules} {
 		t.Run(name, func(t *testing.T) {
-			r := replayed(t, []logged{{rule, ""}}, []logged{{fields, "a"}}, []logged{{fields, "b"}})
+			r := salvageLog(t, []loggedCommand{{rule, ""}}, []loggedCommand{{payload, "a"}}, []loggedCommand{{payload, "b"}})
 			checkQueue(t, r, outQueue, "a", "b held")
 		})
 	}
 	t.Run("quota", func(t *testing.T) {
 		large := string(make([]byte, 80<<10))
-		r := replayed(t, []logged{small("account/small", large)}, []logged{small("account/small", large), small(outQueue, "shifted")})
+		r := salvageLog(t, []loggedCommand{smallMessage("account/small", large)}, []loggedCommand{smallMessage("account/small", large), smallMessage(outQueue, "shifted")})
 		checkQueue(t, r, outQueue, "shifted held")
 	})
 }
 
 // The first message may have been rejected originally, so that the UIDs meant other messages.
 func TestSalvageDeletesNoMessageByUID(t *testing.T) {
-	add := func(folder folders.FolderID, body string) []logged {
-		return []logged{{folders.Append{Login: "small", Folder: folder, Size: 1}, body}}
+	add := func(folder folders.FolderID, body string) []loggedCommand {
+		return []loggedCommand{{folders.Append{Login: "small", Folder: folder, Size: 1}, body}}
 	}
 	uid := func(n folders.UID) folders.Selection {
 		return folders.Selection{Login: "small", Folder: folders.Inbox, UIDs: []folders.UID{n}}
 	}
-	r := replayed(t, []logged{{folders.Index{Login: "small", Cluster: "test", Limit: folders.MaxIndexBatch}, ""}},
+	r := salvageLog(t, []loggedCommand{{folders.Index{Login: "small", Cluster: "test", Limit: folders.MaxIndexBatch}, ""}},
 		add(folders.Inbox, "a"), add(folders.Inbox, "b"), add(99, "c"),
-		[]logged{{folders.Delete{Selection: uid(1), By: "test"}, ""}},
-		[]logged{{folders.Manage{Login: "small", Op: folders.Create, Name: "Other"}, ""}, {folders.Transfer{Selection: uid(2), To: folders.Waiting + 1, Move: true}, ""}},
-		[]logged{{folders.StoreFlags{Selection: uid(2), Op: folders.FlagsAdd, FlagSet: folders.FlagSet{Flags: folders.Deleted | folders.Seen}}, ""}})
+		[]loggedCommand{{folders.Delete{Selection: uid(1), By: "test"}, ""}},
+		[]loggedCommand{{folders.Manage{Login: "small", Op: folders.Create, Name: "Other"}, ""}, {folders.Transfer{Selection: uid(2), To: folders.Waiting + 1, Move: true}, ""}},
+		[]loggedCommand{{folders.StoreFlags{Selection: uid(2), Op: folders.FlagsAdd, FlagSet: folders.FlagSet{Flags: folders.Deleted | folders.Seen}}, ""}})
 	checkQueue(t, r, spool.MailboxQueue("small"), "a", "b", "c")
 	if e, _, err := (folders.Reader{R: r.R}).Entry("small", folders.Inbox, 2); err != nil || e.FlagSet.Flags != folders.Seen {
 		t.Errorf("the flags are %v: %v", e.FlagSet.Flags, err)
@@ -165,7 +165,7 @@ func TestSalvageDeletesNoMessageByUID(t *testing.T) {
 // Originally the account may have been empty, and its login may have gone to another customer.
 func TestSalvageLocksAnAccountThatItCannotRemove(t *testing.T) {
 	password := credentials.Put{By: "test", Items: []credentials.Item{{Login: "small", Hash: "$1$hash"}}}
-	r := replayed(t, []logged{small("account/small", "a")}, []logged{{directory.RemoveAccount{Login: "small", By: "test"}, ""}}, []logged{{password, ""}})
+	r := salvageLog(t, []loggedCommand{smallMessage("account/small", "a")}, []loggedCommand{{directory.RemoveAccount{Login: "small", By: "test"}, ""}}, []loggedCommand{{password, ""}})
 	secret, err := credentials.Reader{R: r.R}.Secret(relay.Client{Login: "small"})
 	if q, _, _ := r.Queue("account/small"); err != nil || secret != nil || q.Hold == nil {
 		t.Errorf("the password is %v, the hold is %v: %v", secret, q.Hold, err)

@@ -12,37 +12,37 @@ import (
 )
 
 // putSecrets sets secrets of accounts that there are, and of their sending accounts.
-func putSecrets(m *moves, c credentials.Put) ([]credentials.PutResult, error) {
-	if err := checkIssuer(m, c); err != nil {
+func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
+	if err := checkIssuer(tx, c); err != nil {
 		return nil, err
 	}
-	done, err := c.Apply(m.Tx, m.Now, m.clientMade)
+	results, err := c.Apply(tx.Tx, tx.Now, tx.clientAccountCreated)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
 	rec := directory.AuditRecord{By: c.By}
-	for i := range done {
-		if done[i].Text != "" {
+	for i := range results {
+		if results[i].Text != "" {
 			continue
 		}
 		it := &c.Items[i]
 		names = append(names, it.Client().String())
 		rec.Action, rec.Object = "password set", "account/"+string(it.Login)
-		rec.After = notedSecret(it.Server, it.ATRNSecret != "")
+		rec.After = secretJSON(it.Server, it.ATRNSecret != "")
 	}
 	if len(names) > 1 { // one line for an import: more would push all others out
 		rec.Action, rec.Object, rec.After = "password import", fmt.Sprintf("%d accounts", len(names)), strings.Join(names, "\n")
 	}
 	if len(names) == 0 {
-		return done, nil
+		return results, nil
 	}
-	return done, m.note(rec)
+	return results, tx.writeAudit(rec)
 }
 
-// clientMade says when a client's account was made.
-func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
-	a, err := directory.Reader{R: m.Tx}.Account(c.Login)
+// clientAccountCreated says when a client's account was made.
+func (tx *txn) clientAccountCreated(c relay.Client) (mail.Time, error) {
+	a, err := directory.Reader{R: tx.Tx}.Account(c.Login)
 	if err == nil && a == nil {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
 	}
@@ -52,7 +52,7 @@ func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
 	if c.Server == "" {
 		return a.Created, nil
 	}
-	s, err := relay.Reader{R: m.Tx}.Server(c)
+	s, err := relay.Reader{R: tx.Tx}.Server(c)
 	if err == nil && (s == nil || s.Address().IsValid()) {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no sending account %s; add it first: bsmtpd relay server add %s --name %s", c.Login, c.Server, c.Login, c.Server))
 	}
@@ -62,27 +62,27 @@ func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
 	return a.Created, nil
 }
 
-func removeSecret(m *moves, c credentials.Remove) error {
-	if err := c.Apply(m.Tx); err != nil {
+func removeSecret(tx *txn, c credentials.Remove) error {
+	if err := c.Apply(tx.Tx); err != nil {
 		return err
 	}
-	if c.Server == "" && !c.ATRN && m.Since(15) {
+	if c.Server == "" && !c.ATRN && tx.Since(15) {
 		// Sessions from before the password was set would become valid again.
-		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(c.Login)}).Apply(m.Tx); err != nil {
+		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(c.Login)}).Apply(tx.Tx); err != nil {
 			return err
 		}
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: notedSecret(c.Server, c.ATRN)})
+	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: secretJSON(c.Server, c.ATRN)})
 }
 
-// notedSecret says which one it is, and nothing of it. Its form would not do either: builds that do
+// secretJSON says which one it is, and nothing of it. Its form would not do either: builds that do
 // not know it would write another line.
-func notedSecret(server string, turns bool) string {
+func secretJSON(server string, atrn bool) string {
 	switch {
-	case turns:
-		return noted(map[string]any{"for": "ATRN"})
+	case atrn:
+		return auditJSON(map[string]any{"for": "ATRN"})
 	case server != "":
-		return noted(map[string]any{"server": server})
+		return auditJSON(map[string]any{"server": server})
 	}
 	return ""
 }

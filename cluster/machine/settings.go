@@ -26,9 +26,9 @@ func DefaultSettings() Settings {
 	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}
 }
 
-// firstSettings are in force until a log holds others. They never change, also
+// initialSettings are in force until a log holds others. They never change, also
 // when the defaults do: an older build applied the same entries by them.
-func firstSettings() Settings {
+func initialSettings() Settings {
 	return Settings{
 		Spool: spool.Settings{
 			Retry: 20 * time.Minute, SweepInterval: 4 * time.Hour, LoginWindow: 20 * time.Minute,
@@ -43,8 +43,8 @@ func firstSettings() Settings {
 func (s Settings) Check() error {
 	var errs []error
 	for _, d := range []struct {
-		name         string
-		value, least int64
+		name       string
+		value, min int64
 	}{
 		{"retry", int64(s.Spool.Retry), 1},
 		{"sweep", int64(s.Spool.SweepInterval), 1},
@@ -58,17 +58,17 @@ func (s Settings) Check() error {
 		{"quota_filtered", s.Limits.QuotaFiltered, 1},
 		{"session_life", int64(s.Limits.SessionLifetime), 0},
 	} {
-		if d.value < d.least {
-			errs = append(errs, fmt.Errorf("%s: %d is below %d", d.name, d.value, d.least))
+		if d.value < d.min {
+			errs = append(errs, fmt.Errorf("%s: %d is below %d", d.name, d.value, d.min))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func putSettings(m *moves, s Settings) error {
+func putSettings(tx *txn, s Settings) error {
 	if err := s.Check(); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
 	}
-	*m.settings = s
-	return m.Tx.Set([]byte(settingsKey), kv.Encode(s))
+	*tx.settings = s
+	return tx.Tx.Set([]byte(settingsKey), kv.Encode(s))
 }

@@ -19,10 +19,10 @@ const (
 
 // Term describes the entries that a state has applied in one Raft term.
 type Term struct {
-	Number uint64    `cbor:"-"`
-	Began  mail.Time `cbor:"1,keyasint"` // time of the first entry; distinguishes two histories that used the same term
-	First  uint64    `cbor:"2,keyasint"` // index of the first entry with commands
-	Last   uint64    `cbor:"3,keyasint"` // index of the last entry with commands
+	Number  uint64    `cbor:"-"`
+	Started mail.Time `cbor:"1,keyasint"` // time of the first entry; distinguishes two histories that used the same term
+	First   uint64    `cbor:"2,keyasint"` // index of the first entry with commands
+	Last    uint64    `cbor:"3,keyasint"` // index of the last entry with commands
 }
 
 // Excludes reports whether a history with this term cannot contain an entry of the given index and
@@ -56,7 +56,7 @@ func (m *Machine) recordTerm(tx kv.Tx, p Position, protocol int) error {
 	}
 	t, ok := DecodeTerm(key, value)
 	if !ok {
-		t = Term{Began: m.now, First: p.Index}
+		t = Term{Started: m.now, First: p.Index}
 		if err := pruneTerms(tx, maxTerms-1); err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func CommonIndex(a, b kv.Reader) (index uint64, err error) {
 		}
 		x, inA := DecodeTerm(k, v)
 		y, inB := DecodeTerm(k, other)
-		if inA && inB && x.Began == y.Began && x.First == y.First {
+		if inA && inB && x.Started == y.Started && x.First == y.First {
 			index = min(x.Last, y.Last)
 		}
 	}

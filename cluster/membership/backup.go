@@ -13,25 +13,25 @@ type Backup struct {
 	By    string    `cbor:"4,keyasint,omitempty"` // who has it
 }
 
-// BackedUp remembers a backup, so that people see when there was none for long.
-type BackedUp struct {
+// RecordBackup remembers a backup, so that people see when there was none for long.
+type RecordBackup struct {
 	Node  string `cbor:"1,keyasint"`
 	Bytes int64  `cbor:"2,keyasint"`
 	By    string `cbor:"3,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
-func (BackedUp) NoResult() {}
+func (RecordBackup) NoResult() {}
 
 // Apply remembers it.
-func (c BackedUp) Apply(tx kv.Tx, now mail.Time) error {
+func (c RecordBackup) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(backupKey), kv.Encode(Backup{At: now, Node: c.Node, Bytes: c.Bytes, By: c.By}))
 }
 
-// Backup is the last one; nil: none was made by a build that remembers them.
-func (r Reader) Backup() (*Backup, error) {
+// LastBackup is the last one; nil: none was made by a build that remembers them.
+func (r Reader) LastBackup() (*Backup, error) {
 	var b Backup
-	if ok, err := row(r.R, []byte(backupKey), &b); !ok || err != nil {
+	if ok, err := getRecord(r.R, []byte(backupKey), &b); !ok || err != nil {
 		return nil, err
 	}
 	return &b, nil

@@ -11,17 +11,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Found makes a cluster of one node that had no other: its authority, and itself as
+// InitCluster makes a cluster of one node that had no other: its authority, and itself as
 // the first member.
-type Found struct {
-	Cluster   string `cbor:"1,keyasint"`
-	Authority []byte `cbor:"2,keyasint"` // pki.Authority.MarshalPEM
-	First     Member `cbor:"3,keyasint"` // but for Joined
+type InitCluster struct {
+	Cluster     string `cbor:"1,keyasint"`
+	Authority   []byte `cbor:"2,keyasint"` // pki.Authority.MarshalPEM
+	FirstMember Member `cbor:"3,keyasint"` // but for Joined
 }
 
 // Check says what is wrong with the authority. It is for whoever proposes: what a
 // certificate must look like may differ between builds, so Apply does not ask.
-func (c Found) Check() error {
+func (c InitCluster) Check() error {
 	_, err := pki.ParseAuthority(c.Authority, c.Cluster)
 	return err
 }
@@ -35,40 +35,40 @@ type PutToken struct {
 // NoResult implements command.WithoutResult.
 func (PutToken) NoResult() {}
 
-// DropToken withdraws a token.
-type DropToken struct {
+// RevokeToken withdraws a token.
+type RevokeToken struct {
 	ID string `cbor:"1,keyasint"`
 	By string `cbor:"2,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
-func (DropToken) NoResult() {}
+func (RevokeToken) NoResult() {}
 
 // Admit lets a node in: what pki.Authority.Admit has decided by the rows of its
 // moment. Apply decides again by those that there are.
 type Admit struct {
-	Node    string `cbor:"1,keyasint"`
-	Address string `cbor:"2,keyasint"`
-	Site    string `cbor:"3,keyasint,omitempty"`
-	Learner bool   `cbor:"4,keyasint,omitempty"`
-	Version string `cbor:"5,keyasint,omitempty"`
-	Speaks  int    `cbor:"6,keyasint,omitempty"`
+	Node     string `cbor:"1,keyasint"`
+	Address  string `cbor:"2,keyasint"`
+	Site     string `cbor:"3,keyasint,omitempty"`
+	Learner  bool   `cbor:"4,keyasint,omitempty"`
+	Version  string `cbor:"5,keyasint,omitempty"`
+	Protocol int    `cbor:"6,keyasint,omitempty"`
 
-	Key    []byte    `cbor:"7,keyasint"` // fingerprint of the node's public key
-	Serial string    `cbor:"8,keyasint"` // of the certificate that is given to it
-	Until  mail.Time `cbor:"9,keyasint"` // the end of that
+	Key      []byte    `cbor:"7,keyasint"` // fingerprint of the node's public key
+	Serial   string    `cbor:"8,keyasint"` // of the certificate that is given to it
+	NotAfter mail.Time `cbor:"9,keyasint"` // the end of that
 
 	Token pki.TokenRecord `cbor:"10,keyasint"` // as it is after this use
 }
 
 // Result implements command.WithResult.
-func (Admit) Result() (_ Admitted) { return }
+func (Admit) Result() (_ AdmitResult) { return }
 
 // NewAdmit is the command for a request that pki.Authority.Admit has granted.
 // given is the certificate as pki.VerifyChain reads it.
-func NewAdmit(r pki.JoinRequest, after pki.TokenRecord, given pki.Peer) Admit {
-	return Admit{Node: r.Node, Address: r.Address, Site: r.Site, Learner: r.Learner, Version: r.Version, Speaks: r.Speaks,
-		Key: given.Key[:], Serial: given.Serial, Until: mail.At(given.NotAfter), Token: after}
+func NewAdmit(r pki.JoinRequest, token pki.TokenRecord, peer pki.Peer) Admit {
+	return Admit{Node: r.Node, Address: r.Address, Site: r.Site, Learner: r.Learner, Version: r.Version, Protocol: r.Protocol,
+		Key: peer.Key[:], Serial: peer.Serial, NotAfter: mail.At(peer.NotAfter), Token: token}
 }
 
 // PutMember changes a member: what it says of itself, or its certificate, or both.
@@ -77,16 +77,16 @@ type PutMember struct {
 	Key  []byte `cbor:"2,keyasint"` // fingerprint of its public key: whose word it is
 
 	// Address empty: it says nothing new, and what follows up to Speaks is unchanged.
-	Address string `cbor:"3,keyasint,omitempty"`
-	Site    string `cbor:"4,keyasint,omitempty"`
-	Learner bool   `cbor:"5,keyasint,omitempty"`
-	Version string `cbor:"6,keyasint,omitempty"`
-	Speaks  int    `cbor:"7,keyasint,omitempty"`
+	Address  string `cbor:"3,keyasint,omitempty"`
+	Site     string `cbor:"4,keyasint,omitempty"`
+	Learner  bool   `cbor:"5,keyasint,omitempty"`
+	Version  string `cbor:"6,keyasint,omitempty"`
+	Protocol int    `cbor:"7,keyasint,omitempty"`
 
 	// Serial empty: it keeps its certificate. The earlier one is remembered until its
 	// end, and not revoked: the node may not have got the new one.
-	Serial string    `cbor:"8,keyasint,omitempty"`
-	Until  mail.Time `cbor:"9,keyasint,omitempty"`
+	Serial   string    `cbor:"8,keyasint,omitempty"`
+	NotAfter mail.Time `cbor:"9,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
@@ -101,34 +101,34 @@ type RemoveMember struct {
 }
 
 // Result implements command.WithResult.
-func (RemoveMember) Result() (_ Removed) { return }
+func (RemoveMember) Result() (_ RemoveResult) { return }
 
-// Admitted is the answer to Admit.
-type Admitted struct {
+// AdmitResult is the answer to Admit.
+type AdmitResult struct {
 	Member Member
 	Again  bool // it was a member before: its first answer may have been lost
 }
 
-// Removed is the answer to RemoveMember.
-type Removed struct {
+// RemoveResult is the answer to RemoveMember.
+type RemoveResult struct {
 	Member Member   // as it was; only Node where its row was damaged
 	Tokens []string // ids of those that were withdrawn
 }
 
-func invalid(format string, args ...any) error {
+func invalidError(format string, args ...any) error {
 	return &mail.Error{Op: "membership", Kind: mail.Invalid, Err: fmt.Errorf(format, args...)}
 }
 
-func noMember(node string) error {
+func noMemberError(node string) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no member %s; \"bsmtpd cluster status\" lists them", node))
 }
 
 // CheckSite says what is wrong with the name of a site.
-func CheckSite(s string) error { return checkText("site", s, MaxSite) }
+func CheckSite(s string) error { return checkText("site", s, MaxSiteBytes) }
 
-func checkText(what, s string, most int) error {
-	if len(s) > most || !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) {
-		return invalid("%s %.80q is not allowed; use at most %d bytes of text in one line", what, s, most)
+func checkText(field, s string, limit int) error {
+	if len(s) > limit || !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) {
+		return invalidError("%s %.80q is not allowed; use at most %d bytes of text in one line", field, s, limit)
 	}
 	return nil
 }
@@ -144,18 +144,18 @@ func (m Member) check() error {
 	if err := CheckSite(m.Site); err != nil {
 		return err
 	}
-	if err := checkText("version", m.Version, MaxVersion); err != nil {
+	if err := checkText("version", m.Version, MaxVersionBytes); err != nil {
 		return err
 	}
 	if len(m.Key) != sha256.Size {
-		return invalid("the key fingerprint of node %s has %d bytes instead of %d", m.Node, len(m.Key), sha256.Size)
+		return invalidError("the key fingerprint of node %s has %d bytes instead of %d", m.Node, len(m.Key), sha256.Size)
 	}
-	return Certificate{m.Serial, m.Until}.check(m.Node)
+	return Certificate{m.Serial, m.NotAfter}.check(m.Node)
 }
 
 func (c Certificate) check(node string) error {
-	if c.Serial == "" || len(c.Serial) > maxSerial || c.Until <= 0 {
-		return invalid("invalid certificate of node %s: serial %.80q, expiry %d", node, c.Serial, c.Until)
+	if c.Serial == "" || len(c.Serial) > maxSerial || c.NotAfter <= 0 {
+		return invalidError("invalid certificate of node %s: serial %.80q, expiry %d", node, c.Serial, c.NotAfter)
 	}
 	return nil
 }

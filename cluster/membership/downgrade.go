@@ -2,18 +2,18 @@ package membership
 
 import "bsmtpd/internal/kv"
 
-// Lower lets no member know commands above a level, until it says so again: see
+// Downgrade lets no member know commands above a level, until it says so again: see
 // cluster.StepBack.
-func Lower(tx kv.Tx, level int) error {
+func Downgrade(tx kv.Tx, protocol int) error {
 	members, err := Reader{R: tx}.Members()
-	if passing(err) != nil {
+	if ignoreUndecodable(err) != nil {
 		return err
 	}
 	for _, m := range members {
-		if m.Speaks <= level {
+		if m.Protocol <= protocol {
 			continue
 		}
-		m.Speaks = level
+		m.Protocol = protocol
 		if err := memberTable.Put(tx, memberKey(m.Node), m); err != nil {
 			return err
 		}

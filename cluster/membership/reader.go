@@ -14,7 +14,7 @@ type Reader struct{ R kv.Reader }
 // pki.Authority.MarshalPEM wrote it; ok is false before Found.
 func (r Reader) Authority() (pem []byte, ok bool, err error) {
 	var a authority
-	ok, err = row(r.R, []byte(authorityKey), &a)
+	ok, err = getRecord(r.R, []byte(authorityKey), &a)
 	return a.PEM, ok, err
 }
 
@@ -24,11 +24,11 @@ func (r Reader) Members() (out []Member, err error) {
 	return memberTable.List(r.R)
 }
 
-// Unreadable names the members whose rows do not decode.
-func (r Reader) Unreadable() (nodes []string, err error) {
-	for k, v := range r.R.Scan([]byte(memberRows), kv.PrefixEnd([]byte(memberRows)), &err) {
+// DamagedMembers names the members whose rows do not decode.
+func (r Reader) DamagedMembers() (nodes []string, err error) {
+	for k, v := range r.R.Scan([]byte(memberPrefix), kv.PrefixEnd([]byte(memberPrefix)), &err) {
 		if decode(k, v, new(Member)) != nil {
-			nodes = append(nodes, string(k[len(memberRows):]))
+			nodes = append(nodes, string(k[len(memberPrefix):]))
 		}
 	}
 	return nodes, err
@@ -36,13 +36,13 @@ func (r Reader) Unreadable() (nodes []string, err error) {
 
 // Member is one member.
 func (r Reader) Member(node string) (m Member, ok bool, err error) {
-	ok, err = row(r.R, memberKey(node), &m)
+	ok, err = getRecord(r.R, memberKey(node), &m)
 	return m, ok, err
 }
 
 // Token is the record of a token, for pki.Authority.Admit.
 func (r Reader) Token(id string) (t pki.TokenRecord, ok bool, err error) {
-	ok, err = row(r.R, tokenKey(id), &t)
+	ok, err = getRecord(r.R, tokenKey(id), &t)
 	return t, ok, err
 }
 
@@ -62,7 +62,7 @@ func (r Reader) Revoked() (names, serials []string, err error) {
 		serials = append(serials, v.Serial)
 		names = append(names, v.Node)
 	}
-	if passing(err) != nil {
+	if ignoreUndecodable(err) != nil {
 		return nil, nil, err
 	}
 	slices.Sort(names)
@@ -80,20 +80,20 @@ func (r Reader) Revoked() (names, serials []string, err error) {
 	return out, serials, err
 }
 
-// Speaks is the newest level of commands that every member knows, and a member that
+// CommonProtocol is the newest level of commands that every member knows, and a member that
 // knows no newer one. own is this build's: it counts where there are no members.
-func (r Reader) Speaks(own int) (level int, node string, err error) {
+func (r Reader) CommonProtocol(fallback int) (protocol int, node string, err error) {
 	members, err := r.Members()
 	if len(members) == 0 {
-		return own, "", err
+		return fallback, "", err
 	}
 	for _, m := range members {
-		if l := m.level(); node == "" || l < level {
-			level, node = l, m.Node
+		if p := m.effectiveProtocol(); node == "" || p < protocol {
+			protocol, node = p, m.Node
 		}
 	}
-	return level, node, err
+	return protocol, node, err
 }
 
-// level is Speaks of a build that says it, and of those before.
-func (m Member) level() int { return max(m.Speaks, 1) }
+// effectiveProtocol is Speaks of a build that says it, and of those before.
+func (m Member) effectiveProtocol() int { return max(m.Protocol, 1) }

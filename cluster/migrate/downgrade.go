@@ -19,8 +19,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// FormatBefore is the form of data directories that the release before makes and reads.
-const FormatBefore = 3
+// DowngradeFormat is the form of data directories that the release before makes and reads.
+const DowngradeFormat = 3
 
 // Downgrade brings a directory that no server uses to the form of before, if all that stands
 // in it can be read then, and says how many rows it has moved.
@@ -29,26 +29,26 @@ func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err err
 	if err != nil {
 		return 0, err
 	}
-	if err = readBefore(h, dir, db); err == nil {
-		moved, err = MoveBack(db)
+	if err = checkDowngradable(h, dir, db); err == nil {
+		moved, err = DowngradeLocalRecords(db)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return moved, err
 	}
-	id.Format, id.Protocol = FormatBefore, 0
+	id.Format, id.Protocol = DowngradeFormat, 0
 	return moved, datadir.WriteIdentity(h, dir, id)
 }
 
-// readBefore refuses a directory in which something stands that the release before does not
+// checkDowngradable refuses a directory in which something stands that the release before does not
 // read: rows, or commands that it would have to apply. Nothing in it is encrypted.
-func readBefore(h host.Host, dir string, db *kv.Store) error {
-	refuse := func(what string) error {
+func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
+	refuse := func(object string) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, because the older build cannot read %s; "+
-			"start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes are up, then stop it again", what))
+			"start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes are up, then stop it again", object))
 	}
-	if level, member, err := (membership.Reader{R: db}).Speaks(machine.SpokeBefore); err != nil && mail.KindOf(err) != mail.Broken {
+	if protocol, member, err := (membership.Reader{R: db}).CommonProtocol(machine.DowngradeProtocol); err != nil && mail.KindOf(err) != mail.Broken {
 		return err
-	} else if level > machine.SpokeBefore {
+	} else if protocol > machine.DowngradeProtocol {
 		return refuse("the cluster's protocol version (reported by node " + member + ")")
 	}
 	m, err := machine.Load(db)
@@ -57,9 +57,9 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	}
 	tx := db.Begin() // nothing of it is written
 	defer tx.Discard()
-	if newer, err := m.HasNewer(tx); err != nil {
+	if needed, err := m.NeedsDowngrade(tx); err != nil {
 		return err
-	} else if newer {
+	} else if needed {
 		return refuse("some of this node's records")
 	}
 	metas, err := snapshots.In(h.FS, path.Join(dir, datadir.SnapshotDir)).List()
@@ -75,19 +75,19 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 		if err := log.GetLog(i, &l); err != nil {
 			return fmt.Errorf("read Raft log entry %d: %w", i, err)
 		}
-		if l.Type == raft.LogCommand && machine.Above(machine.SpokeBefore, l.Data) {
+		if l.Type == raft.LogCommand && machine.ExceedsProtocol(machine.DowngradeProtocol, l.Data) {
 			return refuse(fmt.Sprintf("Raft log entry %d, which this node has not applied yet", i))
 		}
 	}
 	return nil
 }
 
-// MoveBack puts the replica's own rows where they stood in that form. The first step takes
+// DowngradeLocalRecords puts the replica's own rows where they stood in that form. The first step takes
 // away the row that says that they have moved, so that a start of this build would go on
 // from wherever this ends.
-func MoveBack(db *kv.Store) (moved int, err error) {
+func DowngradeLocalRecords(db *kv.Store) (moved int, err error) {
 	for {
-		n, err := moveSomeBack(db)
+		n, err := downgradeLocalBatch(db)
 		if err != nil {
 			return moved, err
 		}
@@ -98,7 +98,7 @@ func MoveBack(db *kv.Store) (moved int, err error) {
 	}
 }
 
-func moveSomeBack(db *kv.Store) (n int, err error) {
+func downgradeLocalBatch(db *kv.Store) (n int, err error) {
 	tx := db.Begin()
 	err = tx.Delete([]byte(datadir.LocalFormatKey))
 	for k, v := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
@@ -113,7 +113,7 @@ func moveSomeBack(db *kv.Store) (n int, err error) {
 			err = werr
 			break
 		}
-		if n++; n == moveRows {
+		if n++; n == batchSize {
 			break
 		}
 	}

@@ -31,7 +31,7 @@ func NewAuthority(random io.Reader, cluster string, now time.Time) (*Authority, 
 	if err != nil {
 		return nil, err
 	}
-	t, err := template(random, now, CALife)
+	t, err := certTemplate(random, now, CALifetime)
 	if err != nil {
 		return nil, err
 	}
@@ -44,15 +44,15 @@ func NewAuthority(random io.Reader, cluster string, now time.Time) (*Authority, 
 	t.IsCA, t.MaxPathLenZero = true, true
 	t.KeyUsage = x509.KeyUsageCertSign
 	t.SubjectKeyId = id
-	cert, err := create(t, t, &key.PublicKey, key)
+	cert, err := createCert(t, t, &key.PublicKey, key)
 	if err != nil {
 		return nil, err
 	}
 	return &Authority{Cluster: cluster, Cert: cert, key: key}, nil
 }
 
-// template is what all certificates have in common.
-func template(random io.Reader, now time.Time, life time.Duration) (*x509.Certificate, error) {
+// certTemplate is what all certificates have in common.
+func certTemplate(random io.Reader, now time.Time, lifetime time.Duration) (*x509.Certificate, error) {
 	serial, err := newSerial(random)
 	if err != nil {
 		return nil, err
@@ -61,13 +61,13 @@ func template(random io.Reader, now time.Time, life time.Duration) (*x509.Certif
 		SerialNumber:          serial,
 		SignatureAlgorithm:    x509.ECDSAWithSHA256,
 		NotBefore:             now.Add(-Backdate).Truncate(time.Second),
-		NotAfter:              now.Add(life).Truncate(time.Second),
+		NotAfter:              now.Add(lifetime).Truncate(time.Second),
 		BasicConstraintsValid: true,
 	}, nil
 }
 
-// create signs without chance: see the package's comment.
-func create(t, parent *x509.Certificate, pub *ecdsa.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
+// createCert signs without chance: see the package's comment.
+func createCert(t, parent *x509.Certificate, pub *ecdsa.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(nil, t, parent, pub, key)
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate: %w", err)
@@ -88,12 +88,12 @@ func keyID(pub *ecdsa.PublicKey) ([]byte, error) {
 // Sign makes a node's certificate from its request. Of the request only the key is
 // taken; the name must be the one that the caller has agreed to. Who may have the
 // name is the caller's question: see Admit.
-func (a *Authority) Sign(random io.Reader, request []byte, node string, now time.Time) (*x509.Certificate, error) {
-	pub, err := checkRequest(request, a.Cluster, node)
+func (a *Authority) Sign(random io.Reader, csr []byte, node string, now time.Time) (*x509.Certificate, error) {
+	pub, err := checkCSR(csr, a.Cluster, node)
 	if err != nil {
 		return nil, err
 	}
-	t, err := template(random, now, NodeLife)
+	t, err := certTemplate(random, now, NodeCertLifetime)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (a *Authority) Sign(random io.Reader, request []byte, node string, now time
 	t.URIs = []*url.URL{nodeURI(a.Cluster, node)}
 	t.KeyUsage = x509.KeyUsageDigitalSignature
 	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
-	return create(t, a.Cert, pub, a.key)
+	return createCert(t, a.Cert, pub, a.key)
 }
 
 // MarshalPEM is the authority with its private key, for a file or a row that only
@@ -112,8 +112,8 @@ func (a *Authority) Sign(random io.Reader, request []byte, node string, now time
 func (a *Authority) MarshalPEM() ([]byte, error) { return marshalPEM(a.key, a.Cert) }
 
 // ParseAuthority reads what MarshalPEM wrote. cluster is the one that it must be of.
-func ParseAuthority(text []byte, cluster string) (*Authority, error) {
-	key, certs, err := parsePEM(text)
+func ParseAuthority(data []byte, cluster string) (*Authority, error) {
+	key, certs, err := parsePEM(data)
 	switch {
 	case err != nil:
 		return nil, err
@@ -122,12 +122,12 @@ func ParseAuthority(text []byte, cluster string) (*Authority, error) {
 	case !key.PublicKey.Equal(certs[0].PublicKey):
 		return nil, mail.Fail(mail.Broken, "the cluster CA's certificate and private key do not match")
 	}
-	of, err := ParseCA(certs[0])
+	caCluster, err := ParseCA(certs[0])
 	if err != nil {
 		return nil, err
 	}
-	if of != cluster {
-		return nil, refuse(Foreign, "the CA belongs to cluster %s, but this is cluster %s", of, cluster)
+	if caCluster != cluster {
+		return nil, authError(ForeignCA, "the CA belongs to cluster %s, but this is cluster %s", caCluster, cluster)
 	}
 	return &Authority{Cluster: cluster, Cert: certs[0], key: key}, nil
 }
@@ -136,10 +136,10 @@ func ParseAuthority(text []byte, cluster string) (*Authority, error) {
 // gives its cluster. Whether it is the right one a fingerprint must say.
 func ParseCA(c *x509.Certificate) (cluster string, err error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != scheme || c.URIs[0].Path != "" || CheckCluster(c.URIs[0].Host) != nil {
-		return "", refuse(Malformed, "certificate %.80q is not a bsmtpd cluster CA", c.Subject.CommonName)
+		return "", authError(Malformed, "certificate %.80q is not a bsmtpd cluster CA", c.Subject.CommonName)
 	}
 	if err := c.CheckSignatureFrom(c); err != nil {
-		return "", refuse(Malformed, "the CA certificate is not self-signed: %v", err)
+		return "", authError(Malformed, "the CA certificate is not self-signed: %v", err)
 	}
 	return c.URIs[0].Host, nil
 }
@@ -147,7 +147,7 @@ func ParseCA(c *x509.Certificate) (cluster string, err error) {
 // Serial is a certificate's number, as text for rows and lists.
 func Serial(c *x509.Certificate) string { return fmt.Sprintf("%032x", c.SerialNumber) }
 
-func isP256(pub any) (*ecdsa.PublicKey, bool) {
+func asP256(pub any) (*ecdsa.PublicKey, bool) {
 	p, ok := pub.(*ecdsa.PublicKey)
 	return p, ok && p.Curve == elliptic.P256()
 }

@@ -12,11 +12,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxRequest bounds a certificate request; ours have about 330 bytes.
-const maxRequest = 4 << 10
+// maxCSRBytes bounds a certificate request; ours have about 330 bytes.
+const maxCSRBytes = 4 << 10
 
-// NewRequest asks for a certificate for a key, DER (PKCS #10).
-func NewRequest(key *ecdsa.PrivateKey, cluster, node string) ([]byte, error) {
+// NewCSR asks for a certificate for a key, DER (PKCS #10).
+func NewCSR(key *ecdsa.PrivateKey, cluster, node string) ([]byte, error) {
 	if err := CheckNode(node); err != nil {
 		return nil, err
 	}
@@ -27,18 +27,18 @@ func NewRequest(key *ecdsa.PrivateKey, cluster, node string) ([]byte, error) {
 	}, key)
 }
 
-func checkRequest(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
+func checkCSR(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
 	if err := CheckNode(node); err != nil {
 		return nil, err
 	}
-	if len(der) > maxRequest {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is too large: %d bytes (limit %d)", len(der), maxRequest))
+	if len(der) > maxCSRBytes {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is too large: %d bytes (limit %d)", len(der), maxCSRBytes))
 	}
 	r, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request cannot be read: %v", err))
 	}
-	pub, ok := isP256(r.PublicKey)
+	pub, ok := asP256(r.PublicKey)
 	switch {
 	case !ok:
 		return nil, mail.Fail(mail.Invalid, "the certificate request's key is not an ECDSA key on P-256")
@@ -58,9 +58,9 @@ type Identity struct {
 	Cluster, Node string
 	CA            *x509.Certificate
 
-	key  *ecdsa.PrivateKey
-	cert *x509.Certificate
-	pair *tls.Certificate
+	key     *ecdsa.PrivateKey
+	cert    *x509.Certificate
+	keyPair *tls.Certificate
 }
 
 // NewIdentity puts an identity together and checks that its parts belong together.
@@ -71,7 +71,7 @@ func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, 
 	if err != nil {
 		return nil, err
 	}
-	peer, err := check(cert, ca, cluster)
+	peer, err := checkNodeCert(cert, ca, cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -79,12 +79,12 @@ func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, 
 		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the certificate of node %s does not match its private key", peer.Node))
 	}
 	pair := &tls.Certificate{Certificate: [][]byte{cert.Raw, ca.Raw}, PrivateKey: key, Leaf: cert}
-	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, pair: pair}, nil
+	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, keyPair: pair}, nil
 }
 
 // TLS is the certificate with the authority's behind it, so that a new node can
 // compare that one with its token.
-func (id *Identity) TLS() *tls.Certificate { return id.pair }
+func (id *Identity) TLS() *tls.Certificate { return id.keyPair }
 
 // Cert is the node's certificate.
 func (id *Identity) Cert() *x509.Certificate { return id.cert }
@@ -92,8 +92,8 @@ func (id *Identity) Cert() *x509.Certificate { return id.cert }
 // Key is the node's private key.
 func (id *Identity) Key() *ecdsa.PrivateKey { return id.key }
 
-// Request asks for the next certificate, for the same key.
-func (id *Identity) Request() ([]byte, error) { return NewRequest(id.key, id.Cluster, id.Node) }
+// CSR asks for the next certificate, for the same key.
+func (id *Identity) CSR() ([]byte, error) { return NewCSR(id.key, id.Cluster, id.Node) }
 
 // RenewAt is when the next certificate should be asked for: at two thirds of this
 // one's life.
@@ -102,11 +102,11 @@ func (id *Identity) RenewAt() time.Time {
 	return issued.Add(id.cert.NotAfter.Sub(issued) * 2 / 3)
 }
 
-// Renewed is the identity with its next certificate, of an authority that may be another.
-func (id *Identity) Renewed(cert, ca *x509.Certificate) (*Identity, error) {
+// WithCert is the identity with its next certificate, of an authority that may be another.
+func (id *Identity) WithCert(cert, ca *x509.Certificate) (*Identity, error) {
 	next, err := NewIdentity(id.key, cert, ca)
 	if err == nil && next.Node != id.Node {
-		return nil, refuse(Misnamed, "the renewed certificate is for node %s, but this is node %s", next.Node, id.Node)
+		return nil, authError(NameMismatch, "the renewed certificate is for node %s, but this is node %s", next.Node, id.Node)
 	}
 	return next, err
 }
@@ -115,8 +115,8 @@ func (id *Identity) Renewed(cert, ca *x509.Certificate) (*Identity, error) {
 func (id *Identity) MarshalPEM() ([]byte, error) { return marshalPEM(id.key, id.cert, id.CA) }
 
 // ParseIdentity reads what MarshalPEM wrote.
-func ParseIdentity(text []byte) (*Identity, error) {
-	key, certs, err := parsePEM(text)
+func ParseIdentity(data []byte) (*Identity, error) {
+	key, certs, err := parsePEM(data)
 	if err != nil {
 		return nil, err
 	}

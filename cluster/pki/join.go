@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// MaxJoin bounds a request to join, and MaxJoinReply its answer.
-	MaxJoin      = 16 << 10
-	MaxJoinReply = 256 << 10
+	// MaxJoinRequestBytes bounds a request to join, and MaxJoinReplyBytes its answer.
+	MaxJoinRequestBytes = 16 << 10
+	MaxJoinReplyBytes   = 256 << 10
 
 	// MaxMembers is how many members an answer lists.
 	MaxMembers = 64
@@ -27,14 +27,14 @@ const (
 
 // JoinRequest is what a new node says of itself.
 type JoinRequest struct {
-	Token   string `json:"token"`
-	Node    string `json:"node"`
-	Address string `json:"address"` // where the other nodes reach it: host and port
-	Request []byte `json:"request"` // for a certificate, DER
-	Version string `json:"version,omitempty"`
-	Learner bool   `json:"learner,omitempty"` // it wants no vote
-	Site    string `json:"site,omitempty"`    // free text
-	Speaks  int    `json:"speaks,omitempty"`  // the newest level of commands that its build knows
+	Token    string `json:"token"`
+	Node     string `json:"node"`
+	Address  string `json:"address"` // where the other nodes reach it: host and port
+	CSR      []byte `json:"request"` // for a certificate, DER
+	Version  string `json:"version,omitempty"`
+	Learner  bool   `json:"learner,omitempty"` // it wants no vote
+	Site     string `json:"site,omitempty"`    // free text
+	Protocol int    `json:"speaks,omitempty"`  // the newest level of commands that its build knows
 }
 
 // Member is a node of the cluster, for whoever joins.
@@ -53,24 +53,24 @@ type JoinReply struct {
 	Applied     uint64   `json:"applied,omitempty"` // the entry of the log up to which that is so; 0: not known
 }
 
-// NewJoin makes a request. The key must be kept before the request is sent: when
+// NewJoinRequest makes a request. The key must be kept before the request is sent: when
 // the answer is lost, only the same key gets another one for the same token.
-func NewJoin(t Token, key *ecdsa.PrivateKey, node, address string) (JoinRequest, error) {
-	csr, err := NewRequest(key, t.Cluster, node)
+func NewJoinRequest(t Token, key *ecdsa.PrivateKey, node, address string) (JoinRequest, error) {
+	csr, err := NewCSR(key, t.Cluster, node)
 	if err != nil {
 		return JoinRequest{}, err
 	}
-	r := JoinRequest{Token: t.Text(), Node: node, Address: address, Request: csr}
+	r := JoinRequest{Token: t.Text(), Node: node, Address: address, CSR: csr}
 	_, err = r.check()
 	return r, err
 }
 
-// ParseJoin reads a request from anybody. Fields that it does not know it leaves
+// ParseJoinRequest reads a request from anybody. Fields that it does not know it leaves
 // out: a newer node may say more.
-func ParseJoin(b []byte) (JoinRequest, Token, error) {
+func ParseJoinRequest(b []byte) (JoinRequest, Token, error) {
 	var r JoinRequest
-	if len(b) > MaxJoin {
-		return r, Token{}, mail.Fail(mail.Invalid, fmt.Sprintf("the join request is too large: %d bytes (limit %d)", len(b), MaxJoin))
+	if len(b) > MaxJoinRequestBytes {
+		return r, Token{}, mail.Fail(mail.Invalid, fmt.Sprintf("the join request is too large: %d bytes (limit %d)", len(b), MaxJoinRequestBytes))
 	}
 	if err := json.Unmarshal(b, &r); err != nil {
 		return JoinRequest{}, Token{}, mail.Fail(mail.Invalid, "cannot parse the join request; check that the peer runs a compatible version of bsmtpd")
@@ -96,7 +96,7 @@ func (r JoinRequest) check() (Token, error) {
 	if len(r.Version) > maxVersion {
 		return t, mail.Fail(mail.Invalid, fmt.Sprintf("the version is too long: %d characters (limit %d)", len(r.Version), maxVersion))
 	}
-	_, err = checkRequest(r.Request, t.Cluster, r.Node)
+	_, err = checkCSR(r.CSR, t.Cluster, r.Node)
 	return t, err
 }
 
@@ -113,40 +113,40 @@ func CheckAddress(a string) error {
 	return nil
 }
 
-// KeyOf is the fingerprint of the key that a request wants certified, for Redeem.
-func (r JoinRequest) KeyOf() (Fingerprint, error) {
+// KeyFingerprint is the fingerprint of the key that a request wants certified, for Redeem.
+func (r JoinRequest) KeyFingerprint() (Fingerprint, error) {
 	t, err := r.check()
 	if err != nil {
 		return Fingerprint{}, err
 	}
-	pub, err := checkRequest(r.Request, t.Cluster, r.Node)
+	pub, err := checkCSR(r.CSR, t.Cluster, r.Node)
 	if err != nil {
 		return Fingerprint{}, err
 	}
-	return keyPrint(pub)
+	return keyFingerprint(pub)
 }
 
 // Admit decides about a request: the token's record as it is afterwards, and the
 // certificate. record and ok are as in Redeem; holder is the key of the member that
 // has the name already, zero where nobody has it. When the record cannot be stored,
 // the certificate must not be given away.
-func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, ok bool, holder Fingerprint, now mail.Time) (TokenRecord, *x509.Certificate, error) {
+func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, found bool, memberKey Fingerprint, now mail.Time) (TokenRecord, *x509.Certificate, error) {
 	t, err := r.check()
 	if err != nil {
 		return record, nil, err
 	}
-	key, err := r.KeyOf()
+	key, err := r.KeyFingerprint()
 	if err != nil {
 		return record, nil, err
 	}
-	next, err := record.Redeem(t, ok, a.Cluster, r.Node, key, now)
+	next, err := record.Redeem(t, found, a.Cluster, r.Node, key, now)
 	if err != nil {
 		return record, nil, err
 	}
-	if holder != (Fingerprint{}) && holder != key {
-		return record, nil, refuse(Taken, "cluster %s already has a member named %s; choose a different node.name, or remove the old node first with \"bsmtpd cluster remove %s\"", a.Cluster, r.Node, r.Node)
+	if memberKey != (Fingerprint{}) && memberKey != key {
+		return record, nil, authError(NameTaken, "cluster %s already has a member named %s; choose a different node.name, or remove the old node first with \"bsmtpd cluster remove %s\"", a.Cluster, r.Node, r.Node)
 	}
-	cert, err := a.Sign(random, r.Request, r.Node, now.Std())
+	cert, err := a.Sign(random, r.CSR, r.Node, now.Std())
 	if err != nil {
 		return record, nil, err
 	}
@@ -189,12 +189,12 @@ func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.
 // is trusted because he was met first.
 func (t Token) CheckCA(ca *x509.Certificate) error {
 	if FingerprintOf(ca) != t.CA {
-		return refuse(Foreign, "the peer does not belong to cluster %s: its CA is %s, but the token expects %s; "+
+		return authError(ForeignCA, "the peer does not belong to cluster %s: its CA is %s, but the token expects %s; "+
 			"check the address, and that the connection is not intercepted", t.Cluster, FingerprintOf(ca), t.CA)
 	}
 	cluster, err := ParseCA(ca)
 	if err == nil && cluster != t.Cluster {
-		return refuse(Foreign, "the CA belongs to cluster %s, but the token is for cluster %s", cluster, t.Cluster)
+		return authError(ForeignCA, "the CA belongs to cluster %s, but the token is for cluster %s", cluster, t.Cluster)
 	}
 	return err
 }

@@ -9,13 +9,13 @@ import (
 	"bsmtpd/mail"
 )
 
-func joiner(t testing.TB, tok Token, name string, seed byte) (JoinRequest, *Identity) {
+func newJoiner(t testing.TB, tok Token, name string, seed byte) (JoinRequest, *Identity) {
 	t.Helper()
-	key, err := NewKey(chance(seed))
+	key, err := NewKey(seededRand(seed))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := NewJoin(tok, key, name, "192.0.2.7:7000")
+	r, err := NewJoinRequest(tok, key, name, "192.0.2.7:7000")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,19 +23,19 @@ func joiner(t testing.TB, tok Token, name string, seed byte) (JoinRequest, *Iden
 }
 
 func TestANodeJoins(t *testing.T) {
-	a := authority(t, 1)
-	tok, rec := token(t, a, 2, time.Hour)
-	r, b := joiner(t, tok, "b", 3)
+	a := newTestCA(t, 1)
+	tok, rec := newTestToken(t, a, 2, time.Hour)
+	r, b := newJoiner(t, tok, "b", 3)
 	text, err := json.Marshal(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, _, err := ParseJoin(text)
+	got, _, err := ParseJoinRequest(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := mail.At(day0)
-	rec, cert, err := a.Admit(chance(7), got, rec, true, Fingerprint{}, now)
+	rec, cert, err := a.Admit(seededRand(7), got, rec, true, Fingerprint{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,45 +46,45 @@ func TestANodeJoins(t *testing.T) {
 	}
 
 	// The name is b's now: the same machine may ask again, another may not.
-	key, _ := r.KeyOf()
-	if _, _, err := a.Admit(chance(7), got, rec, true, key, now); err != nil {
+	key, _ := r.KeyFingerprint()
+	if _, _, err := a.Admit(seededRand(7), got, rec, true, key, now); err != nil {
 		t.Errorf("asked again: %v", err)
 	}
-	second, _ := joiner(t, tok, "b", 4)
-	same, none, err := a.Admit(chance(7), second, rec, true, key, now)
-	wantReason(t, err, Taken, "cluster "+cluster+" already has a member named b")
+	second, _ := newJoiner(t, tok, "b", 4)
+	same, none, err := a.Admit(seededRand(7), second, rec, true, key, now)
+	wantReason(t, err, NameTaken, "cluster "+cluster+" already has a member named b")
 	if none != nil || len(same.Used) != 1 {
 		t.Errorf("a refused node used the token up: %+v", same)
 	}
 }
 
-func TestAnAnswerIsNotBelievedBlindly(t *testing.T) {
-	a, evil := authority(t, 1), authority(t, 2)
-	tok, rec := token(t, a, 1, time.Hour)
-	r, b := joiner(t, tok, "b", 3)
-	_, cert, err := a.Admit(chance(7), r, rec, true, Fingerprint{}, mail.At(day0))
+func TestJoinReplyIsVerified(t *testing.T) {
+	a, evil := newTestCA(t, 1), newTestCA(t, 2)
+	tok, rec := newTestToken(t, a, 1, time.Hour)
+	r, b := newJoiner(t, tok, "b", 3)
+	_, cert, err := a.Admit(seededRand(7), r, rec, true, Fingerprint{}, mail.At(day0))
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := node(t, a, "c", 4, day0)
+	other := newTestIdentity(t, a, "c", 4, day0)
 	good := JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw}
 	for name, test := range map[string]struct {
-		reply JoinReply
-		now   time.Time
-		words string
+		reply    JoinReply
+		now      time.Time
+		wantText string
 	}{
-		"another authority": {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: evil.Cert.Raw}, day0, "the connection is not intercepted"},
-		"signed elsewhere":  {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "not issued by the CA"},
+		"another authority": {JoinReply{Certificate: newTestIdentity(t, evil, "b", 3, day0).Cert().Raw, CA: evil.Cert.Raw}, day0, "the connection is not intercepted"},
+		"signed elsewhere":  {JoinReply{Certificate: newTestIdentity(t, evil, "b", 3, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "not issued by the CA"},
 		"another name":      {JoinReply{Certificate: other.Cert().Raw, CA: a.Cert.Raw}, day0, "node c answered"},
-		"another key":       {JoinReply{Certificate: node(t, a, "b", 9, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "does not match its private key"},
+		"another key":       {JoinReply{Certificate: newTestIdentity(t, a, "b", 9, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "does not match its private key"},
 		"garbage":           {JoinReply{Certificate: []byte("x"), CA: a.Cert.Raw}, day0, "cannot parse"},
 		"no authority":      {JoinReply{Certificate: cert.Raw}, day0, "cannot parse"},
 		"a clock behind":    {good, day0.Add(-3 * time.Hour), "too early); check NTP on this node"},
 		"many members":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: make([]Member, MaxMembers+1)}, day0, "too many members: 65"},
 		"a bad member":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: []Member{{Node: "a", Address: "nowhere", Voter: true}}}, day0, "HOST:PORT"},
 	} {
-		if _, err := test.reply.Accept(tok, b.key, "b", test.now); err == nil || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("%s: got %v, want %q", name, err, test.words)
+		if _, err := test.reply.Accept(tok, b.key, "b", test.now); err == nil || !strings.Contains(err.Error(), test.wantText) {
+			t.Errorf("%s: got %v, want %q", name, err, test.wantText)
 		}
 	}
 	if _, err := good.Accept(tok, b.key, "b", day0.Add(-time.Hour)); err != nil {
@@ -93,19 +93,19 @@ func TestAnAnswerIsNotBelievedBlindly(t *testing.T) {
 }
 
 func TestBadRequestsToJoin(t *testing.T) {
-	a := authority(t, 1)
-	tok, _ := token(t, a, 1, time.Hour)
-	good, _ := joiner(t, tok, "b", 3)
+	a := newTestCA(t, 1)
+	tok, _ := newTestToken(t, a, 1, time.Hour)
+	good, _ := newJoiner(t, tok, "b", 3)
 	change := func(f func(*JoinRequest)) string {
 		r := good
 		f(&r)
 		b, _ := json.Marshal(r)
 		return string(b)
 	}
-	for name, test := range map[string]struct{ text, words string }{
+	for name, test := range map[string]struct{ text, wantText string }{
 		"empty":        {"", "cannot parse"},
 		"not JSON":     {"GET / HTTP/1.1", "cannot parse"},
-		"too large":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", MaxJoin) }), "limit"},
+		"too large":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", MaxJoinRequestBytes) }), "limit"},
 		"no token":     {change(func(r *JoinRequest) { r.Token = "" }), "is empty"},
 		"no name":      {change(func(r *JoinRequest) { r.Node = "" }), "invalid node name"},
 		"another name": {change(func(r *JoinRequest) { r.Node = "c" }), "not for node c"},
@@ -113,22 +113,22 @@ func TestBadRequestsToJoin(t *testing.T) {
 		"no port":      {change(func(r *JoinRequest) { r.Address = "192.0.2.1" }), "HOST:PORT"},
 		"port 0":       {change(func(r *JoinRequest) { r.Address = "192.0.2.1:0" }), "HOST:PORT"},
 		"everywhere":   {change(func(r *JoinRequest) { r.Address = "[::]:7000" }), "wildcard address"},
-		"no request":   {change(func(r *JoinRequest) { r.Request = nil }), "cannot be read"},
+		"no request":   {change(func(r *JoinRequest) { r.CSR = nil }), "cannot be read"},
 		"a version":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", maxVersion+1) }), "version"},
 	} {
-		if _, _, err := ParseJoin([]byte(test.text)); err == nil || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("%s: got %v, want %q", name, err, test.words)
+		if _, _, err := ParseJoinRequest([]byte(test.text)); err == nil || !strings.Contains(err.Error(), test.wantText) {
+			t.Errorf("%s: got %v, want %q", name, err, test.wantText)
 		}
 	}
-	if _, _, err := ParseJoin([]byte(change(func(*JoinRequest) {})[:10])); err == nil {
+	if _, _, err := ParseJoinRequest([]byte(change(func(*JoinRequest) {})[:10])); err == nil {
 		t.Error("half a request was taken")
 	}
 }
 
 func FuzzJoin(f *testing.F) {
-	a := authority(f, 1)
-	genuine, rec := token(f, a, 1, time.Hour)
-	r, _ := joiner(f, genuine, "b", 3)
+	a := newTestCA(f, 1)
+	genuine, rec := newTestToken(f, a, 1, time.Hour)
+	r, _ := newJoiner(f, genuine, "b", 3)
 	text, err := json.Marshal(r)
 	if err != nil {
 		f.Fatal(err)
@@ -137,7 +137,7 @@ func FuzzJoin(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, tok, err := ParseJoin(b)
+		r, tok, err := ParseJoinRequest(b)
 		if err != nil {
 			return
 		}
@@ -145,7 +145,7 @@ func FuzzJoin(f *testing.F) {
 			t.Errorf("taken: %+v", r)
 		}
 		// Only who knows the secret gets a certificate.
-		if _, cert, err := a.Admit(chance(7), r, rec, true, Fingerprint{}, mail.At(day0)); err == nil && (cert == nil || tok != genuine) {
+		if _, cert, err := a.Admit(seededRand(7), r, rec, true, Fingerprint{}, mail.At(day0)); err == nil && (cert == nil || tok != genuine) {
 			t.Errorf("let in: %+v", r)
 		}
 	})

@@ -18,9 +18,9 @@ const (
 	keyBytes    = 32 // a scalar of P-256
 	serialBytes = 16
 
-	// keyDraws is how often a scalar is drawn. One in 2^32 is out of range, so a
+	// maxKeyAttempts is how often a scalar is drawn. One in 2^32 is out of range, so a
 	// source that gives none is broken.
-	keyDraws = 8
+	maxKeyAttempts = 8
 
 	// MaxPEM bounds the files and rows that hold keys and certificates.
 	MaxPEM = 32 << 10
@@ -38,7 +38,7 @@ func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
 // FingerprintOf is the fingerprint of a certificate.
 func FingerprintOf(c *x509.Certificate) Fingerprint { return sha256.Sum256(c.Raw) }
 
-func keyPrint(pub *ecdsa.PublicKey) (Fingerprint, error) {
+func keyFingerprint(pub *ecdsa.PublicKey) (Fingerprint, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	return sha256.Sum256(der), err
 }
@@ -48,7 +48,7 @@ func keyPrint(pub *ecdsa.PublicKey) (Fingerprint, error) {
 // A.2.2).
 func NewKey(random io.Reader) (*ecdsa.PrivateKey, error) {
 	var b [keyBytes]byte
-	for range keyDraws {
+	for range maxKeyAttempts {
 		if _, err := io.ReadFull(random, b[:]); err != nil {
 			return nil, fmt.Errorf("generate private key: %w", err)
 		}
@@ -78,8 +78,8 @@ func MarshalKey(key *ecdsa.PrivateKey) ([]byte, error) {
 }
 
 // ParseKey reads what MarshalKey wrote.
-func ParseKey(text []byte) (*ecdsa.PrivateKey, error) {
-	key, certs, err := parsePEM(text)
+func ParseKey(data []byte) (*ecdsa.PrivateKey, error) {
+	key, certs, err := parsePEM(data)
 	if err != nil {
 		return nil, err
 	}
@@ -101,19 +101,19 @@ func marshalPEM(key *ecdsa.PrivateKey, certs ...*x509.Certificate) ([]byte, erro
 }
 
 // parsePEM reads at most one key and the certificates behind it, and nothing else.
-func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
-	if len(text) > MaxPEM {
-		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the PEM data is too large: %d bytes (limit %d)", len(text), MaxPEM))
+func parsePEM(data []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
+	if len(data) > MaxPEM {
+		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the PEM data is too large: %d bytes (limit %d)", len(data), MaxPEM))
 	}
 	for {
-		block, rest := pem.Decode(text)
+		block, rest := pem.Decode(data)
 		if block == nil {
-			if len(text) > 0 {
+			if len(data) > 0 {
 				return nil, nil, mail.Fail(mail.Broken, "the PEM data is truncated or has trailing text")
 			}
 			return key, certs, nil
 		}
-		text = rest
+		data = rest
 		switch {
 		case block.Type == pemCert:
 			c, err := x509.ParseCertificate(block.Bytes)

@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	tokenPrefix  = "bsmtpd1_" // names the form: another one has another number
-	tokenIDBytes = 8
-	secretBytes  = 32
-	sumBytes     = 4 // tells a mistyped token from a wrong one
+	tokenPrefix   = "bsmtpd1_" // names the form: another one has another number
+	tokenIDBytes  = 8
+	secretBytes   = 32
+	checksumBytes = 4 // tells a mistyped token from a wrong one
 
-	tokenFixed = 1 + tokenIDBytes + sha256.Size + secretBytes + 8 + sumBytes // beside the cluster's id
+	tokenFixedBytes = 1 + tokenIDBytes + sha256.Size + secretBytes + 8 + checksumBytes // beside the cluster's id
 
-	// maxToken bounds the text of a token.
-	maxToken = len(tokenPrefix) + (tokenFixed+maxName+2)*4/3
+	// maxTokenLen bounds the text of a token.
+	maxTokenLen = len(tokenPrefix) + (tokenFixedBytes+maxName+2)*4/3
 
 	// MaxUses is how many nodes one token may let in.
 	MaxUses = 100
@@ -45,7 +45,7 @@ type Token struct {
 type TokenRecord struct {
 	ID      string     `cbor:"1,keyasint"`
 	Hash    []byte     `cbor:"2,keyasint"` // SHA-256 over the token
-	Uses    int        `cbor:"3,keyasint"` // how many nodes it lets in
+	MaxUses int        `cbor:"3,keyasint"` // how many nodes it lets in
 	Expires mail.Time  `cbor:"4,keyasint"`
 	Used    []TokenUse `cbor:"5,keyasint,omitempty"` // by whom it was used, at most Uses
 }
@@ -65,7 +65,7 @@ func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expire
 	if err := CheckCluster(cluster); err != nil {
 		return Token{}, TokenRecord{}, err
 	}
-	if s := expires.Unix(); s <= 0 || s > maxSeconds {
+	if s := expires.Unix(); s <= 0 || s > maxUnixSeconds {
 		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot expire at %s", expires))
 	}
 	t := Token{Cluster: cluster, CA: ca, Expires: mail.At(expires.Truncate(time.Second))}
@@ -76,7 +76,7 @@ func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expire
 		}
 	}
 	t.ID = hex.EncodeToString(id[:])
-	return t, TokenRecord{ID: t.ID, Hash: t.hash(), Uses: uses, Expires: t.Expires}, nil
+	return t, TokenRecord{ID: t.ID, Hash: t.hash(), MaxUses: uses, Expires: t.Expires}, nil
 }
 
 // hash is over the whole token, so nothing of it can be changed. The secret is as
@@ -99,7 +99,7 @@ func (t Token) body() []byte {
 func (t Token) Text() string {
 	b := t.body()
 	sum := sha256.Sum256(b)
-	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:sumBytes]...))
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:checksumBytes]...))
 }
 
 // String does not give the secret away, wherever it is printed.
@@ -111,14 +111,14 @@ func (t Token) GoString() string { return t.String() }
 // ParseToken reads Text, with space around it.
 func ParseToken(text string) (Token, error) {
 	text = strings.TrimSpace(text)
-	bad := func(what string) (Token, error) {
-		return Token{}, refuse(BadToken, "the token %s; copy it exactly as \"bsmtpd cluster token\" printed it", what)
+	bad := func(problem string) (Token, error) {
+		return Token{}, authError(BadToken, "the token %s; copy it exactly as \"bsmtpd cluster token\" printed it", problem)
 	}
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
 	switch {
 	case text == "":
 		return bad("is empty")
-	case len(text) > maxToken:
+	case len(text) > maxTokenLen:
 		return bad(fmt.Sprintf("is too long (%d characters)", len(text)))
 	case !ok && strings.HasPrefix(text, "bsmtpd"):
 		return bad("has an unsupported format, probably from a different bsmtpd version")
@@ -129,11 +129,11 @@ func ParseToken(text string) (Token, error) {
 	if err != nil || strings.ContainsAny(rest, "\r\n") { // which base64 would pass over
 		return bad("is mistyped or truncated")
 	}
-	if len(b) < tokenFixed || len(b) != tokenFixed+int(b[0]) {
+	if len(b) < tokenFixedBytes || len(b) != tokenFixedBytes+int(b[0]) {
 		return bad("is truncated or too long")
 	}
-	body, given := b[:len(b)-sumBytes], b[len(b)-sumBytes:]
-	if sum := sha256.Sum256(body); !bytes.Equal(sum[:sumBytes], given) {
+	body, checksum := b[:len(b)-checksumBytes], b[len(b)-checksumBytes:]
+	if sum := sha256.Sum256(body); !bytes.Equal(sum[:checksumBytes], checksum) {
 		return bad("is mistyped (checksum mismatch)")
 	}
 	var t Token
@@ -144,65 +144,65 @@ func ParseToken(text string) (Token, error) {
 	copy(t.CA[:], take(sha256.Size))
 	copy(t.Secret[:], take(secretBytes))
 	seconds := binary.BigEndian.Uint64(body)
-	if seconds == 0 || seconds > maxSeconds || CheckCluster(t.Cluster) != nil {
+	if seconds == 0 || seconds > maxUnixSeconds || CheckCluster(t.Cluster) != nil {
 		return bad("has invalid contents")
 	}
 	t.Expires = mail.At(time.Unix(int64(seconds), 0))
 	return t, nil
 }
 
-// maxSeconds is the end of the year 9999: later times have no form that all can read.
-const maxSeconds = 253402300799
+// maxUnixSeconds is the end of the year 9999: later times have no form that all can read.
+const maxUnixSeconds = 253402300799
 
 // Check says whether a token could still be of use, for a new node before it asks
 // anybody. The cluster asks its record.
 func (t Token) Check(now time.Time) error {
 	if at := mail.At(now); at >= t.Expires {
-		return expired(t.Expires, at)
+		return expiredError(t.Expires, at)
 	}
 	return nil
 }
 
-func expired(expires, now mail.Time) error {
-	return refuse(Expired, "the token expired at %s (the time is now %s); create a new one with \"bsmtpd cluster token\" on a member",
+func expiredError(expires, now mail.Time) error {
+	return authError(TokenExpired, "the token expired at %s (the time is now %s); create a new one with \"bsmtpd cluster token\" on a member",
 		expires.Std().Format(time.RFC3339), now.Std().Format(time.RFC3339))
 }
 
 // Redeem lets a node in and gives the record as it is then. The record is the one
 // with the token's ID; ok: there is one. The same node with the same key may come
 // again with a token that it has used, until it expires: the first answer may have
-// been lost. So whoever removes a node withdraws the tokens that let it in (LetIn),
+// been lost. So whoever removes a node withdraws the tokens that let it in (UsedBy),
 // or it lets itself in again.
 //
 // Who does not know the secret is told nothing of the record.
-func (r TokenRecord) Redeem(t Token, ok bool, cluster, node string, key Fingerprint, now mail.Time) (TokenRecord, error) {
+func (r TokenRecord) Redeem(t Token, found bool, cluster, node string, key Fingerprint, now mail.Time) (TokenRecord, error) {
 	if t.Cluster != cluster {
-		return r, refuse(BadToken, "the token is for cluster %s, but this is cluster %s; create one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
+		return r, authError(BadToken, "the token is for cluster %s, but this is cluster %s; create one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
 	}
-	if !ok || !r.Of(t) {
-		return r, refuse(BadToken, "cluster %s does not recognize token %s, which is revoked or invalid; create a new one with \"bsmtpd cluster token\" on a member", cluster, t.ID)
+	if !found || !r.Matches(t) {
+		return r, authError(BadToken, "cluster %s does not recognize token %s, which is revoked or invalid; create a new one with \"bsmtpd cluster token\" on a member", cluster, t.ID)
 	}
 	if now >= r.Expires {
-		return r, expired(r.Expires, now)
+		return r, expiredError(r.Expires, now)
 	}
 	for _, u := range r.Used {
 		if u.Node == node && bytes.Equal(u.Key, key[:]) {
 			return r, nil
 		}
 	}
-	if len(r.Used) >= r.Uses {
+	if len(r.Used) >= r.MaxUses {
 		last := r.Used[len(r.Used)-1]
-		return r, refuse(Spent, "token %s was already used by node %s at %s; create a new one with \"bsmtpd cluster token\" on a member",
+		return r, authError(TokenExhausted, "token %s was already used by node %s at %s; create a new one with \"bsmtpd cluster token\" on a member",
 			r.ID, last.Node, last.At.Std().Format(time.RFC3339))
 	}
 	r.Used = append(slices.Clone(r.Used), TokenUse{Node: node, Key: key[:], At: now})
 	return r, nil
 }
 
-// Of reports whether this is the record of a token, by all that stands in it.
-func (r TokenRecord) Of(t Token) bool { return subtle.ConstantTimeCompare(r.Hash, t.hash()) == 1 }
+// Matches reports whether this is the record of a token, by all that stands in it.
+func (r TokenRecord) Matches(t Token) bool { return subtle.ConstantTimeCompare(r.Hash, t.hash()) == 1 }
 
-// LetIn reports whether a node came in with this token.
-func (r TokenRecord) LetIn(node string) bool {
+// UsedBy reports whether a node came in with this token.
+func (r TokenRecord) UsedBy(node string) bool {
 	return slices.ContainsFunc(r.Used, func(u TokenUse) bool { return u.Node == node })
 }

@@ -9,9 +9,9 @@ import (
 	"bsmtpd/mail"
 )
 
-func token(t testing.TB, a *Authority, uses int, life time.Duration) (Token, TokenRecord) {
+func newTestToken(t testing.TB, a *Authority, uses int, lifetime time.Duration) (Token, TokenRecord) {
 	t.Helper()
-	tok, rec, err := NewToken(chance(5), a.Cluster, FingerprintOf(a.Cert), uses, day0.Add(life))
+	tok, rec, err := NewToken(seededRand(5), a.Cluster, FingerprintOf(a.Cert), uses, day0.Add(lifetime))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,7 +19,7 @@ func token(t testing.TB, a *Authority, uses int, life time.Duration) (Token, Tok
 }
 
 func TestATokenIsReadAsItWasPrinted(t *testing.T) {
-	tok, _ := token(t, authority(t, 1), 1, time.Hour)
+	tok, _ := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	got, err := ParseToken("  " + tok.Text() + "\n")
 	if err != nil || got != tok {
 		t.Errorf("%+v, %v; want %+v", got, err, tok)
@@ -29,8 +29,8 @@ func TestATokenIsReadAsItWasPrinted(t *testing.T) {
 			t.Errorf("printed as %s", printed)
 		}
 	}
-	if n := len(tok.Text()); n > maxToken {
-		t.Errorf("%d characters, limit %d", n, maxToken)
+	if n := len(tok.Text()); n > maxTokenLen {
+		t.Errorf("%d characters, limit %d", n, maxTokenLen)
 	}
 	long := tok
 	long.Cluster = strings.Repeat("c", maxName)
@@ -40,9 +40,9 @@ func TestATokenIsReadAsItWasPrinted(t *testing.T) {
 }
 
 func TestGarbageIsNoToken(t *testing.T) {
-	tok, _ := token(t, authority(t, 1), 1, time.Hour)
+	tok, _ := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	text := tok.Text()
-	for name, test := range map[string]struct{ text, words string }{
+	for name, test := range map[string]struct{ text, wantText string }{
 		"empty":         {" ", "is empty"},
 		"a word":        {"secret", "does not begin with"},
 		"the next form": {"bsmtpd2_AAAA", "has an unsupported format"},
@@ -52,10 +52,10 @@ func TestGarbageIsNoToken(t *testing.T) {
 		"a broken line": {text[:30] + "\n" + text[30:], "is mistyped"},
 		"too long":      {text + strings.Repeat("A", 400), "is too long"},
 		"a bad cluster": {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "has invalid contents"},
-		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxSeconds+1, 0))}.Text(), "has invalid contents"},
+		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxUnixSeconds+1, 0))}.Text(), "has invalid contents"},
 	} {
 		_, err := ParseToken(test.text)
-		wantReason(t, err, BadToken, test.words)
+		wantReason(t, err, BadToken, test.wantText)
 		if err != nil && strings.Contains(err.Error(), text[40:]) {
 			t.Errorf("%s: the message gives the token away: %v", name, err)
 		}
@@ -70,11 +70,11 @@ func flip(c byte) string {
 }
 
 func TestATokenIsUsedOnce(t *testing.T) {
-	tok, rec := token(t, authority(t, 1), 1, time.Hour)
+	tok, rec := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	key := Fingerprint{1}
 	now := mail.At(day0)
 	used, err := rec.Redeem(tok, true, cluster, "b", key, now)
-	if err != nil || !used.LetIn("b") || used.LetIn("c") || rec.LetIn("b") {
+	if err != nil || !used.UsedBy("b") || used.UsedBy("c") || rec.UsedBy("b") {
 		t.Fatalf("%+v, %v", used, err)
 	}
 	again, err := used.Redeem(tok, true, cluster, "b", key, now.Add(time.Minute))
@@ -82,15 +82,15 @@ func TestATokenIsUsedOnce(t *testing.T) {
 		t.Errorf("the same node, whose answer was lost: %+v, %v", again, err)
 	}
 	_, err = used.Redeem(tok, true, cluster, "b", Fingerprint{2}, now)
-	wantReason(t, err, Spent, "already used by node b at 2026-11-29T12:00:00Z")
+	wantReason(t, err, TokenExhausted, "already used by node b at 2026-11-29T12:00:00Z")
 	_, err = used.Redeem(tok, true, cluster, "c", key, now)
-	wantReason(t, err, Spent, "already used")
+	wantReason(t, err, TokenExhausted, "already used")
 	_, err = used.Redeem(tok, true, cluster, "b", key, now.Add(time.Hour))
-	wantReason(t, err, Expired, "expired at 2026-11-29T13:00:00Z")
+	wantReason(t, err, TokenExpired, "expired at 2026-11-29T13:00:00Z")
 }
 
 func TestATokenForThree(t *testing.T) {
-	tok, rec := token(t, authority(t, 1), 3, time.Hour)
+	tok, rec := newTestToken(t, newTestCA(t, 1), 3, time.Hour)
 	var err error
 	for i, name := range []string{"b", "c", "d", "e"} {
 		rec, err = rec.Redeem(tok, true, cluster, name, Fingerprint{byte(i)}, mail.At(day0))
@@ -102,7 +102,7 @@ func TestATokenForThree(t *testing.T) {
 		t.Errorf("%d uses", len(rec.Used))
 	}
 	for _, n := range []int{0, -1, MaxUses + 1} {
-		if _, _, err := NewToken(chance(5), cluster, Fingerprint{}, n, day0); mail.KindOf(err) != mail.Invalid {
+		if _, _, err := NewToken(seededRand(5), cluster, Fingerprint{}, n, day0); mail.KindOf(err) != mail.Invalid {
 			t.Errorf("a token for %d: %v", n, err)
 		}
 	}
@@ -110,7 +110,7 @@ func TestATokenForThree(t *testing.T) {
 
 // Who changes a token, or makes one, learns only that it is not known.
 func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
-	tok, rec := token(t, authority(t, 1), 1, time.Hour)
+	tok, rec := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	now := mail.At(day0)
 	for name, change := range map[string]func(*Token){
 		"secret":  func(t *Token) { t.Secret[31] ^= 1 },
@@ -140,7 +140,7 @@ func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
 }
 
 func FuzzToken(f *testing.F) {
-	tok, _ := token(f, authority(f, 1), 1, time.Hour)
+	tok, _ := newTestToken(f, newTestCA(f, 1), 1, time.Hour)
 	for _, s := range []string{tok.Text(), "", tokenPrefix, tokenPrefix + "AAAA", "bsmtpd2_"} {
 		f.Add(s)
 	}

@@ -39,8 +39,8 @@ type Put struct {
 // Result implements command.WithResult.
 func (Put) Result() (_ Changed) { return }
 
-// Since is the level of the builds that know all that it names.
-func (c Put) Since() (level int) {
+// MinProtocol is the level of the builds that know all that it names.
+func (c Put) MinProtocol() (level int) {
 	for key := range c.Set { //deterministic: the greatest of them
 		setting, _ := Find(key)
 		level = max(level, setting.Since)

@@ -26,7 +26,7 @@ type Setting struct {
 	Values  []string // in order of strictness; empty: a text that check takes
 	Default string
 	Does    string // told wherever the setting is shown
-	Since   int    // level of the builds that know it (machine.Speaks); 0: all that know the filter
+	Since   int    // level of the builds that know it (machine.ProtocolVersion); 0: all that know the filter
 
 	// Provider keeps a customer from changing it for himself.
 	Provider bool

@@ -207,7 +207,7 @@ func (c Cluster) check(bad *checks) {
 		}
 	}
 	if err := membership.CheckSite(c.Site); err != nil {
-		bad.when(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSite)
+		bad.when(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSiteBytes)
 	}
 	bad.between("cluster.election", c.Election, 50*time.Millisecond, time.Hour)
 }

@@ -77,7 +77,7 @@ func nextRelease(items []spool.ReleaseItem) []spool.ReleaseItem {
 }
 
 func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
-	command := machine.MirroredLetOut{LetOut: c}
+	command := machine.MirroredRelease{Release: c}
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
 	for _, it := range c.Items {
@@ -148,7 +148,7 @@ func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h histor
 			body.Close()
 		}
 	}
-	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
+	command := machine.MirroredForward{Forward: machine.ForwardQuarantined{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
 	return q.cluster.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
 }
 
@@ -169,7 +169,7 @@ func (q *Queue) Resend(ctx context.Context, of catalog.MarkResent, a spool.Enque
 	if past, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
 		seen.Client, seen.Helo = past[0].Client, past[0].Helo
 	}
-	return q.cluster.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })
+	return q.cluster.ScreenedResend(ctx, machine.Resend{Mark: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })
 }
 
 // Enqueue implements session.Mailboxes.

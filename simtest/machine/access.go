@@ -143,22 +143,22 @@ func (g *port25Generator) access() proposal {
 
 func (g *port25Generator) notify(login mail.Login, number int) proposal {
 	body := []byte(fmt.Sprintf("about port 25 %d", g.number))
-	return proposal{machine.Notify{Told: port25.MarkNotified{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
+	return proposal{machine.SendPort25Notice{Mark: port25.MarkNotified{Login: login, Number: number}, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
 }
 
 // notified: no letter is written twice.
-func (m *blocks) notified(index uint64, c machine.Notify, body []byte, r machine.Reply) {
+func (m *blocks) notified(index uint64, c machine.SendPort25Notice, body []byte, r machine.Reply) {
 	if r.Err != nil {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
-	letter := blocked{c.Told.Login, c.Told.Number}
+	letter := blocked{c.Mark.Login, c.Mark.Number}
 	if m.told[letter] {
 		fail(0, "%s gets port 25 notification %d twice", letter.login, letter.number)
 	}
 	m.told[letter], m.spool.anyway = true, true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }
 

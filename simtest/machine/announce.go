@@ -56,22 +56,22 @@ func (g *noticeGenerator) announce() proposal {
 
 // inform is mostly the next step.
 func (g *noticeGenerator) inform(of circular) proposal {
-	c := machine.Inform{Step: directory.AdvanceAnnouncement{At: of.at, PrevCursor: of.upto, AddressCount: len(of.addresses), Done: true}}
+	c := machine.SendAnnouncement{Advance: directory.AdvanceAnnouncement{At: of.at, PrevCursor: of.upto, AddressCount: len(of.addresses), Done: true}}
 	for _, login := range slices.Sorted(slices.Values(logins)) {
 		if login > of.upto {
-			c.Step.Cursor, c.Step.Done = login, false
+			c.Advance.Cursor, c.Advance.Done = login, false
 			break
 		}
 	}
 	if g.rng.IntN(5) == 0 {
-		c.Step.PrevCursor = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
+		c.Advance.PrevCursor = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
 	}
-	if c.Step.Done || g.rng.IntN(4) == 0 {
+	if c.Advance.Done || g.rng.IntN(4) == 0 {
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("mail will come from elsewhere %d", g.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Step.Cursor),
-		To: []mail.Recipient{{Address: mail.Address(c.Step.Cursor) + "@provider.example"}}}}}
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Advance.Cursor),
+		To: []mail.Recipient{{Address: mail.Address(c.Advance.Cursor) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
@@ -117,15 +117,15 @@ func (m *announcementModel) withdraw(c directory.WithdrawAnnouncement, err error
 }
 
 // inform: everybody hears of an announcement once, whatever is repeated.
-func (m *announcementModel) inform(index uint64, c machine.Inform, body []byte, r machine.Reply) {
-	i := slices.IndexFunc(m.circulars, func(o circular) bool { return o.at == c.Step.At })
-	if i < 0 || m.circulars[i].done || m.circulars[i].upto != c.Step.PrevCursor || len(m.circulars[i].addresses) != c.Step.AddressCount {
+func (m *announcementModel) inform(index uint64, c machine.SendAnnouncement, body []byte, r machine.Reply) {
+	i := slices.IndexFunc(m.circulars, func(o circular) bool { return o.at == c.Advance.At })
+	if i < 0 || m.circulars[i].done || m.circulars[i].upto != c.Advance.PrevCursor || len(m.circulars[i].addresses) != c.Advance.AddressCount {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
 	o := &m.circulars[i]
-	o.upto, o.done = c.Step.Cursor, c.Step.Done
-	if len(c.Letter.Targets) == 0 {
+	o.upto, o.done = c.Advance.Cursor, c.Advance.Done
+	if len(c.Notice.Targets) == 0 {
 		want(r.Err, false, 0)
 		return
 	}
@@ -134,7 +134,7 @@ func (m *announcementModel) inform(index uint64, c machine.Inform, body []byte, 
 	}
 	o.told[o.upto] = true
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }
 

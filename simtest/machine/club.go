@@ -66,9 +66,9 @@ func (g *membershipGenerator) membership() proposal {
 	case n == 0, !c.founded && n < 11:
 		first := g.newMember(node)
 		first.Learner = g.rng.IntN(4) == 0
-		return proposal{fields: membership.Found{Cluster: pick(g.rng, "c", "c", "c", "rescued"), Authority: c.fresh(), First: first}}
+		return proposal{fields: membership.InitCluster{Cluster: pick(g.rng, "c", "c", "c", "rescued"), Authority: c.fresh(), FirstMember: first}}
 	case n < 4, n < 11 && len(c.made) == 0:
-		r := pki.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), Uses: 1 + g.rng.IntN(2), Expires: g.clock.Add(tokenLife)}
+		r := pki.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), MaxUses: 1 + g.rng.IntN(2), Expires: g.clock.Add(tokenLife)}
 		c.made = append(c.made[max(0, len(c.made)-6):], r)
 		return proposal{fields: membership.PutToken{Token: r, By: "op"}}
 	case n < 8:
@@ -80,18 +80,18 @@ func (g *membershipGenerator) membership() proposal {
 		}
 		p := membership.PutMember{Node: node, Key: m.Key}
 		if g.rng.IntN(2) == 0 {
-			p.Address, p.Learner, p.Speaks = node+".example:26", g.rng.IntN(4) == 0, 1+g.rng.IntN(2)
+			p.Address, p.Learner, p.Protocol = node+".example:26", g.rng.IntN(4) == 0, 1+g.rng.IntN(2)
 		}
 		if g.rng.IntN(2) == 0 {
-			p.Serial, p.Until = string(c.fresh()), g.clock.Add(pki.NodeLife)
+			p.Serial, p.NotAfter = string(c.fresh()), g.clock.Add(pki.NodeCertLifetime)
 		}
 		return proposal{fields: p}
 	case n < 11:
-		return proposal{fields: membership.DropToken{ID: pick(g.rng, c.made...).ID, By: "op"}}
+		return proposal{fields: membership.RevokeToken{ID: pick(g.rng, c.made...).ID, By: "op"}}
 	case n == 13:
-		return proposal{fields: membership.BackedUp{Node: node, Bytes: int64(g.rng.IntN(1 << 20)), By: "op"}}
+		return proposal{fields: membership.RecordBackup{Node: node, Bytes: int64(g.rng.IntN(1 << 20)), By: "op"}}
 	case n == 12:
-		return proposal{fields: membership.Rotate{Cluster: pick(g.rng, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
+		return proposal{fields: membership.RotateCA{Cluster: pick(g.rng, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
 	}
 	if len(known) > 1 { // one that is there can go
 		node = pick(g.rng, append(known, node)...)
@@ -101,7 +101,7 @@ func (g *membershipGenerator) membership() proposal {
 
 func (g *membershipGenerator) newMember(node string) membership.Member {
 	c := g.club
-	return membership.Member{Node: node, Address: node + ".example:25", Speaks: 1 + g.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), Until: g.clock.Add(pki.NodeLife)}
+	return membership.Member{Node: node, Address: node + ".example:25", Protocol: 1 + g.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), NotAfter: g.clock.Add(pki.NodeCertLifetime)}
 }
 
 // comes is a node that asks to be let in, as its member has decided by the token's
@@ -117,24 +117,24 @@ func (g *membershipGenerator) comes(node string) proposal {
 		r = c.made[len(c.made)-1]
 	}
 	r.Used = []pki.TokenUse{{Node: node, Key: m.Key, At: g.clock}}
-	return proposal{fields: membership.Admit{Node: node, Address: m.Address, Learner: g.rng.IntN(4) == 0, Speaks: m.Speaks,
-		Key: m.Key, Serial: m.Serial, Until: m.Until, Token: r}}
+	return proposal{fields: membership.Admit{Node: node, Address: m.Address, Learner: g.rng.IntN(4) == 0, Protocol: m.Protocol,
+		Key: m.Key, Serial: m.Serial, NotAfter: m.NotAfter, Token: r}}
 }
 
-func (c *club) found(f membership.Found, now mail.Time, err error) {
+func (c *club) found(f membership.InitCluster, now mail.Time, err error) {
 	again := c.founded && c.cluster == f.Cluster
 	kind := mail.Exists
-	if !again && f.First.Learner {
+	if !again && f.FirstMember.Learner {
 		kind = mail.Conflict
 	}
-	want(err, again || f.First.Learner, kind)
+	want(err, again || f.FirstMember.Learner, kind)
 	if err == nil {
 		clear(c.members)
 		clear(c.tokens)
 		clear(c.revoked)
 		c.founded, c.cluster, c.backup = true, f.Cluster, nil
-		f.First.Joined = now
-		c.members[f.First.Node] = f.First
+		f.FirstMember.Joined = now
+		c.members[f.FirstMember.Node] = f.FirstMember
 	}
 }
 
@@ -153,24 +153,24 @@ func (c *club) putToken(p membership.PutToken, now mail.Time, err error) {
 	}
 }
 
-func (c *club) rotate(p membership.Rotate, r machine.Reply) {
+func (c *club) rotate(p membership.RotateCA, r machine.Reply) {
 	if !c.founded || p.Cluster != c.cluster {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	got := answer[membership.Rotated](r)
+	got := answer[membership.RotateResult](r)
 	if all := slices.Sorted(maps.Keys(c.tokens)); !slices.Equal(got.Tokens, all) {
 		fail(0, "with the authority the tokens %q went; there were %q", got.Tokens, all)
 	}
 	clear(c.tokens)
 }
 
-func (c *club) backedUp(b membership.BackedUp, now mail.Time, err error) {
+func (c *club) backedUp(b membership.RecordBackup, now mail.Time, err error) {
 	must(err)
 	c.backup = &membership.Backup{At: now, Node: b.Node, Bytes: b.Bytes, By: b.By}
 }
 
-func (c *club) dropToken(d membership.DropToken, err error) {
+func (c *club) dropToken(d membership.RevokeToken, err error) {
 	_, known := c.tokens[d.ID]
 	want(err, !known, mail.NotFound)
 	delete(c.tokens, d.ID)
@@ -196,7 +196,7 @@ func (c *club) mute(node string) bool {
 func (c *club) oldest() int {
 	level := 1 << 20
 	for _, m := range c.members {
-		level = min(level, max(1, m.Speaks))
+		level = min(level, max(1, m.Protocol))
 	}
 	return level
 }
@@ -209,25 +209,25 @@ func (c *club) admit(a membership.Admit, now mail.Time, r machine.Reply) {
 	case !c.founded, known && !bytes.Equal(old.Key, a.Key):
 		want(r.Err, true, mail.Conflict)
 		return
-	case !have, now >= tok.Expires, !used && len(tok.Used) >= tok.Uses:
+	case !have, now >= tok.Expires, !used && len(tok.Used) >= tok.MaxUses:
 		want(r.Err, true, mail.Denied)
 		return
 	case known && a.Learner && c.mute(a.Node):
 		want(r.Err, true, mail.Conflict)
 		return
-	case !known && len(c.members) > 0 && max(1, a.Speaks) < c.oldest():
+	case !known && len(c.members) > 0 && max(1, a.Protocol) < c.oldest():
 		want(r.Err, true, mail.Denied)
 		return
 	}
-	m := membership.Member{Node: a.Node, Address: a.Address, Learner: a.Learner, Serial: a.Serial, Joined: now, Speaks: a.Speaks, Key: a.Key, Until: a.Until}
+	m := membership.Member{Node: a.Node, Address: a.Address, Learner: a.Learner, Serial: a.Serial, Joined: now, Protocol: a.Protocol, Key: a.Key, NotAfter: a.NotAfter}
 	if known {
-		m.Joined, m.Serial, m.Until, m.Earlier = old.Joined, old.Serial, old.Until, old.Earlier
-		if !renew(&m, a.Serial, a.Until, now) {
+		m.Joined, m.Serial, m.NotAfter, m.PreviousCerts = old.Joined, old.Serial, old.NotAfter, old.PreviousCerts
+		if !renew(&m, a.Serial, a.NotAfter, now) {
 			want(r.Err, true, mail.Limit)
 			return
 		}
 	}
-	got := answer[membership.Admitted](r)
+	got := answer[membership.AdmitResult](r)
 	if got.Again != known || !reflect.DeepEqual(got.Member, m) {
 		fail(0, "node %s was admitted as %+v; expected %+v", a.Node, got, m)
 	}
@@ -242,8 +242,8 @@ func (c *club) admit(a membership.Admit, now mail.Time, r machine.Reply) {
 func renew(m *membership.Member, serial string, until, now mail.Time) bool {
 	var live []membership.Certificate
 	seen := serial == m.Serial
-	for _, e := range m.Earlier {
-		if e.Until.Add(pki.Backdate) > now {
+	for _, e := range m.PreviousCerts {
+		if e.NotAfter.Add(pki.Backdate) > now {
 			live = append(live, e)
 			seen = seen || e.Serial == serial
 		}
@@ -251,11 +251,11 @@ func renew(m *membership.Member, serial string, until, now mail.Time) bool {
 	if seen {
 		return true
 	}
-	if len(live) >= membership.MaxEarlier {
+	if len(live) >= membership.MaxPreviousCerts {
 		return false
 	}
-	m.Earlier = append(live, membership.Certificate{Serial: m.Serial, Until: m.Until})
-	m.Serial, m.Until = serial, until
+	m.PreviousCerts = append(live, membership.Certificate{Serial: m.Serial, NotAfter: m.NotAfter})
+	m.Serial, m.NotAfter = serial, until
 	return true
 }
 
@@ -269,7 +269,7 @@ func (c *club) putMember(p membership.PutMember, now mail.Time, r machine.Reply)
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	if p.Serial != "" && !renew(&m, p.Serial, p.Until, now) {
+	if p.Serial != "" && !renew(&m, p.Serial, p.NotAfter, now) {
 		want(r.Err, true, mail.Limit)
 		return
 	}
@@ -278,7 +278,7 @@ func (c *club) putMember(p membership.PutMember, now mail.Time, r machine.Reply)
 			want(r.Err, true, mail.Conflict)
 			return
 		}
-		m.Address, m.Site, m.Learner, m.Version, m.Speaks = p.Address, p.Site, p.Learner, p.Version, p.Speaks
+		m.Address, m.Site, m.Learner, m.Version, m.Protocol = p.Address, p.Site, p.Learner, p.Version, p.Protocol
 	}
 	answer[membership.Member](r)
 	c.members[p.Node] = m
@@ -287,7 +287,7 @@ func (c *club) putMember(p membership.PutMember, now mail.Time, r machine.Reply)
 // lower: no member says that it knows newer commands.
 func (c *club) lower() {
 	for node, m := range c.members {
-		m.Speaks = min(m.Speaks, 1)
+		m.Protocol = min(m.Protocol, 1)
 		c.members[node] = m
 	}
 }
@@ -302,12 +302,12 @@ func (c *club) remove(d membership.RemoveMember, r machine.Reply) {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	answer[membership.Removed](r)
+	answer[membership.RemoveResult](r)
 	delete(c.members, d.Node)
-	for _, e := range append(slices.Clone(m.Earlier), membership.Certificate{Serial: m.Serial, Until: m.Until}) {
-		c.revoked[e.Serial] = revoked{d.Node, e.Until.Add(pki.Backdate)}
+	for _, e := range append(slices.Clone(m.PreviousCerts), membership.Certificate{Serial: m.Serial, NotAfter: m.NotAfter}) {
+		c.revoked[e.Serial] = revoked{d.Node, e.NotAfter.Add(pki.Backdate)}
 	}
-	maps.DeleteFunc(c.tokens, func(_ string, t pki.TokenRecord) bool { return t.LetIn(d.Node) })
+	maps.DeleteFunc(c.tokens, func(_ string, t pki.TokenRecord) bool { return t.UsedBy(d.Node) })
 }
 
 // check holds the rows against the model: the members, tokens and revocations.
@@ -335,11 +335,11 @@ func (c *club) check(r kv.Reader, now mail.Time) {
 		if !reflect.DeepEqual(t, c.tokens[t.ID]) {
 			fail(0, "token %s is %+v, and must be %+v", t.ID, t, c.tokens[t.ID])
 		}
-		if len(t.Used) > t.Uses {
-			fail(0, "token %s let in %d nodes instead of %d", t.ID, len(t.Used), t.Uses)
+		if len(t.Used) > t.MaxUses {
+			fail(0, "token %s let in %d nodes instead of %d", t.ID, len(t.Used), t.MaxUses)
 		}
 	}
-	backup, err := rows.Backup()
+	backup, err := rows.LastBackup()
 	must(err)
 	if !reflect.DeepEqual(backup, c.backup) {
 		fail(0, "the last backup is %+v, and must be %+v", backup, c.backup)
@@ -353,7 +353,7 @@ func (c *club) check(r kv.Reader, now mail.Time) {
 		}
 	}
 	for _, m := range c.members {
-		for _, e := range append(m.Earlier, membership.Certificate{Serial: m.Serial}) {
+		for _, e := range append(m.PreviousCerts, membership.Certificate{Serial: m.Serial}) {
 			if refuses(pki.Peer{Node: m.Node, Serial: e.Serial}) {
 				fail(0, "certificate %s of member %s is revoked", e.Serial, m.Node)
 			}

@@ -101,19 +101,19 @@ func (m *noticeModel) mark(login mail.Login) int {
 }
 
 // warn: everybody hears once of each mark that he has reached.
-func (m *noticeModel) warn(index uint64, c machine.Warn, body []byte, r machine.Reply) {
+func (m *noticeModel) warn(index uint64, c machine.SendQuotaWarning, body []byte, r machine.Reply) {
 	_, there := m.accounts[c.Login]
-	if !there || m.mark(c.Login) != c.Mark || c.Mark == m.warned[c.Login] {
+	if !there || m.mark(c.Login) != c.Threshold || c.Threshold == m.warned[c.Login] {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
-	higher := c.Mark > m.warned[c.Login]
-	m.warned[c.Login] = c.Mark
+	higher := c.Threshold > m.warned[c.Login]
+	m.warned[c.Login] = c.Threshold
 	if !higher {
 		want(r.Err, false, 0)
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }

@@ -56,23 +56,23 @@ func (g *noticeGenerator) watchDNS() proposal {
 	known := g.watches
 	switch g.rng.IntN(10) {
 	case 0:
-		return proposal{fields: machine.RemoveWatched{Remove: directory.RemoveDomain{Name: k.Domain, By: "op"}}}
+		return proposal{fields: machine.RemoveWatchedDomain{Remove: directory.RemoveDomain{Name: k.Domain, By: "op"}}}
 	case 1:
 		return proposal{fields: findings.Decide{Action: pick(g.rng, findings.ActionSend, findings.ActionSkip, findings.ActionRescan, "burn"), By: "op"}}
 	case 2:
 		return proposal{fields: findings.AdvanceScan{From: pick(g.rng, known.round, known.round, findings.ScanProgress{}), To: findings.ScanProgress{Started: g.clock, Domains: 3, Cursor: k.Domain}}}
 	}
-	c := machine.Looked{Note: findings.Update{Status: findings.DomainStatus{Login: k.Login, Domain: k.Domain, Version: pick(g.rng, known.written[k], known.written[k], 0)}}}
-	c.Note.Notice = pick(g.rng, findings.NoNotice, findings.NoticeChange, findings.NoticeChange, findings.NoticeFixed, findings.NoticeRemoval)
-	if c.Note.Notice == findings.NoNotice || c.Note.Notice == findings.NoticeChange {
-		c.Note.Status.Notified = findings.Findings{{Kind: pick(g.rng, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.NXDomain}}
+	c := machine.RecordDNSCheck{Update: findings.Update{Status: findings.DomainStatus{Login: k.Login, Domain: k.Domain, Version: pick(g.rng, known.written[k], known.written[k], 0)}}}
+	c.Update.Notice = pick(g.rng, findings.NoNotice, findings.NoticeChange, findings.NoticeChange, findings.NoticeFixed, findings.NoticeRemoval)
+	if c.Update.Notice == findings.NoNotice || c.Update.Notice == findings.NoticeChange {
+		c.Update.Status.Notified = findings.Findings{{Kind: pick(g.rng, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.NXDomain}}
 	}
-	if c.Note.Notice == findings.NoNotice {
+	if c.Update.Notice == findings.NoNotice {
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("about your domain %d", g.number))
-	c.Note.CountsTowardLimit = c.Note.Notice != findings.NoticeFixed
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
+	c.Update.CountsTowardLimit = c.Update.Notice != findings.NoticeFixed
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
@@ -80,9 +80,9 @@ func (g *noticeGenerator) watchDNS() proposal {
 func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 	w := m.watches
 	switch c := p.fields.(type) {
-	case machine.Looked:
+	case machine.RecordDNSCheck:
 		m.watches.looked(index, c, p.beside, r)
-	case machine.RemoveWatched:
+	case machine.RemoveWatchedDomain:
 		k := findings.Key{Login: m.domains[c.Remove.Name], Domain: c.Remove.Name}
 		if want(r.Err, k.Login == "", mail.NotFound); k.Login != "" {
 			m.leaveDomain(k.Domain)
@@ -102,10 +102,10 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 
 // looked: of two who have read the same row one writes, and only about a domain that is the customer's, or
 // that was and is nobody's.
-func (m *watches) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
-	row, written := &c.Note.Status, m.written
+func (m *watches) looked(index uint64, c machine.RecordDNSCheck, body []byte, r machine.Reply) {
+	row, written := &c.Update.Status, m.written
 	k, his := row.Key(), m.domains[row.Domain] == row.Login
-	if row.Version != written[k] || m.domains[row.Domain] != "" && c.Note.Notice == findings.NoticeRemoval || !his && len(row.Notified) > 0 {
+	if row.Version != written[k] || m.domains[row.Domain] != "" && c.Update.Notice == findings.NoticeRemoval || !his && len(row.Notified) > 0 {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
@@ -122,11 +122,11 @@ func (m *watches) looked(index uint64, c machine.Looked, body []byte, r machine.
 	default:
 		m.wrong[who] = listing{[]string{"wrong"}, was.told}
 	}
-	if len(c.Letter.Targets) == 0 {
+	if len(c.Notice.Targets) == 0 {
 		want(r.Err, false, 0)
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }

@@ -26,7 +26,7 @@ type proposal struct {
 // entry is a log entry as cluster/machine/entry.go describes it, with this build's protocol version.
 // It is encoded here independently of that package.
 func entry(at mail.Time, commands ...proposal) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{machine.Speaks}, uint64(at))
+	b := binary.BigEndian.AppendUint64([]byte{machine.ProtocolVersion}, uint64(at))
 	b = append(b, make([]byte, 3*8)...) // any term, no origin, no batch number
 	for _, c := range commands {
 		b = binary.AppendUvarint(b, uint64(machine.KindOf(c.fields)))

@@ -51,7 +51,7 @@ func (g *accountGenerator) feeding(login mail.Login) proposal {
 	letter := spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	report := proposal{fields: events.RecordProgress{Hook: which, Version: turn, Attempts: []events.Attempt{call}}}
 	add := proposal{fields: events.AddHook{Login: login, URL: fmt.Sprint("https://hook.example/", g.rng.Uint64()), Secret: secret, By: "op"}}
-	ended := proposal{machine.HookEnded{Told: events.MarkNotified{Hook: which, Version: turn}, Letter: letter}, body}
+	ended := proposal{machine.SendWebhookNotice{Mark: events.MarkNotified{Hook: which, Version: turn}, Notice: letter}, body}
 	switch {
 	case g.webhooks.hooks[login] == nil && g.rng.IntN(2) == 0:
 		return add
@@ -120,14 +120,14 @@ func (m *webhookModel) fed(index uint64, p proposal, r machine.Reply) {
 		}
 	case events.Expire, events.Pause:
 		answer[events.Result](r)
-	case machine.HookEnded:
-		h := m.hook(c.Told.Hook, r.Err)
-		if h == nil || !h.owed || h.turn != c.Told.Version {
+	case machine.SendWebhookNotice:
+		h := m.hook(c.Mark.Hook, r.Err)
+		if h == nil || !h.owed || h.turn != c.Mark.Version {
 			want(r.Err, true, mail.NotFound)
 			break
 		}
 		h.owed, m.spool.anyway = false, true
-		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, p.beside, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, p.beside, r)
 		m.spool.anyway = false
 	}
 }

@@ -52,7 +52,7 @@ func (g *relayGenerator) trial() proposal {
 func (g *relayGenerator) accuse(who relay.Client) proposal {
 	g.number++
 	body := []byte(fmt.Sprintf("your server sends spam %d", g.number))
-	c := machine.Accuse{Client: who, Since: 1, Letter: spool.Enqueue{Size: int64(len(body)),
+	c := machine.SendAbuseNotice{Client: who, Since: 1, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
 	if s, err := (relay.Reader{R: g.node.store}).Reputation(who); err == nil && s != nil {
 		c.Since = s.Since
@@ -147,9 +147,9 @@ func (m *limits) lately(now mail.Time, which func(*sending) bool) (n int) {
 }
 
 // carry is a message that counts. What does not leave, stays with its sender.
-func (m *limits) carry(index uint64, c machine.Carry, body []byte, r machine.Reply) {
-	if c.Sent != nil {
-		if code := m.refuses(m.now, c.Sent, c.Message.Enqueue.Size); code != 0 {
+func (m *limits) carry(index uint64, c machine.EnqueueRelayed, body []byte, r machine.Reply) {
+	if c.Submission != nil {
+		if code := m.refuses(m.now, c.Submission, c.Message.Enqueue.Size); code != 0 {
 			m.spool.turnedAway(&c.Message.Enqueue, code, r)
 			return
 		}
@@ -200,9 +200,9 @@ func (m *limits) refuses(now mail.Time, s *relay.Submission, size int64) int {
 }
 
 // count: a message that was kept counts for who has sent it, and for whose domains it is.
-func (m *limits) count(c *machine.Carry, out *spool.EnqueueResult) {
+func (m *limits) count(c *machine.EnqueueRelayed, out *spool.EnqueueResult) {
 	l, size, month := m, c.Message.Enqueue.Size, relay.MonthOf(m.now)
-	if s := c.Sent; s != nil {
+	if s := c.Submission; s != nil {
 		status := l.of(s.Client).at(m.now)
 		for i, t := range c.Message.Enqueue.Targets {
 			if msg := m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOutbound() {
@@ -276,14 +276,14 @@ func (m *limits) testify(c relay.RecordAbuse, r machine.Reply) {
 }
 
 // accuse: people hear once of each change by evidence.
-func (m *limits) accuse(index uint64, c machine.Accuse, body []byte, r machine.Reply) {
+func (m *limits) accuse(index uint64, c machine.SendAbuseNotice, body []byte, r machine.Reply) {
 	t := m.of(c.Client)
 	if !t.news || t.since != c.Since {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
 	t.news, m.spool.anyway = false, true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }
 

@@ -110,7 +110,7 @@ func (g *ruleGenerator) mirror() proposal {
 	case n < 13 && len(held) > 0:
 		id := pick(g.rng, held...)
 		a, body := g.forAnna()
-		c := machine.Resend{Message: a, Of: catalog.MarkResent{Ref: one.ref, Domain: domain, JobID: one.job, Copy: catalog.CopyID{At: all.copies[id].at, Body: id}, ResendCount: all.copies[id].sent}}
+		c := machine.Resend{Message: a, Mark: catalog.MarkResent{Ref: one.ref, Domain: domain, JobID: one.job, Copy: catalog.CopyID{At: all.copies[id].at, Body: id}, ResendCount: all.copies[id].sent}}
 		return proposal{pick[any](g.rng, c, machine.Screened[machine.Resend]{Command: c, Rules: g.screening()}), body}
 	case len(g.spool.staged) == 0 && n < 19:
 		return proposal{spool.Stage{}, []byte("nobody can read this")}
@@ -123,7 +123,7 @@ func (g *ruleGenerator) mirror() proposal {
 		return proposal{fields: catalog.StoreCopies{MessageID: 77, Copies: []catalog.StagedCopy{made}}}
 	}
 	a, body := g.forAnna()
-	return proposal{machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: []catalog.StagedCopy{made}}, body}
+	return proposal{machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: []catalog.StagedCopy{made}}, body}
 }
 
 func (g *ruleGenerator) forAnna() (spool.EnqueueFiltered, []byte) {
@@ -137,8 +137,8 @@ func (m *reflections) mirrored(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case catalog.Configure:
 		m.setMirror(c, r.Err)
-	case machine.Mirrored:
-		m.limits.carry(index, c.Carry, p.beside, r)
+	case machine.EnqueueMirrored:
+		m.limits.carry(index, c.Relayed, p.beside, r)
 		m.keepCopy(c.Copies[0], answer[spool.EnqueueResult](r).ID)
 	case catalog.StoreCopies:
 		want(r.Err, false, 0)
@@ -225,14 +225,14 @@ func (m *reflections) keepCopy(c catalog.StagedCopy, of mail.ID) {
 
 // resend: a copy is queued once for each time that it was read, and never after its time.
 func (m *reflections) resend(index uint64, c machine.Resend, body []byte, r machine.Reply) {
-	one, kept := m.current(c.Of.Ref, c.Of.Domain, r.Err), m.copies[c.Of.Copy.Body]
+	one, kept := m.current(c.Mark.Ref, c.Mark.Domain, r.Err), m.copies[c.Mark.Copy.Body]
 	switch {
 	case one == nil:
-	case one.job != c.Of.JobID:
+	case one.job != c.Mark.JobID:
 		want(r.Err, true, mail.NotFound)
 	case kept == nil || kept.until <= m.now:
 		want(r.Err, true, mail.Conflict)
-	case kept.sent != c.Of.ResendCount:
+	case kept.sent != c.Mark.ResendCount:
 		want(r.Err, true, mail.Exists)
 	case m.spool.refusals(c.Message)[0] != spool.Accepted:
 		want(r.Err, true, mail.OverQuota)

@@ -11,16 +11,16 @@ import (
 
 // order is a customer who pays for more room. Sometimes nobody is told of it.
 func (g *accountGenerator) order() proposal {
-	c := machine.Order{Put: g.putAccount(pick(g.rng, logins...), pick(g.rng, int64(0), 4000, 8000)).fields.(directory.PutAccounts), Offer: "More room", Price: "2.50 a month"}
+	c := machine.PlaceOrder{Put: g.putAccount(pick(g.rng, logins...), pick(g.rng, int64(0), 4000, 8000)).fields.(directory.PutAccounts), Offer: "More room", Price: "2.50 a month"}
 	body := []byte(fmt.Sprintf("an order %d", g.number))
 	if g.rng.IntN(4) == 0 {
 		return proposal{fields: c}
 	}
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example", To: []mail.Recipient{{Address: "sales@x.example"}}}}}
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example", To: []mail.Recipient{{Address: "sales@x.example"}}}}}
 	return proposal{c, body}
 }
 
-func (m *model) order(index uint64, c machine.Order, body []byte, r machine.Reply) {
+func (m *model) order(index uint64, c machine.PlaceOrder, body []byte, r machine.Reply) {
 	it := c.Put.Items[0]
 	if _, there := m.accounts[it.Account.Login]; there && it.IfVersion == 0 {
 		want(r.Err, true, mail.Exists)
@@ -28,9 +28,9 @@ func (m *model) order(index uint64, c machine.Order, body []byte, r machine.Repl
 	}
 	want(r.Err, false, mail.Other)
 	m.putAccounts(c.Put, []directory.PutResult{{}})
-	if len(c.Letter.Targets) > 0 {
+	if len(c.Notice.Targets) > 0 {
 		m.spool.anyway = true
-		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 		m.spool.anyway = false
 	}
 }

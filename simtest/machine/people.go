@@ -101,7 +101,7 @@ func (g *accountGenerator) visit() proposal {
 	case 9:
 		enter.Session.Link, enter.Session.AwaitingTOTP = true, g.rng.IntN(3) == 0
 		body := []byte(fmt.Sprintf("a link %d", g.number))
-		return proposal{machine.Invite{Enter: enter, Letter: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example",
+		return proposal{machine.SendLoginLink{Start: enter, Notice: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example",
 			To: []mail.Recipient{{Address: "info@x.example"}}}}}}, body}
 	case 14:
 		return g.order()
@@ -291,11 +291,11 @@ func (m *visitors) visited(index uint64, p proposal, r machine.Reply) {
 		maps.DeleteFunc(v.sessions, func(_ users.Digest, s users.Session) bool { return s.Expires <= m.now })
 	case users.StartSession:
 		m.enter(c, r.Err)
-	case machine.Invite:
-		m.enter(c.Enter, r.Err)
+	case machine.SendLoginLink:
+		m.enter(c.Start, r.Err)
 		if r.Err == nil {
 			m.spool.anyway = true
-			m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, p.beside, r)
+			m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, p.beside, r)
 			m.spool.anyway = false
 		}
 	}

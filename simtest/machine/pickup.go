@@ -11,12 +11,12 @@ import (
 
 // collected is a message that a node finds in a file. Sometimes it has died before it could remove
 // the file, and finds it once more.
-func (g *relayGenerator) collected(c machine.Carry, body []byte) proposal {
+func (g *relayGenerator) collected(c machine.EnqueueRelayed, body []byte) proposal {
 	from := relay.Pickup{Node: "n1", Name: fmt.Sprint("file", g.rng.IntN(g.number+1))}
 	if g.rng.IntN(2) == 0 {
 		from.Removed = []string{fmt.Sprint("file", g.rng.IntN(g.number+1))}
 	}
-	return proposal{machine.Collect{Carry: c, From: from}, body}
+	return proposal{machine.EnqueuePickup{Relayed: c, Pickup: from}, body}
 }
 
 // pickupModel predicts which files from local programs are accepted.
@@ -34,19 +34,19 @@ func newPickupModel(limits *limits) *pickupModel {
 }
 
 // collect: what is in a file is kept once.
-func (m *pickupModel) collect(index uint64, c machine.Collect, body []byte, r machine.Reply) {
-	if m.taken[c.From.Name] {
+func (m *pickupModel) collect(index uint64, c machine.EnqueuePickup, body []byte, r machine.Reply) {
+	if m.taken[c.Pickup.Name] {
 		want(r.Err, true, mail.Exists)
 		return
 	}
-	m.limits.carry(index, c.Carry, body, r)
+	m.limits.carry(index, c.Relayed, body, r)
 	if r.Err != nil {
 		return
 	}
-	for _, name := range c.From.Removed {
+	for _, name := range c.Pickup.Removed {
 		delete(m.taken, name)
 	}
 	if out, _ := r.Value.(spool.EnqueueResult); out.ID != 0 {
-		m.taken[c.From.Name] = true
+		m.taken[c.Pickup.Name] = true
 	}
 }

@@ -14,11 +14,11 @@ import (
 // listed says that block lists have a customer's server, or not any more.
 func (g *relayGenerator) listed() proposal {
 	who := g.known(relay.Client{Login: pick(g.rng, logins...), Server: "198.51.100.2"})
-	c := machine.Listed{Note: relay.RecordListings{Login: who.Login, Name: who.Server,
+	c := machine.RecordListings{Update: relay.RecordListings{Login: who.Login, Name: who.Server,
 		Lists: pick(g.rng, nil, []string{"a.example"}, []string{"a.example", "b.example"})}}
 	body := []byte(fmt.Sprintf("your server is on a block list %d", g.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Note.Login),
-		To: []mail.Recipient{{Address: mail.Address(c.Note.Login) + "@provider.example"}}}}}
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Update.Login),
+		To: []mail.Recipient{{Address: mail.Address(c.Update.Login) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
@@ -29,10 +29,10 @@ type listing struct {
 }
 
 // list: a customer hears that his server is listed, and in a week not again.
-func (m *relayClientModel) list(index uint64, c machine.Listed, body []byte, r machine.Reply) {
-	who := relay.Client{Login: c.Note.Login, Server: c.Note.Name}
+func (m *relayClientModel) list(index uint64, c machine.RecordListings, body []byte, r machine.Reply) {
+	who := relay.Client{Login: c.Update.Login, Server: c.Update.Name}
 	was := m.listings[who]
-	if !m.servers[who] || slices.Equal(was.lists, c.Note.Lists) {
+	if !m.servers[who] || slices.Equal(was.lists, c.Update.Lists) {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
@@ -40,12 +40,12 @@ func (m *relayClientModel) list(index uint64, c machine.Listed, body []byte, r m
 	if tell {
 		was.told = m.now
 	}
-	m.listings[who] = listing{c.Note.Lists, was.told}
+	m.listings[who] = listing{c.Update.Lists, was.told}
 	if !tell {
 		want(r.Err, false, 0)
 		return
 	}
 	m.spool.anyway = true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Letter}, body, r)
+	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.anyway = false
 }

@@ -25,11 +25,11 @@ type relayGenerator struct {
 func (g *relayGenerator) carried(a spool.EnqueueFiltered, body []byte) proposal {
 	sent := slices.ContainsFunc(a.Copies, func(c spool.Copy) bool { return c.Sender != nil })
 	if g.rng.IntN(3) == 0 && !sent {
-		return proposal{machine.Arrive{Message: a}, body}
+		return proposal{machine.EnqueueFiltered{Message: a}, body}
 	}
-	c := machine.Carry{Message: a}
+	c := machine.EnqueueRelayed{Message: a}
 	if g.rng.IntN(2) == 0 {
-		c.Sent = g.sent(&a)
+		c.Submission = g.sent(&a)
 	}
 	if g.rng.IntN(4) == 0 {
 		return g.collected(c, body)

@@ -37,7 +37,7 @@ func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 	if *record {
 		writeRecording(t)
 	}
-	for version := oldestRecording; version <= machine.Speaks; version++ {
+	for version := oldestRecording; version <= machine.ProtocolVersion; version++ {
 		for i, run := range readRecording(t, version) {
 			for n, hash := range replayHashes(run.Entries) {
 				if hash != run.Hashes[n] {
@@ -98,6 +98,6 @@ func writeRecording(t *testing.T) {
 	_, err = z.Write(kv.Encode(runs))
 	must(err)
 	must(z.Close())
-	must(os.WriteFile(recordingFile(machine.Speaks), packed.Bytes(), 0o644))
-	t.Logf("wrote %s: %d bytes", recordingFile(machine.Speaks), packed.Len())
+	must(os.WriteFile(recordingFile(machine.ProtocolVersion), packed.Bytes(), 0o644))
+	t.Logf("wrote %s: %d bytes", recordingFile(machine.ProtocolVersion), packed.Len())
 }

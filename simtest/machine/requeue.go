@@ -10,7 +10,7 @@ import (
 func (g *ruleGenerator) requeue() proposal {
 	c, body := g.spoolGen.write()
 	c.Targets, c.SettlesDSN = c.Targets[:1], nil
-	command := machine.Requeue{Message: machine.Arrive{Message: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}}}
+	command := machine.Requeue{Message: machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}}}
 	return proposal{machine.Screened[machine.Requeue]{Command: command, Rules: g.screening()}, body}
 }
 

@@ -81,7 +81,7 @@ func (g *ruleGenerator) ruling() proposal {
 	}
 	letter, body := g.spoolGen.write()
 	letter.SettlesDSN = nil
-	c := machine.Ruled{Message: machine.Mirrored{Carry: machine.Carry{Message: spool.EnqueueFiltered{Enqueue: letter}}}}
+	c := machine.EnqueueWithRules{Message: machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: spool.EnqueueFiltered{Enqueue: letter}}}}
 	for _, id := range append(ids, g.book.last+1) {
 		if g.rng.IntN(3) > 0 {
 			c.Marks = append(c.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(3)}})
@@ -146,7 +146,7 @@ func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 		act := spool.Act{Action: spool.ActRelease, Items: m.those(c.Items, func(msg *message) bool { return over && msg.held && msg.rule == c.ID })}
 		m.spool.lasts(spool.Release(act))
 		m.spool.act(act, answer[spool.ActResult](r), false)
-	case machine.Ruled:
+	case machine.EnqueueWithRules:
 		m.ruledLetter(index, c, p.beside, r)
 	}
 }
@@ -204,8 +204,8 @@ func (m *book) advanceRule(c rulebook.Advance, err error) {
 }
 
 // ruledLetter: no limit lets more pass than it says, and none puts mail off for much longer than its period.
-func (m *screeningModel) ruledLetter(index uint64, c machine.Ruled, body []byte, r machine.Reply) {
-	e := &c.Message.Carry.Message.Enqueue
+func (m *screeningModel) ruledLetter(index uint64, c machine.EnqueueWithRules, body []byte, r machine.Reply) {
+	e := &c.Message.Relayed.Message.Enqueue
 	var limits []rulebook.ID
 	for _, mark := range c.Marks {
 		rule := m.book.ruleInForce(mark.ID)
@@ -219,7 +219,7 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.Ruled, body []byte,
 			return
 		}
 	}
-	m.limits.carry(index, c.Message.Carry, body, r)
+	m.limits.carry(index, c.Message.Relayed, body, r)
 	out, _ := r.Value.(spool.EnqueueResult)
 	if out.ID == 0 {
 		return

@@ -42,17 +42,17 @@ func (g *ruleGenerator) screened() proposal {
 	case 0:
 		a, body := g.forAnna()
 		a.Enqueue.Targets[0].To[0].Address = "info@anna.example"
-		return proposal{machine.Screened[machine.Mirrored]{Command: machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: copies}, Rules: g.screening()}, body}
+		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}, Rules: g.screening()}, body}
 	case 1:
 		a, body := g.forAnna()
 		a.Enqueue.Targets[0].Queue = spool.MailboxQueue("anna")
 		return proposal{machine.Screened[spool.Enqueue]{Command: a.Enqueue, Rules: g.screening()}, body}
 	case 2:
-		c := machine.MirroredLetOut{LetOut: g.spoolGen.letOut().fields.(spool.ReleaseQuarantine), Copies: copies}
-		return proposal{fields: machine.Screened[machine.MirroredLetOut]{Command: c, Rules: g.screening()}}
+		c := machine.MirroredRelease{Release: g.spoolGen.letOut().fields.(spool.ReleaseQuarantine), Copies: copies}
+		return proposal{fields: machine.Screened[machine.MirroredRelease]{Command: c, Rules: g.screening()}}
 	case 3:
-		c := machine.MirroredSendOn{SendOn: g.spoolGen.sendOn().fields.(machine.SendOn), Copies: copies}
-		return proposal{fields: machine.Screened[machine.MirroredSendOn]{Command: c, Rules: g.screening()}}
+		c := machine.MirroredForward{Forward: g.spoolGen.sendOn().fields.(machine.ForwardQuarantined), Copies: copies}
+		return proposal{fields: machine.Screened[machine.MirroredForward]{Command: c, Rules: g.screening()}}
 	}
 	removed := items(g.spool.trash)
 	c := spool.Act{Action: spool.ActRequeue, Items: removed[:min(len(removed), 4)], By: "op"}
@@ -74,9 +74,9 @@ type screeningModel struct {
 func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply) bool {
 	stored, _ := r.Value.(spool.EnqueueResult)
 	switch c := p.fields.(type) {
-	case machine.Screened[machine.Mirrored]:
+	case machine.Screened[machine.EnqueueMirrored]:
 		if m.book.upToDate(c.Rules, r) {
-			m.ruledLetter(index, machine.Ruled{Message: c.Command, Marks: c.Rules.Marks}, p.beside, r)
+			m.ruledLetter(index, machine.EnqueueWithRules{Message: c.Command, Marks: c.Rules.Marks}, p.beside, r)
 			made := catalog.StagedCopy{Domain: "anna.example"} // a message without a copy counts as missed
 			if len(c.Command.Copies) > 0 {
 				made = c.Command.Copies[0]
@@ -95,16 +95,16 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 		if m.book.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.spool.act(c.Command, answer[spool.ActResult](r), false) })
 		}
-	case machine.Screened[machine.MirroredLetOut]:
+	case machine.Screened[machine.MirroredRelease]:
 		var all []spool.Item
-		for _, it := range c.Command.LetOut.Items {
+		for _, it := range c.Command.Release.Items {
 			all = append(all, under(it.Targets, it.Item.ID)...)
 		}
 		if m.book.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.spool.letOut(c.Command.LetOut, answer[spool.ActResult](r)) })
+			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.spool.letOut(c.Command.Release, answer[spool.ActResult](r)) })
 		}
-	case machine.Screened[machine.MirroredSendOn]:
-		release, copies := c.Command.SendOn.Release, c.Command.Copies
+	case machine.Screened[machine.MirroredForward]:
+		release, copies := c.Command.Forward.Release, c.Command.Copies
 		if r.Err != nil { // a refused command leaves the copies staged
 			copies = nil
 		}
@@ -115,7 +115,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 		if all := under(c.Command.Message.Enqueue.Targets, stored.ID); m.book.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, all, func() {
 				if m.mirrors.resend(index, c.Command, p.beside, r); stored.ID != 0 {
-					m.inheritHold(m.spool.queues[all[0]], m.mirrors.copies[c.Command.Of.Copy.Body].of)
+					m.inheritHold(m.spool.queues[all[0]], m.mirrors.copies[c.Command.Mark.Copy.Body].of)
 				}
 			})
 		}

@@ -34,7 +34,7 @@ func (g *spoolGenerator) sendOn() proposal {
 		c.Targets = append(c.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("f%d.%d@example.com", g.number, i))}}})
 		c.Copies = append(c.Copies, one)
 	}
-	return proposal{fields: machine.SendOn{Release: c}}
+	return proposal{fields: machine.ForwardQuarantined{Release: c}}
 }
 
 // sendOn: all who are to get the message have room, or it stays where it is.
@@ -61,7 +61,7 @@ func (m *limits) sendOn(index uint64, c spool.ForwardQuarantined, r machine.Repl
 			return
 		}
 	}
-	m.carry(index, machine.Carry{Message: a}, []byte(msg.body), r)
+	m.carry(index, machine.EnqueueRelayed{Message: a}, []byte(msg.body), r)
 	gone := &message{to: []mail.Recipient{{Address: c.Recipient}}}
 	for _, a := range c.OtherRecipients {
 		gone.to = append(gone.to, mail.Recipient{Address: a})

@@ -83,7 +83,7 @@ func (g *spoolGenerator) letOut() proposal {
 // that was returned it makes mail that was removed, which is told in package spool.
 func (t *town) stepBack() {
 	if len(t.model.spool.returned) == 0 {
-		t.submit(proposal{fields: machine.StepBack{By: "op", After: pick(t.rng, "", logins[0]), Most: 100 * machine.BackRows}}) // all at once
+		t.submit(proposal{fields: machine.Downgrade{By: "op", AfterLogin: pick(t.rng, "", logins[0]), Limit: 100 * machine.DowngradeBatch}}) // all at once
 	}
 }
 

@@ -113,7 +113,7 @@ func (t *town) again() {
 	}
 	p := pick(t.rng, t.before...)
 	switch c := p.fields.(type) {
-	case spool.Expire, spool.ExpireWithGrace, history.Expire, machine.StepBack:
+	case spool.Expire, spool.ExpireWithGrace, history.Expire, machine.Downgrade:
 		return // what a small expiry leaves, only the whole one behind it tells
 	case spool.Claim, spool.TakeOver:
 		return // each session has a number of its own
@@ -188,7 +188,7 @@ func (t *town) draw() proposal {
 	case n == 114 && t.upgraded():
 		return t.ruleGen.requeue()
 	case n > 113:
-		return proposal{fields: pick[any](t.rng, machine.Compare{}, machine.Traced{By: "op", Account: "anna", What: "account anna"})}
+		return proposal{fields: pick[any](t.rng, machine.Compare{}, machine.AuditTrace{By: "op", Account: "anna", Description: "account anna"})}
 	case n > 106:
 		return t.noticeGen.trouble()
 	case n > 99:
@@ -374,14 +374,14 @@ func (g *noticeGenerator) trouble() proposal {
 
 // warning tells somebody that his quota fills up: mostly who must hear of it, if there is one.
 func (g *noticeGenerator) warning() proposal {
-	c := machine.Warn{Login: pick(g.rng, logins...), Mark: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
+	c := machine.SendQuotaWarning{Login: pick(g.rng, logins...), Threshold: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
 	for _, login := range logins {
 		if _, there := g.base.accounts[login]; there && g.notices.mark(login) != g.notices.warned[login] && g.rng.IntN(4) > 0 {
-			c.Login, c.Mark = login, g.notices.mark(login)
+			c.Login, c.Threshold = login, g.notices.mark(login)
 		}
 	}
 	body := []byte(fmt.Sprintf("your mail fills up %d", g.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Login), To: []mail.Recipient{{Address: mail.Address(c.Login) + "@provider.example"}}}}}
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Login), To: []mail.Recipient{{Address: mail.Address(c.Login) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 

@@ -30,16 +30,16 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case spool.Enqueue:
 		m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c}, p.beside, r)
-	case machine.Arrive:
+	case machine.EnqueueFiltered:
 		m.spool.arrive(index, c.Message, p.beside, r)
 		m.history.arrived(c.Message, r)
-	case machine.Collect:
+	case machine.EnqueuePickup:
 		m.pickup.collect(index, c, p.beside, r)
-	case machine.Carry:
+	case machine.EnqueueRelayed:
 		m.limits.carry(index, c, p.beside, r)
 	case relay.RecordAbuse:
 		m.limits.testify(c, r)
-	case machine.Accuse:
+	case machine.SendAbuseNotice:
 		m.limits.accuse(index, c, p.beside, r)
 	case relay.SetStatus:
 		m.limits.setStatus(c, r.Err)
@@ -47,13 +47,13 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.clients.putServer(c, r.Err)
 	case relay.RemoveServer:
 		m.clients.removeServer(c, r.Err)
-	case users.Put, users.Remove, users.StartSession, users.EndSessions, users.ViewAccount, users.CountTOTPAttempt, users.PutTOTP, users.AssignPartner, users.Expire, users.ViewMessage, users.PutPasskey, users.RemovePasskey, machine.Invite:
+	case users.Put, users.Remove, users.StartSession, users.EndSessions, users.ViewAccount, users.CountTOTPAttempt, users.PutTOTP, users.AssignPartner, users.Expire, users.ViewMessage, users.PutPasskey, users.RemovePasskey, machine.SendLoginLink:
 		m.visitors.visited(index, p, r)
 	case folders.Index, folders.SetCluster, folders.Manage, folders.StoreFlags, folders.Delete, folders.Transfer, folders.Append, folders.AcquireLease, folders.RenewLease, folders.ReleaseLease:
 		m.mailbox.collected(index, p, r)
-	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.Mirrored, machine.Resend:
+	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.EnqueueMirrored, machine.Resend:
 		m.mirrors.mirrored(index, p, r)
-	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
+	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.EnqueueWithRules:
 		m.screening.ruled(index, p, r)
 	case credentials.Put:
 		m.clients.putSecrets(c, answer[[]credentials.PutResult](r))
@@ -73,7 +73,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.keys.changeDKIM(c, r.Err)
 	case spool.ReleaseQuarantine:
 		m.spool.letOut(c, answer[spool.ActResult](r))
-	case machine.SendOn:
+	case machine.ForwardQuarantined:
 		m.limits.sendOn(index, c.Release, r)
 	case history.RecordRefusals:
 		m.history.note(index, c, r)
@@ -119,17 +119,17 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.anyway = false
 	case port25.Command:
 		m.blocks.accessed(c, r)
-	case machine.Notify:
+	case machine.SendPort25Notice:
 		m.blocks.notified(index, c, p.beside, r)
-	case events.Command, machine.HookEnded:
+	case events.Command, machine.SendWebhookNotice:
 		m.webhooks.fed(index, p, r)
-	case machine.Listed:
+	case machine.RecordListings:
 		m.clients.list(index, c, p.beside, r)
-	case machine.Looked, machine.RemoveWatched, findings.AdvanceScan, findings.Decide:
+	case machine.RecordDNSCheck, machine.RemoveWatchedDomain, findings.AdvanceScan, findings.Decide:
 		m.watchedDNS(index, p, r)
-	case machine.Unpublished:
+	case machine.RecordSPFStatus:
 		m.watches.publish(index, c, p.beside, r)
-	case machine.Warn:
+	case machine.SendQuotaWarning:
 		m.notices.warn(index, c, p.beside, r)
 	case spool.SetLifetimes:
 		m.spool.setAges(c, r.Err)
@@ -149,13 +149,13 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.spool.login(c, r)
 	case directory.TimedEvent:
 		m.spool.login(c.Event, r)
-	case machine.Order:
+	case machine.PlaceOrder:
 		m.order(index, c, p.beside, r)
 	case directory.Announce:
 		m.announcements.announce(c, r.Err)
 	case directory.WithdrawAnnouncement:
 		m.announcements.withdraw(c, r.Err)
-	case machine.Inform:
+	case machine.SendAnnouncement:
 		m.announcements.inform(index, c, p.beside, r)
 	case directory.ExpireAnnouncements:
 		m.announcements.expireAnnounced(answer[int](r))
@@ -173,10 +173,10 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		want(r.Err, m.domains[c.Name] == "", mail.NotFound)
 		m.leaveDomain(c.Name)
 		delete(m.domains, c.Name)
-	case machine.StepBack:
+	case machine.Downgrade:
 		m.ownership.purgeRetained(func(directory.AccountDomain) bool { return true })
 		m.mirrors.takeBack()
-		if answer[machine.SteppedBack](r).More {
+		if answer[machine.DowngradeResult](r).More {
 			fail(0, "a step back left some rows as they were")
 		}
 		m.mailbox.downgradeTrash()
@@ -207,23 +207,23 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.wishes.putPolicy(c, r)
 	case policy.PutKey:
 		m.wishes.putKey(c, r)
-	case machine.Compare, machine.Traced:
+	case machine.Compare, machine.AuditTrace:
 		want(r.Err, false, 0)
 	case machine.Settings:
 		m.spool.putSettings(c, r.Err)
-	case membership.Found:
+	case membership.InitCluster:
 		m.club.found(c, m.now, r.Err)
 	case membership.PutToken:
 		m.club.putToken(c, m.now, r.Err)
-	case membership.BackedUp:
+	case membership.RecordBackup:
 		m.club.backedUp(c, m.now, r.Err)
-	case membership.DropToken:
+	case membership.RevokeToken:
 		m.club.dropToken(c, r.Err)
 	case membership.Admit:
 		m.club.admit(c, m.now, r)
 	case membership.PutMember:
 		m.club.putMember(c, m.now, r)
-	case membership.Rotate:
+	case membership.RotateCA:
 		m.club.rotate(c, r)
 	case membership.RemoveMember:
 		m.club.remove(c, r)

@@ -174,14 +174,14 @@ func (t *town) append(e []byte, commands []proposal) {
 func (t *town) acknowledge(commands []proposal, replies []machine.Reply) {
 	for i, r := range replies {
 		c, ok := commands[i].fields.(spool.Enqueue)
-		if a, arrives := commands[i].fields.(machine.Arrive); arrives {
+		if a, arrives := commands[i].fields.(machine.EnqueueFiltered); arrives {
 			c, ok = a.Message.Enqueue, true
 		}
-		if a, sent := commands[i].fields.(machine.Carry); sent {
+		if a, sent := commands[i].fields.(machine.EnqueueRelayed); sent {
 			c, ok = a.Message.Enqueue, true
 		}
-		if a, left := commands[i].fields.(machine.Collect); left {
-			c, ok = a.Carry.Message.Enqueue, true
+		if a, left := commands[i].fields.(machine.EnqueuePickup); left {
+			c, ok = a.Relayed.Message.Enqueue, true
 		}
 		out, kept := r.Value.(spool.EnqueueResult)
 		if !ok || !kept || out.ID == 0 {

@@ -141,8 +141,8 @@ type Delete struct {
 	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.RemoveOptions
 }
 
-// Since returns the protocol version that the command needs.
-func (d Delete) Since() int { return keepLimitVersion(d.KeepLimit) }
+// MinProtocol returns the protocol version that the command needs.
+func (d Delete) MinProtocol() int { return keepLimitVersion(d.KeepLimit) }
 
 func keepLimitVersion(limit int64) int {
 	if limit != 0 {

@@ -136,8 +136,8 @@ type ReleaseLease struct {
 	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.RemoveOptions
 }
 
-// Since returns the protocol version that the command needs.
-func (r ReleaseLease) Since() int { return keepLimitVersion(r.KeepLimit) }
+// MinProtocol returns the protocol version that the command needs.
+func (r ReleaseLease) MinProtocol() int { return keepLimitVersion(r.KeepLimit) }
 
 // Apply says how many copies were there.
 func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {

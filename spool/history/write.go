@@ -93,8 +93,8 @@ type RecordRefusals struct {
 	Attempts []Attempt `cbor:"1,keyasint"`
 }
 
-// Since is the level of builds that know all of it: see cluster/machine/levels.go.
-func (c RecordRefusals) Since() int {
+// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+func (c RecordRefusals) MinProtocol() int {
 	for i := range c.Attempts {
 		if c.Attempts[i].Outbound {
 			return 6

@@ -39,7 +39,7 @@ func TestBuildsAreMixed(t *testing.T) {
 		time.Sleep(time.Second)
 		close(stop)
 		wg.Wait()
-		wantProblem(t, f[1].next("too early"), fmt.Sprintf("runs an older build that does not support this change (command 900 needs protocol version %d, and the node has %d): upgrade it first, or remove it", machine.Speaks+1, machine.Speaks))
+		wantProblem(t, f[1].next("too early"), fmt.Sprintf("runs an older build that does not support this change (command 900 needs protocol version %d, and the node has %d): upgrade it first, or remove it", machine.ProtocolVersion+1, machine.ProtocolVersion))
 	}
 	wantProblem(t, f[0].next("what is that"), "unknown endpoint POST /api/v1/next")
 
@@ -52,7 +52,7 @@ func TestBuildsAreMixed(t *testing.T) {
 	l.audit(t)
 
 	// n3 has the command in its log, or gets it from the others, and goes back.
-	refusal := fmt.Sprintf("protocol version %d is in use, and this build supports version %d: this build is older", machine.Speaks+1, machine.Speaks)
+	refusal := fmt.Sprintf("protocol version %d is in use, and this build supports version %d: this build is older", machine.ProtocolVersion+1, machine.ProtocolVersion)
 	for i, leave := range []func(){f[2].Stop, f[2].Kill} {
 		f[2].nextAtLast(t, fmt.Sprint("before ", i))
 		leave()

@@ -33,7 +33,7 @@ func TestRollbackEndsWhenAllNodesAreUpgraded(t *testing.T) {
 	f.upgrade(t, f[1], this)
 	harness.Retry(t, "the new protocol version is active", func() error {
 		c, err := f[1].Cluster()
-		if err == nil && c.Speaks != machine.Speaks {
+		if err == nil && c.Speaks != machine.ProtocolVersion {
 			err = fmt.Errorf("it is %d", c.Speaks)
 		}
 		return err
@@ -98,6 +98,6 @@ func restoreRefused(t *testing.T, s *server, backup string) error {
 	if r.Code == 0 {
 		return errors.Join(errors.New("the older build restored it"), os.Remove(backup))
 	}
-	wantWords(t, r.Output(), fmt.Sprintf("have format %d and this build reads format 2", machine.Speaks))
+	wantWords(t, r.Output(), fmt.Sprintf("have format %d and this build reads format 2", machine.ProtocolVersion))
 	return nil
 }

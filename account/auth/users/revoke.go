@@ -14,8 +14,8 @@ func (s *Session) recordsCredential() bool {
 	return len(s.SealedPassword) > 0 || s.Passkey != Digest{} || s.InheritedSince != 0
 }
 
-// Since returns the protocol version that the command's fields need, or 0 if any will do.
-func (c StartSession) Since() int {
+// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
+func (c StartSession) MinProtocol() int {
 	if c.Session.recordsCredential() {
 		return credentialsVersion
 	}

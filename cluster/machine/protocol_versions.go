@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Speaks is the level of commands that this build knows. The first kind of command, or field
+// ProtocolVersion is the level of commands that this build knows. The first kind of command, or field
 // of one, that the last release does not know raises it by one, and those that follow before
 // the next release share it: a line below says what came with it. So a node never proposes
 // what another member would have to stop at.
@@ -19,7 +19,7 @@ import (
 //	1  the first clusters
 //	2  streams with the rows of local parts; returned mail is kept for a while;
 //	   login events with their time (directory.TimedEvent)
-//	3  a node is known by its key when the authority is exchanged (membership.Rotate)
+//	3  a node is known by its key when the authority is exchanged (membership.RotateCA)
 //	4  the filter: Arrive, the quarantine, and what the nodes remember together
 //	5  settings about files and macros (policy.Put)
 //	6  the relay for outgoing mail: Carry, and what customers may send
@@ -40,49 +40,49 @@ import (
 //	15  a new account inherits nothing, and has its own audit log; sessions record their credential; secrets
 //	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Txn.Wording)
-const Speaks = 16 + newer
+const ProtocolVersion = 16 + newer
 
-// Level is that of builds that know a command as it is proposed now.
-func Level(fields any) int {
-	level := commands[KindOf(fields)].level
-	if f, ok := fields.(grown); ok {
-		level = max(level, f.Since())
+// RequiredProtocol is that of builds that know a command as it is proposed now.
+func RequiredProtocol(payload any) int {
+	protocol := commands[KindOf(payload)].protocol
+	if f, ok := payload.(versionedPayload); ok {
+		protocol = max(protocol, f.MinProtocol())
 	}
-	return level
+	return protocol
 }
 
-// grown are fields of a kind that older builds know, but not with all values. With a value of later
+// versionedPayload are fields of a kind that older builds know, but not with all values. With a value of later
 // they have the kind's newest version, at which an older build stops, and the one before otherwise.
-type grown interface{ Since() int }
+type versionedPayload interface{ MinProtocol() int }
 
-func versionOf(kind Kind, fields any) uint64 {
-	r := commands[kind]
-	if f, ok := fields.(grown); ok && f.Since() <= r.level {
-		return r.version - 1
+func payloadVersion(kind Kind, payload any) uint64 {
+	spec := commands[kind]
+	if f, ok := payload.(versionedPayload); ok && f.MinProtocol() <= spec.protocol {
+		return spec.version - 1
 	}
-	return r.version
+	return spec.version
 }
 
-// MayPropose refuses a command that a member does not know. level and node are as
+// CheckProposal refuses a command that a member does not know. level and node are as
 // membership.Reader.Speaks gives them.
-func MayPropose(fields any, level int, node string) error {
-	if need := Level(fields); need > level {
+func CheckProposal(payload any, protocol int, node string) error {
+	if required := RequiredProtocol(payload); required > protocol {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
 			"has %d): upgrade it first, or remove it if it is permanently down",
-			node, KindOf(fields), need, level))
+			node, KindOf(payload), required, protocol))
 	}
 	return nil
 }
 
-// ifAllSpeak is for what an old command does to rows of a newer level. A member of an older build applies that command,
+// ifAllSupport is for what an old command does to rows of a newer level. A member of an older build applies that command,
 // too, and leaves them: while there is one, all do.
-func (m *moves) ifAllSpeak(level int, do func() error) error {
-	all, _, err := membership.Reader{R: m.Tx}.Speaks(level)
+func (tx *txn) ifAllSupport(protocol int, fn func() error) error {
+	common, _, err := membership.Reader{R: tx.Tx}.CommonProtocol(protocol)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return err
 	}
-	if all < level {
+	if common < protocol {
 		return nil
 	}
-	return do()
+	return fn()
 }

@@ -21,29 +21,29 @@ const cluster = "00c0ffee00c0ffee"
 
 var day0 = time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 
-func chance(seed byte) io.Reader { return rand.NewChaCha8([32]byte{seed}) }
+func seededRand(seed byte) io.Reader { return rand.NewChaCha8([32]byte{seed}) }
 
-func authority(t testing.TB, seed byte) *Authority {
+func newTestCA(t testing.TB, seed byte) *Authority {
 	t.Helper()
-	a, err := NewAuthority(chance(seed), cluster, day0)
+	a, err := NewAuthority(seededRand(seed), cluster, day0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-// node makes a node with a certificate of an authority.
-func node(t testing.TB, a *Authority, name string, seed byte, now time.Time) *Identity {
+// newTestIdentity makes a node with a certificate of an authority.
+func newTestIdentity(t testing.TB, a *Authority, name string, seed byte, now time.Time) *Identity {
 	t.Helper()
-	key, err := NewKey(chance(seed))
+	key, err := NewKey(seededRand(seed))
 	if err != nil {
 		t.Fatal(err)
 	}
-	csr, err := NewRequest(key, a.Cluster, name)
+	csr, err := NewCSR(key, a.Cluster, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := a.Sign(chance(seed+100), csr, name, now)
+	cert, err := a.Sign(seededRand(seed+100), csr, name, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,43 +54,43 @@ func node(t testing.TB, a *Authority, name string, seed byte, now time.Time) *Id
 	return id
 }
 
-func wantReason(t *testing.T, err error, r Reason, words string) {
+func wantReason(t *testing.T, err error, r Reason, wantText string) {
 	t.Helper()
-	var refusal *Refusal
-	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), words) || mail.KindOf(err) != mail.Denied {
-		t.Errorf("got %v (%v), want a refusal %q with %q", err, mail.KindOf(err), r, words)
+	var refusal *AuthError
+	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), wantText) || mail.KindOf(err) != mail.Denied {
+		t.Errorf("got %v (%v), want a refusal %q with %q", err, mail.KindOf(err), r, wantText)
 	}
 }
 
-func TestWhoIsBelieved(t *testing.T) {
-	a, other := authority(t, 1), authority(t, 2) // two clusters of the same name
-	b := node(t, a, "b", 3, day0)
+func TestVerify(t *testing.T) {
+	a, other := newTestCA(t, 1), newTestCA(t, 2) // two clusters of the same name
+	b := newTestIdentity(t, a, "b", 3, day0)
 	tests := []struct {
-		name   string
-		cert   *x509.Certificate
-		now    time.Time
-		revoke RevokedFunc
-		want   Reason // empty: believed
-		words  string
+		name     string
+		cert     *x509.Certificate
+		now      time.Time
+		revoke   RevokedFunc
+		want     Reason // empty: believed
+		wantText string
 	}{
 		{"a node", b.Cert(), day0, nil, "", ""},
 		{"a clock one hour behind", b.Cert(), day0.Add(-time.Hour), nil, "", ""},
 		{"a clock one hour ahead", b.Cert(), day0.Add(time.Hour), nil, "", ""},
-		{"a clock three hours behind", b.Cert(), day0.Add(-3 * time.Hour), nil, Early, "the local time is 2026-11-29 09:00:00 UTC (1h0m0s too early); check NTP on this node"},
-		{"a day after its end", b.Cert(), day0.Add(NodeLife + 24*time.Hour), nil, Late, "24h0m0s too late"},
-		{"its last second", b.Cert(), day0.Add(NodeLife), nil, "", ""},
+		{"a clock three hours behind", b.Cert(), day0.Add(-3 * time.Hour), nil, CertNotYetValid, "the local time is 2026-11-29 09:00:00 UTC (1h0m0s too early); check NTP on this node"},
+		{"a day after its end", b.Cert(), day0.Add(NodeCertLifetime + 24*time.Hour), nil, CertExpired, "24h0m0s too late"},
+		{"its last second", b.Cert(), day0.Add(NodeCertLifetime), nil, "", ""},
 		{"removed by name", b.Cert(), day0, RevokedSet([]string{"b"}, nil), Revoked, "node b was removed"},
 		{"removed by number", b.Cert(), day0, RevokedSet(nil, []string{Serial(b.Cert())}), Revoked, "node b was removed"},
 		{"another was removed", b.Cert(), day0, RevokedSet([]string{"c"}, []string{"1"}), "", ""},
-		{"of another cluster with the same name", node(t, other, "b", 3, day0).Cert(), day0, nil, Foreign, "not issued by the CA of this cluster"},
+		{"of another cluster with the same name", newTestIdentity(t, other, "b", 3, day0).Cert(), day0, nil, ForeignCA, "not issued by the CA of this cluster"},
 		{"the authority itself", a.Cert, day0, nil, Malformed, "it is a CA certificate"},
-		{"signed by a node", signedBy(t, b), day0, nil, Foreign, "bsmtpd://00c0ffee00c0ffee/evil"},
+		{"signed by a node", signedBy(t, b), day0, nil, ForeignCA, "bsmtpd://00c0ffee00c0ffee/evil"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			p, err := Verify(test.cert, a.Cert, test.now, test.revoke.Judge)
+			p, err := Verify(test.cert, a.Cert, test.now, test.revoke.Authorize)
 			if test.want != "" {
-				wantReason(t, err, test.want, test.words)
+				wantReason(t, err, test.want, test.wantText)
 				return
 			}
 			if err != nil || p.Node != "b" || p.Cluster != cluster || p.Serial != Serial(b.Cert()) {
@@ -99,18 +99,18 @@ func TestWhoIsBelieved(t *testing.T) {
 		})
 	}
 	_, err := VerifyNode(b.Cert(), a.Cert, "c", day0, nil)
-	wantReason(t, err, Misnamed, "node b answered at the address of node c")
+	wantReason(t, err, NameMismatch, "node b answered at the address of node c")
 }
 
 // signedBy is a certificate that a node made with its own key.
 func signedBy(t *testing.T, id *Identity) *x509.Certificate {
 	t.Helper()
-	tm, err := template(chance(9), day0, NodeLife)
+	tm, err := certTemplate(seededRand(9), day0, NodeCertLifetime)
 	if err != nil {
 		t.Fatal(err)
 	}
 	tm.URIs = []*url.URL{nodeURI(cluster, "evil")}
-	c, err := create(tm, id.Cert(), &id.key.PublicKey, id.key)
+	c, err := createCert(tm, id.Cert(), &id.key.PublicKey, id.key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,8 +120,8 @@ func signedBy(t *testing.T, id *Identity) *x509.Certificate {
 // The authority's key signs what a broken or later version might make of it: none
 // of it is a node.
 func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
-	a := authority(t, 1)
-	key, _ := NewKey(chance(3))
+	a := newTestCA(t, 1)
+	key, _ := NewKey(seededRand(3))
 	for name, change := range map[string]func(*x509.Certificate){
 		"no name":         func(c *x509.Certificate) { c.URIs = nil },
 		"two names":       func(c *x509.Certificate) { c.URIs = append(c.URIs, nodeURI(cluster, "c")) },
@@ -139,7 +139,7 @@ func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
 			c.URIs = []*url.URL{{Scheme: "https", Host: cluster, Path: "/b"}}
 		},
 	} {
-		tm, err := template(chance(9), day0, NodeLife)
+		tm, err := certTemplate(seededRand(9), day0, NodeCertLifetime)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +148,7 @@ func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
 		tm.KeyUsage = x509.KeyUsageDigitalSignature
 		tm.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 		change(tm)
-		c, err := create(tm, a.Cert, &key.PublicKey, a.key)
+		c, err := createCert(tm, a.Cert, &key.PublicKey, a.key)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -159,10 +159,10 @@ func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
 	}
 }
 
-func TestTheSameChanceGivesTheSameBytes(t *testing.T) {
+func TestSameSeedGivesSameBytes(t *testing.T) {
 	make := func() []byte {
-		a := authority(t, 1)
-		b := node(t, a, "b", 3, day0)
+		a := newTestCA(t, 1)
+		b := newTestIdentity(t, a, "b", 3, day0)
 		x, err := a.MarshalPEM()
 		if err != nil {
 			t.Fatal(err)
@@ -171,7 +171,7 @@ func TestTheSameChanceGivesTheSameBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		tok, rec, err := NewToken(chance(5), cluster, FingerprintOf(a.Cert), 1, day0)
+		tok, rec, err := NewToken(seededRand(5), cluster, FingerprintOf(a.Cert), 1, day0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func TestTheSameChanceGivesTheSameBytes(t *testing.T) {
 	}
 }
 
-func TestABrokenSourceOfChanceIsNoKey(t *testing.T) {
+func TestNewKeyFailsWithBrokenRandomSource(t *testing.T) {
 	if _, err := NewKey(bytes.NewReader(make([]byte, 10000))); mail.KindOf(err) != mail.Broken {
 		t.Errorf("zeros only: %v", err)
 	}
@@ -192,29 +192,29 @@ func TestABrokenSourceOfChanceIsNoKey(t *testing.T) {
 }
 
 func TestACertificateIsRenewedAtTwoThirds(t *testing.T) {
-	a := authority(t, 1)
-	b := node(t, a, "b", 3, day0)
+	a := newTestCA(t, 1)
+	b := newTestIdentity(t, a, "b", 3, day0)
 	if want := day0.Add(20 * 24 * time.Hour); !b.RenewAt().Equal(want) {
 		t.Errorf("renewed at %s, want %s", b.RenewAt(), want)
 	}
-	csr, err := b.Request()
+	csr, err := b.CSR()
 	if err != nil {
 		t.Fatal(err)
 	}
 	later := b.RenewAt()
-	cert, err := a.Sign(chance(7), csr, "b", later)
+	cert, err := a.Sign(seededRand(7), csr, "b", later)
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, err := b.Renewed(cert, b.CA)
-	if err != nil || !next.Cert().NotAfter.Equal(later.Add(NodeLife)) || Serial(next.Cert()) == Serial(b.Cert()) {
+	next, err := b.WithCert(cert, b.CA)
+	if err != nil || !next.Cert().NotAfter.Equal(later.Add(NodeCertLifetime)) || Serial(next.Cert()) == Serial(b.Cert()) {
 		t.Errorf("%+v, %v", next, err)
 	}
-	other := node(t, a, "c", 4, day0)
-	if _, err := b.Renewed(other.Cert(), b.CA); err == nil {
+	other := newTestIdentity(t, a, "c", 4, day0)
+	if _, err := b.WithCert(other.Cert(), b.CA); err == nil {
 		t.Error("a renewal with another node's certificate was taken")
 	}
-	if _, err := a.Sign(chance(7), csr, "c", later); mail.KindOf(err) != mail.Invalid {
+	if _, err := a.Sign(seededRand(7), csr, "c", later); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("b's request for the name c: %v", err)
 	}
 }
@@ -222,15 +222,15 @@ func TestACertificateIsRenewedAtTwoThirds(t *testing.T) {
 // Where the authority was exchanged, and one of two nodes has not heard of it, the key
 // decides. It does for nobody else.
 func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
-	old, now := authority(t, 1), authority(t, 2)
-	b := node(t, now, "b", 3, day0)
+	old, now := newTestCA(t, 1), newTestCA(t, 2)
+	b := newTestIdentity(t, now, "b", 3, day0)
 	chain := []*x509.Certificate{b.Cert(), b.CA}
 	me, err := VerifyChain(b.Cert(), b.CA)
 	if err != nil {
 		t.Fatal(err)
 	}
 	member := func(p Peer) bool { return p.Node == "b" && p.Key == me.Key }
-	foreign, err := NewAuthority(chance(9), "another", day0)
+	foreign, err := NewAuthority(seededRand(9), "another", day0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
 		"an authority of another cluster":     {[]*x509.Certificate{b.Cert(), foreign.Cert}, member, old.Cert},
 		"a node's certificate as authority":   {[]*x509.Certificate{b.Cert(), b.Cert()}, member, old.Cert},
 	} {
-		if got := Behind(c.chain, old.Cert, c.known); !got.Equal(c.want) {
+		if got := SelectCA(c.chain, old.Cert, c.known); !got.Equal(c.want) {
 			t.Errorf("%s is judged by the authority %d", name, got.SerialNumber)
 		}
 	}
@@ -255,16 +255,16 @@ func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
 
 // Near its end the authority gives no certificate that outlives it.
 func TestNoCertificateOutlivesTheAuthority(t *testing.T) {
-	a := authority(t, 1)
-	b := node(t, a, "b", 3, day0.Add(CALife-24*time.Hour))
+	a := newTestCA(t, 1)
+	b := newTestIdentity(t, a, "b", 3, day0.Add(CALifetime-24*time.Hour))
 	if b.Cert().NotAfter.After(a.Cert.NotAfter) {
 		t.Errorf("the node's ends %s, the authority's %s", b.Cert().NotAfter, a.Cert.NotAfter)
 	}
 }
 
 func TestFilesWithKeys(t *testing.T) {
-	a, other := authority(t, 1), authority(t, 2)
-	b := node(t, a, "b", 3, day0)
+	a, other := newTestCA(t, 1), newTestCA(t, 2)
+	b := newTestIdentity(t, a, "b", 3, day0)
 	pemA, _ := a.MarshalPEM()
 	pemOther, _ := other.MarshalPEM()
 	pemB, _ := b.MarshalPEM()
@@ -280,10 +280,10 @@ func TestFilesWithKeys(t *testing.T) {
 		t.Errorf("the key came back as %v, %v", got, err)
 	}
 	_, err := ParseAuthority(pemA, "beef")
-	wantReason(t, err, Foreign, "this is cluster beef")
+	wantReason(t, err, ForeignCA, "this is cluster beef")
 	for name, test := range map[string]struct {
-		text  []byte
-		words string
+		text     []byte
+		wantText string
 	}{
 		"empty":               {nil, "key: false"},
 		"not PEM":             {[]byte("hello"), "trailing text"},
@@ -295,8 +295,8 @@ func TestFilesWithKeys(t *testing.T) {
 		"two keys":            {append(append([]byte{}, keyA...), pemA...), "unexpected PEM block"},
 		"a key and something": {append(append([]byte{}, pemA...), "rest"...), "trailing text"},
 	} {
-		if _, err := ParseAuthority(test.text, cluster); err == nil || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("authority, %s: got %v, want %q", name, err, test.words)
+		if _, err := ParseAuthority(test.text, cluster); err == nil || !strings.Contains(err.Error(), test.wantText) {
+			t.Errorf("authority, %s: got %v, want %q", name, err, test.wantText)
 		}
 		if _, err := ParseIdentity(test.text); err == nil && name != "a node's" {
 			t.Errorf("identity, %s: taken", name)
@@ -321,8 +321,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// request is a certificate request as somebody else would make it.
-func request(t *testing.T, key *ecdsa.PrivateKey, uris ...*url.URL) []byte {
+// rawCSR is a certificate request as somebody else would make it.
+func rawCSR(t *testing.T, key *ecdsa.PrivateKey, uris ...*url.URL) []byte {
 	t.Helper()
 	der, err := x509.CreateCertificateRequest(nil, &x509.CertificateRequest{URIs: uris}, key)
 	if err != nil {
@@ -332,34 +332,34 @@ func request(t *testing.T, key *ecdsa.PrivateKey, uris ...*url.URL) []byte {
 }
 
 func TestBadRequestsForACertificate(t *testing.T) {
-	a := authority(t, 1)
-	key, _ := NewKey(chance(3))
-	big, err := ecdsa.GenerateKey(elliptic.P384(), chance(1))
+	a := newTestCA(t, 1)
+	key, _ := NewKey(seededRand(3))
+	big, err := ecdsa.GenerateKey(elliptic.P384(), seededRand(1))
 	if err != nil {
 		t.Fatal(err)
 	}
-	good := request(t, key, nodeURI(cluster, "b"))
+	good := rawCSR(t, key, nodeURI(cluster, "b"))
 	forged := bytes.Clone(good)
 	forged[len(forged)-1] ^= 1
 	for name, test := range map[string]struct {
-		der   []byte
-		node  string
-		words string
+		der      []byte
+		node     string
+		wantText string
 	}{
 		"another node":    {good, "c", "not for node c"},
-		"another cluster": {request(t, key, nodeURI("beef", "b")), "b", "of cluster " + cluster},
-		"no name":         {request(t, key), "b", "not for node b"},
-		"another curve":   {request(t, big, nodeURI(cluster, "b")), "b", "P-256"},
+		"another cluster": {rawCSR(t, key, nodeURI("beef", "b")), "b", "of cluster " + cluster},
+		"no name":         {rawCSR(t, key), "b", "not for node b"},
+		"another curve":   {rawCSR(t, big, nodeURI(cluster, "b")), "b", "P-256"},
 		"not its key":     {forged, "b", "own key"},
 		"cut off":         {good[:50], "b", "cannot be read"},
-		"too large":       {make([]byte, maxRequest+1), "b", "limit"},
+		"too large":       {make([]byte, maxCSRBytes+1), "b", "limit"},
 		"a bad name":      {good, "b/..", "invalid node name"},
 	} {
-		if _, err := a.Sign(chance(4), test.der, test.node, day0); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("%s: got %v, want %q", name, err, test.words)
+		if _, err := a.Sign(seededRand(4), test.der, test.node, day0); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), test.wantText) {
+			t.Errorf("%s: got %v, want %q", name, err, test.wantText)
 		}
 	}
-	if _, err := a.Sign(chance(4), good, "b", day0); err != nil {
+	if _, err := a.Sign(seededRand(4), good, "b", day0); err != nil {
 		t.Errorf("a good one: %v", err)
 	}
 }

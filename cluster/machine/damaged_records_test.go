@@ -16,14 +16,14 @@ import (
 
 // A usage that does not decode is counted anew, whichever command meets it, and
 // on every replica alike.
-func TestADamagedUsageIsCountedAnew(t *testing.T) {
+func TestDamagedUsageIsRecounted(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	var hashes []string
 	for range 2 {
 		r := newReplica(t, vfs.NewMem())
 		replies, _ := r.apply(1, entryOf(at, accountCmd("a", 1000)), entryOf(at, mailCmd("12345678", "account/a"), mailCmd("123", "mailbox/a")))
 		id := replies[1][0].Value.(spool.EnqueueResult).ID
-		spoil := func() {
+		corrupt := func() {
 			tx := r.db.Begin()
 			if err := tx.Set([]byte("u/a"), []byte{0xff}); err != nil {
 				t.Fatal(err)
@@ -37,23 +37,23 @@ func TestADamagedUsageIsCountedAnew(t *testing.T) {
 			if got, err := quota.Get(r.db, "a"); err != nil || got != u {
 				t.Errorf("usage %+v, %v; want %+v", got, err, u)
 			}
-			told := 0
+			reported := 0
 			for _, e := range effects {
 				if e.Kind == spool.EffectDamaged {
-					told++
+					reported++
 				}
 			}
-			if told != 1 {
-				t.Errorf("told %d times: %+v", told, effects)
+			if reported != 1 {
+				t.Errorf("told %d times: %+v", reported, effects)
 			}
 		}
-		spoil()
+		corrupt()
 		replies, effects := r.apply(3, entryOf(at, mailCmd("12", "account/a")))
 		if replies[0][0].Err != nil {
 			t.Fatal(replies[0][0].Err)
 		}
 		want(quota.Usage{Bytes: 13, Messages: 3}, effects)
-		spoil()
+		corrupt()
 		replies, effects = r.apply(4, entryOf(at, cmd(spool.Act{Action: spool.ActBounce, By: "op", Items: []spool.Item{{Queue: "account/a", ID: id}}})))
 		if replies[0][0].Err != nil {
 			t.Fatal(replies[0][0].Err)
@@ -69,7 +69,7 @@ func TestADamagedUsageIsCountedAnew(t *testing.T) {
 
 // Who is online is told anew by the access servers: a damaged row of it keeps no
 // login out, and somebody hears of it.
-func TestADamagedPresenceKeepsNoLoginOut(t *testing.T) {
+func TestDamagedPresenceDoesNotBlockLogin(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
@@ -87,32 +87,32 @@ func TestADamagedPresenceKeepsNoLoginOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	replies, effects := r.apply(3, entryOf(at, login("2")))
-	if seen, ok := replies[0][0].Value.(directory.EventResult); !ok || !seen.Online || !seen.TriggersPush {
+	if res, ok := replies[0][0].Value.(directory.EventResult); !ok || !res.Online || !res.TriggersPush {
 		t.Errorf("%+v", replies[0][0])
 	}
-	var told string
+	var reported string
 	for _, e := range effects {
 		if e.Kind == spool.EffectDamaged {
-			told += e.Text
+			reported += e.Text
 		}
 	}
-	if !strings.Contains(told, "P/a") || !strings.Contains(told, "p/nas") {
-		t.Errorf("told %q", told)
+	if !strings.Contains(reported, "P/a") || !strings.Contains(reported, "p/nas") {
+		t.Errorf("told %q", reported)
 	}
 }
 
 // A log of a build that knew no ageing is applied as that build applied it, until
 // the leader brings its own setting into the log.
-func TestOldSettingsLetNoSessionGrowOld(t *testing.T) {
+func TestOldSettingsDoNotExpireSessions(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	if life := r.m.Settings().Limits.SessionLifetime; life != 0 {
-		t.Errorf("without a row: %s", life)
+	if lifetime := r.m.Settings().Limits.SessionLifetime; lifetime != 0 {
+		t.Errorf("without a row: %s", lifetime)
 	}
 	old := DefaultSettings()
 	old.Limits.SessionLifetime = 0 // is left out of the bytes
-	r.apply(1, entryOf(at, Command{kind: 30, version: 1, fields: kv.Encode(old)}))
+	r.apply(1, entryOf(at, Command{kind: 30, version: 1, payload: kv.Encode(old)}))
 	if got := r.m.Settings(); got != old {
 		t.Errorf("%+v", got)
 	}

@@ -37,9 +37,9 @@ func secretBy(by, server string) credentials.Put {
 	return credentials.Put{By: by, Items: []credentials.Item{{Login: "anna", Server: server, Hash: "$1$hash"}}}
 }
 
-func (r *partnerReplica) do(protocol int, fields any) error {
+func (r *partnerReplica) do(protocol int, payload any) error {
 	r.index++
-	c := cmd(fields)
+	c := cmd(payload)
 	replies, _ := r.apply(r.index, c.appendTo(Header{At: 2000, Protocol: protocol}.AppendTo(nil)))
 	return replies[0][0].Err
 }
@@ -52,11 +52,11 @@ func (r *partnerReplica) secret(server string) *credentials.Secret {
 	return s
 }
 
-// enter opens a session in an account, and returns a function that reports whether it still exists.
-func (r *partnerReplica) enter(id byte, who users.Principal, login mail.Login) func() bool {
+// startSession opens a session in an account, and returns a function that reports whether it still exists.
+func (r *partnerReplica) startSession(id byte, principal users.Principal, login mail.Login) func() bool {
 	a, err := directory.Reader{R: r.db}.Account(login)
 	if err == nil {
-		err = r.do(14, users.StartSession{Digest: users.Digest{id}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: who, OwnerCreated: a.Created}})
+		err = r.do(14, users.StartSession{Digest: users.Digest{id}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: principal, OwnerCreated: a.Created}})
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -91,7 +91,7 @@ func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
 			r := newPartnerReplica(t)
 			r.index++
 			r.apply(r.index, entryOf(2000, accountCmd("bob", 10_000), domainCmd("anna", "anna.example"), domainCmd("bob", "bob.example")))
-			reader, unrelated := r.enter(1, "reader/boss@anna.example", "anna"), r.enter(2, "reader/boss@bob.example", "bob")
+			reader, unrelated := r.startSession(1, "reader/boss@anna.example", "anna"), r.startSession(2, "reader/boss@bob.example", "bob")
 			err := r.do(c.protocol, c.change)
 			if reader() == c.revoked || !unrelated() {
 				t.Errorf("the reader's session exists: %v; that of another account's reader: %v", reader(), unrelated())
@@ -124,27 +124,27 @@ func TestAFormerPartnersLateCommandSetsNoSecret(t *testing.T) {
 }
 
 func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
-	enter := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: "reader/a@b.example", SealedPassword: []byte("sealed")}}
-	if MayPropose(enter, 14, "old") == nil || MayPropose(enter.WithoutCredential(), 14, "old") != nil {
+	start := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: "reader/a@b.example", SealedPassword: []byte("sealed")}}
+	if CheckProposal(start, 14, "old") == nil || CheckProposal(start.WithoutCredential(), 14, "old") != nil {
 		t.Error("a member at version 14 would get the new fields, or no login at all")
 	}
 	r := newPartnerReplica(t)
-	for _, c := range []any{enter, users.Remove{Name: "acme"}, StepBack{Most: BackRows}} {
+	for _, c := range []any{start, users.Remove{Name: "acme"}, Downgrade{Limit: DowngradeBatch}} {
 		if err := r.do(15, c); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if s, err := (users.Reader{R: r.db}).Session(enter.Digest); s != nil || err != nil || r.secret("office") != nil || r.secret("own") == nil {
+	if s, err := (users.Reader{R: r.db}).Session(start.Digest); s != nil || err != nil || r.secret("office") != nil || r.secret("own") == nil {
 		t.Errorf("a downgrade left the session %+v (%v) and the secret %+v", s, err, r.secret("office"))
 	}
 }
 
 func TestOlderBuildsNeverSeeAnInheritedLoginTime(t *testing.T) {
-	c := Invite{Enter: users.StartSession{Session: users.Session{Link: true, InheritedSince: 1000}}}
-	if MayPropose(c, 14, "old") == nil {
+	c := SendLoginLink{Start: users.StartSession{Session: users.Session{Link: true, InheritedSince: 1000}}}
+	if CheckProposal(c, 14, "old") == nil {
 		t.Error("a member at version 14 would get the new field")
 	}
-	if c.Enter = c.Enter.WithoutCredential(); MayPropose(c, 14, "old") != nil || versionOf(KindOf(c), c) != 1 {
+	if c.Start = c.Start.WithoutCredential(); CheckProposal(c, 14, "old") != nil || payloadVersion(KindOf(c), c) != 1 {
 		t.Error("no link can be sent while a member is at version 14")
 	}
 }
@@ -161,13 +161,13 @@ func TestClosingAnAccountDeletesItsSessions(t *testing.T) {
 			t.Fatal(err)
 		}
 		anna.Inactive = c.inactive
-		enter := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: users.AccountPrincipal("anna"), OwnerCreated: anna.Created}}
-		for _, command := range []any{enter, directory.PutAccounts{Items: []directory.PutAccount{{Account: *anna, IfVersion: directory.AnyVersion}}}} {
+		start := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: users.AccountPrincipal("anna"), OwnerCreated: anna.Created}}
+		for _, command := range []any{start, directory.PutAccounts{Items: []directory.PutAccount{{Account: *anna, IfVersion: directory.AnyVersion}}}} {
 			if err := r.do(c.protocol, command); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if s, err := (users.Reader{R: r.db}).Session(enter.Digest); err != nil || (s == nil) != c.deleted {
+		if s, err := (users.Reader{R: r.db}).Session(start.Digest); err != nil || (s == nil) != c.deleted {
 			t.Errorf("%+v: the session is %+v, %v", c, s, err)
 		}
 	}
@@ -180,7 +180,7 @@ func TestRemovingThePasswordDoesNotReviveOlderSessions(t *testing.T) {
 		deleted  bool
 	}{{15, "", true}, {15, "own", false}, {14, "", false}} {
 		r := newPartnerReplica(t)
-		exists := r.enter(1, users.AccountPrincipal("anna"), "anna")
+		exists := r.startSession(1, users.AccountPrincipal("anna"), "anna")
 		for _, command := range []any{secretBy("socket", c.server), credentials.Remove{Login: "anna", Server: c.server}} {
 			if err := r.do(c.protocol, command); err != nil {
 				t.Fatal(err)

@@ -15,45 +15,45 @@ func domainOfKind(name mail.Domain, kind directory.DomainKind, addresses ...stri
 }
 
 func TestOnlyDomainsThatAreNotPushedWaitForOlderBuilds(t *testing.T) {
-	pushed, box := domainOfKind("a.example", directory.KindPush), domainOfKind("a.example", directory.KindMailbox)
-	if err := MayPropose(pushed, 1, "old"); err != nil || versionOf(KindOf(pushed), pushed) != 1 {
+	pushed, mailbox := domainOfKind("a.example", directory.KindPush), domainOfKind("a.example", directory.KindMailbox)
+	if err := CheckProposal(pushed, 1, "old"); err != nil || payloadVersion(KindOf(pushed), pushed) != 1 {
 		t.Errorf("a pushed domain is not what it was: %v", err)
 	}
-	if MayPropose(box, 10, "old") == nil || MayPropose(box, 11, "new") != nil || versionOf(KindOf(box), box) != 2 {
+	if CheckProposal(mailbox, 10, "old") == nil || CheckProposal(mailbox, 11, "new") != nil || payloadVersion(KindOf(mailbox), mailbox) != 2 {
 		t.Error("an older build would not stop at a box")
 	}
 }
 
-func TestAStepBackMakesPushedDomainsOfBoxesAndTheAuditKeepsThem(t *testing.T) {
+func TestDowngradeConvertsMailboxDomainsAndAuditsThem(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	newer := func() bool {
+	hasNewer := func() bool {
 		tx := r.db.Begin()
 		defer tx.Discard()
-		is, err := r.m.HasNewer(tx)
+		needed, err := r.m.NeedsDowngrade(tx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return is
+		return needed
 	}
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindCatchAll)),
 		cmd(domainOfKind("b.example", directory.KindPush)), cmd(domainOfKind("c.example", directory.KindMailbox, "info"))))
-	if !newer() {
+	if !hasNewer() {
 		t.Fatal("the older build would be let in to a box")
 	}
-	for c, n := (StepBack{Most: 1}), uint64(2); ; n++ {
+	for c, n := (Downgrade{Limit: 1}), uint64(2); ; n++ {
 		replies, _ := r.apply(n, entryOf(2000, cmd(c)))
 		if replies[0][0].Err != nil || n > 50 {
 			t.Fatal(n, replies[0][0].Err)
 		}
-		did := replies[0][0].Value.(SteppedBack)
-		if !did.More {
+		res := replies[0][0].Value.(DowngradeResult)
+		if !res.More {
 			break
 		}
-		c.After, c.Copies = did.Last, did.Copies
+		c.AfterLogin, c.AfterMessage = res.Last, res.Copies
 	}
 	dir := directory.Reader{R: r.db}
-	if d, err := dir.Domain("c.example"); err != nil || !d.IsPushed() || d.Addresses != nil || newer() {
+	if d, err := dir.Domain("c.example"); err != nil || !d.IsPushed() || d.Addresses != nil || hasNewer() {
 		t.Errorf("%+v, %v", d, err)
 	}
 	var err error

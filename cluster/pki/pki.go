@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// CALife is the life of the authority: longer than anybody keeps a cluster,
+	// CALifetime is the life of the authority: longer than anybody keeps a cluster,
 	// for with it every certificate of the cluster ends.
-	CALife = 50 * 365 * 24 * time.Hour
+	CALifetime = 50 * 365 * 24 * time.Hour
 
-	// NodeLife is the life of a node's certificate. It is renewed at two thirds of
+	// NodeCertLifetime is the life of a node's certificate. It is renewed at two thirds of
 	// it, so a node may be off for ten days and still come back by itself.
-	NodeLife = 30 * 24 * time.Hour
+	NodeCertLifetime = 30 * 24 * time.Hour
 
 	// Backdate is how long before its issue a certificate is valid: clocks of two
 	// nodes may differ by that much.
@@ -40,38 +40,38 @@ type Reason string
 
 // The reasons.
 const (
-	Foreign   Reason = "foreign"   // not of this cluster's authority
-	Malformed Reason = "malformed" // of this authority, and yet no node's certificate
-	Early     Reason = "early"     // not valid yet, says this clock
-	Late      Reason = "late"      // not valid any more
-	Revoked   Reason = "revoked"   // the node was removed
-	Stranger  Reason = "stranger"  // the key is not that of the member with the name
-	Misnamed  Reason = "misnamed"  // a node of this cluster, but not the one that was meant
-	Twin      Reason = "twin"      // a second process with the same name
-	BadToken  Reason = "token"     // not a token, cut off, of another cluster, or unknown here
-	Expired   Reason = "expired"   // the token's time is over
-	Spent     Reason = "spent"     // the token was used as often as it may be
-	Taken     Reason = "taken"     // the name belongs to a member
+	ForeignCA       Reason = "foreign"   // not of this cluster's authority
+	Malformed       Reason = "malformed" // of this authority, and yet no node's certificate
+	CertNotYetValid Reason = "early"     // not valid yet, says this clock
+	CertExpired     Reason = "late"      // not valid any more
+	Revoked         Reason = "revoked"   // the node was removed
+	UnknownKey      Reason = "stranger"  // the key is not that of the member with the name
+	NameMismatch    Reason = "misnamed"  // a node of this cluster, but not the one that was meant
+	DuplicateNode   Reason = "twin"      // a second process with the same name
+	BadToken        Reason = "token"     // not a token, cut off, of another cluster, or unknown here
+	TokenExpired    Reason = "expired"   // the token's time is over
+	TokenExhausted  Reason = "spent"     // the token was used as often as it may be
+	NameTaken       Reason = "taken"     // the name belongs to a member
 )
 
-// Refusal says why somebody is not let in, in words for an operator. Its mail.Kind
+// AuthError says why somebody is not let in, in words for an operator. Its mail.Kind
 // is Denied.
-type Refusal struct {
+type AuthError struct {
 	Reason Reason
 	Text   string
 }
 
-var _ error = (*Refusal)(nil)
+var _ error = (*AuthError)(nil)
 
-func refuse(r Reason, format string, args ...any) *Refusal {
-	return &Refusal{Reason: r, Text: fmt.Sprintf(format, args...)}
+func authError(r Reason, format string, args ...any) *AuthError {
+	return &AuthError{Reason: r, Text: fmt.Sprintf(format, args...)}
 }
 
 // Error implements error.
-func (r *Refusal) Error() string { return r.Text }
+func (r *AuthError) Error() string { return r.Text }
 
 // Unwrap gives the kind to mail.KindOf.
-func (r *Refusal) Unwrap() error { return mail.Fail(mail.Denied, r.Text) }
+func (r *AuthError) Unwrap() error { return mail.Fail(mail.Denied, r.Text) }
 
 // CheckNode says what is wrong with a node's name. It stands in certificates,
 // addresses of calls and file names.
@@ -80,14 +80,14 @@ func CheckNode(name string) error { return checkName("node", name) }
 // CheckCluster says what is wrong with a cluster's id.
 func CheckCluster(id string) error { return checkName("cluster", id) }
 
-func checkName(what, name string) error {
+func checkName(kind, name string) error {
 	ok := name != "" && len(name) <= maxName
 	for i, c := range name {
 		alnum := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
 		ok = ok && (alnum || i > 0 && strings.ContainsRune("-_.", c))
 	}
 	if !ok {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid %s name %.80q; use 1 to %d letters or digits, with - _ . allowed after the first character", what, name, maxName))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid %s name %.80q; use 1 to %d letters or digits, with - _ . allowed after the first character", kind, name, maxName))
 	}
 	return nil
 }

@@ -11,14 +11,14 @@ import (
 
 // A customer reads why his mail was not released. How much another one holds, and what his account is called, is not
 // his business. What did leave waits nowhere.
-func TestWhoReleasesMailHearsNothingOfOthers(t *testing.T) {
-	d := newDesk(t)
-	kept := spool.Item{Queue: "quarantine/a", ID: d.mail("quarantine/a").ID}
+func TestReleaseErrorRevealsNothingAboutOtherAccounts(t *testing.T) {
+	f := newFixture(t)
+	quarantined := spool.Item{Queue: "quarantine/a", ID: f.enqueueTo("quarantine/a").ID}
 	release := func(q spool.QueueName) error {
-		d.at, d.next = d.at+1, d.next+1
-		c := spool.ForwardQuarantined{Item: kept, Recipient: to(kept.Queue), By: "account/a", Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "x@there.example"}}}},
+		f.at, f.next = f.at+1, f.next+1
+		c := spool.ForwardQuarantined{Item: quarantined, Recipient: recipientFor(quarantined.Queue), By: "account/a", Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "x@there.example"}}}},
 			Copies: []spool.Copy{{Sender: &spool.Sender{Login: "a", Forwarded: true}}}}
-		replies, _ := d.apply(d.next-1, entryOf(d.at, cmd(SendOn{Release: c})))
+		replies, _ := f.apply(f.next-1, entryOf(f.at, cmd(ForwardQuarantined{Release: c})))
 		return replies[0][0].Err
 	}
 	for _, q := range []spool.QueueName{"account/bb", "account/nobody"} {
@@ -29,7 +29,7 @@ func TestWhoReleasesMailHearsNothingOfOthers(t *testing.T) {
 	if err := release("out/there.example"); err != nil {
 		t.Fatal(err)
 	}
-	if way, err := (history.Reader{R: d.db}).Lookup(history.AttemptID{ID: kept.ID}, "a"); err != nil || len(way) != 1 || way[0].State != history.StateDelivered {
-		t.Errorf("%+v, %v", way, err)
+	if entries, err := (history.Reader{R: f.db}).Lookup(history.AttemptID{ID: quarantined.ID}, "a"); err != nil || len(entries) != 1 || entries[0].State != history.StateDelivered {
+		t.Errorf("%+v, %v", entries, err)
 	}
 }

@@ -1,0 +1,270 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// What other deciders keep for a customer begins empty, and leaves with him.
+
+// putPolicy changes what a customer wants of the filter.
+func putPolicy(tx *txn, c policy.Put) (policy.Changed, error) {
+	dir := directory.Reader{R: tx.Tx}
+	account, err := dir.Account(c.Whose.Login)
+	if err != nil {
+		return policy.Changed{}, err
+	}
+	if c.Whose.Domain != "" && account != nil {
+		d, err := dir.Domain(c.Whose.Domain)
+		if err != nil {
+			return policy.Changed{}, err
+		}
+		if d == nil || d.Login != c.Whose.Login {
+			account = nil
+		}
+	}
+	if account == nil {
+		return policy.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s of account %s", c.Whose, c.Whose.Login))
+	}
+	res, err := c.Apply(tx.Tx)
+	activated := false
+	if err == nil && tx.Since(15) {
+		activated, err = c.MarkEnforced(tx.Tx, res)
+	}
+	if err != nil || !activated && res.Before.String() == res.After.String() {
+		return res, err
+	}
+	object := "account/" + string(c.Whose.Login)
+	if c.Whose.Domain != "" {
+		object = "domain/" + string(c.Whose.Domain)
+	}
+	return res, tx.writeAudit(directory.AuditRecord{By: c.By, Action: "filter set", Object: object, Before: res.Before.String(), After: res.After.String()})
+}
+
+func removeAccount(tx *txn, c directory.RemoveAccount) error {
+	u, err := quota.Get(tx.Tx, c.Login)
+	if err != nil {
+		return err
+	}
+	if u.Messages > 0 {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still holds %d messages (%s); deliver, bounce or remove them first: bsmtpd queue list --account %s",
+			c.Login, u.Messages, mail.Size(u.Bytes), c.Login))
+	}
+	quarantine, _, err := spool.Reader{R: tx.Tx}.Queue(spool.QuarantineQueue(c.Login))
+	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+		return err
+	}
+	if quarantine.Messages > 0 {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
+			c.Login, quarantine.Messages, c.Login))
+	}
+	if err := errors.Join(c.Apply(tx.Tx, tx.Now), tx.history.DeleteAccount(c.Login), folders.DeleteAccount(tx.Tx, c.Login), tx.PurgeDeleted(c.Login)); err != nil {
+		return err
+	}
+	featureErr := tx.ifAllSupport(12, func() error {
+		return errors.Join(findings.DeleteAccount(tx.Tx, c.Login), port25.DeleteAccount(tx.Tx, c.Login))
+	})
+	if tx.feeds != nil {
+		featureErr = errors.Join(featureErr, events.DeleteAccount(tx.Tx, c.Login))
+	}
+	if err := errors.Join(learned.Leave(tx.Tx, c.Login), featureErr); err != nil {
+		return err
+	}
+	if err := tx.ifAllSupport(13, func() error { return removeAccountRules(tx, c.Login, c.By) }); err != nil {
+		return err
+	}
+	if tx.Since(14) {
+		if _, err := purgeRemovedDomains(&tx.Txn, c.Login, math.MaxInt); err != nil {
+			return err
+		}
+	}
+	if tx.Since(15) {
+		if err := errors.Join(directory.RetireLogin(tx.Tx, c.Login), directory.DeleteAccountAudit(tx.Tx, c.Login)); err != nil {
+			return err
+		}
+	}
+	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
+		if err := tx.DeleteQueue(q); err != nil {
+			return err
+		}
+	}
+	deleteRelay := relay.PurgeAccount
+	if c.KeepUsage {
+		deleteRelay = relay.DeleteAccount
+	}
+	return errors.Join(quota.SetWarning(tx.Tx, c.Login, quota.Warning{}), policy.Forget(tx.Tx, policy.Whose{Login: c.Login}), lists.Forget(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), credentials.DeleteAccount(tx.Tx, c.Login))
+}
+
+// putAccounts begins accounts with nothing that was known of others of that name.
+func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error) {
+	results, err := putAccountsAndPublish(tx, c)
+	if err == nil {
+		err = endInactiveAccountSessions(tx, c, results)
+	}
+	var created []mail.Login
+	for i, p := range results {
+		if err != nil || !p.Created {
+			continue
+		}
+		var a directory.Account
+		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
+			err = errors.Join(learned.Enter(tx.Tx, tx.Now, a.Login), relay.PurgeAccount(tx.Tx, a.Login))
+			created = append(created, a.Login)
+		}
+	}
+	if err != nil || len(created) == 0 {
+		return results, err
+	}
+	return results, tx.ifAllSupport(12, func() (err error) {
+		for _, login := range created {
+			err = errors.Join(err, catalog.DeleteUsage(tx.Tx, login))
+		}
+		return err
+	})
+}
+
+// putDomains lets the filter forget domains that go to another account.
+func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) {
+	var moved []*directory.Domain
+	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
+		d, err := directory.CheckDomain(it.Domain)
+		if err != nil {
+			continue
+		}
+		old, err := tx.domain(d.Name)
+		if err != nil {
+			return nil, err
+		}
+		// A domain may be listed twice. Leaving twice would replace its retained data with nothing.
+		if old != nil && old.Login != d.Login && !(tx.Since(14) && slices.ContainsFunc(moved, func(o *directory.Domain) bool { return o.Name == old.Name })) {
+			moved = append(moved, old)
+		}
+	}
+	results, err := c.Apply(tx.Tx, tx.Now)
+	if err != nil {
+		return nil, err
+	}
+	for _, old := range moved {
+		d, err := tx.domain(old.Name)
+		if err == nil && d != nil && d.Login != old.Login {
+			err = detachDomain(tx, old)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if tx.Since(14) {
+		err = restoreDomains(tx, c.Items, results)
+	}
+	return results, err
+}
+
+func removeDomain(tx *txn, c directory.RemoveDomain) error {
+	old, err := tx.domain(c.Name)
+	if err != nil {
+		return err
+	}
+	if err := c.Apply(tx.Tx, tx.Now); err != nil || old == nil {
+		return err
+	}
+	return detachDomain(tx, old)
+}
+
+// detachDomain forgets what belongs to an account's domain, which is its no more.
+func detachDomain(tx *txn, d *directory.Domain) error {
+	if tx.Since(14) {
+		if err := retainDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
+			return err
+		}
+	}
+	return errors.Join(learned.LeaveDomain(tx.Tx, tx.Now, d.Login, d.Name), policy.Forget(tx.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
+		relay.DeleteDomain(tx.Tx, d.Login, d.Name), deleteMirror(tx, d),
+		tx.ifAllSupport(13, func() error { return tx.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
+		tx.ifAllSupport(12, func() error { return findings.DeleteDomain(tx.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
+}
+
+// domain reads a domain; nil: there is none, or its row is damaged.
+func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
+	d, err := directory.Reader{R: tx.Tx}.Domain(name)
+	if err != nil && mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+		return nil, nil
+	}
+	return d, err
+}
+
+// ownerCheck tells the filter's memory who is there. Many observations are about few.
+func (tx *txn) ownerCheck() learned.Whose {
+	type pair struct {
+		login  mail.Login
+		domain mail.Domain
+	}
+	cache := map[pair]bool{}
+	return func(login mail.Login, domain mail.Domain) (owned bool, err error) {
+		key := pair{login, domain}
+		if owned, ok := cache[key]; ok {
+			return owned, nil
+		}
+		if domain == "" {
+			var a *directory.Account
+			a, err = directory.Reader{R: tx.Tx}.Account(login)
+			owned = a != nil
+		} else {
+			var d *directory.Domain
+			d, err = tx.domain(domain)
+			owned = d != nil && d.Login == login
+		}
+		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+			err = nil
+		}
+		cache[key] = owned
+		return owned, err
+	}
+}
+
+// changeRecipients does what somebody wants for the recipients of a domain.
+func changeRecipients(tx *txn, c learned.Change) (learned.Changed, error) {
+	d, err := directory.Reader{R: tx.Tx}.Domain(c.Domain)
+	if err != nil {
+		return learned.Changed{}, err
+	}
+	if d == nil {
+		return learned.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+	}
+	res, err := c.Apply(tx.Tx, tx.Now, d.Login)
+	if err != nil {
+		return res, err
+	}
+	action := "recipients set"
+	if c.ForgetAll || len(c.Forget) > 0 {
+		action = "recipients reset"
+	}
+	return res, tx.audit(c.By, action, "domain/"+string(c.Domain), auditJSON(map[string]any{
+		"added": res.Added, "removed": res.Removed, "listed": res.Listed, "forgotten": res.Forgotten, "all forgotten": c.ForgetAll}), "")
+}
+
+// putLists writes entries of accounts that there are, for domains that are theirs.
+func putLists(tx *txn, c lists.Put) ([]lists.Done, error) {
+	res, err := c.Apply(tx.Tx, tx.Now, directory.Reader{R: tx.Tx}.CheckOwner)
+	if err != nil {
+		return nil, err
+	}
+	return res, auditLists(tx, c, res)
+}

@@ -1,0 +1,188 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// What the history is told: of each message that arrives, in the same batch, and of what
+// becomes of it.
+
+// enqueueWithHistory keeps a message and writes it down.
+func (tx *txn) enqueueWithHistory(c EnqueueFiltered, body []byte) (spool.EnqueueResult, error) {
+	c.Message.Tracked = true
+	out, err := tx.EnqueueFiltered(c.Message, body)
+	if err != nil {
+		return out, err
+	}
+	id := out.ID
+	if id == 0 { // nobody has room for it, and that is worth a row
+		tx.Flow.Rejected++
+		id = tx.NewID()
+	}
+	for i := range c.Message.Enqueue.Targets {
+		login := c.targetOwner(i)
+		if login == "" || out.Targets[i].Refusal == spool.NoAccount || c.hasEarlierTarget(i, login) {
+			continue
+		}
+		if exists, err := tx.ownerExists(login, c.Message.Enqueue.Targets[i].Queue); err != nil || !exists {
+			if err != nil {
+				return out, err
+			}
+			continue
+		}
+		if err := tx.recordArrival(&c, &out, i, id); err != nil {
+			return out, err
+		}
+	}
+	return out, tx.recordForwardOnly(&c, id)
+}
+
+// ownerExists reports whether an account is there to which mail in a queue belongs. Its own queues leave with
+// it; what it has sent goes on, and is nobody's then.
+func (tx *txn) ownerExists(login mail.Login, q spool.QueueName) (bool, error) {
+	if !q.IsOutbound() {
+		return true, nil
+	}
+	a, err := directory.Reader{R: tx.Tx}.Account(login)
+	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // a row that does not decode is one
+		return true, nil
+	}
+	return a != nil, err
+}
+
+// targetOwner is the account in whose history a target stands: his whose queue it is, or who sends it.
+func (c *EnqueueFiltered) targetOwner(i int) mail.Login {
+	login := c.Message.Enqueue.Targets[i].Queue.Login()
+	if login == "" && i < len(c.Message.Copies) && c.Message.Copies[i].Sender != nil {
+		return c.Message.Copies[i].Sender.Login
+	}
+	return login
+}
+
+// hasEarlierTarget reports whether an account has a target in front of target i.
+func (c *EnqueueFiltered) hasEarlierTarget(i int, login mail.Login) bool {
+	for i--; i >= 0; i-- {
+		if c.targetOwner(i) == login {
+			return true
+		}
+	}
+	return false
+}
+
+// recordArrival writes down what an account gets of a message, or sends to others: target first, and those
+// behind it. Its queue, mailbox and quarantine share a row. Whoever fares worse than the others there has an
+// event of his own.
+func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first int, id mail.ID) error {
+	e, targets := &c.Message.Enqueue, c.Message.Enqueue.Targets
+	login := c.targetOwner(first)
+	primary := first // the verdict is that of who gets it, if anybody does
+	for i := first; i < len(targets); i++ {
+		if c.targetOwner(i) == login && !targets[i].Queue.IsQuarantine() {
+			primary = i
+			break
+		}
+	}
+	decision, quarantined := c.History.Decision(primary), targets[primary].Queue.IsQuarantine()
+	a := history.Attempt{Login: login, From: e.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: e.Size,
+		Verdict: decision.Verdict, Score: decision.Score, Reason: decision.Reason}
+	if quarantined {
+		a.Verdict = history.Quarantine
+	}
+	extraEvents := addForwards(&a, c.History.Forwards, out.ID != 0)
+	for i := first; i < len(targets); i++ {
+		t, res := &targets[i], out.Targets[i]
+		if c.targetOwner(i) != login {
+			continue
+		}
+		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Message.Copies[i].Sender.Forwarded
+		from := len(a.To)
+		for _, r := range t.To {
+			a.To = append(a.To, r.Address)
+		}
+		switch to := a.To[from:len(a.To):len(a.To)]; {
+		case res.Refusal == spool.OverQuota && out.ID == 0:
+			a.Verdict, a.Reason = history.Reject, tx.overQuotaText(res)
+		case res.Refusal == spool.OtherTargetRefused && a.Verdict != history.Reject:
+			a.Verdict, a.Reason = history.Reject, tx.Wording("rejected because another recipient is over quota",
+				"the message was refused as a whole, for another recipient had no room")
+		case res.Refusal == spool.OverQuota:
+			extraEvents = append(extraEvents, history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res)})
+		case t.Queue.IsQuarantine() && !quarantined:
+			extraEvents = append(extraEvents, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
+		}
+	}
+	if err := tx.history.RecordArrival(id, &a); err != nil {
+		return err
+	}
+	for _, e := range extraEvents {
+		if err := tx.history.RecordEvent(login, id, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (tx *txn) overQuotaText(r spool.TargetResult) string {
+	return fmt.Sprintf(tx.Wording("over quota: %s of %s used", "there is no room: %s of %s are used"), mail.Size(r.Usage), mail.Size(r.Quota))
+}
+
+// dispositionEvents are the spool's words as the history has them.
+var dispositionEvents = [...]history.EventKind{
+	spool.DispositionDelivered: history.Delivered, spool.DispositionBounced: history.Bounced, spool.DispositionRemoved: history.Removed, spool.DispositionRequeued: history.Restored,
+	spool.DispositionReleased: history.Released, spool.DispositionExpired: history.Expired, spool.DispositionPurged: history.Purged,
+	spool.DispositionFetched: history.Collected, spool.DispositionDeleted: history.Deleted,
+}
+
+// recordDisposition is told by the spool what becomes of messages.
+func (tx *txn) recordDisposition(d spool.Disposition) error {
+	login := d.Owner
+	if login == "" {
+		return nil // a letter of our own to the world
+	}
+	if exists, err := tx.ownerExists(login, d.Item.Queue); err != nil || !exists {
+		return err
+	}
+	if tx.Since(15) && (d.Item.Queue.IsOutbound() || d.Kind == spool.DispositionPurged) { // such mail outlives its account
+		a, err := directory.Reader{R: tx.Tx}.Account(login)
+		if err = ignoreUndecodable(err); err != nil || a.CreatedAfter(d.Arrived) {
+			return err
+		}
+	}
+	e := history.Event{Kind: dispositionEvents[d.Kind], To: d.To, By: d.By, Text: d.Reason, LastFailureAt: d.LastFailure.At, LastFailure: d.LastFailure.Reason}
+	if err := tx.history.RecordEvent(login, d.Item.ID, e); err != nil || d.Kind != spool.DispositionRequeued || !d.Item.Queue.IsQuarantine() {
+		return err
+	}
+	return tx.history.RecordEvent(login, d.Item.ID, history.Event{Kind: history.Quarantined, To: d.To}) // it is back there
+}
+
+// recordRefusals writes down refused attempts. What was for an account that has gone since is nobody's.
+func recordRefusals(tx *txn, c history.RecordRefusals) error {
+	cache := map[mail.Login]bool{"": true} // read by name only
+	for i := range c.Attempts {
+		tx.Flow.Rejected += max(1, c.Attempts[i].Count)
+		login := c.Attempts[i].Login
+		exists, cached := cache[login]
+		if !cached {
+			a, err := directory.Reader{R: tx.Tx}.Account(login)
+			if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+				return err
+			}
+			exists = a != nil || err != nil // a row that does not decode is one
+			cache[login] = exists
+		}
+		if !exists {
+			c.Attempts[i].Login = ""
+		}
+	}
+	return tx.history.RecordRefusals(tx.NewID(), c)
+}
+
+func expireHistory(tx *txn, c history.Expire) (history.ExpireResult, error) {
+	return tx.history.Expire(c)
+}

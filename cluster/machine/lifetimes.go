@@ -1,0 +1,79 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The ages of a domain's mail. The spool does not know whose a domain is.
+
+func setLifetimes(tx *txn, c spool.SetLifetimes) error {
+	d, err := tx.domain(c.Domain)
+	if err != nil {
+		return err
+	}
+	if d == nil {
+		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+	}
+	before, after, err := c.Apply(&tx.Txn, spool.AccountQueue(d.Login), d.Created)
+	if err != nil || before == after {
+		return err
+	}
+	format := func(l spool.Lifetimes) string {
+		f := map[string]any{}
+		if l.DelayAfter != 0 {
+			f["delay_after"] = mail.FormatDuration(l.DelayAfter)
+		}
+		if l.MaxAge != 0 {
+			f["max_age"] = mail.FormatDuration(l.MaxAge)
+		}
+		return auditJSON(f)
+	}
+	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: format(before), After: format(after)})
+}
+
+func enforceLifetimes(tx *txn, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
+	return c.Apply(&tx.Txn, func(l *spool.DomainLifetimes) (bool, error) {
+		d, err := tx.domain(l.Domain)
+		return d != nil && d.Login == l.Queue.Login() && d.Created == l.DomainCreated, err
+	})
+}
+
+// extendGrace is for a queue with mail that may be tried again from now on, however old it is.
+func extendGrace(tx *spool.Txn, q spool.QueueName) error {
+	return (&txn{Txn: *tx}).ifAllSupport(13, func() error { return tx.ExtendGrace(q) })
+}
+
+// applyFinish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
+func applyFinish(tx *txn, c spool.Finish) (spool.FinishResult, error) {
+	res, err := c.Apply(&tx.Txn)
+	if err != nil || res.Stale || res.Remaining == 0 || !c.Outcome.IsInconclusive() || !c.Queue.IsAccount() {
+		return res, err
+	}
+	return res, tx.ifAllSupport(13, func() error { return tx.AwaitAttempt(c.Queue) })
+}
+
+func putMember(tx *txn, c membership.PutMember) (membership.Member, error) {
+	return withUpgradeGrace(tx, func() (membership.Member, error) { return c.Apply(tx.Tx, tx.Now) })
+}
+
+func removeMemberWithGrace(tx *txn, c membership.RemoveMember) (membership.RemoveResult, error) {
+	return withUpgradeGrace(tx, func() (membership.RemoveResult, error) { return removeMember(tx, c) })
+}
+
+// withUpgradeGrace changes the members. While one was older, nothing that was released or brought back got its day: all
+// mail gets one when the last of them is new, or gone.
+func withUpgradeGrace[R any](tx *txn, change func() (R, error)) (out R, err error) {
+	wasSupported := false
+	if err := tx.ifAllSupport(13, func() error { wasSupported = true; return nil }); err != nil {
+		return out, err
+	}
+	if out, err = change(); err != nil || wasSupported {
+		return out, err
+	}
+	return out, tx.ifAllSupport(13, tx.ExtendGraceAll)
+}

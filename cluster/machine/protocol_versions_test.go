@@ -1,0 +1,90 @@
+package machine
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+func TestEveryKindHasAProtocolVersion(t *testing.T) {
+	newest := FirstStampedProtocol // the version of the entries themselves
+	for kind, r := range commands {
+		if r.protocol < 1 || r.protocol > ProtocolVersion {
+			t.Errorf("kind %d is known since level %d; this build speaks %d", kind, r.protocol, ProtocolVersion)
+		}
+		newest = max(newest, r.protocol)
+	}
+	for _, s := range policy.All() {
+		newest = max(newest, s.Since)
+	}
+	newest = max(newest, RequiredProtocol(spool.Finish{PrevAttempt: 1}), RequiredProtocol(domainOfKind("a.example", directory.KindMailbox)))
+	newest = max(newest, RequiredProtocol(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
+	newest = max(newest, spool.WordingVersion)
+	if newest != ProtocolVersion {
+		t.Errorf("this build speaks %d, and what is newest in it is of level %d", ProtocolVersion, newest)
+	}
+}
+
+// A setting of later is for builds that know it: an older one has no such row, and would go on
+// with others than the rest.
+func TestNewerSettingWaitsForAllNodes(t *testing.T) {
+	spam, macros := policy.Put{Set: policy.Settings{"spam": "reject"}}, policy.Put{Set: policy.Settings{"spam": "reject", "old-macros": ""}}
+	for _, c := range []struct {
+		payload  any
+		protocol int
+		version  uint64
+	}{{spam, 4, 1}, {macros, 5, 2}, {directory.RemoveAccount{Login: "jansen"}, 1, 1}, {directory.RemoveAccount{Login: "jansen", KeepUsage: true}, 7, 2},
+		{spool.Claim{}, 1, 2}, {spool.Claim{RecordEnd: true}, 8, 3}, {spool.HoldQueue{}, 1, 1}, {spool.HoldQueue{RecordEnd: true}, 8, 2}, {spool.Suspend{}, 1, 1}, {spool.Suspend{RecordEnd: true}, 8, 2}} {
+		cmd, err := NewCommand(c.payload, nil)
+		if protocol := RequiredProtocol(c.payload); err != nil || protocol != c.protocol || cmd.version != c.version {
+			t.Errorf("%v has level %d and version %d: %v", c.payload, protocol, cmd.version, err)
+		}
+	}
+	if err := CheckProposal(spam, 4, "b"); err != nil {
+		t.Error(err)
+	}
+	if err := CheckProposal(macros, 4, "b"); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node b runs an older build") {
+		t.Error(err)
+	}
+}
+
+// A type of fields is one command: New goes by it.
+func TestEachCommandHasItsOwnPayloadType(t *testing.T) {
+	if len(kindByType) != len(commands) {
+		t.Errorf("%d kinds of commands have %d types of fields", len(commands), len(kindByType))
+	}
+}
+
+func TestWhatAnOlderNodeDoesNotKnowIsNotProposed(t *testing.T) {
+	if err := CheckProposal(spool.Enqueue{}, 1, "b"); err != nil {
+		t.Error(err)
+	}
+	if err := CheckProposal(membership.RemoveMember{}, 1, "b"); err != nil {
+		t.Error("a node that is too old cannot be removed:", err)
+	}
+	err := CheckProposal(membership.PutToken{}, 0, "b")
+	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node b runs an older build") || !strings.Contains(err.Error(), "upgrade it first") {
+		t.Error(err)
+	}
+}
+
+// What is left in the log is read by the older build to which a directory goes back.
+func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
+	for _, c := range []struct {
+		payload any
+		exceeds bool
+	}{{spool.Claim{}, false}, {spool.Claim{RecordEnd: true}, true}, {spool.Expire{Limit: 1}, false}, {spool.Expire{Limit: 1, ReportBounces: true}, true}, {spool.ExpireWithGrace{Limit: 1}, true}, {spool.Trigger{}, false}} {
+		cmd, err := NewCommand(c.payload, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := ExceedsProtocol(DowngradeProtocol, cmd.appendTo(Header{}.AppendTo(nil))); got != c.exceeds {
+			t.Errorf("%T%+v is above level %d: %v", c.payload, c.payload, DowngradeProtocol, got)
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// RecordSPFStatus notes whether the record of a customer's domain lets this server send, and queues the
+// letter to him if he is to hear of it.
+type RecordSPFStatus struct {
+	Update relay.RecordSPFStatus `cbor:"1,keyasint"`
+	Notice spool.Enqueue         `cbor:"2,keyasint"` // without Targets: nobody can be told
+}
+
+func (c RecordSPFStatus) notice() (notice, error) { return newNotice(c.Notice, "an SPF notification") }
+
+func (c RecordSPFStatus) record(tx *txn) (send bool, err error) {
+	if d, err := tx.domain(c.Update.Domain); err != nil {
+		return false, err
+	} else if d == nil || d.Login != c.Update.Login {
+		return false, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no longer a domain of account %s", c.Update.Domain, c.Update.Login))
+	}
+	return c.Update.Apply(tx.Tx, tx.Now)
+}
