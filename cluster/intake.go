@@ -110,9 +110,9 @@ func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, se
 // Arrivals counts new mail on its way into the log. Who has other work for the node
 // sees by it whether new mail has to wait.
 type Arrivals struct {
-	Stored  uint64        // messages that were answered since the node began
-	Took    time.Duration // how long all of them took together, from the proposal on
-	Waiting int           // messages without an answer yet
+	Stored       uint64        // messages that were answered since the node began
+	TotalLatency time.Duration // how long all of them took together, from the proposal on
+	InFlight     int           // messages without an answer yet
 }
 
 // arrivals is what Arrivals is read from. A body's chunks do not count: how long
@@ -133,7 +133,7 @@ func (a *arrivals) begin(count int64) (end func()) {
 // Arrivals gives the counts of now.
 func (n *proposer) Arrivals() Arrivals {
 	a := &n.arrivals
-	return Arrivals{Stored: uint64(a.stored.Load()), Took: time.Duration(a.took.Load()), Waiting: int(a.waiting.Load())}
+	return Arrivals{Stored: uint64(a.stored.Load()), TotalLatency: time.Duration(a.took.Load()), InFlight: int(a.waiting.Load())}
 }
 
 // StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.

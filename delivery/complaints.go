@@ -12,41 +12,41 @@ import (
 // machines, and call all of it spam. So the word of one network counts a few times a day. That of the
 // large receivers counts each time: they know what they say, and nobody speaks for them.
 const (
-	mostComplaints = 3
-	complaintLife  = 24 * time.Hour
-	maxComplaints  = 10_000 // that are remembered, twice
+	maxComplaintsPerNetwork = 3
+	complaintWindow         = 24 * time.Hour
+	complaintCacheSize      = 10_000 // that are remembered, twice
 )
 
-// complaints counts what each network holds against each customer's server.
-type complaints struct {
-	mu   sync.Mutex // guards what follows
-	seen recent[complaint, *complained]
+// complaintLimiter counts what each network holds against each customer's server.
+type complaintLimiter struct {
+	mu     sync.Mutex // guards what follows
+	counts genCache[complaintKey, *complaintCount]
 }
 
-type complaint struct {
-	about relay.Client
-	by    netip.Prefix
+type complaintKey struct {
+	client   relay.Client
+	reporter netip.Prefix
 }
 
-type complained struct {
+type complaintCount struct {
 	since time.Time
-	times int
+	count int
 }
 
-func newComplaints() *complaints {
-	return &complaints{seen: newRecent[complaint, *complained](maxComplaints)}
+func newComplaintLimiter() *complaintLimiter {
+	return &complaintLimiter{counts: newGenCache[complaintKey, *complaintCount](complaintCacheSize)}
 }
 
-// Counts notes one more, and reports whether it counts.
-func (c *complaints) Counts(about relay.Client, by netip.Addr, now time.Time) bool {
+// Allow notes one more, and reports whether it counts.
+func (c *complaintLimiter) Allow(client relay.Client, reporter netip.Addr, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := complaint{about, network(by)}
-	e, ok := c.seen.get(k)
-	if !ok || now.Sub(e.since) >= complaintLife {
-		e = &complained{since: now}
-		c.seen.put(k, e)
+	k := complaintKey{client, networkPrefix(reporter)}
+	e, ok := c.counts.get(k)
+	if !ok || now.Sub(e.since) >= complaintWindow {
+		e = &complaintCount{since: now}
+		c.counts.put(k, e)
 	}
-	e.times++
-	return e.times <= mostComplaints
+	e.count++
+	return e.count <= maxComplaintsPerNetwork
 }

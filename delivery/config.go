@@ -19,7 +19,7 @@ type Config struct {
 	Sessions                  int           `key:"sessions" default:"200" doc:"Maximum number of concurrent delivery sessions on this node. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
 	SessionsPerNetwork        int           `key:"sessions_per_network" default:"20" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
 	MaxWaiting                int           `key:"max_waiting" default:"200000" doc:"Maximum number of queues on the scheduler's waiting list. Further queues wait in the spool." reload:"yes"`
-	Connecting                int           `key:"connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
+	MaxConnecting             int           `key:"connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
 	ConnectionsPerDestination int           `key:"connections_per_destination" default:"20" doc:"Maximum number of concurrent connections to one set of remote MX hosts, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
 	ConnectionsPerAccount     int           `key:"connections_per_account" default:"1" doc:"Number of parallel connections from one session to a customer's server. With 1, messages are delivered in order of arrival; with more, they may be reordered." reload:"yes"`
 	SourceAddresses           []string      `key:"source_addresses" default:"" doc:"Source IPs for deliveries, used in rotation. Customers must allow them in their firewalls. If all are in one address family, servers in the other family are not tried. If empty, the system chooses." reload:"yes"`
@@ -27,9 +27,9 @@ type Config struct {
 	AlwaysTLS                 []string      `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Remote mail servers that require TLS, by parent domain: google.com matches aspmx.l.google.com. For other servers, delivery falls back to cleartext if TLS is missing or broken, unless DANE or MTA-STS forbids it." reload:"yes"`
 	TLSReports                string        `key:"tls_reports" default:"" doc:"Sender and contact address for daily TLS reports to remote domains that request them (TLS-RPT, RFC 8460). Use a monitored mailbox. If empty, no reports are sent." reload:"yes"`
 	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
-	OutPort                   int           `key:"out_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
+	OutboundPort              int           `key:"out_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
 	Smarthost                 string        `key:"smarthost" default:"" doc:"Smarthost (relayhost) for all outbound mail, as HOST or HOST:PORT. If empty, mail is delivered to the MX hosts of the recipient's domain." reload:"yes"`
-	Replies                   []string      `key:"replies" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
+	ReplyRules                []string      `key:"replies" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
 	Bandwidth                 mail.Size     `key:"bandwidth" default:"0" doc:"Bandwidth limit for message data across all deliveries from this node, in bytes per second. 0 means no limit." reload:"yes"`
 	ConnectTimeout            time.Duration `key:"connect_timeout" default:"10s" doc:"Timeout for connecting to one address." reload:"yes"`
 	GreetingTimeout           time.Duration `key:"greeting_timeout" default:"5m" doc:"Timeout for the banner and for each reply before the first mail transaction (RFC 5321 section 4.5.3.2.1)." reload:"yes"`
@@ -40,8 +40,8 @@ type Config struct {
 	Linger                    time.Duration `key:"linger" default:"200ms" doc:"How long a session waits for more mail after emptying its queue. It does not wait if other queues need its slot." reload:"yes"`
 	WindowMessages            int           `key:"window_messages" default:"100" doc:"Maximum number of unacknowledged messages per connection. If the connection is lost, this many may be delivered twice." reload:"yes"`
 	WindowBytes               mail.Size     `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. The window starts at 64 KiB and grows while throughput improves." reload:"yes"`
-	ClaimLife                 time.Duration `key:"claim_life" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
-	ReportEvery               time.Duration `key:"report_every" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
+	ClaimTTL                  time.Duration `key:"claim_life" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
+	ReportInterval            time.Duration `key:"report_every" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
 	StopTimeout               time.Duration `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
 	PixPause                  time.Duration `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
 }
@@ -49,7 +49,7 @@ type Config struct {
 // Check reports what is not possible.
 func (c Config) Check() error {
 	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for _, n := range []struct {
 		key           string
 		value, lo, hi int
@@ -57,14 +57,14 @@ func (c Config) Check() error {
 		{"sessions", c.Sessions, 1, 20_000},
 		{"sessions_per_network", c.SessionsPerNetwork, 0, 20_000},
 		{"max_waiting", c.MaxWaiting, 100, 10_000_000},
-		{"connecting", c.Connecting, 0, 20_000},
+		{"connecting", c.MaxConnecting, 0, 20_000},
 		{"connections_per_destination", c.ConnectionsPerDestination, 1, 1000},
 		{"connections_per_account", c.ConnectionsPerAccount, 1, 50},
-		{"out_port", c.OutPort, 1, 65535},
+		{"out_port", c.OutboundPort, 1, 65535},
 		{"window_messages", c.WindowMessages, 1, 10_000},
 	} {
 		if n.value < n.lo || n.value > n.hi {
-			bad("%s: %d is not allowed; use %d to %d", n.key, n.value, n.lo, n.hi)
+			addErr("%s: %d is not allowed; use %d to %d", n.key, n.value, n.lo, n.hi)
 		}
 	}
 	for _, d := range []struct {
@@ -78,20 +78,20 @@ func (c Config) Check() error {
 		{"session_limit", c.SessionLimit, time.Second, 7 * 24 * time.Hour},
 		{"message_limit", c.MessageLimit, time.Second, 7 * 24 * time.Hour},
 		{"linger", c.Linger, 0, 5 * time.Minute},
-		{"claim_life", c.ClaimLife, 10 * time.Second, 24 * time.Hour},
-		{"report_every", c.ReportEvery, time.Millisecond, 10 * time.Second},
+		{"claim_life", c.ClaimTTL, 10 * time.Second, 24 * time.Hour},
+		{"report_every", c.ReportInterval, time.Millisecond, 10 * time.Second},
 		{"stop_timeout", c.StopTimeout, 0, 10 * time.Minute},
 		{"pix_pause", c.PixPause, 0, time.Minute},
 	} {
 		if d.value < d.lo || d.value > d.hi {
-			bad("%s: %s is not allowed; use %s to %s", d.key, d.value, d.lo, d.hi)
+			addErr("%s: %s is not allowed; use %s to %s", d.key, d.value, d.lo, d.hi)
 		}
 	}
 	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 1024 {
-		bad("bandwidth: %s per second is not allowed; use 0 for no limit, or 1KiB or more", c.Bandwidth)
+		addErr("bandwidth: %s per second is not allowed; use 0 for no limit, or 1KiB or more", c.Bandwidth)
 	}
 	if c.WindowBytes < 1 || c.WindowBytes > 1<<30 {
-		bad("window_bytes: %s is not allowed; use 1B to 1GiB", c.WindowBytes)
+		addErr("window_bytes: %s is not allowed; use 1B to 1GiB", c.WindowBytes)
 	}
 	if _, err := smtpclient.ParseSources(c.SourceAddresses); err != nil {
 		errs = append(errs, err)
@@ -99,40 +99,40 @@ func (c Config) Check() error {
 	if _, err := smtpclient.ParseNetworks(c.OwnNetworks); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := c.resolver(); err != nil {
+	if _, err := c.resolverAddrs(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := providers.New(c.Replies); err != nil {
-		bad("replies: %w", err)
+	if _, err := providers.New(c.ReplyRules); err != nil {
+		addErr("replies: %w", err)
 	}
 	for _, d := range c.AlwaysTLS {
 		if _, err := mail.ParseDomain(d); err != nil {
-			bad("always_tls: %w", err)
+			addErr("always_tls: %w", err)
 		}
 	}
 	if c.TLSReports != "" {
 		if _, err := mail.ParseAddress(c.TLSReports); err != nil {
-			bad("tls_reports: %w; use an address such as tls-reports@provider.example", err)
+			addErr("tls_reports: %w; use an address such as tls-reports@provider.example", err)
 		}
 	}
 	if c.Smarthost != "" {
-		if _, _, err := session.SplitHost(c.Smarthost, c.OutPort); err != nil {
-			bad("smarthost: %w", err)
+		if _, _, err := session.SplitHost(c.Smarthost, c.OutboundPort); err != nil {
+			addErr("smarthost: %w", err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // WithResolver returns a Host that uses Resolver for its lookups, or machine if Resolver is empty.
-func (c *Config) WithResolver(machine host.Host) host.Host {
-	if servers, err := c.resolver(); err == nil && len(servers) > 0 {
-		return machine.WithResolver(host.NewDNS(servers))
+func (c *Config) WithResolver(h host.Host) host.Host {
+	if servers, err := c.resolverAddrs(); err == nil && len(servers) > 0 {
+		return h.WithResolver(host.NewDNS(servers))
 	}
-	return machine
+	return h
 }
 
-// resolver is the addresses of Resolver.
-func (c *Config) resolver() (out []netip.AddrPort, err error) {
+// resolverAddrs is the addresses of Resolver.
+func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolver {
 		ap, err := netip.ParseAddrPort(text)
 		if a, aerr := netip.ParseAddr(text); aerr == nil {
@@ -154,11 +154,11 @@ func (c *Config) limits() planLimits {
 // backgroundShare is how many of some places timers and sweeps may take.
 func backgroundShare(sessions int) int { return max(1, sessions*3/4) }
 
-// forSession returns the settings that apply to a session.
-func (c *Config) forSession() session.Config {
+// sessionConfig returns the settings that apply to a session.
+func (c *Config) sessionConfig() session.Config {
 	return session.Config{
 		Smarthost:             c.Smarthost,
-		OutPort:               c.OutPort,
+		OutboundPort:          c.OutboundPort,
 		ConnectionsPerAccount: c.ConnectionsPerAccount,
 		WindowMessages:        c.WindowMessages,
 		WindowBytes:           c.WindowBytes,
@@ -169,8 +169,8 @@ func (c *Config) forSession() session.Config {
 		SessionLimit:          c.SessionLimit,
 		MessageLimit:          c.MessageLimit,
 		Linger:                c.Linger,
-		ClaimLife:             c.ClaimLife,
-		ReportEvery:           c.ReportEvery,
+		ClaimTTL:              c.ClaimTTL,
+		ReportInterval:        c.ReportInterval,
 		PixPause:              c.PixPause,
 	}
 }

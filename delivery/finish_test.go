@@ -15,173 +15,173 @@ import (
 	"bsmtpd/spool"
 )
 
-// dueNow fails the test unless a queue with n messages is due at once.
-func (w *world) dueNow(n int) {
-	w.t.Helper()
-	w.left(jansensQueue, n)
-	if q := w.queue("jansen"); q.Claim != nil || q.Next == 0 || q.Next > mail.At(time.Now()) {
-		w.t.Fatalf("not due: %+v", q)
+// wantDueNow fails the test unless a queue with n messages is due at once.
+func (f *fixture) wantDueNow(n int) {
+	f.t.Helper()
+	f.wantQueued(customerQueue, n)
+	if q := f.accountQueue("jansen"); q.Claim != nil || q.Next == 0 || q.Next > mail.At(time.Now()) {
+		f.t.Fatalf("not due: %+v", q)
 	}
 }
 
-// slow answers the end of each message after a time.
-func slow(d time.Duration) func(*mxConn, *arrived) string {
-	return func(*mxConn, *arrived) string {
+// acceptAfter answers the end of each message after a time.
+func acceptAfter(d time.Duration) func(*mxConn, *receivedMessage) string {
+	return func(*mxConn, *receivedMessage) string {
 		time.Sleep(d)
 		return "250 ok"
 	}
 }
 
 func TestMailThatTheStoppedSessionHadSeenIsDueAtOnce(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.jansen(&mx{offers: []string{"8BITMIME"}, final: slow(5 * time.Second)})
-		w.pusher.Pause(true)
-		w.mail("jansen", "1\r\n")
-		w.mail("jansen", "2\r\n")
-		w.pusher.Pause(false)
-		w.pass(time.Second)
-		w.stop()
-		w.dueNow(1)
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
+		f.pusher.Pause(true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n")
+		f.pusher.Pause(false)
+		f.advance(time.Second)
+		f.stop()
+		f.wantDueNow(1)
 	})
-	story(t, func(t *testing.T, w *world) { // it had not come to the second route
-		w.jansen(&mx{offers: []string{"8BITMIME"}, final: slow(5 * time.Second)})
-		w.dir.domain("branch.example", "jansen", directory.Route{Host: "192.0.2.20"})
-		w.pusher.Pause(true)
-		w.mail("jansen", "1\r\n")
-		w.mail("jansen", "2\r\n", "a@branch.example")
-		w.pusher.Pause(false)
-		w.pass(time.Second)
-		w.stop()
-		w.dueNow(1)
+	withFixture(t, func(t *testing.T, f *fixture) { // it had not come to the second route
+		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
+		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "192.0.2.20"})
+		f.pusher.Pause(true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n", "a@branch.example")
+		f.pusher.Pause(false)
+		f.advance(time.Second)
+		f.stop()
+		f.wantDueNow(1)
 	})
 }
 
 func TestStopDuringTheSearchForAServerLeavesTheMailDue(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.jansen(&mx{offers: allOffers})
-		w.net.silence(jansensServer, true)
-		w.mail("jansen", "1\r\n")
-		w.pass(time.Second)
-		w.stop()
-		w.dueNow(1)
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.net.blackhole(customerAddr, true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Second)
+		f.stop()
+		f.wantDueNow(1)
 	})
 }
 
 func TestStopDuringTheSearchForAServerSaysNothingAboutIt(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.jansen(&mx{offers: allOffers})
-		w.net.silence(jansensServer, true)
-		w.mail("jansen", "1\r\n")
-		w.pass(45 * time.Minute) // three attempts, of which none found the server
-		before := w.queue("jansen")
-		w.trigger(jansensQueue, spool.CauseOperator)
-		w.pass(time.Second)
-		w.stop()
-		w.dueNow(1)
-		if q := w.queue("jansen"); before.Failures != 3 || q.Failures != 3 || !q.Failing || q.LastAttempt == before.LastAttempt || q.LastReason != before.LastReason {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.net.blackhole(customerAddr, true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(45 * time.Minute) // three attempts, of which none found the server
+		before := f.accountQueue("jansen")
+		f.trigger(customerQueue, spool.CauseOperator)
+		f.advance(time.Second)
+		f.stop()
+		f.wantDueNow(1)
+		if q := f.accountQueue("jansen"); before.Failures != 3 || q.Failures != 3 || !q.Failing || q.LastAttempt == before.LastAttempt || q.LastReason != before.LastReason {
 			t.Fatalf("%+v", q)
 		}
 	})
 }
 
 func TestSessionLingersWhileAnAnswerIsAwaited(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := w.jansen(&mx{offers: allOffers, final: slow(3 * time.Second)})
-		w.mail("jansen", "1\r\n")
-		w.pass(2 * time.Second)
-		w.mail("jansen", "2\r\n")
-		w.pass(10 * time.Second)
-		if w.left(jansensQueue, 0); m.connections() != 1 {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(3 * time.Second)})
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(2 * time.Second)
+		f.enqueueFor("jansen", "2\r\n")
+		f.advance(10 * time.Second)
+		if f.wantQueued(customerQueue, 0); m.connections() != 1 {
 			t.Fatal(m.connections(), "connections")
 		}
 	})
 }
 
-// slowLog takes a time for each command.
-type slowLog struct {
-	*world
-	takes time.Duration
+// slowSpool takes a time for each command.
+type slowSpool struct {
+	*fixture
+	delay time.Duration
 }
 
-func (l *slowLog) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
-	if err := host.Sleep(ctx, l.takes); err != nil {
+func (l *slowSpool) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
+	if err := host.Sleep(ctx, l.delay); err != nil {
 		return spool.SettleResult{}, err
 	}
-	return l.world.Settle(ctx, c)
+	return l.fixture.Settle(ctx, c)
 }
 
-func (l *slowLog) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
-	if err := host.Sleep(ctx, l.takes); err != nil {
+func (l *slowSpool) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
+	if err := host.Sleep(ctx, l.delay); err != nil {
 		return spool.FinishResult{}, err
 	}
-	return l.world.Finish(ctx, c)
+	return l.fixture.Finish(ctx, c)
 }
 
 // What the customer's server has taken at the last moment is not sent again after the start.
 func TestStopRecordsWhatWasSentAtTheLastMoment(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.stop()
-		w.pusher.Spool = &slowLog{w, 2 * time.Second}
-		w.ended = make(chan struct{})
-		w.start()
-		grace := w.pusher.conf.Load().StopTimeout
-		m := w.jansen(&mx{offers: allOffers, final: slow(grace)})
-		w.mail("jansen", "1\r\n")
-		w.pass(time.Second)
-		w.stop()
-		if w.left(jansensQueue, 0); m.bodies() != "1" {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.stop()
+		f.pusher.Spool = &slowSpool{f, 2 * time.Second}
+		f.done = make(chan struct{})
+		f.start()
+		grace := f.pusher.conf.Load().StopTimeout
+		m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(grace)})
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Second)
+		f.stop()
+		if f.wantQueued(customerQueue, 0); m.bodies() != "1" {
 			t.Fatal(m.bodies())
 		}
 	})
 }
 
-// lateMail queues a message right after the end of a session was recorded.
-type lateMail struct {
-	*world
+// lateMailSpool queues a message right after the end of a session was recorded.
+type lateMailSpool struct {
+	*fixture
 	once sync.Once
 }
 
-func (l *lateMail) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
-	r, err := l.world.Finish(ctx, c)
+func (l *lateMailSpool) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
+	r, err := l.fixture.Finish(ctx, c)
 	l.once.Do(func() {
-		l.mail("jansen", "late\r\n")
+		l.enqueueFor("jansen", "late\r\n")
 		time.Sleep(10 * time.Millisecond) // the hint is taken while the session still counts as running
 	})
 	return r, err
 }
 
 func TestMailBetweenTheEndOfASessionAndItsRecordIsNotForgotten(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.stop()
-		w.pusher.Spool = &lateMail{world: w}
-		w.ended = make(chan struct{})
-		w.start()
-		m := w.jansen(&mx{offers: allOffers})
-		w.mail("jansen", "1\r\n")
-		w.pass(time.Second)
-		if w.left(jansensQueue, 0); m.bodies() != "1 late" {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.stop()
+		f.pusher.Spool = &lateMailSpool{fixture: f}
+		f.done = make(chan struct{})
+		f.start()
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Second)
+		if f.wantQueued(customerQueue, 0); m.bodies() != "1 late" {
 			t.Fatal(m.bodies())
 		}
 	})
 }
 
 func TestWindowBoundsWhatIsInFlight(t *testing.T) {
-	for name, change := range map[string]func(*Config){
+	for name, opt := range map[string]func(*Config){
 		"messages": func(c *Config) { c.WindowMessages = 3 },
 		"bytes":    func(c *Config) { c.WindowBytes = 2500 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			story(t, func(t *testing.T, w *world) {
-				m := w.jansen(&mx{offers: allOffers, final: slow(time.Minute)})
-				w.net.latency = time.Second // the commands are seen before the first answer
-				w.pusher.Pause(true)
+			withFixture(t, func(t *testing.T, f *fixture) {
+				m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
+				f.net.latency = time.Second // the commands are seen before the first answer
+				f.pusher.Pause(true)
 				for range 10 {
-					w.mail("jansen", strings.Repeat("x", 998)+"\r\n")
+					f.enqueueFor("jansen", strings.Repeat("x", 998)+"\r\n")
 				}
-				w.pusher.Pause(false)
-				w.pass(30 * time.Second)
+				f.pusher.Pause(false)
+				f.advance(30 * time.Second)
 				m.mu.Lock()
-				var wire *half
+				var wire *halfConn
 				for c := range m.open {
 					wire = c.(*memConn).r
 				}
@@ -195,21 +195,21 @@ func TestWindowBoundsWhatIsInFlight(t *testing.T) {
 				if sent != 3 {
 					t.Fatal(sent, "messages are in flight")
 				}
-				w.pass(15 * time.Minute)
-				w.left(jansensQueue, 0)
-			}, change)
+				f.advance(15 * time.Minute)
+				f.wantQueued(customerQueue, 0)
+			}, opt)
 		})
 	}
 }
 
-func TestSessionDoesNotLingerWhileOthersWaitForItsPlace(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.jansen(&mx{offers: allOffers})
-		w.dir.put("pieters", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}})
-		m := w.serve("192.0.2.20:25", &mx{offers: allOffers})
-		w.mail("jansen", "1\r\n")
-		w.mail("pieters", "1\r\n")
-		w.pass(4 * session.CrowdedLook)
+func TestSessionDoesNotLingerWhileOthersWaitForItsSlot(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.dir.putAccount("pieters", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}})
+		m := f.serve("192.0.2.20:25", &fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("pieters", "1\r\n")
+		f.advance(4 * session.BacklogPollInterval)
 		if m.bodies() != "1" {
 			t.Error("pieters waits while a session has nothing to do")
 		}

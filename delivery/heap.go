@@ -1,52 +1,52 @@
 package delivery
 
-// ordered is a binary heap whose elements know their place in it, so that one in
+// indexedHeap is a binary heap whose elements know their place in it, so that one in
 // the middle can be moved or taken out in O(log n).
-type ordered[T any] struct {
+type indexedHeap[T any] struct {
 	items []*T
 	less  func(a, b *T) bool
-	place func(*T) *int // where an element keeps its place; -1: not in this heap
+	index func(*T) *int // where an element keeps its place; -1: not in this heap
 }
 
-func (h *ordered[T]) len() int { return len(h.items) }
+func (h *indexedHeap[T]) len() int { return len(h.items) }
 
-func (h *ordered[T]) top() *T {
+func (h *indexedHeap[T]) top() *T {
 	if len(h.items) == 0 {
 		return nil
 	}
 	return h.items[0]
 }
 
-func (h *ordered[T]) push(x *T) {
-	*h.place(x) = len(h.items)
+func (h *indexedHeap[T]) push(x *T) {
+	*h.index(x) = len(h.items)
 	h.items = append(h.items, x)
 	h.up(len(h.items) - 1)
 }
 
-func (h *ordered[T]) remove(x *T) {
-	i, last := *h.place(x), len(h.items)-1
+func (h *indexedHeap[T]) remove(x *T) {
+	i, last := *h.index(x), len(h.items)-1
 	h.swap(i, last)
 	h.items[last] = nil
 	h.items = h.items[:last]
-	*h.place(x) = -1
+	*h.index(x) = -1
 	if i < last {
 		h.fix(h.items[i])
 	}
 }
 
 // fix restores the order after x has changed.
-func (h *ordered[T]) fix(x *T) {
-	i := *h.place(x)
+func (h *indexedHeap[T]) fix(x *T) {
+	i := *h.index(x)
 	h.up(i)
-	h.down(*h.place(x))
+	h.down(*h.index(x))
 }
 
-func (h *ordered[T]) swap(i, j int) {
+func (h *indexedHeap[T]) swap(i, j int) {
 	h.items[i], h.items[j] = h.items[j], h.items[i]
-	*h.place(h.items[i]), *h.place(h.items[j]) = i, j
+	*h.index(h.items[i]), *h.index(h.items[j]) = i, j
 }
 
-func (h *ordered[T]) up(i int) {
+func (h *indexedHeap[T]) up(i int) {
 	for i > 0 {
 		parent := (i - 1) / 2
 		if !h.less(h.items[i], h.items[parent]) {
@@ -57,7 +57,7 @@ func (h *ordered[T]) up(i int) {
 	}
 }
 
-func (h *ordered[T]) down(i int) {
+func (h *indexedHeap[T]) down(i int) {
 	for {
 		child := 2*i + 1
 		if child >= len(h.items) {

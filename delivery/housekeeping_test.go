@@ -13,79 +13,79 @@ import (
 )
 
 func TestHousekeeping(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := w.jansen(&mx{offers: allOffers})
-		w.net.silence(jansensServer, true)
-		w.mail("jansen", "x\r\n")
-		w.pass(time.Minute)
-		w.stop() // the planner is gone; the housekeeper alone brings the queue back
-		keeper := w.pusher.NewHousekeeper(w, spool.Reader{R: w.db})
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.net.blackhole(customerAddr, true)
+		f.enqueueFor("jansen", "x\r\n")
+		f.advance(time.Minute)
+		f.stop() // the planner is gone; the housekeeper alone brings the queue back
+		housekeeper := f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
 		ctx := t.Context()
-		go keeper.Run(ctx)
-		w.pass(time.Second)
-		if w.metric("delivery_sweeps_total") != 1 {
+		go housekeeper.Run(ctx)
+		f.advance(time.Second)
+		if f.metric("delivery_sweeps_total") != 1 {
 			t.Fatal("a node that never swept sweeps at once")
 		}
-		q := w.queue("jansen")
+		q := f.accountQueue("jansen")
 		if q.Next > mail.At(time.Now()) || q.Cause != spool.CauseSweep {
 			t.Fatalf("%+v", q)
 		}
-		w.pass(4*time.Hour + time.Minute)
-		if n := w.metric("delivery_sweeps_total"); n != 2 {
+		f.advance(4*time.Hour + time.Minute)
+		if n := f.metric("delivery_sweeps_total"); n != 2 {
 			t.Fatal(n, "sweeps")
 		}
-		keeper.Active(false)
-		w.pass(8 * time.Hour)
-		if n := w.metric("delivery_sweeps_total"); n != 2 {
+		housekeeper.SetActive(false)
+		f.advance(8 * time.Hour)
+		if n := f.metric("delivery_sweeps_total"); n != 2 {
 			t.Fatal(n, "sweeps while another node keeps house")
 		}
-		w.net.silence(jansensServer, false)
-		w.ended = make(chan struct{})
-		w.start()
-		w.pass(time.Second)
-		if w.left(jansensQueue, 0); len(m.got()) != 1 {
+		f.net.blackhole(customerAddr, false)
+		f.done = make(chan struct{})
+		f.start()
+		f.advance(time.Second)
+		if f.wantQueued(customerQueue, 0); len(m.received()) != 1 {
 			t.Fatal("the swept queue was not pushed")
 		}
 	})
 }
 
 // What the filter and the history want done may take long, and waits for nobody's mail.
-func TestNoQueueWaitsForAChore(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.stop()
-		w.ended = make(chan struct{})
+func TestHousekeepingTasksDoNotDelayQueues(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.stop()
+		f.done = make(chan struct{})
 		var done atomic.Int64
-		keeper := w.pusher.NewHousekeeper(w, spool.Reader{R: w.db})
-		keeper.Also("slow", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-		keeper.Also("quick", func(context.Context) error { done.Add(1); return nil })
-		keeper.Active(false)
-		go keeper.Run(t.Context())
-		w.pass(time.Minute)
+		housekeeper := f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
+		housekeeper.AddTask("slow", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		housekeeper.AddTask("quick", func(context.Context) error { done.Add(1); return nil })
+		housekeeper.SetActive(false)
+		go housekeeper.Run(t.Context())
+		f.advance(time.Minute)
 		if done.Load() != 0 {
 			t.Error("a follower has done a chore")
 		}
-		keeper.Active(true)
-		w.pass(time.Second)
-		if w.metric("delivery_sweeps_total") != 1 {
+		housekeeper.SetActive(true)
+		f.advance(time.Second)
+		if f.metric("delivery_sweeps_total") != 1 {
 			t.Error("the sweep of a new leader waits for a chore")
 		}
-		w.pass(keepTimeout)
+		f.advance(housekeepingTimeout)
 		if done.Load() != 1 {
 			t.Error("a chore that takes too long holds up the others")
 		}
-		w.start()
+		f.start()
 	})
 }
 
 // TestLostScheduleRowIsRepaired: the timer's row is removed by a fault.
 func TestLostScheduleRowIsRepaired(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := w.jansen(&mx{offers: allOffers})
-		go w.pusher.NewHousekeeper(w, spool.Reader{R: w.db}).Run(t.Context())
-		w.net.silence(jansensServer, true)
-		w.mail("jansen", "x\r\n")
-		w.pass(time.Minute)
-		b := w.db.Begin()
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		go f.pusher.NewHousekeeper(f, spool.Reader{R: f.db}).Run(t.Context())
+		f.net.blackhole(customerAddr, true)
+		f.enqueueFor("jansen", "x\r\n")
+		f.advance(time.Minute)
+		b := f.db.Begin()
 		var err error
 		var keys [][]byte
 		for k := range b.Scan([]byte("s"), []byte("t"), &err) {
@@ -99,58 +99,58 @@ func TestLostScheduleRowIsRepaired(t *testing.T) {
 		if err := b.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		if n, _ := (spool.Reader{R: w.db}).CountUnscheduled(); n != 1 {
+		if n, _ := (spool.Reader{R: f.db}).CountUnscheduled(); n != 1 {
 			t.Fatal("the row is still there", keys)
 		}
-		w.net.silence(jansensServer, false)
-		w.pass(6 * time.Minute)
-		w.left(jansensQueue, 0)
-		if n := w.metric("delivery_repaired_total"); n != 1 || len(m.got()) != 1 {
+		f.net.blackhole(customerAddr, false)
+		f.advance(6 * time.Minute)
+		f.wantQueued(customerQueue, 0)
+		if n := f.metric("delivery_repaired_total"); n != 1 || len(m.received()) != 1 {
 			t.Fatal(n)
 		}
 	})
 }
 
-// counted counts the housekeeper's commands.
-type counted struct {
-	Upkeep
+// countingSpool counts the housekeeper's commands.
+type countingSpool struct {
+	HousekeepingSpool
 	sweeps, expires atomic.Int64
 }
 
 // ProposeCommand implements command.Proposer.
-func (c *counted) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+func (c *countingSpool) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
 	case spool.Sweep:
 		return c.Sweep(ctx, cmd)
 	}
-	return c.Upkeep.ProposeCommand(ctx, req)
+	return c.HousekeepingSpool.ProposeCommand(ctx, req)
 }
 
-func (c *counted) Sweep(ctx context.Context, s spool.Sweep) (spool.SweepResult, error) {
+func (c *countingSpool) Sweep(ctx context.Context, s spool.Sweep) (spool.SweepResult, error) {
 	c.sweeps.Add(1)
-	return command.Propose(ctx, c.Upkeep, s)
+	return command.Propose(ctx, c.HousekeepingSpool, s)
 }
 
-func (c *counted) Expire(ctx context.Context, e spool.Expire) (spool.ExpireResult, error) {
+func (c *countingSpool) Expire(ctx context.Context, e spool.Expire) (spool.ExpireResult, error) {
 	c.expires.Add(1)
-	return c.Upkeep.Expire(ctx, e)
+	return c.HousekeepingSpool.Expire(ctx, e)
 }
 
-func TestAFollowerKeepsNoHouseAndANewLeaderBeginsAtOnce(t *testing.T) {
-	cityStory(t, 2, func(t *testing.T, w *town) {
-		up := &counted{Upkeep: w.world}
-		keeper := w.nodes["n2"].NewHousekeeper(up, spool.Reader{R: w.db})
-		go keeper.Run(t.Context())
-		w.pass(9 * time.Hour)
-		if up.sweeps.Load() != 0 || up.expires.Load() != 0 {
-			t.Fatal(up.sweeps.Load(), up.expires.Load(), "commands of a follower")
+func TestHousekeepingStartsOnBecomingLeader(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
+		sp := &countingSpool{HousekeepingSpool: f.fixture}
+		housekeeper := f.nodes["n2"].NewHousekeeper(sp, spool.Reader{R: f.db})
+		go housekeeper.Run(t.Context())
+		f.advance(9 * time.Hour)
+		if sp.sweeps.Load() != 0 || sp.expires.Load() != 0 {
+			t.Fatal(sp.sweeps.Load(), sp.expires.Load(), "commands of a follower")
 		}
-		w.pass(20 * time.Second) // amid the times at which it would look
-		keeper.Active(true)
-		keeper.Active(true)
-		w.pass(time.Millisecond)
-		if up.sweeps.Load() != 2 { // the sweep that is due, and the watchdog
-			t.Fatal(up.sweeps.Load(), "sweeps of a new leader")
+		f.advance(20 * time.Second) // amid the times at which it would look
+		housekeeper.SetActive(true)
+		housekeeper.SetActive(true)
+		f.advance(time.Millisecond)
+		if sp.sweeps.Load() != 2 { // the sweep that is due, and the watchdog
+			t.Fatal(sp.sweeps.Load(), "sweeps of a new leader")
 		}
 	})
 }

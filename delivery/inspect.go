@@ -10,17 +10,17 @@ import (
 
 // Inspect looks at the servers that mail for a domain in the world would go to, as a session would.
 func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
-	set := p.conf.Load()
-	c := p.smtpClient(set)
+	cfg := p.conf.Load()
+	c := p.smtpClient(cfg)
 	c.ConnContext = ctx
-	if p.Exits != nil && set.Smarthost == "" {
-		if exit := p.Exits(d); exit != nil {
-			c.Sources = exit(nil).Sources()
+	if p.SourceIPs != nil && cfg.Smarthost == "" {
+		if sourceIP := p.SourceIPs(d); sourceIP != nil {
+			c.Sources = sourceIP(nil).Sources()
 		}
 	}
-	t, ref := session.OutboundTarget(ctx, &c, &set.session, d)
-	if ref != nil {
-		return nil, ref
+	t, connErr := session.OutboundTarget(ctx, &c, &cfg.session, d)
+	if connErr != nil {
+		return nil, connErr
 	}
 	out := c.Inspect(ctx, t)
 	if !t.Outbound {

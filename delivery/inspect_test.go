@@ -10,17 +10,17 @@ import (
 )
 
 // As long as relay.pool is empty mail leaves from wherever the system says, and so does who looks.
-func TestServersAreLookedAtFromWhereMailLeaves(t *testing.T) {
+func TestInspectUsesOutboundSourceIP(t *testing.T) {
 	for _, pool := range []bool{false, true} {
-		story(t, func(t *testing.T, w *world) {
-			if w.exits(); !pool {
-				w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP { return nil }
+		withFixture(t, func(t *testing.T, f *fixture) {
+			if f.useIPPool(); !pool {
+				f.pusher.SourceIPs = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP { return nil }
 			}
-			w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.51")}
-			w.serve("192.0.2.51:25", &mx{offers: allOffers})
-			seen, err := w.pusher.Inspect(t.Context(), "world.example")
-			if err != nil || len(seen) != 1 || seen[0].Problem != "" {
-				t.Errorf("%+v, %v", seen, err)
+			f.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.51")}
+			f.serve("192.0.2.51:25", &fakeMX{extensions: allExtensions})
+			results, err := f.pusher.Inspect(t.Context(), "world.example")
+			if err != nil || len(results) != 1 || results[0].Problem != "" {
+				t.Errorf("%+v, %v", results, err)
 			}
 		})
 	}

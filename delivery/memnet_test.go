@@ -18,21 +18,21 @@ import (
 
 // memNet is a network in memory, so that tests can fake time.
 type memNet struct {
-	mu        sync.Mutex // guards what follows
-	listeners map[string]*memListener
-	silent    map[string]bool // addresses that never answer
-	latency   time.Duration   // one way
-	up, down  *line           // to the customers, and back; nil: without end
-	dials     []string        // "source > destination"
-	ports     uint16
-	live      map[string]int // connections that the side which dialled has not closed, by destination
-	most      map[string]int // of them at one time
+	mu         sync.Mutex // guards what follows
+	listeners  map[string]*memListener
+	blackholed map[string]bool // addresses that never answer
+	latency    time.Duration   // one way
+	up, down   *link           // to the customers, and back; nil: without end
+	dials      []string        // "source > destination"
+	lastPort   uint16
+	openConns  map[string]int // connections that the side which dialled has not closed, by destination
+	peakConns  map[string]int // of them at one time
 }
 
 var _ host.Net = (*memNet)(nil)
 
 func newMemNet() *memNet {
-	return &memNet{listeners: map[string]*memListener{}, silent: map[string]bool{}, live: map[string]int{}, most: map[string]int{}, ports: 40000}
+	return &memNet{listeners: map[string]*memListener{}, blackholed: map[string]bool{}, openConns: map[string]int{}, peakConns: map[string]int{}, lastPort: 40000}
 }
 
 func (n *memNet) Listen(_, address string) (net.Listener, error) {
@@ -55,58 +55,58 @@ func (n *memNet) Dial(ctx context.Context, _ string, local netip.Addr, address s
 		local = netip.MustParseAddr("198.51.100.1")
 	}
 	n.mu.Lock()
-	n.ports++
-	src := netip.AddrPortFrom(local, n.ports)
+	n.lastPort++
+	src := netip.AddrPortFrom(local, n.lastPort)
 	n.dials = append(n.dials, local.String()+" > "+address)
 	up, down := n.up, n.down
-	l, silent, latency := n.listeners[address], n.silent[address], n.latency
+	l, blackholed, latency := n.listeners[address], n.blackholed[address], n.latency
 	n.mu.Unlock()
-	if silent {
+	if blackholed {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	if l == nil {
-		return nil, refused(address)
+		return nil, connRefusedError(address)
 	}
 	dest := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address))
 	time.Sleep(2 * latency)
-	a, b := newHalf(), newHalf()
+	a, b := newHalfConn(), newHalfConn()
 	a.latency, b.latency = latency, latency
-	a.line, b.line = down, up
-	mine := &memConn{r: a, w: b, local: net.TCPAddrFromAddrPort(src), remote: dest}
-	theirs := &memConn{r: b, w: a, local: dest, remote: net.TCPAddrFromAddrPort(src)}
+	a.link, b.link = down, up
+	client := &memConn{r: a, w: b, local: net.TCPAddrFromAddrPort(src), remote: dest}
+	server := &memConn{r: b, w: a, local: dest, remote: net.TCPAddrFromAddrPort(src)}
 	select {
-	case l.conns <- theirs:
-		mine.gone = n.lives(address)
-		return mine, nil
+	case l.conns <- server:
+		client.onClose = n.trackConn(address)
+		return client, nil
 	case <-l.closed:
-		return nil, refused(address)
+		return nil, connRefusedError(address)
 	}
 }
 
-// lives counts a connection until gone is called.
-func (n *memNet) lives(address string) (gone func()) {
+// trackConn counts a connection until gone is called.
+func (n *memNet) trackConn(address string) (onClose func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.live[address]++
-	n.most[address] = max(n.most[address], n.live[address])
+	n.openConns[address]++
+	n.peakConns[address] = max(n.peakConns[address], n.openConns[address])
 	return sync.OnceFunc(func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.live[address]--
+		n.openConns[address]--
 	})
 }
 
-// refused is the system's word for it.
-func refused(address string) error {
+// connRefusedError is the system's word for it.
+func connRefusedError(address string) error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)),
 		Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 }
 
-func (n *memNet) silence(address string, on bool) {
+func (n *memNet) blackhole(address string, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.silent[address] = on
+	n.blackholed[address] = on
 }
 
 func (n *memNet) dialled() []string {
@@ -146,18 +146,18 @@ func (l *memListener) Addr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.addr))
 }
 
-// half is one direction of a connection: a bounded buffer.
-type half struct {
-	mu       sync.Mutex // guards what follows
-	buf      []byte
-	eof      bool // the writer has closed
-	gone     bool // the reader has closed
-	deadline time.Time
-	changed  chan struct{} // closed and replaced at each change
-	segments [][]byte      // the writes, small ones only
-	latency  time.Duration
-	line     *line
-	arrives  []arrival // of what is in buf, in order
+// halfConn is one direction of a connection: a bounded buffer.
+type halfConn struct {
+	mu           sync.Mutex // guards what follows
+	buf          []byte
+	eof          bool // the writer has closed
+	readerClosed bool // the reader has closed
+	deadline     time.Time
+	changed      chan struct{} // closed and replaced at each change
+	segments     [][]byte      // the writes, small ones only
+	latency      time.Duration
+	link         *link
+	arrivals     []arrival // of what is in buf, in order
 }
 
 type arrival struct {
@@ -166,38 +166,38 @@ type arrival struct {
 }
 
 const (
-	halfBytes    = 256 << 10
-	arrivedBytes = 64 << 10 // of them, which the reader has not read
-	segmentBytes = 1460
+	connBufferBytes = 256 << 10
+	recvBufferBytes = 64 << 10 // of them, which the reader has not read
+	segmentBytes    = 1460
 )
 
-func newHalf() *half { return &half{changed: make(chan struct{})} }
+func newHalfConn() *halfConn { return &halfConn{changed: make(chan struct{})} }
 
-func (h *half) tell() {
+func (h *halfConn) broadcast() {
 	close(h.changed)
 	h.changed = make(chan struct{})
 }
 
-func (h *half) read(p []byte) (int, error) {
+func (h *halfConn) read(p []byte) (int, error) {
 	for {
 		h.mu.Lock()
 		changed, deadline := h.changed, h.deadline
 		switch {
-		case h.gone:
+		case h.readerClosed:
 			h.mu.Unlock()
 			return 0, net.ErrClosed
 		case len(h.buf) > 0:
-			if wait := time.Until(h.arrives[0].at); wait > 0 {
+			if wait := time.Until(h.arrivals[0].at); wait > 0 {
 				h.mu.Unlock()
 				time.Sleep(wait)
 				continue
 			}
-			n := copy(p[:min(len(p), h.arrives[0].n)], h.buf)
+			n := copy(p[:min(len(p), h.arrivals[0].n)], h.buf)
 			h.buf = h.buf[n:]
-			if h.arrives[0].n -= n; h.arrives[0].n == 0 {
-				h.arrives = h.arrives[1:]
+			if h.arrivals[0].n -= n; h.arrivals[0].n == 0 {
+				h.arrivals = h.arrivals[1:]
 			}
-			h.tell()
+			h.broadcast()
 			h.mu.Unlock()
 			return n, nil
 		case h.eof:
@@ -219,7 +219,7 @@ func (h *half) read(p []byte) (int, error) {
 	}
 }
 
-func (h *half) write(p []byte) (int, error) {
+func (h *halfConn) write(p []byte) (int, error) {
 	total := 0
 	h.mu.Lock()
 	if len(p) < 16<<10 {
@@ -230,19 +230,19 @@ func (h *half) write(p []byte) (int, error) {
 		h.mu.Lock()
 		changed := h.changed
 		switch {
-		case h.gone || h.eof:
+		case h.readerClosed || h.eof:
 			h.mu.Unlock()
 			return total, io.ErrClosedPipe
-		case len(h.buf) < halfBytes:
-			n, at := min(len(p), halfBytes-len(h.buf)), time.Now()
-			if h.line != nil {
+		case len(h.buf) < connBufferBytes:
+			n, at := min(len(p), connBufferBytes-len(h.buf)), time.Now()
+			if h.link != nil {
 				n = min(n, segmentBytes)
-				at = h.line.carry(n)
+				at = h.link.transmit(n)
 			}
 			h.buf = append(h.buf, p[:n]...)
-			h.arrives = append(h.arrives, arrival{at.Add(h.latency), n})
+			h.arrivals = append(h.arrivals, arrival{at.Add(h.latency), n})
 			p, total = p[n:], total+n
-			h.tell()
+			h.broadcast()
 			h.mu.Unlock()
 			continue
 		}
@@ -252,19 +252,19 @@ func (h *half) write(p []byte) (int, error) {
 	return total, nil
 }
 
-func (h *half) set(f func()) {
+func (h *halfConn) update(f func()) {
 	h.mu.Lock()
 	f()
-	h.tell()
+	h.broadcast()
 	h.mu.Unlock()
 }
 
-// lose drops what has not arrived: the reader's system has room for so much. The lock is held.
-func (h *half) lose() {
+// dropInFlight drops what has not arrived: the reader's system has room for so much. The lock is held.
+func (h *halfConn) dropInFlight() {
 	left := 0
-	for i, a := range h.arrives {
-		if time.Until(a.at) > 0 || left+a.n > arrivedBytes {
-			h.arrives = h.arrives[:i]
+	for i, a := range h.arrivals {
+		if time.Until(a.at) > 0 || left+a.n > recvBufferBytes {
+			h.arrivals = h.arrivals[:i]
 			break
 		}
 		left += a.n
@@ -273,30 +273,30 @@ func (h *half) lose() {
 }
 
 type memConn struct {
-	r, w          *half
+	r, w          *halfConn
 	local, remote net.Addr
-	gone          func()      // nil: nobody counts
-	abrupt        atomic.Bool // see SetLinger
+	onClose       func()      // nil: nobody counts
+	resetOnClose  atomic.Bool // see SetLinger
 }
 
 // SetLinger is what host.Abort calls.
 func (c *memConn) SetLinger(int) error {
-	c.abrupt.Store(true)
+	c.resetOnClose.Store(true)
 	return nil
 }
 
 func (c *memConn) Read(p []byte) (int, error)  { return c.r.read(p) }
 func (c *memConn) Write(p []byte) (int, error) { return c.w.write(p) }
 func (c *memConn) Close() error {
-	c.w.set(func() {
-		if !c.w.eof && c.abrupt.Load() {
-			c.w.lose()
+	c.w.update(func() {
+		if !c.w.eof && c.resetOnClose.Load() {
+			c.w.dropInFlight()
 		}
 		c.w.eof = true
 	})
-	c.r.set(func() { c.r.gone = true })
-	if c.gone != nil {
-		c.gone()
+	c.r.update(func() { c.r.readerClosed = true })
+	if c.onClose != nil {
+		c.onClose()
 	}
 	return nil
 }
@@ -311,7 +311,7 @@ func (c *memConn) Unacked() int {
 func (c *memConn) LocalAddr() net.Addr  { return c.local }
 func (c *memConn) RemoteAddr() net.Addr { return c.remote }
 func (c *memConn) SetDeadline(t time.Time) error {
-	c.r.set(func() { c.r.deadline = t })
+	c.r.update(func() { c.r.deadline = t })
 	return nil
 }
 func (c *memConn) SetReadDeadline(t time.Time) error { return c.SetDeadline(t) }

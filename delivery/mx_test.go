@@ -15,61 +15,61 @@ import (
 	"time"
 )
 
-// mx is a customer's mail server that can be told to misbehave.
-type mx struct {
-	t      *testing.T
-	banner string   // with code; default "220 mail.jansen.example ESMTP"
-	offers []string // lines of EHLO after the first; nil: EHLO is not known
-	tls    *tls.Config
-	strict bool // a second MAIL gets 503 (otherwise it just begins anew)
-	odd    bool // its replies have the usual first digits alone
-	delay  time.Duration
+// fakeMX is a customer's mail server that can be told to misbehave.
+type fakeMX struct {
+	t            *testing.T
+	banner       string   // with code; default "220 mail.jansen.example ESMTP"
+	extensions   []string // lines of EHLO after the first; nil: EHLO is not known
+	tls          *tls.Config
+	strict       bool // a second MAIL gets 503 (otherwise it just begins anew)
+	unusualCodes bool // its replies have the usual first digits alone
+	delay        time.Duration
 
 	// script may answer a command itself: an empty answer means no answer at all,
 	// ok false that the command goes its usual way.
-	script func(c *mxConn, line string) (answer string, ok bool)
-	// final answers the end of a message; nil: 250.
-	final func(c *mxConn, m *arrived) string
+	script func(c *mxConn, line string) (reply string, ok bool)
+	// onData answers the end of a message; nil: 250.
+	onData func(c *mxConn, m *receivedMessage) string
 
-	mu    sync.Mutex // guards what follows
-	mail  []arrived
-	lines []string // every command line
-	conns int
-	most  int // connections at one time
-	l     net.Listener
-	wg    sync.WaitGroup
-	open  map[net.Conn]bool
+	mu       sync.Mutex // guards what follows
+	messages []receivedMessage
+	lines    []string // every command line
+	conns    int
+	maxOpen  int // connections at one time
+	l        net.Listener
+	wg       sync.WaitGroup
+	open     map[net.Conn]bool
 }
 
-type arrived struct {
+type receivedMessage struct {
 	from   string   // MAIL's arguments
 	to     []string // RCPT's arguments
 	body   string
 	secure bool
 }
 
-var allOffers = []string{"PIPELINING", "SIZE 52428800", "8BITMIME", "SMTPUTF8", "CHUNKING", "DSN", "ENHANCEDSTATUSCODES"}
+var allExtensions = []string{"PIPELINING", "SIZE 52428800", "8BITMIME", "SMTPUTF8", "CHUNKING", "DSN", "ENHANCEDSTATUSCODES"}
 
-var oddly = regexp.MustCompile(`(?m)^(250|220|354)\b`)
+var usualCodeRE = regexp.MustCompile(`(?m)^(250|220|354)\b`)
 
-func without(word string) []string {
+func extensionsExcept(keyword string) []string {
 	var out []string
-	for _, o := range allOffers {
-		if !strings.HasPrefix(o, word) {
+	for _, o := range allExtensions {
+		if !strings.HasPrefix(o, keyword) {
 			out = append(out, o)
 		}
 	}
 	return out
 }
 
-// peak is how many connections there were at most.
-func (m *mx) peak() int {
+// peakConns is how many connections there were at most.
+func (m *fakeMX) peakConns() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.most
+	return m.maxOpen
 }
 
-func (m *mx) serve(l net.Listener) {
+func (m *fakeMX) serve(l net.Listener) {
 	m.l, m.open = l, map[net.Conn]bool{}
 	m.wg.Go(func() {
 		for {
@@ -81,7 +81,7 @@ func (m *mx) serve(l net.Listener) {
 			m.conns++
 			number := m.conns
 			m.open[nc] = true
-			m.most = max(m.most, len(m.open))
+			m.maxOpen = max(m.maxOpen, len(m.open))
 			m.mu.Unlock()
 			m.wg.Go(func() {
 				c := &mxConn{mx: m, nc: nc, r: bufio.NewReader(nc), n: number}
@@ -95,7 +95,7 @@ func (m *mx) serve(l net.Listener) {
 	})
 }
 
-func (m *mx) close() {
+func (m *fakeMX) close() {
 	m.l.Close()
 	m.mu.Lock()
 	for c := range m.open {
@@ -105,55 +105,55 @@ func (m *mx) close() {
 	m.wg.Wait()
 }
 
-func (m *mx) got() []arrived {
+func (m *fakeMX) received() []receivedMessage {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return append([]arrived(nil), m.mail...)
+	return append([]receivedMessage(nil), m.messages...)
 }
 
-func (m *mx) connections() int {
+func (m *fakeMX) connections() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.conns
 }
 
-func (m *mx) setFinal(f func(*mxConn, *arrived) string) {
+func (m *fakeMX) setOnData(f func(*mxConn, *receivedMessage) string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.final = f
+	m.onData = f
 }
 
-func (m *mx) said() string {
+func (m *fakeMX) transcript() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return strings.Join(m.lines, "\n")
 }
 
 // bodies are the arrived bodies, joined by a space.
-func (m *mx) bodies() string {
+func (m *fakeMX) bodies() string {
 	var out []string
-	for _, a := range m.got() {
+	for _, a := range m.received() {
 		out = append(out, strings.TrimSpace(a.body))
 	}
 	return strings.Join(out, " ")
 }
 
 type mxConn struct {
-	mx     *mx
-	nc     net.Conn
-	r      *bufio.Reader
-	n      int // its number
-	from   string
-	open   bool
-	to     []string
-	secure bool
-	count  int // messages
+	mx            *fakeMX
+	nc            net.Conn
+	r             *bufio.Reader
+	n             int // its number
+	from          string
+	inTransaction bool
+	to            []string
+	secure        bool
+	count         int // messages
 }
 
-func (c *mxConn) say(s string) {
+func (c *mxConn) reply(s string) {
 	time.Sleep(c.mx.delay)
-	if c.mx.odd {
-		s = oddly.ReplaceAllStringFunc(s, func(code string) string {
+	if c.mx.unusualCodes {
+		s = usualCodeRE.ReplaceAllStringFunc(s, func(code string) string {
 			return code[:1] + map[string]string{"250": "20", "220": "50", "354": "50"}[code]
 		})
 	}
@@ -167,7 +167,7 @@ func (c *mxConn) run() {
 	if banner == "" {
 		banner = "220 mail.jansen.example ESMTP"
 	}
-	c.say(banner)
+	c.reply(banner)
 	for {
 		line, err := c.r.ReadString('\n')
 		if err != nil {
@@ -178,11 +178,11 @@ func (c *mxConn) run() {
 		c.mx.lines = append(c.mx.lines, line)
 		c.mx.mu.Unlock()
 		if c.mx.script != nil {
-			if answer, ok := c.mx.script(c, line); ok {
-				if answer == "drop" {
+			if reply, ok := c.mx.script(c, line); ok {
+				if reply == "drop" {
 					return
 				}
-				c.say(answer)
+				c.reply(reply)
 				continue
 			}
 		}
@@ -196,11 +196,11 @@ func (c *mxConn) command(line string) bool {
 	verb, arg, _ := strings.Cut(line, " ")
 	switch strings.ToUpper(verb) {
 	case "EHLO":
-		if c.mx.offers == nil {
-			c.say("502 5.5.1 what?")
+		if c.mx.extensions == nil {
+			c.reply("502 5.5.1 what?")
 			return true
 		}
-		lines := append([]string{"mail.jansen.example hello"}, c.mx.offers...)
+		lines := append([]string{"mail.jansen.example hello"}, c.mx.extensions...)
 		if c.mx.tls != nil && !c.secure {
 			lines = append(lines, "STARTTLS")
 		}
@@ -208,52 +208,52 @@ func (c *mxConn) command(line string) bool {
 			lines[i] = "250-" + l
 		}
 		lines[len(lines)-1] = "250 " + lines[len(lines)-1][4:]
-		c.say(strings.Join(lines, "\r\n"))
+		c.reply(strings.Join(lines, "\r\n"))
 	case "HELO":
-		c.say("250 mail.jansen.example")
+		c.reply("250 mail.jansen.example")
 	case "STARTTLS":
-		c.say("220 go on")
+		c.reply("220 go on")
 		tc := tls.Server(c.nc, c.mx.tls)
 		if tc.Handshake() != nil {
 			return false
 		}
 		c.nc, c.r, c.secure = tc, bufio.NewReader(tc), true
 	case "MAIL":
-		if c.open && c.mx.strict {
-			c.say("503 5.5.1 nested MAIL")
+		if c.inTransaction && c.mx.strict {
+			c.reply("503 5.5.1 nested MAIL")
 			return true
 		}
-		c.open, c.from, c.to = true, strings.TrimPrefix(arg, "FROM:"), nil
-		c.say("250 2.1.0 sender ok")
+		c.inTransaction, c.from, c.to = true, strings.TrimPrefix(arg, "FROM:"), nil
+		c.reply("250 2.1.0 sender ok")
 	case "RCPT":
-		if !c.open {
-			c.say("503 5.5.1 MAIL first")
+		if !c.inTransaction {
+			c.reply("503 5.5.1 MAIL first")
 			return true
 		}
 		c.to = append(c.to, strings.TrimPrefix(arg, "TO:"))
-		c.say("250 2.1.5 recipient ok")
+		c.reply("250 2.1.5 recipient ok")
 	case "RSET":
-		c.open, c.to = false, nil
-		c.say("250 2.0.0 reset")
+		c.inTransaction, c.to = false, nil
+		c.reply("250 2.0.0 reset")
 	case "QUIT":
-		c.say("221 2.0.0 bye")
+		c.reply("221 2.0.0 bye")
 		return false
 	case "DATA":
 		return c.data()
 	case "BDAT":
 		return c.bdat(arg)
 	default:
-		c.say("500 5.5.2 unknown: " + strconv.Quote(line))
+		c.reply("500 5.5.2 unknown: " + strconv.Quote(line))
 	}
 	return true
 }
 
 func (c *mxConn) data() bool {
 	if len(c.to) == 0 {
-		c.say("554 5.5.1 no valid recipients")
+		c.reply("554 5.5.1 no valid recipients")
 		return true
 	}
-	c.say("354 go")
+	c.reply("354 go")
 	var body bytes.Buffer
 	for {
 		line, err := c.r.ReadString('\n')
@@ -265,14 +265,14 @@ func (c *mxConn) data() bool {
 		}
 		body.WriteString(strings.TrimPrefix(line, "."))
 	}
-	return c.end(body.String())
+	return c.finishMessage(body.String())
 }
 
 func (c *mxConn) bdat(arg string) bool {
 	size, last, _ := strings.Cut(arg, " ")
 	n, err := strconv.Atoi(size)
 	if err != nil || last != "LAST" {
-		c.say("501 5.5.4 BDAT what?")
+		c.reply("501 5.5.4 BDAT what?")
 		return true
 	}
 	body := make([]byte, n)
@@ -280,31 +280,31 @@ func (c *mxConn) bdat(arg string) bool {
 		return false
 	}
 	if len(c.to) == 0 {
-		c.say("503 5.5.1 no valid recipients") // and the transaction stays open
+		c.reply("503 5.5.1 no valid recipients") // and the transaction stays open
 		return true
 	}
-	return c.end(string(body))
+	return c.finishMessage(string(body))
 }
 
-func (c *mxConn) end(body string) bool {
-	a := arrived{from: c.from, to: c.to, body: body, secure: c.secure}
-	c.open, c.to = false, nil
+func (c *mxConn) finishMessage(body string) bool {
+	a := receivedMessage{from: c.from, to: c.to, body: body, secure: c.secure}
+	c.inTransaction, c.to = false, nil
 	c.count++
 	reply := fmt.Sprintf("250 2.0.0 ok %d", c.count)
 	c.mx.mu.Lock()
-	final := c.mx.final
+	onData := c.mx.onData
 	c.mx.mu.Unlock()
-	if final != nil {
-		reply = final(c, &a)
+	if onData != nil {
+		reply = onData(c, &a)
 	}
 	if strings.HasPrefix(reply, "250") || reply == "keep and drop" {
 		c.mx.mu.Lock()
-		c.mx.mail = append(c.mx.mail, a)
+		c.mx.messages = append(c.mx.messages, a)
 		c.mx.mu.Unlock()
 	}
 	if strings.HasSuffix(reply, "drop") {
 		return false
 	}
-	c.say(reply)
+	c.reply(reply)
 	return !strings.HasPrefix(reply, "421")
 }

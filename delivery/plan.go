@@ -8,16 +8,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// item is one queue that is to be tried.
-type item struct {
+// planItem is one queue that is to be tried.
+type planItem struct {
 	Queue spool.QueueName
 	Cause spool.Cause
-	At    mail.Time // when it came to be due; in the future: not before
-	Site  Site      // where its servers stand; the zero site when that is not known
+	At    mail.Time   // when it came to be due; in the future: not before
+	Dest  Destination // where its servers stand; the zero site when that is not known
 
 	// Of mail to the world, when its turn has come.
-	Lanes int    // connections that the session may make there
-	Aside string // why no connection is made now, and what its queue is told; empty: one is
+	MaxConns   int    // connections that the session may make there
+	SkipReason string // why no connection is made now, and what its queue is told; empty: one is
 }
 
 // planLimits bound what runs at the same time. Zero PerNetwork: no such limit.
@@ -28,7 +28,7 @@ type planLimits struct {
 	PerDestination int // at most, in the world
 	MaxWaiting     int
 	Starting       int // sessions that have not been told their claims' answers; 0: no such limit
-	Begin          int // sessions that begin before Renew is called again; 0: no such limit
+	Admissions     int // sessions that begin before Renew is called again; 0: no such limit
 }
 
 // plan says which of the queues that are due are tried next; when one is due, spool says
@@ -48,18 +48,18 @@ type planLimits struct {
 // Each operation takes O(log n): within a class of causes the waiting queues of
 // one site form a heap, and the sites that have room form a heap of heaps.
 type plan struct {
-	limits  planLimits
-	world   *destinations
-	seq     uint64
-	waiting map[spool.QueueName]*waiter
-	future  ordered[waiter] // by At
-	classes [2]class        // foreground, background
+	limits      planLimits
+	destLimiter *destLimiter
+	seq         uint64
+	waiting     map[spool.QueueName]*waiter
+	future      indexedHeap[waiter] // by At
+	classes     [2]priorityClass    // foreground, background
 
-	running    map[spool.QueueName]*running
-	background int          // of running
-	starting   int          // likewise
-	begun      int          // since Renew
-	sites      map[Site]int // connections
+	running    map[spool.QueueName]*activeQueue
+	background int                 // of running
+	starting   int                 // likewise
+	admitted   int                 // since Renew
+	conns      map[Destination]int // connections
 }
 
 const (
@@ -68,35 +68,35 @@ const (
 )
 
 type waiter struct {
-	item
-	rank  mail.Time
-	seq   uint64
-	class int
-	box   *bucket // nil: not yet due
-	place int
+	planItem
+	rank   mail.Time
+	seq    uint64
+	class  int
+	bucket *bucket // nil: not yet due
+	index  int
 }
 
-type running struct {
-	site     Site
-	lanes    int
-	class    int
-	again    spool.Cause
-	starting bool
+type activeQueue struct {
+	dest         Destination
+	conns        int
+	class        int
+	pendingCause spool.Cause
+	starting     bool
 }
 
-type class struct {
-	buckets map[Site]*bucket
-	ready   ordered[bucket] // buckets whose site has room
+type priorityClass struct {
+	buckets map[Destination]*bucket
+	ready   indexedHeap[bucket] // buckets whose site has room
 }
 
 type bucket struct {
-	site    Site
-	waiters ordered[waiter]
-	place   int // in ready; -1: the site is full
+	dest    Destination
+	waiters indexedHeap[waiter]
+	index   int // in ready; -1: the site is full
 }
 
-func waiterPlace(w *waiter) *int { return &w.place }
-func bucketPlace(b *bucket) *int { return &b.place }
+func waiterIndex(w *waiter) *int { return &w.index }
+func bucketIndex(b *bucket) *int { return &b.index }
 
 func byRank(a, b *waiter) bool {
 	if a.rank != b.rank {
@@ -118,27 +118,27 @@ func byTime(a, b *waiter) bool {
 func byTop(a, b *bucket) bool { return byRank(a.waiters.top(), b.waiters.top()) }
 
 // newPlan makes an empty plan. world is what an earlier one knew; nil: nothing is known.
-func newPlan(l planLimits, world *destinations) *plan {
-	if world == nil {
-		world = newDestinations()
+func newPlan(l planLimits, limiter *destLimiter) *plan {
+	if limiter == nil {
+		limiter = newDestLimiter()
 	}
-	world.most = l.PerDestination
+	limiter.maxConns = l.PerDestination
 	p := &plan{
-		limits:  l,
-		world:   world,
-		waiting: map[spool.QueueName]*waiter{},
-		future:  ordered[waiter]{less: byTime, place: waiterPlace},
-		running: map[spool.QueueName]*running{},
-		sites:   map[Site]int{},
+		limits:      l,
+		destLimiter: limiter,
+		waiting:     map[spool.QueueName]*waiter{},
+		future:      indexedHeap[waiter]{less: byTime, index: waiterIndex},
+		running:     map[spool.QueueName]*activeQueue{},
+		conns:       map[Destination]int{},
 	}
 	for i := range p.classes {
-		p.classes[i] = class{buckets: map[Site]*bucket{}, ready: ordered[bucket]{less: byTop, place: bucketPlace}}
+		p.classes[i] = priorityClass{buckets: map[Destination]*bucket{}, ready: indexedHeap[bucket]{less: byTop, index: bucketIndex}}
 	}
 	return p
 }
 
-// patience is how long a queue lets later, more urgent ones pass.
-func patience(c spool.Cause) time.Duration {
+// rankDelay is how long a queue lets later, more urgent ones pass.
+func rankDelay(c spool.Cause) time.Duration {
 	switch {
 	case c < spool.CauseNew:
 		return 0
@@ -160,121 +160,121 @@ func classOf(c spool.Cause) int {
 // Add puts a queue on the list. One that waits already takes the more urgent
 // cause and the earlier time; one that runs is marked to be told by Done. false:
 // the list is full; the queue stays due in its row, so read the rows later.
-func (p *plan) Add(now mail.Time, it item) bool {
+func (p *plan) Add(now mail.Time, it planItem) bool {
 	if r := p.running[it.Queue]; r != nil {
-		r.again = moreUrgent(r.again, it.Cause)
+		r.pendingCause = moreUrgent(r.pendingCause, it.Cause)
 		return true
 	}
 	if w := p.waiting[it.Queue]; w != nil {
 		if it.Cause >= w.Cause && it.At >= w.At {
 			return true
 		}
-		p.take(w)
+		p.remove(w)
 		w.Cause, w.At = moreUrgent(w.Cause, it.Cause), min(w.At, it.At)
-		w.rank = min(w.rank, now.Add(patience(w.Cause)))
-		p.put(now, w)
+		w.rank = min(w.rank, now.Add(rankDelay(w.Cause)))
+		p.insert(now, w)
 		return true
 	}
 	if len(p.waiting) >= p.limits.MaxWaiting {
 		return false
 	}
 	p.seq++
-	w := &waiter{item: it, rank: now.Add(patience(it.Cause)), seq: p.seq, place: -1}
+	w := &waiter{planItem: it, rank: now.Add(rankDelay(it.Cause)), seq: p.seq, index: -1}
 	p.waiting[it.Queue] = w
-	p.put(now, w)
+	p.insert(now, w)
 	return true
 }
 
-// put lines w up, in the future or in its bucket.
-func (p *plan) put(now mail.Time, w *waiter) {
+// insert lines w up, in the future or in its bucket.
+func (p *plan) insert(now mail.Time, w *waiter) {
 	if w.At > now {
 		p.future.push(w)
 		return
 	}
 	w.class = classOf(w.Cause)
 	c := &p.classes[w.class]
-	b := c.buckets[w.Site]
+	b := c.buckets[w.Dest]
 	if b == nil {
-		b = &bucket{site: w.Site, waiters: ordered[waiter]{less: byRank, place: waiterPlace}, place: -1}
-		c.buckets[w.Site] = b
+		b = &bucket{dest: w.Dest, waiters: indexedHeap[waiter]{less: byRank, index: waiterIndex}, index: -1}
+		c.buckets[w.Dest] = b
 	}
-	w.box = b
+	w.bucket = b
 	b.waiters.push(w)
-	p.arrange(c, b)
+	p.fixBucket(c, b)
 }
 
-// take undoes put.
-func (p *plan) take(w *waiter) {
-	if w.box == nil {
+// remove undoes put.
+func (p *plan) remove(w *waiter) {
+	if w.bucket == nil {
 		p.future.remove(w)
 		return
 	}
-	c, b := &p.classes[w.class], w.box
-	w.box = nil
+	c, b := &p.classes[w.class], w.bucket
+	w.bucket = nil
 	// The bucket leaves its heap first: without its top it could not be compared.
-	if b.place >= 0 {
+	if b.index >= 0 {
 		c.ready.remove(b)
 	}
 	b.waiters.remove(w)
-	p.arrange(c, b)
+	p.fixBucket(c, b)
 }
 
-// arrange brings a bucket's place in ready up to date.
-func (p *plan) arrange(c *class, b *bucket) {
+// fixBucket brings a bucket's place in ready up to date.
+func (p *plan) fixBucket(c *priorityClass, b *bucket) {
 	switch {
 	case b.waiters.len() == 0:
-		if b.place >= 0 {
+		if b.index >= 0 {
 			c.ready.remove(b)
 		}
-		delete(c.buckets, b.site)
-	case p.full(b.site):
-		if b.place >= 0 {
+		delete(c.buckets, b.dest)
+	case p.isFull(b.dest):
+		if b.index >= 0 {
 			c.ready.remove(b)
 		}
-	case b.place >= 0:
+	case b.index >= 0:
 		c.ready.fix(b)
 	default:
 		c.ready.push(b)
 	}
 }
 
-// full reports whether a site has as many connections as may go there.
-func (p *plan) full(s Site) bool {
-	if s.Hosts != "" {
-		return p.sites[s] >= p.world.room(s)
+// isFull reports whether a site has as many connections as may go there.
+func (p *plan) isFull(dest Destination) bool {
+	if dest.MXSet != "" {
+		return p.conns[dest] >= p.destLimiter.connLimit(dest)
 	}
-	return s.Network.IsValid() && p.limits.PerNetwork > 0 && p.sites[s] >= p.limits.PerNetwork
+	return dest.Network.IsValid() && p.limits.PerNetwork > 0 && p.conns[dest] >= p.limits.PerNetwork
 }
 
-// lanes is how many connections the session of w may make: one, and half of the room there if
+// maxConns is how many connections the session of w may make: one, and half of the room there if
 // nobody else waits for it.
-func (p *plan) lanes(w *waiter) int {
-	if w.Site.Hosts == "" {
+func (p *plan) maxConns(w *waiter) int {
+	if w.Dest.MXSet == "" {
 		return 1
 	}
 	for i := range p.classes {
-		if b := p.classes[i].buckets[w.Site]; b != nil && b.waiters.len() > 0 {
+		if b := p.classes[i].buckets[w.Dest]; b != nil && b.waiters.len() > 0 {
 			return 1
 		}
 	}
-	return p.world.share(w.Site, p.sites[w.Site])
+	return p.destLimiter.sessionConns(w.Dest, p.conns[w.Dest])
 }
 
-// choose is the waiter that may start now, or nil.
-func (p *plan) choose() *waiter {
-	if p.slowed() {
+// nextWaiter is the waiter that may start now, or nil.
+func (p *plan) nextWaiter() *waiter {
+	if p.atPaceLimit() {
 		return nil
 	}
 	return p.candidate()
 }
 
-// slowed reports whether none may begin now, whoever has a place.
-func (p *plan) slowed() bool {
-	return p.limits.Starting > 0 && p.starting >= p.limits.Starting || p.limits.Begin > 0 && p.begun >= p.limits.Begin
+// atPaceLimit reports whether none may begin now, whoever has a place.
+func (p *plan) atPaceLimit() bool {
+	return p.limits.Starting > 0 && p.starting >= p.limits.Starting || p.limits.Admissions > 0 && p.admitted >= p.limits.Admissions
 }
 
-// Renew begins a new count for the limit Begin.
-func (p *plan) Renew() { p.begun = 0 }
+// ResetAdmissions begins a new count for the limit Begin.
+func (p *plan) ResetAdmissions() { p.admitted = 0 }
 
 // candidate is the waiter that has a place, or nil.
 func (p *plan) candidate() *waiter {
@@ -295,112 +295,112 @@ func (p *plan) candidate() *waiter {
 }
 
 // Next gives the queues to start now, and counts them as running until Done.
-func (p *plan) Next(now mail.Time) []item {
+func (p *plan) Next(now mail.Time) []planItem {
 	for w := p.future.top(); w != nil && w.At <= now; w = p.future.top() {
 		p.future.remove(w)
-		p.put(now, w)
+		p.insert(now, w)
 	}
-	var out []item
-	for w := p.choose(); w != nil; w = p.choose() {
-		p.take(w)
+	var out []planItem
+	for w := p.nextWaiter(); w != nil; w = p.nextWaiter() {
+		p.remove(w)
 		delete(p.waiting, w.Queue)
-		if w.Aside = p.world.aside(w.item, now); w.Aside == "" {
-			w.Lanes = p.lanes(w)
+		if w.SkipReason = p.destLimiter.skipReason(w.planItem, now); w.SkipReason == "" {
+			w.MaxConns = p.maxConns(w)
 		}
-		p.running[w.Queue] = &running{site: w.Site, lanes: w.Lanes, class: w.class, starting: true}
+		p.running[w.Queue] = &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true}
 		p.starting++
-		p.begun++
+		p.admitted++
 		if w.class == background {
 			p.background++
 		}
-		p.count(w.Site, w.Lanes)
-		out = append(out, w.item)
+		p.addConns(w.Dest, w.MaxConns)
+		out = append(out, w.planItem)
 	}
 	return out
 }
 
 // Adopt counts a queue as running that was admitted elsewhere, whatever the limits
 // are.
-func (p *plan) Adopt(it item) {
-	if p.Known(it.Queue) {
+func (p *plan) Adopt(it planItem) {
+	if p.Contains(it.Queue) {
 		return
 	}
-	r := &running{site: it.Site, lanes: max(it.Lanes, 1), class: classOf(it.Cause)}
+	r := &activeQueue{dest: it.Dest, conns: max(it.MaxConns, 1), class: classOf(it.Cause)}
 	p.running[it.Queue] = r
 	if r.class == background {
 		p.background++
 	}
-	p.count(r.site, r.lanes)
+	p.addConns(r.dest, r.conns)
 }
 
-// Started says that a queue's session knows the answer to its claim.
-func (p *plan) Started(q spool.QueueName) {
+// MarkStarted says that a queue's session knows the answer to its claim.
+func (p *plan) MarkStarted(q spool.QueueName) {
 	if r := p.running[q]; r != nil && r.starting {
 		r.starting = false
 		p.starting--
 	}
 }
 
-// Held reports whether a queue that has a place waits for others to have started, or
+// IsThrottled reports whether a queue that has a place waits for others to have started, or
 // for Renew.
-func (p *plan) Held() bool { return p.slowed() && p.candidate() != nil }
+func (p *plan) IsThrottled() bool { return p.atPaceLimit() && p.candidate() != nil }
 
 // Done says that a queue's session has ended. again is the most urgent cause
 // that was added meanwhile; CauseNone: nothing was.
-func (p *plan) Done(q spool.QueueName) (again spool.Cause) {
+func (p *plan) Done(q spool.QueueName) (pendingCause spool.Cause) {
 	r := p.running[q]
 	if r == nil {
 		return spool.CauseNone
 	}
-	p.Started(q)
+	p.MarkStarted(q)
 	delete(p.running, q)
 	if r.class == background {
 		p.background--
 	}
-	p.world.over(r.site, q)
-	p.count(r.site, -r.lanes)
-	return r.again
+	p.destLimiter.endProbe(r.dest, q)
+	p.addConns(r.dest, -r.conns)
+	return r.pendingCause
 }
 
-func (p *plan) count(s Site, by int) {
-	if s == (Site{}) {
+func (p *plan) addConns(dest Destination, delta int) {
+	if dest == (Destination{}) {
 		return
 	}
-	if p.sites[s] += by; p.sites[s] == 0 {
-		delete(p.sites, s)
+	if p.conns[dest] += delta; p.conns[dest] == 0 {
+		delete(p.conns, dest)
 	}
-	p.settle(s)
+	p.fixBuckets(dest)
 }
 
-// settle brings the places of a site's buckets up to date when its room has changed.
-func (p *plan) settle(s Site) {
+// fixBuckets brings the places of a site's buckets up to date when its room has changed.
+func (p *plan) fixBuckets(dest Destination) {
 	for i := range p.classes {
-		if b := p.classes[i].buckets[s]; b != nil {
-			p.arrange(&p.classes[i], b)
+		if b := p.classes[i].buckets[dest]; b != nil {
+			p.fixBucket(&p.classes[i], b)
 		}
 	}
 }
 
-// Met takes what the session of a queue, which is over but not yet Done, has seen of the
+// ApplyFeedback takes what the session of a queue, which is over but not yet Done, has seen of the
 // servers in the world. again are queues that can be tried now: they were told not to wait for
 // these servers, which answer again.
-func (p *plan) Met(q spool.QueueName, now mail.Time, m session.Met) (again []spool.QueueName) {
+func (p *plan) ApplyFeedback(q spool.QueueName, now mail.Time, fb session.DestFeedback) (retry []spool.QueueName) {
 	r := p.running[q]
-	if r == nil || r.site.Hosts == "" {
+	if r == nil || r.dest.MXSet == "" {
 		return nil
 	}
-	again = p.world.met(r.site, now, m)
-	p.settle(r.site)
-	return again
+	retry = p.destLimiter.applyFeedback(r.dest, now, fb)
+	p.fixBuckets(r.dest)
+	return retry
 }
 
-// Crowded reports whether a queue that is due waits for a place.
-func (p *plan) Crowded() bool { return len(p.waiting) > p.future.len() }
+// HasBacklog reports whether a queue that is due waits for a place.
+func (p *plan) HasBacklog() bool { return len(p.waiting) > p.future.len() }
 
-// Wait is the nearest time at which Next may give something without an Add or
+// NextTime is the nearest time at which Next may give something without an Add or
 // Done before; now, if it would at once; 0 if never.
-func (p *plan) Wait(now mail.Time) mail.Time {
-	if p.choose() != nil {
+func (p *plan) NextTime(now mail.Time) mail.Time {
+	if p.nextWaiter() != nil {
 		return now
 	}
 	if w := p.future.top(); w != nil {
@@ -412,20 +412,20 @@ func (p *plan) Wait(now mail.Time) mail.Time {
 // SetLimits changes the limits. What runs goes on.
 func (p *plan) SetLimits(l planLimits) {
 	same := p.limits.PerNetwork == l.PerNetwork && p.limits.PerDestination == l.PerDestination
-	p.limits, p.world.most = l, l.PerDestination
+	p.limits, p.destLimiter.maxConns = l, l.PerDestination
 	if same { // the others often change, and no site's room with them
 		return
 	}
 	for i := range p.classes {
 		c := &p.classes[i]
 		for _, b := range c.buckets { // the order does not matter: each finds its own place
-			p.arrange(c, b)
+			p.fixBucket(c, b)
 		}
 	}
 }
 
-// Known reports whether a queue waits or runs.
-func (p *plan) Known(q spool.QueueName) bool { return p.waiting[q] != nil || p.running[q] != nil }
+// Contains reports whether a queue waits or runs.
+func (p *plan) Contains(q spool.QueueName) bool { return p.waiting[q] != nil || p.running[q] != nil }
 
 // moreUrgent is the more urgent of two causes.
 func moreUrgent(a, b spool.Cause) spool.Cause {

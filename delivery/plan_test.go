@@ -17,11 +17,11 @@ var testLimits = planLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestin
 
 const planStart = mail.Time(1_000_000_000)
 
-func due(q string, c spool.Cause) item {
-	return item{Queue: spool.QueueName("account/" + q), Cause: c, At: planStart}
+func dueItem(q string, c spool.Cause) planItem {
+	return planItem{Queue: spool.QueueName("account/" + q), Cause: c, At: planStart}
 }
 
-func names(items []item) string {
+func itemLogins(items []planItem) string {
 	s := ""
 	for _, it := range items {
 		s += string(it.Queue.Login()) + " "
@@ -31,21 +31,21 @@ func names(items []item) string {
 
 func TestLoginGoesBeforeNewMailBeforeTimersBeforeSweep(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 9, Background: 9, MaxWaiting: 9}, nil)
-	for _, it := range []item{due("sweep", spool.CauseSweep), due("timer", spool.CauseTimer), due("new", spool.CauseNew),
-		due("operator", spool.CauseOperator), due("login", spool.CauseLogin)} {
+	for _, it := range []planItem{dueItem("sweep", spool.CauseSweep), dueItem("timer", spool.CauseTimer), dueItem("new", spool.CauseNew),
+		dueItem("operator", spool.CauseOperator), dueItem("login", spool.CauseLogin)} {
 		p.Add(planStart, it)
 	}
-	if got := names(p.Next(planStart)); got != "operator login new timer sweep " {
+	if got := itemLogins(p.Next(planStart)); got != "operator login new timer sweep " {
 		t.Fatal(got)
 	}
 }
 
 func TestAgedTimerPassesFreshLogins(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
-	p.Add(planStart, due("timer", spool.CauseTimer))
+	p.Add(planStart, dueItem("timer", spool.CauseTimer))
 	now := planStart
 	for i := range 1000 {
-		p.Add(now, due(fmt.Sprintf("login%d", i), spool.CauseLogin))
+		p.Add(now, dueItem(fmt.Sprintf("login%d", i), spool.CauseLogin))
 		got := p.Next(now)
 		p.Done(got[0].Queue)
 		if got[0].Queue == spool.AccountQueue("timer") {
@@ -62,62 +62,62 @@ func TestAgedTimerPassesFreshLogins(t *testing.T) {
 func TestOldDueTimesDoNotPassALogin(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
 	for i := range 100 {
-		it := due(fmt.Sprintf("timer%d", i), spool.CauseTimer)
+		it := dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer)
 		it.At = 1 // due for ages: the node was down
 		p.Add(planStart, it)
 	}
-	p.Add(planStart, due("jansen", spool.CauseLogin))
-	if got := names(p.Next(planStart)); got != "jansen " {
+	p.Add(planStart, dueItem("jansen", spool.CauseLogin))
+	if got := itemLogins(p.Next(planStart)); got != "jansen " {
 		t.Fatal(got)
 	}
 }
 
-func TestTimersNeverTakeAllPlaces(t *testing.T) {
+func TestTimersNeverTakeAllSlots(t *testing.T) {
 	p := newPlan(testLimits, nil)
 	for i := range 10 {
-		p.Add(planStart, due(fmt.Sprintf("timer%d", i), spool.CauseTimer))
+		p.Add(planStart, dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer))
 	}
 	if got := p.Next(planStart); len(got) != 3 {
-		t.Fatal("started", names(got))
+		t.Fatal("started", itemLogins(got))
 	}
-	p.Add(planStart, due("jansen", spool.CauseLogin))
-	if got := names(p.Next(planStart)); got != "jansen " {
+	p.Add(planStart, dueItem("jansen", spool.CauseLogin))
+	if got := itemLogins(p.Next(planStart)); got != "jansen " {
 		t.Fatal(got)
 	}
 }
 
 func TestMoreUrgentCauseMovesAWaitingQueueForward(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 10}, nil)
-	p.Add(planStart, due("a", spool.CauseTimer))
-	p.Add(planStart, due("b", spool.CauseTimer))
-	p.Add(planStart, due("b", spool.CauseLogin))
-	p.Add(planStart, due("b", spool.CauseSweep)) // changes nothing
+	p.Add(planStart, dueItem("a", spool.CauseTimer))
+	p.Add(planStart, dueItem("b", spool.CauseTimer))
+	p.Add(planStart, dueItem("b", spool.CauseLogin))
+	p.Add(planStart, dueItem("b", spool.CauseSweep)) // changes nothing
 	got := p.Next(planStart)
-	if names(got) != "b " || got[0].Cause != spool.CauseLogin {
+	if itemLogins(got) != "b " || got[0].Cause != spool.CauseLogin {
 		t.Fatal(got)
 	}
 }
 
-func TestAddToARunningQueueIsToldByDone(t *testing.T) {
+func TestDoneReturnsCauseAddedWhileRunning(t *testing.T) {
 	p := newPlan(testLimits, nil)
-	p.Add(planStart, due("a", spool.CauseNew))
+	p.Add(planStart, dueItem("a", spool.CauseNew))
 	p.Next(planStart)
-	p.Add(planStart, due("a", spool.CauseNew))
-	p.Add(planStart, due("a", spool.CauseLogin))
-	if again := p.Done(spool.AccountQueue("a")); again != spool.CauseLogin {
-		t.Fatal(again)
+	p.Add(planStart, dueItem("a", spool.CauseNew))
+	p.Add(planStart, dueItem("a", spool.CauseLogin))
+	if pendingCause := p.Done(spool.AccountQueue("a")); pendingCause != spool.CauseLogin {
+		t.Fatal(pendingCause)
 	}
-	if again := p.Done(spool.AccountQueue("a")); again != spool.CauseNone {
-		t.Fatal(again)
+	if pendingCause := p.Done(spool.AccountQueue("a")); pendingCause != spool.CauseNone {
+		t.Fatal(pendingCause)
 	}
 }
 
 func TestFullListRefuses(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 2}, nil)
-	if !p.Add(planStart, due("a", 20)) || !p.Add(planStart, due("b", 20)) || p.Add(planStart, due("c", 10)) {
+	if !p.Add(planStart, dueItem("a", 20)) || !p.Add(planStart, dueItem("b", 20)) || p.Add(planStart, dueItem("c", 10)) {
 		t.Fatal("want two to fit")
 	}
-	if !p.Add(planStart, due("a", 10)) {
+	if !p.Add(planStart, dueItem("a", 10)) {
 		t.Fatal("one that waits already needs no room")
 	}
 }
@@ -125,48 +125,48 @@ func TestFullListRefuses(t *testing.T) {
 func TestFullNetworkWaitsOthersPass(t *testing.T) {
 	p := newPlan(testLimits, nil)
 	for i := range 3 {
-		it := due(fmt.Sprintf("a%d", i), spool.CauseLogin)
-		it.Site.Network = netip.MustParsePrefix("192.0.2.0/24")
+		it := dueItem(fmt.Sprintf("a%d", i), spool.CauseLogin)
+		it.Dest.Network = netip.MustParsePrefix("192.0.2.0/24")
 		p.Add(planStart, it)
 	}
-	p.Add(planStart, due("b", spool.CauseTimer))
-	if got := names(p.Next(planStart)); got != "a0 a1 b " {
+	p.Add(planStart, dueItem("b", spool.CauseTimer))
+	if got := itemLogins(p.Next(planStart)); got != "a0 a1 b " {
 		t.Fatal(got)
 	}
 	p.Done(spool.AccountQueue("a0"))
-	if got := names(p.Next(planStart)); got != "a2 " {
+	if got := itemLogins(p.Next(planStart)); got != "a2 " {
 		t.Fatal(got)
 	}
 }
 
 func TestFutureQueueWaitsForItsTime(t *testing.T) {
 	p := newPlan(testLimits, nil)
-	it := due("a", spool.CauseNew)
+	it := dueItem("a", spool.CauseNew)
 	it.At = planStart.Add(time.Minute)
 	p.Add(planStart, it)
-	if got := p.Next(planStart); len(got) != 0 || p.Wait(planStart) != it.At {
-		t.Fatal(got, p.Wait(planStart))
+	if got := p.Next(planStart); len(got) != 0 || p.NextTime(planStart) != it.At {
+		t.Fatal(got, p.NextTime(planStart))
 	}
 	if got := p.Next(it.At); len(got) != 1 {
 		t.Fatal(got)
 	}
 }
 
-// TestPlanKeepsItsPromises drives a plan with random steps beside a slow model
+// TestPlanMatchesModel drives a plan with random steps beside a slow model
 // that looks at every queue each time.
-func TestPlanKeepsItsPromises(t *testing.T) {
+func TestPlanMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPlan(testLimits, nil)
 		now := planStart
-		added := map[spool.QueueName]item{} // waiting, by the model
-		active := map[spool.QueueName]item{}
-		sites := []Site{{}, {Network: netip.MustParsePrefix("192.0.2.0/24")}, {Hosts: "mx1.example mx2.example"}}
+		added := map[spool.QueueName]planItem{} // waiting, by the model
+		active := map[spool.QueueName]planItem{}
+		dests := []Destination{{}, {Network: netip.MustParsePrefix("192.0.2.0/24")}, {MXSet: "mx1.example mx2.example"}}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			now += mail.Time(rapid.IntRange(0, 100_000_000).Draw(t, "pass"))
 			switch rapid.IntRange(0, 3).Draw(t, "do") {
 			case 0, 1:
 				n := rapid.IntRange(0, 15).Draw(t, "queue")
-				it := item{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Site: sites[n%3],
+				it := planItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Dest: dests[n%3],
 					Cause: rapid.SampledFrom([]spool.Cause{10, 11, 20, 30, 40}).Draw(t, "cause"),
 					At:    now + mail.Time(rapid.IntRange(-50_000_000, 50_000_000).Draw(t, "at"))}
 				p.Add(now, it)
@@ -186,10 +186,10 @@ func TestPlanKeepsItsPromises(t *testing.T) {
 					delete(added, it.Queue)
 					active[it.Queue] = it
 				}
-				checkBusy(t, p, now, added, active)
+				checkPlanInvariants(t, p, now, added, active)
 			case 3:
 				for _, it := range sortedItems(active) {
-					p.Met(it.Queue, now, session.Met{How: session.Welcome(rapid.IntRange(0, 4).Draw(t, "met")), Words: "no answer", For: time.Minute})
+					p.ApplyFeedback(it.Queue, now, session.DestFeedback{Status: session.DestStatus(rapid.IntRange(0, 4).Draw(t, "met")), Reason: "no answer", RetryAfter: time.Minute})
 					p.Done(it.Queue)
 					delete(active, it.Queue)
 					break
@@ -207,7 +207,7 @@ func TestPlanKeepsItsPromises(t *testing.T) {
 			if len(added) == 0 {
 				return
 			}
-			now = p.Wait(now)
+			now = p.NextTime(now)
 			for _, it := range p.Next(now) {
 				delete(added, it.Queue)
 				active[it.Queue] = it
@@ -217,38 +217,38 @@ func TestPlanKeepsItsPromises(t *testing.T) {
 	})
 }
 
-// checkBusy fails if a limit is passed, or if a queue waits that no limit stops.
-func checkBusy(t *rapid.T, p *plan, now mail.Time, added, active map[spool.QueueName]item) {
-	at, slow := map[Site]int{}, 0
+// checkPlanInvariants fails if a limit is passed, or if a queue waits that no limit stops.
+func checkPlanInvariants(t *rapid.T, p *plan, now mail.Time, added, active map[spool.QueueName]planItem) {
+	conns, numBackground := map[Destination]int{}, 0
 	for _, it := range active {
-		at[it.Site] += it.Lanes
+		conns[it.Dest] += it.MaxConns
 		if classOf(it.Cause) == background {
-			slow++
+			numBackground++
 		}
 	}
-	if len(active) > testLimits.Sessions || slow > testLimits.Background {
-		t.Fatalf("%d sessions, %d in the background", len(active), slow)
+	if len(active) > testLimits.Sessions || numBackground > testLimits.Background {
+		t.Fatalf("%d sessions, %d in the background", len(active), numBackground)
 	}
-	for s, c := range at {
-		if s.Hosts != "" {
+	for s, c := range conns {
+		if s.MXSet != "" {
 			c-- // it may be the one that looks
 		}
-		if s != (Site{}) && c > testLimits.PerNetwork {
+		if s != (Destination{}) && c > testLimits.PerNetwork {
 			t.Fatalf("%d connections to %v", c, s)
 		}
 	}
 	for _, it := range added {
 		blocked := it.At > now || len(active) == testLimits.Sessions ||
-			classOf(it.Cause) == background && slow == testLimits.Background ||
-			p.full(it.Site)
+			classOf(it.Cause) == background && numBackground == testLimits.Background ||
+			p.isFull(it.Dest)
 		if !blocked {
 			t.Fatalf("%v waits, and nothing stops it", it)
 		}
 	}
 }
 
-func sortedItems(m map[spool.QueueName]item) []item {
-	var out []item
+func sortedItems(m map[spool.QueueName]planItem) []planItem {
+	var out []planItem
 	for i := range 16 {
 		if it, ok := m[spool.QueueName(fmt.Sprintf("account/q%d", i))]; ok {
 			out = append(out, it)
@@ -263,7 +263,7 @@ func BenchmarkLoginStorm(b *testing.B) {
 		for i := range 100_000 {
 			a := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 			n, _ := a.Prefix(24)
-			p.Add(planStart, item{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: planStart, Site: Site{Network: n}})
+			p.Add(planStart, planItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: planStart, Dest: Destination{Network: n}})
 		}
 		for started := 0; started < 100_000; {
 			for _, it := range p.Next(planStart) {
@@ -274,23 +274,23 @@ func BenchmarkLoginStorm(b *testing.B) {
 	}
 }
 
-func TestPlanIsCrowdedWhileADueQueueWaits(t *testing.T) {
+func TestPlanHasBacklogWhileADueQueueWaits(t *testing.T) {
 	limits := testLimits
 	limits.Sessions = 1
 	p := newPlan(limits, nil)
-	later := due("later", spool.CauseTimer)
+	later := dueItem("later", spool.CauseTimer)
 	later.At = planStart.Add(time.Hour)
 	p.Add(planStart, later)
-	p.Add(planStart, due("a", spool.CauseLogin))
-	if p.Next(planStart); p.Crowded() {
+	p.Add(planStart, dueItem("a", spool.CauseLogin))
+	if p.Next(planStart); p.HasBacklog() {
 		t.Fatal("crowded by a queue that is not due")
 	}
-	p.Add(planStart, due("b", spool.CauseLogin))
-	if p.Next(planStart); !p.Crowded() {
+	p.Add(planStart, dueItem("b", spool.CauseLogin))
+	if p.Next(planStart); !p.HasBacklog() {
 		t.Fatal("b waits, and it is not crowded")
 	}
 	p.Done(spool.AccountQueue("a"))
-	if p.Next(planStart); p.Crowded() {
+	if p.Next(planStart); p.HasBacklog() {
 		t.Fatal("crowded, and nobody waits")
 	}
 }
@@ -298,30 +298,30 @@ func TestPlanIsCrowdedWhileADueQueueWaits(t *testing.T) {
 func TestPlanStartsOnlySoManyAtATime(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 9, Background: 9, MaxWaiting: 9, Starting: 2}, nil)
 	for _, q := range []string{"a", "b", "c", "d"} {
-		p.Add(planStart, due(q, spool.CauseLogin))
+		p.Add(planStart, dueItem(q, spool.CauseLogin))
 	}
-	if got := names(p.Next(planStart)); got != "a b " || !p.Held() || p.Wait(planStart) != 0 {
-		t.Fatal(got, p.Held(), p.Wait(planStart))
+	if got := itemLogins(p.Next(planStart)); got != "a b " || !p.IsThrottled() || p.NextTime(planStart) != 0 {
+		t.Fatal(got, p.IsThrottled(), p.NextTime(planStart))
 	}
-	p.Started(spool.AccountQueue("a"))
-	p.Started(spool.AccountQueue("a"))
-	if got := names(p.Next(planStart)); got != "c " {
+	p.MarkStarted(spool.AccountQueue("a"))
+	p.MarkStarted(spool.AccountQueue("a"))
+	if got := itemLogins(p.Next(planStart)); got != "c " {
 		t.Fatal(got)
 	}
 	p.Done(spool.AccountQueue("b")) // its claim was refused
-	if got := names(p.Next(planStart)); got != "d " || p.Held() {
-		t.Fatal(got, p.Held())
+	if got := itemLogins(p.Next(planStart)); got != "d " || p.IsThrottled() {
+		t.Fatal(got, p.IsThrottled())
 	}
 	for _, q := range []string{"a", "c", "d"} {
 		p.Done(spool.AccountQueue(mail.Login(q)))
 	}
-	p.limits.Begin = 4
-	p.Add(planStart, due("e", spool.CauseLogin))
-	if got := p.Next(planStart); len(got) != 0 || !p.Held() {
+	p.limits.Admissions = 4
+	p.Add(planStart, dueItem("e", spool.CauseLogin))
+	if got := p.Next(planStart); len(got) != 0 || !p.IsThrottled() {
 		t.Fatal("began a fifth", got)
 	}
-	p.Renew()
-	if got := names(p.Next(planStart)); got != "e " {
+	p.ResetAdmissions()
+	if got := itemLogins(p.Next(planStart)); got != "e " {
 		t.Fatal(got)
 	}
 	p.Done(spool.AccountQueue("e"))

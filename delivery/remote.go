@@ -15,11 +15,11 @@ import (
 type Assignment struct {
 	Queue   spool.QueueName `json:"queue"`
 	Cause   spool.Cause     `json:"cause"`
-	Crowded bool            `json:"crowded,omitempty"` // other queues wait for a place, see Config.Linger
+	Backlog bool            `json:"crowded,omitempty"` // other queues wait for a place, see Config.Linger
 
 	// Of mail to the world.
-	Lanes int    `json:"lanes,omitempty"` // connections that the session may make
-	Aside string `json:"aside,omitempty"` // it makes none, for this reason
+	MaxConns   int    `json:"lanes,omitempty"` // connections that the session may make
+	SkipReason string `json:"aside,omitempty"` // it makes none, for this reason
 }
 
 // Report is what the leader's planner hears of a session that has ended.
@@ -29,28 +29,28 @@ type Report struct {
 	Cause spool.Cause `json:"cause,omitempty"`
 
 	// Claimed: the queue has a claim that is not, or not any more, the session's.
-	Claimed bool `json:"claimed,omitempty"`
+	ClaimedByOther bool `json:"claimed,omitempty"`
 
-	Idle bool        `json:"idle,omitempty"` // nothing was learned: see brake
-	Met  session.Met `json:"met,omitzero"`
+	Idle     bool                 `json:"idle,omitempty"` // nothing was learned: see brake
+	Feedback session.DestFeedback `json:"met,omitzero"`
 }
 
 // RemoteNode is another node of the cluster as the planner sees it.
 type RemoteNode struct {
-	Name     string
-	Sessions int  // it may have at the same time, beside the next
-	Waiting  int  // that only wait for an answer to their connections; they hold no place
-	Timers   int  // of these, those that a timer or sweep started
-	Usable   bool // it can be reached, and takes sessions now
+	Name              string
+	Sessions          int  // it may have at the same time, beside the next
+	Dialing           int  // that only wait for an answer to their connections; they hold no place
+	BackgroundDialing int  // of these, those that a timer or sweep started
+	Usable            bool // it can be reached, and takes sessions now
 }
 
-// ErrNotBegun is an error of Remote.Push after which the node surely has not begun
+// ErrNotStarted is an error of Remote.Push after which the node surely has not begun
 // with the session, and will not.
-var ErrNotBegun = errors.New("the node did not start the session")
+var ErrNotStarted = errors.New("the node did not start the session")
 
-// NotBegun is an ErrNotBegun that says why.
-func NotBegun(kind mail.Kind, why string) error {
-	return &mail.Error{Op: "push", Kind: kind, Err: fmt.Errorf("%w: %s", ErrNotBegun, why)}
+// NotStarted is an ErrNotStarted that says why.
+func NotStarted(kind mail.Kind, reason string) error {
+	return &mail.Error{Op: "push", Kind: kind, Err: fmt.Errorf("%w: %s", ErrNotStarted, reason)}
 }
 
 // Remote gives sessions to the other nodes.
@@ -60,37 +60,37 @@ type Remote interface {
 	Nodes() []RemoteNode
 
 	// Push lets a node push a queue, and returns when the session has ended; its
-	// error is ErrNotBegun, or else nobody knows what became of the session. claimed
+	// error is ErrNotStarted, or else nobody knows what became of the session. claimed
 	// is called at most once, when the node knows the answer to its claim. The end of
 	// ctx ends the call, and not the session.
-	Push(ctx context.Context, node string, a Assignment, claimed func()) (Report, error)
+	Push(ctx context.Context, node string, a Assignment, onClaim func()) (Report, error)
 
-	// Gone gives those of some queues that a node has claimed and surely pushes no more,
+	// FindOrphans gives those of some queues that a node has claimed and surely pushes no more,
 	// with the reason in words: it says so itself, it is dead, or it has been silent for
 	// so long that it has given them up (Touch). An error: that is not known now.
-	Gone(ctx context.Context, node string, queues []spool.QueueName) (gone []spool.QueueName, why string, err error)
+	FindOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error)
 }
 
 // Capacity is what a node can take.
 type Capacity struct {
-	Sessions int  `json:"sessions"`
-	Waiting  int  `json:"waiting,omitempty"` // see RemoteNode
-	Timers   int  `json:"timers,omitempty"`
-	Open     bool `json:"open"` // it takes sessions now
+	Sessions          int  `json:"sessions"`
+	Dialing           int  `json:"waiting,omitempty"` // see RemoteNode
+	BackgroundDialing int  `json:"timers,omitempty"`
+	Accepting         bool `json:"open"` // it takes sessions now
 }
 
-// load is what a node has to do, for the choice between nodes.
-type load struct {
+// nodeLoad is what a node has to do, for the choice between nodes.
+type nodeLoad struct {
 	name    string
 	limit   int // sessions
 	running int
 	usable  bool
 }
 
-// choose gives the node that has the most room for its size, -1 if none has any.
+// leastLoaded gives the node that has the most room for its size, -1 if none has any.
 // Among equals it is the first, and the leader stands first: a session at home
 // costs no call. Large nodes fill in the same proportion as small ones.
-func choose(nodes []load) int {
+func leastLoaded(nodes []nodeLoad) int {
 	best := -1
 	for i, n := range nodes {
 		if !n.usable || n.running >= n.limit {
@@ -104,9 +104,9 @@ func choose(nodes []load) int {
 	return best
 }
 
-// places is how many sessions the cluster may have now: those of the usable nodes,
+// clusterSlots is how many sessions the cluster may have now: those of the usable nodes,
 // and whatever runs elsewhere and still holds its place. running counts all.
-func places(nodes []load, running int) int {
+func clusterSlots(nodes []nodeLoad, running int) int {
 	total := running
 	for _, n := range nodes {
 		if n.usable {

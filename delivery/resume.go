@@ -9,12 +9,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// resumeAtOnce is how many queues are made due at a time. The log takes them together, and the
+// resumeWorkers is how many queues are made due at a time. The log takes them together, and the
 // planner sees to it that not too many begin.
-const resumeAtOnce = 32
+const resumeWorkers = 32
 
-// Resumed says that delivery is not suspended any more. It never blocks.
-func (h *Housekeeper) Resumed() {
+// NotifyResumed says that delivery is not suspended any more. It never blocks.
+func (h *Housekeeper) NotifyResumed() {
 	select {
 	case h.resumed <- struct{}{}:
 	default:
@@ -27,54 +27,54 @@ func (h *Housekeeper) resume(ctx context.Context) {
 	if !h.active.Load() {
 		return
 	}
-	now, set := h.now(), h.settings()
-	page := make(chan spool.Due)
+	now, settings := h.now(), h.settings()
+	work := make(chan spool.Due)
 	var wg sync.WaitGroup
-	for range resumeAtOnce {
+	for range resumeWorkers {
 		wg.Go(func() {
-			for d := range page {
+			for d := range work {
 				h.trigger(ctx, d)
 			}
 		})
 	}
-	after, queues := spool.Due{At: now, Queue: lastQueue}, 0
+	after, queues := spool.Due{At: now, Queue: maxQueueName}, 0
 	for ctx.Err() == nil && h.active.Load() {
-		due, err := h.rows.DueAfter(after, now.Add(set.Retry), scanPage)
+		due, err := h.state.DueAfter(after, now.Add(settings.Retry), scanPageSize)
 		if err != nil {
 			h.log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
 			break
 		}
 		for _, d := range due {
-			if h.putOff(d, set) {
+			if h.isDelayedBySuspension(d, settings) {
 				queues++
-				page <- d
+				work <- d
 			}
 		}
-		if len(due) < scanPage {
+		if len(due) < scanPageSize {
 			break
 		}
 		after = due[len(due)-1]
 	}
-	close(page)
+	close(work)
 	wg.Wait()
 	h.log.Info("delivery resumed", "due", queues)
 }
 
-// putOff reports whether a queue waits only because its claim was denied: an attempt for new
+// isDelayedBySuspension reports whether a queue waits only because its claim was denied: an attempt for new
 // mail, a login or an operator has no later time of its own, and a retry comes a fixed time
 // after the attempt before.
-func (h *Housekeeper) putOff(d spool.Due, set spool.Settings) bool {
-	q, ok, err := h.rows.Queue(d.Queue)
+func (h *Housekeeper) isDelayedBySuspension(d spool.Due, settings spool.Settings) bool {
+	q, ok, err := h.state.Queue(d.Queue)
 	if err != nil || !ok || q.Claim != nil || q.Hold != nil {
 		return false // a session that is to push the queue reports a row that cannot be read
 	}
-	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.NextAccountRetry(set, q.LastAttempt, 0)
+	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.NextAccountRetry(settings, q.LastAttempt, 0)
 }
 
 func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {
-	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
 	defer cancel()
-	if _, err := command.Propose(ctx, h.upkeep, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
+	if _, err := command.Propose(ctx, h.spool, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
 		h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
 	}
 }

@@ -10,55 +10,55 @@ import (
 	"bsmtpd/spool"
 )
 
-var jansensQueue = spool.AccountQueue("jansen")
+var customerQueue = spool.AccountQueue("jansen")
 
 func TestNewMailIsPushedAtOnce(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := w.jansen(&mx{offers: allOffers})
-		w.mail("jansen", "Subject: one\r\n\r\nhello\r\n")
-		w.pass(time.Second)
-		w.left(jansensQueue, 0)
-		if got := m.got(); len(got) != 1 || got[0].body != "Subject: one\r\n\r\nhello\r\n" || got[0].to[0] != "<info@jansen.example>" {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "Subject: one\r\n\r\nhello\r\n")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 0)
+		if got := m.received(); len(got) != 1 || got[0].body != "Subject: one\r\n\r\nhello\r\n" || got[0].to[0] != "<info@jansen.example>" {
 			t.Fatalf("%+v", got)
 		}
-		if q := w.queue("jansen"); q.LastOutcome != spool.OutcomeDone || q.LastRemote != jansensServer || q.LastBanner != "mail.jansen.example ESMTP" ||
+		if q := f.accountQueue("jansen"); q.LastOutcome != spool.OutcomeDone || q.LastRemote != customerAddr || q.LastBanner != "mail.jansen.example ESMTP" ||
 			q.LastReason != "250 2.0.0 ok 1" || q.LastSuccess == 0 {
 			t.Fatalf("%+v", q)
 		}
 	})
 }
 
-// modes are the ways of sending that a server's offers lead to.
-var modes = map[string]*mx{
-	"chunking":   {offers: allOffers, strict: true},
-	"pipelining": {offers: without("CHUNKING"), strict: true},
-	"plain":      {offers: []string{"8BITMIME"}, strict: true},
+// serverModes are the ways of sending that a server's offers lead to.
+var serverModes = map[string]*fakeMX{
+	"chunking":   {extensions: allExtensions, strict: true},
+	"pipelining": {extensions: extensionsExcept("CHUNKING"), strict: true},
+	"plain":      {extensions: []string{"8BITMIME"}, strict: true},
 	"helo":       {strict: true},
-	"pix":        {banner: "220 **************2*****0*", offers: allOffers, strict: true},
+	"pix":        {banner: "220 **************2*****0*", extensions: allExtensions, strict: true},
 }
 
-func inEveryMode(t *testing.T, tell func(t *testing.T, w *world, m *mx)) {
-	for name, m := range modes {
+func forEachMode(t *testing.T, fn func(t *testing.T, f *fixture, m *fakeMX)) {
+	for name, m := range serverModes {
 		t.Run(name, func(t *testing.T) {
-			story(t, func(t *testing.T, w *world) {
-				tell(t, w, &mx{banner: m.banner, offers: m.offers, strict: m.strict, delay: 200 * time.Millisecond})
+			withFixture(t, func(t *testing.T, f *fixture) {
+				fn(t, f, &fakeMX{banner: m.banner, extensions: m.extensions, strict: m.strict, delay: 200 * time.Millisecond})
 			})
 		})
 	}
 }
 
 func TestOrderOfArrivalIsKept(t *testing.T) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
+	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		want := ""
-		w.jansen(m)
-		w.pusher.Pause(true)
+		f.addCustomer(m)
+		f.pusher.Pause(true)
 		for i := range 40 {
-			w.mail("jansen", fmt.Sprintf("%d\r\n", i))
+			f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
 			want += fmt.Sprintf("%d ", i)
 		}
-		w.pusher.Pause(false)
-		w.pass(10 * time.Minute)
-		w.left(jansensQueue, 0)
+		f.pusher.Pause(false)
+		f.advance(10 * time.Minute)
+		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != strings.TrimSpace(want) {
 			t.Fatal(got)
 		}
@@ -70,13 +70,13 @@ func TestOrderOfArrivalIsKept(t *testing.T) {
 
 // RFC 5321 section 4.2.1: who does not expect a code goes by its first digit.
 func TestServersWithCodesOfTheirOwn(t *testing.T) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
-		m.odd = true
-		w.jansen(m)
-		w.mail("jansen", "1\r\n")
-		w.mail("jansen", "2\r\n", "info@jansen.example", "sales@jansen.example")
-		w.pass(time.Minute)
-		w.left(jansensQueue, 0)
+	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+		m.unusualCodes = true
+		f.addCustomer(m)
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n", "info@jansen.example", "sales@jansen.example")
+		f.advance(time.Minute)
+		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != "1 2" || m.connections() != 1 {
 			t.Fatal(got, m.connections(), m.lines)
 		}
@@ -86,7 +86,7 @@ func TestServersWithCodesOfTheirOwn(t *testing.T) {
 // TestRefusedRecipientsTakeNothingElseWithThem: refusals at every stage, between
 // good messages, with a server that keeps the failed transaction open.
 func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
+	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(c *mxConn, line string) (string, bool) {
 			switch {
 			case strings.Contains(line, "bad@"):
@@ -98,49 +98,49 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 			}
 			return "", false
 		}
-		m.final = func(c *mxConn, a *arrived) string {
+		m.onData = func(c *mxConn, a *receivedMessage) string {
 			if strings.Contains(a.body, "virus") {
 				return "554 5.6.0 virus"
 			}
 			return "250 2.0.0 ok"
 		}
-		w.jansen(m)
-		w.pusher.Pause(true)
-		w.mail("jansen", "1\r\n")
-		w.mail("jansen", "2\r\n", "bad@jansen.example")
-		w.mail("jansen", "3\r\n")
-		w.mail("jansen", "4\r\n", "bad@jansen.example", "info@jansen.example", "later@jansen.example")
-		w.mail("jansen", "5 virus\r\n")
-		w.mail("jansen", "6\r\n", "later@jansen.example", "bad@jansen.example")
-		w.enqueue(jansensQueue, mail.Envelope{From: "spammer@example.net"}, "7\r\n", "info@jansen.example")
-		w.mail("jansen", "8\r\n")
-		w.pusher.Pause(false)
-		w.pass(time.Minute)
+		f.addCustomer(m)
+		f.pusher.Pause(true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n", "bad@jansen.example")
+		f.enqueueFor("jansen", "3\r\n")
+		f.enqueueFor("jansen", "4\r\n", "bad@jansen.example", "info@jansen.example", "later@jansen.example")
+		f.enqueueFor("jansen", "5 virus\r\n")
+		f.enqueueFor("jansen", "6\r\n", "later@jansen.example", "bad@jansen.example")
+		f.enqueue(customerQueue, mail.Envelope{From: "spammer@example.net"}, "7\r\n", "info@jansen.example")
+		f.enqueueFor("jansen", "8\r\n")
+		f.pusher.Pause(false)
+		f.advance(time.Minute)
 		if got := m.bodies(); got != "1 3 4 8" {
-			t.Fatal(got, "\n", m.said())
+			t.Fatal(got, "\n", m.transcript())
 		}
-		for _, a := range m.got() {
+		for _, a := range m.received() {
 			if !strings.HasPrefix(a.from, "<sender@example.net>") {
 				t.Fatal("arrived under the wrong sender:", a)
 			}
 		}
-		left := w.left(jansensQueue, 2)
+		left := f.wantQueued(customerQueue, 2)
 		for _, l := range left {
 			if len(l.To) != 1 || l.To[0].Address != "later@jansen.example" || l.To[0].LastReply.Code != 451 || l.To[0].LastReply.Text != "try later" {
 				t.Fatalf("%+v", l)
 			}
 		}
-		words := map[string]int{}
-		for _, o := range w.owed() {
+		counts := map[string]int{}
+		for _, o := range f.pendingDSNs() {
 			for _, to := range o.To {
-				words[to.Reply.String()+" "+string(to.Address)]++
+				counts[to.Reply.String()+" "+string(to.Address)]++
 			}
 		}
 		want := map[string]int{"550 5.1.1 no such user bad@jansen.example": 3, "554 5.6.0 virus info@jansen.example": 1, "554 5.7.1 not you info@jansen.example": 1}
-		if fmt.Sprint(words) != fmt.Sprint(want) {
-			t.Fatal(words)
+		if fmt.Sprint(counts) != fmt.Sprint(want) {
+			t.Fatal(counts)
 		}
-		q := w.queue("jansen")
+		q := f.accountQueue("jansen")
 		if q.LastOutcome != spool.OutcomeDone || q.Next.Sub(mail.At(time.Now())) > 20*time.Minute {
 			t.Fatalf("%+v", q)
 		}

@@ -11,20 +11,20 @@ import (
 // Nearly every server takes 8-bit text, whatever it offers, and a signature holds then. One that does not gets another
 // form: the text is worth more than the signature.
 func TestSignedMailReachesAServerThatTakesNoEightBitText(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := &mx{offers: []string{"PIPELINING"}, final: func(_ *mxConn, a *arrived) string {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := &fakeMX{extensions: []string{"PIPELINING"}, onData: func(_ *mxConn, a *receivedMessage) string {
 			if strings.ContainsFunc(a.body, func(r rune) bool { return r > 127 }) {
 				return "554 5.6.1 8bit data is not supported here"
 			}
 			return "250 ok"
 		}}
-		w.jansen(m)
-		w.enqueue(jansensQueue, mail.Envelope{From: "sender@example.net", EightBit: true}, "MIME-Version: 1.0\r\nContent-Type: multipart/signed; boundary=b\r\n\r\n"+
+		f.addCustomer(m)
+		f.enqueue(customerQueue, mail.Envelope{From: "sender@example.net", EightBit: true}, "MIME-Version: 1.0\r\nContent-Type: multipart/signed; boundary=b\r\n\r\n"+
 			"--b\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\ncafé\r\n--b\r\n\r\nsignature\r\n--b--\r\n", "info@jansen.example")
-		w.pass(time.Hour)
-		w.left(jansensQueue, 0)
-		if got := m.got(); len(got) != 1 || len(w.owed()) != 0 || !strings.Contains(got[0].body, "caf=C3=A9") {
-			t.Errorf("%+v arrived, and %+v is returned", got, w.owed())
+		f.advance(time.Hour)
+		f.wantQueued(customerQueue, 0)
+		if got := m.received(); len(got) != 1 || len(f.pendingDSNs()) != 0 || !strings.Contains(got[0].body, "caf=C3=A9") {
+			t.Errorf("%+v arrived, and %+v is returned", got, f.pendingDSNs())
 		}
 	})
 }

@@ -8,42 +8,42 @@ import (
 	"bsmtpd/spool"
 )
 
-// stuckRows give no body until they are let go, as a disk that hangs.
-type stuckRows struct {
-	Rows
-	free chan struct{}
+// blockingState give no body until they are let go, as a disk that hangs.
+type blockingState struct {
+	State
+	release chan struct{}
 }
 
-func (s *stuckRows) ReadSmall(m *spool.Message) ([]byte, error) {
-	<-s.free
-	return s.Rows.ReadSmall(m)
+func (s *blockingState) ReadSmall(m *spool.Message) ([]byte, error) {
+	<-s.release
+	return s.State.ReadSmall(m)
 }
 
-func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		w.stop()
-		rows := &stuckRows{w.pusher.Rows, make(chan struct{})}
-		w.pusher.Rows, w.ended = rows, make(chan struct{})
-		w.start()
-		m := w.jansen(&mx{offers: allOffers})
-		w.mail("jansen", "x\r\n")
-		limit := session.StallTimeout(&w.pusher.conf.Load().session)
-		w.pass(limit - time.Second)
-		if n := w.metric("delivery_stuck_total"); n != 0 {
+func TestWatchdogEndsStalledSession(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.stop()
+		state := &blockingState{f.pusher.State, make(chan struct{})}
+		f.pusher.State, f.done = state, make(chan struct{})
+		f.start()
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "x\r\n")
+		limit := session.StallTimeout(&f.pusher.conf.Load().session)
+		f.advance(limit - time.Second)
+		if n := f.metric("delivery_stuck_total"); n != 0 {
 			t.Fatal("too early")
 		}
-		w.pass(2 * time.Second)
-		if n := w.metric("delivery_stuck_total"); n != 1 {
+		f.advance(2 * time.Second)
+		if n := f.metric("delivery_stuck_total"); n != 1 {
 			t.Fatal("nobody tells of it")
 		}
-		close(rows.free)
-		w.pass(time.Second)
-		if q := w.queue("jansen"); q.Claim != nil || q.LastReason != "the push session moved nothing for 11m0s and was terminated" {
+		close(state.release)
+		f.advance(time.Second)
+		if q := f.accountQueue("jansen"); q.Claim != nil || q.LastReason != "the push session moved nothing for 11m0s and was terminated" {
 			t.Fatalf("%+v", q)
 		}
-		w.pass(20 * time.Minute)
-		if w.left(jansensQueue, 0); len(m.got()) != 1 {
-			t.Fatal(m.got())
+		f.advance(20 * time.Minute)
+		if f.wantQueued(customerQueue, 0); len(m.received()) != 1 {
+			t.Fatal(m.received())
 		}
 	})
 }

@@ -67,8 +67,8 @@ func (n *Node) build() error {
 	n.buildHouse(b)
 	n.buildAPI(b)
 	n.leads.join(
-		n.delivery.Lead,
-		n.house.Active,
+		n.delivery.SetLeader,
+		n.house.SetActive,
 		n.bounce.Lead,
 		n.alarm.Lead,
 		n.warner.Lead,
@@ -198,20 +198,20 @@ func (n *Node) buildDelivery(b *building) {
 	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
+		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.mirrors, State: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
-		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
-		Remote:   remote,
-		Learner:  n.filter,
-		Stops:    n.enforce.Stops,
-		Exits:    n.exits.Exits,
-		Saw:      n.outbound.Saw,
-		Blocked:  func(b session.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Words) },
-		Guide:    n.policies,
-		Fences:   n.routeFence,
-		Touch:    func(since time.Time) session.Touch { return patience.Touch(cl.Apart(since)) },
-		Stands:   cl.Stands,
-		Board:    n.board,
+		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.Arrivals()) },
+		Remote:         remote,
+		RecipientCache: n.filter,
+		IsSuspended:    n.enforce.Stops,
+		SourceIPs:      n.exits.Exits,
+		RecordAbuse:    n.outbound.Saw,
+		OnSourceBlock:  func(b session.SourceBlock) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Reason) },
+		TLSPolicies:    n.policies,
+		RouteGuards:    n.routeFence,
+		LeaderContact:  func(since time.Time) session.LeaderContact { return patience.Touch(cl.Apart(since)) },
+		AppliedTime:    cl.Stands,
+		Traces:         n.board,
 	})
 	n.pusher.Store(n.delivery)
 }
@@ -220,27 +220,27 @@ func (n *Node) buildDelivery(b *building) {
 func (n *Node) buildHouse(b *building) {
 	c, cl := b.c, n.cluster
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
-	n.house.Also("filter memory", (&filter.Pruner{State: cl.Remembered(), Proposer: cl, Now: cl.Now}).Prune)
-	n.house.Also("mirrors", n.mirror.Load().Expire)
-	n.house.Also("removed domains", cl.ExpireDomains)
-	n.house.Also("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)
+	n.house.AddTask("filter memory", (&filter.Pruner{State: cl.Remembered(), Proposer: cl, Now: cl.Now}).Prune)
+	n.house.AddTask("mirrors", n.mirror.Load().Expire)
+	n.house.AddTask("removed domains", cl.ExpireDomains)
+	n.house.AddTask("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)
 	keys := housekeeping.KeyRotator{Cluster: cl, Host: n.opts.Host}
-	n.house.Also("filter key", keys.RotateFilterKey)
-	n.house.Also("forward key", keys.RotateSRSKey)
+	n.house.AddTask("filter key", keys.RotateFilterKey)
+	n.house.AddTask("forward key", keys.RotateSRSKey)
 	n.srsMX = &forward.MXChecker{Hostname: n.hostname, Domain: n.forward.Domain, Relay: cl.Relay(),
 		Directory: cl.Directory(), DNS: n.opts.Host.DNS}
 	n.srsMX.SetHosts(c.API.MXHosts)
-	n.house.Also("forward domain", n.srsMX.Check)
-	n.house.Also("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
-	n.house.Also("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).Turn)
-	n.house.Also("history", func(ctx context.Context) error {
+	n.house.AddTask("forward domain", n.srsMX.Check)
+	n.house.AddTask("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
+	n.house.AddTask("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).Turn)
+	n.house.AddTask("history", func(ctx context.Context) error {
 		return housekeeping.ExpireHistory(ctx, cl, time.Duration(n.life.Load()))
 	})
-	n.house.Also("events", n.webhooks.Expire)
-	n.house.Also("usage", (&housekeeping.UsagePruner{State: cl.Relay(), Cluster: cl, Now: cl.Now}).Prune)
-	n.house.Also("announcements", n.announcer().Tell)
-	n.house.Also("sessions", func(ctx context.Context) error { return housekeeping.ExpireSessions(ctx, cl) })
-	n.house.Also("filter lists", func(ctx context.Context) error { return housekeeping.ExpireLists(ctx, cl) })
+	n.house.AddTask("events", n.webhooks.Expire)
+	n.house.AddTask("usage", (&housekeeping.UsagePruner{State: cl.Relay(), Cluster: cl, Now: cl.Now}).Prune)
+	n.house.AddTask("announcements", n.announcer().Tell)
+	n.house.AddTask("sessions", func(ctx context.Context) error { return housekeeping.ExpireSessions(ctx, cl) })
+	n.house.AddTask("filter lists", func(ctx context.Context) error { return housekeeping.ExpireLists(ctx, cl) })
 }
 
 func (n *Node) buildAPI(b *building) {

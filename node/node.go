@@ -320,7 +320,7 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectStop:
 			n.delivery.Stop(e.Queue)
 		case spool.EffectResumed:
-			n.house.Resumed()
+			n.house.NotifyResumed()
 		case spool.EffectPendingDSN:
 			owed = true
 		case spool.EffectReputation:

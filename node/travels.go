@@ -26,7 +26,7 @@ func travels(c *config.Config) resolver.Config {
 // smarthost reports whether all mail to the world goes to one server.
 func (n *Node) smarthost() bool {
 	if p := n.pusher.Load(); p != nil {
-		return p.Smarthost()
+		return p.HasSmarthost()
 	}
 	return n.opts.Config.Delivery.Smarthost != ""
 }

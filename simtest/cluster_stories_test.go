@@ -25,7 +25,7 @@ func TestAClusterTakesAndDeliversMail(t *testing.T) {
 func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
-	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
+	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimTTL = 30 * time.Second }, func(w *World) {
 		names := []string{"jansen", "pietersen", "devries"}
 		for _, n := range w.cluster.nodes {
 			if n != w.cluster.leader() {

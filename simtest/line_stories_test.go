@@ -309,7 +309,7 @@ func TestRemovedMailIsBroughtBack(t *testing.T) {
 func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	StoryOf(t, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
+	StoryOf(t, 1, func(c *config.Config) { c.Delivery.ClaimTTL = 30 * time.Second }, func(w *World) {
 		s := w.Account("jansen")
 		w.Net.SetLine(s.addr, Line{Latency: 300 * time.Millisecond, Rate: 4000})
 		w.Offline("jansen")

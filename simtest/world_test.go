@@ -85,10 +85,10 @@ func townConfig(seed uint64) func(*config.Config) {
 		d := &c.Delivery
 		d.ConnectionsPerAccount = []int{1, 1, 3}[rng.IntN(3)]
 		d.WindowMessages = []int{1, 3, 100}[rng.IntN(3)]
-		d.ClaimLife = []time.Duration{30 * time.Second, 10 * time.Minute}[rng.IntN(2)]
+		d.ClaimTTL = []time.Duration{30 * time.Second, 10 * time.Minute}[rng.IntN(2)]
 		d.Linger = []time.Duration{0, 200 * time.Millisecond, 20 * time.Second}[rng.IntN(3)]
 		d.SessionLimit = []time.Duration{5 * time.Second, time.Hour}[rng.IntN(2)]
-		d.ReportEvery = []time.Duration{time.Millisecond, 50 * time.Millisecond, 2 * time.Second}[rng.IntN(3)]
+		d.ReportInterval = []time.Duration{time.Millisecond, 50 * time.Millisecond, 2 * time.Second}[rng.IntN(3)]
 		d.SessionsPerNetwork = []int{2, 20}[rng.IntN(2)]
 		c.SMTPD.SpillAt = 16 << 10
 	}

@@ -53,7 +53,7 @@ func (d Desk) servePushing(w http.ResponseWriter, r *http.Request) {
 		}
 	case pusher != nil:
 		var err error
-		if a.Idle, err = pusher.Idle(r.Context(), q.Queues); err != nil {
+		if a.Idle, err = pusher.IdleQueues(r.Context(), q.Queues); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -85,13 +85,13 @@ func (ls *Lines) askPushing(ctx context.Context, node string, q pushingQuestion,
 	return a
 }
 
-// Gone implements delivery.Remote.
+// FindOrphans implements delivery.Remote.
 //
 // A port that refuses is proof only if nobody else gets an answer either, and if the node
 // is silent on the connections that it had. Should all of that be so, and the node live
 // behind a firewall that refuses in its name, it hears of no leader, and begins no message
 // after beginsFor.
-func (ls *Lines) Gone(ctx context.Context, node string, queues []spool.QueueName) ([]spool.QueueName, string, error) {
+func (ls *Lines) FindOrphans(ctx context.Context, node string, queues []spool.QueueName) ([]spool.QueueName, string, error) {
 	q := pushingQuestion{node, queues}
 	a := ls.askPushing(ctx, node, q, ls.pushing)
 	if !a.Known {

@@ -55,7 +55,7 @@ func TestClaimsEndWhoseSessionsAreSurelyNoMore(t *testing.T) {
 			defer n3.Close()
 			leader := from(c.from)
 			leader.url = func(node, path string) string { return map[string]string{"n2": c.from, "n3": n3.URL}[node] + path }
-			gone, why, err := leader.Gone(t.Context(), "n2", queues)
+			gone, why, err := leader.FindOrphans(t.Context(), "n2", queues)
 			switch {
 			case c.want == "" && mail.KindOf(err) != mail.Unavailable:
 				t.Errorf("%v are said to be free, for %q; %v", gone, why, err)
@@ -70,13 +70,13 @@ func TestClaimsEndWhoseSessionsAreSurelyNoMore(t *testing.T) {
 func TestANodeWithoutALeaderGivesUpBeforeOthersTakeOver(t *testing.T) {
 	for _, p := range []Patience{0, Patience(steady), Patience(4 * steady)} {
 		over := p.with(claimsFor)
-		if got := p.Touch(over - over/10); got != session.GivenUp {
+		if got := p.Touch(over - over/10); got != session.ContactLost {
 			t.Errorf("patience %v: %v shortly before its claims are over", time.Duration(p), got)
 		}
-		if got := p.Touch(over / 2); got != session.Doubted {
+		if got := p.Touch(over / 2); got != session.ContactStale {
 			t.Errorf("patience %v: %v at half that time", time.Duration(p), got)
 		}
-		if got := p.Touch(over / 4); got != session.InTouch {
+		if got := p.Touch(over / 4); got != session.ContactOK {
 			t.Errorf("patience %v: %v at a quarter of it", time.Duration(p), got)
 		}
 	}

@@ -63,7 +63,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 	}
 	l.mu.Unlock()
 	if o == nil {
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "the dispatch stream to node "+l.node+" is down")
+		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "the dispatch stream to node "+l.node+" is down")
 	}
 	defer func() {
 		l.mu.Lock()
@@ -77,7 +77,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 	select {
 	case o.out <- append(text, '\n'):
 	case <-o.done:
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "lost the dispatch stream to node "+l.node)
+		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "lost the dispatch stream to node "+l.node)
 	case <-ctx.Done():
 		return delivery.Report{}, context.Cause(ctx)
 	}
@@ -104,7 +104,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 			if e.Full {
 				kind = mail.Limit
 			}
-			return delivery.Report{}, delivery.NotBegun(kind, e.Refused)
+			return delivery.Report{}, delivery.NotStarted(kind, e.Refused)
 		}
 	}
 }

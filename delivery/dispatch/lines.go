@@ -113,7 +113,7 @@ func (ls *Lines) Nodes() []delivery.RemoteNode {
 	out := make([]delivery.RemoteNode, 0, len(ls.lines))
 	for node, l := range ls.lines {
 		c := l.state()
-		out = append(out, delivery.RemoteNode{Name: node, Sessions: c.Sessions, Waiting: c.Waiting, Timers: c.Timers, Usable: c.Open})
+		out = append(out, delivery.RemoteNode{Name: node, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting})
 	}
 	slices.SortFunc(out, func(a, b delivery.RemoteNode) int { return strings.Compare(a.Name, b.Name) })
 	return out
@@ -125,7 +125,7 @@ func (ls *Lines) Push(ctx context.Context, node string, a delivery.Assignment, c
 	l := ls.lines[node]
 	ls.mu.Unlock()
 	if l == nil {
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "no dispatch stream to node "+node)
+		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "no dispatch stream to node "+node)
 	}
 	return l.push(ctx, a, claimed)
 }

@@ -35,7 +35,7 @@ func (k *worker) Serve(ctx context.Context, a delivery.Assignment, claimed func(
 	k.mu.Lock()
 	if len(k.at) >= k.limit {
 		k.mu.Unlock()
-		return delivery.Report{}, delivery.NotBegun(mail.Limit, "the node has no free delivery slots")
+		return delivery.Report{}, delivery.NotStarted(mail.Limit, "the node has no free delivery slots")
 	}
 	end := make(chan string)
 	k.at[a.Queue], k.end[a.Queue] = a, end
@@ -58,7 +58,7 @@ func (k *worker) Serve(ctx context.Context, a delivery.Assignment, claimed func(
 func (k *worker) Capacity() delivery.Capacity {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return delivery.Capacity{Sessions: k.limit, Open: !k.shut}
+	return delivery.Capacity{Sessions: k.limit, Accepting: !k.shut}
 }
 
 func (k *worker) running() int {
@@ -131,7 +131,7 @@ func TestManySessionsOverOneLine(t *testing.T) {
 	claims.Add(sessions)
 	for i := range sessions {
 		ends.Go(func() {
-			a := delivery.Assignment{Queue: queue(i), Cause: spool.CauseLogin, Crowded: i%2 == 0}
+			a := delivery.Assignment{Queue: queue(i), Cause: spool.CauseLogin, Backlog: i%2 == 0}
 			got, err := p.Push(t.Context(), "n2", a, claims.Done)
 			if err != nil || got != (delivery.Report{Next: 7, Cause: spool.CauseLogin}) {
 				t.Error(got, err)
@@ -139,7 +139,7 @@ func TestManySessionsOverOneLine(t *testing.T) {
 		})
 	}
 	claims.Wait()
-	if k.running() != sessions || !k.at[queue(4)].Crowded || k.at[queue(5)].Crowded {
+	if k.running() != sessions || !k.at[queue(4)].Backlog || k.at[queue(5)].Backlog {
 		t.Fatal(k.running())
 	}
 	for i := range sessions {
@@ -156,11 +156,11 @@ func TestAFullNodeSaysSo(t *testing.T) {
 	go p.Push(t.Context(), "n2", delivery.Assignment{Queue: queue(1)}, func() { close(claimed) })
 	<-claimed
 	_, err := p.Push(t.Context(), "n2", delivery.Assignment{Queue: queue(2)}, func() { t.Error("claimed") })
-	if !errors.Is(err, delivery.ErrNotBegun) || mail.KindOf(err) != mail.Limit {
+	if !errors.Is(err, delivery.ErrNotStarted) || mail.KindOf(err) != mail.Limit {
 		t.Fatal(err)
 	}
 	_, err = p.Push(t.Context(), "n3", delivery.Assignment{Queue: queue(2)}, func() { t.Error("claimed") })
-	if !errors.Is(err, delivery.ErrNotBegun) || mail.KindOf(err) != mail.Unavailable {
+	if !errors.Is(err, delivery.ErrNotStarted) || mail.KindOf(err) != mail.Unavailable {
 		t.Fatal(err)
 	}
 	k.mu.Lock()
@@ -182,7 +182,7 @@ func TestALineThatBreaksIsOpenedAgain(t *testing.T) {
 	}()
 	<-claimed
 	srv.CloseClientConnections()
-	if err := <-failed; err == nil || errors.Is(err, delivery.ErrNotBegun) {
+	if err := <-failed; err == nil || errors.Is(err, delivery.ErrNotStarted) {
 		t.Fatal(err)
 	}
 	until(t, "the line is open again", p.usable)
@@ -210,7 +210,7 @@ func TestALeaderThatStopsGivesUpItsLines(t *testing.T) {
 	}()
 	<-claimed
 	p.Lead(false)
-	if err := <-failed; err == nil || errors.Is(err, delivery.ErrNotBegun) {
+	if err := <-failed; err == nil || errors.Is(err, delivery.ErrNotStarted) {
 		t.Fatal(err)
 	}
 	until(t, "the lines are gone", func() bool { return len(p.Nodes()) == 0 })
@@ -275,7 +275,9 @@ func (instant) Serve(_ context.Context, a delivery.Assignment, claimed func()) (
 	return delivery.Report{Next: 7, Cause: a.Cause}, nil
 }
 
-func (instant) Capacity() delivery.Capacity { return delivery.Capacity{Sessions: 1000, Open: true} }
+func (instant) Capacity() delivery.Capacity {
+	return delivery.Capacity{Sessions: 1000, Accepting: true}
+}
 
 func BenchmarkSessionsOverOneLine(b *testing.B) {
 	srv := httptest.NewUnstartedServer(taker{func() assignee { return instant{} }})

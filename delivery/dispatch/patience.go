@@ -31,12 +31,12 @@ func (p Patience) with(d time.Duration) time.Duration {
 
 // Touch says how far a node may rely on its claims that has been without a leader for so
 // long.
-func (p Patience) Touch(apart time.Duration) session.Touch {
+func (p Patience) Touch(apart time.Duration) session.LeaderContact {
 	switch {
 	case apart >= p.with(writesFor):
-		return session.GivenUp
+		return session.ContactLost
 	case apart >= p.with(beginsFor):
-		return session.Doubted
+		return session.ContactStale
 	}
-	return session.InTouch
+	return session.ContactOK
 }

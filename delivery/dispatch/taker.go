@@ -112,7 +112,7 @@ func hearAssignments(ctx context.Context, r *http.Request, who assignee, events 
 			switch {
 			case err == nil:
 				up(event{ID: a.ID, Ended: &report})
-			case errors.Is(err, delivery.ErrNotBegun):
+			case errors.Is(err, delivery.ErrNotStarted):
 				up(event{ID: a.ID, Refused: err.Error(), Full: mail.KindOf(err) == mail.Limit})
 			}
 		}()

@@ -17,52 +17,52 @@ import (
 
 // ATRN is a connection that a customer opened to collect queued mail (RFC 2645), and the claim made for it.
 type ATRN struct {
-	Domains []mail.Domain // the requested domains; nil means all
-	Row     spool.Queue   // the queue before it was claimed
-	Asked   time.Time     // when the claim was requested
-	Claim   spool.ClaimResult
-	Conn    chan net.Conn // capacity 1; the session takes the connection from it
+	Domains     []mail.Domain // the requested domains; nil means all
+	PrevQueue   spool.Queue   // the queue before it was claimed
+	RequestedAt time.Time     // when the claim was requested
+	Claim       spool.ClaimResult
+	Conn        chan net.Conn // capacity 1; the session takes the connection from it
 }
 
-// Wants reports whether the customer requested the mail for a domain.
-func (t *ATRN) Wants(d mail.Domain) bool { return t.Domains == nil || slices.Contains(t.Domains, d) }
+// Includes reports whether the customer requested the mail for a domain.
+func (a *ATRN) Includes(d mail.Domain) bool { return a.Domains == nil || slices.Contains(a.Domains, d) }
 
-// turnedRoute stands for the connection, as the route of what was asked for; the rest has none.
-var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
+// atrnRoute stands for the connection, as the route of what was asked for; the rest has none.
+var atrnRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
 
-// greet makes use of the connection. There is but one: the session ends when it is over, or was not
+// connect makes use of the connection. There is but one: the session ends when it is over, or was not
 // good for anything. Then nothing has been tried, for the customer's own program has not reached his
 // server: no attempt has failed.
-func (t *ATRN) greet(ctx context.Context, s *Session) (*conn, *smtpclient.ConnectError) {
-	var ref *smtpclient.ConnectError
+func (a *ATRN) connect(ctx context.Context, s *Session) (*conn, *smtpclient.ConnectError) {
+	var connErr *smtpclient.ConnectError
 	select {
-	case c := <-t.Conn:
+	case c := <-a.Conn:
 		var nc *smtpclient.Conn
-		if nc, ref = s.client.ConnectODMR(ctx, c); ref == nil {
+		if nc, connErr = s.client.ConnectODMR(ctx, c); connErr == nil {
 			return &conn{Conn: nc, cfg: s.cfg, limiter: s.client.limiter}, nil
 		}
-		s.status.note(func(n *notes) {
-			n.remote, n.banner = ref.Remote, ref.Banner
-			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxReplyTextBytes)
+		s.status.update(func(n *progress) {
+			n.remote, n.banner = connErr.Remote, connErr.Banner
+			n.reason = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr), spool.MaxReplyTextBytes)
 		})
 	default:
-		ref = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
+		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
 	}
 	s.control.halt()
-	return nil, ref
+	return nil, connErr
 }
 
-// leaves lets what stays in the queue wait for its time, as if nobody had asked for the rest.
-func (t *ATRN) leaves(f *spool.Finish) {
-	if t.Row.Claim != nil || t.Row.Next <= f.Began {
+// preserveSchedule lets what stays in the queue wait for its time, as if nobody had asked for the rest.
+func (a *ATRN) preserveSchedule(f *spool.Finish) {
+	if a.PrevQueue.Claim != nil || a.PrevQueue.Next <= f.Began {
 		return // it was due
 	}
 	if f.Outcome == spool.OutcomeNothingSent {
 		f.LastSeenID = math.MaxUint64
-	} else if t.Domains == nil {
+	} else if a.Domains == nil {
 		return
 	}
-	if f.EarliestRetry == 0 || t.Row.Next < f.EarliestRetry {
-		f.EarliestRetry = t.Row.Next
+	if f.EarliestRetry == 0 || a.PrevQueue.Next < f.EarliestRetry {
+		f.EarliestRetry = a.PrevQueue.Next
 	}
 }

@@ -13,7 +13,7 @@ import (
 // stuff writes a body through a stuffer in small steps.
 func stuff(t *rapid.T, b string, step int) string {
 	var out bytes.Buffer
-	s := &stuffer{w: &out}
+	s := &dotStuffer{w: &out}
 	for rest := b; rest != ""; {
 		n := min(step, len(rest))
 		if _, err := s.Write([]byte(rest[:n])); err != nil {

@@ -23,9 +23,9 @@ type client struct {
 
 // connect tries a target's servers in order until one greets.
 func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
-	nc, ref := c.Connect(ctx, t)
-	if ref != nil {
-		return nil, ref
+	nc, connErr := c.Connect(ctx, t)
+	if connErr != nil {
+		return nil, connErr
 	}
 	return &conn{Conn: nc, cfg: c.cfg, limiter: c.limiter}, nil
 }
@@ -34,9 +34,9 @@ func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtp
 func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
 	d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
 	if cfg.Smarthost == "" {
-		return c.ResolveMX(ctx, d, uint16(cfg.OutPort))
+		return c.ResolveMX(ctx, d, uint16(cfg.OutboundPort))
 	}
-	name, port, err := SplitHost(cfg.Smarthost, cfg.OutPort)
+	name, port, err := SplitHost(cfg.Smarthost, cfg.OutboundPort)
 	if err != nil {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: err}
 	}
@@ -50,23 +50,23 @@ type conn struct {
 	limiter *rate.Limiter // of bodies; nil: none
 }
 
-// explain says what ended a message: the network, or we ourselves.
-func (c *conn) explain(err error) error {
-	var u *unreadable
-	if errors.As(err, &u) || errors.Is(err, errOver) {
+// wrapError says what ended a message: the network, or we ourselves.
+func (c *conn) wrapError(err error) error {
+	var readErr *bodyReadError
+	if errors.As(err, &readErr) || errors.Is(err, errClaimExpired) {
 		return err
 	}
 	return c.DescribeError(err)
 }
 
-// errOver ends a connection whose queue may belong to another session by now.
-var errOver = errors.New("the queue claim has expired")
+// errClaimExpired ends a connection whose queue may belong to another session by now.
+var errClaimExpired = errors.New("the queue claim has expired")
 
-// fence keeps a session that has lost its claim from writing. It is asked before each piece.
-func (s *Session) fence() error {
-	s.dog.moves()
-	if !s.clerk.lasts(0) {
-		return errOver
+// checkClaim keeps a session that has lost its claim from writing. It is asked before each piece.
+func (s *Session) checkClaim() error {
+	s.watchdog.recordProgress()
+	if !s.reporter.isClaimValidFor(0) {
+		return errClaimExpired
 	}
 	return nil
 }
@@ -76,11 +76,11 @@ func SplitHost(s string, port int) (string, uint16, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
 		return a.String(), uint16(port), nil
 	}
-	host, digits, err := net.SplitHostPort(s)
+	host, portText, err := net.SplitHostPort(s)
 	if err != nil {
-		host, digits = s, strconv.Itoa(port)
+		host, portText = s, strconv.Itoa(port)
 	}
-	n, err := strconv.ParseUint(digits, 10, 16)
+	n, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil || n == 0 {
 		return "", 0, fmt.Errorf("%q: the port must be a number from 1 to 65535", s)
 	}
@@ -94,13 +94,13 @@ func SplitHost(s string, port int) (string, uint16, error) {
 	return string(d), uint16(n), nil
 }
 
-// seek runs a search for a server. Customers' servers are few, and some have to be dialled by
+// trackDial runs a search for a server. Customers' servers are few, and some have to be dialled by
 // their router first: who looks for one keeps his place, and is not hurried.
-func (s *Session) seek(search func()) {
+func (s *Session) trackDial(dial func()) {
 	if !s.queue.IsOutbound() {
-		search()
+		dial()
 		return
 	}
-	defer s.deps.Slots.BeginDial(s.req.Cause, s.control.rush).Stop()
-	search()
+	defer s.deps.Slots.BeginDial(s.req.Cause, s.control.markCongested).Stop()
+	dial()
 }

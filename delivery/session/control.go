@@ -13,39 +13,39 @@ type control struct {
 	once   sync.Once     // closes stop
 	wake   chan struct{} // signals new mail
 
-	dialling context.Context // for lookups and connection attempts; canceled when stop is closed
-	hangUp   context.CancelFunc
-	rushed   context.Context // see smtpclient.Client.Rushed
-	rush     context.CancelFunc
+	dialCtx       context.Context // for lookups and connection attempts; canceled when stop is closed
+	cancelDial    context.CancelFunc
+	congested     context.Context // see smtpclient.Client.Rushed
+	markCongested context.CancelFunc
 }
 
 func (c *control) init(parent context.Context) {
 	c.stop, c.wake = make(chan struct{}), make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancelCause(parent)
-	c.dialling, c.hangUp = context.WithCancel(c.ctx)
-	c.rushed, c.rush = context.WithCancel(c.ctx)
+	c.dialCtx, c.cancelDial = context.WithCancel(c.ctx)
+	c.congested, c.markCongested = context.WithCancel(c.ctx)
 }
 
 // halt lets the session end after the messages in flight.
-func (c *control) halt() { c.once.Do(func() { close(c.stop); c.hangUp() }) }
+func (c *control) halt() { c.once.Do(func() { close(c.stop); c.cancelDial() }) }
 
 // Halt ends the session after the messages in flight. It never blocks.
 func (s *Session) Halt() { s.control.halt() }
 
-// Hurry shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
-func (s *Session) Hurry() { s.client.Watchdogs.AbortStalled(SignOfLife) }
+// AbortStalled shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
+func (s *Session) AbortStalled() { s.client.Watchdogs.AbortStalled(LivenessTimeout) }
 
-func (s *Session) halted() bool {
+func (s *Session) isHalted() bool {
 	select {
 	case <-s.control.stop:
 		return true
 	default:
-		return s.control.ctx.Err() != nil || s.clerk != nil && !s.clerk.holds()
+		return s.control.ctx.Err() != nil || s.reporter != nil && !s.reporter.holdsClaim()
 	}
 }
 
-// Poke tells of new mail.
-func (s *Session) Poke() {
+// Wake tells of new mail.
+func (s *Session) Wake() {
 	select {
 	case s.control.wake <- struct{}{}:
 	default:

@@ -22,7 +22,7 @@ import (
 // Config holds the settings of a session. The fields are documented in delivery.Config.
 type Config struct {
 	Smarthost             string
-	OutPort               int
+	OutboundPort          int
 	ConnectionsPerAccount int
 	WindowMessages        int
 	WindowBytes           mail.Size
@@ -33,36 +33,36 @@ type Config struct {
 	SessionLimit          time.Duration
 	MessageLimit          time.Duration
 	Linger                time.Duration
-	ClaimLife             time.Duration
-	ReportEvery           time.Duration
+	ClaimTTL              time.Duration
+	ReportInterval        time.Duration
 	PixPause              time.Duration
 }
 
 // Deps are the dependencies of a session. Fields without a comment correspond to those of delivery.Deps.
 type Deps struct {
-	Node      string // this node's name in the cluster
-	Spool     Spool
-	Mailboxes Mailboxes
-	Rows      Rows
-	Directory Directory
-	Settings  spool.Settings
-	Now       func() mail.Time
-	Stands    func() mail.Time
-	Touch     func(since time.Time) Touch
-	Stops     func(*spool.Message) bool
+	Node          string // this node's name in the cluster
+	Spool         Spool
+	Mailboxes     Mailboxes
+	State         State
+	Directory     Directory
+	Settings      spool.Settings
+	Now           func() mail.Time
+	AppliedTime   func() mail.Time
+	LeaderContact func(since time.Time) LeaderContact
+	IsSuspended   func(*spool.Message) bool
 
 	Limiter *rate.Limiter          // limits the bandwidth of message data; nil if there is no limit
 	Slots   Slots                  // is notified of outbound connection attempts
-	Crowded *atomic.Bool           // true while other queues wait for a slot; may be nil
+	Backlog *atomic.Bool           // true while other queues wait for a slot; may be nil
 	Started chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
 
-	Replies    *providers.Table // the rules for replies from large providers
-	Complaints Complaints       // limits the spam complaints that reach Saw
-	Learner    Learner
-	Saw        func(relay.Evidence)
-	Blocked    func(Blocked)
+	ReplyRules     *providers.Table // the rules for replies from large providers
+	Complaints     ComplaintLimiter // limits the spam complaints that reach Saw
+	RecipientCache RecipientCache
+	RecordAbuse    func(relay.Evidence)
+	OnSourceBlock  func(SourceBlock)
 
-	Board   *smtptrace.Registry
+	Traces  *smtptrace.Registry
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *Metrics
@@ -77,8 +77,8 @@ type Spool interface {
 	Blame(ctx context.Context, c spool.SetProblem) error
 }
 
-// Rows are what sessions read.
-type Rows interface {
+// State are what sessions read.
+type State interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 	Problem(name spool.QueueName) (spool.DeliveryProblem, bool, error)
 	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
@@ -93,17 +93,17 @@ type Mailboxes interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Learner hears what the servers of customers with the filter say of their recipients.
-type Learner interface {
+// RecipientCache hears what the servers of customers with the filter say of their recipients.
+type RecipientCache interface {
 	// RecordPush is told a server's reply for a recipient whose mail it has taken, or of whom it
 	// says that there is no such user. It must not wait.
-	RecordPush(login mail.Login, to mail.Address, said mail.Reply)
+	RecordPush(login mail.Login, to mail.Address, reply mail.Reply)
 }
 
 // Slots lets the scheduler reuse the slot of a session that is waiting for a remote server.
 type Slots interface {
 	// BeginDial is called before a lookup or connection attempt. Calling hurry shortens the connect timeout.
-	BeginDial(cause spool.Cause, hurry context.CancelFunc) Dial
+	BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) Dial
 }
 
 // Dial is a lookup or connection attempt in progress.
@@ -112,8 +112,8 @@ type Dial interface {
 	Stop()
 }
 
-// Complaints limits how often one network's spam rejections count against a customer's server.
-type Complaints interface {
-	// Counts records a complaint and reports whether it is within the limit.
-	Counts(about relay.Client, by netip.Addr, now time.Time) bool
+// ComplaintLimiter limits how often one network's spam rejections count against a customer's server.
+type ComplaintLimiter interface {
+	// Allow records a complaint and reports whether it is within the limit.
+	Allow(client relay.Client, reporter netip.Addr, now time.Time) bool
 }

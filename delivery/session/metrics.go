@@ -9,17 +9,17 @@ import (
 
 // Metrics are shared by all sessions of a node.
 type Metrics struct {
-	sessions  *prometheus.CounterVec
-	results   *prometheus.CounterVec
-	firstByte prometheus.Histogram
-	connects  prometheus.Counter
-	bytes     prometheus.Counter
-	possible  prometheus.Counter
-	refused   prometheus.Counter
-	claims    *prometheus.CounterVec
-	panics    prometheus.Counter
-	stuck     prometheus.Counter
-	batches   prometheus.Histogram
+	sessions           *prometheus.CounterVec
+	results            *prometheus.CounterVec
+	firstByte          prometheus.Histogram
+	connects           prometheus.Counter
+	bytes              prometheus.Counter
+	possibleDuplicates prometheus.Counter
+	refused            prometheus.Counter
+	claims             *prometheus.CounterVec
+	panics             prometheus.Counter
+	stuck              prometheus.Counter
+	batches            prometheus.Histogram
 }
 
 // NewMetrics registers the session metrics.
@@ -31,7 +31,7 @@ func NewMetrics(r *metric.Registry) *Metrics {
 			"Time from a login event until the connection to the customer's server is established."),
 		connects: r.Counter("delivery_connections_total", "Connections established to other mail servers."),
 		bytes:    r.Counter("delivery_body_bytes_total", "Bytes of message bodies sent, without dot stuffing."),
-		possible: r.Counter("delivery_duplicates_possible_total",
+		possibleDuplicates: r.Counter("delivery_duplicates_possible_total",
 			"Messages that may be delivered twice: they were sent in full, but the connection was lost before the reply or the "+
 				"reply could not be recorded."),
 		refused: r.Counter("delivery_servers_refused_total", "Attempts in which the server was unreachable or rejected the session."),
@@ -42,8 +42,8 @@ func NewMetrics(r *metric.Registry) *Metrics {
 	}
 }
 
-func (m *Metrics) fate(f spool.DeliveryStatus) {
-	switch f {
+func (m *Metrics) countResult(status spool.DeliveryStatus) {
+	switch status {
 	case spool.Sent:
 		m.results.WithLabelValues("sent").Inc()
 	case spool.Deferred:

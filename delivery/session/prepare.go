@@ -18,25 +18,25 @@ type bodyReader = io.ReadCloser
 // prepare makes a message fit for what the server has said that it takes, and refuses
 // here what it cannot be given, with the reply that RFC 5321 and 6531 foresee. It reports
 // whether anything is left to be sent.
-func (p *pipe) prepare(j *job) bool {
-	if !p.fitting(j) {
+func (p *pipeline) prepare(j *job) bool {
+	if !p.checkTLS(j) {
 		return false
 	}
 	e := &p.c.Ext
-	j.seven = nil // another server may need it otherwise
+	j.conversion = nil // another server may need it otherwise
 	if m := &j.msg; e.SizeLimit > 0 && m.Size > e.SizeLimit && m.BodySize() <= e.SizeLimit {
 		// It was not too large when it came: better without our fields than returned.
-		m.Size, m.PrependHeaders, m.SkipBytes, j.small = m.BodySize(), "", 0, nil
+		m.Size, m.PrependHeaders, m.SkipBytes, j.smallBody = m.BodySize(), "", 0, nil
 	}
 	if e.SizeLimit > 0 && j.msg.Size > e.SizeLimit {
-		p.refuse(j, j.all(spool.Failed, mail.Reply{Code: 552, Status: mail.Status{5, 3, 4},
+		p.rejectLocally(j, j.uniformResults(spool.Failed, mail.Reply{Code: 552, Status: mail.Status{5, 3, 4},
 			Text: fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", j.msg.Size, p.c.Host, e.SizeLimit)}))
 		return false
 	}
-	if !p.withoutSpoilt(j) {
+	if !p.rejectUnsafe(j) {
 		return false
 	}
-	if !e.UTF8 && !p.withoutUTF8(j) {
+	if !e.UTF8 && !p.rejectUTF8(j) {
 		return false
 	}
 	if j.eightBitRefused() {
@@ -46,15 +46,15 @@ func (p *pipe) prepare(j *job) bool {
 	if !e.EightBit && !p.c.PIX {
 		return p.convert(j, sevenbit.NewPlan)
 	}
-	r, err := p.body(j)
+	r, err := p.openBody(j)
 	if err != nil {
-		p.spoil(j, err)
+		p.onBodyError(j, err)
 		return false
 	}
 	long, err := sevenbit.HasLongLine(r)
 	r.Close()
 	if err != nil {
-		p.spoil(j, err)
+		p.onBodyError(j, err)
 		return false
 	}
 	return !long || p.convert(j, sevenbit.NewLongLinePlan)
@@ -82,59 +82,59 @@ func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string)
 // convert lets a message go out as 7-bit text, or without long lines. One that cannot be
 // converted, or would be too large for the server then, goes as it is: nearly every server
 // takes it.
-func (p *pipe) convert(j *job, look func(func() (io.ReadCloser, error)) (*sevenbit.Plan, error)) bool {
-	plan, err := look(func() (io.ReadCloser, error) {
-		r, err := p.body(j)
-		return &exactly{ReadCloser: r, left: j.msg.Size, size: j.msg.Size}, err
+func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (*sevenbit.Plan, error)) bool {
+	plan, err := newPlan(func() (io.ReadCloser, error) {
+		r, err := p.openBody(j)
+		return &exactReader{ReadCloser: r, remaining: j.msg.Size, size: j.msg.Size}, err
 	})
 	if err != nil && !sevenbit.IsTooManyParts(err) {
-		p.spoil(j, err)
+		p.onBodyError(j, err)
 		return false
 	}
 	if limit := p.c.Ext.SizeLimit; plan != nil && (limit == 0 || plan.Size() <= limit) {
-		j.seven = plan
+		j.conversion = plan
 	}
 	return true
 }
 
-// exactly is a body of so many bytes. One that ends early must not be converted as if it
+// exactReader is a body of so many bytes. One that ends early must not be converted as if it
 // were whole: the server would take it for the message.
-type exactly struct {
+type exactReader struct {
 	io.ReadCloser
-	left, size int64
+	remaining, size int64
 }
 
-func (e *exactly) Read(p []byte) (int, error) {
+func (e *exactReader) Read(p []byte) (int, error) {
 	n, err := e.ReadCloser.Read(p)
-	if e.left -= int64(n); err == io.EOF && e.left != 0 {
-		err = &unreadable{fmt.Errorf("the stored body is truncated after %d of %d bytes", e.size-e.left, e.size)}
+	if e.remaining -= int64(n); err == io.EOF && e.remaining != 0 {
+		err = &bodyReadError{fmt.Errorf("the stored body is truncated after %d of %d bytes", e.size-e.remaining, e.size)}
 	}
 	return n, err
 }
 
-func noUTF8(host string) mail.Reply {
+func noUTF8Reply(host string) mail.Reply {
 	return mail.Reply{Code: 553, Status: mail.Status{5, 6, 7},
 		Text: "the message has non-ASCII addresses, but " + host + " does not support SMTPUTF8"}
 }
 
-// withoutUTF8 fails the recipients that the server cannot be told.
-func (p *pipe) withoutUTF8(j *job) bool {
-	all := j.msg.From.NeedsUTF8()
-	return p.without(j, noUTF8(p.c.Host), func(r *spool.Recipient) bool { return all || r.Address.NeedsUTF8() })
+// rejectUTF8 fails the recipients that the server cannot be told.
+func (p *pipeline) rejectUTF8(j *job) bool {
+	badSender := j.msg.From.NeedsUTF8()
+	return p.rejectIf(j, noUTF8Reply(p.c.Host), func(r *spool.Recipient) bool { return badSender || r.Address.NeedsUTF8() })
 }
 
-func (p *pipe) withoutSpoilt(j *job) bool {
-	all := spoilt(j.msg.From)
-	return p.without(j, mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "invalid SMTP address syntax"},
-		func(r *spool.Recipient) bool { return all || spoilt(r.Address) })
+func (p *pipeline) rejectUnsafe(j *job) bool {
+	badSender := isUnsafeAddress(j.msg.From)
+	return p.rejectIf(j, mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "invalid SMTP address syntax"},
+		func(r *spool.Recipient) bool { return badSender || isUnsafeAddress(r.Address) })
 }
 
-// without fails the recipients for which bad holds, and reports whether any is left.
-func (p *pipe) without(j *job, reply mail.Reply, bad func(*spool.Recipient) bool) bool {
+// rejectIf fails the recipients for which bad holds, and reports whether any is left.
+func (p *pipeline) rejectIf(j *job, reply mail.Reply, match func(*spool.Recipient) bool) bool {
 	var keep []spool.Recipient
 	var out []spool.RecipientResult
 	for i := range j.to {
-		if bad(&j.to[i]) {
+		if match(&j.to[i]) {
 			out = append(out, spool.RecipientResult{Address: j.to[i].Address, Status: spool.Failed, Reply: reply})
 		} else {
 			keep = append(keep, j.to[i])
@@ -144,42 +144,42 @@ func (p *pipe) without(j *job, reply mail.Reply, bad func(*spool.Recipient) bool
 		return true
 	}
 	j.to = keep
-	p.refuse(j, out)
+	p.rejectLocally(j, out)
 	return len(keep) > 0
 }
 
-// refuse gives the results of recipients whom this server cannot have. Whoever was only put
+// rejectLocally gives the results of recipients whom this server cannot have. Whoever was only put
 // off by a server before it may still be taken there, so that answer stands.
-func (p *pipe) refuse(j *job, to []spool.RecipientResult) {
-	for i := range to {
-		at := slices.IndexFunc(j.said, func(r spool.RecipientResult) bool { return r.Address == to[i].Address })
+func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
+	for i := range results {
+		at := slices.IndexFunc(j.deferrals, func(r spool.RecipientResult) bool { return r.Address == results[i].Address })
 		if at >= 0 {
-			to[i] = j.said[at]
+			results[i] = j.deferrals[at]
 		}
 	}
-	j.hears(to)
-	p.local(j, to)
+	j.clearDeferrals(results)
+	p.recordLocal(j, results)
 }
 
 // openBody opens a job's body. A small one is read whole, so that a body that
 // cannot be read is found before the server is told about it; a later open of the
 // same job gives it again.
-func openBody(rows Rows, j *job) (bodyReader, error) {
-	if j.small != nil {
-		return io.NopCloser(bytes.NewReader(j.small)), nil
+func openBody(state State, j *job) (bodyReader, error) {
+	if j.smallBody != nil {
+		return io.NopCloser(bytes.NewReader(j.smallBody)), nil
 	}
-	if j.msg.Size <= SmallBody {
-		b, err := rows.ReadSmall(&j.msg)
+	if j.msg.Size <= MaxSmallBody {
+		b, err := state.ReadSmall(&j.msg)
 		if err != nil {
 			return nil, err
 		}
 		if b != nil {
-			j.small = b
+			j.smallBody = b
 			return io.NopCloser(bytes.NewReader(b)), nil
 		}
 	}
-	r, err := rows.Open(&j.msg)
-	if err != nil || j.msg.Size > SmallBody {
+	r, err := state.Open(&j.msg)
+	if err != nil || j.msg.Size > MaxSmallBody {
 		return r, err
 	}
 	defer r.Close()
@@ -187,6 +187,6 @@ func openBody(rows Rows, j *job) (bodyReader, error) {
 	if n, err := io.ReadFull(r, b); err != nil {
 		return nil, fmt.Errorf("the stored body is truncated after %d of %d bytes: %w", n, j.msg.Size, err)
 	}
-	j.small = b
+	j.smallBody = b
 	return io.NopCloser(bytes.NewReader(b)), nil
 }

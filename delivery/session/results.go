@@ -18,59 +18,61 @@ type resultRecorder struct {
 	log      *slog.Logger
 	mailLog  *metric.MailLog
 	metrics  *Metrics
-	board    *smtptrace.Registry
+	traces   *smtptrace.Registry
 	feedback *remoteFeedback
 	status   *status
-	clerk    *clerk // set when the claim is granted
+	reporter *resultReporter // set when the claim is granted
 }
 
-func (rec *resultRecorder) answerAll(j *job, reply mail.Reply) {
-	rec.local(j, j.all(fateOf(reply), reply))
+func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
+	rec.recordLocal(j, j.uniformResults(replyStatus(reply), reply))
 }
 
-// local takes results that we decided ourselves.
-func (rec *resultRecorder) local(j *job, to []spool.RecipientResult) { rec.result(j, to, "") }
+// recordLocal takes results that we decided ourselves.
+func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) {
+	rec.record(j, results, "")
+}
 
-// result logs, counts and reports what became of some recipients.
-func (rec *resultRecorder) result(j *job, to []spool.RecipientResult, remote string) {
+// record logs, counts and reports what became of some recipients.
+func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remote string) {
 	now := rec.now()
-	r := spool.Result{ID: j.msg.ID, To: to, Remote: remote}
-	sent, words, bad := 0, "", false
-	for i := range to {
-		rr := &to[i]
-		later := rec.feedback.reacts(j, rr, remote)
+	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote}
+	sent, reason, isError := 0, "", false
+	for i := range results {
+		rr := &results[i]
+		minDelay := rec.feedback.applyReplyRules(j, rr, remote)
 		retryAsSevenBit(&j.msg, rr, remote)
 		rec.count(rr.Status)
-		if !bad {
-			words = rr.Reply.String()
+		if !isError {
+			reason = rr.Reply.String()
 		}
-		leg := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
+		entry := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
 		switch rr.Status {
 		case spool.Sent:
 			sent++
-			rec.mailLog.Sent(&leg)
+			rec.mailLog.Sent(&entry)
 		case spool.Deferred:
-			bad = true
-			if at := max(rec.retryAt(&j.msg, now), now.Add(later)); r.RetryAt == 0 || at < r.RetryAt {
+			isError = true
+			if at := max(rec.retryAt(&j.msg, now), now.Add(minDelay)); r.RetryAt == 0 || at < r.RetryAt {
 				r.RetryAt = at
 			}
-			rec.mailLog.Deferred(&leg, r.RetryAt.Std())
+			rec.mailLog.Deferred(&entry, r.RetryAt.Std())
 		case spool.Failed:
-			bad = true
-			rec.mailLog.Failed(&leg)
+			isError = true
+			rec.mailLog.Failed(&entry)
 		}
 	}
-	rec.status.note(func(n *notes) {
+	rec.status.update(func(n *progress) {
 		n.answered++
 		n.sent += sent
-		if !n.failed && !n.lost && (bad || !n.bad) {
-			n.words, n.bad = smtpclient.Printable(words, spool.MaxReplyTextBytes), bad
+		if !n.failed && !n.connLost && (isError || !n.isError) {
+			n.reason, n.isError = smtpclient.Printable(reason, spool.MaxReplyTextBytes), isError
 		}
 	})
 	if r.RetryAt != 0 {
-		rec.status.stays(r.RetryAt)
+		rec.status.recordRetryAt(r.RetryAt)
 	}
-	rec.clerk.report(r)
+	rec.reporter.report(r)
 }
 
 func (rec *resultRecorder) retryAt(m *spool.Message, now mail.Time) mail.Time {
@@ -80,29 +82,29 @@ func (rec *resultRecorder) retryAt(m *spool.Message, now mail.Time) mail.Time {
 	return spool.NextAccountRetry(*rec.settings, now, now)
 }
 
-// later leaves a message whose body is not here as it was.
-func (rec *resultRecorder) later(j *job, err error) {
+// retryMissingBody leaves a message whose body is not here as it was.
+func (rec *resultRecorder) retryMissingBody(j *job, err error) {
 	rec.log.Warn("message body not available on this node; will retry", "queue", rec.queue, "id", j.msg.ID, "error", err)
-	rec.status.stays(rec.now().Add(bodyAgain))
+	rec.status.recordRetryAt(rec.now().Add(missingBodyRetryDelay))
 }
 
-// spoil defers a message whose body cannot be read to its end. One that is
+// recordBodyError defers a message whose body cannot be read to its end. One that is
 // not here yet, or not any more because the node ends, is nobody's trouble.
-func (rec *resultRecorder) spoil(j *job, err error) {
-	if absent(err) {
-		rec.later(j, err)
+func (rec *resultRecorder) recordBodyError(j *job, err error) {
+	if isBodyUnavailable(err) {
+		rec.retryMissingBody(j, err)
 		return
 	}
-	rec.local(j, j.all(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
+	rec.recordLocal(j, j.uniformResults(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
 		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxReplyTextBytes)}))
 }
 
-func (rec *resultRecorder) count(f spool.DeliveryStatus) {
-	rec.metrics.fate(f)
-	switch f {
+func (rec *resultRecorder) count(status spool.DeliveryStatus) {
+	rec.metrics.countResult(status)
+	switch status {
 	case spool.Sent:
-		rec.board.Inc(smtptrace.Out)
+		rec.traces.Inc(smtptrace.Out)
 	case spool.Deferred:
-		rec.board.Inc(smtptrace.Deferred)
+		rec.traces.Inc(smtptrace.Deferred)
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 // Bounds of one search for a server.
 const (
-	maxRoutes = 16   // routes of one account that wait for their turn in one session
-	maxPasses = 1000 // routes of one account that one session tries, one after the other
+	maxPendingPasses = 16   // routes of one account that wait for their turn in one session
+	maxPasses        = 1000 // routes of one account that one session tries, one after the other
 )
 
 // Directory is where customers' mail goes.
@@ -39,45 +39,45 @@ func routeOf(a *directory.Account, d *directory.Domain) accountRoute {
 	return accountRoute{directory.RouteOf(a, d), directory.IsCustomerRoute(a, d)}
 }
 
-// routes answers, for one session, which route a recipient's mail takes. It
+// routeCache answers, for one session, which route a recipient's mail takes. It
 // remembers the answers: an account may have thousands of domains, and all
 // recipients of a session are asked for.
-type routes struct {
-	dir      Directory
-	account  *directory.Account
-	known    map[mail.Domain]accountRoute
-	turned   *ATRN        // decides alone; nil: the directory does
-	own      atomic.Int64 // when the account's was last set, a mail.Time
-	domains  atomic.Int64 // when any of its domains' was
-	recalled sync.Once
+type routeCache struct {
+	dir            Directory
+	account        *directory.Account
+	byDomain       map[mail.Domain]accountRoute
+	atrn           *ATRN        // decides alone; nil: the directory does
+	accountChanged atomic.Int64 // when the account's was last set, a mail.Time
+	domainsChanged atomic.Int64 // when any of its domains' was
+	refineOnce     sync.Once
 }
 
-const maxKnownRoutes = 10_000
+const maxCachedRoutes = 10_000
 
-func newRoutes(dir Directory, login mail.Login) (*routes, error) {
+func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 	a, err := dir.Account(login)
 	if err != nil {
 		return nil, err
 	}
-	r := &routes{dir: dir, account: a, known: map[mail.Domain]accountRoute{}}
-	r.domains.Store(math.MinInt64)
+	r := &routeCache{dir: dir, account: a, byDomain: map[mail.Domain]accountRoute{}}
+	r.domainsChanged.Store(math.MinInt64)
 	if a != nil {
-		r.own.Store(int64(a.Changed))
+		r.accountChanged.Store(int64(a.Changed))
 	}
 	return r, nil
 }
 
-// of is the route to a recipient's domain. A domain that does not exist any more,
+// lookup is the route to a recipient's domain. A domain that does not exist any more,
 // or went to another account, takes the account's route: its mail was accepted
 // for this account.
-func (r *routes) of(d mail.Domain) (accountRoute, error) {
-	if r.turned != nil {
-		if r.turned.Wants(d) {
-			return turnedRoute, nil
+func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
+	if r.atrn != nil {
+		if r.atrn.Includes(d) {
+			return atrnRoute, nil
 		}
 		return accountRoute{}, nil
 	}
-	if route, ok := r.known[d]; ok {
+	if route, ok := r.byDomain[d]; ok {
 		return route, nil
 	}
 	row, err := r.dir.Domain(d)
@@ -88,65 +88,67 @@ func (r *routes) of(d mail.Domain) (accountRoute, error) {
 		row = nil
 	}
 	if row != nil {
-		r.domains.Store(max(r.domains.Load(), int64(row.Changed)))
+		r.domainsChanged.Store(max(r.domainsChanged.Load(), int64(row.Changed)))
 	}
 	route := routeOf(r.account, row)
-	if len(r.known) >= maxKnownRoutes {
-		clear(r.known)
+	if len(r.byDomain) >= maxCachedRoutes {
+		clear(r.byDomain)
 	}
-	r.known[d] = route
+	r.byDomain[d] = route
 	return route, nil
 }
 
-// changed is when the way of any mail was last set.
-func (r *routes) changed() mail.Time { return mail.Time(max(r.own.Load(), r.domains.Load())) }
+// changedAt is when the way of any mail was last set.
+func (r *routeCache) changedAt() mail.Time {
+	return mail.Time(max(r.accountChanged.Load(), r.domainsChanged.Load()))
+}
 
-// recall finds out, once, whether a change of the account since mail was last taken was one of its way. Quotas and
+// refineChangedAt finds out, once, whether a change of the account since mail was last taken was one of its way. Quotas and
 // contacts are changed, too, and no server that has taken mail for years is a new one then.
-func (r *routes) recall(success mail.Time) {
-	r.recalled.Do(func() {
-		if r.account == nil || success == 0 || r.account.Changed < success {
+func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
+	r.refineOnce.Do(func() {
+		if r.account == nil || lastSuccess == 0 || r.account.Changed < lastSuccess {
 			return
 		}
-		if moved, err := r.dir.RouteChangedSince(r.account.Login, success); err == nil && !moved {
-			r.own.Store(int64(success) - 1)
+		if changed, err := r.dir.RouteChangedSince(r.account.Login, lastSuccess); err == nil && !changed {
+			r.accountChanged.Store(int64(lastSuccess) - 1)
 		}
 	})
 }
 
-// beside are other domains of the account whose mail takes the same way as that of d, those first that have done so
+// siblingDomains are other domains of the account whose mail takes the same way as that of d, those first that have done so
 // for longest.
-func (r *routes) beside(d mail.Domain) []mail.Domain {
-	if r.account == nil || r.turned != nil {
+func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
+	if r.account == nil || r.atrn != nil {
 		return nil
 	}
-	all, err := r.dir.DomainsOf(r.account.Login)
-	i := slices.IndexFunc(all, func(x directory.Domain) bool { return x.Name == d })
+	domains, err := r.dir.DomainsOf(r.account.Login)
+	i := slices.IndexFunc(domains, func(x directory.Domain) bool { return x.Name == d })
 	if err != nil || i < 0 {
 		return nil
 	}
-	way := all[i].Route
-	all = slices.DeleteFunc(all, func(x directory.Domain) bool { return x.Name == d || x.Route != way || !x.IsPushed() })
-	slices.SortStableFunc(all, func(a, b directory.Domain) int { return cmp.Compare(a.Changed, b.Changed) })
+	route := domains[i].Route
+	domains = slices.DeleteFunc(domains, func(x directory.Domain) bool { return x.Name == d || x.Route != route || !x.IsPushed() })
+	slices.SortStableFunc(domains, func(a, b directory.Domain) int { return cmp.Compare(a.Changed, b.Changed) })
 	var names []mail.Domain
-	for _, x := range all[:min(len(all), maxOthers)] {
+	for _, x := range domains[:min(len(domains), maxSiblingProbes)] {
 		names = append(names, x.Name)
 	}
 	return names
 }
 
-// outdated reports whether mail for any domain takes another route by now.
-func (r *routes) outdated() bool {
+// isStale reports whether mail for any domain takes another route by now.
+func (r *routeCache) isStale() bool {
 	if r.account == nil {
 		return false
 	}
-	now, err := newRoutes(r.dir, r.account.Login)
-	for d, before := range r.known {
+	current, err := newRouteCache(r.dir, r.account.Login)
+	for d, cached := range r.byDomain {
 		if err != nil {
 			break
 		}
 		var route accountRoute
-		if route, err = now.of(d); route != before {
+		if route, err = current.lookup(d); route != cached {
 			return true
 		}
 	}

@@ -7,45 +7,45 @@ import (
 )
 
 // send sends one job as the server allows.
-func (p *pipe) send(j *job) error {
+func (p *pipeline) send(j *job) error {
 	if !p.prepare(j) {
-		p.drop(j)
+		p.removeJob(j)
 		return nil
 	}
-	r, err := p.body(j)
+	r, err := p.openBody(j)
 	if err != nil {
-		p.spoil(j, err)
-		p.drop(j)
+		p.onBodyError(j, err)
+		p.removeJob(j)
 		return nil
 	}
-	r = j.converted(r)
+	r = j.convertBody(r)
 	defer r.Close()
-	j.introduce(p.c.Trace)
+	j.annotateTrace(p.c.Trace)
 	p.c.Trace.CountMessage("sending mail")
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
-		return p.stepwise(j, r)
-	case p.alone():
-		return p.careful(j, r)
+		return p.sendLockstep(j, r)
+	case p.isUnproven():
+		return p.sendEnvelopeFirst(j, r)
 	case e.Chunking:
-		return p.chunked(j, r)
+		return p.sendChunked(j, r)
 	}
-	return p.grouped(j, r)
+	return p.sendPipelined(j, r)
 }
 
-// envelope begins a job's transaction: RSET if need be, MAIL, the RCPTs. more
+// sendEnvelope begins a job's transaction: RSET if need be, MAIL, the RCPTs. more
 // notes further commands that follow without waiting.
-func (p *pipe) envelope(j *job, more func()) {
+func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
 	p.mu.Lock()
-	dirty := p.led.dirty
-	if dirty {
-		p.led.expect(expectRset, nil, 0)
+	needReset := p.tracker.needReset
+	if needReset {
+		p.tracker.expect(expectRset, nil, 0)
 	}
-	p.led.begin(j)
-	p.led.expectEnvelope(j)
-	more()
+	p.tracker.begin(j)
+	p.tracker.expectEnvelope(j)
+	expectMore()
 	p.mu.Unlock()
-	if dirty {
+	if needReset {
 		p.c.WriteCommand("RSET")
 	}
 	for _, line := range j.commands(&p.c.Ext) {
@@ -53,101 +53,101 @@ func (p *pipe) envelope(j *job, more func()) {
 	}
 }
 
-// leaving notes that the end of a job's body goes out now. Only from here on can
+// markSent notes that the end of a job's body goes out now. Only from here on can
 // the server's yes be true.
-func (p *pipe) leaving(j *job) {
+func (p *pipeline) markSent(j *job) {
 	p.mu.Lock()
 	j.sent = true
-	p.expectSoon()
+	p.updateTimeout()
 	p.mu.Unlock()
 }
 
-// chunked sends a whole message without waiting for anything (RFC 3030).
-func (p *pipe) chunked(j *job, r bodyReader) error {
-	p.envelope(j, func() { p.led.expect(expectFinal, j, 0) })
-	return p.chunk(j, r)
+// sendChunked sends a whole message without waiting for anything (RFC 3030).
+func (p *pipeline) sendChunked(j *job, r bodyReader) error {
+	p.sendEnvelope(j, func() { p.tracker.expect(expectFinal, j, 0) })
+	return p.sendBDAT(j, r)
 }
 
-func (p *pipe) chunk(j *job, r bodyReader) error {
+func (p *pipeline) sendBDAT(j *job, r bodyReader) error {
 	p.c.WriteCommand("BDAT " + strconv.FormatInt(j.size(), 10) + " LAST")
-	return p.write(j, r, p.c.W)
+	return p.writeBody(j, r, p.c.W)
 }
 
-func (p *pipe) write(j *job, r bodyReader, w interface{ Write([]byte) (int, error) }) error {
+func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (int, error) }) error {
 	p.c.Trace.RecordData(j.size())
 	if j.size() == 0 {
-		p.leaving(j)
+		p.markSent(j)
 		return nil
 	}
-	if j.small != nil && j.seven == nil && p.c.limiter == nil {
-		p.leaving(j)
-		_, err := w.Write(j.small)
-		j.small = nil // if it is sent again it is read again
-		p.sentBytes(j.msg.Size)
+	if j.smallBody != nil && j.conversion == nil && p.c.limiter == nil {
+		p.markSent(j)
+		_, err := w.Write(j.smallBody)
+		j.smallBody = nil // if it is sent again it is read again
+		p.onBytesSent(j.msg.Size)
 		if err != nil {
-			return p.c.explain(err)
+			return p.c.wrapError(err)
 		}
 		return nil
 	}
-	err := copyBody(p.ctx, w, r, j.size(), p.c.limiter, func() { p.leaving(j) })
-	p.sentBytes(j.size())
+	err := copyBody(p.ctx, w, r, j.size(), p.c.limiter, func() { p.markSent(j) })
+	p.onBytesSent(j.size())
 	if err != nil {
-		return p.c.explain(err)
+		return p.c.wrapError(err)
 	}
 	return nil
 }
 
-// grouped sends a message to a server with PIPELINING. The answer to DATA must be
+// sendPipelined sends a message to a server with PIPELINING. The answer to DATA must be
 // seen; what was sent before, the end of the message before it included, travels
 // with it.
-func (p *pipe) grouped(j *job, r bodyReader) error {
-	p.envelope(j, func() { p.led.expect(expectData, j, 0) })
+func (p *pipeline) sendPipelined(j *job, r bodyReader) error {
+	p.sendEnvelope(j, func() { p.tracker.expect(expectData, j, 0) })
 	p.c.WriteCommand("DATA")
-	if err := p.await(func() bool { return j.data.Code != 0 }); err != nil || !goAhead(j.data) {
+	if err := p.await(func() bool { return j.data.Code != 0 }); err != nil || !isIntermediate(j.data) {
 		return err
 	}
-	return p.data(j, r)
+	return p.sendData(j, r)
 }
 
-// data sends the body after a 354.
-func (p *pipe) data(j *job, r bodyReader) error {
+// sendData sends the body after a 354.
+func (p *pipeline) sendData(j *job, r bodyReader) error {
 	p.mu.Lock()
-	p.led.expect(expectFinal, j, 0)
-	p.led.ended()
-	p.expectSoon()
-	none := j.accepted() == 0
+	p.tracker.expect(expectFinal, j, 0)
+	p.tracker.endTransaction()
+	p.updateTimeout()
+	noRecipients := j.numAccepted() == 0
 	p.mu.Unlock()
-	if none {
+	if noRecipients {
 		// "If none of the RCPT commands were accepted and DATA was, the client
 		// SMTP should send a single dot" (RFC 2920 section 3.1).
-		p.leaving(j)
+		p.markSent(j)
 		_, err := p.c.W.WriteString(".\r\n")
 		return err
 	}
 	if p.c.PIX {
-		return p.dataThroughPix(j, r)
+		return p.sendDataPIX(j, r)
 	}
-	s := &stuffer{w: p.c.W}
-	if err := p.write(j, r, s); err != nil {
+	s := &dotStuffer{w: p.c.W}
+	if err := p.writeBody(j, r, s); err != nil {
 		return err
 	}
 	if err := s.end(); err != nil {
-		return p.c.explain(err)
+		return p.c.wrapError(err)
 	}
 	return nil
 }
 
-func (p *pipe) dataThroughPix(j *job, r bodyReader) error {
+func (p *pipeline) sendDataPIX(j *job, r bodyReader) error {
 	if err := p.c.W.Flush(); err != nil {
-		return p.c.explain(err)
+		return p.c.wrapError(err)
 	}
-	t := &tailer{w: p.c.Unbuffered()}
-	s := &stuffer{w: t}
-	if err := p.write(j, r, s); err != nil {
+	t := &tailWriter{w: p.c.Unbuffered()}
+	s := &dotStuffer{w: t}
+	if err := p.writeBody(j, r, s); err != nil {
 		return err
 	}
 	if err := s.end(); err != nil {
-		return p.c.explain(err)
+		return p.c.wrapError(err)
 	}
 	err := t.finish(func() error {
 		select {
@@ -158,88 +158,88 @@ func (p *pipe) dataThroughPix(j *job, r bodyReader) error {
 		}
 	})
 	if err != nil {
-		return p.c.explain(err)
+		return p.c.wrapError(err)
 	}
 	return nil
 }
 
-// stepwise sends a message one command at a time.
-func (p *pipe) stepwise(j *job, r bodyReader) error {
+// sendLockstep sends a message one command at a time.
+func (p *pipeline) sendLockstep(j *job, r bodyReader) error {
 	p.mu.Lock()
-	dirty := p.led.dirty
+	needReset := p.tracker.needReset
 	p.mu.Unlock()
-	if dirty {
+	if needReset {
 		if err := p.resync(); err != nil {
 			return err
 		}
 	}
 	p.mu.Lock()
-	p.led.begin(j)
+	p.tracker.begin(j)
 	p.mu.Unlock()
 	for i, line := range j.commands(&p.c.Ext) {
 		kind, n := expectRcpt, i-1
 		if i == 0 {
 			kind, n = expectMail, 0
 		}
-		if err := p.step(kind, j, n, line); err != nil {
+		if err := p.roundTrip(kind, j, n, line); err != nil {
 			return err
 		}
 		if i == 0 && !j.mail.Positive() {
-			return p.finish(j)
+			return p.finishWithoutData(j)
 		}
 	}
-	return p.text(j, r)
+	return p.sendBodyAndWait(j, r)
 }
 
-// careful sends a message's text only when the server has taken its envelope.
-func (p *pipe) careful(j *job, r bodyReader) error {
-	p.envelope(j, func() {})
-	if err := p.await(p.idle); err != nil {
+// sendEnvelopeFirst sends a message's text only when the server has taken its envelope.
+func (p *pipeline) sendEnvelopeFirst(j *job, r bodyReader) error {
+	p.sendEnvelope(j, func() {})
+	if err := p.await(p.isIdle); err != nil {
 		return err
 	}
-	return p.text(j, r)
+	return p.sendBodyAndWait(j, r)
 }
 
-// text sends the rest of a message whose envelope was answered, if anybody is to get it, and
+// sendBodyAndWait sends the rest of a message whose envelope was answered, if anybody is to get it, and
 // waits until that is answered, too.
-func (p *pipe) text(j *job, r bodyReader) error {
-	if !j.mail.Positive() || j.accepted() == 0 {
-		return p.finish(j)
+func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
+	if !j.mail.Positive() || j.numAccepted() == 0 {
+		return p.finishWithoutData(j)
 	}
 	if e := &p.c.Ext; e.Chunking && e.Pipelining {
 		p.mu.Lock()
-		p.led.expect(expectFinal, j, 0)
+		p.tracker.expect(expectFinal, j, 0)
 		p.mu.Unlock()
-		if err := p.chunk(j, r); err != nil {
+		if err := p.sendBDAT(j, r); err != nil {
 			return err
 		}
-		return p.await(p.idle)
+		return p.await(p.isIdle)
 	}
-	if err := p.step(expectData, j, 0, "DATA"); err != nil || !goAhead(j.data) {
+	if err := p.roundTrip(expectData, j, 0, "DATA"); err != nil || !isIntermediate(j.data) {
 		return err
 	}
-	if err := p.data(j, r); err != nil {
+	if err := p.sendData(j, r); err != nil {
 		return err
 	}
-	return p.await(p.idle)
+	return p.await(p.isIdle)
 }
 
-// step sends one command and waits for its answer.
-func (p *pipe) step(kind expectKind, j *job, n int, line string) error {
+// roundTrip sends one command and waits for its answer.
+func (p *pipeline) roundTrip(kind expectKind, j *job, n int, line string) error {
 	p.mu.Lock()
-	p.led.expect(kind, j, n)
+	p.tracker.expect(kind, j, n)
 	p.mu.Unlock()
 	p.c.WriteCommand(line)
-	return p.await(p.idle)
+	return p.await(p.isIdle)
 }
 
-// finish completes a job that ended before DATA.
-func (p *pipe) finish(j *job) error {
+// finishWithoutData completes a job that ended before DATA.
+func (p *pipeline) finishWithoutData(j *job) error {
 	p.mu.Lock()
-	done := p.led.complete(j)
+	done := p.tracker.complete(j)
 	p.mu.Unlock()
 	if done != nil {
-		p.answered(done)
+		p.completeJob(done)
 	}
 	return nil
 }

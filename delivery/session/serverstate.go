@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// MaxPending is how many refusals may wait for a probe before it is sent ahead of the remaining mail.
-	MaxPending = 100
+	// MaxPendingRefusals is how many refusals may wait for a probe before it is sent ahead of the remaining mail.
+	MaxPendingRefusals = 100
 	// maxEvidence limits the accepted recipients and the probe replies that a session remembers.
 	maxEvidence = 10_000
 	// MaxTries is the number of attempts after which an unexplained refusal from a working server is final.
 	MaxTries = 6
-	// maxRow is how many messages in a row bounce at once for their sender or content while the server
+	// maxConsecutiveBounces is how many messages in a row bounce at once for their sender or content while the server
 	// accepts none. Beyond that, its filter or its DNS may be broken.
-	maxRow = 3
-	// maxOthers is how many further domains are probed at a server that does not know the first one.
-	maxOthers = 3
-	// manyTexts is how many messages a server must refuse after DATA before the fault counts as the server's.
-	manyTexts = 3
+	maxConsecutiveBounces = 3
+	// maxSiblingProbes is how many further domains are probed at a server that does not know the first one.
+	maxSiblingProbes = 3
+	// dataRefusalThreshold is how many messages a server must refuse after DATA before the fault counts as the server's.
+	dataRefusalThreshold = 3
 )
 
 // serverState is what a session knows about the servers of its queue. It decides which permanent
@@ -31,27 +31,27 @@ type serverState struct {
 	mu sync.Mutex // guards what follows
 
 	// From earlier sessions.
-	success mail.Time // when mail was last delivered
-	trouble *spool.DeliveryProblem
-	cut     bool // the last session ended with a lost connection
+	lastSuccess     mail.Time // when mail was last delivered
+	problem         *spool.DeliveryProblem
+	lastSessionLost bool // the last session ended with a lost connection
 
 	// From this session.
-	takes    string                        // the last server that accepted mail; see conn.server
-	accepted map[serverDomain]mail.Address // the last ordinary recipient accepted there
-	probes   map[probe]mail.Reply          // a zero reply: the connection broke first
-	speaks   bool                          // a probe, or mail for postmaster or abuse, was accepted
-	pending  []refusal                     // these wait for a probe
-	row      int                           // messages refused for their sender or content, with none accepted
-	last     mail.ID                       // the latest of them
+	acceptingServer    string                        // the last server that accepted mail; see conn.server
+	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted there
+	probes             map[probe]mail.Reply          // a zero reply: the connection broke first
+	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
+	pending            []refusal                     // these wait for a probe
+	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
+	lastRefusedID      mail.ID                       // the latest of them
 
-	// others returns further domains of the customer that share a domain's route; nil for a smarthost.
-	others func(mail.Domain) []mail.Domain
-	also   []mail.Domain // those of them that are still to be probed
+	// siblingDomains returns further domains of the customer that share a domain's route; nil for a smarthost.
+	siblingDomains  func(mail.Domain) []mail.Domain
+	unprobedDomains []mail.Domain // those of them that are still to be probed
 
-	blame *refusal // the last refusal that was not about the message or its recipient
-	about replyclass.Class
-	texts int  // such refusals after DATA
-	sure  bool // the server refuses mail for every recipient
+	fault          *refusal // the last refusal that was not about the message or its recipient
+	faultClass     replyclass.Class
+	dataRefusals   int  // such refusals after DATA
+	faultConfirmed bool // the server refuses mail for every recipient
 
 	noUsers *spool.Rejection // see refusalPolicy.checkUsers
 }
@@ -71,23 +71,23 @@ func postmasterOf(d mail.Domain) mail.Address { return mail.Address("postmaster@
 
 // refusal is a server's negative reply for one recipient.
 type refusal struct {
-	job    *job
-	stage  replyclass.Stage
-	shared bool // the transaction had other accepted recipients
-	to     spool.RecipientResult
-	server string
-	host   string
+	job            *job
+	stage          replyclass.Stage
+	multiRecipient bool // the transaction had other accepted recipients
+	result         spool.RecipientResult
+	server         string
+	host           string
 
 	unknownUser bool             // see refusalPolicy.isUnknownUser
 	history     spool.Acceptance // only of an unknown user
 }
 
-func (r *refusal) domain() mail.Domain { return r.to.Address.Domain() }
+func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
 
-// stored returns the recipient as it was stored before this attempt.
-func (r *refusal) stored() spool.Recipient {
+// storedRecipient returns the recipient as it was stored before this attempt.
+func (r *refusal) storedRecipient() spool.Recipient {
 	to := r.job.msg.To
-	if i := slices.IndexFunc(to, func(x spool.Recipient) bool { return x.Address == r.to.Address }); i >= 0 {
+	if i := slices.IndexFunc(to, func(x spool.Recipient) bool { return x.Address == r.result.Address }); i >= 0 {
 		return to[i]
 	}
 	return spool.Recipient{}
@@ -96,189 +96,191 @@ func (r *refusal) stored() spool.Recipient {
 // probe returns the probe that decides the refusal: for an unknown user the domain's last accepted
 // recipient, otherwise the postmaster, whom every server must accept (RFC 5321 section 4.5.1).
 func (r *refusal) probe() probe {
-	if last := r.history.Last; last != "" && !last.NeedsUTF8() && !spoilt(last) {
+	if last := r.history.Last; last != "" && !last.NeedsUTF8() && !isUnsafeAddress(last) {
 		return probe{r.server, last}
 	}
 	return probe{r.server, postmasterOf(r.domain())}
 }
 
 // refusedBefore reports whether the previous attempt for the recipient was refused permanently too.
-func (r *refusal) refusedBefore() bool { return r.stored().LastReply.Permanent() }
+func (r *refusal) refusedBefore() bool { return r.storedRecipient().LastReply.Permanent() }
 
-// often reports whether the message has had maxTries attempts. Each of its shares counts as an attempt.
-func (r *refusal) often() bool {
-	return r.job.msg.Attempts+1 >= MaxTries*max(1, r.job.shares) && r.refusedBefore()
+// reachedMaxTries reports whether the message has had maxTries attempts. Each of its shares counts as an attempt.
+func (r *refusal) reachedMaxTries() bool {
+	return r.job.msg.Attempts+1 >= MaxTries*max(1, r.job.batches) && r.refusedBefore()
 }
 
-// read loads what earlier sessions have stored. An unreadable record counts as missing.
-func (k *serverState) read(rows Rows, q spool.QueueName) {
-	k.accepted, k.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
-	if row, ok, err := rows.Queue(q); err == nil && ok {
-		k.success, k.cut = row.LastSuccess, row.LastOutcome == spool.OutcomeLost
+// load loads what earlier sessions have stored. An unreadable record counts as missing.
+func (st *serverState) load(state State, q spool.QueueName) {
+	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
+	if row, ok, err := state.Queue(q); err == nil && ok {
+		st.lastSuccess, st.lastSessionLost = row.LastSuccess, row.LastOutcome == spool.OutcomeLost
 	}
-	if t, ok, err := rows.Problem(q); err == nil && ok {
-		k.trouble = &t
+	if t, ok, err := state.Problem(q); err == nil && ok {
+		st.problem = &t
 	}
 }
 
-// proven reports whether the server has accepted mail after the given time and is not in trouble.
-func (k *serverState) proven(since mail.Time) bool { return k.success > since && k.trouble == nil }
+// isProven reports whether the server has accepted mail after the given time and is not in trouble.
+func (st *serverState) isProven(since mail.Time) bool {
+	return st.lastSuccess > since && st.problem == nil
+}
 
 // recordAccepted notes that a server accepted mail for an ordinary recipient.
-func (k *serverState) recordAccepted(server string, to mail.Address) {
-	if len(k.accepted) >= maxEvidence {
-		clear(k.accepted)
+func (st *serverState) recordAccepted(server string, to mail.Address) {
+	if len(st.accepted) >= maxEvidence {
+		clear(st.accepted)
 	}
-	k.takes, k.accepted[serverDomain{server, to.Domain()}] = server, to
+	st.acceptingServer, st.accepted[serverDomain{server, to.Domain()}] = server, to
 }
 
 // recordProbe notes the reply to a probe.
-func (k *serverState) recordProbe(p probe, reply mail.Reply) {
-	if len(k.probes) >= maxEvidence {
-		clear(k.probes)
+func (st *serverState) recordProbe(p probe, reply mail.Reply) {
+	if len(st.probes) >= maxEvidence {
+		clear(st.probes)
 	}
-	k.probes[p] = reply
-	k.speaks = k.speaks || reply.Positive()
-	k.sure = k.sure || k.blame != nil && p.to.IsOffice() && rejectsDomain(reply)
+	st.probes[p] = reply
+	st.probeAccepted = st.probeAccepted || reply.Positive()
+	st.faultConfirmed = st.faultConfirmed || st.fault != nil && p.to.IsOffice() && rejectsDomain(reply)
 }
 
 // rejectsDomain reports whether a reply to a postmaster probe rejects the whole domain. Postfix denies
 // relaying with a 4xx code.
 func rejectsDomain(r mail.Reply) bool { return r.Permanent() || replyclass.IsRelayDenied(r) }
 
-func (k *serverState) probed(r *refusal) bool {
-	_, ok := k.probes[r.probe()]
+func (st *serverState) wasProbed(r *refusal) bool {
+	_, ok := st.probes[r.probe()]
 	return ok
 }
 
 // decide judges a permanent refusal other than an unknown user. since is when the route in use was set,
 // changed is when any route of the queue was, and old means that the message has been tried for five days.
-func (k *serverState) decide(r *refusal, since, changed mail.Time, old bool) replyclass.Decision {
-	about, what := replyclass.Rejection{Stage: r.stage, Reply: r.to.Reply, AcceptedOthers: k.takes == r.server}.Classify()
+func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool) replyclass.Decision {
+	class, decision := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply, AcceptedOthers: st.acceptingServer == r.server}.Classify()
 	switch {
-	case about == replyclass.Message && k.takes != r.server && k.rejectsEveryMessage(r):
-		if len(k.pending) >= MaxPending {
+	case class == replyclass.Message && st.acceptingServer != r.server && st.rejectsEveryMessage(r):
+		if len(st.pending) >= MaxPendingRefusals {
 			return replyclass.Defer
 		}
 		return replyclass.Undecided
-	case what == replyclass.Undecided:
-		about, what = k.decideUnexplained(r, about, k.proven(since), old)
+	case decision == replyclass.Undecided:
+		class, decision = st.decideUnexplained(r, class, st.isProven(since), expired)
 	}
-	if what == replyclass.Defer && about != replyclass.Unknown {
-		k.suspect(r, about, changed)
+	if decision == replyclass.Defer && class != replyclass.Unknown {
+		st.recordFault(r, class, changed)
 	}
-	return what
+	return decision
 }
 
 // rejectsEveryMessage counts a message that was refused for its sender or content, and reports whether
 // there were so many in a row that this one is deferred.
-func (k *serverState) rejectsEveryMessage(r *refusal) bool {
-	if m := &r.job.msg; m.ID != k.last {
-		k.last = m.ID
-		k.row++
+func (st *serverState) rejectsEveryMessage(r *refusal) bool {
+	if m := &r.job.msg; m.ID != st.lastRefusedID {
+		st.lastRefusedID = m.ID
+		st.consecutiveRefused++
 	}
-	return k.row > maxRow && !r.often()
+	return st.consecutiveRefused > maxConsecutiveBounces && !r.reachedMaxTries()
 }
 
 // decideUnexplained judges a refusal whose reply does not show whether the server works. Before DATA
 // the postmaster probe decides. After DATA no probe is possible, so only repetition does.
-func (k *serverState) decideUnexplained(r *refusal, about replyclass.Class, proven, old bool) (replyclass.Class, replyclass.Decision) {
-	reply, probed := k.probes[r.probe()]
-	early := r.stage < replyclass.Data
+func (st *serverState) decideUnexplained(r *refusal, class replyclass.Class, proven, expired bool) (replyclass.Class, replyclass.Decision) {
+	reply, probed := st.probes[r.probe()]
+	beforeData := r.stage < replyclass.Data
 	switch {
-	case early && reply.Positive(), proven && r.often(), !early && old:
-		return about, replyclass.Bounce
-	case early && !probed:
-		return about, replyclass.Undecided
-	case proven, early && !reply.Permanent() && !old:
+	case beforeData && reply.Positive(), proven && r.reachedMaxTries(), !beforeData && expired:
+		return class, replyclass.Bounce
+	case beforeData && !probed:
+		return class, replyclass.Undecided
+	case proven, beforeData && !reply.Permanent() && !expired:
 		return replyclass.Unknown, replyclass.Defer
-	case about == replyclass.Recipient:
+	case class == replyclass.Recipient:
 		return replyclass.RelayDenied, replyclass.Defer
 	}
 	return replyclass.AllMail, replyclass.Defer
 }
 
-// suspect notes a refusal as a possible fault of the server. A working server is not suspected if it has
+// recordFault notes a refusal as a possible fault of the server. A working server is not suspected if it has
 // accepted other mail while this message waited, or if the sender may be forged.
-func (k *serverState) suspect(r *refusal, about replyclass.Class, changed mail.Time) {
+func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed mail.Time) {
 	m := &r.job.msg
-	forged := about == replyclass.SenderAuth || about == replyclass.AuthRequired && m.From.Domain() == r.domain()
-	if k.success > changed && (m.Arrived < k.success || forged) {
+	forged := class == replyclass.SenderAuth || class == replyclass.AuthRequired && m.From.Domain() == r.domain()
+	if st.lastSuccess > changed && (m.Arrived < st.lastSuccess || forged) {
 		return
 	}
-	k.blame, k.about = r, about
+	st.fault, st.faultClass = r, class
 	if r.stage >= replyclass.Data {
-		k.texts++
-		k.sure = k.sure || k.texts >= manyTexts
+		st.dataRefusals++
+		st.faultConfirmed = st.faultConfirmed || st.dataRefusals >= dataRefusalThreshold
 		return
 	}
-	k.sure = k.sure || rejectsDomain(k.probes[r.probe()])
+	st.faultConfirmed = st.faultConfirmed || rejectsDomain(st.probes[r.probe()])
 }
 
 // nextProbe returns the address to probe at a server now, or "" if there is none. last means that no
 // more mail is waiting for this connection.
-func (k *serverState) nextProbe(server string, last bool) mail.Address {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if !last && len(k.pending) < MaxPending {
+func (st *serverState) nextProbe(server string, last bool) mail.Address {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if !last && len(st.pending) < MaxPendingRefusals {
 		return ""
 	}
-	for i := range k.pending {
-		if r := &k.pending[i]; r.server == server && !k.probed(r) {
+	for i := range st.pending {
+		if r := &st.pending[i]; r.server == server && !st.wasProbed(r) {
 			return r.probe().to
 		}
 	}
-	b := k.blame
-	if !last || b == nil || b.stage >= replyclass.Data || b.server != server || k.takes != "" || k.speaks {
+	fault := st.fault
+	if !last || fault == nil || fault.stage >= replyclass.Data || fault.server != server || st.acceptingServer != "" || st.probeAccepted {
 		return ""
 	}
-	switch probed := k.probed(b); {
-	case k.sure && probed:
-		return k.nextPostmaster()
-	case !k.sure && !probed:
-		return b.probe().to
+	switch probed := st.wasProbed(fault); {
+	case st.faultConfirmed && probed:
+		return st.nextPostmaster()
+	case !st.faultConfirmed && !probed:
+		return fault.probe().to
 	}
 	return ""
 }
 
 // nextPostmaster returns the postmaster of another domain of the customer, after the server has denied
 // relaying for one. If the server accepts it, mail for the other domains must not wait.
-func (k *serverState) nextPostmaster() mail.Address {
-	if k.about != replyclass.RelayDenied || k.others == nil {
+func (st *serverState) nextPostmaster() mail.Address {
+	if st.faultClass != replyclass.RelayDenied || st.siblingDomains == nil {
 		return ""
 	}
-	if k.also == nil {
-		k.also = append([]mail.Domain{}, k.others(k.blame.domain())...)
+	if st.unprobedDomains == nil {
+		st.unprobedDomains = append([]mail.Domain{}, st.siblingDomains(st.fault.domain())...)
 	}
-	if len(k.also) == 0 {
+	if len(st.unprobedDomains) == 0 {
 		return ""
 	}
-	d := k.also[0]
-	k.also = k.also[1:]
+	d := st.unprobedDomains[0]
+	st.unprobedDomains = st.unprobedDomains[1:]
 	return postmasterOf(d)
 }
 
-// old reports whether the stored trouble was found before the route was changed.
-func (k *serverState) old(changed mail.Time) bool {
-	return k.trouble != nil && k.trouble.Since < changed
+// isProblemStale reports whether the stored trouble was found before the route was changed.
+func (st *serverState) isProblemStale(changed mail.Time) bool {
+	return st.problem != nil && st.problem.Since < changed
 }
 
-// refuses reports whether the server refuses all mail. Its queue then waits like that of a server that is down.
-func (k *serverState) refuses() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.sure && k.takes == "" && !k.speaks
+// refusesAll reports whether the server refuses all mail. Its queue then waits like that of a server that is down.
+func (st *serverState) refusesAll() bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.faultConfirmed && st.acceptingServer == "" && !st.probeAccepted
 }
 
-// news returns the trouble to store, or nil if the server works again. ok is false if the stored record is current.
-func (k *serverState) news(changed mail.Time) (found *spool.Rejection, ok bool) {
+// problemUpdate returns the trouble to store, or nil if the server works again. ok is false if the stored record is current.
+func (st *serverState) problemUpdate(changed mail.Time) (rejection *spool.Rejection, ok bool) {
 	switch {
-	case k.refuses():
-		found = &spool.Rejection{Category: uint8(k.about), Reply: k.blame.to.Reply, Remote: k.blame.server}
-	case k.noUsers != nil && k.takes == "":
-		found = k.noUsers
+	case st.refusesAll():
+		rejection = &spool.Rejection{Category: uint8(st.faultClass), Reply: st.fault.result.Reply, Remote: st.fault.server}
+	case st.noUsers != nil && st.acceptingServer == "":
+		rejection = st.noUsers
 	default:
-		return nil, k.trouble != nil && (k.takes != "" || k.speaks)
+		return nil, st.problem != nil && (st.acceptingServer != "" || st.probeAccepted)
 	}
-	return found, k.trouble == nil || k.old(changed) || !k.trouble.Rejection.HasSameCause(*found)
+	return rejection, st.problem == nil || st.isProblemStale(changed) || !st.problem.Rejection.HasSameCause(*rejection)
 }

@@ -29,161 +29,161 @@ type Session struct {
 	deps Deps
 
 	// The claim on the queue.
-	queue spool.QueueName
-	cause spool.Cause
-	row   spool.ClaimResult
-	began mail.Time
-	start time.Time
-	id    uint64
-	clerk *clerk
+	queue       spool.QueueName
+	cause       spool.Cause
+	claimResult spool.ClaimResult
+	attemptTime mail.Time
+	start       time.Time
+	id          uint64
+	reporter    *resultReporter
 
-	client   client
-	first    sync.Once // for the first connection
-	control  control
-	status   status
-	plan     passPlan
-	policy   refusalPolicy
-	feedback remoteFeedback
-	results  resultRecorder
-	dog      watchdog
+	client        client
+	firstConnOnce sync.Once // for the first connection
+	control       control
+	status        status
+	plan          passPlan
+	policy        refusalPolicy
+	feedback      remoteFeedback
+	results       resultRecorder
+	watchdog      watchdog
 }
 
 // Request describes the delivery attempt that a session makes.
 type Request struct {
-	Queue spool.QueueName
-	Cause spool.Cause
-	Lanes int    // maximum number of connections for an outbound queue
-	Aside string // if not empty, the attempt fails for this reason without connecting
-	ATRN  *ATRN  // nil if the session opens its own connections
+	Queue      spool.QueueName
+	Cause      spool.Cause
+	MaxConns   int    // maximum number of connections for an outbound queue
+	SkipReason string // if not empty, the attempt fails for this reason without connecting
+	ATRN       *ATRN  // nil if the session opens its own connections
 
-	// Exit chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
-	Exit func(*spool.Sender) smtpclient.SourceIP
+	// SourceIP chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
+	SourceIP func(*spool.Sender) smtpclient.SourceIP
 }
 
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
 	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, cause: req.Cause}
 	s.control.init(ctx)
-	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.rushed
-	smtp.OnConnect, smtp.Watchdogs = s.firstByte, smtpclient.NewWatchdogSet()
+	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.congested
+	smtp.OnConnect, smtp.Watchdogs = s.onConnect, smtpclient.NewWatchdogSet()
 	s.client = client{Client: smtp, cfg: cfg, limiter: d.Limiter}
-	s.plan = passPlan{turned: req.ATRN, exit: req.Exit}
+	s.plan = passPlan{atrn: req.ATRN, sourceIP: req.SourceIP}
 
 	settings := &s.deps.Settings
-	s.policy = refusalPolicy{queue: s.queue, cfg: cfg, settings: settings, rows: d.Rows, now: d.Now,
-		learner: d.Learner, plan: &s.plan}
+	s.policy = refusalPolicy{queue: s.queue, cfg: cfg, settings: settings, state: d.State, now: d.Now,
+		recipientCache: d.RecipientCache, plan: &s.plan}
 	s.feedback = remoteFeedback{queue: s.queue, cfg: cfg, settings: settings, dir: d.Directory, now: d.Now,
-		replies: d.Replies, complaints: d.Complaints, saw: d.Saw, blocked: d.Blocked,
+		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, onSourceBlock: d.OnSourceBlock,
 		status: &s.status, control: &s.control}
 	s.feedback.peer.Store(&netip.Addr{})
 	s.results = resultRecorder{queue: s.queue, settings: settings, now: d.Now, log: d.Log, mailLog: d.MailLog,
-		metrics: d.Metrics, board: d.Board, feedback: &s.feedback, status: &s.status}
+		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status}
 	return s
 }
 
 // Result says how a session went, for the pusher.
 type Result struct {
-	Queue   spool.QueueName
-	Retry   bool      // the claim could not be asked for
-	Next    mail.Time // when the queue is next due
-	Cause   spool.Cause
-	Idle    bool // nothing was learned
-	Met     Met
-	Claimed bool // the queue has a claim that is not this session's, or not any more
+	Queue          spool.QueueName
+	Retry          bool      // the claim could not be asked for
+	Next           mail.Time // when the queue is next due
+	Cause          spool.Cause
+	Idle           bool // nothing was learned
+	Feedback       DestFeedback
+	ClaimedByOther bool // the queue has a claim that is not this session's, or not any more
 }
 
-// guard ends the session, and only that, when one of its goroutines panics.
-func (s *Session) guard() {
+// recoverPanic ends the session, and only that, when one of its goroutines panics.
+func (s *Session) recoverPanic() {
 	if r := recover(); r != nil {
-		s.panicked(r)
+		s.handlePanic(r)
 	}
 }
 
-func (s *Session) panicked(r any) {
+func (s *Session) handlePanic(r any) {
 	s.deps.Metrics.panics.Inc()
 	s.deps.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
-	s.status.note(func(n *notes) { n.failed, n.words, n.bad = true, spool.FaultBug, true })
-	s.control.cancel(&panicked{r})
+	s.status.update(func(n *progress) { n.failed, n.reason, n.isError = true, spool.FaultBug, true })
+	s.control.cancel(&panicError{r})
 }
 
 // Run claims the queue, delivers its mail and records the results, using reports for its spool commands.
 // A panic ends only this session, and the result then requests a retry.
-func (s *Session) Run(reports context.Context) (end Result) {
-	end = Result{Queue: s.queue, Cause: s.cause, Retry: true}
-	defer s.control.hangUp()
-	defer s.guard()
-	return s.run(reports)
+func (s *Session) Run(reportCtx context.Context) (result Result) {
+	result = Result{Queue: s.queue, Cause: s.cause, Retry: true}
+	defer s.control.cancelDial()
+	defer s.recoverPanic()
+	return s.run(reportCtx)
 }
 
 // run is the whole session. reports is the context of its commands, which outlive
 // its connections.
-func (s *Session) run(reports context.Context) Result {
-	end := Result{Queue: s.queue, Cause: s.cause}
+func (s *Session) run(reportCtx context.Context) Result {
+	result := Result{Queue: s.queue, Cause: s.cause}
 	defer s.control.cancel(nil)
-	if s.deps.Touch != nil {
-		s.deps.Touch(time.Now()) // it looks: a time without a leader that is over does not count
+	if s.deps.LeaderContact != nil {
+		s.deps.LeaderContact(time.Now()) // it looks: a time without a leader that is over does not count
 	}
-	res, err := s.claim(reports)
+	res, err := s.claim(reportCtx)
 	if err != nil {
 		s.deps.Metrics.claims.WithLabelValues("failed").Inc()
 		s.deps.Log.Warn("cannot claim queue", "queue", s.queue, "error", err)
-		end.Retry = true
-		return end
+		result.Retry = true
+		return result
 	}
 	if s.deps.Started != nil {
 		s.deps.Started <- s.queue
 	}
 	s.deps.Metrics.claims.WithLabelValues(denialName(res.Denial)).Inc()
 	if res.Denial != spool.Granted {
-		end.Claimed = res.Denial == spool.AlreadyClaimed
-		return end
+		result.ClaimedByOther = res.Denial == spool.AlreadyClaimed
+		return result
 	}
-	s.cause, s.id, s.row = res.Cause, res.Session, res
-	s.policy.serverState.read(s.deps.Rows, s.queue)
-	s.clerk = &clerk{spool: s.deps.Spool, ctx: reports, queue: s.queue, node: s.deps.Node, session: s.id,
-		cause: s.cause, tried: res.PrevAttempt, cfg: s.cfg, stands: s.deps.Stands, touch: s.deps.Touch, began: s.start,
+	s.cause, s.id, s.claimResult = res.Cause, res.Session, res
+	s.policy.serverState.load(s.deps.State, s.queue)
+	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: s.id,
+		cause: s.cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
 		metrics: s.deps.Metrics, in: make(chan spool.Result, reportBacklog), done: make(chan struct{}),
 		abort: func(err error) { s.control.cancel(err) }}
-	s.results.clerk = s.clerk
-	s.clerk.granted(s.start, res.Until)
-	go s.clerk.run()
-	s.work()
-	close(s.clerk.in)
-	<-s.clerk.done
-	s.tell(reports)
-	s.finish(&end)
-	return end
+	s.results.reporter = s.reporter
+	s.reporter.setGrant(s.start, res.Until)
+	go s.reporter.run()
+	s.deliver()
+	close(s.reporter.in)
+	<-s.reporter.done
+	s.reportProblem(reportCtx)
+	s.finish(&result)
+	return result
 }
 
 // claim asks for the queue, unless that was done before there was a session.
 func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
-	s.start, s.began = time.Now(), s.deps.Now()
+	s.start, s.attemptTime = time.Now(), s.deps.Now()
 	if t := s.req.ATRN; t != nil {
-		s.start = t.Asked
+		s.start = t.RequestedAt
 		return t.Claim, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimLife, Cause: s.cause})
+	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimTTL, Cause: s.cause})
 }
 
-func (s *Session) work() {
-	defer s.guard()
-	defer s.status.stopClock()
-	hard := time.AfterFunc(s.cfg.SessionLimit+s.cfg.MessageLimit, func() { s.control.cancel(errTooLong) })
-	defer hard.Stop()
-	s.watch()
-	defer s.dog.timer.Stop()
-	if s.req.Aside != "" && s.box() == "" {
-		s.status.note(func(n *notes) { n.failed, n.bad, n.words = true, true, s.req.Aside })
+func (s *Session) deliver() {
+	defer s.recoverPanic()
+	defer s.status.stopTimer()
+	deadline := time.AfterFunc(s.cfg.SessionLimit+s.cfg.MessageLimit, func() { s.control.cancel(errTooLong) })
+	defer deadline.Stop()
+	s.startWatchdog()
+	defer s.watchdog.timer.Stop()
+	if s.req.SkipReason != "" && s.mailboxLogin() == "" {
+		s.status.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
 		return
 	}
-	if err := s.firstPass(); err != nil {
-		s.broken(err)
+	if err := s.planFirstPass(); err != nil {
+		s.recordReadError(err)
 		return
 	}
-	for p := s.plan.pending(); p != nil && !s.halted(); p = s.plan.pending() {
-		s.pass(p)
+	for p := s.plan.nextPending(); p != nil && !s.isHalted(); p = s.plan.nextPending() {
+		s.runPass(p)
 	}
 }
 
@@ -192,82 +192,82 @@ var errStuck = errors.New(spool.FaultStuck)
 
 var errTooLong = errors.New("the session ran longer than session_limit plus message_limit")
 
-// broken is an error of our own rows.
-func (s *Session) broken(err error) {
+// recordReadError is an error of our own rows.
+func (s *Session) recordReadError(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
-	s.status.note(func(n *notes) {
-		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxReplyTextBytes)
+	s.status.update(func(n *progress) {
+		n.failed, n.isError, n.reason = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxReplyTextBytes)
 	})
 }
 
-// firstPass finds where the first message goes. Other routes are found on the
+// planFirstPass finds where the first message goes. Other routes are found on the
 // way: an account may have thousands of domains, and few of them have mail.
-func (s *Session) firstPass() error {
+func (s *Session) planFirstPass() error {
 	switch {
-	case s.plan.exit != nil:
+	case s.plan.sourceIP != nil:
 	case s.queue.IsOutbound():
 		s.plan.passes = []*pass{{pending: true}}
 		return nil
 	default:
-		r, err := newRoutes(s.deps.Directory, s.queue.Login())
+		r, err := newRouteCache(s.deps.Directory, s.queue.Login())
 		if err != nil {
 			return err
 		}
 		s.plan.routes = r
-		s.policy.serverState.others = r.beside
+		s.policy.serverState.siblingDomains = r.siblingDomains
 		if s.req.ATRN != nil {
-			r.turned = s.req.ATRN
-			s.plan.passes = []*pass{{route: turnedRoute, pending: true}}
+			r.atrn = s.req.ATRN
+			s.plan.passes = []*pass{{route: atrnRoute, pending: true}}
 			return nil
 		}
 	}
-	head, more, err := s.page(0)
+	head, more, err := s.readPage(0)
 	if err != nil || len(head) == 0 {
 		return err
 	}
 	s.plan.head = &headPage{head, more}
-	if s.plan.exit != nil {
-		s.plan.found(s.plan.outboundPass(&head[0]), head[0].ID)
+	if s.plan.sourceIP != nil {
+		s.plan.schedule(s.plan.outboundPass(&head[0]), head[0].ID)
 		return nil
 	}
 	for _, to := range head[0].To {
-		if err := s.plan.discover(to.Address.Domain(), head[0].ID); err != nil {
+		if err := s.plan.scheduleDomain(to.Address.Domain(), head[0].ID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// pass pushes what one route has.
-func (s *Session) pass(p *pass) {
-	if s.plan.exit != nil {
-		s.client.Sources = p.exit.Sources()
+// runPass pushes what one route has.
+func (s *Session) runPass(p *pass) {
+	if s.plan.sourceIP != nil {
+		s.client.Sources = p.sourceIP.Sources()
 	}
-	f := newFeed(s, p)
-	s.plan.feed = f
+	f := newFeeder(s, p)
+	s.plan.feeder = f
 	defer f.cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer close(f.out)
-		defer s.guard()
+		defer s.recoverPanic()
 		f.run()
 	})
-	s.lanes(f)
+	s.runWorkers(f)
 	f.cancel()
 	wg.Wait()
-	s.resolve(true)
+	s.resolvePending(true)
 	for j := range f.out { // was read ahead, and its turn did not come
-		f.back(j)
+		f.abandonJob(j)
 	}
-	p.pending, p.cut = false, !f.finished
+	p.pending, p.interrupted = false, !f.finished
 }
 
 // outcome is what Finish is to say.
-func (s *Session) outcome(n *notes) spool.Outcome {
+func (s *Session) outcome(n *progress) spool.Outcome {
 	switch {
-	case n.lost && !n.failed: // also by a server that refuses all: the next session begins with other mail
+	case n.connLost && !n.failed: // also by a server that refuses all: the next session begins with other mail
 		return spool.OutcomeLost
-	case n.failed || s.policy.serverState.refuses():
+	case n.failed || s.policy.serverState.refusesAll():
 		return spool.OutcomeFailed
 	case n.answered == 0:
 		return spool.OutcomeNothingSent
@@ -275,34 +275,34 @@ func (s *Session) outcome(n *notes) spool.Outcome {
 	return spool.OutcomeDone
 }
 
-func (s *Session) finish(end *Result) {
+func (s *Session) finish(result *Result) {
 	n := s.status.snapshot()
-	if n.left != 0 {
-		n.seen = min(n.seen, n.left-1)
+	if n.firstUnanswered != 0 {
+		n.lastSeen = min(n.lastSeen, n.firstUnanswered-1)
 	}
 	for _, p := range s.plan.passes {
-		if p.pending || p.cut {
-			n.seen = min(n.seen, p.after)
+		if p.pending || p.interrupted {
+			n.lastSeen = min(n.lastSeen, p.after)
 		}
 	}
 	outcome := s.outcome(&n)
-	end.Idle = outcome == spool.OutcomeNothingSent
-	end.Met = s.feedback.met(&n)
-	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.began, Reason: n.words, Remote: n.remote,
-		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliest, LastSeenID: max(n.seen, 1), Cause: s.cause}
-	if f.Sent > 0 && s.policy.strays() {
+	result.Idle = outcome == spool.OutcomeNothingSent
+	result.Feedback = s.feedback.summary(&n)
+	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.attemptTime, Reason: n.reason, Remote: n.remote,
+		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(n.lastSeen, 1), Cause: s.cause}
+	if f.Sent > 0 && s.policy.isSuccessInconclusive() {
 		f.Sent = 0
 	}
 	if s.req.ATRN != nil {
-		s.req.ATRN.leaves(&f)
+		s.req.ATRN.preserveSchedule(&f)
 	}
 	s.deps.Metrics.sessions.WithLabelValues(outcome.String(), s.cause.String()).Inc()
-	done, err := s.clerk.finish(f)
+	res, err := s.reporter.finish(f)
 	if err != nil {
-		end.Claimed = true
+		result.ClaimedByOther = true
 		s.deps.Log.Error("cannot record end of delivery session; the queue is retried when its claim expires",
 			"queue", s.queue, "error", err)
 	}
-	end.Next = done.Next
-	s.deps.MailLog.SessionEnded(string(s.queue), s.cause.String(), n.remote, outcome.String(), n.sent, n.words, time.Since(s.start), done.Next.Std())
+	result.Next = res.Next
+	s.deps.MailLog.SessionEnded(string(s.queue), s.cause.String(), n.remote, outcome.String(), n.sent, n.reason, time.Since(s.start), res.Next.Std())
 }

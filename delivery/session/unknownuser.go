@@ -22,8 +22,8 @@ const (
 	EmptyDomainGrace = 5 * 24 * time.Hour
 )
 
-// grace returns how long "no such user" is treated as temporary, and the reason for the operator.
-func grace(acceptsOthers, acceptedBefore bool) (time.Duration, string) {
+// gracePeriod returns how long "no such user" is treated as temporary, and the reason for the operator.
+func gracePeriod(acceptsOthers, acceptedBefore bool) (time.Duration, string) {
 	switch {
 	case !acceptsOthers:
 		return EmptyDomainGrace, "the server has not accepted any other user in this domain since the first rejection"
@@ -42,14 +42,14 @@ func (rp *refusalPolicy) isUnknownUser(stage replyclass.Stage, reply mail.Reply)
 	if stage >= replyclass.Data {
 		return replyclass.IsPerRecipient(reply)
 	}
-	about, _ := replyclass.Rejection{Stage: stage, Reply: reply}.Classify()
-	return about == replyclass.Recipient
+	class, _ := replyclass.Rejection{Stage: stage, Reply: reply}.Classify()
+	return class == replyclass.Recipient
 }
 
 // hasUnknownUser reports whether any result of an answered job is an unknown user.
-func (rp *refusalPolicy) hasUnknownUser(j *job, to []spool.RecipientResult) bool {
-	for i := range to {
-		if to[i].Status == spool.Failed && rp.isUnknownUser(j.stage(i), to[i].Reply) {
+func (rp *refusalPolicy) hasUnknownUser(j *job, results []spool.RecipientResult) bool {
+	for i := range results {
+		if results[i].Status == spool.Failed && rp.isUnknownUser(j.stage(i), results[i].Reply) {
 			return true
 		}
 	}
@@ -58,7 +58,7 @@ func (rp *refusalPolicy) hasUnknownUser(j *job, to []spool.RecipientResult) bool
 
 // acceptance reads a recipient's delivery history. If that fails, it assumes the history that defers longest.
 func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
-	a, err := rp.rows.Acceptance(rp.queue, to, rp.now())
+	a, err := rp.state.Acceptance(rp.queue, to, rp.now())
 	if err != nil {
 		return spool.Acceptance{Known: true}
 	}
@@ -67,36 +67,36 @@ func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
 
 // decideUnknownUser applies the rule. final means that no further probe can be sent. The server state is locked.
 func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.Decision {
-	k, now := &rp.serverState, rp.now()
-	since := r.stored().UnknownSince
-	first := since == 0 || since < rp.plan.changed()
+	st, now := &rp.serverState, rp.now()
+	since := r.storedRecipient().UnknownSince
+	first := since == 0 || since < rp.plan.routeChangedAt()
 	if first {
 		since = now
 	}
-	other := func(a mail.Address) bool {
-		return a != "" && !a.IsOffice() && !strings.EqualFold(string(a), string(r.to.Address))
+	isOtherUser := func(a mail.Address) bool {
+		return a != "" && !a.IsOffice() && !strings.EqualFold(string(a), string(r.result.Address))
 	}
-	inSession, p := k.accepted[serverDomain{r.server, r.domain()}], r.probe()
+	inSession, p := st.accepted[serverDomain{r.server, r.domain()}], r.probe()
 	canProbe := r.stage == replyclass.Rcpt // a server that checks recipients after DATA accepts every probe
-	acceptsOthers := other(inSession) ||
-		!first && other(r.history.Last) && r.history.LastAt >= since ||
-		canProbe && other(p.to) && k.probes[p].Positive()
+	acceptsOthers := isOtherUser(inSession) ||
+		!first && isOtherUser(r.history.Last) && r.history.LastAt >= since ||
+		canProbe && isOtherUser(p.to) && st.probes[p].Positive()
 
-	period, reason := grace(acceptsOthers, r.history.Known)
+	period, reason := gracePeriod(acceptsOthers, r.history.Known)
 	until := since.Add(period)
 	switch {
-	case rp.forAnother(r):
+	case rp.isAmbiguous(r):
 	case now >= until:
 		return replyclass.Bounce
-	case !acceptsOthers && canProbe && !final && !k.probed(r):
+	case !acceptsOthers && canProbe && !final && !st.wasProbed(r):
 		return replyclass.Undecided
 	default:
 		if !acceptsOthers && canProbe {
-			rp.checkUsers(r, !first && k.success < since)
+			rp.checkUsers(r, !first && st.lastSuccess < since)
 		}
-		r.to.Reply.Text = withDeadline(r.to.Reply.Text, reason, until)
+		r.result.Reply.Text = withDeadline(r.result.Reply.Text, reason, until)
 	}
-	r.to.StartsGrace = first
+	r.result.StartsGrace = first
 	return replyclass.Defer
 }
 
@@ -106,40 +106,40 @@ func (rp *refusalPolicy) awaitsUsers(r *spool.Recipient) bool {
 	if rp.plan.routes == nil {
 		return false
 	}
-	k := &rp.serverState
-	k.mu.Lock()
-	success := k.success
-	k.mu.Unlock()
-	rp.plan.routes.recall(success) // so that rp.changed ignores changes to the quota or the contact
+	st := &rp.serverState
+	st.mu.Lock()
+	lastSuccess := st.lastSuccess
+	st.mu.Unlock()
+	rp.plan.routes.refineChangedAt(lastSuccess) // so that rp.changed ignores changes to the quota or the contact
 	since := r.UnknownSince
-	return since != 0 && since >= rp.plan.changed() && rp.now() < since.Add(EmptyDomainGrace) && rp.acceptance(r.Address).LastAt < since
+	return since != 0 && since >= rp.plan.routeChangedAt() && rp.now() < since.Add(EmptyDomainGrace) && rp.acceptance(r.Address).LastAt < since
 }
 
 // checkUsers reports a server to the operator if it has refused the probe too, and junk mail cannot
 // explain that. idle means that nothing was delivered since an earlier refusal of this recipient.
 // The report does not delay the queue.
 func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
-	k, p := &rp.serverState, r.probe()
-	found := spool.Rejection{Reply: r.to.Reply, Remote: r.server}
+	st, p := &rp.serverState, r.probe()
+	rejection := spool.Rejection{Reply: r.result.Reply, Remote: r.server}
 	switch {
-	case !k.probes[p].Permanent():
+	case !st.probes[p].Permanent():
 		return
-	case p.to.IsOffice() && k.success <= rp.plan.changed(): // the route probably leads to the wrong host
-		found.Category = uint8(replyclass.RelayDenied)
+	case p.to.IsOffice() && st.lastSuccess <= rp.plan.routeChangedAt(): // the route probably leads to the wrong host
+		rejection.Category = uint8(replyclass.RelayDenied)
 	case !p.to.IsOffice() && r.history.Known && idle: // the server has lost its users
-		found.Category = uint8(replyclass.AllMail)
+		rejection.Category = uint8(replyclass.AllMail)
 	default:
 		return
 	}
-	k.noUsers = &found
+	st.noUsers = &rejection
 }
 
 // withDeadline appends the reason for a deferral and its end to a reply text. The text is stored with
 // the recipient, so every view of the queue shows them.
 func withDeadline(text, reason string, until mail.Time) string {
 	note := fmt.Sprintf(" (deferred until %s: %s)", until.Std().UTC().Format("2006-01-02 15:04 UTC"), reason)
-	if most := spool.MaxReplyTextBytes - len(note) - len(lateWords(MaxShared)); len(text) > most {
-		text = strings.ToValidUTF8(text[:most], "")
+	if limit := spool.MaxReplyTextBytes - len(note) - len(formatLatePrefix(MaxSplitTransmissions)); len(text) > limit {
+		text = strings.ToValidUTF8(text[:limit], "")
 	}
 	return text + note
 }

@@ -19,39 +19,41 @@ import (
 	"bsmtpd/spool"
 )
 
-// oneMessage is a spool that holds one message and grants every claim.
-type oneMessage struct {
+// oneMessageSpool is a spool that holds one message and grants every claim.
+type oneMessageSpool struct {
 	Spool
-	Rows
+	State
 	Directory
 	finished atomic.Bool
 }
 
-func (*oneMessage) Account(mail.Login) (*directory.Account, error) { return nil, nil }
+func (*oneMessageSpool) Account(mail.Login) (*directory.Account, error) { return nil, nil }
 
-func (*oneMessage) Queue(spool.QueueName) (q spool.Queue, ok bool, err error) { return }
+func (*oneMessageSpool) Queue(spool.QueueName) (q spool.Queue, ok bool, err error) { return }
 
-func (*oneMessage) Problem(spool.QueueName) (t spool.DeliveryProblem, ok bool, err error) { return }
+func (*oneMessageSpool) Problem(spool.QueueName) (t spool.DeliveryProblem, ok bool, err error) {
+	return
+}
 
-func (*oneMessage) ActiveSuspension(spool.QueueName, mail.Time) (*spool.Suspension, error) {
+func (*oneMessageSpool) ActiveSuspension(spool.QueueName, mail.Time) (*spool.Suspension, error) {
 	return nil, nil
 }
 
-func (*oneMessage) ReadSmall(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
+func (*oneMessageSpool) ReadSmall(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
 
-func (*oneMessage) Messages(spool.QueueName, mail.ID, *error) iter.Seq[spool.Message] {
+func (*oneMessageSpool) Messages(spool.QueueName, mail.ID, *error) iter.Seq[spool.Message] {
 	return slices.Values([]spool.Message{{ID: 1, Size: 3, To: []spool.Recipient{{Address: "info@jansen.example"}}}})
 }
 
-func (*oneMessage) Claim(_ context.Context, c spool.Claim) (spool.ClaimResult, error) {
+func (*oneMessageSpool) Claim(_ context.Context, c spool.Claim) (spool.ClaimResult, error) {
 	return spool.ClaimResult{Denial: spool.Granted, Session: 1, Until: mail.At(time.Now().Add(c.TTL))}, nil
 }
 
-func (*oneMessage) Settle(context.Context, spool.Settle) (spool.SettleResult, error) {
+func (*oneMessageSpool) Settle(context.Context, spool.Settle) (spool.SettleResult, error) {
 	return spool.SettleResult{}, nil
 }
 
-func (o *oneMessage) Finish(context.Context, spool.Finish) (spool.FinishResult, error) {
+func (o *oneMessageSpool) Finish(context.Context, spool.Finish) (spool.FinishResult, error) {
 	o.finished.Store(true)
 	return spool.FinishResult{}, nil
 }
@@ -83,24 +85,24 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := &Config{WindowMessages: 100, WindowBytes: 1 << 20, CommandTimeout: 5 * time.Minute,
 			DataTimeout: 10 * time.Minute, SessionLimit: time.Hour, MessageLimit: 6 * time.Hour,
-			Linger: 200 * time.Millisecond, ClaimLife: 10 * time.Minute, ReportEvery: 50 * time.Millisecond}
+			Linger: 200 * time.Millisecond, ClaimTTL: 10 * time.Minute, ReportInterval: 50 * time.Millisecond}
 		var accepted atomic.Int64
 		local, remote := net.Pipe()
 		go acceptSlowly(remote, &accepted)
 
-		store, log := &oneMessage{}, slog.New(slog.DiscardHandler)
-		claim, _ := store.Claim(t.Context(), spool.Claim{TTL: cfg.ClaimLife})
-		atrn := &ATRN{Asked: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
+		store, log := &oneMessageSpool{}, slog.New(slog.DiscardHandler)
+		claim, _ := store.Claim(t.Context(), spool.Claim{TTL: cfg.ClaimTTL})
+		atrn := &ATRN{RequestedAt: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
 		atrn.Conn <- local
 		now := func() mail.Time { return mail.At(time.Now()) }
 		s := New(t.Context(), Request{Queue: spool.AccountQueue("jansen"), ATRN: atrn}, cfg,
 			smtpclient.Client{Self: &smtpclient.Identity{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
-			Deps{Spool: store, Rows: store, Directory: store, Now: now, Stands: now, Log: log,
+			Deps{Spool: store, State: store, Directory: store, Now: now, AppliedTime: now, Log: log,
 				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
 		go s.Run(t.Context())
 
 		synctest.Wait()
-		s.plan.feed.open.Add(1)
+		s.plan.feeder.outstanding.Add(1)
 		time.Sleep(5 * time.Minute)
 		if store.finished.Load() || accepted.Load() != 1 {
 			t.Fatalf("finished = %v, accepted = %d; want false, 1", store.finished.Load(), accepted.Load())

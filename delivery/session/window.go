@@ -3,9 +3,9 @@ package session
 import "time"
 
 const (
-	windowFirst    = 64 << 10 // bytes: what a line of 2.6 Mbit/s carries in 200 ms
-	windowGain     = 1.25     // a round that is so much faster was worth its window
-	windowPatience = 8        // rounds until more is tried again
+	initialWindow     = 64 << 10 // bytes: what a line of 2.6 Mbit/s carries in 200 ms
+	minWindowGain     = 1.25     // a round that is so much faster was worth its window
+	windowProbeRounds = 8        // rounds until more is tried again
 )
 
 // window says how many bytes may be in flight over one connection. What the server
@@ -18,60 +18,62 @@ const (
 // A round is one window of answers, measured after those to what was sent before
 // the window was changed. It is pure; the pipe holds a lock around it.
 type window struct {
-	size, most int64
+	size, maxSize int64
 
-	held   bool      // it has held the pipe back in this round
-	trying bool      // it was doubled before this round
-	skip   int64     // bytes to be answered before the round begins
-	began  time.Time // of the round; zero: not yet
-	got    int64     // bytes answered in it
-	best   float64   // bytes per second of the fastest round that was held back
-	rounds int       // since it was last changed
+	limited    bool      // it has held the pipe back in this round
+	probing    bool      // it was doubled before this round
+	skip       int64     // bytes to be answered before the round begins
+	roundStart time.Time // of the round; zero: not yet
+	acked      int64     // bytes answered in it
+	bestRate   float64   // bytes per second of the fastest round that was held back
+	rounds     int       // since it was last changed
 }
 
-func newWindow(most int64) window { return window{size: min(windowFirst, most), most: most} }
+func newWindow(maxSize int64) window {
+	return window{size: min(initialWindow, maxSize), maxSize: maxSize}
+}
 
-// full reports whether n bytes of some jobs in flight are enough. Two jobs always
+// isFull reports whether n bytes of some jobs in flight are enough. Two jobs always
 // may be, within the bound: while one is answered for, the next is on its way.
-func (w *window) full(jobs int, n int64) bool {
-	if jobs == 0 || n < w.size || jobs == 1 && n < w.most {
+func (w *window) isFull(jobs int, n int64) bool {
+	if jobs == 0 || n < w.size || jobs == 1 && n < w.maxSize {
 		return false
 	}
-	w.held = true
+	w.limited = true
 	return true
 }
 
-// answered takes the answer to a job of n bytes.
-func (w *window) answered(now time.Time, n int64) {
-	if w.began.IsZero() {
+// ack takes the answer to a job of n bytes.
+func (w *window) ack(now time.Time, n int64) {
+	if w.roundStart.IsZero() {
 		if w.skip -= n; w.skip <= 0 {
-			w.began = now
+			w.roundStart = now
 		}
 		return
 	}
-	if w.got += n; w.got < w.size {
+	if w.acked += n; w.acked < w.size {
 		return
 	}
-	rate := float64(w.got) / max(now.Sub(w.began), time.Microsecond).Seconds()
-	held, trying := w.held, w.trying
-	w.began, w.got, w.held, w.trying = now, 0, false, false
+	rate := float64(w.acked) / max(now.Sub(w.roundStart), time.Microsecond).Seconds()
+	limited, probing := w.limited, w.probing
+	w.roundStart, w.acked, w.limited, w.probing = now, 0, false, false
 	switch {
-	case !held: // it was not the bound
-	case rate >= windowGain*w.best:
-		w.best = rate
-		w.change(min(2*w.size, w.most))
-	case trying:
-		w.change(w.size / 2)
+	case !limited: // it was not the bound
+	case rate >= minWindowGain*w.bestRate:
+		w.bestRate = rate
+		w.resize(min(2*w.size, w.maxSize))
+	case probing:
+		w.resize(w.size / 2)
 	default:
-		if w.rounds++; w.rounds == windowPatience {
-			w.change(min(2*w.size, w.most))
+		if w.rounds++; w.rounds == windowProbeRounds {
+			w.resize(min(2*w.size, w.maxSize))
 		}
 	}
 }
 
-// change sets the size for the next round.
-func (w *window) change(size int64) {
-	w.trying = size > w.size
-	w.skip, w.began, w.rounds = w.size, time.Time{}, 0
+// resize sets the size for the next round.
+func (w *window) resize(size int64) {
+	w.probing = size > w.size
+	w.skip, w.roundStart, w.rounds = w.size, time.Time{}, 0
 	w.size = size
 }

@@ -5,36 +5,36 @@ import (
 	"time"
 )
 
-// fly lets a window work on a line for a time, with messages of a size, and gives
+// simulateLink lets a window work on a line for a time, with messages of a size, and gives
 // the bytes that were answered. The line carries rate bytes in a second.
-func fly(w *window, now *time.Time, took time.Duration, rate float64, roundTrip time.Duration, size int64) (carried int64) {
-	var answers []time.Time // when each job in flight is answered
-	free, end := *now, now.Add(took)
+func simulateLink(w *window, now *time.Time, duration time.Duration, rate float64, roundTrip time.Duration, size int64) (acked int64) {
+	var replyTimes []time.Time // when each job in flight is answered
+	idleAt, end := *now, now.Add(duration)
 	for now.Before(end) {
-		for !w.full(len(answers), int64(len(answers))*size) {
-			if free.Before(*now) {
-				free = *now
+		for !w.isFull(len(replyTimes), int64(len(replyTimes))*size) {
+			if idleAt.Before(*now) {
+				idleAt = *now
 			}
-			free = free.Add(time.Duration(float64(size) / rate * float64(time.Second)))
-			answers = append(answers, free.Add(roundTrip))
+			idleAt = idleAt.Add(time.Duration(float64(size) / rate * float64(time.Second)))
+			replyTimes = append(replyTimes, idleAt.Add(roundTrip))
 		}
-		*now = answers[0]
-		answers = answers[1:]
-		w.answered(*now, size)
-		carried += size
+		*now = replyTimes[0]
+		replyTimes = replyTimes[1:]
+		w.ack(*now, size)
+		acked += size
 	}
-	return carried
+	return acked
 }
 
-func TestWindowIsAsLargeAsTheLineIsLong(t *testing.T) {
+func TestWindowMatchesBandwidthDelayProduct(t *testing.T) {
 	const mbit = 1_000_000 / 8
 	for _, tc := range []struct {
-		name        string
-		rate        float64
-		roundTrip   time.Duration
-		size        int64
-		use         float64 // least part of the line
-		least, most int64
+		name             string
+		rate             float64
+		roundTrip        time.Duration
+		size             int64
+		use              float64 // least part of the line
+		minSize, maxSize int64
 	}{
 		{"33.6 kbit/s", 4200, 300 * time.Millisecond, 4096, 0.99, 64 << 10, 128 << 10},
 		{"1 Mbit/s, 200 ms", mbit, 200 * time.Millisecond, 4096, 0.99, 64 << 10, 128 << 10},
@@ -44,19 +44,19 @@ func TestWindowIsAsLargeAsTheLineIsLong(t *testing.T) {
 		{"a server that takes 100 ms for each", 40_960, time.Millisecond, 4096, 0.99, 64 << 10, 128 << 10},
 	} {
 		w, now := newWindow(1<<20), time.Unix(0, 0)
-		carried := fly(&w, &now, 10*time.Minute, tc.rate, tc.roundTrip, tc.size)
-		use := float64(carried) / tc.rate / now.Sub(time.Unix(0, 0)).Seconds()
-		if w.size < tc.least || w.size > tc.most || use < tc.use {
+		acked := simulateLink(&w, &now, 10*time.Minute, tc.rate, tc.roundTrip, tc.size)
+		use := float64(acked) / tc.rate / now.Sub(time.Unix(0, 0)).Seconds()
+		if w.size < tc.minSize || w.size > tc.maxSize || use < tc.use {
 			t.Errorf("%s: a window of %d bytes, %.1f %% of the line", tc.name, w.size, 100*use)
 		}
 	}
 }
 
-func TestWindowGrowsWhenTheLineBecomesFaster(t *testing.T) {
+func TestWindowGrowsWithBandwidth(t *testing.T) {
 	w, now := newWindow(1<<20), time.Unix(0, 0)
-	fly(&w, &now, time.Minute, 125_000, 200*time.Millisecond, 4096)
+	simulateLink(&w, &now, time.Minute, 125_000, 200*time.Millisecond, 4096)
 	before := w.size
-	fly(&w, &now, time.Minute, 4_000_000, 200*time.Millisecond, 4096)
+	simulateLink(&w, &now, time.Minute, 4_000_000, 200*time.Millisecond, 4096)
 	if before > 128<<10 || w.size != 1<<20 {
 		t.Errorf("%d bytes, then %d", before, w.size)
 	}

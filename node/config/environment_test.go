@@ -41,7 +41,7 @@ func TestAUsersVariableIsHisBesideAServiceToo(t *testing.T) {
 		}
 	}
 	c, err := Load(Options{Environ: env})
-	if err != nil || c.Delivery.OutPort != 2525 {
+	if err != nil || c.Delivery.OutboundPort != 2525 {
 		t.Errorf("the user's port is not taken: %v", err)
 	}
 	for mistyped, says := range map[string]string{

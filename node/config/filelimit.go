@@ -30,8 +30,8 @@ func FitFileLimit(c Config, limit uint64) (_ Config, rows int, lowered string, e
 	rest := files - rows - ownFiles
 	pushes := max(c.Delivery.ConnectionsPerAccount, 1)
 	// Whoever waits for a server in the world waits without this socket, too: nobody has to know.
-	c.Delivery.Connecting = min(c.Delivery.Connecting, rest/8)
-	rest -= c.Delivery.Connecting
+	c.Delivery.MaxConnecting = min(c.Delivery.MaxConnecting, rest/8)
+	rest -= c.Delivery.MaxConnecting
 	// Who collects mail has what the others leave, or an eighth; two for a connection, as he may bring a message.
 	needed := c.SMTPD.MaxConnections*perSession + c.Delivery.Sessions*pushes + 2*c.API.MaxConnections
 	c.Mailbox.MaxConnections = min(c.Mailbox.MaxConnections, max((rest-needed)/2, rest/8/2, 1))

@@ -85,7 +85,7 @@ func (d *deliverySimulator) turn() {
 	due, err := d.node.spool().Due(d.clock, 1000)
 	must(err)
 	for _, q := range due {
-		if !d.plan.Known(q.Queue) {
+		if !d.plan.Contains(q.Queue) {
 			d.add(delivery.PlanItem{Queue: q.Queue, Cause: q.Cause, At: q.At})
 		}
 	}
@@ -100,7 +100,7 @@ func (d *deliverySimulator) turn() {
 
 func (d *deliverySimulator) add(it delivery.PlanItem) {
 	if it.Queue.IsAccount() {
-		it.Site.Network = netip.MustParsePrefix("203.0.113.0/24")
+		it.Dest.Network = netip.MustParsePrefix("203.0.113.0/24")
 	}
 	d.plan.Add(d.clock, it)
 }

@@ -45,7 +45,7 @@ func more(t testing.TB, l *harness.Ledger, n int, when string) {
 }
 
 // givenUp is how long a session tries to have its results recorded
-// (delivery/session/clerk.go, reportPatience).
+// (delivery/session/reporter.go, reportPatience).
 const givenUp = time.Minute
 
 // why explains a copy too many: the server ended before it had recorded that the first

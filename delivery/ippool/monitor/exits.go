@@ -186,7 +186,7 @@ func (k *Keeper) choose() *ippool.Choice {
 	return ippool.Choose(time.Now(), all)
 }
 
-// Exits is a delivery.Exits. One choice holds for a whole session: what was sent once must not seem
+// Exits is a delivery.SourceIPFunc. One choice holds for a whole session: what was sent once must not seem
 // to go another way in the middle of it.
 func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
 	k.mu.Lock()

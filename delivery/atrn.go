@@ -1,0 +1,149 @@
+package delivery
+
+import (
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"bsmtpd/delivery/session"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A customer whose server nobody can reach makes the connection himself (ATRN, RFC 2645). Whichever
+// node has it claims the queue without the planner, and pushes as always, over what is there.
+
+const (
+	takeOverTimeout      = 15 * time.Second      // for a session that is at work on the queue
+	takeOverPollInterval = 50 * time.Millisecond // between two looks whether it has ended
+	maxATRNScan          = 10_000                // messages that are looked at for one that is asked for
+)
+
+// atrnRequest is such a connection, and what was asked for.
+type atrnRequest struct {
+	session.ATRN
+	queue    spool.QueueName
+	stop     <-chan struct{}
+	accepted chan bool     // 1 deep: whether there is a session
+	done     chan struct{} // closed at the end of that
+}
+
+// ClaimATRN claims an account's queue for a connection that its server has made, and gives what pushes its
+// mail over that, which must be called. domains are those that were asked for; nil: all. Errors are
+// *mail.Error: NotFound where no mail waits, Conflict where somebody else is at work on it or it is
+// held, and Unavailable.
+func (p *Pusher) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
+	req := &atrnRequest{queue: spool.AccountQueue(login), ATRN: session.ATRN{Domains: domains, Conn: make(chan net.Conn, 1)},
+		accepted: make(chan bool, 1), done: make(chan struct{})}
+	if !p.Capacity().Accepting {
+		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")
+	}
+	found, err := p.hasRequestedMail(req)
+	if err != nil {
+		return nil, err
+	}
+	if !found {
+		return nil, mail.Fail(mail.NotFound, "no mail queued")
+	}
+	if req.PrevQueue, _, err = p.State.Queue(req.queue); err != nil {
+		return nil, err
+	}
+	if err := p.takeOver(ctx, req); err != nil {
+		return nil, err
+	}
+	return func(c net.Conn, stop <-chan struct{}) { p.serveATRN(req, c, stop) }, nil
+}
+
+// hasRequestedMail reports whether there is mail that was asked for, as far as it can be told soon.
+func (p *Pusher) hasRequestedMail(req *atrnRequest) (found bool, err error) {
+	scanned := 0
+	for m := range p.State.Messages(req.queue, 0, &err) {
+		if scanned++; scanned > maxATRNScan || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return req.Includes(r.Address.Domain()) }) {
+			return true, nil
+		}
+	}
+	if mail.KindOf(err) == mail.Broken {
+		return true, nil // the session sets the damaged row aside
+	}
+	return false, err
+}
+
+// takeOver claims the queue. A session at work is asked to end, and has some time for that.
+func (p *Pusher) takeOver(ctx context.Context, req *atrnRequest) error {
+	waitCtx, cancel := context.WithTimeout(ctx, takeOverTimeout)
+	defer cancel()
+	for reservedUntil := mail.Time(0); ; {
+		req.RequestedAt = time.Now()
+		callCtx, cancelCall := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
+		res, err := command.Propose(callCtx, p.Spool, spool.TakeOver{Queue: req.queue, Node: p.Self.Node, TTL: p.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
+		cancelCall()
+		if err != nil {
+			return err
+		}
+		switch res.Denial {
+		case spool.Granted:
+			req.Claim = res
+			return nil
+		case spool.Held:
+			return mail.Fail(mail.Conflict, "the provider has put delivery on hold; try again later")
+		case spool.AlreadyClaimed:
+			reservedUntil = res.Until
+		default:
+			return mail.Fail(mail.NotFound, "no mail queued")
+		}
+		for busy := true; busy; busy = p.isClaimed(req.queue) {
+			if host.Sleep(waitCtx, takeOverPollInterval) != nil {
+				return mail.Fail(mail.Conflict, "your mail is being delivered on another connection; try again in a minute")
+			}
+		}
+	}
+}
+
+func (p *Pusher) isClaimed(q spool.QueueName) bool {
+	row, _, err := p.State.Queue(q)
+	return err == nil && row.Claim != nil && row.Claim.Until > p.Now()
+}
+
+// serveATRN lets a session push over the connection, and returns at its end.
+func (p *Pusher) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
+	defer c.Close()
+	req.Conn <- c
+	req.stop = stop
+	for deadline := time.Now().Add(takeOverTimeout); time.Now().Before(deadline); time.Sleep(takeOverPollInterval) {
+		select {
+		case p.atrnRequests <- req:
+		case <-*p.stopped.Load():
+			deadline = time.Time{}
+			continue
+		}
+		if <-req.accepted {
+			<-req.done
+			return
+		}
+	}
+	reason := "the node could not deliver over the ATRN connection"
+	if err := p.releaseClaim(context.Background(), req.queue, spool.ActiveClaim{Session: req.Claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, reason); err != nil {
+		p.Log.Warn(reason+", and could not release its claim; the queue is retried when the claim expires", "queue", req.queue, "error", err)
+	}
+}
+
+// handleATRN begins the session of such a connection, unless one that has lost the queue is still ending.
+func (p *Pusher) handleATRN(ctx context.Context, req *atrnRequest) {
+	if p.sessions[req.queue] != nil {
+		req.accepted <- false
+		return
+	}
+	req.accepted <- true
+	s := p.newSession(ctx, planItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(p.Directory, req.queue)}}, req)
+	p.wg.Go(func() {
+		select {
+		case <-req.stop:
+			s.Halt()
+		case <-req.done:
+		}
+	})
+	p.runSession(s)
+}

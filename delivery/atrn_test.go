@@ -1,0 +1,184 @@
+package delivery
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// addFirewalledCustomer makes jansen an account whose server nobody can reach, with two domains, and that server.
+func (f *fixture) addFirewalledCustomer(m *fakeMX) *fakeMX {
+	f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
+	f.net.blackhole(customerAddr, true)
+	synctest.Wait()
+	return f.serve("10.0.0.1:25", m)
+}
+
+// requestATRN lets jansen's server make a connection and turn it round; for: its domains.
+func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan struct{}, err error) {
+	push, err := p.ClaimATRN(context.Background(), "jansen", domains)
+	if err != nil {
+		return nil, err
+	}
+	done = make(chan struct{})
+	c, derr := f.net.Dial(context.Background(), "tcp", netip.Addr{}, "10.0.0.1:25")
+	if derr != nil { // his program has come, and his server is down
+		var remote net.Conn
+		c, remote = net.Pipe()
+		remote.Close()
+	}
+	go func() {
+		push(c, nil)
+		close(done)
+	}()
+	return done, nil
+}
+
+// B20
+func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
+		if _, err := f.requestATRN(f.pusher); mail.KindOf(err) != mail.NotFound {
+			t.Errorf("without mail he hears %v", err)
+		}
+		for _, body := range []string{"1\r\n", "2\r\n", "3\r\n"} {
+			f.enqueueFor("jansen", body)
+		}
+		f.advance(time.Minute)
+		if q := f.accountQueue("jansen"); !q.Failing {
+			t.Fatalf("his server was reached: %+v", q)
+		}
+		done, err := f.requestATRN(f.pusher)
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-done
+		if m.bodies() != "1 2 3" || m.connections() != 1 {
+			t.Errorf("he got %q over %d connections", m.bodies(), m.connections())
+		}
+		if strings.Contains(m.transcript(), "BDAT") {
+			t.Error("he got chunks, of which fetchmail passes on whole lines only")
+		}
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 0)
+		if q := f.accountQueue("jansen"); q.LastCause != spool.CauseATRN || q.LastOutcome != spool.OutcomeDone || q.Claim != nil {
+			t.Errorf("the queue says %+v", q)
+		}
+	})
+}
+
+func TestOnlyTheDomainsThatAreAskedForGoOverTheConnection(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "office\r\n", "info@jansen.example")
+		f.enqueueFor("jansen", "shop\r\n", "info@shop.example")
+		f.enqueueFor("jansen", "both\r\n", "info@shop.example", "info@jansen.example")
+		f.advance(time.Minute)
+		next := f.accountQueue("jansen").Next
+		if _, err := f.requestATRN(f.pusher, "other.example"); mail.KindOf(err) != mail.NotFound {
+			t.Errorf("for a domain without mail he hears %v", err)
+		}
+		done, err := f.requestATRN(f.pusher, "shop.example")
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-done
+		if m.bodies() != "shop both" || strings.Contains(m.transcript(), "@jansen.example") {
+			t.Errorf("he got %q:\n%s", m.bodies(), m.transcript())
+		}
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 2)
+		if q := f.accountQueue("jansen"); q.Next != next {
+			t.Errorf("the rest is tried at %s, and not at %s as before", q.Next.Std(), next.Std())
+		}
+	})
+}
+
+// His program has made the connection, and does not reach his server.
+func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Minute)
+		m.close()
+		before := f.accountQueue("jansen")
+		done, err := f.requestATRN(f.pusher)
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-done
+		synctest.Wait()
+		if q := f.accountQueue("jansen"); q.Claim != nil || q.Failures != before.Failures || q.Next != before.Next || q.LastOutcome != spool.OutcomeFailed {
+			t.Errorf("the queue says\n%+v, before\n%+v", q, before)
+		}
+		if left := f.wantQueued(customerQueue, 1); left[0].Attempts != 0 {
+			t.Errorf("the message was tried: %+v", left[0])
+		}
+		if len(f.pendingDSNs()) != 0 {
+			t.Error("its sender is told")
+		}
+	})
+}
+
+// The queue is at work in vain, on whatever node, when he comes.
+func TestATRNTakesOverRunningSession(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
+		for _, node := range []string{"n1", "n2", "n3"} {
+			f.enqueueFor("jansen", node+"\r\n")
+			f.advance(time.Second) // it looks for his server
+			if f.accountQueue("jansen").Claim == nil {
+				f.trigger(customerQueue, spool.CauseOperator)
+				f.advance(time.Second)
+			}
+			if f.accountQueue("jansen").Claim == nil {
+				t.Fatal("no session is at work")
+			}
+			done, err := f.requestATRN(f.nodes[node].Pusher)
+			if err != nil {
+				t.Fatalf("%s: %v", node, err)
+			}
+			<-done
+			f.advance(time.Second)
+		}
+		if m.bodies() != "n1 n2 n3" {
+			t.Errorf("he got %q", m.bodies())
+		}
+		f.wantQueued(customerQueue, 0)
+	})
+}
+
+// What comes while he is there goes along, and a server that stops lets him go in peace.
+func TestATRNStopsGracefully(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n")
+		push, err := f.pusher.ClaimATRN(context.Background(), "jansen", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := f.net.Dial(context.Background(), "tcp", netip.Addr{}, "10.0.0.1:25")
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop := make(chan struct{})
+		go func() {
+			time.Sleep(time.Second)
+			close(stop)
+		}()
+		push(c, stop)
+		if m.bodies() != "1" || !strings.Contains(m.transcript(), "QUIT") {
+			t.Errorf("he got %q:\n%s", m.bodies(), m.transcript())
+		}
+		f.wantQueued(customerQueue, 1)
+	})
+}

@@ -1,0 +1,112 @@
+package delivery
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// link is what all connections of a made-up network share in one direction: so many
+// bytes go through it in a second.
+type link struct {
+	bytesPerSecond int
+
+	mu     sync.Mutex // guards free
+	idleAt time.Time  // when it has carried all that was given to it
+}
+
+// transmit is when n bytes that are sent now have left.
+func (l *link) transmit(n int) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); l.idleAt.Before(now) {
+		l.idleAt = now
+	}
+	l.idleAt = l.idleAt.Add(time.Duration(n) * time.Second / time.Duration(l.bytesPerSecond))
+	return l.idleAt
+}
+
+// setBandwidth makes the network a line of so many bits per second, both ways.
+func (n *memNet) setBandwidth(bitsPerSecond int, roundTrip time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.latency = roundTrip / 2
+	n.up, n.down = &link{bytesPerSecond: bitsPerSecond / 8}, &link{bytesPerSecond: bitsPerSecond / 8}
+}
+
+// drain queues n messages of a size, has them pushed, and gives the time from the
+// first dial to the last message that left the queue.
+func (f *fixture) drain(n, size int) time.Duration {
+	f.t.Helper()
+	body := strings.Repeat(strings.Repeat("x", 62)+"\r\n", size/64)
+	f.pusher.Pause(true)
+	for range n {
+		f.enqueueFor("jansen", body)
+	}
+	f.pusher.Pause(false)
+	start := time.Now()
+	for f.accountQueue("jansen").Messages > 0 {
+		f.advance(10 * time.Millisecond)
+		if time.Since(start) > 24*time.Hour {
+			f.t.Fatal("it takes for ever")
+		}
+	}
+	return time.Since(start)
+}
+
+// TestDrainSaturatesLink: messages of 4 KiB over 1 Mbit/s with a round trip of 200 ms.
+// What is counted is the bodies alone; commands and answers are some 4 %.
+func TestDrainSaturatesLink(t *testing.T) {
+	tier.LongUnderRace(t)
+	const n, size, bits = 500, 4096, 1_000_000
+	for _, tc := range []struct {
+		name           string
+		offers         []string
+		connections    int
+		minUse, maxUse float64
+	}{
+		{"chunking, one connection", allExtensions, 1, 0.90, 1},
+		{"pipelining, one connection", extensionsExcept("CHUNKING"), 1, 0.13, 0.15},
+		{"pipelining, four connections", extensionsExcept("CHUNKING"), 4, 0.50, 0.60},
+		{"pipelining, ten connections", extensionsExcept("CHUNKING"), 10, 0.85, 1},
+		{"no extension, ten connections", []string{"8BITMIME"}, 10, 0.30, 0.45},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				f.net.setBandwidth(bits, 200*time.Millisecond)
+				m := f.addCustomer(&fakeMX{extensions: tc.offers})
+				elapsed := f.drain(n, size)
+				use := float64(n*size*8) / bits / elapsed.Seconds()
+				t.Logf("%.1f %% of the line, %s", 100*use, elapsed)
+				if use < tc.minUse || use > tc.maxUse {
+					t.Errorf("%.1f %% of the line was used", 100*use)
+				}
+				if got := m.connections(); got != tc.connections || len(m.received()) != n {
+					t.Errorf("%d messages over %d connections", len(m.received()), got)
+				}
+			}, func(c *Config) { c.ConnectionsPerAccount = tc.connections })
+		})
+	}
+}
+
+// TestClaimIsRenewedOnSlowLink: a drain over 33.6 kbit/s takes longer than the life
+// of a claim, and answers come minutes after their messages were written.
+func TestClaimIsRenewedOnSlowLink(t *testing.T) {
+	tier.LongUnderRace(t)
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.net.setBandwidth(33_600, 300*time.Millisecond)
+		m := f.addCustomer(&fakeMX{extensions: allExtensions})
+		elapsed := f.drain(200, 20_000)
+		if elapsed < 15*time.Minute || elapsed > 17*time.Minute || len(m.received()) != 200 || m.connections() != 1 {
+			t.Errorf("%s, %d messages over %d connections", elapsed, len(m.received()), m.connections())
+		}
+		f.advance(time.Second)
+		if n := f.metric("delivery_sessions_total"); n != 1 || f.accountQueue("jansen").LastOutcome != spool.OutcomeDone {
+			t.Errorf("%v sessions; %+v", n, f.accountQueue("jansen"))
+		}
+	})
+}

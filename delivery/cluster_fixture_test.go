@@ -1,0 +1,291 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// clusterFixture is a world with several nodes over one spool, n1 to nN; w.pusher is n1's.
+type clusterFixture struct {
+	*fixture
+	nodes map[string]*testNode
+
+	mu           sync.Mutex // guards what follows
+	peakSessions map[string]int
+	claims       map[string]int // granted to each node
+}
+
+// testNode is a node: what it says to the spool, and to the others, passes here.
+type testNode struct {
+	*Pusher
+	cluster       *clusterFixture
+	name          string
+	reg           *metric.Registry
+	partitioned   atomic.Bool               // from the spool, and for calls
+	fakeAccepting atomic.Bool               // it says that it takes sessions
+	dead          atomic.Bool               // and others see that
+	leaderLostAt  atomic.Pointer[time.Time] // since when it hears of no leader; nil: it does
+	disconnected  chan struct{}
+	cancel        context.CancelFunc
+	done          chan struct{}
+}
+
+var (
+	_ Spool  = (*testNode)(nil)
+	_ Remote = (*testNode)(nil)
+)
+
+// withCluster runs a test in a bubble, with n nodes of which the first leads.
+func withCluster(t *testing.T, n int, fn func(t *testing.T, f *clusterFixture), opts ...func(*Config)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f := &clusterFixture{fixture: newBareFixture(t), nodes: map[string]*testNode{}, peakSessions: map[string]int{}, claims: map[string]int{}}
+		for i := range n {
+			node := &testNode{cluster: f, name: fmt.Sprintf("n%d", i+1), reg: metric.New(), disconnected: make(chan struct{})}
+			deps := f.deps(node.name, node.reg)
+			deps.Spool, deps.Remote, deps.LeaderContact = node, node, node.leaderContact
+			node.Pusher = New(f.config(opts...), deps)
+			f.nodes[node.name] = node
+			if i == 0 {
+				f.fixture.pusher = node.Pusher
+			} else {
+				f.peers = append(f.peers, node.Pusher)
+			}
+		}
+		for _, node := range f.nodes {
+			node.run()
+		}
+		f.advance(time.Millisecond)
+		f.nodes["n1"].SetLeader(true)
+		synctest.Wait() // it has heard of that when the story begins
+		defer f.closeCluster()
+		fn(t, f)
+	})
+}
+
+func (f *clusterFixture) closeCluster() {
+	for _, member := range f.nodes {
+		member.cancel()
+		<-member.done
+	}
+	for _, member := range f.dir.servers {
+		member.close()
+	}
+	if err := f.db.Close(); err != nil {
+		f.t.Error(err)
+	}
+}
+
+func (n *testNode) run() {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.cancel, n.done = cancel, make(chan struct{})
+	n.dead.Store(false)
+	go func() {
+		n.Pusher.Run(ctx)
+		close(n.done)
+	}()
+}
+
+// partition takes a node off the network that is between the nodes.
+func (n *testNode) partition() {
+	n.partitioned.Store(true)
+	close(n.disconnected)
+}
+
+// crash is the end of power.
+func (n *testNode) crash() {
+	n.partition()
+	n.cancel()
+	<-n.done
+	n.dead.Store(true)
+}
+
+// loseLeader lets a node hear of no leader, and the leader nothing of it.
+func (n *testNode) loseLeader() {
+	now := time.Now()
+	n.leaderLostAt.Store(&now)
+	n.partition()
+}
+
+func (n *testNode) leaderContact(time.Time) session.LeaderContact {
+	since := n.leaderLostAt.Load()
+	switch {
+	case since == nil || time.Since(*since) < 15*time.Second:
+		return session.ContactOK
+	case time.Since(*since) < 25*time.Second:
+		return session.ContactStale
+	}
+	return session.ContactLost
+}
+
+func (n *testNode) FindOrphans(ctx context.Context, node string, queues []spool.QueueName) ([]spool.QueueName, string, error) {
+	peer := n.cluster.nodes[node]
+	since := peer.leaderLostAt.Load()
+	switch {
+	case peer.dead.Load():
+		return queues, "it is dead", nil
+	case since != nil && time.Since(*since) >= 30*time.Second:
+		return queues, "it is silent", nil
+	case n.partitioned.Load() || peer.partitioned.Load():
+		return nil, "", errPartitioned
+	}
+	idle, err := peer.IdleQueues(ctx, queues)
+	return idle, "it says so", err
+}
+
+var errPartitioned = mail.Fail(mail.Unavailable, "no leader can be reached")
+
+func (n *testNode) Claim(ctx context.Context, c spool.Claim) (r spool.ClaimResult, err error) {
+	if n.partitioned.Load() {
+		return r, errPartitioned
+	}
+	r, err = n.cluster.fixture.Claim(ctx, c)
+	if err == nil && r.Denial == spool.Granted && c.Session == 0 {
+		n.cluster.mu.Lock()
+		n.cluster.claims[n.name]++
+		n.cluster.mu.Unlock()
+	}
+	return r, err
+}
+
+// ProposeCommand implements command.Proposer.
+func (n *testNode) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case spool.TakeOver:
+		return n.TakeOver(ctx, cmd)
+	}
+	return nil, req.Unsupported()
+}
+
+func (n *testNode) TakeOver(ctx context.Context, c spool.TakeOver) (r spool.ClaimResult, err error) {
+	if n.partitioned.Load() {
+		return r, errPartitioned
+	}
+	return n.cluster.fixture.TakeOver(ctx, c)
+}
+
+func (n *testNode) Settle(ctx context.Context, c spool.Settle) (r spool.SettleResult, err error) {
+	if n.partitioned.Load() {
+		return r, errPartitioned
+	}
+	return n.cluster.fixture.Settle(ctx, c)
+}
+
+func (n *testNode) Finish(ctx context.Context, c spool.Finish) (r spool.FinishResult, err error) {
+	if n.partitioned.Load() {
+		return r, errPartitioned
+	}
+	return n.cluster.fixture.Finish(ctx, c)
+}
+
+func (n *testNode) Blame(ctx context.Context, c spool.SetProblem) error {
+	if n.partitioned.Load() {
+		return errPartitioned
+	}
+	return n.cluster.fixture.Blame(ctx, c)
+}
+
+func (n *testNode) Nodes() (out []RemoteNode) {
+	for _, peer := range n.cluster.nodes {
+		if peer != n {
+			c := peer.Capacity()
+			out = append(out, RemoteNode{Name: peer.name, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting || peer.fakeAccepting.Load()})
+		}
+	}
+	slices.SortFunc(out, func(a, b RemoteNode) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
+
+func (n *testNode) Push(ctx context.Context, node string, a Assignment, onClaim func()) (Report, error) {
+	peer := n.cluster.nodes[node]
+	if n.partitioned.Load() || peer.partitioned.Load() {
+		return Report{}, NotStarted(mail.Unavailable, "no connection")
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	done := make(chan struct{})
+	defer close(done)
+	go func() {
+		select {
+		case <-n.disconnected:
+		case <-peer.disconnected:
+		case <-done:
+		}
+		cancel(errors.New("the line broke"))
+	}()
+	return peer.Serve(ctx, a, onClaim)
+}
+
+// addCustomers have a server each, in one network; login c1 to cN.
+func (f *clusterFixture) addCustomers(n int, newServer func(i int) *fakeMX) (servers []*fakeMX) {
+	for i := range n {
+		addr := netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
+		f.dir.putAccount(customerLogin(i), directory.Account{Addresses: []netip.Addr{addr}})
+		servers = append(servers, f.serve(addr.String()+":25", newServer(i)))
+	}
+	return servers
+}
+
+func customerLogin(i int) mail.Login { return mail.Login(fmt.Sprintf("c%d", i+1)) }
+
+// countSessions is how many sessions each node has, and notes the most.
+func (f *clusterFixture) countSessions() map[string]int {
+	counts := map[string]int{}
+	for i := range 250 {
+		row, ok, err := spool.Reader{R: f.db}.Queue(spool.AccountQueue(customerLogin(i)))
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		if ok && row.Claim != nil && row.Claim.Until > f.now() {
+			counts[row.Claim.Node]++
+		}
+	}
+	total := 0
+	for node, n := range counts {
+		f.peakSessions[node] = max(f.peakSessions[node], n)
+		total += n
+	}
+	f.peakSessions["all"] = max(f.peakSessions["all"], total)
+	return counts
+}
+
+// advanceAndSample lets time pass in steps, and notes how many sessions there are.
+func (f *clusterFixture) advanceAndSample(d, step time.Duration) {
+	for ; d > 0; d -= step {
+		f.advance(step)
+		f.countSessions()
+	}
+}
+
+// wantDelivered fails the test unless each customer got its messages once, in order, over
+// one connection at a time.
+func (f *clusterFixture) wantDelivered(servers []*fakeMX, want string) {
+	f.t.Helper()
+	for i, server := range servers {
+		if got := server.bodies(); got != want || server.maxOpen > 1 {
+			f.t.Errorf("customer %d got %q over %d connections at a time, want %q over one", i+1, got, server.maxOpen, want)
+		}
+		f.wantQueued(spool.AccountQueue(customerLogin(i)), 0)
+	}
+}
+
+func (n *testNode) metric(name string, labels ...string) float64 {
+	n.cluster.t.Helper()
+	return metricValue(n.cluster.t, n.reg, name, labels...)
+}

@@ -1,0 +1,194 @@
+package delivery
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// pacerSim is a node with senders who bring mail without end, and a storm: as many
+// sessions as may start do.
+type pacerSim struct {
+	pacer    pacer
+	now      time.Time
+	stats    EnqueueStats
+	senders  float64
+	latency  func(starting float64) time.Duration // how long one takes while so many sessions start
+	stored   float64
+	starting float64 // summed up over the steps
+	steps    int
+}
+
+func newPacerSim(senders int, latency func(starting float64) time.Duration) *pacerSim {
+	at := time.Unix(1e9, 0)
+	return &pacerSim{pacer: newPacer(at, 200), now: at, senders: float64(senders), latency: latency}
+}
+
+// runQuiet lets mail come in beside no session; storm, beside all that may start.
+func (p *pacerSim) runQuiet(d time.Duration) { p.run(d, false) }
+func (p *pacerSim) runStorm(d time.Duration) { p.run(d, true) }
+
+func (p *pacerSim) run(d time.Duration, storm bool) {
+	p.stored, p.starting, p.steps = 0, 0, 0
+	for range d / paceInterval {
+		starting := 0.0
+		if storm {
+			starting = float64(p.pacer.maxStarting())
+		}
+		latency := p.latency(starting)
+		n := p.senders * float64(paceInterval) / float64(latency)
+		p.stored += n
+		p.starting += starting
+		p.steps++
+		p.stats.Stored += uint64(n)
+		p.stats.TotalLatency += time.Duration(n) * latency
+		p.stats.InFlight = int(p.senders)
+		p.now = p.now.Add(paceInterval)
+		p.pacer.update(p.now, p.stats, storm)
+	}
+}
+
+func (p *pacerSim) meanStarting() float64 { return p.starting / float64(p.steps) }
+
+// cpuBoundLatency is a node whose processor is what is scarce: each session that starts takes as
+// much of it as four messages.
+func cpuBoundLatency(starting float64) time.Duration {
+	return time.Duration((1 + starting/4) * float64(2*time.Millisecond))
+}
+
+func TestInAStormNewMailKeepsHalfOfItsSpeed(t *testing.T) {
+	p := newPacerSim(16, cpuBoundLatency)
+	p.runQuiet(10 * time.Second)
+	normal := p.stored / 10
+	p.runStorm(5 * time.Second) // it finds its measure
+	p.runStorm(time.Minute)
+	if part := p.stored / 60 / normal; part < 0.5 || part > 0.9 {
+		t.Errorf("new mail has %.0f %% of its speed", part*100)
+	}
+	if p.meanStarting() < 1 {
+		t.Errorf("%.1f sessions start at a time", p.meanStarting())
+	}
+}
+
+func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
+	p := newPacerSim(16, cpuBoundLatency)
+	p.runQuiet(10 * time.Second)
+	p.runStorm(10 * time.Second)
+	p.stats.InFlight = 0
+	for range 20 {
+		p.now = p.now.Add(paceInterval)
+		p.pacer.update(p.now, p.stats, true)
+	}
+	if n := p.pacer.maxStarting(); n != 200 {
+		t.Errorf("%d sessions may start, two seconds after the last mail", n)
+	}
+}
+
+// Many commands share an fsync, so sessions cost new mail nothing there.
+func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
+	p := newPacerSim(16, func(float64) time.Duration { return 20 * time.Millisecond })
+	p.runQuiet(10 * time.Second)
+	p.runStorm(10 * time.Second)
+	if n := p.pacer.maxStarting(); n != 200 {
+		t.Errorf("%d sessions may start", n)
+	}
+}
+
+// After an outage the node begins its life with everybody logging in.
+func TestBaselineIsMeasuredDuringStorm(t *testing.T) {
+	p := newPacerSim(16, cpuBoundLatency)
+	p.runStorm(5 * time.Second)
+	p.runStorm(time.Minute)
+	if normal, now := 16/cpuBoundLatency(0).Seconds(), p.stored/60; now < normal/2 {
+		t.Errorf("new mail has %.0f a second, of %.0f", now, normal)
+	}
+}
+
+// The mail for the customers who are away came from many senders at once, so each
+// message took long.
+func TestBaselineAdaptsToFewerSenders(t *testing.T) {
+	p := newPacerSim(64, func(starting float64) time.Duration { return 4 * cpuBoundLatency(starting) })
+	p.runQuiet(time.Minute)
+	p.senders, p.latency = 16, cpuBoundLatency
+	p.runStorm(5 * time.Second)
+	p.runStorm(time.Minute)
+	if normal, now := 16/cpuBoundLatency(0).Seconds(), p.stored/60; now < normal/2 {
+		t.Errorf("new mail has %.0f a second, of %.0f", now, normal)
+	}
+}
+
+func TestSessionsKeepAShareHoweverSlowNewMailIs(t *testing.T) {
+	p := newPacerSim(64, func(starting float64) time.Duration {
+		return time.Duration((1 + starting*starting) * float64(time.Millisecond))
+	})
+	p.runQuiet(10 * time.Second)
+	p.runStorm(9 * time.Second)
+	if n := p.pacer.maxStarting(); n < 64/messagesPerStarting || n > 64/messagesPerStarting*3/2 {
+		t.Errorf("%d sessions may start; a share of 1 in %d is theirs", n, messagesPerStarting)
+	}
+	for range 50 { // a disk that takes nothing for five seconds
+		p.now, p.stats.InFlight = p.now.Add(paceInterval), 64
+		p.pacer.update(p.now, p.stats, true)
+	}
+	if n := p.pacer.maxStarting(); n < minStarting {
+		t.Errorf("%d sessions may start: they starve", n)
+	}
+}
+
+func TestOneLoginDoesNotWaitForThePace(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{extensions: allExtensions})
+		f.stallEnqueues()
+		f.advance(time.Minute)
+		f.pusher.Pause(true)
+		f.enqueueFor("jansen", "1\r\n")
+		f.pusher.Pause(false)
+		before := time.Now()
+		f.login("jansen")
+		f.advance(0)
+		if f.metric("delivery_results_total", "sent") != 1 {
+			t.Errorf("not delivered after %s", time.Since(before))
+		}
+	})
+}
+
+// stallEnqueues lets new mail wait without end.
+func (f *fixture) stallEnqueues() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.statsFunc = func() EnqueueStats { return EnqueueStats{InFlight: 5} }
+}
+
+func TestAStormIsServedWholeWhileNewMailIsSlow(t *testing.T) {
+	const customers = 300
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for i := range customers {
+			f.dir.putAccount(mail.Login(fmt.Sprintf("c%d", i)), directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
+		}
+		f.serve(customerAddr, &fakeMX{extensions: allExtensions})
+		f.pusher.Pause(true)
+		f.stallEnqueues()
+		for i := range customers {
+			f.enqueueFor(fmt.Sprintf("c%d", i), "1\r\n")
+		}
+		claims := 0
+		f.onCommand = func(c any) {
+			if _, ok := c.(spool.Claim); ok {
+				claims++
+			}
+		}
+		f.pusher.Pause(false)
+		f.advance(5 * time.Minute)
+		if n := f.metric("delivery_results_total", "sent"); n != customers || claims != customers {
+			t.Errorf("%d customers: %v messages sent, %d claims", customers, n, claims)
+		}
+		if limit := f.metric("delivery_starting_limit"); limit > initialStarting {
+			t.Errorf("%v sessions may start while new mail is jammed", limit)
+		}
+	})
+}

@@ -1,0 +1,170 @@
+package delivery
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// addGoogleDomains is a world in which all domains have their mail there.
+func (f *fixture) addGoogleDomains(n int, m *fakeMX) (queues []spool.QueueName) {
+	f.dns.mx, f.dns.addrs = map[string][]*net.MX{}, map[string][]netip.Addr{"aspmx.l.google.com": addrs("192.0.2.60")}
+	for i := range n {
+		d := fmt.Sprintf("world%d.example", i)
+		f.dns.mx[d] = []*net.MX{{Host: "aspmx.l.google.com.", Pref: 1}, {Host: fmt.Sprintf("alt%d.aspmx.l.google.com.", i%4), Pref: 5}}
+		queues = append(queues, spool.OutboundQueue(mail.Domain(d)))
+	}
+	f.serve("192.0.2.60:25", m)
+	return queues
+}
+
+func TestPauseRuleStopsConnectionsToProvider(t *testing.T) {
+	tier.LongUnderRace(t)
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var accepting atomic.Bool
+		m := &fakeMX{extensions: allExtensions, script: func(c *mxConn, line string) (string, bool) {
+			if accepting.Load() {
+				return "", false
+			}
+			return replyTo("MAIL", "421 4.7.0 [TSS04] Messages temporarily deferred$")(c, line)
+		}}
+		queues := f.addGoogleDomains(100, m)
+		f.enqueueEach(queues...)
+		f.advance(2 * time.Hour)
+		if n := m.connections(); n > initialWindow {
+			t.Errorf("%d connections", n)
+		}
+		for _, q := range queues {
+			if row := f.queueRecord(q); row.Messages != 1 || !strings.Contains(row.LastReason, "TSS04") {
+				t.Fatalf("%+v", row)
+			}
+		}
+		accepting.Store(true)
+		f.advance(6 * time.Hour)
+		for _, q := range queues {
+			f.wantQueued(q, 0)
+		}
+	}, func(c *Config) { c.ReplyRules = []string{`google 421 "tss04" pause 3h`} })
+}
+
+// What is about the address that mail leaves from is no fault of a customer's message.
+func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var mu sync.Mutex
+		var blocks []session.SourceBlock
+		f.pusher.OnSourceBlock = func(b session.SourceBlock) { mu.Lock(); defer mu.Unlock(); blocks = append(blocks, b) }
+		m := &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string {
+			return "550 5.7.25 The IP address sending this message does not have a PTR record"
+		}}
+		q := f.addGoogleDomains(1, m)[0]
+		f.enqueueEach(q)
+		f.advance(time.Second)
+		left := f.wantQueued(q, 1)
+		mu.Lock()
+		defer mu.Unlock()
+		if len(f.pendingDSNs()) != 0 || left[0].To[0].LastReply.Code != 550 || len(blocks) != 1 || blocks[0].Receiver != "google" || blocks[0].Source.String() != "198.51.100.1" {
+			t.Errorf("left %+v, heard %+v", left, blocks)
+		}
+	})
+}
+
+// The lists know our address before we do: customers' mail is not returned for that.
+func TestMailIsTriedForADayWhileABlockListHasOurAddress(t *testing.T) {
+	const q = spool.QueueName("out/world.example")
+	for _, c := range []struct {
+		after time.Duration // the list lets the address go
+		dsns  int
+	}{{12 * time.Hour, 0}, {48 * time.Hour, 1}} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			start := time.Now()
+			f.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.60")}
+			f.serve("192.0.2.60:25", &fakeMX{extensions: allExtensions, script: func(m *mxConn, line string) (string, bool) {
+				return "554 5.7.1 Service unavailable; Client host [198.51.100.1] blocked using zen.spamhaus.org", strings.HasPrefix(line, "RCPT") && time.Since(start) < c.after
+			}})
+			f.enqueueEach(q)
+			f.advance(36 * time.Hour)
+			f.wantQueued(q, 0)
+			if n := len(f.pendingDSNs()); n != c.dsns {
+				t.Errorf("%d messages were returned, want %d", n, c.dsns)
+			}
+		})
+	}
+}
+
+func TestAFullMailboxWaitsLongerThanOthers(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		q := f.addGoogleDomains(1, &fakeMX{extensions: allExtensions, script: replyTo("RCPT", "450 4.2.1 The user is receiving mail too quickly")})[0]
+		f.enqueueEach(q)
+		f.advance(time.Second)
+		if wait := f.wantQueued(q, 1)[0].RetryAt.Sub(f.now()); wait < 59*time.Minute {
+			t.Error("tried again after", wait)
+		}
+	})
+}
+
+func TestSpamRejectionRecordsAbuse(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var mu sync.Mutex
+		var evidence []relay.Evidence
+		f.pusher.RecordAbuse = func(e relay.Evidence) { mu.Lock(); defer mu.Unlock(); evidence = append(evidence, e) }
+		q := f.addGoogleDomains(1, &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string {
+			return "550 5.7.1 Our system has detected that this message is likely unsolicited mail."
+		}})[0]
+		f.copies = []spool.Copy{{Sender: &spool.Sender{Login: "jansen", Server: "exchange"}}}
+		f.enqueueEach(q)
+		f.advance(time.Second)
+		mu.Lock()
+		defer mu.Unlock()
+		if len(evidence) != 1 || evidence[0].Client.String() != "jansen/exchange" || evidence[0].Kind != relay.RejectedAsSpam || len(f.pendingDSNs()) != 1 {
+			t.Errorf("%+v, owed %+v", evidence, f.pendingDSNs())
+		}
+	})
+}
+
+// Whoever has mail servers can have customers write to him, and call that spam; and what a customer
+// only forwards or returns was written by others. None of it may get his server blocked.
+func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
+	const q = spool.QueueName("out/world.example")
+	jansen := &spool.Sender{Login: "jansen"}
+	for _, c := range []struct {
+		name   string
+		host   string
+		sender *spool.Sender
+		from   mail.Address
+		want   int // complaints that count, of 20
+	}{
+		{"a large receiver", "aspmx.l.google.com", jansen, "info@jansen.example", 20},
+		{"anybody", "mx.world.example", jansen, "info@jansen.example", maxComplaintsPerNetwork},
+		{"what he forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
+		{"what he returns", "aspmx.l.google.com", jansen, mail.Null, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				var evidence atomic.Int64
+				f.pusher.RecordAbuse = func(relay.Evidence) { evidence.Add(1) }
+				f.dns.mx, f.dns.addrs = map[string][]*net.MX{"world.example": {{Host: c.host + ".", Pref: 1}}}, map[string][]netip.Addr{c.host: addrs("192.0.2.60")}
+				f.serve("192.0.2.60:25", &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string { return "550 5.7.1 unsolicited mail, identified as spam" }})
+				f.copies = []spool.Copy{{Sender: c.sender}}
+				for range 20 {
+					f.enqueue(q, mail.Envelope{From: c.from}, "1\r\n", "info@world.example")
+				}
+				f.advance(time.Minute)
+				f.wantQueued(q, 0)
+				if n := evidence.Load(); n != int64(c.want) {
+					t.Errorf("%d complaints count, want %d", n, c.want)
+				}
+			})
+		})
+	}
+}

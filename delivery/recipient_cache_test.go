@@ -1,0 +1,91 @@
+package delivery
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+)
+
+// fakeRecipientCache notes what it is told.
+type fakeRecipientCache struct {
+	mu       sync.Mutex // guards told
+	recorded []string
+}
+
+func (cache *fakeRecipientCache) RecordPush(login mail.Login, to mail.Address, reply mail.Reply) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cache.recorded = append(cache.recorded, fmt.Sprintf("%s %s %d", login, to.Local(), reply.Code))
+}
+
+// What a server says of one recipient is passed on. What it says to everybody, or of a
+// message, is not about him.
+func TestPushesUpdateRecipientCache(t *testing.T) {
+	for name, c := range map[string]struct {
+		filtered bool
+		reject   func(line string) string
+		want     []string
+	}{
+		"one is unknown": {true, func(line string) string {
+			if strings.HasPrefix(line, "RCPT TO:<piet@") {
+				return "550 5.1.1 User unknown"
+			}
+			return ""
+		}, []string{"jansen info 250", "jansen piet 550"}},
+		"one is full": {true, func(line string) string {
+			if strings.HasPrefix(line, "RCPT TO:<piet@") {
+				return "552 5.2.2 Mailbox full"
+			}
+			return ""
+		}, []string{"jansen info 250"}},
+		"all are unknown": {true, func(line string) string {
+			if strings.HasPrefix(line, "RCPT") {
+				return "550 5.1.1 User unknown"
+			}
+			return ""
+		}, nil},
+		"nobody asked": {false, func(string) string { return "" }, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				cache := &fakeRecipientCache{}
+				f.pusher.RecipientCache = cache
+				f.addCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) { r := c.reject(line); return r, r != "" }})
+				f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}, Filtered: c.filtered})
+				f.enqueueFor("jansen", "to one\r\n", "info@jansen.example")
+				f.advance(time.Minute)
+				f.enqueueFor("jansen", "to another\r\n", "piet@jansen.example")
+				f.advance(time.Minute)
+				cache.mu.Lock()
+				defer cache.mu.Unlock()
+				slices.Sort(cache.recorded)
+				if !slices.Equal(cache.recorded, c.want) {
+					t.Errorf("told: %q, want %q", cache.recorded, c.want)
+				}
+			})
+		})
+	}
+}
+
+// Mail may be there whose account is not, when rows were damaged. It goes where its domain's
+// does, and nobody knows whether there is a filter to tell.
+func TestMissingAccountDoesNotUpdateRecipientCache(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		cache := &fakeRecipientCache{}
+		f.pusher.RecipientCache = cache
+		f.serve(customerAddr, &fakeMX{})
+		f.dir.putDomain("jansen.example", "jansen", directory.Route{Host: "192.0.2.10", Port: 25})
+		f.enqueueFor("jansen", "hello\r\n")
+		f.advance(time.Minute)
+		if left := f.wantQueued("account/jansen", 0); len(left) != 0 || len(cache.recorded) != 0 {
+			t.Errorf("%d messages wait; told: %q", len(left), cache.recorded)
+		}
+	})
+}

@@ -1,0 +1,108 @@
+package delivery
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A server that refuses everybody: until its owner has put it right nothing is returned,
+// and then all arrives, in order.
+func TestMisconfiguredServerBouncesNothing(t *testing.T) {
+	for _, refusal := range []string{"MAIL 530 5.7.1 Client was not authenticated", "MAIL 550 client host blocked",
+		"RCPT 554 5.7.1 <info@jansen.example>: Relay access denied", "RCPT 504 5.5.2 <mx1>: Helo command rejected: need fully-qualified hostname",
+		"RCPT 554 5.7.1 Access denied", "DATA 554 5.3.1 Insufficient system storage", "end 554 5.3.5 Local configuration error"} {
+		t.Run(refusal, func(t *testing.T) {
+			forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+				verb, reply, _ := strings.Cut(refusal, " ")
+				var fixed atomic.Bool
+				m.script = func(c *mxConn, line string) (string, bool) {
+					return reply, !fixed.Load() && strings.HasPrefix(line, verb)
+				}
+				m.onData = func(*mxConn, *receivedMessage) string {
+					if verb == "end" && !fixed.Load() {
+						return reply
+					}
+					return "250 2.0.0 ok"
+				}
+				if verb == "DATA" && m.banner == "" && slices.Contains(m.extensions, "CHUNKING") {
+					t.Skip("it is never asked for DATA")
+				}
+				f.addCustomer(m)
+				var want []string
+				for i := range 5 {
+					f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
+					want = append(want, fmt.Sprint(i))
+				}
+				f.advance(time.Hour)
+				f.wantQueued(customerQueue, 5)
+				if q := f.accountQueue("jansen"); len(f.pendingDSNs()) != 0 || !strings.Contains(q.LastReason, reply[:3]) {
+					t.Fatalf("%d returned, queue %+v", len(f.pendingDSNs()), q)
+				}
+				fixed.Store(true)
+				f.login("jansen")
+				f.advance(time.Minute)
+				f.wantQueued(customerQueue, 0)
+				if m.bodies() != strings.Join(want, " ") {
+					t.Fatal(m.bodies())
+				}
+			})
+		})
+	}
+}
+
+// One sender's mail is held for forged, the others' is taken: it waits, and stops nobody.
+func TestDeferredMessageDoesNotBlockQueue(t *testing.T) {
+	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+		m.script = func(c *mxConn, line string) (string, bool) {
+			return "550 5.7.23 SPF check failed", strings.HasPrefix(line, "MAIL") && strings.Contains(line, "bank")
+		}
+		f.addCustomer(m)
+		f.pusher.Pause(true)
+		f.enqueue(customerQueue, mail.Envelope{From: "anna@bank.example"}, "kept\r\n", "info@jansen.example")
+		f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "2\r\n")
+		f.pusher.Pause(false)
+		f.advance(time.Minute)
+		f.enqueueFor("jansen", "3\r\n")
+		f.advance(time.Minute)
+		f.wantQueued(customerQueue, 1)
+		f.advance(25 * time.Minute) // an attempt for the kept one alone, which brings nothing
+		f.enqueueFor("jansen", "4\r\n")
+		f.advance(time.Minute)
+		left := f.wantQueued(customerQueue, 1)
+		if q := f.accountQueue("jansen"); m.bodies() != "1 2 3 4" || len(f.pendingDSNs()) != 0 || q.Failing || left[0].To[0].LastReply.Code != 550 {
+			t.Fatal(m.bodies(), len(f.pendingDSNs()), left)
+		}
+	})
+}
+
+// The world is believed as RFC 5321 has it; a smarthost is one's own, and can be set wrong.
+func TestASmarthostThatWantsALoginKeepsTheMail(t *testing.T) {
+	out := spool.OutboundQueue("[192.0.2.20]")
+	for _, smarthost := range []bool{true, false} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.serve("192.0.2.20:25", &fakeMX{extensions: allExtensions, script: func(c *mxConn, line string) (string, bool) {
+				return "530 5.7.1 Authentication required", strings.HasPrefix(line, "MAIL")
+			}})
+			f.enqueue(out, mail.Envelope{From: "info@jansen.example"}, "x\r\n", "anna@[192.0.2.20]")
+			f.advance(time.Minute)
+			o := f.pendingDSNs()
+			if smarthost && len(o) != 0 || !smarthost && (len(o) != 1 || o[0].To[0].Reply.Code != 530) {
+				t.Fatalf("smarthost %v: returned %+v", smarthost, o)
+			}
+		}, func(c *Config) {
+			if smarthost {
+				c.Smarthost = "192.0.2.20"
+			} else {
+				c.OwnNetworks = []string{"192.0.2.20"} // the world, by its address
+			}
+		})
+	}
+}

@@ -1,0 +1,35 @@
+package session
+
+import (
+	"testing"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The count of rejections after DATA is stored as a prefix of the reply text. Older builds write
+// and parse the same prefix, so it must not change in either direction.
+func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
+	for n, want := range map[int]string{1: "after the text: ", 7: "after the text, 7 times: "} {
+		if got := formatLatePrefix(n); got != want {
+			t.Errorf("lateWords(%d) = %q, want %q", n, got, want)
+		}
+	}
+	for _, c := range []struct {
+		code int
+		text string
+		want int
+	}{
+		{550, "after the text: user unknown", 1},
+		{550, "after the text, 7 times: user unknown", 7},
+		{550, "after the text, 99999 times: user unknown", MaxSplitTransmissions},
+		{550, "after the text, -1 times: user unknown", 0},
+		{550, "after the text was scanned: rejected", 0},
+		{550, "rejected after the text: user unknown", 0},
+		{450, "after the text: try again later", 0},
+	} {
+		if got := lateRejections(&spool.Recipient{LastReply: mail.Reply{Code: c.code, Text: c.text}}); got != c.want {
+			t.Errorf("timesLate(%d %q) = %d, want %d", c.code, c.text, got, c.want)
+		}
+	}
+}

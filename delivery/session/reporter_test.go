@@ -1,0 +1,136 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// recordingSpool is a spool that notes how large its reports are.
+type recordingSpool struct {
+	Spool
+	bytes []int
+	total int
+}
+
+func (r *recordingSpool) Settle(_ context.Context, s spool.Settle) (spool.SettleResult, error) {
+	n := 0
+	for i := range s.Results {
+		n += resultBytes(&s.Results[i])
+	}
+	r.bytes = append(r.bytes, n)
+	r.total += len(s.Results)
+	return spool.SettleResult{}, nil
+}
+
+func (r *recordingSpool) Finish(ctx context.Context, f spool.Finish) (spool.FinishResult, error) {
+	s, err := r.Settle(ctx, spool.Settle{Results: f.Results})
+	return spool.FinishResult{Settled: s}, err
+}
+
+// A hundred messages to a thousand recipients each, with a long refusal for
+// every one of them: a command of a hundred megabytes could never be settled, and
+// the mail would be sent again for ever.
+func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conf := Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}
+		sp := &recordingSpool{}
+		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog),
+			done: make(chan struct{}), abort: func(err error) { t.Error(err) }}
+		go rep.run()
+		text := strings.Repeat("x", spool.MaxReplyTextBytes)
+		largest := 0
+		for id := range 100 {
+			r := spool.Result{ID: mail.ID(id + 1)}
+			for i := range spool.MaxRecipients {
+				r.To = append(r.To, spool.RecipientResult{Address: mail.Address(fmt.Sprintf("user%d@customer.example", i)),
+					Status: spool.Failed, Reply: mail.Reply{Code: 550, Text: text}})
+			}
+			largest = max(largest, resultBytes(&r))
+			rep.report(r)
+		}
+		close(rep.in)
+		<-rep.done
+		if _, err := rep.finish(spool.Finish{}); err != nil {
+			t.Error(err)
+		}
+		for _, n := range sp.bytes {
+			if n > largest+maxReportBytes {
+				t.Errorf("a report of %d bytes; one message has %d at most", n, largest)
+			}
+		}
+		if sp.total != 100 {
+			t.Errorf("%d results were reported, want 100", sp.total)
+		}
+	})
+}
+
+func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sizes []int
+		rep := &resultReporter{spool: slowSpool{sizes: &sizes}, ctx: t.Context(), cfg: &Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond},
+			metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog), done: make(chan struct{})}
+		go rep.run()
+		for i := range reportBatchSize {
+			rep.report(spool.Result{ID: mail.ID(i)})
+		}
+		synctest.Wait() // the first report is on its way
+		for i := range 3 * maxReportResults {
+			rep.report(spool.Result{ID: mail.ID(reportBatchSize + i)})
+		}
+		close(rep.in)
+		<-rep.done
+		if want := "[100 250 250 250]"; fmt.Sprint(sizes) != want {
+			t.Errorf("reports of %v, want %s", sizes, want)
+		}
+	})
+}
+
+// slowSpool takes a second for each report.
+type slowSpool struct {
+	Spool
+	sizes *[]int
+}
+
+func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.SettleResult, error) {
+	*s.sizes = append(*s.sizes, len(c.Results))
+	time.Sleep(time.Second)
+	return spool.SettleResult{}, nil
+}
+
+// While the whole machine sleeps the monotonic clock stands still, and the spool's
+// does not believe the wall clock's leap at first.
+func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
+	conf := Config{ClaimTTL: 10 * time.Minute}
+	now := mail.At(time.Now())
+	rep := &resultReporter{cfg: &conf, appliedTime: func() mail.Time { return now }}
+	rep.setGrant(time.Now(), now.Add(conf.ClaimTTL))
+	if !rep.holdsClaim() || !rep.isClaimValidFor(9*time.Minute) || rep.isClaimValidFor(11*time.Minute) {
+		t.Fatal("a new claim")
+	}
+	rep.setGrant(time.Now().Round(0).Add(-15*time.Minute), now.Add(conf.ClaimTTL))
+	if rep.holdsClaim() || rep.isClaimValidFor(0) {
+		t.Fatal("the spool's time alone was asked")
+	}
+}
+
+func TestPartitionedSessionLosesItsClaim(t *testing.T) {
+	conf := Config{ClaimTTL: 10 * time.Minute}
+	contact := ContactOK
+	rep := &resultReporter{cfg: &conf, appliedTime: func() mail.Time { return mail.At(time.Now()) }, leaderContact: func(time.Time) LeaderContact { return contact }}
+	rep.setGrant(time.Now(), rep.appliedTime().Add(conf.ClaimTTL))
+	var got []string
+	for _, contact = range []LeaderContact{ContactOK, ContactStale, ContactLost} {
+		got = append(got, map[bool]string{true: "begins", false: "waits"}[rep.holdsClaim()], map[bool]string{true: "writes", false: "stops"}[rep.isClaimValidFor(0)])
+	}
+	if s := strings.Join(got, " "); s != "begins writes waits writes waits stops" {
+		t.Fatal(s)
+	}
+}

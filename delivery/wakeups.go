@@ -1,0 +1,71 @@
+package delivery
+
+import (
+	"sync"
+
+	"bsmtpd/spool"
+)
+
+// wakeupQueue collects hints from the apply path until the pusher takes them. Adding
+// never waits for anything but the short lock; past the bound the hint becomes
+// "read the rows", for rows are the truth.
+type wakeupQueue struct {
+	limit int
+	ready chan struct{}
+
+	mu       sync.Mutex // guards what follows
+	pending  []wakeup
+	index    map[spool.QueueName]int
+	stops    []spool.QueueName
+	overflow bool
+}
+
+type wakeup struct {
+	queue spool.QueueName
+	cause spool.Cause
+}
+
+func newWakeupQueue(limit int) *wakeupQueue {
+	return &wakeupQueue{limit: limit, ready: make(chan struct{}, 1), index: map[spool.QueueName]int{}}
+}
+
+func (w *wakeupQueue) add(q spool.QueueName, c spool.Cause) {
+	w.mu.Lock()
+	if i, ok := w.index[q]; ok {
+		w.pending[i].cause = moreUrgent(w.pending[i].cause, c)
+	} else if len(w.pending) < w.limit {
+		w.index[q] = len(w.pending)
+		w.pending = append(w.pending, wakeup{q, c})
+	} else {
+		w.overflow = true
+	}
+	w.mu.Unlock()
+	w.signal()
+}
+
+func (w *wakeupQueue) addStop(q spool.QueueName) {
+	w.mu.Lock()
+	if len(w.stops) < w.limit {
+		w.stops = append(w.stops, q)
+	}
+	w.mu.Unlock()
+	w.signal()
+}
+
+func (w *wakeupQueue) signal() {
+	select {
+	case w.ready <- struct{}{}:
+	default:
+	}
+}
+
+func (w *wakeupQueue) drain() (pending []wakeup, stops []spool.QueueName, overflow bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	pending, stops, overflow = w.pending, w.stops, w.overflow
+	w.pending, w.stops, w.overflow = nil, nil, false
+	if len(pending) > 0 {
+		w.index = make(map[spool.QueueName]int)
+	}
+	return pending, stops, overflow
+}
