@@ -97,7 +97,7 @@ type Deps struct {
 	NeedFactor func() bool        // the provider's people must have a second factor; nil: they need none
 	Shop       accounts.Shop      // nil: customers can order nothing
 	PagesURL   func() string      // where people reach the pages; nil, or empty: nobody has said it
-	Mailbox    *mailbox.Desk      // customers' folders; nil: there is no webmail
+	Mailbox    *mailbox.Service   // customers' folders; nil: there is no webmail
 	Mirror     mirrors.Mirror     // encrypted copies of their mail
 	Submit     webmail.Submit     // sends what they write there
 	Sessions   nodes.Sessions     // nil: nobody looks on

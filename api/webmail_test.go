@@ -25,7 +25,7 @@ import (
 
 // clerk keeps a town's folders, and is its relay. Nobody borrows mail there.
 type clerk struct {
-	mailbox.Keeper
+	mailbox.Store
 	w *town
 
 	mu      sync.Mutex // guards what follows
@@ -37,7 +37,7 @@ type clerk struct {
 func (w *town) withFolders() *clerk {
 	k := &clerk{w: w}
 	w.server.deps.Submit = k.submit
-	w.server.deps.Mailbox = mailbox.New(mailbox.Config{MaxMessage: 1 << 20}, mailbox.Deps{Keeper: k, Spool: w.Spool(), Folders: folders.Reader{R: w.store},
+	w.server.deps.Mailbox = mailbox.New(mailbox.Config{MaxMessage: 1 << 20}, mailbox.Deps{Store: k, Spool: w.Spool(), Folders: folders.Reader{R: w.store},
 		Directory: w.Directory(), Quota: w.Quota(), Limits: func() directory.Limits { return w.limits }, Metrics: metric.New()})
 	w.resetHandlers()
 	return k
@@ -75,7 +75,7 @@ func (k *clerk) ProposeCommand(ctx context.Context, req command.Request) (any, e
 	case folders.Transfer:
 		return k.TransferMail(ctx, cmd)
 	}
-	return k.Keeper.ProposeCommand(ctx, req)
+	return k.Store.ProposeCommand(ctx, req)
 }
 
 func (k *clerk) ArrangeFolders(_ context.Context, c folders.Manage) error { return k.w.apply(c.Apply) }

@@ -334,7 +334,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
+	term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: entryOf(machine.Header{At: n.Now()}, c)}}), n.closeStores()); err != nil {
 		t.Fatal(err)
 	}
@@ -447,12 +447,12 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	if err := errors.Join(from.Write(tx), tx.Commit(), db.Flush(), db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	snaps := snapshots.In(host.MemFS(disk), "/data/snapshots")
+	snaps := snapshots.NewOffline(host.MemFS(disk), "/data/snapshots")
 	metas, err := snaps.List()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(disk.Remove("/data/snapshots/"+metas[0].ID+".json"), snaps.Promise(snapshots.Alone("n1", from.Index, from.Term))); err != nil {
+	if err := errors.Join(disk.Remove("/data/snapshots/"+metas[0].ID+".json"), snaps.SaveMeta(snapshots.SingleNodeMeta("n1", from.Index, from.Term))); err != nil {
 		t.Fatal(err)
 	}
 	w := &world{t: t, disk: disk}

@@ -58,7 +58,7 @@ func (n *bodies) cutCovered() error {
 	if err != nil || last <= trailingLogs {
 		return err
 	}
-	return n.cutLog(min(snapshots.Covered(metas), last-trailingLogs))
+	return n.cutLog(min(snapshots.LastIndex(metas), last-trailingLogs))
 }
 
 // cutLog cuts whole segments off the front of the log, none of it behind an entry.
@@ -86,7 +86,7 @@ func (n *bodies) cutParts(parts [][]types.SegmentInfo, tight bool, epoch uint64)
 		if err != nil {
 			return fmt.Errorf("preserve queued mail before truncating the Raft log: %w", err)
 		}
-		if err := n.logs.CutFront(part[len(part)-1].MaxIndex); err != nil {
+		if err := n.logs.TruncateFront(part[len(part)-1].MaxIndex); err != nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (n *bodies) cutParts(parts [][]types.SegmentInfo, tight bool, epoch uint64)
 
 // cuttable gives the segments that may go, in the parts in which they do.
 func (n *bodies) cuttable(last uint64) (parts [][]types.SegmentInfo) {
-	full, all := n.logs.Full()
+	full, all := n.logs.SealedSegments()
 	keep := max(1, int(n.opts.LogBytes/int64(n.opts.SegmentBytes)))
 	if n.tight.Swap(false) || n.Short() != nil {
 		keep = 1
@@ -105,7 +105,7 @@ func (n *bodies) cuttable(last uint64) (parts [][]types.SegmentInfo) {
 	if may < 0 {
 		may = most
 	}
-	step := max(1, int(min(n.opts.SnapshotBytes/4, raftlog.MaxSegment)/int64(n.opts.SegmentBytes)))
+	step := max(1, int(min(n.opts.SnapshotBytes/4, raftlog.MaxSegmentBytes)/int64(n.opts.SegmentBytes)))
 	return slices.Collect(slices.Chunk(full[:may], step))
 }
 

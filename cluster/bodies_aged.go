@@ -32,12 +32,12 @@ func (n *Node) cutAged() {
 		return
 	}
 	if tail, ok := n.logs.Tail(); ok && ago(tail.CreateTime) >= n.opts.LogTime/4 {
-		n.logs.EndTail()
+		n.logs.RequestSeal()
 		n.writeNothing() // a segment ends with an entry,
 		n.writeNothing() // and the log is never empty
 	}
 	epoch := n.streams.current()
-	full, _ := n.logs.Full()
+	full, _ := n.logs.SealedSegments()
 	old := len(full)
 	for old > 0 && ago(full[old-1].SealTime) < n.opts.LogTime/2 {
 		old--
@@ -60,7 +60,7 @@ func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func(next 
 	first, ferr := n.logs.FirstIndex()
 	last, lerr := n.logs.LastIndex()
 	may := slices.DeleteFunc(old, func(s types.SegmentInfo) bool {
-		return s.MaxIndex < first || s.MaxIndex > snapshots.Covered(metas) || s.MaxIndex >= last // the snapshot may have cut some
+		return s.MaxIndex < first || s.MaxIndex > snapshots.LastIndex(metas) || s.MaxIndex >= last // the snapshot may have cut some
 	})
 	err = errors.Join(ferr, lerr)
 	for _, s := range may {
@@ -90,7 +90,7 @@ func (n *Node) writeNothing() {
 func (n *Node) agedWarning() string {
 	oldest, ok := n.logs.Tail()
 	late := ok && ago(oldest.CreateTime) > n.opts.LogTime
-	if full, _ := n.logs.Full(); len(full) > 0 && ago(full[0].SealTime) > n.opts.LogTime/4*3 {
+	if full, _ := n.logs.SealedSegments(); len(full) > 0 && ago(full[0].SealTime) > n.opts.LogTime/4*3 {
 		oldest, late = full[0], true
 	}
 	if !late || !n.HasMirrors() {

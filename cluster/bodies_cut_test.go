@@ -77,7 +77,7 @@ func fullLog(t *testing.T, step int64) (w *world, disk *unreadFS, bodies map[mai
 		disk.FS, h.FS = h.FS, disk
 		o.SnapshotBytes = 4 * step * int64(o.SegmentBytes)
 	})
-	full, _ := w.node.logs.Full()
+	full, _ := w.node.logs.SealedSegments()
 	if len(full) < 8 {
 		t.Fatalf("the log has only %d full segments", len(full))
 	}
@@ -94,10 +94,10 @@ func (w *world) cut() {
 // all that is left of the mail.
 func TestMailThatCannotBeReadNowIsNotCutOff(t *testing.T) {
 	w, disk, bodies, fourth := fullLog(t, 1)
-	before, _ := w.node.logs.Full()
+	before, _ := w.node.logs.SealedSegments()
 	disk.name.Store(fourth)
 	w.cut()
-	if after, _ := w.node.logs.Full(); segment.FileName(after[0]) != fourth {
+	if after, _ := w.node.logs.SealedSegments(); segment.FileName(after[0]) != fourth {
 		t.Errorf("%d of %d segments are left, from %s on; those before %s are to be cut", len(after), len(before), segment.FileName(after[0]), fourth)
 	}
 	disk.name.Store("")
@@ -107,7 +107,7 @@ func TestMailThatCannotBeReadNowIsNotCutOff(t *testing.T) {
 		}
 	}
 	w.cut()
-	if after, _ := w.node.logs.Full(); segment.FileName(after[0]) <= fourth {
+	if after, _ := w.node.logs.SealedSegments(); segment.FileName(after[0]) <= fourth {
 		t.Errorf("the disk is well again, and %s is still there", segment.FileName(after[0]))
 	}
 	for id, body := range bodies {
@@ -126,7 +126,7 @@ func TestMailThatCannotBeReadForLongDoesNotKeepTheLog(t *testing.T) {
 		w.cut()
 		w.node.tidy(true)
 	}
-	if after, _ := w.node.logs.Full(); segment.FileName(after[0]) <= fourth {
+	if after, _ := w.node.logs.SealedSegments(); segment.FileName(after[0]) <= fourth {
 		t.Errorf("%s is still there", segment.FileName(after[0]))
 	}
 	w.mostAreRead(bodies)
@@ -150,7 +150,7 @@ func TestMailThatCanNeverBeReadIsGivenUpWhereNoFileCanBeKept(t *testing.T) {
 	for range maxUnread + 1 {
 		w.cut()
 	}
-	if after, _ := w.node.logs.Full(); segment.FileName(after[0]) <= fourth {
+	if after, _ := w.node.logs.SealedSegments(); segment.FileName(after[0]) <= fourth {
 		t.Errorf("%s is still there", segment.FileName(after[0]))
 	}
 	w.mostAreRead(bodies)
@@ -185,7 +185,7 @@ func (w *world) mostAreRead(bodies map[mail.ID]string) {
 func TestALogHasFewSegments(t *testing.T) {
 	for _, o := range []Options{{}, {LogBytes: 256 << 10}, {LogBytes: 256 << 10, SnapshotBytes: 256 << 20}, {LogBytes: 1 << 36, SnapshotBytes: 256 << 20}} {
 		o = o.withDefaults()
-		if n := (o.LogBytes + o.SnapshotBytes) / int64(o.SegmentBytes); n > 1100 || o.SegmentBytes > raftlog.MaxSegment {
+		if n := (o.LogBytes + o.SnapshotBytes) / int64(o.SegmentBytes); n > 1100 || o.SegmentBytes > raftlog.MaxSegmentBytes {
 			t.Errorf("%d bytes of log, cut every %d, are in %d segments of %d", o.LogBytes, o.SnapshotBytes, n, o.SegmentBytes)
 		}
 	}

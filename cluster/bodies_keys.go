@@ -22,7 +22,7 @@ const rekeyGrace = time.Minute
 
 // keysInLog gives the bytes of log and shelf by the number of their data key.
 func (n *bodies) keysInLog() map[uint32]int64 {
-	bytes := n.logs.Keys() // first: a file is on the shelf before it leaves the log
+	bytes := n.logs.BytesByKey() // first: a file is on the shelf before it leaves the log
 	for _, f := range n.shelf.All() {
 		bytes[f.DataKey] += f.Bytes
 	}
@@ -48,14 +48,14 @@ func (n *Node) rekeyStep() (short error) {
 	}
 	current := n.dataKeys.Current()
 	old := func(s types.SegmentInfo) bool {
-		key, ok := n.logs.Key(s)
+		key, ok := n.logs.SegmentKey(s)
 		return ok && key != current
 	}
 	if tail, ok := n.logs.Tail(); ok && old(tail) {
 		n.writeNothing() // with which it ends
 	}
 	epoch := n.streams.current()
-	full, _ := n.logs.Full()
+	full, _ := n.logs.SealedSegments()
 	for len(full) > 0 && (!old(full[len(full)-1]) || n.link != nil && ago(full[len(full)-1].SealTime) < rekeyGrace) {
 		full = full[:len(full)-1]
 	}

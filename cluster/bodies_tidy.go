@@ -42,7 +42,7 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 	if err != nil {
 		return false, err
 	}
-	key, _ := n.logs.Key(s)
+	key, _ := n.logs.SegmentKey(s)
 	f := bodystore.NewSegment(s, info.Size(), key)
 	if waits, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex); err != nil || waits < f.MinLiveBytes(tight) && !must {
 		return false, err

@@ -134,7 +134,7 @@ func (t *catchUpTransport) hasSnapshot(req *raft.InstallSnapshotRequest) bool {
 // returns false if the node's snapshot does not cover index.
 func (t *catchUpTransport) anchor(index uint64) (standing, bool) {
 	metas, err := t.node.snaps.List()
-	if err != nil || len(metas) == 0 || index > snapshots.Covered(metas) {
+	if err != nil || len(metas) == 0 || index > snapshots.LastIndex(metas) {
 		return standing{}, false
 	}
 	if first, err := t.node.logs.FirstIndex(); err == nil && first > 0 && first <= metas[0].Index {
@@ -168,6 +168,6 @@ func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor standing) bo
 
 // acceptsLeader reports whether this node may acknowledge a request of the given term.
 func (t *catchUpTransport) acceptsLeader(term uint64) bool {
-	current, err := t.node.logs.GetUint64([]byte(raftlog.CurrentTerm))
+	current, err := t.node.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	return err == nil && term >= current && t.node.Failed() == nil
 }

@@ -85,7 +85,7 @@ func (c *catchUpFixture) compact(w *world, entry uint64, wait func()) uint64 {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return snapshots.Covered(metas)
+	return snapshots.LastIndex(metas)
 }
 
 func (c *catchUpFixture) addFollower(entries ...*raft.Log) *follower {

@@ -78,7 +78,7 @@ func (s *streams) some() bool {
 
 // holds reports whether the log stays as it is although it could be cut.
 func (n *bodies) holds() bool {
-	_, segments := n.logs.Full()
+	_, segments := n.logs.SealedSegments()
 	return n.streams.hold() && !n.tight.Load() && n.Short() == nil &&
 		int64(segments)*int64(n.opts.SegmentBytes) < holdParts*n.opts.LogBytes+n.opts.SnapshotBytes
 }
@@ -146,7 +146,7 @@ func (n *bodies) source(follower bool) (from dump.Source, err error) {
 		CheckValid: func() error { return n.streams.lasts(epoch) },
 		OnClose:    func(all bool) { n.streams.end(follower && all) },
 	}
-	if from.Term, err = n.logs.GetUint64([]byte(raftlog.CurrentTerm)); err != nil {
+	if from.Term, err = n.logs.GetUint64([]byte(raftlog.CurrentTermKey)); err != nil {
 		n.streams.end(false)
 		return from, errors.Join(err, from.Snapshot.Close())
 	}

@@ -188,7 +188,7 @@ type replicatedLog struct {
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	n := l.node
 	if index == 1 && n.droppedSoFar().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader() {
-		if metas, err := n.snaps.List(); err == nil && index <= snapshots.Covered(metas) {
+		if metas, err := n.snaps.List(); err == nil && index <= snapshots.LastIndex(metas) {
 			return raft.ErrLogNotFound
 		}
 	}
@@ -211,7 +211,7 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	// A damaged term of the previous entry would make a healthy follower consider itself diverged.
 	// At the snapshot's index, Raft takes that term from the snapshot.
 	if prev := args.PrevLogEntry; len(args.Entries) > 0 && args.Entries[0].Term != args.PrevLogTerm {
-		if metas, _ := t.node.snaps.List(); prev != snapshots.Covered(metas) {
+		if metas, _ := t.node.snaps.List(); prev != snapshots.LastIndex(metas) {
 			if err := t.node.verifyEntries(prev, prev); kv.IsDamage(err) {
 				return err
 			}
@@ -234,7 +234,7 @@ func (n *Node) verifyEntries(first, last uint64) error {
 	for old := n.dropper.badEntry.Load(); old < bad && !n.dropper.badEntry.CompareAndSwap(old, bad); {
 		old = n.dropper.badEntry.Load()
 	}
-	if metas, err := n.snaps.List(); err == nil && bad > snapshots.Covered(metas) {
+	if metas, err := n.snaps.List(); err == nil && bad > snapshots.LastIndex(metas) {
 		select {
 		case n.fsm.due <- struct{}{}: // see replicatedLog
 		default:

@@ -99,7 +99,7 @@ func (n *memory) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byt
 	applied := n.applied.load()
 	return func(key, value []byte) error {
 		if t, ok := machine.DecodeTerm(key, value); ok && t.Excludes(applied.Index, applied.Term) {
-			term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
+			term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 			n.diverge(min(t.First-1, applied.Index), term, standing{meta.Index, meta.Term})
 			return errDiverged
 		}
@@ -110,7 +110,7 @@ func (n *memory) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byt
 // diverge requests a resync and stops the node, unless the sender's term is over: a former leader may
 // lack committed entries. leaderHas is an entry of the leader's log at or after the conflict.
 func (n *memory) diverge(index, leaderTerm uint64, leaderHas standing) {
-	if term, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm)); err != nil || leaderTerm < term || n.diverged.Swap(true) {
+	if term, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey)); err != nil || leaderTerm < term || n.diverged.Swap(true) {
 		return
 	}
 	n.metrics.diverged.Set(1)

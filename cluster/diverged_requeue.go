@@ -162,7 +162,7 @@ func temporary(err error) bool {
 // pass opens the old state and requeues every message that was accepted after the histories forked.
 func (n *recovery) pass(s *oldState) (err error) {
 	// Opening would install a snapshot that the leader had sent, over the state that is to be recovered.
-	if err := snapshots.In(n.host.FS, path.Join(s.dir, datadir.SnapshotDir)).Abandon(); err != nil {
+	if err := snapshots.NewOffline(n.host.FS, path.Join(s.dir, datadir.SnapshotDir)).DiscardStreams(); err != nil {
 		return err
 	}
 	old, err := openStill(n.host, Options{Dir: s.dir, Given: n.opts.Given, Still: n.opts.Still, Wall: n.opts.Wall, SegmentBytes: n.opts.SegmentBytes,

@@ -257,7 +257,7 @@ type leftovers struct {
 func (n *encryption) oldFiles() (l leftovers, err error) {
 	received, rerr := n.rowFiles.StaleFiles(path.Join(n.opts.Dir, datadir.SnapshotDir))
 	received = slices.DeleteFunc(received, func(f atrest.StaleFile) bool { return !snapshots.IsStream(f.Name) })
-	tables, terr := n.rowFiles.StaleFiles(n.snaps.Tables())
+	tables, terr := n.rowFiles.StaleFiles(n.snaps.TablesDir())
 	l.state, err = n.rowFiles.StaleFiles(path.Join(n.opts.Dir, datadir.StateDir))
 	if err = errors.Join(rerr, terr, err); err != nil {
 		return l, err

@@ -278,7 +278,7 @@ func TestRowsOfAnotherNodeWaitEncryptedAndKeepTheirKey(t *testing.T) {
 		if got, err := io.ReadAll(rows); !bytes.Equal(got, stream) || !w.node.Encryption().Rewriting {
 			t.Errorf("%d bytes of %d, %v; %+v", len(got), len(stream), err, w.node.Encryption())
 		}
-		w.ok(errors.Join(rows.Close(), w.node.snaps.Abandon()))
+		w.ok(errors.Join(rows.Close(), w.node.snaps.DiscardStreams()))
 		w.rewritten()
 	})
 }

@@ -114,7 +114,7 @@ func (p *pair) follower(name string, entries ...*raft.Log) *follower {
 	if err := n.logs.StoreLogs(entries); err != nil {
 		p.t.Fatal(err)
 	}
-	if err := n.logs.SetUint64([]byte(raftlog.CurrentTerm), 1); err != nil {
+	if err := n.logs.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		p.t.Fatal(err)
 	}
 	if err := n.closeStores(); err != nil {

@@ -105,7 +105,7 @@ func (n *proposer) post(ctx context.Context, leader string, b *parcel) error {
 	switch resp.StatusCode {
 	case http.StatusNoContent:
 		if index, err := strconv.ParseUint(resp.Header.Get(headerEntry), 10, 64); err == nil && n.trans != nil {
-			n.trans.Tell(ctx, leader, b.term, index)
+			n.trans.NotifyCommit(ctx, leader, b.term, index)
 		}
 		return nil
 	case http.StatusConflict:

@@ -39,7 +39,7 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 		return err
 	}
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Header.Applied}
-	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error {
+	err = n.db.Replace(n.snaps.TablesDir(), func(put func(key, value []byte) error) error {
 		return in.Import(datadir.LocalRecords(o), n.checkHistory(meta, put))
 	})
 	if err != nil {
@@ -54,8 +54,8 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 
 // installed makes the promise of a stream that was taken in, and removes the stream.
 func (n *Node) installed(meta *raft.SnapshotMeta) error {
-	err := n.patience.Retry("snapshot metadata", func() error { return n.snaps.Promise(meta) })
-	return errors.Join(err, n.snaps.Abandon())
+	err := n.patience.Retry("snapshot metadata", func() error { return n.snaps.SaveMeta(meta) })
+	return errors.Join(err, n.snaps.DiscardStreams())
 }
 
 // Restore implements raft.FSM: the rows of the stream that was received last. raft closes
@@ -65,7 +65,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err := n.Failed(); err != nil {
 		return err
 	}
-	metas, err := n.snaps.Received()
+	metas, err := n.snaps.PendingInstalls()
 	if err == nil && len(metas) != 1 {
 		err = fmt.Errorf("found %d received snapshots in %s, expected one", len(metas), path.Join(n.opts.Dir, datadir.SnapshotDir))
 	}
@@ -77,7 +77,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	defer n.streams.exchange()()
 	if err := n.install(metas[0], r); err != nil {
 		n.log.Error("cannot install the snapshot; the leader will send it again", "error", err)
-		return errors.Join(err, n.snaps.Abandon())
+		return errors.Join(err, n.snaps.DiscardStreams())
 	}
 	if err := f.renew(metas[0]); err != nil {
 		n.fail(fmt.Errorf("install snapshot: %w", err))
@@ -104,7 +104,7 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 	n.outbox.lost()
 	n.clock.AdvanceTo(m.Now())
 	n.metrics.applied.Set(float64(m.Applied()))
-	if err := errors.Join(n.patience.Retry("cleanup of retained segments", n.shelf.Clear), n.logs.Overtake(meta.Index, meta.Term)); err != nil {
+	if err := errors.Join(n.patience.Retry("cleanup of retained segments", n.shelf.Clear), n.logs.MarkSuperseded(meta.Index, meta.Term)); err != nil {
 		return err
 	}
 	n.tellShelf()
@@ -113,7 +113,7 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 
 // finishInstall goes on where a crash has ended the taking in of a stream.
 func (n *Node) finishInstall() error {
-	metas, err := n.snaps.Received()
+	metas, err := n.snaps.PendingInstalls()
 	if err != nil {
 		return err
 	}
@@ -122,14 +122,14 @@ func (n *Node) finishInstall() error {
 		return err
 	}
 	if len(metas) == 0 {
-		err = n.snaps.Abandon()
+		err = n.snaps.DiscardStreams()
 	} else if meta := metas[0]; o.ID == meta.ID || n.resume(meta) {
 		err = n.installed(meta)
 	} else if err = n.Failed(); err == nil {
-		err = n.snaps.Abandon()
+		err = n.snaps.DiscardStreams()
 	}
 	if err == nil {
-		err = n.snaps.DropTables()
+		err = n.snaps.RemoveTables()
 	}
 	if err != nil {
 		return fmt.Errorf("finish installing snapshot: %w", err)
@@ -140,7 +140,7 @@ func (n *Node) finishInstall() error {
 // resume takes in a stream that was received before the crash. Where that is not
 // possible the node goes on with the rows and the log that it had.
 func (n *Node) resume(meta *raft.SnapshotMeta) bool {
-	f, err := n.snaps.OpenRows(meta.ID)
+	f, err := n.snaps.OpenStream(meta.ID)
 	if err == nil {
 		err = errors.Join(n.install(meta, f), f.Close())
 	}
@@ -156,7 +156,7 @@ func (n *Node) dropOldLog() error {
 	if err != nil {
 		return err
 	}
-	ends, err := n.logs.Ends()
+	ends, err := n.logs.Bounds()
 	if err != nil || !o.SupersedesLog(ends.First) {
 		return err
 	}
@@ -170,7 +170,7 @@ func (n *Node) acceptSnapshot(index uint64) error {
 		return err
 	}
 	metas, err := n.snaps.List()
-	if newest := snapshots.Covered(metas); err == nil && index < newest {
+	if newest := snapshots.LastIndex(metas); err == nil && index < newest {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("the leader's snapshot ends at entry %d, before this node's snapshot at entry %d, and does not match it", index, newest))
 	}
 	return err

@@ -101,7 +101,7 @@ func TestAStreamThatIsOfNoUseIsRefusedAtOnce(t *testing.T) {
 		t.Errorf("%d bytes are kept of %d, %v", len(got), len(stream), err)
 	}
 	r.Close()
-	if metas, err := w.node.snaps.List(); err != nil || snapshots.Covered(metas) == 1000 {
+	if metas, err := w.node.snaps.List(); err != nil || snapshots.LastIndex(metas) == 1000 {
 		t.Errorf("rows that are not taken in are promised: %v, %v", metas, err)
 	}
 }
@@ -175,7 +175,7 @@ func TestAStreamThatIsTooOldIsRefused(t *testing.T) {
 	if err := w.sent(w.first()-5, 1, stream); mail.KindOf(err) != mail.Conflict {
 		t.Errorf("entries that were cut off: %v", err)
 	}
-	if err := w.node.snaps.Promise(&raft.SnapshotMeta{ID: snapshots.ID(3, 1), Index: 3, Term: 1}); err == nil {
+	if err := w.node.snaps.SaveMeta(&raft.SnapshotMeta{ID: snapshots.ID(3, 1), Index: 3, Term: 1}); err == nil {
 		t.Error("a promise that is older than the last was made")
 	}
 }

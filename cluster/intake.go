@@ -29,7 +29,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		m.Pickup.Node = n.opts.Node
 	}
 	c := machine.EnqueueMirrored{
-		Relayed: machine.EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Sent},
+		Relayed: machine.EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Submission},
 		Pickup:  m.Pickup,
 		Copies:  m.MirrorCopies,
 	}

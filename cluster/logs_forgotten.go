@@ -64,12 +64,12 @@ func (n *memory) recall() error {
 // renounce lets raft take part in no term up to one: in each of them this node may have
 // voted, and does not know for whom.
 func (n *memory) renounce(term uint64) error {
-	own, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
+	own, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	if err != nil || term < own {
 		return err
 	}
 	return errors.Join(n.logs.SetUint64([]byte("LastVoteTerm"), term), n.logs.Set([]byte("LastVoteCand"), []byte("(forgotten)")),
-		n.logs.SetUint64([]byte(raftlog.CurrentTerm), term))
+		n.logs.SetUint64([]byte(raftlog.CurrentTermKey), term))
 }
 
 // recallLoop keeps what the nodes know of each other's logs up to date, and finds out

@@ -209,7 +209,7 @@ func (n *memory) saveWitness() error {
 // serveWitness answers also while this node starts: those that start with it wait for
 // that.
 func (n *memory) serveWitness(w http.ResponseWriter, _ *http.Request) {
-	term, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
+	term, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

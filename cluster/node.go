@@ -319,14 +319,14 @@ func (n *Node) openStores() error {
 		return err
 	}
 	n.logs, err = raftlog.Open(raftlog.Options{
-		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: logadapter.Raft(n.log),
-		Failed: n.Failed, Fail: n.fail, Cut: n.cutLog, Stored: n.metrics.stored,
+		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, SegmentBytes: n.opts.SegmentBytes, LastIndex: last, SingleNode: n.opts.Listen == "", Retrier: n.patience, Logger: logadapter.Raft(n.log),
+		FatalError: n.Failed, Fail: n.fail, Compact: n.cutLog, OnStored: n.metrics.stored,
 	})
 	if err != nil {
 		return err
 	}
 	n.snaps = snapshots.New(n.host.FS, n.rowFiles, path.Join(n.opts.Dir, datadir.SnapshotDir),
-		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, Copy: n.copyForFollower, Accept: n.acceptSnapshot})
+		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, NewStream: n.copyForFollower, Accept: n.acceptSnapshot})
 	if err := n.openApplied(); err != nil {
 		return err
 	}
@@ -380,7 +380,7 @@ func (n *Node) openRows() (err error) {
 // the directory was lost or comes from another time. Going on would silently
 // drop acknowledged mail.
 func (n *Node) checkContinuity(applied uint64) error {
-	ends, err := n.logs.Ends()
+	ends, err := n.logs.Bounds()
 	if err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func (n *Node) forgetHalfStart() error {
 	if err != nil || last > 0 || n.identity.Ready || n.identity.Joined {
 		return err
 	}
-	return n.logs.SetUint64([]byte(raftlog.CurrentTerm), 0)
+	return n.logs.SetUint64([]byte(raftlog.CurrentTermKey), 0)
 }
 
 // WaitReady returns when this node has applied everything that was committed before,

@@ -64,7 +64,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 	if err != nil {
 		return done, fmt.Errorf("initialize a new Raft log: %w", err)
 	}
-	if err := n.snaps.Promise(meta); err != nil {
+	if err := n.snaps.SaveMeta(meta); err != nil {
 		return done, err
 	}
 	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, witnessName, datadir.PeersName} {
@@ -82,7 +82,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 
 // applyTail applies all that stands in the log.
 func (n *Node) applyTail() (tail uint64, err error) {
-	ends, err := n.logs.Ends()
+	ends, err := n.logs.Bounds()
 	if err != nil {
 		return 0, err
 	}
@@ -121,16 +121,16 @@ func (n *Node) dropMembers() error {
 // the log, if they were taken from another node: what comes must not be taken for what
 // they hold already, so the log begins behind them.
 func (n *Node) begin(applied uint64) (*raft.SnapshotMeta, error) {
-	ends, err := n.logs.Ends()
+	ends, err := n.logs.Bounds()
 	if err != nil {
 		return nil, err
 	}
 	if ends.Last == applied {
 		var l raft.Log
 		err := n.logs.WAL.GetLog(applied, &l)
-		return snapshots.Alone(n.opts.Node, applied, l.Term), err
+		return snapshots.SingleNodeMeta(n.opts.Node, applied, l.Term), err
 	}
-	meta := snapshots.Alone(n.opts.Node, applied, ends.Term)
+	meta := snapshots.SingleNodeMeta(n.opts.Node, applied, ends.Term)
 	tx := n.db.Begin()
 	o := datadir.Origin{ID: meta.ID, Index: applied, Term: meta.Term, Applied: applied}
 	if err := errors.Join(o.Write(tx), tx.Commit(), n.db.Flush()); err != nil {

@@ -180,16 +180,16 @@ func (n *Node) finishResync() error {
 // while the first node replays the beginning of the log, it is the only voter in its configuration,
 // and would win an election without any RPC.
 type voteStore struct {
-	raftlog.Stable
+	raftlog.StableStore
 	node *memory
 }
 
-func (n *memory) stable() raft.StableStore { return voteStore{raftlog.Stable{Log: n.logs}, n} }
+func (n *memory) stable() raft.StableStore { return voteStore{raftlog.StableStore{Log: n.logs}, n} }
 
 // Set implements raft.StableStore.
 func (s voteStore) Set(key, value []byte) error {
 	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.resync.Load() != nil && s.node.forgets() {
 		return errForgetful
 	}
-	return s.Stable.Set(key, value)
+	return s.StableStore.Set(key, value)
 }

@@ -229,7 +229,7 @@ func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
 	}
 	defer n.closeStores()
 	recorded, err := machine.NewestTerm(n.db)
-	ends, endsErr := n.logs.Ends()
+	ends, endsErr := n.logs.Bounds()
 	if err = errors.Join(err, endsErr); err != nil || recorded < 2 || ends.Term < recorded {
 		t.Errorf("the log is in term %d, and the state has entries of term %d: %v", ends.Term, recorded, err)
 	}

@@ -179,7 +179,7 @@ func (n *store) Rows() *kv.Store { return n.db }
 // CheckPlace stops the node if its data directory is not where it was. It costs one
 // look at a name; the mark asks the same a second after mail was stored.
 func (n *store) CheckPlace() {
-	if err := n.logs.Moved(); err != nil {
+	if err := n.logs.CheckDir(); err != nil {
 		n.fail(err)
 	}
 }

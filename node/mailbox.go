@@ -15,12 +15,12 @@ import (
 )
 
 // openMailbox makes the desk for customers who collect their mail.
-func (n *Node) openMailbox(c *config.Config, fresh func(context.Context) error) *mailbox.Desk {
+func (n *Node) openMailbox(c *config.Config, fresh func(context.Context) error) *mailbox.Service {
 	h, cl := n.opts.Host, n.cluster
 	return mailbox.New(collecting(c), mailbox.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"),
-		Keeper: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
-		SignIn: porter{n.signin}, Admit: n.admit, Fresh: fresh, Log: n.log, Metrics: n.reg,
+		Store: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
+		Auth: porter{n.signin}, Admit: n.admit, Barrier: fresh, Log: n.log, Metrics: n.reg,
 	})
 }
 
@@ -43,7 +43,7 @@ func (n *Node) serveIMAP(ctx context.Context) error {
 
 // mailboxCertificate is what an operator has to do about one that is not the edge's.
 func (n *Node) mailboxCertificate() []string {
-	if w := n.mailbox.Certificate(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
+	if w := n.mailbox.CertWarning(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
 		return []string{"mailbox.tls_cert: " + w}
 	}
 	return nil
@@ -66,9 +66,9 @@ func (n *Node) leapUIDs(ctx context.Context) error {
 // porter signs in those who come.
 type porter struct{ *auth.Authenticator }
 
-var _ mailbox.SignIn = porter{}
+var _ mailbox.Authenticator = porter{}
 
-// Begin implements mailbox.SignIn.
-func (c porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
+// Begin implements mailbox.Authenticator.
+func (c porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.SASLExchange, error) {
 	return c.Authenticator.Begin(ctx, mechanism, from)
 }

@@ -100,8 +100,8 @@ type Node struct {
 	records   *outbound.Records
 	dns       *dnswatch.Watcher
 	pickup    *pickup.Collector
-	turn      *etrn.Desk
-	mailbox   *mailbox.Desk
+	turn      *etrn.Service
+	mailbox   *mailbox.Service
 	mirror    atomic.Pointer[mirror.Service] // other nodes call while it is built
 	forward   *forward.Desk
 	witness   *reputation.Watch // of what customers' servers do
@@ -194,7 +194,7 @@ func (n *Node) openCluster() error {
 
 func settings(c *config.Config) machine.Settings {
 	limits := c.Quota.Limits()
-	limits.SessionLifetime = c.Login.SessionLife
+	limits.SessionLifetime = c.Login.SessionTTL
 	return machine.Settings{Spool: c.Spool.Settings(), Limits: limits}
 }
 
@@ -330,13 +330,13 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectEvents:
 			n.webhooks.Notify(e.Login)
 		case spool.EffectFolders:
-			n.mailbox.Changed(e.Login)
+			n.mailbox.NotifyChanged(e.Login)
 		case spool.EffectMirror:
 			n.mirror.Load().Wake()
 		case spool.EffectRules:
 			n.enforce.Changed()
 		case spool.EffectMailboxGrowth:
-			n.mailbox.Grown(e.Login)
+			n.mailbox.ScheduleIndex(e.Login)
 		}
 	}
 	if owed {

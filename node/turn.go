@@ -17,9 +17,9 @@ import (
 
 // openTurn makes the desk for customers who ask for their mail. Those who come for it get it from
 // this node.
-func (n *Node) openTurn() *etrn.Desk {
+func (n *Node) openTurn() *etrn.Service {
 	return etrn.New(etrn.Deps{
-		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Rows: n.cluster.Spool(), Queue: n.cluster, Log: n.log, Metrics: n.reg,
+		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Spool: n.cluster.Spool(), Queue: n.cluster, Log: n.log, Metrics: n.reg,
 		Push: func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(net.Conn, <-chan struct{}), error) {
 			return n.pusher.Load().ClaimATRN(ctx, login, domains)
 		},

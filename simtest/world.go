@@ -179,7 +179,7 @@ func worldConfig() *config.Config {
 	c.Node.Raft.Heartbeat = 10 * time.Second
 	c.Node.Cluster.Election = electionTime
 	c.Node.LowSpace.CheckInterval = 20 * time.Second
-	c.Login.Files.Rescan = 10 * time.Minute
+	c.Login.Files.RescanInterval = 10 * time.Minute
 	// So small that a power failure also meets snapshots, flushes and compactions.
 	c.Node.Raft.SnapshotBytes = 128 << 10
 	c.Node.Raft.KeepBytes = 512 << 10

@@ -35,7 +35,7 @@ var adviceNL string
 // AdviceHandler generates setup instructions for a customer's DNS and mail server.
 type AdviceHandler struct {
 	Node         Node
-	Mailbox      *mailbox.Desk // may be nil
+	Mailbox      *mailbox.Service // may be nil
 	Host         host.Host
 	Hostname     string
 	Largest      func() int64   // may be nil

@@ -25,7 +25,7 @@ import (
 // Handler serves a customer's folders, and reads and sends their messages.
 type Handler struct {
 	Node    Node
-	Mailbox *mailbox.Desk // may be nil
+	Mailbox *mailbox.Service // may be nil
 	Submit  Submit
 	Host    host.Host
 	Log     *slog.Logger
@@ -102,7 +102,7 @@ type FolderPath struct {
 }
 
 // box opens the folders of the account that a path names.
-func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Box, error) {
+func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
 	login, err := endpoint.LoginOf(in.Login)
 	if err != nil {
 		return nil, err
@@ -117,14 +117,14 @@ func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Box,
 	if from, ok := ctx.Value(endpoint.FromKey{}).(netip.Addr); ok {
 		by += " from " + from.String()
 	}
-	v, err := h.Mailbox.Visit(login, by)
+	v, err := h.Mailbox.NewSession(login, by)
 	if err != nil {
 		return nil, err
 	}
-	return v.Box(ctx)
+	return v.OpenMailbox(ctx)
 }
 
-func (h *Handler) folder(ctx context.Context, in FolderPath) (*mailbox.Box, folders.Folder, error) {
+func (h *Handler) folder(ctx context.Context, in FolderPath) (*mailbox.Mailbox, folders.Folder, error) {
 	box, err := h.box(ctx, in.LoginPath)
 	if err != nil {
 		return nil, folders.Folder{}, err
@@ -157,7 +157,7 @@ func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endp
 	for _, f := range all {
 		out.Folders = append(out.Folders, folderOut(f))
 	}
-	if out.UsedBytes, out.QuotaBytes, err = box.Room(); err != nil {
+	if out.UsedBytes, out.QuotaBytes, err = box.Quota(); err != nil {
 		return nil, err
 	}
 	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(box.Login))
@@ -179,16 +179,16 @@ func (h *Handler) addFolder(ctx context.Context, in *struct {
 }
 
 // makeFolder makes one that his mail programs show, too.
-func makeFolder(ctx context.Context, box *mailbox.Box, name string, use folders.SpecialUse) (folders.Folder, error) {
-	if err := box.Arrange(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
+func makeFolder(ctx context.Context, box *mailbox.Mailbox, name string, use folders.SpecialUse) (folders.Folder, error) {
+	if err := box.ManageFolder(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
 		return folders.Folder{}, err
 	}
-	_ = box.Arrange(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
-	return box.Named(name)
+	_ = box.ManageFolder(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
+	return box.FolderByName(name)
 }
 
 // folderFor is the folder of a use. A mail program may have removed it: then it is made again.
-func folderFor(ctx context.Context, box *mailbox.Box, use folders.SpecialUse) (folders.Folder, error) {
+func folderFor(ctx context.Context, box *mailbox.Mailbox, use folders.SpecialUse) (folders.Folder, error) {
 	all, err := box.Folders()
 	if err != nil {
 		return folders.Folder{}, err
@@ -196,7 +196,7 @@ func folderFor(ctx context.Context, box *mailbox.Box, use folders.SpecialUse) (f
 	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == use }); i >= 0 {
 		return all[i], nil
 	}
-	if f, err := box.Named(string(use)); mail.KindOf(err) != mail.NotFound {
+	if f, err := box.FolderByName(string(use)); mail.KindOf(err) != mail.NotFound {
 		return f, err
 	}
 	return makeFolder(ctx, box, string(use), use)
@@ -221,9 +221,9 @@ func (h *Handler) actOnLetters(ctx context.Context, in *struct {
 	}
 	switch in.Body.Action {
 	case "seen":
-		err = box.Flag(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
+		err = box.StoreFlags(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
 	case "unseen":
-		err = box.Flag(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
+		err = box.StoreFlags(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
 	case "delete":
 		uids, err = box.Delete(ctx, f.ID, uids, false)
 	default:
@@ -232,7 +232,7 @@ func (h *Handler) actOnLetters(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.LettersDone]{Body: wire.LettersDone{Done: len(uids)}}, err
 }
 
-func moveLetters(ctx context.Context, box *mailbox.Box, from folders.FolderID, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
+func moveLetters(ctx context.Context, box *mailbox.Mailbox, from folders.FolderID, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
 	to := folders.FolderID(a.To)
 	if a.Action == "trash" {
 		trash, err := folderFor(ctx, box, folders.Trash)

@@ -37,12 +37,12 @@ type opened struct {
 }
 
 // open gives what the folder knows of a message beside an error, too.
-func open(box *mailbox.Box, in folders.FolderID, e folders.Entry) (o opened, err error) {
+func open(box *mailbox.Mailbox, in folders.FolderID, e folders.Entry) (o opened, err error) {
 	o.head = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
 	if !folders.IsPlaceholder(e.To) {
 		o.head.Recipient = e.To
 	}
-	l, err := box.Letter(e.Copy(in))
+	l, err := box.Message(e.Copy(in))
 	if err != nil {
 		return o, err
 	}
@@ -70,7 +70,7 @@ func (h *Handler) listLetters(ctx context.Context, in *struct {
 	search, began, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
 	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // its memory serves for all
 	var read int64
-	for e := range box.Newest(f.ID, folders.UID(in.Before), &err) {
+	for e := range box.NewestFirst(f.ID, folders.UID(in.Before), &err) {
 		enough := len(out.Letters) == cmp.Or(in.Limit, usualLetters) || out.Looked == searchMost || read > searchBytes
 		if enough || in.Words != "" && last != 0 && time.Since(began) > searchTime || ctx.Err() != nil {
 			out.Next = int64(last)
@@ -100,7 +100,7 @@ type LetterPath struct {
 	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"message UID"`
 }
 
-func (h *Handler) letter(ctx context.Context, in LetterPath) (*mailbox.Box, opened, error) {
+func (h *Handler) letter(ctx context.Context, in LetterPath) (*mailbox.Mailbox, opened, error) {
 	box, f, err := h.folder(ctx, in.FolderPath)
 	if err != nil {
 		return nil, opened{}, err

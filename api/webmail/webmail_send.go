@@ -113,7 +113,7 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 }
 
 // usualAuthor is who wrote the account's last message, else its address at the provider; empty: it has none.
-func (h *Handler) usualAuthor(box *mailbox.Box) string {
+func (h *Handler) usualAuthor(box *mailbox.Mailbox) string {
 	for _, header := range lastSent(box, 1) {
 		var head wire.LetterHead
 		mailview.Introduce(header, &head)
@@ -127,13 +127,13 @@ func (h *Handler) usualAuthor(box *mailbox.Box) string {
 }
 
 // lastSent gives the headers of the newest sent mail, as far as they can be read.
-func lastSent(box *mailbox.Box, most int) (out []mimeparse.Header) {
+func lastSent(box *mailbox.Mailbox, most int) (out []mimeparse.Header) {
 	all, err := box.Folders()
 	i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == folders.Sent })
 	if i < 0 {
 		return nil
 	}
-	for e := range box.Newest(all[i].ID, 0, &err) {
+	for e := range box.NewestFirst(all[i].ID, 0, &err) {
 		if o, err := open(box, all[i].ID, e); err == nil {
 			out = append(out, mimeparse.Open(o.text, mimeparse.Primary).Header)
 		}
@@ -177,7 +177,7 @@ func (h *Handler) sendLetter(ctx context.Context, in *struct {
 
 // noteSent keeps a copy of a message that has left, and says why it could not. Nothing here is an error:
 // he would send it again.
-func (h *Handler) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft, w *mailview.Written) (noCopy string) {
+func (h *Handler) noteSent(ctx context.Context, box *mailbox.Mailbox, d *wire.Draft, w *mailview.Written) (noCopy string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), copyTime)
 	defer cancel()
 	sent, err := folderFor(ctx, box, folders.Sent)
@@ -185,12 +185,12 @@ func (h *Handler) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft,
 		_, err = box.Append(ctx, sent.ID, bytes.NewReader(w.Text), int64(len(w.Text)), 0, folders.FlagSet{Flags: folders.Seen})
 	}
 	if d.UID != 0 { // it may have been pushed or deleted meanwhile
-		_ = box.Flag(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
+		_ = box.StoreFlags(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
 	}
 	if err == nil {
 		return ""
 	}
-	words, ours := mailbox.Words(err)
+	words, ours := mailbox.ClientText(err)
 	if ours {
 		h.Log.Warn("webmail message sent, but saving a copy failed", "account", string(box.Login), "error", err)
 		return "the server could not store it"

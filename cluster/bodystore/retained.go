@@ -166,14 +166,14 @@ func (r *Retained) reader(index uint64) (*raftlog.Reader, error) {
 		return reader, nil
 	}
 	r.mu.Unlock()
-	reader, err := raftlog.OpenKept(r.fs, r.keys, r.Dir, seg.info())
+	reader, err := raftlog.OpenRetained(r.fs, r.keys, r.Dir, seg.info())
 	if err != nil {
 		if !r.Has(index) { // it left since: its mail is at home
 			err = raft.ErrLogNotFound
 		}
 		return nil, err
 	}
-	reader.Hold() // one for those to come, one for the caller
+	reader.Acquire() // one for those to come, one for the caller
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open = append(r.open, openSegment{seg, reader})
@@ -203,7 +203,7 @@ func (r *Retained) find(index uint64) (int, bool) {
 // cachedReader gives a file that is open, held for the caller; nil: it is not.
 func (r *Retained) cachedReader(seg Segment) *raftlog.Reader {
 	i := slices.IndexFunc(r.open, func(o openSegment) bool { return o.segment == seg })
-	if i < 0 || !r.open[i].reader.Hold() {
+	if i < 0 || !r.open[i].reader.Acquire() {
 		return nil
 	}
 	o := r.open[i]

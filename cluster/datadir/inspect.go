@@ -32,16 +32,16 @@ import (
 //
 // ready is Identity.Ready, and state where the database says what it does.
 func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *slog.Logger, stateLogger pebble.Logger) (uint64, error) {
-	snaps := snapshots.In(fsys, path.Join(dir, SnapshotDir))
+	snaps := snapshots.NewOffline(fsys, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
 		return 0, newDamagedError(errors.New(err.Error() + "; " + restoreAdvice))
 	}
-	log, err := raftlog.Check(fsys, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
+	log, err := raftlog.Check(fsys, keys, path.Join(dir, LogDir), snapshots.LastIndex(metas), false)
 	if err != nil {
 		return 0, newDamagedError(errors.New(err.Error() + "; " + salvageAdvice))
 	}
-	problems, harmless := log.Problems(snapshots.Covered(metas))
+	problems, harmless := log.Problems(snapshots.LastIndex(metas))
 	if len(problems) > 0 {
 		return 0, newDamagedError(errors.New(strings.Join(problems, "; ") + "; accepted mail would be missing: " + restoreAdvice))
 	}
@@ -50,8 +50,8 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *sl
 			"messages stored in that part cannot be delivered, and \"bsmtpd spool verify\" lists them", "what", h)
 	}
 	if ready {
-		if log.Mark != "" {
-			logger.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.Mark)
+		if log.MarkerProblem != "" {
+			logger.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.MarkerProblem)
 		}
 		applied, origin, err := peekState(fsys, dir, keys, stateLogger)
 		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
@@ -63,11 +63,11 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *sl
 		if err != nil {
 			return 0, newDamagedError(fmt.Errorf("%w; %s", err, restoreAdvice))
 		}
-		if err := CheckContinuity(dir, true, log.Ends(), applied, origin, metas); err != nil {
+		if err := CheckContinuity(dir, true, log.Bounds(), applied, origin, metas); err != nil {
 			return 0, err
 		}
 	}
-	repairs, err := log.Mend()
+	repairs, err := log.Repair()
 	for _, d := range repairs {
 		logger.Info("repaired the Raft log after a crash", "what", d)
 	}
@@ -121,7 +121,7 @@ func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 // directory was lost or comes from another time. Going on would silently drop
 // acknowledged mail. Only rows that came with a stream may be ahead of the log, and
 // only as they came.
-func CheckContinuity(dir string, ready bool, log raftlog.Ends, applied uint64, origin Origin, metas []*raft.SnapshotMeta) error {
+func CheckContinuity(dir string, ready bool, log raftlog.Bounds, applied uint64, origin Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+
 			"; part of the directory was lost or restored from a different backup; "+
@@ -135,9 +135,9 @@ func CheckContinuity(dir string, ready bool, log raftlog.Ends, applied uint64, o
 		return broken("the Raft log ends at entry %d, but the state store includes entry %d", log.Last, applied)
 	case ready && log.Last == 0 && !explained:
 		return broken("the Raft log is empty")
-	case log.First > 1 && snapshots.Covered(metas) < log.First-1:
+	case log.First > 1 && snapshots.LastIndex(metas) < log.First-1:
 		return broken("the Raft log begins at entry %d, and no snapshot covers the earlier entries", log.First)
-	case snapshots.Covered(metas) > applied:
+	case snapshots.LastIndex(metas) > applied:
 		return broken("a snapshot covers entry %d, but the state store ends at %d", metas[0].Index, applied)
 	}
 	return nil

@@ -35,7 +35,7 @@ func (o Origin) SupersedesLog(first uint64) bool { return first > 0 && first <= 
 // with it and not from this log, and nothing that came later was applied. term is the
 // one in which this node takes part: a log of before the stream, as from a backup, is
 // of an earlier one.
-func (o Origin) explainsShortLog(log raftlog.Ends, applied uint64) bool {
+func (o Origin) explainsShortLog(log raftlog.Bounds, applied uint64) bool {
 	return o.ID != "" && o.Applied == applied && log.Term >= o.Term && (log.Last == 0 || o.SupersedesLog(log.First) || log.Last >= o.Index)
 }
 

@@ -104,7 +104,7 @@ func removePartialRestore(fsys host.FS, dir string, created bool) error {
 
 func restoreState(h host.Host, o RestoreOptions, in *dump.Reader) error {
 	return createSingleNode(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
-		meta := snapshots.Alone(o.Node, in.Header.Applied, in.Header.Term)
+		meta := snapshots.SingleNodeMeta(o.Node, in.Header.Applied, in.Header.Term)
 		return meta, db.Replace(scratch, func(put func(key, value []byte) error) error {
 			return in.Import(LocalRecords(originOf(meta)), func(key, value []byte) error {
 				if bytes.HasPrefix(key, []byte(membership.Prefix)) {
@@ -143,10 +143,10 @@ func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
 		return err
 	}
 	id.Protocol = protocol
-	if err := raftlog.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
+	if err := raftlog.CreateEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
 		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
-	if err := snapshots.In(h.FS, path.Join(o.Dir, SnapshotDir)).Promise(meta); err != nil {
+	if err := snapshots.NewOffline(h.FS, path.Join(o.Dir, SnapshotDir)).SaveMeta(meta); err != nil {
 		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
 	if err := WriteIdentity(h, o.Dir, id); err != nil {
@@ -186,7 +186,7 @@ func fillState(fsys host.FS, dir string, keys *atrest.Keys, fill stateFiller) (m
 	if err != nil {
 		return nil, 0, err
 	}
-	if meta, err = fill(db, snapshots.In(fsys, path.Join(dir, SnapshotDir)).Tables()); err == nil {
+	if meta, err = fill(db, snapshots.NewOffline(fsys, path.Join(dir, SnapshotDir)).TablesDir()); err == nil {
 		protocol, err = machine.ActiveProtocol(db)
 	}
 	if err == nil {

@@ -201,13 +201,13 @@ func (r *Resync) readPromises(fsys host.FS, dir string, keys *atrest.Keys) bool 
 	if err != nil {
 		return false
 	}
-	r.RaisePromises(log.Ends().Term, 0, 0)
-	metas, err := snapshots.In(fsys, path.Join(dir, SnapshotDir)).List()
+	r.RaisePromises(log.Bounds().Term, 0, 0)
+	metas, err := snapshots.NewOffline(fsys, path.Join(dir, SnapshotDir)).List()
 	if len(metas) > 0 {
 		r.RaisePromises(0, metas[0].Index, metas[0].Term)
 	}
 	last := log.Last()
-	if err != nil || log.Mark != "" || last < log.Synced || last == 0 {
+	if err != nil || log.MarkerProblem != "" || last < log.Synced || last == 0 {
 		return false
 	}
 	var entry raft.Log

@@ -131,7 +131,7 @@ func (s *salvage) open() error {
 	if s.log, err = raftlog.NewSalvager(h.FS, keyStore.Keys, s.folder(LogDir), s.folder(RetainedDir)); err != nil {
 		return err
 	}
-	if metas, _ := snapshots.In(h.FS, s.folder(SnapshotDir)).List(); len(metas) > 0 {
+	if metas, _ := snapshots.NewOffline(h.FS, s.folder(SnapshotDir)).List(); len(metas) > 0 {
 		s.snapshotIndex, s.term = metas[0].Index, metas[0].Term
 	}
 	s.result.FromLog = s.isLogComplete() && (stateErr != nil || !s.isStateIntact())

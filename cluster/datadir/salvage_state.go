@@ -61,7 +61,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	}
 	stateTerm, termErr := machine.NewestTerm(db) // a lower term would later look like divergence
 	err = errors.Join(err, termErr)
-	meta := snapshots.Alone(s.result.Node, repair.Machine.Applied(), max(s.term, origin.Term, stateTerm, 1))
+	meta := snapshots.SingleNodeMeta(s.result.Node, repair.Machine.Applied(), max(s.term, origin.Term, stateTerm, 1))
 	for key, value := range LocalRecords(originOf(meta)) {
 		err = errors.Join(err, tx.Set(key, value))
 	}

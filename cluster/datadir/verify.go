@@ -130,7 +130,7 @@ type verifier struct {
 	keys     *atrest.Keys
 	report   *Report
 	progress func(string, int64)
-	log      *raftlog.Checked // nil: it cannot be read at all
+	log      *raftlog.CheckResult // nil: it cannot be read at all
 }
 
 func (v *verifier) add(c Check) { v.report.Checks = append(v.report.Checks, c) }
@@ -177,7 +177,7 @@ func (v *verifier) checkFiles(id Identity, db *kv.Store, openErr error) {
 		}
 	}
 	v.progress("log", 0)
-	snaps := snapshots.In(v.host.FS, path.Join(dir, SnapshotDir))
+	snaps := snapshots.NewOffline(v.host.FS, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
 		v.fail("snapshots", true, err.Error(), adviceRestore)
@@ -189,21 +189,21 @@ func (v *verifier) checkFiles(id Identity, db *kv.Store, openErr error) {
 		return
 	}
 	v.log = log
-	problems, harmless := log.Problems(snapshots.Covered(metas))
+	problems, harmless := log.Problems(snapshots.LastIndex(metas))
 	switch {
 	case len(problems) > 0:
 		v.add(Check{Name: "log", BlocksStart: true, Summary: "accepted mail would be missing", Advice: adviceRestore, Faults: problems, FaultCount: int64(len(problems))})
 	case len(harmless) > 0:
 		v.add(Check{Name: "log", Summary: "already applied entries are damaged", Advice: "safe to start, but check the disk. Any affected messages are listed below", Faults: harmless, FaultCount: int64(len(harmless))})
 	default:
-		summary := fmt.Sprintf("entries %d to %d in %d segments", log.First(), log.Last(), log.Files())
-		if rest := log.Unfinished(); rest > 0 {
+		summary := fmt.Sprintf("entries %d to %d in %d segments", log.First(), log.Last(), log.SegmentCount())
+		if rest := log.TornBytes(); rest > 0 {
 			summary += fmt.Sprintf("; followed by %d bytes of an incomplete, unacknowledged write, which the next start discards", rest)
 		}
 		v.pass("log", summary)
 	}
-	if log.Mark != "" {
-		v.fail("end of the log", false, log.Mark, "safe to start: the server recreates the file; unless it was removed manually or by an upgrade, compare with a backup first")
+	if log.MarkerProblem != "" {
+		v.fail("end of the log", false, log.MarkerProblem, "safe to start: the server recreates the file; unless it was removed manually or by an upgrade, compare with a backup first")
 	} else {
 		v.pass("end of the log", fmt.Sprintf("synced up to entry %d", log.Synced))
 	}
@@ -215,7 +215,7 @@ func (v *verifier) checkFiles(id Identity, db *kv.Store, openErr error) {
 
 // checkReceivedSnapshots tells of rows of another node that lie there, whole or a part of them.
 func (v *verifier) checkReceivedSnapshots(snaps *snapshots.Store) {
-	complete, partial, err := snaps.Streams()
+	complete, partial, err := snaps.CountStreams()
 	switch {
 	case err != nil: // told above
 	case complete > 0:
@@ -229,7 +229,7 @@ func (v *verifier) checkReceivedSnapshots(snaps *snapshots.Store) {
 func (v *verifier) checkContinuity(id Identity, db *kv.Store, state *machine.Machine, metas []*raft.SnapshotMeta) {
 	origin, err := LoadOrigin(db)
 	if err == nil {
-		err = CheckContinuity(v.report.Dir, id.Ready, v.log.Ends(), state.Applied(), origin, metas)
+		err = CheckContinuity(v.report.Dir, id.Ready, v.log.Bounds(), state.Applied(), origin, metas)
 	}
 	first, last, applied := v.log.First(), v.log.Last(), state.Applied()
 	switch {

@@ -188,8 +188,8 @@ func TestACertificateIsRenewedUnderOpenStreams(t *testing.T) {
 		}
 		time.Sleep(time.Until(old.Cert().NotAfter) + time.Hour) // the old ones are over
 		f.must(checkRoundTrip(local, remote))
-		again, remote := b.openStream(a)
-		f.must(checkRoundTrip(again, remote))
+		newLocal, remote := b.openStream(a)
+		f.must(checkRoundTrip(newLocal, remote))
 		if p := a.Peers(); len(p) != 1 || p[0].Conns != 2 {
 			t.Errorf("a knows %+v", p)
 		}
@@ -223,8 +223,8 @@ func TestDuplicateNodeIsRejected(t *testing.T) {
 		wantReason(t, err, pki.DuplicateNode, "another process is already running as node b (process ")
 		// And when b is silent, whoever comes is the node.
 		time.Sleep(6 * time.Second)
-		again, there := duplicate.openStream(a)
-		f.must(checkRoundTrip(again, there))
+		newLocal, newRemote := duplicate.openStream(a)
+		f.must(checkRoundTrip(newLocal, newRemote))
 		if !isClosed(local) {
 			t.Error("the old process still has a stream")
 		}
@@ -247,8 +247,8 @@ func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 		b.host.Rand = f.start("x").host.Rand // another chance than in its first life
 		b.run(func(_ *node, o *link.Options) { o.Listen = addr })
 		start := time.Now()
-		back, there := b.openStream(a)
-		f.must(checkRoundTrip(back, there))
+		newLocal, newRemote := b.openStream(a)
+		f.must(checkRoundTrip(newLocal, newRemote))
 		if took := time.Since(start); took > 100*time.Millisecond {
 			t.Errorf("it took %s", took)
 		}

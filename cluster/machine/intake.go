@@ -38,8 +38,8 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 
 	// 3. Charge the sending limits, which may also hold or defer the message.
 	var deferral *mail.Reply
-	if c.Sent != nil {
-		if deferral, err = tx.chargeSender(c.Sent, &c.Mail); err != nil {
+	if c.Submission != nil {
+		if deferral, err = tx.chargeSender(c.Submission, &c.Mail); err != nil {
 			return out, err
 		}
 	}
@@ -178,7 +178,7 @@ type EnqueueWithRules struct {
 }
 
 func (c *EnqueueRelayed) message() intake.Message {
-	return intake.Message{Mail: c.Message, History: c.History, Sent: c.Submission}
+	return intake.Message{Mail: c.Message, History: c.History, Submission: c.Submission}
 }
 
 func (c *EnqueueMirrored) message() intake.Message {

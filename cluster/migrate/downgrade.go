@@ -62,11 +62,11 @@ func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
 	} else if needed {
 		return refuse("some of this node's records")
 	}
-	metas, err := snapshots.In(h.FS, path.Join(dir, datadir.SnapshotDir)).List()
+	metas, err := snapshots.NewOffline(h.FS, path.Join(dir, datadir.SnapshotDir)).List()
 	if err != nil {
 		return err
 	}
-	log, err := raftlog.Check(h.FS, nil, path.Join(dir, datadir.LogDir), snapshots.Covered(metas), true)
+	log, err := raftlog.Check(h.FS, nil, path.Join(dir, datadir.LogDir), snapshots.LastIndex(metas), true)
 	if err != nil {
 		return err
 	}

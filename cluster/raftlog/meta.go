@@ -21,9 +21,9 @@ import (
 // metaFile is raft-wal's MetaStore: a small file that is replaced as a whole. It
 // changes when a segment is begun or ended, and at elections.
 type metaFile struct {
-	fs   host.FS
-	wait *fulldisk.Retrier // nil: nothing waits
-	name string
+	fs      host.FS
+	retrier *fulldisk.Retrier // nil: nothing waits
+	name    string
 
 	mu   sync.Mutex // guards meta; held while the file is written, which nobody waits for but writers
 	meta walMeta
@@ -64,7 +64,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 		return types.PersistentState{}, err
 	}
 	var meta walMeta
-	if data, err = cutSum(data); err == nil {
+	if data, err = stripChecksum(data); err == nil {
 		err = kv.Decode(data, &meta)
 	}
 	if err != nil {
@@ -79,22 +79,22 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 
 // sealed gives the segments that are full, the oldest first, and how many there are
 // in all.
-func (m *metaFile) sealed() (full []types.SegmentInfo, all int) {
+func (m *metaFile) sealed() (sealed []types.SegmentInfo, total int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.meta.State.Segments {
 		if !s.SealTime.IsZero() {
-			full = append(full, s)
+			sealed = append(sealed, s)
 		}
 	}
-	return full, len(m.meta.State.Segments)
+	return sealed, len(m.meta.State.Segments)
 }
 
 func (m *metaFile) tail() (s types.SegmentInfo, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if all := m.meta.State.Segments; len(all) > 0 && all[len(all)-1].SealTime.IsZero() {
-		return all[len(all)-1], true
+	if segs := m.meta.State.Segments; len(segs) > 0 && segs[len(segs)-1].SealTime.IsZero() {
+		return segs[len(segs)-1], true
 	}
 	return s, false
 }
@@ -107,24 +107,24 @@ func (m *metaFile) CommitState(s types.PersistentState) error {
 	return m.write()
 }
 
-// sumWord stands before the CRC-32C at the end of the meta file.
-const sumWord = "crc:"
+// checksumTag stands before the CRC-32C at the end of the meta file.
+const checksumTag = "crc:"
 
-func addSum(data []byte) []byte {
-	return binary.BigEndian.AppendUint32(append(data, sumWord...), crc32.Checksum(data, castagnoli))
+func appendChecksum(data []byte) []byte {
+	return binary.BigEndian.AppendUint32(append(data, checksumTag...), crc32.Checksum(data, castagnoli))
 }
 
-// cutSum is data without its checksum. A file of the time before there was one
+// stripChecksum is data without its checksum. A file of the time before there was one
 // has none.
-func cutSum(data []byte) ([]byte, error) {
-	at := len(data) - len(sumWord) - 4
-	if at < 0 || string(data[at:at+len(sumWord)]) != sumWord {
+func stripChecksum(data []byte) ([]byte, error) {
+	off := len(data) - len(checksumTag) - 4
+	if off < 0 || string(data[off:off+len(checksumTag)]) != checksumTag {
 		return data, nil
 	}
-	if crc32.Checksum(data[:at], castagnoli) != binary.BigEndian.Uint32(data[len(data)-4:]) {
+	if crc32.Checksum(data[:off], castagnoli) != binary.BigEndian.Uint32(data[len(data)-4:]) {
 		return nil, errors.New("checksum mismatch")
 	}
-	return data[:at], nil
+	return data[:off], nil
 }
 
 // GetStable implements types.MetaStore.
@@ -143,7 +143,7 @@ func (m *metaFile) SetStable(key, value []byte) error {
 }
 
 func (m *metaFile) write() error {
-	return m.wait.Retry("the Raft log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
+	return m.retrier.Retry("the Raft log's meta file", func() error { return host.WriteFile(m.fs, m.name, appendChecksum(kv.Encode(m.meta))) })
 }
 
 // Close implements io.Closer.

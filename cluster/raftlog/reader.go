@@ -27,52 +27,52 @@ type Reader struct {
 	info    types.SegmentInfo
 	file    vfs.File
 	durable atomic.Pointer[layout]
-	users   atomic.Int64 // 0: the file is closed
+	refs    atomic.Int64 // 0: the file is closed
 	closed  atomic.Bool  // the first user has gone
-	memory  *sync.Pool   // of *[]byte
+	bufPool *sync.Pool   // of *[]byte
 }
 
 var _ types.SegmentReader = (*Reader)(nil)
 
 // layout is what stands in a segment at one time. It is never changed.
 type layout struct {
-	lock   *lock    // nil: nothing was written
-	last   uint64   // entry; 0: there is none
-	end    int64    // of the last batch
-	index  int64    // where the places of the entries stand in the file; 0: it is not full, and
-	places []uint32 // these are the places
+	cipher      *segmentCipher // nil: nothing was written
+	last        uint64         // entry; 0: there is none
+	end         int64          // of the last batch
+	indexOffset int64          // where the places of the entries stand in the file; 0: it is not full, and
+	offsets     []uint32       // these are the places
 }
 
-// firstRead is read of an entry whose length is not known yet.
-const firstRead = 4 << 10
+// initialReadBytes is read of an entry whose length is not known yet.
+const initialReadBytes = 4 << 10
 
-func newReader(file vfs.File, info types.SegmentInfo, l layout, memory *sync.Pool) *Reader {
-	r := &Reader{info: info, file: file, memory: memory}
+func newReader(file vfs.File, info types.SegmentInfo, l layout, bufPool *sync.Pool) *Reader {
+	r := &Reader{info: info, file: file, bufPool: bufPool}
 	r.durable.Store(&l)
-	r.users.Store(1)
+	r.refs.Store(1)
 	return r
 }
 
-// OpenKept opens a full file of the log that was kept in another folder.
-func OpenKept(files host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo) (*Reader, error) {
-	return openFull(files, keys, dir, info, new(sync.Pool))
+// OpenRetained opens a full file of the log that was kept in another folder.
+func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo) (*Reader, error) {
+	return openSealed(fsys, keys, dir, info, new(sync.Pool))
 }
 
-func openFull(files host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo, memory *sync.Pool) (*Reader, error) {
+func openSealed(fsys host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo, bufPool *sync.Pool) (*Reader, error) {
 	name := path.Join(dir, segment.FileName(info))
-	f, err := files.Open(name)
+	f, err := fsys.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	l := layout{last: info.MaxIndex, index: int64(info.IndexStart), end: int64(info.IndexStart)}
+	l := layout{last: info.MaxIndex, indexOffset: int64(info.IndexStart), end: int64(info.IndexStart)}
 	header, err := readHeader(f)
 	if err == nil {
-		l.lock, err = lockOf(keys, header, info)
+		l.cipher, err = cipherFromHeader(keys, header, info)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
-	return newReader(f, info, l, memory), nil
+	return newReader(f, info, l, bufPool), nil
 }
 
 // readHeader gives zeros for what a file does not have of it.
@@ -85,7 +85,7 @@ func readHeader(f io.ReaderAt) (header [segmentHeaderLen]byte, err error) {
 
 // GetLog implements types.SegmentReader.
 func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
-	if !r.Hold() {
+	if !r.Acquire() {
 		return nil, fmt.Errorf("read Raft log entry %d: %w", index, os.ErrClosed)
 	}
 	defer r.Release()
@@ -93,7 +93,7 @@ func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	if index < max(r.info.BaseIndex, r.info.MinIndex) || index > l.last {
 		return nil, types.ErrNotFound
 	}
-	b, _ := r.memory.Get().(*[]byte)
+	b, _ := r.bufPool.Get().(*[]byte)
 	if b == nil {
 		b = new([]byte)
 	}
@@ -101,70 +101,70 @@ func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read Raft log entry %d: %w", index, err)
 	}
-	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.memory.Put(b) }}, nil
+	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.bufPool.Put(b) }}, nil
 }
 
 // read reads an entry into memory, which it enlarges.
-func (r *Reader) read(l *layout, index uint64, memory *[]byte) ([]byte, error) {
-	at, err := r.place(l, index-r.info.BaseIndex)
+func (r *Reader) read(l *layout, index uint64, buf *[]byte) ([]byte, error) {
+	off, err := r.entryOffset(l, index-r.info.BaseIndex)
 	if err != nil {
 		return nil, err
 	}
-	b := slices.Grow((*memory)[:0], firstRead)[:firstRead]
-	have, err := r.file.ReadAt(b, at)
-	if have < frameLen || err != nil && err != io.EOF {
+	b := slices.Grow((*buf)[:0], initialReadBytes)[:initialReadBytes]
+	filled, err := r.file.ReadAt(b, off)
+	if filled < frameHeaderLen || err != nil && err != io.EOF {
 		return nil, err
 	}
 	n := binary.LittleEndian.Uint32(b[4:])
 	if b[0] != segment.FrameEntry || n > maxFrame {
 		return nil, errEntry
 	}
-	end := frameLen + int(n)
-	if end > have {
-		b = slices.Grow(b[:have], end-have)[:end]
-		if err := readFull(r.file, b[have:], at+int64(have)); err != nil {
+	end := frameHeaderLen + int(n)
+	if end > filled {
+		b = slices.Grow(b[:filled], end-filled)[:end]
+		if err := readFull(r.file, b[filled:], off+int64(filled)); err != nil {
 			return nil, err
 		}
 	}
-	*memory = b
-	return l.lock.open(b[frameLen:end])
+	*buf = b
+	return l.cipher.decrypt(b[frameHeaderLen:end])
 }
 
-// place is where the frame of an entry begins; the first is number 0.
-func (r *Reader) place(l *layout, number uint64) (int64, error) {
-	if l.index == 0 && number < uint64(len(l.places)) {
-		return int64(l.places[number]), nil
+// entryOffset is where the frame of an entry begins; the first is number 0.
+func (r *Reader) entryOffset(l *layout, ordinal uint64) (int64, error) {
+	if l.indexOffset == 0 && ordinal < uint64(len(l.offsets)) {
+		return int64(l.offsets[ordinal]), nil
 	}
-	var b [placeLen]byte
-	err := readFull(r.file, b[:], l.index+int64(number)*placeLen)
+	var b [offsetLen]byte
+	err := readFull(r.file, b[:], l.indexOffset+int64(ordinal)*offsetLen)
 	return int64(binary.LittleEndian.Uint32(b[:])), err
 }
 
-func readFull(f io.ReaderAt, p []byte, at int64) error {
-	if n, err := f.ReadAt(p, at); n < len(p) {
+func readFull(f io.ReaderAt, p []byte, off int64) error {
+	if n, err := f.ReadAt(p, off); n < len(p) {
 		return err
 	}
 	return nil
 }
 
 // Entry reads an entry.
-func (r *Reader) Entry(index uint64, into *raft.Log) error {
+func (r *Reader) Entry(index uint64, dst *raft.Log) error {
 	raw, err := r.GetLog(index)
 	if err != nil {
 		return err
 	}
 	defer raw.Close()
-	return new(wal.BinaryCodec).Decode(raw.Bs, into)
+	return new(wal.BinaryCodec).Decode(raw.Bs, dst)
 }
 
-// Hold makes the caller a user; false: there are none any more.
-func (r *Reader) Hold() bool {
+// Acquire makes the caller a user; false: there are none any more.
+func (r *Reader) Acquire() bool {
 	for {
-		n := r.users.Load()
+		n := r.refs.Load()
 		if n == 0 {
 			return false
 		}
-		if r.users.CompareAndSwap(n, n+1) {
+		if r.refs.CompareAndSwap(n, n+1) {
 			return true
 		}
 	}
@@ -172,7 +172,7 @@ func (r *Reader) Hold() bool {
 
 // Release ends that.
 func (r *Reader) Release() error {
-	if r.users.Add(-1) > 0 {
+	if r.refs.Add(-1) > 0 {
 		return nil
 	}
 	return r.file.Close()

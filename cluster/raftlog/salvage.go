@@ -42,22 +42,22 @@ type segmentFile struct {
 }
 
 // NewSalvager lists the segments in the log's directory, and those in retainedDir.
-func NewSalvager(files host.FS, keys *atrest.Keys, logDir, retainedDir string) (*Salvager, error) {
-	s := &Salvager{fs: files, keys: keys}
-	log, err := listSegments(files, logDir)
-	retained, rerr := listSegments(files, retainedDir)
+func NewSalvager(fsys host.FS, keys *atrest.Keys, logDir, retainedDir string) (*Salvager, error) {
+	s := &Salvager{fs: fsys, keys: keys}
+	log, err := listSegments(fsys, logDir)
+	retained, rerr := listSegments(fsys, retainedDir)
 	if err = errors.Join(err, rerr); err != nil {
 		return nil, err
 	}
 	// After a crash the directory may still hold segments that have left the log.
-	meta := metaFile{fs: files}
+	meta := metaFile{fs: fsys}
 	if state, err := meta.Load(logDir); err == nil && len(state.Segments) > 0 {
 		log = nil
 		for _, info := range state.Segments {
 			log = append(log, segmentFile{logDir, info})
 		}
 	}
-	_, err = files.Stat(path.Join(logDir, metaFileName))
+	_, err = fsys.Stat(path.Join(logDir, metaFileName))
 	s.Missing = len(log) == 0 && err != nil
 	s.segments = slices.Concat(retained, log)
 	slices.SortStableFunc(s.segments, bySegmentOrder)
@@ -65,7 +65,7 @@ func NewSalvager(files host.FS, keys *atrest.Keys, logDir, retainedDir string) (
 		s.First, s.Last = log[0].info.MinIndex, log[len(log)-1].info.BaseIndex-1
 		s.Last = max(s.Last, s.scan(log[len(log)-1]).last)
 	}
-	synced, _, _ := readMark(files, logDir) // 0 if it cannot be read
+	synced, _, _ := readMarker(fsys, logDir) // 0 if it cannot be read
 	if s.Last = max(s.Last, synced); s.Last == 0 {
 		s.First = 0
 	}
@@ -76,8 +76,8 @@ func bySegmentOrder(a, b segmentFile) int {
 	return cmp.Or(cmp.Compare(a.info.BaseIndex, b.info.BaseIndex), cmp.Compare(a.info.ID, b.info.ID))
 }
 
-func listSegments(files host.FS, dir string) (all []segmentFile, err error) {
-	names, err := files.List(dir)
+func listSegments(fsys host.FS, dir string) (segs []segmentFile, err error) {
+	names, err := fsys.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -85,11 +85,11 @@ func listSegments(files host.FS, dir string) (all []segmentFile, err error) {
 		info := types.SegmentInfo{Codec: wal.CodecBinaryV1}
 		if _, err := fmt.Sscanf(name, "%d-%x"+Suffix, &info.BaseIndex, &info.ID); err == nil && info.BaseIndex > 0 && segment.FileName(info) == name {
 			info.MinIndex = info.BaseIndex
-			all = append(all, segmentFile{dir, info})
+			segs = append(segs, segmentFile{dir, info})
 		}
 	}
-	slices.SortFunc(all, bySegmentOrder)
-	return all, nil
+	slices.SortFunc(segs, bySegmentOrder)
+	return segs, nil
 }
 
 func (s *Salvager) scan(f segmentFile) *segmentCheck {
@@ -98,10 +98,10 @@ func (s *Salvager) scan(f segmentFile) *segmentCheck {
 		return s.scanned[i]
 	}
 	c := checkSegment(s.fs, s.keys, f.dir, f.info, 0, true)
-	if c.lock == nil && c.fail == "" && len(c.unchecked) > 0 { // it has no good batch
+	if c.cipher == nil && c.failure == "" && len(c.unverified) > 0 { // it has no good batch
 		if file, err := s.fs.Open(name); err == nil {
 			if header, err := readHeader(file); err == nil {
-				c.lock, _ = lockOf(s.keys, header, f.info)
+				c.cipher, _ = cipherFromHeader(s.keys, header, f.info)
 			}
 			file.Close()
 		}
@@ -111,25 +111,25 @@ func (s *Salvager) scan(f segmentFile) *segmentCheck {
 }
 
 // Entry reads an entry whose batch has the right checksum.
-func (s *Salvager) Entry(index uint64, into *raft.Log) error { return s.read(index, into, false) }
+func (s *Salvager) Entry(index uint64, dst *raft.Log) error { return s.read(index, dst, false) }
 
 // GetLog also reads an entry of a damaged batch. It is for bodies, which have their own checksum.
-func (s *Salvager) GetLog(index uint64, into *raft.Log) error { return s.read(index, into, true) }
+func (s *Salvager) GetLog(index uint64, dst *raft.Log) error { return s.read(index, dst, true) }
 
-func (s *Salvager) read(index uint64, into *raft.Log, unchecked bool) error {
-	behind, _ := slices.BinarySearchFunc(s.segments, index, func(f segmentFile, index uint64) int {
+func (s *Salvager) read(index uint64, dst *raft.Log, allowUnverified bool) error {
+	next, _ := slices.BinarySearchFunc(s.segments, index, func(f segmentFile, index uint64) int {
 		return cmp.Or(cmp.Compare(f.info.BaseIndex, index), -1)
 	})
-	if behind == 0 {
+	if next == 0 {
 		return raft.ErrLogNotFound
 	}
-	f := s.segments[behind-1]
+	f := s.segments[next-1]
 	c := s.scan(f)
-	if i, found := slices.BinarySearchFunc(c.places, index, func(p entryPlace, index uint64) int { return cmp.Compare(p.index, index) }); found {
-		return c.readEntry(s.fs, f.dir, c.places[i], into)
+	if i, found := slices.BinarySearchFunc(c.positions, index, func(p entryPos, index uint64) int { return cmp.Compare(p.index, index) }); found {
+		return c.readEntry(s.fs, f.dir, c.positions[i], dst)
 	}
-	if i := slices.IndexFunc(c.unchecked, func(p entryPlace) bool { return p.index == index }); unchecked && i >= 0 {
-		return c.readEntry(s.fs, f.dir, c.unchecked[i], into)
+	if i := slices.IndexFunc(c.unverified, func(p entryPos) bool { return p.index == index }); allowUnverified && i >= 0 {
+		return c.readEntry(s.fs, f.dir, c.unverified[i], dst)
 	}
 	return raft.ErrLogNotFound
 }

@@ -19,113 +19,113 @@ import (
 )
 
 const (
-	// MaxSegment is the most bytes that one has, but for the last write to it.
-	MaxSegment = 64 << 20
+	// MaxSegmentBytes is the most bytes that one has, but for the last write to it.
+	MaxSegmentBytes = 64 << 20
 
-	minSegment = 64 << 10 // of a log that is kept very short, as in tests
+	minSegmentBytes = 64 << 10 // of a log that is kept very short, as in tests
 )
 
 // SegmentBytes is how large the files are of a log of which so much is kept, and that is cut
 // whenever so much has come: each takes a file descriptor and a part of the meta file.
-func SegmentBytes(keep, between int64) int {
-	return int(max(minSegment, min(max(keep/8, between/64), MaxSegment)))
+func SegmentBytes(retain, compactEvery int64) int {
+	return int(max(minSegmentBytes, min(max(retain/8, compactEvery/64), MaxSegmentBytes)))
 }
 
-// segments are the files of the log. raft-wal decides which there are, and what is in them is written and read
+// segmentFiler are the files of the log. raft-wal decides which there are, and what is in them is written and read
 // here: its own writer copies each entry twice, and cannot encrypt.
-type segments struct {
+type segmentFiler struct {
 	*segment.Filer // lists and removes them
 	files          walFS
 	dir            string
 	keys           *atrest.Keys
-	end            atomic.Bool // see Log.EndTail
-	read           sync.Pool   // memory of readers
+	sealRequested  atomic.Bool // see Log.EndTail
+	readPool       sync.Pool   // memory of readers
 
 	// Of whoever has the log's turn.
-	storing []*raft.Log // the entries that raft-wal is given without their data, which it would copy
-	memory  []byte      // of pen; nil until something is written
+	pending  []*raft.Log // the entries that raft-wal is given without their data, which it would copy
+	writeBuf []byte      // of pen; nil until something is written
 
 	mu   sync.Mutex // guards used
-	used map[uint64]*usage
+	byID map[uint64]*segmentState
 }
 
-// usage is a file that is on the disk.
-type usage struct {
-	key    uint32 // of its data, or of those that are about to be written
+// segmentState is a file that is on the disk.
+type segmentState struct {
+	keyID  uint32 // of its data, or of those that are about to be written
 	empty  bool   // none are
 	reader *Reader
 }
 
-var _ types.SegmentFiler = (*segments)(nil)
+var _ types.SegmentFiler = (*segmentFiler)(nil)
 
-func newSegments(files walFS, dir string, keys *atrest.Keys) *segments {
-	return &segments{Filer: segment.NewFiler(dir, files), files: files, dir: dir, keys: keys, used: map[uint64]*usage{}}
+func newSegmentFiler(fsys walFS, dir string, keys *atrest.Keys) *segmentFiler {
+	return &segmentFiler{Filer: segment.NewFiler(dir, fsys), files: fsys, dir: dir, keys: keys, byID: map[uint64]*segmentState{}}
 }
 
 // Open implements types.SegmentFiler.
-func (s *segments) Open(info types.SegmentInfo) (types.SegmentReader, error) {
-	r, err := openFull(s.files.fs, s.keys, s.dir, info, &s.read)
+func (s *segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) {
+	r, err := openSealed(s.files.fs, s.keys, s.dir, info, &s.readPool)
 	if err != nil {
 		return nil, err
 	}
-	s.note(r)
+	s.track(r)
 	return r, nil
 }
 
 // Create implements types.SegmentFiler.
-func (s *segments) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
+func (s *segmentFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
 	out, err := s.files.Create(s.dir, segment.FileName(info), uint64(info.SizeLimit))
 	if err != nil {
 		return nil, err
 	}
-	return s.follow(info, out, layout{})
+	return s.newWriter(info, out, layout{})
 }
 
 // RecoverTail implements types.SegmentFiler, for a segment that was checked and mended.
-func (s *segments) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
+func (s *segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
 	out, err := s.files.OpenWriter(s.dir, segment.FileName(info))
 	if err != nil {
 		return nil, err
 	}
-	l, err := s.walk(out, info)
+	l, err := s.scanTail(out, info)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", path.Join(s.dir, segment.FileName(info)), err), out.Close())
 	}
-	return s.follow(info, out, l)
+	return s.newWriter(info, out, l)
 }
 
-// walk finds the entries of a segment that is not full. Behind the last batch there are zeros: see Mend.
-func (s *segments) walk(file io.ReaderAt, info types.SegmentInfo) (l layout, err error) {
-	f := &window{f: file, buf: make([]byte, lookBytes)}
-	var places []uint32
-	for at := int64(segmentHeaderLen); ; {
-		frame, err := f.bytes(at, frameLen)
+// scanTail finds the entries of a segment that is not full. Behind the last batch there are zeros: see Mend.
+func (s *segmentFiler) scanTail(file io.ReaderAt, info types.SegmentInfo) (l layout, err error) {
+	f := &readWindow{f: file, buf: make([]byte, scanBufferBytes)}
+	var offsets []uint32
+	for off := int64(segmentHeaderLen); ; {
+		frame, err := f.bytes(off, frameHeaderLen)
 		if err != nil {
 			return l, err
 		}
-		if len(frame) < frameLen || frame[0] != segment.FrameEntry && frame[0] != segment.FrameCommit {
+		if len(frame) < frameHeaderLen || frame[0] != segment.FrameEntry && frame[0] != segment.FrameCommit {
 			break
 		}
 		if frame[0] == segment.FrameEntry {
-			places = append(places, uint32(at))
-			at += frameLen + framed(int64(binary.LittleEndian.Uint32(frame[4:])))
+			offsets = append(offsets, uint32(off))
+			off += frameHeaderLen + paddedLen(int64(binary.LittleEndian.Uint32(frame[4:])))
 			continue
 		}
-		at += frameLen
-		l.end, l.places, l.last = at, places, info.BaseIndex+uint64(len(places))-1
+		off += frameHeaderLen
+		l.end, l.offsets, l.last = off, offsets, info.BaseIndex+uint64(len(offsets))-1
 	}
 	if l.end == 0 {
 		return l, nil
 	}
 	header, err := readHeader(file)
 	if err == nil {
-		l.lock, err = lockOf(s.keys, header, info)
+		l.cipher, err = cipherFromHeader(s.keys, header, info)
 	}
 	return l, err
 }
 
-// follow gives the file that is written to a reader, which stays when it is full.
-func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
+// newWriter gives the file that is written to a reader, which stays when it is full.
+func (s *segmentFiler) newWriter(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
 	var f vfs.File
 	err := s.files.Retry("the next Raft log segment", func() (err error) {
 		f, err = s.files.fs.Open(path.Join(s.dir, segment.FileName(info)))
@@ -134,70 +134,70 @@ func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layo
 	if err != nil {
 		return nil, errors.Join(err, out.Close())
 	}
-	t := &tail{Reader: newReader(f, info, l, &s.read), all: s, out: out}
-	s.note(t.Reader)
+	t := &tailWriter{Reader: newReader(f, info, l, &s.readPool), filer: s, out: out}
+	s.track(t.Reader)
 	return t, nil
 }
 
 // Delete implements types.SegmentFiler.
-func (s *segments) Delete(base, id uint64) error {
+func (s *segmentFiler) Delete(base, id uint64) error {
 	err := s.Filer.Delete(base, id)
 	if _, serr := s.files.fs.Stat(path.Join(s.dir, segment.FileName(types.SegmentInfo{BaseIndex: base, ID: id}))); err != nil && serr == nil {
 		return err // it stays until the next start, and so does its key
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.used, id)
+	delete(s.byID, id)
 	return err
 }
 
-func (s *segments) note(r *Reader) {
-	u := &usage{reader: r, empty: true}
-	if l := r.durable.Load().lock; l != nil {
-		u.key, u.empty = l.key, false
+func (s *segmentFiler) track(r *Reader) {
+	seg := &segmentState{reader: r, empty: true}
+	if l := r.durable.Load().cipher; l != nil {
+		seg.keyID, seg.empty = l.keyID, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used[r.info.ID] = u
+	s.byID[r.info.ID] = seg
 }
 
-// newLock chooses the key of a segment that gets its first entries. Whoever makes another key the current one and
+// newCipher chooses the key of a segment that gets its first entries. Whoever makes another key the current one and
 // then asks which are in use hears of it.
-func (s *segments) newLock(info types.SegmentInfo) (*lock, error) {
+func (s *segmentFiler) newCipher(info types.SegmentInfo) (*segmentCipher, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u := s.used[info.ID]
-	u.key, u.empty = s.keys.Current(), false
-	return newLock(s.keys, u.key, info)
+	seg := s.byID[info.ID]
+	seg.keyID, seg.empty = s.keys.Current(), false
+	return newSegmentCipher(s.keys, seg.keyID, info)
 }
 
-// pen begins a batch at a place.
-func (s *segments) pen(out io.WriterAt, at int64) pen {
-	if s.memory == nil {
-		s.memory = host.AlignedBuffer(int(min(penBytes, 2*s.files.segment)))
+// newBatchWriter begins a batch at a place.
+func (s *segmentFiler) newBatchWriter(out io.WriterAt, off int64) batchWriter {
+	if s.writeBuf == nil {
+		s.writeBuf = host.AlignedBuffer(int(min(writeBufferBytes, 2*s.files.segmentBytes)))
 	}
-	skip := int(at % host.BlockSize)
-	return pen{out: out, random: s.keys.FillRandom, memory: s.memory, base: at - int64(skip), from: skip, to: skip, summed: skip, began: at}
+	skip := int(off % host.BlockSize)
+	return batchWriter{out: out, random: s.keys.FillRandom, buf: s.writeBuf, base: off - int64(skip), start: skip, end: skip, crcEnd: skip, batchStart: off}
 }
 
-// Key is the number of the data key of a segment; 0: it is in clear. false: nothing is written in it, or it is gone.
-func (l *Log) Key(of types.SegmentInfo) (key uint32, ok bool) {
-	l.files.mu.Lock()
-	defer l.files.mu.Unlock()
-	if u := l.files.used[of.ID]; u != nil && !u.empty {
-		return u.key, true
+// SegmentKey is the number of the data key of a segment; 0: it is in clear. false: nothing is written in it, or it is gone.
+func (l *Log) SegmentKey(info types.SegmentInfo) (key uint32, ok bool) {
+	l.segments.mu.Lock()
+	defer l.segments.mu.Unlock()
+	if seg := l.segments.byID[info.ID]; seg != nil && !seg.empty {
+		return seg.keyID, true
 	}
 	return 0, false
 }
 
-// Keys gives the bytes of all segments by the number of their data key, one at least for each that is in use.
-func (l *Log) Keys() map[uint32]int64 {
-	l.files.mu.Lock()
-	defer l.files.mu.Unlock()
+// BytesByKey gives the bytes of all segments by the number of their data key, one at least for each that is in use.
+func (l *Log) BytesByKey() map[uint32]int64 {
+	l.segments.mu.Lock()
+	defer l.segments.mu.Unlock()
 	bytes := map[uint32]int64{}
-	for _, u := range l.files.used {
-		if !u.empty {
-			bytes[u.key] += max(1, u.reader.durable.Load().end)
+	for _, seg := range l.segments.byID {
+		if !seg.empty {
+			bytes[seg.keyID] += max(1, seg.reader.durable.Load().end)
 		}
 	}
 	return bytes

@@ -25,22 +25,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-func someKeys(seed uint64) *atrest.Keys {
+func newKeys(seed uint64) *atrest.Keys {
 	k := atrest.New(rand.New(rand.NewPCG(seed, 1)))
 	k.Rotate()
 	return k
 }
 
-// mixed are batches of entries of all sizes that follow one: empty ones, and some that are more than a pen holds.
-func mixed(rng *rand.Rand, after uint64, batches int) (all [][]*raft.Log) {
-	chance := rand.NewChaCha8([32]byte{byte(rng.Uint32())})
+// randomBatches are batches of entries of all sizes that follow one: empty ones, and some that are more than a pen holds.
+func randomBatches(rng *rand.Rand, after uint64, batches int) (all [][]*raft.Log) {
+	random := rand.NewChaCha8([32]byte{byte(rng.Uint32())})
 	for range batches {
 		var batch []*raft.Log
 		for range 1 + rng.IntN(4) {
 			after++
 			e := &raft.Log{Index: after, Term: rng.Uint64N(1 << 20), Type: raft.LogType(rng.IntN(2)), AppendedAt: time.Unix(rng.Int64N(2e9), 0).UTC()}
-			e.Data = make([]byte, rng.IntN([]int{1, 100, 5000, 5000, 300 << 10, 300 << 10, penBytes * 3 / 2}[rng.IntN(7)]))
-			chance.Read(e.Data)
+			e.Data = make([]byte, rng.IntN([]int{1, 100, 5000, 5000, 300 << 10, 300 << 10, writeBufferBytes * 3 / 2}[rng.IntN(7)]))
+			random.Read(e.Data)
 			batch = append(batch, e)
 		}
 		all = append(all, batch)
@@ -48,7 +48,7 @@ func mixed(rng *rand.Rand, after uint64, batches int) (all [][]*raft.Log) {
 	return all
 }
 
-func store(t *testing.T, log raft.LogStore, batches [][]*raft.Log) {
+func storeBatches(t *testing.T, log raft.LogStore, batches [][]*raft.Log) {
 	t.Helper()
 	for _, b := range batches {
 		if err := log.StoreLogs(b); err != nil {
@@ -57,13 +57,13 @@ func store(t *testing.T, log raft.LogStore, batches [][]*raft.Log) {
 	}
 }
 
-func reads(t *testing.T, who string, get func(uint64, *raft.Log) error, batches [][]*raft.Log) {
+func wantEntries(t *testing.T, reader string, get func(uint64, *raft.Log) error, batches [][]*raft.Log) {
 	t.Helper()
 	for _, want := range slices.Concat(batches...) {
 		var got raft.Log
 		if err := get(want.Index, &got); err != nil || got.Index != want.Index || got.Term != want.Term || got.Type != want.Type ||
 			!bytes.Equal(got.Data, want.Data) || !got.AppendedAt.Equal(want.AppendedAt) {
-			t.Fatalf("%s: entry %d of %d bytes is read as entry %d of %d: %v", who, want.Index, len(want.Data), got.Index, len(got.Data), err)
+			t.Fatalf("%s: entry %d of %d bytes is read as entry %d of %d: %v", reader, want.Index, len(want.Data), got.Index, len(got.Data), err)
 		}
 	}
 }
@@ -72,47 +72,47 @@ func reads(t *testing.T, who string, get func(uint64, *raft.Log) error, batches 
 func TestALogInClearIsWrittenAndReadInTurnWithRaftWal(t *testing.T) {
 	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))
-	s := newWrittenWith(t, nil, 4<<20)
+	f := newFixtureWith(t, nil, 4<<20)
 	var all [][]*raft.Log
-	more := func(log raft.LogStore) {
+	appendBatches := func(log raft.LogStore) {
 		last, _ := log.LastIndex()
-		next := mixed(rng, last, 6)
-		store(t, log, next)
+		next := randomBatches(rng, last, 6)
+		storeBatches(t, log, next)
 		all = append(all, next...)
 	}
 	for range 3 {
-		more(s.w)
-		reads(t, "this build", s.w.GetLog, all)
-		s = s.crash()
-		if log, err := Check(s.files(), nil, "log", 0, false); err != nil {
+		appendBatches(f.log)
+		wantEntries(t, "this build", f.log.GetLog, all)
+		f = f.crash()
+		if log, err := Check(f.files(), nil, "log", 0, false); err != nil {
 			t.Fatal(err)
-		} else if _, err := log.Mend(); err != nil {
+		} else if _, err := log.Repair(); err != nil {
 			t.Fatal(err)
 		}
-		old, err := wal.Open("log", wal.WithSegmentFiler(segment.NewFiler("log", walFS{s.files(), 4 << 20, nil})), wal.WithMetaStore(&metaFile{fs: s.files()}),
+		old, err := wal.Open("log", wal.WithSegmentFiler(segment.NewFiler("log", walFS{f.files(), 4 << 20, nil})), wal.WithMetaStore(&metaFile{fs: f.files()}),
 			wal.WithSegmentSize(4<<20), wal.WithLogger(hclog.NewNullLogger()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		more(old)
-		reads(t, "raft-wal", old.GetLog, all)
-		s = s.crash()
-		s.open()
+		appendBatches(old)
+		wantEntries(t, "raft-wal", old.GetLog, all)
+		f = f.crash()
+		f.open()
 	}
-	reads(t, "this build", s.w.GetLog, all)
-	if len(s.segments()) < 3 {
-		t.Errorf("only %d segments", len(s.segments()))
+	wantEntries(t, "this build", f.log.GetLog, all)
+	if len(f.segments()) < 3 {
+		t.Errorf("only %d segments", len(f.segments()))
 	}
 }
 
 func TestALargeBatchEndsWithABlockOfTheDisk(t *testing.T) {
-	s := newWrittenWith(t, someKeys(1), MaxSegment)
+	f := newFixtureWith(t, newKeys(1), MaxSegmentBytes)
 	for i := range 20 {
-		s.add(1)
-		s.synced++
-		store(t, s.w, [][]*raft.Log{{{Index: s.synced, Data: make([]byte, host.MinDirectWrite+i*517)}}})
+		f.add(1)
+		f.synced++
+		storeBatches(t, f.log, [][]*raft.Log{{{Index: f.synced, Data: make([]byte, host.MinDirectWrite+i*517)}}})
 		var e raft.Log
-		if end := s.w.Keys()[1]; end%host.BlockSize != 0 || s.w.GetLog(s.synced, &e) != nil || e.Extensions != nil {
+		if end := f.log.BytesByKey()[1]; end%host.BlockSize != 0 || f.log.GetLog(f.synced, &e) != nil || e.Extensions != nil {
 			t.Fatalf("it ends at %d, and is read with %d bytes of extensions", end, len(e.Extensions))
 		}
 	}
@@ -123,48 +123,48 @@ func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(2, 2))
 	keys := atrest.New(rng)
-	s := newWrittenWith(t, keys, 16<<20)
+	f := newFixtureWith(t, keys, 16<<20)
 	var all [][]*raft.Log
 	for key := range uint32(3) {
-		last, _ := s.w.LastIndex()
-		next := mixed(rng, last, 5)
-		store(t, s.w, next)
+		last, _ := f.log.LastIndex()
+		next := randomBatches(rng, last, 5)
+		storeBatches(t, f.log, next)
 		all = append(all, next...)
-		s = s.crash()
-		s.open()
-		if used := s.w.Keys(); len(used) != int(key)+1 || used[key] == 0 {
+		f = f.crash()
+		f.open()
+		if used := f.log.BytesByKey(); len(used) != int(key)+1 || used[key] == 0 {
 			t.Fatalf("with key %d these are in use: %v", key, used)
 		}
-		reads(t, "the node", s.w.GetLog, all)
-		checked, err := Check(s.files(), keys, "log", 0, true)
+		wantEntries(t, "the node", f.log.GetLog, all)
+		checked, err := Check(f.files(), keys, "log", 0, true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		reads(t, "verify", checked.GetLog, all)
+		wantEntries(t, "verify", checked.GetLog, all)
 		for _, e := range slices.Concat(next[1:]...) { // the first batch ends the segment with the key before
-			found := func(name string) bool { return bytes.Contains(s.read(name), e.Data[:32]) }
-			if len(e.Data) >= 32 && slices.ContainsFunc(s.segments(), found) != (key == 0) {
+			found := func(name string) bool { return bytes.Contains(f.read(name), e.Data[:32]) }
+			if len(e.Data) >= 32 && slices.ContainsFunc(f.segments(), found) != (key == 0) {
 				t.Fatalf("key %d, entry %d: in clear where it should not be, or not where it should", key, e.Index)
 			}
 		}
 		keys.Rotate()
 	}
-	full, _ := s.w.Full()
-	last := slices.IndexFunc(full, func(f types.SegmentInfo) bool { key, _ := s.w.Key(f); return key == 1 })
-	if err := s.w.CutFront(full[last-1].MaxIndex); err != nil {
+	full, _ := f.log.SealedSegments()
+	last := slices.IndexFunc(full, func(seg types.SegmentInfo) bool { key, _ := f.log.SegmentKey(seg); return key == 1 })
+	if err := f.log.TruncateFront(full[last-1].MaxIndex); err != nil {
 		t.Fatal(err)
 	}
-	if used := slices.Sorted(maps.Keys(s.w.Keys())); !slices.Equal(used, []uint32{1, 2}) {
+	if used := slices.Sorted(maps.Keys(f.log.BytesByKey())); !slices.Equal(used, []uint32{1, 2}) {
 		t.Errorf("after what was in clear is cut off, keys %v are in use", used)
 	}
 }
 
 // With another key all would be read as noise, and sent to other nodes.
 func TestALogIsNotOpenedWithoutItsKey(t *testing.T) {
-	s := newWrittenWith(t, someKeys(1), 32<<10)
-	s.fill(rand.New(rand.NewPCG(1, 1)))
-	for want, keys := range map[string]*atrest.Keys{"data key 1": nil, "another log": someKeys(2)} {
-		c := s.crash()
+	f := newFixtureWith(t, newKeys(1), 32<<10)
+	f.fill(rand.New(rand.NewPCG(1, 1)))
+	for want, keys := range map[string]*atrest.Keys{"data key 1": nil, "another log": newKeys(2)} {
+		c := f.crash()
 		c.keys = keys
 		if err := c.tryOpen(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)
@@ -174,50 +174,50 @@ func TestALogIsNotOpenedWithoutItsKey(t *testing.T) {
 
 // An end that was torn is written again at the same place: two texts under one key stream would give each other away.
 func TestTheSameEntryAtTheSamePlaceIsEncryptedAnew(t *testing.T) {
-	s := newWrittenWith(t, someKeys(1), 32<<10)
-	s.add(1)
-	again := s.crash()
-	again.open()
-	var texts [2][]byte
-	for i, s := range []*written{s, again} {
-		store(t, s.w, [][]*raft.Log{{{Index: 2, Data: make([]byte, 1000)}}})
-		file := s.read(s.segments()[0])
-		texts[i] = file[len(file)-600:][:100]
+	f := newFixtureWith(t, newKeys(1), 32<<10)
+	f.add(1)
+	reopened := f.crash()
+	reopened.open()
+	var ciphertexts [2][]byte
+	for i, f := range []*fixture{f, reopened} {
+		storeBatches(t, f.log, [][]*raft.Log{{{Index: 2, Data: make([]byte, 1000)}}})
+		file := f.read(f.segments()[0])
+		ciphertexts[i] = file[len(file)-600:][:100]
 	}
-	if bytes.Equal(texts[0], texts[1]) {
+	if bytes.Equal(ciphertexts[0], ciphertexts[1]) {
 		t.Error("the same bytes were written")
 	}
 }
 
 func TestOneDamagedByteOfAnEncryptedEntrySpoilsNoOther(t *testing.T) {
-	s := newWrittenWith(t, someKeys(1), 32<<10)
-	store(t, s.w, [][]*raft.Log{{{Index: 1, Data: make([]byte, 1000)}}})
-	f, _ := s.fs.OpenReadWrite(s.segments()[0], writeCategory)
-	f.WriteAt([]byte{^s.read(s.segments()[0])[500]}, 500)
+	f := newFixtureWith(t, newKeys(1), 32<<10)
+	storeBatches(t, f.log, [][]*raft.Log{{{Index: 1, Data: make([]byte, 1000)}}})
+	file, _ := f.fs.OpenReadWrite(f.segments()[0], writeCategory)
+	file.WriteAt([]byte{^f.read(f.segments()[0])[500]}, 500)
 	var e raft.Log
-	if err := s.w.GetLog(1, &e); err != nil || bytes.Count(e.Data, []byte{0}) != 999 {
+	if err := f.log.GetLog(1, &e); err != nil || bytes.Count(e.Data, []byte{0}) != 999 {
 		t.Errorf("%d bytes of 1000 are good: %v", bytes.Count(e.Data, []byte{0}), err)
 	}
 }
 
 func TestSegmentsAreReadWhileTheyFill(t *testing.T) {
-	s := newWrittenWith(t, someKeys(1), 32<<10)
-	s.add(1)
+	f := newFixtureWith(t, newKeys(1), 32<<10)
+	f.add(1)
 	var done atomic.Bool
 	var readers sync.WaitGroup
 	for range 3 {
 		readers.Go(func() {
 			for n := uint64(0); !done.Load(); n++ {
-				last, _ := s.w.LastIndex()
+				last, _ := f.log.LastIndex()
 				var e raft.Log
-				if i := last - n%min(last, 20); s.w.GetLog(i, &e) != nil || !bytes.Equal(e.Data, content(i)) {
+				if i := last - n%min(last, 20); f.log.GetLog(i, &e) != nil || !bytes.Equal(e.Data, entryData(i)) {
 					t.Errorf("entry %d of %d is not read while others are written", i, last)
 					return
 				}
 			}
 		})
 	}
-	s.fill(rand.New(rand.NewPCG(1, 1)))
+	f.fill(rand.New(rand.NewPCG(1, 1)))
 	done.Store(true)
 	readers.Wait()
 }
@@ -227,14 +227,14 @@ func TestSegmentsAreReadWhileTheyFill(t *testing.T) {
 func TestASegmentIsClosedByItsLastReader(t *testing.T) {
 	file := &closeCounter{}
 	r := newReader(file, types.SegmentInfo{}, layout{}, nil)
-	if !r.Hold() {
+	if !r.Acquire() {
 		t.Fatal("an open segment cannot be read")
 	}
 	if err := errors.Join(r.Close(), r.Close()); err != nil || file.closes != 0 {
 		t.Errorf("closed %d times while it is read: %v", file.closes, err)
 	}
 	r.Release()
-	if _, err := r.GetLog(1); !errors.Is(err, os.ErrClosed) || file.closes != 1 || r.Hold() {
+	if _, err := r.GetLog(1); !errors.Is(err, os.ErrClosed) || file.closes != 1 || r.Acquire() {
 		t.Errorf("closed %d times; an entry is read with %v", file.closes, err)
 	}
 }
@@ -252,13 +252,13 @@ func FuzzEntry(f *testing.F) {
 	new(wal.BinaryCodec).Encode(&raft.Log{Index: 300, Data: []byte("text"), Extensions: make([]byte, 20)}, &b)
 	f.Add(b.Bytes(), true)
 	f.Add(bytes.Repeat([]byte{0xff}, 12), false)
-	keys := someKeys(1)
+	keys := newKeys(1)
 	f.Fuzz(func(t *testing.T, entry []byte, encrypted bool) {
-		l := &lock{}
+		l := &segmentCipher{}
 		if encrypted {
-			l, _ = newLock(keys, 1, types.SegmentInfo{})
+			l, _ = newSegmentCipher(keys, 1, types.SegmentInfo{})
 		}
-		if plain, err := l.open(bytes.Clone(entry)); err == nil {
+		if plain, err := l.decrypt(bytes.Clone(entry)); err == nil {
 			var e raft.Log
 			if new(wal.BinaryCodec).Decode(plain, &e); e.Extensions != nil {
 				t.Errorf("it has extensions: %x", e.Extensions)

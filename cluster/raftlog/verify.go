@@ -18,20 +18,20 @@ var errChecksum = errors.New("its batch does not match its checksum")
 // raft.ErrLogNotFound if that entry has left the log.
 func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 	var checked *Reader
-	var through uint64 // the last entry of the batch that was checked in it
-	var file *window   // of that segment
+	var verifiedTo uint64 // the last entry of the batch that was checked in it
+	var file *readWindow  // of that segment
 	for index := first; index <= last && !l.recent.get(index, new(raft.Log)); index++ {
-		r := l.files.readerOf(index)
-		if r != nil && r == checked && index <= through {
+		r := l.segments.readerOf(index)
+		if r != nil && r == checked && index <= verifiedTo {
 			continue
 		}
-		if r == nil || index > r.durable.Load().last || !r.Hold() {
+		if r == nil || index > r.durable.Load().last || !r.Acquire() {
 			return index, raft.ErrLogNotFound
 		}
 		if r != checked {
-			checked, file = r, &window{f: r.file, buf: make([]byte, lookBytes)}
+			checked, file = r, &readWindow{f: r.file, buf: make([]byte, scanBufferBytes)}
 		}
-		through, err = r.verifyBatch(file, index)
+		verifiedTo, err = r.verifyBatch(file, index)
 		r.Release()
 		if err != nil {
 			return index, &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", index), Err: err, Retry: func() error {
@@ -44,10 +44,10 @@ func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 }
 
 // readerOf returns the newest segment that begins at or before an entry, or nil if there is none.
-func (s *segments) readerOf(index uint64) (newest *Reader) {
+func (s *segmentFiler) readerOf(index uint64) (newest *Reader) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, u := range s.used {
+	for _, u := range s.byID {
 		if r := u.reader; r.info.BaseIndex <= index && (newest == nil || r.info.ID > newest.info.ID) {
 			newest = r
 		}
@@ -56,32 +56,32 @@ func (s *segments) readerOf(index uint64) (newest *Reader) {
 }
 
 // verifyBatch checks the batch that contains an entry, and returns the batch's last entry.
-func (r *Reader) verifyBatch(file *window, index uint64) (last uint64, err error) {
+func (r *Reader) verifyBatch(file *readWindow, index uint64) (last uint64, err error) {
 	l, first := r.durable.Load(), index
-	at, err := r.place(l, index-r.info.BaseIndex)
+	off, err := r.entryOffset(l, index-r.info.BaseIndex)
 	if err != nil {
 		return 0, err
 	}
 	for ; first > r.info.BaseIndex; first-- {
-		var frame [frameLen]byte
-		before, err := r.place(l, first-1-r.info.BaseIndex)
-		if err = errors.Join(err, readFull(r.file, frame[:], before)); err != nil {
+		var frame [frameHeaderLen]byte
+		prevOff, err := r.entryOffset(l, first-1-r.info.BaseIndex)
+		if err = errors.Join(err, readFull(r.file, frame[:], prevOff)); err != nil {
 			return 0, err
 		}
-		if before+frameLen+framed(int64(binary.LittleEndian.Uint32(frame[4:]))) != at { // a commit frame lies between them
+		if prevOff+frameHeaderLen+paddedLen(int64(binary.LittleEndian.Uint32(frame[4:]))) != off { // a commit frame lies between them
 			break
 		}
-		at = before
+		off = prevOff
 	}
-	b, err := readBatch(file, at, first, first == r.info.BaseIndex, l.lock.header)
+	b, err := readBatch(file, off, first, first == r.info.BaseIndex, l.cipher.header)
 	if err != nil {
 		return 0, err
 	}
-	misplaced := func(p entryPlace) bool { // the segment's index is in another batch
-		at, err := r.place(l, p.index-r.info.BaseIndex)
-		return err != nil || at+frameLen != p.at
+	misplaced := func(p entryPos) bool { // the segment's index is in another batch
+		off, err := r.entryOffset(l, p.index-r.info.BaseIndex)
+		return err != nil || off+frameHeaderLen != p.offset
 	}
-	if !b.good || b.last < index || slices.ContainsFunc(b.places, misplaced) {
+	if !b.valid || b.last < index || slices.ContainsFunc(b.positions, misplaced) {
 		return 0, errChecksum
 	}
 	return b.last, nil

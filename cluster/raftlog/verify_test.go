@@ -12,78 +12,78 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// flip changes one bit of a file that the log has open.
-func (s *written) flip(name string, at int, bit byte) {
-	f, err := s.fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
+// flipBit changes one bit of a file that the log has open.
+func (f *fixture) flipBit(name string, off int, bit byte) {
+	file, err := f.fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	defer f.Close()
-	if _, err := f.WriteAt([]byte{s.read(name)[at] ^ bit}, int64(at)); err != nil {
-		s.t.Fatal(err)
+	defer file.Close()
+	if _, err := file.WriteAt([]byte{f.read(name)[off] ^ bit}, int64(off)); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
-func eachEncryption(t *testing.T, test func(*written, *rand.Rand)) {
-	for name, keys := range map[string]*atrest.Keys{"plain": nil, "encrypted": someKeys(1)} {
-		t.Run(name, func(t *testing.T) { test(newWrittenWith(t, keys, 32<<10), rand.New(rand.NewPCG(1, 2))) })
+func eachEncryption(t *testing.T, test func(*fixture, *rand.Rand)) {
+	for name, keys := range map[string]*atrest.Keys{"plain": nil, "encrypted": newKeys(1)} {
+		t.Run(name, func(t *testing.T) { test(newFixtureWith(t, keys, 32<<10), rand.New(rand.NewPCG(1, 2))) })
 	}
 }
 
 // A false report would stop a healthy node for a repair.
 func TestVerifyAcceptsAnIntactLog(t *testing.T) {
-	eachEncryption(t, func(s *written, rng *rand.Rand) {
+	eachEncryption(t, func(f *fixture, rng *rand.Rand) {
 		first := uint64(1)
 		for step := range 200 {
 			var err error
 			switch n := 1 + rng.Uint64N(12); {
-			case s.synced < first+n || rng.IntN(4) > 0:
-				s.add(int(n))
+			case f.synced < first+n || rng.IntN(4) > 0:
+				f.add(int(n))
 			case rng.IntN(3) == 0:
-				s = s.crash()
-				s.open()
+				f = f.crash()
+				f.open()
 			case rng.IntN(2) == 0:
-				err = s.w.CutFront(first + n - 1)
+				err = f.log.TruncateFront(first + n - 1)
 				first += n
 			default:
-				err = s.w.DeleteRange(s.synced-n+1, s.synced)
-				s.synced -= n
+				err = f.log.DeleteRange(f.synced-n+1, f.synced)
+				f.synced -= n
 			}
 			if err != nil {
-				s.t.Fatal(err)
+				f.t.Fatal(err)
 			}
-			s.w.recent.forget()
-			if bad, err := s.w.Verify(first+rng.Uint64N(s.synced-first+1), s.synced); err != nil {
-				s.t.Fatalf("step %d, entry %d of %d to %d: %v", step, bad, first, s.synced, err)
+			f.log.recent.reset()
+			if bad, err := f.log.Verify(first+rng.Uint64N(f.synced-first+1), f.synced); err != nil {
+				f.t.Fatalf("step %d, entry %d of %d to %d: %v", step, bad, first, f.synced, err)
 			}
 		}
 	})
 }
 
 func TestVerifyFindsEveryChangedEntry(t *testing.T) {
-	eachEncryption(t, func(s *written, rng *rand.Rand) {
-		s.fill(rng)
-		s = s.crash()
-		s.open()
-		files, changed := s.segments(), 0
+	eachEncryption(t, func(f *fixture, rng *rand.Rand) {
+		f.fill(rng)
+		f = f.crash()
+		f.open()
+		names, changed := f.segments(), 0
 		for range 100 {
-			name := files[rng.IntN(len(files)-1)] // the last one may be empty
-			at, bit := rng.IntN(len(bytes.TrimRight(s.read(name), "\x00"))), byte(1)<<rng.IntN(8)
-			s.flip(name, at, bit)
-			for i := uint64(1); i <= s.synced; i++ {
+			name := names[rng.IntN(len(names)-1)] // the last one may be empty
+			off, bit := rng.IntN(len(bytes.TrimRight(f.read(name), "\x00"))), byte(1)<<rng.IntN(8)
+			f.flipBit(name, off, bit)
+			for i := uint64(1); i <= f.synced; i++ {
 				var l raft.Log
-				if s.w.GetLog(i, &l) == nil && l.Index == i && l.Term == 2 && bytes.Equal(l.Data, content(i)) {
+				if f.log.GetLog(i, &l) == nil && l.Index == i && l.Term == 2 && bytes.Equal(l.Data, entryData(i)) {
 					continue
 				}
 				changed++
-				if bad, err := s.w.Verify(i, i); bad != i || !kv.IsDamage(err) {
-					s.t.Fatalf("byte %d of %s has changed entry %d; Verify returns %d, %v", at, name, i, bad, err)
+				if bad, err := f.log.Verify(i, i); bad != i || !kv.IsDamage(err) {
+					f.t.Fatalf("byte %d of %s has changed entry %d; Verify returns %d, %v", off, name, i, bad, err)
 				}
 			}
-			s.flip(name, at, bit)
+			f.flipBit(name, off, bit)
 		}
 		if changed == 0 {
-			s.t.Error("no entry was changed")
+			f.t.Error("no entry was changed")
 		}
 	})
 }

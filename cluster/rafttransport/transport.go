@@ -19,10 +19,10 @@ import (
 // by index and term, and so all that the leader's log has before it.
 type Transport struct {
 	*raft.NetworkTransport
-	meets  func(raft.RPC) (answered bool) // sees what comes from other nodes before raft does
-	calls  chan raft.RPC
-	closed chan struct{}
-	once   sync.Once
+	intercept func(raft.RPC) (handled bool) // sees what comes from other nodes before raft does
+	rpcs      chan raft.RPC
+	closed    chan struct{}
+	once      sync.Once
 }
 
 var (
@@ -32,20 +32,20 @@ var (
 )
 
 // New wraps a transport. meets sees each incoming request first, and returns true if it has answered it.
-func New(other *raft.NetworkTransport, meets func(raft.RPC) bool) *Transport {
-	return &Transport{NetworkTransport: other, meets: meets, calls: make(chan raft.RPC), closed: make(chan struct{})}
+func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool) *Transport {
+	return &Transport{NetworkTransport: inner, intercept: intercept, rpcs: make(chan raft.RPC), closed: make(chan struct{})}
 }
 
 // Start begins to process requests from other nodes. The node's voting restrictions must be in place.
-func (t *Transport) Start() { go t.pass() }
+func (t *Transport) Start() { go t.forwardLoop() }
 
-// pass gives raft what comes from other nodes.
-func (t *Transport) pass() {
+// forwardLoop gives raft what comes from other nodes.
+func (t *Transport) forwardLoop() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.meets(rpc) {
-				t.give(context.Background(), rpc)
+			if !t.intercept(rpc) {
+				t.deliver(context.Background(), rpc)
 			}
 		case <-t.closed:
 			return
@@ -53,18 +53,18 @@ func (t *Transport) pass() {
 	}
 }
 
-func (t *Transport) give(ctx context.Context, rpc raft.RPC) {
+func (t *Transport) deliver(ctx context.Context, rpc raft.RPC) {
 	select {
-	case t.calls <- rpc:
+	case t.rpcs <- rpc:
 	case <-t.closed:
 	case <-ctx.Done():
 	}
 }
 
-// Tell lets raft know of an entry that a leader has committed in its term.
-func (t *Transport) Tell(ctx context.Context, leader string, term, index uint64) {
+// NotifyCommit lets raft know of an entry that a leader has committed in its term.
+func (t *Transport) NotifyCommit(ctx context.Context, leader string, term, index uint64) {
 	name := []byte(leader)
-	t.give(ctx, raft.RPC{
+	t.deliver(ctx, raft.RPC{
 		Command: &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name},
 			Term:      term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
@@ -74,7 +74,7 @@ func (t *Transport) Tell(ctx context.Context, leader string, term, index uint64)
 }
 
 // Consumer implements raft.Transport.
-func (t *Transport) Consumer() <-chan raft.RPC { return t.calls }
+func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // Close implements raft.WithClose.
 func (t *Transport) Close() error {

@@ -14,77 +14,77 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-type nothing struct{}
+type noopFSM struct{}
 
-func (nothing) Apply(*raft.Log) any                 { return nil }
-func (nothing) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
-func (nothing) Restore(r io.ReadCloser) error       { return r.Close() }
+func (noopFSM) Apply(*raft.Log) any                 { return nil }
+func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
+func (noopFSM) Restore(r io.ReadCloser) error       { return r.Close() }
 
-// pipes carries raft between two ends in one process.
-type pipes struct {
-	name  raft.ServerAddress
-	calls chan net.Conn
-	all   map[raft.ServerAddress]*pipes
-	over  chan struct{}
+// pipeLayer carries raft between two ends in one process.
+type pipeLayer struct {
+	name     raft.ServerAddress
+	incoming chan net.Conn
+	peers    map[raft.ServerAddress]*pipeLayer
+	closed   chan struct{}
 
-	mu   sync.Mutex
-	near []net.Conn // were dialled from here
+	mu     sync.Mutex
+	dialed []net.Conn // were dialled from here
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeLayer) Accept() (net.Conn, error) {
 	select {
-	case c := <-p.calls:
+	case c := <-p.incoming:
 		return c, nil
-	case <-p.over:
+	case <-p.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *pipes) Dial(a raft.ServerAddress, _ time.Duration) (net.Conn, error) {
-	near, far := net.Pipe()
+func (p *pipeLayer) Dial(a raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+	local, remote := net.Pipe()
 	select {
-	case p.all[a].calls <- far:
+	case p.peers[a].incoming <- remote:
 		p.mu.Lock()
-		p.near = append(p.near, near)
+		p.dialed = append(p.dialed, local)
 		p.mu.Unlock()
-		return near, nil
-	case <-p.all[a].over:
+		return local, nil
+	case <-p.peers[a].closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *pipes) Close() error {
-	close(p.over)
+func (p *pipeLayer) Close() error {
+	close(p.closed)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, c := range p.near {
+	for _, c := range p.dialed {
 		c.Close()
 	}
 	return nil
 }
 
-func (p *pipes) Addr() net.Addr  { return p }
-func (p *pipes) Network() string { return "pipe" }
-func (p *pipes) String() string  { return string(p.name) }
+func (p *pipeLayer) Addr() net.Addr  { return p }
+func (p *pipeLayer) Network() string { return "pipe" }
+func (p *pipeLayer) String() string  { return string(p.name) }
 
 // A leader that never tells what it has committed, but with the next entry: its
 // follower believes what it is told of a batch of its own, and nothing that cannot be.
-func TestAFollowerIsToldThatItsBatchIsCommitted(t *testing.T) {
-	synctest.Test(t, followerIsTold)
+func TestNotifyCommitAdvancesFollower(t *testing.T) {
+	synctest.Test(t, testNotifyCommit)
 }
 
-func followerIsTold(t *testing.T) {
-	all := map[raft.ServerAddress]*pipes{}
+func testNotifyCommit(t *testing.T) {
+	peers := map[raft.ServerAddress]*pipeLayer{}
 	var trans [2]*Transport
 	var conf raft.Configuration
 	for i := range trans {
-		l := &pipes{name: raft.ServerAddress("node" + strconv.Itoa(i)), calls: make(chan net.Conn), all: all, over: make(chan struct{})}
-		all[l.name] = l
+		l := &pipeLayer{name: raft.ServerAddress("node" + strconv.Itoa(i)), incoming: make(chan net.Conn), peers: peers, closed: make(chan struct{})}
+		peers[l.name] = l
 		trans[i] = New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: l, MaxPool: 3, Timeout: 10 * time.Second, MaxRPCsInFlight: 1, Logger: hclog.NewNullLogger()}), func(raft.RPC) bool { return false })
 		trans[i].Start()
-		at := trans[i].LocalAddr()
-		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(at), Address: at})
+		addr := trans[i].LocalAddr()
+		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(addr), Address: addr})
 	}
 	var nodes [2]*raft.Raft
 	for i, tr := range trans {
@@ -100,7 +100,7 @@ func followerIsTold(t *testing.T) {
 		if err := raft.BootstrapCluster(c, store, store, snaps, tr, conf); err != nil {
 			t.Fatal(err)
 		}
-		r, err := raft.NewRaft(c, nothing{}, store, store, snaps, tr)
+		r, err := raft.NewRaft(c, noopFSM{}, store, store, snaps, tr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,11 +111,11 @@ func followerIsTold(t *testing.T) {
 		nodes[i] = r
 	}
 	leader, follower := nodes[0], nodes[1]
-	wait := func(what string, ok func() bool) {
+	wait := func(desc string, ok func() bool) {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("not within a minute: %s", what)
+				t.Fatalf("not within a minute: %s", desc)
 			}
 		}
 	}
@@ -129,21 +129,21 @@ func followerIsTold(t *testing.T) {
 		t.Fatalf("the follower has %d of %d entries and knows that %d are committed: this test shows nothing", follower.LastIndex(), index, follower.CommitIndex())
 	}
 	name := string(trans[0].LocalAddr())
-	for what, say := range map[string][2]uint64{"an entry of an earlier term": {term - 1, index}, "an entry that is not there": {term, index + 1}} {
-		trans[1].Tell(t.Context(), name, say[0], say[1])
+	for desc, pos := range map[string][2]uint64{"an entry of an earlier term": {term - 1, index}, "an entry that is not there": {term, index + 1}} {
+		trans[1].NotifyCommit(t.Context(), name, pos[0], pos[1])
 		// raft takes one call after the other: the second says that the first is over.
-		trans[1].Tell(t.Context(), name, term-1, index)
+		trans[1].NotifyCommit(t.Context(), name, term-1, index)
 		if follower.CommitIndex() >= index {
-			t.Error("the follower believes", what)
+			t.Error("the follower believes", desc)
 		}
 	}
-	trans[1].Tell(t.Context(), name, term, index)
+	trans[1].NotifyCommit(t.Context(), name, term, index)
 	wait("the follower has applied the batch", func() bool { return follower.AppliedIndex() >= index })
 
 	trans[1].Close()
-	over, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if trans[1].Tell(over, name, term, index); over.Err() != nil {
+	if trans[1].NotifyCommit(ctx, name, term, index); ctx.Err() != nil {
 		t.Error("a notice waits for a transport that is closed")
 	}
 }

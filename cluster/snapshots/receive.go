@@ -15,26 +15,26 @@ import (
 
 // receiver writes a stream that another node sends to a file.
 type receiver struct {
-	store *Store
-	id    string
-	f     vfs.File // nil: it is closed
-	seen  *dump.Verifier
+	store    *Store
+	id       string
+	f        vfs.File // nil: it is closed
+	verifier *dump.Verifier
 }
 
-// spareRoom is what a disk must have left beside a stream and the rows made of it.
-const spareRoom = 64 << 20
+// minFreeBytes is what a disk must have left beside a stream and the rows made of it.
+const minFreeBytes = 64 << 20
 
-func receive(store *Store, id string) (*receiver, error) {
-	if err := store.Abandon(); err != nil {
+func newReceiver(store *Store, id string) (*receiver, error) {
+	if err := store.DiscardStreams(); err != nil {
 		return nil, err
 	}
-	f, err := store.rows.Create(store.name(id, rowsSuffix), vfs.WriteCategoryUnspecified)
-	return &receiver{store: store, id: id, f: f, seen: dump.NewVerifier(store.takes)}, err
+	f, err := store.streamFS.Create(store.filePath(id, streamSuffix), vfs.WriteCategoryUnspecified)
+	return &receiver{store: store, id: id, f: f, verifier: dump.NewVerifier(store.checkHeader)}, err
 }
 
 // Write implements io.Writer.
 func (r *receiver) Write(p []byte) (int, error) {
-	if err := r.seen.Update(p); err != nil {
+	if err := r.verifier.Update(p); err != nil {
 		return 0, err
 	}
 	n, err := r.f.Write(bytes.Clone(p)) // the file system may change what it is given
@@ -44,22 +44,22 @@ func (r *receiver) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// takes refuses a stream that this node cannot take.
-func (s *Store) takes(head dump.Header) error {
-	if head.Cluster != s.node.Cluster {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", head.Node, head.Cluster, s.node.Name, s.node.Cluster))
+// checkHeader refuses a stream that this node cannot take.
+func (s *Store) checkHeader(header dump.Header) error {
+	if header.Cluster != s.node.Cluster {
+		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", header.Node, header.Cluster, s.node.Name, s.node.Cluster))
 	}
 	// Once as they come, once as the rows they become.
-	need := uint64(head.Bytes)*2 + spareRoom
+	need := uint64(header.Bytes)*2 + minFreeBytes
 	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.TotalBytes > 0 && u.AvailBytes < need {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), head.Node))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), header.Node))
 	}
 	return nil
 }
 
 // close makes the file durable, if it is what was sent.
 func (r *receiver) close() (size int64, err error) {
-	if size, err = r.seen.Finish(); err == nil {
+	if size, err = r.verifier.Finish(); err == nil {
 		err = r.f.Sync()
 	}
 	err = errors.Join(err, r.f.Close())
@@ -77,19 +77,19 @@ func (r *receiver) cancel() error {
 		err = r.f.Close()
 		r.f = nil
 	}
-	return errors.Join(err, r.store.remove(r.id, rowsSuffix))
+	return errors.Join(err, r.store.remove(r.id, streamSuffix))
 }
 
 func (s *Store) remove(id, suffix string) error {
-	if err := s.fs.Remove(s.name(id, suffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.fs.Remove(s.filePath(id, suffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// Abandon removes all streams, in an order that leaves none that looks whole.
-func (s *Store) Abandon() error {
-	for _, suffix := range []string{installSuffix, rowsSuffix} {
+// DiscardStreams removes all streams, in an order that leaves none that looks whole.
+func (s *Store) DiscardStreams() error {
+	for _, suffix := range []string{installSuffix, streamSuffix} {
 		ids, err := s.ids(suffix)
 		if err != nil {
 			return err

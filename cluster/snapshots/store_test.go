@@ -15,18 +15,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// folder is a disk with an empty folder for snapshots.
-func folder(t *testing.T) host.FS {
+// newDisk is a disk with an empty folder for snapshots.
+func newDisk(t *testing.T) host.FS {
 	t.Helper()
-	files := host.MemFS(vfs.NewMem())
-	if err := files.MkdirAll("/snapshots", 0o700); err != nil {
+	fsys := host.MemFS(vfs.NewMem())
+	if err := fsys.MkdirAll("/snapshots", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return files
+	return fsys
 }
 
-// stream is a copy of some rows of cluster c1.
-func stream(t *testing.T) []byte {
+// newStreamData is a copy of some rows of cluster c1.
+func newStreamData(t *testing.T) []byte {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
@@ -42,31 +42,31 @@ func stream(t *testing.T) []byte {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := dump.NewStream(dump.Source{Cluster: "c1", Node: "n1", Term: 1, Snapshot: db.Snapshot(), Live: db,
+	stream, err := dump.NewStream(dump.Source{Cluster: "c1", Node: "n1", Term: 1, Snapshot: db.Snapshot(), Live: db,
 		CheckValid: func() error { return nil }, OnClose: func(bool) {}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer rows.Close()
-	b, err := io.ReadAll(rows)
+	defer stream.Close()
+	b, err := io.ReadAll(stream)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
-func TestTheNewestPromisesAreKept(t *testing.T) {
-	s := In(folder(t), "/snapshots")
+func TestNewestSnapshotsAreKept(t *testing.T) {
+	s := NewOffline(newDisk(t), "/snapshots")
 	for index := range uint64(5) {
-		if err := s.Promise(Alone("n1", 10+index, 1)); err != nil {
+		if err := s.SaveMeta(SingleNodeMeta("n1", 10+index, 1)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Promise(Alone("n1", 12, 1)); err == nil {
+	if err := s.SaveMeta(SingleNodeMeta("n1", 12, 1)); err == nil {
 		t.Error("a promise that is older than the last was made")
 	}
 	metas, err := s.List()
-	if err != nil || len(metas) != keepPromises || Covered(metas) != 14 || metas[1].Index != 13 {
+	if err != nil || len(metas) != maxSnapshots || LastIndex(metas) != 14 || metas[1].Index != 13 {
 		t.Errorf("%v are kept, %v", metas, err)
 	}
 	if _, _, err := s.Open(metas[0].ID); err == nil {
@@ -74,23 +74,23 @@ func TestTheNewestPromisesAreKept(t *testing.T) {
 	}
 }
 
-func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
-	sent := stream(t)
+func TestReceivedStreamIsKeptUntilInstalled(t *testing.T) {
+	sent := newStreamData(t)
 	for _, c := range []struct {
-		what    string
-		cluster string
-		refusal error // returned by Accept
-		bytes   []byte
-		kind    mail.Kind
-		whole   int
+		name      string
+		cluster   string
+		acceptErr error // returned by Accept
+		bytes     []byte
+		kind      mail.Kind
+		complete  int
 	}{
 		{"all of it", "c1", nil, sent, 0, 1},
 		{"a part", "c1", nil, sent[:len(sent)/2], mail.Broken, 0},
 		{"another cluster's", "c2", nil, sent, mail.Denied, 0},
 		{"refused by the node", "c1", mail.Fail(mail.Conflict, "too old"), sent, mail.Conflict, 0},
 	} {
-		disk := folder(t)
-		s := New(disk, disk, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Accept: func(uint64) error { return c.refusal }})
+		disk := newDisk(t)
+		s := New(disk, disk, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Accept: func(uint64) error { return c.acceptErr }})
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -102,13 +102,13 @@ func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
 			sink.Cancel()
 		}
 		if c.kind == 0 && err != nil || c.kind != 0 && mail.KindOf(err) != c.kind {
-			t.Errorf("%s: %v", c.what, err)
+			t.Errorf("%s: %v", c.name, err)
 		}
-		whole, files, err := s.Streams()
-		if err != nil || whole != c.whole || files != c.whole {
-			t.Errorf("%s: %d streams are whole and %d files are there, %v", c.what, whole, files, err)
+		complete, total, err := s.CountStreams()
+		if err != nil || complete != c.complete || total != c.complete {
+			t.Errorf("%s: %d streams are whole and %d files are there, %v", c.name, complete, total, err)
 		}
-		if whole == 0 {
+		if complete == 0 {
 			continue
 		}
 		_, r, err := s.Open(ID(7, 1))
@@ -119,11 +119,11 @@ func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
 			t.Errorf("%d bytes are kept of %d, %v", len(got), len(sent), err)
 		}
 		r.Close()
-		if err := s.Abandon(); err != nil {
+		if err := s.DiscardStreams(); err != nil {
 			t.Fatal(err)
 		}
-		if whole, files, _ := s.Streams(); whole+files > 0 {
-			t.Errorf("%d streams and %d files are left", whole, files)
+		if complete, total, _ := s.CountStreams(); complete+total > 0 {
+			t.Errorf("%d streams and %d files are left", complete, total)
 		}
 	}
 }

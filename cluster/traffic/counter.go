@@ -12,8 +12,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// flowMinutes are kept: a day.
-const flowMinutes = 24 * 60
+// windowMinutes are kept: a day.
+const windowMinutes = 24 * 60
 
 const minute = mail.Time(60_000_000)
 
@@ -29,24 +29,24 @@ const minute = mail.Time(60_000_000)
 // Rows that came from another node as a whole (cluster/install.go) say nothing of how they came about:
 // then it begins anew.
 type Counter struct {
-	mu    sync.Mutex // guards the rest
-	since int64      // minutes since 1970
-	all   [flowMinutes]flowMinute
-	fresh []int // places in all that are to be written
-	first bool  // since is to be written
+	mu         sync.Mutex // guards the rest
+	since      int64      // minutes since 1970
+	buckets    [windowMinutes]bucket
+	dirty      []int // places in all that are to be written
+	sinceDirty bool  // since is to be written
 }
 
-type flowMinute struct {
-	at int64
+type bucket struct {
+	minute int64
 	spool.Flow
 }
 
 // Load reads what was counted before a start.
-func (f *Counter) Load(r kv.Reader, now mail.Time) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.all, f.fresh = [flowMinutes]flowMinute{}, nil
-	f.since, f.first = int64(now/minute), true
+func (c *Counter) Load(r kv.Reader, now mail.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.buckets, c.dirty = [windowMinutes]bucket{}, nil
+	c.since, c.sinceDirty = int64(now/minute), true
 	var err error
 	for k, v := range r.Scan([]byte(datadir.TrafficPrefix), kv.PrefixEnd([]byte(datadir.TrafficPrefix)), &err) {
 		var n [5]int64
@@ -58,11 +58,11 @@ func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 			n[i], v = x, v[size:]
 		}
 		if len(k) == len(datadir.TrafficPrefix) {
-			f.since, f.first = n[0], false
+			c.since, c.sinceDirty = n[0], false
 			continue
 		}
 		if n[0] >= 0 {
-			f.all[n[0]%flowMinutes] = flowMinute{n[0], spool.Flow{In: n[1], Out: n[2], Quarantined: n[3], Rejected: n[4]}}
+			c.buckets[n[0]%windowMinutes] = bucket{n[0], spool.Flow{In: n[1], Out: n[2], Quarantined: n[3], Rejected: n[4]}}
 		}
 	}
 	if err != nil && !kv.IsDamage(err) { // the counts behind a damaged block start again
@@ -72,67 +72,67 @@ func (f *Counter) Load(r kv.Reader, now mail.Time) error {
 }
 
 // Add counts what an entry of this time has moved.
-func (f *Counter) Add(now mail.Time, moved spool.Flow) {
-	at := int64(now / minute)
-	place := int(at % flowMinutes)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.since == 0 {
-		f.since = at // these are the first rows there are
+func (c *Counter) Add(now mail.Time, flow spool.Flow) {
+	unixMinute := int64(now / minute)
+	slot := int(unixMinute % windowMinutes)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.since == 0 {
+		c.since = unixMinute // these are the first rows there are
 	}
-	if moved == (spool.Flow{}) {
+	if flow == (spool.Flow{}) {
 		return
 	}
-	m := &f.all[place]
-	if m.at != at {
-		*m = flowMinute{at: at}
+	b := &c.buckets[slot]
+	if b.minute != unixMinute {
+		*b = bucket{minute: unixMinute}
 	}
-	m.Add(moved)
-	if len(f.fresh) == 0 || f.fresh[len(f.fresh)-1] != place {
-		f.fresh = append(f.fresh, place)
+	b.Add(flow)
+	if len(c.dirty) == 0 || c.dirty[len(c.dirty)-1] != slot {
+		c.dirty = append(c.dirty, slot)
 	}
 }
 
 // Write puts into tx what was counted since the last call.
-func (f *Counter) Write(tx kv.Tx) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if len(f.fresh) == 0 {
+func (c *Counter) Write(tx kv.Tx) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.dirty) == 0 {
 		return nil
 	}
-	if f.first {
-		f.first = false
-		if err := tx.Set([]byte(datadir.TrafficPrefix), binary.AppendVarint(nil, f.since)); err != nil {
+	if c.sinceDirty {
+		c.sinceDirty = false
+		if err := tx.Set([]byte(datadir.TrafficPrefix), binary.AppendVarint(nil, c.since)); err != nil {
 			return err
 		}
 	}
-	for _, place := range f.fresh {
-		m := &f.all[place]
+	for _, slot := range c.dirty {
+		b := &c.buckets[slot]
 		v := make([]byte, 0, 24)
-		for _, n := range [...]int64{m.at, m.In, m.Out, m.Quarantined, m.Rejected} {
+		for _, n := range [...]int64{b.minute, b.In, b.Out, b.Quarantined, b.Rejected} {
 			v = binary.AppendVarint(v, n)
 		}
-		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.TrafficPrefix), uint16(place)), v); err != nil {
+		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.TrafficPrefix), uint16(slot)), v); err != nil {
 			return err
 		}
 	}
-	f.fresh = f.fresh[:0]
+	c.dirty = c.dirty[:0]
 	return nil
 }
 
 // Minutes tells how much mail came and went, minute by minute from a time on up to now: a day, or as
 // long as this node has counted.
-func (f *Counter) Minutes(now mail.Time) (from mail.Time, minutes []spool.Flow) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (c *Counter) Minutes(now mail.Time) (from mail.Time, minutes []spool.Flow) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	last := int64(now / minute)
-	first := max(f.since, last-flowMinutes+1)
-	for at := first; at <= last; at++ {
-		m := f.all[at%flowMinutes]
-		if m.at != at {
-			m = flowMinute{}
+	first := max(c.since, last-windowMinutes+1)
+	for unixMinute := first; unixMinute <= last; unixMinute++ {
+		b := c.buckets[unixMinute%windowMinutes]
+		if b.minute != unixMinute {
+			b = bucket{}
 		}
-		minutes = append(minutes, m.Flow)
+		minutes = append(minutes, b.Flow)
 	}
 	return mail.Time(first) * minute, minutes
 }

@@ -107,8 +107,8 @@ func (c Config) Check() error {
 		}
 		taken = append(taken, at.list...)
 	}
-	for _, at := range c.Mailbox.Ports() {
-		bad.when(at.TLSFirst && len(at.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+at.Key,
+	for _, at := range c.Mailbox.ListenSettings() {
+		bad.when(at.ImplicitTLS && len(at.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+at.Key,
 			"no TLS certificate; set tls_cert and tls_key under mailbox or smtpd")
 		for _, a := range at.Addresses {
 			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), "mailbox."+at.Key, "%q is already used by another listener; choose another port", a)

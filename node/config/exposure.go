@@ -29,7 +29,7 @@ func ExposureWarnings(c *Config, listens map[string][]string) (out []string) {
 			out = append(out, fmt.Sprintf("%s passwords and tokens without TLS on %s; set api.tls_cert and api.tls_key, or set api.address to a private address", what, where))
 		}
 	}
-	clearFrom, _ := mail.ParseNetworks(c.Mailbox.ClearFrom) // validated by Check
+	clearFrom, _ := mail.ParseNetworks(c.Mailbox.PlaintextFrom) // validated by Check
 	i := slices.IndexFunc(clearFrom, isPublic)
 	if i < 0 {
 		return out

@@ -8,7 +8,7 @@ import (
 func TestExposureWarningsNameTheSetting(t *testing.T) {
 	const metrics, tls, clearFrom = "api.metrics_require_token", "api.tls_cert", "mailbox.clear_from"
 	clearNetworks := func(networks ...string) func(*Config) {
-		return func(c *Config) { c.Mailbox.ClearFrom = networks }
+		return func(c *Config) { c.Mailbox.PlaintextFrom = networks }
 	}
 	for _, tc := range []struct {
 		key, addr string
@@ -29,7 +29,7 @@ func TestExposureWarningsNameTheSetting(t *testing.T) {
 		{"mailbox.imap.listen_tls", "192.0.2.1:993", clearNetworks("0.0.0.0/0"), nil},
 		{"mailbox.imap.listen", "10.0.0.1:143", clearNetworks("0.0.0.0/0"), nil},
 		{"mailbox.imap.listen", "10.0.0.1:143", func(c *Config) {
-			c.Mailbox.ClearFrom, c.Mailbox.Proxies = []string{"198.51.100.0/24"}, []string{"10.0.0.2"}
+			c.Mailbox.PlaintextFrom, c.Mailbox.Proxies = []string{"198.51.100.0/24"}, []string{"10.0.0.2"}
 		}, []string{clearFrom}},
 	} {
 		c := &Config{}

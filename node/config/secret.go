@@ -98,7 +98,7 @@ func (l *loading) warnings(c *Config) (out []string) {
 	if len(c.Relay.Public) > 0 && c.Relay.TLSCert == "" && c.SMTPD.TLSCert == "" {
 		out = append(out, "relay.public: customers cannot log in at the advertised address without a TLS certificate; set relay.tls_cert and relay.tls_key")
 	}
-	if key := c.Mailbox.Shut(); key != "" && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "" {
+	if key := c.Mailbox.KeyRequiringTLS(); key != "" && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "" {
 		out = append(out, "mailbox."+key+": customers cannot log in without a TLS certificate; set mailbox.tls_cert and mailbox.tls_key")
 	}
 	if l.open != "" && l.forAll(l.o.File) {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestCollectPushesRequestedDomains(t *testing.T) {
+func TestATRNPushesRequestedDomains(t *testing.T) {
 	for names, want := range map[string][]mail.Domain{
 		"":                                nil, // all domains
 		"example.org":                     {"example.org"},
@@ -18,7 +18,7 @@ func TestCollectPushesRequestedDomains(t *testing.T) {
 	} {
 		t.Run(names, func(t *testing.T) {
 			f := newFixture(t)
-			push, err := f.service.Collect(t.Context(), "alice", names)
+			push, err := f.service.ATRN(t.Context(), "alice", names)
 			f.check(err)
 			if !reflect.DeepEqual(f.pushes, []pushRequest{{"alice", want}}) {
 				t.Errorf("pushes = %v, want one for alice with %q", f.pushes, want)
@@ -32,9 +32,9 @@ func TestCollectPushesRequestedDomains(t *testing.T) {
 }
 
 // No mail is sent if access to any of the domains is denied.
-func TestCollectRejectsListWithAnotherAccountsDomain(t *testing.T) {
+func TestATRNRejectsListWithAnotherAccountsDomain(t *testing.T) {
 	f := newFixture(t)
-	_, err := f.service.Collect(t.Context(), "alice", "example.org,example.net")
+	_, err := f.service.ATRN(t.Context(), "alice", "example.org,example.net")
 	wantKind(t, "Collect", err, mail.Denied)
 	if err != nil && !strings.Contains(err.Error(), "example.net") {
 		t.Errorf("error %q does not name the rejected domain", err)
@@ -44,21 +44,21 @@ func TestCollectRejectsListWithAnotherAccountsDomain(t *testing.T) {
 	}
 }
 
-func TestCollectDomainLimit(t *testing.T) {
+func TestATRNDomainLimit(t *testing.T) {
 	f := newFixture(t)
 	hundred := strings.Repeat("example.org,", 99) + "example.org"
-	_, err := f.service.Collect(t.Context(), "alice", hundred)
+	_, err := f.service.ATRN(t.Context(), "alice", hundred)
 	f.check(err)
-	_, err = f.service.Collect(t.Context(), "alice", hundred+",example.org")
+	_, err = f.service.ATRN(t.Context(), "alice", hundred+",example.org")
 	wantKind(t, "101 domains", err, mail.Invalid)
 }
 
-func TestCollectReturnsPushError(t *testing.T) {
+func TestATRNReturnsPushError(t *testing.T) {
 	for kind, result := range map[mail.Kind]string{mail.NotFound: "nothing", mail.Conflict: "held", mail.Unavailable: "failed"} {
 		t.Run(result, func(t *testing.T) {
 			f := newFixture(t)
 			f.pushErr = mail.Fail(kind, "push refused")
-			if _, err := f.service.Collect(t.Context(), "alice", ""); !errors.Is(err, f.pushErr) {
+			if _, err := f.service.ATRN(t.Context(), "alice", ""); !errors.Is(err, f.pushErr) {
 				t.Errorf("error = %v, want %v", err, f.pushErr)
 			}
 			f.wantRequests(map[string]int{"atrn " + result: 1})

@@ -12,8 +12,8 @@ import (
 
 func TestCustomerByAddress(t *testing.T) {
 	f := newFixture(t)
-	apply(f, func(m *spool.Txn) (*relay.Server, error) {
-		_, server, err := relay.PutServer{Login: "bob", Name: "198.51.100.7", MaxServers: 1, By: "test"}.Apply(m.Tx, m.Now)
+	apply(f, func(txn *spool.Txn) (*relay.Server, error) {
+		_, server, err := relay.PutServer{Login: "bob", Name: "198.51.100.7", MaxServers: 1, By: "test"}.Apply(txn.Tx, txn.Now)
 		return server, err
 	})
 	for address, want := range map[string]mail.Login{
@@ -25,11 +25,11 @@ func TestCustomerByAddress(t *testing.T) {
 		"::ffff:198.51.100.7": "bob",
 		"192.0.2.3":           "",
 	} {
-		if got, err := f.service.Customer(netip.MustParseAddr(address)); got != want || err != nil {
+		if got, err := f.service.AccountByAddress(netip.MustParseAddr(address)); got != want || err != nil {
 			t.Errorf("Customer(%s) = %q, %v; want %q", address, got, err, want)
 		}
 	}
-	if got, err := f.service.Customer(netip.Addr{}); got != "" || err != nil {
+	if got, err := f.service.AccountByAddress(netip.Addr{}); got != "" || err != nil {
 		t.Errorf("Customer of the zero address = %q, %v; want none", got, err)
 	}
 }
@@ -77,11 +77,11 @@ func TestRejectedRequestStartsNoDelivery(t *testing.T) {
 		{"alice", "example..org", mail.Invalid},
 		{"alice", "info@example.org", mail.Invalid},
 	} {
-		what := tc.name + " by " + string(tc.login)
-		_, err := f.service.Start(t.Context(), tc.login, tc.name)
-		wantKind(t, "ETRN "+what, err, tc.want)
-		_, err = f.service.Collect(t.Context(), tc.login, tc.name)
-		wantKind(t, "ATRN "+what, err, tc.want)
+		desc := tc.name + " by " + string(tc.login)
+		_, err := f.service.ETRN(t.Context(), tc.login, tc.name)
+		wantKind(t, "ETRN "+desc, err, tc.want)
+		_, err = f.service.ATRN(t.Context(), tc.login, tc.name)
+		wantKind(t, "ATRN "+desc, err, tc.want)
 	}
 	for q := range queues {
 		f.wantNextAttempt(q, spool.DefaultSettings().Retry, spool.CauseTimer)

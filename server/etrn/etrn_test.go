@@ -9,15 +9,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// wantStart sends Alice's ETRN and checks the number of waiting messages.
-func (f *fixture) wantStart(want int64) {
+// wantETRN sends Alice's ETRN and checks the number of waiting messages.
+func (f *fixture) wantETRN(want int64) {
 	f.t.Helper()
-	if got, err := f.service.Start(f.t.Context(), "alice", "example.org"); got != want || err != nil {
+	if got, err := f.service.ETRN(f.t.Context(), "alice", "example.org"); got != want || err != nil {
 		f.t.Errorf("Start = %d, %v; want %d", got, err, want)
 	}
 }
 
-func TestStartCoversAllDomainsOfTheAccount(t *testing.T) {
+func TestETRNCoversAllDomainsOfTheAccount(t *testing.T) {
 	f := newFixture(t)
 	bobQueue := spool.AccountQueue("bob")
 	f.enqueue(aliceQueue, "info@example.org")
@@ -26,44 +26,44 @@ func TestStartCoversAllDomainsOfTheAccount(t *testing.T) {
 	f.failDelivery(aliceQueue)
 	f.failDelivery(bobQueue)
 
-	f.wantStart(2)
+	f.wantETRN(2)
 
 	f.wantNextAttempt(aliceQueue, 0, spool.CauseETRN)
 	f.wantNextAttempt(bobQueue, spool.DefaultSettings().Retry, spool.CauseTimer)
 	f.wantRequests(map[string]int{"etrn started": 1})
 }
 
-func TestStartWithEmptyQueue(t *testing.T) {
+func TestETRNWithEmptyQueue(t *testing.T) {
 	f := newFixture(t)
-	f.wantStart(0)
+	f.wantETRN(0)
 	f.wantRequests(map[string]int{"etrn nothing": 1})
 }
 
-func TestStartDuringDelivery(t *testing.T) {
+func TestETRNDuringDelivery(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(aliceQueue, "info@example.org")
 	f.startDelivery(aliceQueue)
-	f.wantStart(1)
+	f.wantETRN(1)
 	f.wantRequests(map[string]int{"etrn at_work": 1})
 }
 
-func TestStartWithHeldQueue(t *testing.T) {
+func TestETRNWithHeldQueue(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(aliceQueue, "info@example.org")
-	apply(f, func(m *spool.Txn) (any, error) {
-		return nil, spool.HoldQueue{Queue: aliceQueue, By: "operator"}.Apply(m)
+	apply(f, func(txn *spool.Txn) (any, error) {
+		return nil, spool.HoldQueue{Queue: aliceQueue, By: "operator"}.Apply(txn)
 	})
-	_, err := f.service.Start(t.Context(), "alice", "example.org")
+	_, err := f.service.ETRN(t.Context(), "alice", "example.org")
 	wantKind(t, "Start", err, mail.Conflict)
 	f.wantRequests(map[string]int{"etrn held": 1})
 	f.wantErrorLogged(false)
 }
 
-func TestStartReturnsCommitError(t *testing.T) {
+func TestETRNReturnsCommitError(t *testing.T) {
 	f := newFixture(t)
-	f.askErr = mail.Fail(mail.Unavailable, "no leader")
-	if _, err := f.service.Start(t.Context(), "alice", "example.org"); !errors.Is(err, f.askErr) {
-		t.Errorf("error = %v, want %v", err, f.askErr)
+	f.requestErr = mail.Fail(mail.Unavailable, "no leader")
+	if _, err := f.service.ETRN(t.Context(), "alice", "example.org"); !errors.Is(err, f.requestErr) {
+		t.Errorf("error = %v, want %v", err, f.requestErr)
 	}
 	f.wantRequests(map[string]int{"etrn failed": 1})
 	f.wantErrorLogged(true)
@@ -72,19 +72,19 @@ func TestStartReturnsCommitError(t *testing.T) {
 func TestRequestsAreDebouncedToOneAttemptPerMinute(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(aliceQueue, "info@example.org")
-	f.wantStart(1)
+	f.wantETRN(1)
 	f.failDelivery(aliceQueue)
 
 	f.advance(20 * time.Second)
-	f.wantStart(1)
-	f.wantStart(1)
+	f.wantETRN(1)
+	f.wantETRN(1)
 	f.service.Wake(t.Context(), "alice")
 	f.wantNextAttempt(aliceQueue, 40*time.Second, spool.CauseETRN)
 
 	f.advance(40 * time.Second)
 	f.failDelivery(aliceQueue)
 	f.advance(time.Minute)
-	f.wantStart(1)
+	f.wantETRN(1)
 	f.wantNextAttempt(aliceQueue, 0, spool.CauseETRN)
 	f.wantRequests(map[string]int{"etrn started": 2, "etrn joined": 2, "wakeup joined": 1})
 }

@@ -26,17 +26,17 @@ import (
 // are alice and bob. Bob's domain bob.example.org is a subdomain of Alice's example.org.
 type fixture struct {
 	t       *testing.T
-	service *etrn.Desk
+	service *etrn.Service
 	store   *kv.Store
 	metrics *metric.Registry
 	log     strings.Builder
 	now     mail.Time
 	lastID  mail.ID
 
-	askErr  error         // returned by Ask instead of applying the command
-	pushErr error         // returned by push
-	pushes  []pushRequest // calls of push
-	pushed  bool          // the function that push returned was called
+	requestErr error         // returned by Ask instead of applying the command
+	pushErr    error         // returned by push
+	pushes     []pushRequest // calls of push
+	pushed     bool          // the function that push returned was called
 }
 
 type pushRequest struct {
@@ -55,7 +55,7 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(func() { store.Close() })
 	f := &fixture{t: t, store: store, metrics: metric.New(), now: mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))}
 	f.service = etrn.New(etrn.Deps{
-		Directory: directory.Reader{R: store}, Relay: relay.Reader{R: store}, Rows: spool.Reader{R: store},
+		Directory: directory.Reader{R: store}, Relay: relay.Reader{R: store}, Spool: spool.Reader{R: store},
 		Queue: f, Push: f.push, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: f.metrics,
 	})
 	f.addAccount("alice", []string{"192.0.2.1", "fe80::1"}, "example.org", "shop.example.org", "myexample.org")
@@ -86,13 +86,13 @@ func apply[T any](f *fixture, command func(*spool.Txn) (T, error)) T {
 
 // Ask implements etrn.Queue.
 func (f *fixture) Ask(_ context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
-	if f.askErr != nil {
-		return spool.RequestResult{}, f.askErr
+	if f.requestErr != nil {
+		return spool.RequestResult{}, f.requestErr
 	}
-	return apply(f, func(m *spool.Txn) (spool.RequestResult, error) { return c.Apply(m) }), nil
+	return apply(f, func(txn *spool.Txn) (spool.RequestResult, error) { return c.Apply(txn) }), nil
 }
 
-// push is an etrn.Push that records its arguments.
+// push is an etrn.PushFunc that records its arguments.
 func (f *fixture) push(_ context.Context, login mail.Login, domains []mail.Domain) (func(net.Conn, <-chan struct{}), error) {
 	f.pushes = append(f.pushes, pushRequest{login, domains})
 	if f.pushErr != nil {
@@ -107,12 +107,12 @@ func (f *fixture) addAccount(login mail.Login, addresses []string, domains ...ma
 	for _, address := range addresses {
 		account.Addresses = append(account.Addresses, netip.MustParseAddr(address))
 	}
-	f.check(apply(f, func(m *spool.Txn) ([]directory.PutResult, error) {
-		return directory.PutAccounts{Items: []directory.PutAccount{{Account: account}}, By: "test"}.Apply(m.Tx, m.Now)
+	f.check(apply(f, func(txn *spool.Txn) ([]directory.PutResult, error) {
+		return directory.PutAccounts{Items: []directory.PutAccount{{Account: account}}, By: "test"}.Apply(txn.Tx, txn.Now)
 	})[0].Err())
 	for _, name := range domains {
-		f.check(apply(f, func(m *spool.Txn) ([]directory.PutResult, error) {
-			return directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: login}}}, By: "test"}.Apply(m.Tx, m.Now)
+		f.check(apply(f, func(txn *spool.Txn) ([]directory.PutResult, error) {
+			return directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: login}}}, By: "test"}.Apply(txn.Tx, txn.Now)
 		})[0].Err())
 	}
 }
@@ -124,13 +124,13 @@ func (f *fixture) enqueue(q spool.QueueName, to mail.Address) {
 	data := []byte("Subject: test\r\n\r\nbody\r\n")
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.com"}, Size: int64(len(data)),
 		Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: to}}}}}
-	apply(f, func(m *spool.Txn) (spool.EnqueueResult, error) { return m.Enqueue(c, data) })
+	apply(f, func(txn *spool.Txn) (spool.EnqueueResult, error) { return txn.Enqueue(c, data) })
 }
 
 func (f *fixture) startDelivery(q spool.QueueName) spool.ClaimResult {
 	f.t.Helper()
-	return apply(f, func(m *spool.Txn) (spool.ClaimResult, error) {
-		return spool.Claim{Queue: q, Node: "node1", TTL: 5 * time.Minute, Cause: spool.CauseTimer}.Apply(m)
+	return apply(f, func(txn *spool.Txn) (spool.ClaimResult, error) {
+		return spool.Claim{Queue: q, Node: "node1", TTL: 5 * time.Minute, Cause: spool.CauseTimer}.Apply(txn)
 	})
 }
 
@@ -138,8 +138,8 @@ func (f *fixture) startDelivery(q spool.QueueName) spool.ClaimResult {
 func (f *fixture) failDelivery(q spool.QueueName) {
 	f.t.Helper()
 	claim := f.startDelivery(q)
-	apply(f, func(m *spool.Txn) (spool.FinishResult, error) {
-		return spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now, Cause: claim.Cause}.Apply(m)
+	apply(f, func(txn *spool.Txn) (spool.FinishResult, error) {
+		return spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now, Cause: claim.Cause}.Apply(txn)
 	})
 }
 
@@ -162,8 +162,8 @@ func (f *fixture) wantRequests(want map[string]int) {
 		if !strings.HasSuffix(family.GetName(), "turn_asked_total") {
 			continue
 		}
-		for _, m := range family.GetMetric() {
-			got[fmt.Sprint(m.GetLabel()[0].GetValue(), " ", m.GetLabel()[1].GetValue())] = int(m.GetCounter().GetValue())
+		for _, sample := range family.GetMetric() {
+			got[fmt.Sprint(sample.GetLabel()[0].GetValue(), " ", sample.GetLabel()[1].GetValue())] = int(sample.GetCounter().GetValue())
 		}
 	}
 	if !maps.Equal(got, want) {
@@ -178,9 +178,9 @@ func (f *fixture) wantErrorLogged(want bool) {
 	}
 }
 
-func wantKind(t *testing.T, what string, err error, want mail.Kind) {
+func wantKind(t *testing.T, desc string, err error, want mail.Kind) {
 	t.Helper()
 	if err == nil || mail.KindOf(err) != want {
-		t.Errorf("%s: error = %v (%s), want kind %s", what, err, mail.KindOf(err), want)
+		t.Errorf("%s: error = %v (%s), want kind %s", desc, err, mail.KindOf(err), want)
 	}
 }

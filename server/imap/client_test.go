@@ -15,29 +15,29 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-// office is a node that speaks IMAP.
-type office struct {
+// testServer is a node that speaks IMAP.
+type testServer struct {
 	*mailboxtest.Office
 	t        *testing.T
 	protocol *imap.Protocol
 	stop     func()
 }
 
-func newOffice(t *testing.T, with mailboxtest.Options) *office {
-	o := &office{Office: mailboxtest.New(t, with), t: t, protocol: imap.New()}
-	o.stop = o.Serve(o.Desk.IMAP(), o.protocol)
-	return o
+func newTestServer(t *testing.T, opts mailboxtest.Options) *testServer {
+	s := &testServer{Office: mailboxtest.New(t, opts), t: t, protocol: imap.New()}
+	s.stop = s.Serve(s.Desk.IMAP(), s.protocol)
+	return s
 }
 
 func crlf(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") }
 
-// keep lets a message arrive in the mailbox of jansen, and queue in his queue.
-func (o *office) keep(text string) {
-	o.Mail(spool.MailboxQueue("jansen"), crlf(text), "jansen@example.net")
+// deliver lets a message arrive in the mailbox of jansen, and queue in his queue.
+func (s *testServer) deliver(text string) {
+	s.Mail(spool.MailboxQueue("jansen"), crlf(text), "jansen@example.net")
 }
 
-func (o *office) queue(text string) {
-	o.Mail(spool.AccountQueue("jansen"), crlf(text), "info@jansen.example")
+func (s *testServer) enqueue(text string) {
+	s.Mail(spool.AccountQueue("jansen"), crlf(text), "info@jansen.example")
 }
 
 type client struct {
@@ -47,46 +47,46 @@ type client struct {
 }
 
 // dial connects; the greeting is not read.
-func (o *office) dial(secure bool) *client {
-	c := &client{t: o.t, conn: o.Dial(o.Desk.IMAP(), secure)}
+func (s *testServer) dial(secure bool) *client {
+	c := &client{t: s.t, conn: s.Dial(s.Desk.IMAP(), secure)}
 	if c.r = bufio.NewReader(c.conn); secure {
-		c.beginTLS(o.TLS)
+		c.startTLS(s.TLS)
 	}
 	return c
 }
 
 // login gives a client that has a folder selected.
-func (o *office) login(folder string) *client {
-	c := o.dial(false)
+func (s *testServer) login(folder string) *client {
+	c := s.dial(false)
 	c.want(`LOGIN jansen "`+mailboxtest.Password+`"`, "a OK")
 	c.want("SELECT "+folder, "a OK")
 	return c
 }
 
-func (c *client) beginTLS(config *tls.Config) {
+func (c *client) startTLS(config *tls.Config) {
 	c.conn = tls.Client(c.conn, config)
 	c.r = bufio.NewReader(c.conn)
 }
 
 func (c *client) send(text string) { io.WriteString(c.conn, text) }
 
-var announces = regexp.MustCompile(`\{(\d+)\}\r\n$`)
+var literalPattern = regexp.MustCompile(`\{(\d+)\}\r\n$`)
 
-const closed = "(closed)\r\n"
+const closedMarker = "(closed)\r\n"
 
-// response reads one with its literals, or what there is of it and closed.
-func (c *client) response() string {
+// readResponse reads one with its literals, or what there is of it and closed.
+func (c *client) readResponse() string {
 	var all strings.Builder
 	for {
 		line, err := c.r.ReadString('\n')
 		all.WriteString(line)
-		m := announces.FindStringSubmatch(line)
+		m := literalPattern.FindStringSubmatch(line)
 		if m != nil {
 			size, _ := strconv.ParseInt(m[1], 10, 64)
 			_, err = io.CopyN(&all, c.r, size)
 		}
 		if err != nil {
-			return all.String() + closed
+			return all.String() + closedMarker
 		}
 		if m == nil {
 			return all.String()
@@ -94,18 +94,18 @@ func (c *client) response() string {
 	}
 }
 
-// until reads responses up to one that begins so, or to the end.
-func (c *client) until(prefixes ...string) string {
+// readUntil reads responses up to one that begins so, or to the end.
+func (c *client) readUntil(prefixes ...string) string {
 	var all strings.Builder
 	for {
-		r := c.response()
+		r := c.readResponse()
 		all.WriteString(r)
 		for _, p := range prefixes {
 			if strings.HasPrefix(r, p) {
 				return all.String()
 			}
 		}
-		if strings.HasSuffix(r, closed) {
+		if strings.HasSuffix(r, closedMarker) {
 			return all.String()
 		}
 	}
@@ -113,15 +113,15 @@ func (c *client) until(prefixes ...string) string {
 
 func (c *client) do(command string) string {
 	c.send("a " + command + "\r\n")
-	return c.until("a ", "+")
+	return c.readUntil("a ", "+")
 }
 
 func (c *client) want(command string, parts ...string) string {
 	c.t.Helper()
-	return c.has(c.do(command), parts...)
+	return c.wantContains(c.do(command), parts...)
 }
 
-func (c *client) has(got string, parts ...string) string {
+func (c *client) wantContains(got string, parts ...string) string {
 	c.t.Helper()
 	for _, p := range parts {
 		if !strings.Contains(got, p) {
@@ -131,7 +131,7 @@ func (c *client) has(got string, parts ...string) string {
 	return got
 }
 
-func (c *client) store(folder, text string) {
+func (c *client) appendMessage(folder, text string) {
 	c.t.Helper()
 	c.want("APPEND "+folder+" {"+strconv.Itoa(len(text))+"+}\r\n"+text, "a OK [APPENDUID")
 }

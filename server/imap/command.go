@@ -15,13 +15,13 @@ import (
 
 // Bounds of a command.
 const (
-	maxCommand = 48 << 10 // bytes, with all literals but a message; the library gives up at 50 KiB
-	maxTag     = 200      // bytes, and so has a verb
-	maxNesting = 32       // of parentheses
-	maxLogic   = 500      // ORs and NOTs of a search: the library calls itself for each
+	maxCommandBytes    = 48 << 10 // bytes, with all literals but a message; the library gives up at 50 KiB
+	maxTagBytes        = 200      // bytes, and so has a verb
+	maxNesting         = 32       // of parentheses
+	maxSearchOperators = 500      // ORs and NOTs of a search: the library calls itself for each
 
 	// A literal that was refused and comes all the same is read up to here. It is the greatest max_message.
-	maxSkipped = 500 << 20
+	maxDiscardBytes = 500 << 20
 )
 
 // errTooLong ends a session: nobody knows where the next command begins, or wants to wait for it.
@@ -37,33 +37,33 @@ type command struct {
 
 // literal is the announcement of one.
 type literal struct {
-	left   int64
-	coming bool // the client does not wait to be asked (RFC 7888), or has been
+	remaining int64
+	sending   bool // the client does not wait to be asked (RFC 7888), or has been
 }
 
-// command reads the next. After an *imap.Error the client gets that, and may go on.
-func (w *wire) command() (c command, err error) {
+// readCommand reads the next. After an *imap.Error the client gets that, and may go on.
+func (t *transport) readCommand() (c command, err error) {
 	c.tag = "*"
-	if err := cmp.Or(w.ctx.Err(), w.skip()); err != nil {
+	if err := cmp.Or(t.ctx.Err(), t.discardLiterals()); err != nil {
 		return c, err
 	}
 	line := ""
-	for line == "" && w.announced == nil {
-		if line, err = w.commandLine(); err != nil {
+	for line == "" && t.pendingLiteral == nil {
+		if line, err = t.readCommandLine(); err != nil {
 			return c, err
 		}
 	}
-	if c, err = begin(line); err != nil {
+	if c, err = parseCommand(line); err != nil {
 		return c, err
 	}
 	args := []byte(c.args)
-	for w.announced != nil && (c.verb != "APPEND" || len(args) <= 1) {
-		if w.announced.left > int64(maxCommand-len(args)) {
-			return c, no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommand)
+	for t.pendingLiteral != nil && (c.verb != "APPEND" || len(args) <= 1) {
+		if t.pendingLiteral.remaining > int64(maxCommandBytes-len(args)) {
+			return c, no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommandBytes)
 		}
-		text, err := io.ReadAll(literalReader{w})
+		text, err := io.ReadAll(literalReader{t})
 		if err == nil {
-			line, err = w.commandLine()
+			line, err = t.readCommandLine()
 		}
 		if err != nil {
 			return c, err
@@ -71,14 +71,14 @@ func (w *wire) command() (c command, err error) {
 		args = append(append(args, quote(string(text))...), line...)
 	}
 	c.args = string(args)
-	err = c.tidy()
+	err = c.normalize()
 	return c, err
 }
 
-// begin reads the first line of a command.
-func begin(line string) (command, error) {
+// parseCommand reads the first line of a command.
+func parseCommand(line string) (command, error) {
 	tag, rest, _ := strings.Cut(line, " ")
-	if !isAtom(tag) || strings.Contains(tag, "+") || len(tag) > maxTag {
+	if !isAtom(tag) || strings.Contains(tag, "+") || len(tag) > maxTagBytes {
 		return command{tag: "*"}, bad("missing or invalid tag")
 	}
 	verb, _, _ := strings.Cut(rest, " ")
@@ -87,7 +87,7 @@ func begin(line string) (command, error) {
 		verb = rest[:len(verb)+1+len(second)]
 	}
 	c := command{tag: tag, verb: strings.ToUpper(verb), args: rest[len(verb):]}
-	if !isAtom(strings.TrimPrefix(c.verb, "UID ")) || c.verb == "UID" || len(verb) > maxTag {
+	if !isAtom(strings.TrimPrefix(c.verb, "UID ")) || c.verb == "UID" || len(verb) > maxTagBytes {
 		return c, bad("unknown command")
 	}
 	return c, nil
@@ -97,16 +97,16 @@ func isAtom(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) })
 }
 
-// tidy refuses what the library must not see, and drops blanks that are too many for it.
-func (c *command) tidy() error {
-	if len(c.args) > maxCommand {
-		return no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommand)
+// normalize refuses what the library must not see, and drops blanks that are too many for it.
+func (c *command) normalize() error {
+	if len(c.args) > maxCommandBytes {
+		return no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommandBytes)
 	}
 	if strings.ContainsAny(c.args, "\x00\r\n") {
 		return bad("CR, LF and NUL are allowed only in message data")
 	}
 	var args []byte
-	depth, logic := 0, 0
+	depth, operators := 0, 0
 	for rest := c.args; rest != ""; {
 		n := 1
 		switch rest[0] {
@@ -130,11 +130,11 @@ func (c *command) tidy() error {
 				n = len(rest)
 			}
 			if strings.EqualFold(rest[:n], "OR") || strings.EqualFold(rest[:n], "NOT") {
-				logic++
+				operators++
 			}
 		}
-		if depth > maxNesting || logic > maxLogic {
-			return no(imap.ResponseCodeLimit, "command too complex: at most %d levels of parentheses and %d OR and NOT operators", maxNesting, maxLogic)
+		if depth > maxNesting || operators > maxSearchOperators {
+			return no(imap.ResponseCodeLimit, "command too complex: at most %d levels of parentheses and %d OR and NOT operators", maxNesting, maxSearchOperators)
 		}
 		args, rest = append(args, rest[:n]...), rest[n:]
 	}
@@ -142,20 +142,20 @@ func (c *command) tidy() error {
 	return nil
 }
 
-// words are the arguments of a command that has only atoms and strings.
-func (c *command) words() (all []string) {
+// splitArgs are the arguments of a command that has only atoms and strings.
+func (c *command) splitArgs() (args []string) {
 	for rest := c.args; ; {
 		if rest = strings.TrimLeft(rest, " "); rest == "" {
-			return all
+			return args
 		}
-		word, _, _ := strings.Cut(rest, " ")
-		n := len(word)
+		arg, _, _ := strings.Cut(rest, " ")
+		n := len(arg)
 		if rest[0] == '"' {
-			if word, n = unquote(rest); n < 0 {
+			if arg, n = unquote(rest); n < 0 {
 				return nil
 			}
 		}
-		all, rest = append(all, word), rest[n:]
+		args, rest = append(args, arg), rest[n:]
 	}
 }
 
@@ -178,13 +178,13 @@ func unquote(s string) (text string, n int) {
 	return b.String(), -1
 }
 
-// line reads one, without its end. One that the connection's end has cut off is none.
-func (w *wire) line() (string, error) {
+// readLine reads one, without its end. One that the connection's end has cut off is none.
+func (t *transport) readLine() (string, error) {
 	var line []byte
 	for {
-		piece, err := w.r.ReadSlice('\n')
-		switch line = append(line, piece...); {
-		case len(line) > maxCommand:
+		chunk, err := t.r.ReadSlice('\n')
+		switch line = append(line, chunk...); {
+		case len(line) > maxCommandBytes:
 			return "", errTooLong
 		case err == nil:
 			return strings.TrimRight(string(line), " \r\n"), nil
@@ -194,56 +194,56 @@ func (w *wire) line() (string, error) {
 	}
 }
 
-// commandLine reads a line, and takes off the announcement of a literal.
-func (w *wire) commandLine() (string, error) {
-	w.announced = nil
-	line, err := w.line()
+// readCommandLine reads a line, and takes off the announcement of a literal.
+func (t *transport) readCommandLine() (string, error) {
+	t.pendingLiteral = nil
+	line, err := t.readLine()
 	i := strings.LastIndexByte(line, '{')
 	if i < 0 || !strings.HasSuffix(line, "}") {
 		return line, err
 	}
-	digits, coming := strings.CutSuffix(line[i+1:len(line)-1], "+")
+	digits, nonSync := strings.CutSuffix(line[i+1:len(line)-1], "+")
 	size, err := strconv.ParseUint(digits, 10, 63)
 	if errors.Is(err, strconv.ErrRange) {
 		size = math.MaxInt64
 	} else if err != nil {
 		return line, nil
 	}
-	w.announced = &literal{left: int64(size), coming: coming}
+	t.pendingLiteral = &literal{remaining: int64(size), sending: nonSync}
 	return line[:i], nil
 }
 
-// skip passes over the rest of a command that was refused, if the client sends it all the same.
-func (w *wire) skip() error {
-	for w.announced != nil && w.announced.coming {
-		if w.announced.left > maxSkipped {
+// discardLiterals passes over the rest of a command that was refused, if the client sends it all the same.
+func (t *transport) discardLiterals() error {
+	for t.pendingLiteral != nil && t.pendingLiteral.sending {
+		if t.pendingLiteral.remaining > maxDiscardBytes {
 			return errTooLong
 		}
-		if _, err := io.Copy(io.Discard, literalReader{w}); err != nil {
+		if _, err := io.Copy(io.Discard, literalReader{t}); err != nil {
 			return err
 		}
-		if _, err := w.commandLine(); err != nil {
+		if _, err := t.readCommandLine(); err != nil {
 			return err
 		}
 	}
-	w.announced = nil
+	t.pendingLiteral = nil
 	return nil
 }
 
 // literalReader reads the literal that is announced. The first Read asks for it.
-type literalReader struct{ *wire }
+type literalReader struct{ *transport }
 
 func (r literalReader) Read(p []byte) (int, error) {
-	l := r.announced
-	if !l.coming {
-		l.coming = true
-		r.say("+ ready for literal data")
+	l := r.pendingLiteral
+	if !l.sending {
+		l.sending = true
+		r.writeLine("+ ready for literal data")
 	}
-	if l.left == 0 {
+	if l.remaining == 0 {
 		return 0, io.EOF
 	}
-	n, err := r.r.Read(p[:min(int64(len(p)), l.left)])
-	if l.left -= int64(n); err == io.EOF {
+	n, err := r.r.Read(p[:min(int64(len(p)), l.remaining)])
+	if l.remaining -= int64(n); err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, err

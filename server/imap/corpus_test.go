@@ -19,25 +19,25 @@ func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatal("the corpus has no mime-enmime/*.raw")
 	}
-	o := newOffice(t, mailboxtest.Options{})
-	c, texts := o.login("INBOX"), []string{}
+	s := newTestServer(t, mailboxtest.Options{})
+	c, messages := s.login("INBOX"), []string{}
 	for _, name := range files {
 		if text, _ := os.ReadFile(name); len(text) > 0 {
-			texts = append(texts, crlf(strings.NewReplacer("\r\n", "\n", "\x00", "\x80").Replace(string(text))))
-			c.store("INBOX", texts[len(texts)-1])
+			messages = append(messages, crlf(strings.NewReplacer("\r\n", "\n", "\x00", "\x80").Replace(string(text))))
+			c.appendMessage("INBOX", messages[len(messages)-1])
 		}
 	}
-	reader := imapclient.New(o.Dial(o.Desk.IMAP(), false), nil)
+	reader := imapclient.New(s.Dial(s.Desk.IMAP(), false), nil)
 	defer reader.Close()
 	reader.Login("jansen", mailboxtest.Password).Wait()
 	reader.Select("INBOX", nil).Wait()
 	all, err := reader.Fetch(imap.SeqSet{{Start: 1}}, &imap.FetchOptions{Envelope: true, BodyStructure: &imap.FetchItemBodyStructure{Extended: true},
 		BodySection: []*imap.FetchItemBodySection{{Specifier: imap.PartSpecifierHeader}, {Specifier: imap.PartSpecifierText}}}).Collect()
-	if err != nil || len(all) != len(texts) {
-		t.Fatalf("%d of %d messages: %v", len(all), len(texts), err)
+	if err != nil || len(all) != len(messages) {
+		t.Fatalf("%d of %d messages: %v", len(all), len(messages), err)
 	}
 	for i, m := range all {
-		if string(m.BodySection[0].Bytes)+string(m.BodySection[1].Bytes) != texts[i] {
+		if string(m.BodySection[0].Bytes)+string(m.BodySection[1].Bytes) != messages[i] {
 			t.Errorf("message %d is another", i+1)
 		}
 		m.BodyStructure.Walk(func(path []int, b imap.BodyStructure) bool {

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-// validity is the time at which a folder was made.
-var validity = regexp.MustCompile(`(UIDVALIDITY|APPENDUID|COPYUID) \d+`)
+// uidValidityPattern is the time at which a folder was made.
+var uidValidityPattern = regexp.MustCompile(`(UIDVALIDITY|APPENDUID|COPYUID) \d+`)
 
 // TestDialogues plays the files of testdata/dialogue:
 //
@@ -20,20 +20,20 @@ var validity = regexp.MustCompile(`(UIDVALIDITY|APPENDUID|COPYUID) \d+`)
 //	say NAME        the client of that name, logged in, gives each line as a command
 func TestDialogues(t *testing.T) {
 	datadriven.Walk(t, "testdata/dialogue", func(t *testing.T, path string) {
-		o, clients := newOffice(t, mailboxtest.Options{}), map[string]*client{}
+		s, clients := newTestServer(t, mailboxtest.Options{}), map[string]*client{}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			switch d.Cmd {
 			case "keep":
-				o.keep(d.Input + "\n")
+				s.deliver(d.Input + "\n")
 			case "queue":
-				o.queue(d.Input + "\n")
+				s.enqueue(d.Input + "\n")
 			case "append":
-				o.login("INBOX").store(d.CmdArgs[0].Key+` " 3-Feb-2007 23:30:00 -0100"`, crlf(d.Input+"\n"))
+				s.login("INBOX").appendMessage(d.CmdArgs[0].Key+` " 3-Feb-2007 23:30:00 -0100"`, crlf(d.Input+"\n"))
 			case "say":
 				name := d.CmdArgs[0].Key
 				if clients[name] == nil {
-					clients[name] = o.login("INBOX")
+					clients[name] = s.login("INBOX")
 					clients[name].do("UNSELECT")
 				}
 				for command := range strings.SplitSeq(d.Input, "\n") {
@@ -42,7 +42,7 @@ func TestDialogues(t *testing.T) {
 			default:
 				t.Fatalf("%s: unknown", d.Pos)
 			}
-			return validity.ReplaceAllString(strings.NewReplacer("\r\n\r\n", "\n¶\n", "\r\n", "\n").Replace(out.String()), "$1 V")
+			return uidValidityPattern.ReplaceAllString(strings.NewReplacer("\r\n\r\n", "\n¶\n", "\r\n", "\n").Replace(out.String()), "$1 V")
 		})
 	})
 }

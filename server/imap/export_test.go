@@ -2,14 +2,14 @@ package imap
 
 // For the tests that need a simulated network: simtest imports this package.
 const (
-	LoginWithin  = loginWithin
-	LookEvery    = lookEvery
-	MaxCommand   = maxCommand
-	MaxLogins    = maxLogins
-	MaxSearching = maxSearching
-	ReadLimit    = readLimit
-	SmallText    = smallText
+	LoginTimeout       = loginTimeout
+	IdlePollInterval   = idlePollInterval
+	MaxCommandBytes    = maxCommandBytes
+	MaxLoginFailures   = maxLoginFailures
+	MaxConcurrentScans = maxConcurrentScans
+	ReadTimeout        = readTimeout
+	MaxBufferedBytes   = maxBufferedBytes
 )
 
-// Searching has a value for each turn that is taken.
-func (p *Protocol) Searching() chan struct{} { return p.searching }
+// ScanSlots has a value for each turn that is taken.
+func (p *Protocol) ScanSlots() chan struct{} { return p.scanSlots }

@@ -19,8 +19,8 @@ func systemFlags() []imap.Flag {
 	return []imap.Flag{imap.FlagSeen, imap.FlagAnswered, imap.FlagFlagged, imap.FlagDeleted, imap.FlagDraft}
 }
 
-// marksOf reads what a client wants to store.
-func marksOf(flags []imap.Flag) (m folders.FlagSet, err error) {
+// parseFlags reads what a client wants to store.
+func parseFlags(flags []imap.Flag) (m folders.FlagSet, err error) {
 	for _, f := range flags {
 		switch i := slices.Index(systemFlags(), f); {
 		case i >= 0:
@@ -65,8 +65,8 @@ func (v *view) flags() (all, permanent []imap.Flag) {
 	return all, append(slices.Clone(all), imap.FlagWildcard)
 }
 
-// learn tells the client of keywords before he sees them on a message.
-func (s *session) learn(keywords []string) {
+// announceKeywords tells the client of keywords before he sees them on a message.
+func (s *session) announceKeywords(keywords []string) {
 	v, known := s.view, len(s.view.keywords)
 	for _, k := range keywords {
 		if m := (folders.FlagSet{Keywords: v.keywords}); !m.HasKeyword(k) && len(v.keywords) < maxKeywords {
@@ -75,38 +75,38 @@ func (s *session) learn(keywords []string) {
 	}
 	if len(v.keywords) > known {
 		all, permanent := v.flags()
-		s.say("* FLAGS (%s)", joined(all))
-		s.say("* OK [PERMANENTFLAGS (%s)] flags permitted", joined(permanent))
+		s.writeLine("* FLAGS (%s)", joinFlags(all))
+		s.writeLine("* OK [PERMANENTFLAGS (%s)] flags permitted", joinFlags(permanent))
 	}
 }
 
-func joined(flags []imap.Flag) string {
-	words := make([]string, len(flags))
+func joinFlags(flags []imap.Flag) string {
+	names := make([]string, len(flags))
 	for i, f := range flags {
-		words[i] = string(f)
+		names[i] = string(f)
 	}
-	return strings.Join(words, " ")
+	return strings.Join(names, " ")
 }
 
-func (s *session) tellMarks(i int, e *folders.Entry) {
-	s.learn(e.FlagSet.Keywords)
-	s.view.slots[i].marks = digestOf(e.FlagSet)
-	s.say("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joined(flagsOf(e.FlagSet)))
+func (s *session) sendFlags(i int, e *folders.Entry) {
+	s.announceKeywords(e.FlagSet.Keywords)
+	s.view.slots[i].flags = digestOf(e.FlagSet)
+	s.writeLine("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joinFlags(flagsOf(e.FlagSet)))
 }
 
 func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.StoreFlags, _ *imap.StoreOptions) error {
-	v, how := s.view, folders.FlagsSet
+	v, op := s.view, folders.FlagsSet
 	switch flags.Op {
 	case imap.StoreFlagsAdd:
-		how = folders.FlagsAdd
+		op = folders.FlagsAdd
 	case imap.StoreFlagsDel:
-		how = folders.FlagsClear
+		op = folders.FlagsClear
 	}
-	runs, err := v.named(set)
+	ranges, err := v.resolve(set)
 	if err != nil {
 		return err
 	}
-	marks, err := marksOf(flags.Flags)
+	flagSet, err := parseFlags(flags.Flags)
 	if err != nil {
 		return err
 	}
@@ -114,35 +114,35 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 		return errReadOnly()
 	}
 	if flags.Silent { // he knows what he does, but not what others have done
-		for i, e := range s.entries(runs, &err) {
-			if e != nil && digestOf(e.FlagSet) == v.slots[i].marks {
-				v.slots[i].marks = digestOf(e.FlagSet.With(how, marks))
+		for i, e := range s.entries(ranges, &err) {
+			if e != nil && digestOf(e.FlagSet) == v.slots[i].flags {
+				v.slots[i].flags = digestOf(e.FlagSet.With(op, flagSet))
 			}
 		}
 	}
 	if err == nil {
-		err = s.box.Flag(s.ctx, v.folder, v.uids(runs), how, marks)
+		err = s.mailbox.StoreFlags(s.ctx, v.folder, v.uids(ranges), op, flagSet)
 	}
-	if v.doubt = v.doubt || err != nil; err != nil || flags.Silent {
-		return s.refusal(err)
+	if v.needsResync = v.needsResync || err != nil; err != nil || flags.Silent {
+		return s.toIMAPError(err)
 	}
-	missed := false
-	for i, e := range s.entries(runs, &err) {
-		if missed = missed || e == nil; e != nil {
-			s.tellMarks(i, e)
+	missing := false
+	for i, e := range s.entries(ranges, &err) {
+		if missing = missing || e == nil; e != nil {
+			s.sendFlags(i, e)
 		}
 	}
-	return s.unlessMissed(err, missed, set)
+	return s.checkExpunged(err, missing, set)
 }
 
 func errReadOnly() error { return no("READ-ONLY", "folder is open read-only") }
 
-// unlessMissed ends a command some of whose messages may have left. Who names them by UID is told so at
+// checkExpunged ends a command some of whose messages may have left. Who names them by UID is told so at
 // once. Who does by sequence number cannot be: he gets what is there, and NO (RFC 2180 sections 4.1.2, 4.2.3).
 // The words are those of the RFC, for which programs look.
-func (s *session) unlessMissed(err error, missed bool, set imap.NumSet) error {
-	if _, bySequence := set.(imap.SeqSet); err == nil && missed && bySequence {
+func (s *session) checkExpunged(err error, missing bool, set imap.NumSet) error {
+	if _, bySequence := set.(imap.SeqSet); err == nil && missing && bySequence {
 		return no("EXPUNGEISSUED", "some of the requested messages no longer exist")
 	}
-	return s.refusal(err)
+	return s.toIMAPError(err)
 }

@@ -13,29 +13,29 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// target is a folder into which mail is to be put.
-func (s *session) target(name string) (folders.Folder, error) {
-	f, err := s.box.Named(name)
+// targetFolder is a folder into which mail is to be put.
+func (s *session) targetFolder(name string) (folders.Folder, error) {
+	f, err := s.mailbox.FolderByName(name)
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		err = no(imap.ResponseCodeTryCreate, "no such folder")
 	case err == nil && f.ID == folders.Waiting:
 		err = no(imap.ResponseCodeCannot, "cannot add messages to folder %q, which shows mail queued for your server", f.Name)
 	}
-	return f, s.refusal(err)
+	return f, s.toIMAPError(err)
 }
 
 // Append asks for the message when it is known that it can be kept.
 func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions) (*imap.AppendData, error) {
-	size := s.announced.left
-	if most := s.conn.Desk().Largest(); size > most {
-		return nil, no(imap.ResponseCodeTooBig, "message exceeds the size limit of %s", mail.Size(most))
+	size := s.pendingLiteral.remaining
+	if limit := s.conn.Service().MaxMessageBytes(); size > limit {
+		return nil, no(imap.ResponseCodeTooBig, "message exceeds the size limit of %s", mail.Size(limit))
 	}
-	marks, err := marksOf(o.Flags)
+	flagSet, err := parseFlags(o.Flags)
 	if err != nil {
 		return nil, err
 	}
-	f, err := s.target(name)
+	f, err := s.targetFolder(name)
 	if err != nil {
 		return nil, err
 	}
@@ -43,43 +43,43 @@ func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions
 	if !o.Time.IsZero() {
 		date = mail.At(o.Time)
 	}
-	text := &upload{wire: s.wire}
-	uid, err := s.box.Append(s.ctx, f.ID, text, size, date, marks)
+	data := &appendReader{transport: s.transport}
+	uid, err := s.mailbox.Append(s.ctx, f.ID, data, size, date, flagSet)
 	switch {
-	case text.err == errMore:
-		return nil, bad("%v", errMore)
-	case text.err != nil && text.err != io.EOF:
-		s.lost(text.err)
+	case data.err == errTrailingData:
+		return nil, bad("%v", errTrailingData)
+	case data.err != nil && data.err != io.EOF:
+		s.handleReadError(data.err)
 	}
-	return &imap.AppendData{UID: imap.UID(uid), UIDValidity: f.UIDValidity}, s.refusal(err)
+	return &imap.AppendData{UID: imap.UID(uid), UIDValidity: f.UIDValidity}, s.toIMAPError(err)
 }
 
-var errMore = errors.New("unexpected data after the APPEND message")
+var errTrailingData = errors.New("unexpected data after the APPEND message")
 
-// upload reads the message of an APPEND. It gives the last bytes only if the command ends there: nothing
+// appendReader reads the message of an APPEND. It gives the last bytes only if the command ends there: nothing
 // is kept of one that is refused.
-type upload struct {
-	*wire
+type appendReader struct {
+	*transport
 	err error
 }
 
-func (u *upload) Read(p []byte) (n int, err error) {
-	if u.err != nil {
-		return 0, u.err
+func (r *appendReader) Read(p []byte) (n int, err error) {
+	if r.err != nil {
+		return 0, r.err
 	}
-	if n, u.err = (literalReader{u.wire}).Read(p); u.err == nil && u.announced.left == 0 {
+	if n, r.err = (literalReader{r.transport}).Read(p); r.err == nil && r.pendingLiteral.remaining == 0 {
 		var rest string
-		switch rest, u.err = u.commandLine(); {
-		case u.err != nil:
-		case rest != "" || u.announced != nil:
-			u.err = errMore
+		switch rest, r.err = r.readCommandLine(); {
+		case r.err != nil:
+		case rest != "" || r.pendingLiteral != nil:
+			r.err = errTrailingData
 		default:
-			u.err = io.EOF
+			r.err = io.EOF
 			return n, nil
 		}
 	}
-	if u.err != nil {
-		return 0, u.err
+	if r.err != nil {
+		return 0, r.err
 	}
 	return n, nil
 }
@@ -90,29 +90,29 @@ func (s backend) Expunge(_ *imapserver.ExpungeWriter, set *imap.UIDSet) (err err
 	if v.readOnly {
 		return errReadOnly()
 	}
-	var marked []folders.UID
+	var deleted []folders.UID
 	if set == nil { // also those of which he has not heard yet
-		for e := range s.box.Entries(v.folder, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
+		for e := range s.mailbox.Entries(v.folder, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
 			if e.FlagSet.Flags&folders.Deleted != 0 {
-				marked = append(marked, e.UID)
+				deleted = append(deleted, e.UID)
 			}
 		}
 	} else {
-		runs, _ := v.runs(*set)
-		for _, e := range s.entries(runs, &err) {
+		ranges, _ := v.ranges(*set)
+		for _, e := range s.entries(ranges, &err) {
 			if e != nil && e.FlagSet.Flags&folders.Deleted != 0 {
-				marked = append(marked, e.UID)
+				deleted = append(deleted, e.UID)
 			}
 		}
 	}
 	if err == nil {
-		_, err = s.box.Delete(s.ctx, v.folder, marked, true)
+		_, err = s.mailbox.Delete(s.ctx, v.folder, deleted, true)
 	}
-	return s.refusal(err)
+	return s.toIMAPError(err)
 }
 
 func (s backend) Copy(set imap.NumSet, name string) (*imap.CopyData, error) {
-	return s.transfer(set, name, (*mailbox.Box).Copy)
+	return s.transfer(set, name, (*mailbox.Mailbox).Copy)
 }
 
 // Move tells the new numbers before the old ones go, also of a part (RFC 6851 section 4.3).
@@ -120,45 +120,45 @@ func (s backend) Move(w *imapserver.MoveWriter, set imap.NumSet, name string) er
 	if s.view.readOnly {
 		return errReadOnly()
 	}
-	data, err := s.transfer(set, name, (*mailbox.Box).Move)
+	data, err := s.transfer(set, name, (*mailbox.Mailbox).Move)
 	if data != nil {
 		w.WriteCopyData(data)
-		s.update(true)
+		s.sendUpdates(true)
 	}
 	return err
 }
 
 // transfer copies or moves. Its data is nil if no message was.
-func (s *session) transfer(set imap.NumSet, name string, do transferFunc) (*imap.CopyData, error) {
-	runs, err := s.view.named(set)
+func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap.CopyData, error) {
+	ranges, err := s.view.resolve(set)
 	if err != nil {
 		return nil, err
 	}
-	to, err := s.target(name)
+	to, err := s.targetFolder(name)
 	if err != nil {
 		return nil, err
 	}
 	var uids []folders.UID
-	missed := false
-	for _, e := range s.entries(runs, &err) {
-		if missed = missed || e == nil; e != nil {
+	missing := false
+	for _, e := range s.entries(ranges, &err) {
+		if missing = missing || e == nil; e != nil {
 			uids = append(uids, e.UID)
 		}
 	}
-	if err := s.unlessMissed(err, missed, set); err != nil {
-		s.update(true) // RFC 2180 section 4.4.1
+	if err := s.checkExpunged(err, missing, set); err != nil {
+		s.sendUpdates(true) // RFC 2180 section 4.4.1
 		return nil, err
 	}
-	done, err := do(s.box, s.ctx, s.view.folder, uids, to.ID)
-	if len(done.UIDs) == 0 {
-		return nil, s.refusal(err)
+	result, err := op(s.mailbox, s.ctx, s.view.folder, uids, to.ID)
+	if len(result.UIDs) == 0 {
+		return nil, s.toIMAPError(err)
 	}
-	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: setOf(done.UIDs), DestUIDs: setOf(done.As)}, s.refusal(err)
+	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: toUIDSet(result.UIDs), DestUIDs: toUIDSet(result.As)}, s.toIMAPError(err)
 }
 
-type transferFunc func(b *mailbox.Box, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)
+type transferFunc func(b *mailbox.Mailbox, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)
 
-func setOf(uids []folders.UID) (set imap.UIDSet) {
+func toUIDSet(uids []folders.UID) (set imap.UIDSet) {
 	for _, uid := range uids {
 		set.AddNum(imap.UID(uid))
 	}

@@ -13,27 +13,27 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-func TestAStructureWithoutEndIsToldInPart(t *testing.T) {
-	for _, text := range []string{
+func TestUnboundedStructureIsTruncated(t *testing.T) {
+	for _, data := range []string{
 		strings.Repeat("Content-Type: message/rfc822\r\n\r\n", 5000),
 		strings.Repeat("Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n", 5000),
 		"Content-Type: multipart/mixed; boundary=b\r\n\r\n" + strings.Repeat("--b\r\n\r\n", 5000),
 	} {
-		checkText(t, []byte(text))
+		checkMessage(t, []byte(data))
 	}
 }
 
-func checkText(t *testing.T, text []byte) {
-	root, err := scan(bytes.NewReader(text), true)
-	if err != nil || root.end != int64(len(text)) {
-		t.Fatalf("ends at %d of %d: %v", root.end, len(text), err)
+func checkMessage(t *testing.T, data []byte) {
+	root, err := scan(bytes.NewReader(data), true)
+	if err != nil || root.end != int64(len(data)) {
+		t.Fatalf("ends at %d of %d: %v", root.end, len(data), err)
 	}
 	root.structure()
 	envelopeOf(root.header)
 	count := 0
 	var walk func(p *part, depth int)
 	walk = func(p *part, depth int) {
-		if count++; count > maxParts || depth > maxDepth || p.start > p.body || p.body > p.end || p.end > root.end || p.lines < 0 {
+		if count++; count > maxParts || depth > maxDepth || p.start > p.bodyStart || p.bodyStart > p.end || p.end > root.end || p.lines < 0 {
 			t.Fatalf("part %d at depth %d: %+v", count, depth, p)
 		}
 		for _, child := range p.parts {
@@ -46,26 +46,26 @@ func checkText(t *testing.T, text []byte) {
 	walk(root, 0)
 }
 
-func checkCommands(t *testing.T, text []byte) {
-	w := &wire{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(text)), w: new(mailbox.Buffers).Outlet(io.Discard)}
+func checkCommands(t *testing.T, data []byte) {
+	w := &transport{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(data)), w: new(mailbox.Buffers).NewWriter(io.Discard)}
 	for {
-		c, err := w.command()
+		c, err := w.readCommand()
 		if _, refused := err.(*imap.Error); err != nil && !refused {
 			return
 		}
-		c.words()
-		if err == nil && (strings.ContainsAny(c.tag+c.verb+c.args, "\x00\r\n") || w.announced != nil && c.verb != "APPEND") {
+		c.splitArgs()
+		if err == nil && (strings.ContainsAny(c.tag+c.verb+c.args, "\x00\r\n") || w.pendingLiteral != nil && c.verb != "APPEND") {
 			t.Fatalf("the library would get %+v", c)
 		}
 	}
 }
 
-// FuzzStrangers takes its bytes for a message, and for what a client says.
-func FuzzStrangers(f *testing.F) {
+// FuzzUntrustedInput takes its bytes for a message, and for what a client says.
+func FuzzUntrustedInput(f *testing.F) {
 	f.Add([]byte("To: a: \"b\" <@c:d@e> (f);\r\nContent-Type: multipart/digest; boundary=\"b\"\r\n\r\n--b\r\n\r\nSubject: x\r\n y\r\n\r\nz\r\n--b--\r\n"))
 	f.Add([]byte("a LOGIN {1}\r\nb \"c\\\"\"\r\nd UID SEARCH ( OR  1 2 )\r\ne APPEND {1+}\r\nf {2+}\r\ngh\r\n"))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		checkText(t, text)
-		checkCommands(t, text)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		checkMessage(t, data)
+		checkCommands(t, data)
 	})
 }

@@ -21,73 +21,73 @@ import (
 
 // Bounds of searching.
 const (
-	maxSearching = 2   // messages that a node reads for it at one time; searches take turns
-	maxTests     = 600 // of one search
-	maxWords     = 32  // of these, BODY and TEXT
-	searchLimit  = 2 * time.Minute
-	pieceBytes   = 16 << 10
+	maxConcurrentScans = 2   // messages that a node reads for it at one time; searches take turns
+	maxSearchKeys      = 600 // of one search
+	maxSearchTerms     = 32  // of these, BODY and TEXT
+	searchTimeout      = 2 * time.Minute
+	searchChunkBytes   = 16 << 10
 
 	// So often the client is told that it goes on. That keeps him waiting, and finds out if he has gone.
-	searchSign = 5 * time.Second
+	searchProgressInterval = 5 * time.Second
 )
 
 // search is one SEARCH.
 type search struct {
 	*session
-	tests int
-	words []word
+	keyCount int
+	terms    []searchTerm
 
-	ends, sign time.Time
-	reader     *mimeparse.Message
-	buffer     []byte
+	deadline, nextProgress time.Time
+	reader                 *mimeparse.Message
+	buffer                 []byte
 
-	at candidate
+	current candidate
 }
 
-// word is a string that is looked for in the body.
-type word struct {
-	text   []byte // in lower case
-	header bool   // or in the header
+// searchTerm is a string that is looked for in the body.
+type searchTerm struct {
+	text        []byte // in lower case
+	matchHeader bool   // or in the header
 }
 
 // candidate is the message that is looked at. Of its text no more is read than tests ask for.
 type candidate struct {
 	*folders.Entry
-	index  int
-	letter *mailbox.Letter
-	opened bool
-	header mimeparse.Header
-	found  []bool // for each word; nil: the body was not read
-	err    error
+	index   int
+	message *mailbox.Message
+	opened  bool
+	header  mimeparse.Header
+	found   []bool // for each word; nil: the body was not read
+	err     error
 }
 
-// test is about the candidate. After an error of that its answer means nothing.
-type test func() bool
+// predicate is about the candidate. After an error of that its answer means nothing.
+type predicate func() bool
 
 func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap.SearchOptions) (*imap.SearchData, error) {
-	q := &search{session: s.session, ends: time.Now().Add(searchLimit), sign: time.Now().Add(searchSign)}
-	matches := q.all(c)
+	q := &search{session: s.session, deadline: time.Now().Add(searchTimeout), nextProgress: time.Now().Add(searchProgressInterval)}
+	matches := q.compile(c)
 	switch {
 	case o.ReturnSave:
 		return nil, bad("SAVE is not supported")
-	case q.tests > maxTests || len(q.words) > maxWords:
-		return nil, no(imap.ResponseCodeLimit, "search too complex: at most %d keys, including at most %d BODY or TEXT keys", maxTests, maxWords)
+	case q.keyCount > maxSearchKeys || len(q.terms) > maxSearchTerms:
+		return nil, no(imap.ResponseCodeLimit, "search too complex: at most %d keys, including at most %d BODY or TEXT keys", maxSearchKeys, maxSearchTerms)
 	}
 	var uids imap.UIDSet
-	var numbers imap.SeqSet
+	var seqNums imap.SeqSet
 	var err error
 	data := &imap.SearchData{}
-	for i, e := range s.entries(q.among(c), &err) {
+	for i, e := range s.entries(q.candidateRanges(c), &err) {
 		if e == nil {
 			continue
 		}
-		q.at = candidate{Entry: e, index: i}
-		hit := q.goOn() && matches()
-		switch kind := mail.KindOf(q.at.err); {
+		q.current = candidate{Entry: e, index: i}
+		hit := q.keepAlive() && matches()
+		switch kind := mail.KindOf(q.current.err); {
 		case kind == mail.NotFound || kind == mail.Broken: // one must not hide all others
 			continue
-		case q.at.err != nil:
-			return nil, s.refusal(q.at.err)
+		case q.current.err != nil:
+			return nil, s.toIMAPError(q.current.err)
 		case !hit:
 			continue
 		}
@@ -95,213 +95,213 @@ func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap
 			data.Max = uint32(e.UID)
 		}
 		uids.AddNum(imap.UID(e.UID))
-		numbers.AddNum(uint32(i + 1))
+		seqNums.AddNum(uint32(i + 1))
 		data.Min, data.Count = cmp.Or(data.Min, data.Max), data.Count+1
 	}
-	if data.All = numbers; kind == imapserver.NumKindUID {
+	if data.All = seqNums; kind == imapserver.NumKindUID {
 		data.All = uids
 	}
-	return data, s.refusal(err)
+	return data, s.toIMAPError(err)
 }
 
-// among are the slots outside of which nothing can match: programs ask for "UID 4711:*" all day.
-func (q *search) among(c *imap.SearchCriteria) []run {
-	runs := []run{{0, len(q.view.slots)}}
+// candidateRanges are the slots outside of which nothing can match: programs ask for "UID 4711:*" all day.
+func (q *search) candidateRanges(c *imap.SearchCriteria) []slotRange {
+	ranges := []slotRange{{0, len(q.view.slots)}}
 	if len(c.UID) > 0 {
-		runs, _ = q.view.runs(c.UID[0])
+		ranges, _ = q.view.ranges(c.UID[0])
 	} else if len(c.SeqNum) > 0 {
-		runs, _ = q.view.runs(c.SeqNum[0])
+		ranges, _ = q.view.ranges(c.SeqNum[0])
 	}
-	return runs
+	return ranges
 }
 
-// all makes one test of criteria. Those come first that read least.
-func (q *search) all(c *imap.SearchCriteria) test {
-	tests := q.ofEntry(c)
+// compile makes one test of criteria. Those come first that read least.
+func (q *search) compile(c *imap.SearchCriteria) predicate {
+	preds := q.entryPredicates(c)
 	if c.Larger > 0 || c.Smaller > 0 {
-		tests = append(tests, func() bool {
-			return q.find() && q.at.letter.Size > c.Larger && (c.Smaller == 0 || q.at.letter.Size < c.Smaller)
+		preds = append(preds, func() bool {
+			return q.loadMessage() && q.current.message.Size > c.Larger && (c.Smaller == 0 || q.current.message.Size < c.Smaller)
 		})
 	}
 	if !c.SentSince.IsZero() || !c.SentBefore.IsZero() {
-		tests = append(tests, func() bool { return between(dateOf(q.header()), c.SentSince, c.SentBefore) })
+		preds = append(preds, func() bool { return inDateRange(dateOf(q.header()), c.SentSince, c.SentBefore) })
 	}
 	for _, h := range c.Header {
 		value := strings.ToLower(h.Value)
-		tests = append(tests, func() bool { return inField(q.header(), h.Key, value) })
+		preds = append(preds, func() bool { return headerContains(q.header(), h.Key, value) })
 	}
 	for i := range c.Not {
-		t := q.all(&c.Not[i])
-		tests = append(tests, func() bool { return !t() })
+		t := q.compile(&c.Not[i])
+		preds = append(preds, func() bool { return !t() })
 	}
 	for i := range c.Or {
-		a, b := q.all(&c.Or[i][0]), q.all(&c.Or[i][1])
-		tests = append(tests, func() bool { return a() || b() })
-		q.tests-- // its sides have counted
+		a, b := q.compile(&c.Or[i][0]), q.compile(&c.Or[i][1])
+		preds = append(preds, func() bool { return a() || b() })
+		q.keyCount-- // its sides have counted
 	}
 	for i, text := range slices.Concat(c.Body, c.Text) {
-		n := len(q.words)
-		q.words = append(q.words, word{text: bytes.ToLower([]byte(text)), header: i >= len(c.Body)})
-		tests = append(tests, func() bool { return q.body()[n] })
+		n := len(q.terms)
+		q.terms = append(q.terms, searchTerm{text: bytes.ToLower([]byte(text)), matchHeader: i >= len(c.Body)})
+		preds = append(preds, func() bool { return q.bodyMatches()[n] })
 	}
-	q.tests += len(tests)
-	return func() bool { return !slices.ContainsFunc(tests, func(t test) bool { return !t() }) }
+	q.keyCount += len(preds)
+	return func() bool { return !slices.ContainsFunc(preds, func(t predicate) bool { return !t() }) }
 }
 
-// ofEntry are the tests that need nothing of the message.
-func (q *search) ofEntry(c *imap.SearchCriteria) (tests []test) {
-	in := func(set imap.NumSet) {
-		runs, _ := q.view.runs(set)
-		tests = append(tests, func() bool {
-			i, _ := slices.BinarySearchFunc(runs, q.at.index, func(r run, index int) int { return r.to - 1 - index })
-			return i < len(runs) && runs[i].from <= q.at.index
+// entryPredicates are the tests that need nothing of the message.
+func (q *search) entryPredicates(c *imap.SearchCriteria) (preds []predicate) {
+	addSet := func(set imap.NumSet) {
+		ranges, _ := q.view.ranges(set)
+		preds = append(preds, func() bool {
+			i, _ := slices.BinarySearchFunc(ranges, q.current.index, func(r slotRange, index int) int { return r.to - 1 - index })
+			return i < len(ranges) && ranges[i].from <= q.current.index
 		})
 	}
 	for _, set := range c.SeqNum {
-		in(set)
+		addSet(set)
 	}
 	for _, set := range c.UID {
-		in(set)
+		addSet(set)
 	}
 	for i, f := range slices.Concat(c.Flag, c.NotFlag) {
-		tests = append(tests, func() bool { return hasFlag(&q.at.FlagSet, f) == (i < len(c.Flag)) })
+		preds = append(preds, func() bool { return hasFlag(&q.current.FlagSet, f) == (i < len(c.Flag)) })
 	}
 	if !c.Since.IsZero() || !c.Before.IsZero() {
-		tests = append(tests, func() bool { return between(q.at.Date.Std().UTC(), c.Since, c.Before) })
+		preds = append(preds, func() bool { return inDateRange(q.current.Date.Std().UTC(), c.Since, c.Before) })
 	}
-	return tests
+	return preds
 }
 
-// inField looks for a text in lower case in the fields of a name. An address is found though comments
+// headerContains looks for a text in lower case in the fields of a name. An address is found though comments
 // and blanks stand in it.
-func inField(h mimeparse.Header, name, text string) bool {
+func headerContains(h mimeparse.Header, name, text string) bool {
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
 	return slices.ContainsFunc(h.All(name), func(field string) bool {
 		return has(mimeparse.DecodeWords(field)) || strings.Contains(text, "@") && strings.Contains(field, "@") &&
-			slices.ContainsFunc(addresses(field), func(a imap.Address) bool { return has(a.Addr()) })
+			slices.ContainsFunc(parseAddresses(field), func(a imap.Address) bool { return has(a.Addr()) })
 	})
 }
 
-// between compares the day of a time, in its own zone, with days that may be zero.
-func between(t, since, before time.Time) bool {
+// inDateRange compares the day of a time, in its own zone, with days that may be zero.
+func inDateRange(t, since, before time.Time) bool {
 	day := time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC)
 	return !t.IsZero() && !day.Before(since) && (before.IsZero() || day.Before(before))
 }
 
-// goOn reports whether the search may. If not, the candidate has the error.
-func (q *search) goOn() bool {
-	if now := time.Now(); now.After(q.sign) {
-		q.sign = now.Add(searchSign)
-		q.say("* OK still searching")
+// keepAlive reports whether the search may. If not, the candidate has the error.
+func (q *search) keepAlive() bool {
+	if now := time.Now(); now.After(q.nextProgress) {
+		q.nextProgress = now.Add(searchProgressInterval)
+		q.writeLine("* OK still searching")
 		q.w.Flush()
 	}
-	return q.inTime()
+	return q.canContinue()
 }
 
-// inTime is goOn without a word to the client.
-func (q *search) inTime() bool {
-	if q.at.err = cmp.Or(q.at.err, q.over, q.ctx.Err()); q.at.err == nil && time.Now().After(q.ends) {
-		q.at.err = mail.Fail(mail.Limit, "search timed out; narrow it, for example by date")
+// canContinue is keepAlive without a word to the client.
+func (q *search) canContinue() bool {
+	if q.current.err = cmp.Or(q.current.err, q.closeErr, q.ctx.Err()); q.current.err == nil && time.Now().After(q.deadline) {
+		q.current.err = mail.Fail(mail.Limit, "search timed out; narrow it, for example by date")
 	}
-	return q.at.err == nil
+	return q.current.err == nil
 }
 
-// inTurn does work when it is the search's turn. No turn is held while a client is waited for.
-func (q *search) inTurn(work func()) {
-	for q.goOn() {
+// withScanSlot does work when it is the search's turn. No turn is held while a client is waited for.
+func (q *search) withScanSlot(work func()) {
+	for q.keepAlive() {
 		select {
-		case q.protocol.searching <- struct{}{}:
-			defer func() { <-q.protocol.searching }()
+		case q.protocol.scanSlots <- struct{}{}:
+			defer func() { <-q.protocol.scanSlots }()
 			work()
 			return
-		case <-time.After(searchSign):
+		case <-time.After(searchProgressInterval):
 		case <-q.ctx.Done():
 		}
 	}
 }
 
-// find reports whether the candidate has its letter.
-func (q *search) find() bool {
-	if q.at.letter == nil && q.at.err == nil {
-		q.at.letter, q.at.err = q.box.Letter(q.at.Copy(q.view.folder))
+// loadMessage reports whether the candidate has its letter.
+func (q *search) loadMessage() bool {
+	if q.current.message == nil && q.current.err == nil {
+		q.current.message, q.current.err = q.mailbox.Message(q.current.Copy(q.view.folder))
 	}
-	return q.at.err == nil
+	return q.current.err == nil
 }
 
 func (q *search) header() mimeparse.Header {
-	if !q.at.opened && q.find() {
-		q.inTurn(q.open)
+	if !q.current.opened && q.loadMessage() {
+		q.withScanSlot(q.open)
 	}
-	return q.at.header
+	return q.current.header
 }
 
 func (q *search) open() {
-	text, err := q.at.letter.Open()
-	if q.at.opened, q.at.err = true, err; err != nil {
+	r, err := q.current.message.Open()
+	if q.current.opened, q.current.err = true, err; err != nil {
 		return
 	}
 	if q.reader == nil {
-		q.reader = mimeparse.Open(text, mimeparse.Primary)
+		q.reader = mimeparse.Open(r, mimeparse.Primary)
 	} else {
-		q.reader.Reset(text, mimeparse.Primary)
+		q.reader.Reset(r, mimeparse.Primary)
 	}
-	q.at.header, q.at.err = q.reader.Header, q.reader.Err()
+	q.current.header, q.current.err = q.reader.Header, q.reader.Err()
 }
 
-// body says which words are found. It reads the message once for all of them.
-func (q *search) body() []bool {
-	if q.at.found == nil {
+// bodyMatches says which words are found. It reads the message once for all of them.
+func (q *search) bodyMatches() []bool {
+	if q.current.found == nil {
 		q.header()
-		q.at.found = make([]bool, len(q.words))
-		q.inTurn(q.read)
+		q.current.found = make([]bool, len(q.terms))
+		q.withScanSlot(q.scanMessage)
 	}
-	return q.at.found
+	return q.current.found
 }
 
-// read looks into headers and texts, but not into pictures and other files.
-func (q *search) read() {
-	for top := true; q.wanting(); top = false {
+// scanMessage looks into headers and texts, but not into pictures and other files.
+func (q *search) scanMessage() {
+	for topLevel := true; q.needsMore(); topLevel = false {
 		p := q.reader.Next()
 		if p == nil {
 			break
 		}
 		for _, f := range p.Header {
-			q.look([]byte(f.Name+": "+mimeparse.DecodeWords(f.Value)), top)
+			q.matchTerms([]byte(f.Name+": "+mimeparse.DecodeWords(f.Value)), topLevel)
 		}
-		if q.look(nil, false); p.Kind == mimeparse.Outside || p.Kind == mimeparse.Leaf && (p.IsText() || strings.HasPrefix(p.Type, "message/")) {
-			q.readText(p)
+		if q.matchTerms(nil, false); p.Kind == mimeparse.Outside || p.Kind == mimeparse.Leaf && (p.IsText() || strings.HasPrefix(p.Type, "message/")) {
+			q.scanText(p)
 		}
 	}
-	q.at.err = cmp.Or(q.at.err, q.reader.Err())
+	q.current.err = cmp.Or(q.current.err, q.reader.Err())
 }
 
-// wanting reports whether there is a reason to read on, and time.
-func (q *search) wanting() bool { return slices.Contains(q.at.found, false) && q.inTime() }
+// needsMore reports whether there is a reason to read on, and time.
+func (q *search) needsMore() bool { return slices.Contains(q.current.found, false) && q.canContinue() }
 
-func (q *search) readText(p *mimeparse.Part) {
+func (q *search) scanText(p *mimeparse.Part) {
 	var r io.Reader = p
 	if e, name := charset.Lookup(p.Charset); e != nil && name != "utf-8" && !strings.EqualFold(p.Charset, "us-ascii") {
 		r = e.NewDecoder().Reader(p)
 	}
 	overlap := 0 // a word may stand across two pieces, in letters that are longer as capitals
-	for _, w := range q.words {
+	for _, w := range q.terms {
 		overlap = max(overlap, utf8.UTFMax*len(w.text))
 	}
 	if q.buffer == nil {
-		q.buffer = make([]byte, 2*overlap+pieceBytes)
+		q.buffer = make([]byte, 2*overlap+searchChunkBytes)
 	}
-	for kept := 0; q.wanting(); kept = copy(q.buffer, q.buffer[len(q.buffer)-overlap:]) {
+	for kept := 0; q.needsMore(); kept = copy(q.buffer, q.buffer[len(q.buffer)-overlap:]) {
 		n, err := io.ReadFull(r, q.buffer[kept:])
-		if q.look(q.buffer[:kept+n], false); err != nil {
+		if q.matchTerms(q.buffer[:kept+n], false); err != nil {
 			return
 		}
 	}
 }
 
-// look notes the words that are in a text; top: it is of the message's own header.
-func (q *search) look(text []byte, top bool) {
+// matchTerms notes the words that are in a text; top: it is of the message's own header.
+func (q *search) matchTerms(text []byte, topLevel bool) {
 	text = bytes.ToLower(text)
-	for i, w := range q.words {
-		q.at.found[i] = q.at.found[i] || (w.header || !top) && bytes.Contains(text, w.text)
+	for i, w := range q.terms {
+		q.current.found[i] = q.current.found[i] || (w.matchHeader || !topLevel) && bytes.Contains(text, w.text)
 	}
 }

@@ -17,63 +17,63 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-const login = `LOGIN jansen "` + mailboxtest.Password + `"`
+const loginCommand = `LOGIN jansen "` + mailboxtest.Password + `"`
 
-// large is a message of about so many bytes, with a word at its end.
-func large(size int) string {
+// largeMessage is a message of about so many bytes, with a word at its end.
+func largeMessage(size int) string {
 	return "Subject: large\r\n\r\n" + strings.Repeat(strings.Repeat("x", 98)+"\r\n", size/100) + "einde\r\n"
 }
 
-// inBubble gives an office whose time and line are simulated.
-func inBubble(t *testing.T, line simtest.Line, story func(*testing.T, *office)) {
+// withSimulatedServer gives an office whose time and line are simulated.
+func withSimulatedServer(t *testing.T, line simtest.Line, test func(*testing.T, *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		network, here := simtest.NewNet(), netip.MustParseAddr("127.0.0.1")
-		network.SetLineBetween(here, here, line)
-		story(t, newOffice(t, mailboxtest.Options{Net: network.Machine(here)}))
+		network, addr := simtest.NewNet(), netip.MustParseAddr("127.0.0.1")
+		network.SetLineBetween(addr, addr, line)
+		test(t, newTestServer(t, mailboxtest.Options{Net: network.Machine(addr)}))
 	})
 }
 
 func TestAPasswordWaitsForTLS(t *testing.T) {
-	o := newOffice(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }})
-	c := o.dial(false)
-	c.has(c.response(), "STARTTLS LOGINDISABLED]")
+	s := newTestServer(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.PlaintextFrom = nil }})
+	c := s.dial(false)
+	c.wantContains(c.readResponse(), "STARTTLS LOGINDISABLED]")
 	c.want(`ID ("name" "Outlook")`, "* ID (", "a OK")
 	c.want("XYZZY", "a BAD")
-	c.want(login, "a NO [PRIVACYREQUIRED]")
+	c.want(loginCommand, "a NO [PRIVACYREQUIRED]")
 	c.want("STARTTLS\r\nb LOGOUT", "a OK") // a stranger on the line has added that
-	c.beginTLS(o.TLS)
+	c.startTLS(s.TLS)
 	if got := c.want("CAPABILITY", "AUTH=PLAIN", "a OK"); strings.Contains(got, "STARTTLS") {
 		t.Error(got)
 	}
 	c.want("AUTHENTICATE PLAIN", "+ \r\n")
 	c.send(base64.StdEncoding.EncodeToString([]byte("\x00jansen\x00"+mailboxtest.Password)) + "\r\n")
-	c.has(c.response(), "a OK [CAPABILITY", "APPENDLIMIT=")
+	c.wantContains(c.readResponse(), "a OK [CAPABILITY", "APPENDLIMIT=")
 
-	c = o.dial(true)
+	c = s.dial(true)
 	c.want("LOGIN jansen {13}", "+ ")
 	c.send(mailboxtest.Password + "\r\n")
-	c.has(c.response(), "a OK")
-	c.has(c.do("LOGOUT")+c.response(), "* BYE", "a OK", closed)
+	c.wantContains(c.readResponse(), "a OK")
+	c.wantContains(c.do("LOGOUT")+c.readResponse(), "* BYE", "a OK", closedMarker)
 }
 
-func TestWhoGuessesOrSaysNothingIsSentAway(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		c := o.dial(false)
-		for range imap.MaxLogins {
+func TestFailedLoginsAndSilenceDisconnect(t *testing.T) {
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		c := s.dial(false)
+		for range imap.MaxLoginFailures {
 			c.want("LOGIN jansen guess", "a NO [AUTHENTICATIONFAILED]")
 		}
-		c.has(c.until(), "* BYE too many failed logins")
+		c.wantContains(c.readUntil(), "* BYE too many failed logins")
 
-		c, began := o.dial(false), time.Now()
-		if c.has(c.until(), "* BYE disconnected for inactivity"); time.Since(began) > imap.LoginWithin+time.Second {
-			t.Errorf("a stranger could stay for %v", time.Since(began))
+		c, start := s.dial(false), time.Now()
+		if c.wantContains(c.readUntil(), "* BYE disconnected for inactivity"); time.Since(start) > imap.LoginTimeout+time.Second {
+			t.Errorf("a stranger could stay for %v", time.Since(start))
 		}
 	})
 }
 
-func TestTheTextOfARefusedCommandIsNeverDone(t *testing.T) {
-	o := newOffice(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.MaxMessage = 64 << 10 }})
-	c := o.login("INBOX")
+func TestRejectedLiteralIsNeverExecuted(t *testing.T) {
+	s := newTestServer(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.MaxMessage = 64 << 10 }})
+	c := s.login("INBOX")
 	literal := func(padding int) string {
 		text := strings.Repeat("x", padding) + "\r\nb DELETE Archive\r\n"
 		return fmt.Sprintf("{%d+}\r\n%s", len(text), text)
@@ -102,74 +102,74 @@ func TestTheTextOfARefusedCommandIsNeverDone(t *testing.T) {
 }
 
 func TestWhatDoesNotEndEndsTheConnection(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		for _, text := range []string{"a SEARCH " + strings.Repeat("x", imap.MaxCommand+4096), "a APPEND INBOX {2147483648+}\r\n"} {
-			c := o.login("INBOX")
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		for _, text := range []string{"a SEARCH " + strings.Repeat("x", imap.MaxCommandBytes+4096), "a APPEND INBOX {2147483648+}\r\n"} {
+			c := s.login("INBOX")
 			c.send(text)
-			c.has(c.until(), "* BYE [TOOBIG]")
+			c.wantContains(c.readUntil(), "* BYE [TOOBIG]")
 		}
 	})
 }
 
-func TestAMessageIsNotAskedForWithoutRoomNorKeptInPart(t *testing.T) {
-	o := newOffice(t, mailboxtest.Options{})
-	o.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
-	c := o.login("INBOX")
+func TestOverQuotaOrPartialAppendStoresNothing(t *testing.T) {
+	s := newTestServer(t, mailboxtest.Options{})
+	s.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
+	c := s.login("INBOX")
 	c.want("APPEND INBOX {2000000}", "a NO [OVERQUOTA]")
 	c.want("APPEND INBOX {12}", "+ ")
 	c.send("Subject: x\r\n") // and not the end of the command
 	c.conn.(interface{ CloseWrite() error }).CloseWrite()
-	c.until()
-	o.login("INBOX").want("STATUS INBOX (MESSAGES)", "MESSAGES 0")
+	c.readUntil()
+	s.login("INBOX").want("STATUS INBOX (MESSAGES)", "MESSAGES 0")
 }
 
-func TestWhoIdlesHearsNewsUntilHisPasswordIsAnother(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		c, busy := o.login("INBOX"), o.login("INBOX")
+func TestIdleSendsUpdatesUntilPasswordChanges(t *testing.T) {
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		c, busy := s.login("INBOX"), s.login("INBOX")
 		c.want("IDLE", "+ ")
-		began := time.Now()
-		o.keep("Subject: one\n")
-		c.has(c.response(), "* 1 EXISTS")
+		start := time.Now()
+		s.deliver("Subject: one\n")
+		c.wantContains(c.readResponse(), "* 1 EXISTS")
 		busy.do("NOOP")
 		busy.want(`STORE 1 +FLAGS (\Deleted)`, "a OK")
-		c.has(c.response(), `* 1 FETCH (UID 1 FLAGS (\Deleted))`)
+		c.wantContains(c.readResponse(), `* 1 FETCH (UID 1 FLAGS (\Deleted))`)
 		busy.want("EXPUNGE", "a OK")
-		if c.has(c.response(), "* 1 EXPUNGE"); time.Since(began) >= imap.LookEvery {
-			t.Errorf("news took %v", time.Since(began))
+		if c.wantContains(c.readResponse(), "* 1 EXPUNGE"); time.Since(start) >= imap.IdlePollInterval {
+			t.Errorf("news took %v", time.Since(start))
 		}
-		c.has(c.response(), "* OK still here")
+		c.wantContains(c.readResponse(), "* OK still here")
 		c.send("done\r\n")
-		c.has(c.response(), "a OK")
+		c.wantContains(c.readResponse(), "a OK")
 
 		c.want("IDLE", "+ ")
-		o.SetPassword("jansen", "another horse")
-		c.has(c.until(), "* BYE the password has changed")
-		busy.want("NOOP", "* BYE the password has changed", closed)
+		s.SetPassword("jansen", "another horse")
+		c.wantContains(c.readUntil(), "* BYE the password has changed")
+		busy.want("NOOP", "* BYE the password has changed", closedMarker)
 	})
 }
 
 func TestANodeThatStopsSaysSo(t *testing.T) {
-	o := newOffice(t, mailboxtest.Options{})
-	c, idle := o.login("INBOX"), o.login("INBOX")
+	s := newTestServer(t, mailboxtest.Options{})
+	c, idle := s.login("INBOX"), s.login("INBOX")
 	idle.want("IDLE", "+ ")
-	o.stop()
-	c.has(c.until(), "* BYE [UNAVAILABLE]")
-	idle.has(idle.until(), "* BYE [UNAVAILABLE]")
+	s.stop()
+	c.wantContains(c.readUntil(), "* BYE [UNAVAILABLE]")
+	idle.wantContains(idle.readUntil(), "* BYE [UNAVAILABLE]")
 }
 
 func TestAModemHasAllTheTimeItNeeds(t *testing.T) {
-	inBubble(t, simtest.Line{Rate: 300, Window: 8 << 10}, func(t *testing.T, o *office) {
-		c, text, began := o.login("INBOX"), large(800_000), time.Now()
-		c.store("INBOX", text)
-		if c.want("FETCH 1 BODY[]", text, "a OK"); time.Since(began) < 2*imap.ReadLimit {
-			t.Errorf("the line is too fast to tell: %v", time.Since(began))
+	withSimulatedServer(t, simtest.Line{Rate: 300, Window: 8 << 10}, func(t *testing.T, s *testServer) {
+		c, text, start := s.login("INBOX"), largeMessage(800_000), time.Now()
+		c.appendMessage("INBOX", text)
+		if c.want("FETCH 1 BODY[]", text, "a OK"); time.Since(start) < 2*imap.ReadTimeout {
+			t.Errorf("the line is too fast to tell: %v", time.Since(start))
 		}
 	})
 }
 
 func TestALargeMessageComesInPiecesInAnyOrder(t *testing.T) {
-	c, text := newOffice(t, mailboxtest.Options{}).login("INBOX"), large(3*imap.SmallText)
-	c.store("INBOX", text)
+	c, text := newTestServer(t, mailboxtest.Options{}).login("INBOX"), largeMessage(3*imap.MaxBufferedBytes)
+	c.appendMessage("INBOX", text)
 	for _, from := range []int{0, 70_000, 140_000, 5} {
 		piece := text[from:min(from+70_000, len(text))]
 		c.want(fmt.Sprintf("FETCH 1 BODY.PEEK[]<%d.70000>", from), fmt.Sprintf("{%d}\r\n%s)", len(piece), piece))
@@ -178,10 +178,10 @@ func TestALargeMessageComesInPiecesInAnyOrder(t *testing.T) {
 	c.want("SEARCH BODY einde", "* SEARCH 1")
 }
 
-func TestATextThatBreaksOffNeverLooksWhole(t *testing.T) {
-	inBubble(t, simtest.Line{Window: 8 << 10}, func(t *testing.T, o *office) {
-		c, other, text := o.login("INBOX"), o.login("INBOX"), large(3<<20)
-		other.store("INBOX", text)
+func TestInterruptedFetchNeverAppearsComplete(t *testing.T) {
+	withSimulatedServer(t, simtest.Line{Window: 8 << 10}, func(t *testing.T, s *testServer) {
+		c, other, text := s.login("INBOX"), s.login("INBOX"), largeMessage(3<<20)
+		other.appendMessage("INBOX", text)
 		c.do("NOOP")
 
 		c.send("a FETCH 1 BODY[]\r\n")
@@ -190,57 +190,57 @@ func TestATextThatBreaksOffNeverLooksWhole(t *testing.T) {
 		time.Sleep(time.Second)
 		other.want("FETCH 1 FLAGS", "FLAGS ()") // he would not ask again for one that is seen
 
-		c = o.login("INBOX")
+		c = s.login("INBOX")
 		c.send("a FETCH 1 BODY[]\r\n")
 		synctest.Wait()
 		other.want(`STORE 1 FLAGS (\Deleted)`, "a OK")
 		other.want("EXPUNGE", "a OK")
 		time.Sleep(5 * time.Minute)
-		got := c.until("a ")
-		if _, came, _ := strings.Cut(strings.TrimSuffix(got, closed), "}\r\n"); !strings.HasPrefix(text, came) && !strings.HasPrefix(came, text+")") {
+		got := c.readUntil("a ")
+		if _, received, _ := strings.Cut(strings.TrimSuffix(got, closedMarker), "}\r\n"); !strings.HasPrefix(text, received) && !strings.HasPrefix(received, text+")") {
 			t.Errorf("the text ends with %q", got[len(got)-100:])
 		}
 		t.Logf("%d of %d bytes came", len(got), len(text))
 	})
 }
 
-func TestASearchWaitsForItsTurnButNotForEver(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		o.keep("Subject: one\n")
-		for range imap.MaxSearching {
-			o.protocol.Searching() <- struct{}{}
+func TestSearchTimesOutWaitingForScanSlot(t *testing.T) {
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		s.deliver("Subject: one\n")
+		for range imap.MaxConcurrentScans {
+			s.protocol.ScanSlots() <- struct{}{}
 		}
-		c := o.login("INBOX")
+		c := s.login("INBOX")
 		c.want("SEARCH UNSEEN", "* SEARCH 1")
 		c.want("SEARCH TEXT one", "* OK still searching", "a NO [LIMIT]")
-		<-o.protocol.Searching()
+		<-s.protocol.ScanSlots()
 		c.want("SEARCH TEXT one", "* SEARCH 1")
 	})
 }
 
-func TestWhoHasMuchReadAndLittleSentTakesTurns(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		c, text := o.login("INBOX"), large(3*imap.SmallText)
-		c.store("INBOX", text)
-		for range imap.MaxSearching {
-			o.protocol.Searching() <- struct{}{}
+func TestExpensiveFetchNeedsScanSlot(t *testing.T) {
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		c, text := s.login("INBOX"), largeMessage(3*imap.MaxBufferedBytes)
+		c.appendMessage("INBOX", text)
+		for range imap.MaxConcurrentScans {
+			s.protocol.ScanSlots() <- struct{}{}
 		}
 		c.want("FETCH 1 (ENVELOPE BODY.PEEK[])", text, "a OK")
 		for _, command := range []string{"FETCH 1 BODY.PEEK[]<150000.1>", "FETCH 1 BODYSTRUCTURE"} {
-			began := time.Now()
-			time.AfterFunc(time.Minute, func() { <-o.protocol.Searching() })
-			if c.want(command, "a OK"); time.Since(began) < time.Minute {
+			start := time.Now()
+			time.AfterFunc(time.Minute, func() { <-s.protocol.ScanSlots() })
+			if c.want(command, "a OK"); time.Since(start) < time.Minute {
 				t.Errorf("%s has not waited", command)
 			}
-			o.protocol.Searching() <- struct{}{}
+			s.protocol.ScanSlots() <- struct{}{}
 		}
 	})
 }
 
 func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
-	o := newOffice(t, mailboxtest.Options{})
-	o.keep("Subject: one\n")
-	c := o.login("INBOX")
+	s := newTestServer(t, mailboxtest.Options{})
+	s.deliver("Subject: one\n")
+	c := s.login("INBOX")
 	for _, command := range []string{`SELECT "R&D"`, `STORE 1:* +FLAGS (\Deleted)`, "EXPUNGE", "MOVE 1:* Trash"} {
 		c.do(command)
 	}
@@ -248,12 +248,12 @@ func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
 }
 
 func TestASilentConnectionEndsWhenItsPasswordChanges(t *testing.T) {
-	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
-		c := o.login("INBOX")
+	withSimulatedServer(t, simtest.Line{}, func(t *testing.T, s *testServer) {
+		c := s.login("INBOX")
 		time.Sleep(time.Second)
-		o.SetPassword("jansen", "another horse")
+		s.SetPassword("jansen", "another horse")
 		changed := time.Now()
-		if c.has(c.until(), "* BYE the password has changed", closed); time.Since(changed) > 10*time.Second {
+		if c.wantContains(c.readUntil(), "* BYE the password has changed", closedMarker); time.Since(changed) > 10*time.Second {
 			t.Errorf("the connection ended after %v", time.Since(changed))
 		}
 	})

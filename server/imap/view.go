@@ -22,37 +22,37 @@ const (
 
 // view is what a client has been told of the selected folder. It takes eight bytes for a message.
 type view struct {
-	folder   folders.FolderID
-	readOnly bool
-	slots    []slot      // by sequence number, less one
-	next     folders.UID // messages from here on are news
-	changes  uint64      // of the folder, when it was last compared
-	doubt    bool        // he was told of marks that may not have been stored: all are to be compared
-	holes    bool        // some slots are gone
-	keywords []string
+	folder      folders.FolderID
+	readOnly    bool
+	slots       []slot      // by sequence number, less one
+	uidNext     folders.UID // messages from here on are news
+	changeSeq   uint64      // of the folder, when it was last compared
+	needsResync bool        // he was told of marks that may not have been stored: all are to be compared
+	hasExpunged bool        // some slots are gone
+	keywords    []string
 }
 
 type slot struct {
 	uid   folders.UID
-	marks digest
+	flags flagDigest
 }
 
-// digest tells whether marks are others than they were.
-type digest uint32
+// flagDigest tells whether marks are others than they were.
+type flagDigest uint32
 
-// gone is the digest of a message that has left. It keeps its number until the client may be told.
-const gone digest = 0
+// expunged is the digest of a message that has left. It keeps its number until the client may be told.
+const expunged flagDigest = 0
 
-func digestOf(m folders.FlagSet) digest {
+func digestOf(m folders.FlagSet) flagDigest {
 	var sum uint32
 	for _, k := range m.Keywords {
 		sum += crc32.ChecksumIEEE([]byte(strings.ToLower(k)))
 	}
-	return digest(sum<<6 | 1<<5 | uint32(m.Flags))
+	return flagDigest(sum<<6 | 1<<5 | uint32(m.Flags))
 }
 
-// run is slots that stand together; to is behind the last.
-type run struct{ from, to int }
+// slotRange is slots that stand together; to is behind the last.
+type slotRange struct{ from, to int }
 
 // index is that of the first slot whose number is not less.
 func (v *view) index(uid uint64) int {
@@ -60,69 +60,69 @@ func (v *view) index(uid uint64) int {
 	return i
 }
 
-// runs are the slots of a set, in order and each once. It costs the same however wide its ranges are.
+// ranges are the slots of a set, in order and each once. It costs the same however wide its ranges are.
 // beyond reports a range of sequence numbers that are all too great.
-func (v *view) runs(set imap.NumSet) (all []run, beyond bool) {
+func (v *view) ranges(set imap.NumSet) (ranges []slotRange, outOfRange bool) {
 	count := uint64(len(v.slots))
-	ends := func(a, b uint32, star uint64) (uint64, uint64) {
+	bounds := func(a, b uint32, star uint64) (uint64, uint64) {
 		x, y := cmp.Or(uint64(a), star), cmp.Or(uint64(b), star)
 		return min(x, y), max(x, y)
 	}
 	switch set := set.(type) {
 	case imap.SeqSet:
 		for _, r := range set {
-			from, to := ends(r.Start, r.Stop, count)
-			beyond = beyond || from > count
-			all = append(all, run{int(min(max(from, 1)-1, count)), int(min(to, count))})
+			from, to := bounds(r.Start, r.Stop, count)
+			outOfRange = outOfRange || from > count
+			ranges = append(ranges, slotRange{int(min(max(from, 1)-1, count)), int(min(to, count))})
 		}
 	case imap.UIDSet:
 		for i := 0; i < len(set) && count > 0; i++ {
-			from, to := ends(uint32(set[i].Start), uint32(set[i].Stop), uint64(v.slots[count-1].uid))
-			all = append(all, run{v.index(from), v.index(to + 1)})
+			from, to := bounds(uint32(set[i].Start), uint32(set[i].Stop), uint64(v.slots[count-1].uid))
+			ranges = append(ranges, slotRange{v.index(from), v.index(to + 1)})
 		}
 	}
-	slices.SortFunc(all, func(a, b run) int { return a.from - b.from })
-	joined := all[:0]
-	for _, r := range all {
-		if n := len(joined); n > 0 && r.from <= joined[n-1].to {
-			joined[n-1].to = max(joined[n-1].to, r.to)
+	slices.SortFunc(ranges, func(a, b slotRange) int { return a.from - b.from })
+	merged := ranges[:0]
+	for _, r := range ranges {
+		if n := len(merged); n > 0 && r.from <= merged[n-1].to {
+			merged[n-1].to = max(merged[n-1].to, r.to)
 		} else if r.from < r.to {
-			joined = append(joined, r)
+			merged = append(merged, r)
 		}
 	}
-	return joined, beyond
+	return merged, outOfRange
 }
 
-// named are the slots that a command is about.
-func (v *view) named(set imap.NumSet) ([]run, error) {
-	runs, beyond := v.runs(set)
-	if beyond {
+// resolve are the slots that a command is about.
+func (v *view) resolve(set imap.NumSet) ([]slotRange, error) {
+	ranges, outOfRange := v.ranges(set)
+	if outOfRange {
 		return nil, bad("invalid sequence number; the folder has %d messages", len(v.slots))
 	}
-	return runs, nil
+	return ranges, nil
 }
 
-func (v *view) uids(runs []run) (all []folders.UID) {
-	for _, r := range runs {
+func (v *view) uids(ranges []slotRange) (uids []folders.UID) {
+	for _, r := range ranges {
 		for _, s := range v.slots[r.from:r.to] {
-			all = append(all, s.uid)
+			uids = append(uids, s.uid)
 		}
 	}
-	return all
+	return uids
 }
 
 // entries gives slots with their entries as they are now; nil for one that is gone. Its loop may wait for
 // the client, and ends with an error when the session is over.
-func (s *session) entries(runs []run, err *error) iter.Seq2[int, *folders.Entry] {
+func (s *session) entries(ranges []slotRange, err *error) iter.Seq2[int, *folders.Entry] {
 	return func(yield func(int, *folders.Entry) bool) {
 		v := s.view
 		var batch []folders.Entry
-		for _, r := range runs {
+		for _, r := range ranges {
 			for from := r.from; from < r.to; from += batchEntries {
 				to := min(from+batchEntries, r.to)
-				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, folders.UIDRange{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
+				batch = slices.AppendSeq(batch[:0], s.mailbox.Entries(v.folder, folders.UIDRange{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
 				for i, rest := from, batch; i < to; i++ {
-					if *err = cmp.Or(*err, s.over, s.ctx.Err()); *err != nil {
+					if *err = cmp.Or(*err, s.closeErr, s.ctx.Err()); *err != nil {
 						return
 					}
 					for len(rest) > 0 && rest[0].UID < v.slots[i].uid {
@@ -132,7 +132,7 @@ func (s *session) entries(runs []run, err *error) iter.Seq2[int, *folders.Entry]
 					if len(rest) > 0 && rest[0].UID == v.slots[i].uid {
 						e = &rest[0]
 					} else {
-						v.slots[i].marks, v.holes = gone, true
+						v.slots[i].flags, v.hasExpunged = expunged, true
 					}
 					if !yield(i, e) {
 						return
@@ -145,20 +145,20 @@ func (s *session) entries(runs []run, err *error) iter.Seq2[int, *folders.Entry]
 
 // Select reads the entries of a folder, and no message.
 func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, error) {
-	f, err := s.box.Named(name)
+	f, err := s.mailbox.FolderByName(name)
 	if err != nil {
-		return nil, s.refusal(err)
+		return nil, s.toIMAPError(err)
 	}
-	v := &view{folder: f.ID, readOnly: o.ReadOnly, next: f.UIDNext, changes: f.ChangeSeq, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
+	v := &view{folder: f.ID, readOnly: o.ReadOnly, uidNext: f.UIDNext, changeSeq: f.ChangeSeq, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
 	data := &imap.SelectData{UIDNext: imap.UID(f.UIDNext), UIDValidity: f.UIDValidity}
-	for e := range s.box.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
+	for e := range s.mailbox.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
 		v.slots = append(v.slots, slot{e.UID, digestOf(e.FlagSet)})
 		if data.FirstUnseenSeqNum == 0 && e.FlagSet.Flags&folders.Seen == 0 {
 			data.FirstUnseenSeqNum = uint32(len(v.slots))
 		}
 	}
 	if err != nil {
-		return nil, s.refusal(err)
+		return nil, s.toIMAPError(err)
 	}
 	s.view, data.NumMessages = v, uint32(len(v.slots))
 	data.Flags, data.PermanentFlags = v.flags()
@@ -172,77 +172,77 @@ func (s backend) Unselect() error {
 
 // Poll is called before the last line of a command that went well.
 func (s backend) Poll(_ *imapserver.UpdateWriter, expunge bool) error {
-	s.update(expunge)
+	s.sendUpdates(expunge)
 	return nil
 }
 
-// update tells the client what has changed in his folder; expunge: also what has left, which changes
+// sendUpdates tells the client what has changed in his folder; expunge: also what has left, which changes
 // sequence numbers (RFC 3501 section 7.4.1). What cannot be read now he is told the next time.
-func (s *session) update(expunge bool) {
+func (s *session) sendUpdates(expunge bool) {
 	v := s.view
 	if v == nil {
 		return
 	}
-	f, err := s.box.Folder(v.folder)
+	f, err := s.mailbox.Folder(v.folder)
 	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
-		f, err, v.doubt = folders.Folder{UIDNext: v.next}, nil, true
+		f, err, v.needsResync = folders.Folder{UIDNext: v.uidNext}, nil, true
 	}
-	changed := err == nil && (f.ChangeSeq != v.changes || v.doubt)
+	changed := err == nil && (f.ChangeSeq != v.changeSeq || v.needsResync)
 	if changed {
-		err = s.compare(&f)
+		err = s.syncFlags(&f)
 	}
-	if expunge && v.holes {
-		s.tellGone()
+	if expunge && v.hasExpunged {
+		s.sendExpunges()
 	}
 	if changed && err == nil {
-		err = s.tellNew(&f)
+		err = s.sendExists(&f)
 	}
 	if err == nil {
-		v.changes, v.doubt = f.ChangeSeq, false
-	} else if s.over == nil && s.ctx.Err() == nil {
-		s.warn(err)
+		v.changeSeq, v.needsResync = f.ChangeSeq, false
+	} else if s.closeErr == nil && s.ctx.Err() == nil {
+		s.logFailure(err)
 	}
 }
 
-// compare tells of other marks, and notes which messages are gone.
-func (s *session) compare(f *folders.Folder) (err error) {
+// syncFlags tells of other marks, and notes which messages are gone.
+func (s *session) syncFlags(f *folders.Folder) (err error) {
 	v := s.view
-	s.learn(f.Keywords)
-	runs := []run{{0, len(v.slots)}}
-	if !v.doubt {
-		runs = nil
-		for _, span := range f.ChangedSince(v.changes) {
-			runs = append(runs, run{v.index(uint64(span.From)), v.index(uint64(span.To) + 1)})
+	s.announceKeywords(f.Keywords)
+	ranges := []slotRange{{0, len(v.slots)}}
+	if !v.needsResync {
+		ranges = nil
+		for _, span := range f.ChangedSince(v.changeSeq) {
+			ranges = append(ranges, slotRange{v.index(uint64(span.From)), v.index(uint64(span.To) + 1)})
 		}
 	}
-	for i, e := range s.entries(runs, &err) {
-		if e != nil && digestOf(e.FlagSet) != v.slots[i].marks {
-			s.tellMarks(i, e)
+	for i, e := range s.entries(ranges, &err) {
+		if e != nil && digestOf(e.FlagSet) != v.slots[i].flags {
+			s.sendFlags(i, e)
 		}
 	}
 	return err
 }
 
-func (s *session) tellGone() {
-	v, stay := s.view, 0
+func (s *session) sendExpunges() {
+	v, kept := s.view, 0
 	for _, slot := range v.slots {
-		if slot.marks == gone {
-			s.say("* %d EXPUNGE", stay+1)
+		if slot.flags == expunged {
+			s.writeLine("* %d EXPUNGE", kept+1)
 		} else {
-			v.slots[stay] = slot
-			stay++
+			v.slots[kept] = slot
+			kept++
 		}
 	}
-	v.slots, v.holes = v.slots[:stay], false
+	v.slots, v.hasExpunged = v.slots[:kept], false
 }
 
-func (s *session) tellNew(f *folders.Folder) (err error) {
+func (s *session) sendExists(f *folders.Folder) (err error) {
 	v, known := s.view, len(s.view.slots)
-	for e := range s.box.Entries(v.folder, folders.UIDRange{From: v.next, To: f.UIDNext - 1}, &err) {
-		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.FlagSet)}), e.UID+1
+	for e := range s.mailbox.Entries(v.folder, folders.UIDRange{From: v.uidNext, To: f.UIDNext - 1}, &err) {
+		v.slots, v.uidNext = append(v.slots, slot{e.UID, digestOf(e.FlagSet)}), e.UID+1
 	}
 	if len(v.slots) > known {
-		s.say("* %d EXISTS", len(v.slots))
+		s.writeLine("* %d EXISTS", len(v.slots))
 	}
 	return err
 }

@@ -17,8 +17,8 @@ type Message struct {
 	Mail    spool.EnqueueFiltered // the envelope, the target queues and the headers added to each copy
 	History history.Arrival       // the client and the filter results, for the message history
 
-	// Sent charges outbound mail to a customer's sending limits. It is nil for other mail.
-	Sent *relay.Submission
+	// Submission charges outbound mail to a customer's sending limits. It is nil for other mail.
+	Submission *relay.Submission
 
 	// Pickup names the maildrop file of locally submitted mail. Storing the same file again fails with mail.Exists.
 	Pickup *relay.Pickup

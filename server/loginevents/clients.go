@@ -38,14 +38,14 @@ func newClients(list []Client) (clients, error) {
 			add("network", "%v", err)
 			continue
 		}
-		if first, twice := seen[network]; twice {
+		if first, dup := seen[network]; dup {
 			add("network", "%s is already listed in clients[%d]", network, first)
 		}
 		seen[network] = i
 		switch {
 		case c.Secret == "":
 			add("secret", "the secret of %s is empty; set secret or secret_file", network)
-		case c.Secret == DefaultSecret && !loopback(network):
+		case c.Secret == DefaultSecret && !isLoopback(network):
 			add("secret", "the default secret is publicly known; choose another for %s, which is not a loopback address", network)
 		}
 		cs = append(cs, client{network, []byte(c.Secret)})
@@ -70,8 +70,8 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// loopback reports a network within this machine.
-func loopback(p netip.Prefix) bool {
+// isLoopback reports a network within this machine.
+func isLoopback(p netip.Prefix) bool {
 	if p.Addr().Is4() {
 		return p.Addr().IsLoopback() && p.Bits() >= 8
 	}

@@ -17,19 +17,19 @@ const maxClients = 4096
 
 // Config is how logins are learned of. The HTTP hook belongs to the API.
 type Config struct {
-	StripRealm  bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Strip the realm from login names, so that jansen@example.net and EXAMPLE\\jansen become jansen. If disabled, such names are treated as unknown logins."`
-	SessionLife time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
-	Radius      Radius        `key:"radius" doc:"RADIUS accounting (RFC 2866). A request is acknowledged only after its event is committed, so the NAS retransmits it after a failure."`
-	Files       Files         `key:"files" doc:"Login event files that scripts drop into a directory. Write each file, then rename it to NAME.login. It contains lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
+	StripRealm bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Strip the realm from login names, so that jansen@example.net and EXAMPLE\\jansen become jansen. If disabled, such names are treated as unknown logins."`
+	SessionTTL time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
+	Radius     Radius        `key:"radius" doc:"RADIUS accounting (RFC 2866). A request is acknowledged only after its event is committed, so the NAS retransmits it after a failure."`
+	Files      Files         `key:"files" doc:"Login event files that scripts drop into a directory. Write each file, then rename it to NAME.login. It contains lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
 }
 
 // Radius is the settings of the accounting server.
 type Radius struct {
-	Listen  string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: RADIUS is disabled."`
-	Clients []Client      `key:"clients" reload:"yes" doc:"Clients allowed to send requests. The most specific matching network applies. Empty: localhost with the publicly known secret testing123, suitable only for testing."`
-	Workers int           `key:"workers" default:"64" doc:"Maximum concurrent requests, 1 to 1024."`
-	Queue   int           `key:"queue" default:"4096" doc:"Maximum requests waiting for a worker, 1 to 1000000. Further requests are dropped and counted, and the NAS retransmits them."`
-	Timeout time.Duration `key:"timeout" default:"5s" doc:"Timeout for committing an event. A request that times out gets no response."`
+	Listen    string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: RADIUS is disabled."`
+	Clients   []Client      `key:"clients" reload:"yes" doc:"Clients allowed to send requests. The most specific matching network applies. Empty: localhost with the publicly known secret testing123, suitable only for testing."`
+	Workers   int           `key:"workers" default:"64" doc:"Maximum concurrent requests, 1 to 1024."`
+	QueueSize int           `key:"queue" default:"4096" doc:"Maximum requests waiting for a worker, 1 to 1000000. Further requests are dropped and counted, and the NAS retransmits them."`
+	Timeout   time.Duration `key:"timeout" default:"5s" doc:"Timeout for committing an event. A request that times out gets no response."`
 }
 
 // Client is one access server, or a network of them.
@@ -47,8 +47,8 @@ func (c Client) GoString() string { return c.String() }
 
 // Files is the settings of the watched directory.
 type Files struct {
-	Dir    string        `key:"dir" path:"drop" default:"logins" doc:"Directory to watch, absolute or relative to the data directory. Invalid files are moved to its bad/ subdirectory, along with a file that gives the reason. Empty: disabled."`
-	Rescan time.Duration `key:"rescan" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
+	Dir            string        `key:"dir" path:"drop" default:"logins" doc:"Directory to watch, absolute or relative to the data directory. Invalid files are moved to its bad/ subdirectory, along with a file that gives the reason. Empty: disabled."`
+	RescanInterval time.Duration `key:"rescan" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
 }
 
 // defaultClients are those of an empty list.
@@ -59,8 +59,8 @@ func defaultClients() []Client {
 // Warnings are what an operator should change although it works; each text begins with
 // its key.
 func (c Config) Warnings() []string {
-	known := func(cl Client) bool { return cl.Secret == DefaultSecret }
-	if c.Radius.Listen == "" || len(c.Radius.Clients) > 0 && !slices.ContainsFunc(c.Radius.Clients, known) {
+	usesDefault := func(cl Client) bool { return cl.Secret == DefaultSecret }
+	if c.Radius.Listen == "" || len(c.Radius.Clients) > 0 && !slices.ContainsFunc(c.Radius.Clients, usesDefault) {
 		return nil
 	}
 	return []string{"radius.clients: the secret " + DefaultSecret + " is publicly known, so any local program can forge login events; " +
@@ -89,17 +89,17 @@ func (c Config) Check() error {
 	if r.Workers < 1 || r.Workers > 1024 {
 		add("radius.workers", "%d is not allowed; use 1 to 1024", r.Workers)
 	}
-	if r.Queue < 1 || r.Queue > 1_000_000 {
-		add("radius.queue", "%d is not allowed; use 1 to 1000000", r.Queue)
+	if r.QueueSize < 1 || r.QueueSize > 1_000_000 {
+		add("radius.queue", "%d is not allowed; use 1 to 1000000", r.QueueSize)
 	}
 	if r.Timeout < 100*time.Millisecond || r.Timeout > time.Minute {
 		add("radius.timeout", "%s is not allowed; use 100ms to 1m", r.Timeout)
 	}
-	if c.SessionLife != 0 && (c.SessionLife < time.Hour || c.SessionLife > 365*24*time.Hour) {
-		add("session_life", "%s is not allowed; use 1h to 8760h, or 0 for never", c.SessionLife)
+	if c.SessionTTL != 0 && (c.SessionTTL < time.Hour || c.SessionTTL > 365*24*time.Hour) {
+		add("session_life", "%s is not allowed; use 1h to 8760h, or 0 for never", c.SessionTTL)
 	}
-	if c.Files.Rescan < time.Second || c.Files.Rescan > time.Hour {
-		add("files.rescan", "%s is not allowed; use 1s to 1h", c.Files.Rescan)
+	if c.Files.RescanInterval < time.Second || c.Files.RescanInterval > time.Hour {
+		add("files.rescan", "%s is not allowed; use 1s to 1h", c.Files.RescanInterval)
 	}
 	return errors.Join(errs...)
 }

@@ -17,9 +17,9 @@ func TestImpossibleSettingsAreRefusedWithTheirKey(t *testing.T) {
 		"radius.clients[0].secret: the default secret is publicly known": func(c *Config) { c.Radius.Clients[0].Network = "126.0.0.0/7" },
 		"radius.clients[1].network: 127.0.0.1/32 is already listed in":   func(c *Config) { c.Radius.Clients[1].Network = "127.0.0.1/32" },
 		"radius.workers: 0":                                              func(c *Config) { c.Radius.Workers = 0 },
-		"radius.queue: 0":                                                func(c *Config) { c.Radius.Queue = 0 },
+		"radius.queue: 0":                                                func(c *Config) { c.Radius.QueueSize = 0 },
 		"radius.timeout: 0s":                                             func(c *Config) { c.Radius.Timeout = 0 },
-		"files.rescan: 1ms":                                              func(c *Config) { c.Files.Rescan = time.Millisecond },
+		"files.rescan: 1ms":                                              func(c *Config) { c.Files.RescanInterval = time.Millisecond },
 	} {
 		c := testConfig()
 		change(&c)
@@ -43,12 +43,12 @@ func TestASecretIsNeverPrinted(t *testing.T) {
 	}
 }
 
-func TestAPortInUseIsTold(t *testing.T) {
+func TestPortInUseIsReported(t *testing.T) {
 	cfg := testConfig()
-	w := newWorld(t, cfg)
+	f := newFixture(t, cfg)
 	cfg.Radius.Listen = "127.0.0.1:9"
-	w.server.cfg = cfg
-	if err := w.server.Listen(); err == nil || !strings.Contains(err.Error(), "login.radius.listen: cannot listen on 127.0.0.1:9/udp") {
+	f.server.cfg = cfg
+	if err := f.server.Listen(); err == nil || !strings.Contains(err.Error(), "login.radius.listen: cannot listen on 127.0.0.1:9/udp") {
 		t.Error(err)
 	}
 }

@@ -22,7 +22,7 @@ const (
 	badDir       = "bad"
 	dirMode      = 0o750
 	maxNameBytes = 200  // of a login file
-	maxBad       = 1000 // files kept in bad/, each with its reason
+	maxBadFiles  = 1000 // files kept in bad/, each with its reason
 	fileTimeout  = 10 * time.Second
 )
 
@@ -30,16 +30,16 @@ const (
 // It is only in memory: after a crash the file is told from its beginning, and
 // an event that is told twice does no harm (directory.Event.Apply).
 type progress struct {
-	name string
-	sum  [sha256.Size]byte
-	done int // events
+	name    string
+	sum     [sha256.Size]byte
+	applied int // events
 }
 
 // watchFiles reads dropped files until ctx ends.
 func (s *Server) watchFiles(ctx context.Context) error {
 	var p progress
-	host.WatchDir(ctx, s.host.FS, s.dir, s.cfg.Files.Rescan, func() { s.readFiles(ctx, &p) }, func(err error) {
-		s.log.Warn("cannot watch the login directory; falling back to polling", "dir", s.dir, "every", s.cfg.Files.Rescan, "error", err)
+	host.WatchDir(ctx, s.host.FS, s.dir, s.cfg.Files.RescanInterval, func() { s.readFiles(ctx, &p) }, func(err error) {
+		s.log.Warn("cannot watch the login directory; falling back to polling", "dir", s.dir, "every", s.cfg.Files.RescanInterval, "error", err)
 	})
 	return nil
 }
@@ -53,7 +53,7 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 		return
 	}
 	slices.Sort(names)
-	gone := false
+	removed := false
 	for _, name := range names {
 		if !strings.HasSuffix(name, fileSuffix) || strings.HasPrefix(name, ".") {
 			continue
@@ -66,9 +66,9 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 			s.log.Warn("cannot process login file; will retry", "file", name, "error", err)
 			break
 		}
-		gone = true
+		removed = true
 	}
-	if !gone {
+	if !removed {
 		return
 	}
 	if err := host.SyncDir(s.host.FS, s.dir); err != nil {
@@ -85,34 +85,34 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 		}
 	}()
 	path := s.host.FS.PathJoin(s.dir, name)
-	data, err := s.content(path, name)
-	var bad *badFile
+	data, err := s.loadFile(path, name)
+	var bad *badFileError
 	switch {
 	case errors.As(err, &bad):
-		return s.setAside(name, bad.reason)
+		return s.moveToBadDir(name, bad.reason)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil // somebody took it back
 	case err != nil:
 		return err
 	}
-	events, err := parseFile(data, s.rules.Load().stripRealm)
+	events, err := parseFile(data, s.settings.Load().stripRealm)
 	if err != nil {
-		return s.setAside(name, err.Error())
+		return s.moveToBadDir(name, err.Error())
 	}
 	sum := sha256.Sum256(data)
 	if p.name != name || p.sum != sum {
 		*p = progress{name: name, sum: sum}
 	}
-	for p.done < len(events) {
-		e := events[p.done]
-		err := s.tellFile(ctx, e.event, fmt.Sprintf("%s:%d", name, e.line))
-		if permanent(err) {
-			return s.setAside(name, fmt.Sprintf("line %d: %v; the lines before it were applied", e.line, err))
+	for p.applied < len(events) {
+		e := events[p.applied]
+		err := s.submitFileEvent(ctx, e.event, fmt.Sprintf("%s:%d", name, e.line))
+		if isPermanent(err) {
+			return s.moveToBadDir(name, fmt.Sprintf("line %d: %v; the lines before it were applied", e.line, err))
 		}
 		if err != nil {
 			return err
 		}
-		p.done++
+		p.applied++
 	}
 	if err := s.host.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("events recorded, but cannot remove the file: %w", err)
@@ -122,31 +122,31 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 	return nil
 }
 
-func (s *Server) tellFile(ctx context.Context, e directory.Event, from string) error {
+func (s *Server) submitFileEvent(ctx context.Context, e directory.Event, from string) error {
 	ctx, cancel := context.WithTimeout(ctx, fileTimeout)
 	defer cancel()
-	_, err := s.tell(ctx, e, from)
+	_, err := s.submit(ctx, e, from)
 	return err
 }
 
-// badFile says why a file can never be read.
-type badFile struct{ reason string }
+// badFileError says why a file can never be read.
+type badFileError struct{ reason string }
 
-func (b *badFile) Error() string { return b.reason }
+func (e *badFileError) Error() string { return e.reason }
 
-func (s *Server) content(path, name string) ([]byte, error) {
+func (s *Server) loadFile(path, name string) ([]byte, error) {
 	if len(name) > maxNameBytes {
-		return nil, &badFile{fmt.Sprintf("the name is longer than %d bytes", maxNameBytes)}
+		return nil, &badFileError{fmt.Sprintf("the name is longer than %d bytes", maxNameBytes)}
 	}
 	data, err := host.ReadRegular(s.host.FS, path, maxFileBytes)
-	var large *host.LimitError
+	var limitErr *host.LimitError
 	switch {
 	case errors.Is(err, host.ErrNotRegular):
-		return nil, &badFile{"not a regular file; links are not followed"}
+		return nil, &badFileError{"not a regular file; links are not followed"}
 	case errors.Is(err, fs.ErrPermission):
-		return nil, &badFile{"permission denied; check the file's owner and mode"}
-	case errors.As(err, &large):
-		return nil, &badFile{fmt.Sprintf("larger than %d bytes; split the file", maxFileBytes)}
+		return nil, &badFileError{"permission denied; check the file's owner and mode"}
+	case errors.As(err, &limitErr):
+		return nil, &badFileError{fmt.Sprintf("larger than %d bytes; split the file", maxFileBytes)}
 	}
 	return data, err
 }
@@ -156,16 +156,16 @@ func (s *Server) makeDir() error {
 	if err := s.host.FS.MkdirAll(s.dir, dirMode); err != nil {
 		return err
 	}
-	bad, err := s.openBad()
+	bad, err := s.openBadDir()
 	if err != nil {
 		return err
 	}
 	return bad.Close()
 }
 
-// openBad opens bad/. Whoever may write into the watched directory could put a link there,
+// openBadDir opens bad/. Whoever may write into the watched directory could put a link there,
 // and so have the server write and remove elsewhere: a directory takes its place.
-func (s *Server) openBad() (host.Dir, error) {
+func (s *Server) openBadDir() (host.Dir, error) {
 	for tries := 3; ; tries-- {
 		bad, err := s.host.FS.OpenSubdir(s.dir, badDir)
 		if !errors.Is(err, host.ErrSymlink) || tries == 0 {
@@ -178,30 +178,30 @@ func (s *Server) openBad() (host.Dir, error) {
 	}
 }
 
-// setAside moves a file to bad/ with the reason beside it. The reason is written
+// moveToBadDir moves a file to bad/ with the reason beside it. The reason is written
 // first: a crash in between leaves the file where it is found again.
-func (s *Server) setAside(name, reason string) error {
-	bad, err := s.openBad()
+func (s *Server) moveToBadDir(name, reason string) error {
+	bad, err := s.openBadDir()
 	if err != nil {
 		return fmt.Errorf("invalid file (%s); cannot open the directory for bad files: %w", reason, err)
 	}
 	defer bad.Close()
-	kept := keptName(name)
-	words := fmt.Sprintf("%s: %s\nno events from this file were applied unless stated above; correct the file and move it back\n", name, reason)
-	if err := bad.Write(kept+reasonSuffix, []byte(words)); err != nil {
+	badName := badFileName(name)
+	msg := fmt.Sprintf("%s: %s\nno events from this file were applied unless stated above; correct the file and move it back\n", name, reason)
+	if err := bad.Write(badName+reasonSuffix, []byte(msg)); err != nil {
 		return fmt.Errorf("invalid file (%s); cannot write the reason file: %w", reason, err)
 	}
-	if err := bad.MoveIn(name, kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := bad.MoveIn(name, badName); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("invalid file (%s); cannot move it to %s/: %w", reason, badDir, err)
 	}
 	s.metrics.files.WithLabelValues("bad").Inc()
-	s.log.Warn("invalid login file moved aside", "file", name, "to", s.host.FS.PathJoin(s.dir, badDir, kept), "reason", reason)
-	s.tidyBad(bad)
+	s.log.Warn("invalid login file moved aside", "file", name, "to", s.host.FS.PathJoin(s.dir, badDir, badName), "reason", reason)
+	s.pruneBadDir(bad)
 	return nil
 }
 
-// keptName is a name for bad/ that leaves room for its reason's.
-func keptName(name string) string {
+// badFileName is a name for bad/ that leaves room for its reason's.
+func badFileName(name string) string {
 	if len(name) <= maxNameBytes {
 		return name
 	}
@@ -209,34 +209,34 @@ func keptName(name string) string {
 	return name[:maxNameBytes/2] + "-" + hex.EncodeToString(sum[:8]) + fileSuffix
 }
 
-// tidyBad removes the oldest files beyond maxBad.
-func (s *Server) tidyBad(bad host.Dir) {
+// pruneBadDir removes the oldest files beyond maxBadFiles.
+func (s *Server) pruneBadDir(bad host.Dir) {
 	names, err := bad.List()
 	if err != nil {
 		s.log.Warn("cannot list bad login files", "dir", s.host.FS.PathJoin(s.dir, badDir), "error", err)
 		return
 	}
-	type pair struct {
-		name string
-		at   time.Time
+	type entry struct {
+		name    string
+		modTime time.Time
 	}
-	var pairs []pair
+	var entries []entry
 	for _, n := range names {
 		base, isReason := strings.CutSuffix(n, reasonSuffix)
 		if !isReason {
 			continue // every file has its reason
 		}
 		if info, err := bad.Stat(n); err == nil {
-			pairs = append(pairs, pair{base, info.ModTime()})
+			entries = append(entries, entry{base, info.ModTime()})
 		}
 	}
-	slices.SortFunc(pairs, func(a, b pair) int {
-		if c := a.at.Compare(b.at); c != 0 {
+	slices.SortFunc(entries, func(a, b entry) int {
+		if c := a.modTime.Compare(b.modTime); c != 0 {
 			return c
 		}
 		return strings.Compare(a.name, b.name)
 	})
-	for _, p := range pairs[:max(0, len(pairs)-maxBad)] {
+	for _, p := range entries[:max(0, len(entries)-maxBadFiles)] {
 		for _, n := range []string{p.name, p.name + reasonSuffix} {
 			if err := bad.RemoveAll(n); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				s.log.Warn("cannot remove an old bad login file", "file", n, "error", err)

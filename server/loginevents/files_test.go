@@ -24,39 +24,39 @@ import (
 
 const dir = "/data/logins/"
 
-// drop puts a file into the watched directory as a careful script does.
-func (w *world) drop(name, content string) {
-	w.t.Helper()
-	f, err := w.fs.Create("/data/"+"part", vfs.WriteCategoryUnspecified)
+// dropFile puts a file into the watched directory as a careful script does.
+func (f *fixture) dropFile(name, content string) {
+	f.t.Helper()
+	file, err := f.fs.Create("/data/"+"part", vfs.WriteCategoryUnspecified)
 	if err == nil {
-		_, err = f.Write([]byte(content))
+		_, err = file.Write([]byte(content))
 	}
 	if err == nil {
-		err = errors.Join(f.Close(), w.fs.Rename("/data/part", dir+name))
+		err = errors.Join(file.Close(), f.fs.Rename("/data/part", dir+name))
 	}
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
-// look waits until the directory was looked at.
-func (w *world) look() {
+// waitForScan waits until the directory was looked at.
+func (f *fixture) waitForScan() {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
 }
 
-func (w *world) list(where string) []string {
-	w.t.Helper()
-	names, err := w.fs.List(where)
+func (f *fixture) list(path string) []string {
+	f.t.Helper()
+	names, err := f.fs.List(path)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	slices.Sort(names)
 	return names
 }
 
-func (w *world) heardAs() (out []string) {
-	for _, e := range w.book.heard() {
+func (f *fixture) eventSummaries() (out []string) {
+	for _, e := range f.recorder.recorded() {
 		s := kindNames[e.Kind] + " " + string(e.Login)
 		if e.Address.IsValid() {
 			s += " " + e.Address.String()
@@ -66,37 +66,37 @@ func (w *world) heardAs() (out []string) {
 	return out
 }
 
-func TestADroppedFileIsToldAndRemoved(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.drop("2.login", "stop pietersen\n")
-		w.drop("1.login", "# from the modem pool\r\n\r\nstart Jansen@example.net 192.0.2.10\r\n\tSTART\tpietersen\r\nstop jansen")
-		w.drop("readme.txt", "start nobody\n")
-		w.drop(".hidden.login", "start nobody\n")
-		w.look()
+func TestDroppedFileIsAppliedAndRemoved(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.dropFile("2.login", "stop pietersen\n")
+		f.dropFile("1.login", "# from the modem pool\r\n\r\nstart Jansen@example.net 192.0.2.10\r\n\tSTART\tpietersen\r\nstop jansen")
+		f.dropFile("readme.txt", "start nobody\n")
+		f.dropFile(".hidden.login", "start nobody\n")
+		f.waitForScan()
 		want := []string{"start jansen 192.0.2.10", "start pietersen", "stop jansen", "stop pietersen"}
-		if got := w.heardAs(); !slices.Equal(got, want) {
+		if got := f.eventSummaries(); !slices.Equal(got, want) {
 			t.Errorf("heard %q, want %q", got, want)
 		}
-		if got := w.list(dir); !slices.Equal(got, []string{".hidden.login", "bad", "readme.txt"}) {
+		if got := f.list(dir); !slices.Equal(got, []string{".hidden.login", "bad", "readme.txt"}) {
 			t.Errorf("left: %q", got)
 		}
-		if e := w.book.heard()[0]; e.Source != "file" || e.NAS != "" || e.Address != netip.MustParseAddr("192.0.2.10") {
+		if e := f.recorder.recorded()[0]; e.Source != "file" || e.NAS != "" || e.Address != netip.MustParseAddr("192.0.2.10") {
 			t.Errorf("event %+v", e)
 		}
-		if !strings.Contains(w.log.String(), "from=1.login:3") || w.count("login_files_total", "done") != 2 {
-			t.Errorf("log: %s", w.log)
+		if !strings.Contains(f.log.String(), "from=1.login:3") || f.count("login_files_total", "done") != 2 {
+			t.Errorf("log: %s", f.log)
 		}
 	})
 }
 
 func TestALoginFileMayComeFromWindows(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.drop("1.login", "\ufeffstart jansen\r\n")                                                     // Notepad
-		w.drop("2.login", "\xff\xfe"+strings.Join(strings.Split("stop jansen\r\n", ""), "\x00")+"\x00") // a redirection in PowerShell
-		w.drop("3.login", "\"start jansen\" \r\n\u00a0stop jansen\r\n\x1a")                             // "echo", a web page, "copy"
-		w.look()
-		if got := w.heardAs(); !slices.Equal(got, []string{"start jansen", "stop jansen", "start jansen", "stop jansen"}) {
-			t.Errorf("heard %q; log: %s", got, w.log)
+	withFixture(t, func(f *fixture) {
+		f.dropFile("1.login", "\ufeffstart jansen\r\n")                                                     // Notepad
+		f.dropFile("2.login", "\xff\xfe"+strings.Join(strings.Split("stop jansen\r\n", ""), "\x00")+"\x00") // a redirection in PowerShell
+		f.dropFile("3.login", "\"start jansen\" \r\n\u00a0stop jansen\r\n\x1a")                             // "echo", a web page, "copy"
+		f.waitForScan()
+		if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen", "stop jansen", "start jansen", "stop jansen"}) {
+			t.Errorf("heard %q; log: %s", got, f.log)
 		}
 	})
 }
@@ -113,29 +113,29 @@ func TestABadFileIsSetAsideWhole(t *testing.T) {
 		"large.login":                       {strings.Repeat("# \n", maxFileBytes), "larger than 65536 bytes"},
 		strings.Repeat("n", 210) + ".login": {"start jansen\n", "the name is longer than 200 bytes"},
 	}
-	inWorld(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		for name, b := range bad {
-			w.drop(name, b.content)
+			f.dropFile(name, b.content)
 		}
-		if err := w.fs.MkdirAll(dir+"folder.login", 0o755); err != nil {
+		if err := f.fs.MkdirAll(dir+"folder.login", 0o755); err != nil {
 			t.Fatal(err)
 		}
-		w.drop("zz.login", "start jansen\n")
-		w.look()
+		f.dropFile("zz.login", "start jansen\n")
+		f.waitForScan()
 		for name, b := range bad {
-			reason, err := host.ReadFile(w.fs, dir+"bad/"+keptName(name)+".reason", 1<<16)
+			reason, err := host.ReadFile(f.fs, dir+"bad/"+badFileName(name)+".reason", 1<<16)
 			if err != nil || !strings.Contains(string(reason), b.reason) {
 				t.Errorf("%s: %q %v, want %q", name, reason, err, b.reason)
 			}
-			kept, err := host.ReadFile(w.fs, dir+"bad/"+keptName(name), 1<<20)
+			kept, err := host.ReadFile(f.fs, dir+"bad/"+badFileName(name), 1<<20)
 			if err != nil || string(kept) != b.content {
 				t.Errorf("%s: kept %d bytes %v", name, len(kept), err)
 			}
 		}
-		if got := w.heardAs(); !slices.Equal(got, []string{"start jansen"}) {
+		if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen"}) {
 			t.Errorf("heard %q", got)
 		}
-		if got := w.list(dir); !slices.Equal(got, []string{"bad"}) {
+		if got := f.list(dir); !slices.Equal(got, []string{"bad"}) {
 			t.Errorf("left: %q", got)
 		}
 	})
@@ -149,9 +149,9 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 	system, data := host.System(), t.TempDir()
 	cfg := testConfig()
 	cfg.Radius.Listen = ""
-	w := newWorld(t, cfg)
-	w.server = New(cfg, system, data, w.book, w.server.log, metric.New())
-	if err := w.server.Listen(); err != nil {
+	f := newFixture(t, cfg)
+	f.server = New(cfg, system, data, f.recorder, f.server.log, metric.New())
+	if err := f.server.Listen(); err != nil {
 		t.Fatal(err)
 	}
 	in := func(name string) string { return filepath.Join(data, "logins", name) }
@@ -165,8 +165,8 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	w.server.readFiles(t.Context(), &progress{})
-	if got := w.heardAs(); !slices.Equal(got, []string{"start jansen"}) {
+	f.server.readFiles(t.Context(), &progress{})
+	if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen"}) {
 		t.Errorf("heard %q", got)
 	}
 	for name, want := range map[string]string{
@@ -177,8 +177,8 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 			t.Errorf("%s: %q %v, want %q and no secret", name, reason, err, want)
 		}
 	}
-	if strings.Contains(w.log.String(), secret) {
-		t.Errorf("the log has the secret: %s", w.log)
+	if strings.Contains(f.log.String(), secret) {
+		t.Errorf("the log has the secret: %s", f.log)
 	}
 }
 
@@ -186,44 +186,44 @@ func TestAnOpenDirectoryIsWarnedOf(t *testing.T) {
 	system, data := host.System(), t.TempDir()
 	cfg := testConfig()
 	cfg.Radius.Listen = ""
-	w := newWorld(t, cfg)
-	w.server = New(cfg, system, data, w.book, w.server.log, metric.New())
+	f := newFixture(t, cfg)
+	f.server = New(cfg, system, data, f.recorder, f.server.log, metric.New())
 	for _, open := range []bool{false, true} {
 		if open {
 			if err := os.Chmod(filepath.Join(data, "logins"), 0o777); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := w.server.Listen(); err != nil {
+		if err := f.server.Listen(); err != nil {
 			t.Fatal(err)
 		}
-		if warned := strings.Contains(w.log.String(), "world-writable"); warned != open {
+		if warned := strings.Contains(f.log.String(), "world-writable"); warned != open {
 			t.Errorf("open %v, warned %v", open, warned)
 		}
 	}
 }
 
 func TestAFileWaitsUntilItIsCommittedAndKeepsItsPlace(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
+	withFixture(t, func(f *fixture) {
+		f.recorder.respond = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 2 || n == 3 {
 				return directory.EventResult{}, errLeader
 			}
 			return directory.EventResult{Login: e.Login, TriggersPush: true}, nil
 		}
-		w.drop("1.login", "start a\nstart b\nstart c\n")
-		w.drop("2.login", "start d\n")
-		w.look()
-		if got := w.list(dir); len(got) != 3 {
+		f.dropFile("1.login", "start a\nstart b\nstart c\n")
+		f.dropFile("2.login", "start d\n")
+		f.waitForScan()
+		if got := f.list(dir); len(got) != 3 {
 			t.Fatalf("left: %q", got)
 		}
-		w.look()
-		w.look()
+		f.waitForScan()
+		f.waitForScan()
 		want := []string{"start a", "start b", "start b", "start b", "start c", "start d"}
-		if got := w.heardAs(); !slices.Equal(got, want) {
+		if got := f.eventSummaries(); !slices.Equal(got, want) {
 			t.Errorf("heard %q, want %q", got, want)
 		}
-		if got := w.list(dir); len(got) != 1 {
+		if got := f.list(dir); len(got) != 1 {
 			t.Errorf("left: %q", got)
 		}
 	})
@@ -231,13 +231,13 @@ func TestAFileWaitsUntilItIsCommittedAndKeepsItsPlace(t *testing.T) {
 
 func TestTheOldestBadFilesGo(t *testing.T) {
 	tier.LongUnderRace(t)
-	inWorld(t, func(w *world) {
-		for i := range maxBad + 20 {
-			w.drop(fmt.Sprintf("%04d.login", i), "nonsense\n")
+	withFixture(t, func(f *fixture) {
+		for i := range maxBadFiles + 20 {
+			f.dropFile(fmt.Sprintf("%04d.login", i), "nonsense\n")
 		}
-		w.look()
-		got := w.list(dir + "bad")
-		if len(got) != 2*maxBad || got[0] != "0020.login" {
+		f.waitForScan()
+		got := f.list(dir + "bad")
+		if len(got) != 2*maxBadFiles || got[0] != "0020.login" {
 			t.Errorf("%d kept, from %s", len(got), got[0])
 		}
 	})
@@ -247,21 +247,21 @@ func TestRealDirectoriesAreWatched(t *testing.T) {
 	system, data := host.System(), t.TempDir()
 	cfg := testConfig()
 	cfg.Radius.Listen = ""
-	cfg.Files.Rescan = time.Hour
-	w := newWorld(t, cfg)
-	w.server = New(cfg, system, data, w.book, w.server.log, metric.New())
-	if err := w.server.Listen(); err != nil {
+	cfg.Files.RescanInterval = time.Hour
+	f := newFixture(t, cfg)
+	f.server = New(cfg, system, data, f.recorder, f.server.log, metric.New())
+	if err := f.server.Listen(); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- w.server.Run(ctx) }()
+	go func() { done <- f.server.Run(ctx) }()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	if err := host.WriteFile(system.FS, data+"/logins/1.login", []byte("start jansen\n")); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.After(time.Minute); len(w.book.heard()) == 0; {
+	for deadline := time.After(time.Minute); len(f.recorder.recorded()) == 0; {
 		select {
 		case <-tick.C:
 		case <-deadline:

@@ -40,10 +40,10 @@ var statusKinds = map[rfc2866.AcctStatusType]directory.EventKind{
 
 // accounting is what an Accounting-Request says.
 type accounting struct {
-	event directory.Event // Kind 0: nothing about a login
-	name  string          // User-Name as it came
-	id    string          // NAS-Identifier; empty: none
-	at    netip.Addr      // NAS-IP-Address, or that of IPv6; invalid: none
+	event    directory.Event // Kind 0: nothing about a login
+	userName string          // User-Name as it came
+	nasID    string          // NAS-Identifier; empty: none
+	nasAddr  netip.Addr      // NAS-IP-Address, or that of IPv6; invalid: none
 }
 
 // readAccounting reads a request of the client at source. The login is left as
@@ -58,45 +58,45 @@ func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 			Kind:           statusKinds[status],
 			Address:        framedAddress(p),
 			NAS:            nasName(p, source),
-			Session:        text(rfc2866.AcctSessionID_Get(p)),
+			Session:        attributeText(rfc2866.AcctSessionID_Get(p)),
 			Source:         sourceRadius,
 			Delay:          min(time.Duration(rfc2866.AcctDelayTime_Get(p))*time.Second, directory.MaxDelay),
-			At:             happened(p),
-			MultiSessionID: text(rfc2866.AcctMultiSessionID_Get(p)),
+			At:             eventTime(p),
+			MultiSessionID: attributeText(rfc2866.AcctMultiSessionID_Get(p)),
 		},
-		name: text(rfc2865.UserName_Get(p)),
-		id:   text(rfc2865.NASIdentifier_Get(p)),
-		at:   nasAddress(p),
+		userName: attributeText(rfc2865.UserName_Get(p)),
+		nasID:    attributeText(rfc2865.NASIdentifier_Get(p)),
+		nasAddr:  nasAddress(p),
 	}, nil
 }
 
-// happened is Event-Timestamp less Acct-Delay-Time; 0 where there is none. Some access
+// eventTime is Event-Timestamp less Acct-Delay-Time; 0 where there is none. Some access
 // servers put the time of sending into a repeated packet, and this undoes it. Where
 // they do not, it is early, which makes no repeated packet newer.
-func happened(p *radius.Packet) mail.Time {
-	at, err := rfc2869.EventTimestamp_Lookup(p)
+func eventTime(p *radius.Packet) mail.Time {
+	timestamp, err := rfc2869.EventTimestamp_Lookup(p)
 	if err != nil {
 		return 0
 	}
-	return mail.At(at.Add(-time.Duration(rfc2866.AcctDelayTime_Get(p)) * time.Second))
+	return mail.At(timestamp.Add(-time.Duration(rfc2866.AcctDelayTime_Get(p)) * time.Second))
 }
 
-// unset is how far behind a clock is that was never set: many access servers have no battery, and begin in 1970 or 2000
+// unsetClockAge is how far behind a clock is that was never set: many access servers have no battery, and begin in 1970 or 2000
 // after a power cut, until NTP tells them.
-const unset = 10 * 365 * 24 * time.Hour
+const unsetClockAge = 10 * 365 * 24 * time.Hour
 
-// withOurs gives an event the time by our clock where that of its access server was not set. It would be older than all that
+// fixUnsetClock gives an event the time by our clock where that of its access server was not set. It would be older than all that
 // came before the power cut, and a login that has the session ID of one of then would be taken for a repeated packet.
-func withOurs(e *directory.Event, came time.Time) {
-	if e.At != 0 && came.Sub(e.At.Std()) > unset {
-		e.At = mail.At(came.Add(-e.Delay))
+func fixUnsetClock(e *directory.Event, received time.Time) {
+	if e.At != 0 && received.Sub(e.At.Std()) > unsetClockAge {
+		e.At = mail.At(received.Add(-e.Delay))
 	}
 }
 
 // nasName is what the access server calls itself (RFC 2865 section 4.1 wants
 // NAS-Identifier or NAS-IP-Address), else where its packet came from.
 func nasName(p *radius.Packet, source netip.Addr) string {
-	if id := text(rfc2865.NASIdentifier_Get(p)); id != "" {
+	if id := attributeText(rfc2865.NASIdentifier_Get(p)); id != "" {
 		return id
 	}
 	if a := nasAddress(p); a.IsValid() {
@@ -117,15 +117,15 @@ func nasAddress(p *radius.Packet) netip.Addr {
 // framedAddress is the customer's address: IPv4, else IPv6, else the first
 // address of a delegated prefix that is one address long.
 func framedAddress(p *radius.Packet) netip.Addr {
-	if a, ok := netip.AddrFromSlice(rfc2865.FramedIPAddress_Get(p)); ok && told(a) {
+	if a, ok := netip.AddrFromSlice(rfc2865.FramedIPAddress_Get(p)); ok && isAssigned(a) {
 		return a.Unmap()
 	}
-	if a, ok := netip.AddrFromSlice(rfc6911.FramedIPv6Address_Get(p)); ok && told(a) {
+	if a, ok := netip.AddrFromSlice(rfc6911.FramedIPv6Address_Get(p)); ok && isAssigned(a) {
 		return a
 	}
 	if n := rfc3162.FramedIPv6Prefix_Get(p); n != nil {
 		if ones, bits := n.Mask.Size(); ones == bits {
-			if a, ok := netip.AddrFromSlice(n.IP); ok && told(a) {
+			if a, ok := netip.AddrFromSlice(n.IP); ok && isAssigned(a) {
 				return a
 			}
 		}
@@ -133,15 +133,15 @@ func framedAddress(p *radius.Packet) netip.Addr {
 	return netip.Addr{}
 }
 
-// told reports a real address. RFC 2865 section 5.8: 255.255.255.255 lets the
+// isAssigned reports a real address. RFC 2865 section 5.8: 255.255.255.255 lets the
 // user choose, 255.255.255.254 the access server.
-func told(a netip.Addr) bool {
+func isAssigned(a netip.Addr) bool {
 	return !a.IsUnspecified() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255}) && a != netip.AddrFrom4([4]byte{255, 255, 255, 254})
 }
 
-// text makes printable UTF-8 of an attribute; bytes that are not become hex, so
+// attributeText makes printable UTF-8 of an attribute; bytes that are not become hex, so
 // that two different values stay different. At most 253 bytes.
-func text(b []byte) string {
+func attributeText(b []byte) string {
 	b = bytes.TrimRight(b, "\x00") // some access servers count C's last byte
 	if utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return string(b)
@@ -153,9 +153,9 @@ func text(b []byte) string {
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// Normalise makes a login of the name that a source gave: lower case, and with
+// Normalize makes a login of the name that a source gave: lower case, and with
 // stripRealm without "@realm" behind it or "DOMAIN\" before it.
-func Normalise(name string, stripRealm bool) (mail.Login, error) {
+func Normalize(name string, stripRealm bool) (mail.Login, error) {
 	name = strings.TrimSpace(name)
 	if stripRealm {
 		if i := strings.LastIndexByte(name, '\\'); i >= 0 {
@@ -166,9 +166,9 @@ func Normalise(name string, stripRealm bool) (mail.Login, error) {
 	return mail.ParseLogin(name)
 }
 
-// wire cuts off what stands behind the length that a packet gives itself: RFC
+// trimPadding cuts off what stands behind the length that a packet gives itself: RFC
 // 2865 section 3 says that it is padding. nil: not a packet.
-func wire(b []byte) []byte {
+func trimPadding(b []byte) []byte {
 	if len(b) < 20 {
 		return nil
 	}
@@ -179,10 +179,10 @@ func wire(b []byte) []byte {
 	return b[:n]
 }
 
-// authentic checks the Request Authenticator (RFC 2866 section 3), or of a
+// isAuthentic checks the Request Authenticator (RFC 2866 section 3), or of a
 // Status-Server the Message-Authenticator, which it must have (RFC 5997
 // section 3).
-func authentic(raw, secret []byte) bool {
+func isAuthentic(raw, secret []byte) bool {
 	if radius.Code(raw[0]) != radius.CodeStatusServer {
 		return radius.IsAuthenticRequest(raw, secret)
 	}
@@ -203,13 +203,13 @@ func authentic(raw, secret []byte) bool {
 	return false
 }
 
-// response answers a request. RFC 2865 section 5.33: Proxy-State goes back as it
+// encodeResponse answers a request. RFC 2865 section 5.33: Proxy-State goes back as it
 // came, in order. The answer to a Status-Server is signed as that is: some proxies
 // believe no other, and take the server for dead.
-func response(request *radius.Packet) ([]byte, error) {
+func encodeResponse(request *radius.Packet) ([]byte, error) {
 	p := request.Response(radius.CodeAccountingResponse)
-	asked := request.Code == radius.CodeStatusServer
-	if asked {
+	isStatusServer := request.Code == radius.CodeStatusServer
+	if isStatusServer {
 		p.Add(rfc2869.MessageAuthenticator_Type, make([]byte, md5.Size))
 	}
 	for _, avp := range request.Attributes {
@@ -217,7 +217,7 @@ func response(request *radius.Packet) ([]byte, error) {
 			p.Add(avp.Type, avp.Attribute)
 		}
 	}
-	if asked {
+	if isStatusServer {
 		b, err := p.MarshalBinary() // p has the authenticator of the request until it is encoded
 		if err != nil {
 			return nil, err

@@ -18,7 +18,7 @@ import (
 
 const (
 	readBufferBytes = 4 << 20 // of the socket: what a restarting access server sends at once
-	readErrorPause  = 100 * time.Millisecond
+	readRetryDelay  = 100 * time.Millisecond
 )
 
 // Why packets get no answer.
@@ -35,34 +35,34 @@ const (
 
 // request is an authentic packet of a known client.
 type request struct {
-	raw    []byte
-	from   net.Addr
-	source netip.Addr
-	secret []byte
-	key    requestKey
-	came   time.Time
+	raw      []byte
+	from     net.Addr
+	source   netip.Addr
+	secret   []byte
+	key      requestKey
+	received time.Time
 }
 
 // serveRadius answers accounting requests (RFC 2866). One goroutine reads and
 // throws out what is not for us; a bounded number of workers wait for commits.
 func (s *Server) serveRadius(ctx context.Context) error {
-	queue := make(chan request, s.cfg.Radius.Queue)
-	known := newReplies()
+	queue := make(chan request, s.cfg.Radius.QueueSize)
+	cache := newReplyCache()
 	// Requests in work finish after ctx has ended, for a while.
-	working, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	workCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var workers sync.WaitGroup
 	for range s.cfg.Radius.Workers {
 		workers.Go(func() {
 			for r := range queue {
-				s.metrics.waiting.Set(float64(len(queue)))
-				known.end(r.key, s.answer(working, r))
+				s.metrics.queued.Set(float64(len(queue)))
+				cache.end(r.key, s.handleRequest(workCtx, r))
 			}
 		})
 	}
-	wake := context.AfterFunc(ctx, func() { s.conn.SetReadDeadline(time.Now()) })
-	defer wake()
-	err := s.readRadius(ctx, queue, known)
+	stop := context.AfterFunc(ctx, func() { s.conn.SetReadDeadline(time.Now()) })
+	defer stop()
+	err := s.readRadius(ctx, queue, cache)
 	grace := time.AfterFunc(stopGrace, cancel)
 	defer grace.Stop()
 	close(queue)
@@ -73,7 +73,7 @@ func (s *Server) serveRadius(ctx context.Context) error {
 	return err
 }
 
-func (s *Server) readRadius(ctx context.Context, queue chan<- request, known *replies) error {
+func (s *Server) readRadius(ctx context.Context, queue chan<- request, cache *replyCache) error {
 	buf := make([]byte, radius.MaxPacketLength+1)
 	for {
 		n, from, err := s.conn.ReadFrom(buf)
@@ -84,7 +84,7 @@ func (s *Server) readRadius(ctx context.Context, queue chan<- request, known *re
 			return fmt.Errorf("login.radius.listen: %w", err)
 		case err != nil:
 			s.drop(dropMalformed, "network", err.Error())
-			if host.Sleep(ctx, readErrorPause) != nil {
+			if host.Sleep(ctx, readRetryDelay) != nil {
 				return nil
 			}
 			continue
@@ -93,9 +93,9 @@ func (s *Server) readRadius(ctx context.Context, queue chan<- request, known *re
 		if !ok {
 			continue
 		}
-		reply, fresh := known.begin(r.key)
-		if !fresh {
-			s.metrics.again.Inc()
+		reply, isNew := cache.begin(r.key)
+		if !isNew {
+			s.metrics.retransmits.Inc()
 			if reply != nil {
 				s.conn.WriteTo(reply, from)
 			}
@@ -104,7 +104,7 @@ func (s *Server) readRadius(ctx context.Context, queue chan<- request, known *re
 		select {
 		case queue <- r:
 		default:
-			known.end(r.key, nil)
+			cache.end(r.key, nil)
 			s.drop(dropFlood, from.String(), fmt.Sprintf("%d requests are waiting for a worker", cap(queue)))
 		}
 	}
@@ -117,12 +117,12 @@ func (s *Server) admit(b []byte, from net.Addr) (request, bool) {
 		s.drop(dropClient, from.String(), "no IP address")
 		return request{}, false
 	}
-	c := s.rules.Load().clients.find(source.Addr())
+	c := s.settings.Load().clients.find(source.Addr())
 	if c == nil {
 		s.drop(dropClient, from.String(), "not in login.radius.clients")
 		return request{}, false
 	}
-	raw := wire(b)
+	raw := trimPadding(b)
 	if raw == nil {
 		s.drop(dropMalformed, from.String(), "not a RADIUS packet")
 		return request{}, false
@@ -133,17 +133,17 @@ func (s *Server) admit(b []byte, from net.Addr) (request, bool) {
 		s.drop(dropCode, from.String(), code.String()+" is not valid on an accounting port")
 		return request{}, false
 	}
-	if !authentic(raw, c.secret) {
+	if !isAuthentic(raw, c.secret) {
 		s.drop(dropAuthenticator, from.String(), "invalid authenticator; check the shared secret")
 		return request{}, false
 	}
 	raw = append([]byte(nil), raw...)
 	return request{raw: raw, from: from, source: source.Addr().Unmap(), secret: c.secret,
-		key: keyOf(raw, source), came: time.Now()}, true
+		key: keyOf(raw, source), received: time.Now()}, true
 }
 
-// answer works on one request and returns what it sent, nil for nothing.
-func (s *Server) answer(ctx context.Context, r request) (reply []byte) {
+// handleRequest works on one request and returns what it sent, nil for nothing.
+func (s *Server) handleRequest(ctx context.Context, r request) (reply []byte) {
 	defer func() {
 		if p := recover(); p != nil {
 			reply = nil
@@ -155,10 +155,10 @@ func (s *Server) answer(ctx context.Context, r request) (reply []byte) {
 		s.drop(dropMalformed, r.from.String(), err.Error())
 		return nil
 	}
-	if p.Code == radius.CodeAccountingRequest && !s.account(ctx, p, r) {
+	if p.Code == radius.CodeAccountingRequest && !s.recordAccounting(ctx, p, r) {
 		return nil
 	}
-	if reply, err = response(p); err != nil {
+	if reply, err = encodeResponse(p); err != nil {
 		s.drop(dropMalformed, r.from.String(), err.Error())
 		return nil
 	}
@@ -166,30 +166,30 @@ func (s *Server) answer(ctx context.Context, r request) (reply []byte) {
 		// The client asks again, and then gets the reply from memory.
 		s.log.Warn("cannot send RADIUS response", "to", r.from.String(), "error", err)
 	}
-	s.metrics.answer.Observe(time.Since(r.came).Seconds())
+	s.metrics.latency.Observe(time.Since(r.received).Seconds())
 	return reply
 }
 
-// account records an Accounting-Request and reports whether it may be answered.
+// recordAccounting records an Accounting-Request and reports whether it may be answered.
 // What can never be recorded is answered too: sending it again would not help.
-func (s *Server) account(ctx context.Context, p *radius.Packet, r request) bool {
+func (s *Server) recordAccounting(ctx context.Context, p *radius.Packet, r request) bool {
 	a, err := readAccounting(p, r.source)
 	if err != nil {
 		s.drop(dropStatus, r.from.String(), err.Error())
 		return true // a proxy would send it for ever, and keep back all that came later
 	}
-	s.namesakes.hear(a.id, a.at)
+	s.nasNames.observe(a.nasID, a.nasAddr)
 	e := a.event
-	withOurs(&e, r.came)
+	fixUnsetClock(&e, r.received)
 	switch e.Kind {
 	case 0:
 		return true
 	case directory.EventOn, directory.EventOff:
 	default:
-		login, err := Normalise(a.name, s.rules.Load().stripRealm)
+		login, err := Normalize(a.userName, s.settings.Load().stripRealm)
 		if err != nil {
 			s.metrics.events.WithLabelValues(sourceRadius, "unknown").Inc()
-			s.log.Info("login", "event", kindNames[e.Kind], "outcome", "unknown", "name", a.name,
+			s.log.Info("login", "event", kindNames[e.Kind], "outcome", "unknown", "name", a.userName,
 				"source", sourceRadius, "from", r.from.String(), "nas", e.NAS, "why", err.Error())
 			return true
 		}
@@ -197,14 +197,14 @@ func (s *Server) account(ctx context.Context, p *radius.Packet, r request) bool 
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Radius.Timeout)
 	defer cancel()
-	if _, err := s.tell(ctx, e, r.from.String()); err != nil && !permanent(err) {
+	if _, err := s.submit(ctx, e, r.from.String()); err != nil && !isPermanent(err) {
 		s.metrics.dropped.WithLabelValues(dropFailed).Inc()
 		return false
 	}
 	return true
 }
 
-func (s *Server) drop(reason, from, why string) {
+func (s *Server) drop(reason, from, detail string) {
 	s.metrics.dropped.WithLabelValues(reason).Inc()
-	s.drops.say(reason, from, why)
+	s.drops.record(reason, from, detail)
 }

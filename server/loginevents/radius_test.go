@@ -30,11 +30,11 @@ const (
 )
 
 func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		for _, status := range []rfc2866.AcctStatusType{start, stop, interim,
 			rfc2866.AcctStatusType_Value_AccountingOn, rfc2866.AcctStatusType_Value_AccountingOff} {
-			raw := encode(t, w.packet(status))
-			if reply := w.send(raw); !radius.IsAuthenticResponse(reply, raw, []byte(DefaultSecret)) || reply[0] != byte(radius.CodeAccountingResponse) {
+			raw := encode(t, f.packet(status))
+			if reply := f.send(raw); !radius.IsAuthenticResponse(reply, raw, []byte(DefaultSecret)) || reply[0] != byte(radius.CodeAccountingResponse) {
 				t.Fatalf("%v: reply %x", status, reply)
 			}
 		}
@@ -50,72 +50,72 @@ func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
 			e.Kind = kind
 			want = append(want, e)
 		}
-		if got := w.book.heard(); !slices.Equal(got, want) {
+		if got := f.recorder.recorded(); !slices.Equal(got, want) {
 			t.Fatalf("heard %+v\nwant %+v", got, want)
 		}
-		if !strings.Contains(w.log.String(), "event=start outcome=triggered login=jansen source=radius from=127.0.0.1:4000 address=192.0.2.10") {
-			t.Errorf("log: %s", w.log)
+		if !strings.Contains(f.log.String(), "event=start outcome=triggered login=jansen source=radius from=127.0.0.1:4000 address=192.0.2.10") {
+			t.Errorf("log: %s", f.log)
 		}
 	})
 }
 
 func TestWithoutACommitThereIsNoAnswerAndTheNextTryCounts(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
+	withFixture(t, func(f *fixture) {
+		f.recorder.respond = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 1 {
 				return directory.EventResult{}, errLeader
 			}
 			return directory.EventResult{Login: e.Login, TriggersPush: true}, nil
 		}
-		raw := encode(t, w.packet(start))
-		if reply := w.send(raw); reply != nil {
+		raw := encode(t, f.packet(start))
+		if reply := f.send(raw); reply != nil {
 			t.Fatalf("answered before it was committed: %x", reply)
 		}
-		if reply := w.send(raw); reply == nil {
+		if reply := f.send(raw); reply == nil {
 			t.Fatal("the retransmission got no answer")
 		}
-		if w.count("login_events_total", "radius", "failed") != 1 || w.count("radius_dropped_total", "failed") != 1 {
+		if f.count("login_events_total", "radius", "failed") != 1 || f.count("radius_dropped_total", "failed") != 1 {
 			t.Error("not counted")
 		}
 	})
 }
 
 func TestARetransmissionIsNotAppliedTwice(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.slow = time.Second
-		raw := encode(t, w.packet(start))
+	withFixture(t, func(f *fixture) {
+		f.recorder.delay = time.Second
+		raw := encode(t, f.packet(start))
 		for range 3 {
-			if reply := w.send(raw); reply != nil {
+			if reply := f.send(raw); reply != nil {
 				t.Fatal("answered while in flight")
 			}
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		first := w.received()
-		if first == nil || w.received() != nil {
+		first := f.received()
+		if first == nil || f.received() != nil {
 			t.Fatal("want one answer")
 		}
-		time.Sleep(replyMemory - time.Second)
-		if again := w.send(raw); !bytes.Equal(again, first) {
+		time.Sleep(replyTTL - time.Second)
+		if again := f.send(raw); !bytes.Equal(again, first) {
 			t.Fatalf("from memory: %x, want %x", again, first)
 		}
-		if n := len(w.book.heard()); n != 1 || w.count("radius_retransmitted_total") != 3 {
+		if n := len(f.recorder.recorded()); n != 1 || f.count("radius_retransmitted_total") != 3 {
 			t.Fatalf("applied %d times", n)
 		}
-		time.Sleep(replyMemory)
-		w.send(raw)
+		time.Sleep(replyTTL)
+		f.send(raw)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if n := len(w.book.heard()); n != 2 {
+		if n := len(f.recorder.recorded()); n != 2 {
 			t.Fatalf("after the memory has gone it is the directory's to tell: %d", n)
 		}
 	})
 }
 
 func TestUselessPacketsAreDroppedAndCounted(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		secret := func(s string) func(*radius.Packet) { return func(p *radius.Packet) { p.Secret = []byte(s) } }
-		good := encode(t, w.packet(start))
+		good := encode(t, f.packet(start))
 		broken := encode(t, &radius.Packet{Code: radius.CodeAccountingRequest, Secret: []byte(DefaultSecret),
 			Attributes: radius.Attributes{{Type: 40, Attribute: []byte{0, 0, 0, 1}}}})
 		broken[21] = 3 // the attribute ends before the packet does
@@ -129,7 +129,7 @@ func TestUselessPacketsAreDroppedAndCounted(t *testing.T) {
 			reason, from string
 			packet       []byte
 		}{
-			{dropAuthenticator, "127.0.0.1:1", encode(t, w.packet(start, secret("guess")))},
+			{dropAuthenticator, "127.0.0.1:1", encode(t, f.packet(start, secret("guess")))},
 			{dropAuthenticator, "192.0.2.9:1", good},
 			{dropClient, "198.51.100.1:1", good},
 			{dropClient, "[2001:db8::1]:1", good},
@@ -140,55 +140,55 @@ func TestUselessPacketsAreDroppedAndCounted(t *testing.T) {
 			{dropCode, "127.0.0.1:1", append([]byte{1}, good[1:]...)},
 			{dropAuthenticator, "127.0.0.1:1", append([]byte{12}, good[1:]...)},
 		} {
-			before := w.count("radius_dropped_total", c.reason)
-			if reply := w.sendFrom(c.packet, c.from); reply != nil {
+			before := f.count("radius_dropped_total", c.reason)
+			if reply := f.sendFrom(c.packet, c.from); reply != nil {
 				t.Errorf("%s: answered %x", c.reason, reply)
 			}
-			if w.count("radius_dropped_total", c.reason) != before+1 {
+			if f.count("radius_dropped_total", c.reason) != before+1 {
 				t.Errorf("%s from %s not counted", c.reason, c.from)
 			}
 		}
-		if len(w.book.heard()) != 0 || strings.Contains(w.log.String(), DefaultSecret) || strings.Contains(w.log.String(), "verborgen") {
-			t.Errorf("heard %v; log %s", w.book.heard(), w.log)
+		if len(f.recorder.recorded()) != 0 || strings.Contains(f.log.String(), DefaultSecret) || strings.Contains(f.log.String(), "verborgen") {
+			t.Errorf("heard %v; log %s", f.recorder.recorded(), f.log)
 		}
-		if n := strings.Count(w.log.String(), "reason=malformed"); n != 1 {
+		if n := strings.Count(f.log.String(), "reason=malformed"); n != 1 {
 			t.Errorf("%d lines for one reason in one moment", n)
 		}
-		if w.sendFrom(encode(t, w.packet(start, secret("verborgen"))), "192.0.2.9:1") == nil {
+		if f.sendFrom(encode(t, f.packet(start, secret("verborgen"))), "192.0.2.9:1") == nil {
 			t.Error("a client with its own secret is not answered")
 		}
 	})
 }
 
 func TestWhatCanNeverBeRecordedIsAnswered(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.answer = func(int, directory.Event) (directory.EventResult, error) {
+	withFixture(t, func(f *fixture) {
+		f.recorder.respond = func(int, directory.Event) (directory.EventResult, error) {
 			return directory.EventResult{}, mail.Fail(mail.Invalid, "no")
 		}
-		for what, p := range map[string]*radius.Packet{
-			"a tunnel":          w.packet(9),
-			"no name":           w.packet(start, func(p *radius.Packet) { p.Del(rfc2865.UserName_Type) }),
-			"an impossible one": w.packet(start, func(p *radius.Packet) { rfc2865.UserName_SetString(p, "../etc") }),
-			"a refused event":   w.packet(start),
-			"no status":         w.packet(start, func(p *radius.Packet) { p.Del(rfc2866.AcctStatusType_Type) }),
+		for name, p := range map[string]*radius.Packet{
+			"a tunnel":          f.packet(9),
+			"no name":           f.packet(start, func(p *radius.Packet) { p.Del(rfc2865.UserName_Type) }),
+			"an impossible one": f.packet(start, func(p *radius.Packet) { rfc2865.UserName_SetString(p, "../etc") }),
+			"a refused event":   f.packet(start),
+			"no status":         f.packet(start, func(p *radius.Packet) { p.Del(rfc2866.AcctStatusType_Type) }),
 		} {
-			if w.send(encode(t, p)) == nil {
-				t.Errorf("%s: no answer", what)
+			if f.send(encode(t, p)) == nil {
+				t.Errorf("%s: no answer", name)
 			}
 		}
-		if w.count("login_events_total", "unknown") != 2 || w.count("login_events_total", "refused") != 1 || w.count("radius_dropped_total", dropStatus) != 1 {
+		if f.count("login_events_total", "unknown") != 2 || f.count("login_events_total", "refused") != 1 || f.count("radius_dropped_total", dropStatus) != 1 {
 			t.Error("not counted")
 		}
 	})
 }
 
 func TestProxyStateAndPaddingAndStatusServer(t *testing.T) {
-	inWorld(t, func(w *world) {
-		raw := encode(t, w.packet(start, func(p *radius.Packet) {
+	withFixture(t, func(f *fixture) {
+		raw := encode(t, f.packet(start, func(p *radius.Packet) {
 			rfc2865.ProxyState_AddString(p, "one")
 			rfc2865.ProxyState_AddString(p, "two")
 		}))
-		reply, err := radius.Parse(w.send(append(raw, "padding"...)), []byte(DefaultSecret))
+		reply, err := radius.Parse(f.send(append(raw, "padding"...)), []byte(DefaultSecret))
 		if err != nil || len(reply.Attributes) != 2 {
 			t.Fatalf("reply %+v %v", reply, err)
 		}
@@ -203,7 +203,7 @@ func TestProxyStateAndPaddingAndStatusServer(t *testing.T) {
 		mac.Write(raw)
 		rfc2869.MessageAuthenticator_Set(p, mac.Sum(nil))
 		raw = encode(t, p)
-		answer := w.send(raw)
+		answer := f.send(raw)
 		if !radius.IsAuthenticResponse(answer, raw, p.Secret) {
 			t.Fatal("Status-Server has no answer")
 		}
@@ -217,50 +217,50 @@ func TestProxyStateAndPaddingAndStatusServer(t *testing.T) {
 			t.Errorf("a proxy that wants signed answers takes this server for dead: %x", answer)
 		}
 		raw[len(raw)-1] ^= 1
-		if w.send(raw) != nil {
+		if f.send(raw) != nil {
 			t.Error("a forged Status-Server has an answer")
 		}
 	})
 }
 
 func TestAFloodIsDroppedAndTheServerLives(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.slow = time.Second
+	withFixture(t, func(f *fixture) {
+		f.recorder.delay = time.Second
 		for range 50 {
-			w.send(encode(t, w.packet(start)))
+			f.send(encode(t, f.packet(start)))
 		}
-		if got := w.count("radius_dropped_total", dropFlood); got != 50-4-8 {
+		if got := f.count("radius_dropped_total", dropFlood); got != 50-4-8 {
 			t.Errorf("dropped %v, want all but 4 workers' and a queue of 8", got)
 		}
 		time.Sleep(4 * time.Second)
 		synctest.Wait()
 		for range 12 {
-			if w.received() == nil {
+			if f.received() == nil {
 				t.Fatal("a queued request got no answer")
 			}
 		}
-		w.send(encode(t, w.packet(start)))
+		f.send(encode(t, f.packet(start)))
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if w.received() == nil {
+		if f.received() == nil {
 			t.Error("no answer after the flood")
 		}
 	})
 }
 
 func TestAPanicEndsOneRequest(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.answer = func(n int, e directory.Event) (directory.EventResult, error) {
+	withFixture(t, func(f *fixture) {
+		f.recorder.respond = func(n int, e directory.Event) (directory.EventResult, error) {
 			if n == 1 {
 				panic("a bug")
 			}
 			return directory.EventResult{}, nil
 		}
-		raw := encode(t, w.packet(start))
-		if w.send(raw) != nil || w.count("radius_dropped_total", dropPanic) != 1 {
+		raw := encode(t, f.packet(start))
+		if f.send(raw) != nil || f.count("radius_dropped_total", dropPanic) != 1 {
 			t.Error("want a counted panic and no answer")
 		}
-		if w.send(raw) == nil {
+		if f.send(raw) == nil {
 			t.Error("the server is gone")
 		}
 	})
@@ -268,50 +268,50 @@ func TestAPanicEndsOneRequest(t *testing.T) {
 
 func TestAStopLetsRequestsInWorkFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, testConfig())
+		f := newFixture(t, testConfig())
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- w.server.Run(ctx) }()
-		w.book.slow = time.Second
-		raw := encode(t, w.packet(start))
-		w.send(raw)
+		go func() { done <- f.server.Run(ctx) }()
+		f.recorder.delay = time.Second
+		raw := encode(t, f.packet(start))
+		f.send(raw)
 		cancel()
-		if err := <-done; err != nil || w.received() == nil {
+		if err := <-done; err != nil || f.received() == nil {
 			t.Fatalf("no answer before the end: %v", err)
 		}
 	})
 }
 
 func TestAnEventThatTakesForeverIsGivenUp(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.book.slow = time.Hour
-		w.send(encode(t, w.packet(start)))
+	withFixture(t, func(f *fixture) {
+		f.recorder.delay = time.Hour
+		f.send(encode(t, f.packet(start)))
 		time.Sleep(5*time.Second + time.Millisecond)
 		synctest.Wait()
-		if w.received() != nil || w.count("login_events_total", "failed") != 1 {
+		if f.received() != nil || f.count("login_events_total", "failed") != 1 {
 			t.Error("want no answer and a count")
 		}
 	})
 }
 
 func TestRulesChangeWhileRunning(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(f *fixture) {
 		cfg := testConfig()
 		cfg.StripRealm = false
 		cfg.Radius.Clients = []Client{{Network: "127.0.0.1", Secret: "nieuw"}}
-		w.server.SetConfig(cfg)
-		if w.send(encode(t, w.packet(start))) != nil {
+		f.server.SetConfig(cfg)
+		if f.send(encode(t, f.packet(start))) != nil {
 			t.Error("the old secret still works")
 		}
-		if w.send(encode(t, w.packet(start, func(p *radius.Packet) { p.Secret = []byte("nieuw") }))) == nil {
+		if f.send(encode(t, f.packet(start, func(p *radius.Packet) { p.Secret = []byte("nieuw") }))) == nil {
 			t.Error("the new secret does not work")
 		}
-		if w.count("login_events_total", "unknown") != 1 {
+		if f.count("login_events_total", "unknown") != 1 {
 			t.Error("the realm was taken off")
 		}
 		cfg.Radius.Clients = []Client{{Network: "nonsense"}}
-		w.server.SetConfig(cfg)
-		if w.send(encode(t, w.packet(stop, func(p *radius.Packet) { p.Secret = []byte("nieuw") }))) == nil {
+		f.server.SetConfig(cfg)
+		if f.send(encode(t, f.packet(stop, func(p *radius.Packet) { p.Secret = []byte("nieuw") }))) == nil {
 			t.Error("a bad list must change nothing")
 		}
 	})
@@ -359,22 +359,22 @@ func TestAttributesAreReadAsAccessServersWriteThem(t *testing.T) {
 
 // An access server without a battery has had a power cut: its clock begins anew, and so do its session IDs.
 func TestAClockThatWasNotSetHidesNoLogin(t *testing.T) {
-	inWorld(t, func(w *world) {
-		at := func(when time.Time, delay time.Duration) {
-			w.send(encode(t, w.packet(start, func(p *radius.Packet) {
+	withFixture(t, func(f *fixture) {
+		sendAt := func(when time.Time, delay time.Duration) {
+			f.send(encode(t, f.packet(start, func(p *radius.Packet) {
 				rfc2869.EventTimestamp_Set(p, when)
 				rfc2866.AcctDelayTime_Set(p, rfc2866.AcctDelayTime(delay/time.Second))
 			})))
 		}
 		slow := time.Now().Add(-48 * time.Hour) // a clock that is only wrong is compared with itself
-		at(slow, 0)
+		sendAt(slow, 0)
 		time.Sleep(time.Hour)
-		at(time.Unix(86460, 0), 0)
+		sendAt(time.Unix(86460, 0), 0)
 		time.Sleep(time.Minute)
-		at(time.Unix(86460, 0), time.Minute) // the same again
-		heard := w.book.heard()
-		if len(heard) != 3 || heard[0].At != mail.At(slow) || heard[1].At.Sub(heard[0].At) < 48*time.Hour || heard[2].At != heard[1].At {
-			t.Errorf("heard %+v", heard)
+		sendAt(time.Unix(86460, 0), time.Minute) // the same again
+		events := f.recorder.recorded()
+		if len(events) != 3 || events[0].At != mail.At(slow) || events[1].At.Sub(events[0].At) < 48*time.Hour || events[2].At != events[1].At {
+			t.Errorf("heard %+v", events)
 		}
 	})
 }
@@ -384,17 +384,17 @@ func TestLoginNames(t *testing.T) {
 		"Jansen": "jansen", " jansen@example.net ": "jansen", `EXAMPLE\jansen`: "jansen", "a@b@c": "a",
 		"": "", "@example.net": "", "ja nsen": "", "jansen\x00": "",
 	} {
-		if got, err := Normalise(name, true); string(got) != want || (err == nil) != (want != "") {
+		if got, err := Normalize(name, true); string(got) != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %q %v", name, got, err)
 		}
 	}
-	if _, err := Normalise("jansen@example.net", false); err == nil {
+	if _, err := Normalize("jansen@example.net", false); err == nil {
 		t.Error("a realm that is not stripped is no login")
 	}
 }
 
 func TestRepliesAreBounded(t *testing.T) {
-	r := newReplies()
+	r := newReplyCache()
 	for i := range maxReplies + 100 {
 		k := requestKey{from: netip.MustParseAddrPort(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&255))}
 		if _, fresh := r.begin(k); !fresh {
@@ -402,15 +402,15 @@ func TestRepliesAreBounded(t *testing.T) {
 		}
 		r.end(k, []byte{1})
 	}
-	if len(r.known) != maxReplies || len(r.answered) != maxReplies {
-		t.Errorf("%d known, %d answered", len(r.known), len(r.answered))
+	if len(r.byKey) != maxReplies || len(r.expiries) != maxReplies {
+		t.Errorf("%d known, %d answered", len(r.byKey), len(r.expiries))
 	}
 }
 
 func FuzzPacket(f *testing.F) {
-	w := &world{}
+	fx := &fixture{}
 	for _, status := range []rfc2866.AcctStatusType{start, stop, interim} {
-		f.Add(encode(f, w.packet(status)))
+		f.Add(encode(f, fx.packet(status)))
 	}
 	f.Add([]byte{4, 1, 0, 22, 22: 0})
 	cs, err := newClients(nil)
@@ -418,11 +418,11 @@ func FuzzPacket(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		raw := wire(b)
+		raw := trimPadding(b)
 		if raw == nil {
 			return
 		}
-		authentic(raw, cs[0].secret)
+		isAuthentic(raw, cs[0].secret)
 		p, err := radius.Parse(raw, cs[0].secret)
 		if err != nil {
 			return
@@ -431,7 +431,7 @@ func FuzzPacket(f *testing.F) {
 		if err == nil && (len(a.event.NAS) > directory.MaxNASName || len(a.event.Session) > directory.MaxSessionID) {
 			t.Fatalf("too long: %+v", a.event)
 		}
-		Normalise(a.name, true)
-		response(p)
+		Normalize(a.userName, true)
+		encodeResponse(p)
 	})
 }

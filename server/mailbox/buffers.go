@@ -6,62 +6,64 @@ import (
 	"sync"
 )
 
-// pieceBytes is a record of TLS.
-const pieceBytes = 16 << 10
+// chunkBytes is a record of TLS.
+const chunkBytes = 16 << 10
 
 // Buffers are shared by a desk's sessions: most of them wait most of the time.
-type Buffers struct{ writers, pieces sync.Pool }
+type Buffers struct{ writers, chunks sync.Pool }
 
 // Buffers are the desk's.
-func (d *Desk) Buffers() *Buffers { return &d.buffers }
+func (s *Service) Buffers() *Buffers { return &s.buffers }
 
-// Piece lends memory for a text on its way.
-func (b *Buffers) Piece(use func([]byte) error) error {
-	piece, ok := b.pieces.Get().(*[pieceBytes]byte)
+// WithChunk lends memory for a text on its way.
+func (b *Buffers) WithChunk(fn func([]byte) error) error {
+	chunk, ok := b.chunks.Get().(*[chunkBytes]byte)
 	if !ok {
-		piece = new([pieceBytes]byte)
+		chunk = new([chunkBytes]byte)
 	}
-	defer b.pieces.Put(piece)
-	return use(piece[:])
+	defer b.chunks.Put(chunk)
+	return fn(chunk[:])
 }
 
-// Outlet makes one.
-func (b *Buffers) Outlet(to io.Writer) *Outlet { return &Outlet{to: to, pool: &b.writers} }
+// NewWriter makes one.
+func (b *Buffers) NewWriter(dst io.Writer) *PooledWriter {
+	return &PooledWriter{dst: dst, pool: &b.writers}
+}
 
-// Outlet gathers answers as a bufio.Writer does, and like that takes nothing more after an error. It has a
+// PooledWriter gathers answers as a bufio.Writer does, and like that takes nothing more after an error. It has a
 // buffer only while something is in it.
-type Outlet struct {
-	to   io.Writer
+type PooledWriter struct {
+	dst  io.Writer
 	pool *sync.Pool
 	buf  *bufio.Writer
 }
 
-func (o *Outlet) buffer() *bufio.Writer {
-	if o.buf == nil {
-		if o.buf, _ = o.pool.Get().(*bufio.Writer); o.buf == nil {
-			o.buf = bufio.NewWriterSize(nil, pieceBytes)
+func (w *PooledWriter) buffer() *bufio.Writer {
+	if w.buf == nil {
+		if w.buf, _ = w.pool.Get().(*bufio.Writer); w.buf == nil {
+			w.buf = bufio.NewWriterSize(nil, chunkBytes)
 		}
-		o.buf.Reset(o.to)
+		w.buf.Reset(w.dst)
 	}
-	return o.buf
+	return w.buf
 }
 
 // Write implements io.Writer.
-func (o *Outlet) Write(p []byte) (int, error) { return o.buffer().Write(p) }
+func (w *PooledWriter) Write(p []byte) (int, error) { return w.buffer().Write(p) }
 
 // WriteString implements io.StringWriter.
-func (o *Outlet) WriteString(s string) (int, error) { return o.buffer().WriteString(s) }
+func (w *PooledWriter) WriteString(s string) (int, error) { return w.buffer().WriteString(s) }
 
 // Flush sends what was gathered.
-func (o *Outlet) Flush() error {
-	if o.buf == nil {
+func (w *PooledWriter) Flush() error {
+	if w.buf == nil {
 		return nil
 	}
-	if err := o.buf.Flush(); err != nil {
+	if err := w.buf.Flush(); err != nil {
 		return err // the buffer stays, and remembers it
 	}
-	o.buf.Reset(nil)
-	o.pool.Put(o.buf)
-	o.buf = nil
+	w.buf.Reset(nil)
+	w.pool.Put(w.buf)
+	w.buf = nil
 	return nil
 }

@@ -16,10 +16,10 @@ type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
 	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
 
-	TLSCert   string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, only clients in clear_from can log in."`
-	TLSKey    string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
-	ClearFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
-	Proxies   []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
+	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, only clients in clear_from can log in."`
+	TLSKey        string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	PlaintextFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
+	Proxies       []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
 
 	MaxConnections int       `key:"max_connections" default:"4000" doc:"Maximum concurrent POP3 and IMAP connections combined. At the limit, an unauthenticated connection is closed to admit a new one."`
 	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Maximum concurrent connections per account on this node. Mail clients keep one open for each folder they monitor."`
@@ -46,28 +46,28 @@ const (
 	defaultIMAP = "127.0.0.1:2143"
 )
 
-// Ports is the addresses of one setting.
-type Ports struct {
-	Key       string // below mailbox
-	Addresses []string
-	TLSFirst  bool
+// ListenSetting is the addresses of one setting.
+type ListenSetting struct {
+	Key         string // below mailbox
+	Addresses   []string
+	ImplicitTLS bool
 }
 
-// Ports are all that are listened on.
-func (c Config) Ports() []Ports {
-	return []Ports{
+// ListenSettings are all that are listened on.
+func (c Config) ListenSettings() []ListenSetting {
+	return []ListenSetting{
 		{"pop3.listen", c.POP3.Listen, false}, {"pop3.listen_tls", c.POP3.ListenTLS, true},
 		{"imap.listen", c.IMAP.Listen, false}, {"imap.listen_tls", c.IMAP.ListenTLS, true},
 	}
 }
 
-// Shut is the key of addresses at which no customer could log in without a certificate; empty: there are none.
-func (c Config) Shut() string {
-	clear, _ := mail.ParseNetworks(c.ClearFrom)
-	if slices.ContainsFunc(clear, func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }) {
+// KeyRequiringTLS is the key of addresses at which no customer could log in without a certificate; empty: there are none.
+func (c Config) KeyRequiringTLS() string {
+	plaintext, _ := mail.ParseNetworks(c.PlaintextFrom)
+	if slices.ContainsFunc(plaintext, func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }) {
 		return ""
 	}
-	for _, p := range c.Ports() {
+	for _, p := range c.ListenSettings() {
 		for _, a := range p.Addresses {
 			name, _, _ := net.SplitHostPort(a)
 			if ip, _ := netip.ParseAddr(name); name != "localhost" && !ip.IsLoopback() {
@@ -81,45 +81,45 @@ func (c Config) Shut() string {
 // Check says what is wrong, one error per key.
 func (c Config) Check() error {
 	var errs []error
-	bad := func(when bool, key, format string, args ...any) {
-		if when {
+	failIf := func(cond bool, key, format string, args ...any) {
+		if cond {
 			errs = append(errs, fmt.Errorf(key+": "+format, args...))
 		}
 	}
-	bad((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key must be set together")
-	_, err := mail.ParseNetworks(c.ClearFrom)
-	bad(err != nil, "clear_from", "%v", err)
+	failIf((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key must be set together")
+	_, err := mail.ParseNetworks(c.PlaintextFrom)
+	failIf(err != nil, "clear_from", "%v", err)
 	_, err = mail.ParseNetworks(c.Proxies)
-	bad(err != nil, "proxies", "%v", err)
-	for _, p := range c.Ports() {
+	failIf(err != nil, "proxies", "%v", err)
+	for _, p := range c.ListenSettings() {
 		for _, a := range p.Addresses {
 			_, port, err := net.SplitHostPort(a)
 			_, perr := strconv.ParseUint(port, 10, 16)
-			bad(err != nil || perr != nil, p.Key, "%q is not allowed; use HOST:PORT, or :PORT for every address", a)
+			failIf(err != nil || perr != nil, p.Key, "%q is not allowed; use HOST:PORT, or :PORT for every address", a)
 		}
 	}
-	bad(c.MaxConnections < 1 || c.MaxConnections > 1e6, "max_connections", "%d is not allowed; use 1 to 1000000", c.MaxConnections)
-	bad(c.MaxPerAccount < 1, "max_per_account", "%d is not allowed; use 1 or more", c.MaxPerAccount)
-	bad(c.MaxMessage < 64<<10 || c.MaxMessage > 500<<20, "max_message", "%s is not allowed; use 64KiB to 500MiB", c.MaxMessage)
+	failIf(c.MaxConnections < 1 || c.MaxConnections > 1e6, "max_connections", "%d is not allowed; use 1 to 1000000", c.MaxConnections)
+	failIf(c.MaxPerAccount < 1, "max_per_account", "%d is not allowed; use 1 or more", c.MaxPerAccount)
+	failIf(c.MaxMessage < 64<<10 || c.MaxMessage > 500<<20, "max_message", "%s is not allowed; use 64KiB to 500MiB", c.MaxMessage)
 	return errors.Join(errs...)
 }
 
 // settings are a Config made ready for use. They do not change.
 type settings struct {
 	Config
-	clear, proxies networks
+	plaintext, proxies networks
 }
 
 func newSettings(c Config) *settings {
-	set := &settings{Config: c}
-	set.clear, _ = mail.ParseNetworks(c.ClearFrom) // Check has seen them
-	set.proxies, _ = mail.ParseNetworks(c.Proxies)
-	return set
+	s := &settings{Config: c}
+	s.plaintext, _ = mail.ParseNetworks(c.PlaintextFrom) // Check has seen them
+	s.proxies, _ = mail.ParseNetworks(c.Proxies)
+	return s
 }
 
 type networks []netip.Prefix
 
-func (n networks) contain(a netip.Addr) bool {
+func (n networks) contains(a netip.Addr) bool {
 	for _, p := range n {
 		if p.Contains(a) {
 			return true

@@ -10,7 +10,7 @@ import (
 )
 
 func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
-	story(t, func(t *testing.T, o *mailboxtest.Office) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
 		check := func(err error) {
 			t.Helper()
 			if err != nil {
@@ -20,31 +20,31 @@ func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
 		wantKept := func(want int) {
 			t.Helper()
 			var err error
-			got := 0
-			for range o.Node.Spool().Deleted(spool.Item{}, &err) {
-				got++
+			result := 0
+			for range fx.Node.Spool().Deleted(spool.Item{}, &err) {
+				result++
 			}
-			if check(err); got != want {
-				t.Errorf("%d deleted messages are kept, want %d", got, want)
+			if check(err); result != want {
+				t.Errorf("%d deleted messages are kept, want %d", result, want)
 			}
 		}
 		for range 2 {
-			o.Mail(spool.MailboxQueue("jansen"), "Subject: test\r\n\r\n", "jansen@example.net")
+			fx.Mail(spool.MailboxQueue("jansen"), "Subject: test\r\n\r\n", "jansen@example.net")
 		}
-		box := open(t, o)
-		_, err := box.Delete(t.Context(), folders.Inbox, []folders.UID{1}, false) // as IMAP and webmail do
+		mbox := openMailbox(t, fx)
+		_, err := mbox.Delete(t.Context(), folders.Inbox, []folders.UID{1}, false) // as IMAP and webmail do
 		check(err)
 		wantKept(1)
 
-		lease, err := box.Borrow(t.Context()) // as POP3 does
+		lease, err := mbox.AcquireLease(t.Context()) // as POP3 does
 		check(err)
-		check(lease.Return(t.Context(), []folders.Copy{lease.Offers[0].Copy}))
+		check(lease.Release(t.Context(), []folders.Copy{lease.Listings[0].Copy}))
 		wantKept(2)
-		if used, err := o.Node.Quota().Usage("jansen"); err != nil || used.Bytes != 0 {
+		if used, err := fx.Node.Quota().Usage("jansen"); err != nil || used.Bytes != 0 {
 			t.Errorf("quota use = %+v, %v; want none", used, err)
 		}
 
-		check(o.Node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "jansen", By: "operator"}))
+		check(fx.Node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "jansen", By: "operator"}))
 		wantKept(0)
 	})
 }

@@ -262,10 +262,10 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay
 // enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
 func (k *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, sent *relay.Submission, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
-		Mail:    a,
-		History: history.Arrival{Helo: "localhost"},
-		Sent:    sent,
-		Pickup:  &relay.Pickup{Name: file, Removed: k.gone},
+		Mail:       a,
+		History:    history.Arrival{Helo: "localhost"},
+		Submission: sent,
+		Pickup:     &relay.Pickup{Name: file, Removed: k.gone},
 	}
 	if sent != nil {
 		m.History.Submitter = sent.Client.Login

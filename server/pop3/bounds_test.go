@@ -21,7 +21,7 @@ import (
 
 // leaderless renews no loan while it is so.
 type leaderless struct {
-	mailbox.Keeper
+	mailbox.Store
 	so atomic.Bool
 }
 
@@ -31,19 +31,19 @@ func (k *leaderless) ProposeCommand(ctx context.Context, req command.Request) (a
 	case folders.RenewLease:
 		return k.RenewLoan(ctx, cmd)
 	}
-	return k.Keeper.ProposeCommand(ctx, req)
+	return k.Store.ProposeCommand(ctx, req)
 }
 
 func (k *leaderless) RenewLoan(ctx context.Context, c folders.RenewLease) (folders.LeaseResult, error) {
 	if k.so.Load() {
 		return folders.LeaseResult{}, mail.Fail(mail.Unavailable, "there is no leader")
 	}
-	return command.Propose(ctx, k.Keeper, c)
+	return command.Propose(ctx, k.Store, c)
 }
 
 func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 	k := &leaderless{}
-	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { k.Keeper, d.Keeper = d.Keeper, k }}, func(o *office) {
+	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { k.Store, d.Store = d.Store, k }}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example", "bob@jansen.example")
 		c := o.enter()
 		k.so.Store(true)
@@ -79,11 +79,11 @@ func TestACustomerMakesNoMoreMessagesThanHisQuotaStandsFor(t *testing.T) {
 	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
 		ctx := context.Background()
-		v, err := o.Desk.Visit("jansen", "test")
+		v, err := o.Desk.NewSession("jansen", "test")
 		if err != nil {
 			o.t.Fatal(err)
 		}
-		b, err := v.Box(ctx)
+		b, err := v.OpenMailbox(ctx)
 		if err != nil {
 			o.t.Fatal(err)
 		}

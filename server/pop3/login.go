@@ -42,7 +42,7 @@ func (s *session) beforeLogin(verb, arg string) error {
 }
 
 // private reports whether a password may come.
-func (s *session) private() bool { return s.secure || s.conn.Trusted() }
+func (s *session) private() bool { return s.secure || s.conn.AllowsPlaintext() }
 
 func (s *session) startTLS() error {
 	switch {
@@ -65,7 +65,7 @@ func (s *session) authenticate(args []string) error {
 		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
 		return s.end()
 	}
-	if !s.conn.Offers(args[0]) {
+	if !s.conn.SupportsMechanism(args[0]) {
 		return s.mistake("unsupported authentication mechanism")
 	}
 	var gone error
@@ -77,14 +77,14 @@ func (s *session) authenticate(args []string) error {
 	switch {
 	case gone != nil:
 		return gone
-	case err == mailbox.ErrGivenUp:
+	case err == mailbox.ErrAuthCanceled:
 		return s.mistake("%v", err)
 	}
 	return s.loggedIn(v, err)
 }
 
 // loggedIn answers a login.
-func (s *session) loggedIn(v *mailbox.Visit, err error) error {
+func (s *session) loggedIn(v *mailbox.Session, err error) error {
 	if err == nil {
 		err = s.borrow(v)
 	}

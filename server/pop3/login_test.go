@@ -18,7 +18,7 @@ import (
 func b64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
 func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
-	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }}, func(o *office) {
+	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.PlaintextFrom = nil }}, func(o *office) {
 		c := o.call()
 		if known := c.many("CAPA"); strings.Contains(known, "USER") || strings.Contains(known, "SASL") || !strings.Contains(known, "STLS") {
 			t.Errorf("in clear it knows %q", known)
@@ -46,7 +46,7 @@ func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
 
 func TestTheLogTellsWhyAProgramDoesNotGetIn(t *testing.T) {
 	var log strings.Builder
-	with := mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }, Deps: func(d *mailbox.Deps) { d.Log = slog.New(slog.NewTextHandler(&log, nil)) }}
+	with := mailboxtest.Options{Config: func(c *mailbox.Config) { c.PlaintextFrom = nil }, Deps: func(d *mailbox.Deps) { d.Log = slog.New(slog.NewTextHandler(&log, nil)) }}
 	story(t, with, func(o *office) {
 		for _, try := range []struct {
 			secure bool

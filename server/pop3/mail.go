@@ -19,7 +19,7 @@ const checkEvery = time.Second
 
 // drop is the mail of a session: the maildrop of RFC 1939. Message n is offer n-1, as long as it lasts.
 type drop struct {
-	loan    *mailbox.Loan
+	loan    *mailbox.Lease
 	deleted []bool
 	missed  map[int]bool // he has asked for them, and not got them
 	count   int          // of those that are not
@@ -42,30 +42,30 @@ func (s *session) account() string {
 }
 
 // borrow gets the mail of who has logged in.
-func (s *session) borrow(v *mailbox.Visit) error {
-	loan, err := v.Borrow(s.ctx)
+func (s *session) borrow(v *mailbox.Session) error {
+	loan, err := v.AcquireLease(s.ctx)
 	if err != nil {
 		return err
 	}
-	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Offers)), missed: map[int]bool{}, began: time.Now(), checked: time.Now()}
+	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Listings)), missed: map[int]bool{}, began: time.Now(), checked: time.Now()}
 	s.reset()
 	s.until = time.Now().Add(holdLimit)
-	context.AfterFunc(loan.Held, func() { s.conn.Close() })
+	context.AfterFunc(loan.Context, func() { s.conn.Close() })
 	return nil
 }
 
 func (d *drop) reset() {
 	clear(d.deleted)
-	d.count, d.bytes = len(d.loan.Offers), 0
-	for i := range d.loan.Offers {
-		d.bytes += d.loan.Offers[i].Size
+	d.count, d.bytes = len(d.loan.Listings), 0
+	for i := range d.loan.Listings {
+		d.bytes += d.loan.Listings[i].Size
 	}
 }
 
 // afterLogin is the TRANSACTION state.
 func (s *session) afterLogin(verb string, args []string) error {
 	if time.Since(s.checked) >= checkEvery || verb == "QUIT" { // a revoked login must not commit its deletions
-		if err := s.loan.Valid(); err != nil {
+		if err := s.loan.Validate(); err != nil {
 			s.failed(err)
 			return err
 		}
@@ -75,9 +75,9 @@ func (s *session) afterLogin(verb string, args []string) error {
 	case "STAT":
 		return s.ok("%d %d", s.count, s.bytes)
 	case "LIST":
-		return s.list(args, func(b []byte, o *mailbox.Offer) []byte { return strconv.AppendInt(b, o.Size, 10) })
+		return s.list(args, func(b []byte, o *mailbox.Listing) []byte { return strconv.AppendInt(b, o.Size, 10) })
 	case "UIDL":
-		return s.list(args, func(b []byte, o *mailbox.Offer) []byte { return append(b, o.Identifier()...) })
+		return s.list(args, func(b []byte, o *mailbox.Listing) []byte { return append(b, o.UIDL()...) })
 	case "RETR":
 		return s.with(args, 1, func(i int) error { return s.retrieve(i, math.MaxInt64) })
 	case "TOP":
@@ -119,18 +119,18 @@ func (s *session) with(args []string, want int, do func(i int) error) error {
 }
 
 // list tells one thing of one message, or of all.
-func (s *session) list(args []string, of func([]byte, *mailbox.Offer) []byte) error {
+func (s *session) list(args []string, of func([]byte, *mailbox.Listing) []byte) error {
 	if len(args) > 0 {
-		return s.with(args, 1, func(i int) error { return s.ok("%d %s", i+1, of(nil, &s.loan.Offers[i])) })
+		return s.with(args, 1, func(i int) error { return s.ok("%d %s", i+1, of(nil, &s.loan.Listings[i])) })
 	}
 	s.ok("%d messages (%d octets)", s.count, s.bytes)
 	var line []byte
-	for i := range s.loan.Offers {
+	for i := range s.loan.Listings {
 		if s.deleted[i] {
 			continue
 		}
 		line = append(strconv.AppendInt(line[:0], int64(i+1), 10), ' ')
-		line = append(of(line, &s.loan.Offers[i]), "\r\n"...)
+		line = append(of(line, &s.loan.Listings[i]), "\r\n"...)
 		if _, err := s.w.Write(line); err != nil {
 			return err
 		}
@@ -140,14 +140,14 @@ func (s *session) list(args []string, of func([]byte, *mailbox.Offer) []byte) er
 
 // retrieve sends the header of a message, and so many lines of its body.
 func (s *session) retrieve(i int, lines int64) error {
-	letter, err := s.loan.Letter(s.ctx, s.loan.Offers[i].Copy)
+	letter, err := s.loan.Message(s.ctx, s.loan.Listings[i].Copy)
 	var text io.Reader
 	if err == nil {
 		text, err = letter.Open()
 	}
 	if err != nil {
 		s.missed[i] = true
-		if werr := s.failed(fmt.Errorf("message %s: %w", s.loan.Offers[i].ID, err)); mail.KindOf(err) != mail.Exists {
+		if werr := s.failed(fmt.Errorf("message %s: %w", s.loan.Listings[i].ID, err)); mail.KindOf(err) != mail.Exists {
 			return werr
 		}
 		return err
@@ -155,7 +155,7 @@ func (s *session) retrieve(i int, lines int64) error {
 	s.sending = letter.ID
 	s.ok("%d octets", letter.Size)
 	// Without the dot that ends it no client takes a part for the whole.
-	if err := s.conn.Desk().Buffers().Piece(func(piece []byte) error { return stuff(s.w, text, piece, lines) }); err != nil {
+	if err := s.conn.Service().Buffers().WithChunk(func(piece []byte) error { return stuff(s.w, text, piece, lines) }); err != nil {
 		return err
 	}
 	s.sending, s.until = 0, time.Now().Add(holdLimit)
@@ -170,7 +170,7 @@ func (s *session) delete(i int) error {
 	if s.missed[i] {
 		return s.no("", "message %d not deleted because it could not be retrieved", i+1)
 	}
-	s.deleted[i], s.count, s.bytes = true, s.count-1, s.bytes-s.loan.Offers[i].Size
+	s.deleted[i], s.count, s.bytes = true, s.count-1, s.bytes-s.loan.Listings[i].Size
 	s.until = time.Now().Add(holdLimit)
 	return s.ok("message %d marked for deletion", i+1)
 }
@@ -180,14 +180,14 @@ func (s *session) quit() error {
 	var kept []folders.Copy
 	for i, deleted := range s.deleted {
 		if deleted {
-			kept = append(kept, s.loan.Offers[i].Copy)
+			kept = append(kept, s.loan.Listings[i].Copy)
 		}
 	}
 	// He may have said it ahead, with the commands for messages that a broken line has not brought him.
 	if err := s.w.Flush(); err != nil {
 		return err
 	}
-	if err := s.loan.Return(s.ctx, kept); err != nil && len(kept) > 0 {
+	if err := s.loan.Release(s.ctx, kept); err != nil && len(kept) > 0 {
 		s.no("SYS/TEMP", "some deleted messages were not removed; you may receive them again")
 		return fmt.Errorf("cannot remove deleted messages: %w", err)
 	}
@@ -201,7 +201,7 @@ func (s *session) leave(why error) {
 	if s.loan == nil {
 		return
 	}
-	s.loan.Return(s.ctx, nil) // if that fails, the loan runs out
+	s.loan.Release(s.ctx, nil) // if that fails, the loan runs out
 	told := []any{"account", s.account(), "offered", len(s.deleted), "read", s.read, "taken", s.kept, "took", time.Since(s.began).Round(time.Millisecond)}
 	if why == errOver {
 		s.conn.Log.Info("POP3 session completed", told...)

@@ -1,7 +1,7 @@
 // Package pop3 hands out customers' mail by POP3 (RFC 1939, with CAPA of RFC 2449, STLS of RFC 2595,
 // AUTH of RFC 5034 and the codes of RFC 3206).
 //
-// A session reads commands (session.go), lets a customer in (login.go), and then has a mailbox.Loan
+// A session reads commands (session.go), lets a customer in (login.go), and then has a mailbox.Lease
 // (mail.go). Nothing leaves before QUIT.
 package pop3
 
@@ -32,13 +32,13 @@ const (
 	holdLimit = 30 * time.Minute
 )
 
-// Protocol is POP3, for a mailbox.Door.
+// Protocol is POP3, for a mailbox.Listener.
 type Protocol struct{}
 
 var _ mailbox.Protocol = Protocol{}
 
-// Busy implements mailbox.Protocol.
-func (Protocol) Busy() string {
+// BusyResponse implements mailbox.Protocol.
+func (Protocol) BusyResponse() string {
 	return "-ERR [SYS/TEMP] too many connections; try again in a minute\r\n"
 }
 
@@ -48,7 +48,7 @@ type session struct {
 	conn   *mailbox.Conn
 	wire   net.Conn // conn, or TLS over it
 	r      *bufio.Reader
-	w      *mailbox.Outlet
+	w      *mailbox.PooledWriter
 	secure bool
 	until  time.Time // it ends then, however busy it is
 
@@ -65,11 +65,11 @@ var errOver = errors.New("session ended")
 // Serve implements mailbox.Protocol.
 func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
 	s := &session{ctx: ctx, conn: c, wire: c, until: time.Now().Add(loginWithin)}
-	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), c.Desk().Buffers().Outlet(writer{s})
-	if c.TLSFirst && s.shakeHands() != nil {
+	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), c.Service().Buffers().NewWriter(writer{s})
+	if c.ImplicitTLS && s.shakeHands() != nil {
 		return
 	}
-	err := s.ok("%s POP3 ready", c.Desk().Hostname())
+	err := s.ok("%s POP3 ready", c.Service().Hostname())
 	defer func() { s.leave(err) }()
 	for err == nil {
 		var line string
@@ -107,7 +107,7 @@ func (w writer) Write(p []byte) (int, error) {
 	w.wire.SetWriteDeadline(time.Now().Add(writeLimit))
 	n, err := w.wire.Write(p)
 	if w.loan != nil && n > 0 {
-		w.loan.Heard()
+		w.loan.Touch()
 	}
 	return n, err
 }
@@ -133,7 +133,7 @@ func (s *session) command(line string) error {
 	case s.loan == nil:
 		return s.beforeLogin(verb, arg)
 	}
-	s.loan.Heard()
+	s.loan.Touch()
 	return s.afterLogin(verb, strings.Fields(arg))
 }
 
@@ -150,7 +150,7 @@ func (s *session) capabilities() error {
 }
 
 func (s *session) shakeHands() error {
-	t, err := s.conn.Secure(s.ctx, s.until)
+	t, err := s.conn.StartTLS(s.ctx, s.until)
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (s *session) mistake(format string, args ...any) error {
 
 // failed refuses for an error. Programs ask their user for another password at AUTH alone.
 func (s *session) failed(err error) error {
-	words, ours := mailbox.Words(err)
+	words, ours := mailbox.ClientText(err)
 	if ours {
 		s.conn.Log.Warn("POP3 command failed", "account", s.account(), "error", err)
 	}

@@ -209,7 +209,7 @@ func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
 
 // cutOff is a node that may have lost the others.
 type cutOff struct {
-	mailbox.Keeper
+	mailbox.Store
 	is *atomic.Bool
 }
 
@@ -219,26 +219,26 @@ func (k cutOff) ProposeCommand(ctx context.Context, req command.Request) (any, e
 	case folders.RenewLease:
 		return k.RenewLoan(ctx, cmd)
 	}
-	return k.Keeper.ProposeCommand(ctx, req)
+	return k.Store.ProposeCommand(ctx, req)
 }
 
 func (k cutOff) RenewLoan(ctx context.Context, c folders.RenewLease) (folders.LeaseResult, error) {
 	if k.is.Load() {
 		return folders.LeaseResult{}, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
-	return command.Propose(ctx, k.Keeper, c)
+	return command.Propose(ctx, k.Store, c)
 }
 
 func (k cutOff) ReturnMail(ctx context.Context, c folders.ReleaseLease) (int, error) {
 	if k.is.Load() {
 		return 0, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
-	return k.Keeper.ReturnMail(ctx, c)
+	return k.Store.ReturnMail(ctx, c)
 }
 
 func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t *testing.T) {
 	var cut atomic.Bool
-	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Keeper = cutOff{d.Keeper, &cut} }}, func(o *office) {
+	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Store = cutOff{d.Store, &cut} }}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		c := o.enter()
 		cut.Store(true)
@@ -269,12 +269,12 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 		ctx := o.t.Context()
 		o.Mail(box, letter("filed"), "jansen@example.net")
 		held, removed := o.Mail(queue, letter("held"), "anna@jansen.example"), o.Mail(queue, letter("removed"), "anna@jansen.example")
-		v, _ := o.Desk.Visit("jansen", "test")
-		b, err := v.Box(ctx)
+		v, _ := o.Desk.NewSession("jansen", "test")
+		b, err := v.OpenMailbox(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		archive, _ := b.Named("Archive")
+		archive, _ := b.FolderByName("Archive")
 		if _, err := b.Move(ctx, folders.Inbox, []folders.UID{1}, archive.ID); err != nil {
 			t.Fatal(err)
 		}

@@ -172,7 +172,7 @@ func (s *session) store() (mail.ID, *refusal) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
 	a := spool.EnqueueFiltered{Enqueue: m, Copies: found.copies}
-	got, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: found.arrival, Sent: found.sent}, t.body.reader())
+	got, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: found.arrival, Submission: found.sent}, t.body.reader())
 	if err != nil {
 		return 0, s.notStored(err)
 	}

@@ -80,7 +80,7 @@ func (s *session) atrn(arg []byte) (strict.Answer, bool) {
 	}
 	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
 	defer cancel()
-	push, err := s.srv.deps.Turn.Collect(ctx, s.signed.Login, string(arg))
+	push, err := s.srv.deps.Turn.ATRN(ctx, s.signed.Login, string(arg))
 	if err != nil {
 		return s.answer(refusalOfATRN(err))
 	}

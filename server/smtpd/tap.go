@@ -64,7 +64,7 @@ func (s *session) tapCustomer() {
 	case s.signed != nil:
 		s.tap.SetAccount(s.signed.Login)
 	case s.tap.IsTracing() && s.srv.deps.Turn != nil: // not by customer, which would keep an answer that came too early
-		login, _ := s.srv.deps.Turn.Customer(s.client)
+		login, _ := s.srv.deps.Turn.AccountByAddress(s.client)
 		s.tap.SetAccount(login)
 	}
 }

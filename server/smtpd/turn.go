@@ -12,19 +12,19 @@ import (
 	"bsmtpd/spool"
 )
 
-// Turn is for customers who ask for their mail; etrn.Desk does it.
+// Turn is for customers who ask for their mail; etrn.Service does it.
 type Turn interface {
-	// Customer says whose a client is by its address alone; empty: nobody's.
-	Customer(netip.Addr) (mail.Login, error)
-	// Start lets the mail of a domain's account be pushed to its server, and says how many messages
+	// AccountByAddress says whose a client is by its address alone; empty: nobody's.
+	AccountByAddress(netip.Addr) (mail.Login, error)
+	// ETRN lets the mail of a domain's account be pushed to its server, and says how many messages
 	// are waiting.
-	Start(ctx context.Context, login mail.Login, name string) (waiting int64, err error)
+	ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error)
 	// Wake does so for all mail of an account that has sent a message to itself.
 	Wake(ctx context.Context, login mail.Login)
-	// Collect takes the queue of an account for a connection that its server has made, and gives what
+	// ATRN takes the queue of an account for a connection that its server has made, and gives what
 	// pushes the mail over it. names are the domains, with commas between them; empty: all. An error
 	// is a *mail.Error: NotFound where no mail waits.
-	Collect(ctx context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error)
+	ATRN(ctx context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error)
 }
 
 // customer is whose the client is: by the name with which it has signed in, or by its address.
@@ -36,7 +36,7 @@ func (s *session) customer() mail.Login {
 	if s.srv.deps.Turn == nil || s.located {
 		return s.lives
 	}
-	login, err := s.srv.deps.Turn.Customer(s.client)
+	login, err := s.srv.deps.Turn.AccountByAddress(s.client)
 	if err != nil {
 		s.srv.log.Error("cannot look up the customer for an IP address", "client", s.name, "error", err)
 		return ""
@@ -75,7 +75,7 @@ func (s *session) etrn(arg []byte) (strict.Answer, bool) {
 	}
 	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
 	defer cancel()
-	waiting, err := s.srv.deps.Turn.Start(ctx, login, string(arg))
+	waiting, err := s.srv.deps.Turn.ETRN(ctx, login, string(arg))
 	if err != nil {
 		return s.answer(refusalOfTurn(string(arg), err))
 	}

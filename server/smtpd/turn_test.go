@@ -24,9 +24,9 @@ type asker struct {
 
 var _ Turn = (*asker)(nil)
 
-func (a *asker) Customer(netip.Addr) (mail.Login, error) { return a.login, nil }
+func (a *asker) AccountByAddress(netip.Addr) (mail.Login, error) { return a.login, nil }
 
-func (a *asker) Start(_ context.Context, login mail.Login, name string) (waiting int64, err error) {
+func (a *asker) ETRN(_ context.Context, login mail.Login, name string) (waiting int64, err error) {
 	a.note("asked for %s by %s", name, login)
 	switch strings.ToLower(strings.TrimPrefix(name, "@")) {
 	case "customer.example":
@@ -43,7 +43,7 @@ func (a *asker) Start(_ context.Context, login mail.Login, name string) (waiting
 	return 0, mail.Fail(mail.Denied, "not a domain of "+string(login))
 }
 
-func (a *asker) Collect(_ context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error) {
+func (a *asker) ATRN(_ context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error) {
 	a.note("%s collects %q", login, names)
 	switch names {
 	case "", "customer.example", "customer.example,other.example":

@@ -51,7 +51,7 @@ type Options struct {
 // Office is a node with its desk. It has the account jansen.
 type Office struct {
 	Node *cluster.Node
-	Desk *mailbox.Desk
+	Desk *mailbox.Service
 	TLS  *tls.Config // for clients
 
 	t    testing.TB
@@ -67,7 +67,7 @@ func New(t testing.TB, with Options) *Office {
 		o.host.Net = with.Net
 	}
 	log, reg, all := slog.New(slog.DiscardHandler), metric.New(), config.Default()
-	var desk atomic.Pointer[mailbox.Desk]
+	var desk atomic.Pointer[mailbox.Service]
 	var err error
 	o.Node, err = cluster.Open(o.host, cluster.Options{Dir: "data", Node: "node1", Settings: machine.DefaultSettings(), Still: with.Net != nil, Log: log, Registry: reg,
 		CacheBytes: 8 << 20, MemTableBytes: 4 << 20, SegmentBytes: 4 << 20,
@@ -75,9 +75,9 @@ func New(t testing.TB, with Options) *Office {
 			for _, e := range effects {
 				switch e.Kind {
 				case spool.EffectFolders:
-					desk.Load().Changed(e.Login)
+					desk.Load().NotifyChanged(e.Login)
 				case spool.EffectMailboxGrowth:
-					desk.Load().Grown(e.Login)
+					desk.Load().ScheduleIndex(e.Login)
 				}
 			}
 		}})
@@ -92,9 +92,9 @@ func New(t testing.TB, with Options) *Office {
 		with.Config(&c)
 	}
 	n := o.Node
-	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Keeper: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
+	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Store: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
 		Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
-		SignIn: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
+		Auth: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
 	if with.Deps != nil {
 		with.Deps(&deps)
 	}
@@ -108,7 +108,7 @@ func New(t testing.TB, with Options) *Office {
 
 type porter struct{ *auth.Authenticator }
 
-func (p porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
+func (p porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.SASLExchange, error) {
 	return p.Authenticator.Begin(ctx, mechanism, from)
 }
 
@@ -135,7 +135,7 @@ func (o *Office) certify(certFile, keyFile string) {
 }
 
 // Serve speaks a protocol at a door until the test ends, or stop is called.
-func (o *Office) Serve(door *mailbox.Door, p mailbox.Protocol) (stop func()) {
+func (o *Office) Serve(door *mailbox.Listener, p mailbox.Protocol) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { door.Run(ctx, p) })
@@ -145,7 +145,7 @@ func (o *Office) Serve(door *mailbox.Door, p mailbox.Protocol) (stop func()) {
 }
 
 // Dial connects to a door: secure where TLS comes first, which is the caller's to begin.
-func (o *Office) Dial(door *mailbox.Door, secure bool) net.Conn {
+func (o *Office) Dial(door *mailbox.Listener, secure bool) net.Conn {
 	o.t.Helper()
 	c, err := o.host.Net.Dial(o.t.Context(), "tcp", netip.Addr{}, door.Addrs(secure)[0].String())
 	o.must(err)

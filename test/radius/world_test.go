@@ -93,8 +93,8 @@ func open(t *testing.T) *office {
 		t.Fatal(err)
 	}
 	cfg := loginevents.Config{StripRealm: true,
-		Radius: loginevents.Radius{Listen: "127.0.0.1:0", Workers: 4, Queue: 100, Timeout: 5 * time.Second},
-		Files:  loginevents.Files{Rescan: time.Second}}
+		Radius: loginevents.Radius{Listen: "127.0.0.1:0", Workers: 4, QueueSize: 100, Timeout: 5 * time.Second},
+		Files:  loginevents.Files{RescanInterval: time.Second}}
 	s := loginevents.New(cfg, host.System(), t.TempDir(), o, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
 	if err := s.Listen(); err != nil {
 		t.Fatal(err)

@@ -14,33 +14,33 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// swapper is a user who may write into the watched directory. Before each step that the
+// symlinkSwapFS is a user who may write into the watched directory. Before each step that the
 // server takes in bad/ he puts a link to another directory in its place.
-type swapper struct {
+type symlinkSwapFS struct {
 	host.FS
 	swap func()
 }
 
-func (s swapper) OpenSubdir(around, name string) (host.Dir, error) {
-	f, err := s.FS.OpenSubdir(around, name)
+func (s symlinkSwapFS) OpenSubdir(parent, name string) (host.Dir, error) {
+	d, err := s.FS.OpenSubdir(parent, name)
 	s.swap()
-	return swappedFolder{f, s.swap}, err
+	return symlinkSwapDir{d, s.swap}, err
 }
 
-type swappedFolder struct {
+type symlinkSwapDir struct {
 	host.Dir
 	swap func()
 }
 
-func (f swappedFolder) List() ([]string, error) { f.swap(); return f.Dir.List() }
+func (d symlinkSwapDir) List() ([]string, error) { d.swap(); return d.Dir.List() }
 
-func (f swappedFolder) Stat(n string) (fs.FileInfo, error) { f.swap(); return f.Dir.Stat(n) }
+func (d symlinkSwapDir) Stat(n string) (fs.FileInfo, error) { d.swap(); return d.Dir.Stat(n) }
 
-func (f swappedFolder) Write(n string, b []byte) error { f.swap(); return f.Dir.Write(n, b) }
+func (d symlinkSwapDir) Write(n string, b []byte) error { d.swap(); return d.Dir.Write(n, b) }
 
-func (f swappedFolder) MoveIn(n, as string) error { f.swap(); return f.Dir.MoveIn(n, as) }
+func (d symlinkSwapDir) MoveIn(n, as string) error { d.swap(); return d.Dir.MoveIn(n, as) }
 
-func (f swappedFolder) RemoveAll(n string) error { f.swap(); return f.Dir.RemoveAll(n) }
+func (d symlinkSwapDir) RemoveAll(n string) error { d.swap(); return d.Dir.RemoveAll(n) }
 
 func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 	root := t.TempDir()
@@ -55,10 +55,10 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 	}
 	cfg := testConfig()
 	cfg.Radius.Listen, cfg.Files.Dir = "", drop
-	w := newWorld(t, cfg)
+	f := newFixture(t, cfg)
 	sys := host.System()
 	swaps := 0
-	sys.FS = swapper{sys.FS, func() {
+	sys.FS = symlinkSwapFS{sys.FS, func() {
 		swaps++
 		if info, err := os.Lstat(bad); err == nil && info.IsDir() {
 			if err := os.Rename(bad, fmt.Sprint(drop, "/was", swaps)); err != nil {
@@ -70,8 +70,8 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}}
-	w.server = New(cfg, sys, root, w.book, w.server.log, metric.New())
-	if err := w.server.Listen(); err != nil {
+	f.server = New(cfg, sys, root, f.recorder, f.server.log, metric.New())
+	if err := f.server.Listen(); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
@@ -80,16 +80,16 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 		}
 	}
 	// More than are kept, so that the oldest are removed.
-	for i := range maxBad + 2 {
+	for i := range maxBadFiles + 2 {
 		if err := os.WriteFile(fmt.Sprintf("%s/%04d.reason", private, i), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.server.readFiles(t.Context(), &progress{})
+	f.server.readFiles(t.Context(), &progress{})
 	if text, err := os.ReadFile(filepath.Join(private, "state", "mail")); err != nil || string(text) != "mail" {
 		t.Errorf("a file elsewhere is gone: %v", err)
 	}
-	if names, err := os.ReadDir(private); err != nil || len(names) != maxBad+4 {
+	if names, err := os.ReadDir(private); err != nil || len(names) != maxBadFiles+4 {
 		t.Errorf("the other directory has %d entries, %v", len(names), err)
 	}
 	if left, _ := filepath.Glob(drop + "/*.login"); len(left) != 0 || swaps < 10 {
@@ -98,7 +98,7 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 	if kept, _ := filepath.Glob(drop + "/was*/*.login"); len(kept) != 3 {
 		t.Errorf("set aside: %q", kept)
 	}
-	if !strings.Contains(w.log.String(), "link found in place of the directory") {
-		t.Errorf("log: %s", w.log)
+	if !strings.Contains(f.log.String(), "link found in place of the directory") {
+		t.Errorf("log: %s", f.log)
 	}
 }

@@ -71,22 +71,22 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 	if !utf8.Valid(line) || bytes.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
 		return e, fmt.Errorf("not plain text")
 	}
-	words := strings.Fields(strings.Trim(textfile.Trim(string(line)), `"`)) // which "echo" on Windows leaves there
-	if len(words) == 0 || strings.HasPrefix(words[0], "#") {
+	fields := strings.Fields(strings.Trim(textfile.Trim(string(line)), `"`)) // which "echo" on Windows leaves there
+	if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
 		return e, nil
 	}
-	kind, known := map[string]directory.EventKind{"start": directory.EventStart, "stop": directory.EventStop}[strings.ToLower(words[0])]
-	if !known || len(words) < 2 || len(words) > 3 {
+	kind, known := map[string]directory.EventKind{"start": directory.EventStart, "stop": directory.EventStop}[strings.ToLower(fields[0])]
+	if !known || len(fields) < 2 || len(fields) > 3 {
 		return e, errors.New("invalid event; expected \"start LOGIN ADDRESS\" or \"stop LOGIN\"")
 	}
-	login, err := Normalise(words[1], stripRealm)
+	login, err := Normalize(fields[1], stripRealm)
 	if err != nil {
 		return e, err
 	}
-	if len(words) == 3 {
-		a, err := netip.ParseAddr(words[2])
+	if len(fields) == 3 {
+		a, err := netip.ParseAddr(fields[2])
 		if err != nil || a.Zone() != "" {
-			return e, fmt.Errorf("%q is not an IP address", words[2])
+			return e, fmt.Errorf("%q is not an IP address", fields[2])
 		}
 		e.Address = a.Unmap()
 	}

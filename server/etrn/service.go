@@ -24,94 +24,94 @@ type Queue interface {
 	Ask(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error)
 }
 
-// Rows are the queues as this node knows them.
-type Rows interface {
+// QueueReader are the queues as this node knows them.
+type QueueReader interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 }
 
-// Push claims an account's queue for a connection that its server has made, and gives what pushes the
+// PushFunc claims an account's queue for a connection that its server has made, and gives what pushes the
 // mail of some domains over it; nil: of all. delivery.Pusher.Turn is one.
-type Push func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error)
+type PushFunc func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error)
 
 // Deps are what a Desk works with.
 type Deps struct {
 	Directory directory.Reader
 	Relay     relay.Reader
-	Rows      Rows
+	Spool     QueueReader
 	Queue     Queue
-	Push      Push
+	Push      PushFunc
 	Log       *slog.Logger
 	Metrics   *metric.Registry
 }
 
-// Desk is a node's. Make it with New.
-type Desk struct {
+// Service is a node's. Make it with New.
+type Service struct {
 	Deps
-	asked *prometheus.CounterVec
+	requests *prometheus.CounterVec
 }
 
 // New makes a desk.
-func New(d Deps) *Desk {
-	return &Desk{d, d.Metrics.CounterVec("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
+func New(deps Deps) *Service {
+	return &Service{deps, deps.Metrics.CounterVec("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
 }
 
-// Customer says whose a client is by its address alone: that of an account, or of one of its
+// AccountByAddress says whose a client is by its address alone: that of an account, or of one of its
 // registered servers. Empty: nobody's.
-func (d *Desk) Customer(a netip.Addr) (mail.Login, error) {
+func (s *Service) AccountByAddress(a netip.Addr) (mail.Login, error) {
 	a = a.WithZone("").Unmap()
-	login, err := d.Directory.ByAddress(a)
+	login, err := s.Directory.ByAddress(a)
 	if err != nil || login != "" {
 		return login, err
 	}
-	who, _, err := d.Relay.ByAddress(a)
-	return who.Login, err
+	client, _, err := s.Relay.ByAddress(a)
+	return client.Login, err
 }
 
-// Start lets an account's mail be pushed to its server because it asks for one of its domains
+// ETRN lets an account's mail be pushed to its server because it asks for one of its domains
 // (RFC 1985), and says how many messages are waiting. That is all mail of the account: fetchmail
 // asks for no more domains when it hears that there is nothing for one. "@" in front of the name
 // stands for the domains below it. An error is a *mail.Error: Invalid, Denied where the domain is
 // not the account's, or Conflict where the provider holds the mail.
-func (d *Desk) Start(ctx context.Context, login mail.Login, name string) (waiting int64, err error) {
-	if _, err := d.Domains(login, name); err != nil {
+func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error) {
+	if _, err := s.Domains(login, name); err != nil {
 		return 0, err
 	}
-	return d.ask(ctx, login, spool.CauseETRN)
+	return s.requestDelivery(ctx, login, spool.CauseETRN)
 }
 
 // Wake lets the mail of an account be pushed because it has sent a message to itself (B7). While its
 // server answers, that message alone does it.
-func (d *Desk) Wake(ctx context.Context, login mail.Login) {
-	if q, _, err := d.Rows.Queue(spool.AccountQueue(login)); err == nil && !q.Failing {
+func (s *Service) Wake(ctx context.Context, login mail.Login) {
+	if q, _, err := s.Spool.Queue(spool.AccountQueue(login)); err == nil && !q.Failing {
 		return
 	}
-	d.ask(ctx, login, spool.CauseWakeup)
+	s.requestDelivery(ctx, login, spool.CauseWakeup)
 }
 
-// maxNames bounds what one ATRN asks for.
-const maxNames = 100
+// maxATRNDomains bounds what one ATRN asks for.
+const maxATRNDomains = 100
 
-// Collect is Push for the domains that a customer has named, with commas between them (RFC 2645).
+// ATRN is Push for the domains that a customer has named, with commas between them (RFC 2645).
 // An error is Denied if one of them is not his.
-func (d *Desk) Collect(ctx context.Context, login mail.Login, names string) (func(c net.Conn, stop <-chan struct{}), error) {
+func (s *Service) ATRN(ctx context.Context, login mail.Login, names string) (func(c net.Conn, stop <-chan struct{}), error) {
 	var domains []mail.Domain
 	if names != "" {
-		all := strings.Split(names, ",")
-		if len(all) > maxNames {
+		requested := strings.Split(names, ",")
+		if len(requested) > maxATRNDomains {
 			return nil, mail.Fail(mail.Invalid, "too many domains; use ATRN without arguments for all domains")
 		}
-		for _, name := range all {
-			of, err := d.Domains(login, strings.TrimSpace(name))
+		for _, name := range requested {
+			matched, err := s.Domains(login, strings.TrimSpace(name))
 			if mail.KindOf(err) == mail.Denied {
 				return nil, mail.Fail(mail.Denied, name+": "+err.Error())
 			}
 			if err != nil {
 				return nil, err
 			}
-			domains = append(domains, of...)
+			domains = append(domains, matched...)
 		}
 	}
-	push, err := d.Push(ctx, login, domains)
+	push, err := s.Push(ctx, login, domains)
 	result := "started"
 	switch mail.KindOf(err) {
 	case mail.NotFound:
@@ -119,59 +119,59 @@ func (d *Desk) Collect(ctx context.Context, login mail.Login, names string) (fun
 	case mail.Conflict:
 		result = "held"
 	}
-	d.note(login, spool.CauseATRN, result, err)
+	s.recordRequest(login, spool.CauseATRN, result, err)
 	return push, err
 }
 
-func (d *Desk) ask(ctx context.Context, login mail.Login, cause spool.Cause) (waiting int64, err error) {
-	got, err := d.Queue.Ask(ctx, spool.RequestDelivery{Queue: spool.AccountQueue(login), Cause: cause})
+func (s *Service) requestDelivery(ctx context.Context, login mail.Login, cause spool.Cause) (waiting int64, err error) {
+	res, err := s.Queue.Ask(ctx, spool.RequestDelivery{Queue: spool.AccountQueue(login), Cause: cause})
 	result := "started"
 	switch {
-	case got.Coalesced:
+	case res.Coalesced:
 		result = "joined"
-	case got.Denial == spool.AlreadyClaimed:
+	case res.Denial == spool.AlreadyClaimed:
 		result = "at_work"
-	case got.Denial == spool.Empty:
+	case res.Denial == spool.Empty:
 		result = "nothing"
-	case got.Denial == spool.Held:
+	case res.Denial == spool.Held:
 		result = "held"
 		err = mail.Fail(mail.Conflict, "the provider has put delivery on hold")
 	}
-	d.note(login, cause, result, err)
-	return got.Messages, err
+	s.recordRequest(login, cause, result, err)
+	return res.Messages, err
 }
 
-func (d *Desk) note(login mail.Login, cause spool.Cause, result string, err error) {
-	log := d.Log.With("account", string(login), "cause", cause.String())
+func (s *Service) recordRequest(login mail.Login, cause spool.Cause, result string, err error) {
+	log := s.Log.With("account", string(login), "cause", cause.String())
 	if err != nil && result != "held" && result != "nothing" {
 		result = "failed"
 		log.Error("cannot start on-demand delivery", "error", err)
 	} else {
 		log.Info("on-demand delivery requested", "result", result)
 	}
-	d.asked.WithLabelValues(cause.String(), result).Inc()
+	s.requests.WithLabelValues(cause.String(), result).Inc()
 }
 
 // Domains are those of an account that a name stands for: the domain itself, or the one in which a
 // host of that name is, for mail programs give their host's name where nobody has set a domain.
-func (d *Desk) Domains(login mail.Login, name string) ([]mail.Domain, error) {
-	name, below := strings.CutPrefix(name, "@")
+func (s *Service) Domains(login mail.Login, name string) ([]mail.Domain, error) {
+	name, subdomains := strings.CutPrefix(name, "@")
 	domain, err := mail.ParseDomain(name)
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, err.Error())
 	}
 	var out []mail.Domain
-	if below {
-		all, err := d.Directory.DomainsOf(login)
+	if subdomains {
+		all, err := s.Directory.DomainsOf(login)
 		if err != nil {
 			return nil, err
 		}
-		for _, one := range all {
-			if one.Name == domain || strings.HasSuffix(string(one.Name), "."+string(domain)) {
-				out = append(out, one.Name)
+		for _, owned := range all {
+			if owned.Name == domain || strings.HasSuffix(string(owned.Name), "."+string(domain)) {
+				out = append(out, owned.Name)
 			}
 		}
-	} else if out, err = d.around(login, domain); err != nil {
+	} else if out, err = s.enclosingDomain(login, domain); err != nil {
 		return nil, err
 	}
 	if len(out) == 0 {
@@ -180,15 +180,15 @@ func (d *Desk) Domains(login mail.Login, name string) ([]mail.Domain, error) {
 	return out, nil
 }
 
-// around is the customer's domain that a name is, or is in.
-func (d *Desk) around(login mail.Login, name mail.Domain) ([]mail.Domain, error) {
+// enclosingDomain is the customer's domain that a name is, or is in.
+func (s *Service) enclosingDomain(login mail.Login, name mail.Domain) ([]mail.Domain, error) {
 	for more := true; more; {
-		row, err := d.Directory.Domain(name)
+		record, err := s.Directory.Domain(name)
 		if err != nil {
 			return nil, err
 		}
-		if row != nil {
-			if row.Login != login {
+		if record != nil {
+			if record.Login != login {
 				return nil, nil
 			}
 			return []mail.Domain{name}, nil

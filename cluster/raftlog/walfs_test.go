@@ -11,13 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fewFS has no descriptor for the second opening of a new segment, once.
-type fewFS struct {
+// fdLimitFS has no descriptor for the second opening of a new segment, once.
+type fdLimitFS struct {
 	host.FS
 	opened int
 }
 
-func (f *fewFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (f *fdLimitFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	if f.opened++; f.opened == 2 {
 		return nil, syscall.EMFILE
 	}
@@ -30,11 +30,11 @@ func TestASegmentThatCouldNotBeBegunCanBeBegunAgain(t *testing.T) {
 	if err := disk.MkdirAll("log", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	files := walFS{&fewFS{FS: host.MemFS(disk)}, MaxSegment, nil}
-	if _, err := files.Create("log", "1.wal", 64<<10); !errors.Is(err, syscall.EMFILE) {
+	fsys := walFS{&fdLimitFS{FS: host.MemFS(disk)}, MaxSegmentBytes, nil}
+	if _, err := fsys.Create("log", "1.wal", 64<<10); !errors.Is(err, syscall.EMFILE) {
 		t.Fatal(err)
 	}
-	f, err := files.Create("log", "1.wal", 64<<10)
+	f, err := fsys.Create("log", "1.wal", 64<<10)
 	if err != nil {
 		t.Fatalf("after descriptors are there again: %v", err)
 	}
@@ -43,33 +43,33 @@ func TestASegmentThatCouldNotBeBegunCanBeBegunAgain(t *testing.T) {
 	}
 }
 
-// plainFS cannot set room aside, and has no more while it is full.
-type plainFS struct {
+// noPreallocFS cannot set room aside, and has no more while it is full.
+type noPreallocFS struct {
 	host.FS
 	full bool
 }
 
-func (f *plainFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (f *noPreallocFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.OpenReadWrite(name, c, o...)
-	return &plainFile{file, f}, err
+	return &noPreallocFile{file, f}, err
 }
 
-type plainFile struct {
+type noPreallocFile struct {
 	vfs.File
-	fs *plainFS
+	fs *noPreallocFS
 }
 
-func (f *plainFile) Preallocate(int64, int64) error { return syscall.EOPNOTSUPP }
+func (f *noPreallocFile) Preallocate(int64, int64) error { return syscall.EOPNOTSUPP }
 
-func (f *plainFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *noPreallocFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.fs.full {
 		return 0, syscall.ENOSPC
 	}
 	return f.File.WriteAt(p, off)
 }
 
-func TestAFileSystemThatCannotSetRoomAsideIsFilledWithZeros(t *testing.T) {
-	disk := &plainFS{FS: host.MemFS(vfs.NewMem())}
+func TestSegmentIsZeroFilledWithoutPreallocation(t *testing.T) {
+	disk := &noPreallocFS{FS: host.MemFS(vfs.NewMem())}
 	f, err := walFS{fs: disk}.Create("", "1"+Suffix, 3<<20+17)
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestAFileSystemThatCannotSetRoomAsideIsFilledWithZeros(t *testing.T) {
 	}
 	f.Close()
 	disk.full = true // what it has it keeps
-	g, err := walFS{fs: disk, segment: 3<<20 + 17}.OpenWriter("", "1"+Suffix)
+	g, err := walFS{fs: disk, segmentBytes: 3<<20 + 17}.OpenWriter("", "1"+Suffix)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,36 +28,36 @@ const (
 // stopGrace is how long requests that are being worked on may finish at a stop.
 const stopGrace = 2 * time.Second
 
-// Events takes what was learned. Login returns when the event is committed;
+// Recorder takes what was learned. Login returns when the event is committed;
 // mail.Unavailable when it was not, or nobody knows; mail.Invalid for an event
 // that never can be.
-type Events interface {
+type Recorder interface {
 	Login(ctx context.Context, e directory.Event) (directory.EventResult, error)
 }
 
 type metrics struct {
-	events  *prometheus.CounterVec
-	doubles *prometheus.CounterVec
-	dropped *prometheus.CounterVec
-	again   prometheus.Counter
-	answer  prometheus.Histogram
-	files   *prometheus.CounterVec
-	waiting prometheus.Gauge
+	events      *prometheus.CounterVec
+	duplicates  *prometheus.CounterVec
+	dropped     *prometheus.CounterVec
+	retransmits prometheus.Counter
+	latency     prometheus.Histogram
+	files       *prometheus.CounterVec
+	queued      prometheus.Gauge
 }
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
 		events: r.CounterVec("login_events_total",
 			"Login events by source (radius, file; see api_login_events_total for the others) and outcome: triggered, debounced, noted, duplicate, unknown, refused or failed (not committed).", "source", "outcome"),
-		doubles: r.CounterVec("login_doubles_total", "Logins that violate the one-session rule, by conflict type: session or address.", "way"),
+		duplicates: r.CounterVec("login_doubles_total", "Logins that violate the one-session rule, by conflict type: session or address.", "way"),
 		dropped: r.CounterVecWithValues("radius_dropped_total",
 			"RADIUS packets dropped, by reason: client (unknown), authenticator (wrong secret), malformed, code, status (no "+
 				"Acct-Status-Type; only these get a response), flood (queue full), failed (not committed), panic.", "reason",
 			dropClient, dropAuthenticator, dropMalformed, dropCode, dropStatus, dropFlood, dropFailed, dropPanic),
-		again:   r.Counter("radius_retransmitted_total", "Retransmitted RADIUS requests, either still in progress or answered from the cache."),
-		answer:  r.DurationHistogram("radius_answer_seconds", "Response time for accounting requests."),
-		files:   r.CounterVec("login_files_total", "Login files processed, by outcome: done, bad or failed (will be retried).", "outcome"),
-		waiting: r.Gauge("radius_waiting", "RADIUS requests waiting for a worker."),
+		retransmits: r.Counter("radius_retransmitted_total", "Retransmitted RADIUS requests, either still in progress or answered from the cache."),
+		latency:     r.DurationHistogram("radius_answer_seconds", "Response time for accounting requests."),
+		files:       r.CounterVec("login_files_total", "Login files processed, by outcome: done, bad or failed (will be retried).", "outcome"),
+		queued:      r.Gauge("radius_waiting", "RADIUS requests waiting for a worker."),
 	}
 }
 
@@ -66,27 +66,27 @@ type Server struct {
 	cfg     Config
 	host    host.Host
 	dir     string // the watched directory; empty: none
-	events  Events
+	events  Recorder
 	log     *slog.Logger
 	metrics *metrics
-	drops   drops
+	drops   dropLogger
 
-	namesakes namesakes
+	nasNames nasNameTracker
 
-	rules atomic.Pointer[rules]
-	conn  net.PacketConn // nil: no RADIUS
+	settings atomic.Pointer[settings]
+	conn     net.PacketConn // nil: no RADIUS
 }
 
-// rules are what SetConfig changes.
-type rules struct {
+// settings are what SetConfig changes.
+type settings struct {
 	clients    clients
 	stripRealm bool
 }
 
 // New makes a server; Listen and Run follow. cfg has passed Check. A relative
 // Files.Dir is below dataDir.
-func New(cfg Config, h host.Host, dataDir string, events Events, log *slog.Logger, reg *metric.Registry) *Server {
-	s := &Server{cfg: cfg, host: h, events: events, log: log, metrics: newMetrics(reg), drops: drops{log: log}, namesakes: namesakes{log: log}}
+func New(cfg Config, h host.Host, dataDir string, events Recorder, log *slog.Logger, reg *metric.Registry) *Server {
+	s := &Server{cfg: cfg, host: h, events: events, log: log, metrics: newMetrics(reg), drops: dropLogger{log: log}, nasNames: nasNameTracker{log: log}}
 	if s.dir = cfg.Files.Dir; s.dir != "" && s.dir[0] != '/' {
 		s.dir = h.FS.PathJoin(dataDir, s.dir)
 	}
@@ -100,11 +100,11 @@ func (s *Server) SetConfig(cfg Config) {
 	cs, err := newClients(cfg.Radius.Clients)
 	if err != nil {
 		s.log.Error("login settings not applied", "error", err)
-		if s.rules.Load() != nil {
+		if s.settings.Load() != nil {
 			return
 		}
 	}
-	s.rules.Store(&rules{cs, cfg.StripRealm})
+	s.settings.Store(&settings{cs, cfg.StripRealm})
 }
 
 // Listen opens the RADIUS port and makes the watched directory.
@@ -159,11 +159,11 @@ func (s *Server) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// tell gives an event to the directory, and counts and logs what became of it.
+// submit gives an event to the directory, and counts and logs what became of it.
 // from is where it came from: a client's address, a file and line.
-func (s *Server) tell(ctx context.Context, e directory.Event, from string) (directory.EventResult, error) {
-	seen, err := s.events.Login(ctx, e)
-	outcome := outcomeOf(seen, err)
+func (s *Server) submit(ctx context.Context, e directory.Event, from string) (directory.EventResult, error) {
+	result, err := s.events.Login(ctx, e)
+	outcome := outcomeOf(result, err)
 	s.metrics.events.WithLabelValues(e.Source, outcome).Inc()
 	attrs := []slog.Attr{
 		slog.String("event", kindNames[e.Kind]), slog.String("outcome", outcome), slog.String("login", string(e.Login)),
@@ -180,41 +180,41 @@ func (s *Server) tell(ctx context.Context, e directory.Event, from string) (dire
 	case err != nil:
 		level = slog.LevelWarn
 		attrs = append(attrs, slog.String("error", err.Error()))
-	case seen.DuplicateLogin != directory.DuplicateLoginNone:
+	case result.DuplicateLogin != directory.DuplicateLoginNone:
 		level = slog.LevelWarn
-		s.metrics.doubles.WithLabelValues(doubleNames[seen.DuplicateLogin]).Inc()
-		attrs = append(attrs, slog.String("double", doubleNames[seen.DuplicateLogin]))
-	case seen.Duplicate, e.Kind == directory.EventInterim && outcome == directory.OutcomeNoted:
+		s.metrics.duplicates.WithLabelValues(duplicateLoginNames[result.DuplicateLogin]).Inc()
+		attrs = append(attrs, slog.String("double", duplicateLoginNames[result.DuplicateLogin]))
+	case result.Duplicate, e.Kind == directory.EventInterim && outcome == directory.OutcomeNoted:
 		level = slog.LevelDebug // many, and they change nothing
 	}
 	switch {
 	case e.Kind == directory.EventOn || e.Kind == directory.EventOff:
-		attrs = append(attrs, slog.Int("sessions", seen.SessionsEnded))
-	case seen.TriggersPush:
-		attrs = append(attrs, slog.Int64("queued", seen.Queued))
+		attrs = append(attrs, slog.Int("sessions", result.SessionsEnded))
+	case result.TriggersPush:
+		attrs = append(attrs, slog.Int64("queued", result.Queued))
 	}
 	s.log.LogAttrs(ctx, level, "login", attrs...)
-	return seen, err
+	return result, err
 }
 
-func outcomeOf(seen directory.EventResult, err error) string {
+func outcomeOf(result directory.EventResult, err error) string {
 	switch {
-	case permanent(err):
+	case isPermanent(err):
 		return "refused"
 	case err != nil:
 		return "failed"
 	}
-	return seen.Outcome()
+	return result.Outcome()
 }
 
-// permanent reports an error that the same event would meet again.
-func permanent(err error) bool { return mail.KindOf(err) == mail.Invalid }
+// isPermanent reports an error that the same event would meet again.
+func isPermanent(err error) bool { return mail.KindOf(err) == mail.Invalid }
 
 var kindNames = map[directory.EventKind]string{
 	directory.EventStart: "start", directory.EventStop: "stop", directory.EventInterim: "interim",
 	directory.EventOn: "accounting-on", directory.EventOff: "accounting-off",
 }
 
-var doubleNames = map[directory.DuplicateLogin]string{
+var duplicateLoginNames = map[directory.DuplicateLogin]string{
 	directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address",
 }

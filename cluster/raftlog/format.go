@@ -48,66 +48,66 @@ import (
 const (
 	segmentHeaderLen = 32
 	segmentMagic     = 0x58eb6b0d
-	encryptedForm    = 2
-	frameLen         = 8
-	placeLen         = 4
+	encryptedFormat  = 2
+	frameHeaderLen   = 8
+	offsetLen        = 4
 	maxFrame         = segment.MaxEntrySize
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// framed is how much room so many bytes take behind the header of their frame.
-func framed(n int64) int64 { return (n + frameLen - 1) &^ (frameLen - 1) }
+// paddedLen is how much room so many bytes take behind the header of their frame.
+func paddedLen(n int64) int64 { return (n + frameHeaderLen - 1) &^ (frameHeaderLen - 1) }
 
-// lock is what the data in one segment are encrypted with.
-type lock struct {
-	key    uint32       // number of the data key; 0: they are in clear
+// segmentCipher is what the data in one segment are encrypted with.
+type segmentCipher struct {
+	keyID  uint32       // number of the data key; 0: they are in clear
 	block  cipher.Block // nil then
 	header []byte       // of the segment
 }
 
-func newLock(keys *atrest.Keys, key uint32, info types.SegmentInfo) (*lock, error) {
+func newSegmentCipher(keys *atrest.Keys, keyID uint32, info types.SegmentInfo) (*segmentCipher, error) {
 	b := binary.LittleEndian.AppendUint64(nil, segmentMagic)
 	b = binary.LittleEndian.AppendUint64(b, info.BaseIndex)
 	b = binary.LittleEndian.AppendUint64(b, info.ID)
-	if key == 0 {
-		return &lock{header: binary.LittleEndian.AppendUint64(b, info.Codec)}, nil
+	if keyID == 0 {
+		return &segmentCipher{header: binary.LittleEndian.AppendUint64(b, info.Codec)}, nil
 	}
-	secret, err := keys.Derive(key, "log", b)
+	secret, err := keys.Derive(keyID, "log", b)
 	if err != nil {
 		return nil, err
 	}
-	proof, err := keys.Derive(key, "log header", b)
+	keyCheck, err := keys.Derive(keyID, "log header", b)
 	if err != nil {
 		return nil, err
 	}
 	block, err := aes.NewCipher(secret[:])
-	b = append(append(b, encryptedForm), proof[:3]...)
-	return &lock{key, block, binary.LittleEndian.AppendUint32(b, key)}, err
+	b = append(append(b, encryptedFormat), keyCheck[:3]...)
+	return &segmentCipher{keyID, block, binary.LittleEndian.AppendUint32(b, keyID)}, err
 }
 
 // ErrHeader says that no entry of a segment is read, though all may be whole.
 var ErrHeader = errors.New("its header is damaged, or it belongs to another log")
 
-// lockOf is the lock of a segment that has such a header.
-func lockOf(keys *atrest.Keys, header [segmentHeaderLen]byte, info types.SegmentInfo) (*lock, error) {
-	key := uint32(0)
-	if header[24] == encryptedForm {
-		key = binary.LittleEndian.Uint32(header[28:])
+// cipherFromHeader is the lock of a segment that has such a header.
+func cipherFromHeader(keys *atrest.Keys, header [segmentHeaderLen]byte, info types.SegmentInfo) (*segmentCipher, error) {
+	keyID := uint32(0)
+	if header[24] == encryptedFormat {
+		keyID = binary.LittleEndian.Uint32(header[28:])
 	}
-	l, err := newLock(keys, key, info)
+	c, err := newSegmentCipher(keys, keyID, info)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrHeader, err)
-	case !bytes.Equal(l.header, header[:]):
+	case !bytes.Equal(c.header, header[:]):
 		return nil, ErrHeader
 	}
-	return l, nil
+	return c, nil
 }
 
 // counterLen is how much of the extensions is the counter.
-func (l *lock) counterLen() int {
-	if l.block == nil {
+func (c *segmentCipher) counterLen() int {
+	if c.block == nil {
 		return 0
 	}
 	return aes.BlockSize
@@ -115,9 +115,9 @@ func (l *lock) counterLen() int {
 
 var errEntry = errors.New("the entry cannot be decoded")
 
-// open makes of an entry as it stands in the file what raft-wal decodes: in clear, and without extensions.
+// decrypt makes of an entry as it stands in the file what raft-wal decodes: in clear, and without extensions.
 // It uses the same memory.
-func (l *lock) open(entry []byte) ([]byte, error) {
+func (c *segmentCipher) decrypt(entry []byte) ([]byte, error) {
 	rest := entry
 	for range 3 {
 		_, n := binary.Uvarint(rest)
@@ -127,17 +127,17 @@ func (l *lock) open(entry []byte) ([]byte, error) {
 		rest = rest[n:]
 	}
 	data, rest, ok := cutBytes(rest)
-	extensions, at, whole := cutBytes(rest)
-	if !ok || !whole || len(extensions) < l.counterLen() {
+	extensions, timestamp, extOK := cutBytes(rest)
+	if !ok || !extOK || len(extensions) < c.counterLen() {
 		return nil, errEntry
 	}
-	if l.block != nil {
-		cipher.NewCTR(l.block, extensions[:aes.BlockSize]).XORKeyStream(data, data)
+	if c.block != nil {
+		cipher.NewCTR(c.block, extensions[:aes.BlockSize]).XORKeyStream(data, data)
 	}
-	return append(append(entry[:len(entry)-len(rest)], 0), at...), nil
+	return append(append(entry[:len(entry)-len(rest)], 0), timestamp...), nil
 }
 
-func cutBytes(b []byte) (cut, rest []byte, ok bool) {
+func cutBytes(b []byte) (field, rest []byte, ok bool) {
 	n, used := binary.Uvarint(b)
 	if used <= 0 || n > uint64(len(b)-used) {
 		return nil, nil, false

@@ -21,8 +21,8 @@ const writeCategory = vfs.WriteCategoryUnspecified
 // walFS lets raft-wal write through host.FS, so that a simulation can take its
 // disk away.
 type walFS struct {
-	fs      host.FS
-	segment int64 // bytes
+	fs           host.FS
+	segmentBytes int64 // bytes
 	*fulldisk.Retrier
 }
 
@@ -46,11 +46,11 @@ func (w walFS) Create(dir, name string, size uint64) (f types.WritableFile, err 
 }
 
 func (w walFS) create(dir, name string, size uint64) (types.WritableFile, error) {
-	full := path.Join(dir, name)
-	if _, err := w.fs.Stat(full); err == nil {
-		return nil, &fs.PathError{Op: "create", Path: full, Err: fs.ErrExist}
+	fullPath := path.Join(dir, name)
+	if _, err := w.fs.Stat(fullPath); err == nil {
+		return nil, &fs.PathError{Op: "create", Path: fullPath, Err: fs.ErrExist}
 	}
-	f, err := w.fs.OpenReadWrite(full, writeCategory)
+	f, err := w.fs.OpenReadWrite(fullPath, writeCategory)
 	if err != nil {
 		return nil, err
 	}
@@ -61,13 +61,13 @@ func (w walFS) create(dir, name string, size uint64) (types.WritableFile, error)
 	}
 	if err != nil {
 		err = errors.Join(err, f.Close())
-	} else if file, derr := w.direct(full, f, int64(size)); derr == nil {
+	} else if file, derr := w.openDirect(fullPath, f, int64(size)); derr == nil {
 		return file, nil
 	} else {
 		err = derr
 	}
 	// It may have taken what room there was, and is begun again from nothing.
-	return nil, errors.Join(err, w.fs.Remove(full))
+	return nil, errors.Join(err, w.fs.Remove(fullPath))
 }
 
 // Delete implements types.VFS.
@@ -85,32 +85,32 @@ func (w walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
 
 // OpenWriter implements types.VFS. OpenReadWrite would make a missing file.
 func (w walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
-	full := path.Join(dir, name)
-	if _, err := w.fs.Stat(full); err != nil {
+	fullPath := path.Join(dir, name)
+	if _, err := w.fs.Stat(fullPath); err != nil {
 		return nil, err
 	}
-	f, err := w.fs.OpenReadWrite(full, writeCategory)
+	f, err := w.fs.OpenReadWrite(fullPath, writeCategory)
 	if err != nil {
 		return nil, err
 	}
 	// A crash may have come before the segment had its room.
-	if err := fulldisk.Preallocate(f, 0, w.segment, true); err != nil {
+	if err := fulldisk.Preallocate(f, 0, w.segmentBytes, true); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return w.direct(full, f, w.segment)
+	return w.openDirect(fullPath, f, w.segmentBytes)
 }
 
-// direct makes a segment that is written to go past the kernel's cache, where much is
+// openDirect makes a segment that is written to go past the kernel's cache, where much is
 // written at once. The last write to a segment may need more room than was taken for it.
-func (w walFS) direct(name string, f vfs.File, room int64) (types.WritableFile, error) {
-	again, err := w.fs.OpenReadWrite(name, writeCategory)
+func (w walFS) openDirect(name string, f vfs.File, allocated int64) (types.WritableFile, error) {
+	second, err := w.fs.OpenReadWrite(name, writeCategory)
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	if f, err = host.Direct(f, again); err != nil {
+	if f, err = host.Direct(f, second); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return walFile{&fulldisk.PreallocFile{File: f, Retrier: w.Retrier, Label: "the Raft log", Allocated: room}}, nil
+	return walFile{&fulldisk.PreallocFile{File: f, Retrier: w.Retrier, Label: "the Raft log", Allocated: allocated}}, nil
 }
 
 // walFile writes a segment. Its room is taken before; syncing data brings along the length,

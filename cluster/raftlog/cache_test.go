@@ -9,7 +9,7 @@ import (
 
 // What is kept is the end of the log, side by side, and no more than the bounds.
 func TestTheNewestEntriesAreKept(t *testing.T) {
-	var r recent
+	var r entryCache
 	next := uint64(1)
 	write := func(n, size int) {
 		var logs []*raft.Log
@@ -21,7 +21,7 @@ func TestTheNewestEntriesAreKept(t *testing.T) {
 		}
 		r.add(logs)
 	}
-	has := func(first, last uint64) {
+	wantRange := func(first, last uint64) {
 		t.Helper()
 		var l raft.Log
 		for i := first; i <= last; i++ {
@@ -38,26 +38,26 @@ func TestTheNewestEntriesAreKept(t *testing.T) {
 		t.Fatal("something was kept of nothing")
 	}
 	write(10, 100)
-	has(1, 10)
+	wantRange(1, 10)
 	write(2000, 100)
-	has(next-maxRecentEntries, next-1)
+	wantRange(next-maxCacheEntries, next-1)
 	write(64, 1<<20)
-	has(next-4, next-1)
-	if r.bytes > maxRecent {
+	wantRange(next-4, next-1)
+	if r.bytes > maxCacheBytes {
 		t.Fatal(r.bytes)
 	}
-	write(1, 2*maxRecent)
-	has(next-1, next-1)
+	write(1, 2*maxCacheBytes)
+	wantRange(next-1, next-1)
 	write(1, 10)
-	has(next-1, next-1)
+	wantRange(next-1, next-1)
 	next -= 1 // the log was cut off and goes on otherwise
-	r.forget()
+	r.reset()
 	if r.get(next, &l) || r.bytes != 0 {
 		t.Fatal("an entry is kept that was cut off", r.bytes)
 	}
 	write(3, 10)
-	has(next-3, next-1)
+	wantRange(next-3, next-1)
 	next += 100 // a snapshot has overtaken the log
 	write(3, 10)
-	has(next-3, next-1)
+	wantRange(next-3, next-1)
 }

@@ -1,0 +1,184 @@
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"bsmtpd/host"
+)
+
+// shutdownGrace is how long a node that stops lets a client hear the end of what it has begun.
+const shutdownGrace = 3 * time.Second
+
+// Listener is the addresses of one protocol.
+type Listener struct {
+	service              *Service
+	protocol             string // the key of its settings
+	plainAddrs, tlsAddrs []string
+	defaultAddr          string // nobody has asked for this address: it may be taken
+	sockets              []socket
+}
+
+type socket struct {
+	net.Listener
+	implicitTLS bool // TLS begins with the connection
+}
+
+// POP3 is the door of that protocol.
+func (s *Service) POP3() *Listener { return s.listeners[0] }
+
+// IMAP is the door of that protocol.
+func (s *Service) IMAP() *Listener { return s.listeners[1] }
+
+// Listen removes leftovers, reads the certificate and opens every address.
+func (s *Service) Listen() (err error) {
+	cfg := s.settings.Load()
+	if s.certs, err = host.LoadCerts(s.deps.Host.FS, s.deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
+		return fmt.Errorf("mailbox.%w", err)
+	}
+	err = s.removeTempFiles()
+	for _, l := range s.listeners {
+		err = errors.Join(err, l.listen("listen", l.plainAddrs, false), l.listen("listen_tls", l.tlsAddrs, true))
+	}
+	if err != nil {
+		s.Close()
+	}
+	return err
+}
+
+func (l *Listener) listen(key string, addresses []string, implicitTLS bool) error {
+	key = "mailbox." + l.protocol + "." + key
+	for _, a := range addresses {
+		if implicitTLS && l.service.certs == nil {
+			return fmt.Errorf("%s: no certificate for %s; set tls_cert and tls_key under mailbox or smtpd", key, a)
+		}
+		ln, err := l.service.deps.Host.Net.Listen("tcp", a)
+		switch {
+		case err == nil:
+			l.sockets = append(l.sockets, socket{ln, implicitTLS})
+		case !implicitTLS && slices.Equal(addresses, []string{l.defaultAddr}):
+			l.service.deps.Log.Warn("cannot listen on the default address, so customers cannot fetch mail there; set "+key+" to another address, or leave it empty", "address", a, "error", err)
+		default:
+			return fmt.Errorf("%s: cannot listen on %s: %w; %s", key, a, err, host.ListenHint(err))
+		}
+	}
+	return nil
+}
+
+// Close gives up the addresses of a desk whose doors never ran.
+func (s *Service) Close() error {
+	for _, l := range s.listeners {
+		l.close()
+	}
+	return nil
+}
+
+func (l *Listener) close() {
+	for _, p := range l.sockets {
+		p.Close()
+	}
+}
+
+// Addrs is where the door is open, with TLS first or without.
+func (l *Listener) Addrs(implicitTLS bool) (addrs []net.Addr) {
+	for _, p := range l.sockets {
+		if p.implicitTLS == implicitTLS {
+			addrs = append(addrs, p.Addr())
+		}
+	}
+	return addrs
+}
+
+// HasTLS reports whether there is a certificate.
+func (s *Service) HasTLS() bool { return s.certs != nil }
+
+// CertWarning is what an operator has to do about it; empty: nothing.
+func (s *Service) CertWarning() string { return s.certs.Warning() }
+
+// Protocol is what is spoken at a door.
+type Protocol interface {
+	// Serve has a connection until it returns. When ctx ends a read that waits fails, and after a moment all do.
+	// The cause of ctx is a mail.Denied error if the client's credential was revoked.
+	Serve(ctx context.Context, c *Conn)
+	// BusyResponse is the line, with its end, for a client for whom there is no place.
+	BusyResponse() string
+}
+
+// Run serves until ctx ends, and returns when all connections have.
+func (l *Listener) Run(ctx context.Context, p Protocol) error {
+	var wg sync.WaitGroup
+	for _, sock := range l.sockets {
+		wg.Go(func() { l.acceptLoop(ctx, sock, p, &wg) })
+	}
+	<-ctx.Done()
+	l.close()
+	wg.Wait()
+	return nil
+}
+
+// acceptLoop takes connections and never waits for one.
+func (l *Listener) acceptLoop(ctx context.Context, sock socket, p Protocol, wg *sync.WaitGroup) {
+	for delay := time.Duration(0); ; {
+		nc, err := sock.Accept()
+		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+			if err == nil {
+				nc.Close()
+			}
+			return
+		}
+		if err != nil {
+			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
+			l.service.deps.Log.Error("cannot accept connection; will retry", "address", sock.Addr().String(), "error", err)
+			host.Sleep(ctx, delay)
+			continue
+		}
+		delay = 0
+		if slot := l.service.slots.Acquire(nc.RemoteAddr(), func() { nc.Close() }); slot != nil {
+			wg.Go(func() { l.serve(ctx, &Conn{Conn: nc, ImplicitTLS: sock.implicitTLS, listener: l, slot: slot}, p) })
+			continue
+		}
+		l.service.metrics.refused.WithLabelValues("connections").Inc()
+		if !sock.implicitTLS { // a new connection has room for a line
+			nc.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
+			nc.Write([]byte(p.BusyResponse()))
+		}
+		nc.Close()
+	}
+}
+
+func (l *Listener) serve(ctx context.Context, c *Conn, p Protocol) {
+	nc, gauge := c.Conn, l.service.metrics.connections.WithLabelValues(l.protocol)
+	gauge.Inc()
+	defer func() {
+		if r := recover(); r != nil {
+			l.service.metrics.panics.Inc()
+			l.service.deps.Log.Error("panic in mailbox connection; please report this bug", "protocol", l.protocol, "panic", r, "stack", string(debug.Stack()))
+		}
+		c.release()
+		nc.Close()
+		gauge.Dec()
+	}()
+	ctx, c.cancel = context.WithCancelCause(ctx)
+	defer c.cancel(nil)
+	done := make(chan struct{})
+	defer close(done)
+	defer context.AfterFunc(ctx, func() {
+		nc.SetReadDeadline(time.Now())
+		select {
+		case <-done:
+		case <-time.After(shutdownGrace):
+			nc.Close()
+		}
+	})()
+	if err := c.setup(); err != nil {
+		l.service.deps.Log.Warn("load balancer connection rejected", "address", nc.RemoteAddr().String(), "error", err)
+		return
+	}
+	p.Serve(ctx, c)
+}

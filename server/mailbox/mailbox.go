@@ -1,0 +1,231 @@
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool/folders"
+)
+
+// A push that is asked to end has so long for that, and is looked at after such a pause, then after longer ones.
+const (
+	pushStopTimeout  = 15 * time.Second
+	initialPollDelay = 2 * time.Millisecond
+)
+
+// Mailbox is the folders of a visit's account. It holds nothing, and there is nothing to close. A change
+// of many messages is several commands: after an error a part of it may be done.
+type Mailbox struct {
+	*Session
+	reader folders.Reader
+	store  Store
+}
+
+// OpenMailbox opens the folders. The first time that takes a look at each message of the account.
+func (s *Session) OpenMailbox(ctx context.Context) (*Mailbox, error) {
+	deps := &s.service.deps
+	if deps.Barrier != nil {
+		// What he has done through another node he wants to see here. Where they are out of reach,
+		// old mail is better than none.
+		barrierCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		_ = deps.Barrier(barrierCtx)
+		cancel()
+	}
+	if err := s.ensureIndexed(ctx); err != nil {
+		return nil, err
+	}
+	return &Mailbox{Session: s, reader: deps.Folders, store: deps.Store}, nil
+}
+
+// ensureIndexed lets the folders show all mail, unless they do.
+func (s *Session) ensureIndexed(ctx context.Context) error {
+	deps := &s.service.deps
+	indexed, err := deps.Folders.IsIndexed(s.Login, s.accountCreated)
+	for err == nil && !indexed {
+		indexed, err = deps.Store.SortMail(ctx, folders.Index{Login: s.Login, Limit: folders.MaxIndexBatch})
+	}
+	return conflictAsUnavailable(err)
+}
+
+// Validate is that of the visit. The folders must follow the mail, too, which they do not while a
+// cluster goes back to an older release.
+func (m *Mailbox) Validate() error {
+	if err := m.Session.Validate(); err != nil {
+		return err
+	}
+	ok, err := m.reader.IsIndexed(m.Login, m.accountCreated)
+	if err == nil && !ok {
+		err = mail.Fail(mail.Denied, "server maintenance in progress; log in again later")
+	}
+	return err
+}
+
+// Watch gives a channel that has a value when something may be another in the folders, until stop is
+// called. That is a hint: who waits on it looks now and then without.
+func (m *Mailbox) Watch() (changed <-chan struct{}, stop func()) {
+	svc, c := m.service, make(chan struct{}, 1)
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+	if svc.watchers[m.Login] == nil {
+		svc.watchers[m.Login] = map[chan struct{}]struct{}{}
+	}
+	svc.watchers[m.Login][c] = struct{}{}
+	return c, func() {
+		svc.mu.Lock()
+		defer svc.mu.Unlock()
+		if delete(svc.watchers[m.Login], c); len(svc.watchers[m.Login]) == 0 {
+			delete(svc.watchers, m.Login)
+		}
+	}
+}
+
+// Folders are all, the oldest first.
+func (m *Mailbox) Folders() ([]folders.Folder, error) { return m.reader.Folders(m.Login) }
+
+// Folder is one as it is now; mail.NotFound: it was removed.
+func (m *Mailbox) Folder(id folders.FolderID) (folders.Folder, error) {
+	return m.reader.Folder(m.Login, id)
+}
+
+// FolderByName is the folder of a name, or mail.NotFound.
+func (m *Mailbox) FolderByName(name string) (folders.Folder, error) {
+	if name = folders.NormalizeName(name); name == folders.InboxName {
+		return m.Folder(folders.Inbox)
+	}
+	all, err := m.Folders()
+	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.Name == name }); i >= 0 {
+		return all[i], nil
+	}
+	if err == nil {
+		err = mail.Fail(mail.NotFound, "no such folder")
+	}
+	return folders.Folder{}, err
+}
+
+// Subscriptions are the names that the customer wants to see, sorted.
+func (m *Mailbox) Subscriptions() ([]string, error) {
+	record, err := m.reader.Mailbox(m.Login)
+	return record.Subscribed, err
+}
+
+// Entry is folders.Reader's.
+func (m *Mailbox) Entry(folder folders.FolderID, uid folders.UID) (folders.Entry, bool, error) {
+	return m.reader.Entry(m.Login, folder, uid)
+}
+
+// Entries is folders.Reader's: do not wait for a client in its loop.
+func (m *Mailbox) Entries(folder folders.FolderID, s folders.UIDRange, err *error) iter.Seq[folders.Entry] {
+	return m.reader.Entries(m.Login, folder, s, err)
+}
+
+// NewestFirst is folders.Reader's.
+func (m *Mailbox) NewestFirst(folder folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
+	return m.reader.NewestFirst(m.Login, folder, below, err)
+}
+
+// ManageFolder makes, renames or subscribes to a folder, with the errors of folders.Manage. c.Login is set here.
+func (m *Mailbox) ManageFolder(ctx context.Context, c folders.Manage) error {
+	c.Login = m.Login
+	return command.Do(ctx, m.store, c)
+}
+
+// RemoveFolder removes a folder with its mail.
+func (m *Mailbox) RemoveFolder(ctx context.Context, name string) error {
+	f, err := m.FolderByName(name)
+	if err != nil {
+		return err
+	}
+	if f.ID > folders.Waiting {
+		uids, err := m.UIDs(&f)
+		if err == nil {
+			_, err = m.Delete(ctx, f.ID, uids, false)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return m.ManageFolder(ctx, folders.Manage{Op: folders.Remove, Name: name})
+}
+
+// UIDs are the numbers of the messages that are in a folder, and were when it was read.
+func (m *Mailbox) UIDs(f *folders.Folder) (uids []folders.UID, err error) {
+	for e := range m.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
+		uids = append(uids, e.UID)
+	}
+	return uids, err
+}
+
+// StoreFlags changes the marks of messages.
+func (m *Mailbox) StoreFlags(ctx context.Context, folder folders.FolderID, uids []folders.UID, op folders.FlagOp, flags folders.FlagSet) error {
+	for batch := range slices.Chunk(uids, folders.MaxEntries) {
+		if err := command.Do(ctx, m.store, folders.StoreFlags{Selection: m.selection(folder, batch), Op: op, FlagSet: flags}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Mailbox) selection(folder folders.FolderID, uids []folders.UID) folders.Selection {
+	return folders.Selection{Login: m.Login, Folder: folder, UIDs: uids}
+}
+
+// Delete throws messages away, and says which; marked: those of them that have the flag
+// Deleted. mail.Conflict: they are being pushed, and that does not end.
+func (m *Mailbox) Delete(ctx context.Context, folder folders.FolderID, uids []folders.UID, onlyFlagged bool) ([]folders.UID, error) {
+	result, err := inBatches(ctx, uids, folders.MaxEntries, func(batch []folders.UID) (folders.EditResult, error) {
+		return m.store.DeleteMail(ctx, folders.Delete{Selection: m.selection(folder, batch), OnlyFlagged: onlyFlagged, By: m.actor, KeepLimit: m.service.keepLimit()})
+	})
+	return result.UIDs, err
+}
+
+// Move moves messages to another folder. Those of Waiting are then not pushed any more. Done tells
+// which have moved, also beside an error.
+func (m *Mailbox) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
+	return m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to, Move: true, By: m.actor})
+}
+
+// Copy copies messages to another folder. Where that fails, the copies that were made are taken back
+// (RFC 3501 section 6.4.7).
+func (m *Mailbox) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
+	result, err := m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to})
+	if err != nil {
+		_, derr := m.Delete(context.WithoutCancel(ctx), to, result.As, false)
+		return folders.EditResult{}, errors.Join(err, derr)
+	}
+	return result, nil
+}
+
+func (m *Mailbox) transfer(ctx context.Context, uids []folders.UID, c folders.Transfer) (folders.EditResult, error) {
+	return inBatches(ctx, uids, c.MaxMessages(), func(batch []folders.UID) (folders.EditResult, error) {
+		if c.Selection.UIDs = batch; !c.Move {
+			if err := m.checkMessageLimit(len(batch)); err != nil {
+				return folders.EditResult{}, err
+			}
+		}
+		return command.Propose(ctx, m.store, c)
+	})
+}
+
+// inBatches does something with so many messages at a time, and asks again while they are being pushed.
+func inBatches(ctx context.Context, uids []folders.UID, batchSize int, apply func([]folders.UID) (folders.EditResult, error)) (total folders.EditResult, err error) {
+	for batch := range slices.Chunk(uids, batchSize) {
+		result, err := apply(batch)
+		for start, delay := time.Now(), initialPollDelay; err == nil && result.Busy; delay = min(2*delay, time.Second) {
+			if time.Since(start) > pushStopTimeout || host.Sleep(ctx, delay) != nil {
+				return total, mail.Fail(mail.Conflict, "this mail is being delivered to your server; try again in a minute")
+			}
+			result, err = apply(batch)
+		}
+		if err != nil {
+			return total, err
+		}
+		total.UIDs, total.As = append(total.UIDs, result.UIDs...), append(total.As, result.As...)
+	}
+	return total, nil
+}

@@ -1,0 +1,175 @@
+package mailbox
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"strings"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// Message is one recipient's copy of a message, as customers get it: behind the fields that tell its
+// envelope. Its size is known without a look at its text.
+type Message struct {
+	folders.Copy
+	From    mail.Address // of the envelope
+	Arrived mail.Time
+	Size    int64 // bytes that Open gives
+
+	record spool.Message
+	spool  spool.Reader
+}
+
+// Message finds a copy; mail.NotFound: it has left.
+func (s *Session) Message(c folders.Copy) (*Message, error) {
+	item := c.Item(s.Login)
+	m, ok, err := s.service.deps.Spool.Message(item.Queue, item.ID)
+	if err != nil {
+		return nil, err
+	}
+	for i := 0; ok && m.Hold == nil && i < len(m.To); i++ {
+		if m.To[i].Address == c.To {
+			return &Message{Copy: c, From: m.From, Arrived: m.Arrived, Size: sizeFor(&m, c.To), record: m, spool: s.service.deps.Spool}, nil
+		}
+	}
+	return nil, errGone()
+}
+
+func errGone() error { return mail.Fail(mail.NotFound, "the message no longer exists") }
+
+// Programs that sort a whole domain's mail differ in the field in which they look for the recipient.
+const (
+	returnPathPrefix  = "Return-Path: <"
+	deliveredToPrefix = ">\r\nDelivered-To: "
+	originalToPrefix  = "\r\nX-Original-To: "
+	envelopeToPrefix  = "\r\nX-Envelope-To: "
+	envelopeBytes     = len(returnPathPrefix + deliveredToPrefix + originalToPrefix + envelopeToPrefix + "\r\n")
+)
+
+func sizeFor(m *spool.Message, to mail.Address) int64 {
+	if folders.IsPlaceholder(to) {
+		return m.Size
+	}
+	return m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
+}
+
+// envelopeHeaders stands before the text, but for a message that its customer has stored himself.
+func (m *Message) envelopeHeaders() string {
+	if folders.IsPlaceholder(m.To) {
+		return ""
+	}
+	to := string(m.To)
+	return returnPathPrefix + string(m.From) + deliveredToPrefix + to + originalToPrefix + to + envelopeToPrefix + to + "\r\n"
+}
+
+// Open gives the text, with CRLF at the end of its lines and without zero bytes. It holds nothing open, and
+// may be read slowly. Where it cannot give all of Size it ends with an error, not with io.EOF: mail.NotFound
+// if the message has left meanwhile.
+func (m *Message) Open() (io.Reader, error) {
+	data, err := m.spool.ReadSmall(&m.record)
+	var stored io.Reader = bytes.NewReader(data)
+	if err == nil && data == nil {
+		stored, err = m.spool.Open(&m.record)
+	}
+	if err != nil {
+		return nil, m.notFoundOr(err)
+	}
+	envelope := m.envelopeHeaders()
+	r := &messageReader{msg: m, src: bufio.NewReaderSize(stored, 1<<10), remaining: m.record.Size, inHeader: envelope != ""}
+	return io.MultiReader(strings.NewReader(envelope), r), nil
+}
+
+// notFoundOr is err if the message is still there.
+func (m *Message) notFoundOr(err error) error {
+	if _, ok, merr := m.spool.Message(m.record.Queue, m.ID); merr == nil && !ok {
+		return errGone()
+	}
+	return err
+}
+
+// messageReader reads what is stored, and changes bytes of it but not their number.
+type messageReader struct {
+	msg       *Message
+	src       *bufio.Reader
+	remaining int64
+	inHeader  bool   // fields are still looked at
+	midLine   bool   // in a line of the header
+	line      []byte // what was read of that, and is not given yet
+}
+
+func (r *messageReader) Read(p []byte) (n int, err error) {
+	for n < len(p) && err == nil && (r.inHeader || len(r.line) > 0) {
+		if len(r.line) == 0 {
+			if err = r.nextLine(); len(r.line) > 0 {
+				err = nil // it is met again behind this line
+			}
+		}
+		c := copy(p[n:], r.line)
+		r.line, n = r.line[c:], n+c
+	}
+	if n < len(p) && err == nil {
+		var more int
+		more, err = r.src.Read(p[n:])
+		n += more
+	}
+	for rest := p[:n]; ; { // Outlook hangs at a zero byte, and fetches nothing behind it
+		i := bytes.IndexByte(rest, 0)
+		if i < 0 {
+			break
+		}
+		rest[i], rest = 0x80, rest[i+1:]
+	}
+	if r.remaining -= int64(n); r.remaining < 0 || err == io.EOF && r.remaining > 0 {
+		err = mail.Fail(mail.Broken, fmt.Sprintf("message %s does not match its recorded size of %d bytes", r.msg.ID, r.msg.record.Size))
+	}
+	if err != nil && err != io.EOF {
+		err = r.msg.notFoundOr(err)
+	}
+	return n, err
+}
+
+// nextLine reads a line of the header, or a part of a long one.
+func (r *messageReader) nextLine() (err error) {
+	if r.line, err = r.src.ReadSlice('\n'); !r.midLine {
+		r.inHeader = len(bytes.TrimRight(r.line, "\r\n")) > 0
+		renameEnvelopeHeader(r.line)
+	}
+	if r.midLine = err == bufio.ErrBufferFull; r.midLine {
+		return nil
+	}
+	return err
+}
+
+// renameEnvelopeHeader renames a field that came with the message and would be taken for one of its envelope:
+// any sender could steer how a customer's mail is sorted. The new name is as long as the old one.
+func renameEnvelopeHeader(line []byte) {
+	for _, f := range [...]struct{ name, replacement string }{
+		{"Return-Path", "Old-RetPath"},
+		{"Delivered-To", "Old-Deliv-To"},
+		{"X-Original-To", "Old-X-Orig-To"},
+		{"X-Envelope-To", "Old-X-Envl-To"},
+		{"Envelope-To", "Old-Envl-To"},
+		{"X-RCPT-TO", "Old-XRCPT"},
+	} {
+		if n := len(f.name); len(line) > n && strings.IndexByte(": \t\r", line[n]) >= 0 && strings.EqualFold(string(line[:n]), f.name) {
+			copy(line, f.replacement)
+			return
+		}
+	}
+}
+
+// uidl is a copy's for ever (RFC 1939, UIDL). It is made of what was stored when the message
+// came, and never changes. An ID alone comes again after a backup was restored; with the microsecond
+// of its arrival it does not.
+func uidl(c folders.Copy, arrived mail.Time) string {
+	var buf [8 + 256]byte
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(buf[:0], uint64(arrived)), c.To...))
+	return c.ID.String() + "." + base32.HexEncoding.EncodeToString(sum[:10])
+}
