@@ -23,8 +23,8 @@ func (w *town) customer(login string) *client.Client {
 	return c
 }
 
-func kept(apart policy.Apart) policy.Summary {
-	return policy.Summary{Verdict: policy.Quarantine, Node: "n1", Apart: apart, Why: "setup.exe is a Windows program [windows-programs]"}
+func kept(apart policy.Category) policy.Summary {
+	return policy.Summary{Verdict: policy.Quarantine, Node: "n1", Category: apart, Reason: "setup.exe is a Windows program [windows-programs]"}
 }
 
 // A customer lets through what he is kept from, but for two things; his provider anything.
@@ -41,14 +41,14 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		to    []mail.Address
 		words string // empty: he may
 	}{
-		{"a file", kept(policy.ForFile), []mail.Address{"x@jansen.example"}, ""},
-		{"spam", kept(policy.PlainSpam), []mail.Address{"x@jansen.example"}, ""},
-		{"for a domain that has gone", kept(policy.Unseen), []mail.Address{"x@former.example"}, ""},
-		{"a virus", kept(policy.HasVirus), []mail.Address{"x@jansen.example"}, "virus"},
+		{"a file", kept(policy.CategoryFile), []mail.Address{"x@jansen.example"}, ""},
+		{"spam", kept(policy.CategorySpam), []mail.Address{"x@jansen.example"}, ""},
+		{"for a domain that has gone", kept(policy.CategoryUnscanned), []mail.Address{"x@former.example"}, ""},
+		{"a virus", kept(policy.CategoryVirus), []mail.Address{"x@jansen.example"}, "virus"},
 		{"what a newer build has found", kept("worm"), []mail.Address{"x@jansen.example"}, "ask your provider"},
 		{"a field in the text alone", forged, []mail.Address{"x@jansen.example"}, "ask your provider"},
-		{"a domain where it is off", kept(policy.ForFile), []mail.Address{"x@strict.example"}, "only your provider can release"},
-		{"two domains, one of them strict", kept(policy.ForFile), []mail.Address{"x@jansen.example", "x@strict.example"}, "only your provider can release"},
+		{"a domain where it is off", kept(policy.CategoryFile), []mail.Address{"x@strict.example"}, "only your provider can release"},
+		{"two domains, one of them strict", kept(policy.CategoryFile), []mail.Address{"x@jansen.example", "x@strict.example"}, "only your provider can release"},
 	} {
 		id := w.keep("jansen", c.sum, c.to...)
 		rows, err := jansen.Quarantined(w.ctx(), id)
@@ -69,7 +69,7 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 	}
 
 	// By a filter the others go; a dry run counts alike.
-	w.keep("jansen", kept(policy.ForFile), "x@jansen.example")
+	w.keep("jansen", kept(policy.CategoryFile), "x@jansen.example")
 	for _, dry := range []bool{true, false} {
 		p, err := jansen.ActOnQuarantine(w.ctx(), wire.Action{Action: "release", All: true, DryRun: dry}, nil)
 		if err != nil || p.Seen != 6 || p.Done != 1 || p.Barred != 5 || p.Failed != 0 {
@@ -110,7 +110,7 @@ func TestACustomerDoesNotGetTheTextOfWhatHeMayNotRelease(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
 	jansen := w.customer("jansen")
-	for apart, want := range map[policy.Apart]bool{policy.ForFile: true, policy.HasVirus: false} {
+	for apart, want := range map[policy.Category]bool{policy.CategoryFile: true, policy.CategoryVirus: false} {
 		id := w.keep("jansen", kept(apart), "x@jansen.example")
 		run(t, jansen.Body(w.ctx(), io.Discard, id, true))
 		if err := jansen.Body(w.ctx(), io.Discard, id, false); want {

@@ -19,11 +19,11 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 	_, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Filtered: &filtered})
 	run(t, err)
 	whose := func(mail.Login, mail.Domain) (bool, error) { return true, nil }
-	heard := func(s learned.Standing) {
+	heard := func(s learned.Status) {
 		t.Helper()
 		run(t, w.apply(func(m *spool.Txn) error {
-			return (&learned.Learn{Addresses: []learned.Address{{Login: "jansen", Domain: "jansen.example", Local: "kees",
-				Heard: learned.Heard{Standing: s, Since: m.Now, Last: m.Now.Add(time.Second), Words: "550 5.1.1 User unknown"}}}}).Apply(m.Tx, m.Now, whose)
+			return (&learned.Learn{Recipients: []learned.RecipientUpdate{{Login: "jansen", Domain: "jansen.example", Local: "kees",
+				Verification: learned.Verification{Status: s, Since: m.Now, Last: m.Now.Add(time.Second), ReplyText: "550 5.1.1 User unknown"}}}}).Apply(m.Tx, m.Now, whose)
 		}))
 	}
 	explained := func(address string) (wire.Explain, string) {

@@ -123,7 +123,7 @@ func TestADormantRecipientListIsActivatedOnlyDeliberately(t *testing.T) {
 	w.account("jansen")
 	listed := wire.Filters{"recipients": "listed"}
 	w.behind = true
-	w.must(w.PutPolicy(w.ctx(), policy.Put{Whose: policy.Whose{Login: "jansen"}, Set: policy.Settings(listed)}))
+	w.must(w.PutPolicy(w.ctx(), policy.Put{Scope: policy.Scope{Login: "jansen"}, Set: policy.Settings(listed)}))
 	w.behind = false
 	wantDormant := func(want bool) {
 		t.Helper()
@@ -140,7 +140,7 @@ func TestADormantRecipientListIsActivatedOnlyDeliberately(t *testing.T) {
 	run(t, w.admin.ExportAccounts(w.ctx(), &export, "jsonl"))
 	w.must(w.admin.UpdateAccounts(w.ctx(), strings.NewReader(export.String()), "jsonl", "f", false, func(wire.Progress) {}))
 	wantDormant(true)
-	if enforced, _ := w.Policy().ListEnforced(policy.Whose{Login: "jansen", Domain: "jansen.example"}); enforced {
+	if enforced, _ := w.Policy().ListEnforced(policy.Scope{Login: "jansen", Domain: "jansen.example"}); enforced {
 		t.Error("an unrelated change has activated the list")
 	}
 	w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", listed))

@@ -24,7 +24,7 @@ func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 	run(t, err)
 	defer text.Close()
 	h := mimeparse.Open(io.Reader(text), mimeparse.Primary).Header
-	ours := h.Get(policy.SummaryField)
+	ours := h.Get(policy.SummaryHeader)
 	fields := wire.HeaderFields{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}
 	check := func(result, word string, summaries ...string) {
 		t.Helper()

@@ -15,7 +15,7 @@ func TestACustomerReadsThatHisPartnerHasLooked(t *testing.T) {
 	w.account("jansen")
 	w.person("acme", "partner")
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
-	id := w.keep("jansen", policy.Summary{Verdict: policy.Quarantine, Why: "looks like an advertisement"}, "info@jansen.example")
+	id := w.keep("jansen", policy.Summary{Verdict: policy.Quarantine, Reason: "looks like an advertisement"}, "info@jansen.example")
 	acme := w.logIn("acme", longPassword).For("jansen")
 	trail := func() (out string) {
 		t.Helper()

@@ -22,7 +22,7 @@ import (
 // suspect brings a message that the filter keeps from an account; the ID.
 func (w *town) suspect(login, why string, to ...mail.Address) string {
 	w.t.Helper()
-	return w.keep(login, policy.Summary{Verdict: policy.Quarantine, Score: 7.5, Node: "n2", Why: why}, to...)
+	return w.keep(login, policy.Summary{Verdict: policy.Quarantine, Score: 7.5, Node: "n2", Reason: why}, to...)
 }
 
 // keep does so with what the filter has found; nothing: its field is not there.
@@ -31,7 +31,7 @@ func (w *town) keep(login string, sum policy.Summary, to ...mail.Address) string
 	text := "From: =?utf-8?q?Fl=C3=B3ra?= <flora@else.example>\r\nSubject: You have won\r\nMessage-ID: <1@else.example>\r\n" +
 		"Content-Type: text/html\r\n\r\n<style>x</style><p>Dear <b>winner</b>,</p>\r\n"
 	if sum.Node == "" { // a stranger has written one
-		text = policy.SummaryField + ": verdict=quarantine; score=1.0; apart=file;\r\n\tkey=1; sig=x\r\n" + text
+		text = policy.SummaryHeader + ": verdict=quarantine; score=1.0; apart=file;\r\n\tkey=1; sig=x\r\n" + text
 	}
 	if _, err := w.Policy().Keys(); err != nil {
 		w.t.Fatal(err)
@@ -46,7 +46,7 @@ func (w *town) keep(login string, sum policy.Summary, to ...mail.Address) string
 			keys, _ = policy.Reader{R: m.Tx}.Keys()
 		}
 		sum.At = m.Now
-		line := sum.Line(keys[0], policy.Identity{MessageID: "<1@else.example>"})
+		line := sum.Header(keys[0], policy.Identity{MessageID: "<1@else.example>"})
 		if sum.Node == "" {
 			line = ""
 		}
@@ -161,9 +161,9 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 		text.Close()
 		h := mimeparse.Open(bytes.NewReader(all), mimeparse.Primary).Header
 		keys, _ := w.Policy().Keys()
-		sum, checked := policy.Check(h.Get(policy.SummaryField), keys, policy.IdentityOf(h.Get))
+		sum, checked := policy.VerifySummary(h.Get(policy.SummaryHeader), keys, policy.IdentityOf(h.Get))
 		if checked != policy.Genuine || sum.Verdict != policy.Accept || sum.Node != "n1" || h.Get("X-Before") != "1" || h.Get("X-Behind") != "2" ||
-			strings.Count(string(all), policy.SummaryField) != 1 || !strings.Contains(string(all), "quarantined for: a prize") {
+			strings.Count(string(all), policy.SummaryHeader) != 1 || !strings.Contains(string(all), "quarantined for: a prize") {
 			t.Errorf("%s: %s %+v\n%s", q, checked, sum, all)
 		}
 	}
@@ -253,7 +253,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 // onward has mail for all addresses but x forwarded to another customer.
 type onward struct{ sending.NoForwarding }
 
-func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	if r.Address == "x@jansen.example" {
 		return nil, nil, history.Forward{}, nil
 	}

@@ -35,7 +35,7 @@ func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 			t.Errorf("%s is %s, want %s", key, got, want)
 		}
 	}
-	if len(f.Settings) != len(policy.All()) || f.Settings[0].Does == "" || f.Filtered {
+	if len(f.Settings) != len(policy.AllSettings()) || f.Settings[0].Does == "" || f.Filtered {
 		t.Errorf("%+v", f)
 	}
 

@@ -147,7 +147,7 @@ func (w *town) ProposeCommand(ctx context.Context, req command.Request) (any, er
 		return nil, w.PurgeDomain(ctx, cmd)
 	case spool.SetLifetimes:
 		return nil, w.SetAges(ctx, cmd)
-	case learned.Change:
+	case learned.ChangeRecipients:
 		return w.ChangeRecipients(ctx, cmd)
 	case spool.Trigger:
 		return w.Trigger(ctx, cmd)
@@ -312,7 +312,7 @@ func (w *town) SetAges(_ context.Context, c spool.SetLifetimes) error {
 
 func (w *town) Remembered() learned.Reader { return learned.Reader{R: w.store} }
 
-func (w *town) ChangeRecipients(_ context.Context, c learned.Change) (done learned.Changed, err error) {
+func (w *town) ChangeRecipients(_ context.Context, c learned.ChangeRecipients) (done learned.ChangeResult, err error) {
 	return done, w.apply(func(m *spool.Txn) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {
@@ -379,7 +379,7 @@ func (w *town) Withdraw(_ context.Context, c directory.WithdrawAnnouncement) err
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err error) {
+func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.PutResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error {
 		out, err = c.Apply(m.Tx, m.Now, func(login mail.Login, _ mail.Domain) error {
 			a, err := directory.Reader{R: m.Tx}.Account(login)
@@ -390,7 +390,7 @@ func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err e
 	})
 }
 
-func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.Changed, err error) {
+func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.PutResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error {
 		if out, err = c.Apply(m.Tx); err == nil && !w.behind {
 			_, err = c.MarkEnforced(m.Tx, out)

@@ -24,27 +24,27 @@ type judge struct {
 	dull    bool // learns nothing from what it is told
 }
 
-func (*judge) DryRun(_ context.Context, q policy.Inquiry, text policy.Text) (policy.Trial, error) {
+func (*judge) DryRun(_ context.Context, q policy.DryRunRequest, text policy.Message) (policy.DryRunResult, error) {
 	b, err := io.ReadAll(text.Open())
 	if err != nil {
-		return policy.Trial{}, err
+		return policy.DryRunResult{}, err
 	}
-	t := policy.Trial{By: policy.Visitor{Client: netip.AddrPortFrom(q.Client, 0), Helo: q.Helo, From: "anna@else.example"}, To: q.To, Login: "jansen", Taken: []string{"from"}, Looked: true,
-		Steps: []policy.Step{{Name: "greylist", Refusal: &policy.Refusal{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 7, 1}, Text: "later"}, Why: "never seen"}},
-			{Name: "words", Took: time.Millisecond, Findings: []policy.Finding{{Score: 6.04, Note: "its words"}}}}}
+	t := policy.DryRunResult{Client: policy.Client{Addr: netip.AddrPortFrom(q.Client, 0), Helo: q.Helo, From: "anna@else.example"}, To: q.To, Login: "jansen", FromHeader: []string{"from"}, Filtered: true,
+		Steps: []policy.DryRunStep{{Name: "greylist", Rejection: &policy.Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 7, 1}, Text: "later"}, Detail: "never seen"}},
+			{Name: "words", Duration: time.Millisecond, Findings: []policy.Finding{{Score: 6.04, Note: "its words"}}}}}
 	if q.From != nil {
-		t.By.From, t.Taken = *q.From, nil
+		t.Client.From, t.FromHeader = *q.From, nil
 	}
 	if strings.Contains(string(b), "pills") {
-		t.Verdict, t.Score, t.Why, t.Fields = policy.Tag, 6.04, "its words", "X-Spam-Flag: YES\r\n"
+		t.Verdict, t.Score, t.Reason, t.PrependHeaders = policy.Tag, 6.04, "its words", "X-Spam-Flag: YES\r\n"
 	}
 	if strings.Contains(string(b), "setup.exe") { // its fields are for copies of others
-		t.Verdict, t.Reply, t.Fields = policy.Reject, mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "no"}, "X-Spam-Flag: YES\r\n"
+		t.Verdict, t.Reply, t.PrependHeaders = policy.Reject, mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "no"}, "X-Spam-Flag: YES\r\n"
 	}
 	return t, nil
 }
 
-func (j *judge) Train(_ context.Context, l policy.Lesson, text policy.Text) error {
+func (j *judge) Train(_ context.Context, l policy.TrainRequest, text policy.Message) error {
 	b, err := io.ReadAll(text.Open())
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (j *judge) Train(_ context.Context, l policy.Lesson, text policy.Text) erro
 	if strings.Contains(string(b), "Subject: empty") {
 		return mail.Fail(mail.Invalid, "there is nothing to learn from it")
 	}
-	if l.Back && strings.Contains(string(b), "Subject: new") {
+	if l.Undo && strings.Contains(string(b), "Subject: new") {
 		return mail.Fail(mail.NotFound, "it was not taught")
 	}
 	j.mu.Lock()

@@ -42,7 +42,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 		return
 	}
 	for _, f := range append(findings, report.Findings...) {
-		file := strings.Join(f.Path, policy.Within)
+		file := strings.Join(f.Path, policy.PathSeparator)
 		finding := policy.Finding{Stage: "files", Class: policy.HasFile, Setting: string(f.Class), File: file, Note: file + " " + f.Description}
 		if !slices.Contains(sc.findings, finding) {
 			sc.addFinding(finding)
@@ -63,7 +63,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 		if ctx.Err() == nil {
 			sc.filter.deps.Log.Error("attachment inspection failed; message deferred", "error", err)
 		}
-		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Decided, Asks: policy.Defer, Note: "attachment inspection failed temporarily: " + err.Error()})
+		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Forced, Action: policy.Defer, Note: "attachment inspection failed temporarily: " + err.Error()})
 	}
 }
 

@@ -32,8 +32,8 @@ func withAttachments(files ...string) string {
 // A class without a setting would be found, and let in.
 func TestEachClassOfFilesHasItsSetting(t *testing.T) {
 	var keys []attachment.Class
-	for _, s := range policy.All() {
-		if s.Group == policy.OfFiles || s.Group == policy.OfMacros {
+	for _, s := range policy.AllSettings() {
+		if s.Group == policy.GroupFiles || s.Group == policy.GroupMacros {
 			keys = append(keys, attachment.Class(s.Key))
 		}
 	}
@@ -74,7 +74,7 @@ func TestStrictSettingRejectsExecutables(t *testing.T) {
 func TestNoAllowListLetsProgramsIn(t *testing.T) {
 	runFixture(t, func(c *config.Config) {}, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "world.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "world.example", Allow: true})
 		fx.sendExpect(externalIP, anna, fx.signDKIM("world.example", withAttachments("setup.exe", windowsExe)), []string{"info@jansen.example"}, "250")
 		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") {
 			t.Errorf("it went to %s", c.queue)

@@ -93,7 +93,7 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 
 // CheckMessage says what becomes of the message for each of its recipients, in their order. All of
 // them were let pass by Recipient; not all whom that let pass must be among them.
-func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg policy.Text) ([]policy.Outcome, error) {
+func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg policy.Message) ([]policy.Outcome, error) {
 	if err := tx.retainRecipients(to); err != nil {
 		return nil, err
 	}

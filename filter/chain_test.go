@@ -95,10 +95,10 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 		tb.Fatal(err)
 	}
 	c := &fakeCluster{db: db}
-	known := learned.Heard{Standing: learned.Known, Since: now(), Last: now()}
+	known := learned.Verification{Status: learned.Known, Since: now(), Last: now()}
 	err = errors.Join(c.Learn(tb.Context(), learned.Learn{
-		Attempts:  []learned.Attempt{{Login: "jansen", Who: "shop.example", Met: learned.Met{First: now() - 1, Last: now(), Passed: now()}}},
-		Addresses: []learned.Address{{Login: "jansen", Domain: "jansen.example", Local: "info", Heard: known}}}),
+		Greylist:   []learned.GreylistUpdate{{Login: "jansen", Sender: "shop.example", Entry: learned.GreylistEntry{FirstSeen: now() - 1, LastSeen: now(), PassedAt: now()}}},
+		Recipients: []learned.RecipientUpdate{{Login: "jansen", Domain: "jansen.example", Local: "info", Verification: known}}}),
 		c.apply(func(tx kv.Tx) error { _, err := policy.PutKey{Secret: make([]byte, 32)}.Apply(tx, now()); return err }))
 	if err != nil {
 		tb.Fatal(err)
@@ -119,19 +119,19 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 }
 
 var (
-	sampleClient = policy.Visitor{Client: netip.MustParseAddrPort("192.0.2.7:25"), Helo: "mail.shop.example", From: "anna@shop.example"}
+	sampleClient = policy.Client{Addr: netip.MustParseAddrPort("192.0.2.7:25"), Helo: "mail.shop.example", From: "anna@shop.example"}
 	jansen       = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen", Filtered: true}, Domain: &directory.Domain{Name: "jansen.example", Login: "jansen"}}
 )
 
 // receivedMessage is a message behind the field that the edge has put in front.
-func receivedMessage(s string) policy.Text {
+func receivedMessage(s string) policy.Message {
 	msg := messageOf(s)
-	msg.Ours = 1
+	msg.OwnHeaders = 1
 	return msg
 }
 
 // runChain brings a message through the whole chain.
-func runChain(tb testing.TB, f *Filter, msg policy.Text) policy.Outcome {
+func runChain(tb testing.TB, f *Filter, msg policy.Message) policy.Outcome {
 	tx := f.Begin(sampleClient)
 	if err := errors.Join(tx.CheckSender(tb.Context()), tx.CheckRecipient(tb.Context(), "info@jansen.example", jansen)); err != nil {
 		tb.Fatal(err)
@@ -147,8 +147,8 @@ func TestMessagePassesWholeChain(t *testing.T) {
 	f, signed := newWarmFilter(t)
 	o := runChain(t, f, receivedMessage(signed))
 	for _, want := range []string{"spf=pass", "dkim=pass", "dmarc=pass"} {
-		if o.Verdict != policy.Accept || !strings.Contains(o.Fields, want) {
-			t.Errorf("%s for %s: want %s in\n%s", o.Verdict, o.Why, want, o.Fields)
+		if o.Verdict != policy.Accept || !strings.Contains(o.PrependHeaders, want) {
+			t.Errorf("%s for %s: want %s in\n%s", o.Verdict, o.Reason, want, o.PrependHeaders)
 		}
 	}
 }
@@ -160,20 +160,20 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 	tx := f.Begin(sampleClient)
 	for i := range 1000 {
 		to := mail.Address(fmt.Sprintf("info@customer%d.example", i))
-		tx.rcpts = append(tx.rcpts, recipient{addr: to, domain: to.Domain(), account: jansen.Account, rules: &policy.Rules{Subject: "[spam]", SpamScore: 100, CertainScore: 100}})
+		tx.rcpts = append(tx.rcpts, recipient{addr: to, domain: to.Domain(), account: jansen.Account, rules: &policy.Rules{SubjectPrefix: "[spam]", SpamScore: 100, CertainScore: 100}})
 	}
 	msg := receivedMessage("Received: x\r\nX-Filler: " + strings.Repeat("x", 20_000) + "\r\nSubject: hello\r\n\r\n")
 	sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, len(tx.rcpts)), scannerHeaders: []string{"X-Engine: " + strings.Repeat("x", 20_000) + "\r\n"}}
 	sc.parse(t.Context())
-	sc.addFinding(policy.Finding{Class: policy.Decided, Asks: policy.Tag})
+	sc.addFinding(policy.Finding{Class: policy.Forced, Action: policy.Tag})
 	out, err := sc.outcomes()
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := 0
 	for i := range out {
-		if all += len(out[i].Fields); !strings.Contains(out[i].Fields, policy.SpamFlag) {
-			t.Fatalf("copy %d has %q", i, out[i].Fields)
+		if all += len(out[i].PrependHeaders); !strings.Contains(out[i].PrependHeaders, policy.SpamFlag) {
+			t.Fatalf("copy %d has %q", i, out[i].PrependHeaders)
 		}
 	}
 	if all > maxPrependBytes {
@@ -184,7 +184,7 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 func TestMilterDefersOneRecipient(t *testing.T) {
 	sc := &messageScan{Transaction: &Transaction{rcpts: []recipient{{addr: "a@jansen.example"}, {addr: "b@jansen.example"}}}, rcptFindings: make([][]policy.Finding, 2)}
 	sc.addScanResult(&scanner.Result{Refused: []scanner.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
-	if sc.rcptFindings[0][0].Asks != policy.Defer || sc.rcptFindings[1][0].Asks != policy.Reject {
+	if sc.rcptFindings[0][0].Action != policy.Defer || sc.rcptFindings[1][0].Action != policy.Reject {
 		t.Errorf("%+v", sc.rcptFindings)
 	}
 }
@@ -228,7 +228,7 @@ func TestMailComesWhileSettingsChange(t *testing.T) {
 	for range 4 {
 		all.Go(func() {
 			for range 30 {
-				if f.CheckConnection(sampleClient.Client.Addr()) != nil {
+				if f.CheckConnection(sampleClient.Addr.Addr()) != nil {
 					t.Error("he is refused")
 				}
 				runChain(t, f, receivedMessage(signed))
@@ -311,7 +311,7 @@ func BenchmarkChain(b *testing.B) {
 			}
 		})
 	}
-	newScan := func(msg policy.Text) *messageScan {
+	newScan := func(msg policy.Message) *messageScan {
 		sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, 1)}
 		sc.parse(ctx)
 		return sc
@@ -332,13 +332,13 @@ func BenchmarkChain(b *testing.B) {
 func TestADomainCanDoWithoutTheFilter(t *testing.T) {
 	f, signed := newWarmFilter(t)
 	err := f.deps.Proposer.(*fakeCluster).apply(func(tx kv.Tx) error {
-		_, err := policy.Put{Whose: policy.Whose{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"filtering": "off"}}.Apply(tx)
+		_, err := policy.Put{Scope: policy.Scope{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"filtering": "off"}}.Apply(tx)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o := runChain(t, f, receivedMessage(signed)); o.Verdict != policy.Accept || o.Fields != "" {
+	if o := runChain(t, f, receivedMessage(signed)); o.Verdict != policy.Accept || o.PrependHeaders != "" {
 		t.Errorf("it was looked at: %+v", o)
 	}
 	other := jansen

@@ -17,22 +17,22 @@ import (
 // DryRun says what the filter would make of a message if it came now. It goes the way of real mail,
 // and on where that would end. Engines and DNS are asked; customers' servers are not. Nothing is
 // remembered.
-func (f *Filter) DryRun(ctx context.Context, q policy.Inquiry, msg policy.Text) (policy.Trial, error) {
+func (f *Filter) DryRun(ctx context.Context, q policy.DryRunRequest, msg policy.Message) (policy.DryRunResult, error) {
 	view, err := mimeparse.Summarize(msg.Open(), mimeparse.Primary)
 	if err != nil {
-		return policy.Trial{}, fmt.Errorf("read the message: %w", err)
+		return policy.DryRunResult{}, fmt.Errorf("read the message: %w", err)
 	}
 	out, d, err := f.dryRunEnvelope(q, view.Header)
 	if err != nil {
 		return out, err
 	}
-	tx := f.Begin(out.By)
+	tx := f.Begin(out.Client)
 	tx.dryRun = &dryRun{}
 	err = tx.CheckSender(ctx)
 	if err == nil {
 		err = tx.CheckRecipient(ctx, out.To, d)
 	}
-	if out.Looked = tx.NeedsScan(); err == nil && out.Looked {
+	if out.Filtered = tx.NeedsScan(); err == nil && out.Filtered {
 		var outcomes []policy.Outcome
 		if outcomes, err = tx.CheckMessage(ctx, []mail.Address{out.To}, msg); err == nil {
 			out.Outcome = outcomes[0]
@@ -43,30 +43,30 @@ func (f *Filter) DryRun(ctx context.Context, q policy.Inquiry, msg policy.Text) 
 }
 
 // dryRunEnvelope is how the message would come, and to whom.
-func (f *Filter) dryRunEnvelope(q policy.Inquiry, h mimeparse.Header) (out policy.Trial, d directory.Destination, err error) {
+func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out policy.DryRunResult, d directory.Destination, err error) {
 	orig := f.parseOrigin(h)
 	infer := func(field string, ok bool) bool {
 		if ok {
-			out.Taken = append(out.Taken, field)
+			out.FromHeader = append(out.FromHeader, field)
 		}
 		return ok
 	}
-	out.To, out.By.Helo = q.To, q.Helo
+	out.To, out.Client.Helo = q.To, q.Helo
 	client := q.Client
 	if infer("client", !client.IsValid() && orig.client.IsValid()) {
 		client = orig.client
 	}
 	// What another client calls itself says nothing of this one.
 	if infer("helo", q.Helo == "" && !q.Client.IsValid() && orig.helo != "") {
-		out.By.Helo = orig.helo
+		out.Client.Helo = orig.helo
 	}
 	if client.IsValid() {
-		out.By.Client = addrPort(client)
+		out.Client.Addr = addrPort(client)
 	}
 	if q.From != nil {
-		out.By.From = *q.From
+		out.Client.From = *q.From
 	} else if infer("from", orig.from != nil) {
-		out.By.From = *orig.from
+		out.Client.From = *orig.from
 	}
 	if q.To != "" {
 		d, err = f.lookupCustomer(q.To)
@@ -115,7 +115,7 @@ func loginOf(d directory.Destination) mail.Login {
 
 // dryRun has what each stage says, and keeps them from leaving traces.
 type dryRun struct {
-	steps []policy.Step
+	steps []policy.DryRunStep
 	note  string // of the stage that is being asked
 
 	workerMemory int64 // that the stage has used elsewhere
@@ -135,9 +135,9 @@ func allocatedBytes() int64 {
 func (d *dryRun) runCheck(name string, stage func() error) error {
 	allocBefore, start := allocatedBytes(), time.Now()
 	err := stage()
-	s := policy.Step{Name: name, Took: time.Since(start), Memory: allocatedBytes() - allocBefore, Note: d.note}
+	s := policy.DryRunStep{Name: name, Duration: time.Since(start), Memory: allocatedBytes() - allocBefore, Note: d.note}
 	d.note = ""
-	if errors.As(err, &s.Refusal) {
+	if errors.As(err, &s.Rejection) {
 		err = nil
 	}
 	d.steps = append(d.steps, s)
@@ -150,7 +150,7 @@ func (d *dryRun) wrapStage(sc *messageScan, name string, stage func()) func() {
 		d.workerMemory = 0
 		numShared, numRcpt, allocBefore, start := len(sc.findings), len(sc.rcptFindings[0]), allocatedBytes(), time.Now()
 		defer func() {
-			d.steps = append(d.steps, policy.Step{Name: name, Took: time.Since(start), Memory: allocatedBytes() - allocBefore + d.workerMemory, Findings: slices.Concat(sc.findings[numShared:], sc.rcptFindings[0][numRcpt:])})
+			d.steps = append(d.steps, policy.DryRunStep{Name: name, Duration: time.Since(start), Memory: allocatedBytes() - allocBefore + d.workerMemory, Findings: slices.Concat(sc.findings[numShared:], sc.rcptFindings[0][numRcpt:])})
 		}()
 		stage()
 	}

@@ -69,7 +69,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 				return err
 			}
 		}
-		_, err := policy.PutKey{Secret: make([]byte, policy.MinSecret)}.Apply(tx, now())
+		_, err := policy.PutKey{Secret: make([]byte, policy.MinSecretBytes)}.Apply(tx, now())
 		return err
 	})
 	if err != nil {
@@ -91,7 +91,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 // trainingSpy writes down what people say.
 type trainingSpy struct {
 	*fakeCluster
-	samples []learned.Taught
+	samples []learned.Sample
 }
 
 // ProposeCommand implements command.Proposer.
@@ -104,16 +104,16 @@ func (s *trainingSpy) ProposeCommand(ctx context.Context, req command.Request) (
 }
 
 func (s *trainingSpy) Learn(ctx context.Context, sc learned.Learn) error {
-	s.samples = append(s.samples, sc.Taught...)
+	s.samples = append(s.samples, sc.Samples...)
 	return s.fakeCluster.Learn(ctx, sc)
 }
 
-func messageOf(s string) policy.Text {
-	return policy.Text{Open: func() io.Reader { return strings.NewReader(s) }, Size: int64(len(s))}
+func messageOf(s string) policy.Message {
+	return policy.Message{Open: func() io.Reader { return strings.NewReader(s) }, Size: int64(len(s))}
 }
 
 const savedMessage = "Received: from mx1.provider.example ([203.0.113.1]) by exchange.jansen.example; Mon, 5 Jan 2026 08:00:02 +0100\r\n" +
-	policy.SummaryField + ": verdict=accept; score=1.0\r\n" +
+	policy.SummaryHeader + ": verdict=accept; score=1.0\r\n" +
 	"Received: from pc ([IPv6:2001:db8::7])\r\n\tby mx2.provider.example with ESMTP\r\n\tfor <info@jansen.example>;\r\n\tMon, 5 Jan 2026 08:00:01 +0100\r\n" +
 	"Received: from inside ([10.0.0.7]) by pc; Mon, 5 Jan 2026 08:00:00 +0100\r\n" +
 	"Return-Path: <bounces@shop.example>\r\nFrom: Anna <anna@jansen.example>\r\nTo: info@jansen.example\r\nSubject: your order\r\nMessage-ID: <1@shop.example>\r\nDate: Mon, 5 Jan 2026 08:00:00 +0100\r\n\r\nThe order of Tuesday is on its way.\r\n"
@@ -122,14 +122,14 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 	c := newFakeCluster(t)
 	defer c.db.Close()
 	err := c.apply(func(tx kv.Tx) error {
-		_, err := lists.Put{Items: []lists.Item{{Entry: lists.Entry{Whom: "shop.example", Allow: true}}}, By: "piet"}.Apply(tx, now(), func(mail.Login, mail.Domain) error { return nil })
+		_, err := lists.Put{Items: []lists.Item{{Entry: lists.Entry{Pattern: "shop.example", Allow: true}}}, By: "piet"}.Apply(tx, now(), func(mail.Login, mail.Domain) error { return nil })
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	f := c.newFilter(c)
-	run := func(q policy.Inquiry, text string) policy.Trial {
+	run := func(q policy.DryRunRequest, text string) policy.DryRunResult {
 		t.Helper()
 		got, err := f.DryRun(t.Context(), q, messageOf(text))
 		if err != nil {
@@ -137,11 +137,11 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 		}
 		return got
 	}
-	var got policy.Trial
+	var got policy.DryRunResult
 	for range 3 { // the third is as new as the first, though one message a minute is allowed
-		got = run(policy.Inquiry{}, savedMessage)
+		got = run(policy.DryRunRequest{}, savedMessage)
 	}
-	if got.By.Client.Addr() != netip.MustParseAddr("2001:db8::7") || got.By.Helo != "pc" || got.By.From != "bounces@shop.example" || got.To != "info@jansen.example" || len(got.Taken) != 4 {
+	if got.Client.Addr.Addr() != netip.MustParseAddr("2001:db8::7") || got.Client.Helo != "pc" || got.Client.From != "bounces@shop.example" || got.To != "info@jansen.example" || len(got.FromHeader) != 4 {
 		t.Errorf("taken from the header: %+v", got)
 	}
 	var names []string
@@ -151,7 +151,7 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 	if want := stageNames(); !slices.Equal(names, want) {
 		t.Errorf("the stages were %v, want %v", names, want)
 	}
-	if r := got.Refused(); r == nil || r.Code != 452 || got.Verdict != policy.Tag || !strings.Contains(got.Why, "claims to be from jansen.example") || !strings.Contains(got.Fields, policy.SpamFlag) {
+	if r := got.FirstRejection(); r == nil || r.Code != 452 || got.Verdict != policy.Tag || !strings.Contains(got.Reason, "claims to be from jansen.example") || !strings.Contains(got.PrependHeaders, policy.SpamFlag) {
 		t.Errorf("refused with %v; %+v", r, got.Outcome)
 	}
 	if n := f.recorder.pending.size(); n != 0 || len(c.applied) != 0 || len(f.recorder.pending.counters) != 0 {
@@ -159,21 +159,21 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 	}
 
 	null := mail.Null
-	if got := run(policy.Inquiry{From: &null, Client: netip.MustParseAddr("192.0.2.7"), To: "x@jansen.example"}, savedMessage); got.Refused() != nil || !got.By.From.IsNull() || got.By.Helo != "" || len(got.Taken) != 0 {
-		t.Errorf("a notification: %v, %+v", got.Refused(), got)
+	if got := run(policy.DryRunRequest{From: &null, Client: netip.MustParseAddr("192.0.2.7"), To: "x@jansen.example"}, savedMessage); got.FirstRejection() != nil || !got.Client.From.IsNull() || got.Client.Helo != "" || len(got.FromHeader) != 0 {
+		t.Errorf("a notification: %v, %+v", got.FirstRejection(), got)
 	}
 	// Whom somebody allows must be proven, or it seems as if nobody had heard that.
-	steps := run(policy.Inquiry{}, savedMessage).Steps
+	steps := run(policy.DryRunRequest{}, savedMessage).Steps
 	if found := steps[len(steps)-1].Findings; len(found) != 1 || !strings.HasSuffix(found[0].Note, "ignored without an SPF or DKIM pass: allow entry for shop.example, added by piet") {
 		t.Errorf("lists say %+v", found)
 	}
-	if got := run(policy.Inquiry{To: "x@bakker.example"}, savedMessage); got.Looked || got.Login != "bakker" || len(got.Steps) != 4 {
+	if got := run(policy.DryRunRequest{To: "x@bakker.example"}, savedMessage); got.Filtered || got.Login != "bakker" || len(got.Steps) != 4 {
 		t.Errorf("a customer without the filter: %+v", got)
 	}
-	if _, err := f.DryRun(t.Context(), policy.Inquiry{To: "x@else.example"}, messageOf(savedMessage)); mail.KindOf(err) != mail.NotFound {
+	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{To: "x@else.example"}, messageOf(savedMessage)); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("for a stranger: %v", err)
 	}
-	if _, err := f.DryRun(t.Context(), policy.Inquiry{}, messageOf("To: x@else.example\r\n\r\n")); mail.KindOf(err) != mail.Invalid {
+	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{}, messageOf("To: x@else.example\r\n\r\n")); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("for nobody here: %v", err)
 	}
 }
@@ -227,29 +227,29 @@ func TestTrainingAffectsNextScore(t *testing.T) {
 	spy := &trainingSpy{fakeCluster: c}
 	f := c.newFilter(spy)
 	score := func() float64 {
-		got, err := f.DryRun(t.Context(), policy.Inquiry{From: new(mail.Address)}, messageOf(savedMessage))
+		got, err := f.DryRun(t.Context(), policy.DryRunRequest{From: new(mail.Address)}, messageOf(savedMessage))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return got.Score
 	}
 	before := score()
-	sample := policy.Lesson{Login: "jansen", Spam: true, By: "piet", Of: "a file"}
+	sample := policy.TrainRequest{Login: "jansen", Spam: true, By: "piet", Message: "a file"}
 	if err := f.Train(t.Context(), sample, messageOf(savedMessage)); err != nil {
 		t.Fatal(err)
 	}
 	if after := score(); after < before+2 {
 		t.Errorf("its score was %.1f, and is %.1f though it was called spam", before, after)
 	}
-	sample.Back = true
+	sample.Undo = true
 	if err := f.Train(t.Context(), sample, messageOf(savedMessage)); err != nil {
 		t.Fatal(err)
 	}
 	if after := score(); after != before {
 		t.Errorf("its score was %.1f, and is %.1f though all was taken back", before, after)
 	}
-	if recorded := spy.samples[1]; recorded.By != "piet" || recorded.Said != "not spam: a file" {
-		t.Errorf("the audit gets %q by %q", recorded.Said, recorded.By)
+	if recorded := spy.samples[1]; recorded.By != "piet" || recorded.Description != "not spam: a file" {
+		t.Errorf("the audit gets %q by %q", recorded.Description, recorded.By)
 	}
 	if err := f.Train(t.Context(), sample, messageOf("From: a@b.example\r\n\r\n")); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("an empty message: %v", err)
@@ -267,12 +267,12 @@ func TestDryRunForDomain(t *testing.T) {
 		domain mail.Domain
 		want   mail.Address
 	}{{to, "jansen.example", "info@jansen.example"}, {"From: a@else.example\r\n", "jansen.example", "postmaster@jansen.example"}, {to, "bakker.example", "x@bakker.example"}} {
-		got, err := f.DryRun(t.Context(), policy.Inquiry{Domain: q.domain}, messageOf(q.header+"\r\nHello\r\n"))
+		got, err := f.DryRun(t.Context(), policy.DryRunRequest{Domain: q.domain}, messageOf(q.header+"\r\nHello\r\n"))
 		if err != nil || got.To != q.want {
 			t.Errorf("%s: tried for %q, %v; want %s", q.domain, got.To, err, q.want)
 		}
 	}
-	if _, err := f.DryRun(t.Context(), policy.Inquiry{Domain: "else.example"}, messageOf(to+"\r\nHello\r\n")); mail.KindOf(err) != mail.NotFound || err.Error() != "else.example is not a customer domain" {
+	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{Domain: "else.example"}, messageOf(to+"\r\nHello\r\n")); mail.KindOf(err) != mail.NotFound || err.Error() != "else.example is not a customer domain" {
 		t.Errorf("nobody's domain: %v", err)
 	}
 

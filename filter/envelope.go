@@ -48,7 +48,7 @@ func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
 func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) error {
 	a, err := tx.queryLists(ctx, rcpt.account.Login, tx.listQuery(rcpt.domain, nil))
 	reject := tx.reject
-	if err == nil && a.Unproven != nil { // it may be allowed, if it is from there
+	if err == nil && a.PendingAuth != nil { // it may be allowed, if it is from there
 		verified, tempFailed := tx.spfDomains(ctx)
 		a, err = tx.queryLists(ctx, rcpt.account.Login, tx.listQuery(rcpt.domain, verified))
 		if len(tempFailed) > 0 {
@@ -58,7 +58,7 @@ func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) err
 	switch {
 	case err != nil:
 		return err
-	case a.Unproven != nil && rcpt.rules != nil: // a signature may still prove it
+	case a.PendingAuth != nil && rcpt.rules != nil: // a signature may still prove it
 		rcpt.allowIfVerified = true
 		return nil
 	case a.Blocked():
@@ -102,8 +102,8 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	if err != nil {
 		return err
 	}
-	r = r.Since(rcpt.changedAt)
-	status, replyText, unlisted := r.Standing(), r.Heard.Words, false
+	r = r.DiscardBefore(rcpt.changedAt)
+	status, replyText, unlisted := r.Status(), r.Verification.ReplyText, false
 	if mode == policy.Listed && rcpt.isUnlisted(r) {
 		status, unlisted = learned.Unknown, true
 	}
@@ -118,7 +118,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	}
 	byNetwork = byNetwork && !tx.trusted // through a server of our own the whole world may come
 	exempt := inExemptHour(rcpt.addr, tx.filter.deps.Now())
-	if status != learned.Unknown && !callout && (r.Domain.Server.Habit == learned.TakesAll || exempt) {
+	if status != learned.Unknown && !callout && (r.Domain.Server.Behavior == learned.CatchAll || exempt) {
 		return nil
 	}
 	switch {
@@ -147,7 +147,7 @@ func inExemptHour(to mail.Address, now mail.Time) bool {
 // ones get the same as those that nobody has asked for. Others write to such a domain, too; so
 // for them the server is asked behind their back (ask), and they get through when they try again;
 // or at once, in their turn, where it says of no name whether it exists.
-func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, status learned.Standing, callout bool) error {
+func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, status learned.Status, callout bool) error {
 	if status == learned.Unknown {
 		tx.countRecipient(rcpt, false)
 	} else if callout && tx.dryRun == nil {
@@ -168,13 +168,13 @@ func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, statu
 // shouldCallOut reports whether the customer's server is to be asked now. Most customers are offline
 // for most of the day, and their mail must not wait for that.
 func (tx *Transaction) shouldCallOut(r learned.Recipient, mode string, login mail.Login) bool {
-	if r.Domain.Server.Habit == learned.TakesAll {
+	if r.Domain.Server.Behavior == learned.CatchAll {
 		return false
 	}
 	if mode == policy.Required {
 		return true
 	}
-	if r.Domain.Server.Habit == learned.Silent {
+	if r.Domain.Server.Behavior == learned.Unavailable {
 		return false
 	}
 	p, err := tx.filter.deps.Directory.Presence(login, tx.filter.deps.Now(), tx.filter.deps.Limits().SessionLifetime)
@@ -233,7 +233,7 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 		spfDomain = verified[0]
 	}
 	if len(tempFailed) > 0 { // large senders would meet us as strangers with each of their networks
-		if g, err := tx.filter.recorder.PeekGreylist(rcpt.account.Login, learned.WhoSends(tempFailed[0], tx.clientIP)); err != nil || g.Pass {
+		if g, err := tx.filter.recorder.PeekGreylist(rcpt.account.Login, learned.SenderKeyOf(tempFailed[0], tx.clientIP)); err != nil || g.Pass {
 			return err
 		}
 	}
@@ -241,11 +241,11 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 	if tx.dryRun != nil {
 		check = tx.filter.recorder.PeekGreylist
 	}
-	g, err := check(rcpt.account.Login, learned.WhoSends(spfDomain, tx.clientIP))
+	g, err := check(rcpt.account.Login, learned.SenderKeyOf(spfDomain, tx.clientIP))
 	if err != nil || g.Pass {
 		return err
 	}
-	return tx.reject("greylist", replyGreylisted, fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Met.First.Std().UTC().Format(time.RFC3339)))
+	return tx.reject("greylist", replyGreylisted, fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Entry.FirstSeen.Std().UTC().Format(time.RFC3339)))
 }
 
 // calloutRecorder remembers what customers' servers answer.
@@ -293,8 +293,8 @@ func (f *Filter) lastKnownRecipient(login mail.Login, domain mail.Domain, since 
 			return "", err
 		}
 		for _, n := range batch {
-			if to := learned.AddressOf(n.Local, domain); n.Heard.Standing == learned.Known && n.Heard.Last >= since && !to.IsOffice() {
-				rcpt, since = to, n.Heard.Last
+			if to := learned.AddressOf(n.Local, domain); n.Verification.Status == learned.Known && n.Verification.Last >= since && !to.IsOffice() {
+				rcpt, since = to, n.Verification.Last
 			}
 		}
 		if rcpt != "" || len(batch) < recipientPageSize {
@@ -321,12 +321,12 @@ const (
 )
 
 func (c calloutRecorder) Shown(login mail.Login, domain mail.Domain, result probe.Found) {
-	behavior := learned.Answers
+	behavior := learned.Verifies
 	switch result.Outcome {
 	case probe.TakesAll:
-		behavior = learned.TakesAll
+		behavior = learned.CatchAll
 	case probe.Refuses, probe.Silent, probe.Unclear:
-		behavior = learned.Silent
+		behavior = learned.Unavailable
 	}
 	c.logError(c.f.recorder.RecordServer(login, domain, behavior, result.Reply.String()))
 }

@@ -82,7 +82,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true, "recipients=listed")
 		fx.apply(func(tx kv.Tx) error {
-			_, err := learned.Change{Domain: "jansen.example", Add: []string{"info", "a+b"}, By: "an operator"}.Apply(tx, fx.now(), "jansen")
+			_, err := learned.ChangeRecipients{Domain: "jansen.example", Add: []string{"info", "a+b"}, By: "an operator"}.Apply(tx, fx.now(), "jansen")
 			return err
 		})
 		for to, want := range map[string]string{"info": "250", "Info+Shop": "250", "info+shop+1": "250", "a+b+c": "250", "a+c": "550", "+info": "550", "shop+info": "550", "information": "550"} {

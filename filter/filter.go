@@ -83,7 +83,7 @@ type Filter struct {
 	config         atomic.Pointer[parsedConfig]
 	metrics        *metrics
 	recorder       *Recorder
-	lists          *cache.Copies
+	lists          *cache.Cache
 	dnsbl          *probe.BlockLists
 	verifier       *probe.Recipients
 	scanners       *scanner.Panel
@@ -191,7 +191,7 @@ func (f *Filter) CheckConnection(client netip.Addr) error {
 // a summary, which he can only have copied, or what it says of who has sent a message.
 func (f *Filter) IsForgedHeader(field []byte) bool {
 	name, _, _ := bytes.Cut(field, []byte{':'})
-	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryField) || f.config.Load().auth.IsForged(field)
+	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryHeader) || f.config.Load().auth.IsForged(field)
 }
 
 func perMinute(n int) Rate { return Rate{Burst: n, Refill: n, Interval: time.Minute} }
@@ -205,5 +205,5 @@ func (f *Filter) logPanic(stage string, p any) {
 // reject counts a refusal under a word.
 func (f *Filter) reject(reason string, r mail.Reply, detail string) error {
 	f.metrics.rejected.WithLabelValues(reason).Inc()
-	return &policy.Refusal{Reply: r, Reason: reason, Why: detail}
+	return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
 }

@@ -169,7 +169,7 @@ func (fx *fixture) serve() (stop func()) {
 
 type filterAdapter struct{ *filter.Filter }
 
-func (s filterAdapter) Begin(c policy.Visitor) smtpd.Visit { return s.Filter.Begin(c) }
+func (s filterAdapter) Begin(c policy.Client) smtpd.Visit { return s.Filter.Begin(c) }
 
 func (fx *fixture) must(err error) {
 	fx.t.Helper()
@@ -294,7 +294,7 @@ func (fx *fixture) setPolicy(login mail.Login, settings ...string) {
 	s, err := policy.Parse(settings)
 	fx.must(err)
 	fx.apply(func(tx kv.Tx) error {
-		_, err := policy.Put{Whose: policy.Whose{Login: login}, Set: s}.Apply(tx)
+		_, err := policy.Put{Scope: policy.Scope{Login: login}, Set: s}.Apply(tx)
 		return err
 	})
 }

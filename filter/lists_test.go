@@ -63,7 +63,7 @@ func TestBlocklistEntries(t *testing.T) {
 		fx.addCustomer("jansen", true)
 		fx.addCustomer("smit", false)
 		smit := []string{"x@smit.example"}
-		fx.addListEntry(lists.Entry{Whom: "spammer.example", Reason: "ticket 12", Until: fx.now().Add(time.Hour)})
+		fx.addListEntry(lists.Entry{Pattern: "spammer.example", Reason: "ticket 12", Until: fx.now().Add(time.Hour)})
 		fx.sendExpect(externalIP, "a@mail.spammer.example", sampleMessage, smit, "550 5.7.1 mail is not accepted from spammer.example")
 		if reason := fx.rejected[len(fx.rejected)-1].Reason; reason != "block entry for spammer.example, added by an operator: ticket 12" {
 			t.Errorf("the history says %q", reason)
@@ -71,9 +71,9 @@ func TestBlocklistEntries(t *testing.T) {
 		time.Sleep(time.Hour)
 		fx.sendExpect(externalIP, "a@mail.spammer.example", sampleMessage, smit, "250")
 
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "203.0.113.0/24"})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "203.0.113.0/24"})
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{jansen[0], smit[0]}, "550 5.7.1", "250") // one customer's wish
-		fx.addListEntry(lists.Entry{Whom: "203.0.113.7", Final: true})
+		fx.addListEntry(lists.Entry{Pattern: "203.0.113.7", Final: true})
 		if r := fx.send(externalIP, anna, sampleMessage, smit...); !strings.HasPrefix(r, "550 5.7.1") {
 			t.Errorf("at MAIL: %s", r)
 		}
@@ -92,8 +92,8 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 		fx.addCustomer("jansen", true, "spam=reject", "spam-score=0.1", "greylist=on")
 		fx.addCustomer("smit", false)
 		fx.publishDNSBL()
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "friend.example", Allow: true})
-		fx.addListEntry(lists.Entry{Account: "smit", Whom: "friend.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "friend.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "smit", Pattern: "friend.example", Allow: true})
 		fx.dns.update(func() { fx.dns.txt["friend.example"] = "v=spf1 ip4:203.0.113.7 -all" })
 		spam := strings.Replace(sampleMessage, "the ten boxes", "V1AGRA!!! free casino money, click http://203.0.113.1/win now, the ten boxes", 1)
 
@@ -133,8 +133,8 @@ func TestDNSFailureDefersAllowlistedSender(t *testing.T) {
 		fx.addCustomer("smit", false)
 		both := []string{jansen[0], "x@smit.example"}
 		for _, login := range []mail.Login{"jansen", "smit"} {
-			fx.addListEntry(lists.Entry{Account: login, Whom: "friend.example", Allow: true})
-			fx.addListEntry(lists.Entry{Account: login, Whom: "203.0.113.0/24"})
+			fx.addListEntry(lists.Entry{Account: login, Pattern: "friend.example", Allow: true})
+			fx.addListEntry(lists.Entry{Account: login, Pattern: "203.0.113.0/24"})
 		}
 		fx.dns.update(func() { fx.dns.txt["friend.example"], fx.dns.hangOn = "v=spf1 ip4:203.0.113.7 -all", "friend.example" })
 		for _, to := range both {
@@ -183,7 +183,7 @@ func TestListsMatchFromHeader(t *testing.T) {
 			return "X-Score: " + score + "\r\n" + more + "From: The Shop <News@shop.example>\r\nSubject: new\r\n\r\noffers\r\n"
 		}
 		const sender = "bounce-17@sender.example"
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "shop.example"})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "shop.example"})
 		fx.sendExpect(externalIP, sender, newsletter("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
 		fx.sendExpect(externalIP, "", newsletter("0", ""), jansen, "250") // it answers mail of his
 		fx.takeCopies()
@@ -196,12 +196,12 @@ func TestListsMatchFromHeader(t *testing.T) {
 		fx.sendExpect(externalIP, sender, newsletter("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
 		// The author is nearer than the sender, who sends for many.
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "sender.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "sender.example", Allow: true})
 		fx.sendExpect(externalIP, sender, newsletter("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
 		// Anybody can write his name: he is let in if his domain has signed.
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "sender.example"})
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "shop.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "sender.example"})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "shop.example", Allow: true})
 		const other = "bounce-17@other.example"
 		fx.sendExpect(externalIP, other, newsletter("14", ""), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		fx.sendExpect(externalIP, other, fx.signDKIM("shop.example", newsletter("14", "")), jansen, "250")
@@ -229,8 +229,8 @@ func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 			fx.sendExpect("198.51.100.80", "www-data@web7.hosting.example", form, jansen, want)
 		}
 		from("550 5.7.1 rejected by the recipient's filter as unwanted mail: spoofed sender: claims to be from jansen.example")
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "calendar.example", Allow: true})
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "198.51.100.80", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "calendar.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "198.51.100.80", Allow: true})
 		fx.dns.update(func() { fx.dns.txt["bounces.calendar.example"] = "v=spf1 ip4:203.0.113.7 -all" })
 		time.Sleep(24 * time.Hour)
 		from("250")
@@ -247,7 +247,7 @@ func TestAllowlistAcceptsDKIMDespiteBrokenSPF(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
 		fx.addCustomer("jansen", true, "spam=reject", "certain-spam=reject")
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "friend.example", Allow: true})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "friend.example", Allow: true})
 		fx.dns.update(func() { fx.dns.txt["friend.example"] = "v=spf1 ip4:203.0.113.7 nonsense:x -all" })
 		fx.sendExpect(externalIP, "jan@friend.example", messageWithScore("14"), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		fx.sendExpect(externalIP, "jan@friend.example", fx.signDKIM("friend.example", messageWithScore("14")), jansen, "250")

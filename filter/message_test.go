@@ -104,7 +104,7 @@ func TestComplaintsAreNotRefusedForWhatTheyQuote(t *testing.T) {
 		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") || !strings.Contains(c.part.Reason, "invoice.bat") {
 			t.Errorf("%s: %+v", c.queue, c.part)
 		}
-		fx.addListEntry(lists.Entry{Account: "jansen", Whom: "world.example"})
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "world.example"})
 		fx.sendExpect(externalIP, anna, sampleMessage, abuse, "550 5.7.1 mail is not accepted from world.example")
 	})
 }
@@ -129,7 +129,7 @@ func TestUnfilteredAccountGetsNoHeadersOrScan(t *testing.T) {
 		if len(rcpt) != 1 || rcpt[0] != "<info@jansen.example>" || name != "" {
 			t.Errorf("the engine heard of %v, by %q", rcpt, name)
 		}
-		if len(all) != 2 || !strings.HasPrefix(all[0].data, "Received: ") || !strings.HasPrefix(all[1].data, policy.SummaryField+": verdict=accept") {
+		if len(all) != 2 || !strings.HasPrefix(all[0].data, "Received: ") || !strings.HasPrefix(all[1].data, policy.SummaryHeader+": verdict=accept") {
 			t.Errorf("%+v", all)
 		}
 		fx.dns.update(func() { fx.dns.a["mail.world.example"] = netip.MustParseAddr(externalIP) })
@@ -366,7 +366,7 @@ func TestDomainsOfOneCustomerMayWantDifferentThings(t *testing.T) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
 		fx.addCustomer("jansen", true, "spam=tag")
 		fx.apply(func(tx kv.Tx) error {
-			_, err := policy.Put{Whose: policy.Whose{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"spam": "quarantine"}}.Apply(tx)
+			_, err := policy.Put{Scope: policy.Scope{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"spam": "quarantine"}}.Apply(tx)
 			return err
 		})
 		fx.sendExpect(externalIP, anna, messageWithScore("7"), jansen, "250")

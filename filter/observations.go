@@ -9,16 +9,16 @@ import (
 
 // observations is what a node has observed and not all nodes know. What stands here counts here at once.
 type observations struct {
-	greylist   map[greylistKey]learned.Met
-	recipients map[addressKey]learned.Heard
+	greylist   map[greylistKey]learned.GreylistEntry
+	recipients map[addressKey]learned.Verification
 	servers    map[domainKey]learned.Server
-	counters   map[counterKey]learned.Tried // since it was last told
-	full       bool                         // of those who have named unknown recipients, until some were told
+	counters   map[counterKey]learned.HarvestCounter // since it was last told
+	full       bool                                  // of those who have named unknown recipients, until some were told
 }
 
 type greylistKey struct {
-	login  mail.Login // empty: for all, see learned.Attempt.For
-	sender learned.Who
+	login  mail.Login // empty: for all, see learned.GreylistUpdate.For
+	sender learned.SenderKey
 }
 
 type addressKey struct {
@@ -38,7 +38,7 @@ type counterKey struct {
 }
 
 func newObservations() observations {
-	return observations{greylist: map[greylistKey]learned.Met{}, recipients: map[addressKey]learned.Heard{}, servers: map[domainKey]learned.Server{}, counters: map[counterKey]learned.Tried{}}
+	return observations{greylist: map[greylistKey]learned.GreylistEntry{}, recipients: map[addressKey]learned.Verification{}, servers: map[domainKey]learned.Server{}, counters: map[counterKey]learned.HarvestCounter{}}
 }
 
 // size is how much of it has to be told.
@@ -52,9 +52,9 @@ func (o *observations) count(now mail.Time, key counterKey, known bool) bool {
 	}
 	t := o.recentCounts(now, key)
 	if known {
-		t = t.With(now, 1, 0)
+		t = t.Add(now, 1, 0)
 	} else {
-		t = t.With(now, 0, 1)
+		t = t.Add(now, 0, 1)
 	}
 	o.counters[key] = t
 	return t.Unknown > 0
@@ -84,11 +84,11 @@ func (o *observations) evictCounters() bool {
 }
 
 // recentCounts is what was counted of late and not told.
-func (o *observations) recentCounts(now mail.Time, key counterKey) learned.Tried {
-	if t := o.counters[key]; now.Sub(t.Began) < learned.HarvestWindow {
+func (o *observations) recentCounts(now mail.Time, key counterKey) learned.HarvestCounter {
+	if t := o.counters[key]; now.Sub(t.WindowStart) < learned.HarvestWindow {
 		return t
 	}
-	return learned.Tried{}
+	return learned.HarvestCounter{}
 }
 
 func (o *observations) isDirty() bool {
@@ -105,25 +105,25 @@ func (o *observations) isDirty() bool {
 
 // buildCommand makes a command of what there is, or of as much as it may bring.
 func (o *observations) buildCommand() (c learned.Learn) {
-	full := func() bool { return c.Notes() == learned.MaxNotes }
+	full := func() bool { return c.NumObservations() == learned.MaxObservations }
 	for k, t := range o.counters {
 		if t.Unknown > 0 && !full() {
-			c.Tries = append(c.Tries, learned.Tries{Login: k.login, Of: k.scope, Known: t.Known, Unknown: t.Unknown})
+			c.Harvest = append(c.Harvest, learned.HarvestUpdate{Login: k.login, Key: k.scope, Known: t.Known, Unknown: t.Unknown})
 		}
 	}
 	for k, s := range o.servers {
 		if !full() {
-			c.Shown = append(c.Shown, learned.Shown{Login: k.login, Domain: k.domain, Server: s})
+			c.Servers = append(c.Servers, learned.ServerUpdate{Login: k.login, Domain: k.domain, Server: s})
 		}
 	}
 	for k, h := range o.recipients {
 		if !full() {
-			c.Addresses = append(c.Addresses, learned.Address{Login: k.login, Domain: k.domain, Local: k.local, Heard: h})
+			c.Recipients = append(c.Recipients, learned.RecipientUpdate{Login: k.login, Domain: k.domain, Local: k.local, Verification: h})
 		}
 	}
 	for k, m := range o.greylist {
 		if !full() {
-			c.Attempts = append(c.Attempts, learned.Attempt{Login: k.login, Who: k.sender, Met: m})
+			c.Greylist = append(c.Greylist, learned.GreylistUpdate{Login: k.login, Sender: k.sender, Entry: m})
 		}
 	}
 	return c
@@ -132,8 +132,8 @@ func (o *observations) buildCommand() (c learned.Learn) {
 // removeCommitted takes off what all nodes know now, if nothing was observed since.
 func (o *observations) removeCommitted(c *learned.Learn) {
 	o.full = false
-	for _, t := range c.Tries {
-		k := counterKey{t.Login, t.Of}
+	for _, t := range c.Harvest {
+		k := counterKey{t.Login, t.Key}
 		remaining := o.counters[k]
 		remaining.Known -= min(remaining.Known, t.Known)
 		if remaining.Unknown -= min(remaining.Unknown, t.Unknown); remaining.Known+remaining.Unknown == 0 {
@@ -142,18 +142,18 @@ func (o *observations) removeCommitted(c *learned.Learn) {
 		}
 		o.counters[k] = remaining
 	}
-	for _, s := range c.Shown {
+	for _, s := range c.Servers {
 		if k := (domainKey{s.Login, s.Domain}); o.servers[k] == s.Server {
 			delete(o.servers, k)
 		}
 	}
-	for _, a := range c.Addresses {
-		if k := (addressKey{a.Login, a.Domain, a.Local}); o.recipients[k] == a.Heard {
+	for _, a := range c.Recipients {
+		if k := (addressKey{a.Login, a.Domain, a.Local}); o.recipients[k] == a.Verification {
 			delete(o.recipients, k)
 		}
 	}
-	for _, a := range c.Attempts {
-		if k := (greylistKey{a.Login, a.Who}); o.greylist[k] == a.Met {
+	for _, a := range c.Greylist {
+		if k := (greylistKey{a.Login, a.Sender}); o.greylist[k] == a.Entry {
 			delete(o.greylist, k)
 		}
 	}

@@ -34,7 +34,7 @@ func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
 	cfg := f.config.Load()
 	belowSummary, isOwnHop := false, false
 	for _, field := range h {
-		if strings.EqualFold(field.Name, policy.SummaryField) {
+		if strings.EqualFold(field.Name, policy.SummaryHeader) {
 			belowSummary = true
 		}
 		if isOwnHop || !strings.EqualFold(field.Name, "Received") {

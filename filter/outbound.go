@@ -27,7 +27,7 @@ var outboundStages = []struct {
 func (f *Filter) UnavailableScanner() string { return f.health.blockingScanner(time.Now()) }
 
 // ScanOutbound looks at a message that a customer sends to the world.
-func (f *Filter) ScanOutbound(ctx context.Context, client policy.Visitor, login mail.Login, to []mail.Address, msg policy.Text) (policy.Leaving, error) {
+func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login mail.Login, to []mail.Address, msg policy.Message) (policy.OutboundResult, error) {
 	tx := f.Begin(client)
 	tx.owner = login
 	rules := policy.Resolve(tx.config.defaults)
@@ -40,7 +40,7 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Visitor, login 
 		sc.runStage(stage.name, func() { stage.run(sc, ctx) })
 	}
 	if sc.err != nil {
-		return policy.Leaving{}, sc.err
+		return policy.OutboundResult{}, sc.err
 	}
 	out := sc.outboundVerdict(&rules)
 	f.metrics.outbound.WithLabelValues(out.Verdict.String()).Inc()
@@ -49,26 +49,26 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Visitor, login 
 
 // outboundVerdict judges it. It is refused for a virus, or where an engine would refuse it; what only the
 // classifier holds against it is a doubt.
-func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.Leaving) {
+func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.OutboundResult) {
 	var scannerScore, classifierScore float64
 	var notes []string
 	verdict, unscanned := policy.Accept, ""
 	for _, f := range slices.Concat(append([][]policy.Finding{sc.findings}, sc.rcptFindings...)...) {
 		switch f.Class {
 		case policy.Virus:
-			return policy.Leaving{Verdict: policy.Reject, Virus: strings.TrimPrefix(f.Note, virusPrefix), Why: f.Note}
+			return policy.OutboundResult{Verdict: policy.Reject, Virus: strings.TrimPrefix(f.Note, virusPrefix), Reason: f.Note}
 		case policy.Unscanned:
 			if f.Hides&policy.HiddenVirus != 0 && verdict != policy.Reject { // a stage failed
-				verdict, out.Why = policy.Defer, f.Note
+				verdict, out.Reason = policy.Defer, f.Note
 			}
-		case policy.Decided:
+		case policy.Forced:
 			if f.Hides&policy.HiddenVirus != 0 {
 				unscanned = f.Note
 			}
-			if verdict != policy.Reject && (f.Asks > verdict || f.Asks == policy.Reject) {
-				verdict, out.Why = f.Asks, f.Note
+			if verdict != policy.Reject && (f.Action > verdict || f.Action == policy.Reject) {
+				verdict, out.Reason = f.Action, f.Note
 			}
-		case policy.Opinion:
+		case policy.Scored:
 			if f.Stage == "words" {
 				classifierScore = max(classifierScore, f.Score)
 			} else {
@@ -87,12 +87,12 @@ func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.Leaving)
 	case scannerScore >= rejectScore:
 		out.Verdict = policy.Reject
 	case unscanned != "": // outbound mail has no quarantine
-		return policy.Leaving{Verdict: policy.Reject, Unscanned: true, Why: unscanned}
+		return policy.OutboundResult{Verdict: policy.Reject, Unscanned: true, Reason: unscanned}
 	case verdict > policy.Accept || out.Score >= rules.SpamScore:
 		out.Verdict = policy.Tag
 	}
 	if out.Verdict > policy.Accept && len(notes) > 0 {
-		out.Why = strings.Join(notes, ", ")
+		out.Reason = strings.Join(notes, ", ")
 	}
 	return out
 }

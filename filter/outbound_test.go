@@ -16,12 +16,12 @@ import (
 )
 
 // scanOutbound is what the filter says of a message that jansen sends to the world.
-func (fx *fixture) scanOutbound(msg string) policy.Leaving {
+func (fx *fixture) scanOutbound(msg string) policy.OutboundResult {
 	fx.t.Helper()
 	raw := "Received: from pc by us; now\r\n" + msg
-	sender := policy.Visitor{Client: netip.MustParseAddrPort("192.0.2.10:0"), Helo: "pc", From: "info@jansen.example"}
+	sender := policy.Client{Addr: netip.MustParseAddrPort("192.0.2.10:0"), Helo: "pc", From: "info@jansen.example"}
 	out, err := fx.filter.ScanOutbound(fx.t.Context(), sender, "jansen", []mail.Address{"anna@else.example", "bob@else.example"},
-		policy.Text{Open: func() io.Reader { return strings.NewReader(raw) }, Size: int64(len(raw)), Ours: 1})
+		policy.Message{Open: func() io.Reader { return strings.NewReader(raw) }, Size: int64(len(raw)), OwnHeaders: 1})
 	if err != nil {
 		fx.t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ type Pruner struct {
 func (p *Pruner) Prune(ctx context.Context) error {
 	limit := maxPruneScan
 	for range maxPruneCommands {
-		expired, last, err := p.State.Due(p.cursor, p.Now(), limit)
+		expired, last, err := p.State.ExpiredKeys(p.cursor, p.Now(), limit)
 		if err != nil {
 			return err
 		}

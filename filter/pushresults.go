@@ -68,7 +68,7 @@ func (f *Filter) learnFromPush(p pushResult) error {
 		return f.recorder.RecordRecipient(p.login, p.to, learned.Unknown, probe.Passed(p.reply, p.to))
 	}
 	r, err := f.recorder.Recipient(p.login, p.to)
-	if err != nil || r.Listed || r.Domain.Server.Habit == learned.TakesAll {
+	if err != nil || r.Listed || r.Domain.Server.Behavior == learned.CatchAll {
 		return err
 	}
 	return f.recorder.RecordRecipient(p.login, p.to, learned.Known, "")

@@ -18,12 +18,12 @@ func TestPushResultsUpdateRecipientCache(t *testing.T) {
 		defer synctest.Wait()
 		defer cancel()
 		go f.processPushResults(ctx)
-		expectStatus := func(to mail.Address, want learned.Standing, replyText string) {
+		expectStatus := func(to mail.Address, want learned.Status, replyText string) {
 			t.Helper()
 			time.Sleep(2 * time.Second)
 			r, err := learned.Reader{R: c.db}.Recipient("jansen", to, now())
-			if err != nil || r.Standing() != want || r.Heard.Words != replyText {
-				t.Errorf("%s is %s: %+v, %v; want %s", to, r.Standing(), r, err, want)
+			if err != nil || r.Status() != want || r.Verification.ReplyText != replyText {
+				t.Errorf("%s is %s: %+v, %v; want %s", to, r.Status(), r, err, want)
 			}
 		}
 		accepted, unknown := mail.Reply{Code: 250, Text: "queued"}, mail.Reply{Code: 550, Text: "User unknown at mx.inside.example"}
@@ -42,12 +42,12 @@ func TestPushResultsUpdateRecipientCache(t *testing.T) {
 		f.RecordPush("jansen", "anna@jansen.example", accepted)
 		expectStatus("anna@jansen.example", learned.Known, "")
 
-		if err := f.recorder.RecordServer("jansen", "all.example", learned.TakesAll, ""); err != nil {
+		if err := f.recorder.RecordServer("jansen", "all.example", learned.CatchAll, ""); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 100 {
 			f.RecordPush("jansen", mail.Address(fmt.Sprintf("%d@all.example", i)), accepted)
 		}
-		expectStatus("5@all.example", learned.Unasked, "")
+		expectStatus("5@all.example", learned.Unverified, "")
 	})
 }

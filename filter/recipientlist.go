@@ -13,7 +13,7 @@ import (
 // checkRecipientList applies recipients=listed to mail that is not filtered. It never contacts the
 // customer's server. An empty list or a damaged setting rejects no recipient.
 func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) error {
-	enforced, err := tx.filter.deps.Policy.ListEnforced(policy.Whose{Login: rcpt.account.Login, Domain: rcpt.domain})
+	enforced, err := tx.filter.deps.Policy.ListEnforced(policy.Scope{Login: rcpt.account.Login, Domain: rcpt.domain})
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
@@ -31,7 +31,7 @@ func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) 
 
 // isUnlisted reports whether the recipient's domain has a list that excludes the recipient.
 func (rcpt *recipient) isUnlisted(r learned.Recipient) bool {
-	return r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged && !rcpt.listExempt
+	return r.Domain.List.Addresses > 0 && !r.Listed && !r.BaseListed && !rcpt.listExempt
 }
 
 // readBarrierTimeout limits the wait for an up-to-date recipient list.

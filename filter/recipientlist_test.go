@@ -22,10 +22,10 @@ func TestARecipientListAppliesWithoutTheFilter(t *testing.T) {
 			fx.addCustomer(login, false, setting)
 			fx.apply(func(tx kv.Tx) (err error) {
 				if login != "empty" {
-					_, err = learned.Change{Domain: mail.Domain(login + ".example"), Add: []string{"info"}}.Apply(tx, fx.now(), login)
+					_, err = learned.ChangeRecipients{Domain: mail.Domain(login + ".example"), Add: []string{"info"}}.Apply(tx, fx.now(), login)
 				}
 				if login != "dormant" && err == nil {
-					err = tx.Set(policy.Whose{Login: login}.EnforcedKey(), nil)
+					err = tx.Set(policy.Scope{Login: login}.EnforcedKey(), nil)
 				}
 				return err
 			})
@@ -40,10 +40,10 @@ func TestARecipientListAppliesWithoutTheFilter(t *testing.T) {
 // addRecipient adds a local part to the recipient list of jansen.example, and enforces the list.
 func (fx *fixture) addRecipient(local string) {
 	fx.apply(func(tx kv.Tx) error {
-		if _, err := (learned.Change{Domain: "jansen.example", Add: []string{local}}).Apply(tx, fx.now(), "jansen"); err != nil {
+		if _, err := (learned.ChangeRecipients{Domain: "jansen.example", Add: []string{local}}).Apply(tx, fx.now(), "jansen"); err != nil {
 			return err
 		}
-		return tx.Set(policy.Whose{Login: "jansen"}.EnforcedKey(), nil)
+		return tx.Set(policy.Scope{Login: "jansen"}.EnforcedKey(), nil)
 	})
 }
 

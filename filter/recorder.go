@@ -20,7 +20,7 @@ const (
 	flushInterval   = time.Second      // between two proposals, at least
 	maxFlushBackoff = time.Minute      // and at most, while they fail
 	proposeTimeout  = 10 * time.Second // for one of them
-	maxPending      = 5 * learned.MaxNotes
+	maxPending      = 5 * learned.MaxObservations
 	maxRcptCounters = 10_000 // networks and domains whose recipients are counted
 )
 
@@ -87,7 +87,7 @@ func (rec *Recorder) flush(ctx context.Context) bool {
 	rec.mu.Lock()
 	c := rec.pending.buildCommand()
 	rec.mu.Unlock()
-	if c.Notes() == 0 {
+	if c.NumObservations() == 0 {
 		return true
 	}
 	cctx, cancel := context.WithTimeout(ctx, proposeTimeout)
@@ -96,7 +96,7 @@ func (rec *Recorder) flush(ctx context.Context) bool {
 	if err != nil && mail.KindOf(err) != mail.Invalid { // which it would be every time
 		rec.metrics.failed.Inc()
 		if ctx.Err() == nil {
-			rec.log.Warn("cannot replicate filter observations; will retry", "observations", c.Notes(), "error", err)
+			rec.log.Warn("cannot replicate filter observations; will retry", "observations", c.NumObservations(), "error", err)
 		}
 		rec.wake()
 		return false
@@ -104,7 +104,7 @@ func (rec *Recorder) flush(ctx context.Context) bool {
 	if err != nil {
 		rec.log.Error("discarding invalid filter observations; please report this bug", "error", err)
 	} else {
-		rec.metrics.replicated.Add(float64(c.Notes()))
+		rec.metrics.replicated.Add(float64(c.NumObservations()))
 	}
 	rec.mu.Lock()
 	rec.pending.removeCommitted(&c)
@@ -141,33 +141,33 @@ func (rec *Recorder) record(write func(*observations)) bool {
 // Greylist decides about an attempt to send mail to an account, and remembers it. Whoever cannot
 // be remembered passes, for he would be delayed for ever. The provider's own networks, and
 // domains that want no greylisting, are the caller's to know.
-func (rec *Recorder) Greylist(login mail.Login, sender learned.Who) (learned.Greeting, error) {
+func (rec *Recorder) Greylist(login mail.Login, sender learned.SenderKey) (learned.GreylistResult, error) {
 	g, err := rec.PeekGreylist(login, sender)
-	if err != nil || !g.News {
+	if err != nil || !g.Changed {
 		return g, err
 	}
 	if !g.Pass {
-		if s, err := rec.state.Sizes(); err != nil || s.Met >= learned.MaxMet {
+		if s, err := rec.state.Sizes(); err != nil || s.Greylist >= learned.MaxGreylistEntries {
 			g.Pass = true
 			return g, err
 		}
 	}
-	a := learned.Attempt{Login: login, Who: sender, Met: g.Met}
-	if !rec.record(func(p *observations) { p.greylist[greylistKey{a.For(), sender}] = a.Met }) {
+	a := learned.GreylistUpdate{Login: login, Sender: sender, Entry: g.Entry}
+	if !rec.record(func(p *observations) { p.greylist[greylistKey{a.Owner(), sender}] = a.Entry }) {
 		g.Pass = true
 	}
 	return g, nil
 }
 
 // PeekGreylist is what Greylist would decide. It remembers nothing.
-func (rec *Recorder) PeekGreylist(login mail.Login, sender learned.Who) (learned.Greeting, error) {
+func (rec *Recorder) PeekGreylist(login mail.Login, sender learned.SenderKey) (learned.GreylistResult, error) {
 	now := rec.now()
-	entry, err := rec.state.Met(login, sender, now)
+	entry, err := rec.state.GreylistEntry(login, sender, now)
 	if err != nil {
-		return learned.Greeting{}, err
+		return learned.GreylistResult{}, err
 	}
 	rec.mu.Lock()
-	entry = entry.With(rec.pending.greylist[greylistKey{login, sender}]).With(rec.pending.greylist[greylistKey{"", sender}])
+	entry = entry.Merge(rec.pending.greylist[greylistKey{login, sender}]).Merge(rec.pending.greylist[greylistKey{"", sender}])
 	rec.mu.Unlock()
 	return learned.Greylist(now, entry), nil
 }
@@ -180,35 +180,35 @@ func (rec *Recorder) Recipient(login mail.Login, to mail.Address) (learned.Recip
 		return r, err
 	}
 	rec.mu.Lock()
-	result, hasResult := rec.pending.recipients[addressKey{login, to.Domain(), learned.Local(to)}]
+	result, hasResult := rec.pending.recipients[addressKey{login, to.Domain(), learned.LocalPart(to)}]
 	server, hasServer := rec.pending.servers[domainKey{login, to.Domain()}]
 	rec.mu.Unlock()
 	if hasResult {
-		h, _ := r.Heard.With(result)
-		r.Heard = r.Domain.Counts(now, h)
+		h, _ := r.Verification.Merge(result)
+		r.Verification = r.Domain.Effective(now, h)
 	}
 	if hasServer {
-		r.Domain.Server, _ = r.Domain.Server.With(server)
+		r.Domain.Server, _ = r.Domain.Server.Merge(server)
 	}
 	return r, nil
 }
 
 // RecordRecipient remembers what a customer's server said of an address, at a push or a call-out: that it
 // takes mail for it, or, with its own words, that there is no such user. Nothing else counts.
-func (rec *Recorder) RecordRecipient(login mail.Login, to mail.Address, s learned.Standing, replyText string) error {
+func (rec *Recorder) RecordRecipient(login mail.Login, to mail.Address, s learned.Status, replyText string) error {
 	r, err := rec.Recipient(login, to)
 	if err != nil {
 		return err
 	}
 	now := rec.now()
-	if h, changed := r.Heard.With(learned.Heard{Standing: s, Since: now, Last: now, Words: learned.Cut(replyText)}); changed {
-		rec.record(func(p *observations) { p.recipients[addressKey{login, to.Domain(), learned.Local(to)}] = h })
+	if h, changed := r.Verification.Merge(learned.Verification{Status: s, Since: now, Last: now, ReplyText: learned.TruncateReply(replyText)}); changed {
+		rec.record(func(p *observations) { p.recipients[addressKey{login, to.Domain(), learned.LocalPart(to)}] = h })
 	}
 	return nil
 }
 
 // RecordServer remembers how a customer's server answers questions about its recipients.
-func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior learned.Habit, replyText string) error {
+func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior learned.Behavior, replyText string) error {
 	now := rec.now()
 	d, err := rec.state.Domain(login, domain, now)
 	if err != nil {
@@ -217,10 +217,10 @@ func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior
 	key := domainKey{login, domain}
 	rec.mu.Lock()
 	if s, ok := rec.pending.servers[key]; ok {
-		d.Server, _ = d.Server.With(s)
+		d.Server, _ = d.Server.Merge(s)
 	}
 	rec.mu.Unlock()
-	if s, changed := d.Server.With(learned.Server{Habit: behavior, Since: now, Last: now, Words: learned.Cut(replyText)}); changed {
+	if s, changed := d.Server.Merge(learned.Server{Behavior: behavior, Since: now, Last: now, ReplyText: learned.TruncateReply(replyText)}); changed {
 		rec.record(func(p *observations) { p.servers[key] = s })
 	}
 	return nil
@@ -243,11 +243,11 @@ func (rec *Recorder) CountRecipient(client netip.Addr, login mail.Login, domain 
 // try too many unknown recipients: then only known ones pass, and all others are told "later".
 func (rec *Recorder) DetectHarvest(client netip.Addr, login mail.Login, domain mail.Domain) (byNetwork, atDomain bool, err error) {
 	now := rec.now()
-	networkCounts, err := rec.state.TriedBy(learned.Network(client))
+	networkCounts, err := rec.state.NetworkHarvest(learned.Network(client))
 	if err != nil {
 		return false, false, err
 	}
-	domainCounts, err := rec.state.TriedAt(login, domain)
+	domainCounts, err := rec.state.DomainHarvest(login, domain)
 	if err != nil {
 		return false, false, err
 	}
@@ -255,8 +255,8 @@ func (rec *Recorder) DetectHarvest(client netip.Addr, login mail.Login, domain m
 	rec.mu.Lock()
 	pendingNetwork, pendingDomain := rec.pending.recentCounts(now, keys[0]), rec.pending.recentCounts(now, keys[1])
 	rec.mu.Unlock()
-	return networkCounts.With(now, pendingNetwork.Known, pendingNetwork.Unknown).TooMany(now, learned.HarvestNetwork),
-		domainCounts.With(now, pendingDomain.Known, pendingDomain.Unknown).TooMany(now, learned.HarvestDomain), nil
+	return networkCounts.Add(now, pendingNetwork.Known, pendingNetwork.Unknown).Exceeds(now, learned.HarvestNetworkThreshold),
+		domainCounts.Add(now, pendingDomain.Known, pendingDomain.Unknown).Exceeds(now, learned.HarvestDomainThreshold), nil
 }
 
 func counterKeys(client netip.Addr, login mail.Login, domain mail.Domain) [2]counterKey {

@@ -119,7 +119,7 @@ func withRecorder(t *testing.T, test func(*fakeCluster, *Recorder)) {
 	})
 }
 
-func (c *fakeCluster) greylist(rec *Recorder, sender learned.Who) learned.Greeting {
+func (c *fakeCluster) greylist(rec *Recorder, sender learned.SenderKey) learned.GreylistResult {
 	c.t.Helper()
 	g, err := rec.Greylist("jansen", sender)
 	if err != nil {
@@ -132,7 +132,7 @@ func TestObservationsAreBatchedPerSecond(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, rec *Recorder) {
 		start := time.Now()
 		for i := range 100 {
-			c.greylist(rec, learned.Who(fmt.Sprintf("192.0.%d.0/24", i)))
+			c.greylist(rec, learned.SenderKey(fmt.Sprintf("192.0.%d.0/24", i)))
 			time.Sleep(25 * time.Millisecond)
 		}
 		time.Sleep(time.Hour)
@@ -142,7 +142,7 @@ func TestObservationsAreBatchedPerSecond(t *testing.T) {
 		if d := c.attempts()[0].Sub(start); d != time.Second {
 			t.Errorf("the first came after %v", d)
 		}
-		if s, err := (learned.Reader{R: c.db}).Sizes(); err != nil || s.Met != 100 {
+		if s, err := (learned.Reader{R: c.db}).Sizes(); err != nil || s.Greylist != 100 {
 			t.Error(s, err)
 		}
 		synctest.Wait()
@@ -160,7 +160,7 @@ func TestGreylistingWorksWithoutLeader(t *testing.T) {
 			t.Error("a stranger passes")
 		}
 		time.Sleep(6 * time.Minute)
-		if g := c.greylist(rec, "bank.example"); !g.Pass || g.Met.First != first {
+		if g := c.greylist(rec, "bank.example"); !g.Pass || g.Entry.FirstSeen != first {
 			t.Errorf("%+v", g)
 		}
 		if g, err := rec.Greylist("devries", "bank.example"); err != nil || !g.Pass {
@@ -171,7 +171,7 @@ func TestGreylistingWorksWithoutLeader(t *testing.T) {
 		}
 		c.setError(nil)
 		time.Sleep(2 * time.Minute)
-		if m, err := (learned.Reader{R: c.db}).Met("other", "bank.example", now()); err != nil || m.First != first || m.Passed == 0 {
+		if m, err := (learned.Reader{R: c.db}).GreylistEntry("other", "bank.example", now()); err != nil || m.FirstSeen != first || m.PassedAt == 0 {
 			t.Errorf("%+v %v", m, err)
 		}
 	})
@@ -182,7 +182,7 @@ func TestWhoCannotBeRememberedIsNotDelayed(t *testing.T) {
 		c.setError(mail.Fail(mail.Unavailable, "no leader"))
 		delayed := 0
 		for i := range maxPending + 10 {
-			if !c.greylist(rec, learned.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256))).Pass {
+			if !c.greylist(rec, learned.SenderKey(fmt.Sprintf("%d.%d.0/24", i/256, i%256))).Pass {
 				delayed++
 			}
 		}
@@ -194,14 +194,14 @@ func TestWhoCannotBeRememberedIsNotDelayed(t *testing.T) {
 
 func TestVerificationResultIsReplicatedOnce(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, rec *Recorder) {
-		record := func(s learned.Standing) {
+		record := func(s learned.Status) {
 			t.Helper()
 			if err := rec.RecordRecipient("jansen", "Piet@jansen.example", s, "550 5.1.1 who?"); err != nil {
 				t.Fatal(err)
 			}
 		}
 		record(learned.Unknown)
-		if r, err := rec.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != learned.Unknown {
+		if r, err := rec.Recipient("jansen", "piet@jansen.example"); err != nil || r.Status() != learned.Unknown {
 			t.Errorf("not known here at once: %+v %v", r, err)
 		}
 		time.Sleep(time.Minute)
@@ -213,13 +213,13 @@ func TestVerificationResultIsReplicatedOnce(t *testing.T) {
 		if c.commandCount() != 2 {
 			t.Errorf("%d commands for two things to know", c.commandCount())
 		}
-		if r, err := rec.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != learned.Known {
+		if r, err := rec.Recipient("jansen", "piet@jansen.example"); err != nil || r.Status() != learned.Known {
 			t.Errorf("%+v %v", r, err)
 		}
-		if err := rec.RecordServer("jansen", "jansen.example", learned.TakesAll, ""); err != nil {
+		if err := rec.RecordServer("jansen", "jansen.example", learned.CatchAll, ""); err != nil {
 			t.Fatal(err)
 		}
-		if r, _ := rec.Recipient("jansen", "piet@jansen.example"); r.Domain.Server.Habit != learned.TakesAll {
+		if r, _ := rec.Recipient("jansen", "piet@jansen.example"); r.Domain.Server.Behavior != learned.CatchAll {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -242,13 +242,13 @@ func TestKnownRecipientCountsAreNotReplicated(t *testing.T) {
 		if c.commandCount() != 0 || isHarvesting() {
 			t.Errorf("%d commands about known recipients", c.commandCount())
 		}
-		for range learned.HarvestNetwork {
+		for range learned.HarvestNetworkThreshold {
 			rec.CountRecipient(client, "jansen", "jansen.example", false)
 		}
 		if isHarvesting() {
 			t.Error("one in three is too many")
 		}
-		for range learned.HarvestNetwork {
+		for range learned.HarvestNetworkThreshold {
 			rec.CountRecipient(client, "jansen", "jansen.example", false)
 		}
 		if !isHarvesting() {
@@ -293,7 +293,7 @@ func TestAFloodOfNetworksIsCountedInBoundedMemory(t *testing.T) {
 
 func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, rec *Recorder) {
-		samples := []learned.Taught{{Login: "jansen", Marks: []uint64{7}, Spam: true}, {Login: "jansen", Marks: []uint64{7, 8}, Spam: true}, {Login: "jansen", Marks: []uint64{8}}}
+		samples := []learned.Sample{{Login: "jansen", Tokens: []uint64{7}, Spam: true}, {Login: "jansen", Tokens: []uint64{7, 8}, Spam: true}, {Login: "jansen", Tokens: []uint64{8}}}
 		for _, l := range samples {
 			if err := rec.Train(t.Context(), l); err != nil {
 				t.Fatal(err)
@@ -325,7 +325,7 @@ func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 		if got := formatCounts("jansen", 8); got != "0:1/1 " {
 			t.Error(got)
 		}
-		if err := rec.Train(t.Context(), learned.Taught{Login: "jansen", Marks: []uint64{7, 8}, Spam: true, Back: true}); err != nil {
+		if err := rec.Train(t.Context(), learned.Sample{Login: "jansen", Tokens: []uint64{7, 8}, Spam: true, Undo: true}); err != nil {
 			t.Fatal(err)
 		}
 		if got := formatCounts("jansen", 8, 7); got != "0:0/1 1:1/0 " {
@@ -337,7 +337,7 @@ func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 func TestPrunerProposesOnlyExpiredRecords(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, rec *Recorder) {
 		for i := range 3000 {
-			c.greylist(rec, learned.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256)))
+			c.greylist(rec, learned.SenderKey(fmt.Sprintf("%d.%d.0/24", i/256, i%256)))
 		}
 		time.Sleep(time.Minute)
 		proposals := 0
@@ -354,10 +354,10 @@ func TestPrunerProposesOnlyExpiredRecords(t *testing.T) {
 		if prune(); proposals != 0 {
 			t.Errorf("%d commands, and nothing was due", proposals)
 		}
-		time.Sleep(learned.GreylistRetry)
+		time.Sleep(learned.GreylistRetryWindow)
 		prune()
-		if s, _ := (learned.Reader{R: c.db}).Sizes(); s.Met != 0 || proposals != 3 {
-			t.Errorf("%d senders are left after %d commands", s.Met, proposals)
+		if s, _ := (learned.Reader{R: c.db}).Sizes(); s.Greylist != 0 || proposals != 3 {
+			t.Errorf("%d senders are left after %d commands", s.Greylist, proposals)
 		}
 	})
 }

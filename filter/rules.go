@@ -17,7 +17,7 @@ const maxCachedRules = 16384
 type rulesCache struct {
 	mu      sync.RWMutex // guards the rest; no rows are read under it
 	version uint64       // the version that they belong to
-	rules   map[policy.Whose]*policy.Rules
+	rules   map[policy.Scope]*policy.Rules
 	key     *policy.Key
 }
 
@@ -29,7 +29,7 @@ func (c *rulesCache) invalidate() {
 
 // rulesFor are those by which mail for an address is judged.
 func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
-	scope := policy.Whose{Login: d.Account.Login}
+	scope := policy.Scope{Login: d.Account.Login}
 	if d.Domain != nil {
 		scope.Domain = d.Domain.Name
 	}
@@ -41,13 +41,13 @@ func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 	if cached {
 		return r, nil
 	}
-	account, err := f.deps.Policy.Of(policy.Whose{Login: scope.Login})
+	account, err := f.deps.Policy.Settings(policy.Scope{Login: scope.Login})
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
 	layers := []policy.Settings{account, cfg.defaults}
 	if scope.Domain != "" {
-		domain, err := f.deps.Policy.Of(scope)
+		domain, err := f.deps.Policy.Settings(scope)
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
@@ -65,28 +65,28 @@ func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 
 // DigestEnabled reports whether an account wants to hear of what is kept from it.
 func (f *Filter) DigestEnabled(login mail.Login) (bool, error) {
-	account, err := f.deps.Policy.Of(policy.Whose{Login: login})
+	account, err := f.deps.Policy.Settings(policy.Scope{Login: login})
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return false, err
 	}
-	setting, err := policy.Find("digest")
-	v, _ := setting.InForce(account, f.config.Load().defaults)
+	setting, err := policy.LookupSetting("digest")
+	v, _ := setting.Effective(account, f.config.Load().defaults)
 	return v != policy.Off, err
 }
 
 // ReleaseRestriction says whether an account may release a message from its quarantine itself.
-func (f *Filter) ReleaseRestriction(m *spool.Message) (policy.Barred, error) {
+func (f *Filter) ReleaseRestriction(m *spool.Message) (policy.Restriction, error) {
 	var to []mail.Address
 	for _, r := range m.To {
 		to = append(to, r.Address)
 	}
-	return f.deps.Policy.Barred(m.Queue.Login(), to, m.PrependHeaders, f.Defaults())
+	return f.deps.Policy.ReleaseRestriction(m.Queue.Login(), to, m.PrependHeaders, f.Defaults())
 }
 
 // resetIfStale forgets what belongs to an older version.
 func (c *rulesCache) resetIfStale(version uint64) {
 	if version > c.version || c.rules == nil || len(c.rules) >= maxCachedRules {
-		c.rules, c.key, c.version = map[policy.Whose]*policy.Rules{}, nil, max(c.version, version)
+		c.rules, c.key, c.version = map[policy.Scope]*policy.Rules{}, nil, max(c.version, version)
 	}
 }
 
@@ -100,7 +100,7 @@ func (f *Filter) signingKey() (*policy.Key, error) {
 		return key, nil
 	}
 	keys, err := f.deps.Policy.Keys()
-	if err != nil || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecret {
+	if err != nil || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecretBytes {
 		return nil, err
 	}
 	c.mu.Lock()

@@ -19,7 +19,7 @@ import (
 // recipients, or for one.
 type messageScan struct {
 	*Transaction
-	msg             policy.Text
+	msg             policy.Message
 	view            mimeparse.Summary   // as most programs read it
 	views           []mimeparse.Summary // and as others do
 	findings        []policy.Finding    // for all
@@ -88,7 +88,7 @@ func (sc *messageScan) checkAuth(ctx context.Context) {
 		}
 	}
 	if verdict > policy.Accept {
-		sc.addFinding(policy.Finding{Stage: "proof", Class: policy.Forged, Asks: verdict, Note: "DMARC check failed: " + d.Reason})
+		sc.addFinding(policy.Finding{Stage: "proof", Class: policy.Forged, Action: verdict, Note: "DMARC check failed: " + d.Reason})
 	}
 }
 
@@ -135,17 +135,17 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 		q.Authors = authors
 		a, err := sc.queryLists(ctx, rcpt.account.Login, q)
 		mayPass := false
-		if err == nil && a.Unproven != nil && (len(tempFailed) > 0 || !slices.Equal(authors, possibleAuthors)) {
-			var b lists.Answer
-			q.Proven, q.Authors = possible, possibleAuthors
+		if err == nil && a.PendingAuth != nil && (len(tempFailed) > 0 || !slices.Equal(authors, possibleAuthors)) {
+			var b lists.Result
+			q.AuthDomains, q.Authors = possible, possibleAuthors
 			b, err = sc.queryLists(ctx, rcpt.account.Login, q)
 			mayPass = b.Allowed()
 		}
 		switch {
 		case mayPass:
-			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Open: true, Note: "cannot verify the sender because of a temporary DNS failure: " + describeEntry(a.Unproven)})
-		case sc.dryRun != nil && a.Unproven != nil:
-			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Note: "ignored without an SPF or DKIM pass: " + describeEntry(a.Unproven)})
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, TempError: true, Note: "cannot verify the sender because of a temporary DNS failure: " + describeEntry(a.PendingAuth)})
+		case sc.dryRun != nil && a.PendingAuth != nil:
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Note: "ignored without an SPF or DKIM pass: " + describeEntry(a.PendingAuth)})
 		}
 		switch {
 		case err != nil:
@@ -154,10 +154,10 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 		case a.Allowed():
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Note: describeEntry(a.Entry)})
 		case a.Blocked():
-			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Decided, Asks: sc.blockedVerdict(ctx, rcpt, verified), Open: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: sc.blockedVerdict(ctx, rcpt, verified), TempError: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
 		case rcpt.allowIfVerified: // for nothing
 			if reply, listed := sc.checkDNSBL(ctx); listed {
-				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Decided, Asks: policy.Reject, Open: mayPass, Note: reply.Text, Reply: reply})
+				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: policy.Reject, TempError: mayPass, Note: reply.Text, Reply: reply})
 			}
 		}
 	}
@@ -182,18 +182,18 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 			rules = rules.ForComplaints()
 		}
 		findings := append(slices.Clip(sc.findings), sc.rcptFindings[i]...)
-		o.Ruling = rules.Judge(findings)
+		o.Decision = rules.Decide(findings)
 		if sc.dryRun == nil {
 			sc.filter.metrics.verdicts.WithLabelValues(o.Verdict.String()).Inc()
 		}
-		o.Until = sc.filter.deps.Now().Add(sc.config.QuarantineRetention)
+		o.QuarantineUntil = sc.filter.deps.Now().Add(sc.config.QuarantineRetention)
 		quota := sc.filter.deps.Limits().QuotaOf(rcpt.account)
-		o.Room = quota / 100 * int64(sc.config.QuarantineShare)
+		o.QuarantineLimit = quota / 100 * int64(sc.config.QuarantineShare)
 		if o.Verdict == policy.Quarantine && sc.msg.Size <= quota && onlyUninspected(rules, findings) {
-			o.Room += quota // the space that it would have had in the queue, even if spam fills the share
+			o.QuarantineLimit += quota // the space that it would have had in the queue, even if spam fills the share
 		}
-		if i > 0 && sc.rcpts[i-1].domain == rcpt.domain && out[i-1].Ruling == o.Ruling { // as in most messages
-			o.Fields, o.Skip = out[i-1].Fields, out[i-1].Skip
+		if i > 0 && sc.rcpts[i-1].domain == rcpt.domain && out[i-1].Decision == o.Decision { // as in most messages
+			o.PrependHeaders, o.SkipBytes = out[i-1].PrependHeaders, out[i-1].SkipBytes
 			continue
 		}
 		sc.buildHeaders(o, rcpt, key, limit)
@@ -209,7 +209,7 @@ func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
 	others := slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
 		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Unreadable)
 	})
-	return rules.Judge(others).Verdict < policy.Quarantine
+	return rules.Decide(others).Verdict < policy.Quarantine
 }
 
 // maxPrependBytes bounds, in bytes, what stands in front of all copies together. It goes into one command.
@@ -231,16 +231,16 @@ func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *pol
 	var b strings.Builder
 	if key != nil {
 		h := sc.view.Header
-		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Why: o.Why, For: rcpt.domain, Apart: o.Apart}.
-			Line(*key, policy.Identity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
+		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category}.
+			Header(*key, policy.Identity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
 	}
 	if o.Verdict >= policy.Tag {
 		b.WriteString(policy.SpamFlag)
 	}
 	b.WriteString(sc.auth.Header)
 	head := ""
-	if o.Verdict == policy.Tag && rcpt.rules.Subject != "" {
-		head, o.Skip, _ = tagSubject(sc.msg.Open(), rcpt.rules.Subject, limit-b.Len())
+	if o.Verdict == policy.Tag && rcpt.rules.SubjectPrefix != "" {
+		head, o.SkipBytes, _ = tagSubject(sc.msg.Open(), rcpt.rules.SubjectPrefix, limit-b.Len())
 	}
 	for _, f := range sc.scannerHeaders {
 		if b.Len()+len(f)+len(head) <= limit {
@@ -248,5 +248,5 @@ func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *pol
 		}
 	}
 	b.WriteString(head)
-	o.Fields = b.String()
+	o.PrependHeaders = b.String()
 }

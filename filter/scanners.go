@@ -20,7 +20,7 @@ func (sc *messageScan) runScanners(ctx context.Context) {
 	if len(scanners) == 0 {
 		return
 	}
-	env := &scanner.Visit{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Host: sc.filter.deps.Hostname, Client: sc.client.Client, Helo: sc.client.Helo,
+	env := &scanner.Visit{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Host: sc.filter.deps.Hostname, Client: sc.client.Addr, Helo: sc.client.Helo,
 		TLS: sc.client.TLS, Cipher: sc.client.Cipher, From: sc.client.From, Name: sc.reverseName(ctx), User: string(sc.owner), Outbound: sc.outbound}
 	for i := range sc.rcpts {
 		if sc.rcpts[i].rules != nil { // the others' mail is not an engine's business
@@ -71,7 +71,7 @@ func (f *Filter) runScanner(ctx context.Context, s *scanner.Engine, env *scanner
 // originalMessage is the message without the field that this server has put in front: an engine that is
 // asked again knows it again.
 func (sc *messageScan) originalMessage() (scanner.Message, error) {
-	addedBytes, err := headerPrefixLen(sc.msg.Open(), sc.msg.Ours)
+	addedBytes, err := headerPrefixLen(sc.msg.Open(), sc.msg.OwnHeaders)
 	if err != nil {
 		return scanner.Message{}, fmt.Errorf("read the message: %w", err)
 	}
@@ -121,10 +121,10 @@ const rejectScore = 12.5
 func (sc *messageScan) addScanResult(r *scanner.Result) {
 	switch {
 	case r.Missed != "" && r.Action == scanner.Defer:
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: "scanner unavailable: " + r.Engine + ": " + r.Why})
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Defer, Note: "scanner unavailable: " + r.Engine + ": " + r.Why})
 		return
 	case r.Missed != "" && r.Action == scanner.Quarantine:
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Engine + ": " + r.Why})
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Engine + ": " + r.Why})
 		return
 	case r.Missed != "":
 		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: "not scanned by " + r.Engine + ": " + r.Why})
@@ -137,7 +137,7 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 		sc.addFinding(policy.Finding{Stage: r.Engine, Score: r.Score * rejectScore / max(r.Threshold, 1), Note: r.Engine + ": " + formatReasons(r)})
 	case r.Action != scanner.None:
 		verdict := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Engine+": "+formatReasons(r), ": ")})
+		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Engine+": "+formatReasons(r), ": ")})
 	}
 	if r.Opinion != "" {
 		sc.addFinding(policy.Finding{Stage: r.Engine, Score: 3, Note: r.Opinion})
@@ -150,9 +150,9 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 			if sc.rcpts[i].addr != rejected.To {
 				continue
 			}
-			f := policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Engine + " for this recipient"}
+			f := policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Engine + " for this recipient"}
 			if rejected.Reply.Temporary() { // he would find it in quarantine otherwise
-				f.Asks, f.Note = policy.Defer, "deferred by "+r.Engine+" for this recipient"
+				f.Action, f.Note = policy.Defer, "deferred by "+r.Engine+" for this recipient"
 			}
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], f)
 		}

@@ -28,7 +28,7 @@ func (sc *messageScan) checkSpoofing(ctx context.Context) {
 		if authentic {
 			continue
 		}
-		sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, Open: tempFailed, Asks: sc.maxSpoofingVerdict(),
+		sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, TempError: tempFailed, Action: sc.maxSpoofingVerdict(),
 			Note: fmt.Sprintf("spoofed sender: claims to be from %s but was not sent by that domain", rcpt.domain)})
 	}
 }
@@ -36,7 +36,7 @@ func (sc *messageScan) checkSpoofing(ctx context.Context) {
 // maxSpoofingVerdict returns the strictest verdict for a spoofed message. Mail between customers is not signed,
 // so it cannot prove its author if a customer's server forwards it back. It must not bounce for that.
 func (sc *messageScan) maxSpoofingVerdict() policy.Verdict {
-	if sc.client.Submitter != "" && len(sc.view.Header.All("Received")) > sc.msg.Ours {
+	if sc.client.Submitter != "" && len(sc.view.Header.All("Received")) > sc.msg.OwnHeaders {
 		return policy.Quarantine
 	}
 	return policy.Reject
@@ -87,8 +87,8 @@ func (sc *messageScan) listAuthors() (authors, possibleAuthors []lists.Author) {
 		possible := author
 		if i := slices.IndexFunc(sc.auth.DMARC.Authors, func(a msgauth.Author) bool { return string(a.Domain) == domain }); i >= 0 {
 			d := &sc.auth.DMARC.Authors[i]
-			author.Proven = d.DKIM || d.SPF
-			possible.Proven = author.Proven || d.Inconclusive
+			author.Authenticated = d.DKIM || d.SPF
+			possible.Authenticated = author.Authenticated || d.Inconclusive
 		}
 		if len(authors) < maxAuthors && !slices.Contains(authors, author) {
 			authors, possibleAuthors = append(authors, author), append(possibleAuthors, possible)

@@ -15,8 +15,8 @@ import (
 
 // authenticate checks SPF, DKIM, DMARC and ARC. For a customer's message, ownership of the author
 // address takes the place of SPF.
-func (tx *Transaction) authenticate(ctx context.Context, msg policy.Text) (msgauth.Report, error) {
-	m := msgauth.Message{Open: msg.Open, PrependedHeaders: msg.Ours, SPF: tx.checkSPF(ctx)}
+func (tx *Transaction) authenticate(ctx context.Context, msg policy.Message) (msgauth.Report, error) {
+	m := msgauth.Message{Open: msg.Open, PrependedHeaders: msg.OwnHeaders, SPF: tx.checkSPF(ctx)}
 	if tx.client.Submitter != "" {
 		var err error
 		if m.OwnedDomains, err = tx.owners().OwnedDomains(tx.client.Submitter, ownership.ReadAuthors(msg.Open())); err != nil {
@@ -51,7 +51,7 @@ func (sc *messageScan) isSentBy(ctx context.Context, domain mail.Domain) bool {
 
 // CheckForward applies a customer's spoofing check to a message that another customer's forward passes
 // to them. The outcome is zero if the message is not spoofed. Seen must have been called.
-func (tx *Transaction) CheckForward(ctx context.Context, msg policy.Text, to mail.Address, d directory.Destination) (policy.Outcome, error) {
+func (tx *Transaction) CheckForward(ctx context.Context, msg policy.Message, to mail.Address, d directory.Destination) (policy.Outcome, error) {
 	if !d.Account.Filtered {
 		return policy.Outcome{}, nil
 	}

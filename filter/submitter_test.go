@@ -21,12 +21,12 @@ const jansensServer = "192.0.2.10"
 // openRelay accepts everything from jansensServer.
 type openRelay struct{}
 
-func (openRelay) Client(a netip.Addr) (relay.Client, bool, error) {
+func (openRelay) LookupClient(a netip.Addr) (relay.Client, bool, error) {
 	return relay.Client{Login: "jansen"}, a.String() == jansensServer, nil
 }
-func (openRelay) Sender(context.Context, relay.Envelope, int64) error           { return nil }
-func (openRelay) Recipient(context.Context, relay.Envelope, mail.Address) error { return nil }
-func (openRelay) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+func (openRelay) CheckSender(context.Context, relay.Envelope, int64) error           { return nil }
+func (openRelay) CheckRecipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (openRelay) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{}, nil
 }
 

@@ -23,7 +23,7 @@ type tokenCache struct {
 
 type tokenEntry struct {
 	mu       sync.RWMutex // guards words
-	tokens   learned.Words
+	tokens   learned.TokenCache
 	bytes    int
 	lastUsed uint64 // when it was last asked for
 }
@@ -61,7 +61,7 @@ func (rec *Recorder) loadTokens(login mail.Login) (*tokenEntry, error) {
 		return e, nil
 	}
 	e.mu.Lock()
-	err = e.tokens.Follow(rec.state, login)
+	err = e.tokens.Sync(rec.state, login)
 	bytes := e.tokens.Bytes()
 	e.mu.Unlock()
 	rec.tokens.resize(login, e, bytes)
@@ -114,6 +114,6 @@ func (c *tokenCache) resize(login mail.Login, b *tokenEntry, bytes int) {
 
 // Train lets all nodes know what somebody says of a message. They have learned it when it returns:
 // people do not say things twice.
-func (rec *Recorder) Train(ctx context.Context, sample learned.Taught) error {
-	return command.Do(ctx, rec.proposer, learned.Learn{Taught: []learned.Taught{sample}})
+func (rec *Recorder) Train(ctx context.Context, sample learned.Sample) error {
+	return command.Do(ctx, rec.proposer, learned.Learn{Samples: []learned.Sample{sample}})
 }

@@ -19,7 +19,7 @@ import (
 type Transaction struct {
 	filter     *Filter
 	config     *parsedConfig
-	client     policy.Visitor
+	client     policy.Client
 	clientIP   netip.Addr
 	trusted    bool       // one of our own: see Config.Trusted
 	owner      mail.Login // the customer whose mail it is on its way to the world; empty: it comes from there
@@ -44,8 +44,8 @@ type recipient struct {
 }
 
 // Begin begins with a message.
-func (f *Filter) Begin(client policy.Visitor) *Transaction {
-	cfg, ip := f.config.Load(), client.Client.Addr()
+func (f *Filter) Begin(client policy.Client) *Transaction {
+	cfg, ip := f.config.Load(), client.Addr.Addr()
 	return &Transaction{filter: f, config: cfg, client: client, clientIP: ip, trusted: cfg.isTrusted(ip)}
 }
 
@@ -67,7 +67,7 @@ func (tx *Transaction) runCheck(name string, check func() error) (err error) {
 // reject counts a refusal under a word.
 func (tx *Transaction) reject(reason string, r mail.Reply, detail string) error {
 	if tx.dryRun != nil {
-		return &policy.Refusal{Reply: r, Reason: reason, Why: detail}
+		return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
 	}
 	return tx.filter.reject(reason, r, detail)
 }
@@ -106,13 +106,13 @@ func (tx *Transaction) NeedsScan() bool {
 }
 
 // listQuery is what the lists are asked about the message.
-func (tx *Transaction) listQuery(domain mail.Domain, verified []mail.Domain) lists.Question {
-	return lists.Question{Client: tx.clientIP, Sender: tx.client.From, Domain: domain, Proven: verified, Now: tx.filter.deps.Now()}
+func (tx *Transaction) listQuery(domain mail.Domain, verified []mail.Domain) lists.Query {
+	return lists.Query{Client: tx.clientIP, Sender: tx.client.From, Domain: domain, AuthDomains: verified, Now: tx.filter.deps.Now()}
 }
 
 // queryLists asks the lists. Damaged rows are told of elsewhere; the others count.
-func (tx *Transaction) queryLists(ctx context.Context, login mail.Login, q lists.Question) (lists.Answer, error) {
-	a, err := tx.filter.lists.Ask(ctx, login, q)
+func (tx *Transaction) queryLists(ctx context.Context, login mail.Login, q lists.Query) (lists.Result, error) {
+	a, err := tx.filter.lists.Lookup(ctx, login, q)
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
 	}
@@ -143,18 +143,18 @@ func (tx *Transaction) spfDomains(ctx context.Context) (verified, tempFailed []m
 
 // VerifyAndSeal says who has sent the message, and seals that. It is for those who pass it on, and looks only
 // if Message has not.
-func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Text, sealer *policy.Sealer) (policy.Seen, error) {
-	spf, m := tx.checkSPF(ctx), msgauth.Message{Open: msg.Open, PrependedHeaders: msg.Ours}
+func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, sealer *policy.Sealer) (policy.AuthResult, error) {
+	spf, m := tx.checkSPF(ctx), msgauth.Message{Open: msg.Open, PrependedHeaders: msg.OwnHeaders}
 	if tx.authResult == nil {
 		p, err := tx.authenticate(ctx, msg)
 		if err != nil {
-			return policy.Seen{}, err
+			return policy.AuthResult{}, err
 		}
 		tx.authResult = &p
 	}
 	from := tx.client.From.Domain()
 	signed := slices.ContainsFunc(tx.authResult.DKIM, func(s msgauth.Signature) bool { return s.Result == msgauth.Pass && s.Domain == from })
-	out := policy.Seen{Proven: !tx.clientIP.IsValid() || signed || spf.Result == msgauth.Pass && !spf.FromHELO}
+	out := policy.AuthResult{SenderVerified: !tx.clientIP.IsValid() || signed || spf.Result == msgauth.Pass && !spf.FromHELO}
 	for _, a := range tx.authResult.DMARC.Authors {
 		if a.DKIM || a.SPF {
 			out.Authors = append(out.Authors, a.Domain)
@@ -194,11 +194,11 @@ func (tx *Transaction) reverseName(ctx context.Context) string {
 
 // blockReply refuses the message because somebody wants none from there.
 func blockReply(e *lists.Entry) mail.Reply {
-	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("mail is not accepted from %s", e.Whom)}
+	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("mail is not accepted from %s", e.Pattern)}
 }
 
 func describeEntry(e *lists.Entry) string {
-	text := fmt.Sprintf("%s entry for %s, added by %s", e.Verb(), e.Whom, e.By)
+	text := fmt.Sprintf("%s entry for %s, added by %s", e.Action(), e.Pattern, e.By)
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}

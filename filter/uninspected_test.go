@@ -84,8 +84,8 @@ func TestMailBeyondTheScannersLimit(t *testing.T) {
 			if c := fx.takeOne(); c.queue != want.queue {
 				t.Errorf("%s: inbound mail went to %s", setting, c.queue)
 			}
-			out, err := fx.filter.ScanOutbound(t.Context(), policy.Visitor{From: "info@jansen.example"}, "jansen", []mail.Address{"anna@world.example"},
-				policy.Text{Size: int64(len(text)), Open: func() io.Reader { return strings.NewReader(text) }})
+			out, err := fx.filter.ScanOutbound(t.Context(), policy.Client{From: "info@jansen.example"}, "jansen", []mail.Address{"anna@world.example"},
+				policy.Message{Size: int64(len(text)), Open: func() io.Reader { return strings.NewReader(text) }})
 			if err != nil || out.Unscanned != want.rejected || (out.Verdict == policy.Reject) != want.rejected {
 				t.Errorf("%s: outbound mail gets %+v, %v", setting, out, err)
 			}

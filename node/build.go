@@ -75,10 +75,10 @@ func (n *Node) build() error {
 		n.servers.Lead,
 		n.access.SetLeader,
 		n.webhooks.SetLeader,
-		n.records.Lead,
+		n.records.SetLeader,
 		n.dns.SetLeader,
 		n.digester.Lead,
-		n.warden.Lead,
+		n.warden.SetLeader,
 		n.enforce.Lead,
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
@@ -117,12 +117,12 @@ func (n *Node) buildDesks(b *building) error {
 	}
 	b.failedLogins = &auth.FailureRecorder{Directory: cl.Directory(), Relay: cl.Relay(), Sessions: replicated{cl}.sessionsOf,
 		IsKnownAddress: func(login mail.Login, a netip.Addr) bool { return n.signin.IsKnownAddress(login, a) },
-		Record:         func(client relay.Client, r mail.Reply) { n.witness.Refused(client, r, "", "") }}
+		Record:         func(client relay.Client, r mail.Reply) { n.witness.ReportRejection(client, r, "", "") }}
 	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.fresh, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
-	n.witness = reputation.New(cl, n.log, n.reg)
+	n.witness = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
-		Saw: n.witness.Saw, Denies: cl.Access().OutboundBlock, Filter: n.filter, Sources: n.exitsOf, Log: n.log, Metrics: n.reg,
-		Live: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
+		ReportAbuse: n.witness.ReportAbuse, OutboundBlock: cl.Access().OutboundBlock, Filter: n.filter, SourceIPs: n.exitsOf, Log: n.log, Metrics: n.reg,
+		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.watchExits(c)
 	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
 	b.mirrors = n.openMirror(c)
@@ -153,7 +153,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Grants:     n.signin,
 		Turn:       n.turn,
 		Turning:    turning{n.signin.ForATRN()},
-		Denied:     n.witness.Refused,
+		Denied:     n.witness.ReportRejection,
 		Forwarding: n.forward,
 		Proofs:     n.access,
 		Rulebook:   n.enforce.Recipient,
@@ -193,7 +193,7 @@ func (n *Node) buildDelivery(b *building) {
 		Private: n.noticeRouter().IsPrivate, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.accuser = notice.NewAccuser(notice.AccuserDeps{Hostname: n.hostname, People: n.noticeRouter().Contacts, Accuse: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
-	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
+	n.warden = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Dismiss, SendNotice: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
 	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
@@ -205,7 +205,7 @@ func (n *Node) buildDelivery(b *building) {
 		RecipientCache: n.filter,
 		IsSuspended:    n.enforce.Stops,
 		SourceIPs:      n.exits.Exits,
-		RecordAbuse:    n.outbound.Saw,
+		RecordAbuse:    n.outbound.ReportAbuse,
 		OnSourceBlock:  func(b session.SourceBlock) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Reason) },
 		TLSPolicies:    n.policies,
 		RouteGuards:    n.routeFence,

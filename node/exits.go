@@ -18,12 +18,12 @@ func (n *Node) watchExits(c *config.Config) {
 		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
 	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.LookupDNSBL,
 		Plain: n.pusher.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
-	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.LookupDNSBL, Saw: n.outbound.Saw,
+	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.LookupDNSBL, Saw: n.outbound.ReportAbuse,
 		Note: letters.Customer,
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
 	n.dns = n.watchDNS(c)
-	n.records = n.outbound.NewRecords(outbound.RecordsDeps{Relay: cl.Relay(), Directory: cl.Directory(), Note: letters.Unpublished, Now: cl.Now, Log: n.log, Follow: cl.Client() != nil,
-		Watched: n.dns.IsMonitoring})
+	n.records = n.outbound.NewSPFMonitor(outbound.SPFMonitorDeps{Relay: cl.Relay(), Directory: cl.Directory(), RecordStatus: letters.Unpublished, Now: cl.Now, Log: n.log, Clustered: cl.Client() != nil,
+		DNSWatchEnabled: n.dns.IsMonitoring})
 }
 
 // leavesFrom tells other nodes of the addresses; nil: this node is starting.

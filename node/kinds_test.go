@@ -106,7 +106,7 @@ func TestTheFilterAsksNoServerAboutABox(t *testing.T) {
 	n, add := provider(t, "")
 	add(directory.Account{Login: "jansen", Filtered: true})
 	addDomains(t, n, directory.Domain{Name: "all.example", Login: "jansen", Kind: directory.KindCatchAll}, directory.Domain{Name: "push.example", Login: "jansen"})
-	if _, err := command.Propose(t.Context(), n.cluster, policy.Put{By: "op", Whose: policy.Whose{Login: "jansen"}, Set: policy.Settings{"recipients": policy.Required, "greylist": "off"}}); err != nil {
+	if _, err := command.Propose(t.Context(), n.cluster, policy.Put{By: "op", Scope: policy.Scope{Login: "jansen"}, Set: policy.Settings{"recipients": policy.Required, "greylist": "off"}}); err != nil {
 		t.Fatal(err)
 	}
 	c := stranger(t, n)

@@ -92,20 +92,20 @@ type Node struct {
 	filter    *filter.Filter
 	refusals  *recorder.Recorder
 	life      atomic.Int64 // of the history
-	outbound  *outbound.Desk
+	outbound  *outbound.Checker
 	signin    *auth.Authenticator
 	exits     *monitor.Keeper
 	srsMX     *forward.MXChecker
 	servers   *monitor.Customers
-	records   *outbound.Records
+	records   *outbound.SPFMonitor
 	dns       *dnswatch.Watcher
 	pickup    *pickup.Collector
 	turn      *etrn.Service
 	mailbox   *mailbox.Service
 	mirror    atomic.Pointer[mirror.Service] // other nodes call while it is built
 	forward   *forward.Desk
-	witness   *reputation.Watch // of what customers' servers do
-	warden    *reputation.Warden
+	witness   *reputation.Collector // of what customers' servers do
+	warden    *reputation.Enforcer
 	enforce   *enforce.Desk
 	accuser   *notice.Accuser
 	access    *enforcer.Enforcer
@@ -324,7 +324,7 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectPendingDSN:
 			owed = true
 		case spool.EffectReputation:
-			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
+			n.warden.StatusChanged(relay.Client{Login: e.Login, Server: e.Text})
 		case spool.EffectPort25:
 			n.access.Wake()
 		case spool.EffectEvents:

@@ -34,7 +34,7 @@ func (n *Node) smarthost() bool {
 // tlsReportQueue connects the sender of TLS reports to DKIM signing and the queue.
 type tlsReportQueue struct {
 	cluster *cluster.Node
-	signer  *outbound.Desk
+	signer  *outbound.Checker
 	router  notice.Router
 }
 

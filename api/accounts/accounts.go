@@ -136,7 +136,7 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 }
 
 func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*endpoint.Response[wire.Put], error) {
-	if err := checkFilter(policy.Whose{Login: acct.Login}, filter); err != nil {
+	if err := checkFilter(policy.Scope{Login: acct.Login}, filter); err != nil {
 		return nil, err
 	}
 	mute := h.newContact(ctx, &acct) // a customer may be here before his domain is in DNS
@@ -147,7 +147,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.Warning = "the contact address cannot receive notifications: " + mute.Error()
 	}
 	if err == nil {
-		w := policy.Whose{Login: acct.Login}
+		w := policy.Scope{Login: acct.Login}
 		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
 		out.Body.NoEffect = h.Settings.noEffectOfPut(w, filter)
 	}

@@ -172,7 +172,7 @@ func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 }
 
 func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*endpoint.Response[wire.Put], error) {
-	if err := checkFilter(policy.Whose{Login: d.Login, Domain: d.Name}, filter); err != nil {
+	if err := checkFilter(policy.Scope{Login: d.Login, Domain: d.Name}, filter); err != nil {
 		return nil, err
 	}
 	if slices.Contains(h.Node.Directory().ProviderDomains, d.Name) {
@@ -184,7 +184,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	out, err := putOut(puts, err)
 	addWarning(out, restored)
 	if err == nil {
-		w := policy.Whose{Login: d.Login, Domain: d.Name}
+		w := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
 		out.Body.NoEffect = joinNotes(h.Settings.noEffectOfPut(w, filter), inertRoute(&d))
 	}

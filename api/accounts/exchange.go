@@ -109,7 +109,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 // filterColumns are the settings of the filter as columns of a file.
 func filterColumns() directory.ExtraColumns {
 	first, later := policy.Columns()
-	return directory.ExtraColumns{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
+	return directory.ExtraColumns{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Scope{}, set) }}
 }
 
 func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQuery) (*huma.StreamResponse, error) {
@@ -149,10 +149,10 @@ func (h *ImportHandler) export(c endpoint.Caller, to *directory.RecordWriter) er
 		if derr != nil {
 			return derr
 		}
-		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.wishes(policy.Whose{Login: a.Login}), DomainFilters: map[mail.Domain]map[string]string{},
+		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.wishes(policy.Scope{Login: a.Login}), DomainFilters: map[mail.Domain]map[string]string{},
 			Lifetimes: map[mail.Domain]directory.RawLifetimes{}}
 		for _, d := range domains {
-			rec.DomainFilters[d.Name] = h.Settings.wishes(policy.Whose{Login: a.Login, Domain: d.Name})
+			rec.DomainFilters[d.Name] = h.Settings.wishes(policy.Scope{Login: a.Login, Domain: d.Name})
 			ages := DomainAges(h.Node, &d)
 			rec.Lifetimes[d.Name] = agesSaid(ageText(ages.DelayAfter), ageText(ages.MaxAge))
 		}

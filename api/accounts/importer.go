@@ -51,13 +51,13 @@ type importer struct {
 	ages    map[mail.Domain]directory.RawLifetimes // likewise
 
 	// What a dry run would have changed so far. A later line for the same object has the same values.
-	triedFilter map[policy.Whose]bool
+	triedFilter map[policy.Scope]bool
 	triedAges   map[mail.Domain]bool
 
 	reachable func(context.Context, mail.Address) error // says of which contact no letter will ever come
 	asked     int                                       // for how many
 
-	inertSettings func(directory.Reader, policy.Whose, policy.Settings) string // explains settings that have no effect
+	inertSettings func(directory.Reader, policy.Scope, policy.Settings) string // explains settings that have no effect
 	noEffectLine  int                                                          // the last line that noteNoEffect counted
 
 	file string
@@ -74,7 +74,7 @@ func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, f
 	m.inertSettings = h.Settings.inertSettings
 	if p.DryRun {
 		m.to = trial{h.Node, directory.NewDryRun(h.Node.Directory())}
-		m.triedFilter, m.triedAges = map[policy.Whose]bool{}, map[mail.Domain]bool{}
+		m.triedFilter, m.triedAges = map[policy.Scope]bool{}, map[mail.Domain]bool{}
 	}
 	return m
 }
@@ -195,7 +195,7 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 				m.refuse(err.Error())
 				continue
 			}
-			change, err := m.setFilter(policy.Whose{Login: recs[i].Account.Login}, recs[i].Filter)
+			change, err := m.setFilter(policy.Scope{Login: recs[i].Account.Login}, recs[i].Filter)
 			if err != nil {
 				return taken, err
 			}
@@ -287,7 +287,7 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.PutResu
 		if warnings[i] != "" {
 			m.Warn(fmt.Sprintf("%s:%d: %s", m.file, m.line, warnings[i]))
 		}
-		filter, err := m.setFilter(policy.Whose{Login: d.Login, Domain: d.Name}, m.filters[d.Name])
+		filter, err := m.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, m.filters[d.Name])
 		if err != nil {
 			return taken, err
 		}
@@ -380,7 +380,7 @@ func (m *domainImporter) commit() error {
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version
-			if old.HasSameSettings(&d) && m.sameAges(old, rec.Lifetimes) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
+			if old.HasSameSettings(&d) && m.sameAges(old, rec.Lifetimes) && len(m.filterChange(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
 				m.Unchanged++
 			}
 		}

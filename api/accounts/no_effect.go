@@ -23,7 +23,7 @@ func joinNotes(notes ...string) string {
 
 // filterOff returns why no mail of w is filtered, with the remedy, or "" if some is. set holds changes
 // that may not be stored yet.
-func (h *SettingsHandler) filterOff(dir directory.Reader, w policy.Whose, set policy.Settings) string {
+func (h *SettingsHandler) filterOff(dir directory.Reader, w policy.Scope, set policy.Settings) string {
 	a, _ := dir.Account(w.Login)
 	if a == nil {
 		return ""
@@ -46,7 +46,7 @@ func (h *SettingsHandler) filterOff(dir directory.Reader, w policy.Whose, set po
 	}
 	domains, _ := dir.DomainsOf(w.Login)
 	if slices.ContainsFunc(domains, func(d directory.Domain) bool {
-		return h.wishes(policy.Whose{Login: w.Login, Domain: d.Name})["filtering"] == policy.On
+		return h.wishes(policy.Scope{Login: w.Login, Domain: d.Name})["filtering"] == policy.On
 	}) {
 		return ""
 	}
@@ -54,7 +54,7 @@ func (h *SettingsHandler) filterOff(dir directory.Reader, w policy.Whose, set po
 }
 
 // inertSettings explains which of the settings in set have no effect for w. It is empty if all have one.
-func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Whose, set policy.Settings) string {
+func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Scope, set policy.Settings) string {
 	set, _ = set.Canonical() // checked before
 	var notes, keys []string
 	if w.Domain != "" && set[policy.KeyRecipients] != "" {
@@ -63,7 +63,7 @@ func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Whose, se
 			delete(set, policy.KeyRecipients)
 		}
 	}
-	for _, one := range policy.All() {
+	for _, one := range policy.AllSettings() {
 		switch value := set[one.Key]; {
 		case value == "":
 		case one.Key == policy.KeyRecipients && (value == policy.Listed || value == policy.Off):
@@ -86,7 +86,7 @@ func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Whose, se
 }
 
 // noEffect explains which of the filter settings that were just stored for w have no effect.
-func (h *SettingsHandler) noEffect(w policy.Whose, given wire.Filters) string {
+func (h *SettingsHandler) noEffect(w policy.Scope, given wire.Filters) string {
 	set, _ := policy.Settings(given).Canonical() // checked before
 	note := h.inertSettings(h.Node.Directory(), w, set)
 	if set[policy.KeyRecipients] == policy.Listed && h.isDormant(w) {
@@ -96,7 +96,7 @@ func (h *SettingsHandler) noEffect(w policy.Whose, given wire.Filters) string {
 }
 
 // noEffectOfPut is noEffect for a reply that has no field for empty recipient lists.
-func (h *SettingsHandler) noEffectOfPut(w policy.Whose, given wire.Filters) string {
+func (h *SettingsHandler) noEffectOfPut(w policy.Scope, given wire.Filters) string {
 	note := h.noEffect(w, given)
 	if set, _ := policy.Settings(given).Canonical(); set[policy.KeyRecipients] != policy.Listed {
 		return note
@@ -113,7 +113,7 @@ func (h *SettingsHandler) noEffectOfPut(w policy.Whose, given wire.Filters) stri
 	return joinNotes(note, "recipients=listed has no effect while there is no list for "+endpoint.SomeNames(names)+" (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
 }
 
-func activationOf(w policy.Whose) string {
+func activationOf(w policy.Scope) string {
 	target := "account set " + string(w.Login)
 	if w.Domain != "" {
 		target = "domain set " + string(w.Domain)
@@ -122,7 +122,7 @@ func activationOf(w policy.Whose) string {
 }
 
 // isDormant reports whether recipients=listed is in force for w, but applies neither with the filter nor without it.
-func (h *SettingsHandler) isDormant(w policy.Whose) bool {
+func (h *SettingsHandler) isDormant(w policy.Scope) bool {
 	dir := h.Node.Directory()
 	if w.Domain != "" {
 		if d, _ := dir.Domain(w.Domain); d == nil || !d.IsPushed() {
@@ -130,8 +130,8 @@ func (h *SettingsHandler) isDormant(w policy.Whose) bool {
 		}
 	}
 	_, layers, err := h.Layers(w)
-	setting, _ := policy.Find(policy.KeyRecipients)
-	if value, _ := setting.InForce(layers...); err != nil || value != policy.Listed {
+	setting, _ := policy.LookupSetting(policy.KeyRecipients)
+	if value, _ := setting.Effective(layers...); err != nil || value != policy.Listed {
 		return false
 	}
 	enforced, err := h.Node.Policy().ListEnforced(w)
@@ -140,7 +140,7 @@ func (h *SettingsHandler) isDormant(w policy.Whose) bool {
 
 // keepDormant returns set without a recipients=listed that repeats w's own setting or, if inherited is true,
 // a dormant setting that w inherits. Programs send back all that they have read, and that must not activate a stale list.
-func (h *SettingsHandler) keepDormant(w policy.Whose, set wire.Filters, inherited bool) wire.Filters {
+func (h *SettingsHandler) keepDormant(w policy.Scope, set wire.Filters, inherited bool) wire.Filters {
 	canonical, err := policy.Settings(set).Canonical()
 	if err != nil || canonical[policy.KeyRecipients] != policy.Listed {
 		return set
@@ -153,7 +153,7 @@ func (h *SettingsHandler) keepDormant(w policy.Whose, set wire.Filters, inherite
 
 // setFilter serves the endpoints that change only filter settings. A request that names nothing but
 // recipients=listed activates a dormant setting.
-func (h *SettingsHandler) setFilter(ctx context.Context, w policy.Whose, given wire.Filters) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) setFilter(ctx context.Context, w policy.Scope, given wire.Filters) (*endpoint.Response[wire.FilterInForce], error) {
 	set := given
 	if len(set) > 1 {
 		set = h.keepDormant(w, set, true)
@@ -197,7 +197,7 @@ func (m *importer) noteNoEffect(note string) {
 }
 
 // lacksList reports whether w has no domain yet, or a pushed domain without a recipient list.
-func (m *importer) lacksList(w policy.Whose) bool {
+func (m *importer) lacksList(w policy.Scope) bool {
 	domains := []directory.Domain{{Name: w.Domain}}
 	if w.Domain == "" {
 		domains, _ = m.to.Directory().DomainsOf(w.Login)
@@ -210,7 +210,7 @@ func (m *importer) lacksList(w policy.Whose) bool {
 
 // inertList explains that a domain's recipient list has no effect, or is empty.
 func (h *SettingsHandler) inertList(d *directory.Domain) string {
-	w := policy.Whose{Login: d.Login, Domain: d.Name}
+	w := policy.Scope{Login: d.Login, Domain: d.Name}
 	if !d.IsPushed() {
 		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d))
 	}
@@ -229,9 +229,9 @@ func (h *SettingsHandler) inertList(d *directory.Domain) string {
 func (h *SettingsHandler) DormantListWarnings() (warnings []string, err error) {
 	var names []string
 	named := map[mail.Login]bool{}
-	for w := range h.Node.Policy().MayBeDormant(&err) {
+	for w := range h.Node.Policy().DormantCandidates(&err) {
 		own := h.wishes(w)[policy.KeyRecipients] == policy.Listed
-		inherited := !named[w.Login] && h.wishes(policy.Whose{Login: w.Login})[policy.KeyRecipients] == policy.Listed
+		inherited := !named[w.Login] && h.wishes(policy.Scope{Login: w.Login})[policy.KeyRecipients] == policy.Listed
 		if (own || inherited) && h.isDormant(w) {
 			names = append(names, w.String())
 			named[w.Login] = named[w.Login] || w.Domain == ""

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// maxRecipientsBody has room for a list of learned.MaxList addresses of a usual length.
+// maxRecipientsBody has room for a list of learned.MaxListSize addresses of a usual length.
 const maxRecipientsBody = 8 << 20
 
 // RecipientHandler serves the known recipients of a domain.
@@ -41,9 +41,9 @@ func (h *RecipientHandler) Register(a huma.API) {
 }
 
 func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
-	h := r.Heard
-	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Standing().String(), Listed: r.Listed,
-		Since: h.Since.Std(), Until: h.Until().Std(), Words: h.Words}
+	h := r.Verification
+	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Status().String(), Listed: r.Listed,
+		Since: h.Since.Std(), Until: h.Expiry().Std(), Words: h.ReplyText}
 }
 
 func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
@@ -62,8 +62,8 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 		}
 	}
 	since := ServerSince(h.Node.Directory(), d)
-	seq := func(errp *error) iter.Seq[learned.Named] {
-		return func(yield func(learned.Named) bool) {
+	seq := func(errp *error) iter.Seq[learned.RecipientEntry] {
+		return func(yield func(learned.RecipientEntry) bool) {
 			for {
 				page, err := h.Node.Remembered().Recipients(d.Login, d.Name, after, endpoint.PageRows, h.Node.Now())
 				if err != nil || len(page) == 0 {
@@ -79,8 +79,8 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 			}
 		}
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(n learned.Named) any {
-		return recipientOut(n.Local, d, learned.Recipient{Listed: n.Listed, Heard: n.Heard}.Since(since))
+	return endpoint.List(h.Streams, seq, in.Limit, func(n learned.RecipientEntry) any {
+		return recipientOut(n.Local, d, learned.Recipient{Listed: n.Listed, Verification: n.Verification}.DiscardBefore(since))
 	}), nil
 }
 
@@ -97,7 +97,7 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 		return nil, err
 	}
 	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
-	return &endpoint.Response[wire.KnownRecipient]{Body: recipientOut(local, d, r.Since(ServerSince(h.Node.Directory(), d)))}, err
+	return &endpoint.Response[wire.KnownRecipient]{Body: recipientOut(local, d, r.DiscardBefore(ServerSince(h.Node.Directory(), d)))}, err
 }
 
 // ServerSince is from when on a domain surely has the server that it has now: the filter forgets what others said
@@ -115,16 +115,16 @@ func (h *RecipientHandler) getRecipients(_ context.Context, in *endpoint.DomainP
 		return nil, err
 	}
 	m, err := h.Node.Remembered().Domain(d.Login, d.Name, h.Node.Now())
-	m = m.Since(ServerSince(h.Node.Directory(), d))
+	m = m.DiscardBefore(ServerSince(h.Node.Directory(), d))
 	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: m.List.Addresses, Changed: m.List.Changed.Std(), By: m.List.By,
-		Server: m.Server.Habit.String(), Since: m.Server.Since.Std(), Until: m.Server.Until().Std(), Words: m.Server.Words}}, err
+		Server: m.Server.Behavior.String(), Since: m.Server.Since.Std(), Until: m.Server.Expiry().Std(), Words: m.Server.ReplyText}}, err
 }
 
 func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.RecipientsList
 }) (*endpoint.Response[wire.RecipientsChanged], error) {
-	return h.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, learned.Change{Replace: true})
+	return h.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, learned.ChangeRecipients{Replace: true})
 }
 
 func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
@@ -132,10 +132,10 @@ func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
 	Body wire.RecipientsPatch
 }) (*endpoint.Response[wire.RecipientsChanged], error) {
 	b := &in.Body
-	return h.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, learned.Change{ForgetAll: b.ResetAll})
+	return h.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, learned.ChangeRecipients{ForgetAll: b.ResetAll})
 }
 
-func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.Change) (*endpoint.Response[wire.RecipientsChanged], error) {
+func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
 	d, err := endpoint.DomainOf(h.Node.Directory(), domain)
 	if err != nil {
 		return nil, err
@@ -170,7 +170,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
 }
 
-// localIn reads an address at a domain, or a local part alone, in the form of learned.Local.
+// localIn reads an address at a domain, or a local part alone, in the form of learned.LocalPart.
 func localIn(text string, domain mail.Domain) (string, error) {
 	text = strings.TrimSpace(text)
 	if !strings.Contains(text, "@") {
@@ -183,5 +183,5 @@ func localIn(text string, domain mail.Domain) (string, error) {
 	if a.Domain() != domain {
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is not an address in domain %s", a, domain))
 	}
-	return learned.Local(a), nil
+	return learned.LocalPart(a), nil
 }

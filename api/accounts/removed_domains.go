@@ -37,7 +37,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 		return nil, err
 	}
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
-		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.wishes(policy.Whose{Login: d.Login, Domain: d.Name}))}
+		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.wishes(policy.Scope{Login: d.Login, Domain: d.Name}))}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
 	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()

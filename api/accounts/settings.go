@@ -38,7 +38,7 @@ func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.Login
 	if err != nil {
 		return nil, err
 	}
-	return h.inForce(policy.Whose{Login: login})
+	return h.inForce(policy.Scope{Login: login})
 }
 
 func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
@@ -49,7 +49,7 @@ func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.setFilter(ctx, policy.Whose{Login: login}, in.Body)
+	return h.setFilter(ctx, policy.Scope{Login: login}, in.Body)
 }
 
 func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.FilterInForce], error) {
@@ -57,7 +57,7 @@ func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.Domain
 	if err != nil {
 		return nil, err
 	}
-	return h.inForce(policy.Whose{Login: d.Login, Domain: d.Name})
+	return h.inForce(policy.Scope{Login: d.Login, Domain: d.Name})
 }
 
 func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
@@ -68,12 +68,12 @@ func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.setFilter(ctx, policy.Whose{Login: d.Login, Domain: d.Name}, in.Body)
+	return h.setFilter(ctx, policy.Scope{Login: d.Login, Domain: d.Name}, in.Body)
 }
 
 // InForce resolves all settings: the domain's wishes count most, then the account's, then the
 // provider's.
-func (h *SettingsHandler) inForce(w policy.Whose) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) inForce(w policy.Scope) (*endpoint.Response[wire.FilterInForce], error) {
 	acct, err := h.Node.Directory().Account(w.Login)
 	if acct, err = endpoint.Found(acct, err, "account", w.Login); err != nil {
 		return nil, err
@@ -85,9 +85,9 @@ func (h *SettingsHandler) inForce(w policy.Whose) (*endpoint.Response[wire.Filte
 	names := []string{"domain", "account", "provider", "provider"}
 	names = names[len(names)-1-len(layers):]
 	out := wire.FilterInForce{Filtered: acct.Filtered, Login: w.Login}
-	for _, one := range policy.All() {
-		value, from := one.InForce(layers...)
-		out.Settings = append(out.Settings, wire.FilterSetting{Key: one.Key, Group: string(one.Group), Value: value, From: names[from], Does: one.Does, Values: one.Values})
+	for _, one := range policy.AllSettings() {
+		value, from := one.Effective(layers...)
+		out.Settings = append(out.Settings, wire.FilterSetting{Key: one.Key, Group: string(one.Group), Value: value, From: names[from], Does: one.Description, Values: one.Values})
 	}
 	out.Unlisted, err = h.unlisted(w, layers)
 	return &endpoint.Response[wire.FilterInForce]{Body: out}, err
@@ -96,7 +96,7 @@ func (h *SettingsHandler) inForce(w policy.Whose) (*endpoint.Response[wire.Filte
 const maxUnlisted = 100 // domains that are told, and ten times as many that are looked at
 
 // unlisted are the domains at which only listed addresses should get mail, and all do, for there is no list.
-func (h *SettingsHandler) unlisted(w policy.Whose, layers []policy.Settings) (out []mail.Domain, err error) {
+func (h *SettingsHandler) unlisted(w policy.Scope, layers []policy.Settings) (out []mail.Domain, err error) {
 	if policy.Resolve(layers...).Recipients != policy.Listed {
 		return nil, nil
 	}
@@ -115,7 +115,7 @@ func (h *SettingsHandler) unlisted(w policy.Whose, layers []policy.Settings) (ou
 		if d, err := h.Node.Directory().Domain(name); err == nil && d != nil && !d.IsPushed() {
 			continue // its kind says who gets mail
 		}
-		_, layers, err := h.Layers(policy.Whose{Login: w.Login, Domain: name})
+		_, layers, err := h.Layers(policy.Scope{Login: w.Login, Domain: name})
 		if err != nil {
 			return nil, err
 		}
@@ -132,13 +132,13 @@ func (h *SettingsHandler) unlisted(w policy.Whose, layers []policy.Settings) (ou
 
 // Layers are the wishes that count for an account or domain, those that count most first; own is
 // what it wants itself.
-func (h *SettingsHandler) Layers(w policy.Whose) (own policy.Settings, layers []policy.Settings, err error) {
+func (h *SettingsHandler) Layers(w policy.Scope) (own policy.Settings, layers []policy.Settings, err error) {
 	rows := h.Node.Policy()
-	if own, err = rows.Of(w); err != nil {
+	if own, err = rows.Settings(w); err != nil {
 		return nil, nil, err
 	}
 	if layers = []policy.Settings{own, h.Defaults()}; w.Domain != "" {
-		account, err := rows.Of(policy.Whose{Login: w.Login})
+		account, err := rows.Settings(policy.Scope{Login: w.Login})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -149,7 +149,7 @@ func (h *SettingsHandler) Layers(w policy.Whose) (own policy.Settings, layers []
 
 // checkFilter finds what is wrong with settings before anything is written. One letter tells of
 // the quarantines of all domains of an account, so a domain alone cannot choose it.
-func checkFilter(w policy.Whose, set wire.Filters) error {
+func checkFilter(w policy.Scope, set wire.Filters) error {
 	if _, err := policy.Settings(set).Canonical(); err != nil {
 		return endpoint.Invalid(err)
 	}
@@ -160,7 +160,7 @@ func checkFilter(w policy.Whose, set wire.Filters) error {
 }
 
 // putFilter changes the settings that are named. Whoever names none changes none.
-func (h *SettingsHandler) putFilter(ctx context.Context, w policy.Whose, set wire.Filters) error {
+func (h *SettingsHandler) putFilter(ctx context.Context, w policy.Scope, set wire.Filters) error {
 	if len(set) == 0 {
 		return nil
 	}
@@ -171,14 +171,14 @@ func (h *SettingsHandler) putFilter(ctx context.Context, w policy.Whose, set wir
 	if err != nil || len(set) == 0 {
 		return err
 	}
-	_, err = command.Propose(ctx, h.Node, policy.Put{Whose: w, Set: policy.Settings(set), By: endpoint.CallerOf(ctx).Name})
+	_, err = command.Propose(ctx, h.Node, policy.Put{Scope: w, Set: policy.Settings(set), By: endpoint.CallerOf(ctx).Name})
 	return err
 }
 
 // allowed leaves out what only the provider changes, where a customer names it as it is: programs
 // send back all that they were told. To write that down would keep it so when the provider changes
 // his mind for the whole account.
-func (h *SettingsHandler) allowed(c endpoint.Caller, w policy.Whose, set wire.Filters) (wire.Filters, error) {
+func (h *SettingsHandler) allowed(c endpoint.Caller, w policy.Scope, set wire.Filters) (wire.Filters, error) {
 	if c.Account == "" {
 		return set, nil
 	}
@@ -186,16 +186,16 @@ func (h *SettingsHandler) allowed(c endpoint.Caller, w policy.Whose, set wire.Fi
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	for _, one := range policy.All() {
+	for _, one := range policy.AllSettings() {
 		v, named := wanted[one.Key]
-		if !named || !one.Provider {
+		if !named || !one.ProviderOnly {
 			continue
 		}
 		own, layers, err := h.Layers(w)
 		if err != nil {
 			return nil, err
 		}
-		if now, _ := one.InForce(layers...); v != own[one.Key] && v != now {
+		if now, _ := one.Effective(layers...); v != own[one.Key] && v != now {
 			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", one.Key, now, w))
 		}
 		delete(wanted, one.Key)
@@ -204,8 +204,8 @@ func (h *SettingsHandler) allowed(c endpoint.Caller, w policy.Whose, set wire.Fi
 }
 
 // wishes are the settings of an account or domain itself. A list does not end at a damaged row.
-func (h *SettingsHandler) wishes(w policy.Whose) wire.Filters {
-	set, err := h.Node.Policy().Of(w)
+func (h *SettingsHandler) wishes(w policy.Scope) wire.Filters {
+	set, err := h.Node.Policy().Settings(w)
 	if err != nil {
 		h.Log.Error("cannot read filter settings; omitting them from the response", "error", err)
 	}
@@ -214,25 +214,25 @@ func (h *SettingsHandler) wishes(w policy.Whose) wire.Filters {
 
 func (h *SettingsHandler) accountOut(a *directory.Account) wire.Account {
 	out := accountOut(a)
-	out.Filter = h.wishes(policy.Whose{Login: a.Login})
+	out.Filter = h.wishes(policy.Scope{Login: a.Login})
 	return out
 }
 
 func (h *SettingsHandler) domainOut(d *directory.Domain) wire.Domain {
 	out, ages := domainOut(d), DomainAges(h.Node, d)
 	out.DelayAfter, out.MaxAge = ageText(ages.DelayAfter), ageText(ages.MaxAge)
-	out.Filter = h.wishes(policy.Whose{Login: d.Login, Domain: d.Name})
+	out.Filter = h.wishes(policy.Scope{Login: d.Login, Domain: d.Name})
 	return out
 }
 
 // filterChange is what a file wants otherwise than it is.
-func (m *importer) filterChange(w policy.Whose, set policy.Settings) (out []wire.Field) {
+func (m *importer) filterChange(w policy.Scope, set policy.Settings) (out []wire.Field) {
 	if len(set) == 0 || m.triedFilter[w] {
 		return nil
 	}
-	set, _ = set.Canonical()        // it was checked
-	now, _ := m.node.Policy().Of(w) // a damaged row is made anew
-	for _, one := range policy.All() {
+	set, _ = set.Canonical()              // it was checked
+	now, _ := m.node.Policy().Settings(w) // a damaged row is made anew
+	for _, one := range policy.AllSettings() {
 		if v, told := set[one.Key]; told && v != now[one.Key] {
 			out = append(out, wire.Field{Name: one.Key, Old: now[one.Key], New: v})
 		}
@@ -241,7 +241,7 @@ func (m *importer) filterChange(w policy.Whose, set policy.Settings) (out []wire
 }
 
 // setFilter writes what a file says of the filter, and gives what was another before.
-func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field, error) {
+func (m *importer) setFilter(w policy.Scope, set policy.Settings) ([]wire.Field, error) {
 	if err := checkFilter(w, wire.Filters(set)); err != nil {
 		m.refuse(err.Error())
 		return nil, nil
@@ -265,7 +265,7 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 	if m.DryRun {
 		return change, nil
 	}
-	_, err := command.Propose(m.ctx, m.node, policy.Put{Whose: w, Set: changed, By: endpoint.CallerOf(m.ctx).Name})
+	_, err := command.Propose(m.ctx, m.node, policy.Put{Scope: w, Set: changed, By: endpoint.CallerOf(m.ctx).Name})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.NotFound || kind == mail.Invalid) {
 		m.refuse(w.String() + ": " + err.Error())
 		return nil, nil

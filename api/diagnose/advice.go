@@ -145,7 +145,7 @@ func (a *advising) write(acct *directory.Account, domains []directory.Domain, ad
 	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
-	a.fill = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessed, "{field}", policy.SummaryField, "{largest}", fmt.Sprintf("%d MB", a.largest/1e6))
+	a.fill = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessed, "{field}", policy.SummaryHeader, "{largest}", fmt.Sprintf("%d MB", a.largest/1e6))
 	if a.boxOnly {
 		a.writeBox(domains)
 		return

@@ -37,31 +37,31 @@ func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*no
 	if way, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || way != nil && !way.DeliversTo(acct.Login) {
 		return nil, err // his server need not know it
 	}
-	_, layers, err := h.Settings.Layers(policy.Whose{Login: d.Login, Domain: d.Name})
+	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
 	if err != nil {
 		return nil, endpoint.Passable(err)
 	}
 	rules := policy.Resolve(layers...)
 	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
 	if listOnly {
-		enforced, err := h.Node.Policy().ListEnforced(policy.Whose{Login: d.Login, Domain: d.Name})
+		enforced, err := h.Node.Policy().ListEnforced(policy.Scope{Login: d.Login, Domain: d.Name})
 		if err != nil || !enforced {
 			return nil, err
 		}
 		mode = policy.Listed
 	}
-	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.Local(to), d.Name), h.Node.Now())
+	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.LocalPart(to), d.Name), h.Node.Now())
 	if err != nil {
 		return nil, err
 	}
-	r = r.Since(accounts.ServerSince(h.Node.Directory(), d))
+	r = r.DiscardBefore(accounts.ServerSince(h.Node.Directory(), d))
 	switch {
 	case mode == policy.Off:
-	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged:
+	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.BaseListed:
 		return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not on the recipient list of %s", to, d.Name),
 			"if the address exists, add it: bsmtpd recipients add " + string(to)}, nil
-	case !listOnly && r.Standing() == learned.Unknown:
-		return &nobody{to, false, fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
+	case !listOnly && r.Status() == learned.Unknown:
+		return &nobody{to, false, fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, clockOf(r.Verification.Last), r.Verification.ReplyText),
 			"if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(to)}, nil
 	}
 	return nil, nil

@@ -35,7 +35,7 @@ func (e *explaining) turnedAway() (c wire.Check, ok bool) {
 	for i := range page.Entries {
 		entry := &page.Entries[i]
 		why := policy.CauseOf(entry.Reason, entry.Reply)
-		if entry.Verdict != history.Reject || why != policy.CauseNoRoom && why != policy.CauseTooLarge && why != policy.CauseClosed {
+		if entry.Verdict != history.Reject || why != policy.CauseOverQuota && why != policy.CauseTooLarge && why != policy.CauseDisabled {
 			continue
 		}
 		if e.turned.times += max(1, entry.Count); e.turned.last == nil {

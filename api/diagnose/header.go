@@ -38,7 +38,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	id := policy.Identity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
 	result, sum := policy.Absent, policy.Summary{}
 	for _, value := range in.Body.Summary { // a forged one may stand beside ours
-		one, is := policy.Check(value, keys, id)
+		one, is := policy.VerifySummary(value, keys, id)
 		if result == policy.Absent || is == policy.Genuine {
 			result, sum = is, one
 		}
@@ -61,7 +61,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 }
 
 // meaning says what a result means, and what to do.
-func (h *SenderHandler) meaning(is policy.Checked) (means, advice string) {
+func (h *SenderHandler) meaning(is policy.SummaryStatus) (means, advice string) {
 	from := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
 	if addrs := h.Sources(); len(addrs) > 0 {
 		var all []string

@@ -55,8 +55,8 @@ type DomainPath struct {
 }
 
 // WhomOf reads whom an entry is to be about, with international domains as people write them.
-func WhomOf(text string) (lists.Whom, error) {
-	w, err := lists.ParseWhom(idn.AddressToASCII(Pasted(text)))
+func WhomOf(text string) (lists.Pattern, error) {
+	w, err := lists.ParsePattern(idn.AddressToASCII(Pasted(text)))
 	if err != nil {
 		return "", Invalid(err)
 	}

@@ -21,9 +21,9 @@ type LessonQuery struct {
 }
 
 // lesson is what a caller may teach.
-func (h *SampleHandler) lesson(ctx context.Context, q *LessonQuery) (policy.Lesson, error) {
+func (h *SampleHandler) lesson(ctx context.Context, q *LessonQuery) (policy.TrainRequest, error) {
 	c := endpoint.CallerOf(ctx)
-	l := policy.Lesson{Login: c.Account, Spam: q.As == wire.Spam, Back: q.Back, By: c.Name}
+	l := policy.TrainRequest{Login: c.Account, Spam: q.As == wire.Spam, Undo: q.Back, By: c.Name}
 	if q.Account == "" {
 		return l, nil
 	}
@@ -48,8 +48,8 @@ func (h *SampleHandler) teachFilter(ctx context.Context, in *struct {
 		return nil, err
 	}
 	return h.Streams.ImportFile(&endpoint.ImportQuery{Name: in.Name}, func(p *endpoint.Reporter, file io.Reader, name string) error {
-		l.Of = name
-		return h.shown(ctx, file, func(text policy.Text) error {
+		l.Message = name
+		return h.shown(ctx, file, func(text policy.Message) error {
 			p.Seen++
 			switch err := h.Filter.Train(ctx, l, text); {
 			case err == nil:

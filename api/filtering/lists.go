@@ -58,8 +58,8 @@ type ListQuery struct {
 
 // listKey says whose an entry is, and keeps a caller with an account to his own. A domain's entry
 // may be older than the domain's way to another account.
-func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom lists.Whom) (lists.Key, error) {
-	k := lists.Key{Account: c.Account, Whom: whom}
+func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom lists.Pattern) (lists.Key, error) {
+	k := lists.Key{Account: c.Account, Pattern: whom}
 	if account != "" {
 		login, err := endpoint.LoginOf(account)
 		if err != nil {
@@ -105,7 +105,7 @@ func (h *ListHandler) listEntries(ctx context.Context, in *struct {
 
 // entries gives those in force that were asked for.
 func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *error) iter.Seq[lists.Entry], error) {
-	var whom lists.Whom
+	var whom lists.Pattern
 	if in.Whom != "" {
 		var err error
 		if whom, err = endpoint.WhomOf(in.Whom); err != nil {
@@ -136,7 +136,7 @@ func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *erro
 		}, errp)
 		return func(yield func(lists.Entry) bool) {
 			for e := range all {
-				if k.Domain != "" && e.Domain != k.Domain || in.List != "" && in.List != e.Verb() || whom != "" && !e.Whom.Covers(whom) || !e.InForce(now) {
+				if k.Domain != "" && e.Domain != k.Domain || in.List != "" && in.List != e.Action() || whom != "" && !e.Pattern.Covers(whom) || !e.IsActive(now) {
 					continue
 				}
 				if !yield(e) {
@@ -148,10 +148,10 @@ func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *erro
 }
 
 func entryOut(e *lists.Entry) *wire.ListEntry {
-	if e.Whom == "" {
+	if e.Pattern == "" {
 		return nil
 	}
-	return &wire.ListEntry{Whom: string(e.Whom), List: e.Verb(), Account: e.Account, Domain: e.Domain, Final: e.Final, Reason: e.Reason,
+	return &wire.ListEntry{Whom: string(e.Pattern), List: e.Action(), Account: e.Account, Domain: e.Domain, Final: e.Final, Reason: e.Reason,
 		Until: e.Until.Std(), By: e.By, At: e.At.Std()}
 }
 
@@ -168,7 +168,7 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 	if err := endpoint.CheckUntil(b.Until); err != nil {
 		return nil, err
 	}
-	e := lists.Entry{Account: k.Account, Domain: k.Domain, Whom: whom, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
+	e := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: whom, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
 	if !b.Sure {
 		if err := h.surprise(c, &e); err != nil {
 			return nil, err
@@ -204,21 +204,21 @@ func (h *ListHandler) surprise(c endpoint.Caller, e *lists.Entry) error {
 	sure := func(why string) error {
 		return mail.Fail(mail.Conflict, why+"; confirm that this is intended (--force)")
 	}
-	if why := e.Whom.Wide(); why != "" {
+	if why := e.Pattern.BreadthWarning(); why != "" {
 		return sure(why)
 	}
 	if e.Allow {
 		return nil
 	}
 	dir := h.Node.Directory()
-	if n, ok := e.Whom.Network(); ok {
+	if n, ok := e.Pattern.Network(); ok {
 		login, a, err := dir.InNetwork(n)
 		if err != nil || login == "" || !c.Sees(login) { // what others have is not told
 			return err
 		}
 		return sure(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
 	}
-	name := mail.Domain(e.Whom[strings.LastIndexByte(string(e.Whom), '@')+1:])
+	name := mail.Domain(e.Pattern[strings.LastIndexByte(string(e.Pattern), '@')+1:])
 	for _, own := range dir.ProviderDomains {
 		if own == name && c.Account == "" {
 			return sure(fmt.Sprintf("%s is the provider's own domain", name))
@@ -249,10 +249,10 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	if e != nil && in.List != "" && in.List != e.Verb() {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Verb()))
+	if e != nil && in.List != "" && in.List != e.Action() {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action()))
 	}
-	return h.putLists(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Whom: whom, Reason: in.Reason}})
+	return h.putLists(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: whom, Reason: in.Reason}})
 }
 
 func (h *ListHandler) exportEntries(ctx context.Context, in *ListQuery) (*huma.StreamResponse, error) {

@@ -89,7 +89,7 @@ func entryAssignment(e *lists.Entry) endpoint.Assignment {
 
 // setOwner completes the entry's account and domain, and checks that the caller may change that list.
 func (m *entryImporter) setOwner(e *lists.Entry) error {
-	k, err := m.h.listKey(endpoint.CallerOf(m.ctx), string(e.Account), string(e.Domain), e.Whom)
+	k, err := m.h.listKey(endpoint.CallerOf(m.ctx), string(e.Account), string(e.Domain), e.Pattern)
 	e.Account, e.Domain = k.Account, k.Domain
 	return err
 }
@@ -112,7 +112,7 @@ func (m *entryImporter) add(line lists.Line) error {
 		err = m.h.surprise(endpoint.CallerOf(m.ctx), &line.Entry)
 	}
 	if err != nil {
-		return m.refuse(line.Number, fmt.Errorf("%s: %w", line.Whom, err))
+		return m.refuse(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))
 	}
 	line.Reason = m.firstReason(entryAssignment(&line.Entry).Key, line.Reason)
 	if m.batch = append(m.batch, line); len(m.batch) < lists.MaxBatch {
@@ -143,7 +143,7 @@ func (m *entryImporter) commit() (err error) {
 	for _, line := range batch {
 		put.Items = append(put.Items, lists.Item{Entry: line.Entry})
 	}
-	var done []lists.Done
+	var done []lists.PutResult
 	if m.dryRun != nil {
 		done, err = m.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
 	} else {
@@ -157,7 +157,7 @@ func (m *entryImporter) commit() (err error) {
 			m.Fail(fmt.Sprintf("%s:%d: %v", m.file.Name, batch[i].Number, err))
 			continue
 		}
-		m.count(done[i].Was.Whom == "", done[i].Same)
+		m.count(done[i].Was.Pattern == "", done[i].Same)
 	}
 	return m.Tell()
 }

@@ -25,9 +25,9 @@ import (
 // Filter looks at messages that somebody shows it.
 type Filter interface {
 	// DryRun says what would become of a message. It leaves no trace.
-	DryRun(context.Context, policy.Inquiry, policy.Text) (policy.Trial, error)
+	DryRun(context.Context, policy.DryRunRequest, policy.Message) (policy.DryRunResult, error)
 	// Train lets all nodes know what somebody says of a message.
-	Train(context.Context, policy.Lesson, policy.Text) error
+	Train(context.Context, policy.TrainRequest, policy.Message) error
 }
 
 // Limits of messages that are shown to the filter.
@@ -71,7 +71,7 @@ type TrialQuery struct {
 	Helo   string `query:"helo" maxLength:"255" doc:"HELO name of the SMTP client"`
 }
 
-func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
+func (q *TrialQuery) inquiry() (out policy.DryRunRequest, err error) {
 	if out.Helo = q.Helo; strings.ContainsAny(q.Helo, "\r\n\x00") {
 		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
 	}
@@ -114,7 +114,7 @@ func (h *SampleHandler) tryFilter(ctx context.Context, in *TrialQuery) (*huma.St
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		file := h.Streams.Upload(hctx)
 		h.Streams.Stream(func(emit func(any) error) error {
-			return h.shown(ctx, file, func(text policy.Text) error {
+			return h.shown(ctx, file, func(text policy.Message) error {
 				ctx, cancel := context.WithTimeout(ctx, trialTime)
 				defer cancel()
 				t, err := h.Filter.DryRun(ctx, q, text)
@@ -128,7 +128,7 @@ func (h *SampleHandler) tryFilter(ctx context.Context, in *TrialQuery) (*huma.St
 }
 
 // shown gives the messages of a file one by one. The file is read as people save it.
-func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(policy.Text) error) error {
+func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(policy.Message) error) error {
 	select {
 	case h.MessageSlots <- struct{}{}:
 		defer func() { <-h.MessageSlots }()
@@ -150,33 +150,33 @@ func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(polic
 	return nil
 }
 
-func textOf(b []byte) policy.Text {
-	return policy.Text{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
+func textOf(b []byte) policy.Message {
+	return policy.Message{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
 }
 
-func trialOut(t *policy.Trial) wire.FilterTrial {
-	out := wire.FilterTrial{Helo: t.By.Helo, From: cmp.Or(string(t.By.From), wire.NullSender), To: string(t.To), Account: t.Login, Guessed: t.Taken,
-		Filtered: t.Looked, Stages: make([]wire.FilterStage, 0, len(t.Steps))}
-	if a := t.By.Client.Addr(); a.IsValid() {
+func trialOut(t *policy.DryRunResult) wire.FilterTrial {
+	out := wire.FilterTrial{Helo: t.Client.Helo, From: cmp.Or(string(t.Client.From), wire.NullSender), To: string(t.To), Account: t.Login, Guessed: t.FromHeader,
+		Filtered: t.Filtered, Stages: make([]wire.FilterStage, 0, len(t.Steps))}
+	if a := t.Client.Addr.Addr(); a.IsValid() {
 		out.Client = a.String()
 	}
-	if r := t.Refused(); r != nil {
+	if r := t.FirstRejection(); r != nil {
 		out.Reply = r.String()
 	}
-	if t.Looked {
-		out.Verdict, out.Score, out.Why = t.Verdict.String(), endpoint.Tenth(t.Score), t.Why
+	if t.Filtered {
+		out.Verdict, out.Score, out.Why = t.Verdict.String(), endpoint.Tenth(t.Score), t.Reason
 		if t.Reply.Code != 0 {
 			out.Answer = t.Reply.String()
 		} else {
-			out.Fields = t.Fields
+			out.Fields = t.PrependHeaders
 		}
 	}
 	for i := range t.Steps {
 		step := &t.Steps[i]
-		st := wire.FilterStage{Name: step.Name, Took: step.Took, Memory: step.Memory}
-		if r := step.Refusal; r != nil {
+		st := wire.FilterStage{Name: step.Name, Took: step.Duration, Memory: step.Memory}
+		if r := step.Rejection; r != nil {
 			st.Reply = r.String()
-			st.Found = notEmpty(st.Found, r.Why)
+			st.Found = notEmpty(st.Found, r.Detail)
 		}
 		for _, f := range step.Findings {
 			st.Score += f.Score

@@ -12,10 +12,10 @@ import (
 )
 
 // barredWords say why a customer may not release a message himself, and what to do.
-var barredWords = map[policy.Barred]string{
-	policy.ForVirus:     "a scanner found a virus in this message; if you still need it, contact your provider",
-	policy.ForUnknown:   "this message has no virus scan result; ask your provider to release it",
-	policy.ForProviders: "only your provider can release mail for this domain; contact your provider",
+var barredWords = map[policy.Restriction]string{
+	policy.RestrictedVirus:      "a scanner found a virus in this message; if you still need it, contact your provider",
+	policy.RestrictedUnknown:    "this message has no virus scan result; ask your provider to release it",
+	policy.RestrictedToProvider: "only your provider can release mail for this domain; contact your provider",
 }
 
 func ruleKeeps(id rulebook.ID) string {
@@ -44,7 +44,7 @@ func (g *ReleaseGuard) barred(c endpoint.Caller, msg *spool.Message) (string, er
 	for i, r := range msg.To {
 		to[i] = r.Address
 	}
-	b, err := g.Node.Policy().Barred(msg.Queue.Login(), to, msg.PrependHeaders, g.Defaults())
+	b, err := g.Node.Policy().ReleaseRestriction(msg.Queue.Login(), to, msg.PrependHeaders, g.Defaults())
 	return barredWords[b], err
 }
 

@@ -36,10 +36,10 @@ type Node interface {
 
 // Forwarding is the part of sending.Forwarding that this package uses.
 type Forwarding interface {
-	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error)
+	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // Filter is the part of filtering.Filter that this package uses.
 type Filter interface {
-	Train(context.Context, policy.Lesson, policy.Text) error
+	Train(context.Context, policy.TrainRequest, policy.Message) error
 }

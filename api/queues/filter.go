@@ -26,8 +26,8 @@ type Matcher struct {
 	domain    mail.Domain
 	sender    pattern
 	recipient pattern
-	whom      lists.Whom   // empty: any sender
-	client    netip.Prefix // invalid: any
+	whom      lists.Pattern // empty: any sender
+	client    netip.Prefix  // invalid: any
 	minAge    time.Duration
 	maxAge    time.Duration // 0: any
 	minSize   int64

@@ -76,7 +76,7 @@ func keptOnly(f *wire.Filter) error {
 func (h *QuarantineHandler) quarantinedOut(c endpoint.Caller, match *hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
-		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Why, Cause: string(policy.CauseOf(sum.Why, "")), Settings: policy.FileSettings(sum.Why), Apart: string(sum.Apart)}
+		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
 	out.Barred, _ = h.ReleaseGuard.barred(c, &match.Message) // whoever tries to release it hears of the error
 	if match.From.IsNull() {
 		out.Sender = wire.NullSender

@@ -222,14 +222,14 @@ func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, 
 }
 
 // headerOf gives a message's header, to be read again.
-func (h *ActionHandler) headerOf(msg *spool.Message) policy.Text {
+func (h *ActionHandler) headerOf(msg *spool.Message) policy.Message {
 	text, err := h.Node.Spool().Open(msg)
 	if err != nil {
-		return policy.Text{Open: func() io.Reader { return strings.NewReader("") }}
+		return policy.Message{Open: func() io.Reader { return strings.NewReader("") }}
 	}
 	defer text.Close()
 	first, _ := io.ReadAll(io.LimitReader(text, peekBytes))
-	return policy.Text{Open: func() io.Reader { return bytes.NewReader(first) }, Size: int64(len(first))}
+	return policy.Message{Open: func() io.Reader { return bytes.NewReader(first) }, Size: int64(len(first))}
 }
 
 // Bounds of what is shown of a message: enough to know it again.
@@ -242,9 +242,9 @@ const (
 // vouched are a message's fields with a summary that lets it pass at the customer's server, too,
 // and says who wanted that. Without the mark nothing there puts it aside once more.
 func (h *ActionHandler) vouched(msg *spool.Message, keys []policy.Key, by string) (string, error) {
-	fields := policy.Unmarked(msg.PrependHeaders)
+	fields := policy.StripSpamFlag(msg.PrependHeaders)
 	sum, before, after, found := policy.CutSummary(fields)
-	if !found || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecret {
+	if !found || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecretBytes {
 		return fields, nil
 	}
 	text, err := h.Node.Spool().Open(msg)
@@ -254,6 +254,6 @@ func (h *ActionHandler) vouched(msg *spool.Message, keys []policy.Key, by string
 	defer text.Close()
 	header := mimeparse.Open(text, mimeparse.Primary).Header
 	sum.Verdict, sum.Node, sum.At = policy.Accept, h.Name, h.Node.Now()
-	sum.Why = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Why, "; quarantined for: ")
-	return before + sum.Line(keys[0], policy.IdentityOf(header.Get)) + after, nil
+	sum.Reason = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Reason, "; quarantined for: ")
+	return before + sum.Header(keys[0], policy.IdentityOf(header.Get)) + after, nil
 }

@@ -44,7 +44,7 @@ type Forwarding interface {
 	MaxForwards() int
 
 	// Release says where a message goes that is let out of a quarantine; no targets: to the customer.
-	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error)
+	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // NoForwarding is that of a server without one.
@@ -52,7 +52,7 @@ type NoForwarding struct{}
 
 func (NoForwarding) MaxForwards() int { return relay.MaxForwards }
 
-func (NoForwarding) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Text) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (NoForwarding) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil
 }
 

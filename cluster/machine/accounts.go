@@ -26,23 +26,23 @@ import (
 // What other deciders keep for a customer begins empty, and leaves with him.
 
 // putPolicy changes what a customer wants of the filter.
-func putPolicy(tx *txn, c policy.Put) (policy.Changed, error) {
+func putPolicy(tx *txn, c policy.Put) (policy.PutResult, error) {
 	dir := directory.Reader{R: tx.Tx}
-	account, err := dir.Account(c.Whose.Login)
+	account, err := dir.Account(c.Scope.Login)
 	if err != nil {
-		return policy.Changed{}, err
+		return policy.PutResult{}, err
 	}
-	if c.Whose.Domain != "" && account != nil {
-		d, err := dir.Domain(c.Whose.Domain)
+	if c.Scope.Domain != "" && account != nil {
+		d, err := dir.Domain(c.Scope.Domain)
 		if err != nil {
-			return policy.Changed{}, err
+			return policy.PutResult{}, err
 		}
-		if d == nil || d.Login != c.Whose.Login {
+		if d == nil || d.Login != c.Scope.Login {
 			account = nil
 		}
 	}
 	if account == nil {
-		return policy.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s of account %s", c.Whose, c.Whose.Login))
+		return policy.PutResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s of account %s", c.Scope, c.Scope.Login))
 	}
 	res, err := c.Apply(tx.Tx)
 	activated := false
@@ -52,9 +52,9 @@ func putPolicy(tx *txn, c policy.Put) (policy.Changed, error) {
 	if err != nil || !activated && res.Before.String() == res.After.String() {
 		return res, err
 	}
-	object := "account/" + string(c.Whose.Login)
-	if c.Whose.Domain != "" {
-		object = "domain/" + string(c.Whose.Domain)
+	object := "account/" + string(c.Scope.Login)
+	if c.Scope.Domain != "" {
+		object = "domain/" + string(c.Scope.Domain)
 	}
 	return res, tx.writeAudit(directory.AuditRecord{By: c.By, Action: "filter set", Object: object, Before: res.Before.String(), After: res.After.String()})
 }
@@ -85,7 +85,7 @@ func removeAccount(tx *txn, c directory.RemoveAccount) error {
 	if tx.feeds != nil {
 		featureErr = errors.Join(featureErr, events.DeleteAccount(tx.Tx, c.Login))
 	}
-	if err := errors.Join(learned.Leave(tx.Tx, c.Login), featureErr); err != nil {
+	if err := errors.Join(learned.DeleteAccount(tx.Tx, c.Login), featureErr); err != nil {
 		return err
 	}
 	if err := tx.ifAllSupport(13, func() error { return removeAccountRules(tx, c.Login, c.By) }); err != nil {
@@ -110,7 +110,7 @@ func removeAccount(tx *txn, c directory.RemoveAccount) error {
 	if c.KeepUsage {
 		deleteRelay = relay.DeleteAccount
 	}
-	return errors.Join(quota.SetWarning(tx.Tx, c.Login, quota.Warning{}), policy.Forget(tx.Tx, policy.Whose{Login: c.Login}), lists.Forget(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), credentials.DeleteAccount(tx.Tx, c.Login))
+	return errors.Join(quota.SetWarning(tx.Tx, c.Login, quota.Warning{}), policy.DeleteSettings(tx.Tx, policy.Scope{Login: c.Login}), lists.DeleteAccount(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), credentials.DeleteAccount(tx.Tx, c.Login))
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.
@@ -126,7 +126,7 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 		}
 		var a directory.Account
 		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
-			err = errors.Join(learned.Enter(tx.Tx, tx.Now, a.Login), relay.PurgeAccount(tx.Tx, a.Login))
+			err = errors.Join(learned.PurgeDeletedAccount(tx.Tx, tx.Now, a.Login), relay.PurgeAccount(tx.Tx, a.Login))
 			created = append(created, a.Login)
 		}
 	}
@@ -195,7 +195,7 @@ func detachDomain(tx *txn, d *directory.Domain) error {
 			return err
 		}
 	}
-	return errors.Join(learned.LeaveDomain(tx.Tx, tx.Now, d.Login, d.Name), policy.Forget(tx.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
+	return errors.Join(learned.DeleteDomain(tx.Tx, tx.Now, d.Login, d.Name), policy.DeleteSettings(tx.Tx, policy.Scope{Login: d.Login, Domain: d.Name}),
 		relay.DeleteDomain(tx.Tx, d.Login, d.Name), deleteMirror(tx, d),
 		tx.ifAllSupport(13, func() error { return tx.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
 		tx.ifAllSupport(12, func() error { return findings.DeleteDomain(tx.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
@@ -211,7 +211,7 @@ func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
 }
 
 // ownerCheck tells the filter's memory who is there. Many observations are about few.
-func (tx *txn) ownerCheck() learned.Whose {
+func (tx *txn) ownerCheck() learned.OwnershipFunc {
 	type pair struct {
 		login  mail.Login
 		domain mail.Domain
@@ -240,13 +240,13 @@ func (tx *txn) ownerCheck() learned.Whose {
 }
 
 // changeRecipients does what somebody wants for the recipients of a domain.
-func changeRecipients(tx *txn, c learned.Change) (learned.Changed, error) {
+func changeRecipients(tx *txn, c learned.ChangeRecipients) (learned.ChangeResult, error) {
 	d, err := directory.Reader{R: tx.Tx}.Domain(c.Domain)
 	if err != nil {
-		return learned.Changed{}, err
+		return learned.ChangeResult{}, err
 	}
 	if d == nil {
-		return learned.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+		return learned.ChangeResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
 	}
 	res, err := c.Apply(tx.Tx, tx.Now, d.Login)
 	if err != nil {
@@ -261,7 +261,7 @@ func changeRecipients(tx *txn, c learned.Change) (learned.Changed, error) {
 }
 
 // putLists writes entries of accounts that there are, for domains that are theirs.
-func putLists(tx *txn, c lists.Put) ([]lists.Done, error) {
+func putLists(tx *txn, c lists.Put) ([]lists.PutResult, error) {
 	res, err := c.Apply(tx.Tx, tx.Now, directory.Reader{R: tx.Tx}.CheckOwner)
 	if err != nil {
 		return nil, err

@@ -108,8 +108,8 @@ func applyLearn(tx *txn, c learned.Learn) error {
 	if err := c.Apply(tx.Tx, tx.Now, tx.ownerCheck()); err != nil {
 		return err
 	}
-	for i := range c.Taught {
-		t := &c.Taught[i]
+	for i := range c.Samples {
+		t := &c.Samples[i]
 		if t.By == "" {
 			continue
 		}
@@ -117,7 +117,7 @@ func applyLearn(tx *txn, c learned.Learn) error {
 		if t.Login != "" {
 			object = "account/" + string(t.Login)
 		}
-		if err := tx.audit(t.By, "filter teach", object, t.Said, ""); err != nil {
+		if err := tx.audit(t.By, "filter teach", object, t.Description, ""); err != nil {
 			return err
 		}
 	}
@@ -136,7 +136,7 @@ func applySuspend(tx *txn, c spool.Suspend) error {
 }
 
 // auditLists leaves one line for a command: an import would push all others out.
-func auditLists(tx *txn, c lists.Put, results []lists.Done) error {
+func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 	var changed []string
 	rec := directory.AuditRecord{By: c.By}
 	for i := range results {
@@ -144,10 +144,10 @@ func auditLists(tx *txn, c lists.Put, results []lists.Done) error {
 		if d.Text != "" || d.Same {
 			continue
 		}
-		rec.Action, rec.Object, rec.Reason = d.Entry.Verb()+" add", "list/"+string(d.Entry.Whom), d.Entry.Reason
+		rec.Action, rec.Object, rec.Reason = d.Entry.Action()+" add", "list/"+string(d.Entry.Pattern), d.Entry.Reason
 		rec.Before, rec.After = listEntryJSON(&d.Was), listEntryJSON(&d.Entry)
 		if c.Items[i].Remove {
-			rec.Action, rec.After, rec.Reason = d.Entry.Verb()+" remove", "", c.Items[i].Entry.Reason
+			rec.Action, rec.After, rec.Reason = d.Entry.Action()+" remove", "", c.Items[i].Entry.Reason
 		}
 		changed = append(changed, rec.Action+" "+d.Entry.Key().String())
 	}
@@ -162,10 +162,10 @@ func auditLists(tx *txn, c lists.Put, results []lists.Done) error {
 }
 
 func listEntryJSON(e *lists.Entry) string {
-	if e.Whom == "" {
+	if e.Pattern == "" {
 		return ""
 	}
-	f := map[string]any{"list": e.Verb()}
+	f := map[string]any{"list": e.Action()}
 	for name, text := range map[string]string{"account": string(e.Account), "domain": string(e.Domain), "reason": e.Reason} { //deterministic: a map is made of it
 		if text != "" {
 			f[name] = text

@@ -89,7 +89,7 @@ var commands = map[Kind]commandSpec{
 	57:                  {1, 4, noCache, handle[spool.ReleaseQuarantine](releaseQuarantine)},
 	58:                  {1, 4, accountCache, onState(policy.PutKey.Apply)},
 	59:                  {1, 4, accountCache, onState(lists.Expire.Apply)},
-	60:                  {1, 4, noCache, handle[learned.Change](changeRecipients)},
+	60:                  {1, 4, noCache, handle[learned.ChangeRecipients](changeRecipients)},
 	61:                  {1, 4, noCache, handleNotice[SendQuotaWarning]()},
 	62:                  {1, 4, noCache, handleWithBody[spool.Digest](applyDigest)},
 

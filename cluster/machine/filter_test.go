@@ -19,11 +19,11 @@ func domainCmd(login, domain string) Command {
 // trainingCmds lets the filter know piet@a.example, of account a.
 func trainingCmds(at mail.Time) []Command {
 	return []Command{
-		cmd(learned.Change{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
+		cmd(learned.ChangeRecipients{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
 		cmd(learned.Learn{
-			Attempts:  []learned.Attempt{{Login: "a", Who: "192.0.2.0/24", Met: learned.Met{First: at, Last: at, Passed: at}}},
-			Addresses: []learned.Address{{Login: "a", Domain: "a.example", Local: "piet", Heard: learned.Heard{Standing: learned.Unknown, Since: at, Last: at}}},
-			Taught:    []learned.Taught{{Login: "a", Marks: []uint64{1}, Spam: true}},
+			Greylist:   []learned.GreylistUpdate{{Login: "a", Sender: "192.0.2.0/24", Entry: learned.GreylistEntry{FirstSeen: at, LastSeen: at, PassedAt: at}}},
+			Recipients: []learned.RecipientUpdate{{Login: "a", Domain: "a.example", Local: "piet", Verification: learned.Verification{Status: learned.Unknown, Since: at, Last: at}}},
+			Samples:    []learned.Sample{{Login: "a", Tokens: []uint64{1}, Spam: true}},
 		}),
 	}
 }
@@ -39,13 +39,13 @@ func (r *replica) learnedState(login mail.Login) (known struct {
 		r.t.Fatal(err)
 	}
 	listed, _ := reader.Recipient(login, "listed@a.example", r.m.Now())
-	greylisted, _ := reader.Met(login, "192.0.2.0/24", r.m.Now())
-	var tokens learned.Words
-	if err := tokens.Follow(reader, login); err != nil {
+	greylisted, _ := reader.GreylistEntry(login, "192.0.2.0/24", r.m.Now())
+	var tokens learned.TokenCache
+	if err := tokens.Sync(reader, login); err != nil {
 		r.t.Fatal(err)
 	}
 	spam, _ := tokens.Count(1)
-	known.listed, known.cached, known.greylisted, known.trained = listed.Listed, piet.Heard.Standing == learned.Unknown, greylisted.First != 0, spam == 1
+	known.listed, known.cached, known.greylisted, known.trained = listed.Listed, piet.Verification.Status == learned.Unknown, greylisted.FirstSeen != 0, spam == 1
 	return known
 }
 

@@ -19,8 +19,8 @@ func TestEveryKindHasAProtocolVersion(t *testing.T) {
 		}
 		newest = max(newest, r.protocol)
 	}
-	for _, s := range policy.All() {
-		newest = max(newest, s.Since)
+	for _, s := range policy.AllSettings() {
+		newest = max(newest, s.MinVersion)
 	}
 	newest = max(newest, RequiredProtocol(spool.Finish{PrevAttempt: 1}), RequiredProtocol(domainOfKind("a.example", directory.KindMailbox)))
 	newest = max(newest, RequiredProtocol(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))

@@ -29,7 +29,7 @@ func retainDomain(tx *txn, d directory.AccountDomain) error {
 	if ignoreUndecodable(err) != nil {
 		return err
 	}
-	filter, err := policy.Reader{R: tx.Tx}.Of(policy.Whose{Login: d.Login, Domain: d.Name})
+	filter, err := policy.Reader{R: tx.Tx}.Settings(policy.Scope{Login: d.Login, Domain: d.Name})
 	if ignoreUndecodable(err) != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func retainDomain(tx *txn, d directory.AccountDomain) error {
 	if err != nil {
 		return err
 	}
-	enforcedKey := policy.Whose{Login: d.Login, Domain: d.Name}.EnforcedKey() // exists only since version 15
+	enforcedKey := policy.Scope{Login: d.Login, Domain: d.Name}.EnforcedKey() // exists only since version 15
 	enforced, err := tx.Tx.Get(enforcedKey)
 	if err != nil {
 		return err
@@ -130,14 +130,14 @@ func restoreFilter(tx *txn, d *directory.RemovedDomain, recipients []string) err
 		}
 	}
 	err := try("filter_settings", func(overlay kv.Tx) error {
-		_, err := policy.Put{Whose: policy.Whose{Login: d.Login, Domain: d.Name}, Set: d.Filter}.Apply(overlay)
+		_, err := policy.Put{Scope: policy.Scope{Login: d.Login, Domain: d.Name}, Set: d.Filter}.Apply(overlay)
 		return err
 	})
 	if err != nil || len(recipients) == 0 {
 		return err
 	}
 	return try("recipients", func(overlay kv.Tx) error {
-		_, err := learned.Change{By: retentionActor, Domain: d.Name, Replace: true, Add: recipients}.Apply(overlay, tx.Now, d.Login)
+		_, err := learned.ChangeRecipients{By: retentionActor, Domain: d.Name, Replace: true, Add: recipients}.Apply(overlay, tx.Now, d.Login)
 		return err
 	})
 }

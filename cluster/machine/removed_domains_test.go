@@ -34,8 +34,8 @@ func newDomainFixture(t *testing.T, protocol int) *domainFixture {
 	}
 	f.run(assignDomain("a"), relay.PutDKIM{Login: "a", Domain: "a.example", RSA: []byte("private key")},
 		relay.PutForward{Login: "a", From: "info@a.example", To: []mail.Address{"x@world.example"}, MaxForwards: 9},
-		policy.Put{Whose: policy.Whose{Login: "a", Domain: "a.example"}, Set: policy.Settings{"spam": "reject"}},
-		learned.Change{Domain: "a.example", Replace: true, Add: recipients},
+		policy.Put{Scope: policy.Scope{Login: "a", Domain: "a.example"}, Set: policy.Settings{"spam": "reject"}},
+		learned.ChangeRecipients{Domain: "a.example", Replace: true, Add: recipients},
 		catalog.Configure{Login: "a", Domain: "a.example", Key: &catalog.Key{ID: 7, Public: "age1", Wrapped: []byte{1}}})
 	f.original = f.active()
 	return f

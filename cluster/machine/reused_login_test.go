@@ -11,7 +11,7 @@ import (
 
 func (f *domainFixture) wantEnforced(want bool) {
 	f.t.Helper()
-	got, err := policy.Reader{R: f.db}.ListEnforced(policy.Whose{Login: "a", Domain: "a.example"})
+	got, err := policy.Reader{R: f.db}.ListEnforced(policy.Scope{Login: "a", Domain: "a.example"})
 	if got != want || err != nil {
 		f.t.Errorf("enforced: %v, %v; want %v", got, err, want)
 	}
@@ -19,22 +19,22 @@ func (f *domainFixture) wantEnforced(want bool) {
 
 func TestARecipientListIsEnforcedOnlyIfSetAtVersion15(t *testing.T) {
 	f := newDomainFixture(t, 14)
-	account, domain := policy.Whose{Login: "a"}, policy.Whose{Login: "a", Domain: "a.example"}
+	account, domain := policy.Scope{Login: "a"}, policy.Scope{Login: "a", Domain: "a.example"}
 	listed := policy.Settings{"recipients": "listed"}
-	f.run(policy.Put{Whose: domain, Set: listed})
+	f.run(policy.Put{Scope: domain, Set: listed})
 	f.protocol = 15
-	f.run(policy.Put{Whose: domain, Set: policy.Settings{"spam": "tag"}}, policy.Put{Whose: account, Set: listed})
+	f.run(policy.Put{Scope: domain, Set: policy.Settings{"spam": "tag"}}, policy.Put{Scope: account, Set: listed})
 	f.wantEnforced(false)
 	f.run(directory.RemoveDomain{Name: "a.example"}, assignDomain("a"))
 	f.wantEnforced(false)
 
-	f.run(policy.Put{Whose: domain, Set: listed})
+	f.run(policy.Put{Scope: domain, Set: listed})
 	f.wantEnforced(true)
 	f.run(directory.RemoveDomain{Name: "a.example"}, assignDomain("a"))
 	f.wantEnforced(true)
-	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": "off"}})
+	f.run(policy.Put{Scope: domain, Set: policy.Settings{"recipients": "off"}})
 	f.wantEnforced(false)
-	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": ""}})
+	f.run(policy.Put{Scope: domain, Set: policy.Settings{"recipients": ""}})
 	f.wantEnforced(true)
 
 	f.run(directory.RemoveDomain{Name: "a.example"}, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000), assignDomain("a"))

@@ -86,7 +86,7 @@ func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Expansi
 	return d.deps.Relay.Expand(d.deps.Directory, to, whose)
 }
 
-// Back says to whom a notification for an address goes. The error is *policy.Refusal where it is
+// Back says to whom a notification for an address goes. The error is *policy.Rejection where it is
 // none that leads back, though it looks like one; empty without an error: it is an address like
 // others.
 func (d *Desk) Back(to mail.Address) (mail.Address, error) {
@@ -103,12 +103,12 @@ func (d *Desk) Back(to mail.Address) (mail.Address, error) {
 	if ours := to.Domain() == d.Domain() || strings.EqualFold(string(to.Domain()), d.deps.Hostname) || slices.Contains(d.deps.Directory.ProviderDomains, to.Domain()); !ours {
 		return "", nil
 	}
-	return "", &policy.Refusal{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}
+	return "", &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}
 }
 
 // Been gives the addresses by whose forwards a message has come before. Each stands in a field that
 // other servers know as well.
-func (d *Desk) Been(text policy.Text) []mail.Address {
+func (d *Desk) Been(text policy.Message) []mail.Address {
 	h := mimeparse.Open(text.Open(), mimeparse.Primary).Header
 	var been []mail.Address
 	for _, a := range h.Addresses("Delivered-To") {

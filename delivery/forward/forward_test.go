@@ -62,7 +62,7 @@ func TestTheSenderOfAnothersForwardIsAnAddressLikeOthers(t *testing.T) {
 		{"anna@provider.example", "", false},
 	} {
 		back, err := d.Back(c.to)
-		var r *policy.Refusal
+		var r *policy.Rejection
 		if back != c.back || errors.As(err, &r) != c.refused || err != nil && !c.refused {
 			t.Errorf("%s leads to %q, %v", c.to, back, err)
 		}

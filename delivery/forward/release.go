@@ -17,7 +17,7 @@ import (
 // copy has, if he keeps one.
 //
 // Who has sent it is no longer known for certain, so the customer hears of a failure.
-func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Text) (targets []spool.Target, copies []spool.Copy, passed history.Forward, err error) {
+func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Message) (targets []spool.Target, copies []spool.Copy, passed history.Forward, err error) {
 	way, err := d.Way(r.Address, whose)
 	if way == nil || err != nil {
 		return nil, nil, passed, err

@@ -33,7 +33,7 @@ func (d *Desk) owners() ownership.Resolver {
 // Submitted returns the envelope sender for a message that a customer submits for remote
 // recipients. The result is zero if the sender stays unchanged. unreachable is set if the sender's
 // domain does not exist, so that bounces must go to the customer.
-func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.ForwardSender, error) {
+func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Message) (relay.ForwardSender, error) {
 	owners, authors := d.owners(), ownership.ReadAuthors(text.Open())
 	if len(authors.Addresses) == 0 && !from.IsNull() { // the sender may be added as the From header
 		authors.Addresses = []mail.Address{from}

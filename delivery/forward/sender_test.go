@@ -36,8 +36,8 @@ func newCustomers(t *testing.T) *Desk {
 	return d
 }
 
-func messageFrom(author string) policy.Text {
-	return policy.Text{Open: func() io.Reader { return strings.NewReader("From: " + author + "\r\n\r\nhello\r\n") }}
+func messageFrom(author string) policy.Message {
+	return policy.Message{Open: func() io.Reader { return strings.NewReader("From: " + author + "\r\n\r\nhello\r\n") }}
 }
 
 var srsPrefix = regexp.MustCompile(`^SRS0=\w+=\w+=`)

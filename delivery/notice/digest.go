@@ -39,7 +39,7 @@ type DigesterDeps struct {
 	// Wants reports whether an account is to be told.
 	Wants func(mail.Login) (bool, error)
 	// Barred is what keeps an account from releasing a message itself; nil: nothing ever does.
-	Barred func(*spool.Message) (policy.Barred, error)
+	Barred func(*spool.Message) (policy.Restriction, error)
 	// Private reports whether a digest to these readers must not quote a message. It may be nil.
 	Private func(*spool.Message, People) bool
 	// Reader is who reads what an account is told.
@@ -260,9 +260,9 @@ func (g *Digester) gather(u *untold) (*news, error) {
 		k := kept{Message: m}
 		k.said, _, _, _ = policy.CutSummary(m.PrependHeaders)
 		of := &out.spam
-		switch k.said.Apart {
-		case policy.PlainSpam:
-		case policy.ForFile:
+		switch k.said.Category {
+		case policy.CategorySpam:
+		case policy.CategoryFile:
 			of = &out.files
 		default:
 			of = &out.apart
@@ -293,5 +293,5 @@ func (g *Digester) barred(m *spool.Message) bool {
 		return false
 	}
 	b, err := g.d.Barred(m)
-	return b != policy.NotBarred || err != nil
+	return b != policy.Unrestricted || err != nil
 }

@@ -15,9 +15,9 @@ func TestALetterNamesBadFilesAndWhoCanReleaseThem(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		cellared(t, func(_ context.Context, c *cellar) {
 			c.strict = strict
-			c.comes(policy.ForFile, "bon.7z › café.exe is a Windows program [windows-programs]", invoice)
-			c.comes(policy.HasVirus, "Eicar", invoice)
-			c.comes(policy.PlainSpam, "", invoice)
+			c.comes(policy.CategoryFile, "bon.7z › café.exe is a Windows program [windows-programs]", invoice)
+			c.comes(policy.CategoryVirus, "Eicar", invoice)
+			c.comes(policy.CategorySpam, "", invoice)
 			c.until("07:10")
 			c.wantLetters(1, "in the morning")
 			_, text := c.read(0)

@@ -191,7 +191,7 @@ func (g *Digester) describe(k *kept, who People, texts map[string]string, locale
 	}
 	return []string{
 		"{subject}", title, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", at(k.Arrived),
-		"{why}", cmp.Or(whyKept(k.said.Why, locale), texts["digest-no-reason"]), "{words}", words, "{until}", until,
+		"{why}", cmp.Or(whyKept(k.said.Reason, locale), texts["digest-no-reason"]), "{words}", words, "{until}", until,
 	}
 }
 

@@ -30,12 +30,12 @@ func (c *cellar) QueueTrash(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spo
 func TestWhatAStrangerCallsALetterIsNone(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.until("12:00")
-		c.comes(policy.PlainSpam, "", "Subject: you have won the lottery\r\n\r\nx\r\n")
+		c.comes(policy.CategorySpam, "", "Subject: you have won the lottery\r\n\r\nx\r\n")
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 		c.texts[1000] = "Received: from bulk.example (bulk.example [192.0.2.1])\r\n\tby mx.example.net with ESMTP id 1; Mon, 1 Jan 2001 00:00:00 +0000\r\n" + c.letters[0]
 		c.refused = append(c.refused, spool.TrashEntry{Message: spool.Message{ID: 1000, Queue: "mailbox/jansen"}, Bounced: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
-		c.comes(policy.PlainSpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
+		c.comes(policy.CategorySpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
 		c.until("07:10")
 		c.wantLetters(2, "on the next day")
 		if _, text := c.read(1); !strings.Contains(text, "the lottery waits") {
@@ -51,7 +51,7 @@ func TestALetterThatWasRefusedForItsWordsIsFollowedByOneWithout(t *testing.T) {
 		cellared(t, func(_ context.Context, c *cellar) {
 			c.locale = locale
 			c.until("12:00")
-			c.comes(policy.PlainSpam, "", "Subject: you have won the lottery\r\n\r\nx\r\n")
+			c.comes(policy.CategorySpam, "", "Subject: you have won the lottery\r\n\r\nx\r\n")
 			c.until("07:10")
 			c.wantLetters(1, "in the morning")
 
@@ -60,8 +60,8 @@ func TestALetterThatWasRefusedForItsWordsIsFollowedByOneWithout(t *testing.T) {
 			for id := ours.ID(1000); id <= 1001; id++ {
 				c.refused = append(c.refused, spool.TrashEntry{Message: spool.Message{ID: id, Queue: "mailbox/jansen"}, Bounced: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
 			}
-			c.comes(policy.PlainSpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
-			c.comes(policy.ForFile, "x.bat is a batch file", "Subject: lottery numbers\r\n\r\nx\r\n")
+			c.comes(policy.CategorySpam, "", "Subject: the lottery waits\r\n\r\nx\r\n")
+			c.comes(policy.CategoryFile, "x.bat is a batch file", "Subject: lottery numbers\r\n\r\nx\r\n")
 			c.until("07:10")
 			c.wantLetters(2, "on the next day")
 			subject, text := c.read(1)
@@ -74,7 +74,7 @@ func TestALetterThatWasRefusedForItsWordsIsFollowedByOneWithout(t *testing.T) {
 			}
 
 			c.refused = c.refused[:1] // that was days ago
-			c.comes(policy.PlainSpam, "", "Subject: the lottery is over\r\n\r\nx\r\n")
+			c.comes(policy.CategorySpam, "", "Subject: the lottery is over\r\n\r\nx\r\n")
 			c.until("07:10")
 			c.wantLetters(3, "days later")
 			if _, text := c.read(2); !strings.Contains(text, "the lottery is over") {

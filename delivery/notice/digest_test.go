@@ -111,11 +111,11 @@ func (c *cellar) digest(_ context.Context, d spool.Digest, body []byte) (spool.E
 func (c *cellar) begin(ctx context.Context, i int) {
 	c.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: c, Digest: c.digest, Now: func() ours.Time { return ours.At(time.Now()) },
 		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&c.log, nil)), Metrics: metric.New(), Follow: true,
-		Barred: func(m *spool.Message) (policy.Barred, error) {
+		Barred: func(m *spool.Message) (policy.Restriction, error) {
 			if c.strict || strings.Contains(m.PrependHeaders, "apart=virus") {
-				return policy.ForProviders, nil
+				return policy.RestrictedToProvider, nil
 			}
-			return policy.NotBarred, nil
+			return policy.Unrestricted, nil
 		},
 		Private: func(m *spool.Message, _ People) bool { return m.To[0].Address == "private@provider.example" },
 		Wants: func(ours.Login) (bool, error) {
@@ -142,9 +142,9 @@ func (c *cellar) leads(i int) {
 }
 
 // comes puts a message into the quarantine.
-func (c *cellar) comes(apart policy.Apart, why, text string) ours.ID {
+func (c *cellar) comes(apart policy.Category, why, text string) ours.ID {
 	id := ours.NewID(uint64(len(c.kept)+1), 0)
-	line := policy.Summary{Verdict: policy.Quarantine, Apart: apart, Why: why}.Line(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecret)}, policy.Identity{})
+	line := policy.Summary{Verdict: policy.Quarantine, Category: apart, Reason: why}.Header(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecretBytes)}, policy.Identity{})
 	now := ours.At(time.Now())
 	c.kept = append(c.kept, spool.Message{ID: id, Queue: "quarantine/jansen", From: "bounce@bulk.example", To: []spool.Recipient{{Address: "info@jansen.example"}},
 		Arrived: now, Expires: now.Add(30 * 24 * time.Hour), PrependHeaders: line})
@@ -230,7 +230,7 @@ func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
 			c.until("07:30")
 			c.wantLetters(0, "nothing is kept")
 			c.until("09:15")
-			id := c.comes(policy.PlainSpam, "its words (8.0)", invoice)
+			id := c.comes(policy.CategorySpam, "its words (8.0)", invoice)
 			c.until("06:59")
 			c.wantLetters(0, "before the time of day")
 			if age := c.waits(1); age < 20*3600 {
@@ -241,7 +241,7 @@ func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
 			if age := c.waits(0); age != 0 {
 				t.Errorf("he has just been told, and waits for %v s", age)
 			}
-			c.comes(policy.PlainSpam, "", invoice)
+			c.comes(policy.CategorySpam, "", invoice)
 			c.until("06:59")
 			c.wantLetters(1, "later that day")
 			c.until("07:10")
@@ -294,7 +294,7 @@ func TestOneLetterAlsoOverACrashAndAnotherLeader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cellared(t, func(ctx context.Context, c *cellar) {
-				c.comes(policy.PlainSpam, "", invoice)
+				c.comes(policy.CategorySpam, "", invoice)
 				c.until("06:59")
 				happens(ctx, c)
 				c.until("06:50")
@@ -308,9 +308,9 @@ func TestOneLetterAlsoOverACrashAndAnotherLeader(t *testing.T) {
 func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		for i := range 10_000 {
-			apart := policy.PlainSpam
+			apart := policy.CategorySpam
 			if i%1000 == 3 {
-				apart = policy.HasVirus
+				apart = policy.CategoryVirus
 			}
 			c.comes(apart, "", fmt.Sprintf("Subject: number %d.\r\n\r\n%s", i, strings.Repeat("buy ", 1000)))
 		}
@@ -338,7 +338,7 @@ func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
 func TestWhoGetsNoLetter(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.off = true
-		c.comes(policy.PlainSpam, "", invoice)
+		c.comes(policy.CategorySpam, "", invoice)
 		c.until("07:10")
 		c.wantLetters(0, "he does not want to hear")
 		if age := c.waits(0); age != 0 {
@@ -377,11 +377,11 @@ func TestWhatStrangersWriteIsHarmless(t *testing.T) {
 		}
 	}
 	cellared(t, func(_ context.Context, c *cellar) {
-		c.comes(policy.Unseen, "its structure) cannot\r\nbe read: {id} www.evil.example", "From: www.evil.example/x@evil.example, \"https://evil.example\" <a@b.example>\r\n"+
+		c.comes(policy.CategoryUnscanned, "its structure) cannot\r\nbe read: {id} www.evil.example", "From: www.evil.example/x@evil.example, \"https://evil.example\" <a@b.example>\r\n"+
 			"Subject: =?utf-8?q?a=0D=0ABcc:_x=0D=0A=0D=0A{account}_https://evil.example?=\r\nContent-Type: text/html\r\n\r\n<a href='https://evil.example'>Click</a><p hidden>no</p> evil.example")
-		c.comes(policy.PlainSpam, "", "no header at all \x00\xff")
-		c.comes(policy.PlainSpam, "", "Content-Type: multipart/mixed; boundary=abc\r\n\r\nThe boundary never comes.")
-		c.comes(policy.PlainSpam, "", "")
+		c.comes(policy.CategorySpam, "", "no header at all \x00\xff")
+		c.comes(policy.CategorySpam, "", "Content-Type: multipart/mixed; boundary=abc\r\n\r\nThe boundary never comes.")
+		c.comes(policy.CategorySpam, "", "")
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 		_, text := c.read(0)
@@ -429,7 +429,7 @@ func TestWhoCannotBeToldIsNamedOnceADay(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.nobody = true
 		c.until("12:00")
-		c.comes(policy.PlainSpam, "", invoice)
+		c.comes(policy.CategorySpam, "", invoice)
 		for day := 1; day <= 2; day++ {
 			c.until("06:59")
 			c.until("06:58")
@@ -446,8 +446,8 @@ func TestWhoCannotBeToldIsNamedOnceADay(t *testing.T) {
 func TestAMessageThatBreaksItsReaderIsToldOfLikeOthers(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.until("12:00")
-		bomb := c.comes(policy.PlainSpam, "its words (8.0)", "a bomb")
-		c.comes(policy.PlainSpam, "", invoice)
+		bomb := c.comes(policy.CategorySpam, "its words (8.0)", "a bomb")
+		c.comes(policy.CategorySpam, "", invoice)
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 		if _, text := c.read(0); !strings.Contains(text, bomb.String()) || !strings.Contains(text, "Invoice 7") {
@@ -460,19 +460,19 @@ func TestAMessageThatBreaksItsReaderIsToldOfLikeOthers(t *testing.T) {
 func TestALetterThatComesBackIsNoReasonForAnother(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.until("12:00")
-		c.comes(policy.PlainSpam, "its words (8.0)", invoice)
+		c.comes(policy.CategorySpam, "its words (8.0)", invoice)
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 		for range 3 {
-			c.comes(policy.PlainSpam, "its words (9.0)", "Received: from elsewhere\r\n"+c.letters[len(c.letters)-1])
+			c.comes(policy.CategorySpam, "its words (9.0)", "Received: from elsewhere\r\n"+c.letters[len(c.letters)-1])
 			c.until("07:10")
 		}
 		c.wantLetters(1, "three mornings later")
 		if age := c.waits(0); age != 0 || !strings.Contains(c.log.String(), "are forwarded back") {
 			t.Errorf("somebody waits for %v s\n%s", age, &c.log)
 		}
-		c.comes(policy.PlainSpam, "", c.letters[0])
-		c.comes(policy.PlainSpam, "", invoice)
+		c.comes(policy.CategorySpam, "", c.letters[0])
+		c.comes(policy.CategorySpam, "", invoice)
 		c.until("07:10")
 		c.wantLetters(2, "something else came, too")
 	})
@@ -481,7 +481,7 @@ func TestALetterThatComesBackIsNoReasonForAnother(t *testing.T) {
 func TestTheDigestOfAMailingListIsToldOfLikeOtherMail(t *testing.T) {
 	cellared(t, func(_ context.Context, c *cellar) {
 		c.until("12:00")
-		c.comes(policy.PlainSpam, "", "Message-ID: <digest.1204.7@lists.example>\r\n"+invoice)
+		c.comes(policy.CategorySpam, "", "Message-ID: <digest.1204.7@lists.example>\r\n"+invoice)
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
 	})

@@ -52,7 +52,7 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 // backless is an error of forward.Desk.Back as bounce knows it: nobody can be told at an address that
 // has expired.
 func backless(err error) error {
-	var r *policy.Refusal
+	var r *policy.Rejection
 	if errors.As(err, &r) {
 		return mail.Fail(mail.NotFound, r.Text)
 	}

@@ -16,67 +16,67 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// million is a memory on disk, in which a provider's customers list a million recipients, their
+// newLargeFixture is a memory on disk, in which a provider's customers list a million recipients, their
 // servers were heard about a million, and a million senders are known.
-func million(b *testing.B) (w *world, times map[string][]time.Duration) {
+func newLargeFixture(b *testing.B) (fx *fixture, times map[string][]time.Duration) {
 	db, err := kv.Open(b.TempDir(), kv.Options{FS: vfs.Default})
 	must(b, err)
 	b.Cleanup(func() { must(b, db.Close()) })
-	w, times = &world{b, db, monday}, map[string][]time.Duration{}
+	fx, times = &fixture{b, db, monday}, map[string][]time.Duration{}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	timed := func(what string, apply func(kv.Tx) error) {
-		began := used(b)
-		must(b, w.change(apply))
-		times[what] = append(times[what], used(b)-began)
+	timed := func(name string, apply func(kv.Tx) error) {
+		start := threadCPUTime(b)
+		must(b, fx.update(apply))
+		times[name] = append(times[name], threadCPUTime(b)-start)
 	}
 	for c := range 10 {
 		var locals []string
-		for i := range MaxList {
+		for i := range MaxListSize {
 			locals = append(locals, fmt.Sprintf("first.last%06d", i))
 		}
-		change := Change{By: "op", Domain: domainOf(c), Replace: true, Add: locals}
-		timed("replace a list of 100,000", func(tx kv.Tx) error { _, err := change.Apply(tx, w.now, loginOf(c)); return err })
+		change := ChangeRecipients{By: "op", Domain: domainOf(c), Replace: true, Add: locals}
+		timed("replace a list of 100,000", func(tx kv.Tx) error { _, err := change.Apply(tx, fx.now, loginOf(c)); return err })
 	}
 	for i := 0; i < 1_000_000; {
 		var l Learn
-		for ; l.Notes() < MaxNotes; i++ {
+		for ; l.NumObservations() < MaxObservations; i++ {
 			c := i % 1000
-			l.Addresses = append(l.Addresses, Address{loginOf(c), domainOf(c), fmt.Sprintf("heard%d", i), Heard{Known, w.now, w.now, ""}})
-			l.Attempts = append(l.Attempts, Attempt{loginOf(c), Who(fmt.Sprintf("10.%d.%d.0/24", i>>8&255, i>>16&255) + fmt.Sprint(i&255)), Met{w.now, w.now, 0}})
+			l.Recipients = append(l.Recipients, RecipientUpdate{loginOf(c), domainOf(c), fmt.Sprintf("heard%d", i), Verification{Known, fx.now, fx.now, ""}})
+			l.Greylist = append(l.Greylist, GreylistUpdate{loginOf(c), SenderKey(fmt.Sprintf("10.%d.%d.0/24", i>>8&255, i>>16&255) + fmt.Sprint(i&255)), GreylistEntry{fx.now, fx.now, 0}})
 		}
-		timed("learn as much as one command may bring", func(tx kv.Tx) error { return l.Apply(tx, w.now, all) })
+		timed("learn as much as one command may bring", func(tx kv.Tx) error { return l.Apply(tx, fx.now, ownsAll) })
 	}
 	must(b, db.Flush())
 	must(b, db.Compact(b.Context(), []byte(Prefix), kv.PrefixEnd([]byte(Prefix)))) // as it is after a while
-	return w, times
+	return fx, times
 }
 
 func loginOf(c int) mail.Login   { return mail.Login(fmt.Sprint("customer", c)) }
 func domainOf(c int) mail.Domain { return mail.Domain(fmt.Sprint("customer", c, ".example")) }
 
-// used is the processor time of this thread: a busy machine says little by the clock, and what
+// threadCPUTime is the processor time of this thread: a busy machine says little by the clock, and what
 // the database does beside is done by others.
-func used(b *testing.B) time.Duration {
+func threadCPUTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	must(b, syscall.Getrusage(1, &u)) // RUSAGE_THREAD
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// cpu tells the processor time of each turn.
-func cpu(b *testing.B) func() {
+// measureCPU tells the processor time of each turn.
+func measureCPU(b *testing.B) func() {
 	runtime.LockOSThread()
-	before := used(b)
+	before := threadCPUTime(b)
 	return func() {
-		b.ReportMetric(float64(used(b)-before)/float64(b.N), "cpu-ns/op")
+		b.ReportMetric(float64(threadCPUTime(b)-before)/float64(b.N), "cpu-ns/op")
 		runtime.UnlockOSThread()
 	}
 }
 
-func report(b *testing.B, times map[string][]time.Duration) {
-	for what, all := range times {
-		slices.Sort(all)
-		b.Logf("%s: median %v, longest %v", what, all[len(all)/2], all[len(all)-1])
+func logTimings(b *testing.B, times map[string][]time.Duration) {
+	for name, durations := range times {
+		slices.Sort(durations)
+		b.Logf("%s: median %v, longest %v", name, durations[len(durations)/2], durations[len(durations)-1])
 	}
 }
 
@@ -85,87 +85,87 @@ func BenchmarkMillion(b *testing.B) {
 	if os.Getenv("BSMTPD_BENCH") == "" {
 		b.Skip("set BSMTPD_BENCH=1: it writes some hundred megabytes first")
 	}
-	w, times := million(b)
-	rng, rows := rand.New(rand.NewPCG(1, 1)), w.rows()
+	fx, times := newLargeFixture(b)
+	rng, reader := rand.New(rand.NewPCG(1, 1)), fx.reader()
 	b.Run("listed", func(b *testing.B) {
-		defer cpu(b)()
+		defer measureCPU(b)()
 		for b.Loop() {
 			c := rng.IntN(10)
-			r, err := rows.Recipient(loginOf(c), mail.Address(fmt.Sprintf("first.last%06d@%s", rng.IntN(MaxList), domainOf(c))), w.now)
+			r, err := reader.Recipient(loginOf(c), mail.Address(fmt.Sprintf("first.last%06d@%s", rng.IntN(MaxListSize), domainOf(c))), fx.now)
 			if err != nil || !r.Listed {
 				b.Fatal(r, err)
 			}
 		}
 	})
 	b.Run("heard", func(b *testing.B) {
-		defer cpu(b)()
+		defer measureCPU(b)()
 		for b.Loop() {
 			i := rng.IntN(1_000_000)
-			r, err := rows.Recipient(loginOf(i%1000), mail.Address(fmt.Sprintf("heard%d@%s", i, domainOf(i%1000))), w.now)
-			if err != nil || r.Standing() != Known {
+			r, err := reader.Recipient(loginOf(i%1000), mail.Address(fmt.Sprintf("heard%d@%s", i, domainOf(i%1000))), fx.now)
+			if err != nil || r.Status() != Known {
 				b.Fatal(r, err)
 			}
 		}
 	})
 	b.Run("unknown", func(b *testing.B) {
-		defer cpu(b)()
+		defer measureCPU(b)()
 		for b.Loop() {
 			c := rng.IntN(10)
-			if r, err := rows.Recipient(loginOf(c), mail.Address(fmt.Sprintf("nobody%d@%s", rng.IntN(MaxList), domainOf(c))), w.now); err != nil || r.Standing() != Unasked {
+			if r, err := reader.Recipient(loginOf(c), mail.Address(fmt.Sprintf("nobody%d@%s", rng.IntN(MaxListSize), domainOf(c))), fx.now); err != nil || r.Status() != Unverified {
 				b.Fatal(r, err)
 			}
 		}
 	})
 	b.Run("greylist", func(b *testing.B) {
-		defer cpu(b)()
+		defer measureCPU(b)()
 		for b.Loop() {
 			i := rng.IntN(1_000_000)
-			m, err := rows.Met(loginOf(i%1000), Who(fmt.Sprintf("10.%d.%d.0/24", i>>8&255, i>>16&255)+fmt.Sprint(i&255)), w.now)
-			if err != nil || m.First == 0 {
+			m, err := reader.GreylistEntry(loginOf(i%1000), SenderKey(fmt.Sprintf("10.%d.%d.0/24", i>>8&255, i>>16&255)+fmt.Sprint(i&255)), fx.now)
+			if err != nil || m.FirstSeen == 0 {
 				b.Fatal(m, err)
 			}
 		}
 	})
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	w.pass(GreylistRetry)
+	fx.advance(GreylistRetryWindow)
 	for after := []byte(nil); ; {
-		began := used(b)
-		due, last, err := rows.Due(after, w.now, 20_000)
+		start := threadCPUTime(b)
+		expired, last, err := reader.ExpiredKeys(after, fx.now, 20_000)
 		must(b, err)
-		if len(due) == 0 {
-			times["look at 20,000 rows"] = append(times["look at 20,000 rows"], used(b)-began)
+		if len(expired) == 0 {
+			times["look at 20,000 rows"] = append(times["look at 20,000 rows"], threadCPUTime(b)-start)
 		} else {
-			began := used(b)
-			must(b, w.change(func(tx kv.Tx) error { _, err := Expire{Keys: due}.Apply(tx, w.now); return err }))
-			times["expire 1,000 rows"] = append(times["expire 1,000 rows"], used(b)-began)
+			start := threadCPUTime(b)
+			must(b, fx.update(func(tx kv.Tx) error { _, err := Expire{Keys: expired}.Apply(tx, fx.now); return err }))
+			times["expire 1,000 rows"] = append(times["expire 1,000 rows"], threadCPUTime(b)-start)
 		}
 		if after = last; last == nil {
 			break
 		}
 	}
-	s, err := rows.Sizes()
+	s, err := reader.Sizes()
 	must(b, err)
-	b.Logf("left: %+v; the database has %d MB", s, w.db.Metrics().DiskSpaceUsage()>>20)
-	report(b, times)
+	b.Logf("left: %+v; the database has %d MB", s, fx.db.Metrics().DiskSpaceUsage()>>20)
+	logTimings(b, times)
 }
 
-func BenchmarkWords(b *testing.B) {
-	w := newWorld(b)
+func BenchmarkTokenCache(b *testing.B) {
+	fx := newFixture(b)
 	var features []uint64
-	for range MaxWordsShared * 9 / 10 / MaxLesson {
-		marks := make([]uint64, MaxLesson)
-		for i := range marks {
-			marks[i] = rand.Uint64()
+	for range MaxSharedTokens * 9 / 10 / MaxTokenBatch {
+		tokens := make([]uint64, MaxTokenBatch)
+		for i := range tokens {
+			tokens[i] = rand.Uint64()
 		}
-		features = append(features, marks...)
-		w.learn(Learn{Taught: []Taught{{Marks: marks, Spam: true}}})
+		features = append(features, tokens...)
+		fx.learn(Learn{Samples: []Sample{{Tokens: tokens, Spam: true}}})
 	}
-	var c Words
-	began := time.Now()
-	must(b, c.Follow(w.rows(), ""))
-	b.Logf("a copy of %d words is made in %v and takes %d MB", len(features), time.Since(began), c.Bytes()>>20)
-	defer cpu(b)()
+	var c TokenCache
+	start := time.Now()
+	must(b, c.Sync(fx.reader(), ""))
+	b.Logf("a copy of %d words is made in %v and takes %d MB", len(features), time.Since(start), c.Bytes()>>20)
+	defer measureCPU(b)()
 	for b.Loop() {
 		from := rand.IntN(len(features) - 400)
 		for i, f := range features[from : from+400] {

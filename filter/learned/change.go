@@ -12,10 +12,10 @@ import (
 // MaxChanges is how many recipients one Change may name that does not replace the list.
 const MaxChanges = 1000
 
-// Change is what people want for the recipients of one domain: another list, or that what the
+// ChangeRecipients is what people want for the recipients of one domain: another list, or that what the
 // filter has learned is forgotten. Local parts are in the form of Local. All of it is done, or
 // nothing.
-type Change struct {
+type ChangeRecipients struct {
 	By     string      `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint"`
 
@@ -28,10 +28,10 @@ type Change struct {
 }
 
 // Result implements command.WithResult.
-func (Change) Result() (_ Changed) { return }
+func (ChangeRecipients) Result() (_ ChangeResult) { return }
 
-// Changed says what a Change has done.
-type Changed struct {
+// ChangeResult says what a Change has done.
+type ChangeResult struct {
 	Added     int
 	Removed   int
 	Forgotten int // addresses of Forget of which something was known
@@ -39,68 +39,68 @@ type Changed struct {
 }
 
 // Apply does it. login is whose domain it is.
-func (c Change) Apply(tx kv.Tx, now mail.Time, login mail.Login) (done Changed, err error) {
-	if err := c.check(); err != nil {
-		return done, err
+func (c ChangeRecipients) Apply(tx kv.Tx, now mail.Time, login mail.Login) (res ChangeResult, err error) {
+	if err := c.validate(); err != nil {
+		return res, err
 	}
-	b, err := open(tx, now)
+	w, err := newWriter(tx, now)
 	if err != nil {
-		return done, err
+		return res, err
 	}
-	d, _, err := hint[Domain](tx, keyOf(login, domainRow, string(c.Domain)))
+	d, _, err := getLenient[Domain](tx, recordKey(login, kindDomain, string(c.Domain)))
 	if err != nil {
-		return done, err
+		return res, err
 	}
-	had := d.List.Addresses
-	if done, err = b.changeList(login, &c, had); err != nil {
-		return done, err
+	oldCount := d.List.Addresses
+	if res, err = w.changeList(login, &c, oldCount); err != nil {
+		return res, err
 	}
-	if done.Listed > MaxList {
-		return done, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, done.Listed, MaxList))
+	if res.Listed > MaxListSize {
+		return res, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, res.Listed, MaxListSize))
 	}
-	if b.sizes.Listed = max(0, b.sizes.Listed+int64(done.Listed-had)); b.sizes.Listed > MaxListed && done.Listed > had {
+	if w.sizes.Listed = max(0, w.sizes.Listed+int64(res.Listed-oldCount)); w.sizes.Listed > MaxListed && res.Listed > oldCount {
 		// Before protocol version 16, restoring a removed domain stores this text in the audit log. Do not reword it.
-		return done, mail.Fail(mail.Limit, fmt.Sprintf("all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", b.sizes.Listed, MaxListed))
+		return res, mail.Fail(mail.Limit, fmt.Sprintf("all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", w.sizes.Listed, MaxListed))
 	}
 	for _, local := range c.Forget {
-		key := heardKey(login, c.Domain, local)
-		if _, there, err := hint[Heard](tx, key); err != nil || !there {
+		key := verificationKey(login, c.Domain, local)
+		if _, exists, err := getLenient[Verification](tx, key); err != nil || !exists {
 			if err != nil {
-				return done, err
+				return res, err
 			}
 			continue
 		}
-		if err := b.drop(key, heardRow); err != nil {
-			return done, err
+		if err := w.delete(key, kindVerification); err != nil {
+			return res, err
 		}
-		done.Forgotten++
+		res.Forgotten++
 	}
-	err = b.changeDomain(login, c.Domain, func(d *Domain) {
-		if done.Added+done.Removed > 0 || c.Replace {
-			d.List = List{Addresses: done.Listed, Changed: now, By: c.By}
+	err = w.updateDomain(login, c.Domain, func(d *Domain) {
+		if res.Added+res.Removed > 0 || c.Replace {
+			d.List = ListInfo{Addresses: res.Listed, Changed: now, By: c.By}
 		}
-		if done.Listed == 0 {
-			d.List = List{}
+		if res.Listed == 0 {
+			d.List = ListInfo{}
 		}
 		if c.ForgetAll {
-			d.Server, d.Reset = Server{}, now
+			d.Server, d.ResetAt = Server{}, now
 		}
 	})
 	if err != nil {
-		return done, err
+		return res, err
 	}
-	return done, b.close()
+	return res, w.flush()
 }
 
-func (c *Change) check() error {
+func (c *ChangeRecipients) validate() error {
 	if c.Domain == "" || c.Replace && len(c.Remove) > 0 {
 		return mail.Fail(mail.Invalid, "a recipient change needs a domain, and cannot both replace the list and remove entries")
 	}
 	if n := len(c.Remove) + len(c.Forget); n > MaxChanges || !c.Replace && n+len(c.Add) > MaxChanges {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot change more than %d recipients of %s at once; split the change, or replace the whole list", MaxChanges, c.Domain))
 	}
-	for _, all := range [][]string{c.Add, c.Remove, c.Forget} {
-		for _, local := range all {
+	for _, locals := range [][]string{c.Add, c.Remove, c.Forget} {
+		for _, local := range locals {
 			if local == "" || strings.ContainsAny(local, "\n\x00") {
 				return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid recipient at %s", local, c.Domain))
 			}
@@ -109,37 +109,37 @@ func (c *Change) check() error {
 	return nil
 }
 
-func (b *book) changeList(login mail.Login, c *Change, had int) (done Changed, err error) {
+func (w *writer) changeList(login mail.Login, c *ChangeRecipients, oldCount int) (res ChangeResult, err error) {
 	if c.Replace {
 		locals := slices.Clone(c.Add)
 		slices.Sort(locals)
 		locals = slices.Compact(locals)
-		if len(locals) > MaxList { // refused by the caller
-			return Changed{Listed: len(locals)}, nil
+		if len(locals) > MaxListSize { // refused by the caller
+			return ChangeResult{Listed: len(locals)}, nil
 		}
-		if _, err := b.clear(listKey(login, c.Domain, ""), 0); err != nil {
-			return done, err
+		if _, err := w.deletePrefix(listKey(login, c.Domain, ""), 0); err != nil {
+			return res, err
 		}
-		return Changed{Added: len(locals), Removed: had, Listed: len(locals)}, b.setBlocks(login, c.Domain, "", locals)
+		return ChangeResult{Added: len(locals), Removed: oldCount, Listed: len(locals)}, w.writeBlocks(login, c.Domain, "", locals)
 	}
 	for _, local := range c.Add {
-		did, err := b.list(login, c.Domain, local, true)
+		changed, err := w.setListed(login, c.Domain, local, true)
 		if err != nil {
-			return done, err
+			return res, err
 		}
-		if did {
-			done.Added++
+		if changed {
+			res.Added++
 		}
 	}
 	for _, local := range c.Remove {
-		did, err := b.list(login, c.Domain, local, false)
+		changed, err := w.setListed(login, c.Domain, local, false)
 		if err != nil {
-			return done, err
+			return res, err
 		}
-		if did {
-			done.Removed++
+		if changed {
+			res.Removed++
 		}
 	}
-	done.Listed = had + done.Added - done.Removed
-	return done, nil
+	res.Listed = oldCount + res.Added - res.Removed
+	return res, nil
 }

@@ -2,11 +2,11 @@ package learned
 
 import "bsmtpd/internal/kv"
 
-// Wipe forgets everything, at most so many rows of it. The release before does not know them.
-func Wipe(tx kv.Tx, most int) (int, error) {
-	b, err := open(tx, 0)
+// DeleteAll forgets everything, at most so many rows of it. The release before does not know them.
+func DeleteAll(tx kv.Tx, limit int) (int, error) {
+	w, err := newWriter(tx, 0)
 	if err != nil {
 		return 0, err
 	}
-	return b.clear([]byte(Prefix), most)
+	return w.deletePrefix([]byte(Prefix), limit)
 }

@@ -25,73 +25,73 @@ type Expire struct {
 // Result implements command.WithResult.
 func (Expire) Result() (_ int) { return }
 
-// Due looks at the next rows after a key (nil: from the first on), and gives those that an
+// ExpiredKeys looks at the next rows after a key (nil: from the first on), and gives those that an
 // Expire may name, at most MaxExpire. last is where to go on; nil: these were the last.
-func (r Reader) Due(after []byte, now mail.Time, look int) (due [][]byte, last []byte, err error) {
+func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (keys [][]byte, last []byte, err error) {
 	from := []byte(Prefix)
 	if after != nil {
 		from = append(bytes.Clone(after), 0)
 	}
-	gone := r.gone()
+	isDeleted := r.deletedChecker()
 	for k, v := range r.R.Scan(from, kv.PrefixEnd([]byte(Prefix)), &err) {
-		past, gerr := r.dead(k, v, now, gone)
+		expired, gerr := r.isExpired(k, v, now, isDeleted)
 		if gerr != nil {
 			return nil, nil, gerr
 		}
-		if past {
-			due = append(due, bytes.Clone(k))
+		if expired {
+			keys = append(keys, bytes.Clone(k))
 		}
-		if look--; look == 0 || len(due) == MaxExpire {
-			return due, bytes.Clone(k), nil
+		if scanLimit--; scanLimit == 0 || len(keys) == MaxExpire {
+			return keys, bytes.Clone(k), nil
 		}
 	}
-	return due, nil, err
+	return keys, nil, err
 }
 
-// gone tells of accounts whose rows are leaving, with one read for many rows of one.
-func (r Reader) gone() func(mail.Login) (bool, error) {
+// deletedChecker tells of accounts whose rows are leaving, with one read for many rows of one.
+func (r Reader) deletedChecker() func(mail.Login) (bool, error) {
 	var last mail.Login
-	var is bool
+	var deleted bool
 	return func(login mail.Login) (bool, error) {
-		if login == shared {
+		if login == sharedLogin {
 			return false, nil
 		}
 		if login == last {
-			return is, nil
+			return deleted, nil
 		}
-		v, err := r.R.Get(keyOf(shared, goneRow, string(login)))
-		last, is = login, v != nil
-		return is, err
+		v, err := r.R.Get(recordKey(sharedLogin, kindTombstone, string(login)))
+		last, deleted = login, v != nil
+		return deleted, err
 	}
 }
 
-// dead reports whether nothing depends on a row any more.
-func (r Reader) dead(key, value []byte, now mail.Time, gone func(mail.Login) (bool, error)) (bool, error) {
-	login, kind, rest, ok := cutKey(key)
+// isExpired reports whether nothing depends on a row any more.
+func (r Reader) isExpired(key, value []byte, now mail.Time, isDeleted func(mail.Login) (bool, error)) (bool, error) {
+	login, kind, rest, ok := parseKey(key)
 	if !ok {
 		return true, nil
 	}
-	if left, err := gone(login); left || err != nil {
-		return left, err
+	if deleted, err := isDeleted(login); deleted || err != nil {
+		return deleted, err
 	}
 	switch kind {
-	case metRow:
-		m, err := decode[Met](key, value)
-		return err != nil || now >= m.Until(), nil
-	case triedRow:
-		t, err := decode[Tried](key, value)
-		return err != nil || now >= t.until(), nil
-	case heardRow:
-		h, err := decode[Heard](key, value)
-		return err != nil || now >= h.Until(), nil
-	case domainRow:
+	case kindGreylist:
+		entry, err := decode[GreylistEntry](key, value)
+		return err != nil || now >= entry.Expiry(), nil
+	case kindHarvest:
+		t, err := decode[HarvestCounter](key, value)
+		return err != nil || now >= t.expiry(), nil
+	case kindVerification:
+		status, err := decode[Verification](key, value)
+		return err != nil || now >= status.Expiry(), nil
+	case kindDomain:
 		d, err := decode[Domain](key, value)
-		return err != nil || d.at(now) == Domain{}, nil
-	case wordRow:
-		return wordDead(value, now), nil
-	case goneRow:
-		more, err := r.remains(mail.Login(rest))
-		return !more, err
+		return err != nil || d.withoutExpired(now) == Domain{}, nil
+	case kindToken:
+		return isTokenExpired(value, now), nil
+	case kindTombstone:
+		remaining, err := r.hasRecords(mail.Login(rest))
+		return !remaining, err
 	}
 	return false, nil
 }
@@ -101,63 +101,63 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
 	}
-	b, err := open(tx, now)
+	w, err := newWriter(tx, now)
 	if err != nil {
 		return 0, err
 	}
-	rows := Reader{tx}
-	gone := rows.gone()
-	words := map[mail.Login][]Word{}
+	reader := Reader{tx}
+	isDeleted := reader.deletedChecker()
+	tokens := map[mail.Login][]Token{}
 	n := 0
 	for _, key := range c.Keys {
 		v, err := tx.Get(key)
 		if err != nil {
 			return n, err
 		}
-		login, kind, rest, _ := cutKey(key)
+		login, kind, rest, _ := parseKey(key)
 		if v == nil || !bytes.HasPrefix(key, []byte(Prefix)) {
 			continue
 		}
-		if past, err := rows.dead(key, v, now, gone); err != nil || !past {
+		if expired, err := reader.isExpired(key, v, now, isDeleted); err != nil || !expired {
 			if err != nil {
 				return n, err
 			}
 			continue
 		}
-		if kind == wordRow && len(rest) == 8 {
-			words[login] = append(words[login], Word{Feature: binary.BigEndian.Uint64(rest)})
+		if kind == kindToken && len(rest) == 8 {
+			tokens[login] = append(tokens[login], Token{Feature: binary.BigEndian.Uint64(rest)})
 		}
-		if err := b.drop(key, kind); err != nil {
+		if err := w.delete(key, kind); err != nil {
 			return n, err
 		}
 		n++
 	}
-	if err := b.forgotten(words, gone); err != nil {
+	if err := w.logExpiredTokens(tokens, isDeleted); err != nil {
 		return n, err
 	}
-	return n, b.close()
+	return n, w.flush()
 }
 
-// forgotten tells copies of words that are no more.
-func (b *book) forgotten(words map[mail.Login][]Word, gone func(mail.Login) (bool, error)) error {
-	logins := make([]mail.Login, 0, len(words))
-	for login := range words { //deterministic: sorted below
+// logExpiredTokens tells copies of words that are no more.
+func (w *writer) logExpiredTokens(tokens map[mail.Login][]Token, isDeleted func(mail.Login) (bool, error)) error {
+	logins := make([]mail.Login, 0, len(tokens))
+	for login := range tokens { //deterministic: sorted below
 		logins = append(logins, login)
 	}
 	slices.Sort(logins)
 	for _, login := range logins {
-		if left, err := gone(login); err != nil || left {
+		if deleted, err := isDeleted(login); err != nil || deleted {
 			if err != nil {
 				return err
 			}
 			continue
 		}
-		voc, _, err := hint[Vocabulary](b.tx, keyOf(login, vocabularyRow, ""))
+		voc, _, err := getLenient[Vocabulary](w.tx, recordKey(login, kindVocabulary, ""))
 		if err != nil {
 			return err
 		}
-		voc.Words = max(0, voc.Words-len(words[login]))
-		if err := b.changeWords(login, voc, words[login]); err != nil {
+		voc.Tokens = max(0, voc.Tokens-len(tokens[login]))
+		if err := w.logTokenChanges(login, voc, tokens[login]); err != nil {
 			return err
 		}
 	}

@@ -14,28 +14,28 @@ import (
 const (
 	GreylistDelay = 5 * time.Minute
 
-	// GreylistRetry is how long somebody may take to try again; a later attempt is a first one.
+	// GreylistRetryWindow is how long somebody may take to try again; a later attempt is a first one.
 	// A report that is sent once a day, and not again, passes on the second day.
-	GreylistRetry = 25 * time.Hour
+	GreylistRetryWindow = 25 * time.Hour
 
-	GreylistLife = 60 * 24 * time.Hour // without mail, for who has passed
+	GreylistTTL = 60 * 24 * time.Hour // without mail, for who has passed
 
-	greylistNews = 24 * time.Hour // Met.Last may be that old: each mail would be a row otherwise
+	greylistRefreshInterval = 24 * time.Hour // Met.Last may be that old: each mail would be a row otherwise
 )
 
-// Who sends: the domain that SPF authorises, for large senders try again from another address
+// SenderKey sends: the domain that SPF authorises, for large senders try again from another address
 // or else the client's network, as 192.0.2.0/24.
-type Who string
+type SenderKey string
 
-// WhoSends names a client. authorised is the sender's domain where SPF passes, and else empty.
-func WhoSends(authorised mail.Domain, client netip.Addr) Who {
-	if authorised != "" {
-		return Who(authorised)
+// SenderKeyOf names a client. authorised is the sender's domain where SPF passes, and else empty.
+func SenderKeyOf(spfDomain mail.Domain, client netip.Addr) SenderKey {
+	if spfDomain != "" {
+		return SenderKey(spfDomain)
 	}
-	return Who(Network(client).String())
+	return SenderKey(Network(client).String())
 }
 
-func (w Who) isDomain() bool { return !strings.Contains(string(w), "/") }
+func (k SenderKey) isDomain() bool { return !strings.Contains(string(k), "/") }
 
 // Network is the /24 or /64 that a client belongs to.
 func Network(client netip.Addr) netip.Prefix {
@@ -48,91 +48,91 @@ func Network(client netip.Addr) netip.Prefix {
 	return p
 }
 
-// Met is what is remembered of a sender.
-type Met struct {
-	First  mail.Time `cbor:"1,keyasint,omitempty"` // his first attempt; 0: nobody has met him
-	Last   mail.Time `cbor:"2,keyasint,omitempty"` // exact to a day
-	Passed mail.Time `cbor:"3,keyasint,omitempty"` // 0: not yet
+// GreylistEntry is what is remembered of a sender.
+type GreylistEntry struct {
+	FirstSeen mail.Time `cbor:"1,keyasint,omitempty"` // his first attempt; 0: nobody has met him
+	LastSeen  mail.Time `cbor:"2,keyasint,omitempty"` // exact to a day
+	PassedAt  mail.Time `cbor:"3,keyasint,omitempty"` // 0: not yet
 }
 
-// Until is when he is forgotten.
-func (m Met) Until() mail.Time {
-	if m.Passed != 0 {
-		return max(m.Last, m.Passed).Add(GreylistLife)
+// Expiry is when he is forgotten.
+func (e GreylistEntry) Expiry() mail.Time {
+	if e.PassedAt != 0 {
+		return max(e.LastSeen, e.PassedAt).Add(GreylistTTL)
 	}
-	return m.First.Add(GreylistRetry)
+	return e.FirstSeen.Add(GreylistRetryWindow)
 }
 
-// With joins what two nodes know of one sender, in whichever order.
-func (m Met) With(o Met) Met {
+// Merge joins what two nodes know of one sender, in whichever order.
+func (e GreylistEntry) Merge(o GreylistEntry) GreylistEntry {
 	switch {
-	case m.First == 0 || o.First >= m.Until():
+	case e.FirstSeen == 0 || o.FirstSeen >= e.Expiry():
 		return o
-	case o.First == 0 || m.First >= o.Until():
-		return m
+	case o.FirstSeen == 0 || e.FirstSeen >= o.Expiry():
+		return e
 	}
-	return Met{First: min(m.First, o.First), Last: max(m.Last, o.Last), Passed: max(m.Passed, o.Passed)}
+	return GreylistEntry{FirstSeen: min(e.FirstSeen, o.FirstSeen), LastSeen: max(e.LastSeen, o.LastSeen), PassedAt: max(e.PassedAt, o.PassedAt)}
 }
 
-// Greeting is what a sender is told.
-type Greeting struct {
-	Pass  bool
-	Again mail.Time // if not: from when on he passes
-	Met   Met       // since this attempt
-	News  bool      // Met is worth remembering
+// GreylistResult is what a sender is told.
+type GreylistResult struct {
+	Pass    bool
+	RetryAt mail.Time     // if not: from when on he passes
+	Entry   GreylistEntry // since this attempt
+	Changed bool          // Met is worth remembering
 }
 
 // Greylist decides about an attempt of a sender.
-func Greylist(now mail.Time, m Met) Greeting {
-	if m.First == 0 || now >= m.Until() {
-		return Greeting{Again: now.Add(GreylistDelay), Met: Met{First: now, Last: now}, News: true}
+func Greylist(now mail.Time, e GreylistEntry) GreylistResult {
+	if e.FirstSeen == 0 || now >= e.Expiry() {
+		return GreylistResult{RetryAt: now.Add(GreylistDelay), Entry: GreylistEntry{FirstSeen: now, LastSeen: now}, Changed: true}
 	}
-	m.First = min(m.First, now) // by a clock that was ahead
-	g := Greeting{Again: m.First.Add(GreylistDelay)}
-	g.News = now.Sub(m.Last) >= greylistNews
-	m.Last = max(m.Last, now)
-	if m.Passed == 0 && now >= g.Again {
-		m.Passed, g.News = now, true
+	e.FirstSeen = min(e.FirstSeen, now) // by a clock that was ahead
+	res := GreylistResult{RetryAt: e.FirstSeen.Add(GreylistDelay)}
+	res.Changed = now.Sub(e.LastSeen) >= greylistRefreshInterval
+	e.LastSeen = max(e.LastSeen, now)
+	if e.PassedAt == 0 && now >= res.RetryAt {
+		e.PassedAt, res.Changed = now, true
 	}
-	if g.Met = m; m.Passed != 0 {
-		g.Pass, g.Again = true, 0
+	if res.Entry = e; e.PassedAt != 0 {
+		res.Pass, res.RetryAt = true, 0
 	}
-	return g
+	return res
 }
 
-// Met is what is known of a sender of mail for an account. A domain that has passed on any of
+// GreylistEntry is what is known of a sender of mail for an account. A domain that has passed on any of
 // our domains is known to all: the first mail of the day may bring a code that soon expires.
-func (r Reader) Met(login mail.Login, who Who, now mail.Time) (Met, error) {
-	if who.isDomain() {
-		m, _, err := hint[Met](r.R, keyOf(shared, metRow, string(who)))
-		if err != nil || m.First != 0 && now < m.Until() {
-			return m, err
+func (r Reader) GreylistEntry(login mail.Login, sender SenderKey, now mail.Time) (GreylistEntry, error) {
+	if sender.isDomain() {
+		e, _, err := getLenient[GreylistEntry](r.R, recordKey(sharedLogin, kindGreylist, string(sender)))
+		if err != nil || e.FirstSeen != 0 && now < e.Expiry() {
+			return e, err
 		}
 	}
-	m, _, err := hint[Met](r.R, keyOf(login, metRow, string(who)))
-	return m, err
+	e, _, err := getLenient[GreylistEntry](r.R, recordKey(login, kindGreylist, string(sender)))
+	return e, err
 }
 
-// Attempt is a sender's, and what is known of him since.
-type Attempt struct {
-	Login mail.Login `cbor:"1,keyasint"` // whose mail it is
-	Who   Who        `cbor:"2,keyasint"`
-	Met   Met        `cbor:"3,keyasint"`
+// GreylistUpdate is a sender's, and what is known of him since.
+type GreylistUpdate struct {
+	Login  mail.Login    `cbor:"1,keyasint"` // whose mail it is
+	Sender SenderKey     `cbor:"2,keyasint"`
+	Entry  GreylistEntry `cbor:"3,keyasint"`
 }
 
-// For is whose knowledge it is: everybody's, which is the empty login, of a domain that has passed.
-func (a Attempt) For() mail.Login {
-	if a.Met.Passed != 0 && a.Who.isDomain() {
-		return shared
+// Owner is whose knowledge it is: everybody's, which is the empty login, of a domain that has passed.
+func (u GreylistUpdate) Owner() mail.Login {
+	if u.Entry.PassedAt != 0 && u.Sender.isDomain() {
+		return sharedLogin
 	}
-	return a.Login
+	return u.Login
 }
 
-func (b *book) attempt(a Attempt) error {
-	key := keyOf(a.For(), metRow, string(a.Who))
-	was, there, err := hint[Met](b.tx, key)
+func (w *writer) updateGreylist(u GreylistUpdate) error {
+	key := recordKey(u.Owner(), kindGreylist, string(u.Sender))
+	old, exists, err := getLenient[GreylistEntry](w.tx, key)
 	if err != nil {
 		return err
 	}
-	return b.put(key, metRow, there, kv.Encode(was.With(a.Met)))
+	return w.put(key, kindGreylist, exists, kv.Encode(old.Merge(u.Entry)))
 }

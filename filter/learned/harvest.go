@@ -12,85 +12,85 @@ import (
 // meantime recipients that are known pass, and all others, unknown and never asked for alike,
 // are told "later": a difference would say what he wants to know.
 const (
-	HarvestWindow  = time.Hour
-	HarvestNetwork = 10 // unknown recipients within the window, tried by one network: too many from there on,
-	HarvestDomain  = 50 // or tried at one domain by anybody,
-	HarvestShare   = 2  // if there is more than one unknown for so many known ones
+	HarvestWindow           = time.Hour
+	HarvestNetworkThreshold = 10 // unknown recipients within the window, tried by one network: too many from there on,
+	HarvestDomainThreshold  = 50 // or tried at one domain by anybody,
+	HarvestKnownRatio       = 2  // if there is more than one unknown for so many known ones
 )
 
-// Tried counts recipients that were tried, in a window and the one before it.
-type Tried struct {
-	Began         mail.Time `cbor:"1,keyasint"`
-	Known         uint32    `cbor:"2,keyasint,omitempty"`
-	Unknown       uint32    `cbor:"3,keyasint,omitempty"`
-	KnownBefore   uint32    `cbor:"4,keyasint,omitempty"`
-	UnknownBefore uint32    `cbor:"5,keyasint,omitempty"`
+// HarvestCounter counts recipients that were tried, in a window and the one before it.
+type HarvestCounter struct {
+	WindowStart mail.Time `cbor:"1,keyasint"`
+	Known       uint32    `cbor:"2,keyasint,omitempty"`
+	Unknown     uint32    `cbor:"3,keyasint,omitempty"`
+	PrevKnown   uint32    `cbor:"4,keyasint,omitempty"`
+	PrevUnknown uint32    `cbor:"5,keyasint,omitempty"`
 }
 
-// at is t in the window of a moment.
-func (t Tried) at(now mail.Time) Tried {
-	switch ago := now.Sub(t.Began); {
-	case t.Began == 0 || ago >= 2*HarvestWindow:
-		return Tried{Began: now}
-	case ago >= HarvestWindow:
-		return Tried{Began: t.Began.Add(HarvestWindow), KnownBefore: t.Known, UnknownBefore: t.Unknown}
+// advance is t in the window of a moment.
+func (c HarvestCounter) advance(now mail.Time) HarvestCounter {
+	switch age := now.Sub(c.WindowStart); {
+	case c.WindowStart == 0 || age >= 2*HarvestWindow:
+		return HarvestCounter{WindowStart: now}
+	case age >= HarvestWindow:
+		return HarvestCounter{WindowStart: c.WindowStart.Add(HarvestWindow), PrevKnown: c.Known, PrevUnknown: c.Unknown}
 	}
-	return t
+	return c
 }
 
-// With adds what was tried at a moment.
-func (t Tried) With(now mail.Time, known, unknown uint32) Tried {
-	t = t.at(now)
-	t.Known, t.Unknown = addUp(t.Known, known), addUp(t.Unknown, unknown)
-	return t
+// Add adds what was tried at a moment.
+func (c HarvestCounter) Add(now mail.Time, known, unknown uint32) HarvestCounter {
+	c = c.advance(now)
+	c.Known, c.Unknown = saturatingAdd(c.Known, known), saturatingAdd(c.Unknown, unknown)
+	return c
 }
 
-// addUp stays at the greatest number.
-func addUp(a, b uint32) uint32 {
+// saturatingAdd stays at the greatest number.
+func saturatingAdd(a, b uint32) uint32 {
 	if a+b < a {
 		return ^uint32(0)
 	}
 	return a + b
 }
 
-// TooMany reports whether a network (least is HarvestNetwork) or all who write to a domain
-// (HarvestDomain) try too many unknown recipients. Of the window before counts the part that
+// Exceeds reports whether a network (least is HarvestNetworkThreshold) or all who write to a domain
+// (HarvestDomainThreshold) try too many unknown recipients. Of the window before counts the part that
 // is less than HarvestWindow ago.
-func (t Tried) TooMany(now mail.Time, least int64) bool {
-	t = t.at(now)
-	left := min(max(0, int64(HarvestWindow-now.Sub(t.Began))), int64(HarvestWindow)) / int64(time.Second)
-	part := func(n uint32) int64 { return int64(n) * left / int64(HarvestWindow/time.Second) }
-	unknown := int64(t.Unknown) + part(t.UnknownBefore)
-	return unknown >= least && unknown*HarvestShare > int64(t.Known)+part(t.KnownBefore)
+func (c HarvestCounter) Exceeds(now mail.Time, threshold int64) bool {
+	c = c.advance(now)
+	overlap := min(max(0, int64(HarvestWindow-now.Sub(c.WindowStart))), int64(HarvestWindow)) / int64(time.Second)
+	prorate := func(n uint32) int64 { return int64(n) * overlap / int64(HarvestWindow/time.Second) }
+	unknown := int64(c.Unknown) + prorate(c.PrevUnknown)
+	return unknown >= threshold && unknown*HarvestKnownRatio > int64(c.Known)+prorate(c.PrevKnown)
 }
 
-func (t Tried) until() mail.Time { return t.Began.Add(2 * HarvestWindow) }
+func (c HarvestCounter) expiry() mail.Time { return c.WindowStart.Add(2 * HarvestWindow) }
 
-// TriedBy is what a client's network has tried.
-func (r Reader) TriedBy(network netip.Prefix) (Tried, error) {
-	t, _, err := hint[Tried](r.R, keyOf(shared, triedRow, network.String()))
-	return t, err
+// NetworkHarvest is what a client's network has tried.
+func (r Reader) NetworkHarvest(network netip.Prefix) (HarvestCounter, error) {
+	c, _, err := getLenient[HarvestCounter](r.R, recordKey(sharedLogin, kindHarvest, network.String()))
+	return c, err
 }
 
-// TriedAt is what was tried at a domain.
-func (r Reader) TriedAt(login mail.Login, domain mail.Domain) (Tried, error) {
-	t, _, err := hint[Tried](r.R, keyOf(login, triedRow, string(domain)))
-	return t, err
+// DomainHarvest is what was tried at a domain.
+func (r Reader) DomainHarvest(login mail.Login, domain mail.Domain) (HarvestCounter, error) {
+	c, _, err := getLenient[HarvestCounter](r.R, recordKey(login, kindHarvest, string(domain)))
+	return c, err
 }
 
-// Tries is how many recipients were tried, by a network or at a domain of an account.
-type Tries struct {
+// HarvestUpdate is how many recipients were tried, by a network or at a domain of an account.
+type HarvestUpdate struct {
 	Login   mail.Login `cbor:"1,keyasint,omitempty"` // empty: Of is a network
-	Of      string     `cbor:"2,keyasint"`
+	Key     string     `cbor:"2,keyasint"`
 	Known   uint32     `cbor:"3,keyasint,omitempty"`
 	Unknown uint32     `cbor:"4,keyasint,omitempty"`
 }
 
-func (b *book) tries(t Tries) error {
-	key := keyOf(t.Login, triedRow, t.Of)
-	was, there, err := hint[Tried](b.tx, key)
+func (w *writer) updateHarvest(u HarvestUpdate) error {
+	key := recordKey(u.Login, kindHarvest, u.Key)
+	old, exists, err := getLenient[HarvestCounter](w.tx, key)
 	if err != nil {
 		return err
 	}
-	return b.put(key, triedRow, there, kv.Encode(was.With(b.now, t.Known, t.Unknown)))
+	return w.put(key, kindHarvest, exists, kv.Encode(old.Add(w.now, u.Known, u.Unknown)))
 }

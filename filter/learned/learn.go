@@ -7,80 +7,80 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxNotes is how much one Learn may bring beside words.
-const MaxNotes = 2000
+// MaxObservations is how much one Learn may bring beside words.
+const MaxObservations = 2000
 
 // Learn is what a node has observed in the last second.
 type Learn struct {
-	Attempts  []Attempt `cbor:"1,keyasint,omitempty"`
-	Addresses []Address `cbor:"2,keyasint,omitempty"`
-	Shown     []Shown   `cbor:"3,keyasint,omitempty"`
-	Tries     []Tries   `cbor:"4,keyasint,omitempty"`
-	Taught    []Taught  `cbor:"5,keyasint,omitempty"`
+	Greylist   []GreylistUpdate  `cbor:"1,keyasint,omitempty"`
+	Recipients []RecipientUpdate `cbor:"2,keyasint,omitempty"`
+	Servers    []ServerUpdate    `cbor:"3,keyasint,omitempty"`
+	Harvest    []HarvestUpdate   `cbor:"4,keyasint,omitempty"`
+	Samples    []Sample          `cbor:"5,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
 func (Learn) NoResult() {}
 
-// Notes is how much it brings beside words.
-func (c *Learn) Notes() int {
-	return len(c.Attempts) + len(c.Addresses) + len(c.Shown) + len(c.Tries)
+// NumObservations is how much it brings beside words.
+func (c *Learn) NumObservations() int {
+	return len(c.Greylist) + len(c.Recipients) + len(c.Servers) + len(c.Harvest)
 }
 
-// Whose says whether a domain is an account's, or whether there is the account, where domain
+// OwnershipFunc says whether a domain is an account's, or whether there is the account, where domain
 // is empty. What is about another is left out: it has been removed since it was observed.
-type Whose func(login mail.Login, domain mail.Domain) (bool, error)
+type OwnershipFunc func(login mail.Login, domain mail.Domain) (bool, error)
 
 // Apply adds it to what is remembered. The order in which nodes tell of one thing hardly
 // matters: times decide, and counts add up. Only of what people say of a message the last counts.
 // NotFound: one of them takes back what was not taught, and nothing was done.
-func (c *Learn) Apply(tx kv.Tx, now mail.Time, whose Whose) error {
-	words := 0
-	for _, t := range c.Taught {
-		words += len(t.Marks)
+func (c *Learn) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
+	tokens := 0
+	for _, t := range c.Samples {
+		tokens += len(t.Tokens)
 	}
-	if c.Notes() > MaxNotes || words > MaxLesson {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("too much training data: %d observations and %d tokens (limits %d and %d)", c.Notes(), words, MaxNotes, MaxLesson))
+	if c.NumObservations() > MaxObservations || tokens > MaxTokenBatch {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("too much training data: %d observations and %d tokens (limits %d and %d)", c.NumObservations(), tokens, MaxObservations, MaxTokenBatch))
 	}
-	b, err := open(tx, now)
+	w, err := newWriter(tx, now)
 	if err != nil {
 		return err
 	}
-	if err := each(c.Attempts, whose, func(a *Attempt) (mail.Login, mail.Domain) { return a.Login, "" }, b.attempt); err != nil {
+	if err := applyOwned(c.Greylist, owns, func(a *GreylistUpdate) (mail.Login, mail.Domain) { return a.Login, "" }, w.updateGreylist); err != nil {
 		return err
 	}
-	if err := each(c.Addresses, whose, func(a *Address) (mail.Login, mail.Domain) { return a.Login, a.Domain }, b.heard); err != nil {
+	if err := applyOwned(c.Recipients, owns, func(a *RecipientUpdate) (mail.Login, mail.Domain) { return a.Login, a.Domain }, w.updateRecipient); err != nil {
 		return err
 	}
-	if err := each(c.Shown, whose, func(s *Shown) (mail.Login, mail.Domain) { return s.Login, s.Domain }, b.shown); err != nil {
+	if err := applyOwned(c.Servers, owns, func(s *ServerUpdate) (mail.Login, mail.Domain) { return s.Login, s.Domain }, w.updateServer); err != nil {
 		return err
 	}
-	if err := each(c.Tries, whose, func(t *Tries) (mail.Login, mail.Domain) {
-		if t.Login == shared {
-			return shared, ""
+	if err := applyOwned(c.Harvest, owns, func(t *HarvestUpdate) (mail.Login, mail.Domain) {
+		if t.Login == sharedLogin {
+			return sharedLogin, ""
 		}
-		return t.Login, mail.Domain(t.Of)
-	}, b.tries); err != nil {
+		return t.Login, mail.Domain(t.Key)
+	}, w.updateHarvest); err != nil {
 		return err
 	}
-	if err := each(c.Taught, whose, func(t *Taught) (mail.Login, mail.Domain) { return t.Login, "" }, b.taught); err != nil {
+	if err := applyOwned(c.Samples, owns, func(t *Sample) (mail.Login, mail.Domain) { return t.Login, "" }, w.train); err != nil {
 		return err
 	}
-	return b.close()
+	return w.flush()
 }
 
-// each learns what is about somebody who is there.
-func each[T any](all []T, whose Whose, about func(*T) (mail.Login, mail.Domain), learn func(T) error) error {
-	for i := range all {
-		login, domain := about(&all[i])
-		if login != shared {
-			if is, err := whose(login, domain); err != nil {
+// applyOwned learns what is about somebody who is there.
+func applyOwned[T any](items []T, owns OwnershipFunc, owner func(*T) (mail.Login, mail.Domain), apply func(T) error) error {
+	for i := range items {
+		login, domain := owner(&items[i])
+		if login != sharedLogin {
+			if ok, err := owns(login, domain); err != nil {
 				return err
-			} else if !is {
+			} else if !ok {
 				continue
 			}
 		}
-		if err := learn(all[i]); err != nil {
+		if err := apply(items[i]); err != nil {
 			return err
 		}
 	}

@@ -9,47 +9,49 @@ import (
 )
 
 func TestTooMuchIsRefusedAndNothingIsDone(t *testing.T) {
-	w := newWorld(t)
-	long := make([]string, MaxList+1)
+	fx := newFixture(t)
+	long := make([]string, MaxListSize+1)
 	for i := range long {
 		long[i] = fmt.Sprint(i)
 	}
-	for _, c := range []Change{
+	for _, c := range []ChangeRecipients{
 		{Replace: true, Add: long},
 		{Add: long[:MaxChanges+1]},
 		{Add: []string{""}},
 		{Add: []string{"a\nb"}},
 		{Replace: true, Remove: long[:1]},
 	} {
-		if _, err := w.set(c); mail.KindOf(err) != mail.Invalid && mail.KindOf(err) != mail.Limit {
+		if _, err := fx.changeRecipients(c); mail.KindOf(err) != mail.Invalid && mail.KindOf(err) != mail.Limit {
 			t.Errorf("%d and %d recipients: %v", len(c.Add), len(c.Remove), err)
 		}
 	}
-	err := w.change(func(tx kv.Tx) error {
-		return (&Learn{Attempts: make([]Attempt, MaxNotes+1)}).Apply(tx, w.now, all)
+	err := fx.update(func(tx kv.Tx) error {
+		return (&Learn{Greylist: make([]GreylistUpdate, MaxObservations+1)}).Apply(tx, fx.now, ownsAll)
 	})
-	if mail.KindOf(err) != mail.Invalid || w.left() != 0 {
-		t.Error(err, w.left())
+	if mail.KindOf(err) != mail.Invalid || fx.countRecords() != 0 {
+		t.Error(err, fx.countRecords())
 	}
 }
 
 // What strangers can make us remember has an end; who is there already stays known.
-func TestAFullMemoryTakesNobodyNewAndForgetsNobody(t *testing.T) {
-	w := newWorld(t)
-	meets := func(who Who, m Met) {
-		w.must(w.change(func(tx kv.Tx) error { return (&Learn{Attempts: []Attempt{{"jansen", who, m}}}).Apply(tx, w.now, all) }))
+func TestFullGreylistKeepsOnlyExistingSenders(t *testing.T) {
+	fx := newFixture(t)
+	record := func(sender SenderKey, m GreylistEntry) {
+		fx.must(fx.update(func(tx kv.Tx) error {
+			return (&Learn{Greylist: []GreylistUpdate{{"jansen", sender, m}}}).Apply(tx, fx.now, ownsAll)
+		}))
 	}
-	meets("192.0.2.0/24", Met{First: w.now, Last: w.now})
-	w.must(w.change(func(tx kv.Tx) error {
-		return tx.Set(keyOf(shared, sizesRow, ""), kv.Encode(Sizes{Met: MaxMet}))
+	record("192.0.2.0/24", GreylistEntry{FirstSeen: fx.now, LastSeen: fx.now})
+	fx.must(fx.update(func(tx kv.Tx) error {
+		return tx.Set(recordKey(sharedLogin, kindSizes, ""), kv.Encode(Sizes{Greylist: MaxGreylistEntries}))
 	}))
-	meets("198.51.100.0/24", Met{First: w.now, Last: w.now})
-	meets("192.0.2.0/24", Met{First: w.now, Last: w.now, Passed: w.now})
-	known, err := w.rows().Met("jansen", "192.0.2.0/24", w.now)
-	w.must(err)
-	other, err := w.rows().Met("jansen", "198.51.100.0/24", w.now)
-	w.must(err)
-	if s, _ := w.rows().Sizes(); known.Passed == 0 || other != (Met{}) || s.Met != MaxMet {
+	record("198.51.100.0/24", GreylistEntry{FirstSeen: fx.now, LastSeen: fx.now})
+	record("192.0.2.0/24", GreylistEntry{FirstSeen: fx.now, LastSeen: fx.now, PassedAt: fx.now})
+	known, err := fx.reader().GreylistEntry("jansen", "192.0.2.0/24", fx.now)
+	fx.must(err)
+	other, err := fx.reader().GreylistEntry("jansen", "198.51.100.0/24", fx.now)
+	fx.must(err)
+	if s, _ := fx.reader().Sizes(); known.PassedAt == 0 || other != (GreylistEntry{}) || s.Greylist != MaxGreylistEntries {
 		t.Errorf("%+v, %+v, %+v", known, other, s)
 	}
 }

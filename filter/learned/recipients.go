@@ -10,155 +10,155 @@ import (
 
 // How long what a customer's server said is believed.
 const (
-	KnownLife    = 30 * 24 * time.Hour
-	UnknownLife  = 8 * time.Hour // then the address is looked at again
-	TakesAllLife = 8 * time.Hour
-	SilentLife   = 5 * time.Hour // longer than senders wait between two tries: one of them must find it known
+	KnownTTL       = 30 * 24 * time.Hour
+	UnknownTTL     = 8 * time.Hour // then the address is looked at again
+	CatchAllTTL    = 8 * time.Hour
+	UnavailableTTL = 5 * time.Hour // longer than senders wait between two tries: one of them must find it known
 
-	knownNews  = 7 * 24 * time.Hour // Heard.Last of a known address may be that old
-	serverNews = 10 * time.Minute   // and Server.Last
-	maxWords   = 300                // bytes of a server's own words
+	knownRefreshInterval  = 7 * 24 * time.Hour // Heard.Last of a known address may be that old
+	serverRefreshInterval = 10 * time.Minute   // and Server.Last
+	maxReplyLen           = 300                // bytes of a server's own words
 )
 
-// Standing is what is known of an address at a customer's domain.
-type Standing uint8
+// Status is what is known of an address at a customer's domain.
+type Status uint8
 
 // What there is to know.
 const (
-	Unasked Standing = iota
-	Known            // his server took mail for it, or it stands in his list
-	Unknown          // his server says "no such user"
+	Unverified Status = iota
+	Known             // his server took mail for it, or it stands in his list
+	Unknown           // his server says "no such user"
 )
 
-var standings = [...]string{"unasked", "known", "unknown"}
+var statusNames = [...]string{"unasked", "known", "unknown"}
 
-func (s Standing) String() string { return standings[min(int(s), len(standings)-1)] }
+func (s Status) String() string { return statusNames[min(int(s), len(statusNames)-1)] }
 
-// Heard is what a customer's server said of an address.
-type Heard struct {
-	Standing Standing  `cbor:"1,keyasint"`
-	Since    mail.Time `cbor:"2,keyasint"` // it says so
-	Last     mail.Time `cbor:"3,keyasint"` // that it said so; of Known exact to a week
-	Words    string    `cbor:"4,keyasint,omitempty"`
+// Verification is what a customer's server said of an address.
+type Verification struct {
+	Status    Status    `cbor:"1,keyasint"`
+	Since     mail.Time `cbor:"2,keyasint"` // it says so
+	Last      mail.Time `cbor:"3,keyasint"` // that it said so; of Known exact to a week
+	ReplyText string    `cbor:"4,keyasint,omitempty"`
 }
 
-// Until is when it is asked again.
-func (h Heard) Until() mail.Time {
-	switch h.Standing {
+// Expiry is when it is asked again.
+func (v Verification) Expiry() mail.Time {
+	switch v.Status {
 	case Known:
-		return h.Last.Add(KnownLife)
+		return v.Last.Add(KnownTTL)
 	case Unknown:
-		return h.Last.Add(UnknownLife)
+		return v.Last.Add(UnknownTTL)
 	}
 	return 0
 }
 
-// With is what is known after the server was heard once more, and whether that is worth
+// Merge is what is known after the server was heard once more, and whether that is worth
 // remembering.
-func (h Heard) With(o Heard) (Heard, bool) {
-	if o.Last < h.Last {
-		return h, false
+func (v Verification) Merge(o Verification) (Verification, bool) {
+	if o.Last < v.Last {
+		return v, false
 	}
-	if h.Standing != o.Standing || o.Last >= h.Until() {
+	if v.Status != o.Status || o.Last >= v.Expiry() {
 		return o, true
 	}
-	news := o.Last.Sub(h.Last) >= knownNews || h.Standing == Unknown && o.Last.Sub(h.Last) >= serverNews
-	o.Since = min(h.Since, o.Since)
-	return o, news
+	changed := o.Last.Sub(v.Last) >= knownRefreshInterval || v.Status == Unknown && o.Last.Sub(v.Last) >= serverRefreshInterval
+	o.Since = min(v.Since, o.Since)
+	return o, changed
 }
 
-// Cut shortens a server's own words to what is remembered of them.
-func Cut(words string) string {
-	if len(words) > maxWords {
-		words = words[:maxWords]
+// TruncateReply shortens a server's own words to what is remembered of them.
+func TruncateReply(text string) string {
+	if len(text) > maxReplyLen {
+		text = text[:maxReplyLen]
 	}
-	return strings.ToValidUTF8(words, "")
+	return strings.ToValidUTF8(text, "")
 }
 
-// Habit is how a customer's server answers to questions about its recipients.
-type Habit uint8
+// Behavior is how a customer's server answers to questions about its recipients.
+type Behavior uint8
 
 // The habits.
 const (
-	Answers  Habit = iota // or nobody knows better
-	TakesAll              // made-up names, too: its yes says nothing
-	Silent                // it refuses us, or everybody, or does not answer: its no says nothing
+	Verifies    Behavior = iota // or nobody knows better
+	CatchAll                    // made-up names, too: its yes says nothing
+	Unavailable                 // it refuses us, or everybody, or does not answer: its no says nothing
 )
 
-var habits = [...]string{"answers", "takes-all", "silent"}
+var behaviorNames = [...]string{"answers", "takes-all", "silent"}
 
-func (h Habit) String() string { return habits[min(int(h), len(habits)-1)] }
+func (b Behavior) String() string { return behaviorNames[min(int(b), len(behaviorNames)-1)] }
 
 // Server is what is known of a domain's server.
 type Server struct {
-	Habit Habit     `cbor:"1,keyasint,omitempty"`
-	Since mail.Time `cbor:"2,keyasint,omitempty"`
-	Last  mail.Time `cbor:"3,keyasint,omitempty"` // exact to ten minutes
-	Words string    `cbor:"4,keyasint,omitempty"`
+	Behavior  Behavior  `cbor:"1,keyasint,omitempty"`
+	Since     mail.Time `cbor:"2,keyasint,omitempty"`
+	Last      mail.Time `cbor:"3,keyasint,omitempty"` // exact to ten minutes
+	ReplyText string    `cbor:"4,keyasint,omitempty"`
 }
 
-// Until is when it is asked again.
-func (s Server) Until() mail.Time {
-	switch s.Habit {
-	case TakesAll:
-		return s.Last.Add(TakesAllLife)
-	case Silent:
-		return s.Last.Add(SilentLife)
+// Expiry is when it is asked again.
+func (s Server) Expiry() mail.Time {
+	switch s.Behavior {
+	case CatchAll:
+		return s.Last.Add(CatchAllTTL)
+	case Unavailable:
+		return s.Last.Add(UnavailableTTL)
 	}
 	return 0
 }
 
-// With is what is known after the server has shown a habit, and whether that is worth
+// Merge is what is known after the server has shown a habit, and whether that is worth
 // remembering.
-func (s Server) With(o Server) (Server, bool) {
+func (s Server) Merge(o Server) (Server, bool) {
 	if o.Last < s.Last {
 		return s, false
 	}
-	if s.Habit != o.Habit || o.Habit != Answers && o.Last >= s.Until() {
+	if s.Behavior != o.Behavior || o.Behavior != Verifies && o.Last >= s.Expiry() {
 		return o, true
 	}
 	o.Since = min(s.Since, o.Since)
-	return o, o.Habit != Answers && o.Last.Sub(s.Last) >= serverNews
+	return o, o.Behavior != Verifies && o.Last.Sub(s.Last) >= serverRefreshInterval
 }
 
 // Domain is what is remembered of a customer's domain.
 type Domain struct {
-	Server Server    `cbor:"1,keyasint"`
-	List   List      `cbor:"2,keyasint"`
-	Reset  mail.Time `cbor:"3,keyasint,omitempty"` // what was heard of an address until then does not count
+	Server  Server    `cbor:"1,keyasint"`
+	List    ListInfo  `cbor:"2,keyasint"`
+	ResetAt mail.Time `cbor:"3,keyasint,omitempty"` // what was heard of an address until then does not count
 }
 
-// List is the customer's own list of the recipients that he has.
-type List struct {
+// ListInfo is the customer's own list of the recipients that he has.
+type ListInfo struct {
 	Addresses int       `cbor:"1,keyasint,omitempty"` // 0: he keeps none
 	Changed   mail.Time `cbor:"2,keyasint,omitempty"`
 	By        string    `cbor:"3,keyasint,omitempty"`
 }
 
-func (d Domain) sound() bool { return within(int64(d.List.Addresses), MaxList) }
+func (d Domain) isValid() bool { return inRange(int64(d.List.Addresses), MaxListSize) }
 
-// at is d without what is past its life.
-func (d Domain) at(now mail.Time) Domain {
-	if d.Server.Habit != Answers && now >= d.Server.Until() {
+// withoutExpired is d without what is past its life.
+func (d Domain) withoutExpired(now mail.Time) Domain {
+	if d.Server.Behavior != Verifies && now >= d.Server.Expiry() {
 		d.Server = Server{}
 	}
-	if d.Reset != 0 && now >= d.Reset.Add(KnownLife) {
-		d.Reset = 0
+	if d.ResetAt != 0 && now >= d.ResetAt.Add(KnownTTL) {
+		d.ResetAt = 0
 	}
 	return d
 }
 
-// Counts is what is left of a hint.
-func (d Domain) Counts(now mail.Time, h Heard) Heard {
-	if h.Last <= d.Reset || now >= h.Until() {
-		return Heard{}
+// Effective is what is left of a hint.
+func (d Domain) Effective(now mail.Time, v Verification) Verification {
+	if v.Last <= d.ResetAt || now >= v.Expiry() {
+		return Verification{}
 	}
-	return h
+	return v
 }
 
-// Local is an address's local part as it is compared here: without case and quotes. What
+// LocalPart is an address's local part as it is compared here: without case and quotes. What
 // stands behind a plus sign is the customer's server's business.
-func Local(a mail.Address) string { return strings.ToLower(mail.UnquoteLocal(a.Local())) }
+func LocalPart(a mail.Address) string { return strings.ToLower(mail.UnquoteLocal(a.Local())) }
 
 // AddressOf is the address of a local part in the form of Local.
 func AddressOf(local string, domain mail.Domain) mail.Address {
@@ -167,32 +167,32 @@ func AddressOf(local string, domain mail.Domain) mail.Address {
 
 // Recipient is all that is known of an address.
 type Recipient struct {
-	Listed bool   // it stands in the customer's list
-	Tagged bool   // not it, but info of info+shop: whether his server delivers that, it says itself
-	Heard  Heard  // what his server said; Unasked: nothing, or too long ago
-	Domain Domain // and of its domain
+	Listed       bool         // it stands in the customer's list
+	BaseListed   bool         // not it, but info of info+shop: whether his server delivers that, it says itself
+	Verification Verification // what his server said; Unasked: nothing, or too long ago
+	Domain       Domain       // and of its domain
 }
 
-// Standing is what to go by: the customer's list is right, whatever his server said.
-func (r Recipient) Standing() Standing {
+// Status is what to go by: the customer's list is right, whatever his server said.
+func (r Recipient) Status() Status {
 	if r.Listed {
 		return Known
 	}
-	return r.Heard.Standing
+	return r.Verification.Status
 }
 
-// Since leaves out what a server said of whom it does not know before its customer's account or domain was last
+// DiscardBefore leaves out what a server said of whom it does not know before its customer's account or domain was last
 // changed: he may have another one now. A name that is known has proved itself, and stays so.
-func (r Recipient) Since(changed mail.Time) Recipient {
-	if r.Heard.Standing == Unknown && r.Heard.Last < changed {
-		r.Heard = Heard{}
+func (r Recipient) DiscardBefore(changed mail.Time) Recipient {
+	if r.Verification.Status == Unknown && r.Verification.Last < changed {
+		r.Verification = Verification{}
 	}
-	r.Domain = r.Domain.Since(changed)
+	r.Domain = r.Domain.DiscardBefore(changed)
 	return r
 }
 
-// Since does so for the habits of a server.
-func (d Domain) Since(changed mail.Time) Domain {
+// DiscardBefore does so for the habits of a server.
+func (d Domain) DiscardBefore(changed mail.Time) Domain {
 	if d.Server.Last < changed {
 		d.Server = Server{}
 	}
@@ -201,12 +201,12 @@ func (d Domain) Since(changed mail.Time) Domain {
 
 // Domain is what is known of an account's domain.
 func (r Reader) Domain(login mail.Login, domain mail.Domain, now mail.Time) (Domain, error) {
-	d, _, err := hint[Domain](r.R, keyOf(login, domainRow, string(domain)))
-	return d.at(now), err
+	d, _, err := getLenient[Domain](r.R, recordKey(login, kindDomain, string(domain)))
+	return d.withoutExpired(now), err
 }
 
-func heardKey(login mail.Login, domain mail.Domain, local string) []byte {
-	return keyOf(login, heardRow, string(domain)+"\x00"+local)
+func verificationKey(login mail.Login, domain mail.Domain, local string) []byte {
+	return recordKey(login, kindVerification, string(domain)+"\x00"+local)
 }
 
 // maxTags bounds the look-ups that one address with many plus signs can cost.
@@ -214,70 +214,70 @@ const maxTags = 4
 
 // Recipient is what is known of an address at an account's domain.
 func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out Recipient, err error) {
-	domain, local := to.Domain(), Local(to)
+	domain, local := to.Domain(), LocalPart(to)
 	if out.Domain, err = r.Domain(login, domain, now); err != nil {
 		return out, err
 	}
 	if out.Domain.List.Addresses > 0 {
-		if out.Listed, err = r.listed(login, domain, local); err != nil {
+		if out.Listed, err = r.isListed(login, domain, local); err != nil {
 			return out, err
 		}
-		for stem, n := local, maxTags; n > 0 && !out.Listed && !out.Tagged; n-- {
+		for stem, n := local, maxTags; n > 0 && !out.Listed && !out.BaseListed; n-- {
 			if stem = stem[:max(0, strings.LastIndexByte(stem, '+'))]; stem == "" {
 				break
 			}
-			if out.Tagged, err = r.listed(login, domain, stem); err != nil {
+			if out.BaseListed, err = r.isListed(login, domain, stem); err != nil {
 				return out, err
 			}
 		}
 	}
-	h, _, err := hint[Heard](r.R, heardKey(login, domain, local))
-	out.Heard = out.Domain.Counts(now, h)
+	v, _, err := getLenient[Verification](r.R, verificationKey(login, domain, local))
+	out.Verification = out.Domain.Effective(now, v)
 	return out, err
 }
 
-// Address is what a customer's server said of one address.
-type Address struct {
-	Login  mail.Login  `cbor:"1,keyasint"`
-	Domain mail.Domain `cbor:"2,keyasint"`
-	Local  string      `cbor:"3,keyasint"` // in the form of Local
-	Heard  Heard       `cbor:"4,keyasint"`
+// RecipientUpdate is what a customer's server said of one address.
+type RecipientUpdate struct {
+	Login        mail.Login   `cbor:"1,keyasint"`
+	Domain       mail.Domain  `cbor:"2,keyasint"`
+	Local        string       `cbor:"3,keyasint"` // in the form of Local
+	Verification Verification `cbor:"4,keyasint"`
 }
 
-func (b *book) heard(a Address) error {
-	key := heardKey(a.Login, a.Domain, a.Local)
-	was, there, err := hint[Heard](b.tx, key)
+func (w *writer) updateRecipient(u RecipientUpdate) error {
+	key := verificationKey(u.Login, u.Domain, u.Local)
+	old, exists, err := getLenient[Verification](w.tx, key)
 	if err != nil {
 		return err
 	}
-	h, _ := was.With(a.Heard)
-	return b.put(key, heardRow, there, kv.Encode(h))
+	v, _ := old.Merge(u.Verification)
+	return w.put(key, kindVerification, exists, kv.Encode(v))
 }
 
-// Shown is a habit that a domain's server has shown.
-type Shown struct {
+// ServerUpdate is a habit that a domain's server has shown.
+type ServerUpdate struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint"`
 	Server Server      `cbor:"3,keyasint"`
 }
 
-func (b *book) shown(s Shown) error {
-	return b.changeDomain(s.Login, s.Domain, func(d *Domain) {
-		if d.Server, _ = d.Server.With(s.Server); d.Server.Habit == Answers {
+func (w *writer) updateServer(u ServerUpdate) error {
+	return w.updateDomain(u.Login, u.Domain, func(d *Domain) {
+		if d.Server, _ = d.Server.Merge(u.Server); d.Server.Behavior == Verifies {
 			d.Server = Server{}
 		}
 	})
 }
 
-// changeDomain changes the row of a domain, which is there while it says anything.
-func (b *book) changeDomain(login mail.Login, domain mail.Domain, change func(*Domain)) error {
-	key := keyOf(login, domainRow, string(domain))
-	d, _, err := hint[Domain](b.tx, key)
+// updateDomain changes the row of a domain, which is there while it says anything.
+func (w *writer) updateDomain(login mail.Login, domain mail.Domain, change func(*Domain)) error {
+	key := recordKey(login, kindDomain, string(domain))
+	d, _, err := getLenient[Domain](w.tx, key)
 	if err != nil {
 		return err
 	}
 	if change(&d); d == (Domain{}) {
-		return b.tx.Delete(key)
+		return w.tx.Delete(key)
 	}
-	return b.tx.Set(key, kv.Encode(d))
+	return w.tx.Set(key, kv.Encode(d))
 }

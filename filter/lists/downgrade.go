@@ -6,11 +6,11 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// TakeBack removes rows of this package, at most so many, for a release that does not know it.
-func TakeBack(tx kv.Tx, most int) (removed int, err error) {
+// DeleteAll removes rows of this package, at most so many, for a release that does not know it.
+func DeleteAll(tx kv.Tx, limit int) (removed int, err error) {
 	var keys [][]byte
-	for k := range tx.Scan([]byte(allRows), kv.PrefixEnd([]byte(allRows)), &err) {
-		if len(keys) == most {
+	for k := range tx.Scan([]byte(keyPrefix), kv.PrefixEnd([]byte(keyPrefix)), &err) {
+		if len(keys) == limit {
 			break
 		}
 		keys = append(keys, bytes.Clone(k))

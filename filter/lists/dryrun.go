@@ -14,8 +14,8 @@ type DryRun struct{ overlay *kv.Overlay }
 func NewDryRun(r Reader) *DryRun { return &DryRun{kv.NewOverlay(readOnly{r.R})} }
 
 // Put returns what Put.Apply would return after the earlier calls.
-func (d *DryRun) Put(c Put, now mail.Time, may func(mail.Login, mail.Domain) error) ([]Done, error) {
-	return c.Apply(d.overlay, now, may)
+func (d *DryRun) Put(c Put, now mail.Time, checkOwner func(mail.Login, mail.Domain) error) ([]PutResult, error) {
+	return c.Apply(d.overlay, now, checkOwner)
 }
 
 // readOnly is a kv.Tx that rejects writes.

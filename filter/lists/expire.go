@@ -14,22 +14,22 @@ type Expire struct {
 }
 
 // Result implements command.WithResult.
-func (Expire) Result() (_ Expired) { return }
+func (Expire) Result() (_ ExpireResult) { return }
 
-// Expired says what an Expire did.
-type Expired struct {
+// ExpireResult says what an Expire did.
+type ExpireResult struct {
 	Entries int
 	More    bool // there may be others
 }
 
 // Apply removes them.
-func (c Expire) Apply(tx kv.Tx, now mail.Time) (out Expired, err error) {
+func (c Expire) Apply(tx kv.Tx, now mail.Time) (out ExpireResult, err error) {
 	if c.Limit < 1 || c.Limit > MaxBatch {
 		return out, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d entries at once; use 1 to %d", c.Limit, MaxBatch))
 	}
 	var keys [][]byte
-	for k := range tx.Scan([]byte(endRows), kv.PrefixEnd([]byte(endRows)), &err) {
-		until, _, cerr := cutEnd(k)
+	for k := range tx.Scan([]byte(expiryPrefix), kv.PrefixEnd([]byte(expiryPrefix)), &err) {
+		until, _, cerr := parseExpiryKey(k)
 		if cerr == nil && until > now {
 			break
 		}
@@ -40,23 +40,23 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (out Expired, err error) {
 		keys = append(keys, bytes.Clone(k))
 	}
 	if err != nil {
-		return Expired{}, err
+		return ExpireResult{}, err
 	}
 	for _, k := range keys {
-		if err := expire(tx, now, k); err != nil {
-			return Expired{}, err
+		if err := expireEntry(tx, now, k); err != nil {
+			return ExpireResult{}, err
 		}
 	}
 	out.Entries = len(keys)
 	return out, nil
 }
 
-// expire removes the entry whose end a row tells of, and the row, whatever has become of either.
-func expire(tx kv.Tx, now mail.Time, end []byte) error {
-	if err := tx.Delete(end); err != nil {
+// expireEntry removes the entry whose end a row tells of, and the row, whatever has become of either.
+func expireEntry(tx kv.Tx, now mail.Time, indexKey []byte) error {
+	if err := tx.Delete(indexKey); err != nil {
 		return err
 	}
-	until, key, err := cutEnd(end)
+	until, key, err := parseExpiryKey(indexKey)
 	if err != nil {
 		return nil // no entry has such a key
 	}
@@ -67,27 +67,27 @@ func expire(tx kv.Tx, now mail.Time, end []byte) error {
 	if e == nil || e.Until != until {
 		return nil
 	}
-	return drop(tx, now, e)
+	return deleteEntry(tx, now, e)
 }
 
-// Forget removes the list of an account that leaves: few enough entries for one command.
-func Forget(tx kv.Tx, now mail.Time, login mail.Login) error {
+// DeleteAccount removes the list of an account that leaves: few enough entries for one command.
+func DeleteAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	prefix := listPrefix(login)
 	var keys [][]byte
-	var ends [][]byte
+	var indexKeys [][]byte
 	var err error
 	for k, v := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		keys = append(keys, bytes.Clone(k))
 		var e Entry
 		if derr := kv.Decode(v, &e); derr == nil && e.Until != 0 { // else Expire finds that there is none
-			ends = append(ends, endKey(e.Until, k))
+			indexKeys = append(indexKeys, expiryKey(e.Until, k))
 		}
 	}
 	if err != nil || len(keys) == 0 {
 		return err
 	}
-	if err := count(tx, now, login, -len(keys)); err != nil {
+	if err := updateMeta(tx, now, login, -len(keys)); err != nil {
 		return err
 	}
-	return kv.DeleteKeys(tx, append(ends, keys...))
+	return kv.DeleteKeys(tx, append(indexKeys, keys...))
 }

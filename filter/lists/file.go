@@ -33,7 +33,7 @@ func (e *Entry) Cells() []string {
 	if e.Until != 0 {
 		until = e.Until.Std().Format(time.RFC3339)
 	}
-	return []string{string(e.Whom), e.Verb(), string(e.Account), string(e.Domain), final, e.Reason, until}
+	return []string{string(e.Pattern), e.Action(), string(e.Account), string(e.Domain), final, e.Reason, until}
 }
 
 // Line is an entry of a file with its line number.
@@ -50,21 +50,21 @@ type Line struct {
 //   - plain lines: whom, then perhaps what the line does, then perhaps why. That is how access
 //     maps of Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of
 //     networks on the web look. Where a line does not say what it does, it is what otherwise says.
-func ReadFile(file io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
+func ReadFile(file io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	in := bufio.NewReaderSize(textfile.NewDecoder(file), 64<<10)
-	begin, _ := in.Peek(4 << 10)
-	first := strings.TrimLeft(string(begin), " \t\n")
+	head, _ := in.Peek(4 << 10)
+	first := strings.TrimLeft(string(head), " \t\n")
 	switch {
 	case strings.HasPrefix(first, "{"):
-		return readObjects(in, otherwise, warn)
-	case heads().HasHeader(string(begin)):
-		return readTable(in, otherwise, warn)
+		return readObjects(in, defaults, warn)
+	case headerMatcher().HasHeader(string(head)):
+		return readTable(in, defaults, warn)
 	}
-	return readPlain(in, otherwise)
+	return readPlain(in, defaults)
 }
 
-// heads tells the first line of a table.
-func heads() textfile.HeaderMatcher { return textfile.MatchColumns(Columns()[:1]) }
+// headerMatcher tells the first line of a table.
+func headerMatcher() textfile.HeaderMatcher { return textfile.MatchColumns(Columns()[:1]) }
 
 // parseLines returns the entries that parse finds in each line.
 func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line) ([]Entry, error)) iter.Seq2[Line, error] {
@@ -100,13 +100,13 @@ func fileSchema() textfile.Schema {
 	}}
 }
 
-// validityName matches the names of columns and fields with which other systems disable or expire an entry.
-var validityName = regexp.MustCompile(`(?i)active|activated|actief|enable|disable|suspend|delete|remove|revoke|status|expir|valid|geldig|until|duration|lifetime|` +
+// validityNamePattern matches the names of columns and fields with which other systems disable or expire an entry.
+var validityNamePattern = regexp.MustCompile(`(?i)active|activated|actief|enable|disable|suspend|delete|remove|revoke|status|expir|valid|geldig|until|duration|lifetime|` +
 	`(^|[^a-z])(state|ttl|(end|start)s?(date|time|at)?)([^a-z]|$)`)
 
 // checkIgnorable returns an error if an unknown column or field may disable or expire an entry.
 func checkIgnorable(kind, name string) error {
-	if strings.HasPrefix(name, "#") || !validityName.MatchString(name) {
+	if strings.HasPrefix(name, "#") || !validityNamePattern.MatchString(name) {
 		return nil
 	}
 	return fmt.Errorf("%s %q may disable or expire an entry; rename it to until if it is the expiry date, or remove the inactive entries and put # before its name", kind, name)
@@ -114,25 +114,25 @@ func checkIgnorable(kind, name string) error {
 
 // matchColumns returns the index in Columns of each column of a table, or -1 if the column is ignored.
 func matchColumns(t *textfile.Reader, warn textfile.WarnFunc) ([]int, error) {
-	at, err := t.Match(fileSchema(), nil)
+	indexes, err := t.Match(fileSchema(), nil)
 	if err != nil {
 		return nil, err
 	}
 	for i, name := range t.Names() {
-		if err := checkIgnorable("column", name); at[i] < 0 && err != nil {
+		if err := checkIgnorable("column", name); indexes[i] < 0 && err != nil {
 			return nil, &textfile.Error{Line: t.HeaderLine(), Err: fmt.Errorf("%w; nothing was read", err), Fatal: true}
 		}
 	}
 	t.WarnIgnored(warn)
-	return at, nil
+	return indexes, nil
 }
 
-func readTable(in io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
+func readTable(in io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
-		var at []int
-		t, err := textfile.NewReader(in, MaxLineBytes, heads())
+		var indexes []int
+		t, err := textfile.NewReader(in, MaxLineBytes, headerMatcher())
 		if err == nil {
-			at, err = matchColumns(t, warn)
+			indexes, err = matchColumns(t, warn)
 		}
 		if err != nil {
 			yield(Line{}, err)
@@ -143,14 +143,14 @@ func readTable(in io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[
 			if errors.Is(err, io.EOF) {
 				return
 			}
-			e := otherwise
+			e := defaults
 			if err == nil {
-				if err = e.setRow(t.Names(), at, cells); err != nil {
+				if err = e.setRow(t.Names(), indexes, cells); err != nil {
 					err = &textfile.Error{Line: line, Err: err}
 				}
 			}
-			var bad *textfile.Error
-			if !yield(Line{line, e}, err) || errors.As(err, &bad) && bad.Fatal {
+			var fileErr *textfile.Error
+			if !yield(Line{line, e}, err) || errors.As(err, &fileErr) && fileErr.Fatal {
 				return
 			}
 		}
@@ -158,39 +158,39 @@ func readTable(in io.Reader, otherwise Entry, warn textfile.WarnFunc) iter.Seq2[
 }
 
 // setRow reads a table row. at maps its cells to Columns.
-func (e *Entry) setRow(header []string, at []int, cells []string) error {
+func (e *Entry) setRow(header []string, indexes []int, cells []string) error {
 	columns := Columns()
-	list := slices.Index(at, slices.Index(columns, "list"))
+	list := slices.Index(indexes, slices.Index(columns, "list"))
 	for i, cell := range cells {
 		switch {
 		case cell == "":
-		case at[i] >= 0:
-			if err := e.set(columns[at[i]], cell); err != nil {
+		case indexes[i] >= 0:
+			if err := e.setColumn(columns[indexes[i]], cell); err != nil {
 				return err
 			}
 		case list < 0 && !strings.HasPrefix(header[i], "#"):
-			if allow, known := verb(cell); known && allow != e.Allow {
+			if allow, known := parseVerb(cell); known && allow != e.Allow {
 				return fmt.Errorf("column %q says %q; rename the column to list, or put # before its name to ignore it", header[i], cell)
 			}
 		}
 	}
-	if e.Whom == "" {
+	if e.Pattern == "" {
 		return errors.New("the column \"whom\" is empty")
 	}
 	// Exports write a top-level domain without a dot, but always fill the list column.
-	if whom := cells[slices.Index(at, 0)]; isBareWord(strings.TrimRight(whom, ".")) && (list < 0 || cells[list] == "") {
-		return errBareWord(whom)
+	if pattern := cells[slices.Index(indexes, 0)]; isBareWord(strings.TrimRight(pattern, ".")) && (list < 0 || cells[list] == "") {
+		return errBareWord(pattern)
 	}
 	return nil
 }
 
-// set reads one cell that is not empty.
-func (e *Entry) set(column, s string) (err error) {
+// setColumn reads one cell that is not empty.
+func (e *Entry) setColumn(column, s string) (err error) {
 	switch column {
 	case "whom":
-		e.Whom, err = ParseWhom(idn.AddressToASCII(s))
+		e.Pattern, err = ParsePattern(idn.AddressToASCII(s))
 	case "list":
-		allow, known := verb(s)
+		allow, known := parseVerb(s)
 		if !known {
 			return fmt.Errorf("column list: %q is neither block nor allow", s)
 		}
@@ -219,8 +219,8 @@ func (e *Entry) set(column, s string) (err error) {
 	return err
 }
 
-// verb knows the words that other programs have for blocking and allowing.
-func verb(s string) (allow, known bool) {
+// parseVerb knows the words that other programs have for blocking and allowing.
+func parseVerb(s string) (allow, known bool) {
 	s = strings.ToLower(s)
 	switch {
 	case slices.Contains([]string{"ok", "allow", "allowed", "permit", "accept", "relay", "pass", "whitelist", "allowlist"}, s):

@@ -15,7 +15,7 @@ func wantLines(t *testing.T, file string, want ...string) {
 			got = append(got, err.Error())
 			continue
 		}
-		got = append(got, line.Verb()+" "+string(line.Whom)+";")
+		got = append(got, line.Action()+" "+string(line.Pattern)+";")
 	}
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		t.Errorf("%q:\n got %q\nwant %q", file, got, want)
@@ -42,7 +42,7 @@ func TestColumnsThatMayDisableAnEntryAreNotIgnored(t *testing.T) {
 	wantLines(t, `{"whom":"a.example","inactive":true}`, `line 1: field "inactive" may disable`)
 }
 
-func TestStrayWordsAreNotTopLevelDomains(t *testing.T) {
+func TestBareWordsAreNotTopLevelDomains(t *testing.T) {
 	wantLines(t, "please block these\nunknown REJECT\ntop REJECT no, thanks\n.lan REJECT",
 		`line 1: "please" is not`, `line 2: "unknown" is not`, "block top", "block lan;")
 	wantLines(t, "whom,list\nTotal,\n.xyz,\nlan,block", `line 2: "Total" is not`, "block xyz;", "block lan;")

@@ -49,19 +49,19 @@ func parseObject(line string, e Entry) (Entry, error) {
 	e.Final = e.Final || o.Final
 	for _, f := range [][2]string{{"whom", o.Whom}, {"list", o.List}, {"account", o.Account}, {"domain", o.Domain}, {"reason", o.Reason}, {"until", o.Until}} {
 		if f[1] != "" {
-			if err := e.set(f[0], f[1]); err != nil {
+			if err := e.setColumn(f[0], f[1]); err != nil {
 				return e, err
 			}
 		}
 	}
-	if e.Whom == "" {
+	if e.Pattern == "" {
 		return e, errors.New("the field \"whom\" is missing")
 	}
 	return e, nil
 }
 
-// saysActive reports whether a field only confirms that its entry is in force.
-func saysActive(name, value string) bool {
+// confirmsActive reports whether a field only confirms that its entry is in force.
+func confirmsActive(name, value string) bool {
 	yes, known := textfile.ParseBool(value)
 	switch strings.TrimPrefix(strings.ToLower(strings.ReplaceAll(name, "_", "")), "is") {
 	case "active", "enabled", "valid":
@@ -92,15 +92,15 @@ func ignoredFields(line string, allow bool, schema textfile.Schema) (ignored []s
 		}
 		value := fields[name]
 		text, _ := value.(string)
-		says, isVerb := verb(text)
+		verbAllows, isVerb := parseVerb(text)
 		similar := slices.IndexFunc(missing, func(column string) bool { return schema.Resembles(name, column) })
 		switch {
-		case value == nil, value == "", strings.HasPrefix(name, "#"), isVerb && says == allow:
+		case value == nil, value == "", strings.HasPrefix(name, "#"), isVerb && verbAllows == allow:
 		case isVerb && slices.Contains(missing, "list"):
 			return nil, fmt.Errorf("field %q says %q; rename it to list, or put # before its name to ignore it", name, text)
 		case similar >= 0:
 			return nil, fmt.Errorf("field %q is unknown but resembles %q; rename it and check its value, or put # before its name to ignore it", name, missing[similar])
-		case !saysActive(name, fmt.Sprint(value)):
+		case !confirmsActive(name, fmt.Sprint(value)):
 			if err := checkIgnorable("field", name); err != nil {
 				return nil, err
 			}

@@ -49,7 +49,7 @@ var errUnknownHeader = errors.New("this looks like a header row, so the rest of 
 // Tabs also align access maps, so they separate cells only above the first entry.
 func looksLikeHeader(line string, belowEntry bool) bool {
 	key, rest := cutKey(line)
-	if _, _, err := parseAction(rest); err == nil || isRule(key) || strings.HasPrefix(key, "/") {
+	if _, _, err := parseAction(rest); err == nil || isSpamAssassinRule(key) || strings.HasPrefix(key, "/") {
 		return false
 	}
 	cells := strings.FieldsFunc(line, func(r rune) bool { return r == ',' || r == ';' || r == '|' || r == '\t' && !belowEntry })
@@ -95,7 +95,7 @@ func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 				first = line
 				text.WriteString(line.Text)
 				key, rest := cutKey(line.Text)
-				keyOnly, hasAction = rest == "", rest != "" && !strings.ContainsAny(rest[:1], "#;,") && !isRule(key)
+				keyOnly, hasAction = rest == "", rest != "" && !strings.ContainsAny(rest[:1], "#;,") && !isSpamAssassinRule(key)
 			}
 		}
 		flush()
@@ -105,11 +105,11 @@ func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 // looksLikeEntry reports whether text has the form of a complete entry.
 func looksLikeEntry(text string) bool {
 	key, rest := cutKey(text)
-	if isRule(key) {
+	if isSpamAssassinRule(key) {
 		return true
 	}
 	_, err := parseKey(key)
-	_, known := verb(firstWord(rest))
+	_, known := parseVerb(firstWord(rest))
 	return err == nil && !isBareWord(strings.TrimRight(key, ".")) && (rest == "" || known || strings.ContainsAny(rest[:1], "#;,") || textfile.IsAccessAction(firstWord(rest)))
 }
 
@@ -153,7 +153,7 @@ func expandNetwork(key string) string {
 }
 
 // parseKey reads the left-hand side of an access map, with Sendmail's optional tag.
-func parseKey(key string) (Whom, error) {
+func parseKey(key string) (Pattern, error) {
 	tag, rest, _ := strings.Cut(key, ":")
 	switch tag = strings.ToLower(tag); {
 	case strings.HasPrefix(key, "!"):
@@ -167,28 +167,28 @@ func parseKey(key string) (Whom, error) {
 	case partialIPv6.MatchString(key):
 		return "", fmt.Errorf("%q is not a whole IPv6 address; write a network as 2001:db8:1::/48", key)
 	case strings.HasPrefix(key, "[") && strings.Contains(key, "]/"): // see cidr_table(5)
-		return ParseWhom(strings.Replace(key[1:], "]/", "/", 1))
+		return ParsePattern(strings.Replace(key[1:], "]/", "/", 1))
 	case rest == "" || tag != "from" && tag != "connect":
-		return ParseWhom(idn.AddressToASCII(key))
+		return ParsePattern(idn.AddressToASCII(key))
 	}
-	whom, err := ParseWhom(idn.AddressToASCII(strings.TrimPrefix(rest, "IPv6:")))
-	if _, network := whom.Network(); err == nil && network != (tag == "connect") {
+	pattern, err := ParsePattern(idn.AddressToASCII(strings.TrimPrefix(rest, "IPv6:")))
+	if _, network := pattern.Network(); err == nil && network != (tag == "connect") {
 		return "", errors.New("use Connect: with an IP address or network, and From: with a sender; clients cannot be listed by host name")
 	}
-	return whom, err
+	return pattern, err
 }
 
 // parseLine reads "KEY", "KEY ACTION [reason]", "KEY # reason", "KEY;[ACTION;]reason" or a SpamAssassin rule.
 func parseLine(line string, e Entry) (_ []Entry, err error) {
 	key, rest := cutKey(line)
-	if isRule(key) {
-		return parseRule(key, rest, e)
+	if isSpamAssassinRule(key) {
+		return parseSpamAssassinRule(key, rest, e)
 	}
 	hasAction := rest != "" && !strings.ContainsAny(rest[:1], "#;,")
 	if hasAction { // in a plain list, 192.0.2 may be a truncated address
 		key = expandNetwork(key)
 	}
-	if e.Whom, err = parseKey(key); err != nil {
+	if e.Pattern, err = parseKey(key); err != nil {
 		return nil, err
 	}
 	switch {
@@ -214,10 +214,10 @@ func parseAction(text string) (allow bool, reason string, err error) {
 		return false, "", fmt.Errorf("the number %s without text means OK in Postfix; write OK or REJECT", text)
 	}
 	word := firstWord(text)
-	if reply, is := strings.CutPrefix(word, "ERROR:"); is && strings.HasPrefix(strings.TrimPrefix(reply, `"`), "5") { // Sendmail
+	if reply, ok := strings.CutPrefix(word, "ERROR:"); ok && strings.HasPrefix(strings.TrimPrefix(reply, `"`), "5") { // Sendmail
 		return false, strings.Trim(text[len(word):], `" `), nil
 	}
-	allow, known := verb(word)
+	allow, known := parseVerb(word)
 	switch {
 	case known:
 		return allow, text[len(word):], nil
@@ -234,11 +234,11 @@ func parseCells(text string, allow bool) (_ bool, reason string, err error) {
 	for i, cell := range cells {
 		cell = strings.Trim(cell, "\" \t")
 		word := firstWord(cell)
-		says, known := verb(word)
+		verbAllows, known := parseVerb(word)
 		switch {
 		case i == 0 && known && cell == word:
-			allow, reason = says, reason[len(cells[0]):]
-		case known && says != allow, !known && word == strings.ToUpper(word) && textfile.IsAccessAction(word):
+			allow, reason = verbAllows, reason[len(cells[0]):]
+		case known && verbAllows != allow, !known && word == strings.ToUpper(word) && textfile.IsAccessAction(word):
 			return false, "", fmt.Errorf("%q may be an action or a reason; add a header row such as whom,list,reason, or put # before a comment", cell)
 		case cell == word && word != "" && looksLikeEntry(word):
 			return false, "", fmt.Errorf("%q may be a second entry or a reason; write one entry per line, or put # before a comment", cell)
@@ -247,14 +247,14 @@ func parseCells(text string, allow bool) (_ bool, reason string, err error) {
 	return allow, reason, nil
 }
 
-// isRule reports whether a word has the form of a SpamAssassin setting such as whitelist_from.
-func isRule(word string) bool {
+// isSpamAssassinRule reports whether a word has the form of a SpamAssassin setting such as whitelist_from.
+func isSpamAssassinRule(word string) bool {
 	word = strings.ToLower(word)
 	return isBareWord(word) && (strings.HasSuffix(word, "_from") || strings.HasSuffix(word, "_auth"))
 }
 
-// parseRule reads a SpamAssassin setting, which may name several senders.
-func parseRule(setting, senders string, e Entry) (out []Entry, err error) {
+// parseSpamAssassinRule reads a SpamAssassin setting, which may name several senders.
+func parseSpamAssassinRule(setting, senders string, e Entry) (out []Entry, err error) {
 	list := strings.ToLower(setting[:strings.LastIndexByte(setting, '_')])
 	e.Allow = slices.Contains([]string{"whitelist", "welcomelist", "def_whitelist", "def_welcomelist"}, list)
 	if !e.Allow && list != "blacklist" && list != "blocklist" {
@@ -268,7 +268,7 @@ func parseRule(setting, senders string, e Entry) (out []Entry, err error) {
 		case strings.ContainsAny(w, "?,"):
 			return nil, fmt.Errorf("%q: the wildcard ? and commas are not supported; list whole addresses or domains, separated by spaces", w)
 		}
-		if e.Whom, err = ParseWhom(idn.AddressToASCII(w)); err != nil {
+		if e.Pattern, err = ParsePattern(idn.AddressToASCII(w)); err != nil {
 			return nil, err
 		}
 		out = append(out, e)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestListsAsPeopleHaveThem(t *testing.T) {
+func TestReadFileFormats(t *testing.T) {
 	for name, c := range map[string]struct{ file, want string }{
 		"one on a line":     {"# my enemies\r\nSpammer@example.net\r\n\r\n@example.org\r\n", "block spammer@example.net\nblock example.org\n"},
 		"Postfix":           {"192.0.2.0/24  REJECT  too much\nfriend.example OK\n198.51.100.7\t550 go away\nx.example DUNNO\n", "block 192.0.2.0/24 too much\nallow friend.example\nblock 198.51.100.7 go away\nline 4: DUNNO neither blocks nor allows\n"},
@@ -32,7 +32,7 @@ func TestListsAsPeopleHaveThem(t *testing.T) {
 				got.WriteString(err.Error() + "\n")
 				continue
 			}
-			got.WriteString(e.Verb() + " " + string(e.Whom))
+			got.WriteString(e.Action() + " " + string(e.Pattern))
 			if e.Account != "" {
 				got.WriteString(" for " + string(e.Account))
 			}
@@ -51,7 +51,7 @@ func TestListsAsPeopleHaveThem(t *testing.T) {
 }
 
 func TestWhatWasExportedIsImported(t *testing.T) {
-	e := Entry{Whom: "192.0.2.0/24", Allow: true, Reason: `he said "stop", twice`, Until: mail.At(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)), Final: true}
+	e := Entry{Pattern: "192.0.2.0/24", Allow: true, Reason: `he said "stop", twice`, Until: mail.At(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)), Final: true}
 	var file strings.Builder
 	w := csv.NewWriter(&file)
 	w.Write(Columns())
@@ -75,8 +75,8 @@ func FuzzFile(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			if again, err := ParseWhom(string(e.Whom)); again != e.Whom || err != nil {
-				t.Fatalf("%q is read as %q, %v", e.Whom, again, err)
+			if reparsed, err := ParsePattern(string(e.Pattern)); reparsed != e.Pattern || err != nil {
+				t.Fatalf("%q is read as %q, %v", e.Pattern, reparsed, err)
 			}
 		}
 	})
@@ -112,7 +112,7 @@ func TestOnlyUnderstoodLinesBecomeEntries(t *testing.T) {
 				got = append(got, err.Error())
 				continue
 			}
-			got = append(got, fmt.Sprint(line.Number, " ", line.Verb(), " ", line.Whom, " ", line.Reason))
+			got = append(got, fmt.Sprint(line.Number, " ", line.Action(), " ", line.Pattern, " ", line.Reason))
 		}
 		if !slices.EqualFunc(got, want, strings.HasPrefix) {
 			t.Errorf("%q:\n got %q\nwant %q", file, got, want)
@@ -145,7 +145,7 @@ func TestUnknownJSONFieldsAreIgnoredUnlessTheyMayChangeTheEntry(t *testing.T) {
 			got = append(got, err.Error())
 			continue
 		}
-		got = append(got, line.Verb()+" "+string(line.Whom))
+		got = append(got, line.Action()+" "+string(line.Pattern))
 	}
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		t.Errorf("got %q\nwant %q", got, want)

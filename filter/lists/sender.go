@@ -10,32 +10,32 @@ import (
 // maxLabels bounds the parents of a domain that are looked for.
 const maxLabels = 20
 
-// readings are the addresses that a sender may be listed by, in lower case: the one behind the
+// senderVariants are the addresses that a sender may be listed by, in lower case: the one behind the
 // tags of BATV and SRS, and after SRS also the forwarder's, as it came.
-func readings(a mail.Address) []mail.Address {
+func senderVariants(a mail.Address) []mail.Address {
 	a = mail.Address(strings.ToLower(string(a)))
-	local, domain := untagged(a.Local()), string(a.Domain())
-	inner, of, ok := forwarded(local)
+	local, domain := stripBATV(a.Local()), string(a.Domain())
+	inner, innerDomain, ok := decodeSRS(local)
 	if !ok {
 		return []mail.Address{mail.Address(local + "@" + domain)}
 	}
 	for ok { // each is shorter than the one around it
-		local, domain = untagged(inner), of
-		inner, of, ok = forwarded(local)
+		local, domain = stripBATV(inner), innerDomain
+		inner, innerDomain, ok = decodeSRS(local)
 	}
 	return []mail.Address{mail.Address(local + "@" + domain), a}
 }
 
-// untagged is a local part, in lower case, without the tag by which its owner knows his own
+// stripBATV is a local part, in lower case, without the tag by which its owner knows his own
 // notifications again: prvs=TAG=anna (draft-levine-smtp-batv-01, section 5), and what others
 // have made of that.
-func untagged(local string) string {
+func stripBATV(local string) string {
 	for {
 		inner := local
-		for _, form := range []struct{ begin, end string }{{"prvs=", "="}, {"msprvs1=", "="}, {"btv1==", "=="}} {
-			if rest, ok := strings.CutPrefix(inner, form.begin); ok {
-				if tag, behind, ok := strings.Cut(rest, form.end); ok && tag != "" && behind != "" {
-					inner = behind
+		for _, form := range []struct{ prefix, sep string }{{"prvs=", "="}, {"msprvs1=", "="}, {"btv1==", "=="}} {
+			if rest, ok := strings.CutPrefix(inner, form.prefix); ok {
+				if tag, after, ok := strings.Cut(rest, form.sep); ok && tag != "" && after != "" {
+					inner = after
 				}
 			}
 		}
@@ -46,10 +46,10 @@ func untagged(local string) string {
 	}
 }
 
-// forwarded reads what a forwarder has made of a sender's address by the sender rewriting
+// decodeSRS reads what a forwarder has made of a sender's address by the sender rewriting
 // scheme: SRS0=HASH=TIME=example.net=anna, or by a second one SRS1=HASH=FIRST==HASH=TIME=example.net=anna.
 // The sign behind SRS0 may be another.
-func forwarded(local string) (inner, domain string, ok bool) {
+func decodeSRS(local string) (inner, domain string, ok bool) {
 	if len(local) < 5 || !strings.HasPrefix(local, "srs") || !strings.ContainsAny(local[4:5], "=+-") {
 		return "", "", false
 	}
@@ -73,15 +73,15 @@ func forwarded(local string) (inner, domain string, ok bool) {
 	return parts[3], string(d), err == nil
 }
 
-// namesOf gives what an address in lower case may be listed as, and how near that is to it: the
+// candidatePatterns gives what an address in lower case may be listed as, and how near that is to it: the
 // address itself, its domain, and the domains above.
-func namesOf(a mail.Address) iter.Seq2[Whom, rank] {
-	return func(yield func(Whom, rank) bool) {
-		if a.Local() != "" && !yield(Whom(a), rankSender) {
+func candidatePatterns(a mail.Address) iter.Seq2[Pattern, rank] {
+	return func(yield func(Pattern, rank) bool) {
+		if a.Local() != "" && !yield(Pattern(a), rankSender) {
 			return
 		}
 		for d, n := string(a.Domain()), maxLabels; d != "" && n > 0; n-- {
-			if !yield(Whom(d), rankDomain+rank(len(d))) {
+			if !yield(Pattern(d), rankDomain+rank(len(d))) {
 				return
 			}
 			_, d, _ = strings.Cut(d, ".")

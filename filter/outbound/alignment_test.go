@@ -11,13 +11,13 @@ import (
 )
 
 func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
-	w := newSignWorld(t)
-	w.publish(w.key("jansen", "jansen.example", false))
-	w.publish(w.key("jansen", "jansen.provider.example", false))
-	w.publish(w.key("", "provider.example", false))
-	w.register("bakker", "shop.jansen.example")
-	w.cfg.Sign.Domain, w.deps.Directory.ProviderDomains = "provider.example", []mail.Domain{"provider.example"}
-	w.open()
+	fx := newFixture(t)
+	fx.publish(fx.addKey("jansen", "jansen.example", false))
+	fx.publish(fx.addKey("jansen", "jansen.provider.example", false))
+	fx.publish(fx.addKey("", "provider.example", false))
+	fx.register("bakker", "shop.jansen.example")
+	fx.cfg.Sign.Domain, fx.deps.Directory.ProviderDomains = "provider.example", []mail.Domain{"provider.example"}
+	fx.start()
 	signer := func(fields string) string {
 		_, rest, _ := strings.Cut(fields, " d=")
 		d, _, _ := strings.Cut(rest, ";")
@@ -38,14 +38,14 @@ func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
 		"a@jansen.provider.example, billing@provider.example":       "",
 		"jansen@provider.example\r\nFrom: billing@provider.example": "",
 	} {
-		if got := signer(w.sent("From: " + from + "\r\n\r\nhello\r\n")); got != want {
+		if got := signer(fx.mustSend("From: " + from + "\r\n\r\nhello\r\n")); got != want {
 			t.Errorf("%q is signed by %q, want %q", from, got, want)
 		}
 	}
 	// Without a From header the sender becomes the author. Only a local program may use the provider's.
 	for local, want := range map[bool]string{true: "provider.example", false: ""} {
-		l := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: "root@relay.provider.example", To: []mail.Address{"anna@else.example"}, Local: local}
-		out, err := w.desk.Message(t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader("Subject: cron\r\n\r\n") }})
+		env := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: "root@relay.provider.example", To: []mail.Address{"anna@else.example"}, Local: local}
+		out, err := fx.checker.CheckMessage(t.Context(), env, policy.Message{Open: func() io.Reader { return strings.NewReader("Subject: cron\r\n\r\n") }})
 		if got := signer(out.PrependHeaders); got != want || err != nil {
 			t.Errorf("local %t: signed by %q (%v), want %q", local, got, err, want)
 		}

@@ -13,76 +13,76 @@ import (
 
 // A customer's message passes the desk in this order. Each step may refuse it.
 
-// atMail are asked when the sender is named.
-var atMail = []struct {
+// mailSteps are asked when the sender is named.
+var mailSteps = []struct {
 	name string
-	ask  func(*visit, context.Context) error
+	run  func(*transaction, context.Context) error
 }{
-	{"account", (*visit).open},  // a closed account sends nothing
-	{"limits", (*visit).begin},  // nor does an unsafe server
-	{"spf", (*visit).published}, // does his domain say that we send its mail?
+	{"account", (*transaction).checkAccount},   // a closed account sends nothing
+	{"limits", (*transaction).checkMailLimits}, // nor does an unsafe server
+	{"spf", (*transaction).checkSPF},           // does his domain say that we send its mail?
 }
 
-// atRcpt are asked for each recipient elsewhere.
-var atRcpt = []struct {
+// rcptSteps are asked for each recipient elsewhere.
+var rcptSteps = []struct {
 	name string
-	ask  func(*visit, context.Context, mail.Address) error
+	run  func(*transaction, context.Context, mail.Address) error
 }{
-	{"case", (*visit).cleared},     // not while his server is an open relay, or abused
-	{"domain", (*visit).reachable}, // is there a server?
-	{"checked", (*visit).checked},  // while no engine is missing
-	{"limits", (*visit).name},      // how much and how many, and whom a suspect server knows
+	{"case", (*transaction).checkAbuseCase},        // not while his server is an open relay, or abused
+	{"domain", (*transaction).checkRcptDomain},     // is there a server?
+	{"checked", (*transaction).checkScannerHealth}, // while no engine is missing
+	{"limits", (*transaction).checkRcptLimits},     // how much and how many, and whom a suspect server knows
 }
 
-// atData look at the whole message. What they add to it stands before the step that signs it.
-var atData = []struct {
+// dataSteps look at the whole message. What they add to it stands before the step that signs it.
+var dataSteps = []struct {
 	name string
-	look func(*visit, context.Context) error
+	run  func(*transaction, context.Context) error
 }{
-	{"author", (*visit).author},   // whose name it bears
-	{"scanned", (*visit).scanned}, // viruses and spam
-	{"limits", (*visit).count},    // for how much it counts
-	{"missing", (*visit).missing}, // what mail programs forget, and large receivers want
-	{"signed", (*visit).signed},   // DKIM: all that will leave
-	{"tls", (*visit).wishes},      // whether its sender wants it to arrive at any price
-	{"answers", (*visit).answers}, // who hears when it fails
+	{"author", (*transaction).readAuthors},        // whose name it bears
+	{"scanned", (*transaction).scan},              // viruses and spam
+	{"limits", (*transaction).checkDataLimits},    // for how much it counts
+	{"missing", (*transaction).addMissingHeaders}, // what mail programs forget, and large receivers want
+	{"signed", (*transaction).addSignature},       // DKIM: all that will leave
+	{"tls", (*transaction).readTLSRequired},       // whether its sender wants it to arrive at any price
+	{"answers", (*transaction).checkSenderDomain}, // who hears when it fails
 }
 
-// visit is one message on its way through the desk.
-type visit struct {
-	desk   *Desk
-	set    *Config
-	letter relay.Envelope
-	size   int64
+// transaction is one message on its way through the desk.
+type transaction struct {
+	checker *Checker
+	config  *Config
+	env     relay.Envelope
+	size    int64
 
-	text   policy.Text
-	header mimeparse.Header
-	fields strings.Builder // that go in front of it
-	sent   relay.Submission
-	tls    mail.TLS
-	lost   bool // no answer reaches its sender
+	msg              policy.Message
+	header           mimeparse.Header
+	prepend          strings.Builder // that go in front of it
+	submission       relay.Submission
+	tls              mail.TLS
+	unroutableSender bool // no answer reaches its sender
 
 	authors ownership.Authors
 	unowned ownership.Authors // no signature may be aligned with these
 }
 
-// Message looks at the whole message, and says what goes out.
-func (d *Desk) Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error) {
-	v := &visit{desk: d, set: d.set.Load(), letter: l, size: text.Size, text: text}
-	v.header = mimeparse.Open(text.Open(), mimeparse.Primary).Header
-	if text.Ours < len(v.header) {
-		v.header = v.header[text.Ours:]
+// CheckMessage looks at the whole message, and says what goes out.
+func (c *Checker) CheckMessage(ctx context.Context, env relay.Envelope, msg policy.Message) (relay.OutboundResult, error) {
+	tx := &transaction{checker: c, config: c.config.Load(), env: env, size: msg.Size, msg: msg}
+	tx.header = mimeparse.Open(msg.Open(), mimeparse.Primary).Header
+	if msg.OwnHeaders < len(tx.header) {
+		tx.header = tx.header[msg.OwnHeaders:]
 	}
-	v.sent = relay.Submission{Client: l.Client, Recipients: len(l.To)}
-	for _, step := range atData {
-		if err := step.look(v, ctx); err != nil {
+	tx.submission = relay.Submission{Client: env.Client, Recipients: len(env.To)}
+	for _, step := range dataSteps {
+		if err := step.run(tx, ctx); err != nil {
 			return relay.OutboundResult{}, err
 		}
 	}
-	return relay.OutboundResult{PrependHeaders: v.fields.String(), TLS: v.tls, Submission: v.sent, UnroutableSender: v.lost}, nil
+	return relay.OutboundResult{PrependHeaders: tx.prepend.String(), TLS: tx.tls, Submission: tx.submission, UnroutableSender: tx.unroutableSender}, nil
 }
 
-// refuse makes a refusal; reason is a word for metrics, why for the log alone.
-func refuse(reason string, code int, status mail.Status, text, why string) error {
-	return &policy.Refusal{Reply: mail.Reply{Code: code, Status: status, Text: text}, Reason: reason, Why: why}
+// reject makes a refusal; reason is a word for metrics, why for the log alone.
+func reject(reason string, code int, status mail.Status, text, detail string) error {
+	return &policy.Rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, Reason: reason, Detail: detail}
 }

@@ -40,8 +40,8 @@ func (limitsDNS) PTR(context.Context, netip.Addr) ([]string, error) { return nil
 
 const limitsNow = mail.Time(1_766_966_400_000_000)
 
-// limitsDesk is a desk for account jansen, with the domain jansen.example, and its rows.
-func limitsDesk(t *testing.T) (*Desk, *kv.Store) {
+// newLimitsChecker is a desk for account jansen, with the domain jansen.example, and its rows.
+func newLimitsChecker(t *testing.T) (*Checker, *kv.Store) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
@@ -53,34 +53,34 @@ func limitsDesk(t *testing.T) (*Desk, *kv.Store) {
 	if err := errors.Join(err, derr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	c := Config{MaxServers: 10, Plans: Plans{Free: FreePlan{Messages: 3, MessagesUnknown: 1, Recipients: 4, RecipientsUnknown: 2}}, Trust: Trust{BurstTimes: 5}}
+	c := Config{MaxServers: 10, Plans: Plans{Free: FreePlan{Messages: 3, MessagesUnknown: 1, Recipients: 4, RecipientsUnknown: 2}}, Reputation: ReputationConfig{BurstMultiplier: 5}}
 	return New(c, Deps{Host: host.Host{DNS: limitsDNS{}, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Hostname: "mx.provider.example", Relay: relay.Reader{R: db}, Directory: directory.Reader{R: db},
 		Now: func() mail.Time { return limitsNow }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()}), db
 }
 
-// hands brings a message to the desk as smtpd does, and gives the first refusal, or "taken".
-func hands(t *testing.T, d *Desk, db *kv.Store, envelope, author mail.Address, to int) string {
+// submit brings a message to the desk as smtpd does, and gives the first refusal, or "taken".
+func submit(t *testing.T, checker *Checker, db *kv.Store, envelope, author mail.Address, to int) string {
 	t.Helper()
-	l := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: envelope}
+	env := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: envelope}
 	reply := func(err error) string {
-		var r *policy.Refusal
+		var r *policy.Rejection
 		if !errors.As(err, &r) {
 			t.Fatalf("the desk has failed: %v", err)
 		}
 		return r.Reply.String()
 	}
-	if err := d.Sender(t.Context(), l, 0); err != nil {
+	if err := checker.CheckSender(t.Context(), env, 0); err != nil {
 		return reply(err)
 	}
 	for i := range to {
 		a := mail.Address(fmt.Sprintf("friend%d@world.example", i))
-		if err := d.Recipient(t.Context(), l, a); err != nil {
+		if err := checker.CheckRecipient(t.Context(), env, a); err != nil {
 			return reply(err)
 		}
-		l.To = append(l.To, a)
+		env.To = append(env.To, a)
 	}
 	text := fmt.Sprintf("From: <%s>\r\nSubject: hello\r\n\r\nhello\r\n", author)
-	out, err := d.Message(t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))})
+	out, err := checker.CheckMessage(t.Context(), env, policy.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))})
 	if err != nil {
 		return reply(err)
 	}
@@ -111,9 +111,9 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 		{"a bounce to many", "", "mailer-daemon@jansen.example", 2, []string{"452 4.5.3 a message without a sender"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d, db := limitsDesk(t)
+			checker, db := newLimitsChecker(t)
 			for i, want := range c.want {
-				if got := hands(t, d, db, c.envelope, c.author, c.to); !strings.HasPrefix(got, want) {
+				if got := submit(t, checker, db, c.envelope, c.author, c.to); !strings.HasPrefix(got, want) {
 					t.Errorf("message %d was answered with %q; expected %q", i+1, got, want)
 				}
 			}
@@ -123,17 +123,17 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 
 // Who has sent enough to the world can still write to other customers: then nobody elsewhere is named.
 func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
-	d, db := limitsDesk(t)
+	checker, db := newLimitsChecker(t)
 	for range 3 {
-		if got := hands(t, d, db, "info@jansen.example", "info@jansen.example", 1); got != "taken" {
+		if got := submit(t, checker, db, "info@jansen.example", "info@jansen.example", 1); got != "taken" {
 			t.Fatal(got)
 		}
 	}
-	l := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: "info@jansen.example"}
-	if err := d.Sender(t.Context(), l, 0); err != nil {
+	env := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: "info@jansen.example"}
+	if err := checker.CheckSender(t.Context(), env, 0); err != nil {
 		t.Errorf("a message was refused before it was known to whom it goes: %v", err)
 	}
-	if err := d.Recipient(t.Context(), l, "friend@world.example"); err == nil {
+	if err := checker.CheckRecipient(t.Context(), env, "friend@world.example"); err == nil {
 		t.Error("it goes to the world")
 	}
 }
@@ -141,7 +141,7 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 // A web server has one sender for all its mail. A message in a visitor's name has too many recipients,
 // and comes again while others leave.
 func TestAMessageGetsThroughInPartsWhateverElseIsSent(t *testing.T) {
-	d, db := limitsDesk(t)
+	checker, db := newLimitsChecker(t)
 	const sender = "www-data@jansen.example"
 	for _, c := range []struct {
 		author mail.Address
@@ -153,28 +153,28 @@ func TestAMessageGetsThroughInPartsWhateverElseIsSent(t *testing.T) {
 		{"visitor@elsewhere.example", 3, "452 4.5.3 too many recipients"},
 		{"visitor@elsewhere.example", 2, "taken"},
 	} {
-		if got := hands(t, d, db, sender, c.author, c.to); !strings.HasPrefix(got, c.want) {
+		if got := submit(t, checker, db, sender, c.author, c.to); !strings.HasPrefix(got, c.want) {
 			t.Errorf("mail of %s to %d was answered with %q; expected %q", c.author, c.to, got, c.want)
 		}
 	}
 }
 
-// judge is a filter that says the same of all mail.
-type judge struct {
-	noFilter
-	says policy.Leaving
+// stubFilter is a filter that says the same of all mail.
+type stubFilter struct {
+	nopFilter
+	result policy.OutboundResult
 }
 
-func (j judge) ScanOutbound(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
-	return j.says, nil
+func (f stubFilter) ScanOutbound(context.Context, policy.Client, mail.Login, []mail.Address, policy.Message) (policy.OutboundResult, error) {
+	return f.result, nil
 }
 
 // Spammers write to names that a customer does not have, and his server returns their mail as it came.
-func TestWhatAServerReturnsDoesNotSpeakAgainstIt(t *testing.T) {
-	for _, said := range []policy.Leaving{{Verdict: policy.Reject, Virus: "Eicar"}, {Verdict: policy.Reject, Why: "spam"}} {
-		d, db := limitsDesk(t)
-		saw := 0
-		d.deps.Filter, d.deps.Saw = judge{says: said}, func(relay.Evidence) { saw++ }
+func TestBouncesAreNotAbuseEvidence(t *testing.T) {
+	for _, res := range []policy.OutboundResult{{Verdict: policy.Reject, Virus: "Eicar"}, {Verdict: policy.Reject, Reason: "spam"}} {
+		checker, db := newLimitsChecker(t)
+		reports := 0
+		checker.deps.Filter, checker.deps.ReportAbuse = stubFilter{result: res}, func(relay.Evidence) { reports++ }
 		for i, c := range []struct {
 			from   mail.Address
 			author string // and the fields behind
@@ -183,8 +183,8 @@ func TestWhatAServerReturnsDoesNotSpeakAgainstIt(t *testing.T) {
 			{mail.Null, "spammer@jansen.example"}, // who knows that notifications have no limits
 			{"info@jansen.example", "info@jansen.example"},
 		} {
-			if got := hands(t, d, db, c.from, mail.Address(c.author), 1); got[:2] != "55" || saw != i {
-				t.Errorf("mail of <%s> was answered with %q, and %d times it spoke against the server", c.from, got, saw)
+			if got := submit(t, checker, db, c.from, mail.Address(c.author), 1); got[:2] != "55" || reports != i {
+				t.Errorf("mail of <%s> was answered with %q, and %d times it spoke against the server", c.from, got, reports)
 			}
 		}
 	}

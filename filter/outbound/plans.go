@@ -47,47 +47,47 @@ type PaidPlan struct {
 	PricePerGB relay.Money `key:"price_per_gb" default:"10" reload:"yes" doc:"Price of each additional GB (10^9 bytes), prorated."`
 }
 
-// Trust is when servers are doubted, and what becomes of the mail of unsafe ones.
-type Trust struct {
-	BurstLeast int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
-	BurstTimes int  `key:"burst_times" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_least becomes suspect, and a notification is sent immediately."`
-	HoldUnsafe bool `key:"hold_unsafe" reload:"yes" doc:"Accept mail from unsafe servers and hold it for operator review, instead of rejecting it with 554 5.7.1."`
+// ReputationConfig is when servers are doubted, and what becomes of the mail of unsafe ones.
+type ReputationConfig struct {
+	BurstMinRecipients int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
+	BurstMultiplier    int  `key:"burst_times" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_least becomes suspect, and a notification is sent immediately."`
+	HoldUnsafe         bool `key:"hold_unsafe" reload:"yes" doc:"Accept mail from unsafe servers and hold it for operator review, instead of rejecting it with 554 5.7.1."`
 }
 
-const maxCurrency = 8 // bytes
+const maxCurrencyLen = 8 // bytes
 
-const maxCounted = 50_000 // messages in 5 minutes that can be told apart
+const maxPlanLimit = 50_000 // messages in 5 minutes that can be told apart
 
-func (p Plans) check(bad func(format string, args ...any)) {
+func (p Plans) check(errorf func(format string, args ...any)) {
 	for name, plan := range map[string]FreePlan{"free": p.Free, "paid": FreePlan(p.Paid)} {
 		for key, n := range map[string]int{"messages": plan.Messages, "messages_unknown": plan.MessagesUnknown, "messages_suspect": plan.MessagesSuspect,
 			"recipients": plan.Recipients, "recipients_unknown": plan.RecipientsUnknown, "inbound": plan.Inbound} {
-			if n < 0 || n > maxCounted {
-				bad("plans.%s.%s: %d is not allowed; use 0 to %d", name, key, n, maxCounted)
+			if n < 0 || n > maxPlanLimit {
+				errorf("plans.%s.%s: %d is not allowed; use 0 to %d", name, key, n, maxPlanLimit)
 			}
 		}
 		for key, size := range map[string]mail.Size{"volume": plan.Volume, "included": plan.Included} {
 			if size < 0 {
-				bad("plans.%s.%s: %s is not allowed; use 0 or more", name, key, size)
+				errorf("plans.%s.%s: %s is not allowed; use 0 or more", name, key, size)
 			}
 		}
 	}
-	if len(p.Currency) > maxCurrency {
-		bad("plans.currency: %q is too long; use a code such as EUR", p.Currency)
+	if len(p.Currency) > maxCurrencyLen {
+		errorf("plans.currency: %q is too long; use a code such as EUR", p.Currency)
 	}
 }
 
-func (t Trust) check(bad func(format string, args ...any)) {
-	if t.BurstLeast < 0 || t.BurstLeast > 1e6 {
-		bad("trust.burst_least: %d is not allowed; use 0 to 1000000", t.BurstLeast)
+func (c ReputationConfig) check(errorf func(format string, args ...any)) {
+	if c.BurstMinRecipients < 0 || c.BurstMinRecipients > 1e6 {
+		errorf("trust.burst_least: %d is not allowed; use 0 to 1000000", c.BurstMinRecipients)
 	}
-	if t.BurstTimes < 1 || t.BurstTimes > 1000 {
-		bad("trust.burst_times: %d is not allowed; use 1 to 1000", t.BurstTimes)
+	if c.BurstMultiplier < 1 || c.BurstMultiplier > 1000 {
+		errorf("trust.burst_times: %d is not allowed; use 1 to 1000", c.BurstMultiplier)
 	}
 }
 
-// limits is how much an account may send.
-func (c *Config) limits(a *directory.Account) relay.Plan {
+// planFor is how much an account may send.
+func (c *Config) planFor(a *directory.Account) relay.Plan {
 	p := c.Plans.Free
 	if a != nil && a.Plan == directory.PlanPaid {
 		p = FreePlan(c.Plans.Paid)
@@ -97,21 +97,21 @@ func (c *Config) limits(a *directory.Account) relay.Plan {
 }
 
 // Plan is how much an account may send.
-func (d *Desk) Plan(a *directory.Account) relay.Plan { return d.set.Load().limits(a) }
+func (c *Checker) Plan(a *directory.Account) relay.Plan { return c.config.Load().planFor(a) }
 
 // Prices are what the plans cost.
-func (d *Desk) Prices() relay.Prices {
-	p := d.set.Load().Plans
-	return relay.Prices{Free: p.Free.cost(), Paid: FreePlan(p.Paid).cost(), Currency: p.Currency}
+func (c *Checker) Prices() relay.Prices {
+	p := c.config.Load().Plans
+	return relay.Prices{Free: p.Free.price(), Paid: FreePlan(p.Paid).price(), Currency: p.Currency}
 }
 
-func (p FreePlan) cost() relay.Price {
+func (p FreePlan) price() relay.Price {
 	return relay.Price{Monthly: p.Price, Included: int64(p.Included), PerGB: p.PricePerGB}
 }
 
-func checks(all ...func(bad func(format string, args ...any))) error {
+func runChecks(checks ...func(errorf func(format string, args ...any))) error {
 	var errs []error
-	for _, check := range all {
+	for _, check := range checks {
 		check(func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) })
 	}
 	return errors.Join(errs...)

@@ -15,66 +15,66 @@ import (
 type Filter interface {
 	// UnavailableScanner names the engine that is down, while mail to the world has to wait for it; empty: none.
 	UnavailableScanner() string
-	ScanOutbound(ctx context.Context, by policy.Visitor, from mail.Login, to []mail.Address, text policy.Text) (policy.Leaving, error)
+	ScanOutbound(ctx context.Context, client policy.Client, from mail.Login, to []mail.Address, msg policy.Message) (policy.OutboundResult, error)
 }
 
-// noFilter is that of a desk without one.
-type noFilter struct{}
+// nopFilter is that of a desk without one.
+type nopFilter struct{}
 
-func (noFilter) UnavailableScanner() string { return "" }
+func (nopFilter) UnavailableScanner() string { return "" }
 
-func (noFilter) ScanOutbound(context.Context, policy.Visitor, mail.Login, []mail.Address, policy.Text) (policy.Leaving, error) {
-	return policy.Leaving{}, nil
+func (nopFilter) ScanOutbound(context.Context, policy.Client, mail.Login, []mail.Address, policy.Message) (policy.OutboundResult, error) {
+	return policy.OutboundResult{}, nil
 }
 
-// checked puts a recipient off while nobody can look at the message: its text need not come.
-func (v *visit) checked(_ context.Context, to mail.Address) error {
-	if engine := v.desk.deps.Filter.UnavailableScanner(); engine != "" {
-		return refuse("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+engine)
+// checkScannerHealth puts a recipient off while nobody can look at the message: its text need not come.
+func (tx *transaction) checkScannerHealth(_ context.Context, to mail.Address) error {
+	if scanner := tx.checker.deps.Filter.UnavailableScanner(); scanner != "" {
+		return reject("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+scanner)
 	}
 	return nil
 }
 
-// scanned keeps viruses and spam from the world, and says so to whoever counts them.
-func (v *visit) scanned(ctx context.Context) error {
-	l := &v.letter
-	by := policy.Visitor{Helo: l.Helo, From: l.From}
-	if l.Addr.IsValid() {
-		by.Client = netip.AddrPortFrom(l.Addr, 0)
+// scan keeps viruses and spam from the world, and says so to whoever counts them.
+func (tx *transaction) scan(ctx context.Context) error {
+	env := &tx.env
+	client := policy.Client{Helo: env.Helo, From: env.From}
+	if env.Addr.IsValid() {
+		client.Addr = netip.AddrPortFrom(env.Addr, 0)
 	}
-	said, err := v.desk.deps.Filter.ScanOutbound(ctx, by, l.Client.Login, l.To, v.text)
+	res, err := tx.checker.deps.Filter.ScanOutbound(ctx, client, env.Client.Login, env.To, tx.msg)
 	switch {
 	case err != nil:
 		return err
-	case said.Virus != "":
-		v.accuse(relay.SentVirus, said.Virus)
-		return refuse("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message contains a virus (%s) and was not sent; scan the computer it came from", said.Virus), said.Why)
-	case said.Unscanned:
-		return refuse("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", said.Why)
-	case said.Verdict == policy.Reject:
-		v.accuse(relay.SentSpam, said.Why)
-		return refuse("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
+	case res.Virus != "":
+		tx.reportAbuse(relay.SentVirus, res.Virus)
+		return reject("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message contains a virus (%s) and was not sent; scan the computer it came from", res.Virus), res.Reason)
+	case res.Unscanned:
+		return reject("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", res.Reason)
+	case res.Verdict == policy.Reject:
+		tx.reportAbuse(relay.SentSpam, res.Reason)
+		return reject("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
 			"if you did not write it, your server or password is compromised, so change the password; "+
-			"otherwise reword the message or contact your provider", said.Why)
-	case said.Verdict == policy.Defer:
-		return refuse("engine_down", 451, mail.Status{4, 7, 1}, "the message cannot be checked now; try again later", said.Why)
+			"otherwise reword the message or contact your provider", res.Reason)
+	case res.Verdict == policy.Defer:
+		return reject("engine_down", 451, mail.Status{4, 7, 1}, "the message cannot be checked now; try again later", res.Reason)
 	}
 	return nil
 }
 
-// accuse tells what speaks against the server. A notification returns what somebody else has written:
+// reportAbuse tells what speaks against the server. A notification returns what somebody else has written:
 // whoever sends viruses to names that a customer does not have must not get him blocked.
-func (v *visit) accuse(what relay.AbuseKind, words string) {
-	if !v.notifies() {
-		v.desk.deps.Saw(relay.Evidence{Client: v.letter.Client, Kind: what, Detail: words})
+func (tx *transaction) reportAbuse(kind relay.AbuseKind, detail string) {
+	if !tx.isAutoNotification() {
+		tx.checker.deps.ReportAbuse(relay.Evidence{Client: tx.env.Client, Kind: kind, Detail: detail})
 	}
 }
 
-// notifies reports whether a program has written the message about another one (RFC 3462, RFC 3834).
+// isAutoNotification reports whether a program has written the message about another one (RFC 3462, RFC 3834).
 // That it has no sender does not do: spam can have none, too.
-func (v *visit) notifies() bool {
-	begins := func(field, with string) bool {
-		return strings.HasPrefix(strings.ToLower(strings.TrimSpace(v.header.Get(field))), with)
+func (tx *transaction) isAutoNotification() bool {
+	headerHasPrefix := func(field, prefix string) bool {
+		return strings.HasPrefix(strings.ToLower(strings.TrimSpace(tx.header.Get(field))), prefix)
 	}
-	return v.letter.From.IsNull() && (begins("Content-Type", "multipart/report") || begins("Auto-Submitted", "auto-"))
+	return tx.env.From.IsNull() && (headerHasPrefix("Content-Type", "multipart/report") || headerHasPrefix("Auto-Submitted", "auto-"))
 }

@@ -35,59 +35,59 @@ func (c SPFConfig) check() error {
 }
 
 // SPF is the policy, and the name of the provider's record.
-func (d *Desk) SPF() (watched bool, include mail.Domain) {
-	set := d.set.Load().SPF
-	return set.Policy != spfOff, set.Include
+func (c *Checker) SPF() (enabled bool, include mail.Domain) {
+	cfg := c.config.Load().SPF
+	return cfg.Policy != spfOff, cfg.Include
 }
 
-// maxJudged is how many of our addresses are asked about for a message. A record that has these
+// maxSPFSources is how many of our addresses are asked about for a message. A record that has these
 // and not the others is told of by "bsmtpd spf check".
-const maxJudged = 4
+const maxSPFSources = 4
 
-// published refuses the mail of a customer's domain that does not say that we may send it, if the
+// checkSPF refuses the mail of a customer's domain that does not say that we may send it, if the
 // provider wants that.
-func (v *visit) published(ctx context.Context) error {
-	domain, sources := v.letter.From.Domain(), v.desk.deps.Sources()
-	if v.set.SPF.Policy != spfRefuse || v.letter.From.IsNull() || len(sources) == 0 {
+func (tx *transaction) checkSPF(ctx context.Context) error {
+	domain, sources := tx.env.From.Domain(), tx.checker.deps.SourceIPs()
+	if tx.config.SPF.Policy != spfRefuse || tx.env.From.IsNull() || len(sources) == 0 {
 		return nil
 	}
-	d, err := v.desk.deps.Directory.Domain(domain)
+	d, err := tx.checker.deps.Directory.Domain(domain)
 	if mail.KindOf(err) == mail.Broken {
 		return nil
 	}
-	if err != nil || d == nil || d.Login != v.letter.Client.Login { // whose record it is, he cannot change
+	if err != nil || d == nil || d.Login != tx.env.Client.Login { // whose record it is, he cannot change
 		return err
 	}
-	sources = sources[:min(len(sources), maxJudged)]
-	says, known := v.desk.dns.ask(ctx, fmt.Sprint("spf ", domain, sources), func(ctx context.Context) (string, time.Duration) {
-		return v.desk.advised(ctx, domain, sources)
+	sources = sources[:min(len(sources), maxSPFSources)]
+	advice, known := tx.checker.dns.lookup(ctx, fmt.Sprint("spf ", domain, sources), func(ctx context.Context) (string, time.Duration) {
+		return tx.checker.spfAdvice(ctx, domain, sources)
 	})
-	if !known || says == "" {
+	if !known || advice == "" {
 		return nil
 	}
-	return refuse("spf", 550, mail.Status{5, 7, 23}, says, "")
+	return reject("spf", 550, mail.Status{5, 7, 23}, advice, "")
 }
 
-// maxAdvice is how long a record may be that stands in a reply.
-const maxAdvice = 300
+// maxAdvisedRecordLen is how long a record may be that stands in a reply.
+const maxAdvisedRecordLen = 300
 
-// advised is what the owner of a domain has to do so that we may send its mail; empty: nothing.
-func (d *Desk) advised(ctx context.Context, domain mail.Domain, sources []netip.Addr) (string, time.Duration) {
-	missing, sure := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, d.deps.Host.DNS, domain, sources))
+// spfAdvice is what the owner of a domain has to do so that we may send its mail; empty: nothing.
+func (c *Checker) spfAdvice(ctx context.Context, domain mail.Domain, sources []netip.Addr) (string, time.Duration) {
+	missing, conclusive := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, c.deps.Host.DNS, domain, sources))
 	switch {
-	case !sure:
+	case !conclusive:
 		return "", 0
 	case len(missing) == 0:
-		return "", goodTime
+		return "", positiveTTL
 	}
-	live := dnsrecords.ReadSPF(ctx, d.deps.Host.DNS, string(domain))
-	if live.LookupError != "" {
+	current := dnsrecords.ReadSPF(ctx, c.deps.Host.DNS, string(domain))
+	if current.LookupError != "" {
 		return "", 0
 	}
-	want := live.Recommended(missing, string(d.set.Load().SPF.Include))
+	want := current.Recommended(missing, string(c.config.Load().SPF.Include))
 	text := fmt.Sprintf("the SPF record of %s does not authorize this server; publish this TXT record: %s", domain, want)
-	if len(want) > maxAdvice {
+	if len(want) > maxAdvisedRecordLen {
 		text = fmt.Sprintf("the SPF record of %s does not authorize this server; ask your provider for the record to publish", domain)
 	}
-	return text, badTime
+	return text, negativeTTL
 }

@@ -8,25 +8,25 @@ var rewordedReasons = []struct {
 }{
 	{CauseSpoofed, "it names a.example as its author, and was sent by somebody else", "spoofed sender: claims to be from a.example but was not sent by that domain"},
 	{CauseForged, "it fails the check that its author's domain asks for (DMARC): SPF fails", "DMARC check failed: SPF fails"},
-	{CauseNoRoom, "there is no room: 9B of 10B are used", "over quota: 9B of 10B used"},
-	{CauseSentMuch, "account a has sent 9 messages in 5 minutes, as many as it may", "rate limit reached: account a has sent 9 messages in 5 minutes"},
+	{CauseOverQuota, "there is no room: 9B of 10B are used", "over quota: 9B of 10B used"},
+	{CauseSendLimit, "account a has sent 9 messages in 5 minutes, as many as it may", "rate limit reached: account a has sent 9 messages in 5 minutes"},
 	{CauseSentSpam, "server a/mx seems to send spam", "server a/mx is suspected of sending spam"},
 	{CauseSentSpam, "server a/mx is blocked, for it sends spam", "server a/mx is blocked for sending spam"},
 	{CauseVirus, "the message has a virus: Eicar", "the message contains a virus: Eicar"},
-	{CauseNoAnswer, "block @a.example, by ann; DNS does not say whether it is allowed: no", "temporary DNS failure while checking the allowlist: block entry for @a.example, added by ann; no"},
+	{CauseDNSFailure, "block @a.example, by ann; DNS does not say whether it is allowed: no", "temporary DNS failure while checking the allowlist: block entry for @a.example, added by ann; no"},
 	{CauseBlocked, "block @a.example, by ann: DMARC check failed", "block entry for @a.example, added by ann: unsubscribing does not work"},
 	{CauseBlocked, "no mail is taken from @a.example here", "mail is not accepted from @a.example"},
-	{CauseBlockList, "192.0.2.1 is on block lists: bl.example", "IP address 192.0.2.1 is on DNS blocklists: bl.example"},
-	{CauseGuessing, "too many unknown addresses are tried", "too many attempts to reach unknown recipients"},
-	{CauseNoAddress, "the recipient's server does not know this address", "user unknown on the recipient's server, which said: Ann does not work here"},
-	{CauseNoAddress, "this address is not on the list of addresses for a.example", "user unknown: not on the recipient list for a.example"},
-	{CauseAsking, "the recipient's server is still being asked whether this address exists", "recipient verification in progress"},
-	{CauseAsking, "the customer wants mail for addresses only that his server knows, and it does not answer", "recipient verification is required, but the customer's server is unavailable"},
-	{CauseNewServer, "unknown server, first seen at 2026-01-01T00:00:00Z", "greylisted: server first seen at 2026-01-01T00:00:00Z"},
-	{CauseNotNow, "it was put off for him, and others wait for it, too", "deferred again for this recipient so that other recipients are not delayed"},
-	{CauseNotNow, "clamd does not work", "scanner unavailable: clamd"},
-	{CauseNotNow, "clamd has no answer: EOF", "scanner unavailable: clamd: EOF"},
-	{CauseNotNow, "its files cannot be looked into now: EOF", "attachment inspection failed temporarily: EOF"},
+	{CauseDNSBL, "192.0.2.1 is on block lists: bl.example", "IP address 192.0.2.1 is on DNS blocklists: bl.example"},
+	{CauseHarvesting, "too many unknown addresses are tried", "too many attempts to reach unknown recipients"},
+	{CauseUnknownUser, "the recipient's server does not know this address", "user unknown on the recipient's server, which said: Ann does not work here"},
+	{CauseUnknownUser, "this address is not on the list of addresses for a.example", "user unknown: not on the recipient list for a.example"},
+	{CauseVerifying, "the recipient's server is still being asked whether this address exists", "recipient verification in progress"},
+	{CauseVerifying, "the customer wants mail for addresses only that his server knows, and it does not answer", "recipient verification is required, but the customer's server is unavailable"},
+	{CauseGreylisted, "unknown server, first seen at 2026-01-01T00:00:00Z", "greylisted: server first seen at 2026-01-01T00:00:00Z"},
+	{CauseTempFailure, "it was put off for him, and others wait for it, too", "deferred again for this recipient so that other recipients are not delayed"},
+	{CauseTempFailure, "clamd does not work", "scanner unavailable: clamd"},
+	{CauseTempFailure, "clamd has no answer: EOF", "scanner unavailable: clamd: EOF"},
+	{CauseTempFailure, "its files cannot be looked into now: EOF", "attachment inspection failed temporarily: EOF"},
 	{CauseUnscanned, "nobody can look into its files on this server", "attachments cannot be inspected on this server"},
 	{CauseUnscanned, "its files exceed an inspection limit", "attachments exceed an inspection limit"},
 	{CauseUnscanned, "its structure cannot be read: too deep", "cannot parse the MIME structure: too deep"},
@@ -38,20 +38,20 @@ var rewordedReasons = []struct {
 
 func TestLegacyAndCurrentReasonsHaveTheSameCause(t *testing.T) {
 	for _, c := range rewordedReasons {
-		for _, why := range []string{c.legacy, c.current} {
-			header := Summary{Verdict: Quarantine, Why: why}.Line(Key{Secret: make([]byte, MinSecret)}, Identity{})
+		for _, reason := range []string{c.legacy, c.current} {
+			header := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, Identity{})
 			stored, _, _, _ := CutSummary(header)
-			if got, fromHeader := CauseOf(why, ""), CauseOf(stored.Why, ""); got != c.want || fromHeader != c.want {
-				t.Errorf("%q: cause %q, from the header %q; want %q", why, got, fromHeader, c.want)
+			if got, fromHeader := CauseOf(reason, ""), CauseOf(stored.Reason, ""); got != c.want || fromHeader != c.want {
+				t.Errorf("%q: cause %q, from the header %q; want %q", reason, got, fromHeader, c.want)
 			}
 		}
 	}
 }
 
 func TestSpamRejectionHasNoCauseInEitherWording(t *testing.T) {
-	const why = "words: viagra (9.0)"
-	for _, reply := range []string{"550 5.7.1 the recipient's filter takes this for unwanted mail: " + why, usual(Reject, why).String()} {
-		if got := CauseOf(why, reply); got != CauseOther {
+	const reason = "words: viagra (9.0)"
+	for _, reply := range []string{"550 5.7.1 the recipient's filter takes this for unwanted mail: " + reason, defaultReply(Reject, reason).String()} {
+		if got := CauseOf(reason, reply); got != CauseOther {
 			t.Errorf("%q: cause %q, want none", reply, got)
 		}
 	}
@@ -59,10 +59,10 @@ func TestSpamRejectionHasNoCauseInEitherWording(t *testing.T) {
 
 // A node must refuse to release a virus even if it does not recognize the reason text.
 func TestVirusReleaseIsBarredRegardlessOfWording(t *testing.T) {
-	for _, why := range []string{"virus Eicar", "wording of a later release", ""} {
-		header := Summary{Verdict: Quarantine, Apart: HasVirus, Why: why}.Line(Key{Secret: make([]byte, MinSecret)}, Identity{})
-		if got, err := (Reader{}).Barred("ann", nil, header, nil); got != ForVirus || err != nil {
-			t.Errorf("%q: barred %q, error %v; want %q", why, got, err, ForVirus)
+	for _, reason := range []string{"virus Eicar", "wording of a later release", ""} {
+		header := Summary{Verdict: Quarantine, Category: CategoryVirus, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, Identity{})
+		if got, err := (Reader{}).ReleaseRestriction("ann", nil, header, nil); got != RestrictedVirus || err != nil {
+			t.Errorf("%q: barred %q, error %v; want %q", reason, got, err, RestrictedVirus)
 		}
 	}
 }

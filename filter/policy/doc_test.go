@@ -11,20 +11,20 @@ import (
 
 var update = flag.Bool("update", false, "write the settings into doc/reference/filter-settings.md")
 
-// TestTheSettingsAreTold keeps the table in doc/reference/filter-settings.md equal to All.
-func TestTheSettingsAreTold(t *testing.T) {
-	const file, begins, ends = "../../doc/reference/filter-settings.md", "-update\" -->\n", "<!-- end of settings -->"
+// TestSettingsAreDocumented keeps the table in doc/reference/filter-settings.md equal to All.
+func TestSettingsAreDocumented(t *testing.T) {
+	const file, startMarker, endMarker = "../../doc/reference/filter-settings.md", "-update\" -->\n", "<!-- end of settings -->"
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, rest, ok := strings.Cut(string(text), begins)
-	told, after, ended := strings.Cut(rest, ends)
+	before, rest, ok := strings.Cut(string(text), startMarker)
+	got, after, ended := strings.Cut(rest, endMarker)
 	if !ok || !ended {
 		t.Fatalf("%s has no place for the settings", file)
 	}
 	want, group := "", Group("")
-	for _, s := range All() {
+	for _, s := range AllSettings() {
 		if s.Group != group {
 			group = s.Group
 			want += fmt.Sprintf("\n**%s**\n\n| Key | Values | Default | Description |\n| --- | --- | --- | --- |\n", group)
@@ -33,15 +33,15 @@ func TestTheSettingsAreTold(t *testing.T) {
 		if len(s.Values) == 0 {
 			values = map[bool]string{true: "number", false: "text"}[s.Default != ""]
 		}
-		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.Key, values, cmp.Or(s.Default, "none"), s.Does)
+		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.Key, values, cmp.Or(s.Default, "none"), s.Description)
 	}
-	if want += "\n"; told == want {
+	if want += "\n"; got == want {
 		return
 	}
 	if !*update {
-		t.Fatalf("%s tells\n%s\nand the settings are\n%s\ngo test ./filter/policy -update writes them", file, told, want)
+		t.Fatalf("%s tells\n%s\nand the settings are\n%s\ngo test ./filter/policy -update writes them", file, got, want)
 	}
-	if err := os.WriteFile(file, []byte(before+begins+want+ends+after), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte(before+startMarker+want+endMarker+after), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

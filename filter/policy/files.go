@@ -9,27 +9,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// ofFiles are the settings about files that customers may not want. Their keys are the classes of
+// newFileSettings are the settings about files that customers may not want. Their keys are the classes of
 // filter/attachment.
-func ofFiles() []Setting {
+func newFileSettings() []Setting {
 	out := []Setting{
-		{Key: "dos-programs", Group: OfFiles, Does: "DOS programs and batch files"},
-		{Key: "dos-renamed", Group: OfFiles, Does: "DOS programs and batch files with a misleading name, such as notes.bak"},
-		{Key: "windows-programs", Group: OfFiles, Does: "Windows programs, installers, scripts and shortcuts"},
-		{Key: "windows-renamed", Group: OfFiles, Does: "Windows programs, installers, scripts and shortcuts with a misleading name, such as invoice.pdf.exe"},
-		{Key: "programs-in-documents", Group: OfFiles, Does: "programs embedded in documents, and other files whose MIME type declares a Windows program"},
-		{Key: "html-applications", Group: OfFiles, Does: "HTML applications (HTA), which run with the user's full permissions"},
-		{Key: "class-id-names", Group: OfFiles, Does: "file names ending in a Windows class ID, which Windows hides"},
-		{Key: "encrypted-files", Group: OfFiles, Does: "password-protected archives and documents, which cannot be scanned"},
-		{Key: "unreadable-files", Group: OfFiles, Does: "archives and documents that cannot be inspected: damaged, too large, or in an unsupported format"},
-		{Key: "old-macros", Group: OfMacros, Does: "all macros in formats older than Office 2007, such as .doc and .xls"},
-		{Key: "new-macros", Group: OfMacros, Does: "all macros in OpenDocument files and in Office 2007 and later formats"},
-		{Key: "auto-macros", Group: OfMacros, Default: Off, Does: "macros that run automatically when a document is opened"},
-		{Key: "suspicious-macros", Group: OfMacros, Default: Off, Does: "macros that copy themselves, write or delete files, or start programs"},
+		{Key: "dos-programs", Group: GroupFiles, Description: "DOS programs and batch files"},
+		{Key: "dos-renamed", Group: GroupFiles, Description: "DOS programs and batch files with a misleading name, such as notes.bak"},
+		{Key: "windows-programs", Group: GroupFiles, Description: "Windows programs, installers, scripts and shortcuts"},
+		{Key: "windows-renamed", Group: GroupFiles, Description: "Windows programs, installers, scripts and shortcuts with a misleading name, such as invoice.pdf.exe"},
+		{Key: "programs-in-documents", Group: GroupFiles, Description: "programs embedded in documents, and other files whose MIME type declares a Windows program"},
+		{Key: "html-applications", Group: GroupFiles, Description: "HTML applications (HTA), which run with the user's full permissions"},
+		{Key: "class-id-names", Group: GroupFiles, Description: "file names ending in a Windows class ID, which Windows hides"},
+		{Key: "encrypted-files", Group: GroupFiles, Description: "password-protected archives and documents, which cannot be scanned"},
+		{Key: "unreadable-files", Group: GroupFiles, Description: "archives and documents that cannot be inspected: damaged, too large, or in an unsupported format"},
+		{Key: "old-macros", Group: GroupMacros, Description: "all macros in formats older than Office 2007, such as .doc and .xls"},
+		{Key: "new-macros", Group: GroupMacros, Description: "all macros in OpenDocument files and in Office 2007 and later formats"},
+		{Key: "auto-macros", Group: GroupMacros, Default: Off, Description: "macros that run automatically when a document is opened"},
+		{Key: "suspicious-macros", Group: GroupMacros, Default: Off, Description: "macros that copy themselves, write or delete files, or start programs"},
 	}
 	for i := range out {
 		s := &out[i]
-		s.Values, s.Since = []string{Off, On, Strict}, 5
+		s.Values, s.MinVersion = []string{Off, On, Strict}, 5
 		if s.Default == "" {
 			s.Default = On
 		}
@@ -39,24 +39,24 @@ func ofFiles() []Setting {
 
 // Bounds of what is said of files, in bytes.
 const (
-	maxTold  = 300 // of a message: a row of the history keeps no more
-	maxPlace = 110 // of the names of one file and of those that it lies in
-	maxIs    = 130 // of what it is
+	maxFileReasonLen = 300 // of a message: a row of the history keeps no more
+	maxFilePathLen   = 110 // of the names of one file and of those that it lies in
+	maxFileDescLen   = 130 // of what it is
 )
 
-// Within stands between a file and what lies in it.
-const Within = " › "
+// PathSeparator stands between a file and what lies in it.
+const PathSeparator = " › "
 
-// kept are files of one kind for which a verdict is given.
-type kept struct {
-	is, setting string
-	files       []string
+// fileGroup are files of one kind for which a verdict is given.
+type fileGroup struct {
+	desc, setting string
+	files         []string
 }
 
-// told names the files for which a verdict is given, each with its setting: of every kind one,
+// describeFiles names the files for which a verdict is given, each with its setting: of every kind one,
 // and of the others as many as there is room for.
-func (r *Rules) told(findings []Finding, v Verdict) string {
-	var kinds []kept
+func (r *Rules) describeFiles(findings []Finding, v Verdict) string {
+	var groups []fileGroup
 	total := 0
 	for i := range findings {
 		f := &findings[i]
@@ -64,48 +64,48 @@ func (r *Rules) told(findings []Finding, v Verdict) string {
 			continue
 		}
 		total++
-		file, is := f.place()
-		at := slices.IndexFunc(kinds, func(k kept) bool { return k.is == is && k.setting == f.Setting })
-		if at < 0 {
-			at = len(kinds)
-			kinds = append(kinds, kept{is: is, setting: f.Setting})
+		file, desc := f.pathAndDesc()
+		idx := slices.IndexFunc(groups, func(g fileGroup) bool { return g.desc == desc && g.setting == f.Setting })
+		if idx < 0 {
+			idx = len(groups)
+			groups = append(groups, fileGroup{desc: desc, setting: f.Setting})
 		}
-		kinds[at].files = append(kinds[at].files, file)
+		groups[idx].files = append(groups[idx].files, file)
 	}
-	shown := make([]int, len(kinds))
+	shown := make([]int, len(groups))
 	text := ""
-	more := func(kind int) bool {
-		shown[kind]++
-		t := say(kinds, shown, total)
-		if len(t) > maxTold && text != "" {
-			shown[kind]--
+	showOneMore := func(group int) bool {
+		shown[group]++
+		t := formatFileGroups(groups, shown, total)
+		if len(t) > maxFileReasonLen && text != "" {
+			shown[group]--
 			return false
 		}
 		text = t
 		return true
 	}
-	for i := range kinds {
-		more(i)
+	for i := range groups {
+		showOneMore(i)
 	}
-	for i := range kinds {
-		for shown[i] > 0 && shown[i] < len(kinds[i].files) && more(i) {
+	for i := range groups {
+		for shown[i] > 0 && shown[i] < len(groups[i].files) && showOneMore(i) {
 		}
 	}
 	return text
 }
 
-// say tells so many files of each kind, and how many there are beside them.
-func say(kinds []kept, shown []int, total int) string {
+// formatFileGroups tells so many files of each kind, and how many there are beside them.
+func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 	var out []string
-	for i, k := range kinds {
+	for i, g := range groups {
 		if total -= shown[i]; shown[i] == 0 {
 			continue
 		}
-		text := strings.Join(k.files[:shown[i]], ", ")
+		text := strings.Join(g.files[:shown[i]], ", ")
 		if shown[i] > 1 {
 			text += ": each"
 		}
-		out = append(out, strings.TrimSpace(text+" "+k.is)+" ["+k.setting+"]")
+		out = append(out, strings.TrimSpace(text+" "+g.desc)+" ["+g.setting+"]")
 	}
 	if total > 0 {
 		out = append(out, fmt.Sprintf("and %d more", total))
@@ -113,31 +113,31 @@ func say(kinds []kept, shown []int, total int) string {
 	return strings.Join(out, "; ")
 }
 
-// place is where a file lies, and what it is. A stranger's name must not look like a setting.
-func (f *Finding) place() (file, is string) {
-	file, is = f.File, strings.TrimPrefix(f.Note, f.File+" ")
+// pathAndDesc is where a file lies, and what it is. A stranger's name must not look like a setting.
+func (f *Finding) pathAndDesc() (file, desc string) {
+	file, desc = f.File, strings.TrimPrefix(f.Note, f.File+" ")
 	if file == "" {
-		file, is = f.Note, ""
+		file, desc = f.Note, ""
 	}
 	for _, s := range fileSettings {
 		file = strings.ReplaceAll(file, "["+s.Key+"]", "{"+s.Key+"}")
 	}
-	if names := strings.Split(file, Within); len(file) > maxPlace && len(names) > 1 {
+	if names := strings.Split(file, PathSeparator); len(file) > maxFilePathLen && len(names) > 1 {
 		last := names[len(names)-1]
-		if file = names[0] + Within + "…" + Within + last; len(file) > maxPlace {
-			file = "…" + Within + last
+		if file = names[0] + PathSeparator + "…" + PathSeparator + last; len(file) > maxFilePathLen {
+			file = "…" + PathSeparator + last
 		}
 	}
-	return clip(file, maxPlace), clip(is, maxIs)
+	return truncateMiddle(file, maxFilePathLen), truncateMiddle(desc, maxFileDescLen)
 }
 
-// clip takes the middle out of a text that is longer than so many bytes: a name ends with what
+// truncateMiddle takes the middle out of a text that is longer than so many bytes: a name ends with what
 // it is one of.
-func clip(s string, most int) string {
-	if len(s) <= most {
+func truncateMiddle(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	head, tail := most-most/4-len("…"), len(s)-most/4
+	head, tail := limit-limit/4-len("…"), len(s)-limit/4
 	for !utf8.RuneStart(s[head]) {
 		head--
 	}
@@ -149,22 +149,22 @@ func clip(s string, most int) string {
 
 // FileSettings are the keys of the settings for which a message was kept or refused, as the words
 // for that (Ruling.Why) name them.
-func FileSettings(why string) (keys []string) {
+func FileSettings(reason string) (keys []string) {
 	for _, s := range fileSettings {
-		if strings.Contains(why, "["+s.Key+"]") {
+		if strings.Contains(reason, "["+s.Key+"]") {
 			keys = append(keys, s.Key)
 		}
 	}
 	return keys
 }
 
-// refusedFile tells a sender which files the recipient does not take. Replies are ASCII.
-func refusedFile(why string) mail.Reply {
-	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient does not accept this file type: " + ascii(why)}
+// fileRejection tells a sender which files the recipient does not take. Replies are ASCII.
+func fileRejection(reason string) mail.Reply {
+	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient does not accept this file type: " + toASCII(reason)}
 }
 
-// ascii is a text with a ? for each letter that not everybody can show.
-func ascii(s string) string {
+// toASCII is a text with a ? for each letter that not everybody can show.
+func toASCII(s string) string {
 	s = strings.NewReplacer("›", ">", "…", "...").Replace(s)
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {

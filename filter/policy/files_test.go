@@ -8,35 +8,35 @@ import (
 	"testing"
 )
 
-func foundFile(file, is, setting string) Finding {
-	return Finding{Class: HasFile, Setting: setting, File: file, Note: file + " " + is}
+func fileFinding(file, desc, setting string) Finding {
+	return Finding{Class: HasFile, Setting: setting, File: file, Note: file + " " + desc}
 }
 
 // Whoever reads it must know which file it was, what is wrong with it, and what can be changed.
 func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 	rules := Resolve(Settings{"encrypted-files": "strict", "old-macros": "off"})
-	setup := foundFile("invoice.zip › setup.exe", "is a Windows program", "windows-programs")
+	setup := fileFinding("invoice.zip › setup.exe", "is a Windows program", "windows-programs")
 	for _, c := range []struct {
-		found []Finding
-		want  Verdict
-		why   string
+		findings []Finding
+		want     Verdict
+		reason   string
 	}{
 		{[]Finding{setup}, Quarantine, "invoice.zip › setup.exe is a Windows program [windows-programs]"},
-		{[]Finding{setup, foundFile("b.exe", "is a Windows program", "windows-programs"), foundFile("c.hta", "is an HTML application", "html-applications")}, Quarantine,
+		{[]Finding{setup, fileFinding("b.exe", "is a Windows program", "windows-programs"), fileFinding("c.hta", "is an HTML application", "html-applications")}, Quarantine,
 			"invoice.zip › setup.exe, b.exe: each is a Windows program [windows-programs]; c.hta is an HTML application [html-applications]"},
-		{[]Finding{setup, foundFile("a.7z", "is encrypted", "encrypted-files")}, Reject, "a.7z is encrypted [encrypted-files]"},
-		{[]Finding{foundFile("a.doc", "has macros", "old-macros")}, Accept, ""},
-		{[]Finding{foundFile("a [encrypted-files].exe", "is a Windows program", "windows-programs")}, Quarantine, "a {encrypted-files}.exe is a Windows program [windows-programs]"},
+		{[]Finding{setup, fileFinding("a.7z", "is encrypted", "encrypted-files")}, Reject, "a.7z is encrypted [encrypted-files]"},
+		{[]Finding{fileFinding("a.doc", "has macros", "old-macros")}, Accept, ""},
+		{[]Finding{fileFinding("a [encrypted-files].exe", "is a Windows program", "windows-programs")}, Quarantine, "a {encrypted-files}.exe is a Windows program [windows-programs]"},
 		{[]Finding{{Class: HasFile, Setting: "windows-programs", Note: "b.exe is a Windows program"}}, Quarantine, "b.exe is a Windows program [windows-programs]"},
 	} {
-		r := rules.Judge(c.found)
-		if r.Verdict != c.want || r.Why != c.why {
-			t.Errorf("%v: %s, %q; want %s, %q", c.found, r.Verdict, r.Why, c.want, c.why)
+		r := rules.Decide(c.findings)
+		if r.Verdict != c.want || r.Reason != c.reason {
+			t.Errorf("%v: %s, %q; want %s, %q", c.findings, r.Verdict, r.Reason, c.want, c.reason)
 		}
 		if r.Verdict != Reject && r.Reply.Code != 0 {
-			t.Errorf("%v: nobody refuses it, and its sender hears %s", c.found, r.Reply)
+			t.Errorf("%v: nobody refuses it, and its sender hears %s", c.findings, r.Reply)
 		}
-		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+c.why {
+		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+c.reason {
 			t.Errorf("its sender hears %q", r.Reply)
 		}
 	}
@@ -46,14 +46,14 @@ func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 func TestManyBadFilesFitIntoOneReplyAndOneRow(t *testing.T) {
 	rules := Resolve(Settings{"windows-programs": "strict", "html-applications": "strict"})
 	long := strings.Repeat("é", 40)
-	var found []Finding
+	var findings []Finding
 	for i := range 99 {
-		found = append(found, foundFile(fmt.Sprint(long, Within, long, Within, long, i, ".exe"), "is a Windows program", "windows-programs"))
+		findings = append(findings, fileFinding(fmt.Sprint(long, PathSeparator, long, PathSeparator, long, i, ".exe"), "is a Windows program", "windows-programs"))
 	}
-	found = append(found, foundFile("last.hta", "is an HTML application", "html-applications"))
-	r := rules.Judge(found)
-	if len(r.Why) > maxTold || !slices.Equal(FileSettings(r.Why), []string{"windows-programs", "html-applications"}) || !strings.Contains(r.Why, "0.exe") || !strings.HasSuffix(r.Why, "and 97 more") {
-		t.Errorf("%d bytes: %s", len(r.Why), r.Why)
+	findings = append(findings, fileFinding("last.hta", "is an HTML application", "html-applications"))
+	r := rules.Decide(findings)
+	if len(r.Reason) > maxFileReasonLen || !slices.Equal(FileSettings(r.Reason), []string{"windows-programs", "html-applications"}) || !strings.Contains(r.Reason, "0.exe") || !strings.HasSuffix(r.Reason, "and 97 more") {
+		t.Errorf("%d bytes: %s", len(r.Reason), r.Reason)
 	}
 	if s := r.Reply.String(); len(s) > 500 || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
 		t.Errorf("%d bytes: %s", len(s), s)
@@ -61,30 +61,30 @@ func TestManyBadFilesFitIntoOneReplyAndOneRow(t *testing.T) {
 }
 
 func TestNamesWithAccentsSurviveInTheSummary(t *testing.T) {
-	key := Key{Number: 1, Secret: bytes.Repeat([]byte("k"), MinSecret)}
-	for _, why := range []string{
+	key := Key{Number: 1, Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}
+	for _, reason := range []string{
 		"café résumé.zip › naïve.exe is a Windows program [windows-programs]",
 		"договор об оказании услуг.exe is a Windows program [windows-programs]",
 		"請求書 \"2026\".exe is a Windows program [windows-programs]",
 		strings.TrimSpace(strings.Repeat("a long name with an é in it ", 16)),
 	} {
-		line := Summary{Verdict: Quarantine, Apart: ForFile, Why: why}.Line(key, Identity{})
+		line := Summary{Verdict: Quarantine, Category: CategoryFile, Reason: reason}.Header(key, Identity{})
 		s, _, _, _ := CutSummary(line)
-		if s.Why != why {
-			t.Errorf("%q came back as %q of\n%s", why, s.Why, line)
+		if s.Reason != reason {
+			t.Errorf("%q came back as %q of\n%s", reason, s.Reason, line)
 		}
 		for l := range strings.Lines(line) {
 			if len(l) > 100 || strings.ContainsFunc(l, func(r rune) bool { return r > '~' }) {
 				t.Errorf("a line is %q", l)
 			}
 		}
-		if _, is := Check(line[len(SummaryField)+1:], []Key{key}, Identity{}); is != Genuine {
-			t.Errorf("%s is %s", line, is)
+		if _, status := VerifySummary(line[len(SummaryHeader)+1:], []Key{key}, Identity{}); status != Genuine {
+			t.Errorf("%s is %s", line, status)
 		}
 	}
 	// What builds before this one have written.
-	old := SummaryField + ": verdict=quarantine; score=7.5; node=a; time=1;\r\n\t(its words [7.5], a =?koi9?q?x?= and caf?)\r\n\tkey=1; sig=x\r\n"
-	if s, _, _, _ := CutSummary(old); s.Why != "its words [7.5], a =?koi9?q?x?= and caf?" {
-		t.Errorf("an old one says %q", s.Why)
+	old := SummaryHeader + ": verdict=quarantine; score=7.5; node=a; time=1;\r\n\t(its words [7.5], a =?koi9?q?x?= and caf?)\r\n\tkey=1; sig=x\r\n"
+	if s, _, _, _ := CutSummary(old); s.Reason != "its words [7.5], a =?koi9?q?x?= and caf?" {
+		t.Errorf("an old one says %q", s.Reason)
 	}
 }

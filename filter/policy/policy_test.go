@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestADomainsWishCountsBeforeItsAccountsAndTheProviders(t *testing.T) {
+func TestDomainSettingsOverrideAccountAndProvider(t *testing.T) {
 	r := Resolve(Settings{"spam": "reject"}, Settings{"spam": "accept", "greylist": "off"}, Settings{"greylist": "on", "spam-score": "7.5"})
 	if r.Spam != Reject || r.Greylist || r.SpamScore != 7.5 || r.Recipients != WhenOnline {
 		t.Errorf("%+v", r)
@@ -22,7 +22,7 @@ func TestADomainsWishCountsBeforeItsAccountsAndTheProviders(t *testing.T) {
 	}
 }
 
-func TestSettingsAreTakenAsPeopleWriteThem(t *testing.T) {
+func TestParseAcceptsCommonSpellings(t *testing.T) {
 	s, err := Parse([]string{"spam= Quarantine", "greylist=NEE", "dmarc=true", "subject=[spam]", "virus=", "spam-score=4,5"})
 	if err != nil || s.String() != "spam=quarantine spam-score=4.5 subject=[spam] dmarc=on greylist=off" {
 		t.Errorf("%q, %v", s, err)
@@ -43,22 +43,22 @@ func TestSettingsAreTakenAsPeopleWriteThem(t *testing.T) {
 }
 
 func TestTheStrictestFindingDecides(t *testing.T) {
-	spam, virus := Finding{Class: Opinion, Score: 8, Note: "its words"}, Finding{Class: Virus, Note: "Eicar"}
+	spam, virus := Finding{Class: Scored, Score: 8, Note: "its words"}, Finding{Class: Virus, Note: "Eicar"}
 	allowed := Finding{Class: Allowed, Note: "allowed by jansen"}
-	mayBe := Finding{Class: Allowed, Open: true, Note: "DNS does not say whether he is allowed"}
-	down := Finding{Class: Decided, Asks: Defer, Note: "clamd"}
-	forged := Finding{Class: Forged, Asks: Reject, Note: "DMARC"}
+	maybeAllowed := Finding{Class: Allowed, TempError: true, Note: "DNS does not say whether he is allowed"}
+	down := Finding{Class: Forced, Action: Defer, Note: "clamd"}
+	forged := Finding{Class: Forged, Action: Reject, Note: "DMARC"}
 	for _, c := range []struct {
 		name     string
 		settings Settings
 		findings []Finding
 		want     Verdict
-		why      string
+		reason   string
 	}{
 		{"nothing", nil, nil, Accept, ""},
 		{"spam", nil, []Finding{spam}, Tag, "its words (8.0)"},
 		{"hardly a doubt", nil, []Finding{spam, spam}, Quarantine, "its words"},
-		{"words for it", nil, []Finding{spam, {Class: Opinion, Score: -5}}, Accept, ""},
+		{"words for it", nil, []Finding{spam, {Class: Scored, Score: -5}}, Accept, ""},
 		{"a strict customer", Settings{"spam": "reject", "certain-spam": "quarantine"}, []Finding{spam, spam}, Reject, "its words"},
 		{"allowed", nil, []Finding{spam, spam, forged, allowed}, Accept, ""},
 		{"an allowed virus", nil, []Finding{allowed, virus}, Reject, "Eicar"},
@@ -69,18 +69,18 @@ func TestTheStrictestFindingDecides(t *testing.T) {
 		{"a virus, and a filter that is down", nil, []Finding{down, virus, down}, Reject, "Eicar"},
 		{"a virus that is kept, and a filter that may refuse it", Settings{"virus": "quarantine"}, []Finding{virus, down}, Defer, "clamd"},
 		{"a score that others may yet mend", Settings{"certain-spam": "reject"}, []Finding{spam, spam, down}, Defer, "clamd"},
-		{"DNS may yet prove its author", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Open: true, Note: "own domain", Reply: mail.Reply{Code: 550}}}, Defer, "own domain"},
-		{"a friend, perhaps, with such words", Settings{"spam": "reject"}, []Finding{spam, mayBe}, Defer, "its words"},
-		{"a friend, perhaps, who names the customer", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Note: "own domain"}, mayBe}, Defer, "own domain"},
-		{"a friend, perhaps, whose mail is kept", nil, []Finding{spam, spam, mayBe}, Quarantine, "its words"},
-		{"a friend, perhaps, with a virus", Settings{"spam": "reject"}, []Finding{spam, virus, mayBe}, Reject, "Eicar"},
-		{"a word that would turn a terminal's text around", nil, []Finding{{Class: Opinion, Score: 8, Note: "caf\u00e9\u202e\x1b[2J"}}, Tag, "caf\u00e9??[2J"},
+		{"DNS may yet prove its author", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, TempError: true, Note: "own domain", Reply: mail.Reply{Code: 550}}}, Defer, "own domain"},
+		{"a friend, perhaps, with such words", Settings{"spam": "reject"}, []Finding{spam, maybeAllowed}, Defer, "its words"},
+		{"a friend, perhaps, who names the customer", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Note: "own domain"}, maybeAllowed}, Defer, "own domain"},
+		{"a friend, perhaps, whose mail is kept", nil, []Finding{spam, spam, maybeAllowed}, Quarantine, "its words"},
+		{"a friend, perhaps, with a virus", Settings{"spam": "reject"}, []Finding{spam, virus, maybeAllowed}, Reject, "Eicar"},
+		{"a word that would turn a terminal's text around", nil, []Finding{{Class: Scored, Score: 8, Note: "caf\u00e9\u202e\x1b[2J"}}, Tag, "caf\u00e9??[2J"},
 		{"spoofed", nil, []Finding{{Class: Spoofed, Note: "own domain"}}, Tag, "own domain"},
 		{"spoofed, strict", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Note: "own domain"}}, Reject, "own domain"},
 	} {
 		rules := Resolve(c.settings)
-		got := rules.Judge(c.findings)
-		if got.Verdict != c.want || !strings.HasPrefix(got.Why, c.why) || (got.Verdict >= Reject) != (got.Reply.Code != 0) || got.Verdict == Defer && !got.Reply.Temporary() {
+		got := rules.Decide(c.findings)
+		if got.Verdict != c.want || !strings.HasPrefix(got.Reason, c.reason) || (got.Verdict >= Reject) != (got.Reply.Code != 0) || got.Verdict == Defer && !got.Reply.Temporary() {
 			t.Errorf("%s: %+v, want %s", c.name, got, c.want)
 		}
 	}
@@ -90,46 +90,46 @@ func TestASummaryIsGenuineForItsOwnMessageOnly(t *testing.T) {
 	old, now := Key{Number: 3, Secret: []byte("sixteen bytes old"), Created: 1}, Key{Number: 4, Secret: []byte("sixteen bytes new"), Created: 2}
 	keys := []Key{now, old}
 	id := Identity{MessageID: "<1@example.net>", Date: "Mon, 5 Jan 2026 08:00:00 +0100", From: "Anna <anna@example.net>"}
-	s := Summary{Verdict: Tag, Score: 7.25, Node: "mx1", At: mail.At(time.Unix(1767600000, 0)), Why: "what (a) \\fool; key=9\r\nX: y", For: "jansen.example"}
-	line := s.Line(old, id)
+	s := Summary{Verdict: Tag, Score: 7.25, Node: "mx1", At: mail.At(time.Unix(1767600000, 0)), Reason: "what (a) \\fool; key=9\r\nX: y", Domain: "jansen.example"}
+	line := s.Header(old, id)
 	if strings.Count(line, "\n") != 3 || !strings.HasSuffix(line, "\r\n") || strings.Contains(line, "\nX:") {
 		t.Fatalf("the field is %q", line)
 	}
 	_, value, _ := strings.Cut(line, ":")
 	refolded := strings.NewReplacer("\r\n\t", "\n        ", "; ", ";\n ").Replace(value)
-	again := id
-	again.From = "Anna\r\n <anna@example.net>"
-	for text, want := range map[string]Checked{value: Genuine, refolded: Genuine, "": Absent, "x": Altered,
+	refoldedID := id
+	refoldedID.From = "Anna\r\n <anna@example.net>"
+	for text, want := range map[string]SummaryStatus{value: Genuine, refolded: Genuine, "": Absent, "x": Altered,
 		strings.Replace(value, "tag", "accept", 1): Altered, strings.Replace(value, "key=3", "key=4", 1): Altered, strings.Replace(value, "key=3", "key=1", 1): Expired} {
-		got, is := Check(text, keys, again)
-		if is != want || is == Genuine && (got.Verdict != Tag || got.Score != 7.2 && got.Score != 7.3 || got.Node != "mx1" || got.For != "jansen.example" || got.At != s.At) {
-			t.Errorf("%q is %s, want %s: %+v", text, is, want, got)
+		got, status := VerifySummary(text, keys, refoldedID)
+		if status != want || status == Genuine && (got.Verdict != Tag || got.Score != 7.2 && got.Score != 7.3 || got.Node != "mx1" || got.Domain != "jansen.example" || got.At != s.At) {
+			t.Errorf("%q is %s, want %s: %+v", text, status, want, got)
 		}
 	}
 	id.MessageID = "<2@example.net>"
-	if _, is := Check(value, keys, id); is != Altered {
-		t.Errorf("on another message it is %s", is)
+	if _, status := VerifySummary(value, keys, id); status != Altered {
+		t.Errorf("on another message it is %s", status)
 	}
 }
 
-func FuzzCheck(f *testing.F) {
+func FuzzVerifySummary(f *testing.F) {
 	key := Key{Number: 1, Secret: make([]byte, 16)}
 	f.Add("verdict=tag; score=1; node=a; time=1; key=1; sig=x", "<1@a>")
 	f.Add("verdict=tag; (why) key=1; sig=x", "")
 	f.Fuzz(func(t *testing.T, value, id string) {
-		if _, is := Check(value, []Key{key}, Identity{MessageID: id}); is == Genuine {
+		if _, status := VerifySummary(value, []Key{key}, Identity{MessageID: id}); status == Genuine {
 			t.Fatalf("%q is taken for genuine", value)
 		}
-		line := Summary{Why: value, Node: id}.Line(key, Identity{From: value})
+		line := Summary{Reason: value, Node: id}.Header(key, Identity{From: value})
 		if _, v, _ := strings.Cut(line, ":"); strings.Count(line, "\r\n") != strings.Count(line, "\n") {
 			t.Fatalf("a broken line: %q", v)
-		} else if _, is := Check(v, []Key{key}, Identity{From: value}); is != Genuine {
-			t.Fatalf("%q is %s", line, is)
+		} else if _, status := VerifySummary(v, []Key{key}, Identity{From: value}); status != Genuine {
+			t.Fatalf("%q is %s", line, status)
 		}
 	})
 }
 
-func TestRowsOfSettingsAndKeys(t *testing.T) {
+func TestSettingsAndKeyRecords(t *testing.T) {
 	db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
@@ -145,23 +145,23 @@ func TestRowsOfSettingsAndKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	set := func(w Whose, s Settings) (c Changed) {
+	set := func(scope Scope, s Settings) (c PutResult) {
 		t.Helper()
-		do(func(tx kv.Tx) (err error) { c, err = Put{Whose: w, Set: s}.Apply(tx); return err })
+		do(func(tx kv.Tx) (err error) { c, err = Put{Scope: scope, Set: s}.Apply(tx); return err })
 		return c
 	}
-	jansen := Whose{Login: "jansen"}
-	domain := Whose{"jansen", "jansen.example"}
+	jansen := Scope{Login: "jansen"}
+	domain := Scope{"jansen", "jansen.example"}
 	set(jansen, Settings{"spam": "reject"})
 	set(domain, Settings{"greylist": "off", "spam": "tag"})
-	set(Whose{Login: "jansen2"}, Settings{"spam": "tag"})
+	set(Scope{Login: "jansen2"}, Settings{"spam": "tag"})
 	if c := set(domain, Settings{"spam": ""}); c.Before.String() != "spam=tag greylist=off" || c.After.String() != "greylist=off" {
 		t.Errorf("%+v", c)
 	}
-	do(func(tx kv.Tx) error { return Forget(tx, jansen) })
-	for w, want := range map[Whose]string{jansen: "", domain: "", {Login: "jansen2"}: "spam=tag"} {
-		if s, err := (Reader{db}).Of(w); s.String() != want || err != nil {
-			t.Errorf("%s: %q, %v; want %q", w, s, err, want)
+	do(func(tx kv.Tx) error { return DeleteSettings(tx, jansen) })
+	for scope, want := range map[Scope]string{jansen: "", domain: "", {Login: "jansen2"}: "spam=tag"} {
+		if s, err := (Reader{db}).Settings(scope); s.String() != want || err != nil {
+			t.Errorf("%s: %q, %v; want %q", scope, s, err, want)
 		}
 	}
 	for n := range uint32(keyring.MaxKeys + 3) {

@@ -2,37 +2,37 @@ package policy
 
 import "bsmtpd/mail"
 
-// Barred is what keeps a customer from releasing a message from quarantine himself. His provider
+// Restriction is what keeps a customer from releasing a message from quarantine himself. His provider
 // may release all.
-type Barred string
+type Restriction string
 
 // The reasons.
 const (
-	NotBarred    Barred = ""
-	ForVirus     Barred = "virus"    // a scanner has found one
-	ForUnknown   Barred = "unknown"  // nothing says any more whether it has one
-	ForProviders Barred = "provider" // of a domain whose mail only the provider releases
+	Unrestricted         Restriction = ""
+	RestrictedVirus      Restriction = "virus"    // a scanner has found one
+	RestrictedUnknown    Restriction = "unknown"  // nothing says any more whether it has one
+	RestrictedToProvider Restriction = "provider" // of a domain whose mail only the provider releases
 )
 
-// Barred says it of a message that is kept from an account. fields are those that this system has
+// ReleaseRestriction says it of a message that is kept from an account. fields are those that this system has
 // put in front of it; what stands in its text anybody may have written. Of several recipients the
 // strictest domain counts.
-func (r Reader) Barred(login mail.Login, to []mail.Address, fields string, defaults Settings) (Barred, error) {
-	switch s, _, _, found := CutSummary(fields); {
+func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers string, defaults Settings) (Restriction, error) {
+	switch s, _, _, found := CutSummary(headers); {
 	case !found || s.Verdict < Quarantine:
-		return ForUnknown, nil // there was no room for it, or it is damaged
-	case s.Apart == HasVirus:
-		return ForVirus, nil
-	case s.Apart != PlainSpam && s.Apart != ByRule && s.Apart != Unseen && s.Apart != ForFile:
-		return ForUnknown, nil // a newer build has written it
+		return RestrictedUnknown, nil // there was no room for it, or it is damaged
+	case s.Category == CategoryVirus:
+		return RestrictedVirus, nil
+	case s.Category != CategorySpam && s.Category != CategoryRule && s.Category != CategoryUnscanned && s.Category != CategoryFile:
+		return RestrictedUnknown, nil // a newer build has written it
 	}
-	setting, err := Find("release")
+	setting, err := LookupSetting("release")
 	if err != nil {
-		return ForUnknown, err
+		return RestrictedUnknown, err
 	}
-	account, err := r.Of(Whose{Login: login})
+	account, err := r.Settings(Scope{Login: login})
 	if err != nil {
-		return barredBy(err)
+		return restrictionForError(err)
 	}
 	seen := map[mail.Domain]bool{}
 	for _, a := range to {
@@ -41,21 +41,21 @@ func (r Reader) Barred(login mail.Login, to []mail.Address, fields string, defau
 			continue
 		}
 		seen[domain] = true
-		own, err := r.Of(Whose{Login: login, Domain: domain})
+		own, err := r.Settings(Scope{Login: login, Domain: domain})
 		if err != nil {
-			return barredBy(err)
+			return restrictionForError(err)
 		}
-		if v, _ := setting.InForce(own, account, defaults); v == Off {
-			return ForProviders, nil
+		if v, _ := setting.Effective(own, account, defaults); v == Off {
+			return RestrictedToProvider, nil
 		}
 	}
-	return NotBarred, nil
+	return Unrestricted, nil
 }
 
-// barredBy is for settings that cannot be read: damaged ones may have said off.
-func barredBy(err error) (Barred, error) {
+// restrictionForError is for settings that cannot be read: damaged ones may have said off.
+func restrictionForError(err error) (Restriction, error) {
 	if mail.KindOf(err) == mail.Broken {
-		return ForProviders, nil
+		return RestrictedToProvider, nil
 	}
-	return ForUnknown, err
+	return RestrictedUnknown, err
 }

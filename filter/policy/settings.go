@@ -21,17 +21,17 @@ type Settings map[string]string
 
 // Setting is one thing that can be chosen.
 type Setting struct {
-	Key     string
-	Group   Group
-	Values  []string // in order of strictness; empty: a text that check takes
-	Default string
-	Does    string // told wherever the setting is shown
-	Since   int    // level of the builds that know it (machine.ProtocolVersion); 0: all that know the filter
+	Key         string
+	Group       Group
+	Values      []string // in order of strictness; empty: a text that check takes
+	Default     string
+	Description string // told wherever the setting is shown
+	MinVersion  int    // level of the builds that know it (machine.ProtocolVersion); 0: all that know the filter
 
-	// Provider keeps a customer from changing it for himself.
-	Provider bool
+	// ProviderOnly keeps a customer from changing it for himself.
+	ProviderOnly bool
 
-	check func(string) (kept string, err error)
+	parse func(string) (canonical string, err error)
 }
 
 // Words of the settings.
@@ -50,24 +50,24 @@ type Group string
 
 // The groups, in their order.
 const (
-	OfSpam    Group = "Spam and viruses"
-	OfSenders Group = "Senders and recipients"
-	OfFiles   Group = "Files (on: quarantine the message; strict: reject it)"
-	OfMacros  Group = "Macros in documents (on: quarantine the message; strict: reject it)"
-	OfKept    Group = "Quarantine"
+	GroupSpam       Group = "Spam and viruses"
+	GroupSenders    Group = "Senders and recipients"
+	GroupFiles      Group = "Files (on: quarantine the message; strict: reject it)"
+	GroupMacros     Group = "Macros in documents (on: quarantine the message; strict: reject it)"
+	GroupQuarantine Group = "Quarantine"
 )
 
-// All are the settings in the order in which people see them.
-func All() []Setting { return slices.Clone(settings) }
+// AllSettings are the settings in the order in which people see them.
+func AllSettings() []Setting { return slices.Clone(settings) }
 
 // They are looked up for each message.
 var (
-	fileSettings = ofFiles()
-	settings     = slices.Concat(ofMail(), fileSettings, ofKept())
-	byKey        = index(settings)
+	fileSettings  = newFileSettings()
+	settings      = slices.Concat(mailSettings(), fileSettings, quarantineSettings())
+	settingsByKey = indexSettings(settings)
 )
 
-func index(all []Setting) map[string]*Setting {
+func indexSettings(all []Setting) map[string]*Setting {
 	out := make(map[string]*Setting, len(all))
 	for i := range all {
 		out[all[i].Key] = &all[i]
@@ -75,49 +75,49 @@ func index(all []Setting) map[string]*Setting {
 	return out
 }
 
-func ofMail() []Setting {
+func mailSettings() []Setting {
 	actions := []string{Accept.String(), Tag.String(), Quarantine.String(), Reject.String()}
 	return []Setting{
-		{Key: "spam", Group: OfSpam, Values: actions, Default: "tag",
-			Does: "action for probable spam: accept, tag in the header, quarantine or reject"},
-		{Key: "spam-score", Group: OfSpam, Default: "5", check: isScore,
-			Does: "score threshold for probable spam; lower is stricter"},
-		{Key: "certain-spam", Group: OfSpam, Values: actions, Default: "quarantine",
-			Does: "action for high-confidence spam"},
-		{Key: "certain-score", Group: OfSpam, Default: "12", check: isScore,
-			Does: "score threshold for high-confidence spam"},
-		{Key: "subject", Group: OfSpam, Default: "", check: isSubject,
-			Does: "subject prefix for tagged mail, such as [spam]; none: tag in the header only"},
-		{Key: "virus", Group: OfSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
-			Does: "action for mail that contains a virus"},
-		{Key: "unscanned", Group: OfSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
-			Does: "action for mail that could not be scanned because of its size, damage or repeated scanner failures"},
-		{Key: "spoofing", Group: OfSenders, Values: []string{Off, On, Strict}, Default: On,
-			Does: "mail from other senders that uses your domain in the From header: on treats it as spam, strict rejects it"},
-		{Key: "dmarc", Group: OfSenders, Values: []string{Off, On}, Default: On,
-			Does: "quarantine or tag mail that fails DMARC, according to the From domain's policy"},
-		{Key: "recipients", Group: OfSenders, Values: []string{Off, WhenOnline, Required, Listed}, Default: WhenOnline,
-			Does: "recipient verification: off, when-online (check with your server while it is online), required (defer mail until " +
+		{Key: "spam", Group: GroupSpam, Values: actions, Default: "tag",
+			Description: "action for probable spam: accept, tag in the header, quarantine or reject"},
+		{Key: "spam-score", Group: GroupSpam, Default: "5", parse: parseScore,
+			Description: "score threshold for probable spam; lower is stricter"},
+		{Key: "certain-spam", Group: GroupSpam, Values: actions, Default: "quarantine",
+			Description: "action for high-confidence spam"},
+		{Key: "certain-score", Group: GroupSpam, Default: "12", parse: parseScore,
+			Description: "score threshold for high-confidence spam"},
+		{Key: "subject", Group: GroupSpam, Default: "", parse: parseSubjectPrefix,
+			Description: "subject prefix for tagged mail, such as [spam]; none: tag in the header only"},
+		{Key: "virus", Group: GroupSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
+			Description: "action for mail that contains a virus"},
+		{Key: "unscanned", Group: GroupSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
+			Description: "action for mail that could not be scanned because of its size, damage or repeated scanner failures"},
+		{Key: "spoofing", Group: GroupSenders, Values: []string{Off, On, Strict}, Default: On,
+			Description: "mail from other senders that uses your domain in the From header: on treats it as spam, strict rejects it"},
+		{Key: "dmarc", Group: GroupSenders, Values: []string{Off, On}, Default: On,
+			Description: "quarantine or tag mail that fails DMARC, according to the From domain's policy"},
+		{Key: "recipients", Group: GroupSenders, Values: []string{Off, WhenOnline, Required, Listed}, Default: WhenOnline,
+			Description: "recipient verification: off, when-online (check with your server while it is online), required (defer mail until " +
 				"your server responds) or listed (accept listed addresses only)"},
-		{Key: "greylist", Group: OfSenders, Values: []string{Off, On}, Default: On,
-			Does: "greylisting: defer mail from unknown servers for five minutes; spammers rarely retry"},
-		{Key: "filtering", Group: OfSenders, Values: []string{Off, On}, Default: On, Since: 12,
-			Does: "filter this domain's mail; if off, all other settings except recipients=listed are ignored"},
+		{Key: "greylist", Group: GroupSenders, Values: []string{Off, On}, Default: On,
+			Description: "greylisting: defer mail from unknown servers for five minutes; spammers rarely retry"},
+		{Key: "filtering", Group: GroupSenders, Values: []string{Off, On}, Default: On, MinVersion: 12,
+			Description: "filter this domain's mail; if off, all other settings except recipients=listed are ignored"},
 	}
 }
 
-func ofKept() []Setting {
+func quarantineSettings() []Setting {
 	return []Setting{
-		{Key: "digest", Group: OfKept, Values: []string{Off, Daily}, Default: Daily,
-			Does: "daily digest of newly quarantined mail; the account's setting applies to all its domains"},
-		{Key: "release", Group: OfKept, Values: []string{Off, On}, Default: On, Since: 5, Provider: true,
-			Does: "allow the customer to release quarantined mail, except mail with a virus"},
+		{Key: "digest", Group: GroupQuarantine, Values: []string{Off, Daily}, Default: Daily,
+			Description: "daily digest of newly quarantined mail; the account's setting applies to all its domains"},
+		{Key: "release", Group: GroupQuarantine, Values: []string{Off, On}, Default: On, MinVersion: 5, ProviderOnly: true,
+			Description: "allow the customer to release quarantined mail, except mail with a virus"},
 	}
 }
 
-// Find gives a setting by its key.
-func Find(key string) (Setting, error) {
-	if s, ok := byKey[key]; ok {
+// LookupSetting gives a setting by its key.
+func LookupSetting(key string) (Setting, error) {
+	if s, ok := settingsByKey[key]; ok {
 		return *s, nil
 	}
 	var keys []string
@@ -127,15 +127,15 @@ func Find(key string) (Setting, error) {
 	return Setting{}, fmt.Errorf("unknown filter setting %q; valid settings are %s", key, strings.Join(keys, ", "))
 }
 
-// Check says whether a value is possible, and gives it as it is kept.
-func (s Setting) Check(value string) (string, error) {
+// ParseValue says whether a value is possible, and gives it as it is kept.
+func (s Setting) ParseValue(value string) (string, error) {
 	value = strings.TrimSpace(value)
-	if s.check != nil {
-		kept, err := s.check(value)
+	if s.parse != nil {
+		canonical, err := s.parse(value)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", s.Key, err)
 		}
-		return kept, nil
+		return canonical, nil
 	}
 	word := strings.ToLower(value)
 	switch { // as people and their spreadsheets write it
@@ -158,8 +158,8 @@ func orList(words []string) string {
 
 const maxScore = 1000
 
-// isScore takes 4,5 as well, as half of Europe writes it; 1,000 may be one or a thousand.
-func isScore(s string) (string, error) {
+// parseScore takes 4,5 as well, as half of Europe writes it; 1,000 may be one or a thousand.
+func parseScore(s string) (string, error) {
 	number := s
 	if i := strings.IndexByte(s, ','); i >= 0 && len(s)-i <= len(",25") {
 		number = s[:i] + "." + s[i+1:]
@@ -171,22 +171,22 @@ func isScore(s string) (string, error) {
 	return number, nil
 }
 
-const maxSubject = 40
+const maxSubjectPrefixLen = 40
 
-func isSubject(s string) (string, error) {
-	if len(s) > maxSubject || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return "", fmt.Errorf("%q is not a valid subject prefix; use at most %d printable ASCII characters", s, maxSubject)
+func parseSubjectPrefix(s string) (string, error) {
+	if len(s) > maxSubjectPrefixLen || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return "", fmt.Errorf("%q is not a valid subject prefix; use at most %d printable ASCII characters", s, maxSubjectPrefixLen)
 	}
 	return s, nil
 }
 
 // Parse reads settings as "key=value"; an empty value goes back to what is above.
-func Parse(words []string) (Settings, error) {
+func Parse(pairs []string) (Settings, error) {
 	out := Settings{}
-	for _, w := range words {
-		key, value, ok := strings.Cut(w, "=")
+	for _, pair := range pairs {
+		key, value, ok := strings.Cut(pair, "=")
 		if !ok {
-			return nil, fmt.Errorf("%q is not KEY=VALUE, such as spam=quarantine", w)
+			return nil, fmt.Errorf("%q is not KEY=VALUE, such as spam=quarantine", pair)
 		}
 		out[strings.TrimSpace(key)] = value
 	}
@@ -198,25 +198,25 @@ func Parse(words []string) (Settings, error) {
 func (s Settings) Canonical() (Settings, error) {
 	out := make(Settings, len(s))
 	for _, key := range slices.Sorted(maps.Keys(s)) {
-		setting, err := Find(key)
+		setting, err := LookupSetting(key)
 		if err != nil {
 			return nil, err
 		}
 		if out[key] = ""; strings.TrimSpace(s[key]) == "" {
 			continue
 		}
-		if out[key], err = setting.Check(s[key]); err != nil {
+		if out[key], err = setting.ParseValue(s[key]); err != nil {
 			return nil, err
 		}
 	}
 	return out, nil
 }
 
-// InForce is the value that counts, and which of the layers it is from; their number: from none
+// Effective is the value that counts, and which of the layers it is from; their number: from none
 // of them, it is the program's own.
-func (s Setting) InForce(layers ...Settings) (value string, from int) {
+func (s Setting) Effective(layers ...Settings) (value string, layer int) {
 	for i, l := range layers {
-		if v, err := s.Check(l[s.Key]); l[s.Key] != "" && err == nil {
+		if v, err := s.ParseValue(l[s.Key]); l[s.Key] != "" && err == nil {
 			return v, i
 		}
 	}
@@ -228,7 +228,7 @@ type Rules struct {
 	Off                     bool // the mail is not filtered, though its account has the filter
 	Spam, Certain           Verdict
 	SpamScore, CertainScore float64
-	Subject                 string
+	SubjectPrefix           string
 	Virus, Unscanned        Verdict
 	Spoofing                string
 	DMARC, Greylist         bool
@@ -240,8 +240,8 @@ type Rules struct {
 // most first. What a newer build has written, and this one does not know, is passed over.
 func Resolve(layers ...Settings) Rules {
 	value := func(key string) string {
-		setting, _ := Find(key)
-		v, _ := setting.InForce(layers...)
+		setting, _ := LookupSetting(key)
+		v, _ := setting.Effective(layers...)
 		return v
 	}
 	score := func(key string) float64 {
@@ -250,7 +250,7 @@ func Resolve(layers ...Settings) Rules {
 	}
 	r := Rules{
 		Spam: parseVerdict(value("spam")), Certain: parseVerdict(value("certain-spam")), SpamScore: score("spam-score"), CertainScore: score("certain-score"),
-		Subject: value("subject"), Virus: parseVerdict(value("virus")), Unscanned: parseVerdict(value("unscanned")), Spoofing: value("spoofing"),
+		SubjectPrefix: value("subject"), Virus: parseVerdict(value("virus")), Unscanned: parseVerdict(value("unscanned")), Spoofing: value("spoofing"),
 		DMARC: value("dmarc") == On, Greylist: value("greylist") == On, Recipients: value("recipients"), Files: map[string]Verdict{},
 	}
 	for _, s := range fileSettings {
@@ -272,22 +272,24 @@ func parseVerdict(s string) Verdict {
 	return Accept
 }
 
-// Whose are the settings of: an account, or one of its domains.
-type Whose struct {
+// Scope are the settings of: an account, or one of its domains.
+type Scope struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint,omitempty"` // empty: all that the account gets
 }
 
-// columnsSince is the level of the last builds that put new settings among the older ones in exports.
-const columnsSince = 11
+// fixedColumnsVersion is the level of the last builds that put new settings among the older ones in exports.
+const fixedColumnsVersion = 11
 
 // Columns are the keys in the order of exports, which programs read by position. Those of later builds follow all
 // columns that were there before, by their level.
 func Columns() (first, later []string) {
-	all := slices.Clone(All())
-	slices.SortStableFunc(all, func(a, b Setting) int { return max(a.Since, columnsSince) - max(b.Since, columnsSince) })
+	all := slices.Clone(AllSettings())
+	slices.SortStableFunc(all, func(a, b Setting) int {
+		return max(a.MinVersion, fixedColumnsVersion) - max(b.MinVersion, fixedColumnsVersion)
+	})
 	for _, s := range all {
-		if s.Since <= columnsSince {
+		if s.MinVersion <= fixedColumnsVersion {
 			first = append(first, s.Key)
 		} else {
 			later = append(later, s.Key)

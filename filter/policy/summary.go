@@ -13,29 +13,29 @@ import (
 	"bsmtpd/mail"
 )
 
-// SummaryField is the name of the header field that says what the filter thinks of a message.
+// SummaryHeader is the name of the header field that says what the filter thinks of a message.
 // Its signature shows whether the message has really passed this system (F12): one that came
 // straight to the customer's server has none, or one of another message.
-const SummaryField = "X-Bsmtpd-Filter"
+const SummaryHeader = "X-Bsmtpd-Filter"
 
 // SpamFlag is the field by which other mail programs and servers know unwanted mail: they are told to
 // put it aside.
 const SpamFlag = "X-Spam-Flag: YES\r\n"
 
-// Unmarked are fields without that one.
-func Unmarked(fields string) string {
-	return strings.TrimPrefix(strings.ReplaceAll("\n"+fields, "\n"+SpamFlag, "\n"), "\n")
+// StripSpamFlag are fields without that one.
+func StripSpamFlag(headers string) string {
+	return strings.TrimPrefix(strings.ReplaceAll("\n"+headers, "\n"+SpamFlag, "\n"), "\n")
 }
 
 // Summary is what the field tells.
 type Summary struct {
-	Verdict Verdict
-	Score   float64
-	Node    string
-	At      mail.Time
-	Why     string
-	For     mail.Domain // whose copy it is; empty: of several
-	Apart   Apart
+	Verdict  Verdict
+	Score    float64
+	Node     string
+	At       mail.Time
+	Reason   string
+	Domain   mail.Domain // whose copy it is; empty: of several
+	Category Category
 }
 
 // Identity is by what a message is known again after mail programs have rewritten it: those
@@ -43,42 +43,42 @@ type Summary struct {
 type Identity struct{ MessageID, Date, From string }
 
 // IdentityOf is that of a message, of whose header field gives the first field of a name.
-func IdentityOf(field func(name string) string) Identity {
-	return Identity{MessageID: field("Message-ID"), Date: field("Date"), From: field("From")}
+func IdentityOf(getHeader func(name string) string) Identity {
+	return Identity{MessageID: getHeader("Message-ID"), Date: getHeader("Date"), From: getHeader("From")}
 }
 
-// Line is the whole field, folded, with its CRLF.
-func (s Summary) Line(key Key, id Identity) string {
-	words := []string{
-		"verdict=" + s.Verdict.String(), "score=" + strconv.FormatFloat(s.Score, 'f', 1, 64), "node=" + plain(s.Node),
+// Header is the whole field, folded, with its CRLF.
+func (s Summary) Header(key Key, id Identity) string {
+	pairs := []string{
+		"verdict=" + s.Verdict.String(), "score=" + strconv.FormatFloat(s.Score, 'f', 1, 64), "node=" + sanitizeToken(s.Node),
 		"time=" + strconv.FormatInt(s.At.Std().Unix(), 10),
 	}
-	if s.For != "" {
-		words = append(words, "for="+plain(string(s.For)))
+	if s.Domain != "" {
+		pairs = append(pairs, "for="+sanitizeToken(string(s.Domain)))
 	}
-	if s.Apart != PlainSpam {
-		words = append(words, "apart="+plain(string(s.Apart)))
+	if s.Category != CategorySpam {
+		pairs = append(pairs, "apart="+sanitizeToken(string(s.Category)))
 	}
-	said := strings.Join(words, "; ")
-	out := SummaryField + ": " + said + ";\r\n\t"
-	if why := comment(s.Why); why != "" {
-		out += "(" + why + ")\r\n\t"
+	params := strings.Join(pairs, "; ")
+	out := SummaryHeader + ": " + params + ";\r\n\t"
+	if reason := formatComment(s.Reason); reason != "" {
+		out += "(" + reason + ")\r\n\t"
 	}
-	return out + "key=" + strconv.FormatUint(uint64(key.Number), 10) + "; sig=" + sign(key.Secret, said, id) + "\r\n"
+	return out + "key=" + strconv.FormatUint(uint64(key.Number), 10) + "; sig=" + sign(key.Secret, params, id) + "\r\n"
 }
 
 // sign covers what is said and of which message. What stands in brackets is for people.
-func sign(secret []byte, said string, id Identity) string {
+func sign(secret []byte, params string, id Identity) string {
 	h := hmac.New(sha256.New, secret)
-	for _, part := range []string{said, id.MessageID, id.Date, id.From} {
-		words := strings.Join(strings.Fields(part), " ")
-		fmt.Fprintf(h, "%d:%s,", len(words), words)
+	for _, part := range []string{params, id.MessageID, id.Date, id.From} {
+		normalized := strings.Join(strings.Fields(part), " ")
+		fmt.Fprintf(h, "%d:%s,", len(normalized), normalized)
 	}
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:18])
 }
 
-// plain keeps a word from ending its part of the field.
-func plain(s string) string {
+// sanitizeToken keeps a word from ending its part of the field.
+func sanitizeToken(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' || strings.ContainsRune(";()=\\\"", r) {
 			return '_'
@@ -90,19 +90,19 @@ func plain(s string) string {
 // Bounds of the words for people.
 const (
 	maxComment = 500 // bytes, before letters are encoded
-	lineLength = 76  // characters, where a word ends so early
+	maxLineLen = 76  // characters, where a word ends so early
 )
 
-// comment is a text of strangers as it can stand in brackets, on several lines if it is long. What
+// formatComment is a text of strangers as it can stand in brackets, on several lines if it is long. What
 // is not ASCII is encoded as it may be in comments (RFC 2047 section 5), so that programs show it.
-func comment(s string) string {
-	s = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", "/").Replace(clip(strings.ToValidUTF8(s, "?"), maxComment))
+func formatComment(s string) string {
+	s = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", "/").Replace(truncateMiddle(strings.ToValidUTF8(s, "?"), maxComment))
 	var b strings.Builder
 	line := len("\t(")
 	write := func(word string) {
 		switch {
 		case b.Len() == 0:
-		case line+1+len(word) > lineLength:
+		case line+1+len(word) > maxLineLen:
 			b.WriteString("\r\n\t")
 			line = 1
 		default:
@@ -122,7 +122,7 @@ func comment(s string) string {
 		for i+1 < len(words) && !isPlain(words[i+1]) {
 			i++
 		}
-		for _, word := range strings.Fields(encoded(strings.Join(words[from:i+1], " "))) {
+		for _, word := range strings.Fields(encodeWords(strings.Join(words[from:i+1], " "))) {
 			write(word)
 		}
 	}
@@ -134,8 +134,8 @@ func isPlain(word string) bool {
 	return !strings.Contains(word, "=?") && !strings.ContainsFunc(word, func(r rune) bool { return r > '~' })
 }
 
-// encoded takes the shorter way of two. What looks encoded already is left as it is.
-func encoded(s string) string {
+// encodeWords takes the shorter way of two. What looks encoded already is left as it is.
+func encodeWords(s string) string {
 	q := strings.ReplaceAll(mime.QEncoding.Encode("utf-8", s), `"`, "=22")
 	if b := mime.BEncoding.Encode("utf-8", s); len(b) < len(q) {
 		return b
@@ -143,8 +143,8 @@ func encoded(s string) string {
 	return q
 }
 
-// decoded is what comment has encoded.
-func decoded(s string) string {
+// decodeWords is what comment has encoded.
+func decodeWords(s string) string {
 	if !strings.Contains(s, "=?") {
 		return s
 	}
@@ -155,33 +155,33 @@ func decoded(s string) string {
 	return printable(text)
 }
 
-// Checked is what a summary field turns out to be.
-type Checked string
+// SummaryStatus is what a summary field turns out to be.
+type SummaryStatus string
 
 // The results of Check.
 const (
-	Genuine Checked = "genuine" // this system has let that message in
-	Altered Checked = "altered" // the field is of another message, or was changed
-	Absent  Checked = "absent"  // the message has none: it did not come through this system
-	Expired Checked = "expired" // the key is not kept any more
+	Genuine SummaryStatus = "genuine" // this system has let that message in
+	Altered SummaryStatus = "altered" // the field is of another message, or was changed
+	Absent  SummaryStatus = "absent"  // the message has none: it did not come through this system
+	Expired SummaryStatus = "expired" // the key is not kept any more
 )
 
-// Check says whether the value of a summary field is of this system and this message.
-func Check(value string, keys []Key, id Identity) (Summary, Checked) {
-	said, _, number, sig := takeApart(value)
-	if said == "" {
+// VerifySummary says whether the value of a summary field is of this system and this message.
+func VerifySummary(value string, keys []Key, id Identity) (Summary, SummaryStatus) {
+	params, _, number, sig := splitSummary(value)
+	if params == "" {
 		return Summary{}, Absent
 	}
-	s := readSummary(said)
+	s := parseSummary(params)
 	n, err := strconv.ParseUint(number, 10, 32)
 	if err != nil {
 		return s, Altered
 	}
 	for _, k := range keys {
-		if uint64(k.Number) != n || len(k.Secret) < MinSecret {
+		if uint64(k.Number) != n || len(k.Secret) < MinSecretBytes {
 			continue
 		}
-		if hmac.Equal([]byte(sign(k.Secret, said, id)), []byte(strings.TrimSpace(sig))) {
+		if hmac.Equal([]byte(sign(k.Secret, params, id)), []byte(strings.TrimSpace(sig))) {
 			return s, Genuine
 		}
 		return s, Altered
@@ -192,52 +192,52 @@ func Check(value string, keys []Key, id Identity) (Summary, Checked) {
 	return s, Altered
 }
 
-// takeApart gives what the value of a field says, the words for people, and who has signed what
+// splitSummary gives what the value of a field says, the words for people, and who has signed what
 // is said.
-func takeApart(value string) (said, why, number, sig string) {
+func splitSummary(value string) (params, reason, number, sig string) {
 	value = strings.Join(strings.Fields(value), " ")
-	said, rest, commented := strings.Cut(value, "; (")
+	params, rest, commented := strings.Cut(value, "; (")
 	if commented {
-		why, rest, _ = strings.Cut(rest, ") key=")
+		reason, rest, _ = strings.Cut(rest, ") key=")
 	} else {
-		said, rest, _ = strings.Cut(value, "; key=")
+		params, rest, _ = strings.Cut(value, "; key=")
 	}
 	number, sig, _ = strings.Cut(rest, "; sig=")
-	return said, why, number, sig
+	return params, reason, number, sig
 }
 
 // CutSummary finds the summary among header fields that each have their CRLF, and gives those
 // before it and behind it. Only for fields of ours: no signature is looked at.
-func CutSummary(fields string) (s Summary, before, after string, found bool) {
+func CutSummary(headers string) (s Summary, before, after string, found bool) {
 	start := 0
-	for line := range strings.Lines(fields) {
-		begins := line[0] != ' ' && line[0] != '\t'
-		if found && begins {
+	for line := range strings.Lines(headers) {
+		startsField := line[0] != ' ' && line[0] != '\t'
+		if found && startsField {
 			break
 		}
 		if start += len(line); found {
-			after = fields[start:]
+			after = headers[start:]
 			continue
 		}
-		if name, _, ok := strings.Cut(line, ":"); ok && begins && strings.EqualFold(name, SummaryField) {
-			found, before, after = true, fields[:start-len(line)], fields[start:]
+		if name, _, ok := strings.Cut(line, ":"); ok && startsField && strings.EqualFold(name, SummaryHeader) {
+			found, before, after = true, headers[:start-len(line)], headers[start:]
 		}
 	}
 	if !found {
-		return Summary{}, fields, "", false
+		return Summary{}, headers, "", false
 	}
-	value := fields[len(before)+len(SummaryField)+1 : len(fields)-len(after)]
-	said, why, _, _ := takeApart(value)
-	s = readSummary(said)
-	if s.Why = decoded(why); s.Apart == ForFile {
-		s.Why = strings.ReplaceAll(s.Why, " > ", Within)
+	value := headers[len(before)+len(SummaryHeader)+1 : len(headers)-len(after)]
+	params, reason, _, _ := splitSummary(value)
+	s = parseSummary(params)
+	if s.Reason = decodeWords(reason); s.Category == CategoryFile {
+		s.Reason = strings.ReplaceAll(s.Reason, " > ", PathSeparator)
 	}
 	return s, before, after, true
 }
 
-func readSummary(said string) Summary {
+func parseSummary(params string) Summary {
 	var s Summary
-	for _, part := range strings.Split(said, "; ") {
+	for _, part := range strings.Split(params, "; ") {
 		key, value, _ := strings.Cut(part, "=")
 		switch key {
 		case "verdict":
@@ -251,9 +251,9 @@ func readSummary(said string) Summary {
 				s.At = mail.At(time.Unix(n, 0))
 			}
 		case "for":
-			s.For = mail.Domain(value)
+			s.Domain = mail.Domain(value)
 		case "apart":
-			s.Apart = Apart(value)
+			s.Category = Category(value)
 		}
 	}
 	return s

@@ -21,7 +21,7 @@ func (r *Rules) strictest(h Hidden, allowed bool) Verdict {
 		}
 	}
 	if h&HiddenAuthor != 0 {
-		v = max(v, r.of(&Finding{Class: Spoofed}, allowed), r.of(&Finding{Class: Forged, Asks: Quarantine}, allowed))
+		v = max(v, r.verdictFor(&Finding{Class: Spoofed}, allowed), r.verdictFor(&Finding{Class: Forged, Action: Quarantine}, allowed))
 	}
 	if h&HiddenVirus != 0 {
 		v = max(v, r.Virus)

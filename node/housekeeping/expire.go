@@ -31,7 +31,7 @@ func ExpireHistory(ctx context.Context, cl *cluster.Node, life time.Duration) er
 // nothing to its log for it.
 func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 	for {
-		due, err := cl.Lists().Expirable(cl.Now())
+		due, err := cl.Lists().HasExpired(cl.Now())
 		if err != nil || !due {
 			return err
 		}

@@ -288,16 +288,16 @@ func TestASenderIsToldOnceThatHisMailIsRefused(t *testing.T) {
 // picky is a desk that refuses some recipients.
 type picky map[mail.Address]int
 
-func (picky) Sender(context.Context, relay.Envelope, int64) error { return nil }
+func (picky) CheckSender(context.Context, relay.Envelope, int64) error { return nil }
 
-func (p picky) Recipient(_ context.Context, _ relay.Envelope, to mail.Address) error {
+func (p picky) CheckRecipient(_ context.Context, _ relay.Envelope, to mail.Address) error {
 	if code := p[to]; code != 0 {
-		return &policy.Refusal{Reply: mail.Reply{Code: code, Text: "no"}}
+		return &policy.Rejection{Reply: mail.Reply{Code: code, Text: "no"}}
 	}
 	return nil
 }
 
-func (picky) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+func (picky) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{}, nil
 }
 
@@ -342,7 +342,7 @@ func TestWhomARulePutsOffGetsHisMailLater(t *testing.T) {
 		if l.By != "jansen" {
 			t.Errorf("%+v", l)
 		}
-		return desk.Recipient(ctx, relay.Envelope{}, l.To)
+		return desk.CheckRecipient(ctx, relay.Envelope{}, l.To)
 	}
 	m.drop("a", "hi", good, ruled)
 	m.look(t.Context())

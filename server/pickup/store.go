@@ -24,12 +24,12 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Desk is asked about mail to the world that belongs to an account; outbound.Desk is one. Its errors
-// are *policy.Refusal, or else faults.
+// Desk is asked about mail to the world that belongs to an account; outbound.Checker is one. Its errors
+// are *policy.Rejection, or else faults.
 type Desk interface {
-	Sender(ctx context.Context, l relay.Envelope, size int64) error
-	Recipient(ctx context.Context, l relay.Envelope, to mail.Address) error
-	Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error)
+	CheckSender(ctx context.Context, l relay.Envelope, size int64) error
+	CheckRecipient(ctx context.Context, l relay.Envelope, to mail.Address) error
+	CheckMessage(ctx context.Context, l relay.Envelope, text policy.Message) (relay.OutboundResult, error)
 }
 
 // refusal is why a message, or one recipient, is not taken.
@@ -44,7 +44,7 @@ func never(format string, args ...any) error { return &refusal{fmt.Sprintf(forma
 
 // refused makes a refusal of the desk's; other errors stay.
 func refused(err error) error {
-	var r *policy.Refusal
+	var r *policy.Rejection
 	if errors.As(err, &r) {
 		return &refusal{r.Reply.String(), r.Permanent()}
 	}
@@ -225,11 +225,11 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay
 		return nil, nil
 	}
 	l := relay.Envelope{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname, Local: true}
-	if err := p.deps.Desk.Sender(ctx, l, int64(len(p.text))); err != nil {
+	if err := p.deps.Desk.CheckSender(ctx, l, int64(len(p.text))); err != nil {
 		return nil, err
 	}
 	for _, to := range p.out {
-		err := refused(p.deps.Desk.Recipient(ctx, l, to))
+		err := refused(p.deps.Desk.CheckRecipient(ctx, l, to))
 		var no *refusal
 		switch {
 		case errors.As(err, &no):
@@ -246,7 +246,7 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay
 	if len(l.To) == 0 {
 		return nil, nil
 	}
-	leaving, err := p.deps.Desk.Message(ctx, l, policy.Text{Open: func() io.Reader { return bytes.NewReader(p.text) }, Size: int64(len(p.text)), Ours: 1})
+	leaving, err := p.deps.Desk.CheckMessage(ctx, l, policy.Message{Open: func() io.Reader { return bytes.NewReader(p.text) }, Size: int64(len(p.text)), OwnHeaders: 1})
 	if err != nil {
 		return nil, err
 	}

@@ -57,7 +57,7 @@ func (e edge) data(s *session) (sifted, error) {
 	}
 	outcomes := make([]policy.Outcome, len(s.tx.to))
 	err := s.look(func(ctx context.Context, m *message) error {
-		return e.judge(ctx, s, policy.Text{Open: m.open, Size: m.size, Ours: 1}, outcomes)
+		return e.judge(ctx, s, policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}, outcomes)
 	})
 	if err != nil {
 		return sifted{}, err
@@ -67,7 +67,7 @@ func (e edge) data(s *session) (sifted, error) {
 
 // judge lets the filter decide for those recipients who are customers, and makes the message ready
 // for where they have it sent on.
-func (e edge) judge(ctx context.Context, s *session, text policy.Text, outcomes []policy.Outcome) error {
+func (e edge) judge(ctx context.Context, s *session, text policy.Message, outcomes []policy.Outcome) error {
 	var to []mail.Address
 	for i := range s.tx.to {
 		if s.tx.judged(i) {

@@ -15,7 +15,7 @@ import (
 )
 
 // Forwarding sends customers' mail on to other places; forward.Desk does. Its errors are
-// *policy.Refusal, or else faults, for which the client is asked to come again.
+// *policy.Rejection, or else faults, for which the client is asked to come again.
 type Forwarding interface {
 	// Way says where mail for an address goes; nil: it stays. d is the customer whose it is.
 	Way(to mail.Address, d directory.Destination) (*relay.Expansion, error)
@@ -23,14 +23,14 @@ type Forwarding interface {
 	// address is no such sender.
 	Back(to mail.Address) (mail.Address, error)
 	// Been gives the addresses by whose forwards a message has come before.
-	Been(text policy.Text) []mail.Address
+	Been(text policy.Message) []mail.Address
 	// Sealer is who seals what leaves; nil: there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
 	Sender(ownership.Origin) (relay.ForwardSender, error)
 	// Submitted returns the envelope sender for a customer's outbound message; zero if it stays
 	// unchanged. unreachable is set if the sender's domain does not exist.
-	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.ForwardSender, error)
+	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Message) (relay.ForwardSender, error)
 }
 
 // stays is the Forwarding of a server that has none.
@@ -38,10 +38,10 @@ type stays struct{}
 
 func (stays) Way(mail.Address, directory.Destination) (*relay.Expansion, error) { return nil, nil }
 func (stays) Back(mail.Address) (mail.Address, error)                           { return "", nil }
-func (stays) Been(policy.Text) []mail.Address                                   { return nil }
+func (stays) Been(policy.Message) []mail.Address                                { return nil }
 func (stays) Sealer(context.Context) (*policy.Sealer, error)                    { return nil, nil }
 func (stays) Sender(ownership.Origin) (relay.ForwardSender, error)              { return relay.ForwardSender{}, nil }
-func (stays) Submitted(mail.Address, mail.Login, bool, policy.Text) (relay.ForwardSender, error) {
+func (stays) Submitted(mail.Address, mail.Login, bool, policy.Message) (relay.ForwardSender, error) {
 	return relay.ForwardSender{}, nil
 }
 
@@ -172,7 +172,7 @@ func (t *transaction) elsewhere(i int) bool {
 
 // sendOn makes the message ready for those whose mail is forwarded, and to whom the filter lets it
 // in without a mark: what may be spam goes no further than to the customer himself.
-func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes []policy.Outcome) error {
+func (e edge) sendOn(ctx context.Context, s *session, text policy.Message, outcomes []policy.Outcome) error {
 	var m *forwarded
 	for i := range s.tx.to {
 		o := s.tx.onward[s.tx.to[i].Address]
@@ -190,7 +190,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		}
 		var from relay.ForwardSender
 		if o.way == nil || o.way.HasRemoteTarget() {
-			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), SenderVerified: m.seen.Proven, UnverifiedAuthors: m.unproven})
+			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), SenderVerified: m.seen.SenderVerified, UnverifiedAuthors: m.unproven})
 		}
 		switch {
 		case err != nil:
@@ -225,14 +225,14 @@ func noSender() *refusal {
 
 // forwarded holds the facts about a message that all its forwards share.
 type forwarded struct {
-	seen     policy.Seen
+	seen     policy.AuthResult
 	been     []mail.Address
 	unproven ownership.Authors
 }
 
 // inspect authenticates a message for forwarding. It drops an ARC seal that would be aligned with an
 // unproven author.
-func (e edge) inspect(ctx context.Context, s *session, text policy.Text) (*forwarded, error) {
+func (e edge) inspect(ctx context.Context, s *session, text policy.Message) (*forwarded, error) {
 	sealer, err := e.forwarding.Sealer(ctx)
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (e edge) inspect(ctx context.Context, s *session, text policy.Text) (*forwa
 
 // checkEnds runs the spoofing check of each other customer at which the forward ends. Otherwise a
 // customer could bypass that check with a forward of their own.
-func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) error {
+func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Message) error {
 	o.spoofed = map[mail.Address]policy.Outcome{}
 	for _, end := range o.way.Targets {
 		if end.Destination.Account == nil || end.Destination.Account.Login == o.login {
@@ -260,7 +260,7 @@ func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) e
 		case err != nil:
 			return err
 		case outcome.Verdict == policy.Defer:
-			return &policy.Refusal{Reply: outcome.Reply, Reason: reasonFilter, Why: outcome.Why}
+			return &policy.Rejection{Reply: outcome.Reply, Reason: reasonFilter, Detail: outcome.Reason}
 		case outcome.Verdict != policy.Accept:
 			o.spoofed[end.To] = outcome
 		}

@@ -63,13 +63,13 @@ type late struct {
 	w *world
 }
 
-func (l late) Client(a netip.Addr) (relay.Client, bool, error) {
+func (l late) LookupClient(a netip.Addr) (relay.Client, bool, error) {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
 	if l.w.behind {
 		return relay.Client{}, false, nil
 	}
-	return l.jansens.Client(a)
+	return l.jansens.LookupClient(a)
 }
 
 // A customer's server was registered a moment ago on another node: his mail is not returned because

@@ -146,7 +146,7 @@ func fieldLength(p []byte) (n int, all bool) {
 
 // isOurs knows the fields in which this server speaks.
 func isOurs(name []byte) bool {
-	return bytes.EqualFold(name, []byte("Authentication-Results")) || bytes.EqualFold(name, []byte(policy.SummaryField))
+	return bytes.EqualFold(name, []byte("Authentication-Results")) || bytes.EqualFold(name, []byte(policy.SummaryHeader))
 }
 
 // begins looks at the beginning of a line, without its end.

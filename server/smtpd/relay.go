@@ -14,18 +14,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// Relay says what customers may send to the world, and makes it ready; outbound.Desk does. Its
-// errors are *policy.Refusal, or else faults, for which the client is asked to come again.
+// Relay says what customers may send to the world, and makes it ready; outbound.Checker does. Its
+// errors are *policy.Rejection, or else faults, for which the client is asked to come again.
 type Relay interface {
-	// Client says whose registered server has an address.
-	Client(netip.Addr) (relay.Client, bool, error)
-	// Sender may refuse a message for who sends it, and how large it is said to be (0: nothing is
+	// LookupClient says whose registered server has an address.
+	LookupClient(netip.Addr) (relay.Client, bool, error)
+	// CheckSender may refuse a message for who sends it, and how large it is said to be (0: nothing is
 	// said), before anybody is named.
-	Sender(ctx context.Context, l relay.Envelope, size int64) error
-	// Recipient may refuse it for whom it is. l.To are those elsewhere who were named before.
-	Recipient(ctx context.Context, l relay.Envelope, to mail.Address) error
-	// Message looks at the whole of it, and says what goes out.
-	Message(ctx context.Context, l relay.Envelope, text policy.Text) (relay.OutboundResult, error)
+	CheckSender(ctx context.Context, l relay.Envelope, size int64) error
+	// CheckRecipient may refuse it for whom it is. l.To are those elsewhere who were named before.
+	CheckRecipient(ctx context.Context, l relay.Envelope, to mail.Address) error
+	// CheckMessage looks at the whole of it, and says what goes out.
+	CheckMessage(ctx context.Context, l relay.Envelope, text policy.Message) (relay.OutboundResult, error)
 }
 
 // relaying lets customers send to the world, and to each other. What a client may do follows from
@@ -39,7 +39,7 @@ type relaying struct {
 var _ rules = relaying{}
 
 func (r relaying) connect(client netip.Addr) error {
-	if _, ours, err := r.relay.Client(client); ours && err == nil {
+	if _, ours, err := r.relay.LookupClient(client); ours && err == nil {
 		return nil
 	}
 	return r.edge.connect(client)
@@ -50,7 +50,7 @@ func (r relaying) sender(s *session) (*relay.Client, error) {
 	if s.signed != nil {
 		return s.signed, nil
 	}
-	who, ours, err := r.relay.Client(s.client)
+	who, ours, err := r.relay.LookupClient(s.client)
 	if err != nil || !ours {
 		return nil, err
 	}
@@ -78,9 +78,9 @@ func (r relaying) begins(s *session, env *mail.Envelope) error {
 	s.tap.SetAccount(who.Login)
 	// Where a customer writes to another one, the filter has the word; it knows him as one of ours.
 	v := s.visitor(env.From)
-	v.Client, v.Submitter = netip.AddrPort{}, who.Login
+	v.Addr, v.Submitter = netip.AddrPort{}, who.Login
 	s.tx.visit = r.edge.filter.Begin(v)
-	if err := r.relay.Sender(s.srv.looks, r.letter(s, env.From), s.tx.size); err != nil {
+	if err := r.relay.CheckSender(s.srv.looks, r.letter(s, env.From), s.tx.size); err != nil {
 		return refusalOf(passing(err))
 	}
 	return nil
@@ -139,7 +139,7 @@ func (r relaying) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
 	if s.tx.taken(spool.OutboundQueue(to.Domain()), "") {
 		return "", oneByOne()
 	}
-	if err := r.relay.Recipient(s.srv.looks, r.letter(s, s.tx.env.From), to); err != nil {
+	if err := r.relay.CheckRecipient(s.srv.looks, r.letter(s, s.tx.env.From), to); err != nil {
 		return "", passing(err)
 	}
 	return spool.OutboundQueue(to.Domain()), nil
@@ -174,8 +174,8 @@ func (r relaying) data(s *session) (sifted, error) {
 	var as relay.ForwardSender
 	outcomes := make([]policy.Outcome, len(s.tx.to))
 	err := s.look(func(ctx context.Context, m *message) (err error) {
-		text := policy.Text{Open: m.open, Size: m.size, Ours: 1}
-		if leaving, err = r.relay.Message(ctx, l, text); err != nil {
+		text := policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}
+		if leaving, err = r.relay.CheckMessage(ctx, l, text); err != nil {
 			return err
 		}
 		if as, err = r.envelopeSender(s, leaving.UnroutableSender, text); err != nil {
@@ -207,7 +207,7 @@ func (r relaying) data(s *session) (sifted, error) {
 }
 
 // envelopeSender returns the envelope sender of the outbound copies; zero if it stays unchanged.
-func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text) (relay.ForwardSender, error) {
+func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Message) (relay.ForwardSender, error) {
 	from, login := s.tx.env.From, s.tx.who.Login
 	as, err := r.edge.forwarding.Submitted(from, login, unreachable, text)
 	switch {

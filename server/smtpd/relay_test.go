@@ -17,12 +17,12 @@ type jansens struct{}
 
 var _ Relay = jansens{}
 
-func (jansens) Client(a netip.Addr) (relay.Client, bool, error) {
+func (jansens) LookupClient(a netip.Addr) (relay.Client, bool, error) {
 	return relay.Client{Login: "jansen", Server: a.String()}, true, nil
 }
-func (jansens) Sender(context.Context, relay.Envelope, int64) error           { return nil }
-func (jansens) Recipient(context.Context, relay.Envelope, mail.Address) error { return nil }
-func (jansens) Message(_ context.Context, l relay.Envelope, _ policy.Text) (relay.OutboundResult, error) {
+func (jansens) CheckSender(context.Context, relay.Envelope, int64) error           { return nil }
+func (jansens) CheckRecipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (jansens) CheckMessage(_ context.Context, l relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{Submission: relay.Submission{Client: l.Client, Recipients: len(l.To)}}, nil
 }
 
@@ -53,11 +53,11 @@ func relayed(t *testing.T) func(to, text string) string {
 // few lets a message have one recipient.
 type few struct{ jansens }
 
-func (few) Recipient(_ context.Context, l relay.Envelope, _ mail.Address) error {
+func (few) CheckRecipient(_ context.Context, l relay.Envelope, _ mail.Address) error {
 	if len(l.To) == 0 {
 		return nil
 	}
-	return &policy.Refusal{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: "too many recipients"}, Reason: "relay_limit"}
+	return &policy.Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: "too many recipients"}, Reason: "relay_limit"}
 }
 
 // Exchange names all of them, however many are put off, and sends the message to the others first.
@@ -141,11 +141,11 @@ type (
 	known struct{ stays }
 )
 
-func (lost) Message(context.Context, relay.Envelope, policy.Text) (relay.OutboundResult, error) {
+func (lost) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{UnroutableSender: true}, nil
 }
 
-func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Text) (relay.ForwardSender, error) {
+func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Message) (relay.ForwardSender, error) {
 	if from == "fail@web.internal" {
 		return relay.ForwardSender{}, mail.Fail(mail.Unavailable, "key not found yet")
 	}

@@ -83,10 +83,10 @@ func refusalOf(err error) *refusal {
 	if errors.As(err, &r) {
 		return r
 	}
-	var kept *policy.Refusal
+	var kept *policy.Rejection
 	if errors.As(err, &kept) {
 		r := refuse(cmp.Or(kept.Reason, reasonFilter), kept.Code, kept.Status, kept.Text)
-		r.why, r.hangUp = kept.Why, kept.Code == 421
+		r.why, r.hangUp = kept.Detail, kept.Code == 421
 		return r
 	}
 	var e *mail.Error
@@ -131,7 +131,7 @@ func refusalOfKind(e *mail.Error) *refusal {
 // mail is refused for good because one part of this server does not take what another has made.
 func passing(err error) error {
 	var r *refusal
-	var kept *policy.Refusal
+	var kept *policy.Rejection
 	if err == nil || errors.As(err, &r) || errors.As(err, &kept) || refusalOf(err).Code < 500 {
 		return err
 	}

@@ -24,7 +24,7 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 				t.Errorf("%+v", l)
 			}
 			if strings.HasPrefix(l.To.Local(), "list") {
-				return &policy.Refusal{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.Reason, Why: "refused by rule 7"}
+				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.Reason, Detail: "refused by rule 7"}
 			}
 			return nil
 		}

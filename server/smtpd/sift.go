@@ -21,13 +21,13 @@ type Filter interface {
 	// CheckConnection may refuse a client before it is greeted.
 	CheckConnection(client netip.Addr) error
 	// Begin begins with a message, when its sender is named.
-	Begin(v policy.Visitor) Visit
+	Begin(v policy.Client) Visit
 	// IsForgedHeader reports whether a field of a stranger's message, which is one of those in which
 	// this server speaks, would be taken for its own.
 	IsForgedHeader(field []byte) bool
 }
 
-// Visit is one message on its way through the filter. Its errors are *policy.Refusal, or else
+// Visit is one message on its way through the filter. Its errors are *policy.Rejection, or else
 // faults, for which the client is asked to come again. It limits its time itself; ctx ends when
 // the server stops.
 type Visit interface {
@@ -36,33 +36,33 @@ type Visit interface {
 	// CheckRecipient may refuse it for whom it is. d is a customer.
 	CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error
 	// VerifyAndSeal says who has sent the message, for those who pass it on; by seals it. nil: nobody does.
-	VerifyAndSeal(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error)
+	VerifyAndSeal(ctx context.Context, text policy.Message, by *policy.Sealer) (policy.AuthResult, error)
 	// CheckForward applies the spoofing check of a customer who receives the message through another
 	// customer's forward. Seen must have been called.
-	CheckForward(ctx context.Context, text policy.Text, to mail.Address, d directory.Destination) (policy.Outcome, error)
+	CheckForward(ctx context.Context, text policy.Message, to mail.Address, d directory.Destination) (policy.Outcome, error)
 	// NeedsScan reports whether a recipient wants the message to be looked at. It costs time.
 	NeedsScan() bool
 	// CheckMessage says what becomes of it for each of its recipients, in their order. Recipient has
 	// let them pass, and perhaps others who do not get the message all the same.
-	CheckMessage(ctx context.Context, to []mail.Address, text policy.Text) ([]policy.Outcome, error)
+	CheckMessage(ctx context.Context, to []mail.Address, text policy.Message) ([]policy.Outcome, error)
 }
 
 // passes is the Filter and Visit of a server that has none.
 type passes struct{}
 
 func (passes) CheckConnection(netip.Addr) error                                          { return nil }
-func (passes) Begin(policy.Visitor) Visit                                                { return passes{} }
+func (passes) Begin(policy.Client) Visit                                                 { return passes{} }
 func (passes) IsForgedHeader([]byte) bool                                                { return false }
 func (passes) CheckSender(context.Context) error                                         { return nil }
 func (passes) CheckRecipient(context.Context, mail.Address, directory.Destination) error { return nil }
 func (passes) NeedsScan() bool                                                           { return false }
-func (passes) CheckMessage(context.Context, []mail.Address, policy.Text) ([]policy.Outcome, error) {
+func (passes) CheckMessage(context.Context, []mail.Address, policy.Message) ([]policy.Outcome, error) {
 	return nil, nil
 }
-func (passes) VerifyAndSeal(context.Context, policy.Text, *policy.Sealer) (policy.Seen, error) {
-	return policy.Seen{}, nil
+func (passes) VerifyAndSeal(context.Context, policy.Message, *policy.Sealer) (policy.AuthResult, error) {
+	return policy.AuthResult{}, nil
 }
-func (passes) CheckForward(context.Context, policy.Text, mail.Address, directory.Destination) (policy.Outcome, error) {
+func (passes) CheckForward(context.Context, policy.Message, mail.Address, directory.Destination) (policy.Outcome, error) {
 	return policy.Outcome{}, nil
 }
 
@@ -76,8 +76,8 @@ type sifted struct {
 }
 
 // visitor is who has begun to bring a message.
-func (s *session) visitor(from mail.Address) policy.Visitor {
-	v := policy.Visitor{Client: netip.AddrPortFrom(s.client, 0), Helo: s.helo, From: from}
+func (s *session) visitor(from mail.Address) policy.Client {
+	v := policy.Client{Addr: netip.AddrPortFrom(s.client, 0), Helo: s.helo, From: from}
 	if state, ok := s.conn.TLS(); ok {
 		v.TLS, v.Cipher = tls.VersionName(state.Version), tls.CipherSuiteName(state.CipherSuite)
 	}
@@ -98,14 +98,14 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 	for i := range outcomes {
 		switch o := &outcomes[i]; o.Verdict {
 		case policy.Defer:
-			return sifted{}, &policy.Refusal{Reply: o.Reply, Reason: reasonFilter, Why: o.Why}
+			return sifted{}, &policy.Rejection{Reply: o.Reply, Reason: reasonFilter, Detail: o.Reason}
 		case policy.Reject:
 			refused++
 		}
 	}
 	if refused == len(outcomes) {
 		o := &outcomes[0]
-		return sifted{}, &policy.Refusal{Reply: o.Reply, Reason: reasonFilter, Why: o.Why}
+		return sifted{}, &policy.Rejection{Reply: o.Reply, Reason: reasonFilter, Detail: o.Reason}
 	}
 	var out sifted
 	for i, o := range outcomes {
@@ -137,8 +137,8 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 
 // copyFor returns the copy and the history record that result from an outcome.
 func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
-	return spool.Copy{PrependHeaders: o.Fields, SkipBytes: o.Skip, Expires: o.Until, QuarantineLimit: o.Room},
-		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
+	return spool.Copy{PrependHeaders: o.PrependHeaders, SkipBytes: o.SkipBytes, Expires: o.QuarantineUntil, QuarantineLimit: o.QuarantineLimit},
+		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason}
 }
 
 // add names a recipient in a queue. A customer gets one copy: what one of his domains wants marked is

@@ -28,13 +28,13 @@ func (f *faulty) fails(at string) error {
 	return nil
 }
 
-func (f *faulty) Begin(policy.Visitor) Visit        { return f }
+func (f *faulty) Begin(policy.Client) Visit         { return f }
 func (f *faulty) NeedsScan() bool                   { return true }
 func (f *faulty) CheckSender(context.Context) error { return f.fails("MAIL") }
 func (f *faulty) CheckRecipient(context.Context, mail.Address, directory.Destination) error {
 	return f.fails("RCPT")
 }
-func (f *faulty) CheckMessage(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
+func (f *faulty) CheckMessage(_ context.Context, to []mail.Address, _ policy.Message) ([]policy.Outcome, error) {
 	return make([]policy.Outcome, len(to)), f.fails("DATA")
 }
 
@@ -75,7 +75,7 @@ func TestNoFaultRefusesMailForGood(t *testing.T) {
 func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 	named := map[mail.Address]string{"info@jansen.example": "account/jansen", "piet@jansen.example": "account/jansen", "info@piet.example": "account/piet"}
 	outcome := func(v policy.Verdict) policy.Outcome {
-		return policy.Outcome{Ruling: policy.Ruling{Verdict: v, Reply: mail.Reply{Code: 550 - 99*int(v/policy.Defer), Text: v.String()}}, Fields: "X-Said: " + v.String() + "\r\n", Until: 7, Room: 8}
+		return policy.Outcome{Decision: policy.Decision{Verdict: v, Reply: mail.Reply{Code: 550 - 99*int(v/policy.Defer), Text: v.String()}}, PrependHeaders: "X-Said: " + v.String() + "\r\n", QuarantineUntil: 7, QuarantineLimit: 8}
 	}
 	for _, tt := range []struct{ verdicts, want string }{
 		{"accept accept accept", "account/jansen:info,piet accept; account/piet:info accept"},
@@ -112,7 +112,7 @@ func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 			parts = append(parts, fmt.Sprintf("%s:%s %s", target.Queue, strings.Join(to, ","), strings.TrimSuffix(strings.TrimPrefix(c.PrependHeaders, "X-Said: "), "\r\n")))
 		}
 		said := strings.Join(parts, "; ")
-		if r := (*policy.Refusal)(nil); errors.As(err, &r) {
+		if r := (*policy.Rejection)(nil); errors.As(err, &r) {
 			said = fmt.Sprint(r.Code, " ", r.Text)
 		}
 		if said != tt.want {
@@ -146,9 +146,9 @@ type keeps struct {
 	why string
 }
 
-func (k *keeps) Begin(policy.Visitor) Visit { return k }
-func (k *keeps) CheckMessage(_ context.Context, to []mail.Address, _ policy.Text) ([]policy.Outcome, error) {
-	return slices.Repeat([]policy.Outcome{{Ruling: policy.Ruling{Verdict: policy.Quarantine, Why: k.why}}}, len(to)), nil
+func (k *keeps) Begin(policy.Client) Visit { return k }
+func (k *keeps) CheckMessage(_ context.Context, to []mail.Address, _ policy.Message) ([]policy.Outcome, error) {
+	return slices.Repeat([]policy.Outcome{{Decision: policy.Decision{Verdict: policy.Quarantine, Reason: k.why}}}, len(to)), nil
 }
 
 // Whoever reads the log when a message is missed sees why it was kept.

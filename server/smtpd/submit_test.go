@@ -13,7 +13,7 @@ import (
 // bakkers lets bakker alone send, with his password, to one recipient. It takes every address for jansen's.
 type bakkers struct{ few }
 
-func (bakkers) Sender(_ context.Context, l relay.Envelope, _ int64) error {
+func (bakkers) CheckSender(_ context.Context, l relay.Envelope, _ int64) error {
 	if l.Client != (relay.Client{Login: "bakker"}) || l.Addr.String() != "192.0.2.7" {
 		return refuse(reasonRelay, 554, mail.Status{5, 7, 1}, "not you")
 	}

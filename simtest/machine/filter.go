@@ -17,7 +17,7 @@ type recollection struct {
 	*baseModel
 
 	lists map[mail.Domain]map[string]bool
-	heard map[mail.Domain]map[string]learned.Heard
+	heard map[mail.Domain]map[string]learned.Verification
 	left  map[mail.Domain]mail.Time // what was heard until then may count or not
 	words map[mail.Login]map[uint64]said
 }
@@ -26,7 +26,7 @@ func newRecollection(base *baseModel) *recollection {
 	return &recollection{
 		baseModel: base,
 		lists:     map[mail.Domain]map[string]bool{},
-		heard:     map[mail.Domain]map[string]learned.Heard{},
+		heard:     map[mail.Domain]map[string]learned.Verification{},
 		left:      map[mail.Domain]mail.Time{},
 		words:     map[mail.Login]map[uint64]said{},
 	}
@@ -82,9 +82,9 @@ type filterGenerator struct {
 }
 
 // lesson is what somebody says of a message.
-func (g *filterGenerator) lesson(login mail.Login) learned.Taught {
+func (g *filterGenerator) lesson(login mail.Login) learned.Sample {
 	n := g.rng.IntN(texts)
-	return learned.Taught{Login: login, Marks: []uint64{aText(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: g.rng.IntN(2) == 0, Back: g.rng.IntN(3) == 0}
+	return learned.Sample{Login: login, Tokens: []uint64{aText(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: g.rng.IntN(2) == 0, Undo: g.rng.IntN(3) == 0}
 }
 
 // remember is something that the filter learns or forgets, or is told.
@@ -98,7 +98,7 @@ func (g *filterGenerator) remember() proposal {
 		return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
 			Domain: directory.Domain{Name: domain, Login: pick(g.rng, logins...)}}}}}
 	case n < 5:
-		due, _, err := learned.Reader{R: g.node}.Due(nil, g.base.now, 1+g.rng.IntN(100))
+		due, _, err := learned.Reader{R: g.node}.ExpiredKeys(nil, g.base.now, 1+g.rng.IntN(100))
 		must(err)
 		for k := range g.node.Scan([]byte(learned.Prefix), []byte(learned.Prefix+"b"), &err) {
 			due = append(due, slices.Clone(k)) // which may have to stay
@@ -106,7 +106,7 @@ func (g *filterGenerator) remember() proposal {
 		must(err)
 		return proposal{fields: learned.Expire{Keys: due}}
 	case n < 10:
-		c := learned.Change{By: "op", Domain: domain, Replace: g.rng.IntN(4) == 0, ForgetAll: g.rng.IntN(8) == 0}
+		c := learned.ChangeRecipients{By: "op", Domain: domain, Replace: g.rng.IntN(4) == 0, ForgetAll: g.rng.IntN(8) == 0}
 		for range g.rng.IntN(4) {
 			c.Add = append(c.Add, localName(g.rng.IntN(localNames)))
 		}
@@ -118,40 +118,40 @@ func (g *filterGenerator) remember() proposal {
 	if d, ok := g.base.domains[domain]; ok && g.rng.IntN(8) > 0 {
 		login = d
 	}
-	who := learned.Who(pick(g.rng, "192.0.2.0/24", "bank.example"))
-	met, err := learned.Reader{R: g.node}.Met(login, who, g.clock)
+	who := learned.SenderKey(pick(g.rng, "192.0.2.0/24", "bank.example"))
+	met, err := learned.Reader{R: g.node}.GreylistEntry(login, who, g.clock)
 	must(err)
-	heard := learned.Heard{Standing: pick(g.rng, learned.Known, learned.Unknown), Since: g.clock, Last: g.clock, Words: "550 5.1.1"}
+	heard := learned.Verification{Status: pick(g.rng, learned.Known, learned.Unknown), Since: g.clock, Last: g.clock, ReplyText: "550 5.1.1"}
 	return proposal{fields: learned.Learn{
-		Attempts:  []learned.Attempt{{Login: login, Who: who, Met: learned.Greylist(g.clock, met).Met}},
-		Addresses: []learned.Address{{Login: login, Domain: domain, Local: local, Heard: heard}},
-		Shown:     []learned.Shown{{Login: login, Domain: domain, Server: learned.Server{Habit: learned.Habit(g.rng.IntN(3)), Since: g.clock, Last: g.clock}}},
-		Tries:     []learned.Tries{{Of: "192.0.2.0/24", Unknown: 3}, {Login: login, Of: string(domain), Known: 2}},
-		Taught:    []learned.Taught{g.lesson(pick(g.rng, "", login))},
+		Greylist:   []learned.GreylistUpdate{{Login: login, Sender: who, Entry: learned.Greylist(g.clock, met).Entry}},
+		Recipients: []learned.RecipientUpdate{{Login: login, Domain: domain, Local: local, Verification: heard}},
+		Servers:    []learned.ServerUpdate{{Login: login, Domain: domain, Server: learned.Server{Behavior: learned.Behavior(g.rng.IntN(3)), Since: g.clock, Last: g.clock}}},
+		Harvest:    []learned.HarvestUpdate{{Key: "192.0.2.0/24", Unknown: 3}, {Login: login, Key: string(domain), Known: 2}},
+		Samples:    []learned.Sample{g.lesson(pick(g.rng, "", login))},
 	}}
 }
 
 func (m *recollection) learn(c learned.Learn, err error) {
-	lessons := slices.DeleteFunc(slices.Clone(c.Taught), func(t learned.Taught) bool {
+	lessons := slices.DeleteFunc(slices.Clone(c.Samples), func(t learned.Sample) bool {
 		_, ok := m.accounts[t.Login]
 		return !ok && t.Login != ""
 	})
-	refused := slices.ContainsFunc(lessons, func(t learned.Taught) bool { // there is one at most
-		was := m.words[t.Login][t.Marks[0]].at(m.now)
-		return t.Back && (t.Spam && was.spam == 0 || !t.Spam && was.ham == 0)
+	refused := slices.ContainsFunc(lessons, func(t learned.Sample) bool { // there is one at most
+		was := m.words[t.Login][t.Tokens[0]].at(m.now)
+		return t.Undo && (t.Spam && was.spam == 0 || !t.Spam && was.ham == 0)
 	})
 	if want(err, refused, mail.NotFound); refused {
 		return
 	}
-	for _, a := range c.Addresses {
+	for _, a := range c.Recipients {
 		if owner, ok := m.domains[a.Domain]; !ok || owner != a.Login {
 			continue
 		}
 		if m.heard[a.Domain] == nil {
-			m.heard[a.Domain] = map[string]learned.Heard{}
+			m.heard[a.Domain] = map[string]learned.Verification{}
 		}
-		if was := m.heard[a.Domain][a.Local]; was.Last <= a.Heard.Last {
-			m.heard[a.Domain][a.Local] = a.Heard
+		if was := m.heard[a.Domain][a.Local]; was.Last <= a.Verification.Last {
+			m.heard[a.Domain][a.Local] = a.Verification
 		}
 	}
 	for _, t := range lessons {
@@ -159,22 +159,22 @@ func (m *recollection) learn(c learned.Learn, err error) {
 			m.words[t.Login] = map[uint64]said{}
 		}
 		words := m.words[t.Login]
-		was, is := words[t.Marks[0]].at(m.now), said{}
+		was, is := words[t.Tokens[0]].at(m.now), said{}
 		switch {
-		case t.Back:
+		case t.Undo:
 		case t.Spam:
 			is.spam = 1
 		default:
 			is.ham = 1
 		}
-		for _, f := range t.Marks {
+		for _, f := range t.Tokens {
 			w := words[f].at(m.now)
 			words[f] = said{w.spam + is.spam - was.spam, w.ham + is.ham - was.ham, m.now / day}
 		}
 	}
 }
 
-func (m *recollection) changeRecipients(c learned.Change, r machine.Reply) {
+func (m *recollection) changeRecipients(c learned.ChangeRecipients, r machine.Reply) {
 	if _, there := m.domains[c.Domain]; !there {
 		want(r.Err, true, mail.NotFound)
 		return
@@ -198,7 +198,7 @@ func (m *recollection) changeRecipients(c learned.Change, r machine.Reply) {
 		delete(m.heard, c.Domain)
 		m.left[c.Domain] = m.now
 	}
-	if got := answer[learned.Changed](r); got.Listed != len(list) {
+	if got := answer[learned.ChangeResult](r); got.Listed != len(list) {
 		fail(0, "%+v was answered with %+v; expected %d on the list", c, got, len(list))
 	}
 }
@@ -218,17 +218,17 @@ func (m *recollection) checkMemory(node *replica) {
 			if h.Last <= m.left[domain] {
 				continue
 			}
-			if m.now >= h.Until() {
-				h.Standing = learned.Unasked
+			if m.now >= h.Expiry() {
+				h.Status = learned.Unverified
 			}
-			if r.Heard.Standing != h.Standing {
-				fail(0, "%s@%s is %s; expected %s", local, domain, r.Heard.Standing, h.Standing)
+			if r.Verification.Status != h.Status {
+				fail(0, "%s@%s is %s; expected %s", local, domain, r.Verification.Status, h.Status)
 			}
 		}
 	}
 	for _, login := range append(slices.Sorted(maps.Keys(m.accounts)), "") {
-		var c learned.Words
-		must(c.Follow(rows, login))
+		var c learned.TokenCache
+		must(c.Sync(rows, login))
 		for f := range aText(texts) {
 			w := m.words[login][f]
 			if spam, ham := c.Count(f); w.at(m.now) == w && (int(spam) != w.spam || int(ham) != w.ham) {

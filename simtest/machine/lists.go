@@ -19,7 +19,7 @@ func (g *filterGenerator) listing() proposal {
 	for range 1 + g.rng.IntN(3) {
 		it := lists.Item{Remove: g.rng.IntN(4) == 0}
 		e := &it.Entry
-		e.Account, e.Whom, e.Allow = pick(g.rng, "", "", logins[0], logins[1], logins[3]), pick[lists.Whom](g.rng, "a@x.example", "x.example", "192.0.2.0/24"), g.rng.IntN(2) == 0
+		e.Account, e.Pattern, e.Allow = pick(g.rng, "", "", logins[0], logins[1], logins[3]), pick[lists.Pattern](g.rng, "a@x.example", "x.example", "192.0.2.0/24"), g.rng.IntN(2) == 0
 		if e.Account != "" && g.rng.IntN(2) == 0 {
 			e.Domain = mail.Domain(e.Account) + ".example"
 		}
@@ -45,7 +45,7 @@ func newListModel(base *baseModel) *listModel {
 	}
 }
 
-func (m *listModel) putLists(c lists.Put, done []lists.Done) {
+func (m *listModel) putLists(c lists.Put, done []lists.PutResult) {
 	for i, it := range c.Items {
 		e := it.Entry
 		old, there := m.listed[e.Key()]
@@ -55,7 +55,7 @@ func (m *listModel) putLists(c lists.Put, done []lists.Done) {
 		case it.Remove && !there:
 			refused = mail.NotFound
 		case it.Remove:
-		case !e.InForce(m.now):
+		case !e.IsActive(m.now):
 			refused = mail.Invalid
 		case e.Account != "" && !known, e.Domain != "" && m.domains[e.Domain] != e.Account:
 			refused = mail.NotFound
@@ -73,10 +73,10 @@ func (m *listModel) putLists(c lists.Put, done []lists.Done) {
 	}
 }
 
-func (m *listModel) expireLists(out lists.Expired) {
+func (m *listModel) expireLists(out lists.ExpireResult) {
 	n := len(m.listed)
-	maps.DeleteFunc(m.listed, func(_ lists.Key, e lists.Entry) bool { return !e.InForce(m.now) })
-	if out != (lists.Expired{Entries: n - len(m.listed)}) {
+	maps.DeleteFunc(m.listed, func(_ lists.Key, e lists.Entry) bool { return !e.IsActive(m.now) })
+	if out != (lists.ExpireResult{Entries: n - len(m.listed)}) {
 		fail(0, "an expiry of lists said %+v, and %d entries had ended", out, n-len(m.listed))
 	}
 }

@@ -138,7 +138,7 @@ func (m *model) putDomains(c directory.PutDomains, puts []directory.PutResult) {
 func (m *model) leaveDomain(name mail.Domain) {
 	m.ownership.retain(name)
 	m.filter.leave(name, m.now)
-	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
+	m.wishes.leave(func(w policy.Scope) bool { return w.Domain == name })
 	m.forwards.leave(name)
 	m.mirrors.leave(name)
 	if m.club.oldest() >= 12 { // else an older member would not
@@ -183,7 +183,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	maps.DeleteFunc(m.lists.listed, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
 	delete(m.spool.windows, c.Login)
 	delete(m.filter.words, c.Login)
-	m.wishes.leave(func(w policy.Whose) bool { return w.Login == c.Login })
+	m.wishes.leave(func(w policy.Scope) bool { return w.Login == c.Login })
 	m.history.past.forget(c.Login)
 	for key := range maps.Clone(m.spool.sessions) {
 		if hasPrefix([]byte(key), string(c.Login)+" ") {

@@ -91,7 +91,7 @@ func (m *ownershipModel) retain(name mail.Domain) {
 		return
 	}
 	r := retainedDomain{until: m.now.Add(m.set.Spool.TrashRetention), keys: m.keys.signing[signer{login, name}], forwards: maps.Clone(m.forwards.of[login]),
-		filter: m.wishes.of[policy.Whose{Login: login, Domain: name}], recipients: m.filter.lists[name], mirror: m.mirrors.of[name]}
+		filter: m.wishes.of[policy.Scope{Login: login, Domain: name}], recipients: m.filter.lists[name], mirror: m.mirrors.of[name]}
 	maps.DeleteFunc(r.forwards, func(from mail.Address, _ relay.PutForward) bool { return from.Domain() != name })
 	if r.mirror != nil || len(r.keys)+len(r.forwards)+len(r.filter)+len(r.recipients) > 0 {
 		m.retained[directory.AccountDomain{Login: login, Name: name}] = r
@@ -112,7 +112,7 @@ func (m *ownershipModel) restore(name mail.Domain) {
 		m.keys.signing[signer{d.Login, name}] = r.keys
 	}
 	maps.Copy(m.forwards.of[d.Login], r.forwards)
-	m.wishes.of[policy.Whose{Login: d.Login, Domain: name}], m.filter.lists[name] = r.filter, r.recipients
+	m.wishes.of[policy.Scope{Login: d.Login, Domain: name}], m.filter.lists[name] = r.filter, r.recipients
 	if r.mirror != nil {
 		m.mirrors.of[name] = r.mirror
 	}

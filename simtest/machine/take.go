@@ -197,12 +197,12 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.filter.learn(c, r.Err)
 	case learned.Expire:
 		want(r.Err, false, 0)
-	case learned.Change:
+	case learned.ChangeRecipients:
 		m.filter.changeRecipients(c, r)
 	case lists.Put:
-		m.lists.putLists(c, answer[[]lists.Done](r))
+		m.lists.putLists(c, answer[[]lists.PutResult](r))
 	case lists.Expire:
-		m.lists.expireLists(answer[lists.Expired](r))
+		m.lists.expireLists(answer[lists.ExpireResult](r))
 	case policy.Put:
 		m.wishes.putPolicy(c, r)
 	case policy.PutKey:

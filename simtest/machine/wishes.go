@@ -19,31 +19,31 @@ import (
 type wishes struct {
 	*baseModel
 
-	of   map[policy.Whose]policy.Settings
+	of   map[policy.Scope]policy.Settings
 	keys []policy.Key
 }
 
 func newWishes(base *baseModel) *wishes {
 	return &wishes{
 		baseModel: base,
-		of:        map[policy.Whose]policy.Settings{},
+		of:        map[policy.Scope]policy.Settings{},
 	}
 }
 
 // wish sets something for an account or domain that there may be, or adds a key.
 func (g *filterGenerator) wish() proposal {
 	if g.rng.IntN(4) == 0 {
-		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, policy.MinSecret, policy.MinSecret, policy.MinSecret, policy.MinSecret-1))}
+		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, policy.MinSecretBytes, policy.MinSecretBytes, policy.MinSecretBytes, policy.MinSecretBytes-1))}
 		if len(g.wishes.keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
 			c.PrevNumber = g.wishes.keys[0].Number
 		}
 		return proposal{fields: c}
 	}
-	c := policy.Put{Whose: policy.Whose{Login: pick(g.rng, logins...)}, Set: policy.Settings{}, By: "op"}
+	c := policy.Put{Scope: policy.Scope{Login: pick(g.rng, logins...)}, Set: policy.Settings{}, By: "op"}
 	if g.rng.IntN(2) == 0 {
-		c.Whose.Domain = mail.Domain(c.Whose.Login) + ".example"
-		if owner := g.base.domains[c.Whose.Domain]; owner != "" && g.rng.IntN(4) > 0 {
-			c.Whose.Login = owner
+		c.Scope.Domain = mail.Domain(c.Scope.Login) + ".example"
+		if owner := g.base.domains[c.Scope.Domain]; owner != "" && g.rng.IntN(4) > 0 {
+			c.Scope.Login = owner
 		}
 	}
 	for range 1 + g.rng.IntN(2) {
@@ -63,9 +63,9 @@ func (g *filterGenerator) wish() proposal {
 }
 
 func (m *wishes) putPolicy(c policy.Put, r machine.Reply) {
-	_, there := m.accounts[c.Whose.Login]
+	_, there := m.accounts[c.Scope.Login]
 	switch {
-	case !there, c.Whose.Domain != "" && m.domains[c.Whose.Domain] != c.Whose.Login:
+	case !there, c.Scope.Domain != "" && m.domains[c.Scope.Domain] != c.Scope.Login:
 		want(r.Err, true, mail.NotFound)
 		return
 	case c.Set["spam"] == "perhaps":
@@ -73,13 +73,13 @@ func (m *wishes) putPolicy(c policy.Put, r machine.Reply) {
 		return
 	}
 	set := policy.Settings{}
-	maps.Copy(set, m.of[c.Whose])
+	maps.Copy(set, m.of[c.Scope])
 	maps.Copy(set, c.Set)
 	maps.DeleteFunc(set, func(_, value string) bool { return value == "" })
-	if got := answer[policy.Changed](r); !maps.Equal(got.Before, m.of[c.Whose]) || !maps.Equal(got.After, set) {
-		fail(0, "%+v was answered with %+v; expected %v and then %v", c, got, m.of[c.Whose], set)
+	if got := answer[policy.PutResult](r); !maps.Equal(got.Before, m.of[c.Scope]) || !maps.Equal(got.After, set) {
+		fail(0, "%+v was answered with %+v; expected %v and then %v", c, got, m.of[c.Scope], set)
 	}
-	m.of[c.Whose] = set
+	m.of[c.Scope] = set
 }
 
 func (m *wishes) putKey(c policy.PutKey, r machine.Reply) {
@@ -88,7 +88,7 @@ func (m *wishes) putKey(c policy.PutKey, r machine.Reply) {
 		newest = m.keys[0].Number
 	}
 	switch {
-	case len(c.Secret) < policy.MinSecret:
+	case len(c.Secret) < policy.MinSecretBytes:
 		want(r.Err, true, mail.Invalid)
 		return
 	case c.PrevNumber != newest:
@@ -103,8 +103,8 @@ func (m *wishes) putKey(c policy.PutKey, r machine.Reply) {
 }
 
 // leave: what was set for a domain or an account has left with it.
-func (m *wishes) leave(gone func(policy.Whose) bool) {
-	maps.DeleteFunc(m.of, func(whose policy.Whose, _ policy.Settings) bool { return gone(whose) })
+func (m *wishes) leave(gone func(policy.Scope) bool) {
+	maps.DeleteFunc(m.of, func(whose policy.Scope, _ policy.Settings) bool { return gone(whose) })
 }
 
 // checkWishes: what was set is there, of all that there may be, and so are the keys.
@@ -112,8 +112,8 @@ func (m *wishes) checkWishes(node *replica) {
 	rows := policy.Reader{R: node.store}
 	for _, login := range logins {
 		for _, domain := range append(domainsOf(logins), "") {
-			whose := policy.Whose{Login: login, Domain: domain}
-			set, err := rows.Of(whose)
+			whose := policy.Scope{Login: login, Domain: domain}
+			set, err := rows.Settings(whose)
 			must(err)
 			if !maps.Equal(set, m.of[whose]) {
 				fail(0, "%s of %s has the settings %v, and must have %v", whose, login, set, m.of[whose])

@@ -76,7 +76,7 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	letter := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
 	for _, text := range texts {
 		text = "Received: from pc by relay.provider.example; now\r\n" + text
-		leaving, err := desk.Message(t.Context(), letter, policy.Text{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text)), Ours: 1})
+		leaving, err := desk.CheckMessage(t.Context(), letter, policy.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text)), OwnHeaders: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,31 +17,31 @@ import (
 
 func main() {
 	out := flag.String("o", "filter/classifier/base.model", "write the model to `FILE`")
-	try := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
-	apart := flag.Bool("apart", false, "with -try, keep each mailing list and sender in one fold, so that test senders are unseen")
+	folds := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
+	byOrigin := flag.Bool("apart", false, "with -try, keep each mailing list and sender in one fold, so that test senders are unseen")
 	show := flag.Int("show", 0, "print the `N` strongest features of each class instead of writing a model")
 	flag.Parse()
 	if flag.NArg() == 0 {
-		fail(fmt.Errorf("specify the archives to train on"))
+		fatal(fmt.Errorf("specify the archives to train on"))
 	}
-	all, err := gather(flag.Args())
+	msgs, err := loadCorpus(flag.Args())
 	if err != nil {
-		fail(err)
+		fatal(err)
 	}
 	switch {
-	case *try > 1:
-		crossValidate(all, *try, *apart)
+	case *folds > 1:
+		crossValidate(msgs, *folds, *byOrigin)
 	case *show > 0:
-		showStrongest(all, *show)
+		printTopFeatures(msgs, *show)
 	default:
-		if err := os.WriteFile(*out, []byte(classifier.EncodeModel(learn(all))), 0o644); err != nil {
-			fail(err)
+		if err := os.WriteFile(*out, []byte(classifier.EncodeModel(train(msgs))), 0o644); err != nil {
+			fatal(err)
 		}
-		fmt.Printf("%s: trained on %d messages\n", *out, len(all))
+		fmt.Printf("%s: trained on %d messages\n", *out, len(msgs))
 	}
 }
 
-func fail(err error) {
+func fatal(err error) {
 	fmt.Fprintln(os.Stderr, "teach:", err)
 	os.Exit(1)
 }

@@ -80,7 +80,7 @@ func TestANodeThatMayBeBehindRefusesNothingForGood(t *testing.T) {
 		}, 0},
 	} {
 		d.Fresh = c.fresh
-		no := &policy.Refusal{}
+		no := &policy.Rejection{}
 		if err := d.Recipient(t.Context(), rulebook.Mail{To: "info@jansen.example"}); errors.As(err, &no) != (err != nil) || no.Code != c.code {
 			t.Errorf("%v, want %d", err, c.code)
 		}

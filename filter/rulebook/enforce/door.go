@@ -20,7 +20,7 @@ const (
 	maxSubject = 2 << 10          // bytes of one that are looked at
 )
 
-// Recipient may refuse one recipient of a message. l needs neither For, Hop nor Subject. Errors are *policy.Refusal, or
+// Recipient may refuse one recipient of a message. l needs neither For, Hop nor Subject. Errors are *policy.Rejection, or
 // else faults.
 func (d *Desk) Recipient(ctx context.Context, l rulebook.Mail) error {
 	b, err := d.book()
@@ -90,9 +90,9 @@ func (d *Desk) refusal(r *rulebook.Rule, about string) error {
 	d.refusals[r.ID]++
 	d.mu.Unlock()
 	hint(d.noted)
-	no := &policy.Refusal{Reply: r.Refusal(), Reason: rulebook.Reason, Why: "refused by provider " + r.ID.String()}
+	no := &policy.Rejection{Reply: r.Refusal(), Reason: rulebook.Reason, Detail: "refused by provider " + r.ID.String()}
 	if no.Text = about + no.Text; r.Terms.Action == rulebook.Limit {
-		no.Why = "over the limit of provider " + r.ID.String()
+		no.Detail = "over the limit of provider " + r.ID.String()
 	}
 	return no
 }

@@ -244,7 +244,7 @@ func valueText(column, value string) string {
 }
 
 func isSetting(column string) bool {
-	_, err := policy.Find(column)
+	_, err := policy.LookupSetting(column)
 	return err == nil
 }
 

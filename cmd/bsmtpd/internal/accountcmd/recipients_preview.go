@@ -26,20 +26,20 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, addr
 	}
 	listed := map[string]bool{}
 	for _, address := range addresses {
-		listed[learned.Local(mail.Address(address))] = true
+		listed[learned.LocalPart(mail.Address(address))] = true
 	}
 	switch {
 	case d.Kind == string(directory.KindMailbox):
 		return fmt.Errorf("%s is a mailbox domain and has no recipient list; to add an address: bsmtpd domain set %[1]s --add-address NAME", domain)
-	case len(listed) > learned.MaxList:
-		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxList)
+	case len(listed) > learned.MaxListSize:
+		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxListSize)
 	}
 	done := wire.RecipientsChanged{Added: len(listed), Listed: len(listed)}
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
 		if err != nil {
 			return err
 		}
-		if done.Removed++; !listed[learned.Local(r.Address)] {
+		if done.Removed++; !listed[learned.LocalPart(r.Address)] {
 			a.Note("%s would be removed from the list", output.Sanitize(string(r.Address)))
 		}
 	}

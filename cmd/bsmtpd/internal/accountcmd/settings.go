@@ -23,7 +23,9 @@ documents. Each type has a flag, such as --dos-programs, which can be off (accep
 message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
 // ofFiles reports whether a setting is about files or macros.
-func ofFiles(s policy.Setting) bool { return s.Group == policy.OfFiles || s.Group == policy.OfMacros }
+func ofFiles(s policy.Setting) bool {
+	return s.Group == policy.GroupFiles || s.Group == policy.GroupMacros
+}
 
 // choice is the value of a flag whose help shows what there is to choose in few letters.
 type choice string
@@ -35,8 +37,8 @@ func (c *choice) Type() string       { return "off|on|strict" }
 // addSettings adds a flag for each setting of the spam filter.
 func addSettings(c *cobra.Command) {
 	c.Long += settingsHelp
-	for _, s := range policy.All() {
-		does := s.Does
+	for _, s := range policy.AllSettings() {
+		does := s.Description
 		if ofFiles(s) {
 			c.Flags().Var(new(choice), s.Key, does)
 			continue
@@ -50,7 +52,7 @@ func addSettings(c *cobra.Command) {
 
 // settingsGiven are those that were said, and whether nothing else was. Mistakes are of usage.
 func settingsGiven(c *cobra.Command) (set wire.Filters, alone bool, err error) {
-	all := policy.All()
+	all := policy.AllSettings()
 	alone = true
 	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 		if !f.Changed {
@@ -63,7 +65,7 @@ func settingsGiven(c *cobra.Command) (set wire.Filters, alone bool, err error) {
 		}
 		value := strings.TrimSpace(f.Value.String())
 		if value != "" && err == nil {
-			if value, err = all[i].Check(value); err != nil {
+			if value, err = all[i].ParseValue(value); err != nil {
 				err = cli.Usagef("--%v", err)
 			}
 		}

@@ -78,7 +78,7 @@ Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a m
 }
 
 // errNotGenuine ends a check that has said what it found.
-var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryField + " header")
+var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryHeader + " header")
 
 func showHeader(a *cli.App, is *judgement) error {
 	if a.JSON() {
@@ -158,7 +158,7 @@ func ReadSavedMessage(r io.Reader) (l SavedMessage, err error) {
 func fieldsOf(h mimeparse.Header) wire.HeaderFields {
 	id := policy.IdentityOf(h.Get)
 	out := wire.HeaderFields{Summary: []string{}, MessageID: bounded(id.MessageID), Date: bounded(id.Date), From: bounded(id.From)}
-	for _, v := range h.All(policy.SummaryField) {
+	for _, v := range h.All(policy.SummaryHeader) {
 		if len(out.Summary) < maxSums {
 			out.Summary = append(out.Summary, bounded(v))
 		}
@@ -183,7 +183,7 @@ func pastedHeader(text string) string {
 	for line := range strings.Lines(text) {
 		if !found {
 			field := strings.TrimLeft(line, "> \t|")
-			if name, _, _ := strings.Cut(field, ":"); !strings.EqualFold(name, "Received") && !strings.EqualFold(name, policy.SummaryField) {
+			if name, _, _ := strings.Cut(field, ":"); !strings.EqualFold(name, "Received") && !strings.EqualFold(name, policy.SummaryHeader) {
 				continue
 			}
 			mark, found = line[:len(line)-len(field)], true

@@ -96,7 +96,7 @@ func flagWords(c *cobra.Command, f *pflag.Flag) []string {
 	if words := strings.Split(f.Value.Type(), "|"); len(words) > 1 {
 		return words
 	}
-	for _, s := range policy.All() {
+	for _, s := range policy.AllSettings() {
 		if s.Key == f.Name {
 			return s.Values
 		}

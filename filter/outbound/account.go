@@ -1,0 +1,22 @@
+package outbound
+
+import (
+	"context"
+	"fmt"
+
+	"bsmtpd/mail"
+)
+
+// checkAccount refuses the mail of accounts that are closed.
+func (tx *transaction) checkAccount(context.Context) error {
+	a, err := tx.checker.deps.Directory.Account(tx.env.Client.Login)
+	switch {
+	case err != nil:
+		return err
+	case a == nil:
+		return reject("relay", 554, mail.Status{5, 7, 1}, "relay access denied", "the account no longer exists")
+	case a.Inactive != "":
+		return reject("inactive", 554, mail.Status{5, 7, 1}, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive), "")
+	}
+	return nil
+}

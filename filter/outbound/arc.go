@@ -1,0 +1,27 @@
+package outbound
+
+import (
+	"context"
+
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// Sealer is who seals forwarded mail (RFC 8617): a domain of the provider, with the key by which it
+// signs. nil: it has none whose record is in DNS.
+func (c *Checker) Sealer(ctx context.Context, domain mail.Domain) (*policy.Sealer, error) {
+	keys, err := c.deps.Relay.DKIM("", domain)
+	if keys == nil || err != nil {
+		return nil, ignoreBroken(err)
+	}
+	k := c.selectKey(ctx, keys)
+	if k == nil {
+		return nil, nil
+	}
+	key, err := c.signers.get(k.RSA)
+	if err != nil {
+		c.deps.Log.Error("cannot load the ARC key; forwarding mail without a seal", "domain", domain, "selector", k.Selector, "error", err)
+		return nil, nil
+	}
+	return &policy.Sealer{Domain: domain, Selector: k.Selector, Key: key}, nil
+}

@@ -1,0 +1,89 @@
+package outbound
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// What DNS says of a domain to which a customer writes.
+const (
+	domainOK       = ""
+	domainNotFound = "does not exist"
+	domainNoServer = "has no mail server"
+	domainNullMX   = "takes no mail" // by its own word
+)
+
+// checkRcptDomain refuses recipients to whom no mail can go: otherwise their sender would hear of a
+// mistyped domain days later. That a domain is not there may be a fault of DNS, so its sender may
+// come again.
+func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) error {
+	domain := to.Domain()
+	if strings.HasPrefix(string(domain), "[") {
+		return reject("relay", 554, mail.Status{5, 1, 2}, fmt.Sprintf("<%s>: address literals are not allowed in outbound mail; use a domain name", to), "")
+	}
+	status, known := tx.checker.domainStatus(ctx, domain)
+	switch {
+	case !known || status == domainOK:
+		return nil
+	case status == domainNullMX: // RFC 7505 section 4.1
+		return reject("null_mx", 556, mail.Status{5, 1, 10}, fmt.Sprintf("<%s>: domain %s does not accept mail (null MX)", to, domain), "")
+	}
+	return reject("no_domain", 450, mail.Status{4, 1, 2}, fmt.Sprintf("<%s>: domain %s %s according to DNS; check the spelling", to, domain, status), "")
+}
+
+// checkSenderDomain finds out whether the sender can be answered. Web servers and scanners give names that only
+// their own network knows: receivers refuse these, and nobody would hear of it.
+func (tx *transaction) checkSenderDomain(ctx context.Context) error {
+	from := tx.env.From
+	domain := from.Domain()
+	if from.IsNull() || strings.EqualFold(string(domain), tx.checker.deps.Hostname) {
+		return nil
+	}
+	if d, err := tx.checker.deps.Directory.Lookup(from); err != nil || d.Kind != directory.Unknown {
+		return err
+	}
+	status, known := domainNotFound, true
+	if !strings.HasPrefix(string(domain), "[") {
+		status, known = tx.checker.domainStatus(ctx, domain)
+	}
+	// A domain that only sends has said so, and its SPF record stands for it.
+	tx.unroutableSender = known && status == domainNotFound
+	return nil
+}
+
+// domainStatus tells what DNS says of a domain. Not known: it says nothing now.
+func (c *Checker) domainStatus(ctx context.Context, domain mail.Domain) (status string, known bool) {
+	return c.dns.lookup(ctx, "mx "+string(domain), func(ctx context.Context) (string, time.Duration) {
+		return lookupDomainStatus(ctx, c.deps.Host.DNS, string(domain))
+	})
+}
+
+// lookupDomainStatus asks whether a domain has a server for mail (RFC 5321 section 5.1).
+func lookupDomainStatus(ctx context.Context, dns host.DNS, domain string) (string, time.Duration) {
+	records, _, err := dns.MX(ctx, domain)
+	switch {
+	case err == nil && len(records) == 1 && strings.Trim(records[0].Host, ".") == "":
+		return domainNullMX, negativeTTL
+	case err == nil && len(records) > 0:
+		return domainOK, positiveTTL
+	case err != nil && !host.IsNotFound(err):
+		return "", 0
+	}
+	addrs, _, err := dns.Addrs(ctx, domain)
+	switch {
+	case err == nil && len(addrs) > 0:
+		return domainOK, positiveTTL
+	case err != nil && !host.IsNotFound(err):
+		return "", 0
+	case errors.Is(err, host.ErrNoName):
+		return domainNotFound, negativeTTL
+	}
+	return domainNoServer, negativeTTL
+}

@@ -1,0 +1,52 @@
+package outbound
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"bsmtpd/account/ownership"
+)
+
+// readAuthors finds the domain in whose name the message speaks.
+func (tx *transaction) readAuthors(context.Context) (err error) {
+	tx.authors = ownership.ReadAuthors(tx.msg.Open())
+	if tx.needsFrom() {
+		tx.authors.Primary = tx.env.From
+		tx.authors.Addresses = append(tx.authors.Addresses, tx.env.From)
+	}
+	tx.submission.Author = tx.authors.Primary.Domain()
+	if tx.env.Local {
+		return nil
+	}
+	tx.unowned, err = tx.checker.owners().Unowned(tx.env.Client.Login, tx.authors)
+	return err
+}
+
+func (c *Checker) owners() ownership.Resolver { return ownership.Resolver{Directory: c.deps.Directory} }
+
+// needsFrom reports whether nobody stands in the header as its author, though the envelope names one.
+func (tx *transaction) needsFrom() bool {
+	return len(tx.header.All("From")) == 0 && !tx.env.From.IsNull() && tx.header.Get("DKIM-Signature") == ""
+}
+
+// addMissingHeaders adds the fields that scanners, printers and scripts leave out, and without which large
+// receivers refuse a message (RFC 5322 section 3.6). One that its sender has signed stays as it is:
+// the signature may say that there is no such field.
+func (tx *transaction) addMissingHeaders(context.Context) error {
+	if tx.header.Get("DKIM-Signature") != "" {
+		return nil
+	}
+	if tx.needsFrom() {
+		fmt.Fprintf(&tx.prepend, "From: <%s>\r\n", tx.env.From)
+	}
+	if strings.TrimSpace(tx.header.Get("Date")) == "" {
+		fmt.Fprintf(&tx.prepend, "Date: %s\r\n", tx.checker.deps.Now().Std().Format(time.RFC1123Z))
+	}
+	if strings.TrimSpace(tx.header.Get("Message-ID")) == "" {
+		rng := tx.checker.deps.Host.Rand("message id")
+		fmt.Fprintf(&tx.prepend, "Message-ID: <%016x%016x@%s>\r\n", rng.Uint64(), rng.Uint64(), tx.checker.deps.Hostname)
+	}
+	return nil
+}
