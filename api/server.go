@@ -125,7 +125,7 @@ type Deps struct {
 	// way to the world.
 	Travel func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
 	// TryRule is the dry run of a rule.
-	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
+	TryRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
 	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.
 	WouldHold func(spool.Message) (rulebook.ID, error)
 	// Largest is the largest message that is taken for customers, in bytes; nil: not told.

@@ -298,7 +298,7 @@ func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
 // holdFor returns the hold with which a message is requeued, or nil. If its queue was on hold or
 // suspended only in the old state, the message itself is held.
 func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
-	if rulebook.Holder(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
+	if rulebook.HoldingRule(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
 		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At}, nil
 	}
 	if m.Hold != nil || !m.Queue.IsPushed() {

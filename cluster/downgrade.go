@@ -35,7 +35,7 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 	if n.HasMirrors() {
 		return 0, mail.Fail(mail.Conflict, `some domains use MailMirror, and the older build would never delete their copies; notify these customers and disable their mirrors first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off"; for removed domains "bsmtpd domain removed", "bsmtpd domain purge DOMAIN")`)
 	}
-	for id := range n.Rulebook().Kept("", &err) {
+	for id := range n.Rulebook().HeldMessages("", &err) {
 		return 0, mail.Fail(mail.Conflict, fmt.Sprintf(`%s holds mail, which the older build would never release; remove the rule and release or remove its mail first ("bsmtpd rule list", "bsmtpd rule remove %d --release")`, id, id))
 	}
 	if err != nil {

@@ -34,7 +34,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		Copies:  m.MirrorCopies,
 	}
 	if rescreen == nil || !n.Screens() {
-		return n.storeUnscreened(ctx, c, m.Rules.Marks, body)
+		return n.storeUnscreened(ctx, c, m.Rules.Matches, body)
 	}
 	retry := false
 	screen := func() (rulebook.Screening, error) {
@@ -52,7 +52,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 
 // storeUnscreened proposes the simplest command from before protocol version 14 that has all parts of the message.
 // If a member does not support that command, the message is deferred before its body, which may be large, is read.
-func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrored, marks []rulebook.Mark, body io.Reader) (spool.EnqueueResult, error) {
+func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrored, marks []rulebook.Match, body io.Reader) (spool.EnqueueResult, error) {
 	var command func() any
 	var kind mail.Kind
 	var unsupported string

@@ -22,11 +22,11 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.shown.speaks.Store(nil) // no command has told of him
-	_, err := command.Propose(t.Context(), l, rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "op", Reason: "spam"})
+	_, err := command.Propose(t.Context(), l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)
 	}
-	matched := intake.Message{Rules: rulebook.Screening{Marks: []rulebook.Mark{{ID: 1}}}}
+	matched := intake.Message{Rules: rulebook.Screening{Matches: []rulebook.Match{{ID: 1}}}}
 	if _, err := l.StoreMessage(t.Context(), matched, strings.NewReader(""), nil); mail.KindOf(err) != mail.Limit {
 		t.Error("mail that a rule from before is about must stay with its sender:", err)
 	}

@@ -106,7 +106,7 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 	h := host.System()
 	h.DNS = txtZone{"shop.example": "v=spf1 ip4:192.0.2.0/24 -all", "_dmarc.shop.example": "v=DMARC1; p=reject",
 		"s._domainkey.shop.example": "v=DKIM1; p=" + base64.StdEncoding.EncodeToString(public)}
-	settings := Config{DNSBLThreshold: 2, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}
+	settings := Config{DNSBLThreshold: 2, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
 		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Learned: learned.Reader{R: db}, Proposer: c, Version: func() uint64 { return 1 }, Now: now,
@@ -183,7 +183,7 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 
 func TestMilterDefersOneRecipient(t *testing.T) {
 	sc := &messageScan{Transaction: &Transaction{rcpts: []recipient{{addr: "a@jansen.example"}, {addr: "b@jansen.example"}}}, rcptFindings: make([][]policy.Finding, 2)}
-	sc.addScanResult(&scanner.Result{Refused: []scanner.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
+	sc.addScanResult(&scanner.Result{Rejected: []scanner.Rejection{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
 	if sc.rcptFindings[0][0].Action != policy.Defer || sc.rcptFindings[1][0].Action != policy.Reject {
 		t.Errorf("%+v", sc.rcptFindings)
 	}

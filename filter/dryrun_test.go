@@ -77,7 +77,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 	}
 	empty := emptyNetwork{c.t}
 	f, err := New(Config{DNSBLThreshold: 2, MessageRate: 1, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", TrustedNetworks: []string{"10.0.0.0/8"},
-		Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}, Deps{
+		Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}, Deps{
 		Host:     host.Host{Net: empty, DNS: empty, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Hostname: "mx1.provider.example", Node: "mx1", Directory: directory.Reader{R: c.db}, Limits: func() directory.Limits { return directory.Limits{Quota: 1e9, QuotaFiltered: 1e9} },
 		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Learned: learned.Reader{R: c.db}, Proposer: proposer, Version: func() uint64 { return 1 }, Now: now,

@@ -83,7 +83,7 @@ func (tx *Transaction) checkDNSBL(ctx context.Context) (mail.Reply, bool) {
 	if tx.trusted {
 		return mail.Reply{}, false
 	}
-	s := tx.filter.dnsbl.Ask(ctx, tx.clientIP)
+	s := tx.filter.dnsbl.Lookup(ctx, tx.clientIP)
 	if s.Sum < tx.config.DNSBLThreshold {
 		return mail.Reply{}, false
 	}
@@ -157,7 +157,7 @@ func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, statu
 		if !exempt {
 			cancel()
 		}
-		result := tx.filter.verifier.Ask(ctx, rcpt.account.Login, rcpt.addr)
+		result := tx.filter.verifier.Verify(ctx, rcpt.account.Login, rcpt.addr)
 		if exempt && result.Outcome > probe.NoSuchUser && result.Reply.Code != 0 { // else it was not even asked
 			return tx.handleCallout(rcpt, result)
 		}
@@ -186,23 +186,23 @@ func (tx *Transaction) callOut(ctx context.Context, rcpt *recipient) error {
 		tx.dryRun.note = "recipient " + string(rcpt.addr) + " would now be verified with the customer's server"
 		return nil
 	}
-	return tx.handleCallout(rcpt, tx.filter.verifier.Ask(ctx, rcpt.account.Login, rcpt.addr))
+	return tx.handleCallout(rcpt, tx.filter.verifier.Verify(ctx, rcpt.account.Login, rcpt.addr))
 }
 
 // newServerGrace is how long a new server may know its postmaster alone, who comes with it: nobody is refused for that, and
 // the mail waits until somebody has added its users.
 const newServerGrace = 24 * time.Hour
 
-func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Found) error {
-	if result.Anew || result.Bare && tx.filter.isNewServer(rcpt.account.Login, rcpt.domain, rcpt.changedAt) {
+func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error {
+	if result.MaybeReinstalled || result.PostmasterOnly && tx.filter.isNewServer(rcpt.account.Login, rcpt.domain, rcpt.changedAt) {
 		return nil
 	}
 	switch result.Outcome {
 	case probe.NoSuchUser:
-		return tx.rejectUnknown(rcpt, result.Passed)
-	case probe.NotYet:
+		return tx.rejectUnknown(rcpt, result.PublicText)
+	case probe.Pending:
 		return tx.reject("asking", replyVerifying, "")
-	case probe.Silent:
+	case probe.Unavailable:
 		if rcpt.rules.Recipients == policy.Required {
 			return tx.reject("asking", replyVerifying, "recipient verification is required, but the customer's server is unavailable: "+result.Reply.String())
 		}
@@ -251,17 +251,17 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 // calloutRecorder remembers what customers' servers answer.
 type calloutRecorder struct{ f *Filter }
 
-var _ probe.Learner = calloutRecorder{}
+var _ probe.Recorder = calloutRecorder{}
 
-func (c calloutRecorder) Heard(login mail.Login, to mail.Address, result probe.Found) {
-	if result.Anew || result.Bare && c.f.isNewServer(login, to.Domain(), c.routeChangedAt(login, to.Domain())) {
+func (c calloutRecorder) RecordRecipient(login mail.Login, to mail.Address, result probe.Result) {
+	if result.MaybeReinstalled || result.PostmasterOnly && c.f.isNewServer(login, to.Domain(), c.routeChangedAt(login, to.Domain())) {
 		return
 	}
 	status := learned.Known
 	if result.Outcome == probe.NoSuchUser {
 		status = learned.Unknown
 	}
-	c.logError(c.f.recorder.RecordRecipient(login, to, status, result.Passed))
+	c.logError(c.f.recorder.RecordRecipient(login, to, status, result.PublicText))
 }
 
 // routeChangedAt is when a customer's server was last set.
@@ -305,8 +305,8 @@ func (f *Filter) lastKnownRecipient(login mail.Login, domain mail.Domain, since 
 	return rcpt, nil
 }
 
-// Somebody implements probe.Learner.
-func (c calloutRecorder) Somebody(login mail.Login, domain mail.Domain) mail.Address {
+// KnownRecipient implements probe.Recorder.
+func (c calloutRecorder) KnownRecipient(login mail.Login, domain mail.Domain) mail.Address {
 	rcpt, err := c.f.lastKnownRecipient(login, domain, 0)
 	if err != nil {
 		return ""
@@ -320,12 +320,12 @@ const (
 	maxRecipientPages = 50
 )
 
-func (c calloutRecorder) Shown(login mail.Login, domain mail.Domain, result probe.Found) {
+func (c calloutRecorder) RecordServer(login mail.Login, domain mail.Domain, result probe.Result) {
 	behavior := learned.Verifies
 	switch result.Outcome {
-	case probe.TakesAll:
+	case probe.CatchAll:
 		behavior = learned.CatchAll
-	case probe.Refuses, probe.Silent, probe.Unclear:
+	case probe.Blocked, probe.Unavailable, probe.Inconclusive:
 		behavior = learned.Unavailable
 	}
 	c.logError(c.f.recorder.RecordServer(login, domain, behavior, result.Reply.String()))

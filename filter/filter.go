@@ -84,9 +84,9 @@ type Filter struct {
 	metrics        *metrics
 	recorder       *Recorder
 	lists          *cache.Cache
-	dnsbl          *probe.BlockLists
-	verifier       *probe.Recipients
-	scanners       *scanner.Panel
+	dnsbl          *probe.DNSBL
+	verifier       *probe.Verifier
+	scanners       *scanner.Manager
 	workers        *worker.Pool
 	health         *scannerHealth
 	deferred       deferredRecipients
@@ -111,14 +111,14 @@ type parsedConfig struct {
 // New makes a filter.
 func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
-		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewPanel(d.Host.Net, d.Log, d.Metrics),
+		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	var err error
-	if f.dnsbl, err = probe.NewBlockLists(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
+	if f.dnsbl, err = probe.NewDNSBL(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
 	}
-	f.verifier = probe.NewRecipients(c.Probe.CallOuts, probe.RecipientDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, Fences: d.RouteGuards, Directory: d.Directory,
-		Learner: calloutRecorder{f}, Log: d.Log, Metrics: d.Metrics})
+	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Directory: d.Directory,
+		Recorder: calloutRecorder{f}, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
 }
 
@@ -140,7 +140,7 @@ func (f *Filter) SetConfig(c Config) error {
 	} else {
 		cfg.auth = msgauth.New(cfg.dns, msgauth.Settings{AuthservID: f.deps.Hostname, TrustedSealers: sealers})
 	}
-	f.verifier.SetConfig(c.Probe.CallOuts)
+	f.verifier.SetConfig(c.Probe.Callouts)
 	if err := errors.Join(f.scanners.SetConfig(c.Config), f.dnsbl.SetConfig(c.Probe)); err != nil {
 		return err
 	}
@@ -154,8 +154,8 @@ func (f *Filter) DNS() host.DNS { return f.config.Load().dns }
 
 // LookupDNSBL gives the DNS block lists that have an address; certain: all have answered.
 func (f *Filter) LookupDNSBL(ctx context.Context, a netip.Addr) (lists []string, complete bool) {
-	s := f.dnsbl.Ask(ctx, a)
-	return s.Lists, s.Silent == 0
+	s := f.dnsbl.Lookup(ctx, a)
+	return s.Lists, s.Unanswered == 0
 }
 
 // Run does what goes on beside the mail, until ctx ends.
@@ -183,7 +183,7 @@ func (f *Filter) CheckConnection(client netip.Addr) error {
 	if cfg.ConnectionRate > 0 && !f.connLimiter.Allow(time.Now(), client, perMinute(cfg.ConnectionRate)) {
 		return f.reject("connections", mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: "too many connections from your address within a minute; try again later"}, "")
 	}
-	f.dnsbl.Begin(client)
+	f.dnsbl.Prefetch(client)
 	return nil
 }
 

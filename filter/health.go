@@ -69,8 +69,8 @@ func (h *scannerHealth) recordScan(r *scanner.Result) {
 	switch {
 	case isOutage(r):
 		h.requestCheck()
-	case r.Missed == "":
-		h.markUp(r.Engine)
+	case r.Failure == "":
+		h.markUp(r.Scanner)
 	}
 }
 
@@ -125,12 +125,12 @@ func (f *Filter) monitorScanners(ctx context.Context) error {
 // probeScanners asks all engines about a message of ours. Each has as much time as for others: a slow one
 // works.
 func (f *Filter) probeScanners(ctx context.Context) {
-	env := &scanner.Visit{ID: "trial", Host: f.deps.Hostname, Helo: f.deps.Hostname, To: []mail.Address{mail.Address("postmaster@" + f.deps.Hostname)}}
+	env := &scanner.Envelope{ID: "trial", Hostname: f.deps.Hostname, Helo: f.deps.Hostname, To: []mail.Address{mail.Address("postmaster@" + f.deps.Hostname)}}
 	m := scanner.Message{Size: int64(len(healthCheckMessage)), Open: func() io.Reader { return strings.NewReader(healthCheckMessage) }}
 	generation := f.health.beginCheck()
-	for _, s := range f.scanners.Engines() {
+	for _, s := range f.scanners.Scanners() {
 		timer := time.AfterFunc(healthCheckTimeout, func() {
-			if s.Needed() {
+			if s.IsRequired() {
 				f.health.recordCheck(generation, s.Name(), false)
 			}
 		})
@@ -147,7 +147,7 @@ func (f *Filter) probeScanners(ctx context.Context) {
 // isOutage reports whether an engine that has to look at all mail did not do so. One that has too
 // much to do works.
 func isOutage(r *scanner.Result) bool {
-	return r.Action == scanner.Defer && (r.Missed == scanner.Down || r.Missed == scanner.Late || r.Missed == scanner.Broken)
+	return r.Action == scanner.Defer && (r.Failure == scanner.Down || r.Failure == scanner.TimedOut || r.Failure == scanner.ProtocolError)
 }
 
 // checkScannerHealth puts a recipient off whose mail cannot be looked at now.

@@ -16,7 +16,7 @@ import (
 
 // enableDNSBL lets the world have a DNS block list that works, and two clients in it.
 func enableDNSBL(c *config.Config) {
-	c.Filter.Probe.DNSBL = []probe.BlockList{{Zone: "one.bl.example", Weight: 1}, {Zone: "two.bl.example", Weight: 1}}
+	c.Filter.Probe.DNSBL = []probe.DNSBLConfig{{Zone: "one.bl.example", Weight: 1}, {Zone: "two.bl.example", Weight: 1}}
 }
 
 func (fx *fixture) publishDNSBL() {

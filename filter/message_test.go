@@ -323,7 +323,7 @@ func TestVirusIsRejectedWhileAnotherScannerIsDown(t *testing.T) {
 	runFixture(t, func(c *config.Config) {
 		c.Filter.Clamd.Address = "clamd:3310"
 		c.Filter.Milters = []scanner.MilterConfig{{Name: "sieve", Address: "sieve:8890", Timeout: 30 * time.Second, MaxMessage: 50 << 20,
-			WhenDown: "defer", WhenTooLarge: "pass", Connections: 20, Waiting: 200}}
+			WhenDown: "defer", WhenTooLarge: "pass", Connections: 20, MaxWaiting: 200}}
 	}, func(fx *fixture) {
 		fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: Test.Evil FOUND" }))
 		fx.addCustomer("jansen", true)

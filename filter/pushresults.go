@@ -65,7 +65,7 @@ func (f *Filter) processPushResults(ctx context.Context) error {
 // nothing.
 func (f *Filter) learnFromPush(p pushResult) error {
 	if !p.reply.Positive() {
-		return f.recorder.RecordRecipient(p.login, p.to, learned.Unknown, probe.Passed(p.reply, p.to))
+		return f.recorder.RecordRecipient(p.login, p.to, learned.Unknown, probe.RedactReply(p.reply, p.to))
 	}
 	r, err := f.recorder.Recipient(p.login, p.to)
 	if err != nil || r.Listed || r.Domain.Server.Behavior == learned.CatchAll {

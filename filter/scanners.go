@@ -16,12 +16,12 @@ import (
 
 // runScanners asks all engines at once.
 func (sc *messageScan) runScanners(ctx context.Context) {
-	scanners := sc.filter.scanners.Engines()
+	scanners := sc.filter.scanners.Scanners()
 	if len(scanners) == 0 {
 		return
 	}
-	env := &scanner.Visit{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Host: sc.filter.deps.Hostname, Client: sc.client.Addr, Helo: sc.client.Helo,
-		TLS: sc.client.TLS, Cipher: sc.client.Cipher, From: sc.client.From, Name: sc.reverseName(ctx), User: string(sc.owner), Outbound: sc.outbound}
+	env := &scanner.Envelope{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Hostname: sc.filter.deps.Hostname, Client: sc.client.Addr, Helo: sc.client.Helo,
+		TLS: sc.client.TLS, Cipher: sc.client.Cipher, From: sc.client.From, ClientName: sc.reverseName(ctx), User: string(sc.owner), Outbound: sc.outbound}
 	for i := range sc.rcpts {
 		if sc.rcpts[i].rules != nil { // the others' mail is not an engine's business
 			env.To = append(env.To, sc.rcpts[i].addr)
@@ -55,17 +55,17 @@ func (sc *messageScan) runScanners(ctx context.Context) {
 const postScanReserve = 5 * time.Second
 
 // runScanner asks one engine. What it cannot bear, or we not of it, it has not looked at.
-func (f *Filter) runScanner(ctx context.Context, s *scanner.Engine, env *scanner.Visit, m scanner.Message) (r scanner.Result) {
+func (f *Filter) runScanner(ctx context.Context, s *scanner.Scanner, env *scanner.Envelope, m scanner.Message) (r scanner.Result) {
 	defer func() {
 		if p := recover(); p != nil {
 			f.logPanic(s.Name(), p)
-			r = scanner.Result{Engine: s.Name(), Missed: scanner.Broken, Why: "internal error while processing the scanner's response"}
-			if s.Needed() {
+			r = scanner.Result{Scanner: s.Name(), Failure: scanner.ProtocolError, FailureText: "internal error while processing the scanner's response"}
+			if s.IsRequired() {
 				r.Action = scanner.Defer
 			}
 		}
 	}()
-	return s.Ask(ctx, env, m)
+	return s.Scan(ctx, env, m)
 }
 
 // originalMessage is the message without the field that this server has put in front: an engine that is
@@ -120,45 +120,45 @@ const rejectScore = 12.5
 // addScanResult puts an engine's word into findings.
 func (sc *messageScan) addScanResult(r *scanner.Result) {
 	switch {
-	case r.Missed != "" && r.Action == scanner.Defer:
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Defer, Note: "scanner unavailable: " + r.Engine + ": " + r.Why})
+	case r.Failure != "" && r.Action == scanner.Defer:
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Defer, Note: "scanner unavailable: " + r.Scanner + ": " + r.FailureText})
 		return
-	case r.Missed != "" && r.Action == scanner.Quarantine:
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Engine + ": " + r.Why})
+	case r.Failure != "" && r.Action == scanner.Quarantine:
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Scanner + ": " + r.FailureText})
 		return
-	case r.Missed != "":
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: "not scanned by " + r.Engine + ": " + r.Why})
+	case r.Failure != "":
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Unscanned, Note: "not scanned by " + r.Scanner + ": " + r.FailureText})
 		return
 	case r.Virus != "":
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Virus, Note: virusPrefix + r.Virus,
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Virus, Note: virusPrefix + r.Virus,
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message contains a virus: " + r.Virus}})
 	case r.Scored && !r.Forced:
 		sc.hasScannerScore = true
-		sc.addFinding(policy.Finding{Stage: r.Engine, Score: r.Score * rejectScore / max(r.Threshold, 1), Note: r.Engine + ": " + formatReasons(r)})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: r.Score * rejectScore / max(r.Threshold, 1), Note: r.Scanner + ": " + formatReasons(r)})
 	case r.Action != scanner.None:
 		verdict := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
-		sc.addFinding(policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Engine+": "+formatReasons(r), ": ")})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Scanner+": "+formatReasons(r), ": ")})
 	}
-	if r.Opinion != "" {
-		sc.addFinding(policy.Finding{Stage: r.Engine, Score: 3, Note: r.Opinion})
+	if r.Heuristic != "" {
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: 3, Note: r.Heuristic})
 	}
-	for _, f := range r.Fields {
+	for _, f := range r.Headers {
 		sc.scannerHeaders = append(sc.scannerHeaders, f.String())
 	}
-	for _, rejected := range r.Refused {
+	for _, rejected := range r.Rejected {
 		for i := range sc.rcpts {
 			if sc.rcpts[i].addr != rejected.To {
 				continue
 			}
-			f := policy.Finding{Stage: r.Engine, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Engine + " for this recipient"}
+			f := policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Scanner + " for this recipient"}
 			if rejected.Reply.Temporary() { // he would find it in quarantine otherwise
-				f.Action, f.Note = policy.Defer, "deferred by "+r.Engine+" for this recipient"
+				f.Action, f.Note = policy.Defer, "deferred by "+r.Scanner+" for this recipient"
 			}
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], f)
 		}
 	}
 	if len(r.Ignored) > 0 {
-		sc.filter.deps.Log.Debug("ignoring message changes requested by a scanner", "engine", r.Engine, "changes", r.Ignored)
+		sc.filter.deps.Log.Debug("ignoring message changes requested by a scanner", "engine", r.Scanner, "changes", r.Ignored)
 	}
 }
 

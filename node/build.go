@@ -79,7 +79,7 @@ func (n *Node) build() error {
 		n.dns.SetLeader,
 		n.digester.Lead,
 		n.warden.SetLeader,
-		n.enforce.Lead,
+		n.enforce.SetLeader,
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
@@ -124,7 +124,7 @@ func (n *Node) buildDesks(b *building) error {
 		ReportAbuse: n.witness.ReportAbuse, OutboundBlock: cl.Access().OutboundBlock, Filter: n.filter, SourceIPs: n.exitsOf, Log: n.log, Metrics: n.reg,
 		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.watchExits(c)
-	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
+	n.enforce = enforce.New(enforce.Deps{Cluster: cl, ReadBarrier: b.fresh, Log: n.log, Metrics: n.reg})
 	b.mirrors = n.openMirror(c)
 	n.openAccess(c, &b.self)
 	return n.openWebhooks(b)
@@ -137,7 +137,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
 		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.EnsureAccount, Forged: n.filter.IsForgedHeader, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
-		Rulebook: n.enforce.Recipient})
+		Rulebook: n.enforce.CheckRecipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
@@ -156,7 +156,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Denied:     n.witness.ReportRejection,
 		Forwarding: n.forward,
 		Proofs:     n.access,
-		Rulebook:   n.enforce.Recipient,
+		Rulebook:   n.enforce.CheckRecipient,
 		Board:      n.board,
 		Postmaster: n.postmaster.EnsureAccount,
 	})
@@ -203,7 +203,7 @@ func (n *Node) buildDelivery(b *building) {
 		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.Arrivals()) },
 		Remote:         remote,
 		RecipientCache: n.filter,
-		IsSuspended:    n.enforce.Stops,
+		IsSuspended:    n.enforce.BlocksDelivery,
 		SourceIPs:      n.exits.Exits,
 		RecordAbuse:    n.outbound.ReportAbuse,
 		OnSourceBlock:  func(b session.SourceBlock) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Reason) },
@@ -252,7 +252,7 @@ func (n *Node) buildAPI(b *building) {
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
-		Rules: cl, TryRule: n.enforce.Try, WouldHold: n.enforce.WouldHold,
+		Rules: cl, TryRule: n.enforce.DryRun, WouldHold: n.enforce.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,

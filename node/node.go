@@ -106,7 +106,7 @@ type Node struct {
 	forward   *forward.Desk
 	witness   *reputation.Collector // of what customers' servers do
 	warden    *reputation.Enforcer
-	enforce   *enforce.Desk
+	enforce   *enforce.Enforcer
 	accuser   *notice.Accuser
 	access    *enforcer.Enforcer
 	webhooks  *webhook.Sender
@@ -334,7 +334,7 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectMirror:
 			n.mirror.Load().Wake()
 		case spool.EffectRules:
-			n.enforce.Changed()
+			n.enforce.RulesChanged()
 		case spool.EffectMailboxGrowth:
 			n.mailbox.ScheduleIndex(e.Login)
 		}

@@ -39,7 +39,7 @@ func (f holdFixture) check(err error) {
 }
 
 func (f holdFixture) addRule() {
-	_, err := command.Propose(f.t.Context(), f, rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold, When: rulebook.Conditions{Subject: "invoice"}}, By: "op", Reason: "fraud"})
+	_, err := command.Propose(f.t.Context(), f, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold, When: rulebook.Conditions{Subject: "invoice"}}, By: "op", Reason: "fraud"})
 	f.check(err)
 }
 

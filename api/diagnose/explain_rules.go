@@ -21,16 +21,16 @@ const maxRulesTold = 5
 // ruleCheck tells of a rule, and how much of somebody's mail it keeps. What a rule looks for, who has made it and why
 // is not for customers.
 func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.Check {
-	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Terms.Verb(), r.Terms.When, r.By, r.Reason)
+	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Spec.Verb(), r.Spec.When, r.By, r.Reason)
 	advice := fmt.Sprintf("to remove the rule: bsmtpd rule remove %d", r.ID)
-	if r.Terms.Action == rulebook.Hold && held > 0 {
+	if r.Spec.Action == rulebook.Hold && held > 0 {
 		advice = fmt.Sprintf("to release the mail: bsmtpd rule release %d", r.ID)
 	}
 	if customer {
-		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Terms.Verb()), "contact your provider"
+		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Spec.Verb()), "contact your provider"
 	}
 	switch {
-	case !r.InForce(now):
+	case !r.IsActive(now):
 		text += " has ended"
 	case r.Until == 0:
 		text += " is active"
@@ -48,7 +48,7 @@ func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, singles func(*ru
 	all, _, err := h.Rules.Rulebook().Rules()
 	now := h.Node.Now()
 	for _, r := range all {
-		if m, cerr := rulebook.Compile(r); held[r.ID] > 0 || cerr == nil && r.InForce(now) && singles(m) {
+		if m, cerr := rulebook.Compile(r); held[r.ID] > 0 || cerr == nil && r.IsActive(now) && singles(m) {
 			out = append(out, ruleCheck(&r, held[r.ID], now, customer))
 		}
 	}
@@ -65,20 +65,20 @@ func (e *explaining) byRules() ([]wire.Check, error) {
 	domains, err := e.h.Node.Directory().DomainsOf(login)
 	held := map[rulebook.ID]int64{}
 	for _, q := range queues.QueuesOf(login) {
-		for id := range e.h.Rules.Rulebook().Kept(q, &err) {
+		for id := range e.h.Rules.Rulebook().HeldMessages(q, &err) {
 			held[id], e.ruled = held[id]+1, true
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	his := []rulebook.Mail{{For: login, Queue: spool.MailboxQueue(login)}}
+	his := []rulebook.Mail{{ToAccount: login, Queue: spool.MailboxQueue(login)}}
 	for i := range domains {
 		d := &domains[i]
-		his = append(his, rulebook.Mail{For: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), Hop: directory.RouteOf(e.acct, d).Host})
+		his = append(his, rulebook.Mail{ToAccount: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), NextHop: directory.RouteOf(e.acct, d).Host})
 	}
 	return e.h.ruleChecks(held, func(m *rulebook.Matcher) bool {
-		return slices.ContainsFunc(his, func(l rulebook.Mail) bool { return m.Singles(&l) })
+		return slices.ContainsFunc(his, func(l rulebook.Mail) bool { return m.TargetsRecipient(&l) })
 	}, e.customer)
 }
 
@@ -88,8 +88,8 @@ func (e *outlook) byRules() ([]wire.Check, error) {
 		return nil, nil
 	}
 	return e.h.ruleChecks(e.ruled, func(m *rulebook.Matcher) bool {
-		c := &m.Terms.When
-		return c.Account == e.acct.Login && c.Way != rulebook.Received || c.Account == "" && c.Way == rulebook.Sent
+		c := &m.Spec.When
+		return c.Account == e.acct.Login && c.Direction != rulebook.Received || c.Account == "" && c.Direction == rulebook.Sent
 	}, e.his != "")
 }
 

@@ -270,7 +270,7 @@ func (e *outlook) walk() error {
 			}
 			if m.Hold != nil {
 				w.held, w.hold = w.held+1, m.Hold
-				e.ruled[rulebook.Holder(m.Hold)]++
+				e.ruled[rulebook.HoldingRule(m.Hold)]++
 			}
 			for _, to := range m.To {
 				if to.LastReply.Code != 0 {

@@ -27,7 +27,7 @@ type Rules interface {
 type RuleHandler struct {
 	Node    Node
 	Rules   Rules // may be nil
-	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
+	TryRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
 }
 
 // Register adds the handler's endpoints to the API.
@@ -57,15 +57,15 @@ func (h *RuleHandler) AllRules(in spool.QueueName) (out []wire.Rule, damaged, er
 	rows := h.Rules.Rulebook()
 	all, damaged, err := rows.Rules()
 	held := map[rulebook.ID]int64{}
-	if slices.ContainsFunc(all, func(r rulebook.Rule) bool { return r.Terms.Action.Keeps() }) {
-		for id := range rows.Kept(in, &err) {
+	if slices.ContainsFunc(all, func(r rulebook.Rule) bool { return r.Spec.Action.HoldsMail() }) {
+		for id := range rows.HeldMessages(in, &err) {
 			held[id]++
 		}
 	}
 	for i := range all {
-		t, terr := rows.Tally(all[i].ID)
+		t, terr := rows.Stats(all[i].ID)
 		one := h.ruleOut(&all[i])
-		one.Matched, one.PutOff, one.LastMatch, one.Held = t.Matched, t.PutOff, t.Last.Std(), held[all[i].ID]
+		one.Matched, one.PutOff, one.LastMatch, one.Held = t.Matched, t.Deferred, t.Last.Std(), held[all[i].ID]
 		if err = cmp.Or(err, terr); !one.Ended || one.Held > 0 { // else the leader is about to drop it
 			out = append(out, one)
 		}
@@ -74,9 +74,9 @@ func (h *RuleHandler) AllRules(in spool.QueueName) (out []wire.Rule, damaged, er
 }
 
 func (h *RuleHandler) ruleOut(r *rulebook.Rule) wire.Rule {
-	t, c := &r.Terms, &r.Terms.When
-	return wire.Rule{ID: uint64(r.ID), Does: t.Does(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.InForce(h.Node.Now()),
-		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Way), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
+	t, c := &r.Spec, &r.Spec.When
+	return wire.Rule{ID: uint64(r.ID), Does: t.ActionText(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.IsActive(h.Node.Now()),
+		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Direction), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
 			Sender: c.Sender, Client: c.Client, Helo: c.Helo, Subject: c.Subject, Reply: t.Reply, Permanent: t.Permanent, Rate: t.RateText()}}
 }
 
@@ -97,18 +97,18 @@ func (h *RuleHandler) oneRule(id uint64) (wire.Rule, error) {
 	}
 	rows := h.Rules.Rulebook()
 	r, err := rows.Rule(rulebook.ID(id))
-	t, terr := rows.Tally(r.ID)
+	t, terr := rows.Stats(r.ID)
 	out := h.ruleOut(&r)
-	out.Matched, out.PutOff, out.LastMatch = t.Matched, t.PutOff, t.Last.Std()
+	out.Matched, out.PutOff, out.LastMatch = t.Matched, t.Deferred, t.Last.Std()
 	return out, cmp.Or(err, terr)
 }
 
 // countHeld adds that, looking at so many messages; 0: at all.
 func (h *RuleHandler) countHeld(r *wire.Rule, most int) (err error) {
-	if !rulebook.Action(r.Action).Keeps() {
+	if !rulebook.Action(r.Action).HoldsMail() {
 		return nil
 	}
-	for id := range h.Rules.Rulebook().Search(&rulebook.Search{Most: most}, &err) {
+	for id := range h.Rules.Rulebook().ScanHeld(&rulebook.HeldScan{Limit: most}, &err) {
 		if uint64(id) == r.ID {
 			r.Held++
 		}
@@ -125,19 +125,19 @@ func (h *RuleHandler) getRule(_ context.Context, in *RulePath) (*endpoint.Respon
 }
 
 // termsOf refuses what names an account that there is not: it would match nothing, without a word.
-func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Terms, err error) {
+func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Spec, err error) {
 	if h.Rules == nil {
 		return t, errNoRules
 	}
-	t = rulebook.Terms{Action: rulebook.Action(strings.ToLower(in.Action)), Reply: strings.TrimSpace(in.Reply), Permanent: in.Permanent,
-		When: rulebook.Conditions{Account: in.Account, Way: rulebook.Way(in.Way), Domain: in.Domain, Recipient: in.Recipient, Route: in.Route,
+	t = rulebook.Spec{Action: rulebook.Action(strings.ToLower(in.Action)), Reply: strings.TrimSpace(in.Reply), Permanent: in.Permanent,
+		When: rulebook.Conditions{Account: in.Account, Direction: rulebook.Direction(in.Way), Domain: in.Domain, Recipient: in.Recipient, Route: in.Route,
 			Sender: in.Sender, Client: in.Client, Helo: in.Helo, Subject: in.Subject}}
 	if in.Rate != "" {
 		if t.Rate, t.Period, err = rulebook.ParseRate(in.Rate); err != nil {
 			return t, err
 		}
 	}
-	if t, err = rulebook.Check(t, in.All); err != nil {
+	if t, err = rulebook.Normalize(t, in.All); err != nil {
 		return t, err
 	}
 	for _, login := range []mail.Login{t.When.Account, spool.QueueName(t.When.Route).Login()} {
@@ -147,7 +147,7 @@ func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Terms, err error) {
 			}
 		}
 	}
-	_, err = rulebook.ParseLife(in.For)
+	_, err = rulebook.ParseLifetime(in.For)
 	return t, err
 }
 
@@ -156,8 +156,8 @@ func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule
 	if err != nil {
 		return nil, err
 	}
-	life, _ := rulebook.ParseLife(in.Body.For) // termsOf has read it
-	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Terms: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Life: life})
+	life, _ := rulebook.ParseLifetime(in.Body.For) // termsOf has read it
+	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Spec: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Lifetime: life})
 	return &endpoint.Response[wire.Rule]{Body: h.ruleOut(&r)}, err
 }
 
@@ -167,10 +167,10 @@ func (h *RuleHandler) tryRule(ctx context.Context, in *struct{ Body wire.NewRule
 		return nil, err
 	}
 	t, err := h.TryRule(ctx, terms)
-	out := wire.RuleTrial{Does: terms.Does(), About: terms.When.String(), Since: t.Since.Std(), Looked: t.Looked, Taken: t.Taken, Refused: t.Refused, PutOff: t.PutOff, Queued: t.Queued,
-		Examples: []wire.RuleExample{}, Unknown: append([]string{}, t.Unknown...)}
+	out := wire.RuleTrial{Does: terms.ActionText(), About: terms.When.String(), Since: t.Since.Std(), Looked: t.Scanned, Taken: t.Accepted, Refused: t.Rejected, PutOff: t.Deferred, Queued: t.Queued,
+		Examples: []wire.RuleExample{}, Unknown: append([]string{}, t.Caveats...)}
 	for _, e := range t.Examples {
-		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.For, e.Mail.By),
+		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.ToAccount, e.Mail.FromAccount),
 			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
 	}
 	return &endpoint.Response[wire.RuleTrial]{Body: out}, err
@@ -180,7 +180,7 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	RulePath
 	Body wire.RuleLife
 }) (*endpoint.Response[wire.Rule], error) {
-	life, err := rulebook.ParseLife(in.Body.For)
+	life, err := rulebook.ParseLifetime(in.Body.For)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Life: life})
+	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Lifetime: life})
 	if out.Until = r.Until.Std(); err == nil {
 		_ = h.countHeld(&out, 0) // it is done, whatever the count
 	}
@@ -204,7 +204,7 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
 }) (*endpoint.Response[wire.Rule], error) {
 	out, err := h.oneRule(in.Rule)
-	if err != nil && !rulebook.Undecodable(err) {
+	if err != nil && !rulebook.IsUndecodable(err) {
 		return nil, err
 	}
 	suspends := out.Action == string(rulebook.Suspend)

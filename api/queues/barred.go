@@ -51,7 +51,9 @@ func (g *ReleaseGuard) barred(c endpoint.Caller, msg *spool.Message) (string, er
 // mayRead refuses the text of a message that the caller may not release: it is all that he would get
 // by that. rows are where the message is.
 func (g *ReleaseGuard) mayRead(c endpoint.Caller, rows []hit) error {
-	held := func(h *spool.Hold) bool { return c.Account != "" && rulebook.Holder(h) != 0 && !rulebook.Passing(h) }
+	held := func(h *spool.Hold) bool {
+		return c.Account != "" && rulebook.HoldingRule(h) != 0 && !rulebook.IsUnheldOrSuspended(h)
+	}
 	for i := range rows {
 		if !rows[i].Queue.IsQuarantine() && !held(rows[i].Hold) {
 			return nil // he gets it anyhow
@@ -63,7 +65,7 @@ func (g *ReleaseGuard) mayRead(c endpoint.Caller, rows []hit) error {
 			return err
 		}
 		if held(rows[i].Hold) {
-			why = ruleKeeps(rulebook.Holder(rows[i].Hold))
+			why = ruleKeeps(rulebook.HoldingRule(rows[i].Hold))
 		}
 		if why != "" {
 			return mail.Fail(mail.Denied, fmt.Sprintf("message %s: %s", rows[i].ID, why))
@@ -107,7 +109,7 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 			}
 		}
 		why := ""
-		if id := rulebook.Holder(msg.Hold); ruled && id != 0 {
+		if id := rulebook.HoldingRule(msg.Hold); ruled && id != 0 {
 			why = ruleKeeps(id)
 		} else if !ruled && ok && err == nil { // else the command says what is wrong
 			if why, err = w.h.ReleaseGuard.barred(c, &msg); err != nil {

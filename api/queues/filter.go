@@ -256,7 +256,7 @@ func (m *Matcher) wants(msg *spool.Message) bool {
 		m.arrived > 0 && msg.Arrived > m.arrived || !m.sender.match(msg.From) || m.whom != "" && !m.whom.Matches(msg.From) {
 		return false
 	}
-	if m.reader != "" && !isFor(msg, m.reader) || m.rule != 0 && rulebook.Holder(msg.Hold) != m.rule || m.hides != nil && m.hides(msg) {
+	if m.reader != "" && !isFor(msg, m.reader) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.hides != nil && m.hides(msg) {
 		return false
 	}
 	if m.domain == "" && m.recipient.text == "" {

@@ -185,9 +185,9 @@ var commands = map[Kind]commandSpec{
 	182: {1, 13, accountCache, handle[rulebook.Remove](removeRule)},
 	183: {1, 13, accountCache, handleNoReply[rulebook.Advance](advanceRule)},
 	184: {1, 13, noCache, handleWithBody[EnqueueWithRules]((*txn).enqueueWithRules)},
-	185: {1, 13, noCache, onSpool(rulebook.Catch.Apply)},
-	186: {1, 13, noCache, onSpool(rulebook.Free.Apply)},
-	187: {1, 13, noCache, onStateNoReply(rulebook.Count.Apply)},
+	185: {1, 13, noCache, onSpool(rulebook.HoldQueued.Apply)},
+	186: {1, 13, noCache, onSpool(rulebook.ReleaseSuspended.Apply)},
+	187: {1, 13, noCache, onStateNoReply(rulebook.CountRejections.Apply)},
 
 	190: {1, 13, feedCache, handleEvents[events.SetEnabled]()},
 	191: {1, 13, feedCache, handleEvents[events.AddHook]()},

@@ -110,7 +110,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	run(c.Limit, stateStep(lists.DeleteAll))
 	run(c.Limit, stateStep(policy.ClearEnforced))
 	run(c.Limit, stateStep(findings.DeleteAll))
-	run(c.Limit, stateStep(rulebook.Wipe))
+	run(c.Limit, stateStep(rulebook.DeleteAll))
 	run(c.Limit, (&history.Writer{Tx: tx.Tx}).Downgrade)
 	if err != nil {
 		return res, err

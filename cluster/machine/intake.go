@@ -16,14 +16,14 @@ import (
 // mirror copies are dropped. c.Rules is used only if applyRules is set.
 func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
 	// 1. Apply the operator rules, which may hold or defer the message.
-	var ruling rulebook.Ruling
+	var ruling rulebook.Decision
 	if applyRules {
-		if ruling, err = tx.evaluateRules(c.Rules.Marks, &c.Mail); err != nil {
+		if ruling, err = tx.evaluateRules(c.Rules.Matches, &c.Mail); err != nil {
 			return out, err
 		}
 	}
-	if ruling.Over != nil {
-		if out, err = tx.DeferEnqueue(c.Mail, ruling.Over.Refusal()); err != nil {
+	if ruling.ExceededLimit != nil {
+		if out, err = tx.DeferEnqueue(c.Mail, ruling.ExceededLimit.Reply()); err != nil {
 			return out, err
 		}
 		return out, tx.storeMirrorCopies(c.MirrorCopies, &out)
@@ -70,15 +70,15 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	}
 
 	// 7. Count the message for the rules that matched.
-	return out, ruling.Count(tx.Tx, tx.Now)
+	return out, ruling.RecordMatches(tx.Tx, tx.Now)
 }
 
 // evaluateRules adds the holds of the marked rules to a, and checks their rate limits.
-func (tx *txn) evaluateRules(marks []rulebook.Mark, msg *spool.EnqueueFiltered) (rulebook.Ruling, error) {
-	ruling, err := rulebook.Judge(&tx.Txn, marks, msg)
-	for err == nil && ruling.Over != nil && tx.replay.waiveLimit() { // the other rules still apply
-		marks = slices.DeleteFunc(marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
-		ruling, err = rulebook.Judge(&tx.Txn, marks, msg)
+func (tx *txn) evaluateRules(marks []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
+	ruling, err := rulebook.Evaluate(&tx.Txn, marks, msg)
+	for err == nil && ruling.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
+		marks = slices.DeleteFunc(marks, func(mark rulebook.Match) bool { return mark.ID == ruling.ExceededLimit.ID })
+		ruling, err = rulebook.Evaluate(&tx.Txn, marks, msg)
 	}
 	return ruling, err
 }
@@ -120,7 +120,7 @@ func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []s
 	copies := make([]spool.Copy, len(msg.Enqueue.Targets))
 	copy(copies, msg.Copies)
 	for i, t := range msg.Enqueue.Targets {
-		if t.Queue.IsOutbound() && rulebook.Passing(copies[i].Hold) {
+		if t.Queue.IsOutbound() && rulebook.IsUnheldOrSuspended(copies[i].Hold) {
 			copies[i].Hold = &spool.Hold{By: relay.Actor, Reason: reason, At: tx.Now}
 		}
 	}
@@ -173,8 +173,8 @@ type EnqueueMirrored struct {
 
 // EnqueueWithRules is a message that operators' rules are about.
 type EnqueueWithRules struct {
-	Message EnqueueMirrored `cbor:"1,keyasint"`
-	Marks   []rulebook.Mark `cbor:"2,keyasint"`
+	Message EnqueueMirrored  `cbor:"1,keyasint"`
+	Marks   []rulebook.Match `cbor:"2,keyasint"`
 }
 
 func (c *EnqueueRelayed) message() intake.Message {
@@ -203,12 +203,12 @@ func (tx *txn) enqueueMirrored(c EnqueueMirrored, body []byte) (spool.EnqueueRes
 
 func (tx *txn) enqueueWithRules(c EnqueueWithRules, body []byte) (spool.EnqueueResult, error) {
 	msg := c.Message.message()
-	msg.Rules.Marks = c.Marks
+	msg.Rules.Matches = c.Marks
 	return tx.storeMessage(msg, true, body)
 }
 
 func (tx *txn) screenedEnqueueMirrored(c EnqueueMirrored, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
 	msg := c.message()
 	msg.Rules, msg.MirrorCopies = *rules, catalog.WithMissing(c.Copies, msg.Mail.Enqueue.Targets)
-	return tx.storeMessage(msg, len(rules.Marks) > 0, body)
+	return tx.storeMessage(msg, len(rules.Matches) > 0, body)
 }

@@ -66,11 +66,11 @@ func (f *lifetimeFixture) wantBounceAfterOneDay() {
 
 func TestMailThatARuleSuspendedHasADayOfAttempts(t *testing.T) {
 	f := newLifetimeFixture(t)
-	rule := f.do(rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Suspend, When: rulebook.Conditions{Account: "anna"}}, By: "op", Reason: "a move"}).(rulebook.Rule)
-	f.do(rulebook.Catch{ID: rule.ID, Items: []spool.Item{f.item}})
+	rule := f.do(rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Suspend, When: rulebook.Conditions{Account: "anna"}}, By: "op", Reason: "a move"}).(rulebook.Rule)
+	f.do(rulebook.HoldQueued{ID: rule.ID, Items: []spool.Item{f.item}})
 	f.attemptHourly(30, spool.OutcomeFailed)
 	f.do(rulebook.Remove{ID: rule.ID, By: "op"})
-	f.do(rulebook.Free{ID: rule.ID, Items: []spool.Item{f.item}})
+	f.do(rulebook.ReleaseSuspended{ID: rule.ID, Items: []spool.Item{f.item}})
 	f.wantBounceAfterOneDay()
 }
 

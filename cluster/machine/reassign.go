@@ -46,7 +46,7 @@ func screenedReassign(tx *txn, c MirroredReassign, rules *rulebook.Screening, _ 
 			return out, err
 		}
 	}
-	return out, rules.Hold(&tx.Txn, queued)
+	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
 // reassign moves queued mail for a domain to the domain's current owner. entered is parallel to c.IDs,
@@ -97,7 +97,7 @@ func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spo
 // It returns the new ID, or 0 if the message does not fit into the new owner's quota.
 func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.QueueName) (mail.ID, error) {
 	hold := msg.Hold
-	if rulebook.Passing(hold) { // a suspension applies to the former owner; the new owner's rules are matched afterwards
+	if rulebook.IsUnheldOrSuspended(hold) { // a suspension applies to the former owner; the new owner's rules are matched afterwards
 		hold = nil
 	}
 	a, out, err := tx.ReassignMessage(msg, c.Domain, to, hold)

@@ -204,7 +204,7 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 func TestReassignLeavesASuspensionBehind(t *testing.T) {
 	f := newDomainFixture(t, 14)
 	id := f.enqueue(false, "1@a.example", "1@other.example")
-	suspended := (&rulebook.Rule{ID: 1, Terms: rulebook.Terms{Action: rulebook.Suspend}}).Hold(&spool.Txn{})
+	suspended := (&rulebook.Rule{ID: 1, Spec: rulebook.Spec{Action: rulebook.Suspend}}).NewHold(&spool.Txn{})
 	hold := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "account/a", ID: id}}, By: suspended.By, Reason: suspended.Reason}
 	f.run(hold, assignDomain("bb"), spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
 	f.wantQueued("account/a", "1@other.example held")

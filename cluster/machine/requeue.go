@@ -29,5 +29,5 @@ func requeue(tx *txn, c Requeue, rules *rulebook.Screening, body []byte) (spool.
 	if out.ID == 0 {
 		return out, mail.Fail(mail.NotFound, "queue "+string(msg.Enqueue.Targets[0].Queue)+" does not accept the message")
 	}
-	return out, rules.Hold(&tx.Txn, acceptedItems(msg.Enqueue.Targets, &out))
+	return out, rules.ApplyHolds(&tx.Txn, acceptedItems(msg.Enqueue.Targets, &out))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func addRule(tx *txn, c rulebook.Add) (rulebook.Rule, error) {
-	if login := c.Terms.When.Account; login != "" {
+	if login := c.Spec.When.Account; login != "" {
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
 		if err == nil && a == nil {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("account: there is no account %s", login))
@@ -46,24 +46,24 @@ func removeRule(tx *txn, c rulebook.Remove) (rulebook.Rule, error) {
 // advanceRule leaves what a rule has done in the audit, when its rows go.
 func advanceRule(tx *txn, c rulebook.Advance) error {
 	r, t, err := c.Apply(tx.Tx, tx.Now)
-	if err != nil || c.To != rulebook.Gone {
+	if err != nil || c.To != rulebook.StageDeleted {
 		return err
 	}
-	if r.Stage != rulebook.Gone { // it was reopened: the leader scans the queues again
+	if r.Stage != rulebook.StageDeleted { // it was reopened: the leader scans the queues again
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectRules})
 		return nil
 	}
-	action, conditions := r.Terms.Audited(&tx.Txn)
+	action, conditions := r.Spec.AuditText(&tx.Txn)
 	attrs := map[string]any{"does": action, "about": conditions, "matched": t.Matched}
-	if r.Terms.Action == rulebook.Limit {
-		attrs["put_off"] = t.PutOff
+	if r.Spec.Action == rulebook.Limit {
+		attrs["put_off"] = t.Deferred
 	}
 	return auditRule(tx, c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: auditJSON(attrs)})
 }
 
 // removeAccountRules ends those about an account that has gone.
 func removeAccountRules(tx *txn, login mail.Login, by string) error {
-	ended, err := rulebook.Forget(tx.Tx, tx.Now, login)
+	ended, err := rulebook.EndAccountRules(tx.Tx, tx.Now, login)
 	for i := 0; i < len(ended) && err == nil; i++ {
 		err = auditRule(tx, ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: ruleJSON(tx, &ended[i]), Reason: "its account was removed"})
 	}
@@ -77,13 +77,13 @@ func auditRule(tx *txn, id rulebook.ID, rec directory.AuditRecord) error {
 }
 
 func ruleJSON(tx *txn, r *rulebook.Rule) string {
-	action, conditions := r.Terms.Audited(&tx.Txn)
+	action, conditions := r.Spec.AuditText(&tx.Txn)
 	attrs := map[string]any{"does": action, "about": conditions, "until": "never"}
 	if r.Until != 0 {
 		attrs["until"] = r.Until.Std().Format(time.RFC3339)
 	}
-	if r.Terms.Reply != "" {
-		attrs["reply"] = r.Terms.Reply
+	if r.Spec.Reply != "" {
+		attrs["reply"] = r.Spec.Reply
 	}
 	return auditJSON(attrs)
 }

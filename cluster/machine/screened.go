@@ -46,7 +46,7 @@ func (tx *txn) screenedEnqueue(c spool.Enqueue, rules *rulebook.Screening, body 
 	if err != nil {
 		return out, err
 	}
-	return out, rules.Hold(&tx.Txn, acceptedItems(c.Targets, &out))
+	return out, rules.ApplyHolds(&tx.Txn, acceptedItems(c.Targets, &out))
 }
 
 func (tx *txn) screenedForward(c MirroredForward, rules *rulebook.Screening, _ []byte) (spool.EnqueueResult, error) {
@@ -55,7 +55,7 @@ func (tx *txn) screenedForward(c MirroredForward, rules *rulebook.Screening, _ [
 		return out, err
 	}
 	targets := c.Forward.Release.Targets
-	return out, errors.Join(rules.Hold(&tx.Txn, acceptedItems(targets, &out)), tx.storeMirrorCopies(catalog.WithMissing(c.Copies, targets), &out))
+	return out, errors.Join(rules.ApplyHolds(&tx.Txn, acceptedItems(targets, &out)), tx.storeMirrorCopies(catalog.WithMissing(c.Copies, targets), &out))
 }
 
 // screenedResend queues a mirror copy. It inherits the hold of the original message, whose rule may have ended.
@@ -78,7 +78,7 @@ func (tx *txn) screenedResend(c Resend, rules *rulebook.Screening, body []byte) 
 			return out, err
 		}
 	}
-	return out, rules.Hold(&tx.Txn, queued)
+	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
 // originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.
@@ -101,7 +101,7 @@ func (tx *txn) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error)
 				msg.Hold = removed[i].Message.Hold
 			}
 		}
-		if msg.Hold != nil && rulebook.Passing(hold) {
+		if msg.Hold != nil && rulebook.IsUnheldOrSuspended(hold) {
 			hold = msg.Hold
 		}
 	}
@@ -116,7 +116,7 @@ func (tx *txn) screenedRequeue(c spool.Act, rules *rulebook.Screening, _ []byte)
 	if err != nil {
 		return out, err
 	}
-	return out, rules.Hold(&tx.Txn, queued)
+	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
 func (tx *txn) screenedRelease(c MirroredRelease, rules *rulebook.Screening, _ []byte) (spool.ActResult, error) {
@@ -140,7 +140,7 @@ func (tx *txn) screenedRelease(c MirroredRelease, rules *rulebook.Screening, _ [
 			return out, err
 		}
 	}
-	return out, rules.Hold(&tx.Txn, queued)
+	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
 // trackQueued applies a change and returns those of items that it has queued or given more recipients. The others are
@@ -199,7 +199,7 @@ func (tx *txn) reopenRules(requeued []spool.Item) error {
 // queuedMessage returns a queued message, or the zero Message if it is missing or damaged.
 func (tx *txn) queuedMessage(it spool.Item) (spool.Message, error) {
 	msg, ok, err := spool.Reader{R: tx.Tx}.Message(it.Queue, it.ID)
-	if rulebook.Undecodable(err) || err == nil && !ok {
+	if rulebook.IsUndecodable(err) || err == nil && !ok {
 		return spool.Message{}, nil
 	}
 	return msg, err

@@ -1,6 +1,6 @@
 // Package probe asks others about a message before it is taken: DNS block lists about the client
-// that brings it (blocklists.go), and the customer's own server about its recipients
-// (callouts.go). Nobody's silence refuses mail.
+// that brings it (dnsbl.go), and the customer's own server about its recipients
+// (callout.go). Nobody's silence refuses mail.
 package probe
 
 import (
@@ -17,13 +17,13 @@ import (
 
 // Config is what is asked, and of whom.
 type Config struct {
-	DNSBL    []BlockList `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
-	Resolver []string    `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
-	CallOuts CallOuts    `key:"callouts" doc:"Recipient verification callouts to customer servers."`
+	DNSBL    []DNSBLConfig `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
+	Resolver []string      `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
+	Callouts CalloutConfig `key:"callouts" doc:"Recipient verification callouts to customer servers."`
 }
 
-// BlockList is one DNS block list.
-type BlockList struct {
+// DNSBLConfig is one DNS block list.
+type DNSBLConfig struct {
 	Zone     string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
 	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
 	Name     string   `key:"name" default:"" doc:"Display name of the list in SMTP replies, logs, metrics and notices: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key, such as zen.dq.spamhaus.net for KEY.zen.dq.spamhaus.net."`
@@ -31,8 +31,8 @@ type BlockList struct {
 	Answers  []string `key:"answers" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
 }
 
-// CallOuts is how customers' servers are asked.
-type CallOuts struct {
+// CalloutConfig is how customers' servers are asked.
+type CalloutConfig struct {
 	Wait      time.Duration `key:"wait" default:"5s" reload:"yes" doc:"How long the sender waits for a callout. After that the recipient is deferred, and the callout continues in the background."`
 	PerMinute int           `key:"per_minute" default:"30" reload:"yes" doc:"Maximum callouts per minute to one server, 1 to 6000."`
 }
@@ -46,41 +46,41 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf("dnsbl[%d].%w", i, err))
 		} else if z, _ := mail.ParseDomain(l.Zone); seen[string(z)] {
 			errs = append(errs, fmt.Errorf("dnsbl[%d].zone: duplicate zone %s", i, PublicName(l.Zone)))
-		} else if l.Name != "" && slices.ContainsFunc(c.DNSBL[:i], func(o BlockList) bool { return o.Name == l.Name }) {
+		} else if l.Name != "" && slices.ContainsFunc(c.DNSBL[:i], func(o DNSBLConfig) bool { return o.Name == l.Name }) {
 			errs = append(errs, fmt.Errorf("dnsbl[%d].name: duplicate name %s; give each list its own name", i, l.Name))
 		} else {
 			seen[string(z)] = true
 		}
 	}
-	if _, err := c.servers(); err != nil {
+	if _, err := c.resolverAddrs(); err != nil {
 		errs = append(errs, err)
 	}
-	if c.CallOuts.Wait < time.Second || c.CallOuts.Wait > time.Minute {
-		errs = append(errs, fmt.Errorf("callouts.wait: %s is not allowed; use 1s to 1m", c.CallOuts.Wait))
+	if c.Callouts.Wait < time.Second || c.Callouts.Wait > time.Minute {
+		errs = append(errs, fmt.Errorf("callouts.wait: %s is not allowed; use 1s to 1m", c.Callouts.Wait))
 	}
-	if c.CallOuts.PerMinute < 1 || c.CallOuts.PerMinute > 6000 {
-		errs = append(errs, fmt.Errorf("callouts.per_minute: %d is not allowed; use 1 to 6000", c.CallOuts.PerMinute))
+	if c.Callouts.PerMinute < 1 || c.Callouts.PerMinute > 6000 {
+		errs = append(errs, fmt.Errorf("callouts.per_minute: %d is not allowed; use 1 to 6000", c.Callouts.PerMinute))
 	}
 	return errors.Join(errs...)
 }
 
-func (l *BlockList) check() error {
-	if z, err := mail.ParseDomain(l.Zone); err != nil || !strings.Contains(string(z), ".") {
+func (c *DNSBLConfig) check() error {
+	if z, err := mail.ParseDomain(c.Zone); err != nil || !strings.Contains(string(z), ".") {
 		return errors.New("zone: not a valid DNSBL zone; use a name such as zen.spamhaus.org")
 	}
-	if err := l.checkName(); err != nil {
+	if err := c.checkName(); err != nil {
 		return err
 	}
-	if !(l.Weight > 0 && l.Weight <= 100) {
-		return fmt.Errorf("weight: %v is not allowed; use a value greater than 0 and at most 100", l.Weight)
+	if !(c.Weight > 0 && c.Weight <= 100) {
+		return fmt.Errorf("weight: %v is not allowed; use a value greater than 0 and at most 100", c.Weight)
 	}
-	_, err := l.answers()
+	_, err := c.returnCodes()
 	return err
 }
 
-// answers are the networks that count; none: all that are no error.
-func (l *BlockList) answers() (out []netip.Prefix, err error) {
-	for _, text := range l.Answers {
+// returnCodes are the networks that count; none: all that are no error.
+func (c *DNSBLConfig) returnCodes() (out []netip.Prefix, err error) {
+	for _, text := range c.Answers {
 		p, err := netip.ParsePrefix(text)
 		if a, aerr := netip.ParseAddr(text); aerr == nil {
 			p, err = netip.PrefixFrom(a, a.BitLen()), nil
@@ -94,16 +94,16 @@ func (l *BlockList) answers() (out []netip.Prefix, err error) {
 }
 
 // DNS returns the resolver for DNS lists and sender checks: Resolver, or else the node's.
-func (c *Config) DNS(machine host.DNS) (host.DNS, error) {
-	servers, err := c.servers()
+func (c *Config) DNS(fallback host.DNS) (host.DNS, error) {
+	servers, err := c.resolverAddrs()
 	if len(servers) == 0 || err != nil {
-		return machine, err
+		return fallback, err
 	}
 	return host.NewDNS(servers), nil
 }
 
-// servers are those of Resolver.
-func (c *Config) servers() (out []netip.AddrPort, err error) {
+// resolverAddrs are those of Resolver.
+func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolver {
 		ap, err := netip.ParseAddrPort(text)
 		if a, aerr := netip.ParseAddr(strings.Trim(text, "[]")); aerr == nil {

@@ -7,12 +7,12 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Wipe drops at most so many rows, on the way to a release that knows no rules, and says how many. What they hold
+// DeleteAll drops at most so many rows, on the way to a release that knows no rules, and says how many. What they hold
 // stays held, and their numbers stay taken.
-func Wipe(tx kv.Tx, most int) (n int, err error) {
+func DeleteAll(tx kv.Tx, limit int) (n int, err error) {
 	var keys [][]byte
-	for k := range tx.Scan([]byte(allRows), kv.PrefixEnd([]byte(allRows)), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+	for k := range tx.Scan([]byte(keyPrefix), kv.PrefixEnd([]byte(keyPrefix)), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
 			break
 		}
 	}

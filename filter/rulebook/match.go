@@ -12,13 +12,13 @@ import (
 
 // Mail is what is known of a message for one recipient.
 type Mail struct {
-	For, By  mail.Login // the customers who get it and who send it; empty: there is none
-	From, To mail.Address
-	Queue    spool.QueueName
-	Hop      string     // the host to which it is pushed, or the domain in the world
-	Client   netip.Addr // not valid: there is none, or nobody knows
-	Helo     string
-	Subject  string
+	ToAccount, FromAccount mail.Login // the customers who get it and who send it; empty: there is none
+	From, To               mail.Address
+	Queue                  spool.QueueName
+	NextHop                string     // the host to which it is pushed, or the domain in the world
+	Client                 netip.Addr // not valid: there is none, or nobody knows
+	Helo                   string
+	Subject                string
 }
 
 const nullSender = "<>"
@@ -30,29 +30,29 @@ func (p pattern) matches(s string) bool { return p.re == nil || p.re.MatchString
 
 func isRegexp(s string) bool { return len(s) > 2 && s[0] == '/' && s[len(s)-1] == '/' }
 
-func isWild(s string) bool { return strings.ContainsAny(s, "*?") }
+func hasWildcard(s string) bool { return strings.ContainsAny(s, "*?") }
 
-// compile reads /REGEXP/ (RE2), which may match anywhere, or a text with * and ?, which is the whole unless
+// compilePattern reads /REGEXP/ (RE2), which may match anywhere, or a text with * and ?, which is the whole unless
 // anywhere says otherwise. Case never counts.
-func compile(name, s string, anywhere bool) (pattern, error) {
+func compilePattern(name, s string, unanchored bool) (pattern, error) {
 	expr := strings.NewReplacer(`\*`, `.*`, `\?`, `.`).Replace(regexp.QuoteMeta(s))
 	switch {
 	case s == "":
 		return pattern{}, nil
 	case isRegexp(s):
 		expr = s[1 : len(s)-1]
-	case !anywhere:
+	case !unanchored:
 		expr = "^" + expr + "$"
 	}
 	re, err := regexp.Compile("(?is)" + expr)
 	if err != nil {
-		return pattern{}, invalid("%s: %s", name, strings.Replace(err.Error(), "(?is)", "", 1))
+		return pattern{}, invalidf("%s: %s", name, strings.Replace(err.Error(), "(?is)", "", 1))
 	}
 	return pattern{re}, nil
 }
 
-// ofAddress is the pattern for the whole of an address.
-func ofAddress(s string) string {
+// addressPattern is the pattern for the whole of an address.
+func addressPattern(s string) string {
 	switch {
 	case s == nullSender:
 		return "/^$/"
@@ -73,101 +73,103 @@ type Matcher struct {
 
 // Compile makes one.
 func Compile(r Rule) (*Matcher, error) {
-	m, c := &Matcher{Rule: r}, &r.Terms.When
+	m, c := &Matcher{Rule: r}, &r.Spec.When
 	var errs [6]error
-	m.domain, errs[0] = compile("domain", c.Domain, false)
-	m.recipient, errs[1] = compile("recipient", ofAddress(c.Recipient), false)
-	m.route, errs[2] = compile("route", c.Route, false)
-	m.sender, errs[3] = compile("sender", ofAddress(c.Sender), false)
-	m.helo, errs[4] = compile("helo", c.Helo, false)
-	m.subject, errs[5] = compile("subject", c.Subject, true)
+	m.domain, errs[0] = compilePattern("domain", c.Domain, false)
+	m.recipient, errs[1] = compilePattern("recipient", addressPattern(c.Recipient), false)
+	m.route, errs[2] = compilePattern("route", c.Route, false)
+	m.sender, errs[3] = compilePattern("sender", addressPattern(c.Sender), false)
+	m.helo, errs[4] = compilePattern("helo", c.Helo, false)
+	m.subject, errs[5] = compilePattern("subject", c.Subject, true)
 	if err := errors.Join(errs[:]...); err != nil || c.Client == "" {
 		return m, err
 	}
-	all, err := mail.ParseNetworks([]string{c.Client})
+	prefixes, err := mail.ParseNetworks([]string{c.Client})
 	if err != nil {
-		return m, invalid("client: %v", err)
+		return m, invalidf("client: %v", err)
 	}
-	m.client = all[0]
+	m.client = prefixes[0]
 	return m, nil
 }
 
 // Matches reports whether all conditions do.
-func (m *Matcher) Matches(l *Mail) bool { return m.MayMatch(l) && m.subject.matches(l.Subject) }
-
-// MayMatch is Matches for mail whose subject is not known.
-func (m *Matcher) MayMatch(l *Mail) bool {
-	return m.whose(l) && (!m.client.IsValid() || m.client.Contains(l.Client.Unmap().WithZone(""))) &&
-		m.sender.matches(string(l.From)) && m.helo.matches(l.Helo) && m.recipient.matches(string(l.To)) && m.leads(l)
+func (m *Matcher) Matches(msg *Mail) bool {
+	return m.MatchesEnvelope(msg) && m.subject.matches(msg.Subject)
 }
 
-func (m *Matcher) whose(l *Mail) bool {
-	c := &m.Terms.When
-	is := func(login mail.Login) bool { return login != "" && (c.Account == "" || c.Account == login) }
-	switch c.Way {
+// MatchesEnvelope is Matches for mail whose subject is not known.
+func (m *Matcher) MatchesEnvelope(msg *Mail) bool {
+	return m.matchesAccount(msg) && (!m.client.IsValid() || m.client.Contains(msg.Client.Unmap().WithZone(""))) &&
+		m.sender.matches(string(msg.From)) && m.helo.matches(msg.Helo) && m.recipient.matches(string(msg.To)) && m.matchesDestination(msg)
+}
+
+func (m *Matcher) matchesAccount(msg *Mail) bool {
+	c := &m.Spec.When
+	matches := func(login mail.Login) bool { return login != "" && (c.Account == "" || c.Account == login) }
+	switch c.Direction {
 	case Sent:
-		return is(l.By)
+		return matches(msg.FromAccount)
 	case Received:
-		return is(l.For)
+		return matches(msg.ToAccount)
 	}
-	return c.Account == "" || is(l.By) || is(l.For)
+	return c.Account == "" || matches(msg.FromAccount) || matches(msg.ToAccount)
 }
 
-func (m *Matcher) leads(l *Mail) bool {
-	return m.domain.matches(string(l.To.Domain())) && (m.route.matches(string(l.Queue)) || l.Hop != "" && m.route.matches(l.Hop))
+func (m *Matcher) matchesDestination(msg *Mail) bool {
+	return m.domain.matches(string(msg.To.Domain())) && (m.route.matches(string(msg.Queue)) || msg.NextHop != "" && m.route.matches(msg.NextHop))
 }
 
-// Singles reports whether the rule singles out the customer, domain or route of l, whoever sends the mail.
-func (m *Matcher) Singles(l *Mail) bool {
-	c := &m.Terms.When
-	return c.Way != Sent && c.Account+mail.Login(c.Domain+c.Recipient+c.Route) != "" && (c.Account == "" || c.Account == l.For) && m.leads(l) &&
-		(m.recipient.matches(string(l.To)) || strings.HasSuffix(c.Recipient, "@"+string(l.To.Domain())))
+// TargetsRecipient reports whether the rule singles out the customer, domain or route of l, whoever sends the mail.
+func (m *Matcher) TargetsRecipient(msg *Mail) bool {
+	c := &m.Spec.When
+	return c.Direction != Sent && c.Account+mail.Login(c.Domain+c.Recipient+c.Route) != "" && (c.Account == "" || c.Account == msg.ToAccount) && m.matchesDestination(msg) &&
+		(m.recipient.matches(string(msg.To)) || strings.HasSuffix(c.Recipient, "@"+string(msg.To.Domain())))
 }
 
-// Book is all rules that have not ended, the oldest first. It does not change.
-type Book struct {
+// RuleSet is all rules that have not ended, the oldest first. It does not change.
+type RuleSet struct {
 	Rules  []*Matcher
-	Newest ID // Reader.Newest before the rules were read
+	LastID ID // Reader.Newest before the rules were read
 
-	Routes, Subjects bool // a rule asks for Mail.Hop, or for Mail.Subject: these cost a look
+	NeedsRoute, NeedsSubject bool // a rule asks for Mail.Hop, or for Mail.Subject: these cost a look
 }
 
-// Open makes the book of some rules. What the one before has, which may be nil, is not compiled again. A rule that
+// NewRuleSet makes the book of some rules. What the one before has, which may be nil, is not compiled again. A rule that
 // cannot be is left out, and the error tells of it.
-func Open(all []Rule, before *Book) (b *Book, err error) {
-	known := map[Rule]*Matcher{} // read by name only
-	if before != nil {
-		for _, m := range before.Rules {
-			known[m.Rule] = m
+func NewRuleSet(rules []Rule, prev *RuleSet) (rs *RuleSet, err error) {
+	compiled := map[Rule]*Matcher{} // read by name only
+	if prev != nil {
+		for _, m := range prev.Rules {
+			compiled[m.Rule] = m
 		}
 	}
-	b = &Book{}
-	for _, r := range all {
-		if r.Stage >= Ended {
+	rs = &RuleSet{}
+	for _, r := range rules {
+		if r.Stage >= StageEnded {
 			continue
 		}
-		m := known[r]
+		m := compiled[r]
 		if m == nil {
 			var cerr error
 			if m, cerr = Compile(r); cerr != nil {
-				err = invalid("%s: %v", r.ID, cerr)
+				err = invalidf("%s: %v", r.ID, cerr)
 				continue
 			}
 		}
-		b.Rules = append(b.Rules, m)
-		b.Routes, b.Subjects = b.Routes || r.Terms.When.Route != "", b.Subjects || r.Terms.When.Subject != ""
+		rs.Rules = append(rs.Rules, m)
+		rs.NeedsRoute, rs.NeedsSubject = rs.NeedsRoute || r.Spec.When.Route != "", rs.NeedsSubject || r.Spec.When.Subject != ""
 	}
-	return b, err
+	return rs, err
 }
 
-// Refuses gives the rule that refuses mail; nil: none does. One that leaves it with its sender comes first.
+// RejectingRule gives the rule that refuses mail; nil: none does. One that leaves it with its sender comes first.
 // whole: the message is there, and rules about its subject are asked instead of the others.
-func (b *Book) Refuses(l *Mail, whole bool, now mail.Time) (found *Matcher) {
-	for _, m := range b.Rules {
-		if m.Terms.Action != Refuse || (m.Terms.When.Subject != "") != whole || !m.InForce(now) || !m.Matches(l) {
+func (rs *RuleSet) RejectingRule(msg *Mail, afterData bool, now mail.Time) (found *Matcher) {
+	for _, m := range rs.Rules {
+		if m.Spec.Action != Refuse || (m.Spec.When.Subject != "") != afterData || !m.IsActive(now) || !m.Matches(msg) {
 			continue
 		}
-		if !m.Terms.Permanent {
+		if !m.Spec.Permanent {
 			return m
 		}
 		if found == nil {
@@ -177,10 +179,10 @@ func (b *Book) Refuses(l *Mail, whole bool, now mail.Time) (found *Matcher) {
 	return found
 }
 
-// Suspends gives the rule by which mail is not delivered now; nil: there is none.
-func (b *Book) Suspends(l *Mail, now mail.Time) *Matcher {
-	for _, m := range b.Rules {
-		if m.Terms.Action == Suspend && m.InForce(now) && m.Matches(l) {
+// SuspendingRule gives the rule by which mail is not delivered now; nil: there is none.
+func (rs *RuleSet) SuspendingRule(msg *Mail, now mail.Time) *Matcher {
+	for _, m := range rs.Rules {
+		if m.Spec.Action == Suspend && m.IsActive(now) && m.Matches(msg) {
 			return m
 		}
 	}

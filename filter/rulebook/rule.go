@@ -19,21 +19,21 @@ import (
 
 // Bounds of rules.
 const (
-	MaxRules  = 200 // those that have ended and still hold mail included
-	MaxText   = 200 // bytes of a pattern, a reason or a reply
-	MaxRate   = 1_000_000
-	MinPeriod = time.Minute
-	MaxPeriod = 24 * time.Hour
-	MaxLife   = 366 * 24 * time.Hour
+	MaxRules    = 200 // those that have ended and still hold mail included
+	MaxText     = 200 // bytes of a pattern, a reason or a reply
+	MaxRate     = 1_000_000
+	MinPeriod   = time.Minute
+	MaxPeriod   = 24 * time.Hour
+	MaxLifetime = 366 * 24 * time.Hour
 
-	UsualLife = 24 * time.Hour
+	DefaultLifetime = 24 * time.Hour
 )
 
-// Level is what all members must speak for rules to be made, changed or ended.
-const Level = 13
+// MinProtocolVersion is what all members must speak for rules to be made, changed or ended.
+const MinProtocolVersion = 13
 
-// Reason is the word under which refusals by rules are counted.
-const Reason = "rule"
+// RejectReason is the word under which refusals by rules are counted.
+const RejectReason = "rule"
 
 // ID is a rule's number, which no other ever gets.
 type ID uint64
@@ -54,22 +54,22 @@ const (
 	Limit   Action = "limit" // it is put off beyond so many messages in a period
 )
 
-// Keeps reports an action by which mail is taken, and not delivered.
-func (a Action) Keeps() bool { return a == Hold || a == Suspend }
+// HoldsMail reports an action by which mail is taken, and not delivered.
+func (a Action) HoldsMail() bool { return a == Hold || a == Suspend }
 
-// Way says which side of customers' mail a rule is about; empty: both.
-type Way string
+// Direction says which side of customers' mail a rule is about; empty: both.
+type Direction string
 
 // The ways.
 const (
-	Received Way = "received"
-	Sent     Way = "sent"
+	Received Direction = "received"
+	Sent     Direction = "sent"
 )
 
 // Conditions must all match. Those that are empty do. For patterns see compile.
 type Conditions struct {
 	Account   mail.Login `cbor:"1,keyasint,omitempty"`
-	Way       Way        `cbor:"2,keyasint,omitempty"`
+	Direction Direction  `cbor:"2,keyasint,omitempty"`
 	Domain    string     `cbor:"3,keyasint,omitempty"` // the recipient's
 	Recipient string     `cbor:"4,keyasint,omitempty"`
 	Route     string     `cbor:"5,keyasint,omitempty"` // the queue, or the next hop
@@ -83,13 +83,13 @@ type Conditions struct {
 func (c Conditions) String() string { return c.describe("from client") }
 
 func (c Conditions) describe(clientLabel string) string {
-	var words []string
-	add := func(word, value string) {
+	var parts []string
+	add := func(label, value string) {
 		if value != "" {
-			words = append(words, word+" "+value)
+			parts = append(parts, label+" "+value)
 		}
 	}
-	switch c.Way {
+	switch c.Direction {
 	case Sent:
 		add("sent by", cmp.Or(string(c.Account), "customers"))
 	case Received:
@@ -106,14 +106,14 @@ func (c Conditions) describe(clientLabel string) string {
 	if c.Subject != "" {
 		add("with subject", `"`+c.Subject+`"`)
 	}
-	if len(words) == 0 {
+	if len(parts) == 0 {
 		return "all mail"
 	}
-	return "mail " + strings.Join(words, ", ")
+	return "mail " + strings.Join(parts, ", ")
 }
 
-// Terms are what somebody asks for.
-type Terms struct {
+// Spec are what somebody asks for.
+type Spec struct {
 	Action Action     `cbor:"1,keyasint"`
 	When   Conditions `cbor:"2,keyasint"`
 
@@ -124,31 +124,31 @@ type Terms struct {
 	Period time.Duration `cbor:"6,keyasint,omitempty"` // in so long
 }
 
-// Does returns the action as the API and the audit log name it.
-func (t *Terms) Does() string {
+// ActionText returns the action as the API and the audit log name it.
+func (s *Spec) ActionText() string {
 	switch {
-	case t.Permanent:
+	case s.Permanent:
 		return "refuse for good"
-	case t.Action == Limit:
-		return "limit to " + t.RateText()
+	case s.Action == Limit:
+		return "limit to " + s.RateText()
 	}
-	return string(t.Action)
+	return string(s.Action)
 }
 
 // Verb returns the action for use in a sentence.
-func (t *Terms) Verb() string {
+func (s *Spec) Verb() string {
 	switch {
-	case t.Permanent:
+	case s.Permanent:
 		return "reject"
-	case t.Action == Refuse:
+	case s.Action == Refuse:
 		return "defer"
 	}
-	return t.Does()
+	return s.ActionText()
 }
 
-// Audited returns the action and the conditions as the audit log stores them.
-func (t *Terms) Audited(m *spool.Txn) (does, about string) {
-	return t.Does(), m.Wording(t.When.String(), t.When.describe("brought by"))
+// AuditText returns the action and the conditions as the audit log stores them.
+func (s *Spec) AuditText(tx *spool.Txn) (action, conditions string) {
+	return s.ActionText(), tx.Wording(s.When.String(), s.When.describe("brought by"))
 }
 
 // Stage is how far a rule has come; numbers are stored.
@@ -156,16 +156,16 @@ type Stage uint8
 
 // The stages, in their order.
 const (
-	Fresh  Stage = 0 // what was queued before it is still to be looked at
-	Caught Stage = 1
-	Ended  Stage = 2 // nothing more is held by it, whatever the clocks say
-	Gone   Stage = 3 // it holds nothing: its rows leave
+	StagePending Stage = 0 // what was queued before it is still to be looked at
+	StageApplied Stage = 1
+	StageEnded   Stage = 2 // nothing more is held by it, whatever the clocks say
+	StageDeleted Stage = 3 // it holds nothing: its rows leave
 )
 
 // Rule is the row of one.
 type Rule struct {
 	ID     ID        `cbor:"-"`
-	Terms  Terms     `cbor:"1,keyasint"`
+	Spec   Spec      `cbor:"1,keyasint"`
 	By     string    `cbor:"2,keyasint"`
 	Reason string    `cbor:"3,keyasint"` // for the provider's people alone
 	At     mail.Time `cbor:"4,keyasint"`
@@ -177,39 +177,41 @@ type Rule struct {
 	Reopened bool `cbor:"7,keyasint,omitempty"`
 }
 
-// InForce reports whether the rule counts for mail now.
-func (r *Rule) InForce(now mail.Time) bool { return r.Stage < Ended && (r.Until == 0 || r.Until > now) }
+// IsActive reports whether the rule counts for mail now.
+func (r *Rule) IsActive(now mail.Time) bool {
+	return r.Stage < StageEnded && (r.Until == 0 || r.Until > now)
+}
 
-// Refusal is what a sender hears of a rule that refuses or limits.
-func (r *Rule) Refusal() mail.Reply {
+// Reply is what a sender hears of a rule that refuses or limits.
+func (r *Rule) Reply() mail.Reply {
 	reply, text := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}}, "message deferred by local policy; try again later"
 	switch {
-	case r.Terms.Permanent:
+	case r.Spec.Permanent:
 		reply, text = mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}}, "message rejected by local policy"
-	case r.Terms.Action == Limit:
+	case r.Spec.Action == Limit:
 		text = "rate limit reached; try again later"
 	}
-	reply.Text = fmt.Sprintf("%s (%s)", cmp.Or(r.Terms.Reply, text), r.ID)
+	reply.Text = fmt.Sprintf("%s (%s)", cmp.Or(r.Spec.Reply, text), r.ID)
 	return reply
 }
 
 // Customers read the holds of their mail, so these have other words than the rule's reason.
 const (
-	heldWords       = "on hold until an operator releases it"
-	legacyHeldWords = "kept until somebody releases it"
-	suspendedWords  = "suspended until the rule ends"
+	heldReason       = "on hold until an operator releases it"
+	legacyHeldReason = "kept until somebody releases it"
+	suspendedReason  = "suspended until the rule ends"
 )
 
-// Hold is what a message has that the rule keeps from now on.
-func (r *Rule) Hold(m *spool.Txn) *spool.Hold {
-	if r.Terms.Action == Suspend {
-		return &spool.Hold{By: r.ID.String(), Reason: suspendedWords, At: m.Now}
+// NewHold is what a message has that the rule keeps from now on.
+func (r *Rule) NewHold(tx *spool.Txn) *spool.Hold {
+	if r.Spec.Action == Suspend {
+		return &spool.Hold{By: r.ID.String(), Reason: suspendedReason, At: tx.Now}
 	}
-	return &spool.Hold{By: r.ID.String(), Reason: m.Wording(heldWords, legacyHeldWords), At: m.Now}
+	return &spool.Hold{By: r.ID.String(), Reason: tx.Wording(heldReason, legacyHeldReason), At: tx.Now}
 }
 
-// Holder is the rule whose hold it is; 0: there is no hold, or it is somebody else's.
-func Holder(h *spool.Hold) ID {
+// HoldingRule is the rule whose hold it is; 0: there is no hold, or it is somebody else's.
+func HoldingRule(h *spool.Hold) ID {
 	if h == nil || !strings.HasPrefix(h.By, holderPrefix) {
 		return 0
 	}
@@ -217,18 +219,20 @@ func Holder(h *spool.Hold) ID {
 	return ID(n)
 }
 
-// Passing reports a message that will be delivered without anybody's word: it has no hold, or is only suspended.
+// IsUnheldOrSuspended reports a message that will be delivered without anybody's word: it has no hold, or is only suspended.
 // Whoever holds mail takes such a message over.
-func Passing(h *spool.Hold) bool { return h == nil || h.Reason == suspendedWords && Holder(h) != 0 }
-
-// Takes reports whether a message with that hold is one for the rule to keep. A rule that holds takes over the holds
-// that end without anybody's word.
-func (r *Rule) Takes(h *spool.Hold) bool {
-	return h == nil || r.Terms.Action == Hold && (Passing(h) || h.By == relay.Actor)
+func IsUnheldOrSuspended(h *spool.Hold) bool {
+	return h == nil || h.Reason == suspendedReason && HoldingRule(h) != 0
 }
 
-// Reaches reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
+// CanReplaceHold reports whether a message with that hold is one for the rule to keep. A rule that holds takes over the holds
+// that end without anybody's word.
+func (r *Rule) CanReplaceHold(h *spool.Hold) bool {
+	return h == nil || r.Spec.Action == Hold && (IsUnheldOrSuspended(h) || h.By == relay.Actor)
+}
+
+// AppliesToQueue reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
 // too; there is no delivery to suspend.
-func (r *Rule) Reaches(q spool.QueueName) bool {
-	return q.IsPushed() || r.Terms.Action == Hold && q.IsMailbox()
+func (r *Rule) AppliesToQueue(q spool.QueueName) bool {
+	return q.IsPushed() || r.Spec.Action == Hold && q.IsMailbox()
 }

@@ -17,31 +17,31 @@ import (
 
 const noon = mail.Time(1_800_000_000_000_000)
 
-func matcher(t testing.TB, id ID, terms Terms) *Matcher {
+func mustCompile(t testing.TB, id ID, spec Spec) *Matcher {
 	t.Helper()
-	terms, err := Check(terms, true)
+	spec, err := Normalize(spec, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := Compile(Rule{ID: id, Terms: terms})
+	m, err := Compile(Rule{ID: id, Spec: spec})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func TestConditionsMatchAsPeopleWriteThem(t *testing.T) {
-	in := Mail{For: "jansen", From: "Anna@shop.example", To: "info@xn--bcker-gra.example", Queue: "account/jansen", Hop: "mail.jansen.example",
+func TestConditionsMatch(t *testing.T) {
+	in := Mail{ToAccount: "jansen", From: "Anna@shop.example", To: "info@xn--bcker-gra.example", Queue: "account/jansen", NextHop: "mail.jansen.example",
 		Client: netip.MustParseAddr("::ffff:192.0.2.7"), Helo: "mx.shop.example", Subject: "Your INVOICE (42) is überfällig"}
-	out := Mail{By: "jansen", To: "bob@gmail.com", Queue: "out/gmail.com", Hop: "gmail.com"}
+	out := Mail{FromAccount: "jansen", To: "bob@gmail.com", Queue: "out/gmail.com", NextHop: "gmail.com"}
 	for _, c := range []struct {
 		when Conditions
 		want string // which of the two
 	}{
 		{Conditions{}, "in out"},
 		{Conditions{Account: "Jansen"}, "in out"},
-		{Conditions{Account: "jansen", Way: Sent}, "out"},
-		{Conditions{Way: Received}, "in"},
+		{Conditions{Account: "jansen", Direction: Sent}, "out"},
+		{Conditions{Direction: Received}, "in"},
 		{Conditions{Account: "pietersen"}, ""},
 		{Conditions{Domain: "Bäcker.example."}, "in"},
 		{Conditions{Domain: "*.com"}, "out"},
@@ -65,24 +65,24 @@ func TestConditionsMatchAsPeopleWriteThem(t *testing.T) {
 		{Conditions{Subject: "/^invoice/"}, ""},
 		{Conditions{Account: "jansen", Sender: "shop.example", Client: "198.51.100.0/24"}, ""},
 	} {
-		m := matcher(t, 1, Terms{Action: Hold, When: c.when})
+		m := mustCompile(t, 1, Spec{Action: Hold, When: c.when})
 		if m.Matches(&in) != strings.Contains(c.want, "in") || m.Matches(&out) != strings.Contains(c.want, "out") {
-			t.Errorf("%s: matches %v and %v, want %q", m.Terms.When, m.Matches(&in), m.Matches(&out), c.want)
+			t.Errorf("%s: matches %v and %v, want %q", m.Spec.When, m.Matches(&in), m.Matches(&out), c.want)
 		}
 	}
 }
 
 func TestWhatCannotWorkIsRefusedWithItsCause(t *testing.T) {
-	his := Conditions{Account: "jansen"}
-	for says, terms := range map[string]Terms{
-		"action: unknown value \"drop\"":       {Action: "drop", When: his},
+	account := Conditions{Account: "jansen"}
+	for want, spec := range map[string]Spec{
+		"action: unknown value \"drop\"":       {Action: "drop", When: account},
 		"all: ":                                {Action: Hold},
-		"all: this rule would":                 {Action: Refuse, When: Conditions{Sender: "*@*", Client: "0.0.0.0/0", Subject: "/.*/", Way: Sent}},
-		"permanent: ":                          {Action: Limit, When: his, Permanent: true},
-		"reply: hold and":                      {Action: Hold, When: his, Reply: "no"},
-		"reply: must be one":                   {Action: Refuse, When: his, Reply: "no\r\n250 yes"},
-		"rate: a limit":                        {Action: Limit, When: his, Rate: 5, Period: time.Second},
-		"rate: applies only":                   {Action: Refuse, When: his, Rate: 5, Period: time.Hour},
+		"all: this rule would":                 {Action: Refuse, When: Conditions{Sender: "*@*", Client: "0.0.0.0/0", Subject: "/.*/", Direction: Sent}},
+		"permanent: ":                          {Action: Limit, When: account, Permanent: true},
+		"reply: hold and":                      {Action: Hold, When: account, Reply: "no"},
+		"reply: must be one":                   {Action: Refuse, When: account, Reply: "no\r\n250 yes"},
+		"rate: a limit":                        {Action: Limit, When: account, Rate: 5, Period: time.Second},
+		"rate: applies only":                   {Action: Refuse, When: account, Rate: 5, Period: time.Hour},
 		"action: a suspend":                    {Action: Suspend, When: Conditions{Client: "192.0.2.1"}},
 		"route: a mailbox":                     {Action: Suspend, When: Conditions{Route: "mailbox/jansen"}},
 		"route: invalid route \"quarantine/":   {Action: Hold, When: Conditions{Route: "quarantine/jansen"}},
@@ -95,32 +95,32 @@ func TestWhatCannotWorkIsRefusedWithItsCause(t *testing.T) {
 		"recipient: only":                      {Action: Hold, When: Conditions{Recipient: "<>"}},
 		"client: ":                             {Action: Hold, When: Conditions{Client: "mx.example"}},
 	} {
-		if _, err := Check(terms, false); mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), says) {
-			t.Errorf("%+v: %v, want %s", terms, err, says)
+		if _, err := Normalize(spec, false); mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%+v: %v, want %s", spec, err, want)
 		}
 	}
 }
 
-func TestARefusalForNowComesBeforeOneForGood(t *testing.T) {
+func TestTemporaryRejectionPrecedesPermanent(t *testing.T) {
 	when := Conditions{Sender: "shop.example"}
-	final, passing := matcher(t, 1, Terms{Action: Refuse, When: when, Permanent: true}), matcher(t, 2, Terms{Action: Refuse, When: when, Reply: "call us"})
-	passing.Until = noon
-	b, l := Book{Rules: []*Matcher{final, passing}}, Mail{From: "a@shop.example"}
-	if got := b.Refuses(&l, false, noon-1).Refusal().String(); got != "451 4.7.1 call us (rule 2)" {
+	permanent, temporary := mustCompile(t, 1, Spec{Action: Refuse, When: when, Permanent: true}), mustCompile(t, 2, Spec{Action: Refuse, When: when, Reply: "call us"})
+	temporary.Until = noon
+	rs, msg := RuleSet{Rules: []*Matcher{permanent, temporary}}, Mail{From: "a@shop.example"}
+	if got := rs.RejectingRule(&msg, false, noon-1).Reply().String(); got != "451 4.7.1 call us (rule 2)" {
 		t.Error(got)
 	}
-	if got := b.Refuses(&l, false, noon).Refusal().String(); got != "550 5.7.1 message rejected by local policy (rule 1)" {
+	if got := rs.RejectingRule(&msg, false, noon).Reply().String(); got != "550 5.7.1 message rejected by local policy (rule 1)" {
 		t.Error(got)
 	}
 }
 
 func TestNoHourHasMoreThanItsLimit(t *testing.T) {
-	limit := Terms{Action: Limit, Rate: 10, Period: time.Hour}
-	var tally Tally
+	limit := Spec{Action: Limit, Rate: 10, Period: time.Hour}
+	var stats Stats
 	var passed []mail.Time
 	for now := noon; now < noon.Add(10*time.Hour); now = now.Add(7 * time.Second) {
-		if !tally.Full(&limit, now) {
-			tally.Pass(&limit, now)
+		if !stats.AtLimit(&limit, now) {
+			stats.RecordAccepted(&limit, now)
 			passed = append(passed, now)
 		}
 	}
@@ -129,12 +129,12 @@ func TestNoHourHasMoreThanItsLimit(t *testing.T) {
 			t.Fatalf("message %d came %s after the tenth before it", i, d)
 		}
 	}
-	if len(passed) != 100 || len(tally.Passed) > slots+1 {
-		t.Errorf("%d have passed; %d slots", len(passed), len(tally.Passed))
+	if len(passed) != 100 || len(stats.SlotCounts) > windowSlots+1 {
+		t.Errorf("%d have passed; %d slots", len(passed), len(stats.SlotCounts))
 	}
 }
 
-func rows(t *testing.T) kv.Tx {
+func newTx(t *testing.T) kv.Tx {
 	store, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
@@ -145,9 +145,9 @@ func rows(t *testing.T) kv.Tx {
 }
 
 func TestThereAreOnlySoManyRulesAndNoNumberComesTwice(t *testing.T) {
-	tx := rows(t)
+	tx := newTx(t)
 	add := func(n int) (Rule, error) {
-		return Add{Terms: Terms{Action: Hold, When: Conditions{Helo: fmt.Sprint(n)}}, Reason: "why not"}.Apply(tx, noon)
+		return Add{Spec: Spec{Action: Hold, When: Conditions{Helo: fmt.Sprint(n)}}, Reason: "why not"}.Apply(tx, noon)
 	}
 	for n := range MaxRules {
 		if _, err := add(n); err != nil {
@@ -157,54 +157,54 @@ func TestThereAreOnlySoManyRulesAndNoNumberComesTwice(t *testing.T) {
 	if _, err := add(-1); mail.KindOf(err) != mail.Limit {
 		t.Error(err)
 	}
-	Wipe(tx, 1000)
+	DeleteAll(tx, 1000)
 	if r, err := add(0); err != nil || r.ID != MaxRules+1 {
 		t.Error(r.ID, err)
 	}
-	if _, err := (Add{Terms: Terms{Action: Hold}, Reason: " "}).Apply(tx, noon); mail.KindOf(err) != mail.Invalid {
+	if _, err := (Add{Spec: Spec{Action: Hold}, Reason: " "}).Apply(tx, noon); mail.KindOf(err) != mail.Invalid {
 		t.Error("without a reason:", err)
 	}
 }
 
 // The node that has taken the message may not have heard yet that the rule is over.
 func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
-	tx := rows(t)
-	Add{Terms: Terms{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
-	Add{Terms: Terms{Action: Hold}, Reason: "x", Life: time.Hour}.Apply(tx, noon)
+	tx := newTx(t)
+	Add{Spec: Spec{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
+	Add{Spec: Spec{Action: Hold}, Reason: "x", Lifetime: time.Hour}.Apply(tx, noon)
 	for now, want := range map[mail.Time][3]ID{noon: {2, 2, 0}, noon.Add(time.Hour): {1, 0, 0}} {
 		a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/a.example"}, {Queue: "mailbox/anna"}, {Queue: "quarantine/anna"}}}}
-		if _, err := Judge(&spool.Txn{Tx: tx, Now: now}, []Mark{{1, []int{0, 1, 2}}, {2, []int{0, 1, 2}}}, &a); err != nil {
+		if _, err := Evaluate(&spool.Txn{Tx: tx, Now: now}, []Match{{1, []int{0, 1, 2}}, {2, []int{0, 1, 2}}}, &a); err != nil {
 			t.Fatal(err)
 		}
-		if got := [3]ID{Holder(a.Copies[0].Hold), Holder(a.Copies[1].Hold), Holder(a.Copies[2].Hold)}; got != want {
+		if got := [3]ID{HoldingRule(a.Copies[0].Hold), HoldingRule(a.Copies[1].Hold), HoldingRule(a.Copies[2].Hold)}; got != want {
 			t.Errorf("held by %v, want %v", got, want)
 		}
 	}
 }
 
 // The warden lets its mail go when the server is safe again.
-func TestAHoldTakesOverFromTheWarden(t *testing.T) {
-	hold, suspend, wardens := Rule{Terms: Terms{Action: Hold}}, Rule{Terms: Terms{Action: Suspend}}, &spool.Hold{By: relay.Actor}
-	if !hold.Takes(wardens) || suspend.Takes(wardens) || hold.Takes(&spool.Hold{By: "anna"}) {
+func TestHoldRuleReplacesReputationHold(t *testing.T) {
+	hold, suspend, reputationHold := Rule{Spec: Spec{Action: Hold}}, Rule{Spec: Spec{Action: Suspend}}, &spool.Hold{By: relay.Actor}
+	if !hold.CanReplaceHold(reputationHold) || suspend.CanReplaceHold(reputationHold) || hold.CanReplaceHold(&spool.Hold{By: "anna"}) {
 		t.Error("only a hold takes it over, and nobody else's")
 	}
 }
 
 func TestADamagedRuleStopsNoOtherAndCanBeRemoved(t *testing.T) {
-	tx := rows(t)
-	Add{Terms: Terms{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
-	Add{Terms: Terms{Action: Hold}, Reason: "x"}.Apply(tx, noon)
-	tx.Set(key(ruleRows, 1), []byte("junk"))
-	if all, damaged, err := (Reader{R: tx}).Rules(); len(all) != 1 || damaged == nil || err != nil {
-		t.Fatal(all, damaged, err)
+	tx := newTx(t)
+	Add{Spec: Spec{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
+	Add{Spec: Spec{Action: Hold}, Reason: "x"}.Apply(tx, noon)
+	tx.Set(recordKey(rulePrefix, 1), []byte("junk"))
+	if rules, damaged, err := (Reader{R: tx}).Rules(); len(rules) != 1 || damaged == nil || err != nil {
+		t.Fatal(rules, damaged, err)
 	}
-	if r, err := (Remove{ID: 1}).Apply(tx, noon); err != nil || r.Stage != Ended || r.Terms.Action != Hold {
+	if r, err := (Remove{ID: 1}).Apply(tx, noon); err != nil || r.Stage != StageEnded || r.Spec.Action != Hold {
 		t.Error(r, err)
 	}
 }
 
 // What Check lets through can be compiled, and matched.
-func FuzzCheck(f *testing.F) {
+func FuzzNormalize(f *testing.F) {
 	for _, s := range []string{"a@b.example", "*.bäcker.example", "/a+/", "<>", "out/x.example", "[::1]", "100/1h", "<", "@"} {
 		f.Add(s, uint8(0))
 		f.Add(s, uint8(2))
@@ -212,14 +212,14 @@ func FuzzCheck(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string, which uint8) {
 		ParseRate(s)
-		ParseLife(s)
+		ParseLifetime(s)
 		var c Conditions
 		*[]*string{&c.Sender, &c.Domain, &c.Route, &c.Client, &c.Subject}[which%5] = s
-		terms, err := Check(Terms{Action: Hold, When: c}, true)
+		spec, err := Normalize(Spec{Action: Hold, When: c}, true)
 		if err != nil {
 			return
 		}
-		m, err := Compile(Rule{Terms: terms})
+		m, err := Compile(Rule{Spec: spec})
 		if err != nil {
 			t.Fatal(err)
 		}

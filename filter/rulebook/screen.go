@@ -11,8 +11,8 @@ import (
 // Screening is the result of matching mail against the rules on one node. It travels in the command that
 // puts the mail into its queues. See doc/design/queue.md.
 type Screening struct {
-	Newest ID     `cbor:"1,keyasint,omitempty"` // the newest rule that the node knew
-	Marks  []Mark `cbor:"2,keyasint,omitempty"` // the matching rules, oldest first
+	LastID  ID      `cbor:"1,keyasint,omitempty"` // the newest rule that the node knew
+	Matches []Match `cbor:"2,keyasint,omitempty"` // the matching rules, oldest first
 }
 
 // ErrStale rejects a command whose Screening predates a rule. The proposer matches the mail again and retries.
@@ -20,27 +20,27 @@ var ErrStale error = mail.Fail(mail.Limit, "the provider's rules are being chang
 
 // Check returns ErrStale if a rule has been added since the mail was matched.
 func (s *Screening) Check(r kv.Reader) error {
-	newest, err := Reader{R: r}.Newest()
-	if err == nil && newest > s.Newest {
+	lastID, err := Reader{R: r}.LastID()
+	if err == nil && lastID > s.LastID {
 		return ErrStale
 	}
 	return err
 }
 
-// Hold gives messages the holds of the marked rules that are still in force. entered is indexed by Mark.Targets.
+// ApplyHolds gives messages the holds of the marked rules that are still in force. entered is indexed by Mark.Targets.
 // It names the messages that the current command has queued, and has a zero Item for each that it has not.
-func (s *Screening) Hold(m *spool.Txn, entered []spool.Item) error {
-	for _, mark := range s.Marks {
-		r, ok, err := there(m.Tx, mark.ID)
+func (s *Screening) ApplyHolds(tx *spool.Txn, enqueued []spool.Item) error {
+	for _, match := range s.Matches {
+		r, ok, err := lookupRule(tx.Tx, match.ID)
 		if err != nil {
 			return err
 		}
-		if !ok || !r.InForce(m.Now) || !r.Terms.Action.Keeps() {
+		if !ok || !r.IsActive(tx.Now) || !r.Spec.Action.HoldsMail() {
 			continue
 		}
-		for _, i := range mark.Targets {
-			if i >= 0 && i < len(entered) && r.Reaches(entered[i].Queue) {
-				if err := r.holdEntered(m, entered[i]); err != nil {
+		for _, i := range match.Targets {
+			if i >= 0 && i < len(enqueued) && r.AppliesToQueue(enqueued[i].Queue) {
+				if err := r.holdEnqueued(tx, enqueued[i]); err != nil {
 					return err
 				}
 			}
@@ -49,12 +49,12 @@ func (s *Screening) Hold(m *spool.Txn, entered []spool.Item) error {
 	return nil
 }
 
-func (r *Rule) holdEntered(m *spool.Txn, it spool.Item) error {
-	msg, ok, err := spool.Reader{R: m.Tx}.Message(it.Queue, it.ID)
-	if err != nil || !ok || !r.Takes(msg.Hold) {
+func (r *Rule) holdEnqueued(tx *spool.Txn, it spool.Item) error {
+	msg, ok, err := spool.Reader{R: tx.Tx}.Message(it.Queue, it.ID)
+	if err != nil || !ok || !r.CanReplaceHold(msg.Hold) {
 		return err
 	}
-	return errors.Join(m.HoldEnqueued(&msg, r.Hold(m)), tally(m.Tx, r.ID, func(t *Tally) { t.Matched, t.Last = t.Matched+1, m.Now }))
+	return errors.Join(tx.HoldEnqueued(&msg, r.NewHold(tx)), updateStats(tx.Tx, r.ID, func(stats *Stats) { stats.Matched, stats.Last = stats.Matched+1, tx.Now }))
 }
 
 // RecreatedReason is the Reason of a rule that Reopen has recreated.
@@ -63,27 +63,27 @@ const RecreatedReason = "its mail was queued again after the rule had ended; the
 // Reopen records that a message has entered a queue with a hold that it had before. If that is the hold of a rule
 // that has ended, the leader must scan the queues again: to release the message if the rule suspended it, or else to
 // keep the rule listed. A deleted rule is recreated as an ended rule without conditions.
-func Reopen(m *spool.Txn, h *spool.Hold) error {
-	id, rules := Holder(h), Reader{R: m.Tx}
+func Reopen(tx *spool.Txn, h *spool.Hold) error {
+	id, rules := HoldingRule(h), Reader{R: tx.Tx}
 	if id == 0 {
 		return nil
 	}
-	if newest, err := rules.Newest(); err != nil || id > newest {
+	if lastID, err := rules.LastID(); err != nil || id > lastID {
 		return err
 	}
 	r, err := rules.Rule(id)
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
-		r = Rule{ID: id, Terms: Terms{Action: Hold}, By: "bsmtpd", At: m.Now, Until: m.Now, Stage: Ended, Reason: RecreatedReason}
-		if Passing(h) {
-			r.Terms.Action = Suspend
+		r = Rule{ID: id, Spec: Spec{Action: Hold}, By: "bsmtpd", At: tx.Now, Until: tx.Now, Stage: StageEnded, Reason: RecreatedReason}
+		if IsUnheldOrSuspended(h) {
+			r.Spec.Action = Suspend
 		}
-	case Undecodable(err): // the status already reports it
+	case IsUndecodable(err): // the status already reports it
 		return nil
-	case err != nil || r.Stage != Ended || r.Reopened:
+	case err != nil || r.Stage != StageEnded || r.Reopened:
 		return err
 	}
 	r.Reopened = true
-	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
-	return put(m.Tx, &r)
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectRules})
+	return putRule(tx.Tx, &r)
 }

@@ -6,20 +6,20 @@ import (
 	"testing"
 )
 
-// BenchmarkAsk is what asking costs beside what the engine does: a message of 4 KiB, and an
+// BenchmarkScan is what asking costs beside what the engine does: a message of 4 KiB, and an
 // engine in the same process that answers at once.
-func BenchmarkAsk(b *testing.B) {
-	text := letter + strings.Repeat("a line of text\r\n", 250)
+func BenchmarkScan(b *testing.B) {
+	text := testMessage + strings.Repeat("a line of text\r\n", 250)
 	for kind, c := range map[string]Config{
-		"clamd":  clamdAt(b, serve(b, fakeClamd(func(string) string { return "stream: OK" }))),
-		"rspamd": rspamdAt(b, serve(b, fakeRspamd(func(*http.Request, string) string { return clearly }))),
-		"milter": milterAt(b, serve(b, (&fakeMilter{protocol: mute}).talk)),
+		"clamd":  clamdConfig(b, serve(b, fakeClamd(func(string) string { return "stream: OK" }))),
+		"rspamd": rspamdConfig(b, serve(b, fakeRspamd(func(*http.Request, string) string { return cleanResponse }))),
+		"milter": milterConfig(b, serve(b, (&fakeMilter{protocol: noReplies}).handle)),
 	} {
 		b.Run(kind, func(b *testing.B) {
-			n := newNode(b, c)
+			fx := newFixture(b, c)
 			b.ReportAllocs()
 			for b.Loop() {
-				if r := n.asks(text); r.Missed != "" {
+				if r := fx.scan(text); r.Failure != "" {
 					b.Fatal(r)
 				}
 			}

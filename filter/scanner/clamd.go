@@ -20,42 +20,42 @@ type clamd struct {
 	address string
 }
 
-var _ asker = (*clamd)(nil)
+var _ client = (*clamd)(nil)
 
-func newClamd(h host.Net, r rules) asker { return &clamd{h, r.Address} }
+func newClamd(h host.Net, cfg settings) client { return &clamd{h, cfg.Address} }
 
 func (c *clamd) close() {}
 
 const (
-	chunkBytes = 64 << 10 // read and sent at a time
-	maxVerdict = 4 << 10  // of clamd, in bytes
+	chunkBytes       = 64 << 10 // read and sent at a time
+	maxClamdResponse = 4 << 10  // of clamd, in bytes
 )
 
-func (c *clamd) ask(ctx context.Context, _ *Visit, m Message) (Result, error) {
-	conn, err := connect(ctx, c.net, c.address)
+func (c *clamd) scan(ctx context.Context, _ *Envelope, m Message) (Result, error) {
+	conn, err := dial(ctx, c.net, c.address)
 	if err != nil {
 		return Result{}, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	sent := stream(conn, m)
-	if errors.Is(sent, errUnread) {
-		return Result{}, sent
+	sendErr := sendInstream(conn, m)
+	if errors.Is(sendErr, errMessageRead) {
+		return Result{}, sendErr
 	}
 	// At its limit clamd answers while we still send, and closes: the answer is there all the same.
-	verdict, err := readVerdict(conn)
+	response, err := readClamdResponse(conn)
 	if err != nil {
-		return Result{}, errors.Join(sent, err)
+		return Result{}, errors.Join(sendErr, err)
 	}
-	return judge(verdict)
+	return parseClamdResponse(response)
 }
 
-// stream sends the message in chunks with their length in front; one of length 0 ends it.
-func stream(conn net.Conn, m Message) error {
+// sendInstream sends the message in chunks with their length in front; one of length 0 ends it.
+func sendInstream(conn net.Conn, m Message) error {
 	const lengthBytes = 4
 	buf := make([]byte, min(m.Size+64, chunkBytes)) // a small message goes out in one piece
 	n := copy(buf, "zINSTREAM\x00")
-	for r := m.read(); ; n = 0 {
+	for r := m.newReader(); ; n = 0 {
 		k, err := io.ReadFull(r, buf[n+lengthBytes:len(buf)-lengthBytes])
 		last := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !last {
@@ -74,11 +74,11 @@ func stream(conn net.Conn, m Message) error {
 	}
 }
 
-// readVerdict reads up to the NUL that ends the answer.
-func readVerdict(r io.Reader) (string, error) {
-	buf := make([]byte, 0, maxVerdict)
-	for len(buf) < maxVerdict {
-		n, err := r.Read(buf[len(buf):maxVerdict])
+// readClamdResponse reads up to the NUL that ends the answer.
+func readClamdResponse(r io.Reader) (string, error) {
+	buf := make([]byte, 0, maxClamdResponse)
+	for len(buf) < maxClamdResponse {
+		n, err := r.Read(buf[len(buf):maxClamdResponse])
 		buf = buf[:len(buf)+n]
 		if i := bytes.IndexByte(buf, 0); i >= 0 {
 			return string(buf[:i]), nil
@@ -90,19 +90,19 @@ func readVerdict(r io.Reader) (string, error) {
 	return "", fmt.Errorf("unterminated clamd response: %q", buf[:40])
 }
 
-// judge understands "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
-func judge(verdict string) (Result, error) {
-	text := strings.TrimPrefix(verdict, "stream: ")
+// parseClamdResponse understands "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
+func parseClamdResponse(response string) (Result, error) {
+	text := strings.TrimPrefix(response, "stream: ")
 	name, found := strings.CutSuffix(text, " FOUND")
 	switch {
 	case text == "OK":
 		return Result{}, nil
 	case found && strings.HasPrefix(name, "Heuristics.Limits.Exceeded"), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
-		return Result{}, fail(TooLarge, "clamd scan limit reached: %s; see max_message", text)
+		return Result{}, scanErrorf(TooLarge, "clamd scan limit reached: %s; see max_message", text)
 	case found && (strings.HasPrefix(name, "Heuristics.") || strings.HasPrefix(name, "PUA.")):
-		return Result{Opinion: clean(name)}, nil
+		return Result{Heuristic: sanitize(name)}, nil
 	case found && name != "":
-		return Result{Virus: clean(name)}, nil
+		return Result{Virus: sanitize(name)}, nil
 	}
-	return Result{}, fmt.Errorf("clamd returned %q", clean(verdict))
+	return Result{}, fmt.Errorf("clamd returned %q", sanitize(response))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // fakeClamd answers each stream with what say makes of it.
-func fakeClamd(say func(text string) string) func(net.Conn) {
+func fakeClamd(respond func(text string) string) func(net.Conn) {
 	return func(c net.Conn) {
 		r := bufio.NewReader(c)
 		if cmd, err := r.ReadString(0); err != nil || cmd != "zINSTREAM\x00" {
@@ -31,8 +31,8 @@ func fakeClamd(say func(text string) string) func(net.Conn) {
 				return
 			}
 		}
-		if words := say(text.String()); words != "" {
-			fmt.Fprint(c, words+"\x00")
+		if response := respond(text.String()); response != "" {
+			fmt.Fprint(c, response+"\x00")
 		}
 	}
 }
@@ -42,20 +42,20 @@ func TestClamdsAnswers(t *testing.T) {
 		"stream: OK":                                            {},
 		"stream: Win.Test.EICAR_HDB-1 FOUND":                    {Virus: "Win.Test.EICAR_HDB-1"},
 		"stream: Own.Marker.UNOFFICIAL FOUND":                   {Virus: "Own.Marker.UNOFFICIAL"},
-		"stream: Heuristics.Phishing.Email.SpoofedDomain FOUND": {Opinion: "Heuristics.Phishing.Email.SpoofedDomain"},
-		"stream: Heuristics.Encrypted.Zip FOUND":                {Opinion: "Heuristics.Encrypted.Zip"},
-		"stream: PUA.Win.Packer.Upx-1 FOUND":                    {Opinion: "PUA.Win.Packer.Upx-1"},
-		"stream: Heuristics.Limits.Exceeded.MaxFileSize FOUND":  {Missed: TooLarge},
-		"INSTREAM size limit exceeded. ERROR":                   {Missed: TooLarge},
-		"stream: Can't allocate memory ERROR":                   {Missed: Broken, Action: Defer},
-		"stream: OK but":                                        {Missed: Broken, Action: Defer},
-		"stream:  FOUND":                                        {Missed: Broken, Action: Defer},
-		"COMMAND READ TIMED OUT":                                {Missed: Broken, Action: Defer},
-		strings.Repeat("stream: ", 10_000):                      {Missed: Broken, Action: Defer},
+		"stream: Heuristics.Phishing.Email.SpoofedDomain FOUND": {Heuristic: "Heuristics.Phishing.Email.SpoofedDomain"},
+		"stream: Heuristics.Encrypted.Zip FOUND":                {Heuristic: "Heuristics.Encrypted.Zip"},
+		"stream: PUA.Win.Packer.Upx-1 FOUND":                    {Heuristic: "PUA.Win.Packer.Upx-1"},
+		"stream: Heuristics.Limits.Exceeded.MaxFileSize FOUND":  {Failure: TooLarge},
+		"INSTREAM size limit exceeded. ERROR":                   {Failure: TooLarge},
+		"stream: Can't allocate memory ERROR":                   {Failure: ProtocolError, Action: Defer},
+		"stream: OK but":                                        {Failure: ProtocolError, Action: Defer},
+		"stream:  FOUND":                                        {Failure: ProtocolError, Action: Defer},
+		"COMMAND READ TIMED OUT":                                {Failure: ProtocolError, Action: Defer},
+		strings.Repeat("stream: ", 10_000):                      {Failure: ProtocolError, Action: Defer},
 	} {
-		n := newNode(t, clamdAt(t, serve(t, fakeClamd(func(string) string { return verdict }))))
-		r := n.asks(letter)
-		if r.Missed != want.Missed || r.Action != want.Action || r.Virus != want.Virus || r.Opinion != want.Opinion {
+		fx := newFixture(t, clamdConfig(t, serve(t, fakeClamd(func(string) string { return verdict }))))
+		r := fx.scan(testMessage)
+		if r.Failure != want.Failure || r.Action != want.Action || r.Virus != want.Virus || r.Heuristic != want.Heuristic {
 			t.Errorf("%.60q is understood as %+v; want %+v", verdict, r, want)
 		}
 	}
@@ -63,10 +63,10 @@ func TestClamdsAnswers(t *testing.T) {
 
 func TestClamdGetsEachByteOfAnySize(t *testing.T) {
 	var got string
-	n := newNode(t, clamdAt(t, serve(t, fakeClamd(func(text string) string { got = text; return "stream: OK" }))))
+	fx := newFixture(t, clamdConfig(t, serve(t, fakeClamd(func(text string) string { got = text; return "stream: OK" }))))
 	for _, size := range []int{0, 1, 49, 50, 51, 100, chunkBytes - 64, chunkBytes - 18, chunkBytes - 14, chunkBytes, 3*chunkBytes + 7} {
 		text := strings.Repeat("0123456789abcdefghijklm", size/23+1)[:size]
-		if r := n.asks(text); r.Missed != "" || got != text {
+		if r := fx.scan(text); r.Failure != "" || got != text {
 			t.Errorf("of %d bytes clamd has got %d: %+v", size, len(got), r)
 		}
 	}
@@ -78,16 +78,16 @@ func TestClamdAnswersWhileWeStillSend(t *testing.T) {
 		io.CopyN(io.Discard, c, 100_000)
 		fmt.Fprint(c, "INSTREAM size limit exceeded. ERROR\x00")
 	})
-	n := newNode(t, clamdAt(t, addr))
+	fx := newFixture(t, clamdConfig(t, addr))
 	for range 20 {
-		if r := n.asks(strings.Repeat("x", 20<<20)); r.Missed != TooLarge || r.Action != None {
+		if r := fx.scan(strings.Repeat("x", 20<<20)); r.Failure != TooLarge || r.Action != None {
 			t.Fatalf("%+v", r)
 		}
 	}
-	if got := n.counted("engine_messages_total", "clamd", "too_large"); got != 20 {
+	if got := fx.metricValue("engine_messages_total", "clamd", "too_large"); got != 20 {
 		t.Errorf("%v of 20 are counted", got)
 	}
-	if got := n.counted("engine_works", "clamd"); got != 1 {
+	if got := fx.metricValue("engine_works", "clamd"); got != 1 {
 		t.Error("clamd counts as down for what is too large")
 	}
 }

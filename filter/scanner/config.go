@@ -27,7 +27,7 @@ type RspamdConfig struct {
 	WhenDown     string        `key:"when_down" default:"pass" reload:"yes" doc:"Action while Rspamd is unavailable. pass: continue, with the message marked as unscanned. defer: reply 451 4.7.1, so that the sender retries."`
 	WhenTooLarge string        `key:"when_too_large" default:"pass" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans."`
-	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
 }
 
 // ClamdConfig are the settings of clamd.
@@ -38,7 +38,7 @@ type ClamdConfig struct {
 	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"Action while clamd is unavailable, for example during startup. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
 	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"10" reload:"yes" doc:"Maximum concurrent scans. Do not exceed MaxThreads in clamd.conf."`
-	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
 }
 
 // MilterConfig are the settings of one milter.
@@ -50,89 +50,93 @@ type MilterConfig struct {
 	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"Action while the milter is unavailable. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
 	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans. Each uses its own connection."`
-	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
 }
 
 // Values of when_down and when_too_large.
 const (
-	pass       = "pass"
-	deferIt    = "defer"
-	quarantine = "quarantine"
-	strict     = "strict"
+	policyPass       = "pass"
+	policyDefer      = "defer"
+	policyQuarantine = "quarantine"
+	policyStrict     = "strict"
 )
 
 // Largest values that make sense.
 const (
-	maxMilters     = 20
-	maxTimeout     = 10 * time.Minute
-	maxConnections = 1000
-	maxWaiting     = 100_000
-	maxEngineName  = 32
+	maxMilters        = 20
+	maxTimeout        = 10 * time.Minute
+	maxConnections    = 1000
+	maxWaiting        = 100_000
+	maxScannerNameLen = 32
 )
 
-func (c MilterConfig) rules() rules {
-	return rules{c.Address, c.Timeout, c.MaxMessage, c.WhenDown, c.WhenTooLarge, c.Connections, c.Waiting}
+func (c MilterConfig) settings() settings {
+	return settings{c.Address, c.Timeout, c.MaxMessage, c.WhenDown, c.WhenTooLarge, c.Connections, c.MaxWaiting}
 }
 
 // Check says what is wrong with the engines that have an address; each text begins with its key.
 func (c Config) Check() error {
-	errs := []error{rules(c.Rspamd).check("rspamd."), rules(c.Clamd).check("clamd.")}
+	errs := []error{settings(c.Rspamd).check("rspamd."), settings(c.Clamd).check("clamd.")}
 	if len(c.Milters) > maxMilters {
 		errs = append(errs, fmt.Errorf("milters: too many milters (%d); use at most %d", len(c.Milters), maxMilters))
 	}
 	seen := map[string]bool{rspamdName: true, clamdName: true}
 	for i, m := range c.Milters {
-		at := fmt.Sprintf("milters[%d].", i)
-		bad := func(key, format string, args ...any) { errs = append(errs, fmt.Errorf(at+key+": "+format, args...)) }
+		prefix := fmt.Sprintf("milters[%d].", i)
+		errorf := func(key, format string, args ...any) {
+			errs = append(errs, fmt.Errorf(prefix+key+": "+format, args...))
+		}
 		switch {
-		case !isEngineName(m.Name):
-			bad("name", "%q is not allowed; use 1 to %d lowercase letters, digits and hyphens", m.Name, maxEngineName)
+		case !isScannerName(m.Name):
+			errorf("name", "%q is not allowed; use 1 to %d lowercase letters, digits and hyphens", m.Name, maxScannerNameLen)
 		case seen[m.Name]:
-			bad("name", "%q is already used by another scanner; choose another name", m.Name)
+			errorf("name", "%q is already used by another scanner; choose another name", m.Name)
 		}
 		seen[m.Name] = true
 		if m.Address == "" {
-			bad("address", "must not be empty; use HOST:PORT or a socket path")
+			errorf("address", "must not be empty; use HOST:PORT or a socket path")
 		}
-		errs = append(errs, m.rules().check(at))
+		errs = append(errs, m.settings().check(prefix))
 	}
 	return errors.Join(errs...)
 }
 
-func isEngineName(s string) bool {
-	return s != "" && len(s) <= maxEngineName && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+func isScannerName(s string) bool {
+	return s != "" && len(s) <= maxScannerNameLen && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
-func (r rules) check(at string) error {
-	if r.Address == "" {
+func (s settings) check(prefix string) error {
+	if s.Address == "" {
 		return nil
 	}
 	var errs []error
-	bad := func(key, format string, args ...any) { errs = append(errs, fmt.Errorf(at+key+": "+format, args...)) }
-	count := func(key string, n, least, most int) {
-		if n < least || n > most {
-			bad(key, "%d is not allowed; use %d to %d", n, least, most)
+	errorf := func(key, format string, args ...any) {
+		errs = append(errs, fmt.Errorf(prefix+key+": "+format, args...))
+	}
+	checkRange := func(key string, n, lo, hi int) {
+		if n < lo || n > hi {
+			errorf(key, "%d is not allowed; use %d to %d", n, lo, hi)
 		}
 	}
-	word := func(key, value string, allowed ...string) {
+	checkEnum := func(key, value string, allowed ...string) {
 		if !slices.Contains(allowed, value) {
-			bad(key, "unknown value %q; use %s", value, strings.Join(allowed, " or "))
+			errorf(key, "unknown value %q; use %s", value, strings.Join(allowed, " or "))
 		}
 	}
-	if !path.IsAbs(r.Address) {
-		if name, port, err := net.SplitHostPort(r.Address); err != nil || name == "" || port == "" {
-			bad("address", "%q is neither HOST:PORT, such as 127.0.0.1:3310, nor a socket path, such as /run/scanner.sock", r.Address)
+	if !path.IsAbs(s.Address) {
+		if name, port, err := net.SplitHostPort(s.Address); err != nil || name == "" || port == "" {
+			errorf("address", "%q is neither HOST:PORT, such as 127.0.0.1:3310, nor a socket path, such as /run/scanner.sock", s.Address)
 		}
 	}
-	if r.Timeout < 100*time.Millisecond || r.Timeout > maxTimeout {
-		bad("timeout", "%s is not allowed; use 100ms to %s", r.Timeout, maxTimeout)
+	if s.Timeout < 100*time.Millisecond || s.Timeout > maxTimeout {
+		errorf("timeout", "%s is not allowed; use 100ms to %s", s.Timeout, maxTimeout)
 	}
-	if r.MaxMessage < 1<<10 || r.MaxMessage > 1<<30 {
-		bad("max_message", "%s is not allowed; use 1KiB to 1GiB", r.MaxMessage)
+	if s.MaxMessage < 1<<10 || s.MaxMessage > 1<<30 {
+		errorf("max_message", "%s is not allowed; use 1KiB to 1GiB", s.MaxMessage)
 	}
-	word("when_down", r.WhenDown, deferIt, pass)
-	word("when_too_large", r.WhenTooLarge, pass, quarantine, strict)
-	count("connections", r.Connections, 1, maxConnections)
-	count("waiting", r.Waiting, 0, maxWaiting)
+	checkEnum("when_down", s.WhenDown, policyDefer, policyPass)
+	checkEnum("when_too_large", s.WhenTooLarge, policyPass, policyQuarantine, policyStrict)
+	checkRange("connections", s.Connections, 1, maxConnections)
+	checkRange("waiting", s.MaxWaiting, 0, maxWaiting)
 	return errors.Join(errs...)
 }

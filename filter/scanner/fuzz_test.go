@@ -14,39 +14,39 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// deaf is a network in which everybody says the same, whatever he hears.
-type deaf struct{ says []byte }
+// cannedNet is a network in which everybody says the same, whatever he hears.
+type cannedNet struct{ response []byte }
 
-var _ host.Net = deaf{}
+var _ host.Net = cannedNet{}
 
-func (d deaf) Listen(string, string) (net.Listener, error)         { panic("nobody listens here") }
-func (d deaf) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody listens here") }
-func (d deaf) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
-	return &deafConn{Reader: bytes.NewReader(d.says)}, nil
+func (n cannedNet) Listen(string, string) (net.Listener, error)         { panic("nobody listens here") }
+func (n cannedNet) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody listens here") }
+func (n cannedNet) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
+	return &cannedConn{Reader: bytes.NewReader(n.response)}, nil
 }
 
-type deafConn struct {
+type cannedConn struct {
 	io.Reader
 	net.Conn
 }
 
-func (c *deafConn) Read(p []byte) (int, error)  { return c.Reader.Read(p) }
-func (c *deafConn) Write(p []byte) (int, error) { return len(p), nil }
-func (c *deafConn) Close() error                { return nil }
+func (c *cannedConn) Read(m []byte) (int, error)  { return c.Reader.Read(m) }
+func (c *cannedConn) Write(m []byte) (int, error) { return len(m), nil }
+func (c *cannedConn) Close() error                { return nil }
 
-// sound checks what holds for each result, whatever an engine says.
-func sound(t *testing.T, r Result) {
+// checkInvariants checks what holds for each result, whatever an engine says.
+func checkInvariants(t *testing.T, r Result) {
 	t.Helper()
 	if (r.Action == Defer) != r.Reply.Temporary() || (r.Action == Reject) != r.Reply.Permanent() {
 		t.Errorf("%s with the reply %s", r.Action, r.Reply)
 	}
-	for _, s := range []string{r.Reply.Text, r.Virus, r.Opinion, r.Subject, r.Why} {
-		if strings.ContainsAny(s, "\r\n\x00") || len(s) > 2*maxWords {
+	for _, s := range []string{r.Reply.Text, r.Virus, r.Heuristic, r.Subject, r.FailureText} {
+		if strings.ContainsAny(s, "\r\n\x00") || len(s) > 2*maxTextLen {
 			t.Errorf("%q is not fit to be told", s)
 		}
 	}
-	for _, f := range r.Fields {
-		h := newHeader(strings.NewReader(f.String() + "\r\nbody"))
+	for _, f := range r.Headers {
+		h := newHeaderReader(strings.NewReader(f.String() + "\r\nbody"))
 		name, _, ok := h.next()
 		if _, _, more := h.next(); !ok || more || name != f.Name {
 			t.Errorf("%q is not one field", f.String())
@@ -55,18 +55,18 @@ func sound(t *testing.T, r Result) {
 			t.Errorf("%q ends the header", f.String())
 		}
 	}
-	if len(r.Fields) > maxFields || len(r.Reasons) > maxReasons || len(r.Ignored) > maxIgnored+1 {
+	if len(r.Headers) > maxHeaders || len(r.Reasons) > maxReasons || len(r.Ignored) > maxIgnored+1 {
 		t.Error("too much is taken over")
 	}
 }
 
-// listen asks an engine that says the same to everything.
-func listen(t *testing.T, c Config, says []byte) {
-	p := NewPanel(deaf{says}, slog.New(slog.DiscardHandler), metric.New())
-	if err := p.SetConfig(c); err != nil {
+// scanCanned asks an engine that says the same to everything.
+func scanCanned(t *testing.T, c Config, response []byte) {
+	m := NewManager(cannedNet{response}, slog.New(slog.DiscardHandler), metric.New())
+	if err := m.SetConfig(c); err != nil {
 		t.Fatal(err)
 	}
-	sound(t, p.Engines()[0].Ask(t.Context(), visit(), message(letter)))
+	checkInvariants(t, m.Scanners()[0].Scan(t.Context(), testEnvelope(), newMessage(testMessage)))
 }
 
 func FuzzMilterAnswers(f *testing.F) {
@@ -77,44 +77,44 @@ func FuzzMilterAnswers(f *testing.F) {
 	} {
 		f.Add([]byte(hello + s))
 	}
-	c := milterAt(f, "127.0.0.1:1")
-	f.Fuzz(func(t *testing.T, says []byte) { listen(t, c, says) })
+	c := milterConfig(f, "127.0.0.1:1")
+	f.Fuzz(func(t *testing.T, response []byte) { scanCanned(t, c, response) })
 }
 
 func FuzzClamdAnswers(f *testing.F) {
 	for _, s := range []string{"stream: OK\x00", "stream: A.B FOUND\x00", "INSTREAM size limit exceeded. ERROR\x00", "stream: Heuristics.\r\n FOUND\x00"} {
 		f.Add([]byte(s))
 	}
-	c := clamdAt(f, "127.0.0.1:1")
-	f.Fuzz(func(t *testing.T, says []byte) { listen(t, c, says) })
+	c := clamdConfig(f, "127.0.0.1:1")
+	f.Fuzz(func(t *testing.T, response []byte) { scanCanned(t, c, response) })
 }
 
 func FuzzRspamdAnswers(f *testing.F) {
-	for _, s := range []string{clearly, `{"action":"reject","score":1e9,"messages":{"smtp_message":"5.7.1 a\r\nb"},"symbols":{"A":{"score":1,"options":["x"]}}}`,
+	for _, s := range []string{cleanResponse, `{"action":"reject","score":1e9,"messages":{"smtp_message":"5.7.1 a\r\nb"},"symbols":{"A":{"score":1,"options":["x"]}}}`,
 		`{"action":"rewrite subject","score":1,"subject":"\u0000\n","milter":{"add_headers":{"A":"b\n\nc","B":[{"value":"x","order":1}]},"remove_headers":{"To":1}}}`} {
 		f.Add([]byte(s))
 	}
-	f.Fuzz(func(t *testing.T, says []byte) {
-		if r, err := readRspamd(says, message(letter)); err == nil {
-			sound(t, r)
+	f.Fuzz(func(t *testing.T, response []byte) {
+		if r, err := parseRspamdResponse(response, newMessage(testMessage)); err == nil {
+			checkInvariants(t, r)
 		}
 	})
 }
 
 // FuzzHeader: the fields and the body are the message, but for white space and what is cut.
 func FuzzHeader(f *testing.F) {
-	for _, s := range []string{letter, "", "\r\n", "A:b", "A:b\n c\n\n", "From x\r\nA: b\r\n\r\n", "A : b\r\n\r\n\r\n", strings.Repeat("A", 1100) + ": b\r\n", ":\r\n", " A: b\r\n"} {
+	for _, s := range []string{testMessage, "", "\r\n", "A:b", "A:b\n c\n\n", "From x\r\nA: b\r\n\r\n", "A : b\r\n\r\n\r\n", strings.Repeat("A", 1100) + ": b\r\n", ":\r\n", " A: b\r\n"} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		h := newHeader(bytes.NewReader(text))
+		h := newHeaderReader(bytes.NewReader(text))
 		rest := text
 		for {
 			name, value, ok := h.next()
 			if !ok {
 				break
 			}
-			if !isName(name) || len(value) > maxFieldValue || strings.HasSuffix(value, "\n") {
+			if !isHeaderName(name) || len(value) > maxFieldValue || strings.HasSuffix(value, "\n") {
 				t.Fatalf("the field %q: %q", name, value)
 			}
 			if !bytes.HasPrefix(rest, []byte(name)) {

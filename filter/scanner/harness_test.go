@@ -17,11 +17,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// short is a time-out for engines that never answer. Those that do have a minute.
-const short = 200 * time.Millisecond
+// shortTimeout is a time-out for engines that never answer. Those that do have a minute.
+const shortTimeout = 200 * time.Millisecond
 
-// byDefault fills settings as their tags say.
-func byDefault[T any](t testing.TB) T {
+// defaultConfig fills settings as their tags say.
+func defaultConfig[T any](t testing.TB) T {
 	t.Helper()
 	var c T
 	v := reflect.ValueOf(&c).Elem()
@@ -47,72 +47,72 @@ func byDefault[T any](t testing.TB) T {
 	return c
 }
 
-func clamdAt(t testing.TB, addr string) Config {
-	c := Config{Clamd: byDefault[ClamdConfig](t)}
-	c.Clamd.Address, c.Clamd.WhenTooLarge = addr, pass
+func clamdConfig(t testing.TB, addr string) Config {
+	c := Config{Clamd: defaultConfig[ClamdConfig](t)}
+	c.Clamd.Address, c.Clamd.WhenTooLarge = addr, policyPass
 	return c
 }
 
-func rspamdAt(t testing.TB, addr string) Config {
-	c := Config{Rspamd: byDefault[RspamdConfig](t)}
+func rspamdConfig(t testing.TB, addr string) Config {
+	c := Config{Rspamd: defaultConfig[RspamdConfig](t)}
 	c.Rspamd.Address = addr
 	return c
 }
 
-func milterAt(t testing.TB, addr string) Config {
-	m := byDefault[MilterConfig](t)
+func milterConfig(t testing.TB, addr string) Config {
+	m := defaultConfig[MilterConfig](t)
 	m.Name, m.Address = "sieve", addr
 	return Config{Milters: []MilterConfig{m}}
 }
 
-// impatient gives all engines little time.
-func impatient(c Config) Config {
-	c.Clamd.Timeout, c.Rspamd.Timeout = short, short
+// withShortTimeout gives all engines little time.
+func withShortTimeout(c Config) Config {
+	c.Clamd.Timeout, c.Rspamd.Timeout = shortTimeout, shortTimeout
 	for i := range c.Milters {
-		c.Milters[i].Timeout = short
+		c.Milters[i].Timeout = shortTimeout
 	}
 	return c
 }
 
-// node is a panel with its log and metrics.
-type node struct {
-	*Panel
+// fixture is a panel with its log and metrics.
+type fixture struct {
+	*Manager
 	t    testing.TB
-	said safeBuffer
+	logs safeBuffer
 	reg  *metric.Registry
 }
 
-func newNode(t testing.TB, c Config) *node {
+func newFixture(t testing.TB, c Config) *fixture {
 	t.Helper()
-	n := &node{t: t, reg: metric.New()}
-	n.Panel = NewPanel(host.System().Net, slog.New(slog.NewTextHandler(&n.said, nil)), n.reg)
-	n.set(c)
-	t.Cleanup(n.Close)
-	return n
+	fx := &fixture{t: t, reg: metric.New()}
+	fx.Manager = NewManager(host.System().Net, slog.New(slog.NewTextHandler(&fx.logs, nil)), fx.reg)
+	fx.mustSetConfig(c)
+	t.Cleanup(fx.Close)
+	return fx
 }
 
-func (n *node) set(c Config) {
-	n.t.Helper()
-	if err := n.SetConfig(c); err != nil {
-		n.t.Fatal(err)
+func (fx *fixture) mustSetConfig(c Config) {
+	fx.t.Helper()
+	if err := fx.SetConfig(c); err != nil {
+		fx.t.Fatal(err)
 	}
 }
 
-// asks the one engine that there is.
-func (n *node) asks(text string) Result {
-	n.t.Helper()
-	return n.Engines()[0].Ask(n.t.Context(), visit(), message(text))
+// scan the one engine that there is.
+func (fx *fixture) scan(text string) Result {
+	fx.t.Helper()
+	return fx.Scanners()[0].Scan(fx.t.Context(), testEnvelope(), newMessage(text))
 }
 
-// counted is the value of a metric of one engine, and of one result if that is given.
-func (n *node) counted(name string, labels ...string) float64 {
-	n.t.Helper()
-	all, err := n.reg.Gatherer().Gather()
+// metricValue is the value of a metric of one engine, and of one result if that is given.
+func (fx *fixture) metricValue(name string, labels ...string) float64 {
+	fx.t.Helper()
+	families, err := fx.reg.Gatherer().Gather()
 	if err != nil {
-		n.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	sum := 0.0
-	for _, family := range all {
+	for _, family := range families {
 		for _, m := range family.GetMetric() {
 			var values []string
 			for _, l := range m.GetLabel() {
@@ -183,19 +183,19 @@ func serve(t testing.TB, f func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// nobody is an address where nobody listens: the system gives this port to no one.
-const nobody = "127.0.0.1:1"
+// closedAddr is an address where nobody listens: the system gives this port to no one.
+const closedAddr = "127.0.0.1:1"
 
-func message(text string) Message {
+func newMessage(text string) Message {
 	return Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))}
 }
 
-func visit() *Visit {
-	return &Visit{
-		ID: "3x7k", Host: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), Name: "mail.example.net",
+func testEnvelope() *Envelope {
+	return &Envelope{
+		ID: "3x7k", Hostname: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), ClientName: "mail.example.net",
 		Helo: "mail.example.net", TLS: "TLSv1.3", Cipher: "TLS_AES_128_GCM_SHA256",
 		From: "anna@example.net", To: []mail.Address{"info@jansen.example", "sales@jansen.example"},
 	}
 }
 
-const letter = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\r\nSubject: the order\r\n\r\nTen boxes, please.\r\n"
+const testMessage = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\r\nSubject: the order\r\n\r\nTen boxes, please.\r\n"

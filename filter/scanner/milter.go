@@ -16,99 +16,99 @@ import (
 	"bsmtpd/mail"
 )
 
-// filter speaks with a milter: the whole session that brought the message, once it is there. Each
+// milterClient speaks with a milter: the whole session that brought the message, once it is there. Each
 // message has a connection of its own, as few milters can begin anew on an old one.
-type filter struct {
+type milterClient struct {
 	net     host.Net
 	address string
 }
 
-var _ asker = (*filter)(nil)
+var _ client = (*milterClient)(nil)
 
-func newMilter(h host.Net, r rules) asker { return &filter{h, r.Address} }
+func newMilter(h host.Net, cfg settings) client { return &milterClient{h, cfg.Address} }
 
-func (f *filter) close() {}
+func (c *milterClient) close() {}
 
 // init keeps the library from writing to the standard log, which is not ours. What it would
 // warn of does no harm.
 func init() { milter.LogWarning = func(string, ...any) {} }
 
-func (f *filter) ask(ctx context.Context, v *Visit, m Message) (Result, error) {
-	conn, err := connect(ctx, f.net, f.address)
+func (c *milterClient) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
+	conn, err := dial(ctx, c.net, c.address)
 	if err != nil {
 		return Result{}, err
 	}
-	w := newWire(conn)
+	mc := newMilterConn(conn)
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	// All actions are offered: a milter leaves if one that it may need is missing.
-	options := append(stages(), milter.WithDialer(ready{w}), milter.WithReadTimeout(0), milter.WithWriteTimeout(0))
-	known := macrosOf(v, time.Now())
-	s, err := milter.NewClient("", "", options...).Session(known)
+	options := append(macroOptions(), milter.WithDialer(connDialer{mc}), milter.WithReadTimeout(0), milter.WithWriteTimeout(0))
+	macroValues := newMacros(env, time.Now())
+	s, err := milter.NewClient("", "", options...).Session(macroValues)
 	if err != nil {
 		return Result{}, err
 	}
 	defer s.Close()
-	t := talk{s: s, macros: known, v: v, m: m}
-	if err := t.run(); err != nil {
+	ms := milterSession{client: s, macros: macroValues, env: env, msg: m}
+	if err := ms.run(); err != nil {
 		return Result{}, err
 	}
-	if w.body {
-		t.r.ignore("replace the body")
+	if mc.bodyReplaced {
+		ms.result.addIgnored("replace the body")
 	}
-	return t.r, nil
+	return ms.result, nil
 }
 
-// ready is a dialer for a connection that is there.
-type ready struct{ *wire }
+// connDialer is a dialer for a connection that is there.
+type connDialer struct{ *milterConn }
 
-func (r ready) Dial(string, string) (net.Conn, error) { return r.wire, nil }
+func (d connDialer) Dial(string, string) (net.Conn, error) { return d.milterConn, nil }
 
-// talk is one conversation.
-type talk struct {
-	s      *milter.ClientSession
+// milterSession is one conversation.
+type milterSession struct {
+	client *milter.ClientSession
 	macros macros
-	v      *Visit
-	m      Message
-	r      Result
+	env    *Envelope
+	msg    Message
+	result Result
 	done   bool // the milter has made up its mind
 }
 
 // run goes through the steps of a session until the milter wants to know no more.
-func (t *talk) run() error {
-	for _, step := range []func() error{t.hello, t.recipients, t.header, t.end} {
-		if err := step(); err != nil || t.done {
+func (ms *milterSession) run() error {
+	for _, step := range []func() error{ms.sendConnectAndMail, ms.sendRecipients, ms.sendMessage, ms.finish} {
+		if err := step(); err != nil || ms.done {
 			return err
 		}
 	}
 	return nil
 }
 
-// step takes the answer to a step that is about the whole message.
-func (t *talk) step(a *milter.Action, err error) error {
+// handleAction takes the answer to a step that is about the whole message.
+func (ms *milterSession) handleAction(a *milter.Action, err error) error {
 	if err != nil {
 		return err
 	}
 	switch a.Type {
 	case milter.ActionAccept:
-		t.done = true
+		ms.done = true
 	case milter.ActionDiscard:
-		t.done = true
-		t.quarantine("discard")
+		ms.done = true
+		ms.quarantine("discard")
 	case milter.ActionReject, milter.ActionTempFail, milter.ActionRejectWithCode:
-		t.done = true
-		t.r.Reply = milterReply(a)
-		t.r.Action = actionOf(t.r.Reply)
+		ms.done = true
+		ms.result.Reply = milterReply(a)
+		ms.result.Action = actionForReply(ms.result.Reply)
 	}
 	return nil
 }
 
-func (t *talk) quarantine(reason string) {
-	t.r.Action = max(t.r.Action, Quarantine)
-	t.r.reason(Reason{Name: "quarantine", Text: reason})
+func (ms *milterSession) quarantine(reason string) {
+	ms.result.Action = max(ms.result.Action, Quarantine)
+	ms.result.addReason(Reason{Name: "quarantine", Text: reason})
 }
 
-func actionOf(r mail.Reply) Action {
+func actionForReply(r mail.Reply) Action {
 	if r.Temporary() {
 		return Defer
 	}
@@ -117,29 +117,29 @@ func actionOf(r mail.Reply) Action {
 
 // milterReply reads "550 5.7.1 words", of several lines perhaps.
 func milterReply(a *milter.Action) mail.Reply {
-	var words []string
+	var lines []string
 	for line := range strings.SplitSeq(a.SMTPReply, "\n") {
 		if len(line) > 4 { // behind the code
 			status, text := mail.ParseStatus(strings.TrimSpace(line[4:]))
-			if len(words) == 0 && status != (mail.Status{}) {
+			if len(lines) == 0 && status != (mail.Status{}) {
 				text = status.String() + " " + text
 			}
-			words = append(words, text)
+			lines = append(lines, text)
 		}
 	}
-	code, status, otherwise := int(a.SMTPCode), mail.Status{5, 7, 1}, "the message is rejected"
+	code, status, fallback := int(a.SMTPCode), mail.Status{5, 7, 1}, "the message is rejected"
 	if code/100 == 4 {
-		status, otherwise = mail.Status{4, 7, 1}, "please send the message again later"
+		status, fallback = mail.Status{4, 7, 1}, "please send the message again later"
 	}
 	if code == 421 { // would say that we hang up
 		code = 451
 	}
-	return reply(strings.Join(words, " "), code, status, otherwise)
+	return newReply(strings.Join(lines, " "), code, status, fallback)
 }
 
-func (t *talk) hello() error {
-	addr := t.v.Client.Addr().Unmap().WithZone("")
-	name, family, text := clean(t.v.Name), milter.FamilyUnknown, ""
+func (ms *milterSession) sendConnectAndMail() error {
+	addr := ms.env.Client.Addr().Unmap().WithZone("")
+	name, family, text := sanitize(ms.env.ClientName), milter.FamilyUnknown, ""
 	switch {
 	case addr.Is4():
 		family, text = milter.FamilyInet, addr.String()
@@ -147,73 +147,73 @@ func (t *talk) hello() error {
 		family, text = milter.FamilyInet6, addr.String()
 	}
 	if name == "" {
-		name = literal(addr)
+		name = addressLiteral(addr)
 	}
-	if err := t.step(t.s.Conn(name, family, t.v.Client.Port(), text)); err != nil || t.done {
+	if err := ms.handleAction(ms.client.Conn(name, family, ms.env.Client.Port(), text)); err != nil || ms.done {
 		return err
 	}
-	if err := t.step(t.s.Helo(clean(t.v.Helo))); err != nil || t.done {
+	if err := ms.handleAction(ms.client.Helo(sanitize(ms.env.Helo))); err != nil || ms.done {
 		return err
 	}
-	return t.step(t.s.Mail(t.v.From.Wire(), ""))
+	return ms.handleAction(ms.client.Mail(ms.env.From.Wire(), ""))
 }
 
-// recipients tells each. A refusal is for this one; if all are refused, so is the message.
-func (t *talk) recipients() error {
-	for _, to := range t.v.To {
-		t.macros[milter.MacroRcptAddr], t.macros[milter.MacroRcptHost] = to.Wire(), string(to.Domain())
-		a, err := t.s.Rcpt(to.Wire(), "")
+// sendRecipients tells each. A refusal is for this one; if all are refused, so is the message.
+func (ms *milterSession) sendRecipients() error {
+	for _, to := range ms.env.To {
+		ms.macros[milter.MacroRcptAddr], ms.macros[milter.MacroRcptHost] = to.Wire(), string(to.Domain())
+		a, err := ms.client.Rcpt(to.Wire(), "")
 		if err != nil {
 			return err
 		}
 		if a.StopProcessing() {
-			t.r.Refused = append(t.r.Refused, Refusal{to, milterReply(a)})
+			ms.result.Rejected = append(ms.result.Rejected, Rejection{to, milterReply(a)})
 			continue
 		}
-		if err := t.step(a, nil); err != nil || t.done {
+		if err := ms.handleAction(a, nil); err != nil || ms.done {
 			return err
 		}
 	}
-	if n := len(t.r.Refused); n > 0 && n == len(t.v.To) {
-		t.done = true
-		t.r.Reply = t.r.Refused[0].Reply
-		for _, x := range t.r.Refused { // who may come again does so for all
-			if x.Reply.Temporary() {
-				t.r.Reply = x.Reply
+	if n := len(ms.result.Rejected); n > 0 && n == len(ms.env.To) {
+		ms.done = true
+		ms.result.Reply = ms.result.Rejected[0].Reply
+		for _, rej := range ms.result.Rejected { // who may come again does so for all
+			if rej.Reply.Temporary() {
+				ms.result.Reply = rej.Reply
 				break
 			}
 		}
-		t.r.Action = actionOf(t.r.Reply)
+		ms.result.Action = actionForReply(ms.result.Reply)
 	}
 	return nil
 }
 
-// header tells the fields, and the body if the milter wants it.
-func (t *talk) header() error {
-	if err := t.step(t.s.DataStart()); err != nil || t.done {
+// sendMessage tells the fields, and the body if the milter wants it.
+func (ms *milterSession) sendMessage() error {
+	if err := ms.handleAction(ms.client.DataStart()); err != nil || ms.done {
 		return err
 	}
-	h := newHeader(t.m.read())
+	h := newHeaderReader(ms.msg.newReader())
 	for {
 		name, value, ok := h.next()
 		if !ok {
 			break
 		}
-		if !t.s.ProtocolOption(milter.OptHeaderLeadingSpace) {
+		if !ms.client.ProtocolOption(milter.OptHeaderLeadingSpace) {
 			value = strings.TrimPrefix(value, " ")
 		}
-		if err := t.step(t.s.HeaderField(name, value, nil)); err != nil || t.done {
+		if err := ms.handleAction(ms.client.HeaderField(name, value, nil)); err != nil || ms.done {
 			return err
 		}
 	}
-	if err := t.step(t.s.HeaderEnd()); err != nil || t.done {
+	if err := ms.handleAction(ms.client.HeaderEnd()); err != nil || ms.done {
 		return err
 	}
-	return t.body(h.body())
+	return ms.sendBody(h.body())
 }
 
-func (t *talk) body(r io.Reader) error {
-	buf := make([]byte, min(t.m.Size+1, int64(milter.DataSize64K)))
+func (ms *milterSession) sendBody(r io.Reader) error {
+	buf := make([]byte, min(ms.msg.Size+1, int64(milter.DataSize64K)))
 	for first := true; ; first = false {
 		n, err := io.ReadFull(r, buf)
 		last := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
@@ -223,61 +223,61 @@ func (t *talk) body(r io.Reader) error {
 		if n == 0 && !first {
 			return nil
 		}
-		if err := t.step(t.s.BodyChunk(buf[:n])); err != nil || t.done || last {
+		if err := ms.handleAction(ms.client.BodyChunk(buf[:n])); err != nil || ms.done || last {
 			return err
 		}
-		if t.s.Skip() || t.s.ProtocolOption(milter.OptNoBody) {
+		if ms.client.Skip() || ms.client.ProtocolOption(milter.OptNoBody) {
 			return nil
 		}
 	}
 }
 
-// end takes what the milter would change, and its last word.
-func (t *talk) end() error {
-	changes, a, err := t.s.End()
+// finish takes what the milter would change, and its last word.
+func (ms *milterSession) finish() error {
+	changes, a, err := ms.client.End()
 	if err != nil {
 		return err
 	}
 	for _, c := range changes[:min(len(changes), maxChanges)] {
-		t.change(c)
+		ms.applyChange(c)
 	}
-	if more := len(changes) - maxChanges; more > 0 {
-		t.r.Ignored = append(t.r.Ignored, fmt.Sprintf("%d more changes", more))
+	if excess := len(changes) - maxChanges; excess > 0 {
+		ms.result.Ignored = append(ms.result.Ignored, fmt.Sprintf("%d more changes", excess))
 	}
-	return t.step(a, nil)
+	return ms.handleAction(a, nil)
 }
 
 // maxChanges is how many a milter may want; for some the header is read again.
 const maxChanges = 100
 
-func (t *talk) change(c milter.ModifyAction) {
+func (ms *milterSession) applyChange(c milter.ModifyAction) {
 	switch c.Type {
 	case milter.ActionAddHeader:
-		t.r.add(c.HeaderName, c.HeaderValue, false)
+		ms.result.addHeader(c.HeaderName, c.HeaderValue, false)
 	case milter.ActionInsertHeader:
-		t.r.add(c.HeaderName, c.HeaderValue, true)
+		ms.result.addHeader(c.HeaderName, c.HeaderValue, true)
 	case milter.ActionChangeHeader:
-		switch there := t.m.has(c.HeaderName, int(c.HeaderIndex)); {
-		case there && c.HeaderValue == "":
-			t.r.ignore("remove header " + c.HeaderName)
-		case there:
-			t.r.ignore("change header " + c.HeaderName + ": " + c.HeaderValue)
+		switch exists := ms.msg.hasHeader(c.HeaderName, int(c.HeaderIndex)); {
+		case exists && c.HeaderValue == "":
+			ms.result.addIgnored("remove header " + c.HeaderName)
+		case exists:
+			ms.result.addIgnored("change header " + c.HeaderName + ": " + c.HeaderValue)
 		case c.HeaderValue != "": // to change what is not there is to add it
-			t.r.add(c.HeaderName, c.HeaderValue, false)
+			ms.result.addHeader(c.HeaderName, c.HeaderValue, false)
 		}
 	case milter.ActionQuarantine:
-		t.quarantine(c.Reason)
+		ms.quarantine(c.Reason)
 	case milter.ActionAddRcpt:
-		t.r.ignore("add recipient " + c.Rcpt)
+		ms.result.addIgnored("add recipient " + c.Rcpt)
 	case milter.ActionDelRcpt:
-		t.r.ignore("remove recipient " + c.Rcpt)
+		ms.result.addIgnored("remove recipient " + c.Rcpt)
 	case milter.ActionChangeFrom:
-		t.r.ignore("change sender to " + c.From)
+		ms.result.addIgnored("change sender to " + c.From)
 	}
 }
 
-// literal is the name of a client without one.
-func literal(a netip.Addr) string {
+// addressLiteral is the name of a client without one.
+func addressLiteral(a netip.Addr) string {
 	switch {
 	case !a.IsValid():
 		return "unknown"

@@ -18,33 +18,33 @@ import (
 const (
 	noConnect, noHelo, noMail, noRcpt, noBody, noHeader, noEOH, noData = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20, 0x40, 0x200
 
-	mute      = 0x80 | 0x1000 | 0x2000 | 0x4000 | 0x8000 | 0x10000 | 0x40000 | 0x80000 // answers at the end only
-	skips     = 0x400
-	leadSpace = 0x100000
+	noReplies    = 0x80 | 0x1000 | 0x2000 | 0x4000 | 0x8000 | 0x10000 | 0x40000 | 0x80000 // answers at the end only
+	canSkip      = 0x400
+	leadingSpace = 0x100000
 )
 
 // fakeMilter speaks the protocol by hand and writes down what it hears.
 type fakeMilter struct {
 	version  uint32 // 0: 6
 	protocol uint32
-	answers  func(code byte, data string) []string // packets, each its code and data; nil: continue
+	respond  func(code byte, data string) []string // packets, each its code and data; nil: continue
 
-	ended sync.WaitGroup // conversations
+	sessions sync.WaitGroup // conversations
 
-	mu    sync.Mutex // guards heard
-	heard []string
+	mu       sync.Mutex // guards heard
+	received []string
 }
 
-// at gives the address where it listens for one conversation.
-func (f *fakeMilter) at(t testing.TB) string {
-	f.ended.Add(1)
+// listen gives the address where it listens for one conversation.
+func (f *fakeMilter) listen(t testing.TB) string {
+	f.sessions.Add(1)
 	return serve(t, func(c net.Conn) {
-		defer f.ended.Done()
-		f.talk(c)
+		defer f.sessions.Done()
+		f.handle(c)
 	})
 }
 
-func (f *fakeMilter) talk(c net.Conn) {
+func (f *fakeMilter) handle(c net.Conn) {
 	r := bufio.NewReader(c)
 	send := func(packet string) {
 		c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(packet))), packet...))
@@ -59,7 +59,7 @@ func (f *fakeMilter) talk(c net.Conn) {
 			return
 		}
 		code, data := packet[0], string(packet[1:])
-		f.note(code, data)
+		f.record(code, data)
 		if code == 'B' && data == "" {
 			return // as libmilter does
 		}
@@ -80,10 +80,10 @@ func (f *fakeMilter) talk(c net.Conn) {
 			return
 		}
 		var packets []string
-		if f.answers != nil {
-			packets = f.answers(code, data)
+		if f.respond != nil {
+			packets = f.respond(code, data)
 		}
-		if packets == nil && (f.protocol&mute == 0 || code == 'E') {
+		if packets == nil && (f.protocol&noReplies == 0 || code == 'E') {
 			packets = []string{"c"}
 		}
 		for _, p := range packets {
@@ -92,7 +92,7 @@ func (f *fakeMilter) talk(c net.Conn) {
 	}
 }
 
-func (f *fakeMilter) note(code byte, data string) {
+func (f *fakeMilter) record(code byte, data string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(data) > 300 {
@@ -101,19 +101,19 @@ func (f *fakeMilter) note(code byte, data string) {
 	if code == 'O' {
 		data = ""
 	}
-	f.heard = append(f.heard, strings.TrimRight(string(code)+" "+strings.ReplaceAll(data, "\x00", "|"), " |"))
+	f.received = append(f.received, strings.TrimRight(string(code)+" "+strings.ReplaceAll(data, "\x00", "|"), " |"))
 }
 
 func (f *fakeMilter) transcript() string {
-	f.ended.Wait()
-	return strings.Join(f.heard, "\n")
+	f.sessions.Wait()
+	return strings.Join(f.received, "\n")
 }
 
 // commands are the codes of what was heard, without macros.
 func (f *fakeMilter) commands() string {
-	f.ended.Wait()
+	f.sessions.Wait()
 	out := ""
-	for _, h := range f.heard {
+	for _, h := range f.received {
 		if h[0] != 'D' {
 			out += h[:1]
 		}
@@ -121,10 +121,10 @@ func (f *fakeMilter) commands() string {
 	return out
 }
 
-func TestAMilterHearsTheWholeSession(t *testing.T) {
+func TestMilterReceivesWholeSession(t *testing.T) {
 	f := &fakeMilter{}
-	n := newNode(t, milterAt(t, f.at(t)))
-	if r := n.asks(letter + "Bye.\r\n"); r.Missed != "" || r.Action != None {
+	fx := newFixture(t, milterConfig(t, f.listen(t)))
+	if r := fx.scan(testMessage + "Bye.\r\n"); r.Failure != "" || r.Action != None {
 		t.Errorf("%+v", r)
 	}
 	got := f.transcript()
@@ -166,15 +166,15 @@ func TestStepsThatAMilterDoesNotWantOrAnswer(t *testing.T) {
 		version, protocol uint32
 		want              string
 	}{
-		"answers at the end only":     {6, mute, "OCHMRRTLLLNBEQ"},
+		"answers at the end only":     {6, noReplies, "OCHMRRTLLLNBEQ"},
 		"wants recipients only":       {6, noConnect | noHelo | noMail | noBody | noHeader | noEOH | noData, "ORREQ"},
 		"of version 2 knows no DATA":  {2, 0, "OCHMRRLLLNBEQ"},
 		"of version 4 wants no body":  {4, noBody, "OCHMRRTLLLNEQ"},
 		"wants no RCPT and no header": {6, noRcpt | noHeader, "OCHMTNBEQ"},
 	} {
 		f := &fakeMilter{version: x.version, protocol: x.protocol}
-		n := newNode(t, milterAt(t, f.at(t)))
-		if r := n.asks(letter); r.Missed != "" {
+		fx := newFixture(t, milterConfig(t, f.listen(t)))
+		if r := fx.scan(testMessage); r.Failure != "" {
 			t.Errorf("a milter that %s: %+v", name, r)
 		}
 		if got := f.commands(); got != x.want {
@@ -183,15 +183,15 @@ func TestStepsThatAMilterDoesNotWantOrAnswer(t *testing.T) {
 	}
 }
 
-func TestAMilterHearsOfNoEmptyBody(t *testing.T) {
-	head, _, _ := strings.Cut(letter, "\r\n\r\n")
-	whole := strings.Repeat("x", 2*(64<<10-1)) // two chunks to the byte
-	for _, protocol := range []uint32{0, mute} {
+func TestEmptyBodyIsNotSentToMilter(t *testing.T) {
+	head, _, _ := strings.Cut(testMessage, "\r\n\r\n")
+	twoChunks := strings.Repeat("x", 2*(64<<10-1)) // two chunks to the byte
+	for _, protocol := range []uint32{0, noReplies} {
 		for text, want := range map[string]string{
-			head + "\r\n": "OCHMRRTLLLNEQ", head + "\r\n\r\n": "OCHMRRTLLLNEQ", "": "OCHMRRTNEQ", head + "\r\n\r\n" + whole: "OCHMRRTLLLNBBEQ",
+			head + "\r\n": "OCHMRRTLLLNEQ", head + "\r\n\r\n": "OCHMRRTLLLNEQ", "": "OCHMRRTNEQ", head + "\r\n\r\n" + twoChunks: "OCHMRRTLLLNBBEQ",
 		} {
 			f := &fakeMilter{protocol: protocol}
-			if r := newNode(t, milterAt(t, f.at(t))).asks(text); r.Missed != "" || f.commands() != want {
+			if r := newFixture(t, milterConfig(t, f.listen(t))).scan(text); r.Failure != "" || f.commands() != want {
 				t.Errorf("%.100q: it has heard %s: %+v", text, f.commands(), r)
 			}
 		}
@@ -199,20 +199,20 @@ func TestAMilterHearsOfNoEmptyBody(t *testing.T) {
 }
 
 func TestAMilterSkipsTheRestOfABody(t *testing.T) {
-	f := &fakeMilter{protocol: skips, answers: func(code byte, _ string) []string {
+	f := &fakeMilter{protocol: canSkip, respond: func(code byte, _ string) []string {
 		if code == 'B' || code == 'L' {
 			return []string{"s"}
 		}
 		return nil
 	}}
-	n := newNode(t, milterAt(t, f.at(t)))
-	if r := n.asks(letter + strings.Repeat("and more\r\n", 100_000)); r.Missed != "" || f.commands() != "OCHMRRTLNBEQ" {
+	fx := newFixture(t, milterConfig(t, f.listen(t)))
+	if r := fx.scan(testMessage + strings.Repeat("and more\r\n", 100_000)); r.Failure != "" || f.commands() != "OCHMRRTLNBEQ" {
 		t.Errorf("it has heard %s: %+v", f.commands(), r)
 	}
 }
 
-// says gives answers to the steps with these codes; others go on.
-func says(answers ...string) func(byte, string) []string {
+// respondWith gives answers to the steps with these codes; others go on.
+func respondWith(answers ...string) func(byte, string) []string {
 	return func(code byte, _ string) []string {
 		for _, a := range answers {
 			if a[0] == code {
@@ -223,37 +223,37 @@ func says(answers ...string) func(byte, string) []string {
 	}
 }
 
-func TestAMilterMakesUpItsMind(t *testing.T) {
-	number := func(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }
+func TestMilterActions(t *testing.T) {
+	be32 := func(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }
 	for name, x := range map[string]struct {
 		answers func(byte, string) []string
 		want    Result
 	}{
-		"accepts at HELO":  {says("Ha"), Result{}},
-		"refuses a client": {says("Cr"), Result{Action: Reject, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Command rejected"}}},
-		"refuses in its own words": {says("Ey554 5.7.9 we do not\r\n554 take this\x00"),
+		"accepts at HELO":  {respondWith("Ha"), Result{}},
+		"refuses a client": {respondWith("Cr"), Result{Action: Reject, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Command rejected"}}},
+		"refuses in its own words": {respondWith("Ey554 5.7.9 we do not\r\n554 take this\x00"),
 			Result{Action: Reject, Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 9}, Text: "we do not take this"}}},
-		"wants it later": {says("My421 4.3.2 busy\x00"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 2}, Text: "busy"}}},
-		"fails for now":  {says("Bt"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "Service unavailable - try again later"}}},
-		"throws it away": {says("Ld"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "discard"}}}},
-		"puts it aside":  {says("Eqlooks odd\x00 + a"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "looks odd"}}}},
-		"puts it aside and refuses it": {says("Eqodd\x00 + r"), Result{Action: Reject, Reasons: []Reason{{Name: "quarantine", Text: "odd"}},
+		"wants it later": {respondWith("My421 4.3.2 busy\x00"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 2}, Text: "busy"}}},
+		"fails for now":  {respondWith("Bt"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "Service unavailable - try again later"}}},
+		"throws it away": {respondWith("Ld"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "discard"}}}},
+		"puts it aside":  {respondWith("Eqlooks odd\x00 + a"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "looks odd"}}}},
+		"puts it aside and refuses it": {respondWith("Eqodd\x00 + r"), Result{Action: Reject, Reasons: []Reason{{Name: "quarantine", Text: "odd"}},
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Command rejected"}}},
-		"adds fields": {says("EhX-A\x00one\n two\x00 + i" + number(0) + "X-B\x00 b\x00 + m" + number(1) + "X-C\x00c\x00 + m" + number(2) + "Subject\x00again\x00 + a"),
-			Result{Fields: []Field{{"X-B", "b"}, {"X-A", "one\r\n two"}, {"X-C", "c"}, {"Subject", "again"}}}},
-		"wants what we do not do": {says("E+<x@y.example>\x00 + 2<z@y.example>\x00A=B\x00 + -<info@jansen.example>\x00 + e<>\x00 + m" + number(1) +
-			"subject\x00[SPAM]\x00 + m" + number(1) + "To\x00\x00 + m" + number(1) + "X-None\x00\x00 + bnew body + c"),
+		"adds fields": {respondWith("EhX-A\x00one\n two\x00 + i" + be32(0) + "X-B\x00 b\x00 + m" + be32(1) + "X-C\x00c\x00 + m" + be32(2) + "Subject\x00again\x00 + a"),
+			Result{Headers: []HeaderField{{"X-B", "b"}, {"X-A", "one\r\n two"}, {"X-C", "c"}, {"Subject", "again"}}}},
+		"wants what we do not do": {respondWith("E+<x@y.example>\x00 + 2<z@y.example>\x00A=B\x00 + -<info@jansen.example>\x00 + e<>\x00 + m" + be32(1) +
+			"subject\x00[SPAM]\x00 + m" + be32(1) + "To\x00\x00 + m" + be32(1) + "X-None\x00\x00 + bnew body + c"),
 			Result{Ignored: []string{"add recipient <x@y.example>", "add recipient <z@y.example>", "remove recipient <info@jansen.example>",
 				"change sender to <>", "change header subject: [SPAM]", "remove header To", "replace the body"}}},
-		"breaks the header": {says("EhX-A\x00one\r\n\r\nBcc: x\x00 + hX A\x00b\x00 + hX-L\x00" + strings.Repeat("l", 2000) + "\x00 + c"),
-			Result{Fields: []Field{{"X-A", "one\r\n\tBcc: x"}}, Ignored: []string{"add header X A", "add header X-L"}}},
-		"never has enough": {says("E" + strings.Repeat("-<info@jansen.example>\x00 + ", 5000) + "c"),
+		"breaks the header": {respondWith("EhX-A\x00one\r\n\r\nBcc: x\x00 + hX A\x00b\x00 + hX-L\x00" + strings.Repeat("l", 2000) + "\x00 + c"),
+			Result{Headers: []HeaderField{{"X-A", "one\r\n\tBcc: x"}}, Ignored: []string{"add header X A", "add header X-L"}}},
+		"never has enough": {respondWith("E" + strings.Repeat("-<info@jansen.example>\x00 + ", 5000) + "c"),
 			Result{Ignored: append(slices.Repeat([]string{"remove recipient <info@jansen.example>"}, maxIgnored), "4900 more changes")}},
-		"takes its time": {says("Ep + p + p + c"), Result{}},
+		"takes its time": {respondWith("Ep + p + p + c"), Result{}},
 	} {
-		n := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: x.answers}).talk)))
-		r := n.asks(letter)
-		x.want.Engine = "sieve"
+		n := newFixture(t, milterConfig(t, serve(t, (&fakeMilter{respond: x.answers}).handle)))
+		r := n.scan(testMessage)
+		x.want.Scanner = "sieve"
 		if got, want := fmt.Sprintf("%+v", r), fmt.Sprintf("%+v", x.want); got != want {
 			t.Errorf("a milter that %s:\n%s\nwant\n%s", name, got, want)
 		}
@@ -261,9 +261,9 @@ func TestAMilterMakesUpItsMind(t *testing.T) {
 }
 
 func TestAMilterRefusesSomeRecipients(t *testing.T) {
-	refuse := func(who ...string) func(byte, string) []string {
+	refuse := func(rcpts ...string) func(byte, string) []string {
 		return func(code byte, data string) []string {
-			if code == 'R' && slices.ContainsFunc(who, func(w string) bool { return strings.Contains(data, w) }) {
+			if code == 'R' && slices.ContainsFunc(rcpts, func(w string) bool { return strings.Contains(data, w) }) {
 				if strings.Contains(data, "sales") {
 					return []string{"t"}
 				}
@@ -272,12 +272,12 @@ func TestAMilterRefusesSomeRecipients(t *testing.T) {
 			return nil
 		}
 	}
-	one := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: refuse("info")}).talk))).asks(letter)
-	if one.Action != None || len(one.Refused) != 1 || one.Refused[0].To != "info@jansen.example" || one.Refused[0].Reply.String() != "550 5.1.1 nobody here" {
+	one := newFixture(t, milterConfig(t, serve(t, (&fakeMilter{respond: refuse("info")}).handle))).scan(testMessage)
+	if one.Action != None || len(one.Rejected) != 1 || one.Rejected[0].To != "info@jansen.example" || one.Rejected[0].Reply.String() != "550 5.1.1 nobody here" {
 		t.Errorf("one: %+v", one)
 	}
-	all := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: refuse("info", "sales")}).talk))).asks(letter)
-	if all.Action != Defer || !all.Reply.Temporary() || len(all.Refused) != 2 {
+	all := newFixture(t, milterConfig(t, serve(t, (&fakeMilter{respond: refuse("info", "sales")}).handle))).scan(testMessage)
+	if all.Action != Defer || !all.Reply.Temporary() || len(all.Rejected) != 2 {
 		t.Errorf("all, one of them for now: %+v", all)
 	}
 }
@@ -285,7 +285,7 @@ func TestAMilterRefusesSomeRecipients(t *testing.T) {
 // A milter that is alive and never done is given up all the same.
 func TestAMilterMakesProgressForEver(t *testing.T) {
 	addr := serve(t, func(c net.Conn) {
-		f := fakeMilter{answers: func(code byte, _ string) []string {
+		f := fakeMilter{respond: func(code byte, _ string) []string {
 			for code == 'E' {
 				if _, err := c.Write([]byte("\x00\x00\x00\x01p")); err != nil {
 					return []string{}
@@ -293,9 +293,9 @@ func TestAMilterMakesProgressForEver(t *testing.T) {
 			}
 			return nil
 		}}
-		f.talk(c)
+		f.handle(c)
 	})
-	if r := newNode(t, impatient(milterAt(t, addr))).asks(letter); r.Missed != Late && r.Missed != Broken {
+	if r := newFixture(t, withShortTimeout(milterConfig(t, addr))).scan(testMessage); r.Failure != TimedOut && r.Failure != ProtocolError {
 		t.Errorf("%+v", r)
 	}
 }

@@ -21,28 +21,28 @@ func (a Action) String() string {
 	return [...]string{"none", "tag", "quarantine", "defer", "reject"}[a]
 }
 
-// Missed is why an engine has not looked at a message. Empty: it has.
-type Missed string
+// Failure is why an engine has not looked at a message. Empty: it has.
+type Failure string
 
 // What Result.Missed can be; also values of a metric's label.
 const (
-	TooLarge Missed = "too_large" // for the engine
-	Down     Missed = "down"      // it cannot be reached
-	Busy     Missed = "busy"      // too many messages wait for it
-	Late     Missed = "late"      // it had no answer in time
-	Broken   Missed = "broken"    // it hung up in the middle, or answered what makes no sense
-	Unread   Missed = "unread"    // the message could not be read on our side
+	TooLarge      Failure = "too_large" // for the engine
+	Down          Failure = "down"      // it cannot be reached
+	Busy          Failure = "busy"      // too many messages wait for it
+	TimedOut      Failure = "late"      // it had no answer in time
+	ProtocolError Failure = "broken"    // it hung up in the middle, or answered what makes no sense
+	ReadError     Failure = "unread"    // the message could not be read on our side
 )
 
 // Result is what an engine found. It is the engine's word alone: what becomes of the message
 // is for others to decide, by the settings of its recipients.
 type Result struct {
-	Engine string // rspamd, clamd, or the name of a milter
+	Scanner string // rspamd, clamd, or the name of a milter
 
-	// Missed says that the engine has not looked at the message; Why tells it to people.
+	// Failure says that the engine has not looked at the message; Why tells it to people.
 	// Action is then what the engine's settings want: None, Quarantine or Defer.
-	Missed Missed
-	Why    string
+	Failure     Failure
+	FailureText string
 
 	// Action is what the engine would do by its own settings. Where it gives a score, others may
 	// compare that with thresholds of their own instead, unless the action is Forced: then it has
@@ -56,16 +56,16 @@ type Result struct {
 	Scored           bool
 	Score, Threshold float64
 
-	Virus   string // its name
-	Opinion string // a name as that of a virus, for what may as well be wanted: it can only score
+	Virus     string // its name
+	Heuristic string // a name as that of a virus, for what may as well be wanted: it can only score
 
-	Subject string   // the whole subject as the engine would have it; empty: as it is
-	Fields  []Field  // that the engine wants on top of the message, in this order
-	Reasons []Reason // for the history, the weightiest first
+	Subject string        // the whole subject as the engine would have it; empty: as it is
+	Headers []HeaderField // that the engine wants on top of the message, in this order
+	Reasons []Reason      // for the history, the weightiest first
 
-	// Refused are the recipients for whom a milter refuses the message, while it lets it pass
+	// Rejected are the recipients for whom a milter refuses the message, while it lets it pass
 	// for others.
-	Refused []Refusal
+	Rejected []Rejection
 
 	// Ignored are changes that a milter wanted and that are not made, for the log.
 	Ignored []string
@@ -78,8 +78,8 @@ type Reason struct {
 	Text  string // details; may be empty
 }
 
-// Refusal is a milter's answer for one recipient.
-type Refusal struct {
+// Rejection is a milter's answer for one recipient.
+type Rejection struct {
 	To    mail.Address
 	Reply mail.Reply
 }
@@ -87,21 +87,21 @@ type Refusal struct {
 // Limits of what is taken over from an engine.
 const (
 	maxReasons = 50
-	maxFields  = 50
+	maxHeaders = 50
 	maxIgnored = 20  // and a line that there were more
-	maxWords   = 500 // bytes of a reply, a reason or a subject
+	maxTextLen = 500 // bytes of a reply, a reason or a subject
 )
 
-// ignore notes a change that is not made.
-func (r *Result) ignore(what string) {
+// addIgnored notes a change that is not made.
+func (r *Result) addIgnored(change string) {
 	if len(r.Ignored) < maxIgnored {
-		r.Ignored = append(r.Ignored, clean(what))
+		r.Ignored = append(r.Ignored, sanitize(change))
 	}
 }
 
-func (r *Result) reason(x Reason) {
+func (r *Result) addReason(reason Reason) {
 	if len(r.Reasons) < maxReasons {
-		x.Name, x.Text = clean(x.Name), clean(x.Text)
-		r.Reasons = append(r.Reasons, x)
+		reason.Name, reason.Text = sanitize(reason.Name), sanitize(reason.Text)
+		r.Reasons = append(r.Reasons, reason)
 	}
 }

@@ -17,26 +17,26 @@ import (
 
 // rspamd asks Rspamd's normal worker by HTTP (rspamd.com/doc/architecture/protocol.html).
 type rspamd struct {
-	web    *http.Transport
-	milder atomic.Uint64 // the bits of a threshold that is not that of rejecting; see mend
+	transport          *http.Transport
+	nonRejectThreshold atomic.Uint64 // the bits of a threshold that is not that of rejecting; see mend
 }
 
-var _ asker = (*rspamd)(nil)
+var _ client = (*rspamd)(nil)
 
 const (
-	// rspamdIdle is how many connections are kept, where Rspamd lets us: 3.4 closes each.
-	rspamdIdle     = 4
-	rspamdIdleTime = 30 * time.Second
+	// maxRspamdIdleConns is how many connections are kept, where Rspamd lets us: 3.4 closes each.
+	maxRspamdIdleConns = 4
+	rspamdIdleTimeout  = 30 * time.Second
 
-	// maxRspamdTo is how many recipients Rspamd is told. It closes the connection at a header
+	// maxRspamdRcpts is how many recipients Rspamd is told. It closes the connection at a header
 	// of more than 80 KB, and to its rules all numbers from 50 on are the same.
-	maxRspamdTo = 100
+	maxRspamdRcpts = 100
 
-	maxRspamdReply = 4 << 20
-	rspamdPing     = 5 * time.Second // to say that it is there
+	maxRspamdReply    = 4 << 20
+	rspamdPingTimeout = 5 * time.Second // to say that it is there
 
-	// sureToFit is a size that no limit of Rspamd is below.
-	sureToFit = 1 << 20
+	// minRspamdSizeLimit is a size that no limit of Rspamd is below.
+	minRspamdSizeLimit = 1 << 20
 )
 
 // rspamdSettings hold for each message. The highest threshold that a score reaches is Rspamd's
@@ -44,132 +44,132 @@ const (
 // soon as it has a Redis; this server has done that already.
 const rspamdSettings = `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`
 
-func newRspamd(h host.Net, r rules) asker {
-	return &rspamd{web: &http.Transport{
-		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx, h, r.Address) },
-		MaxIdleConnsPerHost:    rspamdIdle,
-		IdleConnTimeout:        rspamdIdleTime,
+func newRspamd(h host.Net, cfg settings) client {
+	return &rspamd{transport: &http.Transport{
+		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, h, cfg.Address) },
+		MaxIdleConnsPerHost:    maxRspamdIdleConns,
+		IdleConnTimeout:        rspamdIdleTimeout,
 		DisableCompression:     true,
 		MaxResponseHeaderBytes: 64 << 10,
 	}}
 }
 
-func (r *rspamd) close() { r.web.CloseIdleConnections() }
+func (r *rspamd) close() { r.transport.CloseIdleConnections() }
 
-func (r *rspamd) ask(ctx context.Context, v *Visit, m Message) (Result, error) {
+func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var readers sync.WaitGroup // the transport may go on reading when there is an answer
 	defer readers.Wait()
 	defer cancel()
 	open := func() (io.ReadCloser, error) {
 		readers.Add(1)
-		return &body{source: m.read(), closed: readers.Done}, nil
+		return &requestBody{messageReader: m.newReader(), onClose: readers.Done}, nil
 	}
-	req, err := request(ctx, http.MethodPost, "/checkv2")
+	req, err := newRspamdRequest(ctx, http.MethodPost, "/checkv2")
 	if err != nil {
 		return Result{}, err
 	}
 	req.Body, _ = open()
 	req.GetBody, req.ContentLength = open, m.Size
-	describe(req.Header, v)
-	answer, err := r.web.RoundTrip(req)
+	setRspamdHeaders(req.Header, env)
+	resp, err := r.transport.RoundTrip(req)
 	if err != nil {
-		return Result{}, r.explain(ctx, m, err)
+		return Result{}, r.diagnose(ctx, m, err)
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxRspamdReply))
+	defer resp.Body.Close()
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxRspamdReply))
 	switch {
 	case err != nil:
 		return Result{}, err
-	case answer.StatusCode == http.StatusRequestEntityTooLarge:
-		return Result{}, fail(TooLarge, "rspamd returned %s", answer.Status)
-	case answer.StatusCode != http.StatusOK:
-		return Result{}, fmt.Errorf("rspamd returned %s: %s", answer.Status, clean(string(text)))
+	case resp.StatusCode == http.StatusRequestEntityTooLarge:
+		return Result{}, scanErrorf(TooLarge, "rspamd returned %s", resp.Status)
+	case resp.StatusCode != http.StatusOK:
+		return Result{}, fmt.Errorf("rspamd returned %s: %s", resp.Status, sanitize(string(data)))
 	}
-	found, err := readRspamd(text, m)
+	res, err := parseRspamdResponse(data, m)
 	if err == nil {
-		r.mend(&found)
+		r.fixThreshold(&res)
 	}
-	return found, err
+	return res, err
 }
 
-// mend puts the threshold of a Rspamd right that never rejects: it names that of its next milder
+// fixThreshold puts the threshold of a Rspamd right that never rejects: it names that of its next milder
 // action, and wanted mail would seem to be spam. That shows where a score is above it.
-func (r *rspamd) mend(found *Result) {
-	named := math.Float64bits(found.Threshold)
+func (r *rspamd) fixThreshold(res *Result) {
+	reported := math.Float64bits(res.Threshold)
 	switch {
-	case found.Forced || found.Score < found.Threshold:
-	case found.Action == Reject:
-		r.milder.CompareAndSwap(named, 0)
+	case res.Forced || res.Score < res.Threshold:
+	case res.Action == Reject:
+		r.nonRejectThreshold.CompareAndSwap(reported, 0)
 	default:
-		r.milder.Store(named)
+		r.nonRejectThreshold.Store(reported)
 	}
-	if r.milder.Load() == named {
-		found.Threshold = usualRequired
+	if r.nonRejectThreshold.Load() == reported {
+		res.Threshold = defaultRejectScore
 	}
 }
 
-// body is a message that an HTTP request sends.
-type body struct {
-	*source
-	once   sync.Once
-	closed func()
+// requestBody is a message that an HTTP request sends.
+type requestBody struct {
+	*messageReader
+	once    sync.Once
+	onClose func()
 }
 
-func (b *body) Close() error {
-	b.once.Do(b.closed)
+func (b *requestBody) Close() error {
+	b.once.Do(b.onClose)
 	return nil
 }
 
-// request is to the one place where the transport connects; the name does not matter.
-func request(ctx context.Context, method, path string) (*http.Request, error) {
+// newRspamdRequest is to the one place where the transport connects; the name does not matter.
+func newRspamdRequest(ctx context.Context, method, path string) (*http.Request, error) {
 	return http.NewRequestWithContext(ctx, method, "http://rspamd"+path, nil)
 }
 
-// describe tells who sends the message. User says that the client has logged in, and switches checks
+// setRspamdHeaders tells who sends the message. User says that the client has logged in, and switches checks
 // off that are about strangers: so it is there for customers' own mail alone.
-func describe(h http.Header, v *Visit) {
+func setRspamdHeaders(h http.Header, env *Envelope) {
 	set := func(name, value string) {
-		if value = clean(value); value != "" {
+		if value = sanitize(value); value != "" {
 			h[name] = append(h[name], value)
 		}
 	}
-	if v.Client.Addr().IsValid() {
-		set("IP", v.Client.Addr().Unmap().WithZone("").String())
+	if env.Client.Addr().IsValid() {
+		set("IP", env.Client.Addr().Unmap().WithZone("").String())
 	}
-	set("Hostname", v.Name)
-	set("Helo", v.Helo)
-	set("From", "<"+v.From.Wire()+">") // <> for none
-	for _, to := range v.To[:min(len(v.To), maxRspamdTo)] {
+	set("Hostname", env.ClientName)
+	set("Helo", env.Helo)
+	set("From", "<"+env.From.Wire()+">") // <> for none
+	for _, to := range env.To[:min(len(env.To), maxRspamdRcpts)] {
 		set("Rcpt", "<"+to.Wire()+">")
 	}
-	set("User", v.User)
-	set("Queue-ID", v.ID)
-	set("MTA-Name", v.Host)
-	set("TLS-Version", v.TLS)
-	set("TLS-Cipher", v.Cipher)
+	set("User", env.User)
+	set("Queue-ID", env.ID)
+	set("MTA-Name", env.Hostname)
+	set("TLS-Version", env.TLS)
+	set("TLS-Cipher", env.Cipher)
 	set("Settings", rspamdSettings)
 }
 
-// explain finds out why there was no answer. Rspamd closes the connection without a word at a
+// diagnose finds out why there was no answer. Rspamd closes the connection without a word at a
 // message that is too large for it (max_message in its options), as it does when it ends.
-func (r *rspamd) explain(ctx context.Context, m Message, cause error) error {
-	if missedBy(cause) != Broken || ctx.Err() != nil || m.Size <= sureToFit {
+func (r *rspamd) diagnose(ctx context.Context, m Message, cause error) error {
+	if failureOf(cause) != ProtocolError || ctx.Err() != nil || m.Size <= minRspamdSizeLimit {
 		return cause
 	}
-	ctx, cancel := context.WithTimeout(ctx, rspamdPing)
+	ctx, cancel := context.WithTimeout(ctx, rspamdPingTimeout)
 	defer cancel()
-	req, err := request(ctx, http.MethodGet, "/ping")
+	req, err := newRspamdRequest(ctx, http.MethodGet, "/ping")
 	if err != nil {
 		return cause
 	}
-	answer, err := r.web.RoundTrip(req)
+	resp, err := r.transport.RoundTrip(req)
 	if err != nil {
 		return cause
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
 		return cause
 	}
-	return fail(TooLarge, "rspamd is running but closed the connection on a message of %s: %w", mail.Size(m.Size), cause)
+	return scanErrorf(TooLarge, "rspamd is running but closed the connection on a message of %s: %w", mail.Size(m.Size), cause)
 }

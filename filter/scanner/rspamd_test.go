@@ -15,7 +15,7 @@ import (
 
 // fakeRspamd answers /checkv2 with what say makes of the request, whose body has been read, and
 // then closes the connection, as Rspamd does.
-func fakeRspamd(say func(r *http.Request, text string) string) func(net.Conn) {
+func fakeRspamd(respond func(r *http.Request, text string) string) func(net.Conn) {
 	return func(c net.Conn) {
 		r, err := http.ReadRequest(bufio.NewReader(c))
 		if err != nil {
@@ -25,21 +25,21 @@ func fakeRspamd(say func(r *http.Request, text string) string) func(net.Conn) {
 		if err != nil {
 			return
 		}
-		answer := say(r, string(text))
+		answer := respond(r, string(text))
 		fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(answer), answer)
 	}
 }
 
-const clearly = `{"is_skipped":false,"score":-1.5,"required_score":15,"action":"no action","symbols":[],"messages":[]}`
+const cleanResponse = `{"is_skipped":false,"score":-1.5,"required_score":15,"action":"no action","symbols":[],"messages":[]}`
 
-func TestWhatRspamdIsTold(t *testing.T) {
-	var told http.Header
+func TestRspamdRequestHeaders(t *testing.T) {
+	var header http.Header
 	var got string
-	n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
-		told, got = r.Header, text
-		return clearly
+	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
+		header, got = r.Header, text
+		return cleanResponse
 	}))))
-	if r := n.asks(letter); r.Missed != "" || r.Score != -1.5 || r.Threshold != 15 || got != letter {
+	if r := fx.scan(testMessage); r.Failure != "" || r.Score != -1.5 || r.Threshold != 15 || got != testMessage {
 		t.Errorf("%+v; it has got %q", r, got)
 	}
 	for name, want := range map[string]string{
@@ -48,45 +48,45 @@ func TestWhatRspamdIsTold(t *testing.T) {
 		"Tls-Version": "TLSv1.3", "Tls-Cipher": "TLS_AES_128_GCM_SHA256", "User": "",
 		"Settings": `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`,
 	} {
-		if got := strings.Join(told[name], " "); got != want {
+		if got := strings.Join(header[name], " "); got != want {
 			t.Errorf("%s: %s; want %s", name, got, want)
 		}
 	}
 
 	// A notification by a client without a name, to a crowd. Above 80 KB of header Rspamd hangs up.
-	crowd := &Visit{Helo: "evil\r\nUser: boss", To: make([]mail.Address, 10_000)}
-	for i := range crowd.To {
-		crowd.To[i] = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
+	bulk := &Envelope{Helo: "evil\r\nUser: boss", To: make([]mail.Address, 10_000)}
+	for i := range bulk.To {
+		bulk.To[i] = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
 	}
-	n.Engines()[0].Ask(t.Context(), crowd, message(letter))
-	if told.Get("From") != "<>" || told["Hostname"] != nil || told["Ip"] != nil || told["User"] != nil || len(told["Rcpt"]) != maxRspamdTo {
-		t.Errorf("of a crowd it is told %v", told)
+	fx.Scanners()[0].Scan(t.Context(), bulk, newMessage(testMessage))
+	if header.Get("From") != "<>" || header["Hostname"] != nil || header["Ip"] != nil || header["User"] != nil || len(header["Rcpt"]) != maxRspamdRcpts {
+		t.Errorf("of a crowd it is told %v", header)
 	}
 }
 
 func TestRspamdsActions(t *testing.T) {
-	answer := func(action, more string) string {
-		return `{"score":7.5,"required_score":15,"action":"` + action + `"` + more + `}`
+	answer := func(action, extra string) string {
+		return `{"score":7.5,"required_score":15,"action":"` + action + `"` + extra + `}`
 	}
-	words := func(text string) string { return `,"messages":{"smtp_message":"` + text + `"}` }
+	smtpMessage := func(text string) string { return `,"messages":{"smtp_message":"` + text + `"}` }
 	for _, x := range []struct{ answer, want string }{
 		{answer("no action", ""), "none"},
 		{answer("greylist", ""), "none"},
 		{answer("add header", ""), "tag"},
 		{answer("rewrite subject", `,"subject":"***SPAM*** hello\r\nBcc: x"`), "tag subject=***SPAM*** hello Bcc: x"},
 		{answer("reject", ""), "reject 550 5.7.1 the message looks like spam"},
-		{answer("reject", words("Gtube pattern")), "forced reject 550 5.7.1 Gtube pattern"},
-		{answer("no action", words("a friend")), "forced none"},
-		{answer("soft reject", words("Try again later")), "forced defer 451 4.7.1 Try again later"},
-		{answer("soft reject", words("4.7.25 ratelimit")), "forced defer 451 4.7.25 ratelimit"},
+		{answer("reject", smtpMessage("Gtube pattern")), "forced reject 550 5.7.1 Gtube pattern"},
+		{answer("no action", smtpMessage("a friend")), "forced none"},
+		{answer("soft reject", smtpMessage("Try again later")), "forced defer 451 4.7.1 Try again later"},
+		{answer("soft reject", smtpMessage("4.7.25 ratelimit")), "forced defer 451 4.7.25 ratelimit"},
 		{answer("soft reject", ""), "forced defer 451 4.7.1 please send the message again later"},
 		{answer("discard", ""), "forced quarantine"},
 		{answer("quarantine", ""), "forced quarantine"},
 		{answer("to the boss", ""), "forced quarantine"},
-		{answer("soft reject", words("later\u202e \u200bnow")), "forced defer 451 4.7.1 later now"},
+		{answer("soft reject", smtpMessage("later\u202e \u200bnow")), "forced defer 451 4.7.1 later now"},
 	} {
-		n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(*http.Request, string) string { return x.answer }))))
-		r := n.asks(letter)
+		fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(*http.Request, string) string { return x.answer }))))
+		r := fx.scan(testMessage)
 		got := strings.TrimSpace(r.Action.String() + " " + r.Reply.String())
 		if r.Forced {
 			got = "forced " + got
@@ -94,21 +94,21 @@ func TestRspamdsActions(t *testing.T) {
 		if r.Subject != "" {
 			got += " subject=" + r.Subject
 		}
-		if got != x.want || r.Missed != "" || r.Score != 7.5 {
+		if got != x.want || r.Failure != "" || r.Score != 7.5 {
 			t.Errorf("%s is understood as %q; want %q", x.answer, got, x.want)
 		}
-		for _, why := range r.Reasons {
-			if strings.HasPrefix(why.Name, "rspamd") {
-				t.Errorf("%s: the reason %q names the engine, and so does who tells it", x.answer, why.Name)
+		for _, reason := range r.Reasons {
+			if strings.HasPrefix(reason.Name, "rspamd") {
+				t.Errorf("%s: the reason %q names the engine, and so does who tells it", x.answer, reason.Name)
 			}
 		}
 	}
 }
 
 func TestRspamdsReasonsAndFields(t *testing.T) {
-	r, err := readRspamd([]byte(`{"action":"add header","score":6.5,"symbols":{"SMALL":{"score":0.5,"metric_score":9},"BIG":{"score":7,"options":["a","b"]},
+	r, err := parseRspamdResponse([]byte(`{"action":"add header","score":6.5,"symbols":{"SMALL":{"score":0.5,"metric_score":9},"BIG":{"score":7,"options":["a","b"]},
 		"GOOD":{"score":-1,"options":{}},"ODD":7},"milter":{"add_headers":{"X-Two":{"value":"2","order":2},"X-One":{"value":"1\n\tone","order":1},
-		"X-Plain":"p","X-Many":[{"value":"m1","order":3},"m0"]},"remove_headers":{"X-Spam":0,"subject":1}}}`), message(letter))
+		"X-Plain":"p","X-Many":[{"value":"m1","order":3},"m0"]},"remove_headers":{"X-Spam":0,"subject":1}}}`), newMessage(testMessage))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestRspamdsReasonsAndFields(t *testing.T) {
 		t.Errorf("the reasons are %s", got)
 	}
 	var fields string
-	for _, f := range r.Fields {
+	for _, f := range r.Headers {
 		fields += f.String()
 	}
 	if want := "X-Many: m0\r\nX-Plain: p\r\nX-One: 1\r\n\tone\r\nX-Two: 2\r\nX-Many: m1\r\n"; fields != want {
@@ -142,40 +142,40 @@ func TestRspamdHangsUp(t *testing.T) {
 	dying := serve(t, func(c net.Conn) { c.Read(make([]byte, 1000)) })
 	large := strings.Repeat("x", 10<<20)
 	for _, x := range []struct {
-		what, addr, text string
-		want             Missed
+		name, addr, text string
+		want             Failure
 		action           Action
 	}{
 		{"at a large message", alive, large, TooLarge, None},
-		{"at a small message", alive, strings.Repeat("x", 10_000), Broken, Defer},
-		{"because it ends", dying, large, Broken, Defer},
+		{"at a small message", alive, strings.Repeat("x", 10_000), ProtocolError, Defer},
+		{"because it ends", dying, large, ProtocolError, Defer},
 	} {
-		c := rspamdAt(t, x.addr)
-		c.Rspamd.WhenDown = deferIt
-		if r := newNode(t, c).asks(x.text); r.Missed != x.want || r.Action != x.action {
-			t.Errorf("%s: %+v; want %s, %s", x.what, r, x.want, x.action)
+		c := rspamdConfig(t, x.addr)
+		c.Rspamd.WhenDown = policyDefer
+		if r := newFixture(t, c).scan(x.text); r.Failure != x.want || r.Action != x.action {
+			t.Errorf("%s: %+v; want %s, %s", x.name, r, x.want, x.action)
 		}
 	}
 }
 
-func TestRspamdSaysNo(t *testing.T) {
-	for status, want := range map[string]Missed{"413 Too Large": TooLarge, "500 No": Broken, "200 OK": Broken} {
-		n := newNode(t, rspamdAt(t, serve(t, func(c net.Conn) {
+func TestRspamdErrorResponses(t *testing.T) {
+	for status, want := range map[string]Failure{"413 Too Large": TooLarge, "500 No": ProtocolError, "200 OK": ProtocolError} {
+		fx := newFixture(t, rspamdConfig(t, serve(t, func(c net.Conn) {
 			http.ReadRequest(bufio.NewReader(c))
 			fmt.Fprintf(c, "HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: 14\r\n\r\n{\"error\":\"no\"}", status)
 			io.Copy(io.Discard, c)
 		})))
-		if r := n.asks(letter + strings.Repeat("more\r\n", 1_000_000)); r.Missed != want {
+		if r := fx.scan(testMessage + strings.Repeat("more\r\n", 1_000_000)); r.Failure != want {
 			t.Errorf("%s: %+v; want %s", status, r, want)
 		}
 	}
 }
 
 // With none, or one of 1, nearly all mail would seem to be spam.
-func TestRspamdDoesNotSayWhereItRejects(t *testing.T) {
+func TestRspamdWithoutRejectThreshold(t *testing.T) {
 	for _, required := range []string{"", `"required_score":null,`, `"required_score":0,`} {
-		r, err := readRspamd([]byte(`{"action":"no action",`+required+`"score":3}`), message(letter))
-		if err != nil || r.Threshold != usualRequired {
+		r, err := parseRspamdResponse([]byte(`{"action":"no action",`+required+`"score":3}`), newMessage(testMessage))
+		if err != nil || r.Threshold != defaultRejectScore {
 			t.Errorf("%q: %v, %v", required, r.Threshold, err)
 		}
 	}
@@ -184,19 +184,19 @@ func TestRspamdDoesNotSayWhereItRejects(t *testing.T) {
 // Its operator has written "reject = null", and it names the 6 from which it marks mail.
 func TestARspamdThatNeverRejects(t *testing.T) {
 	var answer atomic.Value
-	n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(*http.Request, string) string { return answer.Load().(string) }))))
+	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(*http.Request, string) string { return answer.Load().(string) }))))
 	for _, x := range []struct {
 		answer string
 		want   float64
 	}{
-		{`{"score":9,"required_score":6,"action":"add header"}`, usualRequired},
-		{`{"score":5,"required_score":6,"action":"no action"}`, usualRequired},
+		{`{"score":9,"required_score":6,"action":"add header"}`, defaultRejectScore},
+		{`{"score":5,"required_score":6,"action":"no action"}`, defaultRejectScore},
 		{`{"score":5,"required_score":10,"action":"no action"}`, 10},
 		{`{"score":7,"required_score":6,"action":"reject"}`, 6}, // it does by now
 		{`{"score":5,"required_score":6,"action":"no action"}`, 6},
 	} {
 		answer.Store(x.answer)
-		if r := n.asks(letter); r.Threshold != x.want {
+		if r := fx.scan(testMessage); r.Threshold != x.want {
 			t.Errorf("%s: it rejects from %v, want %v", x.answer, r.Threshold, x.want)
 		}
 	}

@@ -18,20 +18,20 @@ import (
 // Queue proposes mail to the cluster together with the rules that match it and its mirror copies.
 type Queue struct {
 	cluster *cluster.Node
-	rules   *enforce.Desk
+	rules   *enforce.Enforcer
 	mirror  func() *mirror.Service
 }
 
 // New returns a Queue. The mirror is supplied by a function because it resends mail through the Queue, and is
 // therefore created later.
-func New(cl *cluster.Node, rules *enforce.Desk, mirror func() *mirror.Service) *Queue {
+func New(cl *cluster.Node, rules *enforce.Enforcer, mirror func() *mirror.Service) *Queue {
 	return &Queue{cluster: cl, rules: rules, mirror: mirror}
 }
 
 // StoreMessage stores new mail. It implements smtpd.Queue and pickup.Queue. body must also be an io.ReaderAt.
 func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (out spool.EnqueueResult, err error) {
 	began := time.Now()
-	if m.Rules, err = q.rules.Message(ctx, m.Mail, m.History, body); err != nil {
+	if m.Rules, err = q.rules.CheckMessage(ctx, m.Mail, m.History, body); err != nil {
 		return out, err
 	}
 	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body)
@@ -41,6 +41,6 @@ func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Read
 		defer cancel()
 	}
 	return q.cluster.StoreMessage(ctx, m, body, func() (rulebook.Screening, error) {
-		return q.rules.Message(ctx, m.Mail, m.History, body)
+		return q.rules.CheckMessage(ctx, m.Mail, m.History, body)
 	})
 }

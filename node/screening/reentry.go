@@ -104,7 +104,7 @@ func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.Ac
 // quarantined returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
 func (q *Queue) quarantined(it spool.Item) (*spool.Message, error) {
 	msg, ok, err := q.cluster.Spool().Message(it.Queue, it.ID)
-	if rulebook.Undecodable(err) || err == nil && !ok {
+	if rulebook.IsUndecodable(err) || err == nil && !ok {
 		return nil, nil
 	}
 	return &msg, err

@@ -339,7 +339,7 @@ func TestWhomARulePutsOffGetsHisMailLater(t *testing.T) {
 	desk := picky{ruled: 451}
 	m.deps.Desk = picky{}
 	m.deps.Rulebook = func(ctx context.Context, l rulebook.Mail) error {
-		if l.By != "jansen" {
+		if l.FromAccount != "jansen" {
 			t.Errorf("%+v", l)
 		}
 		return desk.CheckRecipient(ctx, relay.Envelope{}, l.To)

@@ -167,7 +167,7 @@ func (p *parcel) byRulebook(ctx context.Context, to mail.Address, queue spool.Qu
 	}
 	l := rulebook.Mail{From: p.env.From, To: to, Queue: queue, Helo: "localhost"}
 	if queue.IsOutbound() {
-		l.By = mail.Login(p.set.Account)
+		l.FromAccount = mail.Login(p.set.Account)
 	}
 	return refused(p.deps.Rulebook(ctx, l))
 }

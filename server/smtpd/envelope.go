@@ -156,7 +156,7 @@ func (s *session) byRulebook(to mail.Address, queue spool.QueueName) error {
 	if s.srv.deps.Rulebook == nil {
 		return nil
 	}
-	err := s.srv.deps.Rulebook(s.srv.looks, rulebook.Mail{By: s.tx.sender(), From: s.tx.env.From, To: to, Queue: queue, Client: s.client, Helo: s.helo})
+	err := s.srv.deps.Rulebook(s.srv.looks, rulebook.Mail{FromAccount: s.tx.sender(), From: s.tx.env.From, To: to, Queue: queue, Client: s.client, Helo: s.helo})
 	if err == nil {
 		return nil
 	}
@@ -250,7 +250,7 @@ func (s *session) isPostmaster(a mail.Address) bool {
 // refuseRecipient ends the connection at last. One who is to be named again with fewer others is no
 // mistake of the client's, nor is one whom a rule puts off: were it cut off for him, the message would never get to anybody.
 func (s *session) refuseRecipient(r *refusal) *refusal {
-	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.Reason && r.Temporary() {
+	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {
 		return r
 	}
 	s.refused++

@@ -20,11 +20,11 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 	w.made = func(s *Server) {
 		s.deps.Refused = func(a history.Attempt) { told <- a }
 		s.deps.Rulebook = func(_ context.Context, l rulebook.Mail) error {
-			if l.Helo != "shop.example" || l.From != "a@shop.example" || !l.Client.IsLoopback() || !l.Queue.IsAccount() || l.By != "" {
+			if l.Helo != "shop.example" || l.From != "a@shop.example" || !l.Client.IsLoopback() || !l.Queue.IsAccount() || l.FromAccount != "" {
 				t.Errorf("%+v", l)
 			}
 			if strings.HasPrefix(l.To.Local(), "list") {
-				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.Reason, Detail: "refused by rule 7"}
+				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.RejectReason, Detail: "refused by rule 7"}
 			}
 			return nil
 		}

@@ -49,7 +49,7 @@ func (t *town) changeOwnership() {
 				c.IDs = append(c.IDs, it.ID)
 			}
 		}
-		t.submit(proposal{fields: screenedReassign{Command: machine.MirroredReassign{Reassign: c}, Rules: rulebook.Screening{Newest: math.MaxInt64}}})
+		t.submit(proposal{fields: screenedReassign{Command: machine.MirroredReassign{Reassign: c}, Rules: rulebook.Screening{LastID: math.MaxInt64}}})
 	}
 }
 

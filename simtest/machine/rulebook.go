@@ -60,31 +60,31 @@ func (g *ruleGenerator) ruling() proposal {
 	queued = slices.DeleteFunc(queued, func(it spool.Item) bool { return !it.Queue.IsPushed() || g.rng.IntN(3) == 0 })
 	switch {
 	case n < 3 || len(ids) == 0:
-		c := rulebook.Add{By: "op", Reason: "a step", Life: pick(g.rng, 0, time.Hour, 48*time.Hour), Terms: rulebook.Terms{
+		c := rulebook.Add{By: "op", Reason: "a step", Lifetime: pick(g.rng, 0, time.Hour, 48*time.Hour), Spec: rulebook.Spec{
 			Action: pick(g.rng, rulebook.Hold, rulebook.Suspend, rulebook.Suspend, rulebook.Limit, rulebook.Refuse), When: rulebook.Conditions{Account: pick[mail.Login](g.rng, "", "", "carla")}}}
-		if c.Terms.Action == rulebook.Limit {
-			c.Terms.Rate, c.Terms.Period = 1+g.rng.Int64N(2), limitPeriod
+		if c.Spec.Action == rulebook.Limit {
+			c.Spec.Rate, c.Spec.Period = 1+g.rng.Int64N(2), limitPeriod
 		}
 		return proposal{fields: c}
 	case n < 4:
-		return proposal{fields: rulebook.Extend{ID: some(), By: "op", Life: pick(g.rng, 0, time.Hour)}}
+		return proposal{fields: rulebook.Extend{ID: some(), By: "op", Lifetime: pick(g.rng, 0, time.Hour)}}
 	case n < 6:
 		return proposal{fields: rulebook.Remove{ID: some(), By: "op"}}
 	case n < 8:
-		return proposal{fields: rulebook.Advance{ID: some(), To: pick(g.rng, rulebook.Caught, rulebook.Ended, rulebook.Gone)}}
+		return proposal{fields: rulebook.Advance{ID: some(), To: pick(g.rng, rulebook.StageApplied, rulebook.StageEnded, rulebook.StageDeleted)}}
 	case n < 9:
-		return proposal{fields: rulebook.Count{Of: []rulebook.Refused{{ID: some(), Times: 2}}}}
+		return proposal{fields: rulebook.CountRejections{Counts: []rulebook.RejectionCount{{ID: some(), Count: 2}}}}
 	case n < 11:
-		return proposal{fields: rulebook.Catch{ID: some(), Items: queued}}
+		return proposal{fields: rulebook.HoldQueued{ID: some(), Items: queued}}
 	case n < 14:
-		return proposal{fields: rulebook.Free{ID: some(), Items: queued}}
+		return proposal{fields: rulebook.ReleaseSuspended{ID: some(), Items: queued}}
 	}
 	letter, body := g.spoolGen.write()
 	letter.SettlesDSN = nil
 	c := machine.EnqueueWithRules{Message: machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: spool.EnqueueFiltered{Enqueue: letter}}}}
 	for _, id := range append(ids, g.book.last+1) {
 		if g.rng.IntN(3) > 0 {
-			c.Marks = append(c.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(3)}})
+			c.Marks = append(c.Marks, rulebook.Match{ID: id, Targets: []int{0, g.rng.IntN(3)}})
 		}
 	}
 	return proposal{c, body}
@@ -92,7 +92,7 @@ func (g *ruleGenerator) ruling() proposal {
 
 // ruleInForce is nil where a rule has ended, or there is none.
 func (m *book) ruleInForce(id rulebook.ID) *rulebook.Rule {
-	if r := m.rules[id]; r != nil && r.Stage < rulebook.Ended && (r.Until == 0 || r.Until > m.now) {
+	if r := m.rules[id]; r != nil && r.Stage < rulebook.StageEnded && (r.Until == 0 || r.Until > m.now) {
 		return r
 	}
 	return nil
@@ -121,17 +121,17 @@ func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 		m.book.addRule(c, r)
 	case rulebook.Extend:
 		if rule := m.book.changeable(c.ID, r.Err); rule != nil {
-			rule.Until = m.book.endOf(c.Life)
+			rule.Until = m.book.endOf(c.Lifetime)
 		}
 	case rulebook.Remove:
 		if rule := m.book.changeable(c.ID, r.Err); rule != nil {
-			rule.Stage, rule.Until = rulebook.Ended, m.now
+			rule.Stage, rule.Until = rulebook.StageEnded, m.now
 		}
 	case rulebook.Advance:
 		m.book.advanceRule(c, r.Err)
-	case rulebook.Count:
+	case rulebook.CountRejections:
 		want(r.Err, false, 0)
-	case rulebook.Catch:
+	case rulebook.HoldQueued:
 		rule := m.book.ruleInForce(c.ID)
 		act := spool.Act{Action: spool.ActHold, Items: m.those(c.Items, func(msg *message) bool { return rule != nil && msg.takenBy(rule) })}
 		m.spool.act(act, answer[spool.ActResult](r), false)
@@ -140,9 +140,9 @@ func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 				m.spool.queues[it].keptBy(rule)
 			}
 		}
-	case rulebook.Free: // nothing goes that a rule holds, or that one in force suspends
+	case rulebook.ReleaseSuspended: // nothing goes that a rule holds, or that one in force suspends
 		rule := m.book.rules[c.ID]
-		over := rule != nil && rule.Stage == rulebook.Ended && rule.Terms.Action == rulebook.Suspend
+		over := rule != nil && rule.Stage == rulebook.StageEnded && rule.Spec.Action == rulebook.Suspend
 		act := spool.Act{Action: spool.ActRelease, Items: m.those(c.Items, func(msg *message) bool { return over && msg.held && msg.rule == c.ID })}
 		m.spool.lasts(spool.Release(act))
 		m.spool.act(act, answer[spool.ActResult](r), false)
@@ -156,28 +156,28 @@ func (m *screeningModel) those(items []spool.Item, such func(*message) bool) []s
 }
 
 func (m *message) takenBy(r *rulebook.Rule) bool {
-	return r.Terms.Action == rulebook.Suspend && !m.held || r.Terms.Action == rulebook.Hold && (!m.held || m.rule != 0 && m.suspended)
+	return r.Spec.Action == rulebook.Suspend && !m.held || r.Spec.Action == rulebook.Hold && (!m.held || m.rule != 0 && m.suspended)
 }
 
 func (m *message) keptBy(r *rulebook.Rule) {
-	m.held, m.rule, m.suspended = true, r.ID, r.Terms.Action == rulebook.Suspend
+	m.held, m.rule, m.suspended = true, r.ID, r.Spec.Action == rulebook.Suspend
 }
 
 func (m *book) addRule(c rulebook.Add, r machine.Reply) {
-	if _, there := m.accounts[c.Terms.When.Account]; c.Terms.When.Account != "" && !there {
+	if _, there := m.accounts[c.Spec.When.Account]; c.Spec.When.Account != "" && !there {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
 	for id, rule := range m.rules {
-		if rule.Terms == c.Terms && m.ruleInForce(id) != nil {
+		if rule.Spec == c.Spec && m.ruleInForce(id) != nil {
 			want(r.Err, true, mail.Exists)
 			return
 		}
 	}
 	m.last++
-	rule := &rulebook.Rule{ID: m.last, Terms: c.Terms, By: c.By, Reason: c.Reason, At: m.now, Until: m.endOf(c.Life)}
-	if !c.Terms.Action.Keeps() {
-		rule.Stage = rulebook.Caught
+	rule := &rulebook.Rule{ID: m.last, Spec: c.Spec, By: c.By, Reason: c.Reason, At: m.now, Until: m.endOf(c.Lifetime)}
+	if !c.Spec.Action.HoldsMail() {
+		rule.Stage = rulebook.StageApplied
 	}
 	if m.rules[rule.ID] = rule; answer[rulebook.Rule](r) != *rule {
 		fail(0, "a new rule is %+v; expected %+v", r.Value, *rule)
@@ -190,7 +190,7 @@ func (m *book) advanceRule(c rulebook.Advance, err error) {
 		want(err, true, mail.NotFound)
 		return
 	}
-	may := map[rulebook.Stage]bool{rulebook.Caught: true, rulebook.Ended: m.ruleInForce(c.ID) == nil, rulebook.Gone: rule.Stage == rulebook.Ended}
+	may := map[rulebook.Stage]bool{rulebook.StageApplied: true, rulebook.StageEnded: m.ruleInForce(c.ID) == nil, rulebook.StageDeleted: rule.Stage == rulebook.StageEnded}
 	if want(err, !may[c.To] || c.To <= rule.Stage, mail.Conflict); err != nil {
 		return
 	}
@@ -198,7 +198,7 @@ func (m *book) advanceRule(c rulebook.Advance, err error) {
 		rule.Reopened = false
 		return
 	}
-	if rule.Stage = c.To; c.To == rulebook.Gone {
+	if rule.Stage = c.To; c.To == rulebook.StageDeleted {
 		delete(m.rules, c.ID)
 	}
 }
@@ -209,12 +209,12 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.EnqueueWithRules, b
 	var limits []rulebook.ID
 	for _, mark := range c.Marks {
 		rule := m.book.ruleInForce(mark.ID)
-		if rule == nil || rule.Terms.Action != rulebook.Limit {
+		if rule == nil || rule.Spec.Action != rulebook.Limit {
 			continue
 		}
 		slot := func(at mail.Time) int64 { return int64(at) / (limitPeriod / 30).Microseconds() }
 		lately := slices.DeleteFunc(slices.Clone(m.book.passed[rule.ID]), func(at mail.Time) bool { return slot(at) < slot(m.now)-30 })
-		if limits = append(limits, rule.ID); int64(len(lately)) >= rule.Terms.Rate {
+		if limits = append(limits, rule.ID); int64(len(lately)) >= rule.Spec.Rate {
 			m.spool.turnedAway(e, 451, r)
 			return
 		}
@@ -230,7 +230,7 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.EnqueueWithRules, b
 	for _, mark := range c.Marks {
 		for i, t := range e.Targets {
 			rule, msg := m.book.ruleInForce(mark.ID), m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
-			if rule != nil && msg != nil && slices.Contains(mark.Targets, i) && msg.takenBy(rule) && (t.Queue.IsPushed() || rule.Terms.Action == rulebook.Hold) {
+			if rule != nil && msg != nil && slices.Contains(mark.Targets, i) && msg.takenBy(rule) && (t.Queue.IsPushed() || rule.Spec.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
 		}
@@ -240,11 +240,11 @@ func (m *screeningModel) ruledLetter(index uint64, c machine.EnqueueWithRules, b
 // leaveRules: an account's rules end with it, and let nothing go.
 func (m *book) leaveRules(login mail.Login) {
 	for id, rule := range m.rules {
-		if m.club.oldest() < 13 || rule.Terms.When.Account != login || m.ruleInForce(id) == nil {
+		if m.club.oldest() < 13 || rule.Spec.When.Account != login || m.ruleInForce(id) == nil {
 			continue
 		}
-		if rule.Stage, rule.Until = rulebook.Ended, m.now; rule.Terms.Action == rulebook.Suspend {
-			rule.Terms.Action = rulebook.Hold
+		if rule.Stage, rule.Until = rulebook.StageEnded, m.now; rule.Spec.Action == rulebook.Suspend {
+			rule.Spec.Action = rulebook.Hold
 		}
 	}
 }
@@ -258,7 +258,7 @@ func (m *screeningModel) checkRules(node *replica) {
 		fail(0, "the rules are %+v; there must be %d, and others", all, len(m.book.rules))
 	}
 	kept := map[spool.Item]rulebook.ID{}
-	for id, it := range rows.Kept("", &err) {
+	for id, it := range rows.HeldMessages("", &err) {
 		kept[it] = id
 	}
 	must(err)

@@ -16,14 +16,14 @@ import (
 
 // screening marks some of the rules. Sometimes it comes from a node that has not seen the newest rule.
 func (g *ruleGenerator) screening() rulebook.Screening {
-	s := rulebook.Screening{Newest: g.book.last}
-	if s.Newest > 0 && g.rng.IntN(8) == 0 {
+	s := rulebook.Screening{LastID: g.book.last}
+	if s.LastID > 0 && g.rng.IntN(8) == 0 {
 		g.fault("a rule is added while mail is being stored")
-		s.Newest--
+		s.LastID--
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.book.rules)) {
-		if g.book.rules[id].Terms.Action.Keeps() && g.rng.IntN(3) > 0 {
-			s.Marks = append(s.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(4)}})
+		if g.book.rules[id].Spec.Action.HoldsMail() && g.rng.IntN(3) > 0 {
+			s.Matches = append(s.Matches, rulebook.Match{ID: id, Targets: []int{0, g.rng.IntN(4)}})
 		}
 	}
 	return s
@@ -76,7 +76,7 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 	switch c := p.fields.(type) {
 	case machine.Screened[machine.EnqueueMirrored]:
 		if m.book.upToDate(c.Rules, r) {
-			m.ruledLetter(index, machine.EnqueueWithRules{Message: c.Command, Marks: c.Rules.Marks}, p.beside, r)
+			m.ruledLetter(index, machine.EnqueueWithRules{Message: c.Command, Marks: c.Rules.Matches}, p.beside, r)
 			made := catalog.StagedCopy{Domain: "anna.example"} // a message without a copy counts as missed
 			if len(c.Command.Copies) > 0 {
 				made = c.Command.Copies[0]
@@ -127,9 +127,9 @@ func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply)
 
 // upToDate checks that a command is rejected exactly if it has not been matched against every rule.
 func (m *book) upToDate(s rulebook.Screening, r machine.Reply) bool {
-	stale := s.Newest < m.last
+	stale := s.LastID < m.last
 	if stale != errors.Is(r.Err, rulebook.ErrStale) {
-		fail(0, "mail that was matched up to rule %d of %d was answered with %v", s.Newest, m.last, r.Err)
+		fail(0, "mail that was matched up to rule %d of %d was answered with %v", s.LastID, m.last, r.Err)
 	}
 	return !stale
 }
@@ -162,13 +162,13 @@ func (m *screeningModel) enterQueues(s rulebook.Screening, copies []catalog.Stag
 		}
 		m.mirrors.keepCopy(made, of)
 	}
-	for _, mark := range s.Marks {
+	for _, mark := range s.Matches {
 		rule := m.book.ruleInForce(mark.ID)
 		for _, i := range mark.Targets {
 			if rule == nil || i >= len(all) || after[i] == before[i] {
 				continue
 			}
-			if q, msg := all[i].Queue, m.spool.queues[all[i]]; msg.takenBy(rule) && (q.IsPushed() || q.IsMailbox() && rule.Terms.Action == rulebook.Hold) {
+			if q, msg := all[i].Queue, m.spool.queues[all[i]]; msg.takenBy(rule) && (q.IsPushed() || q.IsMailbox() && rule.Spec.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
 		}
@@ -198,10 +198,10 @@ func (m *book) reopenRule(msg *message) {
 	}
 	rule := m.rules[msg.rule]
 	if rule == nil {
-		rule = &rulebook.Rule{ID: msg.rule, Terms: rulebook.Terms{Action: rulebook.Hold}, By: "bsmtpd", Reason: rulebook.RecreatedReason, At: m.now, Until: m.now, Stage: rulebook.Ended}
+		rule = &rulebook.Rule{ID: msg.rule, Spec: rulebook.Spec{Action: rulebook.Hold}, By: "bsmtpd", Reason: rulebook.RecreatedReason, At: m.now, Until: m.now, Stage: rulebook.StageEnded}
 		if m.rules[rule.ID] = rule; msg.suspended {
-			rule.Terms.Action = rulebook.Suspend
+			rule.Spec.Action = rulebook.Suspend
 		}
 	}
-	rule.Reopened = rule.Stage == rulebook.Ended
+	rule.Reopened = rule.Stage == rulebook.StageEnded
 }

@@ -53,7 +53,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.mailbox.collected(index, p, r)
 	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.EnqueueMirrored, machine.Resend:
 		m.mirrors.mirrored(index, p, r)
-	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.EnqueueWithRules:
+	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.HoldQueued, rulebook.ReleaseSuspended, rulebook.CountRejections, machine.EnqueueWithRules:
 		m.screening.ruled(index, p, r)
 	case credentials.Put:
 		m.clients.putSecrets(c, answer[[]credentials.PutResult](r))

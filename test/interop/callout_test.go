@@ -30,25 +30,25 @@ func (r routed) Domain(name mail.Domain) (*directory.Domain, error) {
 	return &directory.Domain{Name: name, Login: "jansen"}, nil
 }
 
-func (routed) Heard(mail.Login, mail.Address, probe.Found)   {}
-func (routed) Shown(mail.Login, mail.Domain, probe.Found)    {}
-func (routed) Somebody(mail.Login, mail.Domain) mail.Address { return "" }
+func (routed) RecordRecipient(mail.Login, mail.Address, probe.Result) {}
+func (routed) RecordServer(mail.Login, mail.Domain, probe.Result)     {}
+func (routed) KnownRecipient(mail.Login, mail.Domain) mail.Address    { return "" }
 
 // asked asks a server about recipients, as the filter does.
 func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
-	r := probe.NewRecipients(probe.CallOuts{Wait: harness.Timeout, PerMinute: 100}, probe.RecipientDeps{
-		Host: host.System(), Directory: routed(route), Learner: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+	r := probe.NewVerifier(probe.CalloutConfig{Wait: harness.Timeout, PerMinute: 100}, probe.VerifierDeps{
+		Host: host.System(), Directory: routed(route), Recorder: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Self: &smtpclient.Identity{Hostname: "mx1.provider.example", ListenAddrs: func() []netip.AddrPort { return nil }}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { r.Run(ctx); close(ended) }()
 	for to, outcome := range want {
-		f := r.Ask(ctx, "jansen", mail.Address(to))
+		f := r.Verify(ctx, "jansen", mail.Address(to))
 		if f.Outcome != outcome {
 			t.Errorf("%s: %s (%s), want %s", to, f.Outcome, f.Reply, outcome)
 		}
-		t.Logf("%s: %s, and the sender hears %q", to, f.Reply, f.Passed)
+		t.Logf("%s: %s, and the sender hears %q", to, f.Reply, f.PublicText)
 	}
 	cancel()
 	<-ended
@@ -68,7 +68,7 @@ func TestPostfixIsAskedAboutRecipients(t *testing.T) {
 		"relay_recipient_maps = inline:{anna@jansen.example=x, postmaster@jansen.example=x}", 1))
 	p.start()
 	asked(t, p.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser,
-		"klaas@jansen.example": probe.NoSuchUser, "anybody@all.example": probe.TakesAll})
+		"klaas@jansen.example": probe.NoSuchUser, "anybody@all.example": probe.CatchAll})
 }
 
 func TestEximIsAskedAboutRecipients(t *testing.T) {

@@ -163,8 +163,8 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
 	for _, text := range signed {
 		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // as DATA ends it: what has no line end there is not looked at
-		if r := ask(t, e, text); len(r.Fields) != 1 || strings.Count(r.Fields[0].Value, "dkim=pass") != 2 {
-			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Fields, text)
+		if r := ask(t, e, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 2 {
+			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Headers, text)
 		}
 	}
 }

@@ -61,34 +61,34 @@ func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
 // usual are the settings of the engines here.
 func usual(socket string) scanner.RspamdConfig {
 	return scanner.RspamdConfig{Address: socket, Timeout: harness.Timeout, MaxMessage: 100 << 20,
-		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, Waiting: 4}
+		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, MaxWaiting: 4}
 }
 
-func newEngine(t *testing.T, c scanner.Config) *scanner.Engine {
+func newEngine(t *testing.T, c scanner.Config) *scanner.Scanner {
 	t.Helper()
-	p := scanner.NewPanel(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
+	p := scanner.NewManager(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
 	if err := p.SetConfig(c); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Close)
-	return p.Engines()[0]
+	return p.Scanners()[0]
 }
 
 // ask shows a message to an engine.
-func ask(t *testing.T, e *scanner.Engine, text string) scanner.Result {
+func ask(t *testing.T, e *scanner.Scanner, text string) scanner.Result {
 	t.Helper()
-	r := e.Ask(t.Context(), visit(), message(text))
+	r := e.Scan(t.Context(), visit(), message(text))
 	t.Logf("%+v", r)
 	return r
 }
 
 // asksAll shows it what people have sent: broken mail, too, must get an answer.
-func asksAll(t *testing.T, e *scanner.Engine) {
+func asksAll(t *testing.T, e *scanner.Scanner) {
 	t.Helper()
 	t.Run("corpus", func(t *testing.T) { // a missing corpus skips only this part
 		for _, m := range corpus(t) {
-			if r := e.Ask(t.Context(), visit(), message(string(m.body))); r.Missed != "" {
-				t.Errorf("%s has no answer to %s: %s", e.Name(), m.name, r.Why)
+			if r := e.Scan(t.Context(), visit(), message(string(m.body))); r.Failure != "" {
+				t.Errorf("%s has no answer to %s: %s", e.Name(), m.name, r.FailureText)
 			}
 		}
 	})
@@ -98,9 +98,9 @@ func message(text string) scanner.Message {
 	return scanner.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))}
 }
 
-func visit() *scanner.Visit {
-	return &scanner.Visit{
-		ID: "3x7k", Host: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), Name: "mail.example.net",
+func visit() *scanner.Envelope {
+	return &scanner.Envelope{
+		ID: "3x7k", Hostname: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), ClientName: "mail.example.net",
 		Helo: "mail.example.net", TLS: "TLSv1.3", Cipher: "TLS_AES_128_GCM_SHA256",
 		From: "anna@example.net", To: []mail.Address{"info@jansen.example", "sales@jansen.example"},
 	}
@@ -149,27 +149,27 @@ func TestRspamdLooksAtMail(t *testing.T) {
 	t.Parallel()
 	filter := newRspamd(t, &harness.Names{})
 	e := newEngine(t, scanner.Config{Rspamd: usual(filter.scan)})
-	if r := ask(t, e, plainLetter); r.Missed != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
+	if r := ask(t, e, plainLetter); r.Failure != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
 		t.Errorf("a plain letter: %+v", r)
 	}
 	if r := ask(t, e, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
 		t.Errorf("what every filter refuses: %+v", r)
 	}
 	big := letterHead + "\r\n" + strings.Repeat(strings.Repeat("x", 76)+"\r\n", 53<<20/78)
-	if r := ask(t, e, big); r.Missed != scanner.TooLarge || r.Action != scanner.None {
+	if r := ask(t, e, big); r.Failure != scanner.TooLarge || r.Action != scanner.None {
 		t.Errorf("a message of %d bytes: %+v", len(big), r)
 	}
-	if r := ask(t, e, plainLetter); r.Missed != "" {
+	if r := ask(t, e, plainLetter); r.Failure != "" {
 		t.Errorf("after that: %+v", r)
 	}
 	asksAll(t, e)
 	// This one it would greylist, had we not asked it not to.
 	doubtful := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
-	if r := ask(t, e, doubtful); r.Missed != "" || r.Score < 4 || r.Action == scanner.Defer {
+	if r := ask(t, e, doubtful); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
 		t.Errorf("a doubtful letter: %+v", r)
 	}
 	f := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("rspamd-milter", usual(filter.milter))}})
-	if r := ask(t, f, plainLetter); r.Missed != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
+	if r := ask(t, f, plainLetter); r.Failure != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
 		t.Errorf("a plain letter, by its milter: %+v", r)
 	}
 	if r := ask(t, f, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
@@ -184,7 +184,7 @@ func TestRspamdLooksAtMail(t *testing.T) {
 
 func asMilter(name string, c scanner.RspamdConfig) scanner.MilterConfig {
 	return scanner.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
-		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, Waiting: c.Waiting}
+		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, MaxWaiting: c.MaxWaiting}
 }
 
 // clamdHolds is what clamd takes as a stream here, and what it looks at.
@@ -219,11 +219,11 @@ func TestClamdLooksAtMail(t *testing.T) {
 	t.Parallel()
 	socket, signatures, start := newClamd(t)
 	e := newEngine(t, scanner.Config{Clamd: scanner.ClamdConfig(usual(socket))})
-	if r := ask(t, e, plainLetter); r.Missed != scanner.Down || r.Action != scanner.Defer {
+	if r := ask(t, e, plainLetter); r.Failure != scanner.Down || r.Action != scanner.Defer {
 		t.Errorf("before its start: %+v", r)
 	}
 	start()
-	if r := ask(t, e, plainLetter); r.Missed != "" || r.Virus != "" {
+	if r := ask(t, e, plainLetter); r.Failure != "" || r.Virus != "" {
 		t.Errorf("a plain letter: %+v", r)
 	}
 	if r := ask(t, e, attached("game.com", []byte(harness.Eicar))); r.Virus != "Test.Eicar.UNOFFICIAL" {
@@ -232,7 +232,7 @@ func TestClamdLooksAtMail(t *testing.T) {
 	asksAll(t, e)
 	for _, size := range []int{clamdLooks + 1000, clamdHolds + 1000, 8 * clamdHolds} {
 		long := letterHead + "\r\n" + strings.Repeat("0123456789abcde\n", size/16)
-		if r := ask(t, e, long); r.Missed != scanner.TooLarge || r.Virus != "" || r.Opinion != "" || r.Action != scanner.None {
+		if r := ask(t, e, long); r.Failure != scanner.TooLarge || r.Virus != "" || r.Heuristic != "" || r.Action != scanner.None {
 			t.Errorf("a message of %d bytes: %+v", len(long), r)
 		}
 	}
@@ -246,14 +246,14 @@ func TestClamdLooksAtMail(t *testing.T) {
 	}
 	fmt.Fprint(c, "zRELOAD\x00")
 	harness.Until(t, "clamd knows its new signatures", func() bool {
-		r := e.Ask(t.Context(), visit(), message(plainLetter))
-		if r.Missed != "" {
+		r := e.Scan(t.Context(), visit(), message(plainLetter))
+		if r.Failure != "" {
 			t.Fatalf("while it reads its signatures: %+v", r)
 		}
 		return r.Virus == "Test.Marker.UNOFFICIAL"
 	})
 	c.Close()
-	if r := ask(t, e, letterHead+"\r\nThis is a very special offer.\r\n"); r.Virus != "" || r.Opinion != "PUA.Test.Offer.UNOFFICIAL" {
+	if r := ask(t, e, letterHead+"\r\nThis is a very special offer.\r\n"); r.Virus != "" || r.Heuristic != "PUA.Test.Offer.UNOFFICIAL" {
 		t.Errorf("what some do not want: %+v", r)
 	}
 }
@@ -289,17 +289,17 @@ func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
 		strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n"
 	inside := visit()
 	inside.Client = netip.MustParseAddrPort("198.51.100.7:2525")
-	signed := e.Ask(t.Context(), inside, message(letter))
-	if len(signed.Fields) != 1 || signed.Fields[0].Name != "DKIM-Signature" {
+	signed := e.Scan(t.Context(), inside, message(letter))
+	if len(signed.Headers) != 1 || signed.Headers[0].Name != "DKIM-Signature" {
 		t.Fatalf("a letter from inside: %+v", signed)
 	}
-	letter = signed.Fields[0].String() + letter
+	letter = signed.Headers[0].String() + letter
 	checked := func(text string) string {
 		r := ask(t, e, text)
-		if len(r.Fields) != 1 || r.Fields[0].Name != "Authentication-Results" || r.Action != scanner.None {
+		if len(r.Headers) != 1 || r.Headers[0].Name != "Authentication-Results" || r.Action != scanner.None {
 			t.Fatalf("a letter from outside: %+v", r)
 		}
-		return r.Fields[0].Value
+		return r.Headers[0].Value
 	}
 	if got := checked(letter); !strings.HasPrefix(got, "mx.provider.example;") || !strings.Contains(got, "dkim=pass") {
 		t.Errorf("the signed letter: %s", got)

@@ -166,7 +166,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 				status, known = relay.Safe, true
 			}
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
-			case status == relay.Unsafe && rulebook.Passing(m.Hold):
+			case status == relay.Unsafe && rulebook.IsUnheldOrSuspended(m.Hold):
 				hold.Items = append(hold.Items, it)
 			case known && status != relay.Unsafe && m.Hold != nil && m.Hold.By == relay.Actor:
 				release.Items = append(release.Items, it)

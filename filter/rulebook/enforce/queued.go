@@ -11,64 +11,64 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Stops reports a message without a hold that must not be delivered now. A rule suspends it: a letter of our own, or
+// BlocksDelivery reports a message without a hold that must not be delivered now. A rule suspends it: a letter of our own, or
 // mail that somebody has released. Or a new rule that holds has not come to it yet. It gets its hold soon. Stops waits
 // for no other node.
-func (d *Desk) Stops(m *spool.Message) bool {
-	b, err := d.book()
-	if err != nil || len(b.Rules) == 0 {
+func (e *Enforcer) BlocksDelivery(m *spool.Message) bool {
+	rs, err := e.ruleSet()
+	if err != nil || len(rs.Rules) == 0 {
 		return err != nil
 	}
-	r := d.stopper(b, m)
+	r := e.blockingRule(rs, m)
 	if r == nil {
 		return false
 	}
-	d.mu.Lock()
-	if len(d.strays) < batch {
-		d.strays[spool.Item{Queue: m.Queue, ID: m.ID}] = r.ID
+	e.mu.Lock()
+	if len(e.pendingHolds) < maxBatch {
+		e.pendingHolds[spool.Item{Queue: m.Queue, ID: m.ID}] = r.ID
 	}
-	d.mu.Unlock()
-	hint(d.noted)
+	e.mu.Unlock()
+	signal(e.flushWake)
 	return true
 }
 
-func (d *Desk) stopper(b *rulebook.Book, m *spool.Message) *rulebook.Matcher {
-	now := d.Cluster.Now()
-	for _, r := range b.Rules {
-		if r.Terms.Action == rulebook.Hold && r.Stage == rulebook.Fresh && r.InForce(now) && d.uncaught(r.ID, m) && d.keeps(r, m) {
+func (e *Enforcer) blockingRule(rs *rulebook.RuleSet, m *spool.Message) *rulebook.Matcher {
+	now := e.Cluster.Now()
+	for _, r := range rs.Rules {
+		if r.Spec.Action == rulebook.Hold && r.Stage == rulebook.StagePending && r.IsActive(now) && e.isPending(r.ID, m) && e.matchesQueued(r, m) {
 			return r
 		}
 	}
-	for _, l := range d.queued(m, rulebook.Mail{From: m.From}, b.Routes) {
-		if r := b.Suspends(&l, now); r != nil {
+	for _, msg := range e.expandQueued(m, rulebook.Mail{From: m.From}, rs.NeedsRoute) {
+		if r := rs.SuspendingRule(&msg, now); r != nil {
 			return r
 		}
 	}
 	return nil
 }
 
-// uncaught reports whether a rule has yet to look at a message. The book does not hear that a rule is Caught.
-func (d *Desk) uncaught(id rulebook.ID, m *spool.Message) bool {
-	if left, swept := d.left(id); swept {
-		return slices.Contains(left, spool.Item{Queue: m.Queue, ID: m.ID})
+// isPending reports whether a rule has yet to look at a message. The book does not hear that a rule is Caught.
+func (e *Enforcer) isPending(id rulebook.ID, m *spool.Message) bool {
+	if remaining, scanned := e.remainingItems(id); scanned {
+		return slices.Contains(remaining, spool.Item{Queue: m.Queue, ID: m.ID})
 	}
-	r, err := d.Cluster.Rulebook().Rule(id)
-	return err == nil && r.Stage == rulebook.Fresh
+	r, err := e.Cluster.Rulebook().Rule(id)
+	return err == nil && r.Stage == rulebook.StagePending
 }
 
 // WouldHold gives the rule that would hold a message, were it not in quarantine; 0: there is none.
-func (d *Desk) WouldHold(m spool.Message) (rulebook.ID, error) {
-	b, err := d.book()
+func (e *Enforcer) WouldHold(m spool.Message) (rulebook.ID, error) {
+	rs, err := e.ruleSet()
 	if err != nil {
 		return 0, err
 	}
 	login := m.Queue.Login()
-	for _, r := range b.Rules {
-		if r.Terms.Action != rulebook.Hold || !r.InForce(d.Cluster.Now()) {
+	for _, r := range rs.Rules {
+		if r.Spec.Action != rulebook.Hold || !r.IsActive(e.Cluster.Now()) {
 			continue
 		}
 		for _, m.Queue = range []spool.QueueName{spool.InboundQueue(login, false), spool.MailboxQueue(login)} {
-			if d.keeps(r, &m) {
+			if e.matchesQueued(r, &m) {
 				return r.ID, nil
 			}
 		}
@@ -76,82 +76,82 @@ func (d *Desk) WouldHold(m spool.Message) (rulebook.ID, error) {
 	return 0, nil
 }
 
-// queued gives l for each recipient of a queued message.
-func (d *Desk) queued(m *spool.Message, l rulebook.Mail, hops bool) (all []rulebook.Mail) {
-	l.For, l.Queue = m.Queue.Login(), m.Queue
-	passed := m.Sender != nil && m.Sender.Forwarded
-	if passed {
-		l.For = m.Sender.Login
+// expandQueued gives l for each recipient of a queued message.
+func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop bool) (rcpts []rulebook.Mail) {
+	msg.ToAccount, msg.Queue = m.Queue.Login(), m.Queue
+	forwarded := m.Sender != nil && m.Sender.Forwarded
+	if forwarded {
+		msg.ToAccount = m.Sender.Login
 	} else if m.Sender != nil {
-		l.By = m.Sender.Login
+		msg.FromAccount = m.Sender.Login
 	}
 	for _, to := range m.To {
-		if l.To = to.Address; hops {
-			l.Hop = d.hop(m.Queue, l.To)
+		if msg.To = to.Address; withNextHop {
+			msg.NextHop = e.nextHop(m.Queue, msg.To)
 		}
-		all = append(all, l)
-		if first, ok := strings.CutPrefix(to.Original, "rfc822;"); ok && passed {
-			l.To = mail.Address(first)
-			all = append(all, l)
+		rcpts = append(rcpts, msg)
+		if original, ok := strings.CutPrefix(to.Original, "rfc822;"); ok && forwarded {
+			msg.To = mail.Address(original)
+			rcpts = append(rcpts, msg)
 		}
 	}
-	return all
+	return rcpts
 }
 
-// waiting gives the queued messages that a rule would keep, and nil for each that it would not: whoever asks may have
+// scanQueued gives the queued messages that a rule would keep, and nil for each that it would not: whoever asks may have
 // no more time. What is in a mailbox has arrived.
-func (d *Desk) waiting(r *rulebook.Matcher, err *error) iter.Seq[*spool.Message] {
+func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.Message] {
 	return func(yield func(*spool.Message) bool) {
-		rows := d.Cluster.Spool()
+		reader := e.Cluster.Spool()
 		var qerr error
-		for q := range rows.Queues("", &qerr) {
+		for q := range reader.Queues("", &qerr) {
 			if !q.Name.IsPushed() || q.Messages == 0 {
 				continue
 			}
 			var merr error
-			for m := range rows.Messages(q.Name, 0, &merr) {
+			for m := range reader.Messages(q.Name, 0, &merr) {
 				var found *spool.Message
-				if r.Takes(m.Hold) && d.keeps(r, &m) {
+				if r.CanReplaceHold(m.Hold) && e.matchesQueued(r, &m) {
 					found = &m
 				}
 				if !yield(found) {
 					return
 				}
 			}
-			if *err = hard(merr); *err != nil {
+			if *err = ignoreUndecodable(merr); *err != nil {
 				return
 			}
 		}
-		*err = hard(qerr)
+		*err = ignoreUndecodable(qerr)
 	}
 }
 
-// hard leaves out the error of a row that does not decode: whoever wants to deliver it finds that.
-func hard(err error) error {
-	if rulebook.Undecodable(err) {
+// ignoreUndecodable leaves out the error of a row that does not decode: whoever wants to deliver it finds that.
+func ignoreUndecodable(err error) error {
+	if rulebook.IsUndecodable(err) {
 		return nil
 	}
 	return err
 }
 
-// keeps looks into the history and the text only where the rule asks for what stands there.
-func (d *Desk) keeps(r *rulebook.Matcher, m *spool.Message) bool {
-	c, l := &r.Terms.When, rulebook.Mail{From: m.From}
+// matchesQueued looks into the history and the text only where the rule asks for what stands there.
+func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) bool {
+	c, msg := &r.Spec.When, rulebook.Mail{From: m.From}
 	if c.Client+c.Helo != "" || c.Sender != "" && m.Sender != nil { // mail to the world may leave in another name
-		if way, _ := d.Cluster.History().Lookup(history.AttemptID{ID: m.ID}, ""); len(way) > 0 {
-			l.From, l.Client, l.Helo = way[0].From, way[0].Client, way[0].Helo
+		if entries, _ := e.Cluster.History().Lookup(history.AttemptID{ID: m.ID}, ""); len(entries) > 0 {
+			msg.From, msg.Client, msg.Helo = entries[0].From, entries[0].Client, entries[0].Helo
 		}
 	}
-	all := d.queued(m, l, c.Route != "")
-	i := slices.IndexFunc(all, func(l rulebook.Mail) bool { return r.MayMatch(&l) })
+	rcpts := e.expandQueued(m, msg, c.Route != "")
+	i := slices.IndexFunc(rcpts, func(msg rulebook.Mail) bool { return r.MatchesEnvelope(&msg) })
 	if i < 0 || c.Subject == "" {
 		return i >= 0
 	}
-	text, err := d.Cluster.Spool().OpenBody(m.Body)
+	data, err := e.Cluster.Spool().OpenBody(m.Body)
 	if err != nil { // it has left
 		return false
 	}
-	defer text.Close()
-	all[i].Subject = subjectOf(text)
-	return r.Matches(&all[i])
+	defer data.Close()
+	rcpts[i].Subject = readSubject(data)
+	return r.Matches(&rcpts[i])
 }

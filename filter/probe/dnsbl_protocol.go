@@ -1,0 +1,64 @@
+package probe
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+)
+
+// This file knows how block lists speak (RFC 5782). It asks nobody.
+
+var (
+	loopback    = netip.MustParsePrefix("127.0.0.0/8")
+	errorCodes  = netip.MustParsePrefix("127.255.255.0/24") // "you may not ask", "your resolver is too large"
+	neverListed = netip.MustParseAddr("127.0.0.1")          // of lists that say so of everybody who is not in them
+
+	// Every list has the first of each pair and never the second (RFC 5782 section 5).
+	testPoints = map[bool][2]netip.Addr{
+		false: {netip.MustParseAddr("127.0.0.2"), neverListed},
+		true:  {netip.MustParseAddr("::ffff:7f00:2"), netip.MustParseAddr("::ffff:7f00:1")},
+	}
+)
+
+// queryName is the name by which a list is asked about an address (RFC 5782 sections 2.1 and 2.4).
+func queryName(a netip.Addr, zone string) string {
+	var b strings.Builder
+	if a.Is4() {
+		octets := a.As4()
+		fmt.Fprintf(&b, "%d.%d.%d.%d.", octets[3], octets[2], octets[1], octets[0])
+		return b.String() + zone
+	}
+	const hex = "0123456789abcdef"
+	octets := a.As16()
+	for i := len(octets) - 1; i >= 0; i-- {
+		b.WriteByte(hex[octets[i]&15])
+		b.WriteByte('.')
+		b.WriteByte(hex[octets[i]>>4])
+		b.WriteByte('.')
+	}
+	return b.String() + zone
+}
+
+// parseResponse says whether an answer counts. An error is a list that does not do its work: whatever else
+// stands in its answer means nothing.
+func parseResponse(answers []netip.Addr, codes []netip.Prefix) (listed bool, err error) {
+	for _, a := range answers {
+		a = a.Unmap()
+		switch {
+		case errorCodes.Contains(a):
+			return false, fmt.Errorf("the list returned %s, which means it blocks your DNS resolver; "+
+				"set your own resolver in filter.ask.resolver, or check the list's terms of use", a)
+		case a == neverListed:
+			return false, fmt.Errorf("the list returned %s, which is not a valid listing code", a)
+		case !loopback.Contains(a):
+			return false, fmt.Errorf("the list returned %s, which is not a DNSBL response; its zone may have changed owner, or the resolver may be rewriting responses", a)
+		}
+		if len(codes) == 0 {
+			listed = true
+		}
+		for _, p := range codes {
+			listed = listed || p.Contains(a)
+		}
+	}
+	return listed, nil
+}

@@ -1,0 +1,212 @@
+package rulebook
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Add makes a rule of terms that Check has given.
+type Add struct {
+	Spec     Spec          `cbor:"1,keyasint"`
+	By       string        `cbor:"2,keyasint"`
+	Reason   string        `cbor:"3,keyasint"`
+	Lifetime time.Duration `cbor:"4,keyasint,omitempty"` // 0: it does not end by itself
+}
+
+// Result implements command.WithResult.
+func (Add) Result() (_ Rule) { return }
+
+// Apply does it. mail.Exists: a rule in force says the same.
+func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
+	if err := c.Spec.validate(); err != nil {
+		return Rule{}, err
+	}
+	if err := checkText(c.Reason); err != nil {
+		return Rule{}, invalidf("reason: %v; describe why the rule is needed", err)
+	}
+	rules, _, err := Reader{R: tx}.Rules()
+	if err != nil {
+		return Rule{}, err
+	}
+	r := Rule{ID: 1, Spec: c.Spec, By: c.By, Reason: c.Reason, At: now, Until: expiryTime(now, c.Lifetime)}
+	for _, o := range rules {
+		if o.Spec == c.Spec && o.IsActive(now) {
+			return Rule{}, mail.Fail(mail.Exists, fmt.Sprintf("%s, added by %s, is identical; to extend it, run: bsmtpd rule extend %d --for 1d", o.ID, o.By, o.ID))
+		}
+		r.ID = o.ID + 1
+	}
+	if len(rules) >= MaxRules {
+		return Rule{}, mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d rules has been reached; remove some, or use the blocklist for senders and clients: bsmtpd block add", len(rules)))
+	}
+	last, err := Reader{R: tx}.LastID()
+	if err != nil {
+		return Rule{}, err
+	}
+	r.ID = max(r.ID, last+1)
+	if !r.Spec.Action.HoldsMail() {
+		r.Stage = StageApplied
+	}
+	return r, errors.Join(tx.Set([]byte(lastIDKey), recordKey("", r.ID)), putRule(tx, &r))
+}
+
+func expiryTime(now mail.Time, lifetime time.Duration) mail.Time {
+	if lifetime == 0 {
+		return 0
+	}
+	return now.Add(lifetime)
+}
+
+// getActiveRule reads a rule that has not ended; mail.Conflict: it has.
+func getActiveRule(tx kv.Tx, id ID, now mail.Time) (Rule, error) {
+	r, err := Reader{R: tx}.Rule(id)
+	if err == nil && !r.IsActive(now) {
+		text := id.String() + " has ended"
+		if r.Spec.Action == Hold {
+			text += fmt.Sprintf(", but remains listed while it holds mail; run: bsmtpd rule release %d", id)
+		}
+		err = mail.Fail(mail.Conflict, text)
+	}
+	return r, err
+}
+
+// Extend gives a rule in force another end, counted from now.
+type Extend struct {
+	ID       ID            `cbor:"1,keyasint"`
+	By       string        `cbor:"2,keyasint"`
+	Lifetime time.Duration `cbor:"3,keyasint,omitempty"` // as in Add
+}
+
+// Result implements command.WithResult.
+func (Extend) Result() (_ Rule) { return }
+
+// Apply does it.
+func (c Extend) Apply(tx kv.Tx, now mail.Time) (old, updated Rule, err error) {
+	if old, err = getActiveRule(tx, c.ID, now); err != nil {
+		return old, updated, err
+	}
+	updated = old
+	updated.Until = expiryTime(now, c.Lifetime)
+	return old, updated, putRule(tx, &updated)
+}
+
+// Remove ends a rule now.
+type Remove struct {
+	ID     ID     `cbor:"1,keyasint"`
+	By     string `cbor:"2,keyasint"`
+	Reason string `cbor:"3,keyasint,omitempty"`
+}
+
+// Result implements command.WithResult.
+func (Remove) Result() (_ Rule) { return }
+
+// Apply does it. Of a damaged rule nobody knows what it was, so what it keeps stays.
+func (c Remove) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
+	r, err := getActiveRule(tx, c.ID, now)
+	if IsUndecodable(err) {
+		r, err = Rule{ID: c.ID, Spec: Spec{Action: Hold}, By: c.By, Reason: "it was damaged", At: now}, nil
+	}
+	if err != nil {
+		return r, err
+	}
+	r.Stage, r.Until = StageEnded, now
+	return r, putRule(tx, &r)
+}
+
+// Advance is the leader's word that a rule has come to a stage.
+type Advance struct {
+	ID ID    `cbor:"1,keyasint"`
+	To Stage `cbor:"2,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Advance) NoResult() {}
+
+// Apply does it, and gives the rule with what it has done. mail.Conflict: it is not so, by the time of the log.
+func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Stats, error) {
+	r, err := Reader{R: tx}.Rule(c.ID)
+	if err != nil {
+		return r, Stats{}, err
+	}
+	if c.To <= r.Stage || c.To > StageDeleted || c.To == StageEnded && r.IsActive(now) || c.To == StageDeleted && r.Stage != StageEnded {
+		return r, Stats{}, mail.Fail(mail.Conflict, fmt.Sprintf("%s cannot go from stage %d to %d", c.ID, r.Stage, c.To))
+	}
+	stats, err := Reader{R: tx}.Stats(c.ID)
+	if err != nil {
+		return r, stats, err
+	}
+	if r.Reopened {
+		r.Reopened = false
+		return r, stats, putRule(tx, &r)
+	}
+	if r.Stage = c.To; c.To == StageDeleted {
+		return r, stats, deleteRule(tx, c.ID)
+	}
+	return r, stats, putRule(tx, &r)
+}
+
+// EndAccountRules ends the rules about an account that is removed, and gives them: the next of that name is somebody else.
+// What he has sent does not leave because he does, so what was suspended is held.
+func EndAccountRules(tx kv.Tx, now mail.Time, login mail.Login) (ended []Rule, err error) {
+	rules, _, err := Reader{R: tx}.Rules()
+	for _, r := range rules {
+		if c := &r.Spec.When; err != nil || !r.IsActive(now) || c.Account != login && c.Route != "account/"+string(login) && c.Route != "mailbox/"+string(login) {
+			continue
+		}
+		if r.Stage, r.Until = StageEnded, now; r.Spec.Action == Suspend {
+			r.Spec.Action = Hold
+		}
+		ended, err = append(ended, r), putRule(tx, &r)
+	}
+	return ended, err
+}
+
+// CountRejections adds the refusals that a node has gathered.
+type CountRejections struct {
+	Counts []RejectionCount `cbor:"1,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (CountRejections) NoResult() {}
+
+// RejectionCount is how often a rule was the reason.
+type RejectionCount struct {
+	ID    ID    `cbor:"1,keyasint"`
+	Count int64 `cbor:"2,keyasint"`
+}
+
+// Apply does it for the rules that are still there.
+func (c CountRejections) Apply(tx kv.Tx, now mail.Time) error {
+	for _, rc := range c.Counts {
+		r, ok, err := lookupRule(tx, rc.ID)
+		if ok {
+			err = r.addRejections(tx, now, rc.Count)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Rule) addRejections(tx kv.Tx, now mail.Time, n int64) error {
+	return updateStats(tx, r.ID, func(stats *Stats) {
+		if stats.Last = now; r.Spec.Action == Limit {
+			stats.Deferred += n
+		} else {
+			stats.Matched += n
+		}
+	})
+}
+
+// lookupRule reads a rule of which it is no fault that it has gone.
+func lookupRule(tx kv.Tx, id ID) (r Rule, ok bool, err error) {
+	r, err = Reader{R: tx}.Rule(id)
+	if mail.KindOf(err) == mail.NotFound || IsUndecodable(err) {
+		return r, false, nil
+	}
+	return r, err == nil, err
+}

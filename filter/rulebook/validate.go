@@ -1,0 +1,260 @@
+package rulebook
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/spool"
+)
+
+func invalidf(format string, args ...any) error {
+	return mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
+}
+
+// Normalize reads terms as people give them, and says what cannot work. Errors are mail.Invalid, and begin with the
+// name of what is wrong. all: they may be about all mail.
+//
+// It is for whoever proposes a rule: what is a regular expression may differ from build to build.
+func Normalize(s Spec, allowAll bool) (Spec, error) {
+	var err error
+	if s.When, err = normalizeConditions(s.When); err != nil {
+		return s, err
+	}
+	if err := s.validate(); err != nil {
+		return s, err
+	}
+	if _, err := Compile(Rule{Spec: s}); err != nil {
+		return s, err
+	}
+	if !allowAll && s.When.matchesAll() {
+		return s, invalidf("all: this rule would match %s; add a condition, or confirm with all", Conditions{Direction: s.When.Direction})
+	}
+	return s, nil
+}
+
+// validate refuses what cannot go together.
+func (s *Spec) validate() error {
+	c, holds := &s.When, s.Action.HoldsMail()
+	switch {
+	case !holds && s.Action != Refuse && s.Action != Limit:
+		return invalidf("action: unknown value %q; use hold, suspend, refuse or limit", s.Action)
+	case c.Direction != "" && c.Direction != Sent && c.Direction != Received:
+		return invalidf("way: unknown direction %q; use sent or received", c.Direction)
+	case s.Permanent && s.Action != Refuse:
+		return invalidf("permanent: applies only to refuse rules")
+	case s.Reply != "" && holds:
+		return invalidf("reply: hold and suspend rules accept the message, so they have no reply text")
+	case len(s.Reply) > MaxText || strings.ContainsFunc(s.Reply, func(r rune) bool { return r < ' ' || r > '~' }):
+		return invalidf("reply: must be one line of ASCII text, at most %d characters", MaxText)
+	case s.Action != Limit && (s.Rate != 0 || s.Period != 0):
+		return invalidf("rate: applies only to limit rules")
+	case s.Action == Limit && (s.Rate < 1 || s.Rate > MaxRate || s.Period < MinPeriod || s.Period > MaxPeriod):
+		return invalidf("rate: a limit rule needs a rate such as 100/1h: 1 to %d messages per 1m to 1d", MaxRate)
+	case s.Action == Suspend && c.Client+c.Helo+c.Subject != "":
+		return invalidf("action: a suspend rule applies at delivery and cannot match the client, HELO or subject; use hold")
+	case len(s.Reply) > 3 && strings.Trim(s.Reply[:3], "0123456789") == "" && strings.ContainsAny(s.Reply[:1], "45") && s.Reply[3] == ' ':
+		return invalidf("reply: omit the reply code; it is 451, or 550 for a permanent rule")
+	case s.Action == Suspend && spool.QueueName(c.Route).IsMailbox():
+		return invalidf("route: a mailbox is never pushed, so there is nothing to suspend; use hold")
+	case !holds && c.Subject != "" && c.dependsOnRecipient():
+		return invalidf("subject: is checked after DATA, where a rejection affects all recipients; " +
+			"remove the account, domain, recipient and route conditions (account is allowed for outbound mail), or use hold")
+	}
+	return nil
+}
+
+func (c *Conditions) dependsOnRecipient() bool {
+	return c.Domain+c.Recipient+c.Route != "" || c.Direction == Received || c.Account != "" && c.Direction != Sent
+}
+
+// matchesAll reports conditions that any mail meets, in one way at least.
+func (c *Conditions) matchesAll() bool {
+	for _, p := range []string{c.Domain, c.Recipient, c.Route, c.Sender, c.Helo, c.Subject} {
+		if strings.Trim(p, "*?@./^$+") != "" {
+			return false
+		}
+	}
+	return c.Account == "" && (c.Client == "" || strings.HasSuffix(c.Client, "/0"))
+}
+
+func normalizeConditions(c Conditions) (Conditions, error) {
+	account := string(c.Account)
+	for _, f := range []struct {
+		name  string
+		text  *string
+		parse func(string) (string, error)
+	}{
+		{"account", &account, parseLogin}, {"domain", &c.Domain, parseDomain}, {"recipient", &c.Recipient, parseRecipient}, {"route", &c.Route, parseRoute},
+		{"sender", &c.Sender, parseAddress}, {"client", &c.Client, parseClient}, {"helo", &c.Helo, nil}, {"subject", &c.Subject, nil},
+	} {
+		if *f.text == "" {
+			continue
+		}
+		text := strings.TrimSpace(*f.text)
+		err := checkText(text)
+		if err == nil && f.parse != nil && (!isRegexp(text) || f.name == "account" || f.name == "client") {
+			text, err = f.parse(strings.ToLower(idn.StripInvisible(text)))
+		}
+		if err != nil {
+			return c, invalidf("%s: %v", f.name, err)
+		}
+		*f.text = text
+	}
+	c.Account = mail.Login(account)
+	return c, nil
+}
+
+func checkText(s string) error {
+	switch {
+	case strings.TrimSpace(s) == "":
+		return errors.New("must not be empty")
+	case len(s) > MaxText:
+		return fmt.Errorf("too long: %d bytes (limit %d)", len(s), MaxText)
+	case !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl):
+		return errors.New("must be one line of text without control characters")
+	}
+	return nil
+}
+
+func parseLogin(s string) (string, error) {
+	login, err := mail.ParseLogin(s)
+	return string(login), err
+}
+
+// parseDomain takes wildcards for letters.
+func parseDomain(s string) (string, error) {
+	labels := strings.Split(strings.TrimSuffix(strings.TrimPrefix(s, "@"), "."), ".")
+	for i := range labels {
+		if !hasWildcard(labels[i]) {
+			labels[i] = idn.ToASCII(labels[i])
+		}
+	}
+	s = strings.Join(labels, ".")
+	if _, err := mail.ParseDomain(replaceWildcards(s)); err != nil {
+		return "", fmt.Errorf("invalid domain %q; use example.com, *.example.com or /REGEXP/", s)
+	}
+	return s, nil
+}
+
+func replaceWildcards(s string) string { return strings.NewReplacer("*", "x", "?", "x").Replace(s) }
+
+// parseAddress gives <>, an address, @DOMAIN, or a pattern for the whole address.
+func parseAddress(s string) (string, error) {
+	if s == nullSender || s == "mailer-daemon" {
+		return nullSender, nil
+	}
+	if i := strings.LastIndexByte(s, '<'); i >= 0 && strings.HasSuffix(s, ">") { // copied from a header
+		s = s[i+1 : len(s)-1]
+	}
+	errInvalid := fmt.Errorf("invalid address %q; use anna@example.com, example.com, *@*.example.com, <> or /REGEXP/", s)
+	at := strings.LastIndexByte(s, '@')
+	if at < 0 && hasWildcard(s) && !strings.ContainsAny(s, " ,") {
+		return s, nil
+	}
+	domain, err := parseDomain(s[at+1:])
+	if err != nil || at < 0 && !strings.Contains(domain, ".") {
+		return "", errInvalid
+	}
+	s = s[:max(at, 0)] + "@" + domain
+	if _, err := mail.ParseAddress(replaceWildcards(s)); at > 0 && err != nil {
+		return "", errInvalid
+	}
+	return s, nil
+}
+
+func parseRecipient(s string) (string, error) {
+	s, err := parseAddress(s)
+	if s == nullSender {
+		return "", errors.New("only a sender can be empty")
+	}
+	return s, err
+}
+
+func parseRoute(s string) (string, error) {
+	errInvalid := fmt.Errorf("invalid route %q; use account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the destination host", s)
+	q := spool.QueueName(s)
+	switch {
+	case q.IsOutbound():
+		d, err := parseDomain(string(q.Domain()))
+		return string(spool.OutboundQueue(mail.Domain(d))), err
+	case q.IsFetchable():
+		if _, err := mail.ParseLogin(replaceWildcards(string(q.Login()))); err != nil {
+			return "", errInvalid
+		}
+		return s, nil
+	case hasWildcard(s):
+		return parseDomain(s)
+	}
+	r, err := directory.ParseRoute(s)
+	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // one word is more likely a login
+		return "", errInvalid
+	}
+	return r.Host, nil
+}
+
+// parseClient takes an address as logs have it, too: [192.0.2.1].
+func parseClient(s string) (string, error) {
+	prefixes, err := mail.ParseNetworks([]string{strings.TrimPrefix(strings.Trim(s, "[]"), "ipv6:")})
+	if err != nil {
+		return "", err
+	}
+	p := prefixes[0]
+	if p.Addr().Is4In6() {
+		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	if p.IsSingleIP() {
+		return p.Addr().String(), nil
+	}
+	return p.String(), nil
+}
+
+// ParseRate reads so many messages in so long: 100/1h, or 100/h.
+func ParseRate(s string) (rate int64, period time.Duration, err error) {
+	count, per, _ := strings.Cut(strings.ReplaceAll(strings.ToLower(s), " ", ""), "/")
+	if unit, ok := map[string]string{"m": "m", "min": "m", "minute": "m", "h": "h", "hour": "h", "d": "d", "day": "d"}[per]; ok {
+		per = "1" + unit
+	}
+	rate, rerr := strconv.ParseInt(count, 10, 64)
+	period, perr := mail.ParseDuration(per)
+	if rerr != nil || perr != nil {
+		return 0, 0, invalidf("rate: invalid value %q; use messages per period, such as 100/1h or 20/10m", s)
+	}
+	return rate, period, nil
+}
+
+// RateText is what ParseRate reads; empty: there is no limit.
+func (s *Spec) RateText() string {
+	switch {
+	case s.Action != Limit:
+		return ""
+	case s.Period%time.Hour == 0:
+		return fmt.Sprintf("%d/%dh", s.Rate, s.Period/time.Hour)
+	case s.Period%time.Minute == 0:
+		return fmt.Sprintf("%d/%dm", s.Rate, s.Period/time.Minute)
+	}
+	return fmt.Sprintf("%d/%s", s.Rate, s.Period)
+}
+
+// ParseLifetime reads how long a rule lasts: DefaultLifetime where nothing is said, and 0 for "never".
+func ParseLifetime(s string) (time.Duration, error) {
+	switch s = strings.ToLower(strings.TrimSpace(s)); s {
+	case "":
+		return DefaultLifetime, nil
+	case "never", "ever":
+		return 0, nil
+	}
+	d, err := mail.ParseDuration(s)
+	if err != nil || d < time.Second || d > MaxLifetime {
+		return 0, invalidf("for: invalid duration %q; use a value such as 30m, 4h or 7d (at most 366d), or never for no expiry", s)
+	}
+	return d, nil
+}
