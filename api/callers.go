@@ -60,7 +60,7 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
 	c := endpoint.Caller{Name: one.Principal.AuditName(one.Name), Session: one, Old: now > identity.RecentUntil(one)}
-	removed, err := s.deps.People.People().PasskeyRemoved(one)
+	removed, err := s.deps.People.Users().PasskeyRemoved(one)
 	switch who := one.Principal; {
 	case err != nil:
 	case removed:
@@ -86,7 +86,7 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 
 // asPerson looks at each call what a person may: a role that was taken is gone at once.
 func (s *Server) asPerson(c *endpoint.Caller, name string) error {
-	p, err := s.deps.People.People().User(name)
+	p, err := s.deps.People.Users().User(name)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (s *Server) asPerson(c *endpoint.Caller, name string) error {
 	if err := c.AsRole(p.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.NeedFactor() {
 		return err
 	}
-	f, err := identity.FactorOf(s.deps.People.People(), c.Session.Principal, c.Session.OwnerCreated)
+	f, err := identity.FactorOf(s.deps.People.Users(), c.Session.Principal, c.Session.OwnerCreated)
 	if err == nil && f == nil {
 		c.Scope, c.Bare = endpoint.ScopeOpen, true
 	}
@@ -115,7 +115,7 @@ func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 			next(ctx)
 			return
 		}
-		one, err := s.deps.People.People().Session(c.Session.Digest)
+		one, err := s.deps.People.Users().Session(c.Session.Digest)
 		behalf := c.Behalf
 		if err == nil {
 			c, err = s.visitor(one)
@@ -200,7 +200,7 @@ func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, e
 		a, err := s.deps.Node.Directory().Account(login)
 		partner := ""
 		if err == nil && a != nil {
-			partner, err = s.deps.People.People().PartnerOf(login, a.Created)
+			partner, err = s.deps.People.Users().PartnerOf(login, a.Created)
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return c, mail.Fail(mail.Unavailable, "cannot look up this customer's partner at the moment")

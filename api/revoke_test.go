@@ -54,7 +54,7 @@ func TestASessionEndsWhenRadiusRejectsItsPassword(t *testing.T) {
 	if !w.in(plain) || !w.in(withCode) {
 		t.Fatal("a session ended although its password is valid")
 	}
-	for s := range w.People().Sessions("", &err) {
+	for s := range w.Users().Sessions("", &err) {
 		if bytes.Contains(kv.Encode(s), []byte("jansenjansen")) {
 			t.Error("the session record has the password in clear")
 		}

@@ -333,7 +333,7 @@ func (w *town) enter(token string, who users.Principal) users.Session {
 		login = at.Account.Login
 	}
 	if name := who.User(); name != "" {
-		p, err := w.People().User(name)
+		p, err := w.Users().User(name)
 		w.must(nil, err)
 		s.OwnerCreated, s.PasswordSetAt = p.Created, p.PasswordSetAt
 	} else {
@@ -346,7 +346,7 @@ func (w *town) enter(token string, who users.Principal) users.Session {
 		}
 	}
 	s.Digest = sha256.Sum256([]byte(token))
-	w.must(nil, w.Enter(w.ctx(), users.StartSession{Digest: s.Digest, Lifetime: time.Hour, Session: s}))
+	w.must(nil, w.StartSession(w.ctx(), users.StartSession{Digest: s.Digest, Lifetime: time.Hour, Session: s}))
 	return s
 }
 

@@ -310,7 +310,7 @@ func (w *town) SetAges(_ context.Context, c spool.SetLifetimes) error {
 	})
 }
 
-func (w *town) Remembered() learned.Reader { return learned.Reader{R: w.store} }
+func (w *town) Learned() learned.Reader { return learned.Reader{R: w.store} }
 
 func (w *town) ChangeRecipients(_ context.Context, c learned.ChangeRecipients) (done learned.ChangeResult, err error) {
 	return done, w.apply(func(m *spool.Txn) error {
@@ -369,7 +369,7 @@ func (w *town) Suspend(_ context.Context, c spool.Suspend) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m) })
 }
 
-func (w *town) MayAnnounce() error { return nil }
+func (w *town) CheckAnnounceSupport() error { return nil }
 
 func (w *town) Announce(_ context.Context, c directory.Announce) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
@@ -401,13 +401,13 @@ func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.PutResult,
 
 func (w *town) Policy() policy.Reader { return policy.Reader{R: w.store} }
 
-func (w *town) LetOut(_ context.Context, c spool.ReleaseQuarantine) (out spool.ActResult, err error) {
+func (w *town) ReleaseQuarantine(_ context.Context, c spool.ReleaseQuarantine) (out spool.ActResult, err error) {
 	return out, w.apply(func(m *spool.Txn) error { out, err = c.Apply(m); return err })
 }
 
-func (w *town) SendsOn() bool { return !w.behind }
+func (w *town) SupportsQuarantineForward() bool { return !w.behind }
 
-func (w *town) SendOn(_ context.Context, c spool.ForwardQuarantined, h history.Arrival) (out spool.EnqueueResult, err error) {
+func (w *town) ForwardQuarantined(_ context.Context, c spool.ForwardQuarantined, h history.Arrival) (out spool.EnqueueResult, err error) {
 	w.passed = append(w.passed, h.Forwards...)
 	return out, w.apply(func(m *spool.Txn) error {
 		a, err := c.Prepare(m)

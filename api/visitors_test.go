@@ -22,7 +22,7 @@ import (
 
 var _ identity.People = (*town)(nil)
 
-func (w *town) People() users.Reader { return users.Reader{R: w.store} }
+func (w *town) Users() users.Reader { return users.Reader{R: w.store} }
 
 func (w *town) PutPerson(_ context.Context, c users.Put) error {
 	return w.apply(func(m *spool.Txn) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
@@ -32,7 +32,7 @@ func (w *town) RemovePerson(_ context.Context, c users.Remove) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx) })
 }
 
-func (w *town) Enter(_ context.Context, c users.StartSession) error {
+func (w *town) StartSession(_ context.Context, c users.StartSession) error {
 	return w.apply(func(m *spool.Txn) error { return c.Apply(m.Tx, m.Now) })
 }
 
@@ -88,7 +88,7 @@ func (w *town) Letters() error { return w.noLetters }
 // Invite keeps the link that a letter would have.
 func (w *town) Invite(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
 	w.links = append(w.links, string(to)+" "+link)
-	return w.Enter(ctx, e)
+	return w.StartSession(ctx, e)
 }
 
 // gate knows the passwords of a town: everybody's is his name, twice. Codes are the second since 1970.

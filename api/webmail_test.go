@@ -57,7 +57,7 @@ func applied[T any](w *town, f func(*spool.Txn) (T, error)) (out T, err error) {
 	return out, err
 }
 
-func (k *clerk) SortMail(_ context.Context, c folders.Index) (bool, error) {
+func (k *clerk) IndexFolders(_ context.Context, c folders.Index) (bool, error) {
 	a, err := k.w.Directory().Account(c.Login)
 	if err != nil {
 		return false, err

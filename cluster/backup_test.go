@@ -29,113 +29,113 @@ import (
 )
 
 // backup is what the node writes.
-func (w *world) backup() ([]byte, dump.Info) {
-	w.t.Helper()
+func (fx *fixture) backup() ([]byte, dump.Info) {
+	fx.t.Helper()
 	var b bytes.Buffer
-	info, err := w.node.Backup(w.t.Context(), &b)
+	info, err := fx.node.Backup(fx.t.Context(), &b)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	if info.Bytes != int64(b.Len()) || info.LostChunks != 0 {
-		w.t.Errorf("%+v; %d bytes were written", info, b.Len())
+		fx.t.Errorf("%+v; %d bytes were written", info, b.Len())
 	}
 	return b.Bytes(), info
 }
 
-// restored is a node on a directory that was made of a backup.
-func restored(t *testing.T, disk *vfs.MemFS, backup []byte) *world {
+// restoreFixture is a node on a directory that was made of a backup.
+func restoreFixture(t *testing.T, disk *vfs.MemFS, backup []byte) *fixture {
 	t.Helper()
-	v := &world{t: t, disk: disk}
-	h, _ := nobody(disk, "/data", "n1")
+	v := &fixture{t: t, disk: disk}
+	h, _ := offlineOptions(disk, "/data", "n1")
 	if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1}, bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
-	v.sound()
+	v.wantVerified()
 	v.start(false)
 	return v
 }
 
-func (w *world) sound() {
-	w.t.Helper()
-	h, o := nobody(w.disk, "/data", "n1")
+func (fx *fixture) wantVerified() {
+	fx.t.Helper()
+	h, o := offlineOptions(fx.disk, "/data", "n1")
 	report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Keyring{}, nil)
 	if err != nil || !report.OK() || report.BlocksStart() {
-		w.t.Errorf("verify finds %+v, %v", report, err)
+		fx.t.Errorf("verify finds %+v, %v", report, err)
 	}
 }
 
-func (w *world) holds(bodies map[mail.ID]string) {
-	w.t.Helper()
+func (fx *fixture) wantBodies(bodies map[mail.ID]string) {
+	fx.t.Helper()
 	for id, body := range bodies {
-		if got := w.body("account/jansen", id); got != body {
-			w.t.Errorf("body %s is %.20q", id, got)
+		if got := fx.readBody("account/jansen", id); got != body {
+			fx.t.Errorf("body %s is %.20q", id, got)
 		}
 	}
 }
 
-// members writes rows that say who is in the cluster, as package membership does.
-func (w *world) members() {
-	w.t.Helper()
-	w.node.turn <- struct{}{}
-	defer func() { <-w.node.turn }()
-	tx := w.node.db.Begin()
+// putMemberRecords writes rows that say who is in the cluster, as package membership does.
+func (fx *fixture) putMemberRecords() {
+	fx.t.Helper()
+	fx.node.stateLock <- struct{}{}
+	defer func() { <-fx.node.stateLock }()
+	tx := fx.node.db.Begin()
 	for _, k := range []string{"n/a", "n/m/n2"} {
 		if err := tx.Set([]byte(k), []byte("x")); err != nil {
-			w.t.Fatal(err)
+			fx.t.Fatal(err)
 		}
 	}
 	if err := tx.Commit(); err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 }
 
-func (w *world) noMembers() {
-	w.t.Helper()
+func (fx *fixture) wantNoMembers() {
+	fx.t.Helper()
 	var err error
-	for k := range w.node.db.Scan([]byte("n/"), []byte("n0"), &err) {
-		w.t.Errorf("row %q is still there", k)
+	for k := range fx.node.db.Scan([]byte("n/"), []byte("n0"), &err) {
+		fx.t.Errorf("row %q is still there", k)
 	}
 	if err != nil {
-		w.t.Error(err)
+		fx.t.Error(err)
 	}
 }
 
 // A backup that is made while mail flows is all of the spool at one moment, and makes
 // a node that goes on by itself.
 func TestABackupBecomesANewCluster(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
-	w.account("devries", 1<<30)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
+	fx.addAccount("devries", 1<<30)
 	rng := rand.New(rand.NewPCG(1, 2))
-	bodies := w.some(rng, 40)
-	w.members()
+	bodies := fx.addRandomMail(rng, 40)
+	fx.putMemberRecords()
 	stop := make(chan struct{})
-	var flow sync.WaitGroup
-	flow.Go(func() {
+	var senders sync.WaitGroup
+	senders.Go(func() {
 		for n := 0; ; n++ {
 			select {
 			case <-stop:
 				return
 			case <-time.After(time.Millisecond):
-				if _, err := w.mail(text(n, 700), "jansen"); err != nil {
+				if _, err := fx.sendMail(testBody(n, 700), "jansen"); err != nil {
 					t.Error(err)
 				}
 			}
 		}
 	})
-	backup, info := w.backup()
+	backup, info := fx.backup()
 	close(stop)
-	flow.Wait()
-	want := rowsUpTo(t, backup)
-	old := w.node.Identity().Cluster
-	w.node.Close()
+	senders.Wait()
+	want := backupHash(t, backup)
+	old := fx.node.Identity().Cluster
+	fx.node.Close()
 
-	v := restored(t, vfs.NewCrashableMem(), backup)
+	v := restoreFixture(t, vfs.NewCrashableMem(), backup)
 	if v.hash() != want {
 		t.Error("the rows are not those of the backup")
 	}
-	v.holds(bodies)
-	v.noMembers()
+	v.wantBodies(bodies)
+	v.wantNoMembers()
 	if v.node.Identity().Cluster == old {
 		t.Error("it takes itself for the old cluster")
 	}
@@ -143,7 +143,7 @@ func TestABackupBecomesANewCluster(t *testing.T) {
 		t.Errorf("entry %d was applied, and the backup ends at %d", applied, info.Applied)
 	}
 	for cut := range uint64(3) {
-		more := v.some(rng, 30)
+		more := v.addRandomMail(rng, 30)
 		for id, body := range more {
 			if bodies[id] != "" {
 				t.Errorf("message %s is there twice", id)
@@ -151,18 +151,18 @@ func TestABackupBecomesANewCluster(t *testing.T) {
 			bodies[id] = body
 		}
 		v.crash(cut)
-		v.sound()
+		v.wantVerified()
 		v.start(false)
-		v.holds(bodies)
+		v.wantBodies(bodies)
 	}
 	v.node.Close()
-	v.sound()
+	v.wantVerified()
 }
 
-// rowsUpTo is world.hash of the rows in a backup, but for those of members.
-func rowsUpTo(t *testing.T, backup []byte) string {
+// backupHash is world.hash of the rows in a backup, but for those of members.
+func backupHash(t *testing.T, backup []byte) string {
 	t.Helper()
-	db, _, err := taken(t, backup)
+	db, _, err := loadStream(t, backup)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,22 +178,22 @@ func rowsUpTo(t *testing.T, backup []byte) string {
 	}
 	n := &Node{}
 	n.db, n.bodies.store = db, &n.store
-	return (&world{t: t, node: n}).hash()
+	return (&fixture{t: t, node: n}).hash()
 }
 
 func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
-	if _, err := w.mail(text(1, 400), "jansen"); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
+	if _, err := fx.sendMail(testBody(1, 400), "jansen"); err != nil {
 		t.Fatal(err)
 	}
-	backup, _ := w.backup()
-	w.node.Close()
+	backup, _ := fx.backup()
+	fx.node.Close()
 	disk := vfs.NewMem()
-	h, o := nobody(disk, "/var/spool", "n1")
+	h, o := offlineOptions(disk, "/var/spool", "n1")
 	disk.MkdirAll("/var", 0o755)
 	opts := datadir.RestoreOptions{Dir: o.Dir, Node: "n1", Now: 1}
-	refused := func(what string, b []byte) {
+	wantRejected := func(what string, b []byte) {
 		t.Helper()
 		if _, err := datadir.Restore(h, opts, bytes.NewReader(b)); err == nil || !strings.Contains(err.Error(), "nothing was restored") {
 			t.Errorf("%s: %v", what, err)
@@ -205,10 +205,10 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 	for at := 0; at < len(backup); at += 37 {
 		b := bytes.Clone(backup)
 		b[at] ^= 4
-		refused(fmt.Sprintf("byte %d is altered", at), b)
-		refused(fmt.Sprintf("%d bytes of %d", at, len(backup)), backup[:at])
+		wantRejected(fmt.Sprintf("byte %d is altered", at), b)
+		wantRejected(fmt.Sprintf("%d bytes of %d", at, len(backup)), backup[:at])
 	}
-	refused("a letter", []byte("From: somebody\n\n"+strings.Repeat("x", 5000)))
+	wantRejected("a letter", []byte("From: somebody\n\n"+strings.Repeat("x", 5000)))
 
 	disk.MkdirAll("/var/spool", 0o755)
 	host.WriteFile(disk, "/var/spool/photo.jpg", []byte("x"))
@@ -224,25 +224,25 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 // it can be done again.
 func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 	tier.LongUnderRace(t)
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
-	w.account("devries", 1<<30)
-	bodies := w.some(rand.New(rand.NewPCG(3, 4)), 10)
-	backup, _ := w.backup()
-	w.node.Close()
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
+	fx.addAccount("devries", 1<<30)
+	bodies := fx.addRandomMail(rand.New(rand.NewPCG(3, 4)), 10)
+	backup, _ := fx.backup()
+	fx.node.Close()
 	for cut := int64(1); ; cut += 7 {
 		disk := vfs.NewCrashableMem()
 		var after *vfs.MemFS
 		count := &countingFS{FS: host.MemFS(disk)}
-		count.at(cut, func() {
+		count.setHook(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})
-		h, _ := nobody(disk, "/data", "n1")
+		h, _ := offlineOptions(disk, "/data", "n1")
 		h.FS = count
 		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1}, bytes.NewReader(backup)); err != nil {
 			t.Fatal(err)
 		}
-		count.at(-1, nil)
+		count.setHook(-1, nil)
 		if after == nil {
 			if cut < 30 {
 				t.Errorf("only %d writes were seen", cut)
@@ -250,53 +250,53 @@ func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 			return
 		}
 		if _, err := after.Stat("/data/" + datadir.IdentityName); err == nil {
-			v := &world{t: t, disk: after}
+			v := &fixture{t: t, disk: after}
 			v.start(false)
-			v.holds(bodies)
+			v.wantBodies(bodies)
 			v.node.Close()
 			continue
 		}
 		if _, err := after.Stat("/data"); err == nil {
-			if _, err := Open((&world{t: t, disk: after}).options(false)); mail.KindOf(err) != mail.Denied {
+			if _, err := Open((&fixture{t: t, disk: after}).options(false)); mail.KindOf(err) != mail.Denied {
 				t.Errorf("cut at %d: a start is answered with %v", cut, err)
 			}
 		}
-		again := restored(t, after, backup)
-		again.holds(bodies)
+		again := restoreFixture(t, after, backup)
+		again.wantBodies(bodies)
 		again.node.Close()
 	}
 }
 
 func TestABackupEndsWithItsReader(t *testing.T) {
-	w := newWorld(t)
-	defer func() { w.node.Close() }()
-	w.account("jansen", 1<<30)
+	fx := newFixture(t)
+	defer func() { fx.node.Close() }()
+	fx.addAccount("jansen", 1<<30)
 	for n := range 50 {
-		if _, err := w.mail(text(n, 20_000), "jansen"); err != nil {
+		if _, err := fx.sendMail(testBody(n, 20_000), "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	pipe := errors.New("broken pipe")
-	if _, err := w.node.Backup(ctx, failingWriter{pipe, nil}); !errors.Is(err, pipe) {
+	if _, err := fx.node.Backup(ctx, failingWriter{pipe, nil}); !errors.Is(err, pipe) {
 		t.Error(err)
 	}
-	if _, err := w.node.Backup(ctx, failingWriter{nil, cancel}); !errors.Is(err, context.Canceled) {
+	if _, err := fx.node.Backup(ctx, failingWriter{nil, cancel}); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if w.node.streams.open != 0 {
-		t.Errorf("%d streams are open", w.node.streams.open)
+	if fx.node.streams.open != 0 {
+		t.Errorf("%d streams are open", fx.node.streams.open)
 	}
 }
 
 type failingWriter struct {
-	err  error
-	then func()
+	err     error
+	onWrite func()
 }
 
 func (f failingWriter) Write(p []byte) (int, error) {
-	if f.then != nil {
-		f.then()
+	if f.onWrite != nil {
+		f.onWrite()
 	}
 	return len(p), f.err
 }
@@ -305,30 +305,30 @@ var _ io.Writer = failingWriter{}
 
 // Most of the cluster is gone. What is left of it has all that it was told, also what
 // it was not told to be agreed on.
-func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
+func TestRescuedNodeRunsStandalone(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPairOf(t, 10*time.Second) // both must hear of each other in time
-	bodies := p.some(rand.New(rand.NewPCG(5, 6)), 30)
-	f := p.follower("n2")
+	p := newPairWithTimeout(t, 10*time.Second) // both must hear of each other in time
+	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 30)
+	f := p.newFollower("n2")
 	if err := p.node.raft.AddVoter("n2", "n2", 0, 10*time.Second).Error(); err != nil {
 		t.Fatal(err)
 	}
-	for id, body := range p.some(rand.New(rand.NewPCG(7, 8)), 30) {
+	for id, body := range p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30) {
 		bodies[id] = body
 	}
-	f.same(p, nil)
-	f.members()
+	f.wantSameState(p, nil)
+	f.putMemberRecords()
 	f.node.Close()
 	p.node.Close()
 	// One entry more, of which n2 does not know that it was agreed on.
 	h, o := f.options(false)
 	o.Node = "n2"
-	n := f.dormant(h, o)
+	n := f.openOffline(h, o)
 	last, err := n.logs.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
-	body := text(999, 800)
+	body := testBody(999, 800)
 	c, err := machine.NewCommand(spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "r0@example.com"}}}}}, []byte(body))
 	if err != nil {
@@ -343,19 +343,19 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 	before := f.disk.CrashClone(vfs.CrashCloneCfg{})
 
 	for cut := int64(1); ; cut += 8 {
-		g := &world{t: t, disk: vfsCrashable(t, before)}
+		g := &fixture{t: t, disk: crashableCopy(t, before)}
 		var after *vfs.MemFS
 		count := &countingFS{FS: host.MemFS(g.disk)}
-		count.at(cut, func() {
+		count.setHook(cut, func() {
 			after = g.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})
-		h, _ := nobody(g.disk, "/data", "n2")
+		h, _ := offlineOptions(g.disk, "/data", "n2")
 		h.FS = count
 		done, err := Rescue(h, "/data", "n2", atrest.Keyring{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		count.at(-1, nil)
+		count.setHook(-1, nil)
 		if done.Entry != last+1 || done.Tail == 0 {
 			t.Errorf("%+v; the log ends at %d", done, last+1)
 		}
@@ -366,15 +366,15 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 				t.Fatalf("cut at %d: %v", cut, err)
 			}
 		}
-		g.alone(p.node.Identity().Cluster, bodies)
+		g.wantRunsStandalone(p.node.Identity().Cluster, bodies)
 		if after == nil {
 			break
 		}
 	}
 }
 
-// vfsCrashable is a disk that can lose what is written from now on.
-func vfsCrashable(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
+// crashableCopy is a disk that can lose what is written from now on.
+func crashableCopy(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
 	t.Helper()
 	to := vfs.NewCrashableMem()
 	if ok, err := vfs.Clone(from, to, "/data", "/data", vfs.CloneSync); err != nil || !ok {
@@ -386,49 +386,49 @@ func vfsCrashable(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
 	return to
 }
 
-// alone starts n2, which must lead by itself, hold what it had, and keep what it takes.
-func (w *world) alone(old string, bodies map[mail.ID]string) {
-	w.t.Helper()
+// wantRunsStandalone starts n2, which must lead by itself, hold what it had, and keep what it takes.
+func (fx *fixture) wantRunsStandalone(old string, bodies map[mail.ID]string) {
+	fx.t.Helper()
 	open := func() {
-		h, o := w.options(false)
+		h, o := fx.options(false)
 		o.Node = "n2"
 		n, err := Open(h, o)
 		if err != nil {
-			w.t.Fatal(err)
+			fx.t.Fatal(err)
 		}
-		w.node = n
-		ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+		fx.node = n
+		ctx, cancel := context.WithTimeout(fx.t.Context(), time.Minute)
 		defer cancel()
 		if err := n.WaitReady(ctx); err != nil {
-			w.t.Fatal(err)
+			fx.t.Fatal(err)
 		}
 	}
 	open()
-	w.holds(bodies)
-	w.noMembers()
-	if _, err := w.disk.Stat("/data/node.pem"); err == nil {
-		w.t.Error("the certificate of the old cluster is still there")
+	fx.wantBodies(bodies)
+	fx.wantNoMembers()
+	if _, err := fx.disk.Stat("/data/node.pem"); err == nil {
+		fx.t.Error("the certificate of the old cluster is still there")
 	}
-	got, err := w.mail(text(5, 600), "jansen")
+	got, err := fx.sendMail(testBody(5, 600), "jansen")
 	if err != nil || got.ID == 0 {
-		w.t.Fatal(got, err)
+		fx.t.Fatal(got, err)
 	}
-	w.crash(1)
+	fx.crash(1)
 	open()
-	w.holds(bodies)
-	w.holds(map[mail.ID]string{got.ID: text(5, 600)})
-	w.node.Close()
+	fx.wantBodies(bodies)
+	fx.wantBodies(map[mail.ID]string{got.ID: testBody(5, 600)})
+	fx.node.Close()
 }
 
 // A node whose rows were sent to it is ahead of its log. If it is the one that is left,
 // it must not take new mail for what it has.
 func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	p := newPair(t)
-	bodies := p.some(rand.New(rand.NewPCG(5, 6)), 40)
+	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 40)
 	backup, _ := p.backup()
 	p.node.Close()
 	disk := vfs.NewCrashableMem()
-	h, _ := nobody(disk, "/data", "n2")
+	h, _ := offlineOptions(disk, "/data", "n2")
 	if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n2", Now: 1}, bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
@@ -455,24 +455,24 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	if err := errors.Join(disk.Remove("/data/snapshots/"+metas[0].ID+".json"), snaps.SaveMeta(snapshots.SingleNodeMeta("n1", from.Index, from.Term))); err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, disk: disk}
+	fx := &fixture{t: t, disk: disk}
 	if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
 		t.Fatal(err)
 	}
-	w.alone("", bodies)
+	fx.wantRunsStandalone("", bodies)
 }
 
 // Whoever finds a backup learns nothing that lets him into the cluster. What was made of
 // it has an authority of its own and takes new nodes, also if the backup is one of those
 // that had the rows of members in them.
 func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	old := s.leader()
-	s.account(old, "jansen")
+	tc := newTestCluster(t, 1, nil)
+	old := tc.leader()
+	tc.addAccount(old, "jansen")
 	var key []byte
-	s.eventually("an authority", func() (err error) {
+	tc.eventually("an authority", func() (err error) {
 		var ok bool
-		if key, ok, err = old.Roster().Authority(); err == nil && !ok {
+		if key, ok, err = old.Membership().Authority(); err == nil && !ok {
 			err = errors.New("there is none")
 		}
 		return err
@@ -481,31 +481,31 @@ func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 	if _, err := old.Backup(t.Context(), &now); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := old.copyRows()
+	stream, err := old.openStream()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.Copy(&before, rows); err != nil {
+	if _, err := io.Copy(&before, stream); err != nil {
 		t.Fatal(err)
 	}
-	rows.Close()
+	stream.Close()
 	if !bytes.Contains(before.Bytes(), key) || bytes.Contains(now.Bytes(), key) || bytes.Contains(now.Bytes(), []byte("PRIVATE KEY")) {
 		t.Error("a backup holds the key of the cluster's authority, or a follower is not sent it")
 	}
 	for name, backup := range map[string][]byte{"without members": now.Bytes(), "with members": before.Bytes()} {
-		next := &several{t: t, nodes: map[string]*one{}}
-		first := &one{name: "r1", address: freeAddress(t), disk: vfs.NewCrashableMem()}
+		next := &testCluster{t: t, nodes: map[string]*testNode{}}
+		first := &testNode{name: "r1", address: freeAddress(t), disk: vfs.NewCrashableMem()}
 		h, o := next.options(first)
 		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: o.Dir, Node: first.name, Now: 1}, bytes.NewReader(backup)); err != nil {
 			t.Fatal(name, err)
 		}
 		next.nodes[first.name] = first
 		next.start(first)
-		next.form(1) // one more
+		next.startNodes(1) // one more
 		if a, err := next.nodes["n1"].Directory().Account("jansen"); err != nil || a == nil {
 			t.Errorf("%s: the new node does not know the account: %v", name, err)
 		}
-		if fresh, _, err := first.Roster().Authority(); err != nil || len(fresh) == 0 || bytes.Equal(fresh, key) {
+		if fresh, _, err := first.Membership().Authority(); err != nil || len(fresh) == 0 || bytes.Equal(fresh, key) {
 			t.Errorf("%s: the restored cluster has the old one's authority (%v)", name, err)
 		}
 	}

@@ -24,8 +24,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// onDisk is a node that is alone, on a real disk, until the benchmark ends.
-func onDisk(b *testing.B) *Node {
+// openOnDisk is a node that is alone, on a real disk, until the benchmark ends.
+func openOnDisk(b *testing.B) *Node {
 	b.Helper()
 	n, err := Open(host.System(), Options{Dir: filepath.Join(b.TempDir(), "data"), Node: "n1",
 		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
@@ -44,7 +44,7 @@ func onDisk(b *testing.B) *Node {
 func BenchmarkEnqueue(b *testing.B) {
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprint(mail.Size(size)), func(b *testing.B) {
-			n := onDisk(b)
+			n := openOnDisk(b)
 			_, err := command.Propose(b.Context(), n, directory.PutAccounts{Items: []directory.PutAccount{
 				{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
 			if err != nil {
@@ -73,40 +73,40 @@ func BenchmarkEnqueue(b *testing.B) {
 // BenchmarkEnqueueOfThree is BenchmarkEnqueue with 4 KiB and three nodes in this
 // process, each of which takes a third. It also tells what the processors had to do.
 func BenchmarkEnqueueOfThree(b *testing.B) {
-	s := &several{t: b, real: b.TempDir(), nodes: map[string]*one{}, tweak: func(o *Options) {
-		o.Election, o.Log = 0, slog.New(slog.DiscardHandler)
+	tc := &testCluster{t: b, dir: b.TempDir(), nodes: map[string]*testNode{}, tweak: func(o *Options) {
+		o.ElectionTimeout, o.Log = 0, slog.New(slog.DiscardHandler)
 	}}
-	s.form(3)
-	if _, err := command.Propose(b.Context(), s.leader(), directory.PutAccounts{Items: []directory.PutAccount{
+	tc.startNodes(3)
+	if _, err := command.Propose(b.Context(), tc.leader(), directory.PutAccounts{Items: []directory.PutAccount{
 		{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}}); err != nil {
 		b.Fatal(err)
 	}
 	body := strings.Repeat("a line of a letter\r\n", 205)
-	var doors []*one
-	for _, o := range s.nodes {
-		doors = append(doors, o)
+	var nodes []*testNode
+	for _, o := range tc.nodes {
+		nodes = append(nodes, o)
 	}
 	var next atomic.Uint64
 	b.SetParallelism(32)
-	before := processorTime()
+	before := cpuTime()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		door := doors[next.Add(1)%3]
+		node := nodes[next.Add(1)%3]
 		for pb.Next() {
 			m := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: int64(len(body)),
 				Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-			if got, err := door.Enqueue(b.Context(), m, strings.NewReader(body)); err != nil || got.ID == 0 {
+			if got, err := node.Enqueue(b.Context(), m, strings.NewReader(body)); err != nil || got.ID == 0 {
 				b.Error(err)
 				return
 			}
 		}
 	})
-	b.ReportMetric((processorTime()-before).Seconds()*1e6/float64(b.N), "cpu-µs/op")
+	b.ReportMetric((cpuTime()-before).Seconds()*1e6/float64(b.N), "cpu-µs/op")
 }
 
-// processorTime is what this process has used. It says more than the clock on a machine
+// cpuTime is what this process has used. It says more than the clock on a machine
 // that does other work too.
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())

@@ -30,26 +30,26 @@ import (
 
 type bodies struct {
 	*store
-	chunks  *bodystore.Log      // as they stand in the log
-	shelf   *bodystore.Retained // files that were kept of it
-	streams streams             // copies that are being made, and keep the log as it is
-	tight   atomic.Bool         // the next cut of the log is to keep as little as it can
-	unread  misses              // of whoever cuts the log
-	waste   chan struct{}       // 1 deep: Reclaim was called
-	rekey   chan chan error     // see rekeyLog
+	chunks          *bodystore.Log      // as they stand in the log
+	retained        *bodystore.Retained // files that were kept of it
+	streams         streamTracker       // copies that are being made, and keep the log as it is
+	truncateEagerly atomic.Bool         // the next cut of the log is to keep as little as it can
+	readFailures    failureCounter      // of whoever cuts the log
+	reclaimWake     chan struct{}       // 1 deep: Reclaim was called
+	rekeyRequests   chan chan error     // see rekeyLog
 }
 
 // Spool reads the spool as applied here.
 func (n *bodies) Spool() spool.Reader { return spool.Reader{R: n.db, Log: n.chunks} }
 
 const (
-	homeBytes = 1 << 20 // are brought home in one step
-	maxUnread = 10      // tries to read a file of the log from a disk that fails, in as many cuts
-	logPart   = 8       // LogBytes are at most one part of so many of the disk
+	copyOutBatchBytes = 1 << 20 // are brought home in one step
+	maxReadFailures   = 10      // tries to read a file of the log from a disk that fails, in as many cuts
+	logDiskDivisor    = 8       // LogBytes are at most one part of so many of the disk
 )
 
-// cutCovered cuts what raft would after a snapshot.
-func (n *bodies) cutCovered() error {
+// truncateToSnapshot cuts what raft would after a snapshot.
+func (n *bodies) truncateToSnapshot() error {
 	metas, err := n.snaps.List()
 	if err != nil {
 		return err
@@ -58,67 +58,67 @@ func (n *bodies) cutCovered() error {
 	if err != nil || last <= trailingLogs {
 		return err
 	}
-	return n.cutLog(min(snapshots.LastIndex(metas), last-trailingLogs))
+	return n.truncateLog(min(snapshots.LastIndex(metas), last-trailingLogs))
 }
 
-// cutLog cuts whole segments off the front of the log, none of it behind an entry.
+// truncateLog cuts whole segments off the front of the log, none of it behind an entry.
 // It goes in steps: on a disk that is nearly full there may be room to bring one
 // part of the log home, but not all of it, before any of it has gone.
-func (n *bodies) cutLog(last uint64) error {
-	if n.holds() {
+func (n *bodies) truncateLog(last uint64) error {
+	if n.isLogPinned() {
 		return nil
 	}
-	tight, epoch := n.tight.Load() || n.Short() != nil, n.streams.current()
-	return n.cutParts(n.cuttable(last), tight, epoch)
+	lowSpace, epoch := n.truncateEagerly.Load() || n.ResourceShortage() != nil, n.streams.currentEpoch()
+	return n.truncateSegments(n.truncatableSegments(last), lowSpace, epoch)
 }
 
-// cutParts cuts segments, which are the first of the log of an epoch.
-func (n *bodies) cutParts(parts [][]types.SegmentInfo, tight bool, epoch uint64) error {
-	for _, part := range parts {
-		err := n.clear(part, tight)
-		if n.streams.lasts(epoch) != nil { // all rows were exchanged meanwhile: raft removes this log
+// truncateSegments cuts segments, which are the first of the log of an epoch.
+func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, epoch uint64) error {
+	for _, group := range groups {
+		err := n.preserveBodies(group, lowSpace)
+		if n.streams.checkEpoch(epoch) != nil { // all rows were exchanged meanwhile: raft removes this log
 			return nil
 		}
-		if unread := (*unreadError)(nil); errors.As(err, &unread) {
+		if readErr := (*logReadError)(nil); errors.As(err, &readErr) {
 			n.log.Error("cannot truncate the Raft log because it holds unreadable mail; retrying several times before the segment is set aside", "error", err)
 			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("preserve queued mail before truncating the Raft log: %w", err)
 		}
-		if err := n.logs.TruncateFront(part[len(part)-1].MaxIndex); err != nil {
+		if err := n.logs.TruncateFront(group[len(group)-1].MaxIndex); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// cuttable gives the segments that may go, in the parts in which they do.
-func (n *bodies) cuttable(last uint64) (parts [][]types.SegmentInfo) {
-	full, all := n.logs.SealedSegments()
+// truncatableSegments gives the segments that may go, in the parts in which they do.
+func (n *bodies) truncatableSegments(last uint64) (groups [][]types.SegmentInfo) {
+	sealed, total := n.logs.SealedSegments()
 	keep := max(1, int(n.opts.LogBytes/int64(n.opts.SegmentBytes)))
-	if n.tight.Swap(false) || n.Short() != nil {
+	if n.truncateEagerly.Swap(false) || n.ResourceShortage() != nil {
 		keep = 1
 	}
-	most := min(len(full), max(0, all-keep))
-	may := slices.IndexFunc(full[:most], func(s types.SegmentInfo) bool { return s.MaxIndex > last })
-	if may < 0 {
-		may = most
+	limit := min(len(sealed), max(0, total-keep))
+	count := slices.IndexFunc(sealed[:limit], func(s types.SegmentInfo) bool { return s.MaxIndex > last })
+	if count < 0 {
+		count = limit
 	}
 	step := max(1, int(min(n.opts.SnapshotBytes/4, raftlog.MaxSegmentBytes)/int64(n.opts.SegmentBytes)))
-	return slices.Collect(slices.Chunk(full[:may], step))
+	return slices.Collect(slices.Chunk(sealed[:count], step))
 }
 
-// clear sees to it, durably, that nobody needs segments in the log any more.
-func (n *bodies) clear(part []types.SegmentInfo, tight bool) error {
-	for _, s := range part {
-		spent := n.unread.spent(s.MinIndex)
-		kept, err := n.shelve(s, tight, spent)
-		if err == nil && !kept {
-			err = n.bringHome(s.MinIndex-1, s.MaxIndex, spent)
+// preserveBodies sees to it, durably, that nobody needs segments in the log any more.
+func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) error {
+	for _, s := range group {
+		exhausted := n.readFailures.isExhausted(s.MinIndex)
+		retained, err := n.retainSegment(s, lowSpace, exhausted)
+		if err == nil && !retained {
+			err = n.copyOut(s.MinIndex-1, s.MaxIndex, exhausted)
 		}
-		if unread := (*unreadError)(nil); errors.As(err, &unread) {
-			n.unread.again(s.MinIndex)
+		if readErr := (*logReadError)(nil); errors.As(err, &readErr) {
+			n.readFailures.add(s.MinIndex)
 		}
 		if err != nil {
 			return err
@@ -127,47 +127,49 @@ func (n *bodies) clear(part []types.SegmentInfo, tight bool) error {
 	return n.db.Flush()
 }
 
-// unreadError says that the disk did not give a part of the log. It may later, or
+// logReadError says that the disk did not give a part of the log. It may later, or
 // once more it may not: a disk that is far away comes back, a bad sector does not.
-type unreadError struct{ err error }
+type logReadError struct{ err error }
 
-func (e *unreadError) Error() string { return e.err.Error() }
-func (e *unreadError) Unwrap() error { return e.err }
+func (e *logReadError) Error() string { return e.err.Error() }
+func (e *logReadError) Unwrap() error { return e.err }
 
-// misses counts the cuts that did not happen for one file of the log. When they were
+// failureCounter counts the cuts that did not happen for one file of the log. When they were
 // enough the file goes onto the shelf, whatever is in it: the log does not grow for ever,
 // and what can be read one day is still there. Only where files cannot be kept, what
 // cannot be read then is given up.
-type misses struct {
-	first uint64 // entry of the file
-	tries int
+type failureCounter struct {
+	segment uint64 // entry of the file
+	count   int
 }
 
-func (u *misses) again(first uint64) {
-	if u.first != first {
-		*u = misses{first: first}
+func (c *failureCounter) add(first uint64) {
+	if c.segment != first {
+		*c = failureCounter{segment: first}
 	}
-	u.tries++
+	c.count++
 }
 
-func (u *misses) spent(first uint64) bool { return u.first == first && u.tries >= maxUnread }
+func (c *failureCounter) isExhausted(first uint64) bool {
+	return c.segment == first && c.count >= maxReadFailures
+}
 
-// bringHome writes what is needed of the entries behind one and up to another into the
+// copyOut writes what is needed of the entries behind one and up to another into the
 // rows; it is durable after the next flush. What is lost stays as it is: whoever wants it
 // hears so, and the rest comes home all the same. What the disk does not give now ends it
-// with an unreadError, or is given up as lost, too. Commands are applied between two steps.
-func (n *bodies) bringHome(behind, through uint64, giveUp bool) error {
-	return n.bringParts(behind, through, giveUp, homeBytes)
+// with an logReadError, or is given up as lost, too. Commands are applied between two steps.
+func (n *bodies) copyOut(after, through uint64, skipUnreadable bool) error {
+	return n.copyOutBatches(after, through, skipUnreadable, copyOutBatchBytes)
 }
 
-func (n *bodies) bringParts(behind, through uint64, giveUp bool, bytes int) error {
+func (n *bodies) copyOutBatches(after, through uint64, skipUnreadable bool, batchBytes int) error {
 	lost := int64(0)
-	for done := uint64(0); ; {
-		s, err := n.Spool().Bodies().LogChunks(behind, through, done, bytes)
+	for cursor := uint64(0); ; {
+		s, err := n.Spool().Bodies().LogChunks(after, through, cursor, batchBytes)
 		if err != nil {
 			return err
 		}
-		if err := n.fetch(s.Chunks, giveUp); err != nil {
+		if err := n.readChunks(s.Chunks, skipUnreadable); err != nil {
 			return err
 		}
 		for _, c := range s.Chunks {
@@ -175,29 +177,29 @@ func (n *bodies) bringParts(behind, through uint64, giveUp bool, bytes int) erro
 				lost += int64(c.Pos.Len)
 			}
 		}
-		if err := n.writeOwn(func(tx kv.Tx) error { return body.CopyOut(tx, s) }); err != nil {
+		if err := n.writeLocal(func(tx kv.Tx) error { return body.CopyOut(tx, s) }); err != nil {
 			return err
 		}
 		if !s.More {
-			return n.allHome(behind, through, lost)
+			return n.verifyCopiedOut(after, through, lost)
 		}
-		done = s.LastIndex
+		cursor = s.LastIndex
 	}
 }
 
-// allHome looks again before those entries are thrown away: what was missed would be lost.
-func (n *bodies) allHome(behind, through uint64, lost int64) error {
-	left, err := n.Spool().Bodies().BytesInLog(behind, through)
-	if err == nil && left > lost {
-		err = &unreadError{fmt.Errorf("%d bytes of mail in entries %d to %d were not copied to the state store; please report this", left-lost, behind+1, through)}
+// verifyCopiedOut looks again before those entries are thrown away: what was missed would be lost.
+func (n *bodies) verifyCopiedOut(after, through uint64, lost int64) error {
+	remaining, err := n.Spool().Bodies().BytesInLog(after, through)
+	if err == nil && remaining > lost {
+		err = &logReadError{fmt.Errorf("%d bytes of mail in entries %d to %d were not copied to the state store; please report this", remaining-lost, after+1, through)}
 	}
 	return err
 }
 
-// fetch reads chunks from the log. What is not what was written never will be, and
+// readChunks reads chunks from the log. What is not what was written never will be, and
 // is given up (damage is told by chunks). What the disk did not give is not, unless
 // giveUp says so: once its file is gone nobody can ask again.
-func (n *bodies) fetch(chunks []body.LogChunk, giveUp bool) error {
+func (n *bodies) readChunks(chunks []body.LogChunk, skipUnreadable bool) error {
 	for i := range chunks {
 		c := &chunks[i]
 		if c.Stale {
@@ -210,10 +212,10 @@ func (n *bodies) fetch(chunks []body.LogChunk, giveUp bool) error {
 		switch {
 		case errors.Is(err, wal.ErrClosed):
 			return err
-		case err != nil && !lost && !giveUp: // also "not there": its file may have been closed under us
-			return &unreadError{err}
+		case err != nil && !lost && !skipUnreadable: // also "not there": its file may have been closed under us
+			return &logReadError{err}
 		}
-		n.metrics.broughtHome.Add(float64(len(c.Bytes)))
+		n.metrics.copiedOutBytes.Add(float64(len(c.Bytes)))
 	}
 	return nil
 }

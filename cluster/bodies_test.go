@@ -17,35 +17,35 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// text is a body of a length that no other has.
-func text(n, length int) string {
+// testBody is a body of a length that no other has.
+func testBody(n, length int) string {
 	return fmt.Sprintf("%d ", n) + strings.Repeat(string(rune('a'+n%26)), length)
 }
 
-// atHome is how many chunks rows hold, and how many the log.
-func (w *world) atHome() (home, away int) {
-	w.t.Helper()
+// countChunks is how many chunks rows hold, and how many the log.
+func (fx *fixture) countChunks() (inState, inLog int) {
+	fx.t.Helper()
 	var err error
-	for _, v := range w.node.Rows().Scan([]byte("b/"), []byte("b0"), &err) {
+	for _, v := range fx.node.StateStore().Scan([]byte("b/"), []byte("b0"), &err) {
 		if v[0] == 0 {
-			home++
+			inState++
 		} else {
-			away++
+			inLog++
 		}
 	}
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	return home, away
+	return inState, inLog
 }
 
-func TestMailStaysInTheLogUntilThatIsCut(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
+func TestMailStaysInLogUntilTruncation(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
 	const every = 3 // one of so many is not sent
 	var last mail.ID
 	for n := range every * trailingLogs {
-		got, err := w.mail(text(n, 1000), "jansen")
+		got, err := fx.sendMail(testBody(n, 1000), "jansen")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,32 +53,32 @@ func TestMailStaysInTheLogUntilThatIsCut(t *testing.T) {
 			last = got.ID
 		}
 		if n%every != 0 {
-			w.delivered(got.ID)
+			fx.markDelivered(got.ID)
 		}
 	}
-	if home, away := w.atHome(); home != 0 || away != trailingLogs {
-		t.Fatalf("%d bodies are in rows and %d in the log; all are to be in the log", home, away)
+	if inState, inLog := fx.countChunks(); inState != 0 || inLog != trailingLogs {
+		t.Fatalf("%d bodies are in rows and %d in the log; all are to be in the log", inState, inLog)
 	}
-	w.node.snapshot()
-	home, away := w.atHome()
-	if home == 0 || away == 0 || home+away != trailingLogs {
-		t.Errorf("%d bodies are in rows and %d in the log", home, away)
+	fx.node.takeSnapshot()
+	inState, inLog := fx.countChunks()
+	if inState == 0 || inLog == 0 || inState+inLog != trailingLogs {
+		t.Errorf("%d bodies are in rows and %d in the log", inState, inLog)
 	}
-	if got := w.body("account/jansen", last); got != text(4*every, 1000) {
+	if got := fx.readBody("account/jansen", last); got != testBody(4*every, 1000) {
 		t.Errorf("a body came home as %.20q", got)
 	}
 }
 
-func TestBodiesComeHomeThroughPowerCutsAndWhileTheyAreRead(t *testing.T) {
+func TestCopyOutSurvivesPowerCutsAndConcurrentReads(t *testing.T) {
 	tier.LongUnderRace(t)
 	for seed := range uint64(3) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { comeHome(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { testCopyOut(t, seed) })
 	}
 }
 
-func comeHome(t *testing.T, seed uint64) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
+func testCopyOut(t *testing.T, seed uint64) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	bodies := map[mail.ID]string{}
 	for round := range 3 {
@@ -87,64 +87,64 @@ func comeHome(t *testing.T, seed uint64) {
 			if rng.IntN(15) == 0 {
 				length = spool.ChunkBytes + rng.IntN(2*spool.ChunkBytes) // several chunks, some in later segments
 			}
-			got, err := w.mail(text(n, length), "jansen")
+			got, err := fx.sendMail(testBody(n, length), "jansen")
 			if err != nil {
 				t.Fatal(err)
 			}
-			bodies[got.ID] = text(n, length)
+			bodies[got.ID] = testBody(n, length)
 		}
 		for id := range bodies {
 			if rng.IntN(3) == 0 {
 				delete(bodies, id)
-				w.delivered(id)
+				fx.markDelivered(id)
 			}
 		}
-		before := w.hash()
+		before := fx.hash()
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			w.node.snapshot()
-			w.node.tidy(round%2 == 1)
+			fx.node.takeSnapshot()
+			fx.node.pruneRetained(round%2 == 1)
 		}()
 		for id, body := range bodies {
-			if got := w.body("account/jansen", id); got != body {
+			if got := fx.readBody("account/jansen", id); got != body {
 				t.Fatalf("round %d: body %s is read as %.20q while the log is cut", round, id, got)
 			}
 		}
 		if rng.IntN(3) > 0 {
 			<-done
 		}
-		if got := w.hash(); got != before {
+		if got := fx.hash(); got != before {
 			t.Fatalf("round %d: the rows that replicas share are not what they were before the cut", round)
 		}
-		after := w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
+		after := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
 		<-done // the old world goes on to its end
-		w.node.Close()
-		w.disk = after
-		w.start(false)
+		fx.node.Close()
+		fx.disk = after
+		fx.start(false)
 		for id, body := range bodies {
-			if got := w.body("account/jansen", id); got != body {
+			if got := fx.readBody("account/jansen", id); got != body {
 				t.Fatalf("round %d: body %s is read as %.20q after a power cut", round, id, got)
 			}
 		}
 	}
-	w.cut()
-	w.node.tidy(true)
-	var strays []uint64
+	fx.truncateLog()
+	fx.node.pruneRetained(true)
+	var logChunks []uint64
 	var err error
-	first := w.first()
-	for k := range w.node.Rows().Scan([]byte("own/s/"), []byte("own/s0"), &err) {
-		if at := binary.BigEndian.Uint64(k[4:]); at < first && !w.node.shelf.Has(at) {
-			strays = append(strays, at)
+	first := fx.firstIndex()
+	for k := range fx.node.StateStore().Scan([]byte("own/s/"), []byte("own/s0"), &err) {
+		if at := binary.BigEndian.Uint64(k[4:]); at < first && !fx.node.retained.Has(at) {
+			logChunks = append(logChunks, at)
 		}
 	}
-	if len(strays) > 0 || err != nil {
-		t.Errorf("rows of chunks in entries that were cut are left: %v, %v", strays, err)
+	if len(logChunks) > 0 || err != nil {
+		t.Errorf("rows of chunks in entries that were cut are left: %v, %v", logChunks, err)
 	}
-	if err := w.node.Close(); err != nil {
+	if err := fx.node.Close(); err != nil {
 		t.Fatal(err)
 	}
-	h, _ := w.options(false)
+	h, _ := fx.options(false)
 	report, err := datadir.Verify(h, "/data", "n1", atrest.Keyring{}, nil)
 	if err != nil || !report.OK() {
 		t.Errorf("verify finds %+v, %v", report, err)
@@ -152,36 +152,36 @@ func comeHome(t *testing.T, seed uint64) {
 }
 
 // A large body comes in several entries, and parts may end between them.
-func TestNothingIsLeftBehindWhereMailComesHomeInManyParts(t *testing.T) {
-	w := newWorld(t)
-	w.on(func(_ *host.Host, o *Options) { o.LogBytes = 64 << 20 })
-	w.account("jansen", 1<<30)
+func TestBatchedCopyOutMissesNothing(t *testing.T) {
+	fx := newFixture(t)
+	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 64 << 20 })
+	fx.addAccount("jansen", 1<<30)
 	bodies := map[mail.ID]string{}
 	for n := range 24 {
-		body := text(n, 1000+n%3*spool.ChunkBytes*3/2)
-		got, err := w.mail(body, "jansen")
+		body := testBody(n, 1000+n%3*spool.ChunkBytes*3/2)
+		got, err := fx.sendMail(body, "jansen")
 		if err != nil {
 			t.Fatal(err)
 		}
 		bodies[got.ID] = body
 	}
-	last, err := w.node.logs.LastIndex()
+	last, err := fx.node.logs.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, part := range [][2]uint64{{0, last / 3}, {last / 3, last}} { // as two files of the log
-		if err := w.node.bringParts(part[0], part[1], false, 1); err != nil {
+		if err := fx.node.copyOutBatches(part[0], part[1], false, 1); err != nil {
 			t.Fatal(err)
 		}
-		if waits, err := w.node.Spool().Bodies().BytesInLog(part[0], part[1]); waits != 0 || err != nil {
-			t.Errorf("%d bytes are still in entries %d to %d, %v", waits, part[0]+1, part[1], err)
+		if liveBytes, err := fx.node.Spool().Bodies().BytesInLog(part[0], part[1]); liveBytes != 0 || err != nil {
+			t.Errorf("%d bytes are still in entries %d to %d, %v", liveBytes, part[0]+1, part[1], err)
 		}
 	}
-	if _, away := w.atHome(); away != 0 {
-		t.Errorf("%d chunks are still in the log", away)
+	if _, inLog := fx.countChunks(); inLog != 0 {
+		t.Errorf("%d chunks are still in the log", inLog)
 	}
 	for id, body := range bodies {
-		if got := w.body("account/jansen", id); got != body {
+		if got := fx.readBody("account/jansen", id); got != body {
 			t.Errorf("body %s came home as %.20q", id, got)
 		}
 	}

@@ -95,7 +95,7 @@ func (t *catchUpTransport) handle(rpc raft.RPC) {
 // trim removes the part of a request that this node has compacted. If that part conflicts
 // with this node's history or cannot be checked, it stays, and the request is rejected.
 func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	prev, end := req.PrevLogEntry, endOf(&req)
+	prev, end := req.PrevLogEntry, lastPositionOf(&req)
 	// Raft would commit up to the end of its own log, which may be longer than the part
 	// that this request has compared (Raft paper, figure 2).
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, end.Index)
@@ -109,9 +109,9 @@ func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntri
 		return &req
 	}
 	covered := min(anchor.Index-prev, uint64(len(req.Entries))) // number of entries up to the anchor
-	last := standing{prev, req.PrevLogTerm}
+	last := logPosition{prev, req.PrevLogTerm}
 	if covered > 0 {
-		last = standing{req.Entries[covered-1].Index, req.Entries[covered-1].Term}
+		last = logPosition{req.Entries[covered-1].Index, req.Entries[covered-1].Term}
 	}
 	if t.matches(req.Term, last, anchor) {
 		// With index 0 Raft skips its own check of the previous entry.
@@ -122,9 +122,9 @@ func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntri
 
 // hasSnapshot reports whether this node already has all entries that a snapshot covers.
 func (t *catchUpTransport) hasSnapshot(req *raft.InstallSnapshotRequest) bool {
-	last := standing{req.LastLogIndex, req.LastLogTerm}
-	if own, ok := t.entry(last.Index); ok && (own == last || own.Index <= t.node.memory.applied.load().Index) {
-		return t.matches(req.Term, last, own)
+	last := logPosition{req.LastLogIndex, req.LastLogTerm}
+	if local, ok := t.entry(last.Index); ok && (local == last || local.Index <= t.node.logGuard.applied.load().Index) {
+		return t.matches(req.Term, last, local)
 	}
 	anchor, ok := t.anchor(last.Index)
 	return ok && t.matches(req.Term, last, anchor)
@@ -132,37 +132,37 @@ func (t *catchUpTransport) hasSnapshot(req *raft.InstallSnapshotRequest) bool {
 
 // anchor returns the first entry at or after index whose term this node still knows. It
 // returns false if the node's snapshot does not cover index.
-func (t *catchUpTransport) anchor(index uint64) (standing, bool) {
+func (t *catchUpTransport) anchor(index uint64) (logPosition, bool) {
 	metas, err := t.node.snaps.List()
 	if err != nil || len(metas) == 0 || index > snapshots.LastIndex(metas) {
-		return standing{}, false
+		return logPosition{}, false
 	}
 	if first, err := t.node.logs.FirstIndex(); err == nil && first > 0 && first <= metas[0].Index {
-		if own, ok := t.entry(max(index, first)); ok {
-			return own, true
+		if local, ok := t.entry(max(index, first)); ok {
+			return local, true
 		}
 	}
-	return standing{metas[0].Index, metas[0].Term}, true
+	return logPosition{metas[0].Index, metas[0].Term}, true
 }
 
 // entry returns the index and term of an entry in the log on disk.
-func (t *catchUpTransport) entry(index uint64) (standing, bool) {
+func (t *catchUpTransport) entry(index uint64) (logPosition, bool) {
 	var l raft.Log
 	err := t.node.logs.WAL.GetLog(index, &l)
-	return standing{index, l.Term}, err == nil
+	return logPosition{index, l.Term}, err == nil
 }
 
 // matches reports whether a leader's entry, at or before the anchor, is consistent with this
 // node's history. Terms never decrease along a log, so an earlier entry cannot have a later
 // term. The anchor has been applied unless it equals the entry, so a conflict stops the node.
-func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor standing) bool {
+func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor logPosition) bool {
 	if !t.acceptsLeader(leaderTerm) {
 		return false
 	}
 	if entry == anchor || entry.Index < anchor.Index && entry.Term <= anchor.Term {
 		return true
 	}
-	t.node.diverge(entry.Index, leaderTerm, entry)
+	t.node.markDiverged(entry.Index, leaderTerm, entry)
 	return false
 }
 

@@ -47,16 +47,16 @@ func (r *rewindTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAd
 // catchUpFixture is a leader that takes snapshots only on request.
 type catchUpFixture struct {
 	*pair
-	port   *rewindTransport
-	bodies map[mail.ID]string
+	rewinder *rewindTransport
+	bodies   map[mail.ID]string
 }
 
 func newCatchUpFixture(t *testing.T) *catchUpFixture {
 	c := &catchUpFixture{pair: newPair(t), bodies: map[mail.ID]string{}}
 	c.node.Close()
-	c.port = &rewindTransport{InmemTransport: c.lead}
-	c.transport = c.port
-	c.startLead() // in a later term
+	c.rewinder = &rewindTransport{InmemTransport: c.leaderTrans}
+	c.transport = c.rewinder
+	c.startLeader() // in a later term
 	t.Cleanup(func() { c.node.Close() })
 	return c
 }
@@ -64,8 +64,8 @@ func newCatchUpFixture(t *testing.T) *catchUpFixture {
 func (c *catchUpFixture) enqueue(count int) {
 	c.t.Helper()
 	for range count {
-		body := text(len(c.bodies), 1000)
-		got, err := c.mail(body, "jansen")
+		body := testBody(len(c.bodies), 1000)
+		got, err := c.sendMail(body, "jansen")
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -74,14 +74,14 @@ func (c *catchUpFixture) enqueue(count int) {
 }
 
 // compact makes a node take a snapshot and delete a log entry. It returns the snapshot's index.
-func (c *catchUpFixture) compact(w *world, entry uint64, wait func()) uint64 {
+func (c *catchUpFixture) compact(fx *fixture, entry uint64, wait func()) uint64 {
 	c.t.Helper()
-	for w.first() <= entry {
+	for fx.firstIndex() <= entry {
 		c.enqueue(trailingLogs / 2)
 		wait()
-		w.cut()
+		fx.truncateLog()
 	}
-	metas, err := w.node.snaps.List()
+	metas, err := fx.node.snaps.List()
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -89,76 +89,76 @@ func (c *catchUpFixture) compact(w *world, entry uint64, wait func()) uint64 {
 }
 
 func (c *catchUpFixture) addFollower(entries ...*raft.Log) *follower {
-	f := c.follower("n2", entries...)
+	f := c.newFollower("n2", entries...)
 	c.t.Cleanup(func() {
 		c.node.Close() // first, or it waits for a request to the follower to time out
 		f.node.Close()
 	})
-	c.admit("n2")
+	c.addNonvoter("n2")
 	return f
 }
 
-// replicates checks that the follower appends a new entry and has the leader's state.
-func (c *catchUpFixture) replicates(f *follower) {
+// wantReplicates checks that the follower appends a new entry and has the leader's state.
+func (c *catchUpFixture) wantReplicates(f *follower) {
 	c.t.Helper()
 	const maxSnapshots = 5
 	c.enqueue(1)
 	want := c.node.raft.LastIndex()
-	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		got, err := f.node.logs.LastIndex()
 		if err == nil && got >= want {
 			break
 		}
-		if sent := c.port.snapshots.Load(); err != nil || sent > maxSnapshots || time.Since(began) > time.Minute {
+		if sent := c.rewinder.snapshots.Load(); err != nil || sent > maxSnapshots || time.Since(start) > time.Minute {
 			c.t.Fatalf("after %d snapshots the follower's log ends at %d, want %d (error: %v)", sent, got, want, err)
 		}
 	}
-	f.same(c.pair, c.bodies)
+	f.wantSameState(c.pair, c.bodies)
 }
 
-// survivesRewind checks that replication resumes after a rewind without replacing the
+// wantSurvivesRewind checks that replication resumes after a rewind without replacing the
 // follower's log or state, and again after a crash.
-func (c *catchUpFixture) survivesRewind(f *follower) {
+func (c *catchUpFixture) wantSurvivesRewind(f *follower) {
 	c.t.Helper()
-	first := f.first()
+	first := f.firstIndex()
 	origin, err := datadir.LoadOrigin(f.node.db)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	for c.port.rewind.Store(true); c.port.rewind.Load(); {
+	for c.rewinder.rewind.Store(true); c.rewinder.rewind.Load(); {
 		time.Sleep(time.Millisecond)
 	}
-	c.replicates(f)
-	if now, err := datadir.LoadOrigin(f.node.db); err != nil || now != origin || f.first() != first {
-		c.t.Errorf("origin %+v, first entry %d; want %+v, %d (error: %v)", now, f.first(), origin, first, err)
+	c.wantReplicates(f)
+	if now, err := datadir.LoadOrigin(f.node.db); err != nil || now != origin || f.firstIndex() != first {
+		c.t.Errorf("origin %+v, first entry %d; want %+v, %d (error: %v)", now, f.firstIndex(), origin, first, err)
 	}
 	func() {
-		c.port.pause.Lock()
-		defer c.port.pause.Unlock()
+		c.rewinder.pause.Lock()
+		defer c.rewinder.pause.Unlock()
 		f.crash(1)
 		f.join(c.pair)
 	}()
-	c.replicates(f)
+	c.wantReplicates(f)
 }
 
 func TestFollowerLogEndsAtSnapshotIndexWithAnotherTerm(t *testing.T) {
 	c := newCatchUpFixture(t)
-	index := c.compact(c.world, 1, func() {})
+	index := c.compact(c.fixture, 1, func() {})
 	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
 	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}}
 	for i := uint64(2); i <= index; i++ {
 		entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
 	}
-	c.replicates(c.addFollower(entries...))
+	c.wantReplicates(c.addFollower(entries...))
 }
 
 func TestFollowerHasConfigurationEntryAfterLeaderSnapshot(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()
-	c.compact(c.world, 1, func() { f.reaches(c.pair) })
-	c.admit("n3")
-	c.replicates(f)
-	c.survivesRewind(f)
+	c.compact(c.fixture, 1, func() { f.waitCaughtUp(c.pair) })
+	c.addNonvoter("n3")
+	c.wantReplicates(f)
+	c.wantSurvivesRewind(f)
 	if servers := f.node.raft.GetConfiguration().Configuration().Servers; len(servers) != 3 {
 		t.Errorf("the follower's configuration is %v, want three servers", servers)
 	}
@@ -167,65 +167,65 @@ func TestFollowerHasConfigurationEntryAfterLeaderSnapshot(t *testing.T) {
 func TestFollowerCompactedBeyondLeaderSnapshot(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()
-	wait := func() { f.reaches(c.pair) }
-	index := c.compact(c.world, 1, wait)
-	c.compact(f.world, index+trailingLogs+1, wait) // more than one batch of entries
-	c.survivesRewind(f)
+	wait := func() { f.waitCaughtUp(c.pair) }
+	index := c.compact(c.fixture, 1, wait)
+	c.compact(f.fixture, index+trailingLogs+1, wait) // more than one batch of entries
+	c.wantSurvivesRewind(f)
 }
 
 func TestFollowerCompactedWhileLeaderHasWholeLog(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()
-	c.compact(f.world, 1, func() { f.reaches(c.pair) })
-	c.survivesRewind(f)
+	c.compact(f.fixture, 1, func() { f.waitCaughtUp(c.pair) })
+	c.wantSurvivesRewind(f)
 }
 
 func TestFollowerLogBeginsRightAfterLeaderSnapshot(t *testing.T) {
 	c := newCatchUpFixture(t)
-	c.compact(c.world, 1, func() {})
+	c.compact(c.fixture, 1, func() {})
 	f := c.addFollower()
-	c.replicates(f)
-	c.survivesRewind(f)
+	c.wantReplicates(f)
+	c.wantSurvivesRewind(f)
 }
 
 // A leader with another history must not be told that the follower has its entries.
 func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()
-	c.compact(f.world, 20, func() { f.reaches(c.pair) })
+	c.compact(f.fixture, 20, func() { f.waitCaughtUp(c.pair) })
 	c.enqueue(2)
-	f.reaches(c.pair)
-	first, last, own, before := f.first(), c.node.raft.LastIndex(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
+	f.waitCaughtUp(c.pair)
+	first, last, oldTerm, before := f.firstIndex(), c.node.raft.LastIndex(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
 	c.node.Close()
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}
 	appends := func(term, index, entryTerm uint64) (bool, error) {
 		var resp raft.AppendEntriesResponse
 		req := raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: index - 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: index, Term: entryTerm}}}
-		err := c.lead.AppendEntries("n2", "n2", &req, &resp)
+		err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp)
 		return resp.Success, err
 	}
 	installs := func(term, index, entryTerm uint64) (bool, error) {
 		var resp raft.InstallSnapshotResponse
 		req := raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: term, LastLogIndex: index, LastLogTerm: entryTerm, Size: 4,
 			Configuration: raft.EncodeConfiguration(raft.Configuration{})}
-		err := c.lead.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data"))
+		err := c.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data"))
 		return resp.Success, err
 	}
-	c.lead.Connect("n2", f.trans)
-	term := own + 10
+	c.leaderTrans.Connect("n2", f.trans)
+	term := oldTerm + 10
 	for _, step := range []struct {
 		name                   string
 		send                   func(term, index, entryTerm uint64) (bool, error)
 		term, index, entryTerm uint64
 		acknowledged, diverged bool
 	}{
-		{"compacted entry", appends, term, first - 2, own, true, false},
-		{"compacted snapshot", installs, term, first - 2, own, true, false},
-		{"entry from a deposed leader", appends, own, first - 2, own, false, false},
-		{"snapshot from a deposed leader", installs, own, first - 2, own, false, false},
-		{"conflict with a deposed leader", appends, own, first, own - 1, false, false},
-		{"snapshot with a lower term at an entry after the follower's snapshot", installs, term, last - 1, own - 1, false, true},
-		{"lower term at the first entry", appends, term, first, own - 1, false, true},
+		{"compacted entry", appends, term, first - 2, oldTerm, true, false},
+		{"compacted snapshot", installs, term, first - 2, oldTerm, true, false},
+		{"entry from a deposed leader", appends, oldTerm, first - 2, oldTerm, false, false},
+		{"snapshot from a deposed leader", installs, oldTerm, first - 2, oldTerm, false, false},
+		{"conflict with a deposed leader", appends, oldTerm, first, oldTerm - 1, false, false},
+		{"snapshot with a lower term at an entry after the follower's snapshot", installs, term, last - 1, oldTerm - 1, false, true},
+		{"lower term at the first entry", appends, term, first, oldTerm - 1, false, true},
 		{"later term at the first entry", appends, term, first, term, false, true},
 		{"compacted entry with a later term", appends, term, first - 2, term, false, true},
 		{"compacted snapshot with a later term", installs, term, first - 2, term, false, true},
@@ -234,7 +234,7 @@ func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 		if got != step.acknowledged || errors.Is(err, errDiverged) != step.diverged || errors.Is(f.node.Failed(), errDiverged) != step.diverged {
 			t.Errorf("%s: acknowledged = %v with error %v; the node's error is %v", step.name, got, err, f.node.Failed())
 		}
-		if hashOf(t, f.node.Spool()) != before || f.first() != first {
+		if hashOf(t, f.node.Spool()) != before || f.firstIndex() != first {
 			t.Fatalf("%s: the follower's state or log changed", step.name)
 		}
 		if !step.diverged {
@@ -246,7 +246,7 @@ func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 		f.node.Close()
 		f.join(c.pair)                     // cancels the resync, because the fixture has no member list
 		before = hashOf(t, f.node.Spool()) // a failed node does not flush its state
-		if ok, err := appends(term, first-2, own); !ok {
+		if ok, err := appends(term, first-2, oldTerm); !ok {
 			t.Fatalf("%s: no acknowledgement after the restart: %v", step.name, err)
 		}
 	}
@@ -256,13 +256,13 @@ func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 func TestFollowerCommitsOnlyComparedEntries(t *testing.T) {
 	c := newCatchUpFixture(t)
 	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
-	f := c.follower("n2", &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
+	f := c.newFollower("n2", &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
 		&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop})
 	defer f.node.Close()
 	var resp raft.AppendEntriesResponse
 	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")},
 		Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
-	if err := c.lead.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
+	if err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
 		t.Errorf("commit index %d, want 1 (response %+v, error %v)", f.node.raft.CommitIndex(), resp, err)
 	}
 }

@@ -27,7 +27,7 @@ func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any
 
 // Login applies a login event, by the older rules while a member knows no others.
 func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
-	if timed := e.Timed(); n.all(timed) {
+	if timed := e.Timed(); n.allSupport(timed) {
 		return propose[directory.EventResult](ctx, n, timed, nil)
 	}
 	return propose[directory.EventResult](ctx, n, e, nil)
@@ -37,17 +37,17 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.Even
 // its usage leaves with it.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
 	c.KeepUsage = true
-	c.KeepUsage = n.all(c)
+	c.KeepUsage = n.allSupport(c)
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
-// Note writes refused attempts into the history. While there are older members nobody does.
-func (n *proposer) Note(ctx context.Context, c history.RecordRefusals) error {
-	if !n.all(c) {
+// RecordRefusals writes refused attempts into the history. While there are older members nobody does.
+func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals) error {
+	if !n.allSupport(c) {
 		c = c.InboundOnly()
 	}
-	if len(c.Attempts) == 0 || !n.all(c) {
+	if len(c.Attempts) == 0 || !n.allSupport(c) {
 		return nil
 	}
 	_, err := propose[machine.None](ctx, n, c, nil)
@@ -57,14 +57,14 @@ func (n *proposer) Note(ctx context.Context, c history.RecordRefusals) error {
 // ExpireRelay deletes what is kept of customers' outgoing mail and past its life. While there are older
 // members it stays.
 func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error) {
-	if !n.all(c) {
+	if !n.allSupport(c) {
 		return 0, nil
 	}
 	return propose[int](ctx, n, c, nil)
 }
 
-// Accuse queues a letter about a server that is trusted less.
-func (n *proposer) Accuse(ctx context.Context, c machine.SendAbuseNotice, body []byte) (spool.EnqueueResult, error) {
+// SendAbuseNotice queues a letter about a server that is trusted less.
+func (n *proposer) SendAbuseNotice(ctx context.Context, c machine.SendAbuseNotice, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
@@ -83,34 +83,34 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 	return nil
 }
 
-// NoteLists notes which block lists have a customer's server, and tells him the first time.
+// RecordListings notes which block lists have a customer's server, and tells him the first time.
 // mail.NotFound: it is known.
-func (n *proposer) NoteLists(ctx context.Context, c relay.RecordListings, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.RecordListings{Update: c, Notice: letter}
-	if !n.all(all) {
+func (n *proposer) RecordListings(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	cmd := machine.RecordListings{Update: c, Notice: notice}
+	if !n.allSupport(cmd) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
 	}
-	return propose[spool.EnqueueResult](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, cmd, body)
 }
 
-// NotePublished notes whether a domain's record lets this server send, and tells the customer the
+// RecordSPFStatus notes whether a domain's record lets this server send, and tells the customer the
 // first time that it does not. mail.NotFound: it is known.
-func (n *proposer) NotePublished(ctx context.Context, c relay.RecordSPFStatus, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.RecordSPFStatus{Update: c, Notice: letter}
-	if !n.all(all) {
+func (n *proposer) RecordSPFStatus(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	cmd := machine.RecordSPFStatus{Update: c, Notice: notice}
+	if !n.allSupport(cmd) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
 	}
-	return propose[spool.EnqueueResult](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, cmd, body)
 }
 
-// ChangeAccess proposes a port 25 command.
-func (n *proposer) ChangeAccess(ctx context.Context, c port25.Command) (port25.Result, error) {
+// ChangePort25 proposes a port 25 command.
+func (n *proposer) ChangePort25(ctx context.Context, c port25.Command) (port25.Result, error) {
 	return propose[port25.Result](ctx, n, c, nil)
 }
 
-// Notify queues a letter that a dossier owes. mail.NotFound: it was written before.
-func (n *proposer) Notify(ctx context.Context, c port25.MarkNotified, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: letter}, body)
+// SendPort25Notice queues a letter that a dossier owes. mail.NotFound: it was written before.
+func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, notice spool.Enqueue, body []byte) error {
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: notice}, body)
 	return err
 }
 
@@ -119,39 +119,39 @@ func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.R
 	return propose[events.Result](ctx, n, c, nil)
 }
 
-// HookEnded queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
-func (n *proposer) HookEnded(ctx context.Context, c events.MarkNotified, letter spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: letter}, body)
+// SendWebhookNotice queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
+func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified, notice spool.Enqueue, body []byte) error {
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: notice}, body)
 	return err
 }
 
 // Commands about who may look at the pages, and who is logged in.
 
-// Enter begins a session.
-func (n *proposer) Enter(ctx context.Context, c users.StartSession) error {
-	if !n.all(c) {
+// StartSession begins a session.
+func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error {
+	if !n.allSupport(c) {
 		c = c.WithoutCredential()
 	}
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
-// Invite queues a letter with a link by which somebody can log in.
-func (n *proposer) Invite(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
-	if !n.all(c) {
+// SendLoginLink queues a letter with a link by which somebody can log in.
+func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
+	if !n.allSupport(c) {
 		c.Start = c.Start.WithoutCredential()
 	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// Order changes an account for a price.
-func (n *proposer) Order(ctx context.Context, c machine.PlaceOrder, body []byte) (spool.EnqueueResult, error) {
+// PlaceOrder changes an account for a price.
+func (n *proposer) PlaceOrder(ctx context.Context, c machine.PlaceOrder, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// ExpirePeople removes sessions that have ended. While there are older members there are none.
-func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error) {
-	if !n.all(c) {
+// ExpireSessions removes sessions that have ended. While there are older members there are none.
+func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, error) {
+	if !n.allSupport(c) {
 		return 0, nil
 	}
 	return propose[int](ctx, n, c, nil)
@@ -159,19 +159,19 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 
 // Commands about addresses from which customers will get their mail.
 
-// Inform tells the next customer. mail.NotFound: he was told, or need not be any more.
-func (n *proposer) Inform(ctx context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	all := machine.SendAnnouncement{Advance: c, Notice: letter}
-	if !n.all(all) {
+// SendAnnouncement tells the next customer. mail.NotFound: he was told, or need not be any more.
+func (n *proposer) SendAnnouncement(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	cmd := machine.SendAnnouncement{Advance: c, Notice: notice}
+	if !n.allSupport(cmd) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
 	}
-	return propose[spool.EnqueueResult](ctx, n, all, body)
+	return propose[spool.EnqueueResult](ctx, n, cmd, body)
 }
 
-// ExpireAnnounced removes announcements whose day is long past. While there are older members they stay.
-func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
+// ExpireAnnouncements removes announcements whose day is long past. While there are older members they stay.
+func (n *proposer) ExpireAnnouncements(ctx context.Context) (int, error) {
 	c := directory.ExpireAnnouncements{}
-	if !n.all(c) {
+	if !n.allSupport(c) {
 		return 0, nil
 	}
 	return propose[int](ctx, n, c, nil)
@@ -179,17 +179,17 @@ func (n *proposer) ExpireAnnounced(ctx context.Context) (int, error) {
 
 // Commands about the DNS of customers' domains.
 
-// NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
-func (n *proposer) NoteDNS(ctx context.Context, c findings.Update, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return propose[spool.EnqueueResult](ctx, n, machine.RecordDNSCheck{Update: c, Notice: letter}, body)
+// RecordDNSCheck notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
+func (n *proposer) RecordDNSCheck(ctx context.Context, c findings.Update, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.RecordDNSCheck{Update: c, Notice: notice}, body)
 }
 
-// RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
-func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
-	all := machine.RemoveWatchedDomain{Remove: c}
-	if !n.all(all) {
+// RemoveWatchedDomain removes a domain, and its owner will hear of it; not while there are older members.
+func (n *proposer) RemoveWatchedDomain(ctx context.Context, c directory.RemoveDomain) error {
+	cmd := machine.RemoveWatchedDomain{Remove: c}
+	if !n.allSupport(cmd) {
 		return command.Do(ctx, n, c)
 	}
-	_, err := propose[machine.None](ctx, n, all, nil)
+	_, err := propose[machine.None](ctx, n, cmd, nil)
 	return err
 }

@@ -9,77 +9,77 @@ import (
 	"bsmtpd/spool"
 )
 
-func TestANodeWithOtherRowsIsFoundAndNamed(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	s.account(s.leader(), "jansen")
+func TestReplicaMismatchIsReported(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
 	for i := range 10 {
-		if _, err := s.any().mail(t.Context(), fmt.Sprint("message ", i), "jansen"); err != nil {
+		if _, err := tc.anyNode().sendMail(t.Context(), fmt.Sprint("message ", i), "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	compared := func() (behind uint64) {
+	compare := func() (after uint64) {
 		t.Helper()
-		l := s.leader()
-		behind = l.place().applied
+		l := tc.leader()
+		after = l.progress().applied
 		if err := l.Compare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		return behind
+		return after
 	}
 	// told waits until all nodes have compared their rows with all others.
-	told := func(behind uint64, want string) {
+	wantWarning := func(after uint64, want string) {
 		t.Helper()
-		for _, o := range s.nodes {
-			s.eventually(o.name+" has compared", func() error {
-				c := &o.comparing
+		for _, o := range tc.nodes {
+			tc.eventually(o.name+" has compared", func() error {
+				c := &o.comparer
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				if c.mine.Entry <= behind || c.mine.Sum == "" || (c.told == "") != (want == "") || !strings.Contains(c.told, want) {
-					return fmt.Errorf("%+v %q", c.mine, c.told)
+				if c.localDigest.Entry <= after || c.localDigest.Sum == "" || (c.mismatchWarning == "") != (want == "") || !strings.Contains(c.mismatchWarning, want) {
+					return fmt.Errorf("%+v %q", c.localDigest, c.mismatchWarning)
 				}
 				return nil
 			})
 		}
 	}
-	told(compared(), "")
+	wantWarning(compare(), "")
 
-	odd := s.followers()[0]
-	plant := func(do func(tx kv.Tx) error) {
+	mismatched := tc.followers()[0]
+	write := func(do func(tx kv.Tx) error) {
 		t.Helper()
-		if err := odd.writeOwn(do); err != nil {
+		if err := mismatched.writeLocal(do); err != nil {
 			t.Fatal(err)
 		}
 	}
-	lost, err := odd.Rows().Get([]byte("A/jansen"))
+	lost, err := mismatched.StateStore().Get([]byte("A/jansen"))
 	if err != nil || lost == nil {
 		t.Fatal(lost, err)
 	}
-	plant(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
-	told(compared(), "node "+odd.name+" differs from the majority")
-	if w := strings.Join(s.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
+	write(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
+	wantWarning(compare(), "node "+mismatched.name+" differs from the majority")
+	if w := strings.Join(tc.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
 		t.Errorf("an operator hears %q", w)
 	}
 
-	plant(func(tx kv.Tx) error { return tx.Set([]byte("A/jansen"), lost) })
-	told(compared(), "")
+	write(func(tx kv.Tx) error { return tx.Set([]byte("A/jansen"), lost) })
+	wantWarning(compare(), "")
 }
 
 // What a replica has its own way, the texts of mail and its own rows, makes no difference.
-func TestADigestLooksAtWhatReplicasShare(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	if _, err := w.mail(text(1, spool.ChunkBytes*2), "jansen"); err != nil {
+func TestDigestCoversOnlyReplicatedRecords(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	if _, err := fx.sendMail(testBody(1, spool.ChunkBytes*2), "jansen"); err != nil {
 		t.Fatal(err)
 	}
-	before, err := digestRows(t.Context(), w.node.Rows())
+	before, err := digestState(t.Context(), fx.node.StateStore())
 	if err != nil {
 		t.Fatal(err)
 	}
 	set := func(key string) [32]byte {
-		if err := w.node.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(key), []byte("x")) }); err != nil {
+		if err := fx.node.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(key), []byte("x")) }); err != nil {
 			t.Fatal(err)
 		}
-		sum, err := digestRows(t.Context(), w.node.Rows())
+		sum, err := digestState(t.Context(), fx.node.StateStore())
 		if err != nil {
 			t.Fatal(err)
 		}

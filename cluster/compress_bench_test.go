@@ -28,26 +28,26 @@ func BenchmarkCompression(b *testing.B) {
 	in, err := dump.Open(bytes.NewReader(backup))
 	if err == nil {
 		err = in.Each(func(k, v []byte) error {
-			text := len(v) >= 1<<10 // as kv keeps them apart
-			parts[text] = append(parts[text], [2][]byte{bytes.Clone(k), bytes.Clone(v)})
+			isBody := len(v) >= 1<<10 // as kv keeps them apart
+			parts[isBody] = append(parts[isBody], [2][]byte{bytes.Clone(k), bytes.Clone(v)})
 			return nil
 		})
 	}
 	if err != nil {
 		b.Fatal(err)
 	}
-	for _, text := range []bool{false, true} {
-		plain := tableOf(b, parts[text], sstable.NoCompression)
-		for _, how := range []*sstable.CompressionProfile{sstable.NoCompression, sstable.SnappyCompression, sstable.MinLZCompression, sstable.ZstdCompression} {
-			b.Run(map[bool]string{false: "rows/", true: "texts/"}[text]+how.Name, func(b *testing.B) {
-				weigh(b, plain, func() int { return tableOf(b, parts[text], how) })
+	for _, isBody := range []bool{false, true} {
+		plain := tableSize(b, parts[isBody], sstable.NoCompression)
+		for _, profile := range []*sstable.CompressionProfile{sstable.NoCompression, sstable.SnappyCompression, sstable.MinLZCompression, sstable.ZstdCompression} {
+			b.Run(map[bool]string{false: "rows/", true: "texts/"}[isBody]+profile.Name, func(b *testing.B) {
+				measureCompression(b, plain, func() int { return tableSize(b, parts[isBody], profile) })
 			})
 		}
 	}
 	b.Run("backup", func(b *testing.B) {
-		weigh(b, len(backup), func() int {
+		measureCompression(b, len(backup), func() int {
 			var out bytes.Buffer
-			w, _ := atrest.New(host.System().Rand("")).Seal(&out, givenKeys(1).Keys[0])
+			w, _ := atrest.New(host.System().Rand("")).Seal(&out, testKeyring(1).Keys[0])
 			w.Write(backup)
 			w.Close()
 			return out.Len()
@@ -55,22 +55,22 @@ func BenchmarkCompression(b *testing.B) {
 	})
 }
 
-// weigh tells the processor time, which other programs on the machine do not change much.
-func weigh(b *testing.B, plain int, pack func() int) {
-	packed, began := 0, host.CPUTime()
+// measureCompression tells the processor time, which other programs on the machine do not change much.
+func measureCompression(b *testing.B, plain int, pack func() int) {
+	packed, start := 0, host.CPUTime()
 	for b.Loop() {
 		packed = pack()
 	}
 	b.ReportMetric(float64(plain)/1e6, "MB")
 	b.ReportMetric(100*float64(packed)/float64(plain), "%left")
-	b.ReportMetric((host.CPUTime()-began).Seconds()*1e9/float64(plain*b.N), "cpu-ms/MB")
+	b.ReportMetric((host.CPUTime()-start).Seconds()*1e9/float64(plain*b.N), "cpu-ms/MB")
 }
 
-func tableOf(b *testing.B, rows [][2][]byte, how *sstable.CompressionProfile) int {
+func tableSize(b *testing.B, records [][2][]byte, profile *sstable.CompressionProfile) int {
 	disk := vfs.NewMem()
 	f, _ := disk.Create("table", vfs.WriteCategoryUnspecified)
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: sstable.TableFormatPebblev7, Compression: how})
-	for _, r := range rows {
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: sstable.TableFormatPebblev7, Compression: profile})
+	for _, r := range records {
 		w.Set(r[0], r[1])
 	}
 	if err := w.Close(); err != nil {
@@ -84,7 +84,7 @@ func backupOfFolder(b *testing.B, dir string) []byte {
 	if dir == "" {
 		b.Skip("MAIL_FOLDER is not set")
 	}
-	n := onDisk(b)
+	n := openOnDisk(b)
 	_, err := command.Propose(b.Context(), n, directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
 	if err == nil {
 		err = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {

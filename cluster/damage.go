@@ -22,10 +22,10 @@ import (
 // a command, a backup, a reader or a compaction finds them.
 
 const (
-	maxDamageReports = 16                 // that wait for damageLoop; further ones are found again
-	maxDamagedFiles  = 1000               // whose outcome is remembered
-	maxDropRetries   = 100                // of one operation
-	dropWarningLife  = 7 * 24 * time.Hour // of the warning in the status
+	maxDamageReports    = 16                 // that wait for damageLoop; further ones are found again
+	maxDamagedFiles     = 1000               // whose outcome is remembered
+	maxDropRetries      = 100                // of one operation
+	dropWarningLifetime = 7 * 24 * time.Hour // of the warning in the status
 )
 
 // dropper is a node's state for dropping damaged records.
@@ -40,8 +40,8 @@ type dropper struct {
 	files   map[string]bool // damaged files that were examined; true if all their damage was dropped
 }
 
-// stateDamaged receives the read errors of the state store. It does not block.
-func (n *Node) stateDamaged(d *kv.DamageError) {
+// onStateDamage receives the read errors of the state store. It does not block.
+func (n *Node) onStateDamage(d *kv.DamageError) {
 	select {
 	case n.dropper.reports <- d:
 	default:
@@ -60,7 +60,7 @@ func (n *Node) damageLoop() {
 			n.dropper.mu.Unlock()
 			// A compaction finds the same block many times a second.
 			if d.Key == nil && examined && !dropped || !n.dropDamage(d) {
-				n.damaged(d)
+				n.reportDamage(d)
 			}
 		}
 	}
@@ -77,18 +77,18 @@ func (n *Node) dropDamage(readErr error) bool {
 		return false
 	}
 	select {
-	case n.turn <- struct{}{}:
-		defer func() { <-n.turn }()
+	case n.stateLock <- struct{}{}:
+		defer func() { <-n.stateLock }()
 	case <-n.failing:
 		return false
 	}
 	gaps, err := n.db.Locate(d)
-	all := true
+	allDropped := true
 	for i := 0; err == nil && i < len(gaps); i++ {
 		if e, ok := machine.ExpendableIn(gaps[i].Range); ok && (e.Isolated || !n.hasPeers()) {
 			err = n.dropRecords(e, d)
 		} else {
-			all = false
+			allDropped = false
 		}
 	}
 	if err != nil {
@@ -98,24 +98,24 @@ func (n *Node) dropDamage(readErr error) bool {
 	n.dropper.mu.Lock()
 	defer n.dropper.mu.Unlock()
 	if d.Key != nil { // without gaps, another reader's report came first
-		return all
+		return allDropped
 	}
 	if len(gaps) == 0 {
-		all = n.dropper.files[d.File]
+		allDropped = n.dropper.files[d.File]
 	}
 	if len(n.dropper.files) >= maxDamagedFiles {
 		clear(n.dropper.files)
 	}
-	n.dropper.files[d.File] = all
-	return all
+	n.dropper.files[d.File] = allDropped
+	return allDropped
 }
 
 // hasPeers reports whether other nodes may hold a copy of the state.
-func (n *Node) hasPeers() bool { return n.link != nil && len(n.book.Load().members) != 1 }
+func (n *Node) hasPeers() bool { return n.link != nil && len(n.view.Load().members) != 1 }
 
 // dropRecords drops a range of records. It records that first, so that a crash cannot hide it.
 func (n *Node) dropRecords(e machine.Expendable, cause *kv.DamageError) error {
-	dropped := n.droppedSoFar()
+	dropped := n.droppedRecords()
 	dropped.Add(e, mail.At(n.opts.Wall()))
 	if err := dropped.Write(n.host, n.opts.Dir); err != nil {
 		return err
@@ -137,14 +137,14 @@ func (n *Node) dropRecords(e machine.Expendable, cause *kv.DamageError) error {
 		"from", fmt.Sprintf("%q", e.Keys.From), "to", fmt.Sprintf("%q", e.Keys.To), "error", cause)
 	if !e.Isolated {
 		select {
-		case n.fsm.due <- struct{}{}: // see replicatedLog
+		case n.fsm.snapshotDue <- struct{}{}: // see replicatedLog
 		default:
 		}
 	}
 	return nil
 }
 
-func (n *Node) droppedSoFar() datadir.DroppedRecords {
+func (n *Node) droppedRecords() datadir.DroppedRecords {
 	n.dropper.mu.Lock()
 	defer n.dropper.mu.Unlock()
 	return n.dropper.dropped
@@ -152,8 +152,8 @@ func (n *Node) droppedSoFar() datadir.DroppedRecords {
 
 // dropWarning is the status warning about recently dropped records, or empty.
 func (n *Node) dropWarning() string {
-	d := n.droppedSoFar()
-	if d.Count == 0 || mail.At(n.opts.Wall()).Sub(d.Last) > dropWarningLife {
+	d := n.droppedRecords()
+	if d.Count == 0 || mail.At(n.opts.Wall()).Sub(d.Last) > dropWarningLifetime {
 		return ""
 	}
 	return d.String() + "; no mail is affected, but check the disk and its kernel log"
@@ -163,11 +163,11 @@ func (n *Node) dropWarning() string {
 func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
 	n, before := f.node, f.machine.Applied()
 	for retries := 0; ; retries++ {
-		done, effects, err := f.apply(logs)
+		results, effects, err := f.apply(logs)
 		if err == nil || retries == maxDropRetries || !n.dropDamage(err) {
-			return done, effects, err
+			return results, effects, err
 		}
-		if err := errors.Join(f.machine.Reload(n.db), n.flow.Load(n.db, f.machine.Now())); err != nil {
+		if err := errors.Join(f.machine.Reload(n.db), n.trafficCounter.Load(n.db, f.machine.Now())); err != nil {
 			return nil, nil, err
 		}
 		if f.machine.Applied() != before { // a Compare committed the first entries, and their replies are lost
@@ -187,7 +187,7 @@ type replicatedLog struct {
 // GetLog implements raft.LogStore.
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	n := l.node
-	if index == 1 && n.droppedSoFar().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader() {
+	if index == 1 && n.droppedRecords().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader() {
 		if metas, err := n.snaps.List(); err == nil && index <= snapshots.LastIndex(metas) {
 			return raft.ErrLogNotFound
 		}
@@ -227,7 +227,7 @@ func (n *Node) verifyEntries(first, last uint64) error {
 	if !ok || !kv.IsDamage(d.Retry()) { // Raft repeats the request after a transient error
 		return err
 	}
-	if bad > n.place().applied { // it must not be applied either
+	if bad > n.progress().applied { // it must not be applied either
 		n.fail(d)
 		return d
 	}
@@ -236,10 +236,10 @@ func (n *Node) verifyEntries(first, last uint64) error {
 	}
 	if metas, err := n.snaps.List(); err == nil && bad > snapshots.LastIndex(metas) {
 		select {
-		case n.fsm.due <- struct{}{}: // see replicatedLog
+		case n.fsm.snapshotDue <- struct{}{}: // see replicatedLog
 		default:
 		}
 	}
-	n.damaged(d)
+	n.reportDamage(d)
 	return d
 }

@@ -44,15 +44,15 @@ func damageMiddleOf(t testing.TB, disk *vfs.MemFS, prefix string) {
 	damageMiddleOfEncrypted(t, disk, prefix, atrest.Keyring{})
 }
 
-func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, given atrest.Keyring) {
+func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, keyring atrest.Keyring) {
 	t.Helper()
-	h, _ := nobody(disk, "/data", "")
-	safe, err := datadir.Unlock(h, "/data", datadir.Identity{}, given)
+	h, _ := offlineOptions(disk, "/data", "")
+	keyStore, err := datadir.Unlock(h, "/data", datadir.Identity{}, keyring)
 	if err != nil {
 		t.Fatal(err)
 	}
 	read := func(do func(db *kv.Store) error) error {
-		db, err := datadir.OpenState(h.FS, "/data", datadir.DiscardLogger{}, kv.Options{FS: safe.Keys.WrapFS(h.FS), ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
+		db, err := datadir.OpenState(h.FS, "/data", datadir.DiscardLogger{}, kv.Options{FS: keyStore.Keys.WrapFS(h.FS), ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,14 +85,14 @@ func randomText(seed uint64, size int) string {
 	return fmt.Sprintf("%x", b)
 }
 
-// noteAttempts adds history records of about a size.
-func noteAttempts(t testing.TB, n *Node, size int) {
+// recordRefusals adds history records of about a size.
+func recordRefusals(t testing.TB, n *Node, size int) {
 	t.Helper()
-	var note history.RecordRefusals
+	var refusals history.RecordRefusals
 	for i := range uint64(100) {
-		note.Attempts = append(note.Attempts, history.Attempt{Login: "jansen", Verdict: history.Reject, Helo: randomText(i, size/3), Reason: randomText(i+100, size/3), Reply: randomText(i+200, size/3)})
+		refusals.Attempts = append(refusals.Attempts, history.Attempt{Login: "jansen", Verdict: history.Reject, Helo: randomText(i, size/3), Reason: randomText(i+100, size/3), Reply: randomText(i+200, size/3)})
 	}
-	if err := n.Note(t.Context(), note); err != nil {
+	if err := n.RecordRefusals(t.Context(), refusals); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -103,45 +103,45 @@ func expireHistory(t testing.TB, n *Node) error {
 }
 
 func TestDamagedHistoryIsDroppedByWhoeverFindsIt(t *testing.T) {
-	for name, find := range map[string]func(w *world){
-		"a command": func(w *world) {
-			w.start(false)
-			if err := expireHistory(w.t, w.node); err != nil {
-				w.t.Fatal(err)
+	for name, find := range map[string]func(fx *fixture){
+		"a command": func(fx *fixture) {
+			fx.start(false)
+			if err := expireHistory(fx.t, fx.node); err != nil {
+				fx.t.Fatal(err)
 			}
 		},
-		"a backup": func(w *world) {
-			w.start(false)
-			backup, _ := w.backup()
-			restored(w.t, vfs.NewCrashableMem(), backup).node.Close()
+		"a backup": func(fx *fixture) {
+			fx.start(false)
+			backup, _ := fx.backup()
+			restoreFixture(fx.t, vfs.NewCrashableMem(), backup).node.Close()
 		},
-		"a reader": func(w *world) {
-			w.start(false)
-			(&several{t: w.t}).eventually("the history is readable", func() error {
-				return kv.Each(w.node.db, kv.Prefix("H"), func(_, _ []byte) error { return nil })
+		"a reader": func(fx *fixture) {
+			fx.start(false)
+			(&testCluster{t: fx.t}).eventually("the history is readable", func() error {
+				return kv.Each(fx.node.db, kv.Prefix("H"), func(_, _ []byte) error { return nil })
 			})
 		},
 	} {
-		for place, size := range map[string]int{"in a table": 200, "in a blob file": 1500} {
-			t.Run(name+" "+place, func(t *testing.T) {
-				w := newWorld(t)
-				w.account("jansen", 1<<20)
-				noteAttempts(t, w.node, size)
-				sent, _ := w.mail("kept", "jansen")
-				w.node.Close()
-				damageMiddleOf(t, w.disk, "Hi/")
-				find(w)
-				if _, err := w.mail("new", "jansen"); err != nil || w.node.Damaged() != "" {
-					t.Errorf("new mail: %v; unrepaired damage: %q", err, w.node.Damaged())
+		for location, size := range map[string]int{"in a table": 200, "in a blob file": 1500} {
+			t.Run(name+" "+location, func(t *testing.T) {
+				fx := newFixture(t)
+				fx.addAccount("jansen", 1<<20)
+				recordRefusals(t, fx.node, size)
+				sent, _ := fx.sendMail("kept", "jansen")
+				fx.node.Close()
+				damageMiddleOf(t, fx.disk, "Hi/")
+				find(fx)
+				if _, err := fx.sendMail("new", "jansen"); err != nil || fx.node.DamageWarning() != "" {
+					t.Errorf("new mail: %v; unrepaired damage: %q", err, fx.node.DamageWarning())
 				}
-				w.crash(1)
-				w.start(false)
-				defer w.node.Close()
-				w.holds(map[mail.ID]string{sent.ID: "kept"})
-				if warnings := fmt.Sprint(w.node.Warnings()); !strings.Contains(warnings, "dropped on this node (history)") {
+				fx.crash(1)
+				fx.start(false)
+				defer fx.node.Close()
+				fx.wantBodies(map[mail.ID]string{sent.ID: "kept"})
+				if warnings := fmt.Sprint(fx.node.Warnings()); !strings.Contains(warnings, "dropped on this node (history)") {
 					t.Errorf("the warnings after a restart are %s", warnings)
 				}
-				if _, err := w.node.Backup(t.Context(), io.Discard); err != nil {
+				if _, err := fx.node.Backup(t.Context(), io.Discard); err != nil {
 					t.Error(err)
 				}
 			})
@@ -150,70 +150,70 @@ func TestDamagedHistoryIsDroppedByWhoeverFindsIt(t *testing.T) {
 }
 
 func TestARescueDropsDamagedHistory(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	noteAttempts(t, w.node, 200)
-	w.node.Close()
-	w.start(false)
-	err := expireHistory(t, w.node) // only in the log
-	sent, merr := w.mail("kept", "jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	recordRefusals(t, fx.node, 200)
+	fx.node.Close()
+	fx.start(false)
+	err := expireHistory(t, fx.node) // only in the log
+	sent, merr := fx.sendMail("kept", "jansen")
 	if err = errors.Join(err, merr); err != nil {
 		t.Fatal(err)
 	}
-	w.crash(1)
-	damageMiddleOf(t, w.disk, "Hi/")
-	h, _ := nobody(w.disk, "/data", "n1")
+	fx.crash(1)
+	damageMiddleOf(t, fx.disk, "Hi/")
+	h, _ := offlineOptions(fx.disk, "/data", "n1")
 	if _, err := Rescue(h, "/data", "n1", atrest.Keyring{}); err != nil {
 		t.Fatal(err)
 	}
-	w.sound()
-	w.start(false)
-	defer w.node.Close()
-	w.holds(map[mail.ID]string{sent.ID: "kept"})
+	fx.wantVerified()
+	fx.start(false)
+	defer fx.node.Close()
+	fx.wantBodies(map[mail.ID]string{sent.ID: "kept"})
 }
 
 func TestDamagedMailIsNeverDropped(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.mail("kept", "jansen")
-	w.node.Close()
-	damageMiddleOf(t, w.disk, "q/")
-	n, err := Open(w.options(false))
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.sendMail("kept", "jansen")
+	fx.node.Close()
+	damageMiddleOf(t, fx.disk, "q/")
+	n, err := Open(fx.options(false))
 	if err == nil {
-		w.node = n
+		fx.node = n
 		n.WaitReady(t.Context())
-		w.mail("new", "jansen")
-		err = <-w.fail
+		fx.sendMail("new", "jansen")
+		err = <-fx.fatal
 		n.Close()
 	}
 	if !strings.Contains(err.Error(), "bsmtpd spool salvage") {
 		t.Errorf("the error does not name the way out: %v", err)
 	}
-	if _, err := w.disk.Stat("/data/dropped.json"); err == nil {
+	if _, err := fx.disk.Stat("/data/dropped.json"); err == nil {
 		t.Error("records were dropped")
 	}
 }
 
 // A replica that has dropped history still compares equal, and so raises no false alarm.
 func TestTheDigestLeavesOutTheHistory(t *testing.T) {
-	w := newWorld(t)
-	defer w.node.Close()
-	noteAttempts(t, w.node, 30)
-	all := w.node.db.Begin()
+	fx := newFixture(t)
+	defer fx.node.Close()
+	recordRefusals(t, fx.node, 30)
+	all := fx.node.db.Begin()
 	defer all.Discard()
-	w.node.turn <- struct{}{}
-	defer func() { <-w.node.turn }()
-	before, err := digestRows(t.Context(), all)
+	fx.node.stateLock <- struct{}{}
+	defer func() { <-fx.node.stateLock }()
+	before, err := digestState(t.Context(), all)
 	err = errors.Join(err, kv.DeleteAll(all, kv.Prefix("H")))
-	if after, derr := digestRows(t.Context(), all); err != nil || derr != nil || !bytes.Equal(before[:], after[:]) {
+	if after, derr := digestState(t.Context(), all); err != nil || derr != nil || !bytes.Equal(before[:], after[:]) {
 		t.Errorf("the digest has changed: %v, %v", err, derr)
 	}
 }
 
 // The joining node must get the state without the dropped records, not replay the log that made them.
 func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	first := s.any()
+	tc := newTestCluster(t, 1, nil)
+	first := tc.anyNode()
 	accounts := directory.PutAccounts{By: "test"}
 	for i := range uint64(300) {
 		accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login("a" + randomText(i, 20))}})
@@ -221,7 +221,7 @@ func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
 	if _, err := command.Propose(t.Context(), first, accounts); err != nil {
 		t.Fatal(err)
 	}
-	s.eventually("the node has its member record", func() error { // until then it assumes that it has peers
+	tc.eventually("the node has its member record", func() error { // until then it assumes that it has peers
 		if first.hasPeers() {
 			return io.ErrNoProgress
 		}
@@ -229,10 +229,10 @@ func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
 	})
 	first.Close()
 	damageMiddleOf(t, first.disk, "z/")
-	s.start(first)
+	tc.start(first)
 	if _, err := first.Backup(t.Context(), io.Discard); err != nil || first.dropWarning() == "" {
 		t.Fatalf("the damaged audit log was not dropped: %v", err)
 	}
-	s.join("n2")
-	s.equal()
+	tc.join("n2")
+	tc.waitConverged()
 }

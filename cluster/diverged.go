@@ -35,22 +35,22 @@ import (
 var errDiverged = errors.New("this node has diverged from the cluster")
 
 // rejectDiverged answers an RPC with errDiverged if the node has diverged, and reports whether it did.
-func (n *memory) rejectDiverged(rpc raft.RPC) bool {
+func (n *logGuard) rejectDiverged(rpc raft.RPC) bool {
 	switch args := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		if index, found := n.conflict(args); found {
-			n.diverge(index, args.Term, endOf(args))
+		if index, found := n.findConflict(args); found {
+			n.markDiverged(index, args.Term, lastPositionOf(args))
 		}
 	case *raft.InstallSnapshotRequest:
-		if last := (standing{args.LastLogIndex, args.LastLogTerm}); n.contradicts(last) {
-			n.diverge(last.Index, args.Term, last)
+		if last := (logPosition{args.LastLogIndex, args.LastLogTerm}); n.contradicts(last) {
+			n.markDiverged(last.Index, args.Term, last)
 		}
 	}
 	return n.respondIfDiverged(rpc)
 }
 
 // respondIfDiverged is rejectDiverged without a check of the request.
-func (n *memory) respondIfDiverged(rpc raft.RPC) bool {
+func (n *logGuard) respondIfDiverged(rpc raft.RPC) bool {
 	if !n.diverged.Load() {
 		return false
 	}
@@ -63,30 +63,30 @@ func (n *memory) respondIfDiverged(rpc raft.RPC) bool {
 
 // contradicts reports whether an entry of the leader cannot be in one log with this node's last applied
 // entry, because terms never decrease along a log. It works even if the local log has been compacted.
-func (n *memory) contradicts(entry standing) bool {
+func (n *logGuard) contradicts(entry logPosition) bool {
 	applied := n.applied.load()
 	return entry.Index <= applied.Index && entry.Term > applied.Term || entry.Index >= applied.Index && entry.Term < applied.Term
 }
 
-// conflict returns the index of an entry that would replace an applied one, or that differs from a
+// findConflict returns the index of an entry that would replace an applied one, or that differs from a
 // local entry with the same index and term.
-func (n *memory) conflict(args *raft.AppendEntriesRequest) (index uint64, found bool) {
-	if args.PrevLogEntry > 0 && n.contradicts(standing{args.PrevLogEntry, args.PrevLogTerm}) {
+func (n *logGuard) findConflict(args *raft.AppendEntriesRequest) (index uint64, found bool) {
+	if args.PrevLogEntry > 0 && n.contradicts(logPosition{args.PrevLogEntry, args.PrevLogTerm}) {
 		return args.PrevLogEntry, true
 	}
 	last, _ := n.logs.LastIndex()
 	for _, e := range args.Entries {
-		if n.contradicts(standing{e.Index, e.Term}) {
+		if n.contradicts(logPosition{e.Index, e.Term}) {
 			return e.Index, true
 		}
-		var own raft.Log
-		if e.Index > last || n.logs.WAL.GetLog(e.Index, &own) != nil {
+		var local raft.Log
+		if e.Index > last || n.logs.WAL.GetLog(e.Index, &local) != nil {
 			continue
 		}
-		if own.Term != e.Term { // Raft truncates the log from here on
+		if local.Term != e.Term { // Raft truncates the log from here on
 			return e.Index, e.Index <= n.applied.load().Index
 		}
-		if own.Type != e.Type || !bytes.Equal(own.Data, e.Data) {
+		if local.Type != e.Type || !bytes.Equal(local.Data, e.Data) {
 			return e.Index, true
 		}
 	}
@@ -95,28 +95,28 @@ func (n *memory) conflict(args *raft.AppendEntriesRequest) (index uint64, found 
 
 // checkHistory wraps the function that stores the records of the leader's snapshot. It fails, before
 // the local state is replaced, if the snapshot's history lacks the last entry that this node has applied.
-func (n *memory) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byte) error) func(key, value []byte) error {
+func (n *logGuard) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byte) error) func(key, value []byte) error {
 	applied := n.applied.load()
 	return func(key, value []byte) error {
 		if t, ok := machine.DecodeTerm(key, value); ok && t.Excludes(applied.Index, applied.Term) {
 			term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
-			n.diverge(min(t.First-1, applied.Index), term, standing{meta.Index, meta.Term})
+			n.markDiverged(min(t.First-1, applied.Index), term, logPosition{meta.Index, meta.Term})
 			return errDiverged
 		}
 		return put(key, value)
 	}
 }
 
-// diverge requests a resync and stops the node, unless the sender's term is over: a former leader may
+// markDiverged requests a resync and stops the node, unless the sender's term is over: a former leader may
 // lack committed entries. leaderHas is an entry of the leader's log at or after the conflict.
-func (n *memory) diverge(index, leaderTerm uint64, leaderHas standing) {
+func (n *logGuard) markDiverged(index, leaderTerm uint64, leaderPos logPosition) {
 	if term, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey)); err != nil || leaderTerm < term || n.diverged.Swap(true) {
 		return
 	}
 	n.metrics.diverged.Set(1)
 	r := datadir.Resync{Diverged: true, Reason: fmt.Sprintf("at %s the leader's log conflicted with this node's at entry %d; this node had applied %d entries",
 		n.opts.Wall().UTC().Format("2006-01-02 15:04:05 UTC"), index, n.applied.load().Index)}
-	r.RaisePromises(leaderTerm, leaderHas.Index, leaderHas.Term)
+	r.RaisePromises(leaderTerm, leaderPos.Index, leaderPos.Term)
 	err := r.Request(n.host, n.opts.Dir) // if this fails, the next start finds the same conflict
 	n.fail(errors.Join(fmt.Errorf("%w: %s. Keep its data directory, which may hold the only copy of some messages, and start the node again: it then copies the leader's state and requeues them",
 		errDiverged, r.Reason), err))
@@ -129,8 +129,8 @@ type divergedPeers struct {
 	nodes map[string]bool // at most membership.MaxMembers
 }
 
-// notePeer updates divergedPeers with the result of a Raft RPC.
-func (n *memory) notePeer(node string, accepted bool, err error) {
+// recordPeerDivergence updates divergedPeers with the result of a Raft RPC.
+func (n *logGuard) recordPeerDivergence(node string, accepted bool, err error) {
 	diverged := err != nil && strings.Contains(err.Error(), errDiverged.Error())
 	if !diverged && !accepted {
 		return
@@ -152,22 +152,22 @@ func (n *memory) notePeer(node string, accepted bool, err error) {
 
 const divergedPeerAdvice = "start it again with its data directory, which may hold the only copy of some messages"
 
-// prunePeers forgets the diverged followers for which gone returns true, and returns the others.
-func (n *memory) prunePeers(gone func(node string) bool) []string {
+// pruneDivergedPeers forgets the diverged followers for which gone returns true, and returns the others.
+func (n *logGuard) pruneDivergedPeers(remove func(node string) bool) []string {
 	p := &n.divergedPeers
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.nodes) == 0 {
 		return nil
 	}
-	maps.DeleteFunc(p.nodes, func(node string, _ bool) bool { return gone(node) })
+	maps.DeleteFunc(p.nodes, func(node string, _ bool) bool { return remove(node) })
 	n.metrics.divergedPeers.Set(float64(len(p.nodes)))
 	return slices.Sorted(maps.Keys(p.nodes))
 }
 
 // divergedPeersWarning returns the leader's warning about diverged followers, or "".
-func (n *memory) divergedPeersWarning() string {
-	nodes := n.prunePeers(func(node string) bool { return !slices.Contains(n.Others(), node) })
+func (n *logGuard) divergedPeersWarning() string {
+	nodes := n.pruneDivergedPeers(func(node string) bool { return !slices.Contains(n.PeerNames(), node) })
 	if len(nodes) == 0 {
 		return ""
 	}
@@ -175,8 +175,8 @@ func (n *memory) divergedPeersWarning() string {
 }
 
 const (
-	appliedBytes = 8 + 8 + 4 // index, term and CRC-32, big-endian
-	appliedSync  = time.Second
+	appliedBytes        = 8 + 8 + 4 // index, term and CRC-32, big-endian
+	appliedSyncInterval = time.Second
 )
 
 // appliedFile keeps the position of the last applied entry across a crash. The state store is flushed
@@ -185,27 +185,27 @@ const (
 //
 // The file is only a lower bound, so failures to write it are ignored.
 type appliedFile struct {
-	position atomic.Pointer[standing]
+	position atomic.Pointer[logPosition]
 	file     vfs.File      // nil if the node has no peers
 	dirty    chan struct{} // 1 deep
 }
 
-func encodeApplied(s standing) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, appliedBytes), s.Index)
-	b = binary.BigEndian.AppendUint64(b, s.Term)
+func encodeApplied(pos logPosition) []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, appliedBytes), pos.Index)
+	b = binary.BigEndian.AppendUint64(b, pos.Term)
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
 // decodeApplied returns the zero position for damaged data.
-func decodeApplied(b []byte) standing {
+func decodeApplied(b []byte) logPosition {
 	if len(b) != appliedBytes || binary.BigEndian.Uint32(b[16:]) != crc32.ChecksumIEEE(b[:16]) {
-		return standing{}
+		return logPosition{}
 	}
-	return standing{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
+	return logPosition{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 }
 
 // openApplied reads the position from the file and the newest snapshot.
-func (n *memory) openApplied() error {
+func (n *logGuard) openApplied() error {
 	a := &n.applied
 	a.dirty = make(chan struct{}, 1)
 	metas, err := n.snaps.List()
@@ -213,7 +213,7 @@ func (n *memory) openApplied() error {
 		return err
 	}
 	if len(metas) > 0 {
-		a.advance(standing{metas[0].Index, metas[0].Term})
+		a.advance(logPosition{metas[0].Index, metas[0].Term})
 	}
 	name := path.Join(n.opts.Dir, datadir.AppliedName)
 	data, err := host.ReadFile(n.host.FS, name, appliedBytes)
@@ -230,38 +230,38 @@ func (n *memory) openApplied() error {
 	return nil
 }
 
-func (a *appliedFile) load() standing {
-	if s := a.position.Load(); s != nil {
-		return *s
+func (a *appliedFile) load() logPosition {
+	if pos := a.position.Load(); pos != nil {
+		return *pos
 	}
-	return standing{}
+	return logPosition{}
 }
 
 // advance records a committed entry. Only one goroutine may call it.
-func (a *appliedFile) advance(s standing) {
-	if s.Index <= a.load().Index {
+func (a *appliedFile) advance(pos logPosition) {
+	if pos.Index <= a.load().Index {
 		return
 	}
-	a.position.Store(&s)
+	a.position.Store(&pos)
 	if a.file == nil {
 		return
 	}
-	a.file.WriteAt(encodeApplied(s), 0)
+	a.file.WriteAt(encodeApplied(pos), 0)
 	select {
 	case a.dirty <- struct{}{}:
 	default:
 	}
 }
 
-// syncAppliedLoop syncs the file at most appliedSync after each change.
-func (n *memory) syncAppliedLoop() {
+// syncAppliedLoop syncs the file at most appliedSyncInterval after each change.
+func (n *logGuard) syncAppliedLoop() {
 	for {
 		select {
 		case <-n.stop:
 			return
 		case <-n.applied.dirty:
 		}
-		if host.Sleep(n.ctx, appliedSync) == nil {
+		if host.Sleep(n.ctx, appliedSyncInterval) == nil {
 			n.applied.file.SyncData()
 		}
 	}

@@ -48,53 +48,53 @@ type recovery struct {
 	*proposer
 
 	mu   sync.Mutex
-	dirs []*oldState // replaced as a whole; the elements do not change
+	dirs []*divergedState // replaced as a whole; the elements do not change
 }
 
-// oldState is the result of the last pass over one directory.
-type oldState struct {
-	dir      string
-	reason   string
-	manual   bool
-	requeued int
-	left     int   // messages that are still only here
-	why      error // first reason for that, or why the pass failed
+// divergedState is the result of the last pass over one directory.
+type divergedState struct {
+	dir       string
+	reason    string
+	manual    bool
+	requeued  int
+	remaining int   // messages that are still only here
+	err       error // first reason for that, or why the pass failed
 
-	passed   time.Time // zero before the first complete pass
-	accounts uint64    // DirectoryVersion before that pass
+	lastPass         time.Time // zero before the first complete pass
+	directoryVersion uint64    // DirectoryVersion before that pass
 }
 
-func (s *oldState) complete() bool { return !s.passed.IsZero() && s.why == nil }
+func (s *divergedState) isComplete() bool { return !s.lastPass.IsZero() && s.err == nil }
 
-func (s *oldState) warning() string {
+func (s *divergedState) warning() string {
 	text := fmt.Sprintf("this node had diverged from the cluster (%s). ", s.reason)
 	switch {
-	case s.complete():
+	case s.isComplete():
 		return text + fmt.Sprintf("%d messages that only it held were queued again; none is left. Its other changes, such as to accounts, are not in the cluster. Remove %s to clear this warning", s.requeued, s.dir)
-	case s.why == nil:
+	case s.err == nil:
 		return text + fmt.Sprintf("Keep %s: the messages that only it holds are being queued again", s.dir)
-	case s.left == 0:
-		return text + fmt.Sprintf("Keep %s: it may hold the only copy of messages, and requeueing them is retried after this error: %v", s.dir, s.why)
+	case s.remaining == 0:
+		return text + fmt.Sprintf("Keep %s: it may hold the only copy of messages, and requeueing them is retried after this error: %v", s.dir, s.err)
 	}
-	return text + fmt.Sprintf("%d messages were queued again. Keep %s: it holds the only copy of %d more, which are retried; the first failed with: %v", s.requeued, s.dir, s.left, s.why)
+	return text + fmt.Sprintf("%d messages were queued again. Keep %s: it holds the only copy of %d more, which are retried; the first failed with: %v", s.requeued, s.dir, s.remaining, s.err)
 }
 
-func (n *recovery) states() []*oldState {
+func (n *recovery) states() []*divergedState {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.dirs
 }
 
-func (n *recovery) publish(dirs []*oldState) {
+func (n *recovery) publish(dirs []*divergedState) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.dirs = slices.Clone(dirs)
-	left := 0
+	remaining := 0
 	for _, s := range dirs {
-		left += s.left
+		remaining += s.remaining
 	}
 	n.metrics.diverged.Set(float64(len(dirs)))
-	n.metrics.unrecovered.Set(float64(left))
+	n.metrics.unrecovered.Set(float64(remaining))
 }
 
 func (n *recovery) warnings() (out []string) {
@@ -105,16 +105,16 @@ func (n *recovery) warnings() (out []string) {
 }
 
 // scan updates the list of directories with diverged state, and returns a copy of it.
-func (n *recovery) scan() []*oldState {
+func (n *recovery) scan() []*divergedState {
 	known := n.states()
 	names, err := datadir.OldDirs(n.host, n.opts.Dir, datadir.DivergedPrefix)
 	if err != nil {
 		return slices.Clone(known)
 	}
-	var dirs []*oldState
+	var dirs []*divergedState
 	for _, name := range names {
-		s := &oldState{dir: path.Join(n.opts.Dir, name), reason: "reason not recorded", manual: true}
-		if i := slices.IndexFunc(known, func(k *oldState) bool { return k.dir == s.dir }); i >= 0 {
+		s := &divergedState{dir: path.Join(n.opts.Dir, name), reason: "reason not recorded", manual: true}
+		if i := slices.IndexFunc(known, func(k *divergedState) bool { return k.dir == s.dir }); i >= 0 {
 			s = known[i]
 		} else if r, _ := datadir.LoadOldResync(n.host, s.dir); r != nil {
 			s.reason, s.manual = r.Reason, r.Manual
@@ -130,20 +130,20 @@ func (n *recovery) run() {
 	for dirs := n.states(); len(dirs) > 0; dirs = n.scan() {
 		dirs = slices.Clone(dirs)
 		for i, s := range dirs {
-			due := s.passed.IsZero() || s.accounts != n.DirectoryVersion() || time.Since(s.passed) >= recoveryRetry
-			if s.complete() || !due || n.Leader() == "" || n.Barrier(n.ctx) != nil {
+			due := s.lastPass.IsZero() || s.directoryVersion != n.DirectoryVersion() || time.Since(s.lastPass) >= recoveryRetry
+			if s.isComplete() || !due || n.Leader() == "" || n.Barrier(n.ctx) != nil {
 				continue
 			}
-			next := &oldState{dir: s.dir, reason: s.reason, manual: s.manual, accounts: n.DirectoryVersion()}
-			err := n.pass(next)
+			next := &divergedState{dir: s.dir, reason: s.reason, manual: s.manual, directoryVersion: n.DirectoryVersion()}
+			err := n.recoverDir(next)
 			if n.ctx.Err() != nil {
 				return
 			}
-			if next.why = cmp.Or(err, next.why); !temporary(err) {
-				next.passed = time.Now()
+			if next.err = cmp.Or(err, next.err); !isTemporary(err) {
+				next.lastPass = time.Now()
 			}
 			if next.warning() != s.warning() {
-				n.log.Error(next.warning(), "requeued", next.requeued, "left", next.left)
+				n.log.Error(next.warning(), "requeued", next.requeued, "left", next.remaining)
 			}
 			dirs[i] = next
 			n.publish(dirs)
@@ -154,24 +154,24 @@ func (n *recovery) run() {
 	}
 }
 
-// temporary reports whether err concerns the cluster's availability rather than one message.
-func temporary(err error) bool {
+// isTemporary reports whether err concerns the cluster's availability rather than one message.
+func isTemporary(err error) bool {
 	return mail.KindOf(err) == mail.Unavailable || mail.KindOf(err) == mail.Limit
 }
 
-// pass opens the old state and requeues every message that was accepted after the histories forked.
-func (n *recovery) pass(s *oldState) (err error) {
+// recoverDir opens the old state and requeues every message that was accepted after the histories forked.
+func (n *recovery) recoverDir(s *divergedState) (err error) {
 	// Opening would install a snapshot that the leader had sent, over the state that is to be recovered.
 	if err := snapshots.NewOffline(n.host.FS, path.Join(s.dir, datadir.SnapshotDir)).DiscardStreams(); err != nil {
 		return err
 	}
-	old, err := openStill(n.host, Options{Dir: s.dir, Given: n.opts.Given, Still: n.opts.Still, Wall: n.opts.Wall, SegmentBytes: n.opts.SegmentBytes,
+	old, err := openOffline(n.host, Options{Dir: s.dir, Keyring: n.opts.Keyring, SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, SegmentBytes: n.opts.SegmentBytes,
 		CacheBytes: recoveryCacheBytes, MemTableBytes: recoveryCacheBytes, OpenFiles: recoveryOpenFiles, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		return err
 	}
 	defer func() {
-		_, cerr := old.unlessFailed(func() error { return errors.Join(old.db.Flush(), old.closeStores()) })
+		_, cerr := old.runUnlessFailed(func() error { return errors.Join(old.db.Flush(), old.closeStores()) })
 		err = cmp.Or(err, cerr)
 	}()
 	if _, err := old.applyTail(); err != nil { // any entry of the log may have been acknowledged
@@ -187,39 +187,39 @@ func (n *recovery) pass(s *oldState) (err error) {
 		}
 	}
 	after := mail.NewID(common, mail.MaxPlace)
-	var unread error
-	for q := range old.Spool().Queues("", &unread) {
-		for m := range old.Spool().Messages(q.Name, after, &unread) {
-			if err := n.recoverMessage(old, &m, s); temporary(err) {
+	var scanErr error
+	for q := range old.Spool().Queues("", &scanErr) {
+		for m := range old.Spool().Messages(q.Name, after, &scanErr) {
+			if err := n.recoverMessage(old, &m, s); isTemporary(err) {
 				return err
 			} else if err != nil {
-				s.left, s.why = s.left+1, cmp.Or(s.why, fmt.Errorf("message %s in %s: %w", m.ID, m.Queue, err))
+				s.remaining, s.err = s.remaining+1, cmp.Or(s.err, fmt.Errorf("message %s in %s: %w", m.ID, m.Queue, err))
 			}
 		}
-		s.why = cmp.Or(s.why, unread)
+		s.err = cmp.Or(s.err, scanErr)
 	}
-	return cmp.Or(unread, n.countPendingDSNs(old, after, s))
+	return cmp.Or(scanErr, n.countPendingDSNs(old, after, s))
 }
 
 // recoverMessage requeues one message, unless that has been done or the cluster has it.
-func (n *recovery) recoverMessage(old *Node, m *spool.Message, s *oldState) error {
+func (n *recovery) recoverMessage(old *Node, m *spool.Message, s *divergedState) error {
 	key := fmt.Append([]byte(recoveredPrefix), m.ID, m.Queue)
-	done, err := old.db.Get(key)
-	if string(done) == wasRequeued {
+	marker, err := old.db.Get(key)
+	if string(marker) == wasRequeued {
 		s.requeued++
 	}
-	if err != nil || done != nil {
+	if err != nil || marker != nil {
 		return err
 	}
 	result := wasPresent
-	if same, ok, _ := (spool.Reader{R: n.db}).Message(m.Queue, m.ID); !ok || same.Arrived != m.Arrived { // both histories use the same IDs
+	if existing, ok, _ := (spool.Reader{R: n.db}).Message(m.Queue, m.ID); !ok || existing.Arrived != m.Arrived { // both histories use the same IDs
 		if err := n.requeue(old, m); err != nil {
 			return err
 		}
 		result = wasRequeued
 		s.requeued++
 	}
-	err = old.writeOwn(func(tx kv.Tx) error { return tx.Set(key, []byte(result)) })
+	err = old.writeLocal(func(tx kv.Tx) error { return tx.Set(key, []byte(result)) })
 	if err == nil && result == wasRequeued && s.requeued%recoveryFlush == 0 {
 		err = old.db.Flush()
 	}
@@ -242,8 +242,8 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 		Message: spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
 		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
 	}}
-	plain := hold == nil && !n.all(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
-	if err := n.allowed(machine.Screened[machine.Requeue]{}); err != nil && !plain {
+	legacy := hold == nil && !n.allSupport(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
+	if err := n.checkSupport(machine.Screened[machine.Requeue]{}); err != nil && !legacy {
 		return err
 	}
 	stored, err := old.Spool().OpenBody(m.Body)
@@ -254,11 +254,11 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeaderBytes)))
 	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
 	header = bytes.Clone(header)
-	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
-		if c.Message.Message.Enqueue = e; plain {
-			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, beside)
+	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+		if c.Message.Message.Enqueue = e; legacy {
+			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, data)
 		}
-		return proposeScreened[spool.EnqueueResult](n.ctx, n.proposer, c, beside, func() (rulebook.Screening, error) {
+		return proposeScreened[spool.EnqueueResult](n.ctx, n.proposer, c, data, func() (rulebook.Screening, error) {
 			if n.opts.Screen == nil {
 				return rulebook.Screening{}, nil
 			}
@@ -278,14 +278,14 @@ func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
 	if login == "" {
 		return nil, nil
 	}
-	is, err := n.Directory().Account(login)
+	current, err := n.Directory().Account(login)
 	if err != nil {
 		return nil, err
-	} else if is == nil {
+	} else if current == nil {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
 	}
-	was, err := old.Directory().Account(login)
-	if err != nil || was != nil && was.Created == is.Created {
+	previous, err := old.Directory().Account(login)
+	if err != nil || previous != nil && previous.Created == current.Created {
 		return nil, err
 	}
 	reason := fmt.Sprintf("recovered for an earlier account %s, which may be another customer's", login)
@@ -304,15 +304,15 @@ func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
 	if m.Hold != nil || !m.Queue.IsPushed() {
 		return m.Hold, nil
 	}
-	was, err := queueHold(old.Spool(), m.Queue, n.Now())
-	if err != nil || was == nil {
+	previous, err := queueHold(old.Spool(), m.Queue, n.Now())
+	if err != nil || previous == nil {
 		return nil, err
 	}
-	is, err := queueHold(spool.Reader{R: n.db}, m.Queue, n.Now())
-	if err != nil || is != nil {
+	current, err := queueHold(spool.Reader{R: n.db}, m.Queue, n.Now())
+	if err != nil || current != nil {
 		return nil, err
 	}
-	return &spool.Hold{By: was.By, Reason: was.Reason, At: was.At}, nil
+	return &spool.Hold{By: previous.By, Reason: previous.Reason, At: previous.At}, nil
 }
 
 // queueHold returns the hold or suspension that stops a queue, or nil.
@@ -329,7 +329,7 @@ func queueHold(r spool.Reader, name spool.QueueName, now mail.Time) (*spool.Hold
 }
 
 // countPendingDSNs reports the failed messages whose sender has not been notified. They are not requeued.
-func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error {
+func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *divergedState) error {
 	for key := (spool.DSNKey{ID: after}); ; {
 		pending, err := old.Spool().PendingDSNs(key, recoveryFlush)
 		if err != nil || len(pending) == 0 {
@@ -337,7 +337,7 @@ func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error
 		}
 		for _, dsn := range pending {
 			if key = dsn.Key; key.ID > after {
-				s.left, s.why = s.left+1, cmp.Or(s.why, fmt.Errorf("the DSN for message %s was not sent; notify its sender, %s", key.ID, dsn.From))
+				s.remaining, s.err = s.remaining+1, cmp.Or(s.err, fmt.Errorf("the DSN for message %s was not sent; notify its sender, %s", key.ID, dsn.From))
 			}
 		}
 	}
@@ -347,7 +347,7 @@ func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error
 // Otherwise a client would mistake a new message for one that it has seen. folders.SetCluster does that
 // whenever the cluster ID changes.
 func (n *recovery) advanceUIDs(old *Node) error {
-	if done, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || done != nil || !n.all(folders.SetCluster{}) {
+	if marker, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || marker != nil || !n.allSupport(folders.SetCluster{}) {
 		return err
 	}
 	for _, id := range []string{n.identity.Cluster, n.identity.Cluster + " diverged", n.identity.Cluster} {
@@ -355,5 +355,5 @@ func (n *recovery) advanceUIDs(old *Node) error {
 			return err
 		}
 	}
-	return old.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(uidsAdvancedKey), []byte{1}) })
+	return old.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(uidsAdvancedKey), []byte{1}) })
 }

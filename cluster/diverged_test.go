@@ -23,30 +23,30 @@ import (
 )
 
 // boot starts a node on its disk without waiting for a leader.
-func (s *several) boot(o *one) *one {
-	s.t.Helper()
-	fresh := &one{name: o.name, address: o.address, disk: o.disk}
-	s.eventually(o.name+" starts", func() (err error) {
-		fresh.Node, err = Open(s.options(fresh))
+func (tc *testCluster) boot(tn *testNode) *testNode {
+	tc.t.Helper()
+	fresh := &testNode{name: tn.name, address: tn.address, disk: tn.disk}
+	tc.eventually(tn.name+" starts", func() (err error) {
+		fresh.Node, err = Open(tc.options(fresh))
 		return err
 	})
-	s.nodes[o.name] = fresh
+	tc.nodes[tn.name] = fresh
 	return fresh
 }
 
 // kill ends a node like SIGKILL: the disk keeps all writes, and the state store loses its memory table.
-func (s *several) kill(o *one) {
-	o.link.Close()
-	disk := o.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-	go o.Node.Close()
-	o.disk = disk
-	delete(s.nodes, o.name)
+func (tc *testCluster) kill(tn *testNode) {
+	tn.link.Close()
+	disk := tn.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	go tn.Node.Close()
+	tn.disk = disk
+	delete(tc.nodes, tn.name)
 }
 
-func (s *several) warns(o *one, text string) {
-	s.t.Helper()
-	s.eventually(fmt.Sprintf("%s warns %q", o.name, text), func() error {
-		if all := strings.Join(o.Warnings(), "\n"); !strings.Contains(all, text) {
+func (tc *testCluster) waitWarning(tn *testNode, text string) {
+	tc.t.Helper()
+	tc.eventually(fmt.Sprintf("%s warns %q", tn.name, text), func() error {
+		if all := strings.Join(tn.Warnings(), "\n"); !strings.Contains(all, text) {
 			return fmt.Errorf("warnings: %s", all)
 		}
 		return nil
@@ -55,26 +55,26 @@ func (s *several) warns(o *one, text string) {
 
 // fork stops all three nodes. Only the one returned as holder has the changes that accept has made:
 // one of the others was off, and the disk of the third is rolled back.
-func (s *several) fork(accept func(*one)) (holder, off, rolledBack *one) {
-	s.equal()
-	followers := s.followers()
-	holder, off, rolledBack = s.leader(), followers[0], followers[1]
+func (tc *testCluster) fork(accept func(*testNode)) (holder, off, rolledBack *testNode) {
+	tc.waitConverged()
+	followers := tc.followers()
+	holder, off, rolledBack = tc.leader(), followers[0], followers[1]
 	image := rolledBack.disk.CrashClone(vfs.CrashCloneCfg{})
-	s.kill(off)
+	tc.kill(off)
 	accept(holder)
-	s.kill(holder)
-	s.kill(rolledBack)
+	tc.kill(holder)
+	tc.kill(rolledBack)
 	rolledBack.disk = image
 	return holder, off, rolledBack
 }
 
-func (o *one) store(t *testing.T, queue spool.QueueName, body string) spool.Item {
+func (tn *testNode) storeMessage(t *testing.T, queue spool.QueueName, body string) spool.Item {
 	t.Helper()
 	c := machine.EnqueueFiltered{Message: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)), Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@example.com"}}}}},
-		Copies:  []spool.Copy{{PrependHeaders: "X: y\r\n", Expires: o.Now().Add(time.Hour), QuarantineLimit: 1 << 30}},
+		Copies:  []spool.Copy{{PrependHeaders: "X: y\r\n", Expires: tn.Now().Add(time.Hour), QuarantineLimit: 1 << 30}},
 	}}
-	out, err := o.StoreMessage(t.Context(), intake.Message{Mail: c.Message, History: c.History}, strings.NewReader(body), nil)
+	out, err := tn.StoreMessage(t.Context(), intake.Message{Mail: c.Message, History: c.History}, strings.NewReader(body), nil)
 	if err != nil || out.ID == 0 {
 		t.Fatal(out, err)
 	}
@@ -82,13 +82,13 @@ func (o *one) store(t *testing.T, queue spool.QueueName, body string) spool.Item
 }
 
 // contents counts all messages by queue, hold, beginning and size.
-func (o *one) contents(t *testing.T) map[string]int {
+func (tn *testNode) contents(t *testing.T) map[string]int {
 	t.Helper()
 	all := map[string]int{}
 	var err error
-	for q := range o.Spool().Queues("", &err) {
-		for m := range o.Spool().Messages(q.Name, 0, &err) {
-			r, err := o.Spool().Open(&m)
+	for q := range tn.Spool().Queues("", &err) {
+		for m := range tn.Spool().Messages(q.Name, 0, &err) {
+			r, err := tn.Spool().Open(&m)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -108,20 +108,20 @@ func (o *one) contents(t *testing.T) map[string]int {
 func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
 	for _, by := range []string{"log", "snapshot"} {
 		t.Run(by, func(t *testing.T) {
-			s := newSeveral(t, 3, func(o *Options) { o.SegmentBytes = 4 << 10 })
-			s.account(s.leader(), "jansen")
-			s.account(s.leader(), "paused")
-			removedLater := s.leader().store(t, "account/jansen", "before the fork")
+			tc := newTestCluster(t, 3, func(o *Options) { o.SegmentBytes = 4 << 10 })
+			tc.addAccount(tc.leader(), "jansen")
+			tc.addAccount(tc.leader(), "paused")
+			removedLater := tc.leader().storeMessage(t, "account/jansen", "before the fork")
 			want := map[string]int{}
-			holder, off, rolledBack := s.fork(func(o *one) {
+			holder, off, rolledBack := tc.fork(func(o *testNode) {
 				for _, q := range []spool.QueueName{"account/jansen", "mailbox/jansen", "quarantine/jansen", "out/example.com"} {
-					o.store(t, q, "acknowledged")
+					o.storeMessage(t, q, "acknowledged")
 				}
-				o.store(t, "account/jansen", strings.Repeat("large", spool.ChunkBytes/4))
-				held := o.store(t, "account/jansen", "held")
-				inHeldQueue := o.store(t, "account/paused", "queue on hold")
-				s.account(o, "new")
-				o.store(t, "account/new", "unknown account")
+				o.storeMessage(t, "account/jansen", strings.Repeat("large", spool.ChunkBytes/4))
+				held := o.storeMessage(t, "account/jansen", "held")
+				inHeldQueue := o.storeMessage(t, "account/paused", "queue on hold")
+				tc.addAccount(o, "new")
+				o.storeMessage(t, "account/new", "unknown account")
 				_, err := o.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{held}, By: "test"})
 				if err = errors.Join(err, o.HoldQueue(t.Context(), spool.HoldQueue{Queue: inHeldQueue.Queue, By: "test"})); err != nil {
 					t.Fatal(err)
@@ -133,45 +133,45 @@ func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
 					}
 				}
 			})
-			s.boot(off)
-			s.boot(rolledBack)
-			leader := s.leader()
+			tc.boot(off)
+			tc.boot(rolledBack)
+			leader := tc.leader()
 			if _, err := leader.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{removedLater}, By: "test"}); err != nil {
 				t.Fatal(err)
 			}
-			leader.store(t, "account/jansen", "after the fork")
+			leader.storeMessage(t, "account/jansen", "after the fork")
 			if by == "snapshot" {
-				for _, o := range s.nodes {
-					s.compactPast(o, holder.raft.LastIndex())
+				for _, o := range tc.nodes {
+					tc.compactPast(o, holder.raft.LastIndex())
 				}
 			}
 			maps.Copy(want, leader.contents(t))
 
-			holder = s.boot(holder)
-			s.eventually("the node finds the conflict", func() error {
+			holder = tc.boot(holder)
+			tc.eventually("the node finds the conflict", func() error {
 				if err := holder.Failed(); !errors.Is(err, errDiverged) {
 					return fmt.Errorf("its error is %v", err)
 				}
 				return nil
 			})
-			s.warns(s.leader(), holder.name+" has diverged")
-			s.kill(holder)
-			holder = s.boot(holder)
-			s.warns(holder, "7 messages were queued again. Keep /data/diverged-1: it holds the only copy of 1 more")
-			s.kill(holder)
-			holder = s.boot(holder)
-			s.warns(holder, "there is no account new")
-			s.account(holder, "new")
-			s.warns(holder, "8 messages that only it held were queued again; none is left")
-			s.equal()
+			tc.waitWarning(tc.leader(), holder.name+" has diverged")
+			tc.kill(holder)
+			holder = tc.boot(holder)
+			tc.waitWarning(holder, "7 messages were queued again. Keep /data/diverged-1: it holds the only copy of 1 more")
+			tc.kill(holder)
+			holder = tc.boot(holder)
+			tc.waitWarning(holder, "there is no account new")
+			tc.addAccount(holder, "new")
+			tc.waitWarning(holder, "8 messages that only it held were queued again; none is left")
+			tc.waitConverged()
 			if got := leader.contents(t); !maps.Equal(got, want) {
 				t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
 			}
 			if err := holder.disk.RemoveAll("/data/diverged-1"); err != nil {
 				t.Fatal(err)
 			}
-			s.eventually("the warnings end", func() error {
-				if all := slices.Concat(holder.Warnings(), s.leader().Warnings()); strings.Contains(fmt.Sprint(all), "diverged") {
+			tc.eventually("the warnings end", func() error {
+				if all := slices.Concat(holder.Warnings(), tc.leader().Warnings()); strings.Contains(fmt.Sprint(all), "diverged") {
 					return fmt.Errorf("%q", all)
 				}
 				return nil
@@ -181,13 +181,13 @@ func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
 }
 
 // compactPast adds entries until the node's log begins after index.
-func (s *several) compactPast(o *one, index uint64) {
-	s.eventually(o.name+" compacts its log", func() error {
+func (tc *testCluster) compactPast(tn *testNode, index uint64) {
+	tc.eventually(tn.name+" compacts its log", func() error {
 		for range trailingLogs {
-			o.Barrier(s.t.Context())
+			tn.Barrier(tc.t.Context())
 		}
-		o.CutLog()
-		if first, err := o.logs.FirstIndex(); err != nil || first <= index+1 {
+		tn.RequestTruncation()
+		if first, err := tn.logs.FirstIndex(); err != nil || first <= index+1 {
 			return fmt.Errorf("it begins at %d: %v", first, err)
 		}
 		return nil
@@ -195,15 +195,15 @@ func (s *several) compactPast(o *one, index uint64) {
 }
 
 func TestNoElectionWhileAMemberIsReachableButSilent(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	s.account(s.leader(), "jansen")
-	holder, off, rolledBack := s.fork(func(o *one) { o.store(t, "account/jansen", "acknowledged") })
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
+	holder, off, rolledBack := tc.fork(func(tn *testNode) { tn.storeMessage(t, "account/jansen", "acknowledged") })
 	paused, err := net.Listen("tcp", holder.address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer paused.Close()
-	off, rolledBack = s.boot(off), s.boot(rolledBack)
+	off, rolledBack = tc.boot(off), tc.boot(rolledBack)
 	for range 50 {
 		if host.Sleep(t.Context(), 100*time.Millisecond); off.IsLeader() || rolledBack.IsLeader() {
 			t.Fatal("a node that lacks mail was elected")
@@ -212,12 +212,12 @@ func TestNoElectionWhileAMemberIsReachableButSilent(t *testing.T) {
 }
 
 func TestConflictsWithTheLeadersEntries(t *testing.T) {
-	w := newWorld(t)
-	defer w.node.Close()
-	w.account("jansen", 1<<20)
-	n := w.node
+	fx := newFixture(t)
+	defer fx.node.Close()
+	fx.addAccount("jansen", 1<<20)
+	n := fx.node
 	var last raft.Log
-	if err := n.logs.GetLog(n.place().applied, &last); err != nil {
+	if err := n.logs.GetLog(n.progress().applied, &last); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
@@ -234,19 +234,19 @@ func TestConflictsWithTheLeadersEntries(t *testing.T) {
 	} {
 		entry := last
 		c.change(&entry)
-		n.memory.applied.position.Store(&standing{c.applied, last.Term})
-		if _, got := n.conflict(&raft.AppendEntriesRequest{Entries: []*raft.Log{&entry}}); got != c.want {
+		n.logGuard.applied.position.Store(&logPosition{c.applied, last.Term})
+		if _, got := n.findConflict(&raft.AppendEntriesRequest{Entries: []*raft.Log{&entry}}); got != c.want {
 			t.Errorf("%s: conflict is %t", name, got)
 		}
 	}
-	if n.diverge(last.Index, last.Term-1, standing{}); n.Failed() != nil {
+	if n.markDiverged(last.Index, last.Term-1, logPosition{}); n.Failed() != nil {
 		t.Errorf("a former leader stopped the node: %v", n.Failed())
 	}
 }
 
 func TestATermRecordExcludesEntriesOfOtherTerms(t *testing.T) {
 	record := machine.Term{Number: 5, First: 11, Last: 20}
-	for entry, want := range map[standing]bool{{9, 4}: false, {10, 4}: true, {15, 5}: false, {25, 5}: false, {20, 6}: true, {21, 6}: false} {
+	for entry, want := range map[logPosition]bool{{9, 4}: false, {10, 4}: true, {15, 5}: false, {25, 5}: false, {20, 6}: true, {21, 6}: false} {
 		if got := record.Excludes(entry.Index, entry.Term); got != want {
 			t.Errorf("entry %+v: excluded is %t", entry, got)
 		}
@@ -254,9 +254,9 @@ func TestATermRecordExcludesEntriesOfOtherTerms(t *testing.T) {
 }
 
 func FuzzDecodeApplied(f *testing.F) {
-	f.Add(encodeApplied(standing{7, 3}))
+	f.Add(encodeApplied(logPosition{7, 3}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if s := decodeApplied(b); s != (standing{}) && !slices.Equal(encodeApplied(s), b) {
+		if s := decodeApplied(b); s != (logPosition{}) && !slices.Equal(encodeApplied(s), b) {
 			t.Errorf("%x decodes as %v", b, s)
 		}
 	})

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// TestEachFileHasItsPlaceInTheList keeps the list at the top of doc.go true, by which a
+// TestDocListsEveryFile keeps the list at the top of doc.go true, by which a
 // newcomer finds the file that a change belongs to.
-func TestEachFileHasItsPlaceInTheList(t *testing.T) {
+func TestDocListsEveryFile(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)
@@ -26,21 +26,21 @@ func TestEachFileHasItsPlaceInTheList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var there []string
+	var existing []string
 	for _, f := range files {
 		if f != "doc.go" && !strings.HasSuffix(f, "_test.go") {
-			there = append(there, strings.TrimSuffix(f, ".go"))
+			existing = append(existing, strings.TrimSuffix(f, ".go"))
 		}
 	}
 	slices.Sort(listed)
-	slices.Sort(there)
-	for _, f := range there {
+	slices.Sort(existing)
+	for _, f := range existing {
 		if !slices.Contains(listed, f) {
 			t.Errorf("%s.go is in no row of doc.go: what is it about?", f)
 		}
 	}
 	for i, f := range listed {
-		if !slices.Contains(there, f) || i > 0 && listed[i-1] == f {
+		if !slices.Contains(existing, f) || i > 0 && listed[i-1] == f {
 			t.Errorf("doc.go lists %s, which is not there, or is there twice", f)
 		}
 	}

@@ -23,13 +23,13 @@ import (
 // back (machine.Downgrade). Then one node after the other is stopped, its directory is
 // brought to the form of before (Downgrade), and the older build started.
 
-const backPause = time.Second // for commands that were on their way when the level fell
+const downgradePause = time.Second // for commands that were on their way when the level fell
 
-// StepBack lets the cluster do only what the release before knows, so that its nodes can go
+// Downgrade lets the cluster do only what the release before knows, so that its nodes can go
 // back to that, and says how many rows were changed for it. It is refused while a node is
 // not of this build, or does not say so: that one would not understand it.
-func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
-	if err := n.allStepBack(ctx); err != nil {
+func (n *Node) Downgrade(ctx context.Context, by string) (records int, err error) {
+	if err := n.checkCanDowngrade(ctx); err != nil {
 		return 0, err
 	}
 	if n.HasMirrors() {
@@ -45,40 +45,40 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 	for pass := 0; ; pass++ { // until one finds nothing
 		changed := 0
 		for more := true; more; {
-			done, err := propose[machine.DowngradeResult](ctx, &n.proposer, c, nil)
+			res, err := propose[machine.DowngradeResult](ctx, &n.proposer, c, nil)
 			if err != nil {
-				return rows, err
+				return records, err
 			}
-			changed += done.Changed
-			c.By, c.AfterLogin, c.AfterMessage, more = "", done.Last, done.Copies, done.More
+			changed += res.Changed
+			c.By, c.AfterLogin, c.AfterMessage, more = "", res.Last, res.Copies, res.More
 		}
-		if rows += changed; pass > 0 && changed == 0 {
-			return rows, nil
+		if records += changed; pass > 0 && changed == 0 {
+			return records, nil
 		}
-		if err := host.Sleep(ctx, backPause); err != nil {
-			return rows, err
+		if err := host.Sleep(ctx, downgradePause); err != nil {
+			return records, err
 		}
 	}
 }
 
-func (n *Node) allStepBack(ctx context.Context) error {
+func (n *Node) checkCanDowngrade(ctx context.Context) error {
 	members, err := n.Status(ctx)
 	if err != nil {
 		return err
 	}
 	var ca *pki.Authority
 	if n.link != nil {
-		if ca, err = n.authority(); err != nil {
+		if ca, err = n.loadCA(); err != nil {
 			return err
 		}
 	}
 	for _, m := range members {
-		switch level := max(m.Protocol, m.Self.Speaks); {
-		case level >= machine.RequiredProtocol(machine.Downgrade{}) && ca != nil && m.precedes(ca.Cert):
+		switch protocol := max(m.Protocol, m.Self.Protocol); {
+		case protocol >= machine.RequiredProtocol(machine.Downgrade{}) && ca != nil && m.hasCertOlderThan(ca.Cert):
 			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no certificate from the current cluster CA, so the older build would reject it; start it and try again in a moment, or remove it", m.Node))
-		case level >= machine.RequiredProtocol(machine.Downgrade{}):
+		case protocol >= machine.RequiredProtocol(machine.Downgrade{}):
 		case !m.Reachable:
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not answer (%s), and all nodes must take part; start it or remove it", m.Node, m.Why))
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not answer (%s), and all nodes must take part; start it or remove it", m.Node, m.Reason))
 		default:
 			return mail.Fail(mail.Conflict, fmt.Sprintf("node %s already runs an older build; downgrade the others one at a time, or upgrade it first", m.Node))
 		}
@@ -86,58 +86,58 @@ func (n *Node) allStepBack(ctx context.Context) error {
 	return nil
 }
 
-// precedes reports whether the member's certificate is of an authority before this one. Of a
+// hasCertOlderThan reports whether the member's certificate is of an authority before this one. Of a
 // node that does not answer only the time is known at which it got its own.
-func (m *MemberStatus) precedes(ca *x509.Certificate) bool {
+func (m *MemberStatus) hasCertOlderThan(ca *x509.Certificate) bool {
 	if m.Reachable {
-		return m.Self.Authority != "" && m.Self.Authority != pki.FingerprintOf(ca).String() // empty: an older build
+		return m.Self.CAFingerprint != "" && m.Self.CAFingerprint != pki.FingerprintOf(ca).String() // empty: an older build
 	}
-	const inexact = time.Minute // as clocks are
-	return m.NotAfter.Std().Add(inexact - pki.NodeCertLifetime).Before(ca.NotBefore.Add(pki.Backdate))
+	const clockSkew = time.Minute // as clocks are
+	return m.NotAfter.Std().Add(clockSkew - pki.NodeCertLifetime).Before(ca.NotBefore.Add(pki.Backdate))
 }
 
-// Downgraded says what Downgrade has done.
-type Downgraded struct {
-	Node  string `json:"node"`
-	Form  int    `json:"form"`  // of the directory now
-	Moved int    `json:"moved"` // rows
+// DowngradeResult says what Downgrade has done.
+type DowngradeResult struct {
+	Node   string `json:"node"`
+	Format int    `json:"form"`  // of the directory now
+	Moved  int    `json:"moved"` // rows
 }
 
-// Downgrade brings the data directory of a stopped node to the form of the release before,
+// DowngradeDir brings the data directory of a stopped node to the form of the release before,
 // so that its build starts on it with all mail that is there. A node that is alone steps back
 // by itself; of others that is asked first (Node.StepBack), and this refuses while the
 // directory holds what that build does not read. What ends early is done by another call,
 // and until the last write this build starts on it, too.
-func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgraded, err error) {
+func DowngradeDir(ctx context.Context, h host.Host, dir, node string) (res DowngradeResult, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, dir, err) }()
 	id, fresh, err := datadir.LoadIdentity(h, dir, node, false)
 	if err != nil {
-		return done, err
+		return res, err
 	}
 	if fresh {
-		return done, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
+		return res, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
-	done = Downgraded{Node: id.Node, Form: id.Format}
+	res = DowngradeResult{Node: id.Node, Format: id.Format}
 	if id.Format <= migrate.DowngradeFormat {
-		return done, nil
+		return res, nil
 	}
 	if id.Format == datadir.FormatEncrypted {
-		return done, mail.Fail(mail.Conflict, fmt.Sprintf(`nothing was changed, because the older build cannot read the encrypted data in %s; start this node with its key and node.encryption.off, wait until "bsmtpd status" no longer mentions encryption, then stop it again`, dir))
+		return res, mail.Fail(mail.Conflict, fmt.Sprintf(`nothing was changed, because the older build cannot read the encrypted data in %s; start this node with its key and node.encryption.off, wait until "bsmtpd status" no longer mentions encryption, then stop it again`, dir))
 	}
 	if !id.Ready {
-		return done, mail.Fail(mail.Denied, fmt.Sprintf("node %s never became active in its cluster and holds no mail; empty %s and start the older build", id.Node, dir))
+		return res, mail.Fail(mail.Denied, fmt.Sprintf("node %s never became active in its cluster and holds no mail; empty %s and start the older build", id.Node, dir))
 	}
-	if err := stepBackAlone(ctx, h, dir, id.Node); err != nil {
-		return done, err
+	if err := downgradeStandalone(ctx, h, dir, id.Node); err != nil {
+		return res, err
 	}
-	if done.Moved, err = migrate.Downgrade(h, dir, id); err == nil {
-		done.Form = migrate.DowngradeFormat
+	if res.Moved, err = migrate.Downgrade(h, dir, id); err == nil {
+		res.Format = migrate.DowngradeFormat
 	}
-	return done, err
+	return res, err
 }
 
-// stepBackAlone is Node.StepBack of a node that nobody else could ask.
-func stepBackAlone(ctx context.Context, h host.Host, dir, node string) error {
+// downgradeStandalone is Node.StepBack of a node that nobody else could ask.
+func downgradeStandalone(ctx context.Context, h host.Host, dir, node string) error {
 	db, err := datadir.OpenState(h.FS, dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
 	if err != nil {
 		return err
@@ -146,12 +146,12 @@ func stepBackAlone(ctx context.Context, h host.Host, dir, node string) error {
 	if err = errors.Join(err, db.Close()); err != nil || len(members) > 1 {
 		return err
 	}
-	n, err := Open(h, Options{Dir: dir, Node: node, alone: true, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
+	n, err := Open(h, Options{Dir: dir, Node: node, standalone: true, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		return err
 	}
 	if err = n.WaitReady(ctx); err == nil {
-		_, err = n.StepBack(ctx, "bsmtpd spool downgrade")
+		_, err = n.Downgrade(ctx, "bsmtpd spool downgrade")
 	}
 	return errors.Join(err, n.Close())
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func givenKeys(seeds ...uint64) (g atrest.Keyring) {
+func testKeyring(seeds ...uint64) (g atrest.Keyring) {
 	for _, seed := range seeds {
 		key, _ := atrest.NewKey(host.RandReader(rand.New(rand.NewPCG(seed, 0))))
 		g.Keys, g.Source = append(g.Keys, key), "the file"
@@ -38,44 +38,44 @@ func givenKeys(seeds ...uint64) (g atrest.Keyring) {
 var randSeed atomic.Uint64
 
 // startWith starts the node with keys, on files that stand on its disk.
-func (w *world) startWith(files vfs.FS, given atrest.Keyring) error {
-	h, o := w.options(false)
+func (fx *fixture) startWith(files vfs.FS, keyring atrest.Keyring) error {
+	h, o := fx.options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
-	o.Given, o.Still, o.Heartbeat, o.MemTableBytes, o.CacheBytes = given, true, time.Second, 256<<10, 1<<20
+	o.Keyring, o.SimulatedTime, o.Heartbeat, o.MemTableBytes, o.CacheBytes = keyring, true, time.Second, 256<<10, 1<<20
 	n, err := Open(h, o)
 	if err != nil {
 		return err
 	}
-	w.node = n
-	return n.WaitReady(w.t.Context())
+	fx.node = n
+	return n.WaitReady(fx.t.Context())
 }
 
-func (w *world) ok(err error) {
-	w.t.Helper()
+func (fx *fixture) must(err error) {
+	fx.t.Helper()
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 }
 
-// secretMail leaves some in the rows, on the shelf and in the log.
-func (w *world) secretMail() map[mail.ID]string {
-	w.account("jansen", 1<<30)
+// addSecretMail leaves some in the rows, on the shelf and in the log.
+func (fx *fixture) addSecretMail() map[mail.ID]string {
+	fx.addAccount("jansen", 1<<30)
 	bodies := map[mail.ID]string{}
 	for i := range 12 {
 		body := fmt.Sprint(i, strings.Repeat(" between us", 1+i%3*300))
-		got, err := w.mail(body, "jansen")
-		w.ok(err)
+		got, err := fx.sendMail(body, "jansen")
+		fx.must(err)
 		bodies[got.ID] = body
 	}
-	w.ok(w.node.db.Flush())
+	fx.must(fx.node.db.Flush())
 	return bodies
 }
 
-func (w *world) rewritten() {
-	w.t.Helper()
-	for began := time.Now(); w.node.Encryption().Rewriting; time.Sleep(time.Second) {
-		if time.Since(began) > 10*time.Minute {
-			w.t.Fatalf("it does not come to its end: %+v, %v", w.node.Encryption(), w.node.Unrewritten())
+func (fx *fixture) waitRekeyed() {
+	fx.t.Helper()
+	for start := time.Now(); fx.node.Encryption().Rewriting; time.Sleep(time.Second) {
+		if time.Since(start) > 10*time.Minute {
+			fx.t.Fatalf("it does not come to its end: %+v, %v", fx.node.Encryption(), fx.node.RekeyError())
 		}
 	}
 }
@@ -95,7 +95,7 @@ func allFiles(disk vfs.FS, dir string) map[string]string {
 	return out
 }
 
-func telltales(disk vfs.FS) (names []string) {
+func plaintextFiles(disk vfs.FS) (names []string) {
 	for name, text := range allFiles(disk, "/data") {
 		if strings.Contains(text, "between us") || strings.Contains(text, "jansen") {
 			names = append(names, name)
@@ -104,20 +104,20 @@ func telltales(disk vfs.FS) (names []string) {
 	return names
 }
 
-// outages keeps the disk as a power cut before each change would leave it.
-type outages struct {
-	mu    sync.Mutex
-	on    bool
-	disks []*vfs.MemFS
+// crashRecorder keeps the disk as a power cut before each change would leave it.
+type crashRecorder struct {
+	mu      sync.Mutex
+	enabled bool
+	disks   []*vfs.MemFS
 }
 
-func (o *outages) of(disk *vfs.MemFS) vfs.FS {
+func (r *crashRecorder) wrap(disk *vfs.MemFS) vfs.FS {
 	rng := rand.New(rand.NewPCG(5, 6))
-	return errorfs.Wrap(lockedLinks{disk, &o.mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		if o.on && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
-			o.disks = append(o.disks, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
+	return errorfs.Wrap(lockedLinks{disk, &r.mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.enabled && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
+			r.disks = append(r.disks, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
 		}
 		return nil
 	}))
@@ -136,47 +136,47 @@ func (l lockedLinks) Link(oldname, newname string) error {
 	return l.FS.Link(oldname, newname)
 }
 
-func (o *outages) record(on bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.on = on
+func (r *crashRecorder) record(on bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.enabled = on
 }
 
-func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
+func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 	tier.LongUnderRace(t)
-	off := givenKeys(1)
+	off := testKeyring(1)
 	off.DecryptOnly = true
 	for name, c := range map[string]struct{ before, during, after atrest.Keyring }{
-		"on":          {atrest.Keyring{}, givenKeys(1), givenKeys(1)},
-		"another key": {givenKeys(1), givenKeys(2, 1), givenKeys(2)},
-		"off":         {givenKeys(1), off, atrest.Keyring{}},
+		"on":          {atrest.Keyring{}, testKeyring(1), testKeyring(1)},
+		"another key": {testKeyring(1), testKeyring(2, 1), testKeyring(2)},
+		"off":         {testKeyring(1), off, atrest.Keyring{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, cuts := &world{t: t, disk: vfs.NewCrashableMem()}, &outages{}
-				w.ok(w.startWith(cuts.of(w.disk), c.before))
-				bodies := w.secretMail()
-				w.rewritten()
+				fx, cuts := &fixture{t: t, disk: vfs.NewCrashableMem()}, &crashRecorder{}
+				fx.must(fx.startWith(cuts.wrap(fx.disk), c.before))
+				bodies := fx.addSecretMail()
+				fx.waitRekeyed()
 				cuts.record(true)
-				w.ok(w.node.FollowKey(c.during, false))
-				w.rewritten()
+				fx.must(fx.node.ApplyKeys(c.during, false))
+				fx.waitRekeyed()
 				cuts.record(false)
-				w.ok(w.node.Close())
+				fx.must(fx.node.Close())
 				if len(cuts.disks) < 30 {
 					t.Fatalf("only %d steps", len(cuts.disks))
 				}
-				for step, disk := range append(cuts.disks, w.disk) {
+				for step, disk := range append(cuts.disks, fx.disk) {
 					t.Log("step", step)
-					v := &world{t: t, disk: disk}
-					v.ok(v.startWith(disk, c.during))
-					v.rewritten()
+					v := &fixture{t: t, disk: disk}
+					v.must(v.startWith(disk, c.during))
+					v.waitRekeyed()
 					v.crash(uint64(step))
-					v.ok(v.startWith(v.disk, c.after))
-					v.holds(bodies)
-					v.ok(v.node.Close())
+					v.must(v.startWith(v.disk, c.after))
+					v.wantBodies(bodies)
+					v.must(v.node.Close())
 					on := c.after.ShouldEncrypt()
-					if format := v.node.Identity().Format; (format == datadir.FormatEncrypted) != on || (len(telltales(v.disk)) == 0) != on {
-						t.Fatalf("format %d; in clear: %v", format, telltales(v.disk))
+					if format := v.node.Identity().Format; (format == datadir.FormatEncrypted) != on || (len(plaintextFiles(v.disk)) == 0) != on {
+						t.Fatalf("format %d; in clear: %v", format, plaintextFiles(v.disk))
 					}
 					if _, err := v.node.dataKeys.Derive(v.node.dataKeys.Current()-1, "", nil); err == nil {
 						t.Fatal("the data key of before is still there")
@@ -189,38 +189,38 @@ func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
 
 func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disk: vfs.NewCrashableMem()}
-		w.ok(w.startWith(w.disk, givenKeys(1)))
-		bodies := w.secretMail()
-		w.crash(1)
-		before := allFiles(w.disk, "/data")
-		h, _ := w.options(false)
-		for _, g := range []atrest.Keyring{{}, {DecryptOnly: true}, givenKeys(2)} {
+		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx.must(fx.startWith(fx.disk, testKeyring(1)))
+		bodies := fx.addSecretMail()
+		fx.crash(1)
+		before := allFiles(fx.disk, "/data")
+		h, _ := fx.options(false)
+		for _, g := range []atrest.Keyring{{}, {DecryptOnly: true}, testKeyring(2)} {
 			_, verify := datadir.Verify(h, "/data", "n1", g, nil)
 			_, rescue := Rescue(h, "/data", "n1", g)
-			for _, err := range []error{w.startWith(w.disk, g), verify, rescue} {
-				if mail.KindOf(err) != mail.Denied || !strings.Contains(err.Error(), "encrypted with key "+givenKeys(1).Keys[0].Name()) {
+			for _, err := range []error{fx.startWith(fx.disk, g), verify, rescue} {
+				if mail.KindOf(err) != mail.Denied || !strings.Contains(err.Error(), "encrypted with key "+testKeyring(1).Keys[0].Name()) {
 					t.Errorf("with %v: %v", g, err)
 				}
 			}
 		}
-		if _, err := Downgrade(t.Context(), h, "/data", "n1"); err == nil || !strings.Contains(err.Error(), "node.encryption.off") {
+		if _, err := DowngradeDir(t.Context(), h, "/data", "n1"); err == nil || !strings.Contains(err.Error(), "node.encryption.off") {
 			t.Errorf("downgrade: %v", err)
 		}
-		if !maps.Equal(before, allFiles(w.disk, "/data")) {
+		if !maps.Equal(before, allFiles(fx.disk, "/data")) {
 			t.Error("the directory was changed")
 		}
 
-		_, err := Rescue(h, "/data", "n1", givenKeys(1))
-		w.ok(err)
-		w.ok(w.startWith(w.disk, givenKeys(1)))
-		w.holds(bodies)
-		if w.ok(w.node.Close()); w.node.Identity().Format != datadir.FormatEncrypted {
+		_, err := Rescue(h, "/data", "n1", testKeyring(1))
+		fx.must(err)
+		fx.must(fx.startWith(fx.disk, testKeyring(1)))
+		fx.wantBodies(bodies)
+		if fx.must(fx.node.Close()); fx.node.Identity().Format != datadir.FormatEncrypted {
 			t.Error("after a rescue an older build would start on it")
 		}
 
-		w.ok(errors.Join(w.disk.Remove("/data/"+atrest.KeyStoreName), w.disk.Remove("/data/"+atrest.KeyStoreCopyName)))
-		if err := w.startWith(w.disk, givenKeys(1)); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "lacks both") {
+		fx.must(errors.Join(fx.disk.Remove("/data/"+atrest.KeyStoreName), fx.disk.Remove("/data/"+atrest.KeyStoreCopyName)))
+		if err := fx.startWith(fx.disk, testKeyring(1)); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "lacks both") {
 			t.Errorf("without data keys: %v", err)
 		}
 	})
@@ -228,115 +228,115 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 
 func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disk: vfs.NewCrashableMem()}
-		w.ok(w.startWith(w.disk, atrest.Keyring{}))
-		bodies := w.secretMail()
+		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
+		bodies := fx.addSecretMail()
 		var plain, sealed bytes.Buffer
-		_, err := w.node.Backup(t.Context(), &plain)
-		w.ok(errors.Join(err, w.node.FollowKey(givenKeys(1), false)))
-		info, err := w.node.Backup(t.Context(), &sealed)
-		w.ok(err)
-		left, _, err := w.node.OpenBackup()
-		if w.ok(errors.Join(err, left.Close(), w.node.Close())); w.node.streams.some() || info.Records == 0 || bytes.Contains(sealed.Bytes(), []byte("jansen")) {
+		_, err := fx.node.Backup(t.Context(), &plain)
+		fx.must(errors.Join(err, fx.node.ApplyKeys(testKeyring(1), false)))
+		info, err := fx.node.Backup(t.Context(), &sealed)
+		fx.must(err)
+		left, _, err := fx.node.OpenBackup()
+		if fx.must(errors.Join(err, left.Close(), fx.node.Close())); fx.node.streams.hasOpen() || info.Records == 0 || bytes.Contains(sealed.Bytes(), []byte("jansen")) {
 			t.Errorf("%+v", info)
 		}
 		for _, backup := range [][]byte{plain.Bytes(), sealed.Bytes()} {
-			v := &world{t: t, disk: vfs.NewCrashableMem()}
+			v := &fixture{t: t, disk: vfs.NewCrashableMem()}
 			h, _ := v.options(false)
-			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Keyring: givenKeys(2, 1)}
+			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Keyring: testKeyring(2, 1)}
 			if _, err := datadir.Restore(h, o, bytes.NewReader(backup[:len(backup)-1])); mail.KindOf(err) != mail.Broken || len(allFiles(v.disk, "/")) > 0 {
 				t.Errorf("one that was cut off: %v", err)
 			}
 			_, err := datadir.Restore(h, o, bytes.NewReader(backup))
-			v.ok(err)
-			if r, err := datadir.Verify(h, "/data", "n1", givenKeys(2), nil); err != nil || !r.OK() || len(telltales(v.disk)) > 0 {
-				t.Errorf("%+v, %v; in clear: %v", r, err, telltales(v.disk))
+			v.must(err)
+			if r, err := datadir.Verify(h, "/data", "n1", testKeyring(2), nil); err != nil || !r.OK() || len(plaintextFiles(v.disk)) > 0 {
+				t.Errorf("%+v, %v; in clear: %v", r, err, plaintextFiles(v.disk))
 			}
-			v.ok(v.startWith(v.disk, givenKeys(2)))
-			v.holds(bodies)
-			v.ok(v.node.Close())
+			v.must(v.startWith(v.disk, testKeyring(2)))
+			v.wantBodies(bodies)
+			v.must(v.node.Close())
 		}
 	})
 }
 
-func TestRowsOfAnotherNodeWaitEncryptedAndKeepTheirKey(t *testing.T) {
+func TestReceivedSnapshotIsEncryptedAndKeepsItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disk: vfs.NewCrashableMem()}
-		w.ok(w.startWith(w.disk, givenKeys(1)))
-		defer w.node.Close()
-		w.secretMail()
-		w.rewritten()
-		_, stream := w.copy()
-		w.ok(w.sent(1000, 9, stream))
-		if names := telltales(w.disk); len(names) > 0 {
+		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx.must(fx.startWith(fx.disk, testKeyring(1)))
+		defer fx.node.Close()
+		fx.addSecretMail()
+		fx.waitRekeyed()
+		_, stream := fx.readStream()
+		fx.must(fx.receiveSnapshot(1000, 9, stream))
+		if names := plaintextFiles(fx.disk); len(names) > 0 {
 			t.Errorf("in clear: %v", names)
 		}
-		w.ok(w.node.FollowKey(givenKeys(2, 1), false))
+		fx.must(fx.node.ApplyKeys(testKeyring(2, 1), false))
 		time.Sleep(10 * time.Minute)
-		_, rows, err := w.node.snaps.Open(snapshots.ID(1000, 9))
-		w.ok(err)
-		if got, err := io.ReadAll(rows); !bytes.Equal(got, stream) || !w.node.Encryption().Rewriting {
-			t.Errorf("%d bytes of %d, %v; %+v", len(got), len(stream), err, w.node.Encryption())
+		_, r, err := fx.node.snaps.Open(snapshots.ID(1000, 9))
+		fx.must(err)
+		if got, err := io.ReadAll(r); !bytes.Equal(got, stream) || !fx.node.Encryption().Rewriting {
+			t.Errorf("%d bytes of %d, %v; %+v", len(got), len(stream), err, fx.node.Encryption())
 		}
-		w.ok(errors.Join(rows.Close(), w.node.snaps.DiscardStreams()))
-		w.rewritten()
+		fx.must(errors.Join(r.Close(), fx.node.snaps.DiscardStreams()))
+		fx.waitRekeyed()
 	})
 }
 
 func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, before := range []atrest.Keyring{{}, givenKeys(1)} {
-			w := &world{t: t, disk: vfs.NewCrashableMem()}
-			w.ok(w.startWith(w.disk, before))
-			w.ok(w.node.Close())
-			h, _ := w.options(false)
-			_, err := Rescue(h, "/data", "n1", givenKeys(2, 1))
-			w.ok(errors.Join(err, w.startWith(w.disk, before)))
-			w.ok(w.node.Close())
+		for _, before := range []atrest.Keyring{{}, testKeyring(1)} {
+			fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+			fx.must(fx.startWith(fx.disk, before))
+			fx.must(fx.node.Close())
+			h, _ := fx.options(false)
+			_, err := Rescue(h, "/data", "n1", testKeyring(2, 1))
+			fx.must(errors.Join(err, fx.startWith(fx.disk, before)))
+			fx.must(fx.node.Close())
 		}
 	})
 }
 
-func TestAnExchangeThatCannotBeUndoneSaysToKeepBothKeys(t *testing.T) {
+func TestFailedKeyRotationAdvisesKeepingBothKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, broken := &world{t: t, disk: vfs.NewCrashableMem()}, &atomic.Bool{}
-		w.ok(w.startWith(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		fx, broken := &fixture{t: t, disk: vfs.NewCrashableMem()}, &atomic.Bool{}
+		fx.must(fx.startWith(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if broken.Load() && op.Kind == errorfs.OpFileSync && op.Path == "/data" {
 				return errorfs.ErrInjected
 			}
 			return nil
-		})), givenKeys(1)))
-		defer w.node.Close()
-		w.rewritten()
+		})), testKeyring(1)))
+		defer fx.node.Close()
+		fx.waitRekeyed()
 		broken.Store(true)
-		g := givenKeys(2, 1)
-		err := w.node.FollowKey(g, true)
-		time.Sleep(2 * safeLook)
-		for _, err := range []error{err, w.node.Unrewritten()} {
+		g := testKeyring(2, 1)
+		err := fx.node.ApplyKeys(g, true)
+		time.Sleep(2 * keyStoreCheckInterval)
+		for _, err := range []error{err, fx.node.RekeyError()} {
 			if !strings.Contains(fmt.Sprint(err), "keep both keys, because the next start may need "+g.Keys[1].Name()+" or "+g.Keys[0].Name()) {
 				t.Error(err)
 			}
 		}
 		broken.Store(false)
-		time.Sleep(2 * safeLook)
-		w.ok(w.node.Unrewritten())
+		time.Sleep(2 * keyStoreCheckInterval)
+		fx.must(fx.node.RekeyError())
 	})
 }
 
-func TestTheLogIsRewrittenOnlyWhereThereIsRoom(t *testing.T) {
+func TestLogRekeyNeedsFreeSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disk: vfs.NewCrashableMem()}
-		w.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})
-		w.ok(w.startWith(w.disk, atrest.Keyring{}))
-		defer w.node.Close()
-		bodies := w.secretMail()
-		w.ok(w.node.FollowKey(givenKeys(1), false))
-		time.Sleep(2 * safeLook)
-		if _, some := w.node.oldLog(); !some || mail.KindOf(w.node.rekeyLog()) != mail.LowSpace {
-			t.Errorf("without room: %v", w.node.Unrewritten())
+		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})
+		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
+		defer fx.node.Close()
+		bodies := fx.addSecretMail()
+		fx.must(fx.node.ApplyKeys(testKeyring(1), false))
+		time.Sleep(2 * keyStoreCheckInterval)
+		if _, found := fx.node.staleLogBytes(); !found || mail.KindOf(fx.node.rekeyLog()) != mail.LowSpace {
+			t.Errorf("without room: %v", fx.node.RekeyError())
 		}
-		w.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 50 << 30, TotalBytes: 100 << 30})
-		w.rewritten()
-		w.holds(bodies)
+		fx.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 50 << 30, TotalBytes: 100 << 30})
+		fx.waitRekeyed()
+		fx.wantBodies(bodies)
 	})
 }

@@ -42,27 +42,27 @@ func (f *fatalFile) Sync() error {
 
 // After such an error pebble's locks are held for ever. The node must still come
 // to its end, or nobody starts it again.
-func TestANodeWhoseRowsHaveFailedCanBeClosed(t *testing.T) {
-	for name, when := range map[string]func(w *world){
-		"in a snapshot": func(w *world) {
-			w.node.fsm.due <- struct{}{}
-			<-w.fail
+func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
+	for name, trigger := range map[string]func(fx *fixture){
+		"in a snapshot": func(fx *fixture) {
+			fx.node.fsm.snapshotDue <- struct{}{}
+			<-fx.fatal
 		},
-		"while it is closed": func(*world) {},
+		"while it is closed": func(*fixture) {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.account("jansen", 1<<20)
+			fx := newFixture(t)
+			fx.addAccount("jansen", 1<<20)
 			broken := &fatalFS{}
-			w.on(func(h *host.Host, _ *Options) { broken.FS, h.FS = h.FS, broken })
-			got, err := w.mail("kept", "jansen")
+			fx.restartWith(func(h *host.Host, _ *Options) { broken.FS, h.FS = h.FS, broken })
+			got, err := fx.sendMail("kept", "jansen")
 			if err != nil {
 				t.Fatal(err)
 			}
 			broken.fail.Store(true)
-			when(w)
+			trigger(fx)
 			closed := make(chan error, 1)
-			go func() { closed <- w.node.Close() }()
+			go func() { closed <- fx.node.Close() }()
 			select {
 			case err := <-closed:
 				if err == nil {
@@ -71,15 +71,15 @@ func TestANodeWhoseRowsHaveFailedCanBeClosed(t *testing.T) {
 			case <-time.After(time.Minute):
 				t.Fatal("closing never ends")
 			}
-			if _, err := w.mail("late", "jansen"); mail.KindOf(err) != mail.Unavailable {
+			if _, err := fx.sendMail("late", "jansen"); mail.KindOf(err) != mail.Unavailable {
 				t.Errorf("a failed node answers %v, want unavailable", err)
 			}
-			w.disk = w.disk.CrashClone(vfs.CrashCloneCfg{})
-			w.start(false)
-			if b := w.body("account/jansen", got.ID); b != "kept" {
+			fx.disk = fx.disk.CrashClone(vfs.CrashCloneCfg{})
+			fx.start(false)
+			if b := fx.readBody("account/jansen", got.ID); b != "kept" {
 				t.Errorf("after the restart the message is %q", b)
 			}
-			w.node.Close()
+			fx.node.Close()
 		})
 	}
 }
@@ -87,51 +87,51 @@ func TestANodeWhoseRowsHaveFailedCanBeClosed(t *testing.T) {
 // The disk is full, and the node is started: nobody should replace a disk for that.
 func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 	for cause, full := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
-		w := newWorld(t)
-		go w.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
-		if err := <-w.fail; strings.Contains(err.Error(), "nothing is lost: free some space on the file system of") != full {
+		fx := newFixture(t)
+		go fx.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
+		if err := <-fx.fatal; strings.Contains(err.Error(), "nothing is lost: free some space on the file system of") != full {
 			t.Errorf("%v: %v", cause, err)
 		}
-		w.node.Close()
+		fx.node.Close()
 	}
 }
 
 // Files that were removed take writes and fsyncs as if nothing had happened: what is
 // acknowledged then is lost.
 func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
-	for name, look := range map[string]func(w *world){
-		"by itself, after mail": func(w *world) {
-			if _, err := w.mail("late", "jansen"); err != nil {
+	for name, trigger := range map[string]func(fx *fixture){
+		"by itself, after mail": func(fx *fixture) {
+			if _, err := fx.sendMail("late", "jansen"); err != nil {
 				t.Log(err)
 			}
 		},
-		"when it looks":      func(w *world) { w.node.CheckPlace() },
-		"when it is stopped": func(w *world) { w.node.Close() },
+		"when it looks":      func(fx *fixture) { fx.node.CheckDataDir() },
+		"when it is stopped": func(fx *fixture) { fx.node.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.account("jansen", 1<<20)
-			if err := w.disk.RemoveAll(w.node.opts.Dir); err != nil {
+			fx := newFixture(t)
+			fx.addAccount("jansen", 1<<20)
+			if err := fx.disk.RemoveAll(fx.node.opts.Dir); err != nil {
 				t.Fatal(err)
 			}
-			look(w)
+			trigger(fx)
 			select {
-			case err := <-w.fail:
+			case err := <-fx.fatal:
 				if !strings.Contains(err.Error(), "no longer exists") {
 					t.Errorf("it fails with %q", err)
 				}
 			case <-time.After(30 * time.Second):
 				t.Fatal("it goes on")
 			}
-			w.node.Close() // comes to its end
+			fx.node.Close() // comes to its end
 		})
 	}
 }
 
 // Whoever opens a directory is told, also where pebble would end the process.
-func TestADirectoryWhoseRowsFailWhileTheyAreOpenedIsRefused(t *testing.T) {
-	w := &world{t: t, disk: vfs.NewCrashableMem()}
-	h, o := w.options(false)
+func TestOpenFailsIfStateStoreFails(t *testing.T) {
+	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	h, o := fx.options(false)
 	broken := &fatalFS{FS: h.FS}
 	broken.fail.Store(true)
 	h.FS = broken

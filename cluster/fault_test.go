@@ -42,47 +42,47 @@ func (f *failingFile) SyncData() error {
 // countingFS counts what changes the disk, and calls back at one such change.
 type countingFS struct {
 	host.FS
-	n, when atomic.Int64
-	then    func()
+	n, hookAt atomic.Int64
+	hook      func()
 }
 
-func (c *countingFS) at(n int64, then func()) { c.when.Store(n); c.then = then }
+func (c *countingFS) setHook(n int64, hook func()) { c.hookAt.Store(n); c.hook = hook }
 
-func (c *countingFS) change() {
-	if c.n.Add(1) == c.when.Load() {
-		c.then()
+func (c *countingFS) countWrite() {
+	if c.n.Add(1) == c.hookAt.Load() {
+		c.hook()
 	}
 }
 
 func (c *countingFS) Create(name string, cat vfs.DiskWriteCategory) (vfs.File, error) {
-	c.change()
+	c.countWrite()
 	f, err := c.FS.Create(name, cat)
 	return &countingFile{f, c}, err
 }
 
 func (c *countingFS) OpenReadWrite(name string, cat vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
-	c.change()
+	c.countWrite()
 	f, err := c.FS.OpenReadWrite(name, cat, o...)
 	return &countingFile{f, c}, err
 }
 
 func (c *countingFS) Rename(from, to string) error {
-	c.change()
+	c.countWrite()
 	return c.FS.Rename(from, to)
 }
 
 func (c *countingFS) Remove(name string) error {
-	c.change()
+	c.countWrite()
 	return c.FS.Remove(name)
 }
 
 func (c *countingFS) Link(from, to string) error {
-	c.change()
+	c.countWrite()
 	return c.FS.Link(from, to)
 }
 
 func (c *countingFS) MkdirAll(dir string, perm os.FileMode) error {
-	c.change()
+	c.countWrite()
 	return c.FS.MkdirAll(dir, perm)
 }
 
@@ -92,21 +92,21 @@ type countingFile struct {
 }
 
 func (f *countingFile) Write(p []byte) (int, error) {
-	f.fs.change()
+	f.fs.countWrite()
 	return f.File.Write(p)
 }
 
 func (f *countingFile) WriteAt(p []byte, off int64) (int, error) {
-	f.fs.change()
+	f.fs.countWrite()
 	return f.File.WriteAt(p, off)
 }
 
 func (f *countingFile) Sync() error {
-	f.fs.change()
+	f.fs.countWrite()
 	return f.File.Sync()
 }
 
 func (f *countingFile) SyncData() error {
-	f.fs.change()
+	f.fs.countWrite()
 	return f.File.SyncData()
 }

@@ -18,79 +18,81 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-const watchLead = 25 * time.Millisecond
+const forwardPollInterval = 25 * time.Millisecond
 
-// maxForward bounds a batch that another node sends: more than one command stands in
+// maxForwardBytes bounds a batch that another node sends: more than one command stands in
 // no larger entry than machine.MaxEntryBytes, see fill.
-const maxForward = machine.HeaderBytes + machine.MaxCommandBytes + machine.MaxEntryBytes
+const maxForwardBytes = machine.HeaderBytes + machine.MaxCommandBytes + machine.MaxEntryBytes
 
-// forward sends a batch to the leader. An error that is neither notProposed nor of kind
+// forward sends a batch to the leader. An error that is neither isNotProposed nor of kind
 // Invalid leaves open what becomes of it. The same number may arrive there twice: see
 // inbox. The leader that does not know a number any more has begun anew, and leads, if
 // it does, in a later term.
-func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error {
-	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.protocol()}.AppendTo(b.entry[:0])
-	n.metrics.forwarded.Add(float64(b.commands()))
-	for tries := 0; ; tries++ {
+func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
+	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
+	n.metrics.forwarded.Add(float64(b.numCommands()))
+	for attempts := 0; ; attempts++ {
 		cctx, cancel := context.WithCancel(ctx)
 		done := make(chan error, 1)
-		go func() { done <- n.post(cctx, leader, b) }()
-		err := n.watch(done, b)
+		go func() { done <- n.postBatch(cctx, leader, b) }()
+		err := n.awaitForward(done, b)
 		cancel()
-		var refused *callError
+		var rejected *rejectionError
 		switch {
 		case err == nil:
 			return nil
-		case notProposed(err), errors.As(err, &refused):
-			if tries > 0 { // by a process that may not be the one that got it before
+		case isNotProposed(err), errors.As(err, &rejected):
+			if attempts > 0 { // by a process that may not be the one that got it before
 				return fmt.Errorf("the retry was rejected: %v", err)
 			}
 			return err
 		}
 		select {
-		case <-time.After(repeatPause):
+		case <-time.After(forwardRetry):
 		case <-ctx.Done():
 			return err
 		}
 		// Retry only while the leader is known. After a long partition it may not recognize a duplicate (maxInbox).
-		if now, term := n.leader(); now != leader || term != b.term || len(b.ended) > 0 {
+		if current, term := n.leaderAndTerm(); current != leader || term != b.term || len(b.result) > 0 {
 			return err
 		}
 	}
 }
 
-// watch waits until a forwarded batch is answered or applied, or its term ends.
+// awaitForward waits until a forwarded batch is answered or applied, or its term ends.
 //
 // A change of the known leader within the term does not end the wait. Raft clears the leader ID when
 // heartbeats are late, and a late heartbeat can restore the previous term's ID. The outcome of a batch
 // abandoned at that point would stay unknown until the term ends.
-func (n *proposer) watch(done <-chan error, b *parcel) error {
-	look := time.NewTicker(watchLead)
-	defer look.Stop()
+func (n *proposer) awaitForward(done <-chan error, b *batch) error {
+	ticker := time.NewTicker(forwardPollInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case err := <-done:
 			return err
-		case <-look.C:
-			if len(b.ended) > 0 {
+		case <-ticker.C:
+			if len(b.result) > 0 {
 				return nil
 			}
 			if n.raft.CurrentTerm() != b.term {
-				return errLeadMoved
+				return errLeaderChanged
 			}
 		}
 	}
 }
 
-var errLeadMoved = errors.New("the leader changed while a command was being forwarded")
+var errLeaderChanged = errors.New("the leader changed while a command was being forwarded")
 
-// callError is an answer that will not change: its text is the leader's.
-type callError struct{ text string }
+// rejectionError is an answer that will not change: its text is the leader's.
+type rejectionError struct{ text string }
 
-func (e *callError) Error() string { return e.text }
-func (e *callError) Unwrap() error { return &mail.Error{Kind: mail.Invalid, Err: errors.New(e.text)} }
+func (e *rejectionError) Error() string { return e.text }
+func (e *rejectionError) Unwrap() error {
+	return &mail.Error{Kind: mail.Invalid, Err: errors.New(e.text)}
+}
 
-func (n *proposer) post(ctx context.Context, leader string, b *parcel) error {
+func (n *proposer) postBatch(ctx context.Context, leader string, b *batch) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+leader+pathPropose, bytes.NewReader(b.entry))
 	if err != nil {
 		return err
@@ -101,7 +103,7 @@ func (n *proposer) post(ctx context.Context, leader string, b *parcel) error {
 		return err
 	}
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	switch resp.StatusCode {
 	case http.StatusNoContent:
 		if index, err := strconv.ParseUint(resp.Header.Get(headerEntry), 10, 64); err == nil && n.trans != nil {
@@ -111,7 +113,7 @@ func (n *proposer) post(ctx context.Context, leader string, b *parcel) error {
 	case http.StatusConflict:
 		return raft.ErrNotLeader
 	case http.StatusBadRequest:
-		return &callError{strings.TrimSpace(string(text))}
+		return &rejectionError{strings.TrimSpace(string(text))}
 	}
 	return fmt.Errorf("%s answered %s: %s", leader, resp.Status, strings.TrimSpace(string(text)))
 }
@@ -119,40 +121,40 @@ func (n *proposer) post(ctx context.Context, leader string, b *parcel) error {
 // servePropose makes an entry of another node's batch.
 func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
 	// ReadFrom wants room beyond the end, or it copies all into twice the memory.
-	body := bytes.NewBuffer(make([]byte, 0, max(0, min(r.ContentLength, maxForward))+bytes.MinRead))
-	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, maxForward)); err != nil {
+	body := bytes.NewBuffer(make([]byte, 0, max(0, min(r.ContentLength, maxForwardBytes))+bytes.MinRead))
+	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, maxForwardBytes)); err != nil {
 		http.Error(w, err.Error(), http.StatusRequestTimeout)
 		return
 	}
-	h, arriving, err := machine.ValidateEntry(body.Bytes(), n.opts.Node)
+	h, messages, err := machine.ValidateEntry(body.Bytes(), n.opts.Node)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	defer n.arrivals.begin(arriving)()
-	switch index, err := n.inbox.take(h, func() (uint64, error) { return n.orderFor(h, body.Bytes()) }); {
+	defer n.intakeCounts.begin(messages)()
+	switch index, err := n.inbox.doOnce(h, func() (uint64, error) { return n.appendForwarded(h, body.Bytes()) }); {
 	case err == nil:
 		w.Header().Set(headerEntry, strconv.FormatUint(index, 10))
 		w.WriteHeader(http.StatusNoContent)
-	case notProposed(err):
+	case isNotProposed(err):
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}
 }
 
-// orderFor is order for another node's batch. It gives the index of the entry.
-func (n *proposer) orderFor(h machine.Header, entry []byte) (uint64, error) {
+// appendForwarded is order for another node's batch. It gives the index of the entry.
+func (n *proposer) appendForwarded(h machine.Header, entry []byte) (uint64, error) {
 	if err := n.Failed(); err != nil {
 		return 0, err
 	}
-	if leader, term := n.leader(); leader != n.opts.Node || term != h.Term || !n.timed.Load() {
+	if leader, term := n.leaderAndTerm(); leader != n.opts.Node || term != h.Term || !n.clockSynced.Load() {
 		return 0, raft.ErrNotLeader
 	}
-	if !n.asking.begin() {
+	if !n.raftCalls.begin() {
 		return 0, raft.ErrNotLeader
 	}
-	defer n.asking.under.Done()
+	defer n.raftCalls.active.Done()
 	machine.SetEntryTime(entry, n.Now())
 	f := n.raft.Apply(entry, n.opts.ApplyTimeout)
 	if err := f.Error(); err != nil {
@@ -165,12 +167,12 @@ func (n *proposer) orderFor(h machine.Header, entry []byte) (uint64, error) {
 // answer did not arrive, does not become a second entry. A leader of a later term need
 // not know them: they do not count there.
 type inbox struct {
-	mu    sync.Mutex // guards the rest
-	known map[machine.Header]*receipt
-	order []machine.Header
+	mu      sync.Mutex // guards the rest
+	entries map[machine.Header]*inboxEntry
+	order   []machine.Header
 }
 
-type receipt struct {
+type inboxEntry struct {
 	done  chan struct{}
 	index uint64 // after done
 	err   error  // likewise
@@ -179,27 +181,27 @@ type receipt struct {
 // maxInbox is far more than all nodes can have on their way (maxInFlight each).
 const maxInbox = 4096
 
-// take does what has to be done for a batch, once. It gives the index of its entry.
-func (i *inbox) take(h machine.Header, do func() (uint64, error)) (uint64, error) {
+// doOnce does what has to be done for a batch, once. It gives the index of its entry.
+func (i *inbox) doOnce(h machine.Header, do func() (uint64, error)) (uint64, error) {
 	h.At = 0
 	i.mu.Lock()
-	t := i.known[h]
-	if t != nil {
+	e := i.entries[h]
+	if e != nil {
 		i.mu.Unlock()
-		<-t.done
-		return t.index, t.err
+		<-e.done
+		return e.index, e.err
 	}
-	t = &receipt{done: make(chan struct{})}
-	if i.known == nil {
-		i.known = map[machine.Header]*receipt{}
+	e = &inboxEntry{done: make(chan struct{})}
+	if i.entries == nil {
+		i.entries = map[machine.Header]*inboxEntry{}
 	}
-	i.known[h] = t
+	i.entries[h] = e
 	if i.order = append(i.order, h); len(i.order) > maxInbox {
-		delete(i.known, i.order[0])
+		delete(i.entries, i.order[0])
 		i.order = i.order[1:]
 	}
 	i.mu.Unlock()
-	t.index, t.err = do()
-	close(t.done)
-	return t.index, t.err
+	e.index, e.err = do()
+	close(e.done)
+	return e.index, e.err
 }

@@ -11,20 +11,20 @@ import (
 // After a leadership transfer, a late heartbeat can make a follower send a batch to the previous leader.
 // The follower must wait for the refusal, which allows it to send the batch again.
 func TestABatchSentToTheWrongNodeCanBeSentAgain(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	followers := s.followers()
+	tc := newTestCluster(t, 3, nil)
+	followers := tc.followers()
 	sender, wrong := followers[0], followers[1]
-	batch := newParcel([]*proposal{{done: make(chan machine.Reply, 1)}})
-	for _, term := sender.leader(); !sender.outbox.send(batch, term); {
-		_, term = sender.leader()
+	batch := newBatch([]*proposal{{done: make(chan machine.Reply, 1)}})
+	for _, term := sender.leaderAndTerm(); !sender.outbox.add(batch, term); {
+		_, term = sender.leaderAndTerm()
 	}
-	defer sender.outbox.drop(batch)
+	defer sender.outbox.remove(batch)
 
 	wrong.inbox.mu.Lock() // delays the reply until the sender has seen that another node leads
-	time.AfterFunc(8*watchLead, wrong.inbox.mu.Unlock)
+	time.AfterFunc(8*forwardPollInterval, wrong.inbox.mu.Unlock)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if result := sender.deliver(ctx, wrong.name, batch); !result.dead {
+	if result := sender.submitBatch(ctx, wrong.name, batch); !result.retryable {
 		t.Errorf("the batch cannot be sent again: %v", result.err)
 	}
 }

@@ -17,13 +17,13 @@ type fsm struct {
 	node    *Node
 	machine *machine.Machine
 
-	bytes int64         // of log applied since the last snapshot was asked for
-	due   chan struct{} // 1 deep: a snapshot is due
+	bytesSinceSnapshot int64         // of log applied since the last snapshot was asked for
+	snapshotDue        chan struct{} // 1 deep: a snapshot is due
 }
 
 func newFSM(n *Node, m *machine.Machine) *fsm {
-	n.show(m)
-	return &fsm{node: n, machine: m, due: make(chan struct{}, 1)}
+	n.publishState(m)
+	return &fsm{node: n, machine: m, snapshotDue: make(chan struct{}, 1)}
 }
 
 var (
@@ -44,33 +44,33 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	}
 	f.node.applying.Start()
 	last := logs[len(logs)-1]
-	f.node.memory.applied.advance(standing{last.Index, last.Term})
-	done, effects, err := f.applyDroppingDamage(logs)
+	f.node.logGuard.applied.advance(logPosition{last.Index, last.Term})
+	results, effects, err := f.applyDroppingDamage(logs)
 	f.node.applying.Stop()
 	if err != nil {
 		f.node.fail(fmt.Errorf("apply: %w", err))
 		return out
 	}
-	f.node.show(f.machine)
-	for i := range done { // whoever waits may read the rows now
-		f.node.outbox.applied(logs[i].Term, &done[i])
+	f.node.publishState(f.machine)
+	for i := range results { // whoever waits may read the rows now
+		f.node.outbox.onApplied(logs[i].Term, &results[i])
 	}
-	f.tellDamage(effects)
-	if len(effects) > 0 && f.node.opts.Effects != nil {
-		f.node.opts.Effects(effects)
+	f.logDamage(effects)
+	if len(effects) > 0 && f.node.opts.OnEffects != nil {
+		f.node.opts.OnEffects(effects)
 	}
-	if f.bytes >= f.node.opts.SnapshotBytes {
-		f.bytes = 0
+	if f.bytesSinceSnapshot >= f.node.opts.SnapshotBytes {
+		f.bytesSinceSnapshot = 0
 		select {
-		case f.due <- struct{}{}:
+		case f.snapshotDue <- struct{}{}:
 		default:
 		}
 	}
 	return out
 }
 
-// tellDamage tells of rows that do not decode.
-func (f *fsm) tellDamage(effects []spool.Effect) {
+// logDamage tells of rows that do not decode.
+func (f *fsm) logDamage(effects []spool.Effect) {
 	for _, e := range effects {
 		if e.Kind == spool.EffectDamaged {
 			f.node.metrics.damaged.Inc()
@@ -84,13 +84,13 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 	for _, l := range logs {
 		size += min(len(l.Data), 4<<10) + len(l.Data)/8 // the rows; bodies stay in the log
 	}
-	f.node.turn <- struct{}{}
-	defer func() { <-f.node.turn }()
+	f.node.stateLock <- struct{}{}
+	defer func() { <-f.node.stateLock }()
 	tx := f.node.db.BeginSized(size)
-	done := make([]machine.ApplyResult, len(logs))
+	results := make([]machine.ApplyResult, len(logs))
 	var effects []spool.Effect
 	for i, l := range logs {
-		f.bytes += int64(len(l.Data))
+		f.bytesSinceSnapshot += int64(len(l.Data))
 		if l.Type != raft.LogCommand {
 			if err := f.machine.Skip(tx, l.Index); err != nil {
 				return nil, nil, err
@@ -98,7 +98,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 			continue
 		}
 		var err error
-		if done[i], err = f.machine.Apply(tx, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
+		if results[i], err = f.machine.Apply(tx, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
 			return nil, nil, err
 		}
 		if err := f.node.requireProtocol(f.machine.Protocol()); err != nil {
@@ -107,26 +107,26 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 		if len(l.Data) > body.MinLogChunkBytes { // else no body can stand in it
 			f.node.chunks.Cache(l.Index, l.Data)
 		}
-		effects = append(effects, done[i].Effects...)
-		f.node.flow.Add(f.machine.Now(), done[i].Flow)
-		if done[i].Compare && f.node.link != nil {
-			if err := errors.Join(f.node.flow.Write(tx), tx.Commit()); err != nil {
+		effects = append(effects, results[i].Effects...)
+		f.node.trafficCounter.Add(f.machine.Now(), results[i].Flow)
+		if results[i].Compare && f.node.link != nil {
+			if err := errors.Join(f.node.trafficCounter.Write(tx), tx.Commit()); err != nil {
 				return nil, nil, err
 			}
-			f.node.comparing.freeze(l.Index, f.node.db)
+			f.node.comparer.queueComparison(l.Index, f.node.db)
 			tx = f.node.db.BeginSized(size)
 		}
 	}
-	if err := errors.Join(f.node.flow.Write(tx), tx.Commit()); err != nil {
+	if err := errors.Join(f.node.trafficCounter.Write(tx), tx.Commit()); err != nil {
 		return nil, nil, err
 	}
-	f.node.shown.directory.Store(f.machine.DirectoryVersion())
-	if f.node.shown.members.Swap(f.machine.MembersVersion()) != f.machine.MembersVersion() || f.node.book.Load().overtaken(f.machine.Applied()) {
-		f.node.rosterChanged(f.machine.Applied())
+	f.node.published.directoryVersion.Store(f.machine.DirectoryVersion())
+	if f.node.published.membersVersion.Swap(f.machine.MembersVersion()) != f.machine.MembersVersion() || f.node.view.Load().isSuperseded(f.machine.Applied()) {
+		f.node.onMembersChanged(f.machine.Applied())
 	}
 	f.node.clock.AdvanceTo(f.machine.Now())
 	f.node.metrics.applied.Set(float64(f.machine.Applied()))
-	return done, effects, nil
+	return results, effects, nil
 }
 
 // Snapshot implements raft.FSM.
@@ -134,15 +134,15 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.node.Failed(); err != nil {
 		return nil, err
 	}
-	return flushed{f.node}, nil
+	return flushSnapshot{f.node}, nil
 }
 
-// flushed is a snapshot: the rows made durable where they are.
-type flushed struct{ node *Node }
+// flushSnapshot is a snapshot: the rows made durable where they are.
+type flushSnapshot struct{ node *Node }
 
 // Persist implements raft.FSMSnapshot. Entries applied since Snapshot may be
 // flushed along; they are skipped when the log brings them again.
-func (s flushed) Persist(sink raft.SnapshotSink) error {
+func (s flushSnapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.node.db.Flush(); err != nil {
 		sink.Cancel()
 		return fmt.Errorf("flush the state store: %w", err)
@@ -151,4 +151,4 @@ func (s flushed) Persist(sink raft.SnapshotSink) error {
 }
 
 // Release implements raft.FSMSnapshot.
-func (s flushed) Release() {}
+func (s flushSnapshot) Release() {}

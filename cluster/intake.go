@@ -24,7 +24,7 @@ import (
 //
 // rescreen is called to replace m.Rules if a new rule is committed ahead of the message. It is nil for mail that is
 // exempt from rules and mirrors.
-func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen Screen) (spool.EnqueueResult, error) {
+func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen ScreenFunc) (spool.EnqueueResult, error) {
 	if m.Pickup != nil {
 		m.Pickup.Node = n.opts.Node
 	}
@@ -33,7 +33,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		Pickup:  m.Pickup,
 		Copies:  m.MirrorCopies,
 	}
-	if rescreen == nil || !n.Screens() {
+	if rescreen == nil || !n.SupportsScreening() {
 		return n.storeUnscreened(ctx, c, m.Rules.Matches, body)
 	}
 	retry := false
@@ -44,9 +44,9 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		retry = true
 		return m.Rules, nil
 	}
-	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
 		c.Relayed.Message.Enqueue = e
-		return proposeScreened[spool.EnqueueResult](ctx, n, c, beside, screen)
+		return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
 	})
 }
 
@@ -73,10 +73,10 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrore
 	default:
 		return n.storeInbound(ctx, c.Relayed.Message, c.Relayed.History, body)
 	}
-	if n.allowed(command()) != nil {
+	if n.checkSupport(command()) != nil {
 		return spool.EnqueueResult{}, mail.Fail(kind, unsupported)
 	}
-	return n.keep(ctx, c.Relayed.Message.Enqueue, body, func(e spool.Enqueue) any {
+	return n.proposeMessage(ctx, c.Relayed.Message.Enqueue, body, func(e spool.Enqueue) any {
 		c.Relayed.Message.Enqueue = e
 		return command()
 	})
@@ -84,68 +84,68 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrore
 
 // storeInbound stores a message that has none of the optional parts. While a member does not support the filter, the
 // message is queued as if it had not been filtered.
-func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, seen history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
-	c := machine.EnqueueFiltered{Message: m, History: seen}
-	counted := n.all(machine.EnqueueRelayed{})
-	if !counted && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
+func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, arrival history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
+	c := machine.EnqueueFiltered{Message: m, History: arrival}
+	countUsage := n.allSupport(machine.EnqueueRelayed{})
+	if !countUsage && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
 		return spool.EnqueueResult{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
 	}
-	if !counted && !n.all(c) {
-		plain, answer := c.Unfiltered()
+	if !countUsage && !n.allSupport(c) {
+		plain, mapResult := c.Unfiltered()
 		out, err := n.Enqueue(ctx, plain, body)
 		if err != nil {
 			return out, err
 		}
-		return answer(out), nil
+		return mapResult(out), nil
 	}
-	return n.keep(ctx, c.Message.Enqueue, body, func(m spool.Enqueue) any {
+	return n.proposeMessage(ctx, c.Message.Enqueue, body, func(m spool.Enqueue) any {
 		c.Message.Enqueue = m
-		if counted {
+		if countUsage {
 			return machine.EnqueueRelayed{Message: c.Message, History: c.History}
 		}
 		return c
 	})
 }
 
-// Arrivals counts new mail on its way into the log. Who has other work for the node
+// IntakeStats counts new mail on its way into the log. Who has other work for the node
 // sees by it whether new mail has to wait.
-type Arrivals struct {
+type IntakeStats struct {
 	Stored       uint64        // messages that were answered since the node began
 	TotalLatency time.Duration // how long all of them took together, from the proposal on
 	InFlight     int           // messages without an answer yet
 }
 
-// arrivals is what Arrivals is read from. A body's chunks do not count: how long
+// intakeCounters is what Arrivals is read from. A body's chunks do not count: how long
 // they take says more about the message than about the node.
-type arrivals struct{ stored, took, waiting atomic.Int64 }
+type intakeCounters struct{ stored, latency, waiting atomic.Int64 }
 
 // begin notes that messages are proposed; what it returns, that they were answered.
-func (a *arrivals) begin(count int64) (end func()) {
-	began := time.Now()
+func (a *intakeCounters) begin(count int64) (end func()) {
+	start := time.Now()
 	a.waiting.Add(count)
 	return func() {
-		a.took.Add(count * int64(time.Since(began)))
+		a.latency.Add(count * int64(time.Since(start)))
 		a.stored.Add(count)
 		a.waiting.Add(-count)
 	}
 }
 
-// Arrivals gives the counts of now.
-func (n *proposer) Arrivals() Arrivals {
-	a := &n.arrivals
-	return Arrivals{Stored: uint64(a.stored.Load()), TotalLatency: time.Duration(a.took.Load()), InFlight: int(a.waiting.Load())}
+// IntakeStats gives the counts of now.
+func (n *proposer) IntakeStats() IntakeStats {
+	a := &n.intakeCounts
+	return IntakeStats{Stored: uint64(a.stored.Load()), TotalLatency: time.Duration(a.latency.Load()), InFlight: int(a.waiting.Load())}
 }
 
-// StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
+// StageMirrorCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
 // about is how many bytes it is likely to have at most.
-func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (id spool.BodyID, err error) {
-	for number, last := 0, false; !last; number, about = number+1, spool.ChunkBytes {
-		room := spool.ChunkBytes
-		if about <= smallChunk {
-			room = smallChunk
+func (n *proposer) StageMirrorCopy(ctx context.Context, r io.Reader, sizeHint int64) (id spool.BodyID, err error) {
+	for number, last := 0, false; !last; number, sizeHint = number+1, spool.ChunkBytes {
+		bufSize := spool.ChunkBytes
+		if sizeHint <= smallChunkBytes {
+			bufSize = smallChunkBytes
 		}
-		chunk := n.pool.get(room)
-		size, err := io.ReadFull(text, *chunk)
+		chunk := n.pool.get(bufSize)
+		size, err := io.ReadFull(r, *chunk)
 		if last = err == io.EOF || err == io.ErrUnexpectedEOF; err != nil && !last {
 			return 0, fmt.Errorf("read the message: %w", err)
 		}
@@ -154,8 +154,8 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 		}
 		if number == 0 && !last {
 			select {
-			case n.staging <- struct{}{}:
-				defer func() { <-n.staging }()
+			case n.stagingSlots <- struct{}{}:
+				defer func() { <-n.stagingSlots }()
 			case <-ctx.Done():
 				return 0, errors.New("too many large messages are waiting to be stored")
 			}
@@ -171,30 +171,30 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 }
 
 // Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
-func (n *proposer) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
-	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
+func (n *proposer) Resend(ctx context.Context, mark catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
+	return n.proposeMessage(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m
-		return machine.Resend{Mark: of, Message: a}
+		return machine.Resend{Mark: mark, Message: a}
 	})
 }
 
 // Commands that put mail into queues together with its rule holds and mirror copies; see machine.Screened.
 
-// Screen matches the mail of a command against the rules that this node has applied.
-type Screen func() (rulebook.Screening, error)
+// ScreenFunc matches the mail of a command against the rules that this node has applied.
+type ScreenFunc func() (rulebook.Screening, error)
 
 // maxScreenings bounds how often one command is proposed. Each retry means that another rule has been added.
 const maxScreenings = rulebook.MaxRules + 1
 
 // proposeScreened proposes a command, and repeats that if a new rule was committed ahead of it. The rejection arrives
 // when this node has applied the command, and therefore also that rule.
-func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, beside []byte, screen Screen) (out R, err error) {
+func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, data []byte, screen ScreenFunc) (out R, err error) {
 	for range maxScreenings {
 		command := machine.Screened[C]{Command: c}
 		if command.Rules, err = screen(); err != nil {
 			break
 		}
-		if out, err = propose[R](ctx, n, command, beside); !errors.Is(err, rulebook.ErrStale) {
+		if out, err = propose[R](ctx, n, command, data); !errors.Is(err, rulebook.ErrStale) {
 			break
 		}
 	}
@@ -202,46 +202,46 @@ func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, beside []b
 }
 
 // ScreenedResend is Resend with rule holds.
-func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen Screen) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
+func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen ScreenFunc) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
 		c.Message.Enqueue = m
-		return proposeScreened[spool.EnqueueResult](ctx, n, c, beside, screen)
+		return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
 	})
 }
 
 // ScreenedEnqueue is Enqueue with rule holds.
-func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen Screen) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, c, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
-		return proposeScreened[spool.EnqueueResult](ctx, n, m, beside, screen)
+func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen ScreenFunc) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+		return proposeScreened[spool.EnqueueResult](ctx, n, m, data, screen)
 	})
 }
 
 // ScreenedRequeue is Act for spool.ActRequeue, with rule holds.
-func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen Screen) (spool.ActResult, error) {
+func (n *proposer) ScreenedRequeue(ctx context.Context, c spool.Act, screen ScreenFunc) (spool.ActResult, error) {
 	return proposeScreened[spool.ActResult](ctx, n, c, nil, screen)
 }
 
-// ScreenedLetOut is LetOut with rule holds and mirror copies.
-func (n *proposer) ScreenedLetOut(ctx context.Context, c machine.MirroredRelease, screen Screen) (spool.ActResult, error) {
+// ScreenedRelease is ReleaseQuarantine with rule holds and mirror copies.
+func (n *proposer) ScreenedRelease(ctx context.Context, c machine.MirroredRelease, screen ScreenFunc) (spool.ActResult, error) {
 	return proposeScreened[spool.ActResult](ctx, n, c, nil, screen)
 }
 
-// ScreenedSendOn is SendOn with rule holds and mirror copies.
-func (n *proposer) ScreenedSendOn(ctx context.Context, c machine.MirroredForward, screen Screen) (spool.EnqueueResult, error) {
+// ScreenedForward is ForwardQuarantined with rule holds and mirror copies.
+func (n *proposer) ScreenedForward(ctx context.Context, c machine.MirroredForward, screen ScreenFunc) (spool.EnqueueResult, error) {
 	return proposeScreened[spool.EnqueueResult](ctx, n, c, nil, screen)
 }
 
 // ScreenedReassign moves queued mail to a domain's new owner. It waits for an active delivery session to end.
-func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReassign, screen Screen) (spool.ReassignResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, busyWait)
+func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReassign, screen ScreenFunc) (spool.ReassignResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()
 	for {
-		done, err := proposeScreened[spool.ReassignResult](ctx, n, c, nil, screen)
-		if err != nil || !done.Busy {
-			return done, err
+		res, err := proposeScreened[spool.ReassignResult](ctx, n, c, nil, screen)
+		if err != nil || !res.Busy {
+			return res, err
 		}
-		if host.Sleep(ctx, busyPause) != nil {
-			return done, mail.Fail(mail.Conflict, string(c.Reassign.From)+" is still being delivered; try again, or hold that queue first")
+		if host.Sleep(ctx, busyRetry) != nil {
+			return res, mail.Fail(mail.Conflict, string(c.Reassign.From)+" is still being delivered; try again, or hold that queue first")
 		}
 	}
 }

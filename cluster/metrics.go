@@ -10,55 +10,55 @@ import (
 )
 
 type metrics struct {
-	entryCommands  prometheus.Histogram
-	forwarded      prometheus.Counter
-	syncEntries    prometheus.Histogram
-	syncSeconds    prometheus.Histogram
-	applied        prometheus.Gauge
-	snapshots      prometheus.Counter
-	snapshotErrors prometheus.Counter
-	badReads       prometheus.Counter
-	dropped        prometheus.Counter
-	broughtHome    prometheus.Counter
-	shelf          prometheus.Gauge
-	clock          clock.Metrics
-	damaged        prometheus.Counter
-	forgotten      prometheus.Gauge
-	differing      prometheus.Gauge
-	diverged       prometheus.Gauge
-	divergedPeers  prometheus.Gauge
-	unrecovered    prometheus.Gauge
-	encrypted      prometheus.Gauge
-	toRewrite      prometheus.Gauge
+	entryCommands     prometheus.Histogram
+	forwarded         prometheus.Counter
+	syncEntries       prometheus.Histogram
+	syncSeconds       prometheus.Histogram
+	applied           prometheus.Gauge
+	snapshots         prometheus.Counter
+	snapshotErrors    prometheus.Counter
+	badReads          prometheus.Counter
+	dropped           prometheus.Counter
+	copiedOutBytes    prometheus.Counter
+	retainedBytes     prometheus.Gauge
+	clock             clock.Metrics
+	damaged           prometheus.Counter
+	rolledBackEntries prometheus.Gauge
+	mismatchNodes     prometheus.Gauge
+	diverged          prometheus.Gauge
+	divergedPeers     prometheus.Gauge
+	unrecovered       prometheus.Gauge
+	encrypted         prometheus.Gauge
+	rekeyRemaining    prometheus.Gauge
 }
 
-// stored hears that entries of the log are durable.
-func (m *metrics) stored(entries int, took time.Duration) {
+// observeSync hears that entries of the log are durable.
+func (m *metrics) observeSync(entries int, took time.Duration) {
 	m.syncSeconds.Observe(took.Seconds())
 	m.syncEntries.Observe(float64(entries))
 }
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		clock:          clock.NewMetrics(r),
-		damaged:        r.Counter("spool_damaged_rows_total", "Records that could not be decoded and were set aside or skipped. They need an operator's attention."),
-		entryCommands:  r.SizeHistogram("log_entry_commands", "Commands per Raft log entry."),
-		forwarded:      r.Counter("log_forwarded_commands_total", "Commands forwarded to the leader."),
-		syncEntries:    r.SizeHistogram("log_sync_entries", "Raft log entries per fsync."),
-		syncSeconds:    r.DurationHistogram("log_sync_seconds", "Time to write and fsync Raft log entries."),
-		applied:        r.Gauge("log_applied_index", "Index of the last Raft log entry applied to the state store."),
-		snapshots:      r.Counter("log_snapshots_total", "Snapshots taken. Each flushes the state store and truncates the Raft log."),
-		badReads:       r.Counter("state_damage_total", "State store reads that failed on a damaged block or a missing file."),
-		dropped:        r.Counter("state_dropped_ranges_total", "Damaged key ranges that were dropped from the state store because mail does not depend on them."),
-		broughtHome:    r.Counter("log_brought_home_bytes_total", "Bytes of queued mail copied to the state store when the Raft log was truncated."),
-		shelf:          r.Gauge("log_shelf_bytes", "Size of the Raft log segments retained after truncation because most of their mail is still queued."),
-		forgotten:      r.Gauge("log_forgotten_entries", "Acknowledged Raft log entries that were missing at startup, because of restored data or lost disk writes. Reset at the next start."),
-		differing:      r.Gauge("cluster_differing_nodes", "Nodes whose state differed from the majority, or from this node, at the last replica comparison."),
-		diverged:       r.Gauge("cluster_diverged", "Times that this node has diverged from the cluster. Each counts until an operator removes its diverged-N directory."),
-		divergedPeers:  r.Gauge("cluster_diverged_peers", "Followers that have reported divergence to this leader and have not been restarted."),
-		unrecovered:    r.Gauge("cluster_unrecovered_messages", "Messages that exist only in this node's diverged state and could not be queued again."),
-		encrypted:      r.Gauge("encryption_on", "1 if this node encrypts the mail and state that it writes."),
-		toRewrite:      r.Gauge("encryption_left_bytes", "Bytes still to be rewritten after a key rotation, or after encryption was enabled or disabled."),
-		snapshotErrors: r.Counter("log_snapshot_errors_total", "Snapshots that failed; the log grows until one succeeds."),
+		clock:             clock.NewMetrics(r),
+		damaged:           r.Counter("spool_damaged_rows_total", "Records that could not be decoded and were set aside or skipped. They need an operator's attention."),
+		entryCommands:     r.SizeHistogram("log_entry_commands", "Commands per Raft log entry."),
+		forwarded:         r.Counter("log_forwarded_commands_total", "Commands forwarded to the leader."),
+		syncEntries:       r.SizeHistogram("log_sync_entries", "Raft log entries per fsync."),
+		syncSeconds:       r.DurationHistogram("log_sync_seconds", "Time to write and fsync Raft log entries."),
+		applied:           r.Gauge("log_applied_index", "Index of the last Raft log entry applied to the state store."),
+		snapshots:         r.Counter("log_snapshots_total", "Snapshots taken. Each flushes the state store and truncates the Raft log."),
+		badReads:          r.Counter("state_damage_total", "State store reads that failed on a damaged block or a missing file."),
+		dropped:           r.Counter("state_dropped_ranges_total", "Damaged key ranges that were dropped from the state store because mail does not depend on them."),
+		copiedOutBytes:    r.Counter("log_brought_home_bytes_total", "Bytes of queued mail copied to the state store when the Raft log was truncated."),
+		retainedBytes:     r.Gauge("log_shelf_bytes", "Size of the Raft log segments retained after truncation because most of their mail is still queued."),
+		rolledBackEntries: r.Gauge("log_forgotten_entries", "Acknowledged Raft log entries that were missing at startup, because of restored data or lost disk writes. Reset at the next start."),
+		mismatchNodes:     r.Gauge("cluster_differing_nodes", "Nodes whose state differed from the majority, or from this node, at the last replica comparison."),
+		diverged:          r.Gauge("cluster_diverged", "Times that this node has diverged from the cluster. Each counts until an operator removes its diverged-N directory."),
+		divergedPeers:     r.Gauge("cluster_diverged_peers", "Followers that have reported divergence to this leader and have not been restarted."),
+		unrecovered:       r.Gauge("cluster_unrecovered_messages", "Messages that exist only in this node's diverged state and could not be queued again."),
+		encrypted:         r.Gauge("encryption_on", "1 if this node encrypts the mail and state that it writes."),
+		rekeyRemaining:    r.Gauge("encryption_left_bytes", "Bytes still to be rewritten after a key rotation, or after encryption was enabled or disabled."),
+		snapshotErrors:    r.Counter("log_snapshot_errors_total", "Snapshots that failed; the log grows until one succeeds."),
 	}
 }

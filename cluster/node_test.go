@@ -23,94 +23,94 @@ import (
 	"bsmtpd/spool"
 )
 
-// world is a node on a disk in memory that can lose what was not synced.
-type world struct {
-	t    *testing.T
-	disk *vfs.MemFS
-	node *Node
-	fail chan error
+// fixture is a node on a disk in memory that can lose what was not synced.
+type fixture struct {
+	t     *testing.T
+	disk  *vfs.MemFS
+	node  *Node
+	fatal chan error
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, disk: vfs.NewCrashableMem()}
-	w.start(false)
-	return w
+func newFixture(t *testing.T) *fixture {
+	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx.start(false)
+	return fx
 }
 
-func (w *world) options(init bool) (host.Host, Options) {
+func (fx *fixture) options(init bool) (host.Host, Options) {
 	fail := make(chan error, 1) // the callback can outlive its node, so it must not read w.fail
-	w.fail = fail
-	h := host.Host{FS: host.MemFS(w.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
+	fx.fatal = fail
+	h := host.Host{FS: host.MemFS(fx.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
-		Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { fail <- err }}
+		Log: slog.New(slog.DiscardHandler), OnFatal: func(err error) { fail <- err }}
 }
 
-func (w *world) start(init bool) {
-	w.t.Helper()
-	n, err := Open(w.options(init))
+func (fx *fixture) start(init bool) {
+	fx.t.Helper()
+	n, err := Open(fx.options(init))
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(fx.t.Context(), time.Minute)
 	defer cancel()
 	if err := n.WaitReady(ctx); err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	w.node = n
+	fx.node = n
 }
 
 // crash stops the node as a power cut would: of what was not synced, a random
 // part is kept.
-func (w *world) crash(seed uint64) {
-	w.t.Helper()
-	after := w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
-	w.node.Close() // the old world goes on without anybody looking
-	w.disk = after
+func (fx *fixture) crash(seed uint64) {
+	fx.t.Helper()
+	after := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
+	fx.node.Close() // the old world goes on without anybody looking
+	fx.disk = after
 }
 
-func (w *world) account(login string, quota int64) {
-	w.t.Helper()
-	puts, err := command.Propose(w.t.Context(), w.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{
+func (fx *fixture) addAccount(login string, quota int64) {
+	fx.t.Helper()
+	results, err := command.Propose(fx.t.Context(), fx.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{
 		{Account: directory.Account{Login: mail.Login(login), Quota: quota}}}})
-	if err != nil || puts[0].Err() != nil {
-		w.t.Fatal(err, puts)
+	if err != nil || results[0].Err() != nil {
+		fx.t.Fatal(err, results)
 	}
 }
 
-func (w *world) mail(body string, logins ...string) (spool.EnqueueResult, error) {
+func (fx *fixture) sendMail(body string, logins ...string) (spool.EnqueueResult, error) {
 	m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body))}
 	for _, l := range logins {
 		m.Targets = append(m.Targets, spool.Target{Queue: spool.AccountQueue(mail.Login(l)),
 			To: []mail.Recipient{{Address: mail.Address("info@" + l + ".example")}}})
 	}
-	return w.node.Enqueue(w.t.Context(), m, strings.NewReader(body))
+	return fx.node.Enqueue(fx.t.Context(), m, strings.NewReader(body))
 }
 
-func (w *world) body(queue spool.QueueName, id mail.ID) string {
-	w.t.Helper()
-	m, ok, err := w.node.Spool().Message(queue, id)
+func (fx *fixture) readBody(queue spool.QueueName, id mail.ID) string {
+	fx.t.Helper()
+	m, ok, err := fx.node.Spool().Message(queue, id)
 	if err != nil || !ok {
-		w.t.Fatalf("message %s is not in queue %s: %v", id, queue, err)
+		fx.t.Fatalf("message %s is not in queue %s: %v", id, queue, err)
 	}
-	r, err := w.node.Spool().OpenBody(m.Body)
+	r, err := fx.node.Spool().OpenBody(m.Body)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	b, err := io.ReadAll(r)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return string(b)
 }
 
 func TestAcknowledgedMailSurvivesPowerCuts(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
 	type sent struct {
 		id   mail.ID
 		body string
 	}
-	var ledger []sent
+	var acked []sent
 	rng := rand.New(rand.NewPCG(3, 4))
 	for cut := range uint64(6) {
 		var mu sync.Mutex
@@ -122,45 +122,45 @@ func TestAcknowledgedMailSurvivesPowerCuts(t *testing.T) {
 			}
 			body := fmt.Sprintf("%d/%d %s", cut, i, bytes.Repeat([]byte{byte('a' + i)}, size))
 			wg.Go(func() {
-				got, err := w.mail(body, "jansen")
+				got, err := fx.sendMail(body, "jansen")
 				if err != nil {
 					t.Error(err)
 					return
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				ledger = append(ledger, sent{got.ID, body})
+				acked = append(acked, sent{got.ID, body})
 			})
 		}
 		wg.Wait()
 		if cut == 2 {
-			w.node.snapshot()
+			fx.node.takeSnapshot()
 		}
-		w.crash(cut)
-		w.start(false)
-		for _, s := range ledger {
-			if w.body("account/jansen", s.id) != s.body {
+		fx.crash(cut)
+		fx.start(false)
+		for _, s := range acked {
+			if fx.readBody("account/jansen", s.id) != s.body {
 				t.Fatalf("after cut %d: the body of %s has changed", cut, s.id)
 			}
 		}
 	}
 	var bytesHeld int64
-	for _, s := range ledger {
+	for _, s := range acked {
 		bytesHeld += int64(len(s.body))
 	}
-	u, err := w.node.Quota().Usage("jansen")
-	if err != nil || u.Bytes != bytesHeld || u.Messages != int64(len(ledger)) {
-		t.Errorf("usage %+v, %v; want %d bytes in %d messages", u, err, bytesHeld, len(ledger))
+	u, err := fx.node.Quota().Usage("jansen")
+	if err != nil || u.Bytes != bytesHeld || u.Messages != int64(len(acked)) {
+		t.Errorf("usage %+v, %v; want %d bytes in %d messages", u, err, bytesHeld, len(acked))
 	}
-	w.node.Close()
+	fx.node.Close()
 }
 
 func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.mail("x", "nobody"); err != nil {
+	fx := newFixture(t)
+	if _, err := fx.sendMail("x", "nobody"); err != nil {
 		t.Fatal(err)
 	}
-	w.node.Close()
+	fx.node.Close()
 	for _, c := range []struct {
 		name, want string
 		change     func(fs vfs.FS)
@@ -178,7 +178,7 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 		{"a torn identity", "is damaged", func(fs vfs.FS) { host.WriteFile(fs, "/data/identity.json", []byte(`{"clus`)) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := &world{t: t, disk: w.disk.CrashClone(vfs.CrashCloneCfg{})}
+			v := &fixture{t: t, disk: fx.disk.CrashClone(vfs.CrashCloneCfg{})}
 			c.change(v.disk)
 			n, err := Open(v.options(false))
 			if err == nil {
@@ -190,22 +190,22 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 			}
 		})
 	}
-	v := &world{t: t, disk: vfs.NewCrashableMem()}
+	v := &fixture{t: t, disk: vfs.NewCrashableMem()}
 	v.disk.MkdirAll("/data", 0o700)
 	v.start(true) // with --init an empty directory is meant
 	v.node.Close()
 }
 
 func TestQuotaIsExactHoweverManySend(t *testing.T) {
-	w := newWorld(t)
-	defer func() { w.node.Close() }()
-	w.account("jansen", 10_000)
+	fx := newFixture(t)
+	defer func() { fx.node.Close() }()
+	fx.addAccount("jansen", 10_000)
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	kept := 0
 	for range 40 {
 		wg.Go(func() {
-			got, err := w.mail(strings.Repeat("x", 999), "jansen")
+			got, err := fx.sendMail(strings.Repeat("x", 999), "jansen")
 			if err != nil {
 				t.Error(err)
 			}
@@ -219,39 +219,39 @@ func TestQuotaIsExactHoweverManySend(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if u, _ := w.node.Quota().Usage("jansen"); kept != 10 || u.Bytes != 9990 {
+	if u, _ := fx.node.Quota().Usage("jansen"); kept != 10 || u.Bytes != 9990 {
 		t.Errorf("%d messages kept, usage %+v; want 10 of 999 bytes in 10,000", kept, u)
 	}
 }
 
 func TestAFailingDiskStopsTheNodeAndAcknowledgesNothing(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.node.Close()
-	broken := &failingFS{FS: host.MemFS(w.disk)}
-	h, o := w.options(false)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.node.Close()
+	broken := &failingFS{FS: host.MemFS(fx.disk)}
+	h, o := fx.options(false)
 	h.FS = broken
 	n, err := Open(h, o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.node = n
+	fx.node = n
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.mail("before", "jansen"); err != nil {
+	if _, err := fx.sendMail("before", "jansen"); err != nil {
 		t.Fatal(err)
 	}
 	broken.fail.Store(true)
-	if got, err := w.mail("after", "jansen"); err == nil {
+	if got, err := fx.sendMail("after", "jansen"); err == nil {
 		t.Errorf("mail was acknowledged as %s on a disk that fails", got.ID)
 	}
 	select {
-	case <-w.fail:
+	case <-fx.fatal:
 	case <-time.After(time.Minute):
 		t.Error("nobody was told that the disk failed")
 	}
-	if _, err := w.mail("later", "jansen"); mail.KindOf(err) != mail.Unavailable {
+	if _, err := fx.sendMail("later", "jansen"); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("a stopped node answers %v, want unavailable", err)
 	}
 	n.Close()

@@ -25,41 +25,41 @@ import (
 // and nothing is stored twice. Each leader begins with an entry (lead), so this is
 // found out soon.
 
-// parcel is a batch of commands on their way into the log in one entry.
-type parcel struct {
+// batch is a batch of commands on their way into the log in one entry.
+type batch struct {
 	proposals []*proposal
 	entry     []byte // with room for the header in front
 	ends      []int  // where each proposal's command ends in entry
 
 	seq, term uint64
-	ended     chan ending // 1 deep
+	result    chan batchResult // 1 deep
 }
 
-// ending is what became of a batch.
-type ending struct {
-	replies []machine.Reply
-	dead    bool  // it never counted, and can be sent again
-	err     error // it may have counted or not
+// batchResult is what became of a batch.
+type batchResult struct {
+	replies   []machine.Reply
+	retryable bool  // it never counted, and can be sent again
+	err       error // it may have counted or not
 }
 
-// newParcel makes a batch. The memory of the commands is their proposers' again.
-func newParcel(all []*proposal) *parcel {
-	commands := make([]*machine.Command, len(all))
-	for i, pr := range all {
+// newBatch makes a batch. The memory of the commands is their proposers' again.
+func newBatch(proposals []*proposal) *batch {
+	commands := make([]*machine.Command, len(proposals))
+	for i, pr := range proposals {
 		commands[i] = &pr.Command
 	}
-	b := &parcel{proposals: all}
+	b := &batch{proposals: proposals}
 	b.entry, b.ends = machine.EncodeEntry(commands)
 	return b
 }
 
-// again makes the batch ready to be sent once more, without those for whom nobody
+// prepareRetry makes the batch ready to be sent once more, without those for whom nobody
 // waits any more; false: nobody does.
-func (b *parcel) again() bool {
-	from, next := machine.HeaderBytes, &parcel{}
+func (b *batch) prepareRetry() bool {
+	from, next := machine.HeaderBytes, &batch{}
 	next.entry = make([]byte, machine.HeaderBytes, len(b.entry))
 	for i, pr := range b.proposals {
-		if !pr.gone.Load() {
+		if !pr.abandoned.Load() {
 			next.proposals = append(next.proposals, pr)
 			next.entry = append(next.entry, b.entry[from:b.ends[i]]...)
 			next.ends = append(next.ends, len(next.entry))
@@ -70,21 +70,21 @@ func (b *parcel) again() bool {
 	return len(b.proposals) > 0
 }
 
-// tell answers all who wait.
-func (b *parcel) tell(e ending) {
+// complete answers all who wait.
+func (b *batch) complete(res batchResult) {
 	switch {
-	case e.err != nil:
-	case e.dead:
-		e.err = errors.New("leadership was lost before the commit")
-	case len(e.replies) != b.commands():
-		e.err = errors.New("the entry was not applied")
+	case res.err != nil:
+	case res.retryable:
+		res.err = errors.New("leadership was lost before the commit")
+	case len(res.replies) != b.numCommands():
+		res.err = errors.New("the entry was not applied")
 	}
-	if e.err != nil {
-		if mail.KindOf(e.err) == mail.Other {
-			e.err = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed: %w", e.err)}
+	if res.err != nil {
+		if mail.KindOf(res.err) == mail.Other {
+			res.err = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed: %w", res.err)}
 		}
 		for _, pr := range b.proposals {
-			pr.done <- machine.Reply{Err: e.err}
+			pr.done <- machine.Reply{Err: res.err}
 		}
 		return
 	}
@@ -93,13 +93,13 @@ func (b *parcel) tell(e ending) {
 			pr.done <- machine.Reply{}
 			continue
 		}
-		pr.done <- e.replies[0]
-		e.replies = e.replies[1:]
+		pr.done <- res.replies[0]
+		res.replies = res.replies[1:]
 	}
 }
 
-// commands counts the proposals that are not barriers.
-func (b *parcel) commands() (n int) {
+// numCommands counts the proposals that are not barriers.
+func (b *batch) numCommands() (n int) {
 	for _, pr := range b.proposals {
 		if !pr.IsEmpty() {
 			n++
@@ -112,147 +112,147 @@ func (b *parcel) commands() (n int) {
 type outbox struct {
 	origin uint64
 
-	mu   sync.Mutex // guards the rest
-	seq  uint64
-	sent map[uint64]*parcel
-	term uint64 // the latest of which an entry was applied here
+	mu      sync.Mutex // guards the rest
+	seq     uint64
+	pending map[uint64]*batch
+	term    uint64 // the latest of which an entry was applied here
 }
 
 func newOutbox(origin uint64) *outbox {
-	return &outbox{origin: max(1, origin), sent: map[uint64]*parcel{}}
+	return &outbox{origin: max(1, origin), pending: map[uint64]*batch{}}
 }
 
-// send notes that a batch goes to the leader of a term; false: the term is over.
-func (o *outbox) send(b *parcel, term uint64) bool {
+// add notes that a batch goes to the leader of a term; false: the term is over.
+func (o *outbox) add(b *batch, term uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term < o.term {
 		return false
 	}
 	o.seq++
-	b.seq, b.term, b.ended = o.seq, term, make(chan ending, 1)
-	o.sent[b.seq] = b
+	b.seq, b.term, b.result = o.seq, term, make(chan batchResult, 1)
+	o.pending[b.seq] = b
 	return true
 }
 
-// drop forgets a batch: it did not reach raft, or nobody waits for it.
-func (o *outbox) drop(b *parcel) {
+// remove forgets a batch: it did not reach raft, or nobody waits for it.
+func (o *outbox) remove(b *batch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.sent, b.seq)
+	delete(o.pending, b.seq)
 }
 
-// applied hears of an entry of a term that was applied here.
-func (o *outbox) applied(term uint64, a *machine.ApplyResult) {
+// onApplied hears of an entry of a term that was applied here.
+func (o *outbox) onApplied(term uint64, a *machine.ApplyResult) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term > o.term {
 		o.term = term
-		for seq, b := range o.sent { //deterministic: each hears the same
+		for seq, b := range o.pending { //deterministic: each hears the same
 			if b.term < term && (a == nil || a.Origin != o.origin || a.Seq != seq) {
-				delete(o.sent, seq)
-				b.ended <- ending{dead: true}
+				delete(o.pending, seq)
+				b.result <- batchResult{retryable: true}
 			}
 		}
 	}
 	if a == nil || a.Origin != o.origin {
 		return
 	}
-	if b := o.sent[a.Seq]; b != nil {
-		delete(o.sent, a.Seq)
-		b.ended <- ending{replies: a.Replies, dead: a.Stale}
+	if b := o.pending[a.Seq]; b != nil {
+		delete(o.pending, a.Seq)
+		b.result <- batchResult{replies: a.Replies, retryable: a.Stale}
 	}
 }
 
-// lost hears that entries were passed over: rows came from another node.
-func (o *outbox) lost() {
+// failAll hears that entries were passed over: rows came from another node.
+func (o *outbox) failAll() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for seq, b := range o.sent { //deterministic: each hears the same
-		delete(o.sent, seq)
-		b.ended <- ending{err: mail.Fail(mail.Unavailable, "the result is unknown because this node fell behind; the change may have been committed")}
+	for seq, b := range o.pending { //deterministic: each hears the same
+		delete(o.pending, seq)
+		b.result <- batchResult{err: mail.Fail(mail.Unavailable, "the result is unknown because this node fell behind; the change may have been committed")}
 	}
 }
 
 // Pauses between two tries.
 const (
-	leaderPause = 5 * time.Millisecond // while nobody leads
-	repeatPause = 50 * time.Millisecond
+	leaderPollInterval = 5 * time.Millisecond // while nobody leads
+	forwardRetry       = 50 * time.Millisecond
 )
 
-// carry brings a batch into the log, whoever leads, or tells that it could not be
+// commitBatch brings a batch into the log, whoever leads, or tells that it could not be
 // done in time.
-func (n *proposer) carry(b *parcel) {
+func (n *proposer) commitBatch(b *batch) {
 	ctx, cancel := context.WithTimeout(n.ctx, n.opts.ApplyTimeout)
 	defer cancel()
 	for {
-		leader, term := n.leader()
-		if leader == "" || !n.outbox.send(b, term) {
-			if host.Sleep(ctx, leaderPause) != nil {
-				b.tell(ending{err: errors.New("the cluster has no leader" + n.whyNot())})
+		leader, term := n.leaderAndTerm()
+		if leader == "" || !n.outbox.add(b, term) {
+			if host.Sleep(ctx, leaderPollInterval) != nil {
+				b.complete(batchResult{err: errors.New("the cluster has no leader" + n.leaderHint())})
 				return
 			}
 			continue
 		}
-		e := n.deliver(ctx, leader, b)
-		n.outbox.drop(b)
-		if !e.dead || ctx.Err() != nil {
-			b.tell(e)
+		res := n.submitBatch(ctx, leader, b)
+		n.outbox.remove(b)
+		if !res.retryable || ctx.Err() != nil {
+			b.complete(res)
 			return
 		}
-		if !b.again() {
+		if !b.prepareRetry() {
 			return
 		}
 	}
 }
 
-// deliver gives a batch to the leader of its term and waits for its end.
-func (n *proposer) deliver(ctx context.Context, leader string, b *parcel) ending {
+// submitBatch gives a batch to the leader of its term and waits for its end.
+func (n *proposer) submitBatch(ctx context.Context, leader string, b *batch) batchResult {
 	var err error
 	if leader == n.opts.Node {
-		err = n.order(b)
+		err = n.appendLocal(b)
 	} else {
 		err = n.forward(ctx, leader, b)
 	}
-	if notProposed(err) {
-		host.Sleep(ctx, leaderPause)
-		return ending{dead: true}
+	if isNotProposed(err) {
+		host.Sleep(ctx, leaderPollInterval)
+		return batchResult{retryable: true}
 	}
 	if mail.KindOf(err) == mail.Invalid || mail.KindOf(err) == mail.Conflict {
-		return ending{err: err}
+		return batchResult{err: err}
 	}
 	select {
-	case e := <-b.ended:
-		return e
+	case res := <-b.result:
+		return res
 	default:
 	}
 	if err == nil && leader == n.opts.Node { // raft has applied it, so the rows have failed
-		return ending{err: errors.New("the entry was not applied")}
+		return batchResult{err: errors.New("the entry was not applied")}
 	}
 	select {
-	case e := <-b.ended:
-		return e
+	case res := <-b.result:
+		return res
 	case <-n.failing:
-		return ending{err: n.Failed()}
+		return batchResult{err: n.Failed()}
 	case <-ctx.Done():
 		if err == nil { // it is committed, and has not come here
-			n.lag()
+			n.markLagging()
 			err = ctx.Err()
 		}
-		return ending{err: err}
+		return batchResult{err: err}
 	}
 }
 
-// order makes an entry of a batch; this node leads.
-func (n *proposer) order(b *parcel) error {
-	if !n.timed.Load() {
+// appendLocal makes an entry of a batch; this node leads.
+func (n *proposer) appendLocal(b *batch) error {
+	if !n.clockSynced.Load() {
 		return raft.ErrNotLeader // not quite yet
 	}
-	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.protocol()}.AppendTo(b.entry[:0])
+	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
 	return n.raft.Apply(b.entry, n.opts.ApplyTimeout).Error()
 }
 
-// notProposed reports an error of raft after which a batch surely stands in no log.
-func notProposed(err error) bool {
+// isNotProposed reports an error of raft after which a batch surely stands in no log.
+func isNotProposed(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
 }

@@ -21,18 +21,18 @@ const (
 	maxProposals     = 8192      // commands
 	maxProposalBytes = 64 << 20  // and their bytes together
 	maxInFlight      = 8         // batches between the proposer and their end
-	largeBatch       = 64 << 10  // bytes from which on a batch does not hold up the next
-	fullBytes        = 256 << 10 // bytes from which on nothing is added to it
+	largeBatchBytes  = 64 << 10  // bytes from which on a batch does not hold up the next
+	fullBatchBytes   = 256 << 10 // bytes from which on nothing is added to it
 	maxStaging       = 16        // large bodies on their way at one time
 )
 
 // proposal is one command on its way into the log, or none: see Barrier.
 type proposal struct {
 	machine.Command
-	done chan machine.Reply // 1 deep: whoever gave up waiting does not block the rest
-	gone atomic.Bool        // nobody waits for it any more
-	room int64              // of proposer.room; it is held until the command is in a batch
-	free atomic.Bool        // and was given back
+	done      chan machine.Reply // 1 deep: whoever gave up waiting does not block the rest
+	abandoned atomic.Bool        // nobody waits for it any more
+	reserved  int64              // of proposer.room; it is held until the command is in a batch
+	released  atomic.Bool        // and was given back
 }
 
 // proposer gathers commands into batches, each of which becomes an entry. While a
@@ -40,33 +40,33 @@ type proposal struct {
 // meanwhile share the next: the busier the node, the more commands an entry carries,
 // and the more a call and an fsync are worth.
 type proposer struct {
-	*clocks
-	in      chan *proposal
-	room    *semaphore.Weighted
-	staging chan struct{} // slots of maxStaging
-	flying  chan struct{} // slots of maxInFlight
-	ended   chan struct{} // closed when no more are gathered
-	work    sync.WaitGroup
+	*clockSync
+	proposals     chan *proposal
+	byteBudget    *semaphore.Weighted
+	stagingSlots  chan struct{} // slots of maxStaging
+	inFlightSlots chan struct{} // slots of maxInFlight
+	batcherStop   chan struct{} // closed when no more are gathered
+	batchWG       sync.WaitGroup
 
-	outbox   *outbox
-	inbox    inbox
-	pool     chunkPool // for bodies on their way in
-	arrivals arrivals
-	behind   atomic.Bool   // see Behind
-	lagged   chan struct{} // 1 deep: behind was set
+	outbox       *outbox
+	inbox        inbox
+	pool         chunkPool // for bodies on their way in
+	intakeCounts intakeCounters
+	lagging      atomic.Bool   // see Behind
+	lagWake      chan struct{} // 1 deep: behind was set
 }
 
-// prepare makes a proposer that gather can begin with. origin is the process.
-func (n *proposer) prepare(origin uint64) {
-	n.in, n.room = make(chan *proposal, maxProposals), semaphore.NewWeighted(maxProposalBytes)
-	n.staging, n.flying = make(chan struct{}, maxStaging), make(chan struct{}, maxInFlight)
-	n.ended, n.lagged = make(chan struct{}), make(chan struct{}, 1)
+// initProposer makes a proposer that gather can begin with. origin is the process.
+func (n *proposer) initProposer(origin uint64) {
+	n.proposals, n.byteBudget = make(chan *proposal, maxProposals), semaphore.NewWeighted(maxProposalBytes)
+	n.stagingSlots, n.inFlightSlots = make(chan struct{}, maxStaging), make(chan struct{}, maxInFlight)
+	n.batcherStop, n.lagWake = make(chan struct{}), make(chan struct{}, 1)
 	n.outbox = newOutbox(origin)
 }
 
-func (n *proposer) endGathering() {
-	close(n.ended)
-	n.work.Wait()
+func (n *proposer) stopBatching() {
+	close(n.batcherStop)
+	n.batchWG.Wait()
 }
 
 var errStopping = &mail.Error{Kind: mail.Unavailable, Err: mail.ErrEnding}
@@ -75,18 +75,18 @@ var errStopping = &mail.Error{Kind: mail.Unavailable, Err: mail.ErrEnding}
 // of Kind Unavailable leaves open whether it was.
 func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) {
 	size := int64(c.Size())
-	if !n.room.TryAcquire(size) {
+	if !n.byteBudget.TryAcquire(size) {
 		ctx, cancel := context.WithTimeout(ctx, n.opts.ApplyTimeout)
 		defer cancel()
-		if err := n.room.Acquire(ctx, size); err != nil {
+		if err := n.byteBudget.Acquire(ctx, size); err != nil {
 			return nil, mail.Fail(mail.Limit, "too many changes are waiting to be committed; try again later")
 		}
 	}
-	pr := &proposal{Command: c, done: make(chan machine.Reply, 1), room: size}
+	pr := &proposal{Command: c, done: make(chan machine.Reply, 1), reserved: size}
 	select {
-	case n.in <- pr:
+	case n.proposals <- pr:
 	default:
-		n.leave(pr)
+		n.releaseBudget(pr)
 		return nil, mail.Fail(mail.Limit, "too many changes are waiting to be committed; try again later")
 	}
 	timeout := time.NewTimer(n.opts.ApplyTimeout)
@@ -95,94 +95,94 @@ func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) 
 	case r := <-pr.done:
 		return r.Value, r.Err
 	case <-ctx.Done():
-		pr.gone.Store(true)
+		pr.abandoned.Store(true)
 		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed in time, but the change may still take effect: %w", ctx.Err())}
 	case <-timeout.C:
-		pr.gone.Store(true)
-		return nil, mail.Fail(mail.Unavailable, fmt.Sprintf("not committed within %s, but the change may still take effect%s", n.opts.ApplyTimeout, n.whyNot()))
+		pr.abandoned.Store(true)
+		return nil, mail.Fail(mail.Unavailable, fmt.Sprintf("not committed within %s, but the change may still take effect%s", n.opts.ApplyTimeout, n.leaderHint()))
 	case <-n.failing:
-		pr.gone.Store(true)
+		pr.abandoned.Store(true)
 		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the spool has failed: %w", n.Failed())}
-	case <-n.company.gone:
-		pr.gone.Store(true)
-		return nil, errDeserted
-	case <-n.ended:
-		n.leave(pr) // others wait for the room, and must hear of the end too
+	case <-n.departure.quorumLost:
+		pr.abandoned.Store(true)
+		return nil, errQuorumLost
+	case <-n.batcherStop:
+		n.releaseBudget(pr) // others wait for the room, and must hear of the end too
 		return nil, errStopping
 	}
 }
 
-// leave gives back the room of a command that is in a batch, or will be in none.
-func (n *proposer) leave(pr *proposal) {
-	if !pr.free.Swap(true) {
-		n.room.Release(pr.room)
+// releaseBudget gives back the room of a command that is in a batch, or will be in none.
+func (n *proposer) releaseBudget(pr *proposal) {
+	if !pr.released.Swap(true) {
+		n.byteBudget.Release(pr.reserved)
 	}
 }
 
-func (n *proposer) gather() {
-	var over *proposal
+func (n *proposer) batchLoop() {
+	var overflow *proposal
 	for {
 		select {
-		case n.flying <- struct{}{}:
-		case <-n.ended:
+		case n.inFlightSlots <- struct{}{}:
+		case <-n.batcherStop:
 			return
 		}
-		var all []*proposal
-		for len(all) == 0 {
-			first := over
+		var proposals []*proposal
+		for len(proposals) == 0 {
+			first := overflow
 			if first == nil {
 				select {
-				case first = <-n.in:
-				case <-n.ended:
+				case first = <-n.proposals:
+				case <-n.batcherStop:
 					return
 				}
 			}
-			all, over = n.fill(first)
+			proposals, overflow = n.fillBatch(first)
 		}
-		n.metrics.entryCommands.Observe(float64(len(all)))
-		b := newParcel(all)
-		if len(b.entry) < largeBatch { // it took all who waited
-			n.carry(b)
-			<-n.flying
+		n.metrics.entryCommands.Observe(float64(len(proposals)))
+		b := newBatch(proposals)
+		if len(b.entry) < largeBatchBytes { // it took all who waited
+			n.commitBatch(b)
+			<-n.inFlightSlots
 			continue
 		}
-		n.work.Go(func() {
-			n.carry(b)
-			<-n.flying
+		n.batchWG.Go(func() {
+			n.commitBatch(b)
+			<-n.inFlightSlots
 		})
 	}
 }
 
-// fill gives a proposal and those that wait behind it, as many as a batch takes. over
+// fillBatch gives a proposal and those that wait behind it, as many as a batch takes. over
 // had no room in it any more.
-func (n *proposer) fill(next *proposal) (all []*proposal, over *proposal) {
+func (n *proposer) fillBatch(next *proposal) (proposals []*proposal, overflow *proposal) {
 	for size := machine.HeaderBytes; ; {
-		if !n.dropped(next) {
-			if len(all) > 0 && size+next.Size() > machine.MaxEntryBytes {
-				return all, next
+		if !n.dropIfAbandoned(next) {
+			if len(proposals) > 0 && size+next.Size() > machine.MaxEntryBytes {
+				return proposals, next
 			}
-			all, size = append(all, next), size+next.Size()
-			n.leave(next)
+			proposals, size = append(proposals, next), size+next.Size()
+			n.releaseBudget(next)
 		}
-		if size >= fullBytes || len(all) >= machine.MaxCommands {
-			return all, nil
+		if size >= fullBatchBytes || len(proposals) >= machine.MaxCommands {
+			return proposals, nil
 		}
 		select {
-		case next = <-n.in:
+		case next = <-n.proposals:
 		default:
-			return all, nil
+			return proposals, nil
 		}
 	}
 }
 
-// dropped reports a command whose proposer was told that it was not committed in
+// dropIfAbandoned reports a command whose proposer was told that it was not committed in
 // time, and leaves it out: a sender who was told so sends his mail again, and it
 // would arrive twice.
-func (n *proposer) dropped(pr *proposal) bool {
-	if !pr.gone.Load() {
+func (n *proposer) dropIfAbandoned(pr *proposal) bool {
+	if !pr.abandoned.Load() {
 		return false
 	}
-	n.leave(pr)
+	n.releaseBudget(pr)
 	return true
 }
 
@@ -197,22 +197,22 @@ func (n *proposer) Barrier(ctx context.Context) error {
 }
 
 // propose is the typed door: fields are a command's, R is its reply.
-func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte) (R, error) {
+func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) (R, error) {
 	var zero R
 	if err := n.Failed(); err != nil {
 		return zero, mail.Fail(mail.Unavailable, "the spool has failed: "+err.Error())
 	}
-	if err := n.allowed(fields); err != nil {
+	if err := n.checkSupport(payload); err != nil {
 		return zero, err
 	}
-	switch fields.(type) {
+	switch payload.(type) {
 	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, spool.Stage,
 		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
-		if err := n.Behind(); err != nil {
+		if err := n.CheckLag(); err != nil {
 			return zero, err
 		}
 	}
-	c, err := machine.NewCommand(fields, beside)
+	c, err := machine.NewCommand(payload, data)
 	if err != nil {
 		return zero, err
 	}
@@ -222,7 +222,7 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 	}
 	r, ok := v.(R)
 	if !ok {
-		return zero, fmt.Errorf("cluster: command %T returned an unexpected %T", fields, v)
+		return zero, fmt.Errorf("cluster: command %T returned an unexpected %T", payload, v)
 	}
 	return r, nil
 }
@@ -231,11 +231,11 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 // only when a command was answered: then it has been copied into its entry.
 type chunkPool struct{ small, large sync.Pool }
 
-const smallChunk = 8 << 10
+const smallChunkBytes = 8 << 10
 
 func (p *chunkPool) get(n int) *[]byte {
-	pool, size := &p.small, smallChunk
-	if n > smallChunk {
+	pool, size := &p.small, smallChunkBytes
+	if n > smallChunkBytes {
 		pool, size = &p.large, spool.ChunkBytes
 	}
 	b, _ := pool.Get().(*[]byte)
@@ -248,7 +248,7 @@ func (p *chunkPool) get(n int) *[]byte {
 }
 
 func (p *chunkPool) put(b *[]byte) {
-	if cap(*b) > smallChunk {
+	if cap(*b) > smallChunkBytes {
 		p.large.Put(b)
 	} else {
 		p.small.Put(b)
@@ -259,37 +259,37 @@ func (p *chunkPool) put(b *[]byte) {
 // returns after the message was committed and applied. A large body is staged in
 // chunks first.
 func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
-	return n.keep(ctx, m, body, func(m spool.Enqueue) any { return m })
+	return n.proposeMessage(ctx, m, body, func(m spool.Enqueue) any { return m })
 }
 
-// keep proposes a message; command makes what is proposed, when it is known where the body is.
-func (n *proposer) keep(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, m, body, func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error) {
-		return propose[spool.EnqueueResult](ctx, n, command(m), beside)
+// proposeMessage proposes a message; command makes what is proposed, when it is known where the body is.
+func (n *proposer) proposeMessage(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, m, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+		return propose[spool.EnqueueResult](ctx, n, command(m), data)
 	})
 }
 
 // withBody reads or stages a message's body, then calls store to propose the message. beside is nil if the body is staged.
-func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, beside []byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
+func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
 	m.Staged = 0
 	if m.Size <= spool.ChunkBytes {
-		whole := n.pool.get(int(m.Size))
-		if _, err := io.ReadFull(body, *whole); err != nil {
+		buf := n.pool.get(int(m.Size))
+		if _, err := io.ReadFull(body, *buf); err != nil {
 			return spool.EnqueueResult{}, fmt.Errorf("read the message: %w", err)
 		}
-		defer n.arrivals.begin(1)()
-		kept, err := store(m, *whole)
+		defer n.intakeCounts.begin(1)()
+		res, err := store(m, *buf)
 		if err == nil {
-			n.pool.put(whole)
+			n.pool.put(buf)
 		}
-		return kept, err
+		return res, err
 	}
 	staged, err := n.stage(ctx, m.Size, body)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	m.Staged = staged
-	defer n.arrivals.begin(1)()
+	defer n.intakeCounts.begin(1)()
 	return store(m, nil)
 }
 
@@ -297,8 +297,8 @@ func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader
 // hundreds at the same time would all be too late, and none of them be stored.
 func (n *proposer) stage(ctx context.Context, size int64, body io.Reader) (spool.BodyID, error) {
 	select {
-	case n.staging <- struct{}{}:
-		defer func() { <-n.staging }()
+	case n.stagingSlots <- struct{}{}:
+		defer func() { <-n.stagingSlots }()
 	case <-ctx.Done():
 		return 0, mail.Fail(mail.Limit, "too many large messages are waiting to be stored; try again later")
 	}

@@ -22,19 +22,19 @@ import (
 // slowFS lets no sync of a log segment return while it is stalled.
 type slowFS struct {
 	host.FS
-	mu    sync.Mutex // guards stalled
-	stall chan struct{}
+	mu   sync.Mutex // guards stalled
+	gate chan struct{}
 }
 
-// stalled stops the disk; the function it returns lets it go on.
-func (s *slowFS) stalled() (release func()) {
+// stall stops the disk; the function it returns lets it go on.
+func (s *slowFS) stall() (release func()) {
 	c := make(chan struct{})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stall = c
+	s.gate = c
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
-		s.stall = nil
+		s.gate = nil
 		s.mu.Unlock()
 		close(c)
 	})
@@ -55,7 +55,7 @@ type slowFile struct {
 
 func (f *slowFile) SyncData() error {
 	f.fs.mu.Lock()
-	c := f.fs.stall
+	c := f.fs.gate
 	f.fs.mu.Unlock()
 	if c != nil {
 		<-c
@@ -63,102 +63,102 @@ func (f *slowFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// on starts the world's node again with changed options.
-func (w *world) on(change func(*host.Host, *Options)) {
-	w.t.Helper()
-	w.node.Close()
-	h, o := w.options(false)
+// restartWith starts the world's node again with changed options.
+func (fx *fixture) restartWith(change func(*host.Host, *Options)) {
+	fx.t.Helper()
+	fx.node.Close()
+	h, o := fx.options(false)
 	change(&h, &o)
 	n, err := Open(h, o)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	if err := n.WaitReady(w.t.Context()); err != nil {
-		w.t.Fatal(err)
+	if err := n.WaitReady(fx.t.Context()); err != nil {
+		fx.t.Fatal(err)
 	}
-	w.node = n
+	fx.node = n
 }
 
 func TestAProposalThatWaitsTooLongIsUnavailable(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}
-	w.on(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 3 * time.Second })
-	release := disk.stalled()
+	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 3 * time.Second })
+	release := disk.stall()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	if _, err := w.node.Claim(ctx, spool.Claim{Queue: "account/jansen"}); mail.KindOf(err) != mail.Unavailable || !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := fx.node.Claim(ctx, spool.Claim{Queue: "account/jansen"}); mail.KindOf(err) != mail.Unavailable || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the caller's time is over: %v, want unavailable", err)
 	}
-	if _, err := w.mail("perhaps", "jansen"); mail.KindOf(err) != mail.Unavailable {
+	if _, err := fx.sendMail("perhaps", "jansen"); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("the node's time is over: %v, want unavailable", err)
 	}
 	release()
-	if _, err := w.mail("surely", "jansen"); err != nil {
+	if _, err := fx.sendMail("surely", "jansen"); err != nil {
 		t.Errorf("the disk is back: %v", err)
 	}
-	if u, _ := w.node.Quota().Usage("jansen"); u.Messages != 1 && u.Messages != 2 {
+	if u, _ := fx.node.Quota().Usage("jansen"); u.Messages != 1 && u.Messages != 2 {
 		t.Errorf("%d messages are kept; one is sure, one is open", u.Messages)
 	}
-	if err := w.node.Close(); err != nil {
+	if err := fx.node.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestWhatComesWhileABatchIsOnItsWaySharesTheNext(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+func TestWaitingProposalsShareNextBatch(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}
-	w.on(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
-	before := w.node.place().applied
-	release := disk.stalled()
+	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
+	before := fx.node.progress().applied
+	release := disk.stall()
 	defer release()
 	var senders sync.WaitGroup
 	send := func() {
 		senders.Go(func() {
-			if _, err := w.mail("x", "jansen"); err != nil {
+			if _, err := fx.sendMail("x", "jansen"); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	send()
-	for !w.node.logs.Writing.HasRunFor(0) { // the first is being written
+	for !fx.node.logs.Writing.HasRunFor(0) { // the first is being written
 		time.Sleep(time.Millisecond)
 	}
 	for range 20 {
 		send()
 	}
-	for began := time.Now(); len(w.node.proposer.in) < 20; time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("%d of 20 wait", len(w.node.proposer.in))
+	for start := time.Now(); len(fx.node.proposer.proposals) < 20; time.Sleep(time.Millisecond) {
+		if time.Since(start) > time.Minute {
+			t.Fatalf("%d of 20 wait", len(fx.node.proposer.proposals))
 		}
 	}
 	release()
 	senders.Wait()
-	if entries := w.node.place().applied - before; entries != 2 {
+	if entries := fx.node.progress().applied - before; entries != 2 {
 		t.Errorf("21 messages took %d entries, want 2: the first, and all that came meanwhile", entries)
 	}
 }
 
-func TestClosingEndsAllWhoWait(t *testing.T) {
+func TestCloseFailsPendingProposals(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}
-	w.on(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
-	release := disk.stalled()
+	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
+	release := disk.stall()
 	var waiting sync.WaitGroup
 	errs := make(chan error, 100)
 	for range cap(errs) {
 		waiting.Go(func() {
-			_, err := w.mail("x", "jansen")
+			_, err := fx.sendMail("x", "jansen")
 			errs <- err
 		})
 	}
 	time.Sleep(50 * time.Millisecond) // let them reach the log
 	closed := make(chan error)
-	go func() { closed <- w.node.Close() }()
+	go func() { closed <- fx.node.Close() }()
 	all := make(chan struct{})
 	go func() { waiting.Wait(); close(errs); close(all) }()
 	select {
@@ -176,19 +176,19 @@ func TestClosingEndsAllWhoWait(t *testing.T) {
 	if err := <-closed; err != nil {
 		t.Errorf("close: %v", err)
 	}
-	if _, err := w.mail("late", "jansen"); mail.KindOf(err) != mail.Unavailable {
+	if _, err := fx.sendMail("late", "jansen"); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("a closed node answers %v, want unavailable", err)
 	}
 }
 
-func TestRowsCanBeReadWhenTheirEffectArrives(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+func TestStateIsReadableWhenEffectArrives(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	var mu sync.Mutex
 	var node *Node
 	seen := map[int64]bool{}
-	w.on(func(_ *host.Host, o *Options) {
-		o.Effects = func(effects []spool.Effect) {
+	fx.restartWith(func(_ *host.Host, o *Options) {
+		o.OnEffects = func(effects []spool.Effect) {
 			mu.Lock()
 			defer mu.Unlock()
 			for _, e := range effects {
@@ -201,10 +201,10 @@ func TestRowsCanBeReadWhenTheirEffectArrives(t *testing.T) {
 		}
 	})
 	mu.Lock()
-	node = w.node
+	node = fx.node
 	mu.Unlock()
 	for range 5 {
-		if _, err := w.mail("x", "jansen"); err != nil {
+		if _, err := fx.sendMail("x", "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -213,75 +213,75 @@ func TestRowsCanBeReadWhenTheirEffectArrives(t *testing.T) {
 		t.Errorf("effects showed queues of %v messages, want 1 to 5", seen)
 	}
 	mu.Unlock()
-	w.node.Close()
+	fx.node.Close()
 }
 
 // A command that is in the log must be one that can be read: the log brings it
 // again at every start.
 func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	act := spool.Act{Action: spool.ActRetry, By: "op"}
 	for i := range 1 << 18 {
 		act.Items = append(act.Items, spool.Item{Queue: "account/jansen", ID: mail.ID(i)})
 	}
-	if _, err := w.node.Act(t.Context(), act); mail.KindOf(err) != mail.Invalid {
+	if _, err := fx.node.Act(t.Context(), act); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("an action on %d messages: %v, want invalid", len(act.Items), err)
 	}
 	aliases := directory.Account{Login: "aliases", Aliases: make([]string, 1<<18)}
-	if _, err := command.Propose(t.Context(), w.node, directory.PutAccounts{Items: []directory.PutAccount{{Account: aliases}}}); mail.KindOf(err) == mail.Other {
+	if _, err := command.Propose(t.Context(), fx.node, directory.PutAccounts{Items: []directory.PutAccount{{Account: aliases}}}); mail.KindOf(err) == mail.Other {
 		t.Errorf("an account with %d aliases: %v", len(aliases.Aliases), err)
 	}
-	if err := w.node.Failed(); err != nil {
+	if err := fx.node.Failed(); err != nil {
 		t.Errorf("the node failed: %v", err)
 	}
-	w.node.Close()
-	w.start(false)
-	w.node.Close()
+	fx.node.Close()
+	fx.start(false)
+	fx.node.Close()
 }
 
 // Who reads the audit must see what was asked for, not only how much it was.
 func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	if _, err := w.mail("x", "jansen"); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	if _, err := fx.sendMail("x", "jansen"); err != nil {
 		t.Fatal(err)
 	}
 	act := spool.Act{Action: spool.ActHold, By: "op", Filter: "sender=@spam.example"}
 	var err error
-	for m := range w.node.Spool().AllMessages(spool.Item{}, &err) {
+	for m := range fx.node.Spool().AllMessages(spool.Item{}, &err) {
 		act.Items = append(act.Items, spool.Item{Queue: m.Queue, ID: m.ID})
 	}
-	if _, aerr := w.node.Act(t.Context(), act); aerr != nil || err != nil {
+	if _, aerr := fx.node.Act(t.Context(), act); aerr != nil || err != nil {
 		t.Fatal(aerr, err)
 	}
 	found := false
-	for r := range w.node.Directory().Audit(0, &err) {
+	for r := range fx.node.Directory().Audit(0, &err) {
 		found = found || r.Action == "queue hold" && r.Object == "1 messages of sender=@spam.example"
 	}
 	if !found || err != nil {
 		t.Errorf("no record names the filter (%v)", err)
 	}
-	w.node.Close()
+	fx.node.Close()
 }
 
 // Another server's words come in any encoding.
-func TestWordsInLatin1DoNotStopTheNode(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	if _, err := w.mail("x", "jansen"); err != nil {
+func TestLatin1ReplyTextDoesNotStopNode(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	if _, err := fx.sendMail("x", "jansen"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.node.Claim(t.Context(), spool.Claim{Queue: "account/jansen", Session: 1, Until: mail.At(time.Now().Add(time.Hour))}); err != nil {
+	if _, err := fx.node.Claim(t.Context(), spool.Claim{Queue: "account/jansen", Session: 1, Until: mail.At(time.Now().Add(time.Hour))}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.node.Finish(t.Context(), spool.Finish{Queue: "account/jansen", Session: 1, Outcome: spool.OutcomeFailed, Reason: "bo\xeete pleine"}); err != nil {
+	if _, err := fx.node.Finish(t.Context(), spool.Finish{Queue: "account/jansen", Session: 1, Outcome: spool.OutcomeFailed, Reason: "bo\xeete pleine"}); err != nil {
 		t.Fatal(err)
 	}
-	w.crash(1)
-	w.start(false)
-	if q, _, err := w.node.Spool().Queue("account/jansen"); err != nil || q.LastReason != "bo\xeete pleine" {
+	fx.crash(1)
+	fx.start(false)
+	if q, _, err := fx.node.Spool().Queue("account/jansen"); err != nil || q.LastReason != "bo\xeete pleine" {
 		t.Errorf("the words are %q, %v", q.LastReason, err)
 	}
-	w.node.Close()
+	fx.node.Close()
 }

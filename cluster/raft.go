@@ -17,17 +17,17 @@ import (
 
 // Of raft among several nodes.
 const (
-	raftPool     = 3                     // idle streams to each of them
-	raftTimeout  = 10 * time.Second      // of one call of raft
-	commitTime   = 20 * time.Millisecond // after which followers are told what is committed, when nothing else is to be told; who proposed it hears it at once, see rafttransport
-	stillCommits = 10                    // so often in Election, where time is simulated
-	aloneCommit  = 50 * time.Millisecond // where there are none
+	raftPoolSize            = 3                     // idle streams to each of them
+	raftTimeout             = 10 * time.Second      // of one call of raft
+	commitTimeout           = 20 * time.Millisecond // after which followers are told what is committed, when nothing else is to be told; who proposed it hears it at once, see rafttransport
+	simulatedCommitDivisor  = 10                    // so often in Election, where time is simulated
+	standaloneCommitTimeout = 50 * time.Millisecond // where there are none
 )
 
 func (n *Node) startRaft() error {
 	conf := n.raftConfig()
-	trans := newCatchUpTransport(n, n.transport())
-	if err := n.forgetHalfStart(); err != nil {
+	trans := newCatchUpTransport(n, n.newTransport())
+	if err := n.resetPartialBootstrap(); err != nil {
 		return err
 	}
 	exists, err := raft.HasExistingState(n.logs, n.logs.WAL, n.snaps)
@@ -35,24 +35,24 @@ func (n *Node) startRaft() error {
 		return fmt.Errorf("check for an existing Raft log: %w", err)
 	}
 	if !exists && !n.identity.Joined {
-		first := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: raft.ServerAddress(n.opts.Node)}}}
-		if err := raft.BootstrapCluster(conf, n.logs, n.logs.WAL, n.snaps, trans, first); err != nil {
+		initial := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: raft.ServerAddress(n.opts.Node)}}}
+		if err := raft.BootstrapCluster(conf, n.logs, n.logs.WAL, n.snaps, trans, initial); err != nil {
 			return fmt.Errorf("bootstrap the Raft log: %w", err)
 		}
 	}
-	if err := n.recall(); err != nil {
+	if err := n.checkRollback(); err != nil {
 		return fmt.Errorf("check the Raft log for a rollback: %w", err)
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stable(), n.snaps, trans)
+	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stableStore(), n.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
-	n.shown.hadPeers.Store(len(n.raft.GetConfiguration().Configuration().Servers) > 1)
+	n.published.hadPeers.Store(len(n.raft.GetConfiguration().Configuration().Servers) > 1)
 	trans.start()
 	if n.trans != nil {
 		n.trans.Start()
 	}
-	n.work.Go(n.gather)
+	n.batchWG.Go(n.batchLoop)
 	return nil
 }
 
@@ -68,21 +68,21 @@ func (n *Node) raftConfig() *raft.Config {
 	conf.BatchApplyCh = true
 	conf.NoLegacyTelemetry = true
 	conf.ShutdownOnRemove = false // or a leader whose vote is taken would never be heard of again, nor hear
-	conf.CommitTimeout = aloneCommit
+	conf.CommitTimeout = standaloneCommitTimeout
 	// The only voter waits for nobody: a short time lets it lead at once.
-	wait := n.opts.Heartbeat
+	timeout := n.opts.Heartbeat
 	if n.link != nil {
-		wait, conf.CommitTimeout = n.opts.Election, commitTime
-		if n.opts.Still { // or telling nothing would be all that a simulated cluster does
-			conf.CommitTimeout = max(commitTime, n.opts.Election/stillCommits)
+		timeout, conf.CommitTimeout = n.opts.ElectionTimeout, commitTimeout
+		if n.opts.SimulatedTime { // or telling nothing would be all that a simulated cluster does
+			conf.CommitTimeout = max(commitTimeout, n.opts.ElectionTimeout/simulatedCommitDivisor)
 		}
 	}
-	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = wait, wait, wait
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
 	return conf
 }
 
-// transport is how raft reaches others: a server's address is its node's name.
-func (n *Node) transport() raft.Transport {
+// newTransport is how raft reaches others: a server's address is its node's name.
+func (n *Node) newTransport() raft.Transport {
 	if n.opts.transport != nil {
 		return n.opts.transport
 	}
@@ -91,20 +91,20 @@ func (n *Node) transport() raft.Transport {
 		return trans
 	}
 	n.trans = rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: n.link.Raft(), MaxPool: raftPool, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
+		Stream: n.link.Raft(), MaxPool: raftPoolSize, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
 		// With more than one raft may stop for good to send to a follower that has once
 		// refused, and to end (hashicorp/raft issue 612): its sender then waits for a
 		// reader that has gone.
 		MaxRPCsInFlight: 1,
-	}), n.meets)
-	return &raftPort{Transport: n.trans, node: n}
+	}), n.interceptRPC)
+	return &guardedTransport{Transport: n.trans, node: n}
 }
 
-// forgetHalfStart makes a start that ended between raft's two first writes, the
+// resetPartialBootstrap makes a start that ended between raft's two first writes, the
 // term and the entry, as if it had not been: with a term alone raft neither makes
 // the first entry nor ever finds a leader. Only a log that never held an entry is
 // touched: see checkContinuity.
-func (n *Node) forgetHalfStart() error {
+func (n *Node) resetPartialBootstrap() error {
 	last, err := n.logs.LastIndex()
 	if err != nil || last > 0 || n.identity.Ready || n.identity.Joined {
 		return err
@@ -123,17 +123,17 @@ func (n *Node) WaitReady(ctx context.Context) error {
 		// An entry of ours, and not raft's Barrier: that one would count for the index
 		// of a snapshot and never come to the rows, which would look as if rows were
 		// missing (checkContinuity).
-		if n.IsLeader() && n.leads.Load() || !n.IsLeader() && n.Leader() != "" && n.Barrier(ctx) == nil {
+		if n.IsLeader() && n.leaderReady.Load() || !n.IsLeader() && n.Leader() != "" && n.Barrier(ctx) == nil {
 			break
 		}
-		if err := host.Sleep(ctx, leaderPause); err != nil {
+		if err := host.Sleep(ctx, leaderPollInterval); err != nil {
 			return fmt.Errorf("the node did not become ready: %w", err)
 		}
 	}
-	n.guard.lift()
-	n.settleClock(ctx)
+	n.elections.lift()
+	n.awaitClockSync(ctx)
 	if !n.identity.Ready { // not changed here: others read it meanwhile
-		if err := n.changeIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
+		if err := n.updateIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
 			return err
 		}
 	}

@@ -20,34 +20,34 @@ import (
 
 // A node with peers repairs damage that it cannot drop by a resync (resync.go).
 
-// repairEvery is how often a node that still serves checks whether it can stop for a repair.
-const repairEvery = 5 * time.Second
+// repairInterval is how often a node that still serves checks whether it can stop for a repair.
+const repairInterval = 5 * time.Second
 
-// repairsItself is the part of a damaged node's warning by which its peers recognize it.
-const repairsItself = "this node repairs itself from its peers"
+// selfRepairText is the part of a damaged node's warning by which its peers recognize it.
+const selfRepairText = "this node repairs itself from its peers"
 
 // canRepair reports whether a resync can replace this node's state.
-func (n *ground) canRepair() bool {
-	return !n.opts.offline && !n.opts.alone && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
+func (n *base) canRepair() bool {
+	return !n.opts.offline && !n.opts.standalone && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
 }
 
 // damageAdvice returns the operator's next step for damage that has not stopped the node.
-func (n *ground) damageAdvice() string {
+func (n *base) damageAdvice() string {
 	if n.canRepair() {
-		return "check the disk; " + repairsItself + " when all of them are healthy and form a quorum without it"
+		return "check the disk; " + selfRepairText + " when all of them are healthy and form a quorum without it"
 	}
 	return salvageAdvice(n.opts.Dir)
 }
 
 // requestRepair requests a resync for damage that stops the node, if it has peers. It returns what the operator has to do.
-func (n *ground) requestRepair(damage error) (advice string, requested bool) {
+func (n *base) requestRepair(damage error) (advice string, requested bool) {
 	if !n.canRepair() {
 		return salvageAdvice(n.opts.Dir), false
 	}
 	if err := datadir.RequestResync(n.host, n.opts.Dir, damage.Error()); err != nil {
 		return fmt.Sprintf("the repair from its peers could not be requested (%s): replace this node", err), false
 	}
-	return "check the disk, and start the node again: " + repairsItself, true
+	return "check the disk, and start the node again: " + selfRepairText, true
 }
 
 // repairAtStart requests a resync if damage has ended a start, and reports whether to start over.
@@ -61,7 +61,7 @@ func (n *Node) repairAtStart(err error) bool {
 	_, requested := n.requestRepair(err)
 	if requested {
 		n.metrics.badReads.Inc()
-		n.log.Error("the data directory is damaged; check the disk. "+repairsItself, "error", err)
+		n.log.Error("the data directory is damaged; check the disk. "+selfRepairText, "error", err)
 	}
 	return requested
 }
@@ -76,10 +76,10 @@ func (n *Node) repairLoop() {
 		case <-n.damage.found:
 		}
 		for {
-			if host.Sleep(n.ctx, repairEvery) != nil {
+			if host.Sleep(n.ctx, repairInterval) != nil {
 				return
 			}
-			d := n.lastingDamage()
+			d := n.persistentDamage()
 			if d == nil {
 				break
 			}
@@ -88,39 +88,39 @@ func (n *Node) repairLoop() {
 				n.fail(d)
 				return
 			}
-			n.handOver()
+			n.transferToHealthyPeer()
 			n.dropper.noSuccessor.Store(n.IsLeader())
 		}
 		n.dropper.noSuccessor.Store(false)
 	}
 }
 
-// handOver transfers leadership to a healthy voter, if there is one. A damaged leader may be unable to
+// transferToHealthyPeer transfers leadership to a healthy voter, if there is one. A damaged leader may be unable to
 // send a follower the entries or the snapshot that it needs.
-func (n *Node) handOver() {
+func (n *Node) transferToHealthyPeer() {
 	if !n.IsLeader() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, statusTime+resignTime)
+	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout+resignTimeout)
 	defer cancel()
 	committed := n.raft.CommitIndex()
 	members, _ := n.Status(ctx) // none after an error
 	for _, m := range members {
-		if m.Role == RoleVoter && m.healthy() && m.Self.Last >= committed && n.Transfer(ctx, m.Node) == nil {
+		if m.Role == RoleVoter && m.isHealthy() && m.Self.LastIndex >= committed && n.TransferLeadership(ctx, m.Node) == nil {
 			n.log.Warn("this node is damaged and has transferred leadership", "to", m.Node)
 			return
 		}
 	}
 }
 
-// healthy reports whether a member serves and knows of no damage.
-func (m *MemberStatus) healthy() bool {
-	damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, repairsItself) })
+// isHealthy reports whether a member serves and knows of no damage.
+func (m *MemberStatus) isHealthy() bool {
+	damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, selfRepairText) })
 	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
 }
 
-// lastingDamage returns the damage that was found last, if reading it again fails too.
-func (n *Node) lastingDamage() *kv.DamageError {
+// persistentDamage returns the damage that was found last, if reading it again fails too.
+func (n *Node) persistentDamage() *kv.DamageError {
 	n.damage.mu.Lock()
 	d := n.damage.last
 	n.damage.mu.Unlock()
@@ -141,10 +141,10 @@ func (n *Node) lastingDamage() *kv.DamageError {
 
 // peersAreHealthy reports whether all other voters serve, know of no damage, and are a quorum.
 func (n *Node) peersAreHealthy() bool {
-	ctx, cancel := context.WithTimeout(n.ctx, 2*statusTime)
+	ctx, cancel := context.WithTimeout(n.ctx, 2*statusTimeout)
 	defer cancel()
 	members, err := n.Status(ctx)
-	voters, others := 0, 0
+	voters, peers := 0, 0
 	for _, m := range members {
 		if m.Role != RoleVoter && m.Role != RoleLeader {
 			continue
@@ -152,11 +152,11 @@ func (n *Node) peersAreHealthy() bool {
 		if voters++; m.Node == n.opts.Node {
 			continue
 		}
-		if others++; !m.healthy() {
+		if peers++; !m.isHealthy() {
 			return false
 		}
 	}
-	return err == nil && 2*others > voters
+	return err == nil && 2*peers > voters
 }
 
 // A repair moves the damaged state into a subdirectory. The code below removes that directory when the new
@@ -172,17 +172,17 @@ const (
 
 // keptState is a damaged state that the node has not removed.
 type keptState struct {
-	dir string
-	why error
+	dir    string
+	reason error
 }
 
 func (k keptState) warning() string {
-	return fmt.Sprintf(`this node was repaired from its peers, but %v. Keep %s: it may hold the only copy of some messages. Extract them with "bsmtpd spool salvage NEWDIR --data %[2]s" (see "Mail in a former state" in doc/howto/backup.md), then remove it`, k.why, k.dir)
+	return fmt.Sprintf(`this node was repaired from its peers, but %v. Keep %s: it may hold the only copy of some messages. Extract them with "bsmtpd spool salvage NEWDIR --data %[2]s" (see "Mail in a former state" in doc/howto/backup.md), then remove it`, k.reason, k.dir)
 }
 
 // keptWarnings returns a warning for each kept state that still exists.
 func (n *Node) keptWarnings() (out []string) {
-	if kept := n.kept.Load(); kept != nil {
+	if kept := n.keptStates.Load(); kept != nil {
 		for _, k := range *kept {
 			if _, err := n.host.FS.Stat(k.dir); !errors.Is(err, fs.ErrNotExist) {
 				out = append(out, k.warning())
@@ -207,26 +207,26 @@ func (n *Node) removeDamagedStates() {
 	unreadable := n.checkBodies()
 	for _, name := range names {
 		k := keptState{dir: path.Join(n.opts.Dir, name)}
-		earlier := n.earlierReason(k.dir)
-		k.why = cmp.Or(earlier, unreadable, n.checkSameHistory(k.dir))
+		earlier := n.loadKeepReason(k.dir)
+		k.reason = cmp.Or(earlier, unreadable, n.checkSameHistory(k.dir))
 		if n.ctx.Err() != nil || n.Failed() != nil {
 			return
 		}
-		if k.why != nil {
+		if k.reason != nil {
 			kept = append(kept, k)
 			n.log.Error(k.warning())
 			if earlier == nil {
-				n.recordReason(k)
+				n.saveKeepReason(k)
 			}
 		} else if err := n.host.FS.RemoveAll(k.dir); err != nil {
 			n.log.Warn("the damaged state is no longer needed, but could not be removed", "dir", k.dir, "error", err)
 		}
 	}
-	n.kept.Store(&kept)
+	n.keptStates.Store(&kept)
 }
 
-// earlierReason returns why an earlier start kept a damaged state, or nil if none did.
-func (n *Node) earlierReason(dir string) error {
+// loadKeepReason returns why an earlier start kept a damaged state, or nil if none did.
+func (n *Node) loadKeepReason(dir string) error {
 	text, err := host.ReadFile(n.host.FS, path.Join(dir, keepName), maxKeepReason)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -237,8 +237,8 @@ func (n *Node) earlierReason(dir string) error {
 	return errors.New(string(text))
 }
 
-func (n *Node) recordReason(k keptState) {
-	if err := host.WriteFile(n.host.FS, path.Join(k.dir, keepName), []byte(k.why.Error())); err != nil {
+func (n *Node) saveKeepReason(k keptState) {
+	if err := host.WriteFile(n.host.FS, path.Join(k.dir, keepName), []byte(k.reason.Error())); err != nil {
 		n.log.Error("the damaged state could not be marked as needed; salvage it before the next start", "dir", k.dir, "error", err)
 	}
 }
@@ -248,14 +248,14 @@ func (n *Node) recordReason(k keptState) {
 func (n *Node) checkBodies() error {
 	from, to := body.ChunkKeyRange()
 	return kv.Each(n.db, kv.Range{From: from, To: to}, func(key, value []byte) error {
-		if _, placed := body.DecodeLogPos(key, value); !placed || n.ctx.Err() != nil {
+		if _, inLog := body.DecodeLogPos(key, value); !inLog || n.ctx.Err() != nil {
 			return n.ctx.Err()
 		}
 		_, _, err := n.Spool().Canonical(key, value)
 		if err == nil {
 			return nil
 		}
-		if now, getErr := n.db.Get(key); now == nil && getErr == nil { // deleted meanwhile
+		if current, getErr := n.db.Get(key); current == nil && getErr == nil { // deleted meanwhile
 			return nil
 		}
 		id, _ := body.IDFromKey(key)
@@ -268,7 +268,7 @@ func (n *Node) checkBodies() error {
 func (n *Node) checkSameHistory(dir string) error {
 	data, err := host.ReadFile(n.host.FS, path.Join(dir, datadir.AppliedName), appliedBytes)
 	applied := decodeApplied(data)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || len(data) > 0 && applied == (standing{}) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || len(data) > 0 && applied == (logPosition{}) {
 		return errors.New("its former log position is unreadable, so the cluster may lack entries that it had applied")
 	}
 	excluded, err := machine.HistoryExcludes(n.db, applied.Index, applied.Term)

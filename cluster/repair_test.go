@@ -19,14 +19,14 @@ import (
 )
 
 func TestANodeWithPeersRepairsItself(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	s.account(s.any(), "jansen")
-	followers := s.followers()
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.anyNode(), "jansen")
+	followers := tc.followers()
 	victim, peer := followers[0], followers[1]
 	repaired := func() {
 		t.Helper()
-		s.equal()
-		s.eventually("the damaged state is removed", func() error {
+		tc.waitConverged()
+		tc.eventually("the damaged state is removed", func() error {
 			old, _ := datadir.OldDirs(victim.host, "/data", datadir.DamagedPrefix)
 			if victim.resync.Load() != nil || len(old) > 0 {
 				return io.ErrNoProgress
@@ -39,48 +39,48 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	}
 	var items []spool.Item
 	for i := range uint64(100) {
-		sent, err := s.leader().mail(t.Context(), randomText(i, 200), "jansen")
+		sent, err := tc.leader().sendMail(t.Context(), randomText(i, 200), "jansen")
 		if err != nil {
 			t.Fatal(err)
 		}
 		items = append(items, spool.Item{Queue: "account/jansen", ID: sent.ID})
 	}
-	s.equal()
+	tc.waitConverged()
 
 	stopsForRepair := func(cause string) {
 		t.Helper()
-		s.eventually("the node stops for its repair", func() error {
+		tc.eventually("the node stops for its repair", func() error {
 			if victim.Failed() == nil {
 				return io.ErrNoProgress
 			}
 			return nil
 		})
-		if err := victim.Failed().Error(); !strings.Contains(err, repairsItself) || !strings.Contains(err, cause) {
+		if err := victim.Failed().Error(); !strings.Contains(err, selfRepairText) || !strings.Contains(err, cause) {
 			t.Fatalf("the node has stopped with: %s", err)
 		}
 		victim.Close()
-		s.start(victim)
+		tc.start(victim)
 		repaired()
 	}
 	// logged returns a message that another one follows in the log.
 	logged := func(seed uint64) (spool.Item, string) {
 		text := randomText(seed, 400)
-		it := s.leader().store(t, "account/jansen", text)
-		s.leader().store(t, "account/jansen", "next")
-		s.equal()
+		it := tc.leader().storeMessage(t, "account/jansen", text)
+		tc.leader().storeMessage(t, "account/jansen", "next")
+		tc.waitConverged()
 		return it, text
 	}
 
 	// A start finds this damage.
 	victim.Close()
 	damageMiddleOf(t, victim.disk, "0/applied")
-	s.start(victim)
+	tc.start(victim)
 	repaired()
 
 	// A command finds this damage.
 	victim.Close()
 	damageMiddleOf(t, victim.disk, "m/")
-	s.start(victim)
+	tc.start(victim)
 	if _, err := peer.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: items, By: "test"}); err != nil {
 		t.Fatal(err)
 	}
@@ -88,16 +88,16 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 
 	// A start finds this damage in the log, because no snapshot covers it.
 	_, text := logged(200)
-	s.kill(victim)
+	tc.kill(victim)
 	damageInLog(t, victim.disk, text)
-	victim = s.boot(victim)
+	victim = tc.boot(victim)
 	repaired()
 
 	// Only a reader finds this damage in the log.
 	it, text := logged(201)
 	victim.Close()
 	damageInLog(t, victim.disk, text)
-	s.start(victim)
+	tc.start(victim)
 	if _, err := victim.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); !kv.IsDamage(err) {
 		t.Fatalf("reading the body: %v", err)
 	}
@@ -106,7 +106,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	// Only a reader finds this damage in the state store.
 	victim.Close()
 	damageMiddleOf(t, victim.disk, "b/")
-	s.start(victim)
+	tc.start(victim)
 	if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
 		t.Fatalf("reading the bodies: %v", err)
 	}
@@ -121,67 +121,67 @@ func loseState(t *testing.T, disk *vfs.MemFS) {
 	}
 }
 
-// keepsOnlyCopy waits until a repaired node warns of its damaged state, and salvages a message from that.
-func (s *several) keepsOnlyCopy(t *testing.T, o *one, it spool.Item, text string) {
+// wantKeepsOnlyCopy waits until a repaired node warns of its damaged state, and salvages a message from that.
+func (tc *testCluster) wantKeepsOnlyCopy(t *testing.T, tn *testNode, it spool.Item, text string) {
 	t.Helper()
-	s.eventually("the repair ends", func() error {
-		old, _ := datadir.OldDirs(o.host, "/data", datadir.DamagedPrefix)
-		if o.resync.Load() != nil || len(old) > 0 && !strings.Contains(fmt.Sprint(o.Warnings()), "Keep /data/damaged-1") {
+	tc.eventually("the repair ends", func() error {
+		old, _ := datadir.OldDirs(tn.host, "/data", datadir.DamagedPrefix)
+		if tn.resync.Load() != nil || len(old) > 0 && !strings.Contains(fmt.Sprint(tn.Warnings()), "Keep /data/damaged-1") {
 			return io.ErrNoProgress
 		}
 		return nil
 	})
-	if err := o.disk.Remove("/data/damaged-1/" + datadir.AppliedName); err != nil { // the evidence of divergence is gone
+	if err := tn.disk.Remove("/data/damaged-1/" + datadir.AppliedName); err != nil { // the evidence of divergence is gone
 		t.Fatal(err)
 	}
-	if o.removeDamagedStates(); !strings.Contains(fmt.Sprint(o.Warnings()), "Keep /data/damaged-1") {
-		t.Fatalf("a later check has not kept the damaged state; the node warns of %q", o.Warnings())
+	if tn.removeDamagedStates(); !strings.Contains(fmt.Sprint(tn.Warnings()), "Keep /data/damaged-1") {
+		t.Fatalf("a later check has not kept the damaged state; the node warns of %q", tn.Warnings())
 	}
-	after, _ := salvaged(t, o.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Keyring{})
-	after.holds(map[mail.ID]string{it.ID: text})
-	if err := o.disk.RemoveAll("/data/damaged-1"); err != nil || strings.Contains(fmt.Sprint(o.Warnings()), "damaged-1") {
-		t.Errorf("after the removal the node warns of %q: %v", o.Warnings(), err)
+	after, _ := salvageAndOpen(t, tn.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Keyring{})
+	after.wantBodies(map[mail.ID]string{it.ID: text})
+	if err := tn.disk.RemoveAll("/data/damaged-1"); err != nil || strings.Contains(fmt.Sprint(tn.Warnings()), "damaged-1") {
+		t.Errorf("after the removal the node warns of %q: %v", tn.Warnings(), err)
 	}
 }
 
 func TestARepairKeepsABodyThatIsDamagedOnTheLeader(t *testing.T) {
-	s := newSeveral(t, 2, nil)
-	s.account(s.leader(), "jansen")
+	tc := newTestCluster(t, 2, nil)
+	tc.addAccount(tc.leader(), "jansen")
 	text := randomText(1, 400)
-	it := s.leader().store(t, "account/jansen", text)
-	s.leader().store(t, "account/jansen", "next")
-	s.equal()
-	leader, victim := s.leader(), s.followers()[0]
-	leader.snapshot()
-	s.kill(victim)
-	s.kill(leader)
+	it := tc.leader().storeMessage(t, "account/jansen", text)
+	tc.leader().storeMessage(t, "account/jansen", "next")
+	tc.waitConverged()
+	leader, victim := tc.leader(), tc.followers()[0]
+	leader.takeSnapshot()
+	tc.kill(victim)
+	tc.kill(leader)
 	damageInLog(t, leader.disk, text)
 	loseState(t, victim.disk)
-	s.boot(leader)
-	victim = s.boot(victim)
-	s.keepsOnlyCopy(t, victim, it, text)
+	tc.boot(leader)
+	victim = tc.boot(victim)
+	tc.wantKeepsOnlyCopy(t, victim, it, text)
 	if got, err := victim.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); err == nil {
 		t.Errorf("the repaired node takes the leader's damaged body for intact: %.20q", got)
 	}
 }
 
 func TestARepairKeepsMailThatTheClusterHasLost(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	s.account(s.leader(), "jansen")
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
 	var it spool.Item
-	holder, off, rolledBack := s.fork(func(o *one) { it = o.store(t, "account/jansen", "acknowledged") })
-	s.boot(off)
-	s.boot(rolledBack)
-	s.equal()
+	holder, off, rolledBack := tc.fork(func(tn *testNode) { it = tn.storeMessage(t, "account/jansen", "acknowledged") })
+	tc.boot(off)
+	tc.boot(rolledBack)
+	tc.waitConverged()
 	loseState(t, holder.disk)
-	s.keepsOnlyCopy(t, s.boot(holder), it, "acknowledged")
+	tc.wantKeepsOnlyCopy(t, tc.boot(holder), it, "acknowledged")
 }
 
-// leadWith makes a node the leader.
-func (s *several) leadWith(o *one) {
-	s.eventually(o.name+" leads", func() error {
-		if l := s.leader(); l != o {
-			return errors.Join(io.ErrNoProgress, l.Transfer(s.t.Context(), o.name))
+// makeLeader makes a node the leader.
+func (tc *testCluster) makeLeader(tn *testNode) {
+	tc.eventually(tn.name+" leads", func() error {
+		if l := tc.leader(); l != tn {
+			return errors.Join(io.ErrNoProgress, l.TransferLeadership(tc.t.Context(), tn.name))
 		}
 		return nil
 	})
@@ -189,9 +189,9 @@ func (s *several) leadWith(o *one) {
 
 // withUnreadyFollower starts three nodes with some mail. One follower reports that it is not ready, which keeps
 // the other from stopping for a repair.
-func withUnreadyFollower(t *testing.T) (s *several, ready, unready *one) {
+func withUnreadyFollower(t *testing.T) (tc *testCluster, ready, unready *testNode) {
 	var name atomic.Value
-	s = newSeveral(t, 3, func(o *Options) {
+	tc = newTestCluster(t, 3, func(o *Options) {
 		node := o.Node
 		o.NotReady = func() []string {
 			if name.Load() == node {
@@ -200,30 +200,30 @@ func withUnreadyFollower(t *testing.T) (s *several, ready, unready *one) {
 			return nil
 		}
 	})
-	s.account(s.leader(), "jansen")
+	tc.addAccount(tc.leader(), "jansen")
 	for i := range uint64(100) { // so that a start does not read the damaged block
-		s.leader().store(t, "account/jansen", randomText(100+i, 200))
+		tc.leader().storeMessage(t, "account/jansen", randomText(100+i, 200))
 	}
-	s.equal()
-	followers := s.followers()
+	tc.waitConverged()
+	followers := tc.followers()
 	name.Store(followers[1].name)
-	return s, followers[0], followers[1]
+	return tc, followers[0], followers[1]
 }
 
 func TestALeaderDoesNotReplicateADamagedEntry(t *testing.T) {
-	s, damaged, behind := withUnreadyFollower(t)
-	s.kill(behind)
+	tc, damaged, behind := withUnreadyFollower(t)
+	tc.kill(behind)
 	text := randomText(1, 400)
-	it := s.leader().store(t, "account/jansen", text)
-	s.leader().store(t, "account/jansen", "next")
-	s.equal()
+	it := tc.leader().storeMessage(t, "account/jansen", text)
+	tc.leader().storeMessage(t, "account/jansen", "next")
+	tc.waitConverged()
 	damaged.Close()
 	damageInLog(t, damaged.disk, text)
-	s.start(damaged)
-	s.leadWith(damaged)
-	behind = s.boot(behind)
+	tc.start(damaged)
+	tc.makeLeader(damaged)
+	behind = tc.boot(behind)
 	var got []byte
-	s.eventually("the follower has the message", func() (err error) {
+	tc.eventually("the follower has the message", func() (err error) {
 		if got, err = behind.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); err == nil && got == nil {
 			return io.ErrNoProgress
 		}
@@ -235,16 +235,16 @@ func TestALeaderDoesNotReplicateADamagedEntry(t *testing.T) {
 }
 
 func TestADamagedLeaderTransfersLeadership(t *testing.T) {
-	s, damaged, _ := withUnreadyFollower(t)
+	tc, damaged, _ := withUnreadyFollower(t)
 	damaged.Close()
 	damageMiddleOf(t, damaged.disk, "b/")
-	s.start(damaged)
-	s.leadWith(damaged)
+	tc.start(damaged)
+	tc.makeLeader(damaged)
 	if err := kv.Each(damaged.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
 		t.Fatalf("reading the bodies: %v", err)
 	}
-	s.eventually("another node leads", func() error {
-		if s.leader() == damaged {
+	tc.eventually("another node leads", func() error {
+		if tc.leader() == damaged {
 			return io.ErrNoProgress
 		}
 		return nil
@@ -256,12 +256,12 @@ func TestADamagedLeaderTransfersLeadership(t *testing.T) {
 
 func TestARepairKeepsAStateWhosePositionIsUnreadable(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	const dir = "/data/" + datadir.DamagedPrefix + "1"
-	w.ok(w.disk.MkdirAll(dir, 0o700))
-	w.ok(host.WriteFile(w.disk, dir+"/"+datadir.AppliedName, []byte("damaged")))
-	w.node.removeDamagedStates()
-	if _, err := w.disk.Stat(dir); err != nil || !strings.Contains(fmt.Sprint(w.node.Warnings()), "Keep "+dir) {
-		t.Errorf("the node warns of %q: %v", w.node.Warnings(), err)
+	fx.must(fx.disk.MkdirAll(dir, 0o700))
+	fx.must(host.WriteFile(fx.disk, dir+"/"+datadir.AppliedName, []byte("damaged")))
+	fx.node.removeDamagedStates()
+	if _, err := fx.disk.Stat(dir); err != nil || !strings.Contains(fmt.Sprint(fx.node.Warnings()), "Keep "+dir) {
+		t.Errorf("the node warns of %q: %v", fx.node.Warnings(), err)
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Rescued says what Rescue has done.
-type Rescued struct {
+// RescueResult says what Rescue has done.
+type RescueResult struct {
 	Cluster string `json:"cluster"` // its new ID
 	Entry   uint64 `json:"entry"`   // the last in the rows now
 	Tail    uint64 `json:"tail"`    // of which so many were in the log and not known to be agreed on
@@ -37,46 +37,46 @@ type Rescued struct {
 // The rows of members go, and the authority that vouched for them, so that whatever is
 // left of the old cluster does not take this node for one of its own. What ends early
 // is done by another call.
-func Rescue(h host.Host, dir, node string, given atrest.Keyring) (Rescued, error) {
-	n, err := openStill(h, Options{Dir: dir, Node: node, Given: given, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
+func Rescue(h host.Host, dir, node string, keyring atrest.Keyring) (RescueResult, error) {
+	n, err := openOffline(h, Options{Dir: dir, Node: node, Keyring: keyring, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
-		return Rescued{}, err
+		return RescueResult{}, err
 	}
-	done, err := n.rescue()
+	res, err := n.rescue()
 	if err = errors.Join(err, n.closeStores()); err != nil {
-		return done, fmt.Errorf("rescue the data directory %s: %w", dir, err)
+		return res, fmt.Errorf("rescue the data directory %s: %w", dir, err)
 	}
-	return done, nil
+	return res, nil
 }
 
-func (n *Node) rescue() (done Rescued, err error) {
+func (n *Node) rescue() (res RescueResult, err error) {
 	if !n.identity.Ready {
-		return done, mail.Fail(mail.Denied, "this node never became active in its cluster and holds none of its data")
+		return res, mail.Fail(mail.Denied, "this node never became active in its cluster and holds none of its data")
 	}
-	if done.Tail, err = n.applyTail(); err != nil {
-		return done, err
+	if res.Tail, err = n.applyTail(); err != nil {
+		return res, err
 	}
-	done.Entry = n.fsm.machine.Applied()
+	res.Entry = n.fsm.machine.Applied()
 	if err := n.dropMembers(); err != nil {
-		return done, fmt.Errorf("drop the members: %w", err)
+		return res, fmt.Errorf("drop the members: %w", err)
 	}
-	meta, err := n.begin(done.Entry)
+	meta, err := n.initRescuedLog(res.Entry)
 	if err != nil {
-		return done, fmt.Errorf("initialize a new Raft log: %w", err)
+		return res, fmt.Errorf("initialize a new Raft log: %w", err)
 	}
 	if err := n.snaps.SaveMeta(meta); err != nil {
-		return done, err
+		return res, err
 	}
-	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, witnessName, datadir.PeersName} {
+	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, peerLogsFile, datadir.PeersName} {
 		if err := n.host.FS.Remove(path.Join(n.opts.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return done, err
+			return res, err
 		}
 	}
-	alone := datadir.SingleNodeIdentity(n.host, n.opts.Node, n.identity.Created)
-	done.Cluster = alone.Cluster
-	return done, n.changeIdentity(func(id *datadir.Identity) {
-		alone.Format, alone.Protocol = id.Format, id.Protocol // it may be encrypted
-		*id = alone
+	standalone := datadir.SingleNodeIdentity(n.host, n.opts.Node, n.identity.Created)
+	res.Cluster = standalone.Cluster
+	return res, n.updateIdentity(func(id *datadir.Identity) {
+		standalone.Format, standalone.Protocol = id.Format, id.Protocol // it may be encrypted
+		*id = standalone
 	})
 }
 
@@ -117,10 +117,10 @@ func (n *Node) dropMembers() error {
 	return n.db.Flush()
 }
 
-// begin gives the promise from which this node goes on alone. The rows may be ahead of
+// initRescuedLog gives the promise from which this node goes on alone. The rows may be ahead of
 // the log, if they were taken from another node: what comes must not be taken for what
 // they hold already, so the log begins behind them.
-func (n *Node) begin(applied uint64) (*raft.SnapshotMeta, error) {
+func (n *Node) initRescuedLog(applied uint64) (*raft.SnapshotMeta, error) {
 	ends, err := n.logs.Bounds()
 	if err != nil {
 		return nil, err
@@ -139,9 +139,9 @@ func (n *Node) begin(applied uint64) (*raft.SnapshotMeta, error) {
 	return meta, n.dropOldLog()
 }
 
-// openStill opens a data directory that no server uses and that was in use before, in
+// openOffline opens a data directory that no server uses and that was in use before, in
 // order to change it without taking part in its cluster. End with closeStores.
-func openStill(h host.Host, o Options) (n *Node, err error) {
+func openOffline(h host.Host, o Options) (n *Node, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, o.Dir, err) }()
 	o = o.withDefaults()
 	o.offline = true
@@ -150,11 +150,11 @@ func openStill(h host.Host, o Options) (n *Node, err error) {
 		return nil, err
 	}
 	n = newNode(h, o, id)
-	if ended, err := n.unlessFailed(n.openStores); err != nil {
-		if !ended {
+	if finished, err := n.runUnlessFailed(n.openStores); err != nil {
+		if !finished {
 			return nil, err
 		}
-		_, cerr := n.unlessFailed(n.closeStores)
+		_, cerr := n.runUnlessFailed(n.closeStores)
 		return nil, errors.Join(err, cerr)
 	}
 	return n, nil

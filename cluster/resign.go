@@ -20,30 +20,30 @@ import (
 // cannot note any more would be sent a second time.
 
 const (
-	resignTime  = 5 * time.Second
-	resignPause = 100 * time.Millisecond
+	resignTimeout = 5 * time.Second
+	resignRetry   = 100 * time.Millisecond
 
-	companyTime  = time.Second            // how long another node may take to say that it is there
-	companyEvery = 250 * time.Millisecond // between two questions
-	companyGone  = 3 * time.Second        // without a majority until nothing is waited for
+	voterPollTimeout  = time.Second            // how long another node may take to say that it is there
+	voterPollInterval = 250 * time.Millisecond // between two questions
+	quorumLossTimeout = 3 * time.Second        // without a majority until nothing is waited for
 
-	attendTime = 15 * time.Second // that a node stays for others
+	lingerTimeout = 15 * time.Second // that a node stays for others
 )
 
-// company is what a node that is leaving knows of the others.
-type company struct {
-	once    sync.Once
-	leaving chan struct{} // closed when Resign was called
-	gone    chan struct{} // closed when there is no majority any more to commit anything
-	settled atomic.Bool   // this node has nothing under way any more
+// departure is what a node that is leaving knows of the others.
+type departure struct {
+	once       sync.Once
+	leaving    chan struct{} // closed when Resign was called
+	quorumLost chan struct{} // closed when there is no majority any more to commit anything
+	drained    atomic.Bool   // this node has nothing under way any more
 }
 
-// errDeserted leaves open what becomes of a change, as any error of kind Unavailable.
-var errDeserted = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are unreachable, and %w", mail.ErrEnding)}
+// errQuorumLost leaves open what becomes of a change, as any error of kind Unavailable.
+var errQuorumLost = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are unreachable, and %w", mail.ErrEnding)}
 
-func (n *lead) leaving() bool {
+func (n *leaderState) isLeaving() bool {
 	select {
-	case <-n.company.leaving:
+	case <-n.departure.leaving:
 		return true
 	default:
 		return false
@@ -52,98 +52,98 @@ func (n *lead) leaving() bool {
 
 // Resign gives the lead away before this node stops taking mail, so that nobody waits
 // for an election. It returns when another node leads, when too few stay for that, or
-// after resignTime at most.
-func (n *lead) Resign(ctx context.Context) {
-	if n.link == nil || n.Failed() != nil || n.only() {
+// after resignTimeout at most.
+func (n *leaderState) Resign(ctx context.Context) {
+	if n.link == nil || n.Failed() != nil || n.isSoleNode() {
 		return
 	}
-	n.company.once.Do(func() { close(n.company.leaving) })
-	ctx, cancel := context.WithTimeout(ctx, resignTime)
+	n.departure.once.Do(func() { close(n.departure.leaving) })
+	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
-	for few := 0; n.raft.State() == raft.Leader || n.Leader() == ""; {
-		o := n.others(ctx)
-		if o.stay >= o.most {
-			few = 0
-		} else if few++; few > 1 { // once may be a node that is busy
+	for misses := 0; n.raft.State() == raft.Leader || n.Leader() == ""; {
+		counts := n.pollVoters(ctx)
+		if counts.staying >= counts.quorum {
+			misses = 0
+		} else if misses++; misses > 1 { // once may be a node that is busy
 			if n.raft.State() == raft.Leader {
-				n.log.Info("not transferring leadership: too few nodes remain for a quorum", "stay", o.stay, "needed", o.most)
+				n.log.Info("not transferring leadership: too few nodes remain for a quorum", "stay", counts.staying, "needed", counts.quorum)
 			}
 			return
 		}
-		if o.stay >= o.most && n.raft.State() == raft.Leader && n.Transfer(ctx, "") == nil {
+		if counts.staying >= counts.quorum && n.raft.State() == raft.Leader && n.TransferLeadership(ctx, "") == nil {
 			continue
 		}
 		// A follower that is far behind, or away, may make one try fail.
-		if host.Sleep(ctx, resignPause) != nil {
+		if host.Sleep(ctx, resignRetry) != nil {
 			n.log.Info("leadership transfer timed out; the other nodes will elect a new leader")
 			return
 		}
 	}
 }
 
-// watchCompany finds out, once this node is leaving, that nothing can be committed any
+// watchQuorum finds out, once this node is leaving, that nothing can be committed any
 // more.
-func (n *lead) watchCompany() {
+func (n *leaderState) watchQuorum() {
 	select {
-	case <-n.company.leaving:
+	case <-n.departure.leaving:
 	case <-n.stop:
 		return
 	}
 	since := time.Now()
-	for host.Sleep(n.ctx, companyEvery) == nil {
-		o := n.others(n.ctx)
+	for host.Sleep(n.ctx, voterPollInterval) == nil {
+		counts := n.pollVoters(n.ctx)
 		switch now := time.Now(); {
-		case o.there+1 >= o.most:
+		case counts.reachable+1 >= counts.quorum:
 			since = now
-		case now.Sub(since) >= companyGone:
+		case now.Sub(since) >= quorumLossTimeout:
 			n.log.Info("the other nodes are unreachable; not waiting for pending changes")
-			close(n.company.gone)
+			close(n.departure.quorumLost)
 			return
 		}
 	}
 }
 
-// attend keeps this node, which has nothing under way any more, for others that are
+// lingerForPeers keeps this node, which has nothing under way any more, for others that are
 // leaving too and still have, as long as they need it for a majority.
-func (n *lead) attend() {
-	if n.link == nil || n.Failed() != nil || n.only() {
+func (n *leaderState) lingerForPeers() {
+	if n.link == nil || n.Failed() != nil || n.isSoleNode() {
 		return
 	}
-	n.company.settled.Store(true)
-	ctx, cancel := context.WithTimeout(n.ctx, attendTime)
+	n.departure.drained.Store(true)
+	ctx, cancel := context.WithTimeout(n.ctx, lingerTimeout)
 	defer cancel()
-	for needless := 0; needless < 2; { // once may be a node that is too busy to answer
-		o := n.others(ctx)
-		if o.stay >= o.most {
+	for idlePolls := 0; idlePolls < 2; { // once may be a node that is too busy to answer
+		counts := n.pollVoters(ctx)
+		if counts.staying >= counts.quorum {
 			return
 		}
-		if needless++; o.busy > 0 && o.there+1 >= o.most {
-			needless = 0
+		if idlePolls++; counts.draining > 0 && counts.reachable+1 >= counts.quorum {
+			idlePolls = 0
 		}
-		if host.Sleep(ctx, resignPause) != nil {
+		if host.Sleep(ctx, resignRetry) != nil {
 			return
 		}
 	}
 }
 
-// others are the other nodes with a vote.
-type others struct {
-	there int // that answer
-	stay  int // of them: that are not leaving
-	busy  int // that are leaving and have something under way
-	most  int // make a majority, with this node
+// voterCounts are the other nodes with a vote.
+type voterCounts struct {
+	reachable int // that answer
+	staying   int // of them: that are not leaving
+	draining  int // that are leaving and have something under way
+	quorum    int // make a majority, with this node
 }
 
-// others asks the others. It waits for no more than a majority that stays.
-func (n *lead) others(ctx context.Context) (o others) {
+// pollVoters asks the others. It waits for no more than a majority that stays.
+func (n *leaderState) pollVoters(ctx context.Context) (counts voterCounts) {
 	f := n.raft.GetConfiguration()
 	if f.Error() != nil {
-		return others{most: 1}
+		return voterCounts{quorum: 1}
 	}
-	ctx, cancel := context.WithTimeout(ctx, companyTime)
+	ctx, cancel := context.WithTimeout(ctx, voterPollTimeout)
 	defer cancel()
-	answers := make(chan others, len(f.Configuration().Servers))
-	voters, asked := 0, 0
+	results := make(chan voterCounts, len(f.Configuration().Servers))
+	voters, polled := 0, 0
 	for _, s := range f.Configuration().Servers {
 		if s.Suffrage != raft.Voter {
 			continue
@@ -152,28 +152,28 @@ func (n *lead) others(ctx context.Context) (o others) {
 		if string(s.ID) == n.opts.Node {
 			continue
 		}
-		asked++
+		polled++
 		go func() {
-			st, err := n.askStatus(ctx, string(s.ID))
+			st, err := n.fetchStatus(ctx, string(s.ID))
 			switch {
 			case err != nil:
-				answers <- others{}
+				results <- voterCounts{}
 			case !st.Leaving:
-				answers <- others{there: 1, stay: 1}
-			case !st.Settled:
-				answers <- others{there: 1, busy: 1}
+				results <- voterCounts{reachable: 1, staying: 1}
+			case !st.Drained:
+				results <- voterCounts{reachable: 1, draining: 1}
 			default:
-				answers <- others{there: 1}
+				results <- voterCounts{reachable: 1}
 			}
 		}()
 	}
-	o.most = voters/2 + 1
-	for range asked {
-		a := <-answers
-		o.there, o.stay, o.busy = o.there+a.there, o.stay+a.stay, o.busy+a.busy
-		if o.stay >= o.most {
+	counts.quorum = voters/2 + 1
+	for range polled {
+		a := <-results
+		counts.reachable, counts.staying, counts.draining = counts.reachable+a.reachable, counts.staying+a.staying, counts.draining+a.draining
+		if counts.staying >= counts.quorum {
 			break
 		}
 	}
-	return o
+	return counts
 }

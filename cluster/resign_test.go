@@ -10,26 +10,26 @@ import (
 )
 
 // All nodes are stopped at once, and one still has results to note.
-func TestNodesThatStopStayForOneThatHasSomethingUnderWay(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	busy := s.leader()
-	s.account(busy, "jansen")
-	idle := s.followers()
+func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	busy := tc.leader()
+	tc.addAccount(busy, "jansen")
+	idle := tc.followers()
 	busy.Resign(t.Context())
 	var ended sync.WaitGroup
 	for _, o := range idle {
 		ended.Go(func() { o.Close() })
 	}
-	s.eventually("the others have nothing under way", func() error {
+	tc.eventually("the others have nothing under way", func() error {
 		for _, o := range idle {
-			if !o.company.settled.Load() {
+			if !o.departure.drained.Load() {
 				return errors.New(o.name + " has")
 			}
 		}
 		return nil
 	})
-	time.Sleep(2 * resignPause) // they would be gone by now
-	if _, err := busy.mail(t.Context(), "text", "jansen"); err != nil {
+	time.Sleep(2 * resignRetry) // they would be gone by now
+	if _, err := busy.sendMail(t.Context(), "text", "jansen"); err != nil {
 		t.Error(err)
 	}
 	busy.Close()
@@ -39,22 +39,22 @@ func TestNodesThatStopStayForOneThatHasSomethingUnderWay(t *testing.T) {
 // All nodes are stopped at once. The last one has a message on its way that nobody can
 // commit any more: neither that nor the lead is waited for.
 func TestTheLastNodeThatStopsWaitsForNobody(t *testing.T) {
-	s := newSeveral(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
-	last := s.leader()
-	s.account(last, "jansen")
-	for _, o := range s.followers() {
-		s.off(o)
+	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
+	last := tc.leader()
+	tc.addAccount(last, "jansen")
+	for _, o := range tc.followers() {
+		tc.stop(o)
 	}
-	told := make(chan error)
+	result := make(chan error)
 	go func() {
-		_, err := last.mail(t.Context(), "text", "jansen")
-		told <- err
+		_, err := last.sendMail(t.Context(), "text", "jansen")
+		result <- err
 	}()
 	last.Resign(t.Context())
-	if err := <-told; !errors.Is(err, mail.ErrEnding) || mail.KindOf(err) != mail.Unavailable {
+	if err := <-result; !errors.Is(err, mail.ErrEnding) || mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("the message on its way ended with %v", err)
 	}
-	began := time.Now()
-	s.off(last)
-	t.Log("the last one ended in", time.Since(began))
+	start := time.Now()
+	tc.stop(last)
+	t.Log("the last one ended in", time.Since(start))
 }

@@ -17,26 +17,26 @@ import (
 // Raft's own entries count for the index of a snapshot without coming to the
 // rows; a node that nobody gave any work must still find its directory whole.
 func TestAnIdleNodeMayBeRestartedAsOftenAsOneLikes(t *testing.T) {
-	w := newWorld(t)
+	fx := newFixture(t)
 	for range trailingLogs/2 + 4 { // each start adds two entries or three
-		w.node.Close()
-		w.start(false)
+		fx.node.Close()
+		fx.start(false)
 	}
-	w.account("jansen", 1<<20)
-	w.node.Close()
-	w.start(false)
-	if a, err := w.node.Directory().Account("jansen"); err != nil || a == nil {
+	fx.addAccount("jansen", 1<<20)
+	fx.node.Close()
+	fx.start(false)
+	if a, err := fx.node.Directory().Account("jansen"); err != nil || a == nil {
 		t.Errorf("the account is gone: %v, %v", a, err)
 	}
-	w.node.Close()
+	fx.node.Close()
 }
 
-// first is where the log begins.
-func (w *world) first() uint64 {
-	w.t.Helper()
-	n, err := w.node.logs.FirstIndex()
+// firstIndex is where the log begins.
+func (fx *fixture) firstIndex() uint64 {
+	fx.t.Helper()
+	n, err := fx.node.logs.FirstIndex()
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return n
 }
@@ -44,77 +44,77 @@ func (w *world) first() uint64 {
 // The log is cut after snapshots, and rows and what is left of the log still
 // make the whole, wherever the power fails.
 func TestTheLogIsCutAndARestartHasEverything(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
 	bodies := map[mail.ID]string{}
 	rng := rand.New(rand.NewPCG(5, 6))
-	begins := w.first()
+	firstIndex := fx.firstIndex()
 	for round := range uint64(6) {
 		for range 2 * trailingLogs { // one entry each: nobody else proposes
 			body := fmt.Sprintf("%d %s", len(bodies), strings.Repeat("x", rng.IntN(3000)))
-			got, err := w.mail(body, "jansen")
+			got, err := fx.sendMail(body, "jansen")
 			if err != nil {
 				t.Fatal(err)
 			}
 			bodies[got.ID] = body
 		}
 		if round%3 != 2 { // in some rounds the power fails before there was a snapshot
-			w.node.snapshot()
-			now := w.first()
-			if now <= begins {
+			fx.node.takeSnapshot()
+			now := fx.firstIndex()
+			if now <= firstIndex {
 				t.Errorf("round %d: the log begins at %d after a snapshot, as before", round, now)
 			}
-			begins = now
-			if last, _ := w.node.logs.LastIndex(); last-now > 2*trailingLogs {
+			firstIndex = now
+			if last, _ := fx.node.logs.LastIndex(); last-now > 2*trailingLogs {
 				t.Errorf("round %d: %d entries are left in the log", round, last-now)
 			}
 		}
 		for range rng.IntN(3) { // some more after the snapshot
-			got, err := w.mail("after", "jansen")
+			got, err := fx.sendMail("after", "jansen")
 			if err != nil {
 				t.Fatal(err)
 			}
 			bodies[got.ID] = "after"
 		}
-		before := w.hash()
-		w.crash(round)
-		w.start(false)
-		if w.first() < begins {
+		before := fx.hash()
+		fx.crash(round)
+		fx.start(false)
+		if fx.firstIndex() < firstIndex {
 			t.Errorf("round %d: entries that were cut off are back", round)
 		}
-		if got := w.hash(); got != before {
+		if got := fx.hash(); got != before {
 			t.Fatalf("round %d: the rows are not those from before the power cut", round)
 		}
 	}
 	for id, body := range bodies {
-		if w.body("account/jansen", id) != body {
+		if fx.readBody("account/jansen", id) != body {
 			t.Fatalf("the body of %s has changed", id)
 		}
 	}
-	names, err := w.disk.List("/data/snapshots")
+	names, err := fx.disk.List("/data/snapshots")
 	if err != nil || len(names) > 2 {
 		t.Errorf("snapshots %v are kept, %v; at most two", names, err)
 	}
-	w.node.Close()
+	fx.node.Close()
 }
 
 // hash is a digest of the rows but for the machine's own mark, which moves with
 // every start.
-func (w *world) hash() string {
-	w.t.Helper()
+func (fx *fixture) hash() string {
+	fx.t.Helper()
 	h := sha256.New()
 	var err error
-	for k, v := range w.node.Rows().Scan([]byte{0}, []byte{0xff}, &err) {
-		v, shared, verr := w.node.Spool().Canonical(k, v)
+	for k, v := range fx.node.StateStore().Scan([]byte{0}, []byte{0xff}, &err) {
+		v, shared, verr := fx.node.Spool().Canonical(k, v)
 		if verr != nil {
-			w.t.Fatal(verr)
+			fx.t.Fatal(verr)
 		}
 		if shared && string(k) != "0/applied" && !strings.HasPrefix(string(k), "0/term/") {
 			fmt.Fprintf(h, "%x %x\n", k, v)
 		}
 	}
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
@@ -126,21 +126,21 @@ func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 		disk := vfs.NewCrashableMem()
 		var after *vfs.MemFS
 		count := &countingFS{FS: host.MemFS(disk)}
-		count.at(cut, func() {
+		count.setHook(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})
-		w := &world{t: t, disk: disk}
-		h, o := w.options(true)
+		fx := &fixture{t: t, disk: disk}
+		h, o := fx.options(true)
 		h.FS = count
 		n, err := Open(h, o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.node = n
+		fx.node = n
 		if err := n.WaitReady(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.account("jansen", 1<<20)
+		fx.addAccount("jansen", 1<<20)
 		n.Close()
 		if after == nil {
 			if cut < 30 {
@@ -148,9 +148,9 @@ func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 			}
 			return
 		}
-		v := &world{t: t, disk: after}
+		v := &fixture{t: t, disk: after}
 		v.start(true)
-		v.account("devries", 1<<20)
+		v.addAccount("devries", 1<<20)
 		v.node.Close()
 		v.start(false)
 		if a, err := v.node.Directory().Account("devries"); err != nil || a == nil {
@@ -160,24 +160,24 @@ func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 	}
 }
 
-func TestALogAndRowsThatDoNotBelongTogetherAreRefused(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
+func TestMismatchedLogAndStateAreRejected(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
 	for range 2 * trailingLogs {
-		if _, err := w.mail("x", "jansen"); err != nil {
+		if _, err := fx.sendMail("x", "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.node.Close()
-	early := w.disk.CrashClone(vfs.CrashCloneCfg{})
-	w.start(false)
+	fx.node.Close()
+	early := fx.disk.CrashClone(vfs.CrashCloneCfg{})
+	fx.start(false)
 	for range 4 * trailingLogs { // so that the log is cut behind the end of the early one
-		if _, err := w.mail("y", "jansen"); err != nil {
+		if _, err := fx.sendMail("y", "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.node.Close()
-	late := w.disk.CrashClone(vfs.CrashCloneCfg{})
+	fx.node.Close()
+	late := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	for _, c := range []struct {
 		name, want string
 		parts      map[string]*vfs.MemFS // of another time than the rest
@@ -190,7 +190,7 @@ func TestALogAndRowsThatDoNotBelongTogetherAreRefused(t *testing.T) {
 		{"an old snapshot for a log that was cut", "no snapshot covers", map[string]*vfs.MemFS{datadir.SnapshotDir: early}, late},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := &world{t: t, disk: c.base.CrashClone(vfs.CrashCloneCfg{})}
+			v := &fixture{t: t, disk: c.base.CrashClone(vfs.CrashCloneCfg{})}
 			for part, from := range c.parts {
 				dir := "/data/" + part
 				if err := v.disk.RemoveAll(dir); err != nil {

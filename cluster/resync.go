@@ -25,8 +25,8 @@ import (
 // elected. It gets the vote even if it lacks the member's uncommitted entries; see soleVoter.
 
 const (
-	promisesTimeout = 30 * time.Second // how long a start waits for all members if its own log was unreadable
-	resyncRetry     = time.Second
+	voteBoundsTimeout = 30 * time.Second // how long a start waits for all members if its own log was unreadable
+	resyncRetry       = time.Second
 )
 
 // canResync reports whether the node's member list has another voter, which could become its leader.
@@ -37,8 +37,8 @@ func canResync(h host.Host, dir, node string) bool { return len(otherVoters(h, d
 // lacks the node itself.
 func otherVoters(h host.Host, dir, node string) (voters []string) {
 	var p datadir.Peers
-	text, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersBytes)
-	if err != nil || json.Unmarshal(text, &p) != nil || !p.Contains(node, nil) {
+	data, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersBytes)
+	if err != nil || json.Unmarshal(data, &p) != nil || !p.Contains(node, nil) {
 		return nil
 	}
 	for _, m := range p.Members {
@@ -53,7 +53,7 @@ func otherVoters(h host.Host, dir, node string) (voters []string) {
 // knew to be committed. It has those unless it has lost data, or was down while a third voter left.
 type soleVoter struct {
 	node      string
-	committed standing
+	committed logPosition
 }
 
 // RequestResync makes the next start of a stopped node replace its state with the leader's, and requeue
@@ -78,25 +78,25 @@ func beginResync(h host.Host, o Options) (*datadir.Resync, error) {
 	}
 	if r.OldDir == "" && !r.IsForked() {
 		data, _ := host.ReadFile(h.FS, path.Join(o.Dir, datadir.AppliedName), appliedBytes)
-		committed := decodeApplied(data).latest(standing{r.CommitIndex, r.CommitTerm})
+		committed := decodeApplied(data).latest(logPosition{r.CommitIndex, r.CommitTerm})
 		r.CommitIndex, r.CommitTerm = committed.Index, committed.Term
 	}
-	if err := r.Begin(h, o.Dir, o.Node, o.Given); err != nil {
+	if err := r.Begin(h, o.Dir, o.Node, o.Keyring); err != nil {
 		return nil, fmt.Errorf("begin the resync of data directory %s: %w", o.Dir, err)
 	}
 	o.Log.Warn("resync: this node fetches its state from the leader", "reason", r.Reason, "old_state", path.Join(o.Dir, r.OldDir))
 	return r, nil
 }
 
-// keepPromises restricts the votes of a node in a resync, before Raft starts.
-func (n *memory) keepPromises() error {
+// restrictVotes restricts the votes of a node in a resync, before Raft starts.
+func (n *logGuard) restrictVotes() error {
 	current := n.resync.Load()
 	if current == nil {
 		return nil
 	}
 	r := *current
 	if r.Unknown {
-		if err := n.askPromises(&r); err != nil {
+		if err := n.fetchVoteBounds(&r); err != nil {
 			return err
 		}
 		if err := r.Save(n.host, n.opts.Dir); err != nil {
@@ -105,25 +105,25 @@ func (n *memory) keepPromises() error {
 		n.resync.Store(&r)
 	}
 	if voters := otherVoters(n.host, n.opts.Dir, n.opts.Node); len(voters) == 1 && r.CommitIndex > 0 {
-		n.soleVoter.Store(&soleVoter{voters[0], standing{r.CommitIndex, r.CommitTerm}})
+		n.soleVoter.Store(&soleVoter{voters[0], logPosition{r.CommitIndex, r.CommitTerm}})
 	}
-	n.lapse.Store(&lapse{had: standing{max(r.LastIndex, 1), r.LastTerm}})
-	return n.renounce(r.Term)
+	n.rollback.Store(&logRollback{expected: logPosition{max(r.LastIndex, 1), r.LastTerm}})
+	return n.abstainThrough(r.Term)
 }
 
-// askPromises replaces promises that could not be read with an upper bound. Every vote went to another
+// fetchVoteBounds replaces promises that could not be read with an upper bound. Every vote went to another
 // member, and every acknowledged entry came from one, so the highest term and the longest log of all
 // other members cover them.
-func (n *memory) askPromises(r *datadir.Resync) error {
-	for deadline := time.Now().Add(promisesTimeout); ; {
-		n.askMembers()
-		ctx, cancel := context.WithTimeout(n.ctx, statusTime)
-		got := n.inquire(ctx, true, n.Others()...)
+func (n *logGuard) fetchVoteBounds(r *datadir.Resync) error {
+	for deadline := time.Now().Add(voteBoundsTimeout); ; {
+		n.refreshMembers()
+		ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
+		summary := n.queryPeerLogs(ctx, true, n.PeerNames()...)
 		cancel()
-		missing := slices.DeleteFunc(n.Others(), func(o string) bool { return slices.Contains(got.certain, o) })
-		if len(missing) == 0 && len(got.certain) > 0 {
-			r.RaisePromises(got.term, got.longest.Index, got.longest.Term)
-			r.RaisePromises(0, got.had.Index, got.had.Term)
+		missing := slices.DeleteFunc(n.PeerNames(), func(o string) bool { return slices.Contains(summary.authoritative, o) })
+		if len(missing) == 0 && len(summary.authoritative) > 0 {
+			r.RaisePromises(summary.term, summary.longest.Index, summary.longest.Term)
+			r.RaisePromises(0, summary.required.Index, summary.required.Term)
 			r.Unknown = false
 			return nil
 		}
@@ -139,7 +139,7 @@ func (n *memory) askPromises(r *datadir.Resync) error {
 // resyncLoop ends a resync when the node has caught up, and then recovers the mail of diverged state.
 func (n *Node) resyncLoop() {
 	for n.resync.Load() != nil {
-		if n.Leader() != "" && n.Barrier(n.ctx) == nil && !n.forgets() {
+		if n.Leader() != "" && n.Barrier(n.ctx) == nil && !n.isMissingEntries() {
 			err := n.finishResync()
 			if err == nil {
 				break
@@ -154,23 +154,23 @@ func (n *Node) resyncLoop() {
 }
 
 func (n *Node) finishResync() error {
-	n.turn <- struct{}{}
-	if b := n.book.Load(); b.filed { // its index may be that of the old log, which the new one need not reach soon
-		p := *b.peers
+	n.stateLock <- struct{}{}
+	if view := n.view.Load(); view.fromPeersFile { // its index may be that of the old log, which the new one need not reach soon
+		p := *view.peers
 		p.Applied = 0
-		n.peers.Store(&p)
-		n.book.Store(bookFromPeers(&p))
-		n.rosterChanged(n.place().applied)
+		n.savedPeers.Store(&p)
+		n.view.Store(viewFromPeers(&p))
+		n.onMembersChanged(n.progress().applied)
 	}
-	<-n.turn
-	if err := n.changeIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
+	<-n.stateLock
+	if err := n.updateIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
 		return err
 	}
 	if err := datadir.FinishResync(n.host, n.opts.Dir); err != nil {
 		return err
 	}
 	n.log.Info("resync: this node has caught up with the leader")
-	n.lapse.Store(nil)
+	n.rollback.Store(nil)
 	n.soleVoter.Store(nil)
 	n.resync.Store(nil)
 	return nil
@@ -181,15 +181,17 @@ func (n *Node) finishResync() error {
 // and would win an election without any RPC.
 type voteStore struct {
 	raftlog.StableStore
-	node *memory
+	node *logGuard
 }
 
-func (n *memory) stable() raft.StableStore { return voteStore{raftlog.StableStore{Log: n.logs}, n} }
+func (n *logGuard) stableStore() raft.StableStore {
+	return voteStore{raftlog.StableStore{Log: n.logs}, n}
+}
 
 // Set implements raft.StableStore.
 func (s voteStore) Set(key, value []byte) error {
-	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.resync.Load() != nil && s.node.forgets() {
-		return errForgetful
+	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.resync.Load() != nil && s.node.isMissingEntries() {
+		return errLogRolledBack
 	}
 	return s.StableStore.Set(key, value)
 }

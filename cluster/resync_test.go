@@ -25,31 +25,31 @@ import (
 func TestAResyncReplacesUnreadableFiles(t *testing.T) {
 	for _, lost := range []string{datadir.StateDir, datadir.LogDir} {
 		t.Run(lost, func(t *testing.T) {
-			s := newSeveral(t, 2, nil)
-			s.account(s.leader(), "jansen")
-			first := s.nodes["n1"]
-			first.store(t, "account/jansen", "acknowledged")
-			s.equal()
-			end, _ := first.stands()
+			tc := newTestCluster(t, 2, nil)
+			tc.addAccount(tc.leader(), "jansen")
+			first := tc.nodes["n1"]
+			first.storeMessage(t, "account/jansen", "acknowledged")
+			tc.waitConverged()
+			end, _ := first.lastLogPosition()
 			term := first.raft.CurrentTerm()
-			s.kill(first)
-			h, _ := s.options(first)
+			tc.kill(first)
+			h, _ := tc.options(first)
 			if err := first.disk.RemoveAll("/data/" + lost); err != nil {
 				t.Fatal(err)
 			}
 			if err := datadir.RequestResync(h, "/data", "test"); err != nil {
 				t.Fatal(err)
 			}
-			first = s.boot(first)
-			s.equal()
-			s.eventually("the resync ends", func() error {
+			first = tc.boot(first)
+			tc.waitConverged()
+			tc.eventually("the resync ends", func() error {
 				r, err := datadir.LoadResync(first.host, "/data")
 				if old, _ := datadir.OldDirs(first.host, "/data", datadir.DamagedPrefix); err != nil || r != nil || len(old) > 0 {
 					return fmt.Errorf("marker %+v, old state %q, %v", r, old, err)
 				}
 				return nil
 			})
-			if now, _ := first.stands(); now.before(end) || first.raft.CurrentTerm() < term || first.messages(t, "account/jansen") != 1 {
+			if now, _ := first.lastLogPosition(); now.before(end) || first.raft.CurrentTerm() < term || first.countMessages(t, "account/jansen") != 1 {
 				t.Errorf("the log ends at %v in term %d; it ended at %v in term %d", now, first.raft.CurrentTerm(), end, term)
 			}
 		})
@@ -59,97 +59,97 @@ func TestAResyncReplacesUnreadableFiles(t *testing.T) {
 func TestANodeInAResyncKeepsItsPromises(t *testing.T) {
 	for _, voters := range []int{2, 3} {
 		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
-			s := newSeveral(t, voters, nil)
-			node, others, committed, end := s.stopWithUncommittedEntry()
+			tc := newTestCluster(t, voters, nil)
+			node, others, committed, end := tc.stopWithUncommittedEntry()
 			term, required := node.raft.CurrentTerm(), end // a third voter may have committed the last entry
 			if voters == 2 {
 				required = committed
 			}
-			h, _ := s.options(node)
+			h, _ := tc.options(node)
 			if err := datadir.RequestResync(h, "/data", "test"); err != nil {
 				t.Fatal(err)
 			}
 			for range 2 { // a restart must not lose them
-				node = s.boot(node)
-				if !node.withholds(others[0].name, standing{required.Index - 1, required.Term}) || node.withholds(others[0].name, required) || !node.withholds("n9", committed) {
-					t.Errorf("it votes by %+v and %+v; its log ended at %v, and %v was committed", node.lapse.Load(), node.soleVoter.Load(), end, committed)
+				node = tc.boot(node)
+				if !node.withholdsVote(others[0].name, logPosition{required.Index - 1, required.Term}) || node.withholdsVote(others[0].name, required) || !node.withholdsVote("n9", committed) {
+					t.Errorf("it votes by %+v and %+v; its log ended at %v, and %v was committed", node.rollback.Load(), node.soleVoter.Load(), end, committed)
 				}
 				if voted, _ := node.logs.GetUint64([]byte("LastVoteTerm")); voted < term {
 					t.Errorf("it may vote again in term %d", term)
 				}
-				if node.stable().Set([]byte("LastVoteCand"), []byte(node.name)) == nil {
+				if node.stableStore().Set([]byte("LastVoteCand"), []byte(node.name)) == nil {
 					t.Error("it may vote for itself")
 				}
-				s.kill(node)
+				tc.kill(node)
 			}
 		})
 	}
 }
 
 // stopWithUncommittedEntry stops all nodes, so that the leader's log is longer than all others.
-func (s *several) stopWithUncommittedEntry() (leader *one, others []*one, committed, end standing) {
-	s.t.Helper()
-	s.eventually("the leader appends an entry alone", func() error {
-		s.equal()
-		leader, others = s.leader(), s.followers()
+func (tc *testCluster) stopWithUncommittedEntry() (leader *testNode, others []*testNode, committed, end logPosition) {
+	tc.t.Helper()
+	tc.eventually("the leader appends an entry alone", func() error {
+		tc.waitConverged()
+		leader, others = tc.leader(), tc.followers()
 		for _, o := range others {
-			s.kill(o)
+			tc.kill(o)
 		}
 		before := leader.raft.LastIndex()
 		leader.raft.Barrier(0).Error() // fails when the leader's lease ends
-		committed = leader.memory.applied.load()
-		if end, _ = leader.stands(); end.Index > before && committed.Term == end.Term {
+		committed = leader.logGuard.applied.load()
+		if end, _ = leader.lastLogPosition(); end.Index > before && committed.Term == end.Term {
 			return nil
 		}
 		for _, o := range others {
-			s.boot(o)
+			tc.boot(o)
 		}
 		return errors.New("its lease ended too early")
 	})
-	s.kill(leader)
+	tc.kill(leader)
 	return leader, others, committed, end
 }
 
 // The other voter lacks the last entry of the node in the resync, and cannot be elected without its vote.
 func TestAResyncOfTheLongerOfTwoLogsEndsWithALeader(t *testing.T) {
-	s := newSeveral(t, 2, nil)
-	s.account(s.leader(), "jansen")
-	s.leader().store(t, "account/jansen", "on both nodes")
-	want := s.leader().contents(t)
-	node, others, _, _ := s.stopWithUncommittedEntry()
-	h, _ := s.options(node)
+	tc := newTestCluster(t, 2, nil)
+	tc.addAccount(tc.leader(), "jansen")
+	tc.leader().storeMessage(t, "account/jansen", "on both nodes")
+	want := tc.leader().contents(t)
+	node, others, _, _ := tc.stopWithUncommittedEntry()
+	h, _ := tc.options(node)
 	if err := RequestResync(h, "/data", node.name); err != nil {
 		t.Fatal(err)
 	}
-	other, resyncing := s.boot(others[0]), s.boot(node)
-	s.warns(resyncing, "0 messages that only it held were queued again; none is left")
-	s.equal()
+	other, resyncing := tc.boot(others[0]), tc.boot(node)
+	tc.waitWarning(resyncing, "0 messages that only it held were queued again; none is left")
+	tc.waitConverged()
 	if got := other.contents(t); !maps.Equal(got, want) {
 		t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
 	}
 }
 
 func TestAManualResyncRequeuesTheMailThatOnlyThatNodeHeld(t *testing.T) {
-	s := newSeveral(t, 2, nil)
-	s.account(s.leader(), "jansen")
-	s.leader().store(t, "account/jansen", "on both nodes")
-	missing := s.leader().store(t, "mailbox/jansen", "on one node")
-	s.equal()
-	node, other := s.nodes["n1"], s.nodes["n2"]
+	tc := newTestCluster(t, 2, nil)
+	tc.addAccount(tc.leader(), "jansen")
+	tc.leader().storeMessage(t, "account/jansen", "on both nodes")
+	missing := tc.leader().storeMessage(t, "mailbox/jansen", "on one node")
+	tc.waitConverged()
+	node, other := tc.nodes["n1"], tc.nodes["n2"]
 	want := node.contents(t)
 	image := node.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-	if _, err := s.leader().Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{missing}, By: "test"}); err != nil {
+	if _, err := tc.leader().Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{missing}, By: "test"}); err != nil {
 		t.Fatal(err)
 	}
-	s.equal()
-	s.kill(node)
+	tc.waitConverged()
+	tc.kill(node)
 	node.disk = image // it still has the message
-	h, _ := s.options(node)
+	h, _ := tc.options(node)
 	if err := RequestResync(h, "/data", node.name); err != nil {
 		t.Fatal(err)
 	}
-	s.warns(s.boot(node), "1 messages that only it held were queued again; none is left")
-	s.equal()
+	tc.waitWarning(tc.boot(node), "1 messages that only it held were queued again; none is left")
+	tc.waitConverged()
 	if got := other.contents(t); !maps.Equal(got, want) {
 		t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
 	}
@@ -158,13 +158,13 @@ func TestAManualResyncRequeuesTheMailThatOnlyThatNodeHeld(t *testing.T) {
 // A node with an unreadable log learns its promises from all other members. A vote request that
 // arrives meanwhile must be checked against them.
 func TestAVoteRequestDuringTheStartOfAResyncIsChecked(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	s.equal()
-	node, candidate, late := s.nodes["n1"], s.nodes["n2"], s.nodes["n3"]
-	s.kill(node)
-	s.kill(late)
-	node = &one{name: node.name, address: node.address, disk: node.disk}
-	h, opts := s.options(node)
+	tc := newTestCluster(t, 3, nil)
+	tc.waitConverged()
+	node, candidate, late := tc.nodes["n1"], tc.nodes["n2"], tc.nodes["n3"]
+	tc.kill(node)
+	tc.kill(late)
+	node = &testNode{name: node.name, address: node.address, disk: node.disk}
+	h, opts := tc.options(node)
 	if err := errors.Join(node.disk.RemoveAll("/data/"+datadir.LogDir), datadir.RequestResync(h, "/data", "test")); err != nil {
 		t.Fatal(err)
 	}
@@ -183,36 +183,36 @@ func TestAVoteRequestDuringTheStartOfAResyncIsChecked(t *testing.T) {
 		}
 	})
 	time.Sleep(time.Second) // only makes it likely that the request arrives during the start
-	s.boot(late)
+	tc.boot(late)
 	wg.Wait()
-	if s.nodes[node.name] = node; resp.Granted {
+	if tc.nodes[node.name] = node; resp.Granted {
 		t.Error("the node voted for a candidate that lacks committed entries")
 	}
 }
 
 func TestANodeWithoutPeersIgnoresAResync(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.node.Close()
-	if err := datadir.RequestResync(w.node.host, "/data", "test"); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.node.Close()
+	if err := datadir.RequestResync(fx.node.host, "/data", "test"); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := beginResync(w.node.host, w.node.opts); r != nil || err != nil {
+	if r, err := beginResync(fx.node.host, fx.node.opts); r != nil || err != nil {
 		t.Fatal(r, err)
 	}
-	if _, err := w.disk.Stat("/data/" + datadir.StateDir); err != nil {
+	if _, err := fx.disk.Stat("/data/" + datadir.StateDir); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	if _, err := w.mail("acknowledged", "jansen"); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	if _, err := fx.sendMail("acknowledged", "jansen"); err != nil {
 		t.Fatal(err)
 	}
-	w.node.Close()
-	h, rng := w.node.host, rand.New(rand.NewPCG(1, 2))
+	fx.node.Close()
+	h, rng := fx.node.host, rand.New(rand.NewPCG(1, 2))
 	if err := (datadir.Resync{Diverged: true, Manual: true}).Request(h, "/data"); err != nil {
 		t.Fatal(err)
 	}
@@ -228,9 +228,9 @@ func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
 		return r
 	}
 	var crashed []*vfs.MemFS
-	want := begin(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	want := begin(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync {
-			crashed = append(crashed, w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng}))
+			crashed = append(crashed, fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng}))
 		}
 		return nil
 	})))
@@ -238,11 +238,11 @@ func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
 		if got := begin(disk); *got != *want || got.Unknown || got.LastIndex == 0 {
 			t.Fatalf("step %d: the marker is %+v, want %+v", step, got, want)
 		}
-		old, err := openStill(h, Options{Dir: "/data/" + want.OldDir, Log: slog.New(slog.DiscardHandler), Registry: metric.New(), SegmentBytes: 4 << 10})
+		old, err := openOffline(h, Options{Dir: "/data/" + want.OldDir, Log: slog.New(slog.DiscardHandler), Registry: metric.New(), SegmentBytes: 4 << 10})
 		if err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
-		if got := (&one{Node: old}).contents(t); len(got) != 1 {
+		if got := (&testNode{Node: old}).contents(t); len(got) != 1 {
 			t.Errorf("step %d: the old state has %v", step, got)
 		}
 		old.closeStores()

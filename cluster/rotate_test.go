@@ -22,17 +22,17 @@ import (
 
 // The authority is exchanged while mail comes in, and one node is off. That one comes back
 // with a certificate that nobody would sign any more, and needs nobody's help.
-func TestTheAuthorityIsExchangedWhileTheClusterRuns(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	l := s.leader()
-	s.account(l, "jansen")
-	before := l.keys.identity.Load().CA
+func TestRotateCAWhileClusterRuns(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	l := tc.leader()
+	tc.addAccount(l, "jansen")
+	before := l.certs.identity.Load().CA
 	token, err := l.NewToken(t.Context(), 1, time.Hour, "op")
 	if err != nil {
 		t.Fatal(err)
 	}
-	off := s.followers()[0]
-	s.crash(off, 1)
+	off := tc.followers()[0]
+	tc.crash(off, 1)
 
 	stop, mails := make(chan struct{}), make(chan error, 1)
 	go func() {
@@ -44,19 +44,19 @@ func TestTheAuthorityIsExchangedWhileTheClusterRuns(t *testing.T) {
 				return
 			default:
 			}
-			if _, err := l.mail(t.Context(), fmt.Sprint("letter ", i), "jansen"); err != nil {
+			if _, err := l.sendMail(t.Context(), fmt.Sprint("letter ", i), "jansen"); err != nil {
 				all = errors.Join(all, err)
 			}
 		}
 	}()
-	done, err := l.Rotate(t.Context(), "op", "a disk is gone")
-	if err != nil || !slices.Equal(done.Pending, []string{off.name}) || !slices.Contains(done.Tokens, token.ID) {
+	done, err := l.RotateCA(t.Context(), "op", "a disk is gone")
+	if err != nil || !slices.Equal(done.Pending, []string{off.name}) || !slices.Contains(done.RevokedTokens, token.ID) {
 		t.Fatalf("%+v, %v; %s is off, and there was a token", done, err, off.name)
 	}
-	s.start(off)
-	s.eventually("all have certificates of the new authority", func() error {
-		for _, o := range s.nodes {
-			if o.keys.identity.Load().CA.Equal(before) {
+	tc.start(off)
+	tc.eventually("all have certificates of the new authority", func() error {
+		for _, o := range tc.nodes {
+			if o.certs.identity.Load().CA.Equal(before) {
 				return fmt.Errorf("%s has not", o.name)
 			}
 		}
@@ -66,16 +66,16 @@ func TestTheAuthorityIsExchangedWhileTheClusterRuns(t *testing.T) {
 	if err := <-mails; err != nil {
 		t.Error("mail was refused meanwhile:", err)
 	}
-	s.equal()
+	tc.waitConverged()
 
 	// With the old key one can sign, and is let in nowhere.
-	if _, ok, err := s.leader().Roster().Token(token.ID); ok || err != nil {
+	if _, ok, err := tc.leader().Membership().Token(token.ID); ok || err != nil {
 		t.Error("a token that names the old authority is still there", err)
 	}
-	if _, err := pki.VerifyChain(s.leader().keys.identity.Load().Cert(), before); err == nil {
+	if _, err := pki.VerifyChain(tc.leader().certs.identity.Load().Cert(), before); err == nil {
 		t.Error("the new certificate is of the old authority")
 	}
-	fresh, err := s.leader().NewToken(t.Context(), 1, time.Hour, "op")
+	fresh, err := tc.leader().NewToken(t.Context(), 1, time.Hour, "op")
 	if err != nil || fresh.CA == token.CA {
 		t.Errorf("a new token names the authority of before: %v", err)
 	}
@@ -83,40 +83,40 @@ func TestTheAuthorityIsExchangedWhileTheClusterRuns(t *testing.T) {
 
 // An older build goes by the authority alone, and would know none of the others any more.
 func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	l := s.leader()
-	s.founded(l)
-	before, err := l.authority()
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.waitInitialized(l)
+	before, err := l.loadCA()
 	if err == nil {
 		older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Protocol: 2, Key: make([]byte, 32), Serial: "9", NotAfter: l.Now().Add(pki.NodeCertLifetime)}
-		err = l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) })
+		err = l.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) })
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.shown.speaks.Store(nil) // writeOwn does not invalidate the cached protocol version
-	if _, err := l.Rotate(t.Context(), "op", ""); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+	l.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
+	if _, err := l.RotateCA(t.Context(), "op", ""); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)
 	}
-	if now, err := l.authority(); err != nil || !now.Cert.Equal(before.Cert) {
+	if now, err := l.loadCA(); err != nil || !now.Cert.Equal(before.Cert) {
 		t.Error("it has another authority", err)
 	}
 }
 
 // Its new certificate is valid from now on for the others, and not from what it takes for now.
-func TestANodeWhoseClockIsAheadKeepsItsPlaceWhenTheAuthorityIsExchanged(t *testing.T) {
-	s := newSeveral(t, 3, func(o *Options) {
+func TestNodeWithFastClockSurvivesCARotation(t *testing.T) {
+	tc := newTestCluster(t, 3, func(o *Options) {
 		if o.Node == "n3" {
 			o.Wall = func() time.Time { return time.Now().Add(5 * time.Hour) }
 		}
 	})
-	l := s.nodes["n1"]
-	if done, err := l.Rotate(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
+	l := tc.nodes["n1"]
+	if done, err := l.RotateCA(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
 		t.Fatalf("%+v, %v", done, err)
 	}
 	l.link.Disconnect("n3") // and it comes back
-	s.eventually("it is reached", func() error {
-		_, err := l.askStatus(t.Context(), "n3")
+	tc.eventually("it is reached", func() error {
+		_, err := l.fetchStatus(t.Context(), "n3")
 		return err
 	})
 }
@@ -125,17 +125,17 @@ func TestANodeWhoseClockIsAheadKeepsItsPlaceWhenTheAuthorityIsExchanged(t *testi
 // would be made anew every second, until the rows have no room for another.
 func TestAClockThatIsWeeksAheadMakesNoCertificates(t *testing.T) {
 	var ahead atomic.Int64
-	s := newSeveral(t, 3, func(o *Options) {
+	tc := newTestCluster(t, 3, func(o *Options) {
 		if o.Node == "n3" {
 			o.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		}
 	})
-	n := s.nodes["n3"]
+	n := tc.nodes["n3"]
 	ahead.Store(int64(25 * 24 * time.Hour))
 	for range 40 {
-		n.look <- struct{}{}
+		n.reconcileWake <- struct{}{}
 	}
-	if m, _, err := s.leader().Roster().Member("n3"); err != nil || len(m.PreviousCerts) > 1 {
+	if m, _, err := tc.leader().Membership().Member("n3"); err != nil || len(m.PreviousCerts) > 1 {
 		t.Errorf("it got %d certificates, %v", len(m.PreviousCerts)+1, err)
 	}
 }
@@ -144,13 +144,13 @@ func TestAClockThatIsWeeksAheadMakesNoCertificates(t *testing.T) {
 // certificates that rows remember.
 func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
-	s := &several{t: t, real: t.TempDir(), nodes: map[string]*one{}}
-	s.form(1)
-	l := s.leader()
+	tc := &testCluster{t: t, dir: t.TempDir(), nodes: map[string]*testNode{}}
+	tc.startNodes(1)
+	l := tc.leader()
 	member := func() (m membership.Member) {
-		s.eventually("it has founded its cluster", func() (err error) {
+		tc.eventually("it has founded its cluster", func() (err error) {
 			var ok bool
-			if m, ok, err = l.Roster().Member(l.name); err == nil && !ok {
+			if m, ok, err = l.Membership().Member(l.name); err == nil && !ok {
 				err = errors.New("it is no member yet")
 			}
 			return err
@@ -158,21 +158,21 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 		return m
 	}
 	first := member().Serial
-	inTheWay := filepath.Join(s.real, l.name, datadir.CertificateName+".tmp")
-	if err := os.MkdirAll(filepath.Join(inTheWay, "file"), 0o700); err != nil {
+	obstacle := filepath.Join(tc.dir, l.name, datadir.CertificateName+".tmp")
+	if err := os.MkdirAll(filepath.Join(obstacle, "file"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if done, err := l.Rotate(t.Context(), "op", ""); err != nil || !slices.Equal(done.Pending, []string{l.name}) {
+	if done, err := l.RotateCA(t.Context(), "op", ""); err != nil || !slices.Equal(done.Pending, []string{l.name}) {
 		t.Fatal(done, err)
 	}
 	for range 2 * membership.MaxPreviousCerts {
-		l.look <- struct{}{}
+		l.reconcileWake <- struct{}{}
 	}
-	if err := os.Rename(inTheWay, inTheWay+".gone"); err != nil { // in one step, for the node writes there at once
+	if err := os.Rename(obstacle, obstacle+".gone"); err != nil { // in one step, for the node writes there at once
 		t.Fatal(err)
 	}
-	s.eventually("it has its certificate", func() error {
-		if l.rotated(l.keys.identity.Load()) {
+	tc.eventually("it has its certificate", func() error {
+		if l.hasOutdatedCA(l.certs.identity.Load()) {
 			return errors.New("it is of the authority before")
 		}
 		return nil
@@ -182,12 +182,12 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	}
 }
 
-func TestTheAuthorityIsNotExchangedMoreOftenThanNodesCanFollow(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	l := s.leader()
-	s.founded(l)
+func TestCARotationsAreLimited(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.waitInitialized(l)
 	for n := 0; ; n++ {
-		done, err := l.Rotate(t.Context(), "op", "")
+		done, err := l.RotateCA(t.Context(), "op", "")
 		if mail.KindOf(err) == mail.Limit && n > 3 {
 			break
 		}
@@ -195,16 +195,16 @@ func TestTheAuthorityIsNotExchangedMoreOftenThanNodesCanFollow(t *testing.T) {
 			t.Fatalf("exchange %d: %+v, %v", n+1, done, err)
 		}
 	}
-	if m, _, err := l.Roster().Member(l.name); err != nil || len(m.PreviousCerts) > membership.MaxPreviousCerts/2 {
+	if m, _, err := l.Membership().Member(l.name); err != nil || len(m.PreviousCerts) > membership.MaxPreviousCerts/2 {
 		t.Errorf("there is no room for the certificate that replaces this one: %d, %v", len(m.PreviousCerts), err)
 	}
 }
 
-func TestTwoMayExchangeTheAuthorityAtOnce(t *testing.T) {
-	s := newSeveral(t, 3, nil)
+func TestConcurrentCARotations(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
 	all := []string{"n1", "n2", "n3"}
-	for i, err := range each(len(all), func(i int) error {
-		done, err := s.nodes[all[i]].Rotate(t.Context(), "op", "")
+	for i, err := range inParallel(len(all), func(i int) error {
+		done, err := tc.nodes[all[i]].RotateCA(t.Context(), "op", "")
 		if err == nil && len(done.Pending) > 0 {
 			err = fmt.Errorf("no certificate yet: %s", done.Pending)
 		}
@@ -217,26 +217,26 @@ func TestTwoMayExchangeTheAuthorityAtOnce(t *testing.T) {
 }
 
 // A node that joins with a token believes whom that names.
-func TestNoTokenNamesAnAuthorityOfBefore(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	l := s.leader()
-	s.eventually("a token", func() error {
+func TestNoTokenNamesAnOldCA(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.eventually("a token", func() error {
 		_, err := l.NewToken(t.Context(), 1, time.Hour, "op")
 		return err
 	})
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	h, opts := s.options(l)
-	var meanwhile atomic.Pointer[func()]
-	chance := h.Rand
+	h, opts := tc.options(l)
+	var hook atomic.Pointer[func()]
+	newRand := h.Rand
 	h.Rand = func(what string) *rand.Rand {
 		if what == "cluster-token" {
-			if do := meanwhile.Swap(nil); do != nil {
+			if do := hook.Swap(nil); do != nil {
 				(*do)()
 			}
 		}
-		return chance(what)
+		return newRand(what)
 	}
 	var err error
 	if l.Node, err = Open(h, opts); err != nil {
@@ -246,27 +246,27 @@ func TestNoTokenNamesAnAuthorityOfBefore(t *testing.T) {
 		t.Fatal(err)
 	}
 	rotate := func() {
-		if done, err := l.Rotate(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
+		if done, err := l.RotateCA(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
 			t.Errorf("%+v, %v", done, err)
 		}
 	}
-	meanwhile.Store(&rotate)
+	hook.Store(&rotate)
 	if token, err := l.NewToken(t.Context(), 1, time.Hour, "op"); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("token %s, %v", token.ID, err)
 	}
-	if all, err := l.Roster().Tokens(); err != nil || len(all) > 0 || meanwhile.Load() != nil {
+	if all, err := l.Membership().Tokens(); err != nil || len(all) > 0 || hook.Load() != nil {
 		t.Errorf("%d tokens are left, %v", len(all), err)
 	}
 }
 
 // Builds of before know a node by the authority alone: one that was off when that was exchanged
 // could not come back to them.
-func TestTheClusterStepsBackWhenAllHaveTheNewAuthority(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	l := s.leader()
-	off := s.followers()[0]
-	s.crash(off, 1)
-	m, _, err := l.Roster().Member(off.name)
+func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	l := tc.leader()
+	off := tc.followers()[0]
+	tc.crash(off, 1)
+	m, _, err := l.Membership().Member(off.name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,39 +275,39 @@ func TestTheClusterStepsBackWhenAllHaveTheNewAuthority(t *testing.T) {
 	if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", NotAfter: m.NotAfter}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
+	if _, err := l.RotateCA(t.Context(), "op", ""); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.StepBack(t.Context(), "op"); mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), off.name) {
+	if _, err := l.Downgrade(t.Context(), "op"); mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), off.name) {
 		t.Error("the cluster steps back without a node that is off:", err)
 	}
-	s.start(off)
-	s.eventually("the cluster steps back", func() error {
-		_, err := l.StepBack(t.Context(), "op")
+	tc.start(off)
+	tc.eventually("the cluster steps back", func() error {
+		_, err := l.Downgrade(t.Context(), "op")
 		return err
 	})
 }
 
 // The way after a theft is to remove the node and then to exchange the authority.
-func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
-	s := newSeveral(t, 3, nil)
-	l := s.leader()
-	off := s.followers()[0]
-	s.crash(off, 1)
+func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	l := tc.leader()
+	off := tc.followers()[0]
+	tc.crash(off, 1)
 	if _, err := command.Propose(t.Context(), l, membership.RemoveMember{Node: off.name, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
+	if _, err := l.RotateCA(t.Context(), "op", ""); err != nil {
 		t.Fatal(err)
 	}
-	n, err := Open(s.options(off))
+	n, err := Open(tc.options(off))
 	if err != nil {
 		t.Fatal(err)
 	}
 	off.Node = n
-	s.eventually("it hears that it was removed", func() error {
+	tc.eventually("it hears that it was removed", func() error {
 		var r *pki.AuthError
-		if _, err := off.askStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
+		if _, err := off.fetchStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
 			return fmt.Errorf("it hears: %v", err)
 		}
 		return nil
@@ -315,30 +315,30 @@ func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
 }
 
 // A member whose row is damaged can have no new certificate, and nobody would know it by its key.
-func TestTheAuthorityStaysWhileTheRowOfAMemberIsDamaged(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	l := s.leader()
-	s.eventually("a token", func() error {
+func TestDamagedMemberRecordBlocksCARotation(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.eventually("a token", func() error {
 		_, err := l.NewToken(t.Context(), 1, time.Hour, "op")
 		return err
 	})
-	before := l.keys.identity.Load().CA
-	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), []byte("no member")) }); err != nil {
+	before := l.certs.identity.Load().CA
+	if err := l.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), []byte("no member")) }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Rotate(t.Context(), "op", ""); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "n9") {
+	if _, err := l.RotateCA(t.Context(), "op", ""); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "n9") {
 		t.Error(err)
 	}
-	if ca, err := l.authority(); err != nil || !ca.Cert.Equal(before) {
+	if ca, err := l.loadCA(); err != nil || !ca.Cert.Equal(before) {
 		t.Error("it has another authority", err)
 	}
 }
 
-// founded returns when a node that is alone has made its cluster.
-func (s *several) founded(l *one) {
-	s.t.Helper()
-	s.eventually("it has founded its cluster", func() error {
-		_, ok, err := l.Roster().Authority()
+// waitInitialized returns when a node that is alone has made its cluster.
+func (tc *testCluster) waitInitialized(l *testNode) {
+	tc.t.Helper()
+	tc.eventually("it has founded its cluster", func() error {
+		_, ok, err := l.Membership().Authority()
 		if err == nil && !ok {
 			err = errors.New("it has no authority yet")
 		}

@@ -14,14 +14,14 @@ import (
 )
 
 func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
-	s := newSeveral(t, 1, nil)
-	l := s.leader()
-	s.founded(l)
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.waitInitialized(l)
 	older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Protocol: 12, Key: make([]byte, 32), Serial: "9", NotAfter: l.Now().Add(pki.NodeCertLifetime)}
-	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
+	if err := l.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
 		t.Fatal(err)
 	}
-	l.shown.speaks.Store(nil) // no command has told of him
+	l.published.protocol.Store(nil) // no command has told of him
 	_, err := command.Propose(t.Context(), l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)

@@ -29,30 +29,30 @@ import (
 
 // withoutEarlyLog replaces the node with one restored from its backup. All records are then in older
 // tables, and a salvage cannot rebuild them from the log.
-func (w *world) withoutEarlyLog() {
-	backup, _ := w.backup()
-	w.node.Close()
-	*w = *restored(w.t, vfs.NewCrashableMem(), backup)
+func (fx *fixture) withoutEarlyLog() {
+	backup, _ := fx.backup()
+	fx.node.Close()
+	*fx = *restoreFixture(fx.t, vfs.NewCrashableMem(), backup)
 }
 
-// salvaged salvages a stopped node's disk, verifies the result, and opens it offline.
-func salvaged(t *testing.T, disk *vfs.MemFS, from string, given atrest.Keyring) (*world, *datadir.SalvageResult) {
+// salvageAndOpen salvages a stopped node's disk, verifies the result, and opens it offline.
+func salvageAndOpen(t *testing.T, disk *vfs.MemFS, from string, keyring atrest.Keyring) (*fixture, *datadir.SalvageResult) {
 	t.Helper()
-	h, o := nobody(disk, "/new", "")
-	o.Given = given
-	done, err := datadir.Salvage(h, datadir.SalvageOptions{From: from, To: o.Dir, Now: 1, Keyring: given})
+	h, o := offlineOptions(disk, "/new", "")
+	o.Keyring = keyring
+	res, err := datadir.Salvage(h, datadir.SalvageOptions{From: from, To: o.Dir, Now: 1, Keyring: keyring})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if report, err := datadir.Verify(h, o.Dir, o.Node, given, nil); err != nil || !report.OK() {
-		t.Errorf("verify finds %+v, %v\n%+v", report, err, done)
+	if report, err := datadir.Verify(h, o.Dir, o.Node, keyring, nil); err != nil || !report.OK() {
+		t.Errorf("verify finds %+v, %v\n%+v", report, err, res)
 	}
-	n, err := openStill(h, o)
+	n, err := openOffline(h, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.closeStores() })
-	return &world{t: t, disk: disk, node: n}, done
+	return &fixture{t: t, disk: disk, node: n}, res
 }
 
 // damageInLog flips a bit in the first occurrence of a string in the log.
@@ -67,61 +67,61 @@ func damageInLog(t *testing.T, disk *vfs.MemFS, text string) {
 	t.Fatalf("%.20q is not in the log", text)
 }
 
-func (w *world) setQuota(login mail.Login, quota int64) {
-	w.t.Helper()
-	a, err := w.node.Directory().Account(login)
-	w.ok(err)
+func (fx *fixture) setQuota(login mail.Login, quota int64) {
+	fx.t.Helper()
+	a, err := fx.node.Directory().Account(login)
+	fx.must(err)
 	a.Quota = quota
-	puts, err := command.Propose(w.t.Context(), w.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: *a, IfVersion: a.Version}}})
-	w.ok(err)
-	w.ok(puts[0].Err())
+	results, err := command.Propose(fx.t.Context(), fx.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: *a, IfVersion: a.Version}}})
+	fx.must(err)
+	fx.must(results[0].Err())
 }
 
-func (w *world) putDomain(d directory.Domain) {
-	w.t.Helper()
-	puts, err := command.Propose(w.t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: d}}})
-	w.ok(err)
-	w.ok(puts[0].Err())
+func (fx *fixture) putDomain(d directory.Domain) {
+	fx.t.Helper()
+	results, err := command.Propose(fx.t.Context(), fx.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: d}}})
+	fx.must(err)
+	fx.must(results[0].Err())
 }
 
 func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
 	t.Parallel()
 	const queue = "account/jansen"
-	for prefix, change := range map[string]func(w *world, it spool.Item){
-		"m/": func(w *world, it spool.Item) {
-			_, err := w.node.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{it}, By: "test"})
-			w.ok(err)
+	for prefix, change := range map[string]func(fx *fixture, it spool.Item){
+		"m/": func(fx *fixture, it spool.Item) {
+			_, err := fx.node.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{it}, By: "test"})
+			fx.must(err)
 		},
-		"q/": func(w *world, _ spool.Item) {
-			w.ok(w.node.HoldQueue(t.Context(), spool.HoldQueue{Queue: queue, By: "test"}))
+		"q/": func(fx *fixture, _ spool.Item) {
+			fx.must(fx.node.HoldQueue(t.Context(), spool.HoldQueue{Queue: queue, By: "test"}))
 		},
-		"A/": func(w *world, _ spool.Item) { w.setQuota("jansen", 1<<21) },
-		"D/": func(w *world, _ spool.Item) {
-			w.ok(command.Do(t.Context(), w.node, directory.RemoveDomain{Name: "jansen.example", By: "test"}))
-			w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
+		"A/": func(fx *fixture, _ spool.Item) { fx.setQuota("jansen", 1<<21) },
+		"D/": func(fx *fixture, _ spool.Item) {
+			fx.must(command.Do(t.Context(), fx.node, directory.RemoveDomain{Name: "jansen.example", By: "test"}))
+			fx.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
 		},
 	} {
 		t.Run(prefix, func(t *testing.T) {
-			w := newWorld(t)
-			w.account("jansen", 1<<20)
-			w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
-			sent, err := w.mail("kept", "jansen")
-			w.ok(err)
-			w.withoutEarlyLog()
-			change(w, spool.Item{Queue: queue, ID: sent.ID})
-			w.node.Close()
-			damageMiddleOf(t, w.disk, prefix)
-			after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
+			fx := newFixture(t)
+			fx.addAccount("jansen", 1<<20)
+			fx.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
+			sent, err := fx.sendMail("kept", "jansen")
+			fx.must(err)
+			fx.withoutEarlyLog()
+			change(fx, spool.Item{Queue: queue, ID: sent.ID})
+			fx.node.Close()
+			damageMiddleOf(t, fx.disk, prefix)
+			after, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
 			m, _, err := after.node.Spool().Message(queue, sent.ID)
 			q, _, qerr := after.node.Spool().Queue(queue)
-			w.ok(errors.Join(err, qerr))
+			fx.must(errors.Join(err, qerr))
 			hold, id := q.Hold, ""
 			if prefix == "m/" {
 				hold, id = m.Hold, sent.ID.String()
 			}
-			listed := slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingHeld && f.Queue == queue && f.ID == id })
+			listed := slices.ContainsFunc(res.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingHeld && f.Queue == queue && f.ID == id })
 			if hold == nil || !listed {
-				t.Errorf("the hold is %v; %+v", hold, done.Findings)
+				t.Errorf("the hold is %v; %+v", hold, res.Findings)
 			}
 		})
 	}
@@ -130,70 +130,70 @@ func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
 // A failing disk may return a block once and then no more.
 func TestSalvageNoticesDamageThatAppearsWhileItRuns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.mail("kept", "jansen")
-	w.withoutEarlyLog()
-	w.node.Close()
-	h, _ := nobody(w.disk, "/new", "n1")
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.sendMail("kept", "jansen")
+	fx.withoutEarlyLog()
+	fx.node.Close()
+	h, _ := offlineOptions(fx.disk, "/new", "n1")
 	damaged := false
-	h.FS = host.MemFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	h.FS = host.MemFS(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpMkdirAll && op.Path == "/new" && !damaged {
 			damaged = true
-			for name := range allFiles(w.disk, "/data/state") {
+			for name := range allFiles(fx.disk, "/data/state") {
 				if path.Ext(name) == ".sst" {
-					flipBit(t, w.disk, name, 20)
+					flipBit(t, fx.disk, name, 20)
 				}
 			}
 		}
 		return nil
 	})))
-	if done, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1}); err == nil || !strings.Contains(err.Error(), "run the salvage again") {
-		t.Errorf("the result is %+v, %v", done, err)
+	if res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1}); err == nil || !strings.Contains(err.Error(), "run the salvage again") {
+		t.Errorf("the result is %+v, %v", res, err)
 	}
 }
 
 // The chunks of the message are in the state store, and its envelope is only in the log.
 func TestSalvageKeepsOrListsAMessageThatWasStagedAtTheLastFlush(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.account("jansen", 1<<30)
-	noteAttempts(t, w.node, 30)
-	w.withoutEarlyLog()
-	w.on(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
+	recordRefusals(t, fx.node, 30)
+	fx.withoutEarlyLog()
+	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
 	text := randomText(1, spool.ChunkBytes+1000)
 	m := spool.Enqueue{Size: int64(len(text)), Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-	sent, err := w.node.keep(t.Context(), m, strings.NewReader(text), func(e spool.Enqueue) any { w.ok(w.node.db.Flush()); return e })
-	w.ok(err)
-	w.crash(1)
+	sent, err := fx.node.proposeMessage(t.Context(), m, strings.NewReader(text), func(e spool.Enqueue) any { fx.must(fx.node.db.Flush()); return e })
+	fx.must(err)
+	fx.crash(1)
 
-	disk := w.disk.CrashClone(vfs.CrashCloneCfg{})
+	disk := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	damageMiddleOf(t, disk, "Hi/") // any gap makes the salvage discard incomplete bodies early
 	damageInLog(t, disk, text[:100])
-	if _, done := salvaged(t, disk, "/data", atrest.Keyring{}); done.Lost == 0 {
-		t.Errorf("the loss is not reported: %+v", done)
+	if _, res := salvageAndOpen(t, disk, "/data", atrest.Keyring{}); res.Lost == 0 {
+		t.Errorf("the loss is not reported: %+v", res)
 	}
-	damageMiddleOf(t, w.disk, "b/")
-	after, _ := salvaged(t, w.disk, "/data", atrest.Keyring{})
-	after.holds(map[mail.ID]string{sent.ID: text})
+	damageMiddleOf(t, fx.disk, "b/")
+	after, _ := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
+	after.wantBodies(map[mail.ID]string{sent.ID: text})
 }
 
 func TestSalvageIgnoresAnOutdatedQuota(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.account("small", 10)
-	w.withoutEarlyLog()
-	w.setQuota("small", 1<<20)
-	w.node.Close()
-	w.start(false)
-	_, err := w.mail("for both accounts", "jansen", "small")
-	w.ok(err)
-	w.crash(1)
-	damageMiddleOf(t, w.disk, "A/")
-	after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
-	if q, _, err := after.node.Spool().Queue("account/small"); q.Held != 1 || done.Lost > 0 {
-		t.Errorf("%d messages are held: %v; %+v", q.Held, err, done)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.addAccount("small", 10)
+	fx.withoutEarlyLog()
+	fx.setQuota("small", 1<<20)
+	fx.node.Close()
+	fx.start(false)
+	_, err := fx.sendMail("for both accounts", "jansen", "small")
+	fx.must(err)
+	fx.crash(1)
+	damageMiddleOf(t, fx.disk, "A/")
+	after, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
+	if q, _, err := after.node.Spool().Queue("account/small"); q.Held != 1 || res.Lost > 0 {
+		t.Errorf("%d messages are held: %v; %+v", q.Held, err, res)
 	}
 }
 
@@ -215,14 +215,14 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 		"now accepted, body lost":     {enqueue("account/later", "a@later.example", 5, 0), false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &world{t: t}
+			fx := &fixture{t: t}
 			db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 10, MemTableBytes: 1 << 18, Logger: datadir.DiscardLogger{}})
-			w.ok(err)
+			fx.must(err)
 			defer db.Close()
 			tx := kv.Direct{Store: db}
-			command := func(fields any, beside string) *machine.Command {
-				c, err := machine.NewCommand(fields, []byte(beside))
-				w.ok(err)
+			command := func(payload any, data string) *machine.Command {
+				c, err := machine.NewCommand(payload, []byte(data))
+				fx.must(err)
 				return &c
 			}
 			batch := []*machine.Command{command(c.first, map[bool]string{true: "first"}[c.first.Staged == 0])}
@@ -230,35 +230,35 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 				batch = append(batch, command(enqueue(queue, mail.Address(fmt.Sprint(i, "@example.com")), 1, 0), fmt.Sprint(i)))
 			}
 			m, err := machine.Load(db)
-			w.ok(err)
+			fx.must(err)
 			var entries [][]byte
 			var it spool.Item // the middle one of the three
 			for i, commands := range [][]*machine.Command{{command(spool.Stage{}, "large")}, batch,
 				{command(directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "later", Quota: 1 << 20}}}}, "")}} {
 				entry, _ := machine.EncodeEntry(commands)
 				machine.Header{At: 1}.AppendTo(entry[:0])
-				done, err := m.Apply(tx, machine.Position{Index: uint64(i + 1), Term: 1}, entry)
-				w.ok(err)
+				res, err := m.Apply(tx, machine.Position{Index: uint64(i + 1), Term: 1}, entry)
+				fx.must(err)
 				if entries = append(entries, entry); i == 1 {
-					it = spool.Item{Queue: queue, ID: done.Replies[2].Value.(spool.EnqueueResult).ID}
+					it = spool.Item{Queue: queue, ID: res.Replies[2].Value.(spool.EnqueueResult).ID}
 				}
 			}
 			var gaps kv.Gaps
 			if c.loseEnvelope {
 				gaps = append(gaps, kv.Gap{Range: kv.Prefix("m/")})
-				w.ok(spool.HideMessage(tx, it))
+				fx.must(spool.HideMessage(tx, it))
 			}
 			if c.loseBody {
 				gaps = append(gaps, kv.Gap{Range: body.Keys(it.ID)})
-				w.ok(kv.DeleteAll(tx, body.Keys(it.ID)))
+				fx.must(kv.DeleteAll(tx, body.Keys(it.ID)))
 			}
 			lost := false
 			s, err := machine.NewSalvage(tx, gaps, 0, func(f spool.Finding) { lost = lost || f.Kind == spool.FindingLost && f.ID == it.ID.String() })
-			w.ok(err)
+			fx.must(err)
 			s.Entry = func(i uint64) (machine.Position, []byte, bool) {
 				return machine.Position{Index: i, Term: 1}, entries[i-1], true
 			}
-			w.ok(errors.Join(s.Prepare(1), s.Finish(1)))
+			fx.must(errors.Join(s.Prepare(1), s.Finish(1)))
 			got, err := spool.Reader{R: db}.Bodies().ReadSmall(it.ID, 1)
 			if err != nil || string(got) != "1" && !(c.loseBody && lost && got == nil) {
 				t.Errorf("the body is %q, %v; listed as lost: %t", got, err, lost)
@@ -269,86 +269,86 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 
 func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	sent, _ := w.mail("acknowledged", "jansen")
-	w.crash(1)
-	h, _ := nobody(w.disk, "/data", "n1")
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	sent, _ := fx.sendMail("acknowledged", "jansen")
+	fx.crash(1)
+	h, _ := offlineOptions(fx.disk, "/data", "n1")
 	disks := map[string]*vfs.MemFS{} // by their list of files
 	record := func() {
-		disk := w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
+		disk := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
 		names, _ := disk.List("/data")
 		names = slices.DeleteFunc(names, func(name string) bool { return path.Ext(name) == ".tmp" })
 		slices.Sort(names)
 		disks[fmt.Sprint(names)] = disk
 	}
-	h.FS = host.MemFS(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	h.FS = host.MemFS(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpRename {
 			record()
 		}
 		return nil
 	})))
 	for range 2 { // the incomplete new state is damaged too
-		w.ok(datadir.RequestResync(h, "/data", "test"))
+		fx.must(datadir.RequestResync(h, "/data", "test"))
 		r, err := datadir.LoadResync(h, "/data")
-		w.ok(err)
-		w.ok(r.Begin(h, "/data", "", atrest.Keyring{}))
-		n, err := openStill(nobody(w.disk, "/data", "n1"))
-		w.ok(err)
-		w.ok(n.closeStores())
+		fx.must(err)
+		fx.must(r.Begin(h, "/data", "", atrest.Keyring{}))
+		n, err := openOffline(offlineOptions(fx.disk, "/data", "n1"))
+		fx.must(err)
+		fx.must(n.closeStores())
 	}
 	record()
 	for files, disk := range disks {
 		t.Run(files, func(t *testing.T) {
-			after, _ := salvaged(t, disk, "/data", atrest.Keyring{})
-			after.holds(map[mail.ID]string{sent.ID: "acknowledged"})
+			after, _ := salvageAndOpen(t, disk, "/data", atrest.Keyring{})
+			after.wantBodies(map[mail.ID]string{sent.ID: "acknowledged"})
 		})
 	}
 }
 
 func TestSalvageListsOldStatesThatItDoesNotRead(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.node.Close()
-	w.ok(w.disk.MkdirAll("/data/diverged-1", 0o700))
-	if _, done := salvaged(t, w.disk, "/data", atrest.Keyring{}); !strings.Contains(fmt.Sprint(done.Findings), "/data/diverged-1") {
-		t.Errorf("the findings are %+v", done.Findings)
+	fx := newFixture(t)
+	fx.node.Close()
+	fx.must(fx.disk.MkdirAll("/data/diverged-1", 0o700))
+	if _, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{}); !strings.Contains(fmt.Sprint(res.Findings), "/data/diverged-1") {
+		t.Errorf("the findings are %+v", res.Findings)
 	}
 }
 
 func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 	t.Parallel()
-	given := givenKeys(1)
-	w := &world{t: t, disk: vfs.NewCrashableMem()}
+	keyring := testKeyring(1)
+	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
 	start := func() {
-		h, o := w.options(false)
-		o.Given = given
+		h, o := fx.options(false)
+		o.Keyring = keyring
 		var err error
-		w.node, err = Open(h, o)
-		w.ok(err)
-		w.ok(w.node.WaitReady(t.Context()))
+		fx.node, err = Open(h, o)
+		fx.must(err)
+		fx.must(fx.node.WaitReady(t.Context()))
 	}
 	start()
-	bodies := w.secretMail()
+	bodies := fx.addSecretMail()
 	for range trailingLogs { // so that the log is cut
-		w.ok(w.node.Barrier(t.Context()))
+		fx.must(fx.node.Barrier(t.Context()))
 	}
-	w.node.Close()
+	fx.node.Close()
 	start()
-	sent, err := w.mail("only in the log, between us", "jansen")
-	w.ok(err)
+	sent, err := fx.sendMail("only in the log, between us", "jansen")
+	fx.must(err)
 	bodies[sent.ID] = "only in the log, between us"
-	w.crash(1)
-	h, _ := nobody(w.disk, "/new", "n1")
-	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Keyring: givenKeys(2)}); err == nil {
+	fx.crash(1)
+	h, _ := offlineOptions(fx.disk, "/new", "n1")
+	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Keyring: testKeyring(2)}); err == nil {
 		t.Fatal("the salvage has accepted a wrong key")
 	}
-	damageMiddleOfEncrypted(t, w.disk, "A/", given)
-	after, done := salvaged(t, w.disk, "/data", given)
-	if after.holds(bodies); done.FromLog || done.Lost > 0 {
-		t.Errorf("the result is %+v", done)
+	damageMiddleOfEncrypted(t, fx.disk, "A/", keyring)
+	after, res := salvageAndOpen(t, fx.disk, "/data", keyring)
+	if after.wantBodies(bodies); res.FromLog || res.Lost > 0 {
+		t.Errorf("the result is %+v", res)
 	}
-	for name, data := range allFiles(w.disk, "/new") {
+	for name, data := range allFiles(fx.disk, "/new") {
 		if strings.Contains(data, "between us") || strings.Contains(data, "jansen") {
 			t.Errorf("%s is not encrypted", name)
 		}
@@ -357,27 +357,27 @@ func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 
 func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
 	ref := catalog.KeyRef{Login: "jansen", Key: 7}
-	w.ok(command.Do(t.Context(), w.node, catalog.Configure{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
-	w.withoutEarlyLog()
+	fx.must(command.Do(t.Context(), fx.node, catalog.Configure{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
+	fx.withoutEarlyLog()
 	copies := []string{randomText(1, 400), randomText(2, 400)}
 	for _, text := range copies {
-		id, err := w.node.StageCopy(t.Context(), strings.NewReader(text), 400)
-		w.ok(err)
-		w.ok(command.Do(t.Context(), w.node, catalog.StoreCopies{MessageID: 1, Copies: []catalog.StagedCopy{
+		id, err := fx.node.StageMirrorCopy(t.Context(), strings.NewReader(text), 400)
+		fx.must(err)
+		fx.must(command.Do(t.Context(), fx.node, catalog.StoreCopies{MessageID: 1, Copies: []catalog.StagedCopy{
 			{Ref: ref, Domain: "jansen.example", Body: id, Retention: time.Hour, Expires: 1 << 60, MaxBytes: 1 << 20}}}))
 	}
-	w.node.Close()
-	w.ok(errors.Join(w.disk.MkdirAll("/data/mirror", 0o700), host.SyncDir(w.node.host.FS, "/data"), host.WriteFile(w.node.host.FS, "/data/mirror/keys", []byte("keys"))))
+	fx.node.Close()
+	fx.must(errors.Join(fx.disk.MkdirAll("/data/mirror", 0o700), host.SyncDir(fx.node.host.FS, "/data"), host.WriteFile(fx.node.host.FS, "/data/mirror/keys", []byte("keys"))))
 	for _, want := range [][]string{copies, copies[1:]} {
-		disk := w.disk.CrashClone(vfs.CrashCloneCfg{})
+		disk := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 		if len(want) < len(copies) {
 			damageInLog(t, disk, copies[0])
 		}
-		after, done := salvaged(t, disk, "/data", atrest.Keyring{})
+		after, res := salvageAndOpen(t, disk, "/data", atrest.Keyring{})
 		var got []string
 		var err error
 		for c := range after.node.Mirrors().Copies(ref, &err) {
@@ -385,8 +385,8 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 			got = append(got, string(data))
 		}
 		state, serr := after.node.Mirrors().State(ref)
-		if err != nil || serr != nil || !slices.Equal(got, want) || state.Copies != int64(len(want)) || done.Lost != int64(len(copies)-len(want)) || done.Messages != 0 {
-			t.Errorf("the copies are %.10q, counted as %d: %v, %v; %+v", got, state.Copies, err, serr, done)
+		if err != nil || serr != nil || !slices.Equal(got, want) || state.Copies != int64(len(want)) || res.Lost != int64(len(copies)-len(want)) || res.Messages != 0 {
+			t.Errorf("the copies are %.10q, counted as %d: %v, %v; %+v", got, state.Copies, err, serr, res)
 		}
 		if allFiles(disk, "/new")["/new/mirror/keys"] != "keys" {
 			t.Error("the keys were not copied")
@@ -398,34 +398,34 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	t.Parallel()
 	const queue = "account/jansen"
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
-	arrive := func(body string) mail.ID {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
+	storeMessage := func(body string) mail.ID {
 		m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-		out, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.EnqueueFiltered{Enqueue: m}}, strings.NewReader(body), nil)
-		w.ok(err)
+		out, err := fx.node.StoreMessage(t.Context(), intake.Message{Mail: spool.EnqueueFiltered{Enqueue: m}}, strings.NewReader(body), nil)
+		fx.must(err)
 		return out.ID
 	}
-	old := arrive("not in the log")
-	w.withoutEarlyLog()
-	kept, removed := arrive("in the log"), arrive("removed")
-	_, err := w.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: queue, ID: removed}}, By: "test"})
-	w.ok(err)
-	w.node.Close()
-	w.start(false)
-	w.ok(errors.Join(w.node.db.Flush(), w.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
-	w.node.Close()
-	damageMiddleOf(t, w.disk, "m/")
-	after, done := salvaged(t, w.disk, "/data", atrest.Keyring{})
-	after.holds(map[mail.ID]string{kept: "in the log"})
-	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || done.Messages != 1 {
-		t.Errorf("the hold is %v: %+v", m.Hold, done)
+	old := storeMessage("not in the log")
+	fx.withoutEarlyLog()
+	kept, removed := storeMessage("in the log"), storeMessage("removed")
+	_, err := fx.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: queue, ID: removed}}, By: "test"})
+	fx.must(err)
+	fx.node.Close()
+	fx.start(false)
+	fx.must(errors.Join(fx.node.db.Flush(), fx.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
+	fx.node.Close()
+	damageMiddleOf(t, fx.disk, "m/")
+	after, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
+	after.wantBodies(map[mail.ID]string{kept: "in the log"})
+	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || res.Messages != 1 {
+		t.Errorf("the hold is %v: %+v", m.Hold, res)
 	}
-	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool {
+	if !slices.ContainsFunc(res.Findings, func(f spool.Finding) bool {
 		return f.Kind == spool.FindingLost && f.ID == old.String() && f.Queue == queue
 	}) {
-		t.Errorf("message %s is not listed: %+v", old, done.Findings)
+		t.Errorf("message %s is not listed: %+v", old, res.Findings)
 	}
 }

@@ -23,22 +23,22 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// stock is a crashed node's disk, and what is on it.
-type stock struct {
+// salvageFixture is a crashed node's disk, and what is on it.
+type salvageFixture struct {
 	disk    *vfs.MemFS
 	bodies  map[string]spool.Item // of the stored messages
 	held    []mail.ID
 	deleted []string // bodies of purged messages
 }
 
-// newStock fills a node in three rounds, which end up in older tables, in newer tables, and only in the
+// newSalvageFixture fills a node in three rounds, which end up in older tables, in newer tables, and only in the
 // log. Each round deletes a part of the one before.
-func newStock(t *testing.T, wholeLog bool) *stock {
-	w := &world{t: t, disk: vfs.NewCrashableMem()}
+func newSalvageFixture(t *testing.T, wholeLog bool) *salvageFixture {
+	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
 	start := func() {
-		w.start(false)
+		fx.start(false)
 		if wholeLog {
-			w.on(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
+			fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
 		}
 	}
 	must := func(_ any, err error) {
@@ -47,19 +47,19 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 			t.Fatal(err)
 		}
 	}
-	s := &stock{bodies: map[string]spool.Item{}}
+	s := &salvageFixture{bodies: map[string]spool.Item{}}
 	start()
-	w.account("jansen", 1<<30)
-	w.account("former", 1<<30)
-	must(command.Propose(t.Context(), w.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
-	must(propose[bool](t.Context(), &w.node.proposer, folders.Index{Login: "jansen", Cluster: "test", Limit: 10}, nil))
+	fx.addAccount("jansen", 1<<30)
+	fx.addAccount("former", 1<<30)
+	must(command.Propose(t.Context(), fx.node, directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
+	must(propose[bool](t.Context(), &fx.node.proposer, folders.Index{Login: "jansen", Cluster: "test", Limit: 10}, nil))
 	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutboundQueue("remote.example")}
 	var before []string
 	for round, count := range []int{100, 60, 10} {
 		for _, body := range before {
 			items := []spool.Item{s.bodies[body]}
-			must(w.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: items, By: "test"}))
-			must(w.node.Act(t.Context(), spool.Act{Action: spool.ActPurge, Items: items, By: "test"}))
+			must(fx.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: items, By: "test"}))
+			must(fx.node.Act(t.Context(), spool.Act{Action: spool.ActPurge, Items: items, By: "test"}))
 			delete(s.bodies, body)
 		}
 		s.deleted, before = append(s.deleted, before...), nil
@@ -70,7 +70,7 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 			}
 			m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 				Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-			out, err := w.node.keep(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
+			out, err := fx.node.proposeMessage(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
 				return machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}
 			})
 			must(nil, err)
@@ -79,22 +79,22 @@ func newStock(t *testing.T, wholeLog bool) *stock {
 			case i%5 == 0:
 				before = append(before, body)
 			case i%12 == 4:
-				must(w.node.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{s.bodies[body]}, By: "test"}))
+				must(fx.node.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{s.bodies[body]}, By: "test"}))
 				s.held = append(s.held, out.ID)
 			}
 		}
 		if round == 1 {
-			must(nil, w.node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "former", By: "test"}))
+			must(nil, fx.node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "former", By: "test"}))
 		}
 		if round < 2 && wholeLog {
-			must(nil, w.node.db.Flush())
+			must(nil, fx.node.db.Flush())
 		} else if round < 2 {
-			w.node.Close()
+			fx.node.Close()
 			start()
 		}
 	}
-	w.crash(1)
-	s.disk = w.disk
+	fx.crash(1)
+	s.disk = fx.disk
 	return s
 }
 
@@ -113,21 +113,21 @@ func filesOf(disk *vfs.MemFS) map[string]string {
 }
 
 // salvage salvages a disk, and checks that every message is either kept or listed.
-func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.SalvageResult, missing int) {
+func (s *salvageFixture) salvage(t *testing.T, disk *vfs.MemFS) (res *datadir.SalvageResult, missing int) {
 	t.Helper()
 	before := filesOf(disk)
-	h, o := nobody(disk, "/new", "n1")
-	done, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1})
+	h, o := offlineOptions(disk, "/new", "n1")
+	res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !maps.Equal(before, filesOf(disk)) {
 		t.Error("the damaged directory has changed")
 	}
-	if report, err := datadir.Verify(h, o.Dir, o.Node, o.Given, nil); err != nil || !report.OK() {
-		t.Fatalf("verify finds %+v, %v\n%+v", report, err, done)
+	if report, err := datadir.Verify(h, o.Dir, o.Node, o.Keyring, nil); err != nil || !report.OK() {
+		t.Fatalf("verify finds %+v, %v\n%+v", report, err, res)
 	}
-	n, err := openStill(h, o)
+	n, err := openOffline(h, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,51 +143,51 @@ func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.SalvageRes
 			kept[string(body)] = m
 		}
 	}
-	says := func(kind spool.FindingKind, id, text string) bool {
-		return slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == kind && f.ID == id && strings.Contains(f.Text, text) })
+	hasFinding := func(kind spool.FindingKind, id, text string) bool {
+		return slices.ContainsFunc(res.Findings, func(f spool.Finding) bool { return f.Kind == kind && f.ID == id && strings.Contains(f.Text, text) })
 	}
-	logLost := says(spool.FindingLost, "", "log entries")
+	logLost := hasFinding(spool.FindingLost, "", "log entries")
 	for body, it := range s.bodies {
 		m, ok := kept[body]
 		if !ok {
 			missing++
 		}
 		switch {
-		case !ok && !says(spool.FindingLost, it.ID.String(), "") && !says(spool.FindingLost, "", ""):
-			t.Errorf("message %v is neither kept nor listed: %+v", it, done.Findings)
+		case !ok && !hasFinding(spool.FindingLost, it.ID.String(), "") && !hasFinding(spool.FindingLost, "", ""):
+			t.Errorf("message %v is neither kept nor listed: %+v", it, res.Findings)
 		case ok && m.Queue != it.Queue && (m.Queue != spool.SalvageQueue || m.Hold == nil):
 			t.Errorf("message %v is now in %s", it, m.Queue)
-		case ok && m.Hold == nil && slices.Contains(s.held, it.ID) && !logLost && !says(spool.FindingCheck, "", "their holds"):
+		case ok && m.Hold == nil && slices.Contains(s.held, it.ID) && !logLost && !hasFinding(spool.FindingCheck, "", "their holds"):
 			t.Errorf("message %v has silently lost its hold", it)
 		}
 	}
 	for _, body := range s.deleted {
-		if m, ok := kept[body]; ok && m.Hold == nil && !logLost && !says(spool.FindingCheck, "", "bodies") {
-			t.Errorf("deleted message %s is back in %s: %+v", m.ID, m.Queue, done.Findings)
+		if m, ok := kept[body]; ok && m.Hold == nil && !logLost && !hasFinding(spool.FindingCheck, "", "bodies") {
+			t.Errorf("deleted message %s is back in %s: %+v", m.ID, m.Queue, res.Findings)
 		}
 	}
 	if a, _ := n.Directory().Account("former"); a != nil && !logLost {
-		t.Errorf("the removed account is back: %+v", done.Findings)
+		t.Errorf("the removed account is back: %+v", res.Findings)
 	}
 	if d, _ := n.Directory().Domain("jansen.example"); d == nil {
-		t.Errorf("the domain is gone: %+v", done.Findings)
+		t.Errorf("the domain is gone: %+v", res.Findings)
 	}
-	return done, missing
+	return res, missing
 }
 
 func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 	t.Parallel()
-	s := newStock(t, false)
-	if done, missing := s.salvage(t, s.disk.CrashClone(vfs.CrashCloneCfg{})); missing > 0 || len(done.Findings) > 0 || done.Messages != int64(len(s.bodies)) {
-		t.Fatalf("of a sound directory %d messages are missing: %+v", missing, done)
+	s := newSalvageFixture(t, false)
+	if res, missing := s.salvage(t, s.disk.CrashClone(vfs.CrashCloneCfg{})); missing > 0 || len(res.Findings) > 0 || res.Messages != int64(len(s.bodies)) {
+		t.Fatalf("of a sound directory %d messages are missing: %+v", missing, res)
 	}
 	for _, prefix := range []string{"0/applied", "A/", "Ce/", "b/", "i/", "m/", "q/"} {
 		t.Run(prefix, func(t *testing.T) {
 			disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
 			damageMiddleOf(t, disk, prefix)
-			done, missing := s.salvage(t, disk)
-			if done.FromLog || len(done.Findings) == 0 || missing > 0 { // the log has all bodies
-				t.Errorf("%d messages are missing: %+v", missing, done)
+			res, missing := s.salvage(t, disk)
+			if res.FromLog || len(res.Findings) == 0 || missing > 0 { // the log has all bodies
+				t.Errorf("%d messages are missing: %+v", missing, res)
 			}
 		})
 	}
@@ -203,8 +203,8 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 			t.Run(fmt.Sprint(name, ":", at), func(t *testing.T) {
 				disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
 				flipBit(t, disk, name, at)
-				done, missing := s.salvage(t, disk)
-				t.Log(missing, "missing,", len(done.Findings), "findings")
+				res, missing := s.salvage(t, disk)
+				t.Log(missing, "missing,", len(res.Findings), "findings")
 			})
 		}
 	}
@@ -213,17 +213,17 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 // With a lower term, healthy members of the new cluster would later count as diverged.
 func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
 	t.Parallel()
-	disk := newStock(t, false).disk
+	disk := newSalvageFixture(t, false).disk
 	for _, dir := range []string{"/data/snapshots", "/data/log"} {
 		if err := errors.Join(disk.RemoveAll(dir), disk.MkdirAll(dir, 0o700)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	h, o := nobody(disk, "/new", "n1")
+	h, o := offlineOptions(disk, "/new", "n1")
 	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1}); err != nil {
 		t.Fatal(err)
 	}
-	n, err := openStill(h, o)
+	n, err := openOffline(h, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,47 +237,47 @@ func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
 
 func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
 	t.Parallel()
-	s := newStock(t, true)
+	s := newSalvageFixture(t, true)
 	for name, damage := range map[string]func(*vfs.MemFS){
 		"a damaged block": func(disk *vfs.MemFS) { damageMiddleOf(t, disk, "m/") },
 		"no state at all": func(disk *vfs.MemFS) { disk.RemoveAll("/data/state") },
 	} {
 		disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
 		damage(disk)
-		if done, missing := s.salvage(t, disk); !done.FromLog || missing > 0 || len(done.Findings) > 0 {
-			t.Errorf("%s: %d messages are missing: %+v", name, missing, done)
+		if res, missing := s.salvage(t, disk); !res.FromLog || missing > 0 || len(res.Findings) > 0 {
+			t.Errorf("%s: %d messages are missing: %+v", name, missing, res)
 		}
 	}
 }
 
 func TestAnInterruptedSalvageIsRefusedAndCanBeRepeated(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
-	sent, _ := w.mail("kept", "jansen")
-	w.node.Close()
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	sent, _ := fx.sendMail("kept", "jansen")
+	fx.node.Close()
 	var cut *vfs.MemFS
-	h, _ := nobody(w.disk, "/new", "n1")
-	o := datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Progress: func(string, int64) { cut = w.disk.CrashClone(vfs.CrashCloneCfg{}) }}
+	h, _ := offlineOptions(fx.disk, "/new", "n1")
+	o := datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Progress: func(string, int64) { cut = fx.disk.CrashClone(vfs.CrashCloneCfg{}) }}
 	if _, err := datadir.Salvage(h, o); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/data"}); mail.KindOf(err) != mail.Conflict {
 		t.Errorf("a salvage into the damaged directory: %v", err)
 	}
-	if _, err := Open(nobody(cut, "/new", "n1")); err == nil {
+	if _, err := Open(offlineOptions(cut, "/new", "n1")); err == nil {
 		t.Fatal("a server starts on the result of an interrupted salvage")
 	}
-	h, _ = nobody(cut, "/new", "n1")
+	h, _ = offlineOptions(cut, "/new", "n1")
 	o.Progress = nil
 	_, err := datadir.Salvage(h, o)
 	if err = errors.Join(err, cut.RemoveAll("/data"), cut.Rename("/new", "/data")); err != nil {
 		t.Fatal(err)
 	}
-	w.disk = cut
-	w.start(false)
-	defer w.node.Close()
-	w.holds(map[mail.ID]string{sent.ID: "kept"})
-	if next, err := w.mail("new", "jansen"); err != nil || next.ID <= sent.ID {
+	fx.disk = cut
+	fx.start(false)
+	defer fx.node.Close()
+	fx.wantBodies(map[mail.ID]string{sent.ID: "kept"})
+	if next, err := fx.sendMail("new", "jansen"); err != nil || next.ID <= sent.ID {
 		t.Errorf("the next message is %+v, %v", next, err)
 	}
 }

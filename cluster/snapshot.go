@@ -14,43 +14,43 @@ import (
 // was kept of it.
 func (n *Node) snapshotLoop() {
 	defer n.wg.Done()
-	look := time.NewTicker(min(shelfEvery, n.opts.LogTime/agedLooks))
-	defer look.Stop()
+	ticker := time.NewTicker(min(pruneInterval, n.opts.MaxLogAge/logAgeChecks))
+	defer ticker.Stop()
 	for {
 		select {
 		case <-n.stop:
 			return
-		case <-look.C:
-			n.cutAged()
-			n.tidy(false)
-		case done := <-n.rekey:
+		case <-ticker.C:
+			n.truncateExpired()
+			n.pruneRetained(false)
+		case done := <-n.rekeyRequests:
 			done <- n.rekeyStep()
-		case <-n.fsm.due:
-			if n.tight.Load() {
-				n.tidy(true) // first, for it may need less room than it gives
+		case <-n.fsm.snapshotDue:
+			if n.truncateEagerly.Load() {
+				n.pruneRetained(true) // first, for it may need less room than it gives
 			}
-			n.snapshot()
+			n.takeSnapshot()
 		}
 	}
 }
 
-// CutLog asks for a snapshot now, and that no more of the log is kept than must be:
+// RequestTruncation asks for a snapshot now, and that no more of the log is kept than must be:
 // bodies that are still needed are brought home. It does not wait for it.
-func (n *Node) CutLog() {
-	n.tight.Store(true)
+func (n *Node) RequestTruncation() {
+	n.truncateEagerly.Store(true)
 	select {
-	case n.fsm.due <- struct{}{}:
+	case n.fsm.snapshotDue <- struct{}{}:
 	default:
 	}
 }
 
-func (n *Node) snapshot() {
-	began := time.Now()
+func (n *Node) takeSnapshot() {
+	start := time.Now()
 	err := n.raft.Snapshot().Error()
 	switch {
 	case err == nil:
 		n.metrics.snapshots.Inc()
-		n.log.Debug("snapshot taken", "took", time.Since(began))
+		n.log.Debug("snapshot taken", "took", time.Since(start))
 	case errors.Is(err, raft.ErrRaftShutdown): // which may still be at it, and cutting the log
 		return
 	case errors.Is(err, raft.ErrNothingNewToSnapshot):
@@ -60,8 +60,8 @@ func (n *Node) snapshot() {
 		n.metrics.snapshotErrors.Inc()
 		n.log.Error("snapshot failed: the Raft log keeps growing until one succeeds", "error", err)
 	}
-	if n.tight.Load() { // raft cuts nothing where there was nothing new to snapshot
-		if err := n.cutCovered(); err != nil && !errors.Is(err, wal.ErrClosed) {
+	if n.truncateEagerly.Load() { // raft cuts nothing where there was nothing new to snapshot
+		if err := n.truncateToSnapshot(); err != nil && !errors.Is(err, wal.ErrClosed) {
 			n.fail(fmt.Errorf("truncate the Raft log: %w", err))
 		}
 	}

@@ -52,17 +52,17 @@ func (f *brokenLogFile) SyncData() error {
 // for which raft saves its term, and panics if it cannot. It must come to its
 // orderly end.
 func TestALogThatCannotBeWrittenIsNoPanic(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	broken := &brokenLogFS{}
-	w.on(func(h *host.Host, _ *Options) { broken.FS, h.FS = h.FS, broken })
+	fx.restartWith(func(h *host.Host, _ *Options) { broken.FS, h.FS = h.FS, broken })
 	broken.fail.Store(true)
-	if _, err := w.mail("lost", "jansen"); err == nil {
+	if _, err := fx.sendMail("lost", "jansen"); err == nil {
 		t.Error("mail was taken that could not be written")
 	}
-	<-w.fail
+	<-fx.fatal
 	time.Sleep(10 * 50 * time.Millisecond) // elections
-	w.node.Close()
+	fx.node.Close()
 }
 
 // noMetaFS fails to write the log's meta file once fail is set.
@@ -80,20 +80,20 @@ func (f *noMetaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 
 // A failure to cut the log is one of the disk, as one to write it is.
 func TestALogThatCannotBeCutStopsTheNode(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	disk := &noMetaFS{}
-	w.on(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
 	for range trailingLogs + 40 { // more than a segment of them
-		if _, err := w.mail(strings.Repeat("kept", 200), "jansen"); err != nil {
+		if _, err := fx.sendMail(strings.Repeat("kept", 200), "jansen"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	disk.fail.Store(true)
-	w.node.snapshot()
-	if w.node.Failed() == nil {
+	fx.node.takeSnapshot()
+	if fx.node.Failed() == nil {
 		t.Error("the node goes on with a log that it could not cut")
 	}
-	<-w.fail
-	w.node.Close()
+	<-fx.fatal
+	fx.node.Close()
 }

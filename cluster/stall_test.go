@@ -13,12 +13,12 @@ import (
 // While the disk stands still clients give up and come again. What they left
 // behind still takes memory, and must count; and when the disk goes on it is not
 // kept beside what they sent since.
-func TestWhatNobodyWaitsForAnyMoreStillCountsAndIsNotKept(t *testing.T) {
-	w := newWorld(t)
-	w.account("jansen", 1<<20)
+func TestAbandonedProposalsUseBudgetAndAreDropped(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}
-	w.on(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 200 * time.Millisecond })
-	release := disk.stalled()
+	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 200 * time.Millisecond })
+	release := disk.stall()
 	defer release()
 	chunk := make([]byte, spool.ChunkBytes)
 	const wave = maxProposalBytes/spool.ChunkBytes + 50
@@ -26,37 +26,37 @@ func TestWhatNobodyWaitsForAnyMoreStillCountsAndIsNotKept(t *testing.T) {
 		var clients sync.WaitGroup
 		for range wave {
 			clients.Go(func() {
-				_, err := propose[spool.StageResult](t.Context(), &w.node.proposer, spool.Stage{}, chunk)
+				_, err := propose[spool.StageResult](t.Context(), &fx.node.proposer, spool.Stage{}, chunk)
 				if k := mail.KindOf(err); k != mail.Unavailable && k != mail.Limit {
 					t.Errorf("on a disk that stands still: %v", err)
 				}
 			})
 		}
 		clients.Wait()
-		if held := len(w.node.proposer.in) * spool.ChunkBytes; held > maxProposalBytes {
+		if held := len(fx.node.proposer.proposals) * spool.ChunkBytes; held > maxProposalBytes {
 			t.Fatalf("%d bytes wait to be committed, at most %d", held, maxProposalBytes)
 		}
 	}
-	if len(w.node.proposer.in) == 0 {
+	if len(fx.node.proposer.proposals) == 0 {
 		t.Fatal("nothing waits: the test sees nothing")
 	}
 	release()
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		if _, err := w.mail("again", "jansen"); err == nil {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		if _, err := fx.sendMail("again", "jansen"); err == nil {
 			break
-		} else if time.Since(began) > time.Minute {
+		} else if time.Since(start) > time.Minute {
 			t.Fatalf("the disk goes on, and mail is refused: %v", err)
 		}
 	}
 	staged := 0
 	var err error
-	for range w.node.Rows().Scan([]byte("g/"), []byte("g0"), &err) {
+	for range fx.node.StateStore().Scan([]byte("g/"), []byte("g0"), &err) {
 		staged++
 	}
 	if err != nil || staged > wave/2 {
 		t.Errorf("%d chunks that were given up were kept: %v", staged, err)
 	}
-	if err := w.node.Close(); err != nil {
+	if err := fx.node.Close(); err != nil {
 		t.Error(err)
 	}
 }

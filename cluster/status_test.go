@@ -6,12 +6,12 @@ import (
 )
 
 // An operator looks at one node, and hears what the others warn of.
-func TestWhatANodeWarnsOfIsHeardAtTheOthers(t *testing.T) {
-	s := newSeveral(t, 2, func(o *Options) {
-		own := o.Node + ": a restart would fail"
-		o.Warnings = func() []string { return []string{own} }
+func TestStatusIncludesPeerWarnings(t *testing.T) {
+	tc := newTestCluster(t, 2, func(o *Options) {
+		warning := o.Node + ": a restart would fail"
+		o.Warnings = func() []string { return []string{warning} }
 	})
-	for name, n := range s.nodes {
+	for name, n := range tc.nodes {
 		all, err := n.Status(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -18,14 +18,14 @@ import (
 // comes online: a login, a claim and the end of a session; 64 at a time. Give it a
 // number of customers: -benchtime 20000x.
 func BenchmarkStorm(b *testing.B) {
-	n := onDisk(b)
+	n := openOnDisk(b)
 	login := func(i int) mail.Login { return mail.Login(fmt.Sprintf("c%06d", i)) }
 	for i := 0; i < b.N; i += 500 {
-		var some directory.PutAccounts
+		var accounts directory.PutAccounts
 		for j := i; j < min(b.N, i+500); j++ {
-			some.Items = append(some.Items, directory.PutAccount{Account: directory.Account{Login: login(j)}})
+			accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: login(j)}})
 		}
-		if _, err := command.Propose(b.Context(), n, some); err != nil {
+		if _, err := command.Propose(b.Context(), n, accounts); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -56,7 +56,7 @@ func BenchmarkStorm(b *testing.B) {
 	if err := n.db.Flush(); err != nil { // the customers were away for long
 		b.Fatal(err)
 	}
-	used := processorTime()
+	used := cpuTime()
 	b.ResetTimer()
 	each(func(i int) error {
 		q := spool.AccountQueue(login(i))
@@ -71,5 +71,5 @@ func BenchmarkStorm(b *testing.B) {
 			Results: []spool.Result{{ID: ids[i], To: []spool.RecipientResult{{Address: "info@" + mail.Address(login(i)) + ".example", Status: spool.Sent}}}}})
 		return err
 	})
-	b.ReportMetric(float64((processorTime()-used).Microseconds())/float64(b.N), "cpu-µs/op")
+	b.ReportMetric(float64((cpuTime()-used).Microseconds())/float64(b.N), "cpu-µs/op")
 }

@@ -194,11 +194,11 @@ func (n *testNode) Finish(ctx context.Context, c spool.Finish) (r spool.FinishRe
 	return n.cluster.fixture.Finish(ctx, c)
 }
 
-func (n *testNode) Blame(ctx context.Context, c spool.SetProblem) error {
+func (n *testNode) SetProblem(ctx context.Context, c spool.SetProblem) error {
 	if n.partitioned.Load() {
 		return errPartitioned
 	}
-	return n.cluster.fixture.Blame(ctx, c)
+	return n.cluster.fixture.SetProblem(ctx, c)
 }
 
 func (n *testNode) Nodes() (out []RemoteNode) {

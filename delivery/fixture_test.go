@@ -226,7 +226,7 @@ func (f *fixture) TakeOver(_ context.Context, c spool.TakeOver) (r spool.ClaimRe
 	return r, err
 }
 
-func (f *fixture) Blame(_ context.Context, c spool.SetProblem) error {
+func (f *fixture) SetProblem(_ context.Context, c spool.SetProblem) error {
 	return f.apply(c, func(tx *spool.Txn) error { return c.Apply(tx) })
 }
 

@@ -27,12 +27,12 @@ func (r replicated) Settings() (spool.Settings, directory.Limits) {
 
 // noticeRouter returns the router for generated mail. It may be called before n.forward is set.
 func (n *Node) noticeRouter() notice.Router {
-	return notice.Router{Directory: n.cluster.Directory(), Users: n.cluster.People(),
+	return notice.Router{Directory: n.cluster.Directory(), Users: n.cluster.Users(),
 		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.Back(a) }}
 }
 
 func (r replicated) accuse(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return r.Node.Accuse(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: letter}, body)
+	return r.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: letter}, body)
 }
 
 // limit is an account's quota; 0: there is none.
@@ -45,7 +45,7 @@ func (r replicated) limit(login mail.Login) int64 {
 }
 
 func (r replicated) warn(ctx context.Context, login mail.Login, mark int, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return r.Node.Warn(ctx, machine.SendQuotaWarning{Login: login, Threshold: mark, Notice: letter}, body)
+	return r.Node.SendQuotaWarning(ctx, machine.SendQuotaWarning{Login: login, Threshold: mark, Notice: letter}, body)
 }
 
 func (r replicated) limits() directory.Limits { return r.Node.Settings().Limits }

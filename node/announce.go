@@ -10,7 +10,7 @@ import (
 // announcer makes who tells customers from where they will get their mail.
 func (n *Node) announcer() *notice.Announcer {
 	cl := n.cluster
-	return &notice.Announcer{Hostname: n.hostname, Rows: cl.Directory, Inform: cl.Inform, Expire: cl.ExpireAnnounced, Now: cl.Now, Log: n.log,
+	return &notice.Announcer{Hostname: n.hostname, Rows: cl.Directory, Inform: cl.SendAnnouncement, Expire: cl.ExpireAnnouncements, Now: cl.Now, Log: n.log,
 		Contact: func(login mail.Login) notice.People { return n.noticeRouter().Contacts("", login) },
 		Pages: func() string {
 			if url := *n.portalURL.Load(); url != "" {

@@ -97,12 +97,12 @@ func (n *Node) build() error {
 func (n *Node) buildDesks(b *building) error {
 	c, h, cl := b.c, n.opts.Host, n.cluster
 	n.keySource = keysource.NewWatcher(keyConfig(c.Node), keysource.Deps{Host: h, Reload: n.opts.reloadKeyConfig,
-		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.FollowKey, Log: n.log})
+		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.ApplyKeys, Log: n.log})
 	n.space = fulldisk.NewMonitor(h.FS, c.Node.DataDir, fulldisk.Thresholds(c.Node.LowSpace), n.log, n.reg, fulldisk.Hooks{
-		CheckDir:   cl.CheckPlace,
+		CheckDir:   cl.CheckDataDir,
 		OnChange:   func(l fulldisk.Level) { n.delivery.Pause(l == fulldisk.Critical) },
-		Reclaim:    func() { cl.CutLog(); cl.Reclaim() },
-		WriteError: cl.Short,
+		Reclaim:    func() { cl.RequestTruncation(); cl.ReclaimSpace() },
+		WriteError: cl.ResourceShortage,
 	})
 	n.figures = queuemetrics.New(cl.Spool, cl.Now, n.log, n.reg)
 	var err error
@@ -110,7 +110,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Learned: cl.Remembered(), Proposer: cl, ReadBarrier: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, RouteGuards: n.routeFence, Log: n.log, Metrics: n.reg,
+		Learned: cl.Learned(), Proposer: cl, ReadBarrier: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, RouteGuards: n.routeFence, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.fresh, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
-		ReportAbuse: n.witness.ReportAbuse, OutboundBlock: cl.Access().OutboundBlock, Filter: n.filter, SourceIPs: n.exitsOf, Log: n.log, Metrics: n.reg,
+		ReportAbuse: n.witness.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.exitsOf, Log: n.log, Metrics: n.reg,
 		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.watchExits(c)
 	n.enforce = enforce.New(enforce.Deps{Cluster: cl, ReadBarrier: b.fresh, Log: n.log, Metrics: n.reg})
@@ -176,7 +176,7 @@ func (n *Node) buildDelivery(b *building) {
 	patience := dispatch.Patience(c.Node.Cluster.Election)
 	var remote delivery.Remote
 	if client := cl.Client(); client != nil {
-		n.lines = dispatch.New(dispatch.Deps{Client: client, Members: cl.Others, Silent: cl.Silent, GivesUp: cl.GivesUp, Patience: patience, Log: n.log})
+		n.lines = dispatch.New(dispatch.Deps{Client: client, Members: cl.PeerNames, Silent: cl.SinceContact, GivesUp: cl.StopsWhenLeaderless, Patience: patience, Log: n.log})
 		n.leads.join(n.lines.Lead)
 		remote = n.lines
 	}
@@ -184,7 +184,7 @@ func (n *Node) buildDelivery(b *building) {
 		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
 		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().UsageBreakdown,
 	})
-	n.alarm = notice.NewAlarm(notice.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
+	n.alarm = notice.NewAlarm(notice.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		People: n.noticeRouter().ForQueue})
 	n.alarm.SetOperator(c.SMTPD.Postmaster)
 	n.warner = notice.NewWarner(notice.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: replicated{cl}.limit,
@@ -200,7 +200,7 @@ func (n *Node) buildDelivery(b *building) {
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
 		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.mirrors, State: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
-		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.Arrivals()) },
+		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.IntakeStats()) },
 		Remote:         remote,
 		RecipientCache: n.filter,
 		IsSuspended:    n.enforce.BlocksDelivery,
@@ -209,8 +209,8 @@ func (n *Node) buildDelivery(b *building) {
 		OnSourceBlock:  func(b session.SourceBlock) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Reason) },
 		TLSPolicies:    n.policies,
 		RouteGuards:    n.routeFence,
-		LeaderContact:  func(since time.Time) session.LeaderContact { return patience.Touch(cl.Apart(since)) },
-		AppliedTime:    cl.Stands,
+		LeaderContact:  func(since time.Time) session.LeaderContact { return patience.Touch(cl.LongestLeaderless(since)) },
+		AppliedTime:    cl.AppliedTime,
 		Traces:         n.board,
 	})
 	n.pusher.Store(n.delivery)
@@ -220,7 +220,7 @@ func (n *Node) buildDelivery(b *building) {
 func (n *Node) buildHouse(b *building) {
 	c, cl := b.c, n.cluster
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
-	n.house.AddTask("filter memory", (&filter.Pruner{State: cl.Remembered(), Proposer: cl, Now: cl.Now}).Prune)
+	n.house.AddTask("filter memory", (&filter.Pruner{State: cl.Learned(), Proposer: cl, Now: cl.Now}).Prune)
 	n.house.AddTask("mirrors", n.mirror.Load().Expire)
 	n.house.AddTask("removed domains", cl.ExpireDomains)
 	n.house.AddTask("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)
@@ -262,7 +262,7 @@ func (n *Node) buildAPI(b *building) {
 		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, ExchangeKey: n.exchangeKey,
 		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
-		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
+		Flow: cl.Traffic, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
 	})
 	n.openPortal(c)
 }

@@ -19,7 +19,7 @@ import (
 func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 	cl := n.cluster
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
-		Findings: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Store: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
+		Findings: cl.DNSFindings(), Directory: cl.Directory(), Relay: cl.Relay(), Store: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
 		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
 			addrs, missing, _, err := n.api.Topology().WorldSources(ctx)
 			return addrs, err == nil && len(missing) == 0
@@ -44,7 +44,7 @@ type dnsWatch struct {
 var _ domaindns.DNSWatch = dnsWatch{}
 
 // Rows implements domaindns.DNSWatch.
-func (d dnsWatch) Rows() findings.Reader { return d.node.Watched() }
+func (d dnsWatch) Rows() findings.Reader { return d.node.DNSFindings() }
 
 // Decide implements domaindns.DNSWatch.
 func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
@@ -53,5 +53,5 @@ func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
 
 // RemoveDomain implements domaindns.DNSWatch.
 func (d dnsWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
-	return d.node.RemoveWatched(ctx, c)
+	return d.node.RemoveWatchedDomain(ctx, c)
 }

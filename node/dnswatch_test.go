@@ -42,10 +42,10 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		if _, err := command.Propose(t.Context(), n.cluster, put); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.cluster.RemoveWatched(t.Context(), directory.RemoveDomain{Name: k.Domain, By: "op"}); err != nil {
+		if err := n.cluster.RemoveWatchedDomain(t.Context(), directory.RemoveDomain{Name: k.Domain, By: "op"}); err != nil {
 			t.Fatal(err)
 		}
-		row, err := n.cluster.Watched().Status(k)
+		row, err := n.cluster.DNSFindings().Status(k)
 		if err != nil || row.Added == 0 {
 			t.Errorf("%+v, %v", row, err)
 		}

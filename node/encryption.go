@@ -37,7 +37,7 @@ func (n *Node) exchangeKey() (wire.Encryption, error) {
 
 func (n *Node) encryption() *wire.Encryption { return encryptionOf(n.cluster.Encryption()) }
 
-func encryptionOf(e cluster.Encryption) *wire.Encryption {
+func encryptionOf(e cluster.EncryptionStatus) *wire.Encryption {
 	if e.Key == "" {
 		return nil
 	}
@@ -47,7 +47,7 @@ func encryptionOf(e cluster.Encryption) *wire.Encryption {
 // withScratch is the host for the edge, which keeps large messages in temporary files.
 func (n *Node) withScratch(dir string) host.Host {
 	h := n.opts.Host
-	h.FS = n.cluster.Scratch(dir)
+	h.FS = n.cluster.TempFS(dir)
 	return h
 }
 

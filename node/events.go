@@ -14,9 +14,9 @@ import (
 func (n *Node) openWebhooks(b *building) (err error) {
 	cl := n.cluster
 	notifier := &notice.WebhookNotifier{Hostname: n.hostname, Router: n.noticeRouter(),
-		Commit:    cl.HookEnded,
+		Commit:    cl.SendWebhookNotice,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
-	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Reader: cl.Events(), Ready: cl.MayFeed, Propose: cl.ChangeEvents, NotifyStopped: notifier.Send,
+	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Reader: cl.Events(), Ready: cl.CheckEventsAvailable, Propose: cl.ChangeEvents, NotifyStopped: notifier.Send,
 		EncodeEvent: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, ClusterAddrs: n.ownAddresses,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 	return err

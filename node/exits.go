@@ -14,7 +14,7 @@ import (
 // node's and those of customers' servers.
 func (n *Node) watchExits(c *config.Config) {
 	cl := n.cluster
-	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
+	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.RecordListings, Published: cl.RecordSPFStatus, Now: cl.Now,
 		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
 	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.LookupDNSBL,
 		Plain: n.pusher.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})

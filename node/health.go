@@ -13,13 +13,13 @@ import (
 
 // admit says whether mail may be taken in now.
 func (n *Node) admit() error {
-	if n.cluster.Removed() {
+	if n.cluster.IsRemoved() {
 		return mail.Fail(mail.Unavailable, "this server is out of service")
 	}
 	if err := n.cluster.Failed(); err != nil {
 		return mail.Fail(mail.Unavailable, "the mail store has failed")
 	}
-	if err := n.cluster.Behind(); err != nil {
+	if err := n.cluster.CheckLag(); err != nil {
 		return err
 	}
 	return n.space.Admit()
@@ -34,19 +34,19 @@ func (n *Node) NotReady() []string {
 	if n.stopping.Load() {
 		why = append(why, "shutting down")
 	}
-	if n.cluster.Removed() {
+	if n.cluster.IsRemoved() {
 		why = append(why, "this node was removed from its cluster; stop it")
 	}
 	if err := n.cluster.Failed(); err != nil {
 		why = append(why, "the node must stop: "+err.Error())
 	}
-	if old, now := n.cluster.Forgetful(); now {
+	if old, now := n.cluster.RollbackWarning(); now {
 		why = append(why, old)
 	}
-	if others := n.cluster.Lonely(); others != "" {
+	if others := n.cluster.LeaderlessReason(); others != "" {
 		why = append(why, "no leader, so mail cannot be stored: "+others)
 	}
-	if err := n.cluster.Behind(); err != nil {
+	if err := n.cluster.CheckLag(); err != nil {
 		why = append(why, err.Error())
 	}
 	if err := n.space.Admit(); mail.KindOf(err) == mail.Unavailable {
@@ -58,10 +58,10 @@ func (n *Node) NotReady() []string {
 // notYet is what a node says that is not ready yet, or not any more.
 func (n *Node) notYet() string {
 	if n.pusher.Load() != nil { // else there may be no parts to ask yet
-		if old, now := n.cluster.Forgetful(); now {
+		if old, now := n.cluster.RollbackWarning(); now {
 			return "starting; " + old
 		}
-		if why := n.cluster.Lonely(); why != "" {
+		if why := n.cluster.LeaderlessReason(); why != "" {
 			return "starting; no leader yet: " + why
 		}
 	}
@@ -90,7 +90,7 @@ func (n *Node) ownWarnings() (out []string) {
 	if n.watcher != nil {
 		out = append(out, n.watcher.Warnings()...)
 	}
-	if off := n.cluster.ClockOff().Round(time.Second); off.Abs() > maxClockOff {
+	if off := n.cluster.ClockOffset().Round(time.Second); off.Abs() > maxClockOff {
 		out = append(out, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", off))
 	}
 	if n.opts.Unlogged != nil {
@@ -99,7 +99,7 @@ func (n *Node) ownWarnings() (out []string) {
 		}
 	}
 	out = append(out, n.keySource.Warnings()...)
-	if err := n.cluster.Unrewritten(); err != nil {
+	if err := n.cluster.RekeyError(); err != nil {
 		out = append(out, wire.Unrewritten+err.Error())
 	}
 	out = append(out, n.unseen()...)

@@ -52,7 +52,7 @@ func (n *Node) mailboxCertificate() []string {
 // leapUIDs sees to it that new mail gets no number in a folder that mail had which a backup does not know.
 func (n *Node) leapUIDs(ctx context.Context) error {
 	for {
-		err := n.cluster.LeapUIDs(ctx)
+		err := n.cluster.SetFoldersCluster(ctx)
 		if mail.KindOf(err) == mail.Broken {
 			n.log.Error("cannot advance mailbox UIDs; still accepting mail", "error", err)
 			return nil

@@ -113,10 +113,10 @@ func (c *counted) Read(p []byte) (int, error) {
 
 // Rescue makes the node of a data directory a cluster of its own: the way out when the
 // majority of its cluster is gone for good.
-func Rescue(h host.Host, c config.Node) (cluster.Rescued, error) {
+func Rescue(h host.Host, c config.Node) (cluster.RescueResult, error) {
 	given, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
-		return cluster.Rescued{}, err
+		return cluster.RescueResult{}, err
 	}
 	return cluster.Rescue(inData(h, c), c.DataDir, c.Name, given)
 }
@@ -127,9 +127,9 @@ func Resync(h host.Host, c config.Node) error {
 }
 
 // Downgrade brings a data directory to the form of the release before: see
-// cluster.Downgrade.
-func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.Downgraded, error) {
-	return cluster.Downgrade(ctx, inData(h, c), c.DataDir, c.Name)
+// cluster.DowngradeDir.
+func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.DowngradeResult, error) {
+	return cluster.DowngradeDir(ctx, inData(h, c), c.DataDir, c.Name)
 }
 
 // CheckBackup reads a whole backup, and says what is in it or wrong with it.

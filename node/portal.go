@@ -75,7 +75,7 @@ var _ identity.People = visitors{}
 
 // Ready implements identity.People. Strangers read it, too: it names no node.
 func (v visitors) Ready() error {
-	if err := v.MayEnter(); err != nil {
+	if err := v.CheckSessionSupport(); err != nil {
 		v.of.log.Warn("portal login is unavailable", "error", err)
 		return mail.Fail(mail.Unavailable, "login is unavailable while a cluster node runs an older version; upgrade that node first (bsmtpd cluster status)")
 	}
@@ -111,6 +111,6 @@ func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.L
 	if err != nil {
 		return err
 	}
-	_, err = v.Node.Invite(ctx, machine.SendLoginLink{Start: e, Notice: letter}, body)
+	_, err = v.Node.SendLoginLink(ctx, machine.SendLoginLink{Start: e, Notice: letter}, body)
 	return err
 }

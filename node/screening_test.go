@@ -112,12 +112,12 @@ func TestAHoldRuleAppliesOnEveryPathIntoAQueue(t *testing.T) {
 	f.wantHeld("restored to the mailbox", mailbox, restored.ID, false)
 
 	first, second := f.store(quarantine, harmless), f.store(quarantine, invoice)
-	_, err := f.LetOut(ctx, spool.ReleaseQuarantine{By: "op", Items: []spool.ReleaseItem{{Item: first, Targets: targetsIn(mailbox)}, {Item: second, Targets: targetsIn(mailbox)}}})
+	_, err := f.ReleaseQuarantine(ctx, spool.ReleaseQuarantine{By: "op", Items: []spool.ReleaseItem{{Item: first, Targets: targetsIn(mailbox)}, {Item: second, Targets: targetsIn(mailbox)}}})
 	f.check(err)
 	f.wantHeld("released, not matching", mailbox, first.ID, false)
 	f.wantHeld("released", mailbox, second.ID, true)
 
-	out, err := f.SendOn(ctx, spool.ForwardQuarantined{Item: f.store(quarantine, invoice), Recipient: "info@jansen.example", Targets: targetsIn(mailbox), By: "op"}, history.Arrival{})
+	out, err := f.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: f.store(quarantine, invoice), Recipient: "info@jansen.example", Targets: targetsIn(mailbox), By: "op"}, history.Arrival{})
 	f.check(err)
 	f.wantHeld("released and forwarded", mailbox, out.ID, true)
 
@@ -133,7 +133,7 @@ func TestALargeReleaseIsSplitIntoCommands(t *testing.T) {
 	for range 12 { // more than one command can carry
 		c.Items = append(c.Items, spool.ReleaseItem{Item: f.store("quarantine/jansen", invoice), Targets: targetsIn("mailbox/jansen"), PrependHeaders: strings.Repeat("X-A: 123\r\n", 6000)})
 	}
-	if out, err := f.LetOut(t.Context(), c); err != nil || out.Done != len(c.Items) {
+	if out, err := f.ReleaseQuarantine(t.Context(), c); err != nil || out.Done != len(c.Items) {
 		t.Errorf("%+v, %v", out, err)
 	}
 }

@@ -50,6 +50,6 @@ func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price
 			s.log.Warn("cannot notify the provider of an order; it is recorded in the account's audit log", "account", login, "offer", offer, "error", err)
 		}
 	}
-	_, err := s.cluster.Order(ctx, c, body)
+	_, err := s.cluster.PlaceOrder(ctx, c, body)
 	return err
 }

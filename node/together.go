@@ -40,19 +40,19 @@ func (t together) State(ctx context.Context) (wire.Cluster, error) {
 	self := t.SelfStatus()
 	id := t.Identity()
 	out := wire.Cluster{Cluster: id.Cluster, Node: id.Node, Leader: t.Leader(), Term: self.Term}
-	if out.Speaks, err = t.Speaks(); err != nil {
+	if out.Speaks, err = t.CommonProtocol(); err != nil {
 		return out, err
 	}
 	last := self.Committed
 	for _, m := range members {
 		if m.Node == out.Leader && m.Reachable {
-			last = m.Self.Last
+			last = m.Self.LastIndex
 		}
 	}
 	for _, m := range members {
 		out.Members = append(out.Members, memberOf(m, out.Leader, last))
 	}
-	if b, err := t.Roster().LastBackup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
+	if b, err := t.Membership().LastBackup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
 		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
 	}
 	return out, nil
@@ -65,16 +65,16 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) wire.ClusterMe
 		CertificateUntil: m.NotAfter.Std(), LastContactMS: -1, DiskFree: -1}
 	if !m.Reachable {
 		out.Reasons = []string{wire.NoAnswer}
-		if m.Why != "" {
-			out.Reasons = append(out.Reasons, m.Why)
+		if m.Reason != "" {
+			out.Reasons = append(out.Reasons, m.Reason)
 		}
 		return out
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
-	out.Warnings, out.Sources, out.Pool = s.Warnings, s.Sources, topology.PoolOf(m.Node, s.Pool)
-	out.Rules, out.Encryption, out.Confinement = s.Rules, encryptionOf(s.Encryption), confinementOf(s.Confinement)
+	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolOf(m.Node, s.IPPool)
+	out.Rules, out.Encryption, out.Confinement = s.SharedSettings, encryptionOf(s.Encryption), confinementOf(s.Sandbox)
 	out.Lag = last - min(last, s.Applied)
-	out.ClockOffMS = m.ClockOff.Milliseconds()
+	out.ClockOffMS = m.ClockOffset.Milliseconds()
 	switch {
 	case m.Node == leader:
 		out.LastContactMS = 0
@@ -110,7 +110,7 @@ func (t together) MakeToken(ctx context.Context, uses int, life time.Duration, b
 
 // Tokens implements nodes.Cluster.
 func (t together) Tokens(context.Context) ([]wire.ClusterToken, error) {
-	all, err := t.Roster().Tokens()
+	all, err := t.Membership().Tokens()
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
@@ -153,18 +153,18 @@ func (t together) Remove(ctx context.Context, node, by, reason string) (wire.Clu
 
 // Rotate implements nodes.Cluster.
 func (t together) Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error) {
-	r, err := t.Node.Rotate(ctx, by, reason)
-	return wire.ClusterRotated{Tokens: r.Tokens, Pending: r.Pending}, err
+	r, err := t.Node.RotateCA(ctx, by, reason)
+	return wire.ClusterRotated{Tokens: r.RevokedTokens, Pending: r.Pending}, err
 }
 
 // StepBack implements nodes.Cluster.
 func (t together) StepBack(ctx context.Context, by string) (int, error) {
-	members, err := t.Roster().Members()
+	members, err := t.Membership().Members()
 	if err == nil && len(members) <= 1 {
 		return 0, mail.Fail(mail.Conflict, "a single node needs no preparation: stop it, run \"bsmtpd spool downgrade\", and start the older version")
 	}
 	if err == nil || mail.KindOf(err) == mail.Broken {
-		return t.Node.StepBack(ctx, by)
+		return t.Node.Downgrade(ctx, by)
 	}
 	return 0, err
 }
@@ -193,7 +193,7 @@ func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
 
 // Snapshot implements nodes.Cluster.
 func (t together) Snapshot(context.Context) error {
-	t.CutLog()
+	t.RequestTruncation()
 	return nil
 }
 

@@ -19,7 +19,7 @@ type onlooker struct {
 var _ nodes.Sessions = onlooker{}
 
 func (n *Node) onlooker() onlooker {
-	return onlooker{smtptrace.Cluster{Local: n.board, Client: n.cluster.Client(), Peers: n.cluster.Others}, n.cluster}
+	return onlooker{smtptrace.Cluster{Local: n.board, Client: n.cluster.Client(), Peers: n.cluster.PeerNames}, n.cluster}
 }
 
 // Audit implements nodes.Sessions.

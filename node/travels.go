@@ -40,7 +40,7 @@ type tlsReportQueue struct {
 
 // sendReport queues a report about TLS. Nobody is told if it does not arrive.
 func (q tlsReportQueue) sendReport(ctx context.Context, from, to mail.Address, text []byte) error {
-	if level, err := q.cluster.Speaks(); err != nil || level < machine.RequiredProtocol(machine.EnqueueRelayed{}) {
+	if level, err := q.cluster.CommonProtocol(); err != nil || level < machine.RequiredProtocol(machine.EnqueueRelayed{}) {
 		return mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support TLS reports")
 	}
 	field, err := q.signer.Signature(ctx, from.Domain(), text) // RFC 8460 section 3 wants one

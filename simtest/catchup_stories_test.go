@@ -99,7 +99,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 			w.Sleep(100 * time.Millisecond)
 		}
 		w.SleepUntil(2*time.Minute, "only another node leads", func() bool { return !deposed.life.node.Cluster().IsLeader() && w.cluster.leader() != nil })
-		leader, end := w.cluster.leader(), deposed.status().Last
+		leader, end := w.cluster.leader(), deposed.status().LastIndex
 		for w.Sleep(time.Second); leader.status().Applied < end; w.Sleep(time.Second) {
 			_, err := command.Propose(w.t.Context(), leader.life.node.Cluster(), history.Expire{Retention: time.Hour, Limit: 1})
 			w.ok("append one entry", err)
@@ -115,7 +115,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		w.Net.Reset(deposed.addr)
 		w.cluster.Join()
 		w.SleepUntil(2*time.Minute, "the deposed leader appends entries, or installs the snapshot again", func() bool {
-			return deposed.status().Last > end || w.journal.times(snapshotInstalled) > 2
+			return deposed.status().LastIndex > end || w.journal.times(snapshotInstalled) > 2
 		})
 		if installs := w.journal.times(snapshotInstalled); installs != 2 {
 			w.Fatalf("%d snapshots were installed, want 2", installs)

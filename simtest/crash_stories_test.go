@@ -100,7 +100,7 @@ func (w *World) bodies() int {
 	n := 0
 	for _, prefix := range []string{"b/", "B/", "g/"} {
 		var err error
-		for range w.cluster.Node().Cluster().Rows().Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
+		for range w.cluster.Node().Cluster().StateStore().Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
 			n++
 		}
 		w.ok("read the bodies", err)

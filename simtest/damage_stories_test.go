@@ -106,7 +106,7 @@ func (w *World) follower() *Computer {
 // transferLeadership makes a follower the leader.
 func (w *World) transferLeadership(to *Computer) {
 	w.t.Helper()
-	w.ok("transfer the leadership", w.cluster.leader().life.node.Cluster().Transfer(w.t.Context(), to.name))
+	w.ok("transfer the leadership", w.cluster.leader().life.node.Cluster().TransferLeadership(w.t.Context(), to.name))
 }
 
 // flipBit durably flips one bit of a file.

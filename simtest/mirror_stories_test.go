@@ -330,7 +330,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 			w.Errorf("when it is back: %+v", m)
 		}
 
-		if _, err := w.cluster.leader().life.node.Cluster().StepBack(context.Background(), "op"); mail.KindOf(err) != mail.Conflict {
+		if _, err := w.cluster.leader().life.node.Cluster().Downgrade(context.Background(), "op"); mail.KindOf(err) != mail.Conflict {
 			w.Errorf("a downgrade: %v", err)
 		}
 

@@ -89,7 +89,7 @@ func (c *town) inRows(n *Computer, change func(tx *kv.Batch, r spool.Reader)) {
 	if n.down() || n.life.node.Cluster().Failed() != nil {
 		return
 	}
-	tx := n.life.node.Cluster().Rows().Begin()
+	tx := n.life.node.Cluster().StateStore().Begin()
 	change(tx, n.life.node.Cluster().Spool())
 	c.w.ok("sabotage", tx.Commit())
 }

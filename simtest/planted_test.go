@@ -79,7 +79,7 @@ func (c *town) sabotage(change func(tx *kv.Batch, name string)) {
 	again = func() {
 		synctest.Wait()
 		if !c.w.cluster.down() {
-			tx := c.w.cluster.Node().Cluster().Rows().Begin()
+			tx := c.w.cluster.Node().Cluster().StateStore().Begin()
 			change(tx, c.someone())
 			c.w.ok("sabotage", tx.Commit())
 		}

@@ -83,7 +83,7 @@ func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 func (w *World) forget(name string) {
 	w.t.Helper()
 	q := w.Queue(name)
-	db := w.cluster.Node().Cluster().Rows()
+	db := w.cluster.Node().Cluster().StateStore()
 	key := append([]byte("s/"), scheduleTime(q.Next)...)
 	key = append(key, q.Name...)
 	if v, err := db.Get(key); err != nil || v == nil {
@@ -422,7 +422,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 func (w *World) postpone(name string, by time.Duration) {
 	w.t.Helper()
 	q := w.Queue(name)
-	db := w.cluster.Node().Cluster().Rows()
+	db := w.cluster.Node().Cluster().StateStore()
 	b := db.Begin()
 	row := func(at mail.Time) []byte { return append(append([]byte("s/"), scheduleTime(at)...), q.Name...) }
 	w.ok("move the row", b.Delete(row(q.Next)))

@@ -25,7 +25,7 @@ func (ns *nodeSet) replicas() (out []replica) {
 		if n.down() || n.life.node.Cluster().Failed() != nil {
 			continue
 		}
-		if old, _ := n.life.node.Cluster().Forgetful(); old != "" && !n.restored { // no disk of ours forgets what was synced
+		if old, _ := n.life.node.Cluster().RollbackWarning(); old != "" && !n.restored { // no disk of ours forgets what was synced
 			ns.Errorf("%s wrongly reports lost log entries: %s", n.name, old)
 		}
 		for _, warning := range n.life.node.Cluster().Warnings() { // they compare themselves, too
@@ -33,7 +33,7 @@ func (ns *nodeSet) replicas() (out []replica) {
 				ns.breaks(7, "%s says: %s", n.name, warning)
 			}
 		}
-		m, err := machine.Load(n.life.node.Cluster().Rows())
+		m, err := machine.Load(n.life.node.Cluster().StateStore())
 		ns.ok("read how far "+n.name+" is", err)
 		out = append(out, replica{n, m.Applied()})
 	}

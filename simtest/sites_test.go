@@ -185,7 +185,7 @@ func (w *World) lead(n *Computer) {
 		if leader != nil && leader != n {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			w.Note("the lead is given to %s: %v", n.name, leader.life.node.Cluster().Transfer(ctx, n.name))
+			w.Note("the lead is given to %s: %v", n.name, leader.life.node.Cluster().TransferLeadership(ctx, n.name))
 		}
 		return leader == n
 	})

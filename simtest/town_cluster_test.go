@@ -127,7 +127,7 @@ func (c *town) transfer() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	err := leader.life.node.Cluster().Transfer(ctx, name)
+	err := leader.life.node.Cluster().TransferLeadership(ctx, name)
 	c.w.Note("the lead is given to %q: %v", name, err)
 }
 

@@ -190,14 +190,14 @@ func (fx *fixture) mustApply(do func(tx kv.Tx) error) {
 	}
 }
 
-func (fx *fixture) MayWatch() error {
+func (fx *fixture) CheckDNSWatchSupport() error {
 	if fx.hasOlderMember.Load() {
 		return errors.New("node old runs an older build")
 	}
 	return nil
 }
 
-func (fx *fixture) NoteDNS(_ context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (fx *fixture) RecordDNSCheck(_ context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	fx.commands.Add(1)
 	fx.logBytes.Add(int64(len(kv.Encode(machine.RecordDNSCheck{Update: c, Notice: envelope})) + len(body)))
 	err := fx.apply(func(tx kv.Tx) error {

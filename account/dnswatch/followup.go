@@ -165,7 +165,7 @@ func (w *Watcher) commitResult(ctx context.Context, c findings.Update, n finding
 			return fmt.Errorf("compose notification: %w", err)
 		}
 	}
-	queued, err := w.deps.Store.NoteDNS(ctx, c, envelope, body)
+	queued, err := w.deps.Store.RecordDNSCheck(ctx, c, envelope, body)
 	switch attrs := []any{"account", c.Status.Login, "domain", c.Status.Domain, "about", c.Notice}; {
 	case err != nil, c.Notice == findings.NoNotice:
 	case queued.ID == 0:

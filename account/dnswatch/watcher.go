@@ -46,10 +46,10 @@ func newMetrics(r *metric.Registry) metrics {
 // Store takes the commands. mail.Conflict: somebody else was faster.
 type Store interface {
 	command.Proposer
-	// MayWatch says why the cluster takes none of them yet.
-	MayWatch() error
-	// NoteDNS writes the row and queues the letter, both or neither.
-	NoteDNS(ctx context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	// CheckDNSWatchSupport says why the cluster takes none of them yet.
+	CheckDNSWatchSupport() error
+	// RecordDNSCheck writes the row and queues the letter, both or neither.
+	RecordDNSCheck(ctx context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 }
 
 // Deps are what a Watcher works with.
@@ -125,7 +125,7 @@ func (w *Watcher) DisabledReason() string {
 	case len(w.resolvers(cfg)) < 2:
 		return "two resolvers are needed to confirm a problem; list them in dnswatch.resolvers"
 	}
-	if err := w.deps.Store.MayWatch(); err != nil {
+	if err := w.deps.Store.CheckDNSWatchSupport(); err != nil {
 		return err.Error()
 	}
 	return ""

@@ -86,7 +86,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 				s.copies.WithLabelValues("failed").Inc()
 				s.Log.Error("message accepted without a mirror copy", "domain", string(to[0].Address.Domain()), "error", err)
 			}
-			if m == nil || s.Cluster.MayMirror() != nil {
+			if m == nil || s.Cluster.CheckMirrorSupport() != nil {
 				continue
 			}
 			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size}
@@ -134,7 +134,7 @@ func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog
 		defer data.Close()
 		var sealed io.Reader
 		if sealed, err = seal(m.Key.Public, &secret, meta, data); err == nil {
-			c.Body, err = s.Cluster.StageCopy(ctx, sealed, paddedSize(meta.Size+minPaddedSize))
+			c.Body, err = s.Cluster.StageMirrorCopy(ctx, sealed, paddedSize(meta.Size+minPaddedSize))
 		}
 	}
 	if err != nil {

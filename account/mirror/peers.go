@@ -118,7 +118,7 @@ func (s *Service) callPeers(ctx context.Context, in peerMessage) (results <-chan
 	if s.Cluster.Client() == nil {
 		return nil, 0
 	}
-	peers := s.Cluster.Others()
+	peers := s.Cluster.PeerNames()
 	ch := make(chan peerResult, len(peers))
 	for _, node := range peers {
 		go func() {

@@ -120,7 +120,7 @@ func (s *Service) Warnings() (warnings []string) {
 	if w := s.warnings.Load(); w != nil {
 		warnings = slices.Clone(*w)
 	}
-	if err := s.Cluster.MayMirror(); err != nil && s.Cluster.HasMirrors() {
+	if err := s.Cluster.CheckMirrorSupport(); err != nil && s.Cluster.HasMirrors() {
 		warnings = append(warnings, "mirrors are configured, but copies are not being created or deleted: "+err.Error())
 	}
 	return warnings
@@ -129,7 +129,7 @@ func (s *Service) Warnings() (warnings []string) {
 func (s *Service) reconcile(ctx context.Context) {
 	state := &s.reconciler
 	state.version, state.hour, state.secrets = s.Cluster.DirectoryVersion(), catalog.FirstLiveHour(s.Cluster.Now()), s.secrets.byID.Load()
-	appliedTime := s.Cluster.Stands()
+	appliedTime := s.Cluster.AppliedTime()
 	var readErr error
 	live := map[catalog.KeyID]mail.Domain{}
 	for m := range s.Catalog().Mirrors("", nil, &readErr) {
@@ -265,7 +265,7 @@ func describeMirrors(domains []mail.Domain) string {
 
 // Expire removes copies whose time is over or whose key is doomed. Whoever keeps house calls it.
 func (s *Service) Expire(ctx context.Context) error {
-	for s.Cluster.MayMirror() == nil {
+	for s.Cluster.CheckMirrorSupport() == nil {
 		c, err := s.Catalog().NextExpire(s.Cluster.Now(), s.Nodes())
 		if err != nil || c == nil {
 			return err

@@ -37,8 +37,8 @@ import (
 type Cluster interface {
 	command.Proposer
 	Barrier(context.Context) error
-	MayMirror() error // why not all nodes can
-	StageCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
+	CheckMirrorSupport() error // why not all nodes can
+	StageMirrorCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.MarkResent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 
 	Mirrors() catalog.Reader
@@ -49,9 +49,9 @@ type Cluster interface {
 	DirectoryVersion() uint64
 	Quota() quota.Reader
 	Now() mail.Time
-	Stands() mail.Time // the time of the last entry that is in the rows
+	AppliedTime() mail.Time // the time of the last entry that is in the rows
 
-	Others() []string     // nodes
+	PeerNames() []string  // nodes
 	Client() *http.Client // calls them; nil: this one is alone
 }
 
@@ -122,7 +122,7 @@ func (s *Service) HasSecret(id catalog.KeyID) bool {
 }
 
 // Nodes names all that have to destroy a key.
-func (s *Service) Nodes() []string { return append(s.Cluster.Others(), s.Node) }
+func (s *Service) Nodes() []string { return append(s.Cluster.PeerNames(), s.Node) }
 
 func (s *Service) readRandom(b []byte) {
 	r := <-s.rng
@@ -157,7 +157,7 @@ func (s *Service) GeneratePassword() string {
 // Configure does c, with a new key if there is a password. Where a key ends, this node's part is gone when it returns,
 // or Warnings say why not.
 func (s *Service) Configure(ctx context.Context, c catalog.Configure, password string) error {
-	if err := s.Cluster.MayMirror(); err != nil {
+	if err := s.Cluster.CheckMirrorSupport(); err != nil {
 		return err
 	}
 	if password != "" {

@@ -64,7 +64,7 @@ func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.St
 func (h *Handler) AccountsFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Account] {
 	dir := h.Node.Directory()
 	if c.Partner != "" && c.Account == "" {
-		return endpoint.BroughtBy(h.People.People(), h.Node.Directory(), c.Partner, login, errp)
+		return endpoint.BroughtBy(h.People.Users(), h.Node.Directory(), c.Partner, login, errp)
 	}
 	if c.Account == "" {
 		return endpoint.AccountsAfter(dir, login, errp)
@@ -99,8 +99,8 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
 	if h.People != nil {
-		f, err := identity.FactorOf(h.People.People(), users.AccountPrincipal(login), acct.Created)
-		partner, perr := h.People.People().PartnerOf(login, acct.Created)
+		f, err := identity.FactorOf(h.People.Users(), users.AccountPrincipal(login), acct.Created)
+		partner, perr := h.People.Users().PartnerOf(login, acct.Created)
 		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}

@@ -28,7 +28,7 @@ type Node interface {
 	Directory() directory.Reader
 	Quota() quota.Reader
 	Relay() relay.Reader
-	Remembered() learned.Reader
+	Learned() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // what times in rows are compared with
 }
@@ -40,5 +40,5 @@ type Mirror interface {
 
 // People is the part of identity.People that this package uses.
 type People interface {
-	People() users.Reader
+	Users() users.Reader
 }

@@ -203,7 +203,7 @@ func (m *importer) lacksList(w policy.Scope) bool {
 		domains, _ = m.to.Directory().DomainsOf(w.Login)
 	}
 	return len(domains) == 0 || slices.ContainsFunc(domains, func(d directory.Domain) bool {
-		known, err := m.node.Remembered().Domain(w.Login, d.Name, m.node.Now())
+		known, err := m.node.Learned().Domain(w.Login, d.Name, m.node.Now())
 		return err == nil && d.IsPushed() && known.List.Addresses == 0
 	})
 }

@@ -65,7 +65,7 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 	seq := func(errp *error) iter.Seq[learned.RecipientEntry] {
 		return func(yield func(learned.RecipientEntry) bool) {
 			for {
-				page, err := h.Node.Remembered().Recipients(d.Login, d.Name, after, endpoint.PageRows, h.Node.Now())
+				page, err := h.Node.Learned().Recipients(d.Login, d.Name, after, endpoint.PageRows, h.Node.Now())
 				if err != nil || len(page) == 0 {
 					*errp = err
 					return
@@ -96,7 +96,7 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
+	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
 	return &endpoint.Response[wire.KnownRecipient]{Body: recipientOut(local, d, r.DiscardBefore(ServerSince(h.Node.Directory(), d)))}, err
 }
 
@@ -114,7 +114,7 @@ func (h *RecipientHandler) getRecipients(_ context.Context, in *endpoint.DomainP
 	if err != nil {
 		return nil, err
 	}
-	m, err := h.Node.Remembered().Domain(d.Login, d.Name, h.Node.Now())
+	m, err := h.Node.Learned().Domain(d.Login, d.Name, h.Node.Now())
 	m = m.DiscardBefore(ServerSince(h.Node.Directory(), d))
 	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: m.List.Addresses, Changed: m.List.Changed.Std(), By: m.List.By,
 		Server: m.Server.Behavior.String(), Since: m.Server.Since.Std(), Until: m.Server.Expiry().Std(), Words: m.Server.ReplyText}}, err

@@ -32,7 +32,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	}
 	node := h.Node
 	sending, serr := node.Relay().DomainRecords(d.Login, d.Name)
-	learned, lerr := node.Remembered().Domain(d.Login, d.Name, node.Now())
+	learned, lerr := node.Learned().Domain(d.Login, d.Name, node.Now())
 	if err := errors.Join(serr, lerr); err != nil {
 		return nil, err
 	}

@@ -119,7 +119,7 @@ func (h *SettingsHandler) unlisted(w policy.Scope, layers []policy.Settings) (ou
 		if err != nil {
 			return nil, err
 		}
-		known, err := h.Node.Remembered().Domain(w.Login, name, h.Node.Now())
+		known, err := h.Node.Learned().Domain(w.Login, name, h.Node.Now())
 		if err != nil {
 			return nil, err
 		}

@@ -29,7 +29,7 @@ type Node interface {
 	Quota() quota.Reader
 	Relay() relay.Reader
 	History() history.Reader
-	Remembered() learned.Reader
+	Learned() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // what times in rows are compared with
 }

@@ -50,7 +50,7 @@ func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*no
 		}
 		mode = policy.Listed
 	}
-	r, err := h.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.LocalPart(to), d.Name), h.Node.Now())
+	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(learned.LocalPart(to), d.Name), h.Node.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 	}
 	e.Digest = digest
 	who := e.Session.Principal
-	f, err := FactorOf(h.People.People(), who, e.Session.OwnerCreated)
+	f, err := FactorOf(h.People.Users(), who, e.Session.OwnerCreated)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 			return nil, err
 		}
 	}
-	if err := h.People.Enter(ctx, e); err != nil {
+	if err := h.People.StartSession(ctx, e); err != nil {
 		return nil, err
 	}
 	h.Log.Info("logged in", "who", who.AuditName(e.Session.Name), "from", e.Session.ClientAddr)
@@ -103,7 +103,7 @@ func (h *SessionHandler) whoEnters(ctx context.Context, b *wire.LogIn, token str
 		return e, mail.Fail(mail.Invalid, "a username and password are required")
 	}
 	if name, err := users.CheckName(b.Name); err == nil {
-		p, err := h.People.People().User(name)
+		p, err := h.People.Users().User(name)
 		if err != nil {
 			return e, err
 		}
@@ -214,7 +214,7 @@ func (h *SessionHandler) halfway(ctx context.Context, e users.StartSession, toke
 		return nil, mail.Fail(mail.Invalid, "a 2FA code is required")
 	}
 	e.Session.Link, e.Session.AwaitingTOTP, e.Lifetime = true, true, codeLife
-	if err := h.People.Enter(ctx, e); err != nil {
+	if err := h.People.StartSession(ctx, e); err != nil {
 		return nil, err
 	}
 	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Link: token}}, nil
@@ -226,14 +226,14 @@ func (h *SessionHandler) Session(ctx context.Context, token string) (*users.Sess
 		return nil, nil
 	}
 	digest := users.Digest(sha256.Sum256([]byte(token)))
-	one, err := h.People.People().Session(digest)
+	one, err := h.People.Users().Session(digest)
 	if one != nil || err != nil || h.Replica == nil {
 		return one, err
 	}
 	if err := endpoint.WaitFresh(ctx, h.Replica, endpoint.IfCan); err != nil {
 		return nil, err
 	}
-	return h.People.People().Session(digest)
+	return h.People.Users().Session(digest)
 }
 
 func NewPasswordSince() error {

@@ -87,7 +87,7 @@ func (h *SessionHandler) putFactor(ctx context.Context, in *struct{ Body wire.Pu
 	if err != nil {
 		return nil, err
 	}
-	if f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated); err != nil || f != nil {
+	if f, err := FactorOf(h.People.Users(), one.Principal, one.OwnerCreated); err != nil || f != nil {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "two-factor authentication is already enabled; disable it first")))
 	}
 	secret := credentials.Cleartext(in.Body.Secret)
@@ -110,7 +110,7 @@ func (h *SessionHandler) removeFactor(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated)
+	f, err := FactorOf(h.People.Users(), one.Principal, one.OwnerCreated)
 	if err == nil && f == nil {
 		err = mail.Fail(mail.NotFound, "two-factor authentication is not enabled")
 	}

@@ -21,7 +21,7 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	people := h.People.People()
+	people := h.People.Users()
 	partner, err := people.PartnerOf(acct.Login, acct.Created)
 	if err != nil {
 		return "", err
@@ -59,7 +59,7 @@ func (h *SessionHandler) inheritedLogin(acct *directory.Account, link *users.Ses
 		return 0, err
 	}
 	now := h.Node.Now()
-	for one := range h.People.People().Sessions(link.Principal, &err) {
+	for one := range h.People.Users().Sessions(link.Principal, &err) {
 		login := cmp.Or(one.InheritedSince, one.Since)
 		valid := one.OwnerCreated == link.OwnerCreated && one.PasswordSetAt == link.PasswordSetAt && now < min(one.Expires, login.Add(CustomerLife))
 		if valid && now > RecentUntil(&one) && (oldest == 0 || login < oldest) {

@@ -101,7 +101,7 @@ func (h *SessionHandler) byPasskey(e *users.StartSession, a *wire.PasskeyAnswer)
 	if err != nil {
 		return err
 	}
-	p, err := h.People.People().Passkey(users.PasskeyDigest(a.ID))
+	p, err := h.People.Users().Passkey(users.PasskeyDigest(a.ID))
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (h *SessionHandler) byPasskey(e *users.StartSession, a *wire.PasskeyAnswer)
 }
 
 func (h *SessionHandler) enterPerson(e *users.StartSession, name string) error {
-	p, err := h.People.People().User(name)
+	p, err := h.People.Users().User(name)
 	if err == nil && (p == nil || p.Disabled || p.Created != e.Session.OwnerCreated) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("user %s is no longer allowed to log in", name))
 	}
@@ -187,7 +187,7 @@ func (h *SessionHandler) newPasskey(ctx context.Context, _ *struct{}) (*endpoint
 // passkeysOf leaves out what an older account of that name had.
 func (h *SessionHandler) passkeysOf(who users.Principal, of mail.Time, errp *error) iter.Seq[users.Passkey] {
 	return func(yield func(users.Passkey) bool) {
-		for p := range h.People.People().Passkeys(who, errp) {
+		for p := range h.People.Users().Passkeys(who, errp) {
 			if p.OwnerCreated == of && !yield(p) {
 				return
 			}
@@ -246,7 +246,7 @@ func (h *SessionHandler) listPasskeys(_ context.Context, in *struct {
 	Who string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 }) (*huma.StreamResponse, error) {
 	return h.listOf(func(errp *error) iter.Seq[users.Passkey] {
-		return h.People.People().Passkeys(users.Principal(in.Who), errp)
+		return h.People.Users().Passkeys(users.Principal(in.Who), errp)
 	}), nil
 }
 

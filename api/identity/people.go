@@ -25,8 +25,8 @@ import (
 // People keeps who may look at the pages, and who is logged in. Errors are *mail.Error.
 type People interface {
 	command.Proposer
-	People() users.Reader
-	Enter(context.Context, users.StartSession) error
+	Users() users.Reader
+	StartSession(context.Context, users.StartSession) error
 
 	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
 	Ready() error
@@ -85,12 +85,12 @@ func (h *UserHandler) Register(a huma.API) {
 }
 
 func (h *UserHandler) listPeople(_ context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
-	rows := h.People.People()
+	rows := h.People.Users()
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.User] { return rows.Users(in.After, errp) }, in.Limit, func(p users.User) any { return h.personOut(&p) }), nil
 }
 
 func (h *UserHandler) getPerson(_ context.Context, in *PersonPath) (*endpoint.Response[wire.Person], error) {
-	p, err := h.People.People().User(in.Name)
+	p, err := h.People.Users().User(in.Name)
 	if p, err = endpoint.Found(p, err, "user", in.Name); err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (h *UserHandler) getPerson(_ context.Context, in *PersonPath) (*endpoint.Re
 }
 
 func (h *UserHandler) personOut(p *users.User) wire.Person {
-	f, _ := h.People.People().TOTP(users.UserPrincipal(p.Name)) // whoever logs in hears of the error
+	f, _ := h.People.Users().TOTP(users.UserPrincipal(p.Name)) // whoever logs in hears of the error
 	return wire.Person{Name: p.Name, Role: string(p.Role), Mail: p.Email, Closed: p.Disabled, Factor: f != nil && f.OwnerCreated == p.Created, Made: p.Created.Std(), Since: p.PasswordSetAt.Std()}
 }
 
@@ -175,7 +175,7 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 	if name == "" {
 		return nil, mail.Fail(mail.Invalid, "you have no user password on this server; customers change their account password instead")
 	}
-	p, err := h.People.People().User(name)
+	p, err := h.People.Users().User(name)
 	if p, err = endpoint.Found(p, err, "user", name); err != nil {
 		return nil, err
 	}
@@ -205,7 +205,7 @@ func (h *UserHandler) listCustomers(_ context.Context, in *struct {
 	endpoint.Page
 }) (*huma.StreamResponse, error) {
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[directory.Account] {
-		return endpoint.BroughtBy(h.People.People(), h.Node.Directory(), in.Name, mail.Login(in.After), errp)
+		return endpoint.BroughtBy(h.People.Users(), h.Node.Directory(), in.Name, mail.Login(in.After), errp)
 	}, in.Limit, func(a directory.Account) any { return wire.PartnerCustomer{Login: a.Login} }), nil
 }
 

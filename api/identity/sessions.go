@@ -76,7 +76,7 @@ func (h *SessionHandler) listSessions(_ context.Context, in *struct {
 
 // sessionsOf lists sessions. A non-zero of omits those of former accounts with the same name.
 func (h *SessionHandler) sessionsOf(who users.Principal, of mail.Time) *huma.StreamResponse {
-	rows, now := h.People.People(), h.Node.Now()
+	rows, now := h.People.Users(), h.Node.Now()
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.Session] {
 		return func(yield func(users.Session) bool) {
 			for one := range rows.Sessions(who, errp) {
@@ -146,7 +146,7 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	that, err := h.People.People().Session(d)
+	that, err := h.People.Users().Session(d)
 	if err == nil && (that == nil || that.Principal != one.Principal) {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
@@ -163,7 +163,7 @@ func (h *SessionHandler) me(ctx context.Context, _ *struct{}) (*endpoint.Respons
 		out.Since, out.Until, out.From, out.Session = one.Since.Std(), one.Expires.Std(), one.ClientAddr, hex.EncodeToString(one.Digest[:])
 		out.RecentUntil = RecentUntil(one).Std()
 		out.Need, out.Letter, out.Own = c.Bare, one.ViaEmailLink, one.Principal.User() != "" || one.Principal.Account() != ""
-		f, err := FactorOf(h.People.People(), one.Principal, one.OwnerCreated)
+		f, err := FactorOf(h.People.Users(), one.Principal, one.OwnerCreated)
 		if err != nil {
 			return nil, err
 		}

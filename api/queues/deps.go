@@ -22,9 +22,9 @@ type Node interface {
 	Act(context.Context, spool.Act) (spool.ActResult, error)
 	HoldQueue(context.Context, spool.HoldQueue) error
 	Suspend(context.Context, spool.Suspend) error
-	LetOut(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
-	SendsOn() bool // whether it can
-	SendOn(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
+	ReleaseQuarantine(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
+	SupportsQuarantineForward() bool // whether it can
+	ForwardQuarantined(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader

@@ -32,7 +32,7 @@ func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResul
 		if len(cmd.Items) == 0 {
 			return nil
 		}
-		out, err := h.Node.LetOut(ctx, cmd)
+		out, err := h.Node.ReleaseQuarantine(ctx, cmd)
 		r.add(out)
 		cmd.Items, size = nil, 0
 		return err
@@ -144,7 +144,7 @@ type wayOn struct {
 
 // wayOn says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
 func (r *releasing) wayOn(msg *spool.Message, to *spool.Recipient, d directory.Destination, own *spool.ReleaseItem) (*wayOn, error) {
-	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SendsOn() {
+	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
 	}
 	targets, copies, passed, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{PrependHeaders: own.PrependHeaders, SkipBytes: own.SkipBytes}, r.h.headerOf(msg))
@@ -205,7 +205,7 @@ func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, 
 	if err == nil && len(past) > 0 { // else nobody remembers who had brought it
 		h.Client, h.Helo = past[0].Client, past[0].Helo
 	}
-	_, err = r.h.Node.SendOn(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: way.of[0], OtherRecipients: way.of[1:], Targets: way.targets, Copies: way.copies,
+	_, err = r.h.Node.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: way.of[0], OtherRecipients: way.of[1:], Targets: way.targets, Copies: way.copies,
 		By: r.by, Reason: r.reason}, h)
 	var said *mail.Error
 	switch kind := mail.KindOf(err); {

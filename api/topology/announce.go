@@ -109,7 +109,7 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 		c.Addresses = append(c.Addresses, addr)
 	}
 	rows := h.Node.Directory()
-	if err := h.Node.MayAnnounce(); err != nil {
+	if err := h.Node.CheckAnnounceSupport(); err != nil {
 		return nil, err
 	}
 	if err := c.Check(rows, h.Node.Now()); err != nil {

@@ -15,8 +15,8 @@ import (
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	command.Proposer
-	// MayAnnounce says why the cluster can announce no addresses yet.
-	MayAnnounce() error
+	// CheckAnnounceSupport says why the cluster can announce no addresses yet.
+	CheckAnnounceSupport() error
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // what times in rows are compared with

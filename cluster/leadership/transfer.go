@@ -34,9 +34,9 @@ const Route = "POST " + pathTransfer
 type Node interface {
 	Identity() datadir.Identity
 	Leader() string
-	Roster() membership.Reader
-	Client() *http.Client                              // for RPCs to other members
-	Transfer(ctx context.Context, target string) error // works only on the leader
+	Membership() membership.Reader
+	Client() *http.Client                                        // for RPCs to other members
+	TransferLeadership(ctx context.Context, target string) error // works only on the leader
 }
 
 // Transfer makes the named member the leader, or any other voter if to is empty. It returns the new leader.
@@ -77,7 +77,7 @@ func checkTransfer(n Node, target string) (leader string, err error) {
 		}
 		return leader, nil
 	}
-	m, ok, err := n.Roster().Member(target)
+	m, ok, err := n.Membership().Member(target)
 	switch {
 	case err != nil:
 		return "", err
@@ -92,7 +92,7 @@ func checkTransfer(n Node, target string) (leader string, err error) {
 
 // HasOtherVoter reports whether another than node can lead.
 func HasOtherVoter(n Node, node string) bool {
-	members, _ := n.Roster().Members()
+	members, _ := n.Membership().Members()
 	for _, m := range members {
 		if m.Node != node && !m.Learner {
 			return true
@@ -102,7 +102,7 @@ func HasOtherVoter(n Node, node string) bool {
 }
 
 func transferLocal(ctx context.Context, n Node, target string) error {
-	if err := n.Transfer(ctx, target); err != nil {
+	if err := n.TransferLeadership(ctx, target); err != nil {
 		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s remains the leader: %w", n.Identity().Node, err)}
 	}
 	return nil

@@ -26,7 +26,7 @@ const minute = mail.Time(60_000_000)
 //	own/flow            the minute from which on all was counted
 //	own/flow<place, 2>  a minute: minute, in, out, kept, refused, as varints
 //
-// Rows that came from another node as a whole (cluster/install.go) say nothing of how they came about:
+// Rows that came from another node as a whole (cluster/snapshot_install.go) say nothing of how they came about:
 // then it begins anew.
 type Counter struct {
 	mu         sync.Mutex // guards the rest

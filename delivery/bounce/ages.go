@@ -20,7 +20,7 @@ type Ager struct {
 		owedRows
 	}
 	To interface {
-		Age(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error)
+		EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error)
 	}
 	Now       func() mail.Time
 	PerSender func() int // the setting of that name
@@ -43,7 +43,7 @@ func (a *Ager) Turn(ctx context.Context) error {
 	var err error
 	heard := 0
 	send := func() error {
-		did, err := a.To.Age(ctx, c)
+		did, err := a.To.EnforceLifetimes(ctx, c)
 		for _, it := range did.Bounced {
 			a.Log.Info("message bounced: domain queue lifetime exceeded", "id", it.ID.String(), "queue", string(it.Queue))
 		}

@@ -36,7 +36,7 @@ func (o *tooOld) AgingMessages(mail.Time, *error) iter.Seq[spool.AgingMessage] {
 
 func (o *tooOld) PendingDSNs(spool.DSNKey, int) ([]spool.PendingDSN, error) { return o.owed, nil }
 
-func (o *tooOld) Age(_ context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
+func (o *tooOld) EnforceLifetimes(_ context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
 	o.mail = slices.DeleteFunc(o.mail, func(m spool.AgingMessage) bool {
 		back := slices.Contains(c.Bounce, spool.Item{ID: m.ID})
 		if back {

@@ -22,7 +22,7 @@ type Reminder struct {
 		DelayedMessages(now mail.Time, age time.Duration, err *error) iter.Seq[spool.Message]
 	}
 	To interface {
-		Overdue(ctx context.Context, c spool.WarnDelayed) (told int, err error)
+		WarnDelayed(ctx context.Context, c spool.WarnDelayed) (told int, err error)
 	}
 	Now   func() mail.Time
 	After func() time.Duration // mail that waits so long is late; 0: nobody is told
@@ -77,7 +77,7 @@ func (r *Reminder) Remind(ctx context.Context) error {
 	var err error
 	heard := 0
 	send := func() error {
-		n, err := r.To.Overdue(ctx, c)
+		n, err := r.To.WarnDelayed(ctx, c)
 		heard, c = heard+n, spool.WarnDelayed{}
 		return err
 	}

@@ -37,7 +37,7 @@ func (s *slow) DelayedMessages(now mail.Time, age time.Duration, _ *error) iter.
 // tells is what takes the command.
 type tells struct{ *slow }
 
-func (s tells) Overdue(_ context.Context, c spool.WarnDelayed) (int, error) {
+func (s tells) WarnDelayed(_ context.Context, c spool.WarnDelayed) (int, error) {
 	if s.fails != nil {
 		return 0, s.fails
 	}

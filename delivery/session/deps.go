@@ -74,7 +74,7 @@ type Spool interface {
 	Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error)
 	Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error)
 	Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error)
-	Blame(ctx context.Context, c spool.SetProblem) error
+	SetProblem(ctx context.Context, c spool.SetProblem) error
 }
 
 // State are what sessions read.

@@ -213,7 +213,7 @@ func (s *Session) reportProblem(ctx context.Context) {
 		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
 			"about", replyclass.Class(rejection.Category), "remote", rejection.Remote, "words", rejection.Reply.String())
 	}
-	if err := s.deps.Spool.Blame(ctx, spool.SetProblem{Queue: s.queue, Rejection: rejection, Reset: s.policy.serverState.isProblemStale(s.plan.routeChangedAt())}); err != nil {
+	if err := s.deps.Spool.SetProblem(ctx, spool.SetProblem{Queue: s.queue, Rejection: rejection, Reset: s.policy.serverState.isProblemStale(s.plan.routeChangedAt())}); err != nil {
 		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
 	}
 }

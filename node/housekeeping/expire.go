@@ -44,7 +44,7 @@ func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 // ExpireSessions ends sessions that are over.
 func ExpireSessions(ctx context.Context, to *cluster.Node) error {
 	for {
-		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpireBatch})
+		n, err := to.ExpireSessions(ctx, users.Expire{Limit: users.MaxExpireBatch})
 		if err != nil || n < users.MaxExpireBatch {
 			return err
 		}

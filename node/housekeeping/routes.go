@@ -23,7 +23,7 @@ type RouteMarker struct {
 // Mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
 func (m *RouteMarker) Mark(ctx context.Context) error {
 	cl := m.Cluster
-	if level, err := cl.Speaks(); m.done || err != nil || level < directory.RouteSettersVersion {
+	if level, err := cl.CommonProtocol(); m.done || err != nil || level < directory.RouteSettersVersion {
 		return err
 	}
 	m.done = true
@@ -55,7 +55,7 @@ func (m *RouteMarker) markAs(ctx context.Context, setter directory.RouteSetter) 
 func (m *RouteMarker) setterOf(by string) directory.RouteSetter {
 	who := users.Principal(by)
 	if name := who.User(); name != "" {
-		if p, err := m.Cluster.People().User(name); err == nil && p != nil && p.Role == users.Partner {
+		if p, err := m.Cluster.Users().User(name); err == nil && p != nil && p.Role == users.Partner {
 			return directory.RouteByPartner
 		}
 	}

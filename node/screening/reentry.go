@@ -21,7 +21,7 @@ import (
 
 // Act implements api.Node.
 func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
-	if c.Action != spool.ActRequeue || !q.cluster.Screens() {
+	if c.Action != spool.ActRequeue || !q.cluster.SupportsScreening() {
 		return q.cluster.Act(ctx, c)
 	}
 	return q.cluster.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
@@ -47,9 +47,9 @@ const (
 	recipientBytes  = 512       // estimate for one recipient with its mirror copy and rule marks
 )
 
-// LetOut implements api.Node.
-func (q *Queue) LetOut(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
-	if !q.cluster.Screens() {
+// ReleaseQuarantine implements api.Node.
+func (q *Queue) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
+	if !q.cluster.SupportsScreening() {
 		return q.letOutSeparately(ctx, c)
 	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
@@ -87,7 +87,7 @@ func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.Ac
 		}
 		items, targets = append(items, slices.Repeat([]spool.Item{it.Item}, len(it.Targets))...), append(targets, it.Targets...)
 	}
-	return q.cluster.ScreenedLetOut(ctx, command, func() (rulebook.Screening, error) {
+	return q.cluster.ScreenedRelease(ctx, command, func() (rulebook.Screening, error) {
 		return q.rules.ScreenStored(len(items), func(i int) (*spool.Message, error) {
 			msg, err := q.quarantined(items[i])
 			if msg != nil {
@@ -119,7 +119,7 @@ func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine)
 	for i, it := range c.Items {
 		done[i] = q.mirror().StageForLegacyRelease(ctx, it.Item, it.Targets, releasedCopies(&it))
 	}
-	out, err := q.cluster.LetOut(ctx, c)
+	out, err := q.cluster.ReleaseQuarantine(ctx, c)
 	for i, it := range c.Items {
 		if !done[i](it.Item.ID) { // without a leader each would wait for one
 			break
@@ -128,11 +128,11 @@ func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine)
 	return out, err
 }
 
-// SendOn implements api.Node.
-func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
-	if !q.cluster.Screens() {
+// ForwardQuarantined implements api.Node.
+func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
+	if !q.cluster.SupportsScreening() {
 		done := q.mirror().StageForLegacyRelease(ctx, c.Item, c.Targets, c.Copies)
-		out, err := q.cluster.SendOn(ctx, c, h)
+		out, err := q.cluster.ForwardQuarantined(ctx, c, h)
 		done(out.ID)
 		return out, err
 	}
@@ -149,12 +149,12 @@ func (q *Queue) SendOn(ctx context.Context, c spool.ForwardQuarantined, h histor
 		}
 	}
 	command := machine.MirroredForward{Forward: machine.ForwardQuarantined{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
-	return q.cluster.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
+	return q.cluster.ScreenedForward(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
 }
 
 // Resend implements mirror.Cluster.
 func (q *Queue) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
-	if !q.cluster.Screens() {
+	if !q.cluster.SupportsScreening() {
 		return q.cluster.Resend(ctx, of, a, body)
 	}
 	header, body, err := peekHeader(body)
@@ -174,7 +174,7 @@ func (q *Queue) Resend(ctx context.Context, of catalog.MarkResent, a spool.Enque
 
 // Enqueue implements session.Mailboxes.
 func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
-	if !q.cluster.Screens() {
+	if !q.cluster.SupportsScreening() {
 		return q.cluster.Enqueue(ctx, c, body)
 	}
 	header, body, err := peekHeader(body)

@@ -84,8 +84,8 @@ func apply[T any](f *fixture, command func(*spool.Txn) (T, error)) T {
 	return result
 }
 
-// Ask implements etrn.Queue.
-func (f *fixture) Ask(_ context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
+// RequestDelivery implements etrn.Queue.
+func (f *fixture) RequestDelivery(_ context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
 	if f.requestErr != nil {
 		return spool.RequestResult{}, f.requestErr
 	}

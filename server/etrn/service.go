@@ -21,7 +21,7 @@ import (
 
 // Queue makes queues due; cluster.Node does.
 type Queue interface {
-	Ask(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error)
+	RequestDelivery(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error)
 }
 
 // QueueReader are the queues as this node knows them.
@@ -124,7 +124,7 @@ func (s *Service) ATRN(ctx context.Context, login mail.Login, names string) (fun
 }
 
 func (s *Service) requestDelivery(ctx context.Context, login mail.Login, cause spool.Cause) (waiting int64, err error) {
-	res, err := s.Queue.Ask(ctx, spool.RequestDelivery{Queue: spool.AccountQueue(login), Cause: cause})
+	res, err := s.Queue.RequestDelivery(ctx, spool.RequestDelivery{Queue: spool.AccountQueue(login), Cause: cause})
 	result := "started"
 	switch {
 	case res.Coalesced:

@@ -239,9 +239,9 @@ func (l *Lease) Release(ctx context.Context, collected []folders.Copy) error {
 			c.Session = l.sessionID
 		}
 		l.Touch()
-		removed, err := svc.deps.Store.ReturnMail(ctx, c)
+		removed, err := svc.deps.Store.ReleaseLease(ctx, c)
 		if mail.KindOf(err) == mail.Unavailable { // as when the leader has died. It does no harm twice
-			removed, err = svc.deps.Store.ReturnMail(ctx, c)
+			removed, err = svc.deps.Store.ReleaseLease(ctx, c)
 		}
 		if svc.metrics.collected.Add(float64(removed)); err != nil || len(collected) == 0 {
 			return conflictAsUnavailable(err)

@@ -48,7 +48,7 @@ func (s *Session) ensureIndexed(ctx context.Context) error {
 	deps := &s.service.deps
 	indexed, err := deps.Folders.IsIndexed(s.Login, s.accountCreated)
 	for err == nil && !indexed {
-		indexed, err = deps.Store.SortMail(ctx, folders.Index{Login: s.Login, Limit: folders.MaxIndexBatch})
+		indexed, err = deps.Store.IndexFolders(ctx, folders.Index{Login: s.Login, Limit: folders.MaxIndexBatch})
 	}
 	return conflictAsUnavailable(err)
 }

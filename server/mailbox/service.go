@@ -32,10 +32,10 @@ import (
 // After an error of Kind Unavailable it is open whether one was made.
 type Store interface {
 	command.Proposer
-	SortMail(context.Context, folders.Index) (done bool, err error)
+	IndexFolders(context.Context, folders.Index) (done bool, err error)
 	DeleteMail(context.Context, folders.Delete) (folders.EditResult, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
-	ReturnMail(context.Context, folders.ReleaseLease) (removed int, err error)
+	ReleaseLease(context.Context, folders.ReleaseLease) (removed int, err error)
 }
 
 // Deps are what a Desk works with.

@@ -229,11 +229,11 @@ func (k cutOff) RenewLoan(ctx context.Context, c folders.RenewLease) (folders.Le
 	return command.Propose(ctx, k.Store, c)
 }
 
-func (k cutOff) ReturnMail(ctx context.Context, c folders.ReleaseLease) (int, error) {
+func (k cutOff) ReleaseLease(ctx context.Context, c folders.ReleaseLease) (int, error) {
 	if k.is.Load() {
 		return 0, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
-	return k.Store.ReturnMail(ctx, c)
+	return k.Store.ReleaseLease(ctx, c)
 }
 
 func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t *testing.T) {

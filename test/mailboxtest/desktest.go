@@ -69,9 +69,9 @@ func New(t testing.TB, with Options) *Office {
 	log, reg, all := slog.New(slog.DiscardHandler), metric.New(), config.Default()
 	var desk atomic.Pointer[mailbox.Service]
 	var err error
-	o.Node, err = cluster.Open(o.host, cluster.Options{Dir: "data", Node: "node1", Settings: machine.DefaultSettings(), Still: with.Net != nil, Log: log, Registry: reg,
+	o.Node, err = cluster.Open(o.host, cluster.Options{Dir: "data", Node: "node1", Settings: machine.DefaultSettings(), SimulatedTime: with.Net != nil, Log: log, Registry: reg,
 		CacheBytes: 8 << 20, MemTableBytes: 4 << 20, SegmentBytes: 4 << 20,
-		Effects: func(effects []spool.Effect) {
+		OnEffects: func(effects []spool.Effect) {
 			for _, e := range effects {
 				switch e.Kind {
 				case spool.EffectFolders:

@@ -28,7 +28,7 @@ type Cluster interface {
 	History() history.Reader
 	Spool() spool.Reader
 	Now() mail.Time
-	Speaks() (int, error)
+	CommonProtocol() (int, error)
 }
 
 // Deps is what a Desk stands on.

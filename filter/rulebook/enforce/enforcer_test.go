@@ -33,7 +33,9 @@ func (n *fakeNode) Rulebook() rulebook.Reader { n.reads++; return rulebook.Reade
 func (n *fakeNode) RulesVersion() uint64      { return n.version }
 func (n *fakeNode) Now() mail.Time            { return noon }
 
-func (n *fakeNode) Speaks() (int, error) { return rulebook.MinProtocolVersion - n.versionLag, nil }
+func (n *fakeNode) CommonProtocol() (int, error) {
+	return rulebook.MinProtocolVersion - n.versionLag, nil
+}
 
 func newEnforcer(t *testing.T, specs ...rulebook.Spec) (*Enforcer, *fakeNode) {
 	store, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})

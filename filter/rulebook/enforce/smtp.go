@@ -79,7 +79,7 @@ func (e *Enforcer) checkRejectRules(ctx context.Context, rs *rulebook.RuleSet, m
 
 // canChangeRules reports whether a rule could be removed now. One that cannot must not return mail.
 func (e *Enforcer) canChangeRules() bool {
-	version, err := e.Cluster.Speaks()
+	version, err := e.Cluster.CommonProtocol()
 	return err == nil && version >= rulebook.MinProtocolVersion
 }
 

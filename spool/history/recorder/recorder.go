@@ -29,7 +29,7 @@ const (
 
 // Store takes notes; cluster.Node does.
 type Store interface {
-	Note(context.Context, history.RecordRefusals) error
+	RecordRefusals(context.Context, history.RecordRefusals) error
 }
 
 // Recorder gathers.
@@ -204,7 +204,7 @@ func (r *Recorder) write(ctx context.Context, batch []timedAttempt) bool {
 		a.Age = max(0, now.Sub(a.at).Microseconds())
 		cmd.Attempts[i] = a.Attempt
 	}
-	err := r.store.Note(ctx, cmd)
+	err := r.store.RecordRefusals(ctx, cmd)
 	if err != nil && !errors.Is(err, mail.ErrEnding) {
 		r.log.Warn("rejected attempts may be missing from the history", "attempts", len(batch), "error", err)
 	}

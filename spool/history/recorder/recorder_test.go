@@ -24,7 +24,7 @@ type fakeStore struct {
 	err     error
 }
 
-func (s *fakeStore) Note(_ context.Context, batch history.RecordRefusals) error {
+func (s *fakeStore) RecordRefusals(_ context.Context, batch history.RecordRefusals) error {
 	s.mu.Lock()
 	s.batches, s.times = append(s.batches, batch), append(s.times, time.Now())
 	delay, err := s.delay, s.err

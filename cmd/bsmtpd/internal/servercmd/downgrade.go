@@ -89,7 +89,7 @@ converted directory.`,
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(done, "%s of node %s now uses data format %d; install and start the release that predates the spam filter", conf.Node.DataDir, done.Node, done.Form)
+			return a.PrintResult(done, "%s of node %s now uses data format %d; install and start the release that predates the spam filter", conf.Node.DataDir, done.Node, done.Format)
 		},
 	}
 	o.add(c, a)

@@ -1,0 +1,230 @@
+package cluster
+
+import (
+	"cmp"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/test/tier"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// retainedHookFS does something before a file on the shelf is opened or removed, or after it was linked.
+type retainedHookFS struct {
+	host.FS
+	hook atomic.Pointer[func(name string) error]
+}
+
+func (f *retainedHookFS) setHook(do func(name string) error) { f.hook.Store(&do) }
+
+func (f *retainedHookFS) runHook(name string) error {
+	do := f.hook.Load()
+	if do == nil || path.Base(path.Dir(name)) != datadir.RetainedDir {
+		return nil
+	}
+	return (*do)(name)
+}
+
+func (f *retainedHookFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	if err := f.runHook(name); err != nil {
+		return nil, err
+	}
+	return f.FS.Open(name, o...)
+}
+
+func (f *retainedHookFS) Remove(name string) error {
+	if err := f.runHook(name); err != nil {
+		return err
+	}
+	return f.FS.Remove(name)
+}
+
+func (f *retainedHookFS) Link(from, to string) error {
+	if err := f.FS.Link(from, to); err != nil {
+		return err
+	}
+	return f.runHook(to)
+}
+
+// A process that has no file descriptors left reads none of many files. All of them are
+// looked at within a second where room is short.
+func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
+	fx, ids := newRetainedFixture(t)
+	disk := &retainedHookFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	var left []mail.ID
+	for n, id := range ids {
+		if n%3 == 0 {
+			left = append(left, id)
+		} else {
+			fx.markDelivered(id)
+		}
+	}
+	disk.setHook(func(name string) error { return &fs.PathError{Op: "open", Path: name, Err: syscall.EMFILE} })
+	for range 3 * maxReadFailures {
+		fx.node.pruneRetained(true)
+	}
+	if warning := fx.node.DamageWarning(); warning != "" {
+		t.Errorf("the node says: %s", warning)
+	}
+	disk.hook.Store(nil)
+	for n, id := range left {
+		if got := fx.readBody("account/jansen", id); got != testBody(3*n, 1000) {
+			t.Fatalf("body %d is read as %.20q", 3*n, got)
+		}
+	}
+}
+
+// Between a reader's look at the shelf and its opening of the file, the mail may come home.
+func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
+	fx, ids := newRetainedFixture(t)
+	disk := &retainedHookFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	disk.setHook(func(string) error {
+		disk.hook.Store(nil)
+		for _, f := range fx.node.retained.NextBatch(1000) {
+			if err := fx.node.releaseSegment(f); err != nil {
+				t.Error(err)
+			}
+		}
+		return nil
+	})
+	fx.wantReadable(ids, 0)
+	if warning := fx.node.DamageWarning(); warning != "" {
+		t.Errorf("the node says: %s", warning)
+	}
+}
+
+// A follower takes in the rows of another node while it cuts its log, or tidies.
+func TestStateIsReplacedWhileSegmentsAreRetained(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<30)
+	disk := &retainedHookFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	for n := range 3 * trailingLogs {
+		if _, err := fx.sendMail(testBody(n, 1000), "jansen"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	replaceState := func(string) error { // as Restore does
+		disk.hook.Store(nil)
+		fx.node.stateLock <- struct{}{}
+		defer func() { <-fx.node.stateLock }()
+		defer fx.node.streams.beginReplace()()
+		return fx.node.retained.Clear()
+	}
+	disk.setHook(replaceState)
+	fx.node.takeSnapshot()
+	if files, _ := fx.node.retained.Size(); files != 0 {
+		t.Errorf("%d files are kept for rows that are gone", files)
+	}
+	fx.node.takeSnapshot()
+	disk.setHook(replaceState)
+	fx.node.pruneRetained(true)
+	if err := fx.node.Failed(); err != nil {
+		t.Error(err)
+	}
+	fx.crash(1)
+	fx.start(false)
+}
+
+// A backup has the texts of all mail that waited when it began.
+func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
+	fx, ids := newRetainedFixture(t)
+	s, err := fx.node.openStream()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	fx.markDelivered(ids...)
+	for range 5 {
+		fx.node.pruneRetained(false)
+	}
+	if _, err := io.ReadAll(s); err != nil || s.Info().LostChunks > 0 {
+		t.Errorf("%d texts are not in the backup, %v", s.Info().LostChunks, err)
+	}
+}
+
+// To bring mail home takes room on the disk, and to remove a file of which nobody needs
+// anything takes almost none.
+func TestLowSpacePrunesEmptySegmentsFirst(t *testing.T) {
+	fx, ids := newRetainedFixture(t)
+	disk := &retainedHookFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	files := fx.node.retained.NextBatch(1000)
+	slices.SortFunc(files, func(a, b bodystore.Segment) int { return cmp.Compare(a.MinIndex, b.MinIndex) })
+	empty := files[len(files)/2]
+	for n, id := range ids {
+		if at := uint64(id) / (mail.MaxPlace + 1); n%3 == 0 || at >= empty.MinIndex && at <= empty.MaxIndex {
+			fx.markDelivered(id)
+		}
+	}
+	var removed []string
+	disk.setHook(func(name string) error {
+		if !slices.Contains(removed, path.Base(name)) {
+			removed = append(removed, path.Base(name))
+		}
+		return nil
+	})
+	if fx.node.pruneRetained(true); len(removed) < len(files) || removed[0] != empty.Name() {
+		t.Errorf("%q went, and %s holds no mail", removed, empty.Name())
+	}
+}
+
+// Files leave the shelf and others come onto it, and the power fails at a write of that.
+func TestPowerCutWhileRetainingAndPruning(t *testing.T) {
+	tier.LongUnderRace(t)
+	for cut := int64(3); ; cut += 53 {
+		fx, ids := newRetainedFixture(t)
+		var disk *countingFS
+		fx.restartWith(func(h *host.Host, _ *Options) {
+			disk = &countingFS{FS: h.FS}
+			h.FS = disk
+		})
+		bodies := map[mail.ID]string{}
+		for n, id := range ids {
+			if n < len(ids)/3 && n%3 > 0 {
+				fx.markDelivered(id)
+			} else {
+				bodies[id] = testBody(n, 1000)
+			}
+		}
+		var after *vfs.MemFS
+		disk.setHook(disk.n.Load()+cut, func() {
+			after = fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: int(cut*37) % 101, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+		})
+		fx.node.pruneRetained(false)
+		for n := range 20 {
+			if _, err := fx.sendMail(testBody(n, 1000), "jansen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		fx.truncateLog()
+		fx.node.Close()
+		if after == nil {
+			if cut < 100 {
+				t.Errorf("only %d writes were seen", cut)
+			}
+			return
+		}
+		fx.disk = after
+		fx.start(false)
+		for id, body := range bodies {
+			if got := fx.readBody("account/jansen", id); got != body {
+				t.Fatalf("after a cut at %d body %s is read as %.20q", cut, id, got)
+			}
+		}
+		fx.node.Close()
+	}
+}

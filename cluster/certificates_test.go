@@ -1,0 +1,165 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/pki"
+)
+
+// All machines were off for two months, as in a move, and all certificates have ended. Nobody is there to let
+// anybody in, and the mail of all customers is in it.
+func TestNodesThatWereOffForLongFindEachOtherAgain(t *testing.T) {
+	wall := &skewedClock{}
+	tc := newTestCluster(t, 3, func(o *Options) { o.Wall = wall.now })
+	tc.addAccount(tc.leader(), "jansen")
+	for _, o := range tc.nodes {
+		if err := o.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wall.setOffset(60 * 24 * time.Hour)
+	restart := func(names ...string) {
+		t.Helper()
+		for _, name := range names {
+			n, err := Open(tc.options(tc.nodes[name]))
+			if err != nil {
+				t.Fatal(err)
+			}
+			tc.nodes[name].Node = n
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, name := range names {
+			if err := tc.nodes[name].WaitReady(ctx); err != nil {
+				t.Fatal(name, err)
+			}
+		}
+	}
+	restart("n1", "n2")
+	restart("n3") // whom the others could have waited for
+	tc.eventually("the cluster knows their certificates", func() error {
+		all, err := tc.nodes["n3"].Status(t.Context())
+		for _, m := range all {
+			if !m.Reachable || m.NotAfter.Std().Before(wall.now()) {
+				err = errors.Join(err, errors.New(m.Node+": "+m.NotAfter.Std().String()+" "+m.Reason))
+			}
+		}
+		return err
+	})
+	if a, err := tc.nodes["n3"].Directory().Account("jansen"); err != nil || a == nil {
+		t.Error(a, err)
+	}
+	tc.waitConverged()
+}
+
+// A clock that was wrong when a node started must not cost it its place once it was set.
+func TestACertificateOfAWrongClockIsReplaced(t *testing.T) {
+	wall := &skewedClock{}
+	tc := newTestCluster(t, 3, func(o *Options) {
+		if o.Node == "n3" {
+			o.Wall = wall.now
+		}
+	})
+	n3 := tc.nodes["n3"]
+	if err := n3.Close(); err != nil {
+		t.Fatal(err)
+	}
+	wall.setOffset(365 * 24 * time.Hour)
+	n, err := Open(tc.options(n3))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n3.Node = n
+	tc.eventually("it has a certificate of next year", func() error {
+		if n.certs.identity.Load().Cert().NotAfter.Before(wall.now()) {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	wall.setOffset(0)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := n.WaitReady(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A connection outlives its certificate. So a node may hear the leader, and be refused whenever it calls him.
+func TestMisdatedCertIsReplacedDespiteLeaderContact(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	for _, offset := range []time.Duration{365 * 24 * time.Hour, -60 * 24 * time.Hour} {
+		n := tc.followers()[0]
+		wrong, err := (&membershipReconciler{proposer: &n.proposer}).signNextCert(n.certs.identity.Load(), time.Now().Add(offset))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.certs.identity.Store(wrong)
+		tc.eventually("it has a certificate of today", func() error {
+			if !isValidAt(n.certs.identity.Load().Cert(), time.Now()) {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+	}
+}
+
+// Its clock is wrong, and not its certificate: the others would refuse one that is dated by it.
+func TestNodeWithLeaderKeepsCertWhenClockJumps(t *testing.T) {
+	wall := &skewedClock{}
+	tc := newTestCluster(t, 1, func(o *Options) { o.Wall = wall.now })
+	tc.addAccount(tc.leader(), "jansen")
+	n := tc.leader()
+	before := n.certs.identity.Load()
+	wall.setOffset(-60 * 24 * time.Hour)
+	if err := (&membershipReconciler{proposer: &n.proposer}).replaceInvalidCert(true); err != nil || n.certs.identity.Load() != before {
+		t.Errorf("it has one until %s: %v", n.certs.identity.Load().Cert().NotAfter, err)
+	}
+}
+
+// Somebody forgot to stop a node that was removed. It still has the mail of that day, and whoever has a disk of the
+// cluster must not get it there when the node's certificate has ended.
+func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
+	wall := &skewedClock{}
+	tc := newTestCluster(t, 3, func(o *Options) {
+		if o.Node == "n3" {
+			o.Wall = wall.now
+		}
+	})
+	removed := tc.nodes["n3"]
+	for _, name := range []string{"n1", "n2"} { // it hears of no leader any more
+		if err := tc.nodes[name].Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	tc.eventually("nobody leads", func() error {
+		if removed.Leader() != "" {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	b := *removed.view.Load() // as when it has applied its removal
+	b.byName, b.removed = maps.Clone(b.byName), true
+	delete(b.byName, "n3")
+	b.peers = &datadir.Peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{pki.Serial(removed.certs.identity.Load().Cert())}}
+	b.revoked = pki.RevokedSet(nil, b.peers.Revoked)
+	removed.view.Store(&b)
+	wall.setOffset(60 * 24 * time.Hour)
+	time.Sleep(3 * reconcileInterval)
+	text, _, err := removed.Membership().Authority()
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := forgeIdentity(t, text, removed.Identity().Cluster, "n77")
+	p, err := pki.VerifyChain(id.Cert(), id.CA)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if removed.authorizePeer(p) == nil {
+		t.Error("it believes a stranger")
+	}
+}

@@ -1,0 +1,397 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/bootstrap"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// testCluster is a cluster on loopback whose disks are in memory, or below a folder.
+type testCluster struct {
+	t     testing.TB
+	dir   string // the folder
+	nodes map[string]*testNode
+	tweak func(*Options)
+}
+
+type testNode struct {
+	*Node
+	name    string
+	address string
+	disk    *vfs.MemFS
+	slow    *slowFS // it, as the node has it
+}
+
+func (tc *testCluster) options(tn *testNode) (host.Host, Options) {
+	h, dir := host.System(), "/data"
+	if tc.dir != "" {
+		dir = filepath.Join(tc.dir, tn.name)
+	} else {
+		tn.slow = &slowFS{FS: host.MemFS(tn.disk)}
+		h.FS = tn.slow
+	}
+	opts := Options{Dir: dir, Node: tn.name, Listen: tn.address, Settings: machine.DefaultSettings(), Registry: metric.New(), ElectionTimeout: time.Second, ApplyTimeout: time.Minute,
+		Log: slog.New(slog.NewTextHandler(testWriter{tc.t, tn.name}, nil)), Version: "test"}
+	if tc.tweak != nil {
+		tc.tweak(&opts)
+	}
+	return h, opts
+}
+
+type testWriter struct {
+	t    testing.TB
+	name string
+}
+
+func (w testWriter) Write(b []byte) (int, error) {
+	if w.t.Context().Err() == nil {
+		w.t.Log(w.name, strings.TrimSpace(string(b)))
+	}
+	return len(b), nil
+}
+
+// lastPort is the port that freeAddress gave away last.
+var lastPort atomic.Uint32
+
+// freeAddress is one of loopback on which nobody listens. It is below the ports that the
+// system gives to clients, and those of other tests (test/harness): a node that is off has
+// it still when it comes back.
+func freeAddress(t testing.TB) string {
+	lastPort.CompareAndSwap(0, 10_000+rand.Uint32N(8_000))
+	for range 1000 {
+		address := fmt.Sprint("127.0.0.1:", lastPort.Add(1))
+		if l, err := net.Listen("tcp", address); err == nil {
+			l.Close()
+			return address
+		}
+	}
+	t.Fatal("no port of loopback is free")
+	return ""
+}
+
+func (tc *testCluster) start(tn *testNode) {
+	tc.t.Helper()
+	n, err := Open(tc.options(tn))
+	if err != nil {
+		tc.t.Fatal(err)
+	}
+	tn.Node = n
+	ctx, cancel := context.WithTimeout(tc.t.Context(), time.Minute)
+	defer cancel()
+	if err := n.WaitReady(ctx); err != nil {
+		tc.t.Fatal(err)
+	}
+}
+
+// newTestCluster starts a cluster of so many nodes. They wait for each other most of the time,
+// so the test runs beside others of its kind.
+func newTestCluster(t *testing.T, count int, tweak func(*Options)) *testCluster {
+	t.Parallel()
+	tc := &testCluster{t: t, nodes: map[string]*testNode{}, tweak: tweak}
+	tc.startNodes(count)
+	return tc
+}
+
+func (tc *testCluster) startNodes(count int) {
+	for i := range count {
+		tc.join(fmt.Sprintf("n%d", i+1))
+	}
+	tc.t.Cleanup(func() {
+		var wg sync.WaitGroup
+		for _, o := range tc.nodes {
+			wg.Go(func() { o.Close() })
+		}
+		wg.Wait()
+	})
+}
+
+func (tc *testCluster) join(name string) *testNode {
+	tc.t.Helper()
+	tn := &testNode{name: name, address: freeAddress(tc.t), disk: vfs.NewCrashableMem()}
+	if len(tc.nodes) > 0 {
+		m := tc.anyNode()
+		var text string
+		tc.eventually("a token", func() error {
+			token, err := m.NewToken(tc.t.Context(), 1, time.Hour, "test")
+			text = token.Text()
+			return err
+		})
+		h, opts := tc.options(tn)
+		if _, err := bootstrap.Join(tc.t.Context(), h, bootstrap.JoinOptions{Dir: opts.Dir, Node: name, Address: m.address, Token: text, Advertise: opts.Listen, Version: "test"}); err != nil {
+			tc.t.Fatal(err)
+		}
+	}
+	tc.nodes[name] = tn
+	tc.start(tn)
+	tc.eventually(name+" has a vote", func() error {
+		all, err := tn.Status(tc.t.Context())
+		for _, m := range all {
+			if m.Node == name && (m.Role == RoleVoter || m.Role == RoleLeader) {
+				return err
+			}
+		}
+		return fmt.Errorf("%+v", all)
+	})
+	return tn
+}
+
+func (tc *testCluster) anyNode() *testNode {
+	for _, o := range tc.nodes {
+		return o
+	}
+	return nil
+}
+
+func (tc *testCluster) eventually(what string, try func() error) {
+	tc.t.Helper()
+	var err error
+	for start := time.Now(); time.Since(start) < 2*time.Minute; time.Sleep(10 * time.Millisecond) {
+		if err = try(); err == nil {
+			return
+		}
+	}
+	tc.t.Fatalf("%s: %v", what, err)
+}
+
+func (tc *testCluster) leader() *testNode {
+	tc.t.Helper()
+	var l *testNode
+	tc.eventually("a leader", func() error {
+		for _, o := range tc.nodes {
+			if o.Node != nil && o.leaderReady.Load() && o.IsLeader() {
+				l = o
+				return nil
+			}
+		}
+		return errors.New("nobody leads")
+	})
+	return l
+}
+
+func (tc *testCluster) followers() (out []*testNode) {
+	l := tc.leader()
+	for _, o := range tc.nodes {
+		if o != l {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// crash ends a node as a power cut would.
+func (tc *testCluster) crash(tn *testNode, seed uint64) {
+	tn.link.Close() // first: what it does after the cut must not reach the others
+	after := tn.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
+	go tn.Node.Close()
+	tn.disk = after
+}
+
+// checkIdle reports what is still on its way into the log or from there into the rows: somebody
+// may have asked for it and not waited for the answer.
+func (tc *testCluster) checkIdle() error {
+	var last uint64
+	for _, o := range tc.nodes {
+		o.outbox.mu.Lock()
+		sent := len(o.outbox.pending)
+		o.outbox.mu.Unlock()
+		if sent > 0 {
+			return fmt.Errorf("%s has %d batches on their way", o.name, sent)
+		}
+		last = max(last, o.raft.LastIndex())
+	}
+	for _, o := range tc.nodes {
+		if at := o.raft.AppliedIndex(); at < last {
+			return fmt.Errorf("%s has applied %d entries of %d", o.name, at, last)
+		}
+	}
+	return nil
+}
+
+// waitConverged waits until all replicas have applied everything and compares them.
+func (tc *testCluster) waitConverged() {
+	tc.t.Helper()
+	tc.eventually("the replicas have caught up", func() error {
+		if err := tc.checkIdle(); err != nil {
+			return err
+		}
+		for _, o := range tc.nodes {
+			if err := o.Barrier(tc.t.Context()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	// A barrier is a log entry and changes the hash, so a retry of the comparison must not add another.
+	tc.eventually("the replicas are equal", func() error {
+		if err := tc.checkIdle(); err != nil {
+			return err
+		}
+		var first *testNode
+		var want [32]byte
+		for _, o := range tc.nodes {
+			h, err := machine.Hash(o.Spool())
+			if err != nil {
+				return err
+			}
+			if first == nil {
+				first, want = o, h
+			} else if h != want {
+				return fmt.Errorf("%s at entry %d and %s at entry %d differ", first.name, first.progress().applied, o.name, o.progress().applied)
+			}
+		}
+		return nil
+	})
+}
+
+func (tc *testCluster) addAccount(tn *testNode, login string) {
+	tc.t.Helper()
+	tc.eventually("account "+login, func() error { // the lead may change hands meanwhile
+		results, err := command.Propose(tc.t.Context(), tn, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: mail.Login(login), Quota: 1 << 30}}}})
+		if err != nil {
+			return err
+		}
+		return results[0].Err()
+	})
+	if a, err := tn.Directory().Account(mail.Login(login)); err != nil || a == nil {
+		tc.t.Fatalf("%s does not read what it has written: %v, %v", tn.name, a, err)
+	}
+}
+
+func (tn *testNode) sendMail(ctx context.Context, body, login string) (spool.EnqueueResult, error) {
+	return tn.Enqueue(ctx, spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
+		Targets: []spool.Target{{Queue: spool.AccountQueue(mail.Login(login)), To: []mail.Recipient{{Address: mail.Address("info@" + login + ".example")}}}}}, strings.NewReader(body))
+}
+
+func TestEachNodeTakesMailAndAllHaveIt(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.followers()[0], "jansen")
+	for _, size := range []int{100, 3 * spool.ChunkBytes} {
+		for name, o := range tc.nodes {
+			body := name + strings.Repeat(" text", size/5)
+			got, err := o.sendMail(t.Context(), body, "jansen")
+			if err != nil {
+				t.Fatal(name, err)
+			}
+			for reader, r := range tc.nodes {
+				if err := r.Barrier(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				fx := &fixture{t: t, node: r.Node}
+				if fx.readBody("account/jansen", got.ID) != body {
+					t.Errorf("%s reads another text than %s has taken", reader, name)
+				}
+			}
+		}
+	}
+	tc.waitConverged()
+}
+
+// Mail flows through all nodes while one after the other loses its power, the leader
+// first. What was acknowledged is there once, and nothing else is there twice.
+func TestNothingIsLostOrDoubledWhenLeadersDie(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
+	var mu sync.Mutex
+	acked, tried := map[string]int{}, map[string]bool{}
+	stop := make(chan struct{})
+	var wg sync.WaitGroup
+	current := func(name string) *testNode {
+		mu.Lock()
+		defer mu.Unlock()
+		c := *tc.nodes[name]
+		return &c
+	}
+	for name := range tc.nodes {
+		for k := range 4 {
+			wg.Go(func() {
+				for i := 0; ; i++ {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					body := fmt.Sprintf("%s/%d/%d", name, k, i)
+					mu.Lock()
+					tried[body] = true
+					mu.Unlock()
+					_, err := current(name).sendMail(t.Context(), body, "jansen")
+					mu.Lock()
+					if err == nil {
+						acked[body]++
+					}
+					mu.Unlock()
+					time.Sleep(5 * time.Millisecond)
+				}
+			})
+		}
+	}
+	for seed := range uint64(4) {
+		time.Sleep(400 * time.Millisecond)
+		victim := tc.leader()
+		if seed == 3 {
+			victim = tc.followers()[0]
+		}
+		mu.Lock()
+		tc.crash(victim, seed)
+		mu.Unlock()
+		time.Sleep(200 * time.Millisecond)
+		fresh := &testNode{name: victim.name, address: victim.address, disk: victim.disk}
+		tc.start(fresh)
+		mu.Lock()
+		tc.nodes[victim.name] = fresh
+		mu.Unlock()
+	}
+	time.Sleep(400 * time.Millisecond)
+	close(stop)
+	wg.Wait()
+	tc.waitConverged()
+	for name, o := range tc.nodes {
+		if reason, _ := o.RollbackWarning(); reason != "" {
+			t.Errorf("%s lost its power and nothing else: %s", name, reason)
+		}
+	}
+	have := map[string]int{}
+	var err error
+	r := tc.leader()
+	fx := &fixture{t: t, node: r.Node}
+	for m := range r.Spool().Messages("account/jansen", 0, &err) {
+		have[fx.readBody("account/jansen", m.ID)]++
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for body := range acked {
+		if have[body] != 1 {
+			t.Errorf("%s was acknowledged and is there %d times", body, have[body])
+		}
+	}
+	for body, n := range have {
+		if n > 1 {
+			t.Errorf("%s is there %d times", body, n)
+		}
+		if !tried[body] {
+			t.Errorf("%s was never sent", body)
+		}
+	}
+	t.Logf("%d tried, %d acknowledged, %d there", len(tried), len(acked), len(have))
+}

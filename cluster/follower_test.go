@@ -1,0 +1,509 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/test/tier"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+)
+
+// pair is a node that leads, n1, and others that are to follow it, over a made-up
+// network in this process.
+type pair struct {
+	*fixture
+	leaderTrans *raft.InmemTransport
+	election    time.Duration // 0: as a node that is alone
+
+	dropResponse func(attempts int) bool // whether the answer to all rows gets lost; nil: none
+
+	transport raft.Transport // replaces lead as the transport of n1 if set
+}
+
+// lossyTransport loses answers of followers.
+type lossyTransport struct {
+	*raft.InmemTransport
+	p        *pair
+	attempts int // by one goroutine
+}
+
+func (l *lossyTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	err := l.InmemTransport.InstallSnapshot(id, target, args, resp, data)
+	if l.attempts++; l.p.dropResponse(l.attempts) { // it may have come too late already
+		err = errors.New("the answer is lost")
+	}
+	return err
+}
+
+func newPair(t *testing.T) *pair { return newPairWithTimeout(t, 0) }
+
+func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
+	t.Parallel() // they wait for each other
+	p := &pair{fixture: &fixture{t: t, disk: vfs.NewCrashableMem()}, election: election}
+	_, p.leaderTrans = raft.NewInmemTransportWithTimeout("n1", raftTimeout)
+	p.startLeader()
+	p.addAccount("jansen", 1<<30)
+	p.addAccount("devries", 1<<30)
+	return p
+}
+
+func (p *pair) startLeader() {
+	p.t.Helper()
+	h, o := p.options(false)
+	o.transport, o.Heartbeat, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // a busy machine is slow
+	if p.dropResponse != nil {
+		o.transport = &lossyTransport{InmemTransport: p.leaderTrans, p: p}
+	}
+	if p.transport != nil {
+		o.transport = p.transport
+	}
+	n, err := Open(h, o)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.node = n
+	ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
+	defer cancel()
+	if err := n.WaitReady(ctx); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// follower is a node that has what n1 wrote first, its configuration, and no more.
+type follower struct {
+	*fixture
+	name  string
+	trans *raft.InmemTransport
+	fs    host.FS // nil: disk
+}
+
+func (p *pair) newFollower(name string, entries ...*raft.Log) *follower {
+	p.t.Helper()
+	f := &follower{fixture: &fixture{t: p.t, disk: vfs.NewCrashableMem()}, name: name}
+	h, o := f.options(false)
+	id, err := datadir.New(h, o.Dir, name, 1)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	if len(entries) == 0 {
+		first := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+		entries = append(entries, &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)})
+	}
+	o.Node = name
+	n := f.openOffline(h, o)
+	if err := n.logs.StoreLogs(entries); err != nil {
+		p.t.Fatal(err)
+	}
+	if err := n.logs.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
+		p.t.Fatal(err)
+	}
+	if err := n.closeStores(); err != nil {
+		p.t.Fatal(err)
+	}
+	id.Ready = true // all guards of a start are to be there
+	if err := datadir.WriteIdentity(h, o.Dir, id); err != nil {
+		p.t.Fatal(err)
+	}
+	f.join(p)
+	return f
+}
+
+// openOffline opens a directory without taking part.
+func (f *follower) openOffline(h host.Host, o Options) *Node {
+	f.t.Helper()
+	n, err := openOffline(h, o)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return n
+}
+
+// join starts the follower and connects it with n1.
+func (f *follower) join(p *pair) {
+	f.t.Helper()
+	h, o := f.options(false)
+	if f.fs != nil {
+		h.FS = f.fs
+	}
+	o.Node = f.name
+	_, f.trans = raft.NewInmemTransportWithTimeout(raft.ServerAddress(f.name), raftTimeout)
+	o.transport, o.Heartbeat = f.trans, p.election
+	f.trans.Connect("n1", p.leaderTrans)
+	n, err := Open(h, o)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.node = n
+	p.leaderTrans.Connect(raft.ServerAddress(f.name), f.trans)
+}
+
+// waitCaughtUp waits until the follower has applied what n1 has.
+func (f *follower) waitCaughtUp(p *pair) {
+	f.t.Helper()
+	applied := func(n *Node) uint64 {
+		m, err := machine.Load(n.db)
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		return m.Applied()
+	}
+	want := applied(p.node)
+	for start := time.Now(); applied(f.node) < want; time.Sleep(5 * time.Millisecond) {
+		if err := f.node.Failed(); err != nil {
+			f.t.Fatal(err)
+		}
+		if time.Since(start) > 5*time.Minute {
+			f.t.Fatalf("after five minutes the follower is at %d, and n1 was at %d: %v", applied(f.node), want, f.node.raft.Stats())
+		}
+	}
+}
+
+// wantSameState compares all rows and the bodies. Nothing may be on its way.
+func (f *follower) wantSameState(p *pair, bodies map[mail.ID]string) {
+	f.t.Helper()
+	f.waitCaughtUp(p)
+	if hashOf(f.t, p.node.Spool()) != hashOf(f.t, f.node.Spool()) {
+		f.t.Error("the rows of the follower are not those of n1")
+	}
+	for id, body := range bodies {
+		if got := f.readBody("account/jansen", id); got != body {
+			f.t.Errorf("body %s is read as %.20q at the follower", id, got)
+		}
+	}
+}
+
+func (p *pair) addNonvoter(name string) {
+	p.t.Helper()
+	if err := p.node.raft.AddNonvoter(raft.ServerID(name), raft.ServerAddress(name), 0, 10*time.Second).Error(); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func (f *follower) verify() {
+	f.t.Helper()
+	h, o := f.options(false)
+	report, err := datadir.Verify(h, o.Dir, f.name, atrest.Keyring{}, nil)
+	if err != nil || !report.OK() || report.BlocksStart() {
+		f.t.Errorf("verify finds %+v, %v", report, err)
+	}
+}
+
+// A node that was added after the log had been cut is sent the rows while mail flows,
+// has all of it, goes on with the log, and finds all of it again after power cuts.
+func TestLaggingNodeReceivesSnapshot(t *testing.T) {
+	tier.LongUnderRace(t)
+	p := newPair(t)
+	defer func() { p.node.Close() }()
+	rng := rand.New(rand.NewPCG(1, 2))
+	bodies := p.addRandomMail(rng, 120)
+	p.truncateLog()
+	if p.firstIndex() == 1 {
+		t.Fatal("the log was not cut")
+	}
+	f := p.newFollower("n2")
+	stop := make(chan struct{})
+	var senders sync.WaitGroup
+	var mu sync.Mutex
+	senders.Go(func() {
+		for n := 0; ; n++ {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+			time.Sleep(time.Millisecond)
+			body := testBody(n, n%2000)
+			got, err := p.sendMail(body, "jansen", "devries")
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			mu.Lock()
+			bodies[got.ID] = body
+			mu.Unlock()
+			if n%50 == 0 {
+				p.node.takeSnapshot()
+			}
+		}
+	})
+	p.addNonvoter("n2")
+	f.waitCaughtUp(p)
+	close(stop)
+	senders.Wait()
+	f.wantSameState(p, bodies)
+	o, err := datadir.LoadOrigin(f.node.db)
+	if err != nil || o.ID == "" {
+		t.Errorf("the follower's rows came with the log: %+v, %v", o, err)
+	}
+	for cut := range uint64(3) {
+		f.crash(cut)
+		f.join(p)
+		more := p.addRandomMail(rng, 30)
+		for id, body := range more {
+			bodies[id] = body
+		}
+		f.wantSameState(p, more)
+		if cut == 1 {
+			f.truncateLog()
+		}
+	}
+	f.wantSameState(p, bodies)
+	if err := f.node.Close(); err != nil {
+		t.Error(err)
+	}
+	f.verify()
+}
+
+// The power fails at writes of the taking in, at each of the last. The follower starts again, and in
+// the end has all of it; it never takes a half.
+func TestPowerCutDuringSnapshotInstall(t *testing.T) {
+	tier.LongUnderRace(t)
+	p := newPair(t)
+	defer func() { p.node.Close() }()
+	bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
+	for p.firstIndex() == 1 {
+		p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
+		p.truncateLog()
+	}
+	seen := map[string]int{}
+	for cut, number := int64(1), 0; ; number++ {
+		switch cut += 3; {
+		case cut < 160 && tier.Race:
+			cut += 45
+		case cut < 160:
+			cut += 20
+		case tier.Race:
+			cut += 9
+		}
+		f := p.newFollower(fmt.Sprintf("f%d", number))
+		f.node.Close()
+		var mu sync.Mutex
+		var after *vfs.MemFS
+		count := &countingFS{FS: host.MemFS(f.disk)}
+		f.fs = count
+		f.join(p)
+		count.setHook(count.n.Load()+cut, func() {
+			mu.Lock()
+			defer mu.Unlock()
+			after = f.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+		})
+		p.addNonvoter(f.name)
+		f.waitCaughtUp(p)
+		if _, err := p.sendMail(testBody(number, 300), "jansen"); err != nil {
+			t.Fatal(err)
+		}
+		f.waitCaughtUp(p) // which comes with the log: the rows were taken in to the end
+		mu.Lock()
+		count.setHook(-1, nil)
+		crashed := after
+		mu.Unlock()
+		if crashed != nil {
+			p.leaderTrans.Disconnect(raft.ServerAddress(f.name))
+			f.node.Close()
+			f.disk, f.fs = crashed, nil
+			seen[f.installState()]++
+			f.verify()
+			f.join(p)
+		}
+		f.wantSameState(p, bodies)
+		f.node.Close()
+		f.verify()
+		if err := p.node.raft.RemoveServer(raft.ServerID(f.name), 0, 10*time.Second).Error(); err != nil {
+			t.Fatal(err)
+		}
+		if crashed == nil {
+			break
+		}
+	}
+	t.Log(seen)
+	// Which writes are cut depends on what else is written at that time: not all five
+	// states are seen each time, but these two kinds are.
+	before, after := 0, 0
+	for state, n := range seen {
+		if strings.Contains(state, "old rows") {
+			before += n
+		} else {
+			after += n
+		}
+	}
+	if before == 0 || after == 0 {
+		t.Errorf("power cuts came %d times before the rows were exchanged and %d times after", before, after)
+	}
+}
+
+// installState says what a power cut has left behind.
+func (f *follower) installState() string {
+	f.t.Helper()
+	files, err := f.disk.List("/data/" + datadir.SnapshotDir)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	all := strings.Join(files, " ")
+	stream := "none"
+	if strings.Contains(all, ".install") {
+		stream = "whole"
+	} else if strings.Contains(all, ".rows") {
+		stream = "a part"
+	}
+	log, err := raftlog.Check(host.MemFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	db, err := datadir.OpenState(host.MemFS(f.disk), "/data", datadir.DiscardLogger{}, kv.Options{FS: host.MemFS(f.disk), ReadOnly: true})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	o, err := datadir.LoadOrigin(db)
+	err = errors.Join(err, db.Close())
+	switch {
+	case err != nil:
+		f.t.Fatal(err)
+	case o.ID == "":
+		return stream + ", old rows, old log"
+	case o.SupersedesLog(log.First()):
+		return stream + ", new rows, old log"
+	case log.Last() == 0:
+		return stream + ", new rows, no log"
+	}
+	return stream + ", new rows, new log"
+}
+
+// A node that once led has entries that nobody else ever saw, more than the snapshot
+// that overtakes it. raft holds on to them in memory.
+func TestSnapshotSupersedesLog(t *testing.T) { testLogSuperseded(t, false) }
+
+// The answer to the first snapshot is lost, or comes too late, and so there is a second one that goes
+// further.
+func TestTwoSnapshotsSupersedeLog(t *testing.T) { testLogSuperseded(t, true) }
+
+func testLogSuperseded(t *testing.T, twice bool) {
+	p := newPair(t)
+	defer func() { p.node.Close() }()
+	p.node.Close()
+	installed := make(chan struct{}) // the snapshot that counts
+	if !twice {
+		close(installed)
+	} else {
+		p.dropResponse = func(attempts int) bool {
+			if attempts == 2 {
+				close(installed)
+			}
+			if attempts > 1 {
+				return false
+			}
+			for end, _ := p.node.logs.LastIndex(); p.firstIndex() <= end; { // n1 has no entry any more that the first one covers
+				p.addRandomMail(rand.New(rand.NewPCG(9, 10)), 12)
+				p.truncateLog()
+			}
+			return true
+		}
+	}
+	p.startLeader() // so that the entries of n1 are of a later term
+	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 100)
+	p.truncateLog()
+	last, err := p.node.logs.LastIndex()
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)}}
+	for i := uint64(2); i <= last+500; i++ {
+		entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
+	}
+	f := p.newFollower("n2", entries...)
+	p.addNonvoter("n2")
+	<-installed
+	f.wantSameState(p, bodies)
+	if _, err := p.sendMail("behind the snapshot", "jansen"); err != nil {
+		t.Fatal(err)
+	}
+	want, err := p.node.logs.LastIndex()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for start, next := time.Now(), time.Second; ; time.Sleep(5 * time.Millisecond) { // and not with one snapshot after the other
+		if time.Since(start) > next { // a late one may have that mail, too
+			next += time.Second
+			if _, err := p.sendMail("and another one", "jansen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, err := f.node.logs.LastIndex(); err != nil || got >= want {
+			break
+		} else if time.Since(start) > 5*time.Minute {
+			t.Fatalf("the follower's log ends at %d, and that of n1 at %d", got, want)
+		}
+	}
+	more := p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30)
+	f.wantSameState(p, more)
+	f.crash(1)
+	f.join(p)
+	f.wantSameState(p, more)
+	f.node.Close()
+	f.verify()
+}
+
+// The disk of the follower cannot take the rows, and later it can. Until then the
+// follower has what it had.
+func TestFailedSnapshotInstallIsRetried(t *testing.T) {
+	tier.LongUnderRace(t)
+	p := newPair(t)
+	defer func() { p.node.Close() }()
+	bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 30)
+	for p.firstIndex() == 1 {
+		p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
+		p.truncateLog()
+	}
+	f := p.newFollower("n2")
+	f.node.Close()
+	disk := &noTablesFS{FS: host.MemFS(f.disk)}
+	disk.failures.Store(2)
+	f.fs = disk
+	f.join(p)
+	p.addNonvoter("n2")
+	f.wantSameState(p, bodies)
+	if left := disk.failures.Load(); left > 0 {
+		t.Errorf("the disk was to be full %d times more", left)
+	}
+	f.node.Close()
+	f.verify()
+}
+
+// noTablesFS has no room for new files of rows, some times.
+type noTablesFS struct {
+	host.FS
+	failures atomic.Int64
+}
+
+func (f *noTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.Contains(name, "/tables/") && f.failures.Add(-1) >= 0 {
+		return nil, syscall.ENOSPC
+	}
+	return f.FS.Create(name, c)
+}
+
+// offlineOptions is a host and options for a directory of which only the files matter.
+func offlineOptions(disk *vfs.MemFS, dir, node string) (host.Host, Options) {
+	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
+	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), SegmentBytes: 16 << 10, LogBytes: 16 << 10}
+}

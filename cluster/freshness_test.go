@@ -1,0 +1,103 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+func TestAFollowerReadsWhatWasAnsweredElsewhere(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	for i := range 20 {
+		l, f := tc.leader(), tc.followers()[0]
+		login := mail.Login(fmt.Sprint("c", i))
+		tc.addAccount(l, string(login))
+		before := l.Freshness()
+		if err := f.CatchUp(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		fresh := f.Freshness()
+		if a, err := f.Directory().Account(login); a == nil {
+			t.Fatalf("%s is not there: %v", login, err)
+		}
+		if after := l.Freshness(); l.IsLeader() && (fresh.Index < before.Index || fresh.Index > after.Index || fresh.Age < 0 || after.Age != 0) {
+			t.Fatalf("the follower has %+v, and the leader had %+v and has %+v", fresh, before, after)
+		}
+	}
+}
+
+func TestIsolatedNodeReportsNoQuorumAndStaleness(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	o := tc.followers()[0]
+	for _, other := range tc.nodes {
+		if other != o {
+			other.Close()
+		}
+	}
+	tc.eventually("it misses them", func() error {
+		if age, leader := o.Freshness().Age, o.Leader(); age < time.Second || leader != "" {
+			return fmt.Errorf("age %s, %q leads", age, leader)
+		}
+		return nil
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	err := o.CatchUp(ctx)
+	if mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), "no quorum") || errors.Is(err, context.DeadlineExceeded) {
+		t.Error(err)
+	}
+}
+
+func TestTheOnlyNodeWritesNothingInOrderToRead(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	o := tc.leader()
+	before := o.raft.LastIndex()
+	for range 100 {
+		if err := o.CatchUp(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if now := o.raft.LastIndex(); now > before+5 { // its steward may say something
+		t.Errorf("%d entries were written", now-before)
+	}
+}
+
+// A node's disk is slow, and its rows fall behind. Its senders are told to come again,
+// and do, again and again: of what they send one message may be kept twice, and not one
+// for each try.
+func TestANodeThatIsBehindDoesNotKeepAMessageForEachTry(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
+	slow := tc.followers()[0]
+	tc.stop(slow)
+	tc.tweak = func(o *Options) { o.ApplyTimeout = time.Second } // the others have time on any machine
+	tc.start(slow)
+	slow.stateLock <- struct{}{} // no entry is applied
+	for range 8 {
+		if _, err := slow.sendMail(t.Context(), "again", "jansen"); mail.KindOf(err) != mail.Unavailable {
+			t.Fatal(err)
+		}
+	}
+	if err := slow.CheckLag(); err == nil {
+		t.Error("it still invites senders")
+	}
+	<-slow.stateLock
+	tc.eventually("it takes mail again", func() error {
+		_, err := slow.sendMail(t.Context(), "at last", "jansen")
+		return err
+	})
+	tc.waitConverged()
+	var err error
+	kept := 0
+	for range slow.Spool().Messages("account/jansen", 0, &err) {
+		kept++
+	}
+	if err != nil || kept > 3 { // one more may be on its way when the first is found out
+		t.Errorf("%d messages are kept of 8 tries with one and one with another: %v", kept, err)
+	}
+}

@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/host"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// fullFS has no room for rows while it is full. The log has taken its room before.
+type fullFS struct {
+	host.FS
+	full  atomic.Bool
+	tries atomic.Int64
+}
+
+func (f *fullFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if f.full.Load() && strings.HasSuffix(name, ".sst") {
+		f.tries.Add(1)
+		return nil, syscall.ENOSPC
+	}
+	return f.FS.Create(name, c)
+}
+
+// A full disk is no reason to stop, and none to try as fast as the processor can.
+func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	disk := &fullFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	if _, err := fx.sendMail("before", "jansen"); err != nil {
+		t.Fatal(err)
+	}
+	start := time.Now()
+	disk.full.Store(true)
+	fx.node.fsm.snapshotDue <- struct{}{}
+	for disk.tries.Load() < 3 {
+		if time.Since(start) > time.Minute {
+			t.Fatalf("%d tries to write rows", disk.tries.Load())
+		}
+		time.Sleep(time.Millisecond)
+	}
+	if took := time.Since(start); took < 2*fulldisk.RetryInterval {
+		t.Errorf("three tries in %s; %s between two", took, fulldisk.RetryInterval)
+	}
+	got, err := fx.sendMail("meanwhile", "jansen")
+	if err != nil {
+		t.Fatalf("mail is not taken in although the log has room: %v", err)
+	}
+	disk.full.Store(false)
+	if err := fx.node.Close(); err != nil {
+		t.Fatal(err)
+	}
+	fx.start(false)
+	if b := fx.readBody("account/jansen", got.ID); b != "meanwhile" {
+		t.Errorf("the message is %q", b)
+	}
+	fx.node.Close()
+}
+
+// Whoever stops a node on a full disk does not wait until there is room.
+func TestNodeCanBeClosedOnFullDisk(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	disk := &fullFS{}
+	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
+	if _, err := fx.sendMail("kept", "jansen"); err != nil {
+		t.Fatal(err)
+	}
+	disk.full.Store(true)
+	closed := make(chan error, 1)
+	go func() { closed <- fx.node.Close() }()
+	select {
+	case err := <-closed:
+		if err == nil {
+			t.Error("nothing is said of the rows that were not flushed")
+		}
+	case <-time.After(time.Minute):
+		t.Error("the node waits for room although it is to end")
+	}
+	disk.full.Store(false) // what was left behind may end
+}

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"sync/atomic"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/link"
+	"bsmtpd/cluster/pki"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// certHolder are what this node shows of itself.
+type certHolder struct {
+	identity atomic.Pointer[pki.Identity]
+}
+
+// openLink opens the port to other nodes, if there is to be one.
+func (n *Node) openLink() error {
+	n.loadPeers()
+	n.loadPeerLogs()
+	n.loadMembers(n.fsm.machine.Applied())
+	if n.opts.Listen == "" {
+		if n.identity.Joined && !n.opts.standalone {
+			return mail.Fail(mail.Invalid, "this node belongs to a multi-node cluster; set node.cluster.listen to an address that the other nodes can reach")
+		}
+		return nil
+	}
+	id, err := n.loadCert()
+	if err != nil {
+		return err
+	}
+	n.certs.identity.Store(id)
+	n.link, err = link.Open(n.host, link.Options{
+		Listen: n.opts.Listen, Version: n.opts.Version, Identity: n.certs.identity.Load, Authorize: n.authorizePeer, IsMember: n.isMember,
+		Address: n.address, RPCHandler: n.handler(), Join: n.handleJoin, IsKnownToken: n.isKnownToken, Wall: n.opts.Wall, Log: n.log, Registry: n.opts.Registry,
+	})
+	return err
+}
+
+// loadCert reads the node's key and certificate, and makes them where there were none:
+// of a cluster that has had one node, which had no need of them.
+func (n *members) loadCert() (*pki.Identity, error) {
+	name := path.Join(n.opts.Dir, datadir.CertificateName)
+	data, err := host.ReadFile(n.host.FS, name, pki.MaxPEM)
+	if errors.Is(err, fs.ErrNotExist) {
+		return n.createCert()
+	}
+	if err != nil {
+		return nil, err
+	}
+	id, err := pki.ParseIdentity(data)
+	if err != nil {
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v); restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its "+
+			"data directory aside and join again", name, err, n.opts.Node))
+	}
+	if id.Node != n.opts.Node || id.Cluster != n.identity.Cluster {
+		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s belongs to node %s of cluster %s, but this is node %s of cluster %s; the data directory mixes files from two nodes", name, id.Node, id.Cluster, n.opts.Node, n.identity.Cluster))
+	}
+	return id, nil
+}
+
+func (n *members) createCert() (*pki.Identity, error) {
+	ca, err := n.loadCA()
+	if err != nil {
+		return nil, err
+	}
+	random := host.RandReader(n.host.Rand("cluster-keys"))
+	key, err := pki.NewKey(random)
+	if err != nil {
+		return nil, err
+	}
+	csr, err := pki.NewCSR(key, n.identity.Cluster, n.opts.Node)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := ca.Sign(random, csr, n.opts.Node, n.opts.Wall())
+	if err != nil {
+		return nil, err
+	}
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	if err != nil {
+		return nil, err
+	}
+	return id, datadir.WriteCertificate(n.host, n.opts.Dir, id)
+}
+
+// loadCA is the cluster's: of the rows, of the file of a start that did not come so
+// far, or a new one, which is a file before anybody has seen it.
+func (n *members) loadCA() (*pki.Authority, error) {
+	data, ok, err := n.Membership().Authority()
+	if err != nil {
+		return nil, err
+	}
+	if ok {
+		return pki.ParseAuthority(data, n.identity.Cluster)
+	}
+	if n.identity.Joined {
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s; restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), "+
+			"move this directory aside and join again", n.opts.Dir, datadir.CertificateName, n.opts.Node))
+	}
+	name := path.Join(n.opts.Dir, datadir.AuthorityName)
+	data, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)
+	if err == nil {
+		return pki.ParseAuthority(data, n.identity.Cluster)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	ca, err := pki.NewAuthority(host.RandReader(n.host.Rand("cluster-authority")), n.identity.Cluster, n.opts.Wall())
+	if err != nil {
+		return nil, err
+	}
+	if data, err = ca.MarshalPEM(); err != nil {
+		return nil, err
+	}
+	return ca, datadir.WriteSecret(n.host.FS, name, data)
+}

@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"time"
+
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// NewToken makes a token that lets in so many nodes within a time.
+func (n *membershipReconciler) NewToken(ctx context.Context, uses int, lifetime time.Duration, by string) (pki.Token, error) {
+	if n.link == nil {
+		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no cluster port; set node.cluster.listen and restart it")
+	}
+	if err := n.Barrier(ctx); err != nil {
+		return pki.Token{}, err
+	}
+	if _, ok, err := n.Membership().Authority(); err != nil || !ok {
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has not been created yet; try again in a moment"))
+	}
+	ca, err := n.loadCA()
+	if err != nil {
+		return pki.Token{}, err
+	}
+	t, record, err := pki.NewToken(host.RandReader(n.host.Rand("cluster-token")), n.identity.Cluster, pki.FingerprintOf(ca.Cert), uses, n.Now().Std().Add(lifetime))
+	if err != nil {
+		return pki.Token{}, err
+	}
+	if err := command.Do(ctx, n, membership.PutToken{Token: record, By: by}); err != nil {
+		return t, err
+	}
+	// With one that names an authority of before a node would believe whoever has its key.
+	if current, err := n.loadCA(); err != nil || !current.Cert.Equal(ca.Cert) {
+		if derr := command.Do(ctx, n, membership.RevokeToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
+			err = errors.Join(err, derr)
+		}
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has just been rotated; try again"))
+	}
+	return t, nil
+}
+
+// joinTimeout is how long a request to join may wait for its entry.
+const joinTimeout = 20 * time.Second
+
+// handleJoin implements link.JoinHandler. Any member may decide, for the rows have the last word.
+func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error) {
+	var reply pki.JoinReply
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	select {
+	case <-n.started: // the port is open before there is a log to ask
+	case <-ctx.Done():
+		return reply, mail.Fail(mail.Unavailable, "the node is starting; try again in a moment")
+	}
+	token, err := pki.ParseToken(r.Token) // first: strangers ask too, and the next line is an entry of the log
+	if err != nil {
+		return reply, err
+	}
+	if err := n.Barrier(ctx); err != nil {
+		return reply, err
+	}
+	record, ok, err := n.Membership().Token(token.ID)
+	if err != nil {
+		return reply, err
+	}
+	memberKey := n.view.Load().byName[r.Node].KeyFingerprint()
+	ca, err := n.loadCA()
+	if err != nil {
+		return reply, err
+	}
+	redeemed, cert, err := ca.Admit(host.RandReader(n.host.Rand("cluster-admit")), r, record, ok, memberKey, n.Now())
+	if err != nil {
+		return reply, err
+	}
+	peer, err := pki.VerifyChain(cert, ca.Cert)
+	if err != nil {
+		return reply, err
+	}
+	if err := n.awaitRemoval(ctx, r.Node); err != nil {
+		return reply, err
+	}
+	if _, err := command.Propose(ctx, n, membership.NewAdmit(r, redeemed, peer)); err != nil {
+		return reply, err
+	}
+	n.log.Info("node joined the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)
+	view := n.view.Load()
+	reply = pki.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: view.peers.Applied}
+	for _, m := range view.members {
+		reply.Members = append(reply.Members, pki.Member{Node: m.Node, Address: m.Address, Voter: !m.Learner, Key: m.Key})
+	}
+	return reply, nil
+}
+
+// isKnownToken implements link.Options.Knows.
+func (n *membershipReconciler) isKnownToken(t pki.Token) bool {
+	record, ok, err := n.Membership().Token(t.ID)
+	return err == nil && ok && record.Matches(t)
+}

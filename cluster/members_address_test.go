@@ -1,0 +1,136 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/pki"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// stop ends a node in order.
+func (tc *testCluster) stop(tn *testNode) {
+	tc.t.Helper()
+	if err := tn.Close(); err != nil {
+		tc.t.Fatal(err)
+	}
+}
+
+// withNewAddress starts a node that was off at another address.
+func (tc *testCluster) withNewAddress(tn *testNode) *testNode {
+	tc.t.Helper()
+	moved := &testNode{name: tn.name, address: freeAddress(tc.t), disk: tn.disk}
+	tc.nodes[tn.name] = moved
+	return moved
+}
+
+// waitAddressKnown waits until every node's rows say where a node is.
+func (tc *testCluster) waitAddressKnown(tn *testNode) {
+	tc.t.Helper()
+	tc.eventually("all know where "+tn.name+" is", func() error {
+		for _, r := range tc.nodes {
+			if m, _, err := r.Membership().Member(tn.name); err != nil || m.Address != tn.address {
+				return fmt.Errorf("%s thinks %s, %v", r.name, m.Address, err)
+			}
+		}
+		return nil
+	})
+}
+
+func TestANodeThatMovedWhileItWasOffIsFoundAgain(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	old := tc.followers()[0]
+	tc.stop(old)
+	tc.addAccount(tc.leader(), "jansen")
+	moved := tc.withNewAddress(old)
+	tc.start(moved)
+	tc.waitAddressKnown(moved)
+	if a, err := moved.Directory().Account("jansen"); err != nil || a == nil {
+		t.Errorf("it does not have what came while it was off: %v, %v", a, err)
+	}
+	tc.waitConverged()
+}
+
+// All were off, and only one is where it was: nobody can lead before they have told each
+// other where they are.
+func TestAMajorityThatMovedFindsItself(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.waitConverged()
+	stays := tc.leader()
+	moved := tc.followers()
+	for _, o := range append(moved, stays) {
+		o.link.Close() // nobody waits for the others
+	}
+	for _, o := range append(moved, stays) {
+		tc.stop(o)
+	}
+	again := &testNode{name: stays.name, address: stays.address, disk: stays.disk}
+	tc.nodes[stays.name] = again
+	ready := make(chan error, 3)
+	all := []*testNode{again, tc.withNewAddress(moved[0]), tc.withNewAddress(moved[1])}
+	for _, o := range all {
+		n, err := Open(tc.options(o))
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.Node = n
+		go func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			ready <- n.WaitReady(ctx)
+		}()
+	}
+	for range all {
+		if err := <-ready; err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, o := range all {
+		tc.waitAddressKnown(o)
+	}
+	tc.waitConverged()
+}
+
+// Somebody copies a data directory and starts it elsewhere: the node that runs keeps its
+// place, and its mail.
+func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	original := tc.followers()[0]
+	copied := &testNode{name: original.name, address: freeAddress(t), disk: original.disk.CrashClone(vfs.CrashCloneCfg{})}
+	n, err := Open(tc.options(copied))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	if err := n.advertiseAddress(t.Context()); authReason(err) != pki.DuplicateNode && (err == nil || !strings.Contains(err.Error(), "another process is already running as node")) {
+		t.Errorf("the copy was told %v", err)
+	}
+	for _, o := range tc.nodes {
+		if at, _ := o.Node.address(original.name); at != original.address {
+			t.Errorf("%s looks for %s at %s, and it is at %s", o.name, original.name, at, original.address)
+		}
+		// The others ask at the address, even if nothing was heard from the node for long.
+		if o != original {
+			if err := o.applyAddressUpdate(t.Context(), addressUpdate{original.name, "copy", copied.address}, false); authReason(err) != pki.DuplicateNode {
+				t.Errorf("%s says to the copy: %v", o.name, err)
+			}
+		}
+	}
+	if n.Leader() != "" {
+		t.Errorf("the copy has the leader %s", n.Leader())
+	}
+	tc.addAccount(original, "jansen")
+	tc.waitConverged()
+}
+
+func authReason(err error) pki.Reason {
+	if r := (*pki.AuthError)(nil); errors.As(err, &r) {
+		return r.Reason
+	}
+	return ""
+}

@@ -1,0 +1,284 @@
+package cluster
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"io"
+	"os"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/migrate"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// testdata/before is a data directory, and a backup, of the build before the one that gave
+// each node's own rows a place of theirs. Of 38 messages some stand in the log, some on the
+// shelf and some were brought home; aliases are named as own rows were.
+
+func readGzip(t *testing.T, name string) []byte {
+	t.Helper()
+	f, err := os.Open("testdata/before/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := io.ReadAll(z)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// legacyDisk is a disk with that directory.
+func legacyDisk(t *testing.T) *vfs.MemFS {
+	t.Helper()
+	return diskFromArchive(t, "data.tar.gz")
+}
+
+func diskFromArchive(t *testing.T, archiveName string) *vfs.MemFS {
+	t.Helper()
+	disk := vfs.NewCrashableMem()
+	for r := tar.NewReader(bytes.NewReader(readGzip(t, archiveName))); ; {
+		h, err := r.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := io.ReadAll(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		name := path.Join("/data", h.Name)
+		if h.Typeflag == tar.TypeDir {
+			err = disk.MkdirAll(name, 0o700)
+		} else {
+			err = errors.Join(disk.MkdirAll(path.Dir(name), 0o700), host.WriteFile(host.MemFS(disk), name, b))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, dir := range []string{"/data", "/"} {
+		if err := host.SyncDir(disk, dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return disk
+}
+
+// wantLegacyContents is all that was in it.
+func (fx *fixture) wantLegacyContents() {
+	fx.t.Helper()
+	d := directory.Reader{R: fx.node.StateStore(), ProviderDomains: []mail.Domain{"provider.example"}}
+	for local, login := range map[string]mail.Login{
+		"jansen": "jansen", "info": "jansen", "Jan.Jansen": "jansen",
+		"devries": "devries", "stream": "devries", "shelf/devries": "devries", "s/abcdefghijklmnopqrst": "devries",
+	} {
+		got, err := d.Lookup(mail.Address(local + "@provider.example"))
+		if err != nil || got.Kind != directory.Mailbox || got.Account.Login != login {
+			fx.t.Errorf("mail for %s@provider.example: %+v, %v", local, got, err)
+		}
+	}
+	messages, bytes := 0, int64(0)
+	var err error
+	for q := range fx.node.Spool().Queues("", &err) {
+		for m := range fx.node.Spool().Messages(q.Name, 0, &err) {
+			body := fx.readBody(q.Name, m.ID)
+			messages, bytes = messages+1, bytes+int64(len(body))
+			if int64(len(body)) != m.Size || !strings.Contains(body, "This line of text says nothing") {
+				fx.t.Errorf("message %s in %s has %d bytes of %d", m.ID, q.Name, len(body), m.Size)
+			}
+		}
+	}
+	if err != nil || messages != 38 || bytes < 2<<20 {
+		fx.t.Errorf("%d messages of %d bytes are there, %v", messages, bytes, err)
+	}
+}
+
+// wantNoLegacyKeys fails where an own row stands below l/ still.
+func (fx *fixture) wantNoLegacyKeys() {
+	fx.t.Helper()
+	var err error
+	for k, v := range fx.node.StateStore().Scan([]byte("l/"), []byte("l0"), &err) {
+		if _, isLocal := spool.FromLegacyLocalKey(k, v); isLocal {
+			fx.t.Errorf("row %q was not moved", k)
+		}
+	}
+	if err != nil {
+		fx.t.Error(err)
+	}
+}
+
+func TestLegacyDirectoryOpensIntact(t *testing.T) {
+	fx := &fixture{t: t, disk: legacyDisk(t)}
+	fx.wantVerified()
+	fx.start(false)
+	fx.wantLegacyContents()
+	fx.wantNoLegacyKeys()
+	if files, _ := fx.node.retained.Size(); files == 0 {
+		t.Error("the shelf is empty")
+	}
+	if _, err := fx.sendMail(testBody(1, spool.ChunkBytes*2), "jansen"); err != nil {
+		t.Fatal(err)
+	}
+	hash := fx.hash()
+	fx.crash(1)
+	fx.start(false)
+	if fx.hash() != hash {
+		t.Error("the rows are others after a restart")
+	}
+	if err := fx.node.Close(); err != nil {
+		t.Error(err)
+	}
+	fx.wantVerified()
+}
+
+// Every step of moving the rows may be the last before a power cut.
+func TestPowerCutDuringMigrationLosesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
+	for steps := range 12 {
+		fx := &fixture{t: t, disk: legacyDisk(t)}
+		h, o := offlineOptions(fx.disk, "/data", "n1")
+		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range steps {
+			tx := db.Begin()
+			if _, err := spool.MigrateLocal(tx, db, 3); err != nil {
+				t.Fatal(err)
+			}
+			if err := tx.Commit(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := errors.Join(db.Flush(), db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		fx.wantVerified()
+		fx.start(false)
+		fx.wantLegacyContents()
+		fx.wantNoLegacyKeys()
+		fx.node.Close()
+	}
+}
+
+func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
+	fx := restoreFixture(t, vfs.NewCrashableMem(), readGzip(t, "backup.gz"))
+	fx.wantLegacyContents()
+	again, _ := fx.backup()
+	fx.node.Close()
+	fx = restoreFixture(t, vfs.NewCrashableMem(), again)
+	fx.wantLegacyContents()
+	fx.node.Close()
+}
+
+// The way back: the rows of this node alone stand again where the build before looks, and
+// wherever the way was interrupted, this build goes on with all mail.
+func TestDowngradeDir(t *testing.T) {
+	for _, interrupted := range []bool{false, true} {
+		fx := &fixture{t: t, disk: legacyDisk(t)}
+		fx.start(false)
+		if err := fx.node.Close(); err != nil {
+			t.Fatal(err)
+		}
+		h, o := offlineOptions(fx.disk, "/data", "n1")
+		if interrupted {
+			db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := migrate.DowngradeLocalRecords(db); err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(db.Flush(), db.Close()); err != nil {
+				t.Fatal(err)
+			}
+			fx.start(false)
+			fx.wantLegacyContents()
+			fx.wantNoLegacyKeys()
+			fx.node.Close()
+		}
+		done, err := DowngradeDir(t.Context(), h, o.Dir, "")
+		if err != nil || done.Format != migrate.DowngradeFormat || done.Moved == 0 {
+			t.Fatal(done, err)
+		}
+		if again, err := DowngradeDir(t.Context(), h, o.Dir, ""); err != nil || again.Moved != 0 {
+			t.Error(again, err)
+		}
+		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for k := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
+			t.Errorf("row %q is not where the build before looks", k)
+		}
+		if err := errors.Join(err, db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		fx.start(false)
+		fx.wantLegacyContents()
+		fx.node.Close()
+	}
+}
+
+// data4.tar.gz is of the build before the filter: five messages for two customers, of which one
+// was removed and one returned, whose sender is still to be told.
+func TestPreFilterDirectoryOpensIntact(t *testing.T) {
+	fx := &fixture{t: t, disk: diskFromArchive(t, "data4.tar.gz")}
+	fx.wantVerified()
+	fx.start(false)
+	reader := fx.node.Spool()
+	var err error
+	waiting, removed := map[spool.QueueName]int{}, 0
+	for _, q := range []spool.QueueName{"account/jansen", "account/devries"} {
+		for m := range reader.Messages(q, 0, &err) {
+			waiting[q]++
+			if body := fx.readBody(q, m.ID); int64(len(body)) != m.Size || m.Size < 300 {
+				t.Errorf("message %s has %d bytes of %d", m.ID, len(body), m.Size)
+			}
+		}
+	}
+	for r := range reader.Trash(spool.Item{}, &err) {
+		removed++
+		got, aerr := fx.node.Act(t.Context(), spool.Act{Action: spool.ActRequeue, By: "op", Items: []spool.Item{{Queue: r.Message.Queue, ID: r.Message.ID}}})
+		if aerr != nil || got.Done != 1 || len(fx.readBody(r.Message.Queue, r.Message.ID)) < 300 {
+			t.Errorf("message %s does not come back: %+v, %v", r.Message.ID, got, aerr)
+		}
+		if len(r.Bounced) == 0 {
+			dsns, oerr := reader.PendingDSNs(spool.DSNKey{}, 10)
+			if oerr != nil || len(dsns) != 1 || dsns[0].From != "sender@example.net" {
+				t.Errorf("owed is %+v, %v", dsns, oerr)
+			}
+		}
+	}
+	if err != nil || waiting["account/jansen"] != 2 || waiting["account/devries"] != 2 || removed != 2 {
+		t.Errorf("there wait %v, and %d were removed, %v", waiting, removed, err)
+	}
+	if err := fx.node.Close(); err != nil {
+		t.Error(err)
+	}
+	fx.wantVerified()
+	h, o := offlineOptions(fx.disk, "/data", "n1")
+	if id, _, err := datadir.LoadIdentity(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
+		t.Errorf("what the filter writes would stand in a directory of form %d, %v", id.Format, err)
+	}
+}

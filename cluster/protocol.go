@@ -1,0 +1,153 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A command is proposed when all members know it: see machine.ProtocolVersion. What mail cannot wait
+// for has a forerunner that older builds know and that does less.
+
+// CommonProtocol is the newest level of commands that all members know.
+func (n *store) CommonProtocol() (int, error) {
+	protocol, _, err := n.lowestProtocol()
+	return protocol, err
+}
+
+// lowestProtocol is Speaks, and also names a member with that level. The member records are missing until a joining node has
+// its snapshot, and may be missing after a crash until the log is replayed. The other members then count as the
+// oldest build, because a newer entry could stop them.
+func (n *store) lowestProtocol() (protocol int, node string, err error) {
+	protocol, node, err = n.recordedProtocol()
+	if node == "" && (n.identity.Joined || n.published.hadPeers.Load()) {
+		return 1, "(not yet known)", err
+	}
+	return protocol, node, err
+}
+
+// recordedProtocol returns the lowest level in the member records, and its member. Without records it returns this
+// build's level and no member. It skips records that do not decode.
+func (n *store) recordedProtocol() (protocol int, node string, err error) {
+	version := n.MembersVersion()
+	if cached := n.published.protocol.Load(); cached != nil && cached.membersVersion == version { // it is asked for every message
+		return cached.protocol, cached.node, nil
+	}
+	protocol, node, err = n.Membership().CommonProtocol(machine.ProtocolVersion)
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	if err == nil {
+		n.published.protocol.Store(&protocolCache{version, protocol, node})
+	}
+	return protocol, node, err
+}
+
+// entryProtocol returns the protocol version for a new log entry.
+func (n *store) entryProtocol() int {
+	protocol, _, err := n.lowestProtocol()
+	if err != nil || n.opts.standalone { // the active version applies in any case
+		return 0
+	}
+	if protocol < machine.ProtocolVersion { // a member that reports less than the active version must stop at the entry
+		active, _ := machine.ActiveProtocol(n.db)
+		protocol = max(protocol, active)
+	}
+	return min(protocol, machine.ProtocolVersion)
+}
+
+// requireProtocol records in the data directory that only builds with a protocol version may open it.
+// It must be called before state of that version is written.
+func (n *store) requireProtocol(version int) error {
+	if version <= max(n.identity.Protocol, int(n.published.requiredProtocol.Load())) {
+		return nil
+	}
+	err := n.diskRetrier.Retry("the data directory's identity", func() error {
+		return n.updateIdentity(func(id *datadir.Identity) { id.Protocol = max(id.Protocol, version) })
+	})
+	if err != nil {
+		return fmt.Errorf("record protocol version %d: %w", version, err)
+	}
+	n.published.requiredProtocol.Store(int64(version))
+	n.log.Info("a new protocol version is active; older builds can no longer open this data directory", "version", version)
+	return nil
+}
+
+// protocolCache caches the result of recordedProtocol for one MembersVersion.
+type protocolCache struct {
+	membersVersion uint64
+	protocol       int
+	node           string
+}
+
+// allSupport reports whether every member knows a command.
+func (n *store) allSupport(payload any) bool {
+	common, err := n.CommonProtocol()
+	return err == nil && common >= machine.RequiredProtocol(payload)
+}
+
+// checkSupport refuses a command that a member does not know. Only those of newer levels than
+// the first cost a look at the rows.
+func (n *store) checkSupport(payload any) error {
+	if _, isDowngrade := payload.(machine.Downgrade); isDowngrade || machine.RequiredProtocol(payload) <= 1 { // Downgrade looks more closely
+		return nil
+	}
+	protocol, node, err := n.lowestProtocol()
+	if err != nil {
+		return err
+	}
+	return machine.CheckProposal(payload, protocol, node)
+}
+
+// leaderlessStopProtocol is the level of builds that push no more while they hear of no leader.
+const leaderlessStopProtocol = 2
+
+// StopsWhenLeaderless reports whether a node's build pushes no more while it hears of no leader. One
+// that was removed hears of none either.
+func (n *members) StopsWhenLeaderless(node string) bool {
+	m, known := n.view.Load().byName[node]
+	return !known || m.Protocol >= leaderlessStopProtocol
+}
+
+// SupportsPort25 reports whether all members know the port 25 commands.
+func (n *store) SupportsPort25() bool { return n.allSupport(port25.ProcessDeadlines{}) }
+
+// CheckDNSWatchSupport says why no DNS watch command can be proposed: a member would have to stop at it.
+func (n *store) CheckDNSWatchSupport() error { return n.checkSupport(machine.RecordDNSCheck{}) }
+
+// CheckAnnounceSupport says why nothing can be announced: a member would have to stop at it.
+func (n *store) CheckAnnounceSupport() error { return n.checkSupport(directory.Announce{}) }
+
+// CheckSessionSupport says why nobody can begin a session: a member would have to stop at it.
+func (n *store) CheckSessionSupport() error { return n.checkSupport(users.StartSession{}) }
+
+// CheckEventsAvailable says why no events are written and no webhooks called: they are paused, or a member knows none.
+func (n *store) CheckEventsAvailable() error {
+	global, _, err := n.Events().GlobalState()
+	if err == nil && global.Paused {
+		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
+	}
+	return cmp.Or(err, n.checkSupport(events.RecordProgress{}))
+}
+
+// CheckMirrorSupport says why not all members support mirrors.
+func (n *store) CheckMirrorSupport() error { return n.checkSupport(catalog.Configure{}) }
+
+// CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
+// and to move their queued mail.
+func (n *store) CheckDomainRetention() error { return n.checkSupport(directory.PurgeDomain{}) }
+
+// SupportsQuarantineForward reports whether all members know ForwardQuarantined.
+func (n *store) SupportsQuarantineForward() bool { return n.allSupport(machine.ForwardQuarantined{}) }
+
+// SupportsScreening reports whether all members support the screened commands.
+func (n *store) SupportsScreening() bool { return n.allSupport(machine.Screened[spool.Act]{}) }

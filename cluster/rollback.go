@@ -1,0 +1,384 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/raftlog"
+	"bsmtpd/host"
+)
+
+// A node that has forgotten a part of its log would vote for one that lacks it too, and
+// mail that was acknowledged would be gone. So it votes as if it had forgotten nothing,
+// by the end of its log that the others tell (peer_logs.go), and does not stand for
+// election itself until it has all of that again. No other node is kept from anything,
+// and this one from nothing that its old log would have allowed.
+//
+// What it acknowledges counts: raft acknowledges an entry only with all before it.
+
+// logRollback is a part of the log that this node had and came back without.
+type logRollback struct {
+	expected, actual logPosition // where the log ended, as others know, and where it did when that was found
+	recovered        atomic.Bool
+}
+
+const (
+	rollbackCheckTimeout = time.Second // a start waits so long for the others' answers, at most
+	rollbackCheckRetry   = 5 * time.Second
+)
+
+// checkRollback asks the others how far this node's log went, before raft begins. Who does not
+// answer in time must not keep it from starting: maybe all have lost their power. He is
+// asked again (rollbackCheckLoop).
+func (n *logGuard) checkRollback() error {
+	if n.link == nil {
+		return nil
+	}
+	if err := n.restrictVotes(); err != nil || len(n.PeerNames()) == 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, cmp.Or(n.opts.rollbackTimeout, rollbackCheckTimeout))
+	defer cancel()
+	summary := n.queryPeerLogs(ctx, true, n.PeerNames()...)
+	n.guardElections(summary)
+	actual, err := n.lastLogPosition()
+	if err != nil || !actual.before(summary.required) {
+		return err
+	}
+	n.recordRollback(summary.required, actual)
+	return n.abstainThrough(summary.term)
+}
+
+// abstainThrough lets raft take part in no term up to one: in each of them this node may have
+// voted, and does not know for whom.
+func (n *logGuard) abstainThrough(term uint64) error {
+	current, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
+	if err != nil || term < current {
+		return err
+	}
+	return errors.Join(n.logs.SetUint64([]byte("LastVoteTerm"), term), n.logs.Set([]byte("LastVoteCand"), []byte("(forgotten)")),
+		n.logs.SetUint64([]byte(raftlog.CurrentTermKey), term))
+}
+
+// rollbackCheckLoop keeps what the nodes know of each other's logs up to date, and finds out
+// what could not be heard at the start.
+func (n *logGuard) rollbackCheckLoop() {
+	n.awaitSlowMembers()
+	responded := map[string]bool{}
+	for pause := rollbackCheckRetry; host.Sleep(n.ctx, pause) == nil; {
+		ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
+		summary := n.queryPeerLogs(ctx, false, n.PeerNames()...)
+		cancel()
+		if actual, err := n.lastLogPosition(); err == nil && actual.before(summary.required) && n.rollback.Load() == nil {
+			n.recordRollback(summary.required, actual)
+		}
+		pause = peerLogSyncInterval
+		for _, peer := range summary.responded {
+			responded[peer] = true
+		}
+		for _, peer := range n.PeerNames() {
+			if !responded[peer] {
+				pause = rollbackCheckRetry
+			}
+		}
+		if n.isMissingEntries() {
+			pause = rollbackCheckRetry
+		}
+		if view := n.view.Load(); !view.fromPeersFile && !view.partial {
+			n.peerLogs.retain(func(node string) bool { _, ok := view.address(node); return ok })
+		}
+		if err := n.savePeerLogs(); err != nil {
+			n.log.Warn("cannot save the other nodes' log positions; retrying", "file", peerLogsFile, "error", err)
+		}
+	}
+}
+
+// peerLogSummary sums up what other members know about the logs.
+type peerLogSummary struct {
+	required      logPosition // where this node's log must end at least
+	term          uint64      // the highest of the members
+	longest       logPosition // the latest end of their logs
+	responded     []string
+	authoritative []string // answered, and know their own term and log
+	slowPeers     []string // timed out
+}
+
+// queryPeerLogs asks members what they know. With last, inquiry.had includes uncommitted entries.
+func (n *logGuard) queryPeerLogs(ctx context.Context, uncommitted bool, members ...string) (summary peerLogSummary) {
+	id := n.certs.identity.Load()
+	self, err := pki.VerifyChain(id.Cert(), id.CA)
+	if err != nil {
+		return summary // NewIdentity has asked the same
+	}
+	var mu sync.Mutex // guards the results
+	var wg sync.WaitGroup
+	for _, peer := range members {
+		wg.Go(func() {
+			report, err := n.fetchPeerLogs(ctx, peer)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				if isTimeout(err) {
+					summary.slowPeers = append(summary.slowPeers, peer)
+				}
+				return
+			}
+			n.peerLogs.merge(report, n.memberKey)
+			summary.responded, summary.term, summary.longest = append(summary.responded, peer), max(summary.term, report.Term), summary.longest.latest(report.End)
+			if !report.Unknown {
+				summary.authoritative = append(summary.authoritative, peer)
+			}
+			s := report.Nodes[n.opts.Node]
+			if !bytes.Equal(s.Key, self.Key[:]) {
+				return
+			}
+			required := s.Committed
+			if uncommitted {
+				required = s.requiredEnd(report.Term)
+			}
+			summary.required = summary.required.latest(required)
+		})
+	}
+	wg.Wait()
+	return summary
+}
+
+func isTimeout(err error) bool {
+	var timeout net.Error
+	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout()
+}
+
+// lastLogPosition is where this node's log ends, or its newest snapshot.
+func (n *logGuard) lastLogPosition() (pos logPosition, err error) {
+	last, err := n.logs.LastIndex()
+	if err == nil && last > 0 {
+		var l raft.Log
+		err = n.logs.WAL.GetLog(last, &l)
+		pos = logPosition{last, l.Term}
+	}
+	if err != nil {
+		return pos, err
+	}
+	metas, err := n.snaps.List()
+	if err == nil && len(metas) > 0 && pos.before(logPosition{metas[0].Index, metas[0].Term}) {
+		pos = logPosition{metas[0].Index, metas[0].Term}
+	}
+	return pos, err
+}
+
+func (n *logGuard) recordRollback(expected, actual logPosition) {
+	if rb := n.rollback.Load(); rb != nil && !rb.expected.before(expected) {
+		return
+	}
+	n.rollback.Store(&logRollback{expected: expected, actual: actual})
+	if n.resync.Load() != nil { // its log is empty on purpose
+		return
+	}
+	n.metrics.rolledBackEntries.Set(float64(max(1, int64(expected.Index)-int64(actual.Index))))
+	n.log.Error("this node restarted with old data and lacks Raft log entries that it had acknowledged; "+
+		"until it has caught up, it does not stand for election and votes only for nodes that have them",
+		"had_entry", expected.Index, "has_entry", actual.Index, "do", rollbackAdvice)
+}
+
+const rollbackAdvice = "never restore a cluster node from a disk snapshot or copy; " +
+	"if that is not the cause, the disk loses synced writes and must be repaired. " +
+	"Start all other nodes with their data directories: they may hold the only copy of those entries"
+
+// isMissingEntries reports whether this node lacks a part of its log that it once had.
+func (n *logGuard) isMissingEntries() bool {
+	rb := n.rollback.Load()
+	if rb == nil || rb.recovered.Load() {
+		return false
+	}
+	if actual, err := n.lastLogPosition(); err != nil || actual.before(rb.expected) {
+		return true
+	}
+	if !rb.recovered.Swap(true) {
+		n.log.Info("this node has recovered all Raft log entries that it had lost", "entry", rb.expected.Index)
+	}
+	return false
+}
+
+// RollbackWarning says that this node came back without a part of its log, and what to do;
+// empty: it did not. now: it lacks that still.
+func (n *logGuard) RollbackWarning() (warning string, ongoing bool) {
+	rb := n.rollback.Load()
+	if rb == nil {
+		return "", false
+	}
+	ongoing = n.isMissingEntries()
+	if r := n.resync.Load(); r != nil {
+		return "this node is copying its state from the leader: " + r.Reason, ongoing
+	}
+	warning = fmt.Sprintf("this node restarted with old data: its Raft log was rolled back from entry %d to %d", rb.expected.Index, rb.actual.Index)
+	if !ongoing {
+		warning += "; it has since recovered the missing entries from its peers"
+	}
+	return warning + "; " + rollbackAdvice, ongoing
+}
+
+var errLogRolledBack = errors.New("this node has lost part of its Raft log and does not stand for election")
+
+// RequestVote implements raft.Transport.
+func (t *guardedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return t.campaign(args.Term, &resp.Term, &resp.Granted, func() error { return t.Transport.RequestVote(id, target, args, resp) })
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *guardedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.campaign(args.Term, &resp.Term, &resp.Granted, func() error { return t.Transport.RequestPreVote(id, target, args, resp) })
+}
+
+// campaign sends a vote or pre-vote request if this node may stand for election. It turns a granted
+// vote into a refusal if the election guard does not allow the term.
+func (t *guardedTransport) campaign(term uint64, responseTerm *uint64, granted *bool, send func() error) error {
+	if t.node.isMissingEntries() {
+		return errLogRolledBack
+	}
+	err := send()
+	if minTerm, refused := t.node.elections.check(term); err == nil && *granted && refused {
+		*responseTerm, *granted = minTerm, false
+	}
+	if t.node.isMissingEntries() { // a slow member has answered meanwhile
+		return errLogRolledBack
+	}
+	return err
+}
+
+// interceptRPC looks at what another node wants of raft; true: it was answered here.
+func (n *logGuard) interceptRPC(rpc raft.RPC) (handled bool) {
+	if n.rejectDiverged(rpc) {
+		return true
+	}
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.opts.Node), Addr: []byte(n.opts.Node)}
+	switch args := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		n.recordLeaderLog(args)
+		n.pruneDivergedPeers(func(string) bool { return true }) // another node leads
+	case *raft.RequestVoteRequest:
+		if term, refused := n.elections.check(args.Term); refused || n.withholdsVote(string(args.ID), logPosition{args.LastLogIndex, args.LastLogTerm}) {
+			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: term}, nil)
+			return true
+		}
+	case *raft.RequestPreVoteRequest:
+		if term, refused := n.elections.check(args.Term); refused || n.withholdsVote(string(args.ID), logPosition{args.LastLogIndex, args.LastLogTerm}) {
+			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: term}, nil)
+			return true
+		}
+	}
+	return false
+}
+
+// withholdsVote reports whether a candidate's log lacks what this node once had. What it has
+// now raft compares.
+func (n *logGuard) withholdsVote(node string, candidate logPosition) bool {
+	if sole := n.soleVoter.Load(); sole != nil && sole.node == node {
+		return candidate.before(sole.committed)
+	}
+	rb := n.rollback.Load()
+	return rb != nil && candidate.before(rb.expected)
+}
+
+// A member that does not answer at a node's start may be the only one that knows that the node's data
+// is old. Until the node has caught up with a leader, it takes two precautions:
+//
+//   - While such a member accepts connections, the node neither votes nor stands for election, for at
+//     most slowMemberTimeout.
+//   - It allows only elections for a term of at least the Unix time of its start. If the history
+//     forks, the new branch then has a higher term than any that the missing member has seen. So no
+//     entry of one branch can be mistaken for an entry of the other, and the branch that the majority
+//     has continued wins every later election.
+
+const (
+	slowMemberTimeout = 30 * time.Second
+	slowMemberRetry   = 200 * time.Millisecond
+)
+
+// electionGuard holds those precautions.
+type electionGuard struct {
+	waiting   atomic.Bool   // for a slow member
+	minTerm   atomic.Uint64 // 0 if any term is allowed
+	slowPeers []string      // members that timed out at the start
+}
+
+// lift ends the precautions.
+func (g *electionGuard) lift() {
+	g.waiting.Store(false)
+	g.minTerm.Store(0)
+}
+
+// check decides on a vote or pre-vote for a term. If it is refused, the returned term goes into the
+// response; Raft makes the candidate adopt a higher one.
+func (g *electionGuard) check(term uint64) (responseTerm uint64, refused bool) {
+	if g.waiting.Load() {
+		return term, true
+	}
+	minTerm := g.minTerm.Load()
+	return max(term, minTerm), term < minTerm
+}
+
+// guardElections takes the precautions that the answers at the start call for.
+func (n *logGuard) guardElections(summary peerLogSummary) {
+	if len(summary.responded) < len(n.PeerNames()) {
+		n.elections.minTerm.Store(uint64(max(0, n.opts.Wall().Unix())))
+		n.elections.waiting.Store(len(summary.slowPeers) > 0)
+		n.elections.slowPeers = summary.slowPeers
+	}
+}
+
+// awaitSlowMembers repeats the inquiry of the start until no member is both reachable and silent.
+func (n *logGuard) awaitSlowMembers() {
+	defer n.elections.waiting.Store(false)
+	start, logged := time.Now(), false
+	for slow := n.elections.slowPeers; n.elections.waiting.Load(); {
+		ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
+		summary := n.queryPeerLogs(ctx, true, n.reachablePeers(ctx, slow)...)
+		cancel()
+		if actual, err := n.lastLogPosition(); err == nil && actual.before(summary.required) {
+			n.recordRollback(summary.required, actual)
+		}
+		switch slow = summary.slowPeers; {
+		case len(slow) == 0:
+			return
+		case time.Since(start) >= slowMemberTimeout:
+			n.log.Warn("members accept connections but do not answer; this node now votes without them", "members", summary.slowPeers, "waited", slowMemberTimeout)
+			return
+		case !logged && n.elections.waiting.Load():
+			logged = true
+			n.log.Warn("members accept connections but do not answer; this node waits for them before it votes", "members", summary.slowPeers, "at_most", slowMemberTimeout)
+		}
+		if host.Sleep(n.ctx, slowMemberRetry) != nil {
+			return
+		}
+	}
+}
+
+// reachablePeers returns the members whose cluster port accepts a TCP connection. The kernel does
+// that even for a process that is paused or overloaded.
+func (n *logGuard) reachablePeers(ctx context.Context, members []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, rollbackCheckTimeout)
+	defer cancel()
+	peers := slices.Clone(members)
+	inParallel(len(peers), func(i int) error {
+		address, _ := n.address(peers[i])
+		conn, err := n.host.Net.Dial(ctx, "tcp", netip.Addr{}, address)
+		if err != nil {
+			peers[i] = ""
+			return err
+		}
+		return conn.Close()
+	})
+	return slices.DeleteFunc(peers, func(peer string) bool { return peer == "" })
+}
