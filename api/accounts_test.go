@@ -126,7 +126,7 @@ func TestWrongFieldsAreNamed(t *testing.T) {
 func TestAListOfManyAccountsHasACursor(t *testing.T) {
 	w := newTown(t)
 	var items []directory.PutAccount
-	for i := range 2*endpoint.PageRows + 50 {
+	for i := range 2*endpoint.PageSize + 50 {
 		items = append(items, directory.PutAccount{Account: directory.Account{Login: mail.Login(fmt.Sprintf("a%04d", i))}})
 	}
 	if _, err := w.PutAccounts(w.ctx(), directory.PutAccounts{Items: items}); err != nil {

@@ -188,8 +188,8 @@ func TestRateLimitIsSharedByTokensAndSessions(t *testing.T) {
 }
 
 func TestReadersShareAnAllowanceApartFromTheCustomer(t *testing.T) {
-	anna := principalOf(endpoint.Caller{Name: "reader/anna", Scope: endpoint.ScopeReader, Account: "jansen"})
-	bob := principalOf(endpoint.Caller{Name: "reader/bob", Scope: endpoint.ScopeReader, Account: "jansen"})
+	anna := principalOf(endpoint.Caller{Name: "reader/anna", Scope: endpoint.ScopeQuarantine, Account: "jansen"})
+	bob := principalOf(endpoint.Caller{Name: "reader/bob", Scope: endpoint.ScopeQuarantine, Account: "jansen"})
 	if anna != bob || anna == principalOf(endpoint.Caller{Scope: endpoint.ScopeAdmin, Account: "jansen"}) {
 		t.Errorf("the readers are charged to %v and %v", anna, bob)
 	}

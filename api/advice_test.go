@@ -111,7 +111,7 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 
 // spread is a cluster of which only the members are known.
 type spread struct {
-	nodes.Alone
+	nodes.Standalone
 	members []wire.ClusterMember
 }
 

@@ -170,7 +170,7 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kind, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		if isLogIn(r) {
-			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, endpoint.Caller{Name: "nobody", Role: "nobody", Scope: endpoint.ScopeOpen})))
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, endpoint.Caller{Name: "nobody", Role: "nobody", Scope: endpoint.ScopePublic})))
 			return
 		}
 		if !strings.EqualFold(kind, "Bearer") || secret == "" {
@@ -216,7 +216,7 @@ func socketCaller(next http.Handler) http.Handler {
 				name = user + "@" + SocketName
 			}
 		}
-		c := endpoint.Caller{Name: name, Role: "operator", Scope: endpoint.ScopeAdmin, Socket: true}
+		c := endpoint.Caller{Name: name, Role: "operator", Scope: endpoint.ScopeAdmin, ViaSocket: true}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, c)))
 	})
 }

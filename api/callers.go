@@ -28,7 +28,7 @@ func isLogIn(r *http.Request) bool {
 func (s *Server) withFrom(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if addr := s.clientAddr(r); addr.IsValid() {
-			r = r.WithContext(context.WithValue(r.Context(), endpoint.FromKey{}, addr))
+			r = r.WithContext(context.WithValue(r.Context(), endpoint.ClientAddrKey{}, addr))
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -37,10 +37,10 @@ func (s *Server) withFrom(next http.Handler) http.Handler {
 // callerBy is who has a token. An error without a caller says that nobody has it.
 func (s *Server) callerBy(ctx context.Context, secret string) (endpoint.Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
-		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenSeen: t.seen}
+		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenFirstSeen: t.seen}
 		return c, s.checkTokenAge(c)
 	}
-	one, err := s.resources.sessions.Session(ctx, secret)
+	one, err := s.resources.sessions.LookupSession(ctx, secret)
 	if err != nil {
 		return endpoint.Caller{Name: "?"}, err
 	}
@@ -59,7 +59,7 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 	if one == nil || one.Link || one.Expires <= now {
 		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
-	c := endpoint.Caller{Name: one.Principal.AuditName(one.Name), Session: one, Old: now > identity.RecentUntil(one)}
+	c := endpoint.Caller{Name: one.Principal.AuditName(one.Name), Session: one, StaleLogin: now > identity.RecentUntil(one)}
 	removed, err := s.deps.People.Users().PasskeyRemoved(one)
 	switch who := one.Principal; {
 	case err != nil:
@@ -72,7 +72,7 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
 		}
-		err = c.AsRole(one.Role, "")
+		err = c.SetRole(one.Role, "")
 	case who.Reader() != "":
 		err = s.asReader(&c, who.Reader())
 	default:
@@ -94,14 +94,14 @@ func (s *Server) asPerson(c *endpoint.Caller, name string) error {
 		return mail.Fail(mail.Denied, "user "+name+" is no longer allowed to log in")
 	}
 	if p.PasswordSetAt != c.Session.PasswordSetAt {
-		return identity.NewPasswordSince()
+		return identity.PasswordChangedError()
 	}
-	if err := c.AsRole(p.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.NeedFactor() {
+	if err := c.SetRole(p.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.NeedFactor() {
 		return err
 	}
-	f, err := identity.FactorOf(s.deps.People.Users(), c.Session.Principal, c.Session.OwnerCreated)
+	f, err := identity.LookupTOTP(s.deps.People.Users(), c.Session.Principal, c.Session.OwnerCreated)
 	if err == nil && f == nil {
-		c.Scope, c.Bare = endpoint.ScopeOpen, true
+		c.Scope, c.NeedsTOTP = endpoint.ScopePublic, true
 	}
 	return err
 }
@@ -116,7 +116,7 @@ func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 			return
 		}
 		one, err := s.deps.People.Users().Session(c.Session.Digest)
-		behalf := c.Behalf
+		behalf := c.OnBehalfOf
 		if err == nil {
 			c, err = s.visitor(one)
 		}
@@ -130,7 +130,7 @@ func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 		why := ""
 		if err != nil {
 			why = err.Error()
-		} else if why = c.Refusal(ctx.Operation()); why != "" {
+		} else if why = c.DenialReason(ctx.Operation()); why != "" {
 			status = http.StatusForbidden
 		}
 		if why != "" {
@@ -149,15 +149,15 @@ func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
 	if a == nil || a.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
-	if err := identity.NotClosed(a); err != nil {
+	if err := identity.CheckEnabled(a); err != nil {
 		return err
 	}
-	pass, err := identity.PassOf(s.deps.Node.Secrets(), login, a.Created)
+	pass, err := identity.PasswordSetAt(s.deps.Node.Secrets(), login, a.Created)
 	if err != nil {
 		return err
 	}
 	if pass != c.Session.PasswordSetAt {
-		return identity.NewPasswordSince()
+		return identity.PasswordChangedError()
 	}
 	c.Role, c.Scope, c.Account = "customer", endpoint.ScopeAdmin, login
 	return nil
@@ -171,27 +171,27 @@ func (s *Server) asReader(c *endpoint.Caller, address mail.Address) error {
 	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
-	if err := identity.NotClosed(at.Account); err != nil {
+	if err := identity.CheckEnabled(at.Account); err != nil {
 		return err
 	}
-	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeReader, at.Account.Login, address
+	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, at.Account.Login, address
 	return nil
 }
 
 // onBehalf makes a caller one who has an account, if he asks for that: a partner for a customer that
 // he brought, the provider's people to see what the customer sees, and tokens of the provider.
 func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
-	if account == "" || c.Bare {
+	if account == "" || c.NeedsTOTP {
 		return c, nil
 	}
-	c.Behalf = account
-	login, err := endpoint.LoginOf(account)
+	c.OnBehalfOf = account
+	login, err := endpoint.ParseLogin(account)
 	if err != nil {
 		return c, err
 	}
 	if c.Account != "" {
 		if c.Account != login {
-			return c, c.NotHis()
+			return c, c.NotFoundError()
 		}
 		return c, nil
 	}

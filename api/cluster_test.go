@@ -42,7 +42,7 @@ func (n *fakeCluster) State(context.Context) (wire.Cluster, error) {
 	return s, n.refused
 }
 
-func (n *fakeCluster) MakeToken(_ context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
+func (n *fakeCluster) CreateToken(_ context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
 	n.note("token for %d, %s, by %s", uses, life, by)
 	return wire.ClusterToken{ID: "ab", Uses: uses, Expires: time.Unix(1, 0).Add(life).UTC(), Token: "bsmtpd1_secret"}, n.refused
 }
@@ -51,7 +51,7 @@ func (n *fakeCluster) Tokens(context.Context) ([]wire.ClusterToken, error) {
 	return []wire.ClusterToken{{ID: "ab", Uses: 2, Used: []string{"n2"}, Token: "told by mistake"}}, n.refused
 }
 
-func (n *fakeCluster) DropToken(_ context.Context, id, by string) error {
+func (n *fakeCluster) RevokeToken(_ context.Context, id, by string) error {
 	n.note("drop %s by %s", id, by)
 	return n.refused
 }
@@ -82,7 +82,7 @@ func (n *fakeCluster) StepBack(_ context.Context, by string) (int, error) {
 	return 7, n.refused
 }
 
-func (n *fakeCluster) BackedUp(_ context.Context, by string, bytes int64) error {
+func (n *fakeCluster) RecordBackup(_ context.Context, by string, bytes int64) error {
 	n.remembers = fmt.Sprintf("%d bytes by %s", bytes, by)
 	return n.refused
 }

@@ -20,10 +20,10 @@ type lookout struct{ w *town }
 func (lookout) DisabledReason() string                 { return "" }
 func (lookout) ResolverProblem(context.Context) string { return "" }
 func (lookout) Rules() findings.Settings               { return findings.Settings{} }
-func (l lookout) Rows() findings.Reader                { return findings.Reader{R: l.w.store} }
+func (l lookout) Findings() findings.Reader            { return findings.Reader{R: l.w.store} }
 
 func (l lookout) CheckDomain(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
-	w, err := l.Rows().Status(findings.Key{Login: d.Login, Domain: d.Name})
+	w, err := l.Findings().Status(findings.Key{Login: d.Login, Domain: d.Name})
 	return w.Faults, err
 }
 

@@ -101,12 +101,12 @@ func TestANodeThatIsCutOffAnswersOnlyWhoIsContentWithIt(t *testing.T) {
 			status int
 			waited time.Duration
 		}{
-			"/api/v1/accounts":              {503, endpoint.FreshTime},
-			"/api/v1/queues/account/jansen": {503, endpoint.FreshTime},
+			"/api/v1/accounts":              {503, endpoint.CatchUpTimeout},
+			"/api/v1/queues/account/jansen": {503, endpoint.CatchUpTimeout},
 			"/api/v1/accounts?stale=true":   {200, 0},
 			"/api/v1/accounts?stale=maybe":  {422, 0},
-			"/api/v1/accounts?stake=true":   {503, endpoint.FreshTime},
-			"/api/v1/status":                {200, endpoint.StatusTime},
+			"/api/v1/accounts?stake=true":   {503, endpoint.CatchUpTimeout},
+			"/api/v1/status":                {200, endpoint.BestEffortTimeout},
 			"/api/v1/status?stale=true":     {200, 0},
 			"/healthz":                      {200, 0},
 			"/readyz":                       {200, 0},

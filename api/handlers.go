@@ -35,13 +35,13 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 		Formats:                      map[string]huma.Format{"application/json": asWritten(), "json": asWritten()},
 		DefaultFormat:                "application/json",
 		RejectUnknownQueryParameters: true,
-		Transformers:                 []huma.Transformer{endpoint.AsProblem},
+		Transformers:                 []huma.Transformer{endpoint.TransformError},
 	})
 	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.lookAgain(a), s.checkAccount(a))
 	s.registerAll(a)
 	calls.HandleFunc("/", noCall)
 
-	taken := endpoint.TakeStale(calls)
+	taken := endpoint.ExtractStaleParam(calls)
 	doc := sync.OnceValue(func() document { return newDocument(a) })
 	s.local = s.withFrom(s.bearer(taken))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket

@@ -27,7 +27,7 @@ func linkTown(t *testing.T, contact mail.Address) *town {
 func (w *town) requestLink(name string) string {
 	w.t.Helper()
 	w.links = nil
-	_ = w.server.resources.sessions.Invite(w.ctx(), &wire.Link{To: name}, endpoint.FromOf(w.ctx()))
+	_ = w.server.resources.sessions.SendLoginLink(w.ctx(), &wire.Link{To: name}, endpoint.ClientAddr(w.ctx()))
 	if len(w.links) != 1 {
 		w.t.Fatalf("notices for %s: %q, want one", name, w.links)
 	}
@@ -88,7 +88,7 @@ func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := linkTown(t, "it@jansen.example")
 			token := w.requestLink("jansen")
-			w.ahead += identity.LinkLife / 2
+			w.ahead += identity.LinkLifetime / 2
 			run(t, change(w))
 			_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
 			wantKind(t, err, mail.Denied, "request a new one")
@@ -115,7 +115,7 @@ func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
 			if token := w.requestLink("jansen"); token != "" {
 				t.Error("a link was sent by the former partner's route")
 			}
-			w.ahead += identity.LinkLife
+			w.ahead += identity.LinkLifetime
 			w.must(set(w, w.logIn("jansen", "jansenjansen")))
 			w.must(w.as("").LogIn(w.ctx(), wire.LogIn{Link: w.requestLink("jansen")}))
 		})
@@ -143,7 +143,7 @@ func TestALoginLinkDoesNotRenewASessionThatCanReadIt(t *testing.T) {
 		{"it@jansen.example", time.Hour, false},
 		{"jansen@provider.example", time.Hour, false},
 		{"it@jansen.example", time.Minute, true},
-		{"it@jansen.example", identity.CustomerLife + time.Minute, true},
+		{"it@jansen.example", identity.CustomerSessionLifetime + time.Minute, true},
 		{"kees@else.example", time.Hour, true},
 	} {
 		w := linkTown(t, c.contact)
@@ -181,9 +181,9 @@ func TestALoginLinkIsRecentOnlyAfterAllOldSessionsAndLinksEnd(t *testing.T) {
 func TestALoginLinkExpiresWithTheSessionThatCanReadIt(t *testing.T) {
 	w := linkTown(t, "it@jansen.example")
 	w.logIn("jansen", "jansenjansen")
-	w.ahead += identity.CustomerLife - identity.LinkLife/2
+	w.ahead += identity.CustomerSessionLifetime - identity.LinkLifetime/2
 	token := w.requestLink("jansen")
-	w.ahead += identity.LinkLife/2 + time.Minute
+	w.ahead += identity.LinkLifetime/2 + time.Minute
 	_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
 	wantKind(t, err, mail.Denied, "request a new one")
 	w.logInByLink(w.requestLink("jansen"))

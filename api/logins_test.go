@@ -134,7 +134,7 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 
 func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	w := newTown(t)
-	const n = endpoint.PageRows + 20
+	const n = endpoint.PageSize + 20
 	if err := w.apply(func(m *spool.Txn) error {
 		for i := range n {
 			rec := directory.AuditRecord{By: fmt.Sprint("by", i%2), Action: "queue hold", Object: fmt.Sprint("o", i%3)}

@@ -22,9 +22,9 @@ func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
 			next(ctx)
 			return
 		}
-		need, _ := ctx.Operation().Metadata[endpoint.FreshMeta].(endpoint.Freshness)
+		need, _ := ctx.Operation().Metadata[endpoint.FreshnessMeta].(endpoint.Freshness)
 		stale, _ := ctx.Context().Value(endpoint.StaleKey{}).(bool)
-		if !stale && need != endpoint.AnyRows {
+		if !stale && need != endpoint.AllowStale {
 			err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, need)
 			if err != nil && need == endpoint.UpToDate {
 				ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
@@ -52,7 +52,7 @@ func (s *Server) notFresh(err error, method string) string {
 func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		c := endpoint.CallerOf(ctx.Context())
-		if why := c.Refusal(ctx.Operation()); why != "" {
+		if why := c.DenialReason(ctx.Operation()); why != "" {
 			reason := "scope"
 			if c.Account != "" && c.Scope.Allows(ctx.Operation().Metadata[endpoint.ScopeMeta].(endpoint.Scope)) {
 				reason = "account"
@@ -69,7 +69,7 @@ func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
 func (s *Server) lostAccess(ctx context.Context, token string, was endpoint.Caller) bool {
 	now, err := s.callerBy(ctx, token)
 	if err == nil {
-		now, err = s.onBehalf(now, was.Behalf)
+		now, err = s.onBehalf(now, was.OnBehalfOf)
 	}
 	if err != nil {
 		return mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.NotFound
@@ -98,7 +98,7 @@ func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context))
 // noteLook writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
 // the list of a partner's customers tells of all of them: that is no look at one.
 func (s *Server) noteLook(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
-	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.ViewedAccounts, c.Account) || op.Metadata[endpoint.GlanceMeta] != nil {
+	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.ViewedAccounts, c.Account) || op.Metadata[endpoint.NoViewAuditMeta] != nil {
 		return nil
 	}
 	if err := command.Do(ctx, s.deps.People, users.ViewAccount{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
@@ -116,13 +116,13 @@ func (s *Server) mayAsk(c endpoint.Caller, ctx huma.Context) error {
 	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
 		return err
 	}
-	of, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.Owner)
+	of, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.OwnerFunc)
 	login, err := of(s.deps.Node.Directory(), ctx)
 	switch kind := mail.KindOf(err); {
 	case err != nil && kind != mail.Invalid && kind != mail.NotFound && kind != mail.Broken:
 		return err
-	case err != nil || !c.Sees(login):
-		return c.NotHis()
+	case err != nil || !c.CanSee(login):
+		return c.NotFoundError()
 	}
 	return nil
 }

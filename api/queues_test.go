@@ -160,14 +160,14 @@ func TestASearchGoesOnAfterACursor(t *testing.T) {
 func TestALongQueueIsReadInPages(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen")
-	const n = 2*endpoint.PageRows + 7
+	const n = 2*endpoint.PageSize + 7
 	for range n {
 		w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	}
 	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))); got != n {
 		t.Fatal(got)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{Limit: endpoint.PageRows + 1}))); got != endpoint.PageRows+1 {
+	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{Limit: endpoint.PageSize + 1}))); got != endpoint.PageSize+1 {
 		t.Fatal(got)
 	}
 }
@@ -307,7 +307,7 @@ func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.
 	for i := range everybody {
 		everybody[i].Address = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
 	}
-	const n = 2*queues.MaxActedOn/spool.MaxRecipients + 1
+	const n = 2*queues.MaxBatchRecipients/spool.MaxRecipients + 1
 	var ids []string
 	for range n {
 		run(t, w.apply(func(m *spool.Txn) error {

@@ -72,7 +72,7 @@ func principalOf(c endpoint.Caller) principal {
 	case c.Partner != "":
 		return principal{class: classPartner, name: c.Partner}
 	case c.Account != "":
-		return principal{class: classCustomer, name: string(c.Account), readers: c.Scope == endpoint.ScopeReader}
+		return principal{class: classCustomer, name: string(c.Account), readers: c.Scope == endpoint.ScopeQuarantine}
 	case c.Scope == endpoint.ScopeLogin:
 		return principal{class: classLoginHook, name: c.Name}
 	}

@@ -54,7 +54,7 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 	}
 	sessions := map[string]*client.Client{"operator": operator, "customer": customer, "partner": partner}
 	expect(false, sessions)
-	w.ahead += identity.Recently + time.Second
+	w.ahead += identity.RecentLoginWindow + time.Second
 	expect(true, sessions)
 	expect(false, map[string]*client.Client{"program": w.admin})
 	// The old password is as good as a new login.
@@ -63,14 +63,14 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 
 // fixedIssuer reports an operator who authenticated at the given time.
 type fixedIssuer struct {
-	identity.Issuer
+	identity.OIDCProvider
 	authenticated time.Time
 }
 
 func (fixedIssuer) Enabled() bool { return true }
 
-func (i fixedIssuer) Redeem(context.Context, wire.Issued) (identity.Vouched, error) {
-	return identity.Vouched{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, Authenticated: i.authenticated}, nil
+func (i fixedIssuer) Redeem(context.Context, wire.Issued) (identity.OIDCIdentity, error) {
+	return identity.OIDCIdentity{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, AuthTime: i.authenticated}, nil
 }
 
 func TestAnOpenIDLoginIsRecentByItsAuthTime(t *testing.T) {

@@ -91,7 +91,7 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 }
 
 // doubtful is a relay at which suspect servers may write to ten new people.
-type doubtful struct{ sending.NoRelay }
+type doubtful struct{ sending.NopRelay }
 
 func (doubtful) Plan(*directory.Account) relay.Plan { return relay.Plan{SuspectMessages: 10} }
 

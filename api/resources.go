@@ -36,7 +36,7 @@ type resources struct {
 	recipients   accounts.RecipientHandler
 	audit        accounts.AuditHandler
 	dnsChecks    domaindns.CheckHandler
-	dnsWatch     domaindns.WatchHandler
+	dnsWatch     domaindns.MonitorHandler
 	sessions     identity.SessionHandler
 	users        identity.UserHandler
 	passwords    identity.PasswordHandler
@@ -79,16 +79,16 @@ func (s *Server) connectResources() {
 		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
 	}
 	r.addresses = topology.Addresses{
-		Node: d.Node, Host: d.Host, Name: d.Name, Hostname: d.Hostname, Sources: d.Sources, Exits: d.Exits,
+		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, Sources: d.Sources, SourceIPPool: d.Exits,
 		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
 	r.cluster = nodes.ClusterHandler{
-		Log: s.log, ExchangeKey: d.ExchangeKey, Cluster: d.Cluster,
-		BackupSlots: make(chan struct{}, nodes.MaxBackups), Streams: &r.streams,
+		Log: s.log, RotateKey: d.ExchangeKey, Cluster: d.Cluster,
+		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
 	r.trace = nodes.TraceHandler{
-		Node: d.Node, Sessions: d.Sessions, Log: s.log, Name: d.Name, Stopping: s.stopping, Streams: &r.streams,
+		Node: d.Node, Sessions: d.Sessions, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
 	r.accounts = accounts.Handler{
 		Node: d.Node, People: d.People, Shop: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
@@ -108,18 +108,18 @@ func (s *Server) connectResources() {
 		Node: d.Node, Relay: d.Relay, DNS: d.DNS, Host: d.Host, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses,
 	}
-	r.dnsWatch = domaindns.WatchHandler{
+	r.dnsWatch = domaindns.MonitorHandler{
 		Node: d.Node, DNS: d.DNS, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
 	}
 	r.sessions = identity.SessionHandler{
-		Node: d.Node, SignIn: d.SignIn, People: d.People, Gate: d.Gate, Issuer: d.Issuer, PagesURL: d.PagesURL,
+		Node: d.Node, Hasher: d.SignIn, Store: d.People, Auth: d.Gate, OIDC: d.Issuer, PortalURL: d.PagesURL,
 		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams,
 	}
 	r.users = identity.UserHandler{
-		Node: d.Node, SignIn: d.SignIn, People: d.People, Gate: d.Gate, Streams: &r.streams,
+		Node: d.Node, Hasher: d.SignIn, Store: d.People, Auth: d.Gate, Streams: &r.streams,
 	}
 	r.passwords = identity.PasswordHandler{
-		Node: d.Node, SignIn: d.SignIn, Gate: d.Gate, Streams: &r.streams,
+		Node: d.Node, Hasher: d.SignIn, Auth: d.Gate, Streams: &r.streams,
 	}
 	r.queues = queues.Handler{
 		Node: d.Node, Search: &r.search, Streams: &r.streams, Summarizer: &r.summarizer,
@@ -128,7 +128,7 @@ func (s *Server) connectResources() {
 	r.summarizer = queues.Summarizer{Node: d.Node}
 	r.search = queues.Search{Node: d.Node, Streams: &r.streams}
 	r.messages = queues.MessageHandler{
-		Node: d.Node, People: d.People, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
+		Node: d.Node, Audit: d.People, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
 		Streams: &r.streams, Summarizer: &r.summarizer,
 	}
 	r.releaseGuard = queues.ReleaseGuard{Node: d.Node, WouldHold: d.WouldHold, Defaults: d.Defaults}
@@ -136,7 +136,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Actions: &r.actions, Messages: &r.messages, ReleaseGuard: &r.releaseGuard, Search: &r.search,
 	}
 	r.actions = queues.ActionHandler{
-		Node: d.Node, Filter: d.Filter, Forwarding: d.Forwarding, Log: s.log, MailLog: d.MailLog, Name: d.Name,
+		Node: d.Node, Filter: d.Filter, Forwarding: d.Forwarding, Log: s.log, MailLog: d.MailLog, NodeName: d.Name,
 		Replica: d.Replica, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
 	}
 	r.history = tracking.HistoryHandler{
@@ -149,10 +149,10 @@ func (s *Server) connectResources() {
 	}
 	r.lists = filtering.ListHandler{Node: d.Node, Log: s.log, Streams: &r.streams}
 	r.samples = filtering.SampleHandler{
-		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxShows), Search: &r.search,
+		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,
 	}
-	r.rulebook = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, TryRule: d.TryRule}
+	r.rulebook = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.TryRule}
 	r.servers = sending.ServerHandler{
 		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Streams: &r.streams,
 	}

@@ -309,7 +309,7 @@ func (r role) mayAsk(op operation) bool {
 	switch {
 	case r.who != "" && r.name != "session_customer" && slices.Contains(hisAlone, op.ID):
 		return false
-	case r.scope == endpoint.ScopeReader:
+	case r.scope == endpoint.ScopeQuarantine:
 		return slices.Contains(forReaders, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(forPartners, op.ID)
@@ -341,7 +341,7 @@ func (w *town) enter(token string, who users.Principal) users.Session {
 		w.must(nil, err)
 		s.OwnerCreated = a.Created
 		if who.Account() != "" {
-			s.PasswordSetAt, err = identity.PassOf(w.server.deps.Node.Secrets(), login, a.Created)
+			s.PasswordSetAt, err = identity.PasswordSetAt(w.server.deps.Node.Secrets(), login, a.Created)
 			w.must(nil, err)
 		}
 	}
@@ -353,12 +353,12 @@ func (w *town) enter(token string, who users.Principal) users.Session {
 var roles = []role{ // those with an account first: the others change whose things there are
 	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
 	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
-	{name: "session_reader", scope: endpoint.ScopeReader, account: "jansen", who: "reader/x@jansen.example"},
+	{name: "session_reader", scope: endpoint.ScopeQuarantine, account: "jansen", who: "reader/x@jansen.example"},
 	{name: "session_customer", scope: endpoint.ScopeAdmin, account: "jansen", who: "account/jansen"},
 	{name: "session_partner", scope: endpoint.ScopeAdmin, who: "person/acme"},
 	{name: "session_partner_for", scope: endpoint.ScopeAdmin, account: "jansen", who: "person/acme", behalf: true},
 	{name: "session_looks", scope: endpoint.ScopeRead, account: "jansen", who: "person/marloes", behalf: true},
-	{name: "session_helpdesk", scope: endpoint.ScopeHelp, who: "person/anna"},
+	{name: "session_helpdesk", scope: endpoint.ScopeHelpdesk, who: "person/anna"},
 	{name: "login", scope: endpoint.ScopeLogin}, {name: "read", scope: endpoint.ScopeRead}, {name: "admin", scope: endpoint.ScopeAdmin},
 	{name: "session_operator", scope: endpoint.ScopeAdmin, who: "person/marloes"}, {name: "socket", scope: endpoint.ScopeAdmin},
 }

@@ -87,23 +87,23 @@ type Node interface {
 type Deps struct {
 	Node       Node
 	Filter     filtering.Filter
-	Relay      sending.Relay      // nil: there is none
-	Forwarding sending.Forwarding // nil: there is none
-	SignIn     identity.SignIn    // sets passwords
-	People     identity.People    // who may look at the pages
-	Gate       identity.Gate      // asked when somebody does
-	Guard      access.Guard       // port 25 and open relays
-	Issuer     identity.Issuer    // knows some of them; nil: nobody does
-	NeedFactor func() bool        // the provider's people must have a second factor; nil: they need none
-	Shop       accounts.Shop      // nil: customers can order nothing
-	PagesURL   func() string      // where people reach the pages; nil, or empty: nobody has said it
-	Mailbox    *mailbox.Service   // customers' folders; nil: there is no webmail
-	Mirror     mirrors.Mirror     // encrypted copies of their mail
-	Submit     webmail.Submit     // sends what they write there
-	Sessions   nodes.Sessions     // nil: nobody looks on
-	DNS        domaindns.DNSWatch // nil: no domain is watched
-	Rules      filtering.Rules    // of operators; nil: there are none
-	Events     tracking.Events    // accounts' feeds and webhooks
+	Relay      sending.Relay           // nil: there is none
+	Forwarding sending.Forwarder       // nil: there is none
+	SignIn     identity.PasswordHasher // sets passwords
+	People     identity.UserStore      // who may look at the pages
+	Gate       identity.Authenticator  // asked when somebody does
+	Guard      access.Guard            // port 25 and open relays
+	Issuer     identity.OIDCProvider   // knows some of them; nil: nobody does
+	NeedFactor func() bool             // the provider's people must have a second factor; nil: they need none
+	Shop       accounts.Shop           // nil: customers can order nothing
+	PagesURL   func() string           // where people reach the pages; nil, or empty: nobody has said it
+	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
+	Mirror     mirrors.Service         // encrypted copies of their mail
+	Submit     webmail.Submit          // sends what they write there
+	Sessions   nodes.Tracer            // nil: nobody looks on
+	DNS        domaindns.Monitor       // nil: no domain is watched
+	Rules      filtering.RuleStore     // of operators; nil: there are none
+	Events     tracking.EventService   // accounts' feeds and webhooks
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none
@@ -248,13 +248,13 @@ func New(cfg Config, deps Deps) *Server {
 		deps.NeedFactor = func() bool { return false }
 	}
 	if deps.Relay == nil {
-		deps.Relay = sending.NoRelay{}
+		deps.Relay = sending.NopRelay{}
 	}
 	if deps.Forwarding == nil {
-		deps.Forwarding = sending.NoForwarding{}
+		deps.Forwarding = sending.NopForwarder{}
 	}
 	if deps.Cluster == nil {
-		deps.Cluster = nodes.Alone{}
+		deps.Cluster = nodes.Standalone{}
 	}
 	s := &Server{stopping: make(chan struct{}),
 		deps: deps, log: deps.Log, started: time.Now(),

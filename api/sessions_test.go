@@ -77,7 +77,7 @@ func TestASessionEndsWithWhatItStandsOn(t *testing.T) {
 			w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Inactive: ptr("has not paid")}))
 		}},
 		"logged out": {"jansen", "jansenjansen", func(w *town) { w.must(nil, w.admin.EndSessions(w.ctx(), "", "account/jansen")) }},
-		"time":       {"jansen", "jansenjansen", func(w *town) { w.ahead += identity.CustomerLife + time.Second }},
+		"time":       {"jansen", "jansenjansen", func(w *town) { w.ahead += identity.CustomerSessionLifetime + time.Second }},
 	} {
 		w := newTown(t)
 		w.account("jansen")
@@ -122,7 +122,7 @@ func TestStrangersLearnNothing(t *testing.T) {
 	var said []string
 	for _, name := range []string{"marloes", "jansen", "nobody", "nobody@else.example"} {
 		_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: name, Password: "wrong"})
-		wantKind(t, err, mail.Denied, identity.NotTogether)
+		wantKind(t, err, mail.Denied, identity.BadCredentialsText)
 		said = append(said, err.Error())
 	}
 	if len(slices.Compact(said)) != 1 {
@@ -334,7 +334,7 @@ func TestAnOldLogInLetsNobodyInForGood(t *testing.T) {
 	w.person("marloes", "operator")
 	s := w.logIn("marloes", longPassword)
 	w.must(s.PutPerson(w.ctx(), "anna", wire.PutPerson{Role: "helpdesk"}))
-	w.ahead += identity.Recently + time.Second
+	w.ahead += identity.RecentLoginWindow + time.Second
 	_, put := s.PutPerson(w.ctx(), "eve", wire.PutPerson{Role: "operator"})
 	_, factor := s.PutFactor(w.ctx(), wire.PutFactor{Code: "right"})
 	for _, err := range []error{put, factor, s.RemovePerson(w.ctx(), "anna", ""), s.DropFactor(w.ctx(), "person/anna", ""), s.SetPartner(w.ctx(), "jansen", "")} {
@@ -355,7 +355,7 @@ func TestOnlyTheCustomerHimselfSaysWhereHisLinksGo(t *testing.T) {
 	wantKind(t, w.logIn("acme", longPassword).For("jansen").SetContact(w.ctx(), "jansen", evil), mail.Denied, "only the customer can")
 	s := w.logIn("jansen", "jansenjansen")
 	run(t, s.SetContact(w.ctx(), "jansen", his))
-	w.ahead += identity.Recently + time.Second
+	w.ahead += identity.RecentLoginWindow + time.Second
 	his.Locale = ptr("nl")
 	run(t, s.SetContact(w.ctx(), "jansen", his))
 	wantKind(t, s.SetContact(w.ctx(), "jansen", evil), mail.Denied, wire.LogInAgain)
@@ -440,7 +440,7 @@ func TestACustomerShowsThatHeKnowsHisPassword(t *testing.T) {
 	s = byLetter()
 	w.must(s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{}))
 	s = byLetter()
-	w.ahead += identity.Recently + time.Second
+	w.ahead += identity.RecentLoginWindow + time.Second
 	_, err := s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{})
 	wantKind(t, err, mail.Invalid, wire.WrongOld)
 }

@@ -135,14 +135,14 @@ func (s *Server) isFormerToken(seen mail.Time, a *directory.Account) (bool, erro
 
 // checkTokenAge returns mail.Denied if the caller's token belongs to a former account with its login.
 func (s *Server) checkTokenAge(c endpoint.Caller) error {
-	if c.TokenSeen == 0 {
+	if c.TokenFirstSeen == 0 {
 		return nil
 	}
 	a, err := s.deps.Node.Directory().Account(c.Account)
 	if err != nil {
-		return endpoint.Passable(err)
+		return endpoint.IgnoreCorrupt(err)
 	}
-	former, err := s.isFormerToken(c.TokenSeen, a)
+	former, err := s.isFormerToken(c.TokenFirstSeen, a)
 	if former {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is for an account that was removed; ask the provider for a new token", c.Name))
 	}
@@ -153,13 +153,13 @@ func (s *Server) checkTokenAge(c endpoint.Caller) error {
 func (s *Server) formerTokenWarnings() []string {
 	var names []string
 	for _, t := range s.tokens.Load().tokens {
-		if mail.KindOf(s.checkTokenAge(endpoint.Caller{Account: t.account, TokenSeen: t.seen})) == mail.Denied {
+		if mail.KindOf(s.checkTokenAge(endpoint.Caller{Account: t.account, TokenFirstSeen: t.seen})) == mail.Denied {
 			names = append(names, t.name)
 		}
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{"tokens are rejected because they are older than their account, whose login was reused: " + endpoint.SomeNames(names) +
+	return []string{"tokens are rejected because they are older than their account, whose login was reused: " + endpoint.JoinNames(names) +
 		"; remove them from api.token_file on all nodes, and issue new ones if needed"}
 }

@@ -383,7 +383,7 @@ func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.PutResult, 
 	return out, w.apply(func(m *spool.Txn) error {
 		out, err = c.Apply(m.Tx, m.Now, func(login mail.Login, _ mail.Domain) error {
 			a, err := directory.Reader{R: m.Tx}.Account(login)
-			_, err = endpoint.Found(a, err, "account", login)
+			_, err = endpoint.RequireFound(a, err, "account", login)
 			return err
 		})
 		return err

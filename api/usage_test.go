@@ -16,7 +16,7 @@ import (
 )
 
 // priced are the plans of a provider.
-type priced struct{ sending.NoRelay }
+type priced struct{ sending.NopRelay }
 
 func (priced) Prices() relay.Prices {
 	return relay.Prices{Paid: relay.Price{Monthly: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}

@@ -20,7 +20,7 @@ import (
 
 // What a town knows of people who log in.
 
-var _ identity.People = (*town)(nil)
+var _ identity.UserStore = (*town)(nil)
 
 func (w *town) Users() users.Reader { return users.Reader{R: w.store} }
 
@@ -75,15 +75,15 @@ func (w *town) RemovePasskey(_ context.Context, c users.RemovePasskey) error {
 func (w *town) Bring(_ context.Context, c users.AssignPartner) error {
 	return w.apply(func(m *spool.Txn) error {
 		a, err := directory.Reader{R: m.Tx}.Account(c.Login)
-		if a, err = endpoint.Found(a, err, "account", c.Login); err == nil {
+		if a, err = endpoint.RequireFound(a, err, "account", c.Login); err == nil {
 			_, err = c.Apply(m.Tx, m.Now, a.Created)
 		}
 		return err
 	})
 }
 
-func (w *town) Ready() error   { return w.older }
-func (w *town) Letters() error { return w.noLetters }
+func (w *town) Ready() error           { return w.older }
+func (w *town) CheckLoginLinks() error { return w.noLetters }
 
 // Invite keeps the link that a letter would have.
 func (w *town) Invite(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
@@ -94,7 +94,7 @@ func (w *town) Invite(ctx context.Context, e users.StartSession, _ mail.Login, t
 // gate knows the passwords of a town: everybody's is his name, twice. Codes are the second since 1970.
 type gate struct{ w *town }
 
-var _ identity.Gate = gate{}
+var _ identity.Authenticator = gate{}
 
 func (g gate) Check(_ context.Context, name, password string, _ netip.Addr) (relay.Client, error) {
 	if password != name+name {
@@ -109,11 +109,11 @@ func (g gate) Authenticate(ctx context.Context, name, password string, from neti
 		return credentials.Grant{}, err
 	}
 	a, err := g.w.Directory().Account(who.Login)
-	if a, err = endpoint.Found(a, err, "account", who.Login); err != nil {
+	if a, err = endpoint.RequireFound(a, err, "account", who.Login); err != nil {
 		return credentials.Grant{}, err
 	}
 	grant := credentials.Grant{Client: who, AccountCreated: a.Created}
-	if grant.SetAt, err = identity.PassOf(g.w.server.deps.Node.Secrets(), who.Login, a.Created); grant.SetAt == 0 {
+	if grant.SetAt, err = identity.PasswordSetAt(g.w.server.deps.Node.Secrets(), who.Login, a.Created); grant.SetAt == 0 {
 		grant.RadiusPassword = credentials.Cleartext(password)
 	}
 	return grant, err

@@ -21,7 +21,7 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
 		Findings: cl.DNSFindings(), Directory: cl.Directory(), Relay: cl.Relay(), Store: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
 		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
-			addrs, missing, _, err := n.api.Topology().WorldSources(ctx)
+			addrs, missing, _, err := n.api.Topology().OutboundSources(ctx)
 			return addrs, err == nil && len(missing) == 0
 		},
 		ComposeNotice: func(about findings.Notice) (spool.Enqueue, []byte, error) {
@@ -41,17 +41,17 @@ type dnsWatch struct {
 	node *cluster.Node
 }
 
-var _ domaindns.DNSWatch = dnsWatch{}
+var _ domaindns.Monitor = dnsWatch{}
 
-// Rows implements domaindns.DNSWatch.
-func (d dnsWatch) Rows() findings.Reader { return d.node.DNSFindings() }
+// Findings implements domaindns.Monitor.
+func (d dnsWatch) Findings() findings.Reader { return d.node.DNSFindings() }
 
-// Decide implements domaindns.DNSWatch.
+// Decide implements domaindns.Monitor.
 func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
 	return command.Do(ctx, d.node, c)
 }
 
-// RemoveDomain implements domaindns.DNSWatch.
+// RemoveDomain implements domaindns.Monitor.
 func (d dnsWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
 	return d.node.RemoveWatchedDomain(ctx, c)
 }

@@ -35,7 +35,7 @@ func (n *Node) setDigests(c *config.Config) {
 
 // routeFence implements smtpclient.RouteGuardFunc. It is a method because the API is built after its users.
 func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
-	return n.api.Topology().RouteFence(ctx, login)
+	return n.api.Topology().RouteGuard(ctx, login)
 }
 
 // pusherRef refers to the delivery service for components that are built before it. It holds nil until then.

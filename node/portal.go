@@ -36,18 +36,18 @@ func (n *Node) setPortal(c *portal.Config) {
 // voucher is the server that knows the provider's people, as the API asks it.
 type voucher struct{ *oidc.Issuer }
 
-var _ identity.Issuer = voucher{}
+var _ identity.OIDCProvider = voucher{}
 
-// Ask implements identity.Issuer.
+// Ask implements identity.OIDCProvider.
 func (v voucher) Ask(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
 	out.URL, out.Keep, err = v.Issuer.AuthURL(ctx, a.Again)
 	return out, err
 }
 
-// Redeem implements identity.Issuer.
-func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.Vouched, error) {
+// Redeem implements identity.OIDCProvider.
+func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.OIDCIdentity, error) {
 	p, err := v.Issuer.Redeem(ctx, a.Keep, a.State, a.Code)
-	out := identity.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.AuthTime}
+	out := identity.OIDCIdentity{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, AuthTime: p.AuthTime}
 	switch {
 	case p.Operator:
 		out.Role = users.Operator
@@ -71,9 +71,9 @@ type visitors struct {
 	of *Node
 }
 
-var _ identity.People = visitors{}
+var _ identity.UserStore = visitors{}
 
-// Ready implements identity.People. Strangers read it, too: it names no node.
+// Ready implements identity.UserStore. Strangers read it, too: it names no node.
 func (v visitors) Ready() error {
 	if err := v.CheckSessionSupport(); err != nil {
 		v.of.log.Warn("portal login is unavailable", "error", err)
@@ -82,17 +82,17 @@ func (v visitors) Ready() error {
 	return nil
 }
 
-// Letters implements identity.People.
-func (v visitors) Letters() error {
+// CheckLoginLinks implements identity.UserStore.
+func (v visitors) CheckLoginLinks() error {
 	if *v.of.portalURL.Load() == "" {
 		return mail.Fail(mail.Conflict, "cannot send links by email because portal.url is not set")
 	}
 	return nil
 }
 
-// Invite implements identity.People.
+// Invite implements identity.UserStore.
 func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
-	if err := v.Letters(); err != nil {
+	if err := v.CheckLoginLinks(); err != nil {
 		return err
 	}
 	who, err := v.of.noticeRouter().ForAddress(to)

@@ -71,7 +71,7 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) wire.ClusterMe
 		return out
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
-	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolOf(m.Node, s.IPPool)
+	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
 	out.Rules, out.Encryption, out.Confinement = s.SharedSettings, encryptionOf(s.Encryption), confinementOf(s.Sandbox)
 	out.Lag = last - min(last, s.Applied)
 	out.ClockOffMS = m.ClockOffset.Milliseconds()
@@ -92,8 +92,8 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) wire.ClusterMe
 // from the beginning of time.
 const year = 365 * 24 * time.Hour
 
-// MakeToken implements nodes.Cluster.
-func (t together) MakeToken(ctx context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
+// CreateToken implements nodes.Cluster.
+func (t together) CreateToken(ctx context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
 	wait, cancel := context.WithTimeout(ctx, foundTime)
 	defer cancel()
 	made, err := t.NewToken(ctx, uses, life, by)
@@ -128,8 +128,8 @@ func (t together) Tokens(context.Context) ([]wire.ClusterToken, error) {
 	return out, nil
 }
 
-// DropToken implements nodes.Cluster.
-func (t together) DropToken(ctx context.Context, id, by string) error {
+// RevokeToken implements nodes.Cluster.
+func (t together) RevokeToken(ctx context.Context, id, by string) error {
 	return command.Do(ctx, t.Node, membership.RevokeToken{ID: id, By: by})
 }
 
@@ -197,8 +197,8 @@ func (t together) Snapshot(context.Context) error {
 	return nil
 }
 
-// BackedUp implements nodes.Cluster.
-func (t together) BackedUp(ctx context.Context, by string, bytes int64) error {
+// RecordBackup implements nodes.Cluster.
+func (t together) RecordBackup(ctx context.Context, by string, bytes int64) error {
 	return command.Do(ctx, t.Node, membership.RecordBackup{Node: t.Identity().Node, Bytes: bytes, By: by})
 }
 
@@ -210,5 +210,5 @@ func (t together) Backup(context.Context) (io.ReadCloser, int64, error) {
 
 type backup struct{ cluster.BackupReader }
 
-// About implements nodes.Describing.
-func (b backup) About() any { return b.Info() }
+// Describe implements nodes.BackupDescriber.
+func (b backup) Describe() any { return b.Info() }

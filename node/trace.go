@@ -16,13 +16,13 @@ type onlooker struct {
 	cluster *cluster.Node
 }
 
-var _ nodes.Sessions = onlooker{}
+var _ nodes.Tracer = onlooker{}
 
 func (n *Node) onlooker() onlooker {
 	return onlooker{smtptrace.Cluster{Local: n.board, Client: n.cluster.Client(), Peers: n.cluster.PeerNames}, n.cluster}
 }
 
-// Audit implements nodes.Sessions.
+// Audit implements nodes.Tracer.
 func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Filter) error {
 	return command.Do(ctx, o.cluster, machine.AuditTrace{By: by, Account: w.Account, Description: w.String()})
 }

@@ -40,22 +40,22 @@ type Handler struct {
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
 	const tag, path = "access", "/accounts/{login}/access"
-	his := func(op huma.Operation) huma.Operation { return endpoint.ForAccount(endpoint.OfLogin, op) }
+	his := func(op huma.Operation) huma.Operation { return endpoint.ForAccount(endpoint.ByLogin, op) }
 	endpoint.Register(a, endpoint.Operation("GET", "/access", tag, "list-access", "List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", endpoint.ScopeRead), h.listAccess)
 	endpoint.Register(a, endpoint.Operation("GET", "/access/summary", tag, "access-summary", "Get the number of addresses with port 25 open, and whether the export is withheld", endpoint.ScopeRead), h.accessSummary)
 	endpoint.Register(a, endpoint.Operation("GET", "/access/export", tag, "export-access", "Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", endpoint.ScopeRead), h.exportAccess)
 	endpoint.Register(a, endpoint.Operation("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", endpoint.ScopeAdmin), h.acceptExport)
-	endpoint.Register(a, endpoint.Needs(endpoint.IfCan, endpoint.Operation("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", endpoint.ScopeLogin)), h.lineFilter)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.BestEffort, endpoint.Operation("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", endpoint.ScopeLogin)), h.lineFilter)
 	endpoint.Register(a, his(endpoint.Operation("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", endpoint.ScopeRead)), h.getAccess)
 	endpoint.Register(a, endpoint.Operation("PUT", path+"/line", tag, "set-access-line", "Set the line type: home office or business", endpoint.ScopeAdmin), h.setAccessLine)
 	endpoint.Register(a, his(endpoint.Operation("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", endpoint.ScopeAdmin)), h.requestAccess)
 	endpoint.Register(a, endpoint.Operation("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception", endpoint.ScopeAdmin), h.decideAccess)
-	endpoint.Register(a, his(endpoint.Operation("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", endpoint.ScopeHelp)), h.testRelay)
+	endpoint.Register(a, his(endpoint.Operation("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", endpoint.ScopeHelpdesk)), h.testRelay)
 	endpoint.Register(a, endpoint.Operation("POST", path+"/cases", tag, "complain", "Open an abuse case: block the server, then run an open relay test", endpoint.ScopeAdmin), h.complain)
 	endpoint.Register(a, his(endpoint.Operation("GET", path+"/cases/{case}", tag, "get-case", "Get an abuse case with its complaints, findings and comments", endpoint.ScopeRead)), h.getCase)
-	endpoint.Register(a, his(endpoint.Operation("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", endpoint.ScopeHelp)), h.writeInCase)
+	endpoint.Register(a, his(endpoint.Operation("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", endpoint.ScopeHelpdesk)), h.writeInCase)
 	endpoint.Register(a, endpoint.Operation("POST", path+"/cases/{case}/close", tag, "close-case", "Close an abuse case and lift its blocks", endpoint.ScopeAdmin), h.closeCase)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelp), h.disconnect)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelpdesk), h.disconnect)
 }
 
 // CasePath names a case of an account.
@@ -65,7 +65,7 @@ type CasePath struct {
 }
 
 func (h *Handler) dossierOf(name string) (*port25.Record, error) {
-	login, err := endpoint.LoginOf(name)
+	login, err := endpoint.ParseLogin(name)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (h *Handler) dossierOf(name string) (*port25.Record, error) {
 
 // accessNames reads the account and the address of a call.
 func accessNames(name, address string) (mail.Login, netip.Addr, error) {
-	login, err := endpoint.LoginOf(name)
+	login, err := endpoint.ParseLogin(name)
 	if err != nil {
 		return "", netip.Addr{}, err
 	}
@@ -106,7 +106,7 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 				}
 				return from((*after).Login, errp)
 			}
-			for d := range endpoint.Pages(endpoint.PageRows, stretch, errp) {
+			for d := range endpoint.Paginate(endpoint.PageSize, stretch, errp) {
 				if len(d.Exceptions)+len(d.Cases) == 0 {
 					continue
 				}
@@ -135,7 +135,7 @@ func (h *Handler) setAccessLine(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutAccessLine
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func (h *Handler) complain(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.AccessCase], error) {
 	c := port25.AddComplaint{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
 	var err error
-	if c.Login, err = endpoint.LoginOf(in.Login); in.Body.Address != "" {
+	if c.Login, err = endpoint.ParseLogin(in.Login); in.Body.Address != "" {
 		c.Login, c.Address, err = accessNames(in.Login, in.Body.Address)
 		c.Testable = h.Guard.CheckTestable(c.Address) == nil
 	}
@@ -244,7 +244,7 @@ func (h *Handler) writeInCase(ctx context.Context, in *struct {
 	CasePath
 	Body wire.PutAccessNote
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func (h *Handler) closeCase(ctx context.Context, in *struct {
 	CasePath
 	Body wire.CloseAccessCase
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -274,7 +274,7 @@ func (h *Handler) disconnect(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Disconnect
 }) (*endpoint.Response[wire.Disconnected], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -300,7 +300,7 @@ func (h *Handler) lineFilter(_ context.Context, in *struct {
 }) (*endpoint.Response[wire.LineFilter], error) {
 	var out wire.LineFilter
 	filtered := false
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err == nil {
 		filtered, err = h.Guard.Reader().NeedsFilter(acct.Login)
 	}

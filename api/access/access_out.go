@@ -73,7 +73,7 @@ func dialogueOut(lines []port25.TranscriptLine) (out []wire.AccessLine) {
 
 // accessServers are the addresses of an account, each with its latest test.
 func (h *Handler) accessServers(d *port25.Record) (out []wire.AccessServer, err error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), string(d.Login))
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(d.Login))
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (h *Handler) accessServers(d *port25.Record) (out []wire.AccessServer, err 
 			all = append(all, server.Address())
 		}
 	}
-	if err = endpoint.Passable(err); err != nil {
+	if err = endpoint.IgnoreCorrupt(err); err != nil {
 		return nil, err
 	}
 	for _, a := range all {

@@ -35,9 +35,9 @@ type LoginHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *LoginHandler) Register(a huma.API) {
 	const tag = "logins"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/logins", tag, "send-login", "Report that a customer went online or offline", endpoint.ScopeLogin))), h.sendLogin)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/logins", tag, "list-logins", "List customers who are or were online, as JSON lines of Presence", endpoint.ScopeRead)), h.listLogins)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/logins/{login}", tag, "get-login", "Get the online sessions of a login", endpoint.ScopeRead)), h.getLogin)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/logins", tag, "send-login", "Report that a customer went online or offline", endpoint.ScopeLogin))), h.sendLogin)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/logins", tag, "list-logins", "List customers who are or were online, as JSON lines of Presence", endpoint.ScopeRead)), h.listLogins)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/logins/{login}", tag, "get-login", "Get the online sessions of a login", endpoint.ScopeRead)), h.getLogin)
 }
 
 var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}
@@ -52,12 +52,12 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	Body       wire.LoginEvent
 }) (*endpoint.Response[wire.LoginResult], error) {
 	source := "http"
-	if endpoint.CallerOf(ctx).Socket {
+	if endpoint.CallerOf(ctx).ViaSocket {
 		source = "cli"
 	}
 	ev, err := eventIn(&in.Body, source)
-	if c := endpoint.CallerOf(ctx); err == nil && !c.Sees(ev.Login) {
-		return nil, c.NotHis()
+	if c := endpoint.CallerOf(ctx); err == nil && !c.CanSee(ev.Login) {
+		return nil, c.NotFoundError()
 	}
 	var out *endpoint.Response[wire.LoginResult]
 	if err == nil {
@@ -79,7 +79,7 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 func eventIn(w *wire.LoginEvent, source string) (directory.Event, error) {
 	ev := directory.Event{Kind: eventKinds[w.Event], NAS: w.NAS, Session: w.Session, Source: source}
 	var err error
-	if ev.Login, err = endpoint.LoginOf(strings.TrimSpace(string(w.Login))); err != nil {
+	if ev.Login, err = endpoint.ParseLogin(strings.TrimSpace(string(w.Login))); err != nil {
 		return ev, err
 	}
 	if w.Address != "" {
@@ -119,7 +119,7 @@ func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wir
 		}
 	}
 	if out.Triggered {
-		if out.Busy, out.Held, err = h.Summarizer.Pushing(spool.AccountQueue(login), asked); err != nil {
+		if out.Busy, out.Held, err = h.Summarizer.PushStatus(spool.AccountQueue(login), asked); err != nil {
 			h.Log.Error("cannot read the delivery status after a login event", "login", login, "error", err) // the event was recorded, and must not come again
 		}
 		out.Triggered = !out.Held
@@ -166,7 +166,7 @@ func (h *LoginHandler) presencesFor(c endpoint.Caller, login mail.Login, errp *e
 	dir := h.Node.Directory()
 	now, life := endpoint.SessionClock(h.Node)
 	if c.Account == "" {
-		return endpoint.Pages(endpoint.PageRows, func(last *directory.Presence, err *error) iter.Seq[directory.Presence] {
+		return endpoint.Paginate(endpoint.PageSize, func(last *directory.Presence, err *error) iter.Seq[directory.Presence] {
 			if last == nil {
 				return dir.Presences(login, now, life, err)
 			}
@@ -182,7 +182,7 @@ func (h *LoginHandler) presencesFor(c endpoint.Caller, login mail.Login, errp *e
 }
 
 func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Presence], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}

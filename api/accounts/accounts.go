@@ -43,11 +43,11 @@ type Handler struct {
 // RegisterAccounts adds the account endpoints to the API.
 func (h *Handler) RegisterAccounts(a huma.API) {
 	const tag = "accounts"
-	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", endpoint.ScopeRead))), h.listAccounts)
+	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", endpoint.ScopeRead))), h.listAccounts)
 	add := endpoint.Operation("POST", "/accounts", tag, "add-account", "Add an account", endpoint.ScopeAdmin)
 	add.DefaultStatus = 201
 	endpoint.Register(a, add, h.addAccount)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
 	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin), h.PatchAccount)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
@@ -64,7 +64,7 @@ func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.St
 func (h *Handler) AccountsFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Account] {
 	dir := h.Node.Directory()
 	if c.Partner != "" && c.Account == "" {
-		return endpoint.BroughtBy(h.People.Users(), h.Node.Directory(), c.Partner, login, errp)
+		return endpoint.PartnerAccounts(h.People.Users(), h.Node.Directory(), c.Partner, login, errp)
 	}
 	if c.Account == "" {
 		return endpoint.AccountsAfter(dir, login, errp)
@@ -78,7 +78,7 @@ func (h *Handler) AccountsFor(c endpoint.Caller, login mail.Login, errp *error) 
 }
 
 func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountInfo], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
 	if h.People != nil {
-		f, err := identity.FactorOf(h.People.Users(), users.AccountPrincipal(login), acct.Created)
+		f, err := identity.LookupTOTP(h.People.Users(), users.AccountPrincipal(login), acct.Created)
 		partner, perr := h.People.Users().PartnerOf(login, acct.Created)
 		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
@@ -186,14 +186,14 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AccountPatch
 }) (*endpoint.Response[wire.Put], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
 	var had []netip.Addr
 	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := h.Node.Directory().Account(login)
-		if acct, err = endpoint.Found(acct, err, "account", login); err != nil {
+		if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 			return nil, err
 		}
 		had = slices.Clone(acct.Addresses)
@@ -294,7 +294,7 @@ func change[T string | netip.Addr](list, add, remove []T) []T {
 }
 
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -303,7 +303,7 @@ func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*s
 		return nil, gone
 	}
 	// Whoever gets this login next would wait for mail that nobody thinks of any more.
-	if _, err := h.Suspensions.Resume(ctx, &queues.Suspended{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
+	if _, err := h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
 		return nil, err
 	}
 	return nil, gone

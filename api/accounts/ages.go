@@ -94,7 +94,7 @@ func (h *DomainHandler) setAges(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.AgesPatch
 }) (*endpoint.Response[wire.DomainAges], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (h *DomainHandler) setAges(ctx context.Context, in *struct {
 
 // withAges writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
 func (h *DomainHandler) withAges(ctx context.Context, w *wire.Domain, d directory.Domain, ifVersion uint64) (*endpoint.Response[wire.Put], error) {
-	if old, err := endpoint.DomainOf(h.Node.Directory(), string(d.Name)); err == nil {
+	if old, err := endpoint.LookupDomain(h.Node.Directory(), string(d.Name)); err == nil {
 		d.Created = old.Created
 	}
 	c, err := PlanAges(h.Node, &d, agesSaid(w.DelayAfter, w.MaxAge), h.Node.Now())

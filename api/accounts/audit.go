@@ -23,7 +23,7 @@ type AuditHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *AuditHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/audit", "audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", endpoint.ScopeRead), h.listAudit)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.trail)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.trail)
 }
 
 func (h *AuditHandler) listAudit(_ context.Context, in *struct {
@@ -36,7 +36,7 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 }) (*huma.StreamResponse, error) {
 	dir := h.Node.Directory()
 	seq := func(errp *error) iter.Seq[directory.AuditRecord] {
-		all := endpoint.Pages(endpoint.PageRows, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
+		all := endpoint.Paginate(endpoint.PageSize, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
 			after := in.After
 			if last != nil {
 				after = last.Seq
@@ -80,7 +80,7 @@ func (h *AuditHandler) trail(_ context.Context, in *struct {
 	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
 }) (*endpoint.Response[wire.Trail], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}

@@ -33,12 +33,12 @@ type Node interface {
 	Now() mail.Time // what times in rows are compared with
 }
 
-// Mirror is the part of mirrors.Mirror that this package uses.
+// Mirror is the part of mirrors.Service that this package uses.
 type Mirror interface {
 	Catalog() catalog.Reader
 }
 
-// People is the part of identity.People that this package uses.
+// People is the part of identity.UserStore that this package uses.
 type People interface {
 	Users() users.Reader
 }

@@ -73,7 +73,7 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 
 // queuedForAccounts lists the messages in the delivery queues of all accounts, a page at a time.
 func (h *DomainHandler) queuedForAccounts(errp *error) iter.Seq[spool.Message] {
-	all := endpoint.Pages(endpoint.PageRows, func(after *spool.Message, err *error) iter.Seq[spool.Message] {
+	all := endpoint.Paginate(endpoint.PageSize, func(after *spool.Message, err *error) iter.Seq[spool.Message] {
 		from := spool.Item{Queue: spool.AccountQueue("")}
 		if after != nil {
 			from = spool.Item{Queue: after.Queue, ID: after.ID}

@@ -24,7 +24,7 @@ import (
 type DomainHandler struct {
 	Node   Node
 	Mirror Mirror
-	DNS    domaindns.DNSWatch // may be nil
+	DNS    domaindns.Monitor // may be nil
 
 	Accounts *Handler
 	Settings *SettingsHandler
@@ -34,11 +34,11 @@ type DomainHandler struct {
 // RegisterDomains adds the domain endpoints to the API.
 func (h *DomainHandler) RegisterDomains(a huma.API) {
 	const tag = "domains"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", endpoint.ScopeRead)), h.listDomains)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", endpoint.ScopeRead)), h.listDomains)
 	add := endpoint.Operation("POST", "/domains", tag, "add-domain", "Add a domain", endpoint.ScopeAdmin)
 	add.DefaultStatus = 201
 	endpoint.Register(a, add, h.addDomain)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", endpoint.ScopeRead)), h.getDomain)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", endpoint.ScopeRead)), h.getDomain)
 	endpoint.Register(a, endpoint.Operation("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", endpoint.ScopeAdmin), h.putDomain)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", endpoint.ScopeAdmin), h.PatchDomain)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setAges)
@@ -53,15 +53,15 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 	row := func(d directory.Domain) any { return h.Settings.domainOut(&d) }
 	c := endpoint.CallerOf(ctx)
 	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
-		login, err := endpoint.LoginOf(account)
+		login, err := endpoint.ParseLogin(account)
 		if err != nil {
 			return nil, err
 		}
-		if !c.Sees(login) {
-			return nil, c.NotHis()
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
 		}
 		acct, err := dir.Account(login)
-		if _, err = endpoint.Found(acct, err, "account", login); err != nil {
+		if _, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 			return nil, err
 		}
 		domains, err := dir.DomainsOf(login)
@@ -72,7 +72,7 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 		return endpoint.List(h.Streams, func(*error) iter.Seq[directory.Domain] { return slices.Values(domains) }, in.Limit, row), nil
 	}
 	seq := func(errp *error) iter.Seq[directory.Domain] {
-		return endpoint.Pages(endpoint.PageRows, func(after *directory.Domain, err *error) iter.Seq[directory.Domain] {
+		return endpoint.Paginate(endpoint.PageSize, func(after *directory.Domain, err *error) iter.Seq[directory.Domain] {
 			if after == nil {
 				return dir.Domains(mail.Domain(in.After), err)
 			}
@@ -83,7 +83,7 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 }
 
 func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Domain], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (h *DomainHandler) keepKind(w *wire.Domain) (version uint64, err error) {
 	if w.Kind != "" {
 		return directory.AnyVersion, nil
 	}
-	old, err := endpoint.DomainOf(h.Node.Directory(), string(w.Name))
+	old, err := endpoint.LookupDomain(h.Node.Directory(), string(w.Name))
 	if mail.KindOf(err) == mail.NotFound {
 		return directory.AnyVersion, nil
 	}
@@ -202,7 +202,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 	}
 	var written directory.Domain
 	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
-		old, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+		old, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 		if err != nil {
 			return nil, err
 		}
@@ -239,12 +239,12 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 }
 
 func (h *DomainHandler) removeDomain(ctx context.Context, in *endpoint.DomainPath) (*struct{}, error) {
-	name, err := endpoint.DomainNameOf(in.Domain)
+	name, err := endpoint.ParseDomain(in.Domain)
 	if err != nil {
 		return nil, err
 	}
 	c := directory.RemoveDomain{Name: name, By: endpoint.CallerOf(ctx).Name}
-	if domaindns.DNSOff(h.DNS) == "" {
+	if domaindns.DisabledReason(h.DNS) == "" {
 		return nil, h.DNS.RemoveDomain(ctx, c)
 	}
 	return nil, command.Do(ctx, h.Node, c)

@@ -42,14 +42,14 @@ func (h *ImportHandler) Register(a huma.API) {
 		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", endpoint.ScopeAdmin)
 	domains.RequestBody = imp.RequestBody
 	endpoint.Register(a, domains, h.updateDomains)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
 }
 
 // importAccounts adds or changes accounts. With replace, fields without a column are cleared, as clients of the
 // first release expect, unless a part of the file is ignored.
 func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
-		return h.Streams.ImportWhole(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+		return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 			columns := filterColumns()
 			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
 				if err != nil {
@@ -82,7 +82,7 @@ func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endp
 }
 
 func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
-	return h.Streams.ImportWhole(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+	return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 		columns := filterColumns()
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err != nil {
@@ -120,7 +120,7 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQ
 			contentType = wire.JSONLines
 		}
 		hctx.SetHeader("Content-Type", contentType)
-		out := h.Streams.NewLines(w)
+		out := h.Streams.NewLineWriter(w)
 		files, err := directory.NewRecordWriter(out.Buf, directory.Format(in.Format), filterColumns().Names)
 		if err == nil {
 			err = h.export(endpoint.CallerOf(ctx), files)

@@ -115,7 +115,7 @@ func (m *accountImporter) add(rec directory.Record, err error) error {
 	m.Seen++
 	if err != nil {
 		m.Fail(err.Error())
-		return m.Tell()
+		return m.SendIfDue()
 	}
 	// Of one account's records the later sees what the earlier has changed.
 	if m.seen[rec.Account.Login] {
@@ -145,7 +145,7 @@ func (m *accountImporter) commit() error {
 	if err != nil {
 		return m.stopped("accounts", err)
 	}
-	return m.Tell()
+	return m.SendIfDue()
 }
 
 // putAccounts gives the records whose accounts were taken.
@@ -343,7 +343,7 @@ func (m *domainImporter) add(rec directory.DomainRecord, err error) error {
 	m.Seen++
 	if err != nil {
 		m.Fail(err.Error())
-		return m.Tell()
+		return m.SendIfDue()
 	}
 	if m.seen[rec.Domain.Name] {
 		if err := m.commit(); err != nil {
@@ -390,7 +390,7 @@ func (m *domainImporter) commit() error {
 	m.batch = m.batch[:0]
 	clear(m.seen)
 	if len(items) == 0 {
-		return m.Tell()
+		return m.SendIfDue()
 	}
 	taken, err := m.write(items)
 	if err != nil {
@@ -402,5 +402,5 @@ func (m *domainImporter) commit() error {
 			m.Created++
 		}
 	}
-	return m.Tell()
+	return m.SendIfDue()
 }

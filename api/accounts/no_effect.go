@@ -110,7 +110,7 @@ func (h *SettingsHandler) noEffectOfPut(w policy.Scope, given wire.Filters) stri
 	for i, d := range domains {
 		names[i] = string(d)
 	}
-	return joinNotes(note, "recipients=listed has no effect while there is no list for "+endpoint.SomeNames(names)+" (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
+	return joinNotes(note, "recipients=listed has no effect while there is no list for "+endpoint.JoinNames(names)+" (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
 }
 
 func activationOf(w policy.Scope) string {
@@ -240,7 +240,7 @@ func (h *SettingsHandler) DormantListWarnings() (warnings []string, err error) {
 	if len(names) == 0 {
 		return nil, err
 	}
-	return []string{`recipients=listed is not enforced for ` + endpoint.SomeNames(names) + `, because it was set when it still required the spam filter: check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or "bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
+	return []string{`recipients=listed is not enforced for ` + endpoint.JoinNames(names) + `, because it was set when it still required the spam filter: check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or "bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
 }
 
 // displayKind returns a domain's kind as the command line spells it.

@@ -24,9 +24,9 @@ type Shop interface {
 // RegisterOrders adds the order endpoints to the API.
 func (h *Handler) RegisterOrders(a huma.API) {
 	const tag = "accounts"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", endpoint.ScopeRead)), h.listOffers)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.order)
-	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", endpoint.ScopeAdmin))), h.setContact)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", endpoint.ScopeRead)), h.listOffers)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.order)
+	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", endpoint.ScopeAdmin))), h.setContact)
 }
 
 func (h *Handler) offers(acct *directory.Account) []wire.Offer {
@@ -43,7 +43,7 @@ func (h *Handler) offers(acct *directory.Account) []wire.Offer {
 }
 
 func (h *Handler) listOffers(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[[]wire.Offer], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (h *Handler) order(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutOrder
 }) (*struct{}, error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (h *Handler) setContact(ctx context.Context, in *struct {
 	Body wire.PutContact
 }) (*endpoint.Response[wire.Put], error) {
 	return untilWritten(func() (*endpoint.Response[wire.Put], error) {
-		acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+		acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +101,7 @@ func (h *Handler) setContact(ctx context.Context, in *struct {
 			return nil, endpoint.Invalid(err)
 		}
 		if checked.Contact != was {
-			if err := c.IsRecent(); err != nil {
+			if err := c.CheckRecentCustomerLogin(); err != nil {
 				return nil, err
 			}
 			if err := h.newContact(ctx, &checked); err != nil {

@@ -30,7 +30,7 @@ func (h *Handler) reachable(ctx context.Context, a mail.Address) error {
 	if strings.HasSuffix(domain, ".example") || strings.HasSuffix(domain, ".test") {
 		return nil // no DNS has these (RFC 2606): somebody tries what a document says
 	}
-	ctx, cancel := context.WithTimeout(ctx, sending.AstrayTime)
+	ctx, cancel := context.WithTimeout(ctx, sending.DomainCheckTimeout)
 	defer cancel()
 	if _, _, err := h.Host.DNS.MX(ctx, domain); errors.Is(err, host.ErrNoName) {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: %s %s; check for typos and enter an address that can receive mail", a, domain, wire.NoSuchDomain))

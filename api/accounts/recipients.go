@@ -31,13 +31,13 @@ type RecipientHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *RecipientHandler) Register(a huma.API) {
 	const tag, path = "recipients", "/domains/{domain}/recipients"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", endpoint.ScopeRead)), h.listRecipients)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", endpoint.ScopeRead)), h.getRecipient)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getRecipients)
-	put := endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", endpoint.ScopeRead)), h.listRecipients)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", endpoint.ScopeRead)), h.getRecipient)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getRecipients)
+	put := endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
 	put.MaxBodyBytes = maxRecipientsBody
 	endpoint.Register(a, put, h.putRecipients)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
 }
 
 func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
@@ -51,7 +51,7 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 	endpoint.Page
 	Listed bool `query:"listed" doc:"only addresses on the customer's recipient list"`
 }) (*huma.StreamResponse, error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 	seq := func(errp *error) iter.Seq[learned.RecipientEntry] {
 		return func(yield func(learned.RecipientEntry) bool) {
 			for {
-				page, err := h.Node.Learned().Recipients(d.Login, d.Name, after, endpoint.PageRows, h.Node.Now())
+				page, err := h.Node.Learned().Recipients(d.Login, d.Name, after, endpoint.PageSize, h.Node.Now())
 				if err != nil || len(page) == 0 {
 					*errp = err
 					return
@@ -88,7 +88,7 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 	endpoint.DomainPath
 	Address string `path:"address" doc:"an email address or local part"`
 }) (*endpoint.Response[wire.KnownRecipient], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func ServerSince(dir directory.Reader, d *directory.Domain) mail.Time {
 }
 
 func (h *RecipientHandler) getRecipients(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Recipients], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
 }
 
 func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
 	if err != nil {
 		return nil, err
 	}

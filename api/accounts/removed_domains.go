@@ -26,7 +26,7 @@ func (h *DomainHandler) RegisterRemovedDomains(a huma.API) {
 
 // previewRemoval omits records that do not decode, so that a damaged domain can still be removed.
 func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.RemovedDomain], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -66,12 +66,12 @@ func (h *DomainHandler) listRemovedDomains(_ context.Context, in *struct {
 }) (_ *huma.StreamResponse, err error) {
 	var login mail.Login
 	if in.Account != "" {
-		if login, err = endpoint.LoginOf(in.Account); err != nil {
+		if login, err = endpoint.ParseLogin(in.Account); err != nil {
 			return nil, err
 		}
 	}
 	seq := func(errp *error) iter.Seq[directory.RemovedDomain] {
-		return endpoint.Pages(endpoint.PageRows, func(after *directory.RemovedDomain, err *error) iter.Seq[directory.RemovedDomain] {
+		return endpoint.Paginate(endpoint.PageSize, func(after *directory.RemovedDomain, err *error) iter.Seq[directory.RemovedDomain] {
 			return h.Node.Directory().RemovedDomains(login, after, err)
 		}, errp)
 	}
@@ -82,11 +82,11 @@ func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.DomainPath
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
-	name, err := endpoint.DomainNameOf(in.Domain)
+	name, err := endpoint.ParseDomain(in.Domain)
 	if err != nil {
 		return nil, err
 	}

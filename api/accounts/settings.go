@@ -26,15 +26,15 @@ type SettingsHandler struct {
 // Register adds the calls about what customers want of the spam filter. A customer may
 // make them, who may not change the rest of his account.
 func (h *SettingsHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
 		"Get an account's spam filter settings, each with its value, source and description", endpoint.ScopeRead)), h.getAccountFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Update an account's spam filter settings", endpoint.ScopeAdmin)), h.setAccountFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "Get a domain's spam filter settings", endpoint.ScopeRead)), h.getDomainFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", endpoint.ScopeAdmin)), h.setDomainFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Update an account's spam filter settings", endpoint.ScopeAdmin)), h.setAccountFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "Get a domain's spam filter settings", endpoint.ScopeRead)), h.getDomainFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", endpoint.ScopeAdmin)), h.setDomainFilter)
 }
 
 func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.FilterInForce], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Filters
 }) (*endpoint.Response[wire.FilterInForce], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 }
 
 func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.FilterInForce], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.Filters
 }) (*endpoint.Response[wire.FilterInForce], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 // provider's.
 func (h *SettingsHandler) inForce(w policy.Scope) (*endpoint.Response[wire.FilterInForce], error) {
 	acct, err := h.Node.Directory().Account(w.Login)
-	if acct, err = endpoint.Found(acct, err, "account", w.Login); err != nil {
+	if acct, err = endpoint.RequireFound(acct, err, "account", w.Login); err != nil {
 		return nil, err
 	}
 	_, layers, err := h.Layers(w)

@@ -49,7 +49,7 @@ type AdviceHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *AdviceHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", endpoint.ScopeRead)), h.advise)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", endpoint.ScopeRead)), h.advise)
 }
 
 // advising writes the advice for one account.
@@ -71,7 +71,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	DNS    bool   `query:"dns" default:"true" doc:"check the account's domains for host names that spammers guess, such as mail and mx"`
 	Locale string `query:"locale" enum:"en,nl" doc:"language to use instead of the account's"`
 }) (*endpoint.Response[wire.Advice], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	addrs, missing, open, err := h.Addresses.AllSources(ctx)
+	addrs, missing, open, err := h.Addresses.PushSources(ctx)
 	// Who has no domain yet may be about to set up a server, and is told how wherever that can be said.
 	boxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(open) > 0)
 	if err == nil && len(open) > 0 && !boxOnly {
@@ -89,7 +89,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	addrs, ahead, err := h.Sources.Expected(addrs)
+	addrs, ahead, err := h.Sources.MergeAnnounced(addrs)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	a := advising{texts: i18n.Parse(adviceEN), server: serverOf(q.LastBanner), sources: topology.Snippets(topology.WithAhead(addrs, ahead))}
+	a := advising{texts: i18n.Parse(adviceEN), server: serverOf(q.LastBanner), sources: topology.Snippets(topology.WithUpcoming(addrs, ahead))}
 	a.out = wire.Advice{Account: login, Locale: in.Locale, Server: a.server, Missing: missing}
 	if in.Locale == "" {
 		a.out.Locale = string(acct.Locale)
@@ -171,7 +171,7 @@ func (a *advising) write(acct *directory.Account, domains []directory.Domain, ad
 	if len(a.hosts) > 0 && len(domains) > 0 {
 		a.section("mx", []string{"mx", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.hosts)})
 	}
-	a.section("only-us", append(first, "only-us", "only-us-later"), a.of(a.sources, "nftables", "cisco", topology.ClosingPostfix, topology.Closing365))
+	a.section("only-us", append(first, "only-us", "only-us-later"), a.of(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
 	aboutNames := []string{"names"}
 	if guessed != "" {
 		aboutNames = append(aboutNames, "names-found")
@@ -195,7 +195,7 @@ func (a *advising) writeBox(domains []directory.Domain) {
 }
 
 // listed are the addresses in words: 192.0.2.1, 192.0.2.9 (from 15 January 2027).
-func (a *advising) listed(addrs []netip.Addr, ahead []topology.SourceAhead) string {
+func (a *advising) listed(addrs []netip.Addr, ahead []topology.UpcomingSource) string {
 	var all []string
 	for _, addr := range addrs {
 		all = append(all, addr.String())
@@ -237,7 +237,7 @@ func (a *advising) of(all []wire.Snippet, kinds ...string) []wire.Snippet {
 // recipientSnippets let a server refuse recipients that it does not have.
 var recipientSnippets = []wire.Snippet{
 	{For: "postfix", Text: "# /etc/postfix/main.cf: this is the default; do not leave it empty\nlocal_recipient_maps = proxy:unix:passwd.byname $alias_maps\n" +
-		"# if Postfix relays to another server, verify recipients there\nsmtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, reject_unverified_recipient, " + topology.LetInPostfix + "\nunverified_recipient_reject_code = 550\n"},
+		"# if Postfix relays to another server, verify recipients there\nsmtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, reject_unverified_recipient, " + topology.PostfixClientAccess + "\nunverified_recipient_reject_code = 550\n"},
 	{For: "exim", Text: "# in the acl_smtp_rcpt ACL\nrequire verify = recipient\n"},
 	{For: "exchange", Text: "# Exchange Management Shell, from the Scripts folder\n./Install-AntispamAgents.ps1\nSet-RecipientFilterConfig -Enabled $true -RecipientValidationEnabled $true\n" +
 		"Get-AcceptedDomain | Set-AcceptedDomain -AddressBookEnabled $true\nRestart-Service MSExchangeTransport\n" +

@@ -39,7 +39,7 @@ func sizeSnippets(largest int64) []wire.Snippet {
 // sendingRecords are what the domains lack in DNS so that their mail may leave from here: SPF, and the
 // keys that wait for their record. Where DNS does not answer they are left out.
 func (h *AdviceHandler) sendingRecords(ctx context.Context, domains []directory.Domain) (out []wire.Snippet) {
-	addrs, _, _, err := h.Addresses.WorldSources(ctx)
+	addrs, _, _, err := h.Addresses.OutboundSources(ctx)
 	if err != nil || len(addrs) == 0 {
 		return nil // nobody can say from where his mail leaves
 	}
@@ -50,7 +50,7 @@ func (h *AdviceHandler) sendingRecords(ctx context.Context, domains []directory.
 	for i := range found {
 		d := &domains[i]
 		wg.Go(func() {
-			if spf := h.DNSChecks.SPFOf(ctx, d.Name, addrs); spf.Verdict == wire.Bad {
+			if spf := h.DNSChecks.AnalyzeSPF(ctx, d.Name, addrs); spf.Verdict == wire.Bad {
 				found[i] = spf.Advised.Zone
 			}
 			found[i] += h.unpublishedKeys(d.Login, d.Name)

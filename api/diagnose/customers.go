@@ -16,7 +16,7 @@ import (
 
 // RegisterCustomers adds the customer endpoints to the API.
 func (h *FindHandler) RegisterCustomers(a huma.API) {
-	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/customers", "accounts", "find-customers", "Search for customers, with a one-line status for each", endpoint.ScopeRead))), h.findCustomers)
+	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/customers", "accounts", "find-customers", "Search for customers, with a one-line status for each", endpoint.ScopeRead))), h.findCustomers)
 }
 
 func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
@@ -97,18 +97,18 @@ func (h *FindHandler) customerOut(a *directory.Account, now time.Time) (wire.Cus
 	}
 	_, limits := node.Settings()
 	if limit := limits.QuotaOf(a); limit > 0 {
-		out.QuotaPercent = endpoint.Tenth(100 * float64(use.Bytes) / float64(limit))
+		out.QuotaPercent = endpoint.RoundTenth(100 * float64(use.Bytes) / float64(limit))
 	}
 	name := spool.AccountQueue(a.Login)
 	q, known, err := node.Spool().Queue(name)
 	if err != nil || !known {
-		return out, endpoint.Passable(err)
+		return out, endpoint.IgnoreCorrupt(err)
 	}
 	sus, err := node.Spool().ActiveSuspension(name, mail.At(now))
 	if err != nil {
 		return out, err
 	}
-	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, sus != nil || queues.InForce(q.Hold, mail.At(now))
+	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, sus != nil || queues.IsHoldActive(q.Hold, mail.At(now))
 	if q.Failures > 0 {
 		out.Words = q.LastReason
 	}

@@ -44,7 +44,7 @@ type Cluster interface {
 	State(ctx context.Context) (wire.Cluster, error)
 }
 
-// Mirror is the part of mirrors.Mirror that this package uses.
+// Mirror is the part of mirrors.Service that this package uses.
 type Mirror interface {
 	Catalog() catalog.Reader
 	HasSecret(catalog.KeyID) bool
@@ -55,7 +55,7 @@ type Relay interface {
 	Plan(*directory.Account) relay.Plan // how much an account may send
 }
 
-// Rules is the part of filtering.Rules that this package uses.
+// Rules is the part of filtering.RuleStore that this package uses.
 type Rules interface {
 	Rulebook() rulebook.Reader
 }

@@ -35,8 +35,8 @@ type ExplainHandler struct {
 	Relay        Relay
 	Guard        Guard
 	Mirror       Mirror
-	DNS          domaindns.DNSWatch // may be nil
-	Rules        Rules              // may be nil
+	DNS          domaindns.Monitor // may be nil
+	Rules        Rules             // may be nil
 	Host         host.Host
 	Hostname     string
 	Sources      func() []netip.Addr
@@ -51,7 +51,7 @@ type ExplainHandler struct {
 
 // RegisterExplain adds the account explanation endpoints to the API.
 func (h *ExplainHandler) RegisterExplain(a huma.API) {
-	endpoint.Register(a, endpoint.AtAGlance(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
+	endpoint.Register(a, endpoint.WithoutViewAudit(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
 }
 
 // explaining gathers the facts of one account, then judges them.
@@ -99,7 +99,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server and read its banner; ignored for callers restricted to an account"`
 	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*endpoint.Response[wire.Explain], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (e *explaining) read(login mail.Login) error {
 	node := e.h.Node
 	var err error
 	e.acct, err = node.Directory().Account(login)
-	if e.acct, err = endpoint.Found(e.acct, err, "account", login); err != nil {
+	if e.acct, err = endpoint.RequireFound(e.acct, err, "account", login); err != nil {
 		return err
 	}
 	e.route = directory.RouteOf(e.acct, nil)
@@ -197,10 +197,10 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 	}
 	for i := range domains {
 		if !dns || i >= maxCheckedDomains {
-			e.out.Domains[i] = e.h.DNSChecks.DomainCheck(bound, e.acct, &domains[i], false)
+			e.out.Domains[i] = e.h.DNSChecks.RunChecks(bound, e.acct, &domains[i], false)
 			continue
 		}
-		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.DomainCheck(bound, e.acct, &domains[i], true) })
+		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.RunChecks(bound, e.acct, &domains[i], true) })
 	}
 	wg.Wait()
 	return e.findMoved(pushed)
@@ -293,7 +293,7 @@ func first(checks []wire.Check, name string) []wire.Check {
 func (e *explaining) mirrors() (wire.Check, bool) {
 	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
 		if !e.h.Mirror.HasSecret(m.Key.ID) {
-			return endpoint.Verdict("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
+			return endpoint.NewCheck("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
 				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
 		}
 	}
@@ -307,7 +307,7 @@ func (e *explaining) quarantine() (wire.Check, bool, error) {
 		return wire.Check{}, false, err
 	}
 	e.kept = int(q.Messages)
-	return endpoint.Verdict("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
+	return endpoint.NewCheck("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
 		"%s in quarantine", endpoint.Plural(int(q.Messages), "message")), true, nil
 }
 

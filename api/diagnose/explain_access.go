@@ -29,7 +29,7 @@ func caseCheck(name string, d *port25.Record, c *port25.Case, now mail.Time) wir
 	for _, b := range out.Blocks {
 		blocks = append(blocks, blockWords[b])
 	}
-	return endpoint.Verdict(name, wire.Bad, fmt.Sprintf("%s; for details: bsmtpd port25 show %s %d", do, d.Login, c.Number),
+	return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("%s; for details: bsmtpd port25 show %s %d", do, d.Login, c.Number),
 		"case %d is open: %s; %s; queued inbound mail is still delivered", c.Number, what, strings.Join(blocks, ", "))
 }
 
@@ -38,7 +38,7 @@ func (e *explaining) openRelay() wire.Check {
 	const name = "open-relay"
 	d, err := e.h.Guard.Reader().Record(e.acct.Login)
 	if err != nil {
-		return endpoint.Verdict(name, wire.Warn, "", "%v", err)
+		return endpoint.NewCheck(name, wire.Warn, "", "%v", err)
 	}
 	if i := slices.IndexFunc(d.Cases, func(c port25.Case) bool { return c.IsOpen() }); i >= 0 {
 		e.inCase = &d.Cases[i]
@@ -54,9 +54,9 @@ func (e *explaining) openRelay() wire.Check {
 		}
 	}
 	if last == nil {
-		return endpoint.Verdict(name, wire.Skipped, "", "no open case, and no passed open relay test on record")
+		return endpoint.NewCheck(name, wire.Skipped, "", "no open case, and no passed open relay test on record")
 	}
-	return endpoint.Verdict(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.since(last.Since))
+	return endpoint.NewCheck(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.since(last.Since))
 }
 
 // ofCase is the same for the customer.
@@ -71,7 +71,7 @@ func (t *telling) ofCase() words {
 func (e *outlook) cases() (out []wire.Check, err error) {
 	d, err := e.h.Guard.Reader().Record(e.acct.Login)
 	if err != nil {
-		return []wire.Check{endpoint.Verdict("case", wire.Bad, "", "%v", err)}, endpoint.Passable(err)
+		return []wire.Check{endpoint.NewCheck("case", wire.Bad, "", "%v", err)}, endpoint.IgnoreCorrupt(err)
 	}
 	for i := range d.Cases {
 		if d.Blocks(&d.Cases[i]).Relay {

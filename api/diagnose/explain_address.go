@@ -39,7 +39,7 @@ func (h *ExplainHandler) nobodyAt(acct *directory.Account, to mail.Address) (*no
 	}
 	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
 	if err != nil {
-		return nil, endpoint.Passable(err)
+		return nil, endpoint.IgnoreCorrupt(err)
 	}
 	rules := policy.Resolve(layers...)
 	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
@@ -72,7 +72,7 @@ func (e *explaining) address(text string) error {
 	if text == "" {
 		return nil
 	}
-	a, err := mail.ParseAddress(idn.AddressToASCII(endpoint.Pasted(text)))
+	a, err := mail.ParseAddress(idn.AddressToASCII(endpoint.ExtractAddress(text)))
 	if err != nil {
 		return endpoint.Invalid(err)
 	}
@@ -84,5 +84,5 @@ func (e *explaining) recipient() (c wire.Check, ok bool) {
 	if e.nobody == nil {
 		return c, false
 	}
-	return endpoint.Verdict("recipient", wire.Bad, e.nobody.advice, "%s", e.nobody.found), true
+	return endpoint.NewCheck("recipient", wire.Bad, e.nobody.advice, "%s", e.nobody.found), true
 }

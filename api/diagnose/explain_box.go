@@ -29,7 +29,7 @@ func needsNoServer(dir directory.Reader, acct *directory.Account, domains []dire
 // readMailbox finds out how much the mailbox holds, and whether a POP3 client keeps the push waiting.
 func (e *explaining) readMailbox() error {
 	box, _, err := e.h.Node.Spool().Queue(spool.MailboxQueue(e.acct.Login))
-	if err = endpoint.Passable(err); err != nil {
+	if err = endpoint.IgnoreCorrupt(err); err != nil {
 		return err
 	}
 	e.inMailbox = box.Bytes
@@ -48,11 +48,11 @@ func (e *explaining) noDomain() wire.Check {
 	add := fmt.Sprintf("add a domain: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
 	switch here := accounts.AddressHere(e.h.Node.Directory(), e.acct.Login); {
 	case e.boxOnly:
-		return endpoint.Verdict("domains", wire.OK, "", "mail for %s is accepted; the account has no domain of its own", here)
+		return endpoint.NewCheck("domains", wire.OK, "", "mail for %s is accepted; the account has no domain of its own", here)
 	case here != "":
-		return endpoint.Verdict("domains", wire.Bad, add, "the account has a server but no domain yet; only mail for %s is accepted, and it stays in the mailbox", here)
+		return endpoint.NewCheck("domains", wire.Bad, add, "the account has a server but no domain yet; only mail for %s is accepted, and it stays in the mailbox", here)
 	}
-	return endpoint.Verdict("domains", wire.Bad, add, "the account has no domain, so it cannot receive mail")
+	return endpoint.NewCheck("domains", wire.Bad, add, "the account has no domain, so it cannot receive mail")
 }
 
 // ofNoDomain is the same for the customer.
@@ -68,7 +68,7 @@ func (t *telling) ofNoDomain() words {
 
 // collects stands in the place of all checks of the way to a server.
 func (e *explaining) collects() wire.Check {
-	return endpoint.Verdict("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
+	return endpoint.NewCheck("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
 }
 
 // notInBox is nobodyAt for a domain that is not pushed.

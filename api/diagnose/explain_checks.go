@@ -22,18 +22,18 @@ func (e *explaining) lasting(t mail.Time) string { return ago(max(0, mail.At(e.n
 
 func (e *explaining) active() wire.Check {
 	if e.acct.Inactive != "" {
-		return endpoint.Verdict("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
+		return endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
 			"the account is inactive and its mail is rejected: %s", e.acct.Inactive)
 	}
-	return endpoint.Verdict("account", wire.OK, "", "the account is active")
+	return endpoint.NewCheck("account", wire.OK, "", "the account is active")
 }
 
 // intake is about this server, whoever the mail is for: its customers call one by one.
 func (e *explaining) intake() wire.Check {
 	if err := e.h.Admit(); err != nil {
-		return endpoint.Verdict("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
+		return endpoint.NewCheck("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
 	}
-	return endpoint.Verdict("intake", wire.OK, "", "this server is accepting new mail")
+	return endpoint.NewCheck("intake", wire.OK, "", "this server is accepting new mail")
 }
 
 func (e *explaining) domains() wire.Check {
@@ -56,33 +56,33 @@ func (e *explaining) domains() wire.Check {
 	}
 	switch {
 	case len(wrong) == 1:
-		return endpoint.Verdict("domains", worst, wrong[0].Advice, "%s", wrong[0].Found)
+		return endpoint.NewCheck("domains", worst, wrong[0].Advice, "%s", wrong[0].Found)
 	case len(wrong) > 1:
 		advice := "check each domain: bsmtpd dns check DOMAIN"
-		if domaindns.DNSOff(e.h.DNS) != "" {
+		if domaindns.DisabledReason(e.h.DNS) != "" {
 			advice = "check each domain: bsmtpd domain check DOMAIN"
 		}
-		return endpoint.Verdict("domains", worst, advice, "%d of %s failed the MX check", len(wrong), endpoint.Plural(checked, "domain"))
+		return endpoint.NewCheck("domains", worst, advice, "%d of %s failed the MX check", len(wrong), endpoint.Plural(checked, "domain"))
 	}
 	if c, found := e.bypass(); found {
 		return c
 	}
 	if worst == wire.OK {
-		return endpoint.Verdict("domains", wire.OK, "", "the MX records of %s point here", endpoint.Plural(min(len(e.out.Domains), maxCheckedDomains), "domain"))
+		return endpoint.NewCheck("domains", wire.OK, "", "the MX records of %s point here", endpoint.Plural(min(len(e.out.Domains), maxCheckedDomains), "domain"))
 	}
-	return endpoint.Verdict("domains", wire.Skipped, "", "%s; MX records not checked", endpoint.Plural(len(e.out.Domains), "domain"))
+	return endpoint.NewCheck("domains", wire.Skipped, "", "%s; MX records not checked", endpoint.Plural(len(e.out.Domains), "domain"))
 }
 
 // bypass tells of a way past the filter that the watch has found, and that MX records do not show.
 func (e *explaining) bypass() (_ wire.Check, found bool) {
-	if domaindns.DNSOff(e.h.DNS) != "" || e.acct.Inactive != "" {
+	if domaindns.DisabledReason(e.h.DNS) != "" || e.acct.Inactive != "" {
 		return wire.Check{}, false
 	}
 	var err error // of a damaged row the watch's own list tells
-	for w := range e.h.DNS.Rows().Statuses(e.acct.Login, findings.Key{}, &err) {
+	for w := range e.h.DNS.Findings().Statuses(e.acct.Login, findings.Key{}, &err) {
 		if f, wrong := w.Faults.Find(findings.Host); wrong && w.Removed == 0 {
 			e.bypassed = w.Domain
-			return endpoint.Verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
+			return endpoint.NewCheck("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
 		}
 	}
 	return wire.Check{}, false
@@ -92,12 +92,12 @@ func (e *explaining) routed() wire.Check {
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {
 			if c.Name == "route" && c.Verdict != wire.OK {
-				return endpoint.Verdict("route", c.Verdict, c.Advice, "%s: %s", d.Domain, c.Found)
+				return endpoint.NewCheck("route", c.Verdict, c.Advice, "%s: %s", d.Domain, c.Found)
 			}
 		}
 	}
 	if e.route == (directory.Route{}) {
-		return endpoint.Verdict("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
+		return endpoint.NewCheck("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
 	}
 	if e.moved != nil {
 		return e.movedAway()
@@ -107,43 +107,43 @@ func (e *explaining) routed() wire.Check {
 	}
 	for _, d := range e.out.Domains {
 		if d.Kind == "" && d.Route != e.route.String() {
-			return endpoint.Verdict("route", wire.OK, "", "mail is delivered to %s; some domains use a different route", e.route)
+			return endpoint.NewCheck("route", wire.OK, "", "mail is delivered to %s; some domains use a different route", e.route)
 		}
 	}
-	return endpoint.Verdict("route", wire.OK, "", "mail is delivered to %s", e.route)
+	return endpoint.NewCheck("route", wire.OK, "", "mail is delivered to %s", e.route)
 }
 
 func (e *explaining) port25() wire.Check {
 	name := "port25"
 	switch {
 	case e.probe == nil:
-		return endpoint.Verdict(name, wire.Skipped, "", "the customer's server was not probed")
+		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed")
 	case e.probe.Err != nil && e.offline():
-		return endpoint.Verdict(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.Err)
+		return endpoint.NewCheck(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil && e.moved != nil:
-		return endpoint.Verdict(name, wire.Bad, "the route was changed and may be wrong; see the route check", "%s is unreachable: %v", e.route, e.probe.Err)
+		return endpoint.NewCheck(name, wire.Bad, "the route was changed and may be wrong; see the route check", "%s is unreachable: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil:
-		return endpoint.Verdict(name, wire.Bad, reachAdvice(e.probe.Err, e.route), "%s is unreachable: %v", e.route, e.probe.Err)
+		return endpoint.NewCheck(name, wire.Bad, reachAdvice(e.probe.Err, e.route), "%s is unreachable: %v", e.route, e.probe.Err)
 	case !strings.HasPrefix(e.probe.banner, "2"):
 		e.out.Banner = e.probe.banner
-		return endpoint.Verdict(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %s", e.probe.remote, e.probe.banner)
+		return endpoint.NewCheck(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %s", e.probe.remote, e.probe.banner)
 	}
 	e.out.Banner = e.probe.banner
-	return endpoint.Verdict(name, wire.OK, "", "%s is reachable: %s", e.probe.remote, e.probe.banner)
+	return endpoint.NewCheck(name, wire.OK, "", "%s is reachable: %s", e.probe.remote, e.probe.banner)
 }
 
 func (e *explaining) banner() wire.Check {
 	switch {
 	case e.out.Banner == "":
-		return endpoint.Verdict("banner", wire.Skipped, "", "no banner recorded")
+		return endpoint.NewCheck("banner", wire.Skipped, "", "no banner recorded")
 	case smtpclient.IsPIX(e.out.Banner):
-		return endpoint.Verdict("banner", wire.Warn, "the customer should disable SMTP inspection ('no fixup protocol smtp'); until then, delivery uses a slower workaround",
+		return endpoint.NewCheck("banner", wire.Warn, "the customer should disable SMTP inspection ('no fixup protocol smtp'); until then, delivery uses a slower workaround",
 			"a PIX firewall masks the server's banner: %s", e.out.Banner)
 	}
 	if e.probe == nil {
-		return endpoint.Verdict("banner", wire.OK, "", "the last banner was not masked by a firewall: %s", e.out.Banner)
+		return endpoint.NewCheck("banner", wire.OK, "", "the last banner was not masked by a firewall: %s", e.out.Banner)
 	}
-	return endpoint.Verdict("banner", wire.OK, "", "the banner is not masked by a firewall")
+	return endpoint.NewCheck("banner", wire.OK, "", "the banner is not masked by a firewall")
 }
 
 // outcomes are what became of an attempt, in words.
@@ -176,7 +176,7 @@ func (e *explaining) failed() bool {
 func (e *explaining) lastAttempt() wire.Check {
 	q := &e.queue
 	if q.LastAttempt == 0 {
-		return endpoint.Verdict("last-attempt", wire.Skipped, "", "no delivery attempts yet")
+		return endpoint.NewCheck("last-attempt", wire.Skipped, "", "no delivery attempts yet")
 	}
 	failed := e.failed()
 	if e.busy() {
@@ -192,13 +192,13 @@ func (e *explaining) lastAttempt() wire.Check {
 	}
 	switch {
 	case failed && e.offline():
-		return endpoint.Verdict("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
+		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed:
-		return endpoint.Verdict("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
+		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
 	case q.LastReason != "" && (q.LastReason[0] == '4' || q.LastReason[0] == '5'):
-		return endpoint.Verdict("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
+		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
 	}
-	return endpoint.Verdict("last-attempt", wire.OK, "", "%s", text)
+	return endpoint.NewCheck("last-attempt", wire.OK, "", "%s", text)
 }
 
 // busy reports a session that is at work.
@@ -215,11 +215,11 @@ func (e *explaining) underWay() wire.Check {
 	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.since(q.Claim.Since), orUnknown(causes[q.Claim.Cause]))
 	switch before := text + "; previous attempt: " + e.ending(); {
 	case !e.failed() && !e.left.refused, e.sentSince(q.Claim.Since) > 0:
-		return endpoint.Verdict(name, wire.OK, "", "%s", text)
+		return endpoint.NewCheck(name, wire.OK, "", "%s", text)
 	case q.Failures > 1 && !e.offline():
-		return endpoint.Verdict(name, wire.Bad, later, "%s", before)
+		return endpoint.NewCheck(name, wire.Bad, later, "%s", before)
 	default:
-		return endpoint.Verdict(name, wire.Warn, later, "%s", before)
+		return endpoint.NewCheck(name, wire.Warn, later, "%s", before)
 	}
 }
 
@@ -248,16 +248,16 @@ func (e *explaining) presence() wire.Check {
 	missed, silent := p.TimedOutSession()
 	switch {
 	case e.unknown != nil:
-		return endpoint.Verdict("presence", wire.Warn, "this does not prevent delivery", "%v", e.unknown)
+		return endpoint.NewCheck("presence", wire.Warn, "this does not prevent delivery", "%v", e.unknown)
 	case silent:
-		return endpoint.Verdict("presence", wire.Warn, e.keeps()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
+		return endpoint.NewCheck("presence", wire.Warn, e.keeps()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
 			"the customer's session timed out without an accounting Stop; its last update was %s", e.since(missed.LastSeen))
 	case p.LastEvent == 0:
-		return endpoint.Verdict("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
+		return endpoint.NewCheck("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
 	case p.Online:
-		return endpoint.Verdict("presence", wire.OK, "", "the customer has been online for %s", e.lasting(p.Since))
+		return endpoint.NewCheck("presence", wire.OK, "", "the customer has been online for %s", e.lasting(p.Since))
 	}
-	return endpoint.Verdict("presence", wire.Warn, e.keeps(), "the customer has been offline for %s, since %s", e.lasting(p.Since), clockOf(p.Since))
+	return endpoint.NewCheck("presence", wire.Warn, e.keeps(), "the customer has been offline for %s, since %s", e.lasting(p.Since), clockOf(p.Since))
 }
 
 // keeps says what becomes of the mail of somebody who is offline.
@@ -279,7 +279,7 @@ const doubleRecent = 24 * time.Hour
 func (e *explaining) doubleLogin() wire.Check {
 	p := &e.online
 	if p.DuplicateLogins == 0 {
-		return endpoint.Verdict("double-login", wire.OK, "", "no duplicate logins detected")
+		return endpoint.NewCheck("double-login", wire.OK, "", "no duplicate logins detected")
 	}
 	v := wire.OK
 	advice := ""
@@ -287,7 +287,7 @@ func (e *explaining) doubleLogin() wire.Check {
 		v, advice = wire.Warn, "the login was used on two connections, or from an IP address that is not the account's; "+
 			"mail is delivered only to the fixed address; the customer should change the password or disconnect the other connection"
 	}
-	return endpoint.Verdict("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
+	return endpoint.NewCheck("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
 }
 
 func (e *explaining) debounce() wire.Check {
@@ -296,18 +296,18 @@ func (e *explaining) debounce() wire.Check {
 	until := q.LastLoginTrigger.Add(e.set.LoginWindow)
 	switch {
 	case q.LastLogin == 0:
-		return endpoint.Verdict("debounce", wire.OK, "", "no login has triggered delivery yet")
+		return endpoint.NewCheck("debounce", wire.OK, "", "no login has triggered delivery yet")
 	case q.LastLoginTrigger == 0 || now >= until:
-		return endpoint.Verdict("debounce", wire.OK, "", "the next login will trigger delivery immediately; the last login was %s", e.since(q.LastLogin))
+		return endpoint.NewCheck("debounce", wire.OK, "", "the next login will trigger delivery immediately; the last login was %s", e.since(q.LastLogin))
 	case q.Debounced == 0:
-		return endpoint.Verdict("debounce", wire.OK, "", "a login triggered delivery %s; logins can trigger it again in %s", e.since(q.LastLoginTrigger), ago(until.Sub(now)))
+		return endpoint.NewCheck("debounce", wire.OK, "", "a login triggered delivery %s; logins can trigger it again in %s", e.since(q.LastLoginTrigger), ago(until.Sub(now)))
 	}
 	found := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
 		endpoint.Plural(int(q.Debounced), "login"), e.since(q.LastLoginTrigger), ago(until.Sub(now)))
 	if q.Messages == 0 {
-		return endpoint.Verdict("debounce", wire.OK, "", "%s", found)
+		return endpoint.NewCheck("debounce", wire.OK, "", "%s", found)
 	}
-	return endpoint.Verdict("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),
+	return endpoint.NewCheck("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),
 		"%s", found)
 }
 
@@ -320,15 +320,15 @@ func (e *explaining) quota() wire.Check {
 	tidy := fmt.Sprintf("ask the customer to delete mail and empty Trash, or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
 	switch {
 	case e.use.Bytes >= e.limit && e.filledByMailbox():
-		return endpoint.Verdict("quota", wire.Bad, "new mail is rejected; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
+		return endpoint.NewCheck("quota", wire.Bad, "new mail is rejected; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
 	case percent >= 80 && e.filledByMailbox():
-		return endpoint.Verdict("quota", wire.Warn, "new mail will soon be rejected; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
+		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be rejected; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
 	case e.use.Bytes >= e.limit:
-		return endpoint.Verdict("quota", wire.Bad, fmt.Sprintf("new mail is rejected; drain the queue or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
+		return endpoint.NewCheck("quota", wire.Bad, fmt.Sprintf("new mail is rejected; drain the queue or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
 	case percent >= 80:
-		return endpoint.Verdict("quota", wire.Warn, fmt.Sprintf("new mail will soon be rejected; raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
+		return endpoint.NewCheck("quota", wire.Warn, fmt.Sprintf("new mail will soon be rejected; raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
 	}
-	return endpoint.Verdict("quota", wire.OK, "", "%s", text)
+	return endpoint.NewCheck("quota", wire.OK, "", "%s", text)
 }
 
 func (e *explaining) held() wire.Check {
@@ -337,11 +337,11 @@ func (e *explaining) held() wire.Check {
 	if h == nil && e.sus != nil {
 		h, what, undo = &e.sus.Hold, "delivery for "+string(e.sus.Scope)+" was suspended", "bsmtpd delivery resume "+string(e.sus.Scope)
 	}
-	if !queues.InForce(h, mail.At(e.now)) {
+	if !queues.IsHoldActive(h, mail.At(e.now)) {
 		if e.out.Queue != nil && e.out.Queue.HeldMessages > 0 {
 			return e.heldMessages(e.out.Queue.HeldMessages)
 		}
-		return endpoint.Verdict("hold", wire.OK, "", "no holds or suspensions")
+		return endpoint.NewCheck("hold", wire.OK, "", "no holds or suspensions")
 	}
 	text := fmt.Sprintf("%s by %s %s", what, h.By, e.since(h.At))
 	if h.Reason != "" {
@@ -350,7 +350,7 @@ func (e *explaining) held() wire.Check {
 	if h.Until != 0 {
 		text += ", until " + h.Until.Std().Format(time.RFC3339)
 	}
-	return endpoint.Verdict("hold", wire.Bad, "to resume delivery: "+undo, "%s", text)
+	return endpoint.NewCheck("hold", wire.Bad, "to resume delivery: "+undo, "%s", text)
 }
 
 // heldMessages tells of messages that are held one by one.
@@ -366,12 +366,12 @@ func (e *explaining) heldMessages(n int64) wire.Check {
 	if e.ruled {
 		undo = "see also the rule check"
 	}
-	return endpoint.Verdict("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
+	return endpoint.NewCheck("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
 }
 
 func (e *explaining) waiting() wire.Check {
 	if e.queue.Messages == 0 {
-		return endpoint.Verdict("queue", wire.OK, "", "the queue is empty")
+		return endpoint.NewCheck("queue", wire.OK, "", "the queue is empty")
 	}
 	v := wire.OK
 	oldest := time.Duration(0)
@@ -381,7 +381,7 @@ func (e *explaining) waiting() wire.Check {
 	if oldest > time.Hour {
 		v = wire.Warn
 	}
-	return endpoint.Verdict("queue", v, "", "%s (%s) queued, the oldest for %s", endpoint.Plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), ago(oldest))
+	return endpoint.NewCheck("queue", v, "", "%s (%s) queued, the oldest for %s", endpoint.Plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), ago(oldest))
 }
 
 func (e *explaining) next() wire.Check {
@@ -389,18 +389,18 @@ func (e *explaining) next() wire.Check {
 	now := mail.At(e.now)
 	switch {
 	case q.Messages == 0:
-		return endpoint.Verdict("next-attempt", wire.OK, "", "no attempt needed; the queue is empty")
+		return endpoint.NewCheck("next-attempt", wire.OK, "", "no attempt needed; the queue is empty")
 	case e.busy():
-		return endpoint.Verdict("next-attempt", wire.OK, "", "%s", e.atWork())
+		return endpoint.NewCheck("next-attempt", wire.OK, "", "%s", e.atWork())
 	case q.Hold != nil || e.sus != nil:
-		return endpoint.Verdict("next-attempt", wire.Warn, "see the hold check", "no attempts are made while the queue is on hold or delivery is suspended")
+		return endpoint.NewCheck("next-attempt", wire.Warn, "see the hold check", "no attempts are made while the queue is on hold or delivery is suspended")
 	case e.lent != 0:
-		return endpoint.Verdict("next-attempt", wire.Warn, "messages that the client does not delete are delivered after it disconnects",
+		return endpoint.NewCheck("next-attempt", wire.Warn, "messages that the client does not delete are delivered after it disconnects",
 			"delivery is paused; a POP3 client has had the queue locked for %s", e.lasting(e.lent))
 	case q.Next == 0:
-		return endpoint.Verdict("next-attempt", wire.Bad, "this is unexpected, and the watchdog will correct it within minutes; to retry now, use 'bsmtpd queue retry'", "mail is queued but no delivery attempt is scheduled")
+		return endpoint.NewCheck("next-attempt", wire.Bad, "this is unexpected, and the watchdog will correct it within minutes; to retry now, use 'bsmtpd queue retry'", "mail is queued but no delivery attempt is scheduled")
 	case q.Next <= now:
-		return endpoint.Verdict("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causes[q.Cause]))
+		return endpoint.NewCheck("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causes[q.Cause]))
 	}
-	return endpoint.Verdict("next-attempt", wire.OK, "", "in %s, at %s (%s)", ago(q.Next.Sub(now)), q.Next.Std().Format(time.RFC3339), orUnknown(causes[q.Cause]))
+	return endpoint.NewCheck("next-attempt", wire.OK, "", "in %s, at %s (%s)", ago(q.Next.Sub(now)), q.Next.Std().Format(time.RFC3339), orUnknown(causes[q.Cause]))
 }

@@ -42,13 +42,13 @@ func (e *explaining) forwards() (c wire.Check, ok bool) {
 		return c, false
 	}
 	if e.dead = e.findDead(all); e.dead == nil {
-		return endpoint.Verdict("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
+		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
 	}
 	d, v := e.dead, wire.Bad
 	if d.keep {
 		v = wire.Warn
 	}
-	return endpoint.Verdict("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", d.from),
+	return endpoint.NewCheck("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", d.from),
 		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", d.from, d.to, endpoint.Plural(d.times, "message"), e.since(d.last), d.words), true
 }
 

@@ -75,7 +75,7 @@ func (e *explaining) findMoved(domains []directory.Domain) error {
 // notTried is the finding about a new route over which no mail has gone yet: that something answers there does not say
 // that it takes this customer's mail.
 func (e *explaining) notTried() wire.Check {
-	return endpoint.Verdict("route", wire.Warn, fmt.Sprintf("test whether the new server accepts the customer's mail: bsmtpd account route %s %s --dry-run", e.acct.Login, ownRoute(e.acct.Route)),
+	return endpoint.NewCheck("route", wire.Warn, fmt.Sprintf("test whether the new server accepts the customer's mail: bsmtpd account route %s %s --dry-run", e.acct.Login, ownRoute(e.acct.Route)),
 		"at %s, %s changed the route from %s to %s; no mail has been sent over the new route yet", clockOf(e.untried.at), e.untried.by, e.untried.from, e.route)
 }
 
@@ -128,7 +128,7 @@ func (e *explaining) movedAway() wire.Check {
 	if m.taken != 0 {
 		text += fmt.Sprintf("; the last successful delivery was to %s at %s", m.from, clockOf(m.taken))
 	}
-	return endpoint.Verdict("route", v, "if the change was a mistake, revert it: "+m.putsBack, "%s", text)
+	return endpoint.NewCheck("route", v, "if the change was a mistake, revert it: "+m.putsBack, "%s", text)
 }
 
 func clockOf(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }

@@ -40,7 +40,7 @@ func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.
 	if held > 0 {
 		v, text = wire.Bad, text+" and is holding "+endpoint.Plural(int(held), "message")
 	}
-	return endpoint.Verdict("rule", v, advice, "%s", text)
+	return endpoint.NewCheck("rule", v, advice, "%s", text)
 }
 
 // ruleChecks tell of the rules that keep some of somebody's mail, and of those in force that single him out.
@@ -64,7 +64,7 @@ func (e *explaining) byRules() ([]wire.Check, error) {
 	login := e.acct.Login
 	domains, err := e.h.Node.Directory().DomainsOf(login)
 	held := map[rulebook.ID]int64{}
-	for _, q := range queues.QueuesOf(login) {
+	for _, q := range queues.AccountQueues(login) {
 		for id := range e.h.Rules.Rulebook().HeldMessages(q, &err) {
 			held[id], e.ruled = held[id]+1, true
 		}
@@ -98,7 +98,7 @@ func (l *look) ruled() {
 	for i := range l.rulebook {
 		switch r := &l.rulebook[i]; {
 		case r.Forgotten():
-			found, advice := filtering.Forgotten(r)
+			found, advice := filtering.DescribeLeftoverHolds(r)
 			l.say("held", wire.Warn, "rules", "R"+found[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
 		case !r.Ended && r.RuleTerms == wire.RuleTerms{Action: r.Action, Way: r.Way, Reply: r.Reply, Permanent: r.Permanent, Rate: r.Rate}:
 			l.say("held", wire.Warn, "rules", fmt.Sprintf("Rule %d is active: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("Reason given by %s: %s", r.By, r.Reason),

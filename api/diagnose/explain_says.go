@@ -333,7 +333,7 @@ func (t *telling) ofHold(c *wire.Check) words {
 	switch {
 	case c.Verdict == wire.OK:
 		return words{}
-	case queues.InForce(h, mail.At(t.now)):
+	case queues.IsHoldActive(h, mail.At(t.now)):
 		return words{key: key, age: t.ago(h.At), said: holdReason(h, t.locale)}
 	}
 	return words{key: "hold-some", n: int(t.out.Queue.HeldMessages)}

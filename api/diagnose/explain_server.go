@@ -31,18 +31,18 @@ var remedies = map[replyclass.Class]string{
 func (e *explaining) server() wire.Check {
 	t := e.trouble
 	if t == nil && e.partly() {
-		return endpoint.Verdict("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
+		return endpoint.NewCheck("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
 			e.left.domain, e.lasting(e.left.since), e.left.reply)
 	}
 	if t == nil && e.left.unknown.Address != "" {
-		return endpoint.Verdict("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.unknownUser())
+		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.unknownUser())
 	}
 	if t == nil {
-		return endpoint.Verdict("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
+		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
 	advice := e.remedy(replyclass.Class(t.Rejection.Category), t.Rejection.Reply)
 	if t.Since < e.acct.Changed {
-		return endpoint.Verdict("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
+		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
 			"the customer's server refused all mail before the account was last changed: %s", t.Rejection.Reply)
 	}
 	found := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.lasting(t.Since), t.Rejection.Remote, t.Rejection.Reply)
@@ -52,7 +52,7 @@ func (e *explaining) server() wire.Check {
 	if e.left.unknown.Address != "" {
 		found += "; " + e.unknownUser()
 	}
-	return endpoint.Verdict("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", found)
+	return endpoint.NewCheck("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", found)
 }
 
 // unknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
@@ -129,7 +129,7 @@ func (e *explaining) returned() (wire.Check, error) {
 	n, last := 0, spool.TrashEntry{}
 	letters, lastLetter := 0, spool.TrashEntry{}
 	for r := range e.h.Node.Spool().QueueTrash(spool.AccountQueue(e.acct.Login), 0, &err) {
-		if len(r.Bounced) == 0 || queues.RemovedBefore(e.acct, &r) {
+		if len(r.Bounced) == 0 || queues.IsFromFormerAccount(e.acct, &r) {
 			continue
 		}
 		if r.Message.From.IsNull() { // nobody is told of these, nor would anybody notice
@@ -149,16 +149,16 @@ func (e *explaining) returned() (wire.Check, error) {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return wire.Check{}, err
 	case n == 0 && letters > 0:
-		return endpoint.Verdict("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
+		return endpoint.NewCheck("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
 			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(letters, "message"), ago(e.set.TrashRetention), e.since(lastLetter.At), lastLetter.Reason), nil
 	case n == 0:
-		return endpoint.Verdict("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
+		return endpoint.NewCheck("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
 	}
 	e.back, e.backUntil = n, last.Until
 	count := endpoint.Plural(n, "message")
 	if n == maxReturned {
 		count = fmt.Sprintf("at least %d messages", n)
 	}
-	return endpoint.Verdict("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
+	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
 		"%s bounced in the last %s, most recently %s: %s", count, ago(e.set.TrashRetention), e.since(last.At), last.Reason), nil
 }

@@ -46,7 +46,7 @@ func (e *explaining) turnedAway() (c wire.Check, ok bool) {
 	if last == nil {
 		return c, false
 	}
-	return endpoint.Verdict("refused", wire.Warn, fmt.Sprintf("the senders received an error; to list rejected mail: bsmtpd history search --account %s --verdict reject", e.acct.Login),
+	return endpoint.NewCheck("refused", wire.Warn, fmt.Sprintf("the senders received an error; to list rejected mail: bsmtpd history search --account %s --verdict reject", e.acct.Login),
 		"%s for this account %s rejected in the last 24 hours, most recently %s from %s: %s", endpoint.Plural(int(e.turned.times), "message"), wasWere(e.turned.times), e.since(last.At), last.From, cmp.Or(last.Reply, last.Reason)), true
 }
 

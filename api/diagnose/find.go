@@ -54,7 +54,7 @@ type seeking struct {
 func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	Query string `query:"q" required:"true" maxLength:"320" doc:"an email address, domain, login, IP address or queue ID"`
 }) (*endpoint.Response[wire.Found], error) {
-	text := strings.Trim(endpoint.Pasted(in.Query), "<>\"', ")
+	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
 	f := &seeking{h: h, dir: h.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
 		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address or queue ID")
@@ -74,7 +74,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 // sendsFrom reports whether mail leaves our servers from an address, to customers or to the world. Nodes that
 // are not reached are left out.
 func (h *FindHandler) sendsFrom(ctx context.Context, ip netip.Addr) bool {
-	members, err := h.Addresses.AllExits(ctx)
+	members, err := h.Addresses.MemberPools(ctx)
 	if err != nil {
 		return false
 	}
@@ -120,7 +120,7 @@ func (f *seeking) message(p history.AttemptID) error {
 		return err
 	}
 	if len(rows) > 0 {
-		f.attempt(tracking.HistoryOut(&rows[0]))
+		f.attempt(tracking.EntryToWire(&rows[0]))
 		return nil
 	}
 	if p.Seq != 0 {
@@ -128,7 +128,7 @@ func (f *seeking) message(p history.AttemptID) error {
 	}
 	hits, err := f.h.Search.ByID(endpoint.Caller{}, p.ID)
 	if len(hits) > 0 {
-		h := queues.RowOut(&hits[0])
+		h := queues.ToQueueRow(&hits[0])
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: h.QueueID, Time: hits[0].Arrived.Std(), Sender: h.Sender, Account: h.Account, State: h.QueueName})
 	}
 	if err == nil && len(hits) == 0 {
@@ -148,13 +148,13 @@ func (f *seeking) attempt(row wire.HistoryRow) {
 func (f *seeking) attempts(what string, q *history.Query) error {
 	q.AllAccounts = q.Login == ""
 	f.looked(what)
-	if err := f.h.History.Narrow(q); err != nil {
+	if err := f.h.History.NarrowToAccount(q); err != nil {
 		return err
 	}
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxTries)
 	rows := make([]wire.HistoryRow, 0, len(page.Entries))
 	for i := range page.Entries {
-		rows = append(rows, tracking.HistoryOut(&page.Entries[i]))
+		rows = append(rows, tracking.EntryToWire(&page.Entries[i]))
 	}
 	messages := wire.Fold(rows)
 	for _, m := range messages[:min(len(messages), maxFound)] {

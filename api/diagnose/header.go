@@ -26,7 +26,7 @@ type SenderHandler struct {
 // RegisterHeader adds the check of a summary field. The keys are secret, so the message's fields
 // come here, and its text stays where it is.
 func (h *SenderHandler) RegisterHeader(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/header/check", "messages", "check-header",
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/header/check", "messages", "check-header",
 		"Check from its headers whether a message passed through this system", endpoint.ScopeRead)), h.checkHeader)
 }
 

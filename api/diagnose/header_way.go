@@ -112,7 +112,7 @@ func (h *SenderHandler) taken(c endpoint.Caller, step hop, to string, within tim
 	}
 	var last *wire.HistoryRow
 	for _, e := range slices.Backward(page.Entries) { // the newest stands first
-		if row := tracking.HistoryOut(&e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
+		if row := tracking.EntryToWire(&e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
 			if last = &row; !row.Time.Before(step.at) {
 				break
 			}
@@ -131,11 +131,11 @@ func (h *SenderHandler) doubt(hops []hop, row *wire.HistoryRow, out *wire.Header
 	page, err := h.Node.History().Search(&history.Query{AllAccounts: true, Client: netip.PrefixFrom(from, from.BitLen()),
 		Since: mail.At(row.Time.Add(-clocksDiffer)), Until: mail.At(row.Time.Add(clocksDiffer))}, history.Cursor{}, maxNear)
 	if err != nil {
-		return endpoint.Passable(err)
+		return endpoint.IgnoreCorrupt(err)
 	}
 	seen := map[string]bool{row.ID: true}
 	for _, e := range page.Entries {
-		if one := tracking.HistoryOut(&e); one.State != "refused" {
+		if one := tracking.EntryToWire(&e); one.State != "refused" {
 			seen[one.ID] = true
 		}
 	}
@@ -223,11 +223,11 @@ func (h *SenderHandler) serverOf(row *wire.HistoryRow) (string, error) {
 	r := ranking{h: h, now: h.Node.Now(), since: mail.At(row.Time.Add(-time.Hour)), by: map[relay.Client]*wire.RelaySender{}}
 	c, err := r.sender(from{login: row.Account, addr: addr})
 	if err != nil {
-		return "", endpoint.Passable(err)
+		return "", endpoint.IgnoreCorrupt(err)
 	}
 	one := r.of(c)
 	if err := r.name(c); err != nil || len(one.Servers) != 1 {
-		return "", endpoint.Passable(err)
+		return "", endpoint.IgnoreCorrupt(err)
 	}
 	return one.Servers[0], nil
 }
@@ -256,8 +256,8 @@ func (h *SenderHandler) strange(c endpoint.Caller, hops []hop, out *wire.HeaderC
 func (h *SenderHandler) whose(a netip.Addr) (mail.Login, error) {
 	login, err := h.Node.Directory().ByAddress(a)
 	if login != "" || err != nil {
-		return login, endpoint.Passable(err)
+		return login, endpoint.IgnoreCorrupt(err)
 	}
 	server, _, err := h.Node.Relay().ByAddress(a)
-	return server.Login, endpoint.Passable(err)
+	return server.Login, endpoint.IgnoreCorrupt(err)
 }

@@ -26,7 +26,7 @@ func (h *OverviewHandler) accessLines(stop <-chan struct{}) (accessLines, error)
 	var err error
 	n := 0
 	for p := range h.Node.Directory().Presences("", now, life, &err) {
-		if n++; n%endpoint.PageRows == 0 && isClosed(stop) {
+		if n++; n%endpoint.PageSize == 0 && isClosed(stop) {
 			return out, errStopped
 		}
 		if !p.Online {

@@ -44,7 +44,7 @@ type OverviewHandler struct {
 
 // RegisterOverview adds the overview endpoints to the API.
 func (h *OverviewHandler) RegisterOverview(a huma.API) {
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
 }
 
 // counts are figures that are kept ready.
@@ -92,7 +92,7 @@ func (h *OverviewHandler) countAround(stop <-chan struct{}) (out *around, err er
 	})
 	out = &around{}
 	out.cluster, err = h.Cluster.State(ctx)
-	if errors.Is(err, nodes.ErrAlone) {
+	if errors.Is(err, nodes.ErrStandalone) {
 		out.cluster, err = h.alone(), nil
 	}
 	if err != nil {

@@ -254,7 +254,7 @@ func (l *look) suspended() {
 	n := 0
 	for i := range l.suspensions {
 		s := &l.suspensions[i]
-		if !queues.InForce(&s.Hold, l.now) {
+		if !queues.IsHoldActive(&s.Hold, l.now) {
 			continue
 		}
 		if n++; s.Scope != spool.ScopeAll {

@@ -31,8 +31,8 @@ func (a *around) short(h *OverviewHandler) bool {
 
 // weighTrash counts what was removed and still takes room.
 func (h *OverviewHandler) weighTrash(stop <-chan struct{}) (out wire.Waiting, err error) {
-	for r := range h.Search.FindTrash(&queues.Matcher{State: wire.StateTrash, AndDeleted: true}, queues.Cursor{}, &err) {
-		if out.Messages++; out.Messages%endpoint.PageRows == 0 && isClosed(stop) {
+	for r := range h.Search.FindTrash(&queues.Matcher{State: wire.StateTrash, IncludeDeleted: true}, queues.Cursor{}, &err) {
+		if out.Messages++; out.Messages%endpoint.PageSize == 0 && isClosed(stop) {
 			return out, errStopped
 		}
 		out.Bytes += r.Message.Size

@@ -39,7 +39,7 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 		t.Hosts = append(t.Hosts, a.String())
 	}
 	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.Sources()),
-		RouteGuards: h.Addresses.RouteFence, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, ConnContext: ctx} // ctx ends it before
+		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, ConnContext: ctx} // ctx ends it before
 	remote, banner, err := c.FetchBanner(ctx, t)
 	return probe{remote.String(), banner, err}
 }

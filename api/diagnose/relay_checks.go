@@ -37,13 +37,13 @@ func (e *outlook) focus() ([]wire.Check, error) {
 		switch {
 		case m == nil:
 		case m.Hold != nil:
-			out = append(out, quoting(endpoint.Verdict("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
+			out = append(out, quoting(endpoint.NewCheck("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
 				m.To[0].Address, m.Hold.By, e.lasting(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
 		case w.paused != nil:
-			out = append(out, quoting(endpoint.Verdict("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
+			out = append(out, quoting(endpoint.NewCheck("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
 				m.To[0].Address, w.paused.By, e.lasting(w.paused.At), w.paused.Reason), w.paused.Reason))
 		default:
-			out = append(out, quoting(endpoint.Verdict("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
+			out = append(out, quoting(endpoint.NewCheck("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
 				m.To[0].Address, e.lasting(m.Arrived), endpoint.Plural(w.tried(m), "attempt"), w.words()), cmp.Or(w.last.String(), w.LastReason)))
 		}
 	}
@@ -52,12 +52,12 @@ func (e *outlook) focus() ([]wire.Check, error) {
 
 func (e *outlook) active() ([]wire.Check, error) {
 	if e.acct.Inactive != "" {
-		return []wire.Check{quoting(endpoint.Verdict("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
+		return []wire.Check{quoting(endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
 	}
 	if strings.EqualFold(e.of, string(e.acct.Login)) {
-		return []wire.Check{endpoint.Verdict("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
+		return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
 	}
-	return []wire.Check{endpoint.Verdict("account", wire.OK, "", "%s belongs to account %s, which is active", e.of, e.acct.Login)}, nil
+	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "%s belongs to account %s, which is active", e.of, e.acct.Login)}, nil
 }
 
 // sender is what people call a client: not all of them are servers.
@@ -108,13 +108,13 @@ func (e *outlook) trusted() ([]wire.Check, error) {
 			if a, err := netip.ParseAddr(server); err == nil {
 				advice = fmt.Sprintf("its mail to other customers on port 25 is filtered like any external mail (to reject it, run \"bsmtpd block add %s\"); %s", a, advice)
 			}
-			out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", found), s.Client.String()))
+			out = append(out, quoting(endpoint.NewCheck("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", found), s.Client.String()))
 			continue
 		}
-		out = append(out, quoting(endpoint.Verdict("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.FormatTime(s.SuspectUntil(e.now))), s.Client.String()))
+		out = append(out, quoting(endpoint.NewCheck("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.FormatTime(s.SuspectUntil(e.now))), s.Client.String()))
 	}
 	if len(out) == 0 {
-		out = append(out, endpoint.Verdict("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
+		out = append(out, endpoint.NewCheck("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
 	}
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
@@ -144,11 +144,11 @@ func (e *outlook) limits() ([]wire.Check, error) {
 		if l.Scope != "" {
 			what += " (" + l.Scope + ")"
 		}
-		out = append(out, endpoint.Verdict("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
+		out = append(out, endpoint.NewCheck("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
 			"the account has sent %s and is at its sending limit until %s", what, relay.FormatTime(l.Until)))
 	}
 	if len(out) == 0 {
-		out = append(out, endpoint.Verdict("limit", wire.OK, "", "%s", none))
+		out = append(out, endpoint.NewCheck("limit", wire.OK, "", "%s", none))
 	}
 	return out, nil
 }
@@ -186,10 +186,10 @@ func (e *outlook) refusals() ([]wire.Check, error) {
 		if waits(&r) && (e.now.Sub(r.At) > comesAgain || !device && e.takenSince(&r)) {
 			v, advice, found = wire.OK, "", "no longer deferred: "+found
 		}
-		out = append(out, quoting(endpoint.Verdict("refused", v, advice, "%s", found), heard))
+		out = append(out, quoting(endpoint.NewCheck("refused", v, advice, "%s", found), heard))
 	}
 	if out = append(out, e.astray()...); len(out) == 0 {
-		out = append(out, endpoint.Verdict("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
+		out = append(out, endpoint.NewCheck("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
 	}
 	return out, nil
 }
@@ -204,7 +204,7 @@ func (e *outlook) astray() []wire.Check {
 			continue
 		}
 		heard := one.Reply
-		return []wire.Check{quoting(endpoint.Verdict("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
+		return []wire.Check{quoting(endpoint.NewCheck("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
 			"%s last received this reply %s: %s", sender(c), e.since(one.At), heard), heard)}
 	}
 	return nil
@@ -234,7 +234,7 @@ func (e *outlook) strangers() ([]wire.Check, error) {
 		if !knocks {
 			advice += "; also configure it to use the submission port (usually 587) instead of the MX port"
 		}
-		out = append(out, quoting(endpoint.Verdict("stranger", wire.Warn, advice,
+		out = append(out, quoting(endpoint.NewCheck("stranger", wire.Warn, advice,
 			"unregistered host %s tried to send as %s %s", one.Client, one.From, e.since(one.At)), fmt.Sprintf("%s (%s)", one.Client, one.From)))
 	}
 	return out, nil
@@ -258,7 +258,7 @@ func (e *outlook) turnedAway() iter.Seq[*history.Entry] {
 		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
 		for _, d := range domains[:min(len(domains), maxNamed)] {
 			page, err := e.h.Node.History().Search(&history.Query{AllAccounts: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
-				Since: e.now.Add(-refusalsLast)}, history.Cursor{}, endpoint.PageRows)
+				Since: e.now.Add(-refusalsLast)}, history.Cursor{}, endpoint.PageSize)
 			if err != nil {
 				return
 			}
@@ -333,7 +333,7 @@ const maxWaiting = 5
 
 func (e *outlook) waiting() ([]wire.Check, error) {
 	if len(e.queues) == 0 {
-		return []wire.Check{endpoint.Verdict("queue", wire.OK, "", "no outbound mail is queued")}, nil
+		return []wire.Check{endpoint.NewCheck("queue", wire.OK, "", "no outbound mail is queued")}, nil
 	}
 	var out []wire.Check
 	for i := range e.queues[:min(len(e.queues), maxWaiting)] {
@@ -345,22 +345,22 @@ func (e *outlook) waiting() ([]wire.Check, error) {
 			if w.hold.By == relay.Actor {
 				advice = "the mail is released when the server is unblocked"
 			}
-			out = append(out, quoting(endpoint.Verdict("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason given")), string(w.Name[len("out/"):])))
+			out = append(out, quoting(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason given")), string(w.Name[len("out/"):])))
 		case w.paused != nil:
-			out = append(out, quoting(endpoint.Verdict("queue", wire.Bad, "to resume delivery: "+w.resumes, "%s; %s paused delivery to this destination %s ago: %s",
+			out = append(out, quoting(endpoint.NewCheck("queue", wire.Bad, "to resume delivery: "+w.resumes, "%s; %s paused delivery to this destination %s ago: %s",
 				found, w.paused.By, e.lasting(w.paused.At), cmp.Or(w.paused.Reason, "no reason given")), string(w.Name[len("out/"):])))
 		case w.Failing || w.last.Code != 0:
-			out = append(out, quoting(endpoint.Verdict("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(w.Name), "%s; last result: %s", found, w.words()),
+			out = append(out, quoting(endpoint.NewCheck("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(w.Name), "%s; last result: %s", found, w.words()),
 				strings.TrimSuffix(string(w.Name[len("out/"):])+": "+cmp.Or(w.last.String(), w.LastReason), ": ")))
 		default:
-			out = append(out, endpoint.Verdict("queue", wire.OK, "", "%s; awaiting delivery", found))
+			out = append(out, endpoint.NewCheck("queue", wire.OK, "", "%s; awaiting delivery", found))
 		}
 	}
 	if more := len(e.queues) - maxWaiting; more > 0 {
-		out = append(out, endpoint.Verdict("queue", wire.OK, "", "mail is also queued for %s", endpoint.Plural(more, "other domain")))
+		out = append(out, endpoint.NewCheck("queue", wire.OK, "", "mail is also queued for %s", endpoint.Plural(more, "other domain")))
 	}
 	if e.partial {
-		out = append(out, endpoint.Verdict("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxLookedAt))
+		out = append(out, endpoint.NewCheck("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxLookedAt))
 	}
 	return out, nil
 }
@@ -375,10 +375,10 @@ func (e *outlook) senders() ([]wire.Check, error) {
 		return nil, err
 	}
 	if len(names) == 0 {
-		return []wire.Check{endpoint.Verdict("sender", wire.Warn, fmt.Sprintf("register the server: bsmtpd relay server add %s ADDRESS", e.acct.Login),
+		return []wire.Check{endpoint.NewCheck("sender", wire.Warn, fmt.Sprintf("register the server: bsmtpd relay server add %s ADDRESS", e.acct.Login),
 			"the account has no registered servers; unauthenticated clients get \"554 5.7.1 relay access denied\"")}, nil
 	}
-	return []wire.Check{endpoint.Verdict("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", join(names, 5))}, nil
+	return []wire.Check{endpoint.NewCheck("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", join(names, 5))}, nil
 }
 
 // join names the first few.

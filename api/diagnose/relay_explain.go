@@ -43,7 +43,7 @@ var messageChecks = relayChecks[:3]
 
 // RegisterRelayExplain adds the outbound explanation endpoints to the API.
 func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", endpoint.ScopeRead)), h.explainRelay)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", endpoint.ScopeRead)), h.explainRelay)
 }
 
 // outlook gathers the facts about what an account sends.
@@ -82,7 +82,7 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 		return nil, err
 	}
 	acct, err := h.Node.Directory().Account(login)
-	if e.acct, err = endpoint.Found(acct, err, "account", login); err != nil {
+	if e.acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 		return nil, err
 	}
 	if err := e.walk(); err != nil {
@@ -119,8 +119,8 @@ func (e *outlook) whose(c endpoint.Caller) (mail.Login, error) {
 	if err == nil && login == "" {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.of, e.elsewhere()))
 	}
-	if c.Account != "" && (err != nil || !c.Sees(login)) {
-		return "", c.NotHis()
+	if c.Account != "" && (err != nil || !c.CanSee(login)) {
+		return "", c.NotFoundError()
 	}
 	return login, err
 }
@@ -188,7 +188,7 @@ func (e *outlook) owner() (mail.Login, error) {
 	names, err := node.Spool().QueuesContaining(id)
 	for _, q := range names {
 		m, ok, merr := node.Spool().Message(q, id)
-		if merr == nil && ok && queues.SenderOf(e.h.Node.Directory(), &m) != "" {
+		if merr == nil && ok && queues.SenderAccount(e.h.Node.Directory(), &m) != "" {
 			e.id = id
 			return m.Sender.Login, nil
 		}
@@ -220,7 +220,7 @@ func (e *outlook) byMessageID() (login mail.Login, err error) {
 			if looked++; looked > maxLookedAt {
 				return "", err
 			}
-			if m.Sender == nil || e.his != "" && m.Sender.Login != e.his || queues.SenderOf(e.h.Node.Directory(), &m) == "" {
+			if m.Sender == nil || e.his != "" && m.Sender.Login != e.his || queues.SenderAccount(e.h.Node.Directory(), &m) == "" {
 				continue
 			}
 			if n++; n > maxHeaders {
@@ -284,7 +284,7 @@ func (e *outlook) walk() error {
 		if w.messages > 0 {
 			if sus, serr := rows.ActiveSuspension(q.Name, e.now); serr == nil && sus != nil {
 				w.paused, w.resumes = &sus.Hold, "bsmtpd delivery resume "+string(sus.Scope)
-			} else if queues.InForce(q.Hold, e.now) {
+			} else if queues.IsHoldActive(q.Hold, e.now) {
 				w.paused, w.resumes = q.Hold, "bsmtpd queue release "+string(q.Name)
 			}
 			e.queues = append(e.queues, w)

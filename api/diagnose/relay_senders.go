@@ -101,7 +101,7 @@ func (r *ranking) count(ctx context.Context, way history.Direction) error {
 	known := map[from]relay.Client{}
 	q := &history.Query{AllAccounts: true, Direction: way, Since: r.since}
 	for at, n := (history.Cursor{}), 0; ctx.Err() == nil; {
-		page, err := rows.Search(q, at, endpoint.PageRows)
+		page, err := rows.Search(q, at, endpoint.PageSize)
 		if err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (r *ranking) held() (err error) {
 		if !q.Name.IsOutbound() {
 			break
 		}
-		if q.Held == 0 && !queues.InForce(q.Hold, r.now) {
+		if q.Held == 0 && !queues.IsHoldActive(q.Hold, r.now) {
 			continue
 		}
 		for m := range rows.Messages(q.Name, 0, &err) {
@@ -220,7 +220,7 @@ func (r *ranking) held() (err error) {
 				r.partial = true
 				return nil
 			}
-			if m.Sender == nil || m.Sender.Forwarded || m.Arrived < r.since || seen[m.ID] || !queues.InForce(m.Hold, r.now) && !queues.InForce(q.Hold, r.now) {
+			if m.Sender == nil || m.Sender.Forwarded || m.Arrived < r.since || seen[m.ID] || !queues.IsHoldActive(m.Hold, r.now) && !queues.IsHoldActive(q.Hold, r.now) {
 				continue
 			}
 			seen[m.ID] = true

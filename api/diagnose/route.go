@@ -39,16 +39,16 @@ type RouteHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *RouteHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkTravel)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkTravel)
 }
 
 func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.RouteOrder
 }) (*endpoint.Response[wire.RouteTrial], error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -80,12 +80,12 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.RouteOrder
 }) (*endpoint.Response[wire.RouteTrial], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
 	acct, err := h.Node.Directory().Account(d.Login)
-	if acct, err = endpoint.Found(acct, err, "account", d.Login); err != nil {
+	if acct, err = endpoint.RequireFound(acct, err, "account", d.Login); err != nil {
 		return nil, err
 	}
 	d.CustomerRoute = false // the route under test is the caller's
@@ -108,7 +108,7 @@ func (h *RouteHandler) reroute(ctx context.Context, order *wire.RouteOrder, acct
 		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")
 	}
 	if !order.DryRun {
-		if err := c.IsRecent(); err != nil {
+		if err := c.CheckRecentCustomerLogin(); err != nil {
 			return nil, err
 		}
 	}

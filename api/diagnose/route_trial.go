@@ -50,7 +50,7 @@ func (h *RouteHandler) newRouteTrial(ctx context.Context, locale string, acct *d
 	if locale == string(directory.LocaleNL) {
 		t.book = i18n.Parse(routeNL)
 	}
-	addrs, _, _, err := h.Addresses.AllSources(ctx)
+	addrs, _, _, err := h.Addresses.PushSources(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (h *RouteHandler) newRouteTrial(ctx context.Context, locale string, acct *d
 	}
 	byCustomer := endpoint.CallerOf(ctx).Account != ""
 	if byCustomer || directory.IsCustomerRoute(acct, d) {
-		if t.fence, err = h.Addresses.FenceFor(ctx, acct, h.Addresses.OwnAddresses); err != nil {
+		if t.fence, err = h.Addresses.NewRouteGuard(ctx, acct, h.Addresses.OwnAddresses); err != nil {
 			return nil, err
 		}
 	}

@@ -34,7 +34,7 @@ type StatusHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *StatusHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.Needs(endpoint.IfCan, endpoint.Operation("GET", "/status", "status", "status", "Get the node's health and totals", endpoint.ScopeRead)), h.status)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.BestEffort, endpoint.Operation("GET", "/status", "status", "status", "Get the node's health and totals", endpoint.ScopeRead)), h.status)
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
@@ -46,7 +46,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	if h.Confined != nil {
 		out.Confinement = h.Confined()
 	}
-	if err := endpoint.LagOf(ctx); err != nil {
+	if err := endpoint.LagError(ctx); err != nil {
 		out.Warnings = append(out.Warnings, "this node's data may be stale: "+err.Error())
 	}
 	now := h.Node.Now()
@@ -97,7 +97,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	}
 	out.Sweep = sweep.Std()
 	dormant, err := h.Settings.DormantListWarnings()
-	if endpoint.Passable(err) != nil {
+	if endpoint.IgnoreCorrupt(err) != nil {
 		return nil, err
 	}
 	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
@@ -113,7 +113,7 @@ func (h *StatusHandler) addRules(out *wire.Status) error {
 	}
 	for i := range all {
 		if all[i].Forgotten() {
-			found, advice := filtering.Forgotten(&all[i])
+			found, advice := filtering.DescribeLeftoverHolds(&all[i])
 			out.Warnings = append(out.Warnings, found+": "+advice)
 		}
 	}
@@ -125,7 +125,7 @@ func (h *StatusHandler) heldIn(q *spool.Queue, rules queues.Suspensions, now mai
 	switch {
 	case !q.Name.IsPushed():
 		return 0, nil
-	case queues.InForce(q.Hold, now) || rules.Of(q.Name, now) != nil:
+	case queues.IsHoldActive(q.Hold, now) || rules.ActiveFor(q.Name, now) != nil:
 		return q.Messages, nil
 	case q.Held == 0:
 		return 0, nil
@@ -133,7 +133,7 @@ func (h *StatusHandler) heldIn(q *spool.Queue, rules queues.Suspensions, now mai
 	// Some of these holds may be over; then the row has not heard of it yet.
 	var err error
 	held := int64(0)
-	for a := range queues.AgesOf(queues.Arrivals(h.Node.Spool(), q.Name, true, false, &err), now) {
+	for a := range queues.AgesByQueue(queues.Arrivals(h.Node.Spool(), q.Name, true, false, &err), now) {
 		held = a.Held
 	}
 	if mail.KindOf(err) == mail.Broken {

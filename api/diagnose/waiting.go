@@ -37,7 +37,7 @@ type waiting struct {
 
 // RegisterWaiting adds the queue statistics endpoints to the API.
 func (h *OverviewHandler) RegisterWaiting(a huma.API) {
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", endpoint.ScopeRead)), h.listWaiting)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", endpoint.ScopeRead)), h.listWaiting)
 }
 
 // putsOffLong is for how long a customer's server may say "later" to everything before somebody hears of it:
@@ -55,7 +55,7 @@ func (h *OverviewHandler) CountWaiting(stop <-chan struct{}) (*waiting, error) {
 	if out.lines, err = h.accessLines(stop); err != nil {
 		return nil, err
 	}
-	all, err := h.Summarizer.NewSummaries(now)
+	all, err := h.Summarizer.NewScanner(now)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (h *OverviewHandler) CountWaiting(stop <-chan struct{}) (*waiting, error) {
 		if q.Messages == 0 {
 			continue
 		}
-		sum, serr := all.Of(&q, true)
+		sum, serr := all.Summarize(&q, true)
 		if serr != nil {
 			return nil, serr
 		}
@@ -216,7 +216,7 @@ func (h *OverviewHandler) countLetters(stop <-chan struct{}, nameOf func(*spool.
 		if m.Queue > queues.FirstQuarantine {
 			break
 		}
-		if n++; n%endpoint.PageRows == 0 && isClosed(stop) {
+		if n++; n%endpoint.PageSize == 0 && isClosed(stop) {
 			return nil, errStopped
 		}
 		if m.Queue.IsMailbox() {
@@ -238,7 +238,7 @@ func (h *OverviewHandler) countLetters(stop <-chan struct{}, nameOf func(*spool.
 		}
 		row.Messages++
 		row.Bytes += m.Size
-		row.Ages[queues.BucketOf(now.Sub(m.Arrived))]++
+		row.Ages[queues.AgeBucket(now.Sub(m.Arrived))]++
 		if at := m.Arrived.Std(); at.Before(row.Oldest) {
 			row.Oldest = at
 		}
@@ -335,7 +335,7 @@ func (h *OverviewHandler) listWaiting(ctx context.Context, in *wire.QueuesView) 
 // countClients sums up waiting mail by who has brought it.
 func (h *OverviewHandler) countClients(stop <-chan struct{}) (*waiting, error) {
 	return h.countLetters(stop, func(l *spool.MessageSummary) (string, error) {
-		from, err := h.Search.ClientOf(l.ID, func() (*spool.Message, error) {
+		from, err := h.Search.ClientAddr(l.ID, func() (*spool.Message, error) {
 			m, ok, err := h.Node.Spool().Message(l.Queue, l.ID)
 			if !ok {
 				return nil, err

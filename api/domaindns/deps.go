@@ -1,5 +1,5 @@
 // Package domaindns serves the API for the DNS records of customer domains: checks on request (CheckHandler) and
-// periodic monitoring (WatchHandler).
+// periodic monitoring (MonitorHandler).
 package domaindns
 
 import (
@@ -17,5 +17,5 @@ type Node interface {
 
 // Relay is the part of sending.Relay that this package uses.
 type Relay interface {
-	SPF() (watched bool, include mail.Domain)
+	SPF() (monitored bool, include mail.Domain)
 }

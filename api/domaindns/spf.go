@@ -16,69 +16,69 @@ import (
 
 // Register adds the handler's endpoints to the API.
 func (h *CheckHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/spf", "relay", "get-spf", "Get a domain's SPF record, its DNS lookup count and the recommended record", endpoint.ScopeRead)), h.getSPF)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/check", "domains", "check-domain", "Check a domain's MX records and where its mail is delivered", endpoint.ScopeRead)), h.checkDomain)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/spf", "relay", "get-spf", "Get a domain's SPF record, its DNS lookup count and the recommended record", endpoint.ScopeRead)), h.getSPF)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/check", "domains", "check-domain", "Check a domain's MX records and where its mail is delivered", endpoint.ScopeRead)), h.checkDomain)
 }
 
 func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.SPF], error) {
-	domain, err := endpoint.DomainNameOf(in.Domain)
+	domain, err := endpoint.ParseDomain(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	addrs, missing, open, err := h.Addresses.WorldSources(ctx)
+	addrs, missing, unbound, err := h.Addresses.OutboundSources(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	out := h.SPFOf(ctx, domain, addrs)
-	out.Missing = append(append(out.Missing, missing...), open...)
+	out := h.AnalyzeSPF(ctx, domain, addrs)
+	out.Missing = append(append(out.Missing, missing...), unbound...)
 	return &endpoint.Response[wire.SPF]{Body: out}, nil
 }
 
-// SPFOf looks at the record of a domain, whose mail leaves from these addresses.
-func (h *CheckHandler) SPFOf(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
-	live := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
-	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, live.Records...), Problems: append([]string{}, live.Problems...), Unknown: live.LookupError,
-		Lookups: live.Lookups, Voids: live.VoidLookups, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
-	for _, t := range live.Terms {
+// AnalyzeSPF looks at the record of a domain, whose mail leaves from these addresses.
+func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
+	published := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
+	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, published.Records...), Problems: append([]string{}, published.Problems...), Unknown: published.LookupError,
+		Lookups: published.Lookups, Voids: published.VoidLookups, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
+	for _, t := range published.Terms {
 		out.Terms = append(out.Terms, wire.SPFTerm(t))
 	}
-	judged := dnsrecords.EvaluateSPF(ctx, h.Host.DNS, domain, addrs)
-	for _, v := range judged {
+	results := dnsrecords.EvaluateSPF(ctx, h.Host.DNS, domain, addrs)
+	for _, v := range results {
 		out.Sources = append(out.Sources, wire.SPFAddress{Address: v.Addr.String(), Result: string(v.Result)})
 	}
-	outside, sure := dnsrecords.Unauthorized(judged)
-	if len(live.Problems) > 0 { // nobody passes, whatever it names
-		outside = addrs
+	unauthorized, conclusive := dnsrecords.Unauthorized(results)
+	if len(published.Problems) > 0 { // nobody passes, whatever it names
+		unauthorized = addrs
 	}
 	_, include := h.Relay.SPF()
-	strict, loose := live.Candidates(outside, string(include))
-	out.Strict, out.Loose = txtOut(dnsrecords.Record{Name: string(domain), Text: strict}), txtOut(dnsrecords.Record{Name: string(domain), Text: loose})
-	out.Advised = txtOut(dnsrecords.Record{Name: string(domain), Text: live.Recommended(outside, string(include))})
+	strict, loose := published.Candidates(unauthorized, string(include))
+	out.Strict, out.Loose = txtToWire(dnsrecords.Record{Name: string(domain), Text: strict}), txtToWire(dnsrecords.Record{Name: string(domain), Text: loose})
+	out.Advised = txtToWire(dnsrecords.Record{Name: string(domain), Text: published.Recommended(unauthorized, string(include))})
 	switch {
-	case live.LookupError != "" || !sure:
+	case published.LookupError != "" || !conclusive:
 		out.Verdict = wire.Warn
-	case len(live.Problems) > 0 || len(outside) > 0:
+	case len(published.Problems) > 0 || len(unauthorized) > 0:
 		out.Verdict = wire.Bad
 	}
 	return out
 }
 
-func txtOut(r dnsrecords.Record) wire.TXTRecord {
+func txtToWire(r dnsrecords.Record) wire.TXTRecord {
 	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.SplitTXT(r.Text), Zone: r.ZoneEntry()}
 }
 
 // checkSPF says whether a domain of a customer who sends by this server has a record that lets it.
 func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d *directory.Domain) (c wire.Check, ok bool) {
-	if watched, _ := h.Relay.SPF(); !watched || !h.sendsMail(acct.Login) {
+	if monitored, _ := h.Relay.SPF(); !monitored || !h.sendsMail(acct.Login) {
 		return c, false
 	}
-	addrs, _, _, err := h.Addresses.WorldSources(ctx)
+	addrs, _, _, err := h.Addresses.OutboundSources(ctx)
 	if err != nil || len(addrs) == 0 { // nobody can say from where his mail leaves
 		return c, false
 	}
-	spf := h.SPFOf(ctx, d.Name, addrs)
+	spf := h.AnalyzeSPF(ctx, d.Name, addrs)
 	c = wire.Check{Name: "spf", Verdict: spf.Verdict, Found: fmt.Sprintf("the SPF record of %s authorizes this server", d.Name)}
 	switch {
 	case spf.Verdict == wire.OK:

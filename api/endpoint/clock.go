@@ -16,7 +16,7 @@ type Clock interface {
 }
 
 // SessionClock is what directory.Reader needs to know which sessions are too old.
-func SessionClock(node Clock) (now mail.Time, life time.Duration) {
+func SessionClock(node Clock) (now mail.Time, lifetime time.Duration) {
 	_, limits := node.Settings()
 	return mail.At(node.Now().Std()), limits.SessionLifetime
 }
@@ -27,8 +27,8 @@ func StateTime(now mail.Time, t time.Time) mail.Time {
 	if t.IsZero() {
 		return 0
 	}
-	if ahead := time.Until(now.Std()); ahead > time.Second {
-		t = t.Add(ahead)
+	if skew := time.Until(now.Std()); skew > time.Second {
+		t = t.Add(skew)
 	}
 	return mail.At(t)
 }

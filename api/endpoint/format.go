@@ -8,7 +8,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-func Verdict(name string, v wire.Verdict, advice, format string, args ...any) wire.Check {
+func NewCheck(name string, v wire.Verdict, advice, format string, args ...any) wire.Check {
 	return wire.Check{Name: name, Verdict: v, Found: fmt.Sprintf(format, args...), Advice: advice}
 }
 
@@ -22,11 +22,11 @@ func Plural(n int, noun string) string {
 // maxWarningNames is the most names in one warning.
 const maxWarningNames = 20
 
-func SomeNames(names []string) string {
+func JoinNames(names []string) string {
 	if len(names) > maxWarningNames {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxWarningNames], ", "), len(names)-maxWarningNames)
 	}
 	return strings.Join(names, ", ")
 }
 
-func Tenth(f float64) float64 { return math.Round(f*10) / 10 }
+func RoundTenth(f float64) float64 { return math.Round(f*10) / 10 }

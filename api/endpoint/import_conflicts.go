@@ -18,9 +18,9 @@ import (
 
 // Limits of one import, in addition to api.max_import.
 const (
-	maxImportKeys         = 2_000_000 // distinct accounts, domains, IP addresses, aliases and list entries
-	maxCustomerImportKeys = 50_000    // for customers and partners
-	maxCustomerImport     = 8 << 20   // bytes, likewise
+	maxImportKeys          = 2_000_000 // distinct accounts, domains, IP addresses, aliases and list entries
+	maxCustomerImportKeys  = 50_000    // for customers and partners
+	maxCustomerImportBytes = 8 << 20   // bytes, likewise
 )
 
 // ImportedFile is a file that was received completely. Importers read it twice: first to find
@@ -28,7 +28,7 @@ const (
 type ImportedFile struct {
 	Name      string
 	data      []byte
-	Conflicts conflicts
+	Conflicts conflictDetector
 }
 
 func (f *ImportedFile) Open() io.Reader { return bytes.NewReader(f.data) }
@@ -38,17 +38,17 @@ func (f *ImportedFile) WarnTo(p *Reporter) textfile.WarnFunc {
 	return func(line int, text string) { p.Warn(fmt.Sprintf("%s:%d: %s", f.Name, line, text)) }
 }
 
-// ImportWhole receives the whole request body before it calls apply, so an incomplete upload changes nothing.
-func (s *Streamer) ImportWhole(ctx context.Context, in *ImportQuery, apply func(*Reporter, *ImportedFile) error) (*huma.StreamResponse, error) {
+// ImportBuffered receives the whole request body before it calls apply, so an incomplete upload changes nothing.
+func (s *Streamer) ImportBuffered(ctx context.Context, in *ImportQuery, apply func(*Reporter, *ImportedFile) error) (*huma.StreamResponse, error) {
 	c := CallerOf(ctx)
 	return s.ImportFile(in, func(p *Reporter, body io.Reader, name string) (err error) {
-		file := &ImportedFile{Name: name, Conflicts: conflicts{limit: maxImportKeys, Keys: map[string]firstUse{}}}
+		file := &ImportedFile{Name: name, Conflicts: conflictDetector{limit: maxImportKeys, Keys: map[string]firstUse{}}}
 		if c.Account != "" || c.Partner != "" {
-			body, file.Conflicts.limit = http.MaxBytesReader(nil, io.NopCloser(body), maxCustomerImport), maxCustomerImportKeys
+			body, file.Conflicts.limit = http.MaxBytesReader(nil, io.NopCloser(body), maxCustomerImportBytes), maxCustomerImportKeys
 		}
 		file.data, err = io.ReadAll(body)
-		if large := new(http.MaxBytesError); errors.As(err, &large) {
-			p.Fail(fmt.Sprintf("%s: the file is too large, so nothing was imported; split it into parts of at most %s", name, mail.Size(large.Limit)))
+		if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
+			p.Fail(fmt.Sprintf("%s: the file is too large, so nothing was imported; split it into parts of at most %s", name, mail.Size(tooLarge.Limit)))
 			return nil
 		}
 		if err != nil {
@@ -67,8 +67,8 @@ type Assignment struct {
 	Value string // lines conflict if they have the same key and different values
 }
 
-// conflicts finds lines of one file that contradict each other.
-type conflicts struct {
+// conflictDetector finds lines of one file that contradict each other.
+type conflictDetector struct {
 	limit int
 	Keys  map[string]firstUse
 	Found bool // there is at least one conflict
@@ -76,22 +76,22 @@ type conflicts struct {
 
 // firstUse records the first line with a key, and the first later line that contradicts it.
 type firstUse struct {
-	value       [sha256.Size]byte
-	line, other int // other is 0 if there is no conflict
+	valueHash          [sha256.Size]byte
+	line, conflictLine int // other is 0 if there is no conflict
 }
 
 // Add records a line's assignments during the first pass.
-func (c *conflicts) Add(line int, all ...Assignment) error {
-	for _, a := range all {
+func (c *conflictDetector) Add(line int, assignments ...Assignment) error {
+	for _, a := range assignments {
 		value := sha256.Sum256([]byte(a.Value))
 		first, seen := c.Keys[a.Key]
 		switch {
 		case !seen && len(c.Keys) >= c.limit:
 			return mail.Fail(mail.Limit, fmt.Sprintf("the file has more than %d accounts, domains, addresses, aliases or entries, so nothing was imported; split it", c.limit))
 		case !seen:
-			c.Keys[a.Key] = firstUse{value: value, line: line}
-		case first.other == 0 && first.value != value:
-			first.other, c.Found = line, true
+			c.Keys[a.Key] = firstUse{valueHash: value, line: line}
+		case first.conflictLine == 0 && first.valueHash != value:
+			first.conflictLine, c.Found = line, true
 			c.Keys[a.Key] = first
 		}
 	}
@@ -99,15 +99,15 @@ func (c *conflicts) Add(line int, all ...Assignment) error {
 }
 
 // Check returns an error that names the other line if any line of the file contradicts these assignments.
-func (c *conflicts) Check(line int, all ...Assignment) error {
-	for _, a := range all {
+func (c *conflictDetector) Check(line int, assignments ...Assignment) error {
+	for _, a := range assignments {
 		first := c.Keys[a.Key]
-		if first.other == 0 {
+		if first.conflictLine == 0 {
 			continue
 		}
 		other := first.line
-		if first.value == sha256.Sum256([]byte(a.Value)) {
-			other = first.other
+		if first.valueHash == sha256.Sum256([]byte(a.Value)) {
+			other = first.conflictLine
 		}
 		if other == line {
 			return fmt.Errorf("%s appears twice in this line with different values; keep one", a.Key)
@@ -118,8 +118,8 @@ func (c *conflicts) Check(line int, all ...Assignment) error {
 }
 
 // CheckRecord is conflicts.check for a record of accounts or domains.
-func (f *ImportedFile) CheckRecord(line int, all ...Assignment) error {
-	if err := f.Conflicts.Check(line, all...); err != nil {
+func (f *ImportedFile) CheckRecord(line int, assignments ...Assignment) error {
+	if err := f.Conflicts.Check(line, assignments...); err != nil {
 		return &directory.LineError{File: f.Name, Line: line, Err: err}
 	}
 	return nil

@@ -9,14 +9,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// BroughtBy gives the accounts after a login that are a partner's customers.
-func BroughtBy(rows users.Reader, dir directory.Reader, partner string, login mail.Login, errp *error) iter.Seq[directory.Account] {
+// PartnerAccounts gives the accounts after a login that are a partner's customers.
+func PartnerAccounts(userReader users.Reader, dir directory.Reader, partner string, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	return func(yield func(directory.Account) bool) {
-		for his := range rows.Customers(partner, login, errp) {
-			a, err := dir.Account(his)
+		for customer := range userReader.Customers(partner, after, errp) {
+			a, err := dir.Account(customer)
 			if err == nil && a != nil {
-				var is string
-				if is, err = rows.PartnerOf(his, a.Created); is == partner && !yield(*a) {
+				var assigned string
+				if assigned, err = userReader.PartnerOf(customer, a.Created); assigned == partner && !yield(*a) {
 					return
 				}
 			}
@@ -30,7 +30,7 @@ func BroughtBy(rows users.Reader, dir directory.Reader, partner string, login ma
 
 // AccountsAfter gives the accounts after a login in pages.
 func AccountsAfter(dir directory.Reader, login mail.Login, errp *error) iter.Seq[directory.Account] {
-	return Pages(PageRows, func(after *directory.Account, err *error) iter.Seq[directory.Account] {
+	return Paginate(PageSize, func(after *directory.Account, err *error) iter.Seq[directory.Account] {
 		if after == nil {
 			return dir.Accounts(login, err)
 		}
@@ -38,29 +38,29 @@ func AccountsAfter(dir directory.Reader, login mail.Login, errp *error) iter.Seq
 	}, errp)
 }
 
-// AccountOf is the account whose login stands in a path or query.
-func AccountOf(dir directory.Reader, login string) (*directory.Account, error) {
-	who, err := LoginOf(login)
+// LookupAccount is the account whose login stands in a path or query.
+func LookupAccount(dir directory.Reader, login string) (*directory.Account, error) {
+	parsed, err := ParseLogin(login)
 	if err != nil {
 		return nil, err
 	}
-	acct, err := dir.Account(who)
-	return Found(acct, err, "account", who)
+	acct, err := dir.Account(parsed)
+	return RequireFound(acct, err, "account", parsed)
 }
 
-// Found gives NotFound for what a reader did not find.
-func Found[T any](v *T, err error, what string, name any) (*T, error) {
+// RequireFound gives NotFound for what a reader did not find.
+func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {
 	if err == nil && v == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s %v", what, name))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s %v", kind, name))
 	}
 	return v, err
 }
 
-func DomainOf(dir directory.Reader, name string) (*directory.Domain, error) {
-	n, err := DomainNameOf(name)
+func LookupDomain(dir directory.Reader, name string) (*directory.Domain, error) {
+	n, err := ParseDomain(name)
 	if err != nil {
 		return nil, err
 	}
 	d, err := dir.Domain(n)
-	return Found(d, err, "domain", n)
+	return RequireFound(d, err, "domain", n)
 }

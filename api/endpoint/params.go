@@ -23,8 +23,8 @@ type Page struct {
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }
 
-// LoginOf reads a login from a path or query.
-func LoginOf(s string) (mail.Login, error) {
+// ParseLogin reads a login from a path or query.
+func ParseLogin(s string) (mail.Login, error) {
 	login, err := mail.ParseLogin(s)
 	if err != nil {
 		return "", Invalid(err)
@@ -32,8 +32,8 @@ func LoginOf(s string) (mail.Login, error) {
 	return login, nil
 }
 
-// Pasted is an address as somebody has copied it from a letter: info@example.net of "Info" <info@example.net>.
-func Pasted(s string) string {
+// ExtractAddress is an address as somebody has copied it from a letter: info@example.net of "Info" <info@example.net>.
+func ExtractAddress(s string) string {
 	s = strings.TrimSpace(idn.StripInvisible(s))
 	if i := strings.LastIndexByte(s, '<'); i >= 0 && strings.HasSuffix(s, ">") && len(s) > i+2 {
 		return strings.TrimSpace(s[i+1 : len(s)-1])
@@ -41,7 +41,7 @@ func Pasted(s string) string {
 	return s
 }
 
-func DomainNameOf(s string) (mail.Domain, error) {
+func ParseDomain(s string) (mail.Domain, error) {
 	name, err := mail.ParseDomain(idn.ToASCII(s))
 	if err != nil {
 		return "", Invalid(err)
@@ -54,13 +54,13 @@ type DomainPath struct {
 	Domain string `path:"domain"`
 }
 
-// WhomOf reads whom an entry is to be about, with international domains as people write them.
-func WhomOf(text string) (lists.Pattern, error) {
-	w, err := lists.ParsePattern(idn.AddressToASCII(Pasted(text)))
+// ParseListPattern reads whom an entry is to be about, with international domains as people write them.
+func ParseListPattern(text string) (lists.Pattern, error) {
+	pattern, err := lists.ParsePattern(idn.AddressToASCII(ExtractAddress(text)))
 	if err != nil {
 		return "", Invalid(err)
 	}
-	return w, nil
+	return pattern, nil
 }
 
 // IDPath names a message.
@@ -78,7 +78,7 @@ type ServerPath struct {
 const PasswordServer = "-"
 
 func (p *ServerPath) Client() (relay.Client, error) {
-	login, err := LoginOf(p.Login)
+	login, err := ParseLogin(p.Login)
 	if err != nil || p.Server == PasswordServer {
 		return relay.Client{Login: login}, err
 	}

@@ -8,21 +8,21 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// tellEvery is how often a caller hears how far the work is.
-const tellEvery = 200 * time.Millisecond
+// progressInterval is how often a caller hears how far the work is.
+const progressInterval = 200 * time.Millisecond
 
 // Reporter tells a caller how far the work is.
 type Reporter struct {
 	wire.Progress
-	emit  func(any) error
-	flush func()
-	told  time.Time
-	Gone  error // of a line that was sent in between
+	emit     func(any) error
+	flush    func()
+	lastSent time.Time
+	SendErr  error // of a line that was sent in between
 }
 
 // NewReporter returns a Reporter that writes each progress line with emit and then calls flush.
 func NewReporter(emit func(any) error, flush func()) *Reporter {
-	return &Reporter{emit: emit, flush: flush, told: time.Now()}
+	return &Reporter{emit: emit, flush: flush, lastSent: time.Now()}
 }
 
 // Progress answers with JSON lines of Progress; the last has Final, unless the
@@ -50,27 +50,27 @@ func (p *Reporter) Fail(text string) {
 // Warn tells of something that stops nothing. Each text arrives, however many there are at
 // once: what nobody reads of, nobody mends.
 func (p *Reporter) Warn(text string) {
-	if len(p.Errors) == wire.MaxProgressErrors && p.Gone == nil {
-		p.Gone = p.Send()
+	if len(p.Errors) == wire.MaxProgressErrors && p.SendErr == nil {
+		p.SendErr = p.Send()
 	}
-	if p.Gone == nil {
+	if p.SendErr == nil {
 		p.Errors = append(p.Errors, text)
 	}
 }
 
-// Tell sends a line when it is time; an error means that the caller has gone.
-func (p *Reporter) Tell() error {
-	if p.Gone != nil {
-		return p.Gone
+// SendIfDue sends a line when it is time; an error means that the caller has gone.
+func (p *Reporter) SendIfDue() error {
+	if p.SendErr != nil {
+		return p.SendErr
 	}
-	if time.Since(p.told) < tellEvery && len(p.Errors) < wire.MaxProgressErrors && len(p.Changes) == 0 {
+	if time.Since(p.lastSent) < progressInterval && len(p.Errors) < wire.MaxProgressErrors && len(p.Changes) == 0 {
 		return nil
 	}
 	return p.Send()
 }
 
 func (p *Reporter) Send() error {
-	p.told = time.Now()
+	p.lastSent = time.Now()
 	err := p.emit(p.Progress)
 	p.flush()
 	p.Errors, p.Changes = nil, nil

@@ -25,8 +25,8 @@ func Operation(method, path, tag, id, summary string, scope Scope) huma.Operatio
 }
 
 // Register adds one call whose failures are told as wire.Problem.
-func Register[I, O any](a huma.API, op huma.Operation, f func(context.Context, *I) (*O, error)) {
-	staleDoc(&op)
+func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Context, *I) (*O, error)) {
+	documentStaleParam(&op)
 	op.Responses = map[string]*huma.Response{"default": {
 		Description: "Problem",
 		Content:     map[string]*huma.MediaType{"application/problem+json": {Schema: a.OpenAPI().Components.Schemas.Schema(problemType, true, "Problem")}},
@@ -34,28 +34,28 @@ func Register[I, O any](a huma.API, op huma.Operation, f func(context.Context, *
 	huma.Register(a, op, func(ctx context.Context, in *I) (*O, error) {
 		if op.Method != http.MethodGet {
 			if err := reauthorize(ctx); err != nil {
-				return nil, &failure{*ProblemOf(err)}
+				return nil, &problemError{*ProblemOf(err)}
 			}
 		}
-		out, err := f(ctx, in)
+		out, err := handler(ctx, in)
 		if err != nil {
-			return nil, &failure{*ProblemOf(err)}
+			return nil, &problemError{*ProblemOf(err)}
 		}
 		return out, nil
 	})
 }
 
-// failure is a wire.Problem as an error of huma.
-type failure struct{ wire.Problem }
+// problemError is a wire.Problem as an error of huma.
+type problemError struct{ wire.Problem }
 
 var (
-	_ huma.StatusError       = (*failure)(nil)
-	_ huma.ContentTypeFilter = (*failure)(nil)
+	_ huma.StatusError       = (*problemError)(nil)
+	_ huma.ContentTypeFilter = (*problemError)(nil)
 )
 
-func (f *failure) Error() string             { return f.Detail }
-func (f *failure) GetStatus() int            { return f.Status }
-func (f *failure) ContentType(string) string { return "application/problem+json" }
+func (e *problemError) Error() string             { return e.Detail }
+func (e *problemError) GetStatus() int            { return e.Status }
+func (e *problemError) ContentType(string) string { return "application/problem+json" }
 
 // ProblemOf tells an error.
 func ProblemOf(err error) *wire.Problem {
@@ -66,15 +66,15 @@ func ProblemOf(err error) *wire.Problem {
 	}
 	status := wire.StatusOf(kind)
 	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: err.Error()}
-	var wrong *wire.WrongLogIn
-	if errors.As(err, &wrong) {
-		p.Tries = &wrong.Tries
+	var loginErr *wire.WrongLogIn
+	if errors.As(err, &loginErr) {
+		p.Tries = &loginErr.Tries
 	}
 	return p
 }
 
-// AsProblem gives the errors that huma makes itself the same form.
-func AsProblem(_ huma.Context, _ string, v any) (any, error) {
+// TransformError gives the errors that huma makes itself the same form.
+func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	e, ok := v.(*huma.ErrorModel)
 	if !ok {
 		return v, nil
@@ -97,8 +97,8 @@ func AsProblem(_ huma.Context, _ string, v any) (any, error) {
 }
 
 // WriteProblem answers outside of huma.
-func WriteProblem(w http.ResponseWriter, status int, kind mail.Kind, text string) {
-	SendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: text})
+func WriteProblem(w http.ResponseWriter, status int, kind mail.Kind, detail string) {
+	SendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: detail})
 }
 
 func SendProblem(w http.ResponseWriter, p wire.Problem) {

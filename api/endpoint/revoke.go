@@ -16,8 +16,8 @@ const reauthorizeInterval = 5 * time.Second
 // errAccessRevoked is the cancellation cause of a request whose caller has lost access.
 var errAccessRevoked = errors.New("the token or session for this request was revoked or no longer has permission")
 
-// revoked returns a mail.Denied error if a request was canceled because its caller has lost access.
-func revoked(ctx context.Context) error {
+// checkRevoked returns a mail.Denied error if a request was canceled because its caller has lost access.
+func checkRevoked(ctx context.Context) error {
 	if errors.Is(context.Cause(ctx), errAccessRevoked) {
 		return &mail.Error{Kind: mail.Denied, Err: errAccessRevoked}
 	}
@@ -25,12 +25,12 @@ func revoked(ctx context.Context) error {
 }
 
 // ServeUntilRevoked serves a request, and cancels it and cuts its response off when lost reports true.
-func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request, lost func(context.Context) bool) {
+func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request, isRevoked func(context.Context) bool) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	done := make(chan struct{})
-	watch := time.AfterFunc(reauthorizeInterval, func() { // most requests end before this starts
+	timer := time.AfterFunc(reauthorizeInterval, func() { // most requests end before this starts
 		defer close(done)
-		for !lost(ctx) {
+		for !isRevoked(ctx) {
 			if host.Sleep(ctx, reauthorizeInterval) != nil {
 				return
 			}
@@ -38,13 +38,13 @@ func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request
 		cancel(errAccessRevoked)
 	})
 	defer func() {
-		if cancel(nil); !watch.Stop() {
+		if cancel(nil); !timer.Stop() {
 			<-done
 		}
 	}()
-	out := &revocableWriter{ResponseWriter: w, ctx: ctx, lost: lost}
+	out := &revocableWriter{ResponseWriter: w, ctx: ctx, isRevoked: isRevoked}
 	next.ServeHTTP(out, r.WithContext(context.WithValue(ctx, revocableKey{}, out)))
-	if out.cut {
+	if out.aborted {
 		panic(http.ErrAbortHandler) // the client must not take the response for complete
 	}
 }
@@ -54,7 +54,7 @@ type revocableKey struct{}
 // reauthorize returns a mail.Denied error if the caller has lost access since the request began. It is called when the
 // request body has arrived, because a client can delay the body until after its credential was revoked.
 func reauthorize(ctx context.Context) error {
-	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok && w.lost(ctx) {
+	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok && w.isRevoked(ctx) {
 		return &mail.Error{Kind: mail.Denied, Err: errAccessRevoked}
 	}
 	return nil
@@ -64,27 +64,27 @@ func reauthorize(ctx context.Context) error {
 // a request that revokes its own credential still gets its result.
 type revocableWriter struct {
 	http.ResponseWriter
-	ctx    context.Context
-	lost   func(context.Context) bool
-	begun  bool
-	cut    bool // a write has failed
-	exempt bool // see endsItself
+	ctx       context.Context
+	isRevoked func(context.Context) bool
+	started   bool
+	aborted   bool // a write has failed
+	exempt    bool // see exemptFromAbort
 }
 
 func (w *revocableWriter) Write(b []byte) (int, error) {
-	if err := revoked(w.ctx); err != nil && w.begun && !w.exempt {
-		w.cut = true
+	if err := checkRevoked(w.ctx); err != nil && w.started && !w.exempt {
+		w.aborted = true
 		return 0, err
 	}
-	w.begun = true
+	w.started = true
 	return w.ResponseWriter.Write(b)
 }
 
 // Unwrap lets http.ResponseController reach the connection.
 func (w *revocableWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// endsItself exempts a response from being cut off. Its handler calls revoked and reports the error in the body.
-func endsItself(ctx context.Context) {
+// exemptFromAbort exempts a response from being cut off. Its handler calls revoked and reports the error in the body.
+func exemptFromAbort(ctx context.Context) {
 	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok {
 		w.exempt = true
 	}

@@ -20,10 +20,10 @@ import (
 var problemType = reflect.TypeFor[wire.Problem]()
 
 const (
-	PageRows   = 200  // rows read before any of them is written
-	AgesRows   = 5000 // the same of small rows that are not written
-	flushEvery = time.Second
-	lineBuffer = 32 << 10
+	PageSize       = 200  // rows read before any of them is written
+	ScanPageSize   = 5000 // the same of small rows that are not written
+	flushInterval  = time.Second
+	lineBufferSize = 32 << 10
 )
 
 // Streamer streams request and response bodies within the configured limits, which can change at run time.
@@ -44,65 +44,67 @@ func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error)
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {
 		ctx.SetHeader("Content-Type", wire.JSONLines)
 		_, w := humago.Unwrap(ctx)
-		out := s.NewLines(w)
-		endsItself(ctx.Context())
+		out := s.NewLineWriter(w)
+		exemptFromAbort(ctx.Context())
 		emit := func(v any) error {
-			if err := revoked(ctx.Context()); err != nil {
+			if err := checkRevoked(ctx.Context()); err != nil {
 				return err
 			}
 			return out.emit(v)
 		}
-		if err := cmp.Or(f(emit, out.Flush), revoked(ctx.Context())); err != nil && out.err == nil {
-			out.emit(wire.Ending{Problem: ProblemOf(cmp.Or(revoked(ctx.Context()), err))})
+		if err := cmp.Or(f(emit, out.Flush), checkRevoked(ctx.Context())); err != nil && out.err == nil {
+			out.emit(wire.Ending{Problem: ProblemOf(cmp.Or(checkRevoked(ctx.Context()), err))})
 		}
 		out.Flush()
 	}}
 }
 
-// lines writes JSON lines to a caller, each part within the write timeout.
-type lines struct {
-	rc    *http.ResponseController
-	Buf   *bufio.Writer
-	line  []byte // the last one; its memory serves again
-	limit func() time.Duration
-	last  time.Time
-	err   error // the first; nothing is written after it
+// lineWriter writes JSON lines to a caller, each part within the write timeout.
+type lineWriter struct {
+	rc        *http.ResponseController
+	Buf       *bufio.Writer
+	line      []byte // the last one; its memory serves again
+	timeout   func() time.Duration
+	lastFlush time.Time
+	err       error // the first; nothing is written after it
 }
 
-func (s *Streamer) NewLines(w http.ResponseWriter) *lines {
-	l := &lines{rc: http.NewResponseController(w), limit: func() time.Duration { return s.WriteTimeout() }, last: time.Now()}
-	l.Buf = bufio.NewWriterSize(deadlineWriter{w, l}, lineBuffer)
+func (s *Streamer) NewLineWriter(w http.ResponseWriter) *lineWriter {
+	l := &lineWriter{rc: http.NewResponseController(w), timeout: func() time.Duration { return s.WriteTimeout() }, lastFlush: time.Now()}
+	l.Buf = bufio.NewWriterSize(deadlineWriter{w, l}, lineBufferSize)
 	return l
 }
 
 // Writer returns an unbuffered writer that applies the write timeout to each write.
-func (s *Streamer) Writer(w http.ResponseWriter) io.Writer { return deadlineWriter{w, s.NewLines(w)} }
+func (s *Streamer) Writer(w http.ResponseWriter) io.Writer {
+	return deadlineWriter{w, s.NewLineWriter(w)}
+}
 
 type deadlineWriter struct {
 	w http.ResponseWriter
-	l *lines
+	l *lineWriter
 }
 
 func (d deadlineWriter) Write(b []byte) (int, error) {
-	d.l.rc.SetWriteDeadline(time.Now().Add(d.l.limit()))
+	d.l.rc.SetWriteDeadline(time.Now().Add(d.l.timeout()))
 	return d.w.Write(b)
 }
 
-func (l *lines) emit(v any) error {
+func (l *lineWriter) emit(v any) error {
 	if l.err == nil {
 		l.line, l.err = wire.AppendLine(l.line[:0], v)
 	}
 	if l.err == nil {
 		_, l.err = l.Buf.Write(append(l.line, '\n'))
 	}
-	if l.err == nil && time.Since(l.last) >= flushEvery {
+	if l.err == nil && time.Since(l.lastFlush) >= flushInterval {
 		l.Flush()
 	}
 	return l.err
 }
 
-func (l *lines) Flush() {
-	l.last = time.Now()
+func (l *lineWriter) Flush() {
+	l.lastFlush = time.Now()
 	if l.err == nil {
 		l.err = l.Buf.Flush()
 	}
@@ -111,19 +113,19 @@ func (l *lines) Flush() {
 	}
 }
 
-// Pages runs through a sequence in stretches: no iterator of the database stays
+// Paginate runs through a sequence in stretches: no iterator of the database stays
 // open while a slow caller is written to. from gives what comes after a row; nil
 // begins; rows is the length of a stretch. A broken row is passed over, and *errp
 // says so at the end.
-func Pages[T any](rows int, from func(after *T, errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
+func Paginate[T any](pageSize int, fetch func(after *T, errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		var last *T
 		var page []T // most queues are short
 		for {
 			page = page[:0]
 			var err error
-			for v := range from(last, &err) {
-				if page = append(page, v); len(page) == rows {
+			for v := range fetch(last, &err) {
+				if page = append(page, v); len(page) == pageSize {
 					break
 				}
 			}
@@ -138,7 +140,7 @@ func Pages[T any](rows int, from func(after *T, errp *error) iter.Seq[T], errp *
 					return
 				}
 			}
-			if len(page) < rows {
+			if len(page) < pageSize {
 				return
 			}
 			v := page[len(page)-1]
@@ -147,16 +149,16 @@ func Pages[T any](rows int, from func(after *T, errp *error) iter.Seq[T], errp *
 	}
 }
 
-// Limited ends a sequence after n rows; 0: never.
-func Limited[T any](seq iter.Seq[T], n int) iter.Seq[T] {
+// Limit ends a sequence after n rows; 0: never.
+func Limit[T any](seq iter.Seq[T], n int) iter.Seq[T] {
 	if n == 0 {
 		return seq
 	}
 	return func(yield func(T) bool) {
-		left := n
+		remaining := n
 		for v := range seq {
-			left--
-			if !yield(v) || left == 0 {
+			remaining--
+			if !yield(v) || remaining == 0 {
 				return
 			}
 		}
@@ -164,11 +166,11 @@ func Limited[T any](seq iter.Seq[T], n int) iter.Seq[T] {
 }
 
 // List streams a sequence, each row turned by row.
-func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, row func(T) any) *huma.StreamResponse {
+func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, convert func(T) any) *huma.StreamResponse {
 	return s.Stream(func(emit func(any) error) error {
 		var err error
-		for v := range Limited(seq(&err), limit) {
-			if werr := emit(row(v)); werr != nil {
+		for v := range Limit(seq(&err), limit) {
+			if werr := emit(convert(v)); werr != nil {
 				return werr
 			}
 		}
@@ -176,8 +178,8 @@ func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, row 
 	})
 }
 
-// Passable is the error of a disk: a row that is damaged keeps nobody from looking everywhere.
-func Passable(err error) error {
+// IgnoreCorrupt is the error of a disk: a row that is damaged keeps nobody from looking everywhere.
+func IgnoreCorrupt(err error) error {
 	if mail.KindOf(err) == mail.Broken || mail.KindOf(err) == mail.Invalid {
 		return nil
 	}

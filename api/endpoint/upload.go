@@ -25,7 +25,7 @@ type ImportQuery struct {
 // ImportFile passes the request body to read, and answers with its progress.
 func (s *Streamer) ImportFile(in *ImportQuery, read func(p *Reporter, file io.Reader, name string) error) (*huma.StreamResponse, error) {
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
-		file := s.Upload(hctx)
+		file := s.UploadReader(hctx)
 		s.Progress(func(p *Reporter) error {
 			p.DryRun = in.DryRun
 			return read(p, file, cmp.Or(in.Name, "input"))
@@ -33,8 +33,8 @@ func (s *Streamer) ImportFile(in *ImportQuery, read func(p *Reporter, file io.Re
 	}}, nil
 }
 
-// Upload is the body of a request that is read while it is answered.
-func (s *Streamer) Upload(hctx huma.Context) io.Reader {
+// UploadReader is the body of a request that is read while it is answered.
+func (s *Streamer) UploadReader(hctx huma.Context) io.Reader {
 	r, w := humago.Unwrap(hctx)
 	rc := http.NewResponseController(w)
 	// The answer begins before the file has ended. The connection is used for nothing else
@@ -44,17 +44,17 @@ func (s *Streamer) Upload(hctx huma.Context) io.Reader {
 	if err := rc.EnableFullDuplex(); err != nil {
 		s.Log.Debug("cannot stream import progress", "error", err)
 	}
-	return http.MaxBytesReader(w, io.NopCloser(&patientReader{r: r.Body, rc: rc, wait: s.ReadTimeout()}), int64(s.MaxImport()))
+	return http.MaxBytesReader(w, io.NopCloser(&deadlineReader{r: r.Body, rc: rc, timeout: s.ReadTimeout()}), int64(s.MaxImport()))
 }
 
-// patientReader gives the caller time anew for each part of the body.
-type patientReader struct {
-	r    io.Reader
-	rc   *http.ResponseController
-	wait time.Duration
+// deadlineReader gives the caller time anew for each part of the body.
+type deadlineReader struct {
+	r       io.Reader
+	rc      *http.ResponseController
+	timeout time.Duration
 }
 
-func (p *patientReader) Read(b []byte) (int, error) {
-	p.rc.SetReadDeadline(time.Now().Add(p.wait))
-	return p.r.Read(b)
+func (d *deadlineReader) Read(b []byte) (int, error) {
+	d.rc.SetReadDeadline(time.Now().Add(d.timeout))
+	return d.r.Read(b)
 }

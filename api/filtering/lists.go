@@ -31,15 +31,15 @@ type ListHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ListHandler) Register(a huma.API) {
 	const tag = "lists"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
 		"The allowlist does not bypass attachment, macro or virus checks", endpoint.ScopeRead)), h.listEntries)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/lists", tag, "put-entry", "Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/lists", tag, "put-entry", "Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
 		"to allow file types, see set-domain-filter", endpoint.ScopeAdmin)), h.putEntry)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("DELETE", "/lists", tag, "remove-entry", "Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
-	imp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, imp), h.importEntries)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("DELETE", "/lists", tag, "remove-entry", "Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
+	importOp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, importOp), h.importEntries)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
 }
 
 // ListOwner says whose entries are meant.
@@ -51,22 +51,22 @@ type ListOwner struct {
 // ListQuery chooses entries.
 type ListQuery struct {
 	ListOwner
-	All  bool   `query:"all" doc:"include the entries of all accounts"`
-	List string `query:"list" enum:"block,allow" doc:"filter by list; both if empty"`
-	Whom string `query:"whom" doc:"only entries that match this sender, domain, client or network"`
+	All     bool   `query:"all" doc:"include the entries of all accounts"`
+	List    string `query:"list" enum:"block,allow" doc:"filter by list; both if empty"`
+	Pattern string `query:"whom" doc:"only entries that match this sender, domain, client or network"`
 }
 
 // listKey says whose an entry is, and keeps a caller with an account to his own. A domain's entry
 // may be older than the domain's way to another account.
-func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom lists.Pattern) (lists.Key, error) {
-	k := lists.Key{Account: c.Account, Pattern: whom}
+func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, pattern lists.Pattern) (lists.Key, error) {
+	k := lists.Key{Account: c.Account, Pattern: pattern}
 	if account != "" {
-		login, err := endpoint.LoginOf(account)
+		login, err := endpoint.ParseLogin(account)
 		if err != nil {
 			return k, err
 		}
-		if !c.Sees(login) {
-			return k, c.NotHis()
+		if !c.CanSee(login) {
+			return k, c.NotFoundError()
 		}
 		k.Account = login
 	}
@@ -74,7 +74,7 @@ func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom li
 		return k, nil
 	}
 	var err error
-	if k.Domain, err = endpoint.DomainNameOf(domain); err != nil {
+	if k.Domain, err = endpoint.ParseDomain(domain); err != nil {
 		return k, err
 	}
 	if k.Account != "" {
@@ -82,9 +82,9 @@ func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, whom li
 			return k, nil
 		}
 	}
-	d, err := endpoint.DomainOf(h.Node.Directory(), domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
 	if c.Account != "" && (err != nil || d.Login != c.Account) {
-		return k, c.NotHis()
+		return k, c.NotFoundError()
 	}
 	if err == nil && k.Account == "" {
 		k.Account = d.Login
@@ -96,19 +96,19 @@ func (h *ListHandler) listEntries(ctx context.Context, in *struct {
 	ListQuery
 	Limit int `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
-	seq, err := h.entries(endpoint.CallerOf(ctx), &in.ListQuery)
+	seq, err := h.queryEntries(endpoint.CallerOf(ctx), &in.ListQuery)
 	if err != nil {
 		return nil, err
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(e lists.Entry) any { return entryOut(&e) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(e lists.Entry) any { return entryToWire(&e) }), nil
 }
 
-// entries gives those in force that were asked for.
-func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *error) iter.Seq[lists.Entry], error) {
-	var whom lists.Pattern
-	if in.Whom != "" {
+// queryEntries gives those in force that were asked for.
+func (h *ListHandler) queryEntries(c endpoint.Caller, in *ListQuery) (func(errp *error) iter.Seq[lists.Entry], error) {
+	var pattern lists.Pattern
+	if in.Pattern != "" {
 		var err error
-		if whom, err = endpoint.WhomOf(in.Whom); err != nil {
+		if pattern, err = endpoint.ParseListPattern(in.Pattern); err != nil {
 			return nil, err
 		}
 	}
@@ -118,13 +118,13 @@ func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *erro
 	}
 	if in.Account != "" {
 		acct, err := h.Node.Directory().Account(k.Account)
-		if _, err := endpoint.Found(acct, err, "account", k.Account); err != nil {
+		if _, err := endpoint.RequireFound(acct, err, "account", k.Account); err != nil {
 			return nil, err
 		}
 	}
 	now := h.Node.Now()
 	return func(errp *error) iter.Seq[lists.Entry] {
-		all := endpoint.Pages(endpoint.PageRows, func(last *lists.Entry, err *error) iter.Seq[lists.Entry] {
+		all := endpoint.Paginate(endpoint.PageSize, func(last *lists.Entry, err *error) iter.Seq[lists.Entry] {
 			after := lists.Key{}
 			if last != nil {
 				after = last.Key()
@@ -136,7 +136,7 @@ func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *erro
 		}, errp)
 		return func(yield func(lists.Entry) bool) {
 			for e := range all {
-				if k.Domain != "" && e.Domain != k.Domain || in.List != "" && in.List != e.Action() || whom != "" && !e.Pattern.Covers(whom) || !e.IsActive(now) {
+				if k.Domain != "" && e.Domain != k.Domain || in.List != "" && in.List != e.Action() || pattern != "" && !e.Pattern.Covers(pattern) || !e.IsActive(now) {
 					continue
 				}
 				if !yield(e) {
@@ -147,7 +147,7 @@ func (h *ListHandler) entries(c endpoint.Caller, in *ListQuery) (func(errp *erro
 	}, nil
 }
 
-func entryOut(e *lists.Entry) *wire.ListEntry {
+func entryToWire(e *lists.Entry) *wire.ListEntry {
 	if e.Pattern == "" {
 		return nil
 	}
@@ -157,20 +157,20 @@ func entryOut(e *lists.Entry) *wire.ListEntry {
 
 func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPut }) (*endpoint.Response[wire.ListDone], error) {
 	b, c := &in.Body, endpoint.CallerOf(ctx)
-	whom, err := endpoint.WhomOf(b.Whom)
+	pattern, err := endpoint.ParseListPattern(b.Whom)
 	if err != nil {
 		return nil, err
 	}
-	k, err := h.listKey(c, string(b.Account), string(b.Domain), whom)
+	k, err := h.listKey(c, string(b.Account), string(b.Domain), pattern)
 	if err != nil {
 		return nil, err
 	}
 	if err := endpoint.CheckUntil(b.Until); err != nil {
 		return nil, err
 	}
-	e := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: whom, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
+	e := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
 	if !b.Sure {
-		if err := h.surprise(c, &e); err != nil {
+		if err := h.checkRiskyEntry(c, &e); err != nil {
 			return nil, err
 		}
 	}
@@ -179,33 +179,33 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryOut(&e), Was: entryOut(cmp.Or(old, &lists.Entry{}))}}, nil
+		return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{}))}}, nil
 	}
-	return h.putLists(ctx, lists.Item{Entry: e})
+	return h.proposeItem(ctx, lists.Item{Entry: e})
 }
 
-func (h *ListHandler) putLists(ctx context.Context, it lists.Item) (*endpoint.Response[wire.ListDone], error) {
-	done, err := command.Propose(ctx, h.Node, lists.Put{Items: []lists.Item{it}, By: endpoint.CallerOf(ctx).Name})
-	if err == nil && len(done) != 1 {
-		err = fmt.Errorf("the node returned %d results for one entry", len(done))
+func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoint.Response[wire.ListDone], error) {
+	results, err := command.Propose(ctx, h.Node, lists.Put{Items: []lists.Item{item}, By: endpoint.CallerOf(ctx).Name})
+	if err == nil && len(results) != 1 {
+		err = fmt.Errorf("the node returned %d results for one entry", len(results))
 	}
 	if err == nil {
-		err = done[0].Err()
+		err = results[0].Err()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryOut(&done[0].Entry), Was: entryOut(&done[0].Was)}}, nil
+	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Was)}}, nil
 }
 
-// surprise refuses what whoever says it may not mean: to block a customer of the provider's, or
+// checkRiskyEntry refuses what whoever says it may not mean: to block a customer of the provider's, or
 // half the world.
-func (h *ListHandler) surprise(c endpoint.Caller, e *lists.Entry) error {
-	sure := func(why string) error {
-		return mail.Fail(mail.Conflict, why+"; confirm that this is intended (--force)")
+func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry) error {
+	needsForce := func(reason string) error {
+		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)")
 	}
-	if why := e.Pattern.BreadthWarning(); why != "" {
-		return sure(why)
+	if reason := e.Pattern.BreadthWarning(); reason != "" {
+		return needsForce(reason)
 	}
 	if e.Allow {
 		return nil
@@ -213,35 +213,35 @@ func (h *ListHandler) surprise(c endpoint.Caller, e *lists.Entry) error {
 	dir := h.Node.Directory()
 	if n, ok := e.Pattern.Network(); ok {
 		login, a, err := dir.InNetwork(n)
-		if err != nil || login == "" || !c.Sees(login) { // what others have is not told
+		if err != nil || login == "" || !c.CanSee(login) { // what others have is not told
 			return err
 		}
-		return sure(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
+		return needsForce(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
 	}
 	name := mail.Domain(e.Pattern[strings.LastIndexByte(string(e.Pattern), '@')+1:])
-	for _, own := range dir.ProviderDomains {
-		if own == name && c.Account == "" {
-			return sure(fmt.Sprintf("%s is the provider's own domain", name))
+	for _, providerDomain := range dir.ProviderDomains {
+		if providerDomain == name && c.Account == "" {
+			return needsForce(fmt.Sprintf("%s is the provider's own domain", name))
 		}
 	}
 	d, err := dir.Domain(name)
-	if err != nil || d == nil || !c.Sees(d.Login) {
+	if err != nil || d == nil || !c.CanSee(d.Login) {
 		return nil
 	}
-	return sure(fmt.Sprintf("%s is a domain of customer %s", name, d.Login))
+	return needsForce(fmt.Sprintf("%s is a domain of customer %s", name, d.Login))
 }
 
 func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	ListOwner
-	Whom   string `query:"whom" required:"true"`
-	List   string `query:"list" enum:"block,allow" doc:"remove the entry only if it is on this list; either list if empty"`
-	Reason string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
+	Pattern string `query:"whom" required:"true"`
+	List    string `query:"list" enum:"block,allow" doc:"remove the entry only if it is on this list; either list if empty"`
+	Reason  string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
 }) (*endpoint.Response[wire.ListDone], error) {
-	whom, err := endpoint.WhomOf(in.Whom)
+	pattern, err := endpoint.ParseListPattern(in.Pattern)
 	if err != nil {
 		return nil, err
 	}
-	k, err := h.listKey(endpoint.CallerOf(ctx), in.Account, in.Domain, whom)
+	k, err := h.listKey(endpoint.CallerOf(ctx), in.Account, in.Domain, pattern)
 	if err != nil {
 		return nil, err
 	}
@@ -252,18 +252,18 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	if e != nil && in.List != "" && in.List != e.Action() {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action()))
 	}
-	return h.putLists(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: whom, Reason: in.Reason}})
+	return h.proposeItem(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Reason: in.Reason}})
 }
 
 func (h *ListHandler) exportEntries(ctx context.Context, in *ListQuery) (*huma.StreamResponse, error) {
-	seq, err := h.entries(endpoint.CallerOf(ctx), in)
+	seq, err := h.queryEntries(endpoint.CallerOf(ctx), in)
 	if err != nil {
 		return nil, err
 	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		_, w := humago.Unwrap(hctx)
 		hctx.SetHeader("Content-Type", "text/csv; charset=utf-8")
-		out := h.Streams.NewLines(w)
+		out := h.Streams.NewLineWriter(w)
 		table := textfile.NewWriter(out.Buf)
 		table.Write(lists.Columns())
 		var err error

@@ -14,53 +14,53 @@ import (
 	"bsmtpd/mail"
 )
 
-// ListImport says what to do with a file of entries.
-type ListImport struct {
+// ListImportQuery says what to do with a file of entries.
+type ListImportQuery struct {
 	ListOwner
 	List   string `query:"list" enum:"block,allow" doc:"list for lines that do not specify one; defaults to block"`
 	Reason string `query:"reason" maxLength:"500" doc:"reason for lines that do not specify one"`
 	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
-	Sure   bool   `query:"sure" doc:"force: also import entries that block a customer or are very broad"`
+	Force  bool   `query:"sure" doc:"force: also import entries that block a customer or are very broad"`
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
-func (h *ListHandler) importEntries(ctx context.Context, in *ListImport) (*huma.StreamResponse, error) {
+func (h *ListHandler) importEntries(ctx context.Context, in *ListImportQuery) (*huma.StreamResponse, error) {
 	k, err := h.listKey(endpoint.CallerOf(ctx), in.Account, in.Domain, "")
 	if err != nil {
 		return nil, err
 	}
-	otherwise := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
-	return h.Streams.ImportWhole(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-		m := &entryImporter{Reporter: p, h: h, ctx: ctx, file: file, sure: in.Sure, reasons: map[string]*string{}}
+	defaults := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
+	return h.Streams.ImportBuffered(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+		imp := &entryImporter{Reporter: p, h: h, ctx: ctx, file: file, force: in.Force, reasons: map[string]*string{}}
 		if in.DryRun {
-			m.dryRun = lists.NewDryRun(h.Node.Lists())
+			imp.dryRun = lists.NewDryRun(h.Node.Lists())
 		}
-		for line, err := range lists.ReadFile(file.Open(), otherwise, nil) {
-			if err != nil || m.setOwner(&line.Entry) != nil {
+		for line, err := range lists.ReadFile(file.Open(), defaults, nil) {
+			if err != nil || imp.setOwner(&line.Entry) != nil {
 				continue
 			}
 			a := entryAssignment(&line.Entry)
 			if _, repeated := file.Conflicts.Keys[a.Key]; repeated {
-				m.reasons[a.Key] = nil
+				imp.reasons[a.Key] = nil
 			}
 			if err := file.Conflicts.Add(line.Number, a); err != nil {
 				return err
 			}
 		}
-		for line, err := range lists.ReadFile(file.Open(), otherwise, file.WarnTo(p)) {
-			m.Seen++
-			var bad *textfile.Error
+		for line, err := range lists.ReadFile(file.Open(), defaults, file.WarnTo(p)) {
+			imp.Seen++
+			var lineErr *textfile.Error
 			switch {
-			case errors.As(err, &bad):
-				err = m.refuse(bad.Line, bad.Err)
+			case errors.As(err, &lineErr):
+				err = imp.reject(lineErr.Line, lineErr.Err)
 			case err == nil:
-				err = m.add(line)
+				err = imp.add(line)
 			}
 			if err != nil {
 				return err
 			}
 		}
-		return m.commit()
+		return imp.commit()
 	})
 }
 
@@ -71,7 +71,7 @@ type entryImporter struct {
 	ctx    context.Context
 	file   *endpoint.ImportedFile
 	dryRun *lists.DryRun // nil in a real run
-	sure   bool
+	force  bool
 	batch  []lists.Line
 
 	// reasons has the first reason of each entry that the file repeats, or nil until that line is imported.
@@ -88,86 +88,86 @@ func entryAssignment(e *lists.Entry) endpoint.Assignment {
 }
 
 // setOwner completes the entry's account and domain, and checks that the caller may change that list.
-func (m *entryImporter) setOwner(e *lists.Entry) error {
-	k, err := m.h.listKey(endpoint.CallerOf(m.ctx), string(e.Account), string(e.Domain), e.Pattern)
+func (imp *entryImporter) setOwner(e *lists.Entry) error {
+	k, err := imp.h.listKey(endpoint.CallerOf(imp.ctx), string(e.Account), string(e.Domain), e.Pattern)
 	e.Account, e.Domain = k.Account, k.Domain
 	return err
 }
 
-// refuse reports a line that is not imported. It returns an error if the client has disconnected.
-func (m *entryImporter) refuse(line int, cause error) error {
-	m.Fail(fmt.Sprintf("%s:%d: %v", m.file.Name, line, cause))
-	return m.Tell()
+// reject reports a line that is not imported. It returns an error if the client has disconnected.
+func (imp *entryImporter) reject(line int, cause error) error {
+	imp.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, line, cause))
+	return imp.SendIfDue()
 }
 
-func (m *entryImporter) add(line lists.Line) error {
-	err := m.setOwner(&line.Entry)
+func (imp *entryImporter) add(line lists.Line) error {
+	err := imp.setOwner(&line.Entry)
 	if err == nil {
-		err = m.file.Conflicts.Check(line.Number, entryAssignment(&line.Entry))
+		err = imp.file.Conflicts.Check(line.Number, entryAssignment(&line.Entry))
 	}
 	if err == nil && len(line.Reason) > lists.MaxReasonBytes { // keeps the batch small
 		err = fmt.Errorf("the reason is longer than %d bytes", lists.MaxReasonBytes)
 	}
-	if err == nil && !m.sure {
-		err = m.h.surprise(endpoint.CallerOf(m.ctx), &line.Entry)
+	if err == nil && !imp.force {
+		err = imp.h.checkRiskyEntry(endpoint.CallerOf(imp.ctx), &line.Entry)
 	}
 	if err != nil {
-		return m.refuse(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))
+		return imp.reject(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))
 	}
-	line.Reason = m.firstReason(entryAssignment(&line.Entry).Key, line.Reason)
-	if m.batch = append(m.batch, line); len(m.batch) < lists.MaxBatch {
+	line.Reason = imp.firstReason(entryAssignment(&line.Entry).Key, line.Reason)
+	if imp.batch = append(imp.batch, line); len(imp.batch) < lists.MaxBatch {
 		return nil
 	}
-	return m.commit()
+	return imp.commit()
 }
 
 // firstReason returns the reason of the first line for an entry, so that later lines change nothing, as in postmap(1).
-func (m *entryImporter) firstReason(key, reason string) string {
-	first, repeated := m.reasons[key]
+func (imp *entryImporter) firstReason(key, reason string) string {
+	first, repeated := imp.reasons[key]
 	if first != nil {
 		return *first
 	}
 	if repeated {
-		m.reasons[key] = &reason
+		imp.reasons[key] = &reason
 	}
 	return reason
 }
 
-func (m *entryImporter) commit() (err error) {
-	batch := m.batch
-	m.batch = nil
+func (imp *entryImporter) commit() (err error) {
+	batch := imp.batch
+	imp.batch = nil
 	if len(batch) == 0 {
-		return m.Tell()
+		return imp.SendIfDue()
 	}
-	node, put := m.h.Node, lists.Put{By: endpoint.CallerOf(m.ctx).Name}
+	node, put := imp.h.Node, lists.Put{By: endpoint.CallerOf(imp.ctx).Name}
 	for _, line := range batch {
 		put.Items = append(put.Items, lists.Item{Entry: line.Entry})
 	}
-	var done []lists.PutResult
-	if m.dryRun != nil {
-		done, err = m.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
+	var results []lists.PutResult
+	if imp.dryRun != nil {
+		results, err = imp.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
 	} else {
-		done, err = command.Propose(m.ctx, node, put)
+		results, err = command.Propose(imp.ctx, node, put)
 	}
 	if err != nil {
-		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", m.Done, err)}
+		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", imp.Done, err)}
 	}
-	for i := range done {
-		if err := done[i].Err(); err != nil {
-			m.Fail(fmt.Sprintf("%s:%d: %v", m.file.Name, batch[i].Number, err))
+	for i := range results {
+		if err := results[i].Err(); err != nil {
+			imp.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, batch[i].Number, err))
 			continue
 		}
-		m.count(done[i].Was.Pattern == "", done[i].Same)
+		imp.count(results[i].Was.Pattern == "", results[i].Same)
 	}
-	return m.Tell()
+	return imp.SendIfDue()
 }
 
-func (m *entryImporter) count(created, same bool) {
-	m.Done++
+func (imp *entryImporter) count(created, unchanged bool) {
+	imp.Done++
 	if created {
-		m.Created++
+		imp.Created++
 	}
-	if same {
-		m.Unchanged++
+	if unchanged {
+		imp.Unchanged++
 	}
 }

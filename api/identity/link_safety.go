@@ -21,13 +21,13 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	people := h.People.Users()
-	partner, err := people.PartnerOf(acct.Login, acct.Created)
+	userReader := h.Store.Users()
+	partner, err := userReader.PartnerOf(acct.Login, acct.Created)
 	if err != nil {
 		return "", err
 	}
 	if partner != "" {
-		p, err := people.User(partner)
+		p, err := userReader.User(partner)
 		if err != nil {
 			return "", err
 		}
@@ -50,28 +50,28 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 	return "", nil
 }
 
-// inheritedLogin returns the login time of the oldest session that could read a link to the account's contact address
+// inheritedLoginTime returns the login time of the oldest session that could read a link to the account's contact address
 // and is no longer recent, or 0 if there is none. The link must not give that session a recent login or a longer life.
 // An unused link that has inherited a time counts as a session, because it can still become one.
-func (h *SessionHandler) inheritedLogin(acct *directory.Account, link *users.Session) (oldest mail.Time, err error) {
+func (h *SessionHandler) inheritedLoginTime(acct *directory.Account, link *users.Session) (oldest mail.Time, err error) {
 	dest, err := h.Node.Directory().Lookup(acct.Contact)
 	if err != nil || dest.Kind == directory.Unknown {
 		return 0, err
 	}
 	now := h.Node.Now()
-	for one := range h.People.Users().Sessions(link.Principal, &err) {
-		login := cmp.Or(one.InheritedSince, one.Since)
-		valid := one.OwnerCreated == link.OwnerCreated && one.PasswordSetAt == link.PasswordSetAt && now < min(one.Expires, login.Add(CustomerLife))
-		if valid && now > RecentUntil(&one) && (oldest == 0 || login < oldest) {
-			oldest = login
+	for session := range h.Store.Users().Sessions(link.Principal, &err) {
+		loginTime := cmp.Or(session.InheritedSince, session.Since)
+		valid := session.OwnerCreated == link.OwnerCreated && session.PasswordSetAt == link.PasswordSetAt && now < min(session.Expires, loginTime.Add(CustomerSessionLifetime))
+		if valid && now > RecentUntil(&session) && (oldest == 0 || loginTime < oldest) {
+			oldest = loginTime
 		}
 	}
-	return oldest, endpoint.Passable(err)
+	return oldest, endpoint.IgnoreCorrupt(err)
 }
 
-// linkRevoked reports whether a mailed link to an account may have reached another user since it was sent. A link
+// isLinkRevoked reports whether a mailed link to an account may have reached another user since it was sent. A link
 // does not record its recipient, so any change to the account or to the domain of its contact address revokes it.
-func (h *SessionHandler) linkRevoked(link *users.Session) (bool, error) {
+func (h *SessionHandler) isLinkRevoked(link *users.Session) (bool, error) {
 	dir := h.Node.Directory()
 	acct, err := dir.Account(link.Principal.Account())
 	if err != nil || acct == nil || acct.Contact == "" || acct.Changed > link.Since {
@@ -81,6 +81,6 @@ func (h *SessionHandler) linkRevoked(link *users.Session) (bool, error) {
 	if err != nil || domain != nil && domain.Changed > link.Since {
 		return true, err
 	}
-	why, err := h.linkExposure(acct)
-	return why != "", err
+	reason, err := h.linkExposure(acct)
+	return reason != "", err
 }

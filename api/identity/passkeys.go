@@ -23,30 +23,30 @@ import (
 // RegisterPasskeys adds the passkey endpoints to the API.
 func (h *SessionHandler) RegisterPasskeys(a huma.API) {
 	const tag = "passkeys"
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions/passkeys", tag, "ask-passkey", "Get a WebAuthn challenge for logging in with a passkey", endpoint.ScopeOpen), h.askPasskey)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("GET", "/me/passkeys", tag, "own-passkeys", "List your passkeys, as JSON lines of Passkey", endpoint.ScopeOpen)), h.ownPasskeys)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("POST", "/me/passkeys", tag, "new-passkey", "Get a WebAuthn challenge for registering a passkey", endpoint.ScopeOpen)), h.newPasskey)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.ForEverybody(endpoint.Operation("PUT", "/me/passkeys", tag, "put-passkey", "Register a passkey with the browser's response to the challenge", endpoint.ScopeOpen))), h.putPasskey)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.ForEverybody(endpoint.Operation("DELETE", "/me/passkeys", tag, "remove-passkey", "Remove one of your passkeys", endpoint.ScopeOpen))), h.removePasskey)
+	endpoint.Register(a, endpoint.Operation("POST", "/sessions/passkeys", tag, "ask-passkey", "Get a WebAuthn challenge for logging in with a passkey", endpoint.ScopePublic), h.beginPasskeyLogin)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me/passkeys", tag, "own-passkeys", "List your passkeys, as JSON lines of Passkey", endpoint.ScopePublic)), h.listOwnPasskeys)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("POST", "/me/passkeys", tag, "new-passkey", "Get a WebAuthn challenge for registering a passkey", endpoint.ScopePublic)), h.beginPasskeyRegistration)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/passkeys", tag, "put-passkey", "Register a passkey with the browser's response to the challenge", endpoint.ScopePublic))), h.registerPasskey)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/passkeys", tag, "remove-passkey", "Remove one of your passkeys", endpoint.ScopePublic))), h.removeOwnPasskey)
 	endpoint.Register(a, endpoint.Operation("GET", "/passkeys", tag, "list-passkeys", "List a user's passkeys, as JSON lines of Passkey", endpoint.ScopeRead), h.listPasskeys)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Operation("DELETE", "/passkeys", tag, "drop-passkeys", "Remove one or all of a user's passkeys", endpoint.ScopeAdmin)), h.dropPasskeys)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/passkeys", tag, "drop-passkeys", "Remove one or all of a user's passkeys", endpoint.ScopeAdmin)), h.removeUserPasskeys)
 }
 
-// site is where passkeys are good.
-func (h *SessionHandler) site() (webauthn.RelyingParty, error) {
-	origin, host := wire.PasskeySite(h.PagesURL())
+// relyingParty is where passkeys are good.
+func (h *SessionHandler) relyingParty() (webauthn.RelyingParty, error) {
+	origin, host := wire.PasskeySite(h.PortalURL())
 	if host == "" {
 		return webauthn.RelyingParty{}, mail.Fail(mail.Conflict, "passkeys are unavailable: portal.url must be https://HOST, with a hostname rather than an IP address")
 	}
 	return webauthn.RelyingParty{Origin: origin, Host: host}, nil
 }
 
-// toEnter is what a question is about that leads to a log-in. One for a new passkey is about the session in
+// loginPurpose is what a question is about that leads to a log-in. One for a new passkey is about the session in
 // which it was asked.
-const toEnter = "enter"
+const loginPurpose = "enter"
 
-// questionKeys are the secrets of the cluster. The one before the newest may have asked just before.
-func (h *SessionHandler) questionKeys() (out [][]byte, err error) {
+// challengeKeys are the secrets of the cluster. The one before the newest may have asked just before.
+func (h *SessionHandler) challengeKeys() (out [][]byte, err error) {
 	all, err := h.Node.Policy().Keys()
 	if err != nil {
 		return nil, err
@@ -62,141 +62,141 @@ func (h *SessionHandler) questionKeys() (out [][]byte, err error) {
 	return out, nil
 }
 
-func (h *SessionHandler) question(about string) (q wire.PasskeyQuestion, err error) {
-	site, err := h.site()
+func (h *SessionHandler) newChallenge(purpose string) (challenge wire.PasskeyQuestion, err error) {
+	rp, err := h.relyingParty()
 	if err != nil {
-		return q, err
+		return challenge, err
 	}
-	keys, err := h.questionKeys()
+	keys, err := h.challengeKeys()
 	if err != nil {
-		return q, err
+		return challenge, err
 	}
-	random := sha256.Sum256([]byte(h.SignIn.GenerateSecret()))
-	return wire.PasskeyQuestion{Host: site.Host, Challenge: webauthn.NewChallenge(keys[0], about, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
+	random := sha256.Sum256([]byte(h.Hasher.GenerateSecret()))
+	return wire.PasskeyQuestion{Host: rp.Host, Challenge: webauthn.NewChallenge(keys[0], purpose, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
 }
 
-// asked is when a question of ours was asked that a browser says it has answered.
-func (h *SessionHandler) asked(clientData []byte, about string) (question []byte, at mail.Time, err error) {
-	keys, err := h.questionKeys()
+// verifyChallenge is when a question of ours was asked that a browser says it has answered.
+func (h *SessionHandler) verifyChallenge(clientData []byte, purpose string) (challenge []byte, issued mail.Time, err error) {
+	keys, err := h.challengeKeys()
 	if err != nil {
 		return nil, 0, err
 	}
-	question = webauthn.ChallengeOf(clientData)
-	at, err = webauthn.VerifyChallenge(keys, about, question, h.Node.Now())
-	return question, at, err
+	challenge = webauthn.ChallengeOf(clientData)
+	issued, err = webauthn.VerifyChallenge(keys, purpose, challenge, h.Node.Now())
+	return challenge, issued, err
 }
 
-func (h *SessionHandler) askPasskey(context.Context, *struct{}) (*endpoint.Response[wire.PasskeyQuestion], error) {
-	q, err := h.question(toEnter)
-	return &endpoint.Response[wire.PasskeyQuestion]{Body: q}, err
+func (h *SessionHandler) beginPasskeyLogin(context.Context, *struct{}) (*endpoint.Response[wire.PasskeyQuestion], error) {
+	challenge, err := h.newChallenge(loginPurpose)
+	return &endpoint.Response[wire.PasskeyQuestion]{Body: challenge}, err
 }
 
-// byPasskey finds who it is by the answer of a passkey.
-func (h *SessionHandler) byPasskey(e *users.StartSession, a *wire.PasskeyAnswer) error {
-	site, err := h.site()
+// authenticatePasskey finds who it is by the answer of a passkey.
+func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.PasskeyAnswer) error {
+	rp, err := h.relyingParty()
 	if err != nil {
 		return err
 	}
-	question, at, err := h.asked(a.ClientData, toEnter)
+	challenge, issued, err := h.verifyChallenge(a.ClientData, loginPurpose)
 	if err != nil {
 		return err
 	}
-	p, err := h.People.Users().Passkey(users.PasskeyDigest(a.ID))
+	p, err := h.Store.Users().Passkey(users.PasskeyDigest(a.ID))
 	if err != nil {
 		return err
 	}
-	if p == nil || subtle.ConstantTimeCompare(a.User, userOf(p.Principal, p.OwnerCreated)) != 1 {
+	if p == nil || subtle.ConstantTimeCompare(a.User, userHandle(p.Principal, p.OwnerCreated)) != 1 {
 		return mail.Fail(mail.Denied, "this passkey is no longer registered")
 	}
-	count, err := site.VerifyAssertion(webauthn.Assertion{ClientData: a.ClientData, AuthenticatorData: a.Authenticator, Signature: a.Signature}, question, p.PublicKey)
+	signCount, err := rp.VerifyAssertion(webauthn.Assertion{ClientData: a.ClientData, AuthenticatorData: a.Authenticator, Signature: a.Signature}, challenge, p.PublicKey)
 	if err != nil {
 		return err
 	}
-	if count > 0 && count <= p.SignCount { // those that are kept in several places do not count together
-		h.Log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Principal), "passkey", p.Name, "from", e.Session.ClientAddr)
+	if signCount > 0 && signCount <= p.SignCount { // those that are kept in several places do not count together
+		h.Log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Principal), "passkey", p.Name, "from", start.Session.ClientAddr)
 	}
-	e.Passkey, e.ChallengeTime, e.SignCount = p.Digest, at, count
-	e.Session.Principal, e.Session.OwnerCreated, e.Session.Passkey = p.Principal, p.OwnerCreated, p.Digest
+	start.Passkey, start.ChallengeTime, start.SignCount = p.Digest, issued, signCount
+	start.Session.Principal, start.Session.OwnerCreated, start.Session.Passkey = p.Principal, p.OwnerCreated, p.Digest
 	if name := p.Principal.User(); name != "" {
-		return h.enterPerson(e, name)
+		return h.prepareUserSession(start, name)
 	}
-	return h.enterAccount(e)
+	return h.prepareAccountSession(start)
 }
 
-func (h *SessionHandler) enterPerson(e *users.StartSession, name string) error {
-	p, err := h.People.Users().User(name)
-	if err == nil && (p == nil || p.Disabled || p.Created != e.Session.OwnerCreated) {
+func (h *SessionHandler) prepareUserSession(start *users.StartSession, name string) error {
+	user, err := h.Store.Users().User(name)
+	if err == nil && (user == nil || user.Disabled || user.Created != start.Session.OwnerCreated) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("user %s is no longer allowed to log in", name))
 	}
 	if err != nil {
 		return err
 	}
-	e.Session.PasswordSetAt, e.Lifetime = p.PasswordSetAt, staffLife
+	start.Session.PasswordSetAt, start.Lifetime = user.PasswordSetAt, staffSessionLifetime
 	return nil
 }
 
-func (h *SessionHandler) enterAccount(e *users.StartSession) error {
-	login := e.Session.Principal.Account()
+func (h *SessionHandler) prepareAccountSession(start *users.StartSession) error {
+	login := start.Session.Principal.Account()
 	a, err := h.Node.Directory().Account(login)
-	if err == nil && (a == nil || a.Created != e.Session.OwnerCreated) {
+	if err == nil && (a == nil || a.Created != start.Session.OwnerCreated) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
 	if err == nil {
-		err = NotClosed(a)
+		err = CheckEnabled(a)
 	}
 	if err != nil {
 		return err
 	}
-	e.Session.PasswordSetAt, err = PassOf(h.Node.Secrets(), login, a.Created)
+	start.Session.PasswordSetAt, err = PasswordSetAt(h.Node.Secrets(), login, a.Created)
 	return err
 }
 
-// userOf is what passkeys call somebody: "The user handle MUST NOT contain personally identifying information"
+// userHandle is what passkeys call somebody: "The user handle MUST NOT contain personally identifying information"
 // (Web Authentication, section 14.6.1).
-func userOf(who users.Principal, of mail.Time) []byte {
-	sum := sha256.Sum256(fmt.Appendf(nil, "passkeys of %s since %d", who, of))
+func userHandle(principal users.Principal, ownerCreated mail.Time) []byte {
+	sum := sha256.Sum256(fmt.Appendf(nil, "passkeys of %s since %d", principal, ownerCreated))
 	return sum[:]
 }
 
-// ownKeys is the session of somebody who may have passkeys. Whoever reads an address shows each time that he
+// sessionForPasskeys is the session of somebody who may have passkeys. Whoever reads an address shows each time that he
 // still does, and for whom another server vouches has them there.
-func ownKeys(ctx context.Context) (*users.Session, error) {
-	one, err := own(ctx)
-	if err == nil && one.Principal.User() == "" && one.Principal.Account() == "" {
+func sessionForPasskeys(ctx context.Context) (*users.Session, error) {
+	session, err := callerSession(ctx)
+	if err == nil && session.Principal.User() == "" && session.Principal.Account() == "" {
 		err = mail.Fail(mail.Invalid, "passkeys are available only to users who log in with a password")
 	}
-	return one, err
+	return session, err
 }
 
-func (h *SessionHandler) newPasskey(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.NewPasskeyQuestion], error) {
-	one, err := ownKeys(ctx)
+func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.NewPasskeyQuestion], error) {
+	session, err := sessionForPasskeys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.NewPasskeyQuestion{User: userOf(one.Principal, one.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
-	_, out.Name, _ = strings.Cut(string(one.Principal), "/")
-	if out.PasskeyQuestion, err = h.question(string(one.Digest[:])); err != nil {
+	out := wire.NewPasskeyQuestion{User: userHandle(session.Principal, session.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
+	_, out.Name, _ = strings.Cut(string(session.Principal), "/")
+	if out.PasskeyQuestion, err = h.newChallenge(string(session.Digest[:])); err != nil {
 		return nil, err
 	}
-	for p := range h.passkeysOf(one.Principal, one.OwnerCreated, &err) {
+	for p := range h.passkeysOf(session.Principal, session.OwnerCreated, &err) {
 		out.Have = append(out.Have, p.ID)
 	}
-	return &endpoint.Response[wire.NewPasskeyQuestion]{Body: out}, endpoint.Passable(err)
+	return &endpoint.Response[wire.NewPasskeyQuestion]{Body: out}, endpoint.IgnoreCorrupt(err)
 }
 
 // passkeysOf leaves out what an older account of that name had.
-func (h *SessionHandler) passkeysOf(who users.Principal, of mail.Time, errp *error) iter.Seq[users.Passkey] {
+func (h *SessionHandler) passkeysOf(principal users.Principal, ownerCreated mail.Time, errp *error) iter.Seq[users.Passkey] {
 	return func(yield func(users.Passkey) bool) {
-		for p := range h.People.Users().Passkeys(who, errp) {
-			if p.OwnerCreated == of && !yield(p) {
+		for p := range h.Store.Users().Passkeys(principal, errp) {
+			if p.OwnerCreated == ownerCreated && !yield(p) {
 				return
 			}
 		}
 	}
 }
 
-func (h *SessionHandler) putPasskey(ctx context.Context, in *struct{ Body wire.PutPasskey }) (*struct{}, error) {
-	one, err := ownKeys(ctx)
+func (h *SessionHandler) registerPasskey(ctx context.Context, in *struct{ Body wire.PutPasskey }) (*struct{}, error) {
+	session, err := sessionForPasskeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -205,53 +205,55 @@ func (h *SessionHandler) putPasskey(ctx context.Context, in *struct{ Body wire.P
 	if n := utf8.RuneCountInString(name); n == 0 || n > wire.MostPasskeyName {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: the passkey name must be 1 to %d characters long", wire.MostPasskeyName))
 	}
-	site, err := h.site()
+	rp, err := h.relyingParty()
 	if err != nil {
 		return nil, err
 	}
-	question, _, err := h.asked(b.ClientData, string(one.Digest[:]))
+	challenge, _, err := h.verifyChallenge(b.ClientData, string(session.Digest[:]))
 	if err != nil {
 		return nil, err
 	}
-	id, err := site.VerifyRegistration(webauthn.Registration{ClientData: b.ClientData, AuthenticatorData: b.Authenticator, PublicKey: b.Key}, question)
+	id, err := rp.VerifyRegistration(webauthn.Registration{ClientData: b.ClientData, AuthenticatorData: b.Authenticator, PublicKey: b.Key}, challenge)
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.PutPasskey{Principal: one.Principal, OwnerCreated: one.OwnerCreated, ID: id, PublicKey: b.Key, Name: name, By: string(one.Principal)})
+	return nil, command.Do(ctx, h.Store, users.PutPasskey{Principal: session.Principal, OwnerCreated: session.OwnerCreated, ID: id, PublicKey: b.Key, Name: name, By: string(session.Principal)})
 }
 
-func (h *SessionHandler) removePasskey(ctx context.Context, in *struct {
+func (h *SessionHandler) removeOwnPasskey(ctx context.Context, in *struct {
 	ID string `query:"id" required:"true"`
 }) (*struct{}, error) {
-	one, err := ownKeys(ctx)
+	session, err := sessionForPasskeys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	d, err := digestOf(in.ID)
+	d, err := parseDigest(in.ID)
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.People, users.RemovePasskey{Principal: one.Principal, Digest: d, By: string(one.Principal)})
+	return nil, command.Do(ctx, h.Store, users.RemovePasskey{Principal: session.Principal, Digest: d, By: string(session.Principal)})
 }
 
-func (h *SessionHandler) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
-	one, err := own(ctx)
+func (h *SessionHandler) listOwnPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
+	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return h.listOf(func(errp *error) iter.Seq[users.Passkey] { return h.passkeysOf(one.Principal, one.OwnerCreated, errp) }), nil
-}
-
-func (h *SessionHandler) listPasskeys(_ context.Context, in *struct {
-	Who string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
-}) (*huma.StreamResponse, error) {
-	return h.listOf(func(errp *error) iter.Seq[users.Passkey] {
-		return h.People.Users().Passkeys(users.Principal(in.Who), errp)
+	return h.streamPasskeys(func(errp *error) iter.Seq[users.Passkey] {
+		return h.passkeysOf(session.Principal, session.OwnerCreated, errp)
 	}), nil
 }
 
-func (h *SessionHandler) listOf(all func(*error) iter.Seq[users.Passkey]) *huma.StreamResponse {
-	return endpoint.List(h.Streams, all, 0, func(p users.Passkey) any {
+func (h *SessionHandler) listPasskeys(_ context.Context, in *struct {
+	Principal string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
+}) (*huma.StreamResponse, error) {
+	return h.streamPasskeys(func(errp *error) iter.Seq[users.Passkey] {
+		return h.Store.Users().Passkeys(users.Principal(in.Principal), errp)
+	}), nil
+}
+
+func (h *SessionHandler) streamPasskeys(passkeys func(*error) iter.Seq[users.Passkey]) *huma.StreamResponse {
+	return endpoint.List(h.Streams, passkeys, 0, func(p users.Passkey) any {
 		out := wire.Passkey{ID: hex.EncodeToString(p.Digest[:]), Name: p.Name, Since: p.Created.Std()}
 		if p.LastUsed != 0 {
 			out.Used = p.LastUsed.Std()
@@ -260,18 +262,18 @@ func (h *SessionHandler) listOf(all func(*error) iter.Seq[users.Passkey]) *huma.
 	})
 }
 
-func (h *SessionHandler) dropPasskeys(ctx context.Context, in *struct {
-	Who    string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
-	ID     string `query:"id" doc:"remove only this passkey"`
-	Reason string `query:"reason" maxLength:"200"`
+func (h *SessionHandler) removeUserPasskeys(ctx context.Context, in *struct {
+	Principal string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
+	ID        string `query:"id" doc:"remove only this passkey"`
+	Reason    string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	c := users.RemovePasskey{Principal: users.Principal(in.Who), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason}
+	c := users.RemovePasskey{Principal: users.Principal(in.Principal), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason}
 	if in.ID != "" {
-		d, err := digestOf(in.ID)
+		d, err := parseDigest(in.ID)
 		if err != nil {
 			return nil, err
 		}
 		c.Digest = d
 	}
-	return nil, command.Do(ctx, h.People, c)
+	return nil, command.Do(ctx, h.Store, c)
 }

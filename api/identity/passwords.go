@@ -17,19 +17,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// SignIn is what the API needs of the desk where customers sign in.
-type SignIn interface {
+// PasswordHasher is what the API needs of the desk where customers sign in.
+type PasswordHasher interface {
 	// GenerateSecret makes up a password.
 	GenerateSecret() string
 	// HashPassword makes the form in which one is kept.
-	HashPassword(ctx context.Context, password string, scram, drawn bool) (pwhash.Hash, error)
+	HashPassword(ctx context.Context, password string, scram, generated bool) (pwhash.Hash, error)
 }
 
 // PasswordHandler sets, removes and imports the passwords of accounts and their servers.
 type PasswordHandler struct {
 	Node   Node
-	SignIn SignIn
-	Gate   Gate
+	Hasher PasswordHasher
+	Auth   Authenticator
 
 	Streams *endpoint.Streamer
 }
@@ -37,76 +37,76 @@ type PasswordHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *PasswordHandler) Register(a huma.API) {
 	const tag = "passwords"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/passwords", tag, "list-passwords", "List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", endpoint.ScopeRead)), h.listPasswords)
-	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", endpoint.ScopeAdmin))), h.setPassword)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", endpoint.ScopeAdmin)))), h.removePassword)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", endpoint.ScopeAdmin))), h.setServerPassword)
-	imp := endpoint.Operation("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/plain": {}, "text/csv": {}}}
-	endpoint.Register(a, endpoint.RecentOnly(imp), h.importPasswords)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/passwords", tag, "list-passwords", "List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", endpoint.ScopeRead)), h.listPasswords)
+	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", endpoint.ScopeAdmin))), h.setPassword)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", endpoint.ScopeAdmin)))), h.removePassword)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", endpoint.ScopeAdmin))), h.setServerPassword)
+	importOp := endpoint.Operation("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/plain": {}, "text/csv": {}}}
+	endpoint.Register(a, endpoint.RequireRecentLogin(importOp), h.importPasswords)
 }
 
-type newPassword struct{ Body wire.NewPassword }
+type passwordResponse struct{ Body wire.NewPassword }
 
 func (h *PasswordHandler) listPasswords(_ context.Context, in *endpoint.LoginPath) (*huma.StreamResponse, error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
 	login := acct.Login
 	return h.Streams.Stream(func(emit func(any) error) error {
-		rows := h.Node.Secrets()
+		reader := h.Node.Secrets()
 		var err error
-		for k := range rows.List(login, &err) {
-			if k.AccountCreated != acct.Created {
+		for secret := range reader.List(login, &err) {
+			if secret.AccountCreated != acct.Created {
 				continue
 			}
-			if err := emit(wire.PasswordInfo{Name: k.Client.String(), For: "mail", Form: k.Hash.Scheme(), Set: k.SetAt.Std(), By: k.By, Revoked: k.Revoked.Std()}); err != nil {
+			if err := emit(wire.PasswordInfo{Name: secret.Client.String(), For: "mail", Form: secret.Hash.Scheme(), Set: secret.SetAt.Std(), By: secret.By, Revoked: secret.Revoked.Std()}); err != nil {
 				return err
 			}
 		}
-		t, terr := rows.ATRNSecret(login)
-		if t != nil && t.AccountCreated == acct.Created {
-			terr = emit(wire.PasswordInfo{Name: string(login), For: "atrn", Set: t.SetAt.Std(), By: t.By})
+		atrn, atrnErr := reader.ATRNSecret(login)
+		if atrn != nil && atrn.AccountCreated == acct.Created {
+			atrnErr = emit(wire.PasswordInfo{Name: string(login), For: "atrn", Set: atrn.SetAt.Std(), By: atrn.By})
 		}
-		return errors.Join(err, terr)
+		return errors.Join(err, atrnErr)
 	}), nil
 }
 
 func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.SetPassword
-}) (*newPassword, error) {
-	login, err := endpoint.LoginOf(in.Login)
+}) (*passwordResponse, error) {
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
-	if err := h.knowsOld(ctx, login, &in.Body); err != nil {
+	if err := h.verifyOldPassword(ctx, login, &in.Body); err != nil {
 		return nil, err
 	}
 	return h.putSecret(ctx, relay.Client{Login: login}, &in.Body)
 }
 
-// knowsOld checks the old password of a logged-in customer, so that an unattended browser cannot be used
+// verifyOldPassword checks the old password of a logged-in customer, so that an unattended browser cannot be used
 // to lock them out. A customer who has forgotten it uses a login link. Requests that carry no old
 // password, for ATRN or from an operator, need a recent login instead.
-func (h *PasswordHandler) knowsOld(ctx context.Context, login mail.Login, want *wire.SetPassword) error {
+func (h *PasswordHandler) verifyOldPassword(ctx context.Context, login mail.Login, req *wire.SetPassword) error {
 	c := endpoint.CallerOf(ctx)
-	if c.Session == nil || c.Session.Principal.Account() == "" || want.ATRN || c.Session.ViaEmailLink && !c.Old {
-		return c.NeedRecent()
+	if c.Session == nil || c.Session.Principal.Account() == "" || req.ATRN || c.Session.ViaEmailLink && !c.StaleLogin {
+		return c.CheckRecentLogin()
 	}
-	who, err := h.Gate.Check(ctx, string(login), want.Old, endpoint.FromOf(ctx))
-	if err == nil && who != (relay.Client{Login: login}) {
+	client, err := h.Auth.Check(ctx, string(login), req.Old, endpoint.ClientAddr(ctx))
+	if err == nil && client != (relay.Client{Login: login}) {
 		err = mail.Fail(mail.Denied, "the password belongs to a different account")
 	}
-	return oldPassword(err)
+	return oldPasswordError(err)
 }
 
 func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.SetPassword
-}) (*newPassword, error) {
-	login, err := endpoint.LoginOf(in.Login)
+}) (*passwordResponse, error) {
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -120,38 +120,38 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	return h.putSecret(ctx, relay.Client{Login: login, Server: server}, &in.Body)
 }
 
-func (h *PasswordHandler) putSecret(ctx context.Context, who relay.Client, want *wire.SetPassword) (*newPassword, error) {
-	out := wire.NewPassword{Account: who.Login, Name: who.String()}
-	it := credentials.Item{Login: who.Login, Server: who.Server}
+func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, req *wire.SetPassword) (*passwordResponse, error) {
+	out := wire.NewPassword{Account: client.Login, Name: client.String()}
+	item := credentials.Item{Login: client.Login, Server: client.Server}
 	var err error
 	switch {
-	case want.ATRN:
-		if want.Password != "" || want.Hash != "" {
+	case req.ATRN:
+		if req.Password != "" || req.Hash != "" {
 			return nil, mail.Fail(mail.Invalid, "the ATRN secret is always generated, because it is stored in cleartext")
 		}
-		out.Secret = h.SignIn.GenerateSecret()
-		it.ATRNSecret = credentials.Cleartext(out.Secret)
-	case want.Hash != "":
-		it.Hash, err = h.brought(ctx, want.Hash)
-	case want.Password != "":
-		if err = checkPassword(who.Login, want.Password); err == nil {
-			it.Hash, err = h.SignIn.HashPassword(ctx, want.Password, want.Scram, false)
+		out.Secret = h.Hasher.GenerateSecret()
+		item.ATRNSecret = credentials.Cleartext(out.Secret)
+	case req.Hash != "":
+		item.Hash, err = h.importHash(ctx, req.Hash)
+	case req.Password != "":
+		if err = validatePassword(client.Login, req.Password); err == nil {
+			item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
 		}
 	default:
-		out.Secret = h.SignIn.GenerateSecret()
-		it.Hash, err = h.SignIn.HashPassword(ctx, out.Secret, want.Scram, true)
+		out.Secret = h.Hasher.GenerateSecret()
+		item.Hash, err = h.Hasher.HashPassword(ctx, out.Secret, req.Scram, true)
 	}
 	if err != nil {
 		return nil, err
 	}
-	done, err := command.Propose(ctx, h.Node, credentials.Put{Items: []credentials.Item{it}, By: endpoint.CallerOf(ctx).Name})
+	results, err := command.Propose(ctx, h.Node, credentials.Put{Items: []credentials.Item{item}, By: endpoint.CallerOf(ctx).Name})
 	if err == nil {
-		err = done[0].Err()
+		err = results[0].Err()
 	}
-	return &newPassword{out}, err
+	return &passwordResponse{out}, err
 }
 
-func checkPassword(login mail.Login, password string) error {
+func validatePassword(login mail.Login, password string) error {
 	switch {
 	case utf8.RuneCountInString(password) < wire.LeastPassword:
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastPassword))
@@ -163,11 +163,11 @@ func checkPassword(login mail.Login, password string) error {
 	return nil
 }
 
-// brought is the form in which a password of another system is kept at first. What stood there in
+// importHash is the form in which a password of another system is kept at first. What stood there in
 // clear does not here.
 //
 // Only operators may supply a hash: it sets the cost of each login, and evades the password rules.
-func (h *PasswordHandler) brought(ctx context.Context, text string) (pwhash.Hash, error) {
+func (h *PasswordHandler) importHash(ctx context.Context, text string) (pwhash.Hash, error) {
 	if c := endpoint.CallerOf(ctx); c.Account != "" || c.Partner != "" {
 		return "", mail.Fail(mail.Denied, "hash: only an operator may supply a password hash; send the password itself")
 	}
@@ -176,7 +176,7 @@ func (h *PasswordHandler) brought(ctx context.Context, text string) (pwhash.Hash
 		return "", endpoint.Invalid(err)
 	}
 	if password != "" {
-		return h.SignIn.HashPassword(ctx, password, false, false)
+		return h.Hasher.HashPassword(ctx, password, false, false)
 	}
 	return hash, nil
 }
@@ -185,7 +185,7 @@ func (h *PasswordHandler) removePassword(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	ATRN bool `query:"atrn" doc:"remove the ATRN secret instead"`
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}

@@ -22,39 +22,39 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// PasswordImport says what to do with a file of passwords.
-type PasswordImport struct {
+// PasswordImportQuery says what to do with a file of passwords.
+type PasswordImportQuery struct {
 	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
-func (h *PasswordHandler) importPasswords(ctx context.Context, in *PasswordImport) (*huma.StreamResponse, error) {
-	return h.Streams.ImportWhole(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-		m := &passwordImporter{Reporter: p, h: h, ctx: ctx, file: file}
-		if err := m.findConflicts(); err != nil {
+func (h *PasswordHandler) importPasswords(ctx context.Context, in *PasswordImportQuery) (*huma.StreamResponse, error) {
+	return h.Streams.ImportBuffered(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+		imp := &passwordImporter{Reporter: p, h: h, ctx: ctx, file: file}
+		if err := imp.findConflicts(); err != nil {
 			return err
 		}
 		for line, err := range pwhash.ReadFile(file.Open(), file.WarnTo(p)) {
-			m.Seen++
-			var bad *textfile.Error
-			if errors.As(err, &bad) {
-				line.Number, err = bad.Line, bad.Err
-			} else if err = m.add(line); stopsImport(err) {
+			imp.Seen++
+			var lineErr *textfile.Error
+			if errors.As(err, &lineErr) {
+				line.Number, err = lineErr.Line, lineErr.Err
+			} else if err = imp.add(line); stopsImport(err) {
 				return err
 			}
 			if err != nil {
-				m.Fail(fmt.Sprintf("%s:%d: %v", file.Name, line.Number, err))
+				imp.Fail(fmt.Sprintf("%s:%d: %v", file.Name, line.Number, err))
 			}
-			if len(m.batch) == credentials.MaxBatch {
-				err = m.commit()
+			if len(imp.batch) == credentials.MaxBatch {
+				err = imp.commit()
 			} else {
-				err = m.Tell()
+				err = imp.SendIfDue()
 			}
 			if err != nil {
 				return err
 			}
 		}
-		return m.commit()
+		return imp.commit()
 	})
 }
 
@@ -83,14 +83,14 @@ func passwordAssignment(login mail.Login, line int) endpoint.Assignment {
 
 // findConflicts is the first pass. Locked and invalid lines count too: the remaining line's password
 // would open the mail of their users.
-func (m *passwordImporter) findConflicts() error {
-	for line, err := range pwhash.ReadFile(m.file.Open(), nil) {
-		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
+func (imp *passwordImporter) findConflicts() error {
+	for line, err := range pwhash.ReadFile(imp.file.Open(), nil) {
+		if lineErr := new(textfile.Error); errors.As(err, &lineErr) && lineErr.Fatal {
 			return endpoint.Invalid(err)
 		}
-		acct, err := m.account(line.Name)
+		acct, err := imp.lookupAccount(line.Name)
 		if err == nil {
-			err = m.file.Conflicts.Add(line.Number, passwordAssignment(acct.Login, line.Number))
+			err = imp.file.Conflicts.Add(line.Number, passwordAssignment(acct.Login, line.Number))
 		}
 		if stopsImport(err) {
 			return err
@@ -100,97 +100,97 @@ func (m *passwordImporter) findConflicts() error {
 }
 
 // add checks a line and appends it to the batch.
-func (m *passwordImporter) add(line pwhash.Line) error {
-	given, _, hashErr := pwhash.Import(line.Hash)
-	acct, err := m.account(line.Name)
+func (imp *passwordImporter) add(line pwhash.Line) error {
+	importedHash, _, hashErr := pwhash.Import(line.Hash)
+	acct, err := imp.lookupAccount(line.Name)
 	if err == nil {
-		err = m.file.Conflicts.Check(line.Number, passwordAssignment(acct.Login, line.Number))
+		err = imp.file.Conflicts.Check(line.Number, passwordAssignment(acct.Login, line.Number))
 	}
 	switch {
 	case errors.Is(hashErr, pwhash.ErrLocked) && (acct == nil || err == nil): // as most of a shadow file are
 		if acct != nil {
-			m.file.WarnTo(m.Reporter)(line.Number, fmt.Sprintf("%s: %v; the account is not changed", line.Name, hashErr))
+			imp.file.WarnTo(imp.Reporter)(line.Number, fmt.Sprintf("%s: %v; the account is not changed", line.Name, hashErr))
 		}
-		m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
+		imp.Done, imp.Unchanged = imp.Done+1, imp.Unchanged+1
 		return nil
 	case hashErr != nil && acct == nil: // the fields may be misaligned, so the name may be a password
 		return hashErr
 	case err != nil || hashErr != nil:
 		return fmt.Errorf("%s: %w", line.Name, cmp.Or(err, hashErr))
-	case !line.Expires.IsZero() && !line.Expires.After(m.h.Node.Now().Std()):
+	case !line.Expires.IsZero() && !line.Expires.After(imp.h.Node.Now().Std()):
 		return fmt.Errorf("%s: the login expired on %s; remove the line or its expiration date", line.Name, line.Expires.Format(time.DateOnly))
 	}
-	old, err := m.h.Node.Secrets().Secret(relay.Client{Login: acct.Login})
+	old, err := imp.h.Node.Secrets().Secret(relay.Client{Login: acct.Login})
 	switch {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return err
 	case old == nil || old.AccountCreated != acct.Created:
-	case given != "" && old.Hash == given: // setting it again would end the customer's sessions
-		m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
+	case importedHash != "" && old.Hash == importedHash: // setting it again would end the customer's sessions
+		imp.Done, imp.Unchanged = imp.Done+1, imp.Unchanged+1
 		return nil
-	case !m.warned:
-		m.warned = true
-		m.file.WarnTo(m.Reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions")
+	case !imp.warned:
+		imp.warned = true
+		imp.file.WarnTo(imp.Reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions")
 	}
 	h := pwhash.Hash("")
-	if !m.DryRun {
-		if h, err = m.h.brought(m.ctx, line.Hash); err != nil {
+	if !imp.DryRun {
+		if h, err = imp.h.importHash(imp.ctx, line.Hash); err != nil {
 			return err
 		}
 	}
-	m.batch, m.lines = append(m.batch, credentials.Item{Login: acct.Login, Hash: h}), append(m.lines, line.Number)
+	imp.batch, imp.lines = append(imp.batch, credentials.Item{Login: acct.Login, Hash: h}), append(imp.lines, line.Number)
 	return nil
 }
 
-// account is that of a login, or of an address at the provider's domains.
-func (m *passwordImporter) account(name string) (*directory.Account, error) {
-	dir := m.h.Node.Directory()
+// lookupAccount is that of a login, or of an address at the provider's domains.
+func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, error) {
+	dir := imp.h.Node.Directory()
 	if strings.Contains(name, "@") {
 		a, err := mail.ParseAddress(idn.AddressToASCII(name))
 		if err != nil {
 			return nil, endpoint.Invalid(err)
 		}
 		d, err := dir.Lookup(a)
-		return endpoint.Found(d.Account, err, "account", name)
+		return endpoint.RequireFound(d.Account, err, "account", name)
 	}
-	login, err := endpoint.LoginOf(name)
+	login, err := endpoint.ParseLogin(name)
 	if err != nil {
 		return nil, err
 	}
 	acct, err := dir.Account(login)
-	return endpoint.Found(acct, err, "account", login)
+	return endpoint.RequireFound(acct, err, "account", login)
 }
 
-func (m *passwordImporter) commit() error {
-	batch, lines := m.batch, m.lines
-	m.batch, m.lines = nil, nil
+func (imp *passwordImporter) commit() error {
+	batch, lines := imp.batch, imp.lines
+	imp.batch, imp.lines = nil, nil
 	if len(batch) == 0 {
-		return m.Tell()
+		return imp.SendIfDue()
 	}
-	if m.DryRun {
+	if imp.DryRun {
 		for i := range batch {
-			old, err := m.h.Node.Secrets().Secret(batch[i].Client())
+			old, err := imp.h.Node.Secrets().Secret(batch[i].Client())
 			if err != nil && mail.KindOf(err) != mail.Broken {
 				return err
 			}
-			if m.Done++; old == nil && err == nil {
-				m.Created++
+			if imp.Done++; old == nil && err == nil {
+				imp.Created++
 			}
 		}
-		return m.Tell()
+		return imp.SendIfDue()
 	}
-	done, err := command.Propose(m.ctx, m.h.Node, credentials.Put{Items: batch, By: endpoint.CallerOf(m.ctx).Name})
+	results, err := command.Propose(imp.ctx, imp.h.Node, credentials.Put{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
 	if err != nil {
-		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", m.Done, err)}
+		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", imp.Done, err)}
 	}
-	for i := range done {
-		if err := done[i].Err(); err != nil {
-			m.Fail(fmt.Sprintf("%s:%d: %v", m.file.Name, lines[i], err))
+	for i := range results {
+		if err := results[i].Err(); err != nil {
+			imp.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, lines[i], err))
 			continue
 		}
-		if m.Done++; done[i].Created {
-			m.Created++
+		if imp.Done++; results[i].Created {
+			imp.Created++
 		}
 	}
-	return m.Tell()
+	return imp.SendIfDue()
 }

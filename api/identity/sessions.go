@@ -20,26 +20,26 @@ import (
 
 // How long log-ins last.
 const (
-	staffLife    = 8 * time.Hour // of the provider's people, who see everything
-	CustomerLife = 12 * time.Hour
-	codeLife     = 5 * time.Minute // between the password and the code
-	LinkLife     = 30 * time.Minute
+	staffSessionLifetime    = 8 * time.Hour // of the provider's people, who see everything
+	CustomerSessionLifetime = 12 * time.Hour
+	totpStepLifetime        = 5 * time.Minute // between the password and the code
+	LinkLifetime            = 30 * time.Minute
 )
 
-// sessionBegins marks the tokens of sessions, so that no other token is looked for among them.
-const sessionBegins = "session_"
+// sessionTokenPrefix marks the tokens of sessions, so that no other token is looked for among them.
+const sessionTokenPrefix = "session_"
 
 // SessionHandler serves portal logins and sessions, including login links, second factors and passkeys.
 type SessionHandler struct {
-	Node     Node
-	SignIn   SignIn
-	People   People
-	Gate     Gate
-	Issuer   Issuer // may be nil
-	PagesURL func() string
-	Log      *slog.Logger
-	Hostname string
-	Replica  endpoint.Replica // may be nil
+	Node      Node
+	Hasher    PasswordHasher
+	Store     UserStore
+	Auth      Authenticator
+	OIDC      OIDCProvider // may be nil
+	PortalURL func() string
+	Log       *slog.Logger
+	Hostname  string
+	Replica   endpoint.Replica // may be nil
 
 	Streams *endpoint.Streamer
 }
@@ -47,163 +47,163 @@ type SessionHandler struct {
 // RegisterSessions adds the session endpoints to the API.
 func (h *SessionHandler) RegisterSessions(a huma.API) {
 	const tag = "sessions"
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions", tag, "log-in", "Log in with a username and password or a login link, and get a temporary bearer token", endpoint.ScopeOpen), h.logIn)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/sessions/issuer", tag, "ask-issuer", "Get the OpenID Connect authorization URL for staff single sign-on", endpoint.ScopeOpen)), h.askIssuer)
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions/links", tag, "send-link", "Send a login link by email", endpoint.ScopeOpen), h.sendLink)
+	endpoint.Register(a, endpoint.Operation("POST", "/sessions", tag, "log-in", "Log in with a username and password or a login link, and get a temporary bearer token", endpoint.ScopePublic), h.logIn)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/sessions/issuer", tag, "ask-issuer", "Get the OpenID Connect authorization URL for staff single sign-on", endpoint.ScopePublic)), h.startOIDCLogin)
+	endpoint.Register(a, endpoint.Operation("POST", "/sessions/links", tag, "send-link", "Send a login link by email", endpoint.ScopePublic), h.requestLink)
 	endpoint.Register(a, endpoint.Operation("GET", "/sessions", tag, "list-sessions", "List login sessions, as JSON lines of SessionInfo", endpoint.ScopeRead), h.listSessions)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/sessions", tag, "end-sessions", "Revoke a session, or all sessions of a user", endpoint.ScopeAdmin), h.endSessions)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("GET", "/me", tag, "me", "Get the caller's identity and permissions", endpoint.ScopeOpen)), h.me)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("DELETE", "/me", tag, "log-out", "Log out of the current session", endpoint.ScopeOpen)), h.logOut)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("GET", "/me/sessions", tag, "own-sessions", "List your sessions, as JSON lines of SessionInfo", endpoint.ScopeOpen)), h.ownSessions)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("DELETE", "/me/sessions", tag, "end-own-sessions", "Revoke one of your sessions, or all except the current one", endpoint.ScopeOpen)), h.endOwnSessions)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("POST", "/me/factor", tag, "new-factor", "Generate a 2FA secret; it takes effect once confirmed", endpoint.ScopeOpen)), h.newFactor)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.ForEverybody(endpoint.Operation("PUT", "/me/factor", tag, "put-factor", "Confirm 2FA setup with a code, and get recovery codes", endpoint.ScopeOpen))), h.putFactor)
-	endpoint.Register(a, endpoint.ForEverybody(endpoint.Operation("DELETE", "/me/factor", tag, "remove-factor", "Disable your two-factor authentication; requires a code", endpoint.ScopeOpen)), h.removeFactor)
-	endpoint.Register(a, endpoint.Operation("POST", "/accounts/{login}/visits", "accounts", "visit-account", "View the portal as a customer for the rest of the session; this is recorded in the account's audit log", endpoint.ScopeRead), h.visit)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me", tag, "me", "Get the caller's identity and permissions", endpoint.ScopePublic)), h.getMe)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me", tag, "log-out", "Log out of the current session", endpoint.ScopePublic)), h.logOut)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me/sessions", tag, "own-sessions", "List your sessions, as JSON lines of SessionInfo", endpoint.ScopePublic)), h.listOwnSessions)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/sessions", tag, "end-own-sessions", "Revoke one of your sessions, or all except the current one", endpoint.ScopePublic)), h.endOwnSessions)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("POST", "/me/factor", tag, "new-factor", "Generate a 2FA secret; it takes effect once confirmed", endpoint.ScopePublic)), h.newTOTP)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/factor", tag, "put-factor", "Confirm 2FA setup with a code, and get recovery codes", endpoint.ScopePublic))), h.enableTOTP)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/factor", tag, "remove-factor", "Disable your two-factor authentication; requires a code", endpoint.ScopePublic)), h.disableTOTP)
+	endpoint.Register(a, endpoint.Operation("POST", "/accounts/{login}/visits", "accounts", "visit-account", "View the portal as a customer for the rest of the session; this is recorded in the account's audit log", endpoint.ScopeRead), h.viewAccount)
 }
 
 // newToken draws a token, and gives what is kept of it.
 func (h *SessionHandler) newToken() (string, users.Digest) {
-	token := sessionBegins + h.SignIn.GenerateSecret()
+	token := sessionTokenPrefix + h.Hasher.GenerateSecret()
 	return token, sha256.Sum256([]byte(token))
 }
 
 func (h *SessionHandler) listSessions(_ context.Context, in *struct {
-	Who string `query:"who" doc:"filter by person/NAME (staff user or partner), account/LOGIN (customer) or reader/ADDRESS (per-address quarantine user); person/ and oidc/ match all users of that type"`
+	Principal string `query:"who" doc:"filter by person/NAME (staff user or partner), account/LOGIN (customer) or reader/ADDRESS (per-address quarantine user); person/ and oidc/ match all users of that type"`
 }) (*huma.StreamResponse, error) {
-	return h.sessionsOf(users.Principal(in.Who), 0), nil
+	return h.streamSessions(users.Principal(in.Principal), 0), nil
 }
 
-// sessionsOf lists sessions. A non-zero of omits those of former accounts with the same name.
-func (h *SessionHandler) sessionsOf(who users.Principal, of mail.Time) *huma.StreamResponse {
-	rows, now := h.People.Users(), h.Node.Now()
+// streamSessions lists sessions. A non-zero of omits those of former accounts with the same name.
+func (h *SessionHandler) streamSessions(principal users.Principal, ownerCreated mail.Time) *huma.StreamResponse {
+	reader, now := h.Store.Users(), h.Node.Now()
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.Session] {
 		return func(yield func(users.Session) bool) {
-			for one := range rows.Sessions(who, errp) {
-				if !one.Link && one.Expires > now && (of == 0 || one.OwnerCreated == of) && !yield(one) {
+			for session := range reader.Sessions(principal, errp) {
+				if !session.Link && session.Expires > now && (ownerCreated == 0 || session.OwnerCreated == ownerCreated) && !yield(session) {
 					return
 				}
 			}
 		}
-	}, 0, func(one users.Session) any {
-		return wire.SessionInfo{ID: hex.EncodeToString(one.Digest[:]), Who: string(one.Principal), Since: one.Since.Std(), Until: one.Expires.Std(), From: one.ClientAddr, Name: one.Name}
+	}, 0, func(session users.Session) any {
+		return wire.SessionInfo{ID: hex.EncodeToString(session.Digest[:]), Who: string(session.Principal), Since: session.Since.Std(), Until: session.Expires.Std(), From: session.ClientAddr, Name: session.Name}
 	})
 }
 
 func (h *SessionHandler) endSessions(ctx context.Context, in *struct {
-	ID  string `query:"id"`
-	Who string `query:"who" doc:"revoke all sessions of person/NAME, account/LOGIN or reader/ADDRESS"`
+	ID        string `query:"id"`
+	Principal string `query:"who" doc:"revoke all sessions of person/NAME, account/LOGIN or reader/ADDRESS"`
 }) (*struct{}, error) {
-	if (in.ID == "") == (in.Who == "") {
+	if (in.ID == "") == (in.Principal == "") {
 		return nil, mail.Fail(mail.Invalid, "specify exactly one of id (a session) and who (a user)")
 	}
-	c := users.EndSessions{Principal: users.Principal(in.Who), By: endpoint.CallerOf(ctx).Name}
+	c := users.EndSessions{Principal: users.Principal(in.Principal), By: endpoint.CallerOf(ctx).Name}
 	var err error
 	if in.ID != "" {
-		c.Digest, err = digestOf(in.ID)
+		c.Digest, err = parseDigest(in.ID)
 	}
 	if err == nil {
-		err = h.leave(ctx, c)
+		err = h.proposeEndSessions(ctx, c)
 	}
 	return nil, err
 }
 
-func digestOf(id string) (d users.Digest, err error) {
+func parseDigest(id string) (d users.Digest, err error) {
 	if b, err := hex.DecodeString(id); err == nil && len(b) == len(d) {
 		return users.Digest(b), nil
 	}
 	return d, mail.Fail(mail.Invalid, "id: invalid session ID; use an ID from the session list")
 }
 
-func (h *SessionHandler) leave(ctx context.Context, c users.EndSessions) error {
-	n, err := command.Propose(ctx, h.People, c)
+func (h *SessionHandler) proposeEndSessions(ctx context.Context, c users.EndSessions) error {
+	n, err := command.Propose(ctx, h.Store, c)
 	if err == nil && n == 0 {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
 	return err
 }
 
-func (h *SessionHandler) ownSessions(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
-	one, err := own(ctx)
+func (h *SessionHandler) listOwnSessions(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
+	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return h.sessionsOf(one.Principal, one.OwnerCreated), nil
+	return h.streamSessions(session.Principal, session.OwnerCreated), nil
 }
 
 func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 	ID string `query:"id" doc:"revoke only this session"`
 }) (*struct{}, error) {
-	one, err := own(ctx)
+	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if in.ID == "" {
-		_, err = command.Propose(ctx, h.People, users.EndSessions{Principal: one.Principal, Digest: one.Digest})
+		_, err = command.Propose(ctx, h.Store, users.EndSessions{Principal: session.Principal, Digest: session.Digest})
 		return nil, err
 	}
-	d, err := digestOf(in.ID)
+	d, err := parseDigest(in.ID)
 	if err != nil {
 		return nil, err
 	}
-	that, err := h.People.Users().Session(d)
-	if err == nil && (that == nil || that.Principal != one.Principal) {
+	target, err := h.Store.Users().Session(d)
+	if err == nil && (target == nil || target.Principal != session.Principal) {
 		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.leave(ctx, users.EndSessions{Digest: d})
+	return nil, h.proposeEndSessions(ctx, users.EndSessions{Digest: d})
 }
 
-func (h *SessionHandler) me(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Me], error) {
+func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Me], error) {
 	c := endpoint.CallerOf(ctx)
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: c.Address, Scope: string(c.Scope)}
-	if one := c.Session; one != nil {
-		out.Since, out.Until, out.From, out.Session = one.Since.Std(), one.Expires.Std(), one.ClientAddr, hex.EncodeToString(one.Digest[:])
-		out.RecentUntil = RecentUntil(one).Std()
-		out.Need, out.Letter, out.Own = c.Bare, one.ViaEmailLink, one.Principal.User() != "" || one.Principal.Account() != ""
-		f, err := FactorOf(h.People.Users(), one.Principal, one.OwnerCreated)
+	if session := c.Session; session != nil {
+		out.Since, out.Until, out.From, out.Session = session.Since.Std(), session.Expires.Std(), session.ClientAddr, hex.EncodeToString(session.Digest[:])
+		out.RecentUntil = RecentUntil(session).Std()
+		out.Need, out.Letter, out.Own = c.NeedsTOTP, session.ViaEmailLink, session.Principal.User() != "" || session.Principal.Account() != ""
+		totp, err := LookupTOTP(h.Store.Users(), session.Principal, session.OwnerCreated)
 		if err != nil {
 			return nil, err
 		}
-		if f != nil {
-			out.Factor, out.Spare = true, len(f.RecoveryCodes)
+		if totp != nil {
+			out.Factor, out.Spare = true, len(totp.RecoveryCodes)
 		}
 	}
 	return &endpoint.Response[wire.Me]{Body: out}, nil
 }
 
-// own is the session of who makes a call.
-func own(ctx context.Context) (*users.Session, error) {
-	if one := endpoint.CallerOf(ctx).Session; one != nil {
-		return one, nil
+// callerSession is the session of who makes a call.
+func callerSession(ctx context.Context) (*users.Session, error) {
+	if session := endpoint.CallerOf(ctx).Session; session != nil {
+		return session, nil
 	}
 	return nil, mail.Fail(mail.Invalid, "this endpoint requires a login session, not an API token")
 }
 
 func (h *SessionHandler) logOut(ctx context.Context, _ *struct{}) (*struct{}, error) {
-	one, err := own(ctx)
+	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	_, err = command.Propose(ctx, h.People, users.EndSessions{Digest: one.Digest})
+	_, err = command.Propose(ctx, h.Store, users.EndSessions{Digest: session.Digest})
 	return nil, err
 }
 
-func (h *SessionHandler) visit(ctx context.Context, in *struct {
+func (h *SessionHandler) viewAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Visit
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
-	one, err := own(ctx)
+	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := command.Do(ctx, h.People, users.ViewAccount{Digest: one.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
+	if err := command.Do(ctx, h.Store, users.ViewAccount{Digest: session.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
 		return nil, fmt.Errorf("cannot view account %s: %w", login, err)
 	}
 	return nil, nil

@@ -22,7 +22,7 @@ import (
 type Handler struct {
 	Node   Node
 	Relay  Relay
-	Mirror Mirror
+	Mirror Service
 
 	Streams *endpoint.Streamer
 }
@@ -30,50 +30,50 @@ type Handler struct {
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
 	const tag, path = "mirrors", "/domains/{domain}/mirror"
-	his := func(op huma.Operation) huma.Operation {
-		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfDomain, op))
+	customerOnly := func(op huma.Operation) huma.Operation {
+		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByDomain, op))
 	}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/mirrors", tag, "list-mirrors", "List domains with a mirror (encrypted copies of their mail), as JSON lines of Mirror", endpoint.ScopeRead)), h.listMirrors)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path, tag, "get-mirror", "Get a domain's mirror and the available options", endpoint.ScopeRead)), h.getMirror)
-	endpoint.Register(a, his(endpoint.Operation("PUT", path, tag, "set-mirror", "Enable a domain's mirror, or change its retention period or password", endpoint.ScopeAdmin)), h.setMirror)
-	endpoint.Register(a, his(endpoint.Operation("DELETE", path, tag, "remove-mirror", "Disable a domain's mirror and destroy its copies", endpoint.ScopeAdmin)), h.removeMirror)
-	endpoint.Register(a, his(endpoint.Operation("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", endpoint.ScopeAdmin)), h.sendMirror)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/mirrors", tag, "list-mirrors", "List domains with a mirror (encrypted copies of their mail), as JSON lines of Mirror", endpoint.ScopeRead)), h.listMirrors)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-mirror", "Get a domain's mirror and the available options", endpoint.ScopeRead)), h.getMirror)
+	endpoint.Register(a, customerOnly(endpoint.Operation("PUT", path, tag, "set-mirror", "Enable a domain's mirror, or change its retention period or password", endpoint.ScopeAdmin)), h.setMirror)
+	endpoint.Register(a, customerOnly(endpoint.Operation("DELETE", path, tag, "remove-mirror", "Disable a domain's mirror and destroy its copies", endpoint.ScopeAdmin)), h.removeMirror)
+	endpoint.Register(a, customerOnly(endpoint.Operation("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", endpoint.ScopeAdmin)), h.resend)
 }
 
-// Mirror keeps encrypted copies of mail; mirror.Service tells how.
-type Mirror interface {
+// Service keeps encrypted copies of mail; mirror.Service tells how.
+type Service interface {
 	Catalog() catalog.Reader
-	Terms() (longest time.Duration, day relay.Money, room int64)
+	Terms() (maxRetention time.Duration, pricePerDay relay.Money, maxBytes int64)
 	GeneratePassword() string
 	HasSecret(catalog.KeyID) bool
 	Nodes() []string
 
 	Configure(ctx context.Context, c catalog.Configure, password string) error
 	PreviewResend(context.Context, *catalog.Mirror, catalog.ResendRequest) (catalog.DecisionCounts, error)
-	Resend(ctx context.Context, m *catalog.Mirror, ask catalog.ResendRequest, password, by string) (catalog.DecisionCounts, error)
+	Resend(ctx context.Context, m *catalog.Mirror, req catalog.ResendRequest, password, by string) (catalog.DecisionCounts, error)
 }
 
 func (h *Handler) listMirrors(ctx context.Context, in *struct {
 	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
 	c := endpoint.CallerOf(ctx)
-	of := c.Account
+	login := c.Account
 	if in.Account != "" {
 		var err error
-		if of, err = endpoint.LoginOf(in.Account); err != nil {
+		if login, err = endpoint.ParseLogin(in.Account); err != nil {
 			return nil, err
 		}
-		if !c.Sees(of) {
-			return nil, c.NotHis()
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
 		}
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
 		var err error
-		from := func(after *catalog.Mirror, errp *error) iter.Seq[catalog.Mirror] {
-			return h.Mirror.Catalog().Mirrors(of, after, errp)
+		fetch := func(after *catalog.Mirror, errp *error) iter.Seq[catalog.Mirror] {
+			return h.Mirror.Catalog().Mirrors(login, after, errp)
 		}
-		for m := range endpoint.Pages(endpoint.PageRows, from, &err) {
-			out, err := h.mirrorOut(m.Login, m.Domain, &m)
+		for m := range endpoint.Paginate(endpoint.PageSize, fetch, &err) {
+			out, err := h.mirrorToWire(m.Login, m.Domain, &m)
 			if err == nil {
 				err = emit(out)
 			}
@@ -85,11 +85,11 @@ func (h *Handler) listMirrors(ctx context.Context, in *struct {
 	}), nil
 }
 
-// mirrorOut tells of a domain; m nil: it has none.
-func (h *Handler) mirrorOut(login mail.Login, domain mail.Domain, m *catalog.Mirror) (out wire.Mirror, err error) {
-	rows := h.Mirror.Catalog()
+// mirrorToWire tells of a domain; m nil: it has none.
+func (h *Handler) mirrorToWire(login mail.Login, domain mail.Domain, m *catalog.Mirror) (out wire.Mirror, err error) {
+	reader := h.Mirror.Catalog()
 	out = wire.Mirror{Domain: domain, Account: login, State: wire.MirrorOff}
-	for d := range rows.RevokedKeys(login, &err) {
+	for d := range reader.RevokedKeys(login, &err) {
 		if d.Domain == domain {
 			out.Unconfirmed = append(out.Unconfirmed, d.UnconfirmedNodes(h.Mirror.Nodes())...)
 		}
@@ -101,24 +101,24 @@ func (h *Handler) mirrorOut(login mail.Login, domain mail.Domain, m *catalog.Mir
 	if out.State = wire.MirrorOn; !h.Mirror.HasSecret(m.Key.ID) {
 		out.State = wire.MirrorNoKey
 	}
-	_, day, _ := h.Mirror.Terms()
-	out.KeepHours, out.PriceCents, out.Since = int64(m.Retention/time.Hour), int64(catalog.Price(m.Retention, day)), m.Since.Std()
-	for c := range rows.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
+	_, pricePerDay, _ := h.Mirror.Terms()
+	out.KeepHours, out.PriceCents, out.Since = int64(m.Retention/time.Hour), int64(catalog.Price(m.Retention, pricePerDay)), m.Since.Std()
+	for c := range reader.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
 		out.Oldest = c.At.Std()
 		break
 	}
-	state, err := rows.State(m.Ref())
+	state, err := reader.State(m.Ref())
 	out.Copies, out.Bytes, out.Missed, out.LastMissed = state.Copies, state.Bytes, state.Missed, state.LastMissed.Std()
 	out.LockedUntil = state.LockedUntil(h.Node.Now()).Std()
-	if j := state.Resend; j != nil {
-		out.Sending = &wire.MirrorSending{State: cmp.Or(string(j.OutcomeAt(h.Node.Now())), wire.SendingRuns), Began: j.Started.Std(), Since: j.Since.Std(), Until: j.Until.Std(),
-			Total: j.Total, Done: j.Done, TooLarge: j.TooLarge, Unreadable: j.Unreadable}
+	if job := state.Resend; job != nil {
+		out.Sending = &wire.MirrorSending{State: cmp.Or(string(job.OutcomeAt(h.Node.Now())), wire.SendingRuns), Began: job.Started.Std(), Since: job.Since.Std(), Until: job.Until.Std(),
+			Total: job.Total, Done: job.Done, TooLarge: job.TooLarge, Unreadable: job.Unreadable}
 	}
 	return out, err
 }
 
 func (h *Handler) getMirror(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Mirror], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -126,18 +126,18 @@ func (h *Handler) getMirror(_ context.Context, in *endpoint.DomainPath) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	out, err := h.mirrorOut(d.Login, d.Name, m)
-	longest, price, room := h.Mirror.Terms()
-	out.Offer = &wire.MirrorOffer{Currency: h.Relay.Prices().Currency, Room: room, Password: h.Mirror.GeneratePassword()}
+	out, err := h.mirrorToWire(d.Login, d.Name, m)
+	maxRetention, price, maxBytes := h.Mirror.Terms()
+	out.Offer = &wire.MirrorOffer{Currency: h.Relay.Prices().Currency, Room: maxBytes, Password: h.Mirror.GeneratePassword()}
 	const day = 24 * time.Hour
-	usual := []time.Duration{catalog.FreeRetention, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
-	usual = append(slices.DeleteFunc(usual, func(d time.Duration) bool { return d > longest }), longest.Truncate(time.Hour))
+	choices := []time.Duration{catalog.FreeRetention, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
+	choices = append(slices.DeleteFunc(choices, func(d time.Duration) bool { return d > maxRetention }), maxRetention.Truncate(time.Hour))
 	if m != nil {
-		usual = append(usual, m.Retention)
+		choices = append(choices, m.Retention)
 	}
-	slices.Sort(usual)
-	for _, keep := range slices.Compact(usual) {
-		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(keep / time.Hour), PriceCents: int64(catalog.Price(keep, price))})
+	slices.Sort(choices)
+	for _, retention := range slices.Compact(choices) {
+		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(retention / time.Hour), PriceCents: int64(catalog.Price(retention, price))})
 	}
 	return &endpoint.Response[wire.Mirror]{Body: out}, err
 }
@@ -147,10 +147,10 @@ func (h *Handler) setMirror(ctx context.Context, in *struct {
 	Body wire.SetMirror
 }) (*endpoint.Response[wire.Mirror], error) {
 	c := catalog.Configure{Destroy: in.Body.Destroy}
-	if keep := strings.ToLower(strings.TrimSpace(in.Body.Keep)); keep != "" {
+	if retention := strings.ToLower(strings.TrimSpace(in.Body.Keep)); retention != "" {
 		var err error
-		if c.Retention, err = mail.ParseDuration(keep); err != nil || c.Retention == 0 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention period %q; use a value such as 2h or 3d", keep))
+		if c.Retention, err = mail.ParseDuration(retention); err != nil || c.Retention == 0 {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention period %q; use a value such as 2h or 3d", retention))
 		}
 	}
 	return h.changeMirror(ctx, &in.DomainPath, c, in.Body.Password)
@@ -163,18 +163,18 @@ func (h *Handler) removeMirror(ctx context.Context, in *struct {
 	return h.changeMirror(ctx, &in.DomainPath, catalog.Configure{Disable: true, Destroy: in.Destroy}, "")
 }
 
-func (h *Handler) changeMirror(ctx context.Context, of *endpoint.DomainPath, c catalog.Configure, password string) (*endpoint.Response[wire.Mirror], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), of.Domain)
+func (h *Handler) changeMirror(ctx context.Context, path *endpoint.DomainPath, c catalog.Configure, password string) (*endpoint.Response[wire.Mirror], error) {
+	d, err := endpoint.LookupDomain(h.Node.Directory(), path.Domain)
 	if err != nil {
 		return nil, err
 	}
 	if password != "" {
-		if err := endpoint.CallerOf(ctx).NeedRecent(); err != nil {
+		if err := endpoint.CallerOf(ctx).CheckRecentLogin(); err != nil {
 			return nil, err
 		}
 	}
 	if c.Destroy { // nothing brings them back
-		if err := endpoint.CallerOf(ctx).IsRecent(); err != nil {
+		if err := endpoint.CallerOf(ctx).CheckRecentCustomerLogin(); err != nil {
 			return nil, err
 		}
 	}
@@ -182,14 +182,14 @@ func (h *Handler) changeMirror(ctx context.Context, of *endpoint.DomainPath, c c
 	if err := h.Mirror.Configure(ctx, c, password); err != nil {
 		return nil, err
 	}
-	return h.getMirror(ctx, of)
+	return h.getMirror(ctx, path)
 }
 
-func (h *Handler) sendMirror(ctx context.Context, in *struct {
+func (h *Handler) resend(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.SendMirror
 }) (*endpoint.Response[wire.MirrorCount], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -197,38 +197,38 @@ func (h *Handler) sendMirror(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	ask := catalog.ResendRequest{Since: mail.At(in.Body.Since), Until: h.Node.Now(), Force: in.Body.Again}
+	req := catalog.ResendRequest{Since: mail.At(in.Body.Since), Until: h.Node.Now(), Force: in.Body.Again}
 	if !in.Body.Until.IsZero() {
-		ask.Until = min(ask.Until, mail.At(in.Body.Until))
+		req.Until = min(req.Until, mail.At(in.Body.Until))
 	}
-	var t catalog.DecisionCounts
+	var counts catalog.DecisionCounts
 	switch {
 	case m == nil:
 		err = catalog.NoMirrorError(d.Name)
-	case ask.Since > ask.Until:
+	case req.Since > req.Until:
 		err = mail.Fail(mail.Invalid, "since: the start time is after the end time or in the future")
 	case in.Body.DryRun:
-		t, err = h.Mirror.PreviewResend(ctx, m, ask)
+		counts, err = h.Mirror.PreviewResend(ctx, m, req)
 	case strings.TrimSpace(in.Body.Password) == "":
 		err = mail.Fail(mail.Invalid, "password: the mirror password is required to decrypt the copies")
 	default:
-		t, err = h.Mirror.Resend(ctx, m, ask, in.Body.Password, endpoint.CallerOf(ctx).Name)
+		counts, err = h.Mirror.Resend(ctx, m, req, in.Body.Password, endpoint.CallerOf(ctx).Name)
 	}
-	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: t[catalog.Resend], Waiting: t[catalog.SkipStillQueued], SentBefore: t[catalog.SkipAlreadyResent], Removed: t[catalog.SkipRemoved]}}, err
+	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: counts[catalog.Resend], Waiting: counts[catalog.SkipStillQueued], SentBefore: counts[catalog.SkipAlreadyResent], Removed: counts[catalog.SkipRemoved]}}, err
 }
 
-// AddMirrors puts on the bill of a month what mirrors have done in it.
-func AddMirrors(u *wire.Usage, used []catalog.Usage, day relay.Money) {
-	for _, one := range used {
-		if string(one.Month) != u.Month {
+// AddUsage puts on the bill of a month what mirrors have done in it.
+func AddUsage(u *wire.Usage, records []catalog.Usage, pricePerDay relay.Money) {
+	for _, record := range records {
+		if string(record.Month) != u.Month {
 			continue
 		}
-		at := slices.IndexFunc(u.Domains, func(d wire.DomainUsage) bool { return d.Domain == one.Domain })
-		if at < 0 { // all that it got was released from the quarantine
-			at, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: one.Domain})
+		i := slices.IndexFunc(u.Domains, func(d wire.DomainUsage) bool { return d.Domain == record.Domain })
+		if i < 0 { // all that it got was released from the quarantine
+			i, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: record.Domain})
 		}
-		price := int64(catalog.Price(one.MaxRetention, day))
-		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.MaxRetention / time.Hour), PriceCents: price}
+		price := int64(catalog.Price(record.MaxRetention, pricePerDay))
+		u.Domains[i].Mirror = &wire.MirrorUsage{Copies: record.Copies, Bytes: record.Bytes, KeepHours: int64(record.MaxRetention / time.Hour), PriceCents: price}
 		u.PriceCents += price
 	}
 }

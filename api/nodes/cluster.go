@@ -27,12 +27,12 @@ type Cluster interface {
 	// State asks all members. One that does not answer is in the list all the same.
 	State(ctx context.Context) (wire.Cluster, error)
 
-	// MakeToken makes a token that lets so many nodes in; the text is in the answer.
-	MakeToken(ctx context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error)
+	// CreateToken makes a token that lets so many nodes in; the text is in the answer.
+	CreateToken(ctx context.Context, uses int, lifetime time.Duration, by string) (wire.ClusterToken, error)
 	// Tokens are those that have not expired, without their texts.
 	Tokens(ctx context.Context) ([]wire.ClusterToken, error)
-	// DropToken withdraws a token; NotFound where there is none.
-	DropToken(ctx context.Context, id, by string) error
+	// RevokeToken withdraws a token; NotFound where there is none.
+	RevokeToken(ctx context.Context, id, by string) error
 
 	// Remove removes a member, this node too; one that leads hands that over first. It
 	// returns when the others go on without it. NotFound: it is no member; Conflict: it
@@ -58,29 +58,29 @@ type Cluster interface {
 	// Backup is all of the cluster's mail and settings as of one moment, and how many
 	// bytes that are. Whoever closes it early ends it. Of an encrypted one that is not
 	// known, -1, and r is Describing.
-	Backup(ctx context.Context) (r io.ReadCloser, bytes int64, err error)
-	// BackedUp remembers that one has got to the end; State tells of the last.
-	BackedUp(ctx context.Context, by string, bytes int64) error
+	Backup(ctx context.Context) (r io.ReadCloser, size int64, err error)
+	// RecordBackup remembers that one has got to the end; State tells of the last.
+	RecordBackup(ctx context.Context, by string, size int64) error
 }
 
-// Describing is a backup that says what is in it when it was read to its end.
-type Describing interface{ About() any }
+// BackupDescriber is a backup that says what is in it when it was read to its end.
+type BackupDescriber interface{ Describe() any }
 
 // Bounds of what a call may ask for. A backup takes as long as it takes; only each part
 // of it has its time (see NewLines).
 const (
-	tokenLife    = time.Hour // of a token, if nothing is said
-	MaxBackups   = 1         // at a time, for each keeps the rows of its moment on the disk
-	backupBuffer = 256 << 10
-	noteTime     = 10 * time.Second // for remembering one
+	defaultTokenLifetime = time.Hour // of a token, if nothing is said
+	MaxConcurrentBackups = 1         // at a time, for each keeps the rows of its moment on the disk
+	backupBufferSize     = 256 << 10
+	recordBackupTimeout  = 10 * time.Second // for remembering one
 )
 
 // ClusterHandler serves cluster membership, backups and encryption key rotation.
 type ClusterHandler struct {
 	Log         *slog.Logger
-	ExchangeKey func() (wire.Encryption, error) // may be nil
+	RotateKey   func() (wire.Encryption, error) // may be nil
 	Cluster     Cluster
-	BackupSlots chan struct{} // semaphore with capacity MaxBackups
+	BackupSlots chan struct{} // semaphore with capacity MaxConcurrentBackups
 
 	Streams *endpoint.Streamer
 }
@@ -88,19 +88,19 @@ type ClusterHandler struct {
 // RegisterCluster adds the cluster endpoints to the API.
 func (h *ClusterHandler) RegisterCluster(a huma.API) {
 	const tag = "cluster"
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/cluster", tag, "cluster", "Get the cluster members and their status", endpoint.ScopeRead)), h.clusterState)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/cluster", tag, "cluster", "Get the cluster members and their status", endpoint.ScopeRead)), h.clusterState)
 	endpoint.Register(a, endpoint.Operation("GET", "/cluster/tokens", tag, "list-cluster-tokens", "List join tokens, without their secrets", endpoint.ScopeAdmin), h.listClusterTokens)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/cluster/tokens", tag, "make-cluster-token", "Create a join token", endpoint.ScopeAdmin))), h.makeClusterToken)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Revoke a join token", endpoint.ScopeAdmin)), h.dropClusterToken)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", endpoint.ScopeAdmin)), h.removeMember)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", endpoint.ScopeAdmin)), h.transfer)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotate)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version so that nodes can be rolled back to the previous release", endpoint.ScopeAdmin)), h.downgrade)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/tokens", tag, "make-cluster-token", "Create a join token", endpoint.ScopeAdmin))), h.createClusterToken)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Revoke a join token", endpoint.ScopeAdmin)), h.revokeClusterToken)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", endpoint.ScopeAdmin)), h.removeMember)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", endpoint.ScopeAdmin)), h.transferLeadership)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotateCA)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version so that nodes can be rolled back to the previous release", endpoint.ScopeAdmin)), h.downgrade)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
 	backup := endpoint.Operation("GET", "/cluster/backup", tag, "backup", "Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
 		" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
 		" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.RecentOnly(backup), h.backup)
+	endpoint.Register(a, endpoint.RequireRecentLogin(backup), h.backup)
 }
 
 func (h *ClusterHandler) clusterState(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Cluster], error) {
@@ -112,25 +112,25 @@ func (h *ClusterHandler) clusterState(ctx context.Context, _ *struct{}) (*endpoi
 }
 
 func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.ClusterToken], error) {
-	all, err := h.Cluster.Tokens(ctx)
+	tokens, err := h.Cluster.Tokens(ctx)
 	out := []wire.ClusterToken{}
-	for _, t := range all {
+	for _, t := range tokens {
 		t.Token = "" // whatever the other side says
 		out = append(out, t)
 	}
 	return &endpoint.Response[[]wire.ClusterToken]{Body: out}, err
 }
 
-func (h *ClusterHandler) makeClusterToken(ctx context.Context, in *struct{ Body wire.ClusterTokenOrder }) (*endpoint.Response[wire.ClusterToken], error) {
-	life := cmp.Or(time.Duration(in.Body.LifeSeconds)*time.Second, tokenLife)
-	t, err := h.Cluster.MakeToken(ctx, cmp.Or(in.Body.Uses, 1), life, endpoint.CallerOf(ctx).Name)
+func (h *ClusterHandler) createClusterToken(ctx context.Context, in *struct{ Body wire.ClusterTokenOrder }) (*endpoint.Response[wire.ClusterToken], error) {
+	lifetime := cmp.Or(time.Duration(in.Body.LifeSeconds)*time.Second, defaultTokenLifetime)
+	t, err := h.Cluster.CreateToken(ctx, cmp.Or(in.Body.Uses, 1), lifetime, endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.ClusterToken]{Body: t}, err
 }
 
-func (h *ClusterHandler) dropClusterToken(ctx context.Context, in *struct {
+func (h *ClusterHandler) revokeClusterToken(ctx context.Context, in *struct {
 	ID string `path:"id" maxLength:"64"`
 }) (*struct{}, error) {
-	return nil, h.Cluster.DropToken(ctx, in.ID, endpoint.CallerOf(ctx).Name)
+	return nil, h.Cluster.RevokeToken(ctx, in.ID, endpoint.CallerOf(ctx).Name)
 }
 
 func (h *ClusterHandler) removeMember(ctx context.Context, in *struct {
@@ -141,7 +141,7 @@ func (h *ClusterHandler) removeMember(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.ClusterRemoved]{Body: r}, err
 }
 
-func (h *ClusterHandler) transfer(ctx context.Context, in *struct{ Body wire.ClusterTransfer }) (*endpoint.Response[wire.ClusterLeader], error) {
+func (h *ClusterHandler) transferLeadership(ctx context.Context, in *struct{ Body wire.ClusterTransfer }) (*endpoint.Response[wire.ClusterLeader], error) {
 	leader, err := h.Cluster.Transfer(ctx, in.Body.To)
 	if err == nil {
 		h.Log.Info("leadership transferred", "to", leader, "by", endpoint.CallerOf(ctx).Name)
@@ -149,7 +149,7 @@ func (h *ClusterHandler) transfer(ctx context.Context, in *struct{ Body wire.Clu
 	return &endpoint.Response[wire.ClusterLeader]{Body: wire.ClusterLeader{Leader: leader}}, err
 }
 
-func (h *ClusterHandler) rotate(ctx context.Context, in *struct{ Body wire.ClusterRotate }) (*endpoint.Response[wire.ClusterRotated], error) {
+func (h *ClusterHandler) rotateCA(ctx context.Context, in *struct{ Body wire.ClusterRotate }) (*endpoint.Response[wire.ClusterRotated], error) {
 	r, err := h.Cluster.Rotate(ctx, endpoint.CallerOf(ctx).Name, in.Body.Reason)
 	return &endpoint.Response[wire.ClusterRotated]{Body: r}, err
 }
@@ -171,7 +171,7 @@ func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamR
 	default:
 		return nil, mail.Fail(mail.Limit, "a backup is already running on this node; wait for it to finish, or use another node")
 	}
-	r, bytes, err := h.Cluster.Backup(ctx)
+	r, size, err := h.Cluster.Backup(ctx)
 	if err != nil {
 		<-h.BackupSlots
 		return nil, err
@@ -179,34 +179,34 @@ func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamR
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		defer func() { <-h.BackupSlots }()
 		defer r.Close()
-		began := time.Now()
+		start := time.Now()
 		_, w := humago.Unwrap(hctx)
 		hctx.SetHeader("Content-Type", "application/octet-stream")
 		hctx.SetHeader("Trailer", wire.BackupSHA256)
-		if bytes < 0 {
+		if size < 0 {
 			hctx.SetHeader(wire.BackupEncrypted, "yes")
 			hctx.AppendHeader("Trailer", wire.BackupAbout)
 		} else {
-			hctx.SetHeader(wire.BackupBytes, strconv.FormatInt(bytes, 10))
+			hctx.SetHeader(wire.BackupBytes, strconv.FormatInt(size, 10))
 		}
 		sum := sha256.New()
-		n, err := io.CopyBuffer(h.Streams.Writer(w), io.TeeReader(onlyReader{r}, sum), make([]byte, backupBuffer))
-		if err == nil && bytes >= 0 && n != bytes {
-			err = fmt.Errorf("got %d bytes, expected %d", n, bytes)
+		n, err := io.CopyBuffer(h.Streams.Writer(w), io.TeeReader(onlyReader{r}, sum), make([]byte, backupBufferSize))
+		if err == nil && size >= 0 && n != size {
+			err = fmt.Errorf("got %d bytes, expected %d", n, size)
 		}
 		if err != nil {
 			h.Log.Error("backup interrupted", "by", endpoint.CallerOf(ctx).Name, "bytes", n, "error", err)
 			panic(http.ErrAbortHandler)
 		}
-		if d, ok := r.(Describing); ok && bytes < 0 {
-			about, _ := json.Marshal(d.About()) // without it the client says so
-			w.Header().Set(wire.BackupAbout, string(about))
+		if d, ok := r.(BackupDescriber); ok && size < 0 {
+			description, _ := json.Marshal(d.Describe()) // without it the client says so
+			w.Header().Set(wire.BackupAbout, string(description))
 		}
 		w.Header().Set(wire.BackupSHA256, hex.EncodeToString(sum.Sum(nil)))
-		h.Log.Info("backup completed", "by", endpoint.CallerOf(ctx).Name, "bytes", n, "took", time.Since(began))
-		note, cancel := context.WithTimeout(ctx, noteTime)
+		h.Log.Info("backup completed", "by", endpoint.CallerOf(ctx).Name, "bytes", n, "took", time.Since(start))
+		recordCtx, cancel := context.WithTimeout(ctx, recordBackupTimeout)
 		defer cancel()
-		if err := h.Cluster.BackedUp(note, endpoint.CallerOf(ctx).Name, n); err != nil { // it is good nevertheless
+		if err := h.Cluster.RecordBackup(recordCtx, endpoint.CallerOf(ctx).Name, n); err != nil { // it is good nevertheless
 			h.Log.Warn("cannot record the backup in the cluster state", "error", err)
 		}
 	}}, nil
@@ -216,27 +216,27 @@ func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamR
 // each has its own time.
 type onlyReader struct{ io.Reader }
 
-// Alone is the Cluster of a Server that has none.
-type Alone struct{}
+// Standalone is the Cluster of a Server that has none.
+type Standalone struct{}
 
-var _ Cluster = Alone{}
+var _ Cluster = Standalone{}
 
-var ErrAlone = mail.Fail(mail.Conflict, "this server is not part of a cluster")
+var ErrStandalone = mail.Fail(mail.Conflict, "this server is not part of a cluster")
 
-func (Alone) State(context.Context) (wire.Cluster, error) { return wire.Cluster{}, ErrAlone }
-func (Alone) MakeToken(context.Context, int, time.Duration, string) (wire.ClusterToken, error) {
-	return wire.ClusterToken{}, ErrAlone
+func (Standalone) State(context.Context) (wire.Cluster, error) { return wire.Cluster{}, ErrStandalone }
+func (Standalone) CreateToken(context.Context, int, time.Duration, string) (wire.ClusterToken, error) {
+	return wire.ClusterToken{}, ErrStandalone
 }
-func (Alone) Tokens(context.Context) ([]wire.ClusterToken, error) { return nil, ErrAlone }
-func (Alone) DropToken(context.Context, string, string) error     { return ErrAlone }
-func (Alone) Remove(context.Context, string, string, string) (wire.ClusterRemoved, error) {
-	return wire.ClusterRemoved{}, ErrAlone
+func (Standalone) Tokens(context.Context) ([]wire.ClusterToken, error) { return nil, ErrStandalone }
+func (Standalone) RevokeToken(context.Context, string, string) error   { return ErrStandalone }
+func (Standalone) Remove(context.Context, string, string, string) (wire.ClusterRemoved, error) {
+	return wire.ClusterRemoved{}, ErrStandalone
 }
-func (Alone) Rotate(context.Context, string, string) (wire.ClusterRotated, error) {
-	return wire.ClusterRotated{}, ErrAlone
+func (Standalone) Rotate(context.Context, string, string) (wire.ClusterRotated, error) {
+	return wire.ClusterRotated{}, ErrStandalone
 }
-func (Alone) Transfer(context.Context, string) (string, error)     { return "", ErrAlone }
-func (Alone) Snapshot(context.Context) error                       { return ErrAlone }
-func (Alone) BackedUp(context.Context, string, int64) error        { return ErrAlone }
-func (Alone) StepBack(context.Context, string) (int, error)        { return 0, ErrAlone }
-func (Alone) Backup(context.Context) (io.ReadCloser, int64, error) { return nil, 0, ErrAlone }
+func (Standalone) Transfer(context.Context, string) (string, error)     { return "", ErrStandalone }
+func (Standalone) Snapshot(context.Context) error                       { return ErrStandalone }
+func (Standalone) RecordBackup(context.Context, string, int64) error    { return ErrStandalone }
+func (Standalone) StepBack(context.Context, string) (int, error)        { return 0, ErrStandalone }
+func (Standalone) Backup(context.Context) (io.ReadCloser, int64, error) { return nil, 0, ErrStandalone }

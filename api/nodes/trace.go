@@ -17,25 +17,25 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// Sessions shows the SMTP sessions of all nodes.
-type Sessions interface {
+// Tracer shows the SMTP sessions of all nodes.
+type Tracer interface {
 	Live(context.Context) wire.Live
 	Watch(context.Context, smtptrace.Filter) (*smtptrace.Viewer, error)
 	// Audit notes who traces.
-	Audit(ctx context.Context, by string, w smtptrace.Filter) error
+	Audit(ctx context.Context, by string, filter smtptrace.Filter) error
 }
 
 const (
-	longestTrace = 24 * time.Hour
-	auditTime    = 3 * time.Second // a trace does not wait for it
+	maxTraceDuration = 24 * time.Hour
+	auditTimeout     = 3 * time.Second // a trace does not wait for it
 )
 
 // TraceHandler lists and traces live SMTP sessions.
 type TraceHandler struct {
 	Node     Node
-	Sessions Sessions // may be nil
+	Sessions Tracer // may be nil
 	Log      *slog.Logger
-	Name     string          // this node's name
+	NodeName string          // this node's name
 	Stopping <-chan struct{} // closed when the server shuts down
 
 	Streams *endpoint.Streamer
@@ -43,13 +43,13 @@ type TraceHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *TraceHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/live", "status", "live", "List the open SMTP sessions and traffic counters of all nodes", endpoint.ScopeRead)), h.live)
-	endpoint.Register(a, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/trace", "status", "trace", "Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", endpoint.ScopeAdmin)), h.trace)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/live", "status", "live", "List the open SMTP sessions and traffic counters of all nodes", endpoint.ScopeRead)), h.listLive)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/trace", "status", "trace", "Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", endpoint.ScopeAdmin)), h.trace)
 }
 
 var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")
 
-func (h *TraceHandler) live(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Live], error) {
+func (h *TraceHandler) listLive(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Live], error) {
 	if h.Sessions == nil {
 		return nil, errNoSessions
 	}
@@ -57,16 +57,16 @@ func (h *TraceHandler) live(ctx context.Context, _ *struct{}) (*endpoint.Respons
 }
 
 func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
-	want, err := smtptrace.ParseFilter(*in)
+	filter, err := smtptrace.ParseFilter(*in)
 	if err != nil {
 		return nil, err
 	}
-	lasts, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
-	if err != nil || lasts == 0 || lasts > longestTrace {
+	duration, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
+	if err != nil || duration == 0 || duration > maxTraceDuration {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For))
 	}
-	if want.Account != "" {
-		if _, err := endpoint.AccountOf(h.Node.Directory(), string(want.Account)); err != nil {
+	if filter.Account != "" {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), string(filter.Account)); err != nil {
 			return nil, err
 		}
 	}
@@ -74,24 +74,24 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 		return nil, errNoSessions
 	}
 	return h.Streams.StreamFlush(func(emit func(any) error, flush func()) error {
-		ctx, cancel := context.WithTimeout(ctx, lasts)
+		ctx, cancel := context.WithTimeout(ctx, duration)
 		defer cancel()
-		v, err := h.Sessions.Watch(ctx, want)
+		v, err := h.Sessions.Watch(ctx, filter)
 		if err != nil {
 			return err
 		}
-		var beside sync.WaitGroup
-		defer beside.Wait()
+		var wg sync.WaitGroup
+		defer wg.Wait()
 		defer cancel()
 		defer v.Close()
-		beside.Go(func() { h.noteTrace(ctx, want) })
-		why := make(chan error, 1)
-		beside.Go(func() {
-			why <- h.untilOver(ctx)
+		wg.Go(func() { h.auditTrace(ctx, filter) })
+		stopErr := make(chan error, 1)
+		wg.Go(func() {
+			stopErr <- h.waitForStop(ctx)
 			cancel()
 		})
-		over := 0
-		for in.Sessions == 0 || over < in.Sessions {
+		completed := 0
+		for in.Sessions == 0 || completed < in.Sessions {
 			l, ok := v.Next(ctx, flush)
 			if !ok {
 				break
@@ -100,34 +100,34 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 				return err
 			}
 			if l.Kind == wire.TraceClose {
-				over++
+				completed++
 			}
 		}
 		if errors.Is(ctx.Err(), context.Canceled) {
-			return <-why
+			return <-stopErr
 		}
 		defer flush()
-		return emit(wire.TraceLine{At: time.Now(), Node: h.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("trace finished; completed sessions: %d", over)})
+		return emit(wire.TraceLine{At: time.Now(), Node: h.NodeName, Kind: wire.TraceEnd, Text: fmt.Sprintf("trace finished; completed sessions: %d", completed)})
 	}), nil
 }
 
-// untilOver waits until a trace has to end, and says why.
-func (h *TraceHandler) untilOver(ctx context.Context) error {
+// waitForStop waits until a trace has to end, and says why.
+func (h *TraceHandler) waitForStop(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-h.Stopping:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("the trace ended because node %s is shutting down", h.Name))
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("the trace ended because node %s is shutting down", h.NodeName))
 	}
 }
 
-// noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
-func (h *TraceHandler) noteTrace(ctx context.Context, want smtptrace.Filter) {
+// auditTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
+func (h *TraceHandler) auditTrace(ctx context.Context, filter smtptrace.Filter) {
 	by := endpoint.CallerOf(ctx).Name
-	h.Log.Info("SMTP trace started", "by", by, "of", want.String())
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)
+	h.Log.Info("SMTP trace started", "by", by, "of", filter.String())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
-	if err := h.Sessions.Audit(ctx, by, want); err != nil {
-		h.Log.Warn("cannot record the trace in the audit log", "by", by, "of", want.String(), "error", err)
+	if err := h.Sessions.Audit(ctx, by, filter); err != nil {
+		h.Log.Warn("cannot record the trace in the audit log", "by", by, "of", filter.String(), "error", err)
 	}
 }

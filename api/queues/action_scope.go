@@ -23,15 +23,15 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	if req.Filter != nil {
 		state = req.Filter.State
 	}
-	scope := actionScope{action: actions[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
+	scope := actionScope{action: actionsByName[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
 	switch {
-	case scope.formerAccount && !c.SeesDeleted():
+	case scope.formerAccount && !c.CanSeeDeleted():
 		return scope, mail.Fail(mail.Denied, "only the provider can restore the mail of a former account")
 	case scope.formerAccount && scope.action != spool.ActRequeue:
 		return scope, mail.Fail(mail.Invalid, "former_account applies only to requeue")
 	case !scope.onlyDeleted:
-	case !c.SeesDeleted():
-		return scope, deletedDenied()
+	case !c.CanSeeDeleted():
+		return scope, deletedDeniedError()
 	case !scope.action.AppliesToTrash():
 		return scope, mail.Fail(mail.Invalid, "deleted mail can only be requeued or purged")
 	case state != "" && state != wire.StateTrash && state != wire.StateDeleted:
@@ -45,13 +45,13 @@ func (a actionScope) covers(h *hit) bool {
 	if h.state == wire.StateDeleted {
 		return a.onlyDeleted || a.action == spool.ActPurge
 	}
-	return !a.onlyDeleted && (h.removed != nil) == a.action.AppliesToTrash()
+	return !a.onlyDeleted && (h.trash != nil) == a.action.AppliesToTrash()
 }
 
 // applyScope completes the matcher of a bulk action.
 func (h *ActionHandler) applyScope(m *Matcher, scope actionScope, c endpoint.Caller, req *wire.Action) (err error) {
-	m.AndDeleted = scope.action == spool.ActPurge && m.State == wire.StateTrash && c.SeesDeleted()
-	m.mailboxes, err = h.namesMailbox(scope.action, req)
+	m.IncludeDeleted = scope.action == spool.ActPurge && m.State == wire.StateTrash && c.CanSeeDeleted()
+	m.includeMailboxes, err = h.namesMailbox(scope.action, req)
 	return err
 }
 
@@ -73,31 +73,31 @@ func (h *ActionHandler) namesMailbox(action spool.Action, req *wire.Action) (boo
 	case f.Account == "":
 		return false, nil
 	}
-	login, err := endpoint.LoginOf(string(f.Account))
+	login, err := endpoint.ParseLogin(string(f.Account))
 	if err != nil {
 		return false, err
 	}
-	return h.isLeaving(login)
+	return h.isInactiveOrDomainless(login)
 }
 
-// isLeaving reports whether an account is inactive or has no domains. A damaged record counts as neither.
-func (h *ActionHandler) isLeaving(login mail.Login) (bool, error) {
+// isInactiveOrDomainless reports whether an account is inactive or has no domains. A damaged record counts as neither.
+func (h *ActionHandler) isInactiveOrDomainless(login mail.Login) (bool, error) {
 	dir := h.Node.Directory()
 	account, err := dir.Account(login)
 	if err != nil || account == nil {
-		return false, endpoint.Passable(err)
+		return false, endpoint.IgnoreCorrupt(err)
 	}
 	if account.Inactive != "" {
 		return true, nil
 	}
 	domains, err := dir.DomainsOf(login)
-	return err == nil && len(domains) == 0, endpoint.Passable(err)
+	return err == nil && len(domains) == 0, endpoint.IgnoreCorrupt(err)
 }
 
 // skipsStored reports whether a bulk action must skip a matching message because it is stored in a mailbox
 // that was not named. It counts the message if the action would have changed it.
 func (a actionScope) skipsStored(m *Matcher, h *hit, counts *wire.MailboxCounts) bool {
-	if h.state != wire.StateMailbox || m.mailboxes {
+	if h.state != wire.StateMailbox || m.includeMailboxes {
 		return false
 	}
 	if a.action != spool.ActRetry && (a.action != spool.ActRelease || h.Hold != nil) {
@@ -110,22 +110,22 @@ func (a actionScope) skipsStored(m *Matcher, h *hit, counts *wire.MailboxCounts)
 // counts of a batch that partly failed are upper bounds.
 func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done int) {
 	var stored, deleted int
-	for _, it := range items {
-		if it.Queue.RestoreTarget().IsMailbox() && a.action != spool.ActPurge {
+	for _, item := range items {
+		if item.Queue.RestoreTarget().IsMailbox() && a.action != spool.ActPurge {
 			stored++
 		}
-		if it.Queue.IsDeleted() {
+		if item.Queue.IsDeleted() {
 			deleted++
 		}
 	}
 	counts.Add(wire.MailboxCounts{InMailboxes: int64(min(stored, done)), Deleted: int64(min(deleted, done))})
 }
 
-// explainDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
-func (w *worker) explainDeleted(rows []hit) {
-	for i := range rows {
-		if rows[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
-			w.Warn(rows[i].ID.String() + `: deleted by the customer; to restore it to the mailbox, use "bsmtpd queue requeue --deleted"`)
+// warnIfDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
+func (w *actionWorker) warnIfDeleted(hits []hit) {
+	for i := range hits {
+		if hits[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
+			w.Warn(hits[i].ID.String() + `: deleted by the customer; to restore it to the mailbox, use "bsmtpd queue requeue --deleted"`)
 			return
 		}
 	}

@@ -25,7 +25,7 @@ type ActionHandler struct {
 	Forwarding Forwarding
 	Log        *slog.Logger
 	MailLog    *metric.MailLog  // may be nil
-	Name       string           // this node's name
+	NodeName   string           // this node's name
 	Replica    endpoint.Replica // may be nil
 
 	ReleaseGuard *ReleaseGuard
@@ -36,23 +36,23 @@ type ActionHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ActionHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("POST", "/messages/selections", "messages", "select-messages", "Preview the messages that an action would affect: count, owners and subjects", endpoint.ScopeAdmin), h.selectMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
-		"Hold, release, retry, bounce, remove, requeue or purge messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)), h.act)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
+		"Hold, release, retry, bounce, remove, requeue or purge messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)), h.actOnMessages)
 }
 
-var actions = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
+var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
 	"bounce": spool.ActBounce, "remove": spool.ActRemove, "requeue": spool.ActRequeue, "purge": spool.ActPurge}
 
-func (h *ActionHandler) act(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
+func (h *ActionHandler) actOnMessages(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	if in.Body.Learn {
 		return nil, mail.Fail(mail.Invalid, "learn: applies only to quarantined mail; to train on other mail, use /messages/{id}/lesson")
 	}
-	return h.actOn(ctx, &in.Body, false)
+	return h.runAction(ctx, &in.Body, false)
 }
 
-// actOn acts on mail in quarantine, or (kept false) on other mail.
-func (h *ActionHandler) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.StreamResponse, error) {
-	w := &worker{h: h, ctx: ctx, kept: kept, cmd: spool.Act{Action: actions[req.Action], By: endpoint.CallerOf(ctx).Name, Reason: req.Reason}, dry: req.DryRun, learn: req.Learn}
+// runAction acts on mail in quarantine, or (kept false) on other mail.
+func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarantine bool) (*huma.StreamResponse, error) {
+	w := &actionWorker{h: h, ctx: ctx, quarantine: quarantine, cmd: spool.Act{Action: actionsByName[req.Action], By: endpoint.CallerOf(ctx).Name, Reason: req.Reason}, dryRun: req.DryRun, training: req.Learn}
 	c := endpoint.CallerOf(ctx)
 	if c.Address != "" && req.Learn {
 		return nil, mail.Fail(mail.Denied, "only the account owner can train the classifier, because training affects the whole account")
@@ -72,21 +72,21 @@ func (h *ActionHandler) actOn(ctx context.Context, req *wire.Action, kept bool) 
 		if err != nil {
 			return nil, err
 		}
-		w.named = true
+		w.explicitIDs = true
 		return h.Streams.Progress(func(p *endpoint.Reporter) error {
 			w.Reporter = p
-			defer w.undoable(h.Node.Now())
-			return w.byIDs(ids)
+			defer w.setUndo(h.Node.Now())
+			return w.runByIDs(ids)
 		}), nil
 	}
-	m, err := h.actionFilter(c, req, h.Node.Now().Std())
+	m, err := h.actionMatcher(c, req, h.Node.Now().Std())
 	if err == nil {
-		err = cmp.Or(HasAccount(h.Node.Directory(), req.Filter), h.applyScope(m, w.scope, c, req))
+		err = cmp.Or(CheckAccountExists(h.Node.Directory(), req.Filter), h.applyScope(m, w.scope, c, req))
 	}
 	if err != nil {
 		return nil, err
 	}
-	w.cmd.Filter = filterText(c, req.Filter)
+	w.cmd.Filter = formatFilter(c, req.Filter)
 	if n := len(req.Queues); n > 0 {
 		w.cmd.Filter = strings.TrimPrefix(w.cmd.Filter+" ", "ALL ") + endpoint.Plural(n, "queue")
 	}
@@ -95,24 +95,24 @@ func (h *ActionHandler) actOn(ctx context.Context, req *wire.Action, kept bool) 
 	}
 	return h.Streams.Progress(func(p *endpoint.Reporter) error {
 		w.Reporter = p
-		defer w.undoable(h.Node.Now())
-		return w.byFilter(m)
+		defer w.setUndo(h.Node.Now())
+		return w.runByFilter(m)
 	}), nil
 }
 
-// apart is how far the clocks of nodes surely are at most: rows have the leader's time, and this may be another node.
+// maxClockSkew is how far the clocks of nodes surely are at most: rows have the leader's time, and this may be another node.
 // In less nobody does two things that he would undo one by one.
-const apart = 5 * time.Second
+const maxClockSkew = 5 * time.Second
 
-// undoable tells by what the action can be found again, in the time of the rows.
-func (w *worker) undoable(since mail.Time) {
+// setUndo tells by what the action can be found again, in the time of the rows.
+func (w *actionWorker) setUndo(since mail.Time) {
 	until := w.h.Node.Now()
 	if w.h.Replica != nil {
-		since, until = since.Add(-apart), until.Add(apart)
+		since, until = since.Add(-maxClockSkew), until.Add(maxClockSkew)
 	}
 	switch w.cmd.Action {
 	case spool.ActHold, spool.ActBounce, spool.ActRemove:
-		if w.Done > 0 && !w.dry {
+		if w.Done > 0 && !w.dryRun {
 			w.Undo = &wire.Deed{By: w.cmd.By, Since: since.Std(), Until: until.Std()}
 		}
 	}
@@ -134,21 +134,21 @@ func parseIDs(list []string) ([]mail.ID, error) {
 	return out, nil
 }
 
-// actionFilter is the filter of an action. An empty one is every message there
+// actionMatcher is the filter of an action. An empty one is every message there
 // is, which somebody must have meant.
-func (h *ActionHandler) actionFilter(c endpoint.Caller, req *wire.Action, now time.Time) (*Matcher, error) {
+func (h *ActionHandler) actionMatcher(c endpoint.Caller, req *wire.Action, now time.Time) (*Matcher, error) {
 	f := wire.Filter{}
 	if req.Filter != nil {
 		f = *req.Filter
 	}
-	removed := actions[req.Action].AppliesToTrash()
+	inTrash := actionsByName[req.Action].AppliesToTrash()
 	switch {
 	case req.Deleted:
 		f.State = wire.StateDeleted
-	case removed && f.State == "":
+	case inTrash && f.State == "":
 		f.State = wire.StateTrash
 	}
-	if removed != wire.InTrash(f.State) {
+	if inTrash != wire.InTrash(f.State) {
 		return nil, mail.Fail(mail.Invalid, "requeue and purge apply only to removed mail (state trash, returned or deleted); "+
 			"the other actions apply only to mail that has not been removed")
 	}
@@ -162,32 +162,32 @@ func (h *ActionHandler) actionFilter(c endpoint.Caller, req *wire.Action, now ti
 	}
 	m, err := h.Search.newMatcher(c, &f, now)
 	if err == nil {
-		err = m.choose(c, req)
+		err = m.applySelection(c, req)
 	}
 	if err != nil {
 		return nil, err
 	}
 	// Notifications of this very action, and mail that comes meanwhile, are not
 	// what was counted and meant.
-	m.arrived = mail.At(now)
+	m.arrivedBy = mail.At(now)
 	return m, nil
 }
 
 // maxFilterText bounds what the audit keeps of a filter.
 const maxFilterText = 500
 
-// filterText is a filter for the audit: "sender=@spam.example min_age=2h".
-func filterText(c endpoint.Caller, f *wire.Filter) string {
+// formatFilter is a filter for the audit: "sender=@spam.example min_age=2h".
+func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 	if f == nil {
 		f = &wire.Filter{}
 	}
 	if *f == (wire.Filter{}) && c.Account == "" {
 		return "ALL"
 	}
-	var words []string
+	var terms []string
 	add := func(name, value string) {
 		if value != "" && value != "0" {
-			words = append(words, name+"="+value)
+			terms = append(terms, name+"="+value)
 		}
 	}
 	add("account", string(cmp.Or(c.Account, f.Account)))
@@ -202,103 +202,103 @@ func filterText(c endpoint.Caller, f *wire.Filter) string {
 	add("max_size", strconv.FormatInt(f.MaxSize, 10))
 	add("state", f.State)
 	add("rule", strconv.FormatUint(f.Rule, 10))
-	text := strings.Join(words, " ")
+	text := strings.Join(terms, " ")
 	return strings.ToValidUTF8(text[:min(len(text), maxFilterText)], "")
 }
 
-// worker does one action in batches.
-type worker struct {
+// actionWorker does one action in batches.
+type actionWorker struct {
 	*endpoint.Reporter
-	h   *ActionHandler
-	ctx context.Context
-	cmd spool.Act // without its items
-	dry bool
+	h      *ActionHandler
+	ctx    context.Context
+	cmd    spool.Act // without its items
+	dryRun bool
 
 	scope actionScope
 
 	recipients int // of the messages since the last command
 
-	kept  bool // in quarantine: "release" lets messages out of it
-	learn bool // and the filter is taught what that means
-	named bool // the caller has named each message
+	quarantine  bool // in quarantine: "release" lets messages out of it
+	training    bool // and the filter is taught what that means
+	explicitIDs bool // the caller has named each message
 }
 
-// chosen are the rows of a message that somebody means who names its ID. Mail in quarantine
+// selectItems are the rows of a message that somebody means who names its ID. Mail in quarantine
 // is not what an action on a queue is about, unless it stands nowhere else: then the spool
 // says what can be done with it.
-func (w *worker) chosen(rows []hit) (out []spool.Item) {
-	var aside []spool.Item
-	for i := range rows {
-		switch h := &rows[i]; {
-		case !w.scope.covers(h), w.refusesFormer(h):
-		case h.removed == nil && h.Queue.IsQuarantine() != w.kept:
-			aside = append(aside, h.item())
+func (w *actionWorker) selectItems(hits []hit) (out []spool.Item) {
+	var fallback []spool.Item
+	for i := range hits {
+		switch h := &hits[i]; {
+		case !w.scope.covers(h), w.rejectFormer(h):
+		case h.trash == nil && h.Queue.IsQuarantine() != w.quarantine:
+			fallback = append(fallback, h.item())
 		default:
 			out = append(out, h.item())
-			w.weigh(h)
+			w.addSize(h)
 		}
 	}
-	if len(out) == 0 && !w.kept {
-		return aside
+	if len(out) == 0 && !w.quarantine {
+		return fallback
 	}
 	return out
 }
 
-// MaxActedOn is how many recipients end a command before it has spool.MaxItems messages. Each may have an entry in a
+// MaxBatchRecipients is how many recipients end a command before it has spool.MaxItems messages. Each may have an entry in a
 // folder, and nothing else is applied meanwhile.
-const MaxActedOn = 5000
+const MaxBatchRecipients = 5000
 
-// weigh counts the recipients of a message, and tells who only looks how much it holds.
-func (w *worker) weigh(h *hit) {
+// addSize counts the recipients of a message, and tells who only looks how much it holds.
+func (w *actionWorker) addSize(h *hit) {
 	w.recipients += len(h.To)
-	if w.dry {
+	if w.dryRun {
 		w.Bytes += h.Size
 	}
 }
 
-func (w *worker) byIDs(ids []mail.ID) error {
-	w.DryRun = w.dry
+func (w *actionWorker) runByIDs(ids []mail.ID) error {
+	w.DryRun = w.dryRun
 	var items []spool.Item
 	for _, id := range ids {
-		rows, err := w.h.Search.ByID(endpoint.CallerOf(w.ctx), id)
+		hits, err := w.h.Search.ByID(endpoint.CallerOf(w.ctx), id)
 		if err != nil {
 			return err
 		}
 		failed := w.Failed
-		its := w.chosen(rows)
-		if len(its) == 0 && w.Failed == failed {
+		selected := w.selectItems(hits)
+		if len(selected) == 0 && w.Failed == failed {
 			w.Seen++
 			w.Missing++
-			w.explainDeleted(rows)
+			w.warnIfDeleted(hits)
 		}
-		items = append(items, its...)
+		items = append(items, selected...)
 		for len(items) >= spool.MaxItems {
-			if err := w.do(items[:spool.MaxItems]); err != nil {
+			if err := w.applyBatch(items[:spool.MaxItems]); err != nil {
 				return err
 			}
 			items = items[spool.MaxItems:]
 		}
-		if w.recipients >= MaxActedOn {
-			if err := w.do(items); err != nil {
+		if w.recipients >= MaxBatchRecipients {
+			if err := w.applyBatch(items); err != nil {
 				return err
 			}
 			items = nil
 		}
 	}
-	return w.do(items)
+	return w.applyBatch(items)
 }
 
-func (w *worker) byFilter(m *Matcher) error {
-	w.DryRun = w.dry
+func (w *actionWorker) runByFilter(m *Matcher) error {
+	w.DryRun = w.dryRun
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.h.Search.find(m, Cursor{}, &err) {
-		if !m.chosen(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.refusesFormer(&h) {
+		if !m.isSelected(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.rejectFormer(&h) {
 			continue
 		}
-		w.weigh(&h)
-		if items = append(items, h.item()); len(items) == spool.MaxItems || w.recipients >= MaxActedOn {
-			if derr := w.do(items); derr != nil {
+		w.addSize(&h)
+		if items = append(items, h.item()); len(items) == spool.MaxItems || w.recipients >= MaxBatchRecipients {
+			if derr := w.applyBatch(items); derr != nil {
 				return derr
 			}
 			items = make([]spool.Item, 0, spool.MaxItems)
@@ -307,58 +307,58 @@ func (w *worker) byFilter(m *Matcher) error {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	if derr := w.do(items); derr != nil {
+	if derr := w.applyBatch(items); derr != nil {
 		return derr
 	}
 	return err
 }
 
-// do acts on at most MaxItems messages. The node waits for those that may be on the
+// applyBatch acts on at most MaxItems messages. The node waits for those that may be on the
 // wire; what is busy after that is told as failed, and the work goes on.
-func (w *worker) do(items []spool.Item) error {
+func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if w.recipients = 0; len(items) == 0 {
-		return w.Tell()
+		return w.SendIfDue()
 	}
 	w.Seen += int64(len(items))
-	items, err := w.permitted(items)
+	items, err := w.filterPermitted(items)
 	if err != nil {
-		return w.stopped(err)
+		return w.abortError(err)
 	}
 	if len(items) == 0 {
-		return w.Tell()
+		return w.SendIfDue()
 	}
-	if w.dry {
+	if w.dryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))
-		return w.Tell()
+		return w.SendIfDue()
 	}
-	if w.learn {
-		if err := w.teach(items); err != nil {
-			return w.stopped(err)
+	if w.training {
+		if err := w.train(items); err != nil {
+			return w.abortError(err)
 		}
 	}
 	cmd := w.cmd
 	cmd.Items = items
 	act := w.h.Node.Act
-	if w.kept && cmd.Action == spool.ActRelease {
-		act = w.h.letOut
+	if w.quarantine && cmd.Action == spool.ActRelease {
+		act = w.h.releaseQuarantine
 	}
-	out, err := w.patiently(items, func() (spool.ActResult, error) { return act(w.ctx, cmd) })
-	w.count(items, out)
-	if err != nil && len(out.Busy) == 0 {
-		return w.stopped(err)
+	result, err := w.runReportingWait(items, func() (spool.ActResult, error) { return act(w.ctx, cmd) })
+	w.recordResult(items, result)
+	if err != nil && len(result.Busy) == 0 {
+		return w.abortError(err)
 	}
-	for _, it := range out.Busy {
-		w.Fail(fmt.Sprintf("%s: queue %s is being delivered and the message may be in transit; try again", it.ID, it.Queue))
+	for _, item := range result.Busy {
+		w.Fail(fmt.Sprintf("%s: queue %s is being delivered and the message may be in transit; try again", item.ID, item.Queue))
 	}
-	return w.Tell()
+	return w.SendIfDue()
 }
 
-// silence is how long nobody is told why nothing happens.
-const silence = 2 * time.Second
+// waitReportDelay is how long nobody is told why nothing happens.
+const waitReportDelay = 2 * time.Second
 
-// patiently tells the caller for what an action waits, if it does not end soon.
-func (w *worker) patiently(items []spool.Item, act func() (spool.ActResult, error)) (out spool.ActResult, err error) {
+// runReportingWait tells the caller for what an action waits, if it does not end soon.
+func (w *actionWorker) runReportingWait(items []spool.Item, act func() (spool.ActResult, error)) (out spool.ActResult, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -367,59 +367,59 @@ func (w *worker) patiently(items []spool.Item, act func() (spool.ActResult, erro
 	select {
 	case <-done:
 		return out, err
-	case <-time.After(silence):
+	case <-time.After(waitReportDelay):
 	}
-	if w.Waits = w.h.whoSends(items); w.Waits != "" && w.Gone == nil {
-		w.Gone = w.Send()
+	if w.Waits = w.h.describeActiveDelivery(items); w.Waits != "" && w.SendErr == nil {
+		w.SendErr = w.Send()
 	}
 	w.Waits = ""
 	<-done
 	return out, err
 }
 
-// whoSends names a session that may be sending one of these messages; empty: there is none.
-func (h *ActionHandler) whoSends(items []spool.Item) string {
+// describeActiveDelivery names a session that may be sending one of these messages; empty: there is none.
+func (h *ActionHandler) describeActiveDelivery(items []spool.Item) string {
 	now, last := h.Node.Now(), spool.QueueName("")
-	for _, it := range items {
-		if it.Queue == last {
+	for _, item := range items {
+		if item.Queue == last {
 			continue
 		}
-		last = it.Queue
-		if q, ok, err := h.Node.Spool().Queue(it.Queue); err == nil && ok && q.Claim != nil && q.Claim.Until > now {
-			return fmt.Sprintf("node %s is delivering mail from %s and has been asked to stop", q.Claim.Node, it.Queue)
+		last = item.Queue
+		if q, ok, err := h.Node.Spool().Queue(item.Queue); err == nil && ok && q.Claim != nil && q.Claim.Until > now {
+			return fmt.Sprintf("node %s is delivering mail from %s and has been asked to stop", q.Claim.Node, item.Queue)
 		}
 	}
 	return ""
 }
 
-func (w *worker) stopped(err error) error {
+func (w *actionWorker) abortError(err error) error {
 	return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("stopped after %d messages: %w", w.Done, err)}
 }
 
-// count adds one answer, and writes the mail log where it is certain what
+// recordResult adds one answer, and writes the mail log where it is certain what
 // happened to each message.
-func (w *worker) count(items []spool.Item, out spool.ActResult) {
-	w.Done += int64(out.Done)
-	w.scope.count(&w.MailboxCounts, items, out.Done)
-	w.Missing += int64(out.Missing)
-	for _, text := range out.Refused {
+func (w *actionWorker) recordResult(items []spool.Item, result spool.ActResult) {
+	w.Done += int64(result.Done)
+	w.scope.count(&w.MailboxCounts, items, result.Done)
+	w.Missing += int64(result.Missing)
+	for _, text := range result.Refused {
 		w.Fail(text)
 	}
-	if out.Done+len(out.Busy) != len(items) {
-		if out.Done == 0 {
+	if result.Done+len(result.Busy) != len(items) {
+		if result.Done == 0 {
 			return
 		}
 		w.h.Log.Info("queue action applied", "action", w.cmd.Action.String(), "by", w.cmd.By, "reason", w.cmd.Reason,
-			"done", out.Done, "missing", out.Missing, "refused", len(out.Refused))
+			"done", result.Done, "missing", result.Missing, "refused", len(result.Refused))
 		return
 	}
-	busy := make(map[spool.Item]bool, len(out.Busy))
-	for _, it := range out.Busy {
-		busy[it] = true
+	busy := make(map[spool.Item]bool, len(result.Busy))
+	for _, item := range result.Busy {
+		busy[item] = true
 	}
-	for _, it := range items {
-		if !busy[it] {
-			w.h.MailLog.OperatorAction(it.ID, string(it.Queue), w.cmd.Action.String(), w.cmd.By, w.cmd.Reason)
+	for _, item := range items {
+		if !busy[item] {
+			w.h.MailLog.OperatorAction(item.ID, string(item.Queue), w.cmd.Action.String(), w.cmd.By, w.cmd.Reason)
 		}
 	}
 }

@@ -34,9 +34,9 @@ type Node interface {
 	Now() mail.Time // what times in rows are compared with
 }
 
-// Forwarding is the part of sending.Forwarding that this package uses.
+// Forwarding is the part of sending.Forwarder that this package uses.
 type Forwarding interface {
-	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	Release(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // Filter is the part of filtering.Filter that this package uses.

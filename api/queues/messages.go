@@ -22,9 +22,9 @@ import (
 
 // MessageHandler lists messages and returns their content.
 type MessageHandler struct {
-	Node   Node
-	People command.Proposer
-	Log    *slog.Logger
+	Node  Node
+	Audit command.Proposer
+	Log   *slog.Logger
 
 	ReleaseGuard *ReleaseGuard
 	Search       *Search
@@ -35,10 +35,10 @@ type MessageHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *MessageHandler) Register(a huma.API) {
 	const tag = "messages"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/messages", tag, "list-messages", "List matching messages, as JSON lines of QueueRow", endpoint.ScopeRead)), h.listMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/messages/{id}", tag, "get-message", "Get the details of a message", endpoint.ScopeRead)), h.getMessage)
-	text := endpoint.Operation("GET", "/messages/{id}/body", tag, "get-body", "Get the content or headers of a message", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, text), h.getBody)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/messages", tag, "list-messages", "List matching messages, as JSON lines of QueueRow", endpoint.ScopeRead)), h.listMessages)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/messages/{id}", tag, "get-message", "Get the details of a message", endpoint.ScopeRead)), h.getMessage)
+	bodyOp := endpoint.Operation("GET", "/messages/{id}/body", tag, "get-body", "Get the content or headers of a message", endpoint.ScopeAdmin)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, bodyOp), h.getBody)
 }
 
 // separates queue and ID in a cursor.
@@ -62,33 +62,33 @@ func (h *MessageHandler) listMessages(ctx context.Context, in *struct {
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
 	return h.list(ctx, &in.Filter, in.After, in.Limit, func(match *hit) any {
-		row := RowOut(match)
+		row := ToQueueRow(match)
 		return &row
 	})
 }
 
 // list streams the messages that a filter finds after a cursor, each as row
 // shows it.
-func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, from string, limit int, row func(*hit) any) (*huma.StreamResponse, error) {
+func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, cursor string, limit int, convert func(*hit) any) (*huma.StreamResponse, error) {
 	m, err := h.Search.newMatcher(endpoint.CallerOf(ctx), f, h.Node.Now().Std())
 	if err != nil {
 		return nil, err
 	}
-	return h.listAs(m, f, from, limit, row)
+	return h.listMatches(m, f, cursor, limit, convert)
 }
 
-func (h *MessageHandler) listAs(m *Matcher, f *wire.Filter, from string, limit int, row func(*hit) any) (*huma.StreamResponse, error) {
-	after, err := parseCursor(from)
+func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, limit int, convert func(*hit) any) (*huma.StreamResponse, error) {
+	after, err := parseCursor(cursor)
 	if err == nil {
-		err = HasAccount(h.Node.Directory(), f)
+		err = CheckAccountExists(h.Node.Directory(), f)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
 		var err error
-		for match := range endpoint.Limited(h.Search.find(m, after, &err), limit) {
-			if werr := emit(row(&match)); werr != nil {
+		for match := range endpoint.Limit(h.Search.find(m, after, &err), limit) {
+			if werr := emit(convert(&match)); werr != nil {
 				return werr
 			}
 		}
@@ -96,8 +96,8 @@ func (h *MessageHandler) listAs(m *Matcher, f *wire.Filter, from string, limit i
 	}), nil
 }
 
-// RowOut gives a message the names of postqueue -j.
-func RowOut(h *hit) wire.QueueRow {
+// ToQueueRow gives a message the names of postqueue -j.
+func ToQueueRow(h *hit) wire.QueueRow {
 	out := wire.QueueRow{
 		QueueName: h.state, QueueID: h.ID.String(), ArrivalTime: h.Arrived.Std().Unix(), MessageSize: h.Size, Sender: string(h.From),
 		Recipients: make([]wire.Recipient, 0, len(h.To)), Account: h.Queue.Login(), Queue: string(h.Queue), Attempts: h.Attempts,
@@ -105,13 +105,13 @@ func RowOut(h *hit) wire.QueueRow {
 	if h.From.IsNull() {
 		out.Sender = wire.NullSender
 	}
-	words := ""
+	queueReason := ""
 	if h.QueueRecord != nil {
 		if h.QueueRecord.Next != 0 && h.state != wire.StateHold {
 			out.NextAttempt = max(h.QueueRecord.Next, h.RetryAt).Std().Unix()
 		}
 		if h.QueueRecord.Failing {
-			words = h.QueueRecord.LastReason
+			queueReason = h.QueueRecord.LastReason
 			if h.Arrived <= h.QueueRecord.LastAttempt {
 				out.Failures = h.QueueRecord.Failures
 			}
@@ -120,23 +120,23 @@ func RowOut(h *hit) wire.QueueRow {
 	for _, r := range h.To {
 		reason := r.LastReply.String()
 		if reason == "" {
-			reason = words // nothing was said about it: why its queue waits
+			reason = queueReason // nothing was said about it: why its queue waits
 		}
 		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
 	}
 	return out
 }
 
-func infoOut(h *hit) wire.MessageInfo {
-	out := wire.MessageInfo{QueueRow: RowOut(h), Arrived: h.Arrived.Std(), EnvID: h.EnvID, UTF8: h.UTF8, EightBit: h.EightBit,
-		Hold: holdOut(h.Hold), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
+func toMessageInfo(h *hit) wire.MessageInfo {
+	out := wire.MessageInfo{QueueRow: ToQueueRow(h), Arrived: h.Arrived.Std(), EnvID: h.EnvID, UTF8: h.UTF8, EightBit: h.EightBit,
+		Hold: holdToWire(h.Hold), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
 	switch h.Return {
 	case mail.ReturnFull:
 		out.Return = "FULL"
 	case mail.ReturnHeaders:
 		out.Return = "HDRS"
 	}
-	if r := h.removed; r != nil {
+	if r := h.trash; r != nil {
 		out.Removed = &wire.Hold{By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std()}
 		for _, to := range r.Bounced {
 			out.Returned = append(out.Returned, string(to))
@@ -146,16 +146,16 @@ func infoOut(h *hit) wire.MessageInfo {
 }
 
 func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*endpoint.Response[wire.Message], error) {
-	rows, err := h.Search.Hits(ctx, in.ID)
+	hits, err := h.Search.Lookup(ctx, in.ID)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.Message{QueueID: rows[0].ID.String()}
+	out := wire.Message{QueueID: hits[0].ID.String()}
 	if endpoint.CallerOf(ctx).Scope.Allows(endpoint.ScopeAdmin) { // the others see all but the text of mail, of which this is a part
-		h.introduce(&rows[0].Message, &out)
+		h.addHeaderFields(&hits[0].Message, &out)
 	}
-	for _, match := range rows {
-		out.Rows = append(out.Rows, infoOut(&match))
+	for _, match := range hits {
+		out.Rows = append(out.Rows, toMessageInfo(&match))
 		if match.QueueRecord == nil {
 			continue
 		}
@@ -168,64 +168,64 @@ func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*
 	return &endpoint.Response[wire.Message]{Body: out}, nil
 }
 
-// maxHeaderText bounds what headers=true gives.
-const maxHeaderText = 1 << 20
+// maxHeaderBytes bounds what headers=true gives.
+const maxHeaderBytes = 1 << 20
 
 func (h *MessageHandler) getBody(ctx context.Context, in *struct {
 	endpoint.IDPath
 	Headers bool `query:"headers" doc:"return only the headers and the blank line that ends them"`
 	Plain   bool `query:"plain" doc:"return only the decoded text and attachment names, up to 64 KiB"`
 }) (*huma.StreamResponse, error) {
-	rows, err := h.Search.Hits(ctx, in.ID)
+	hits, err := h.Search.Lookup(ctx, in.ID)
 	if err != nil {
 		return nil, err
 	}
 	if !in.Headers {
-		if err := h.ReleaseGuard.mayRead(endpoint.CallerOf(ctx), rows); err != nil {
+		if err := h.ReleaseGuard.checkRead(endpoint.CallerOf(ctx), hits); err != nil {
 			return nil, err
 		}
 	}
-	if err := h.noteOpening(ctx, rows, in.Headers); err != nil {
+	if err := h.auditView(ctx, hits, in.Headers); err != nil {
 		return nil, err
 	}
-	text, err := h.Node.Spool().Open(&rows[0].Message)
+	content, err := h.Node.Spool().Open(&hits[0].Message)
 	if err != nil {
 		return nil, err
 	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
-		defer text.Close()
+		defer content.Close()
 		_, w := humago.Unwrap(hctx)
 		hctx.SetHeader("Content-Type", "message/rfc822")
 		if in.Plain {
 			hctx.SetHeader("Content-Type", "text/plain; charset=utf-8")
 		}
 		hctx.SetHeader("X-Content-Type-Options", "nosniff")
-		out := h.Streams.NewLines(w)
+		out := h.Streams.NewLineWriter(w)
 		var err error
 		switch {
 		case in.Headers:
-			err = copyHeaders(out.Buf, text)
+			err = copyHeaders(out.Buf, content)
 		case in.Plain:
-			err = writePlain(out.Buf, text)
+			err = writePlain(out.Buf, content)
 		default:
-			_, err = io.Copy(out.Buf, text)
+			_, err = io.Copy(out.Buf, content)
 		}
 		if err != nil {
-			h.Log.Error("cannot return the complete message", "id", rows[0].ID.String(), "error", err)
+			h.Log.Error("cannot return the complete message", "id", hits[0].ID.String(), "error", err)
 			panic(http.ErrAbortHandler)
 		}
 		out.Flush()
 	}}, nil
 }
 
-// noteOpening writes down that one of the provider's people, or a partner, reads a customer's message.
+// auditView writes down that one of the provider's people, or a partner, reads a customer's message.
 // Nobody gets a text of which that could not be written.
-func (h *MessageHandler) noteOpening(ctx context.Context, rows []hit, headers bool) error {
+func (h *MessageHandler) auditView(ctx context.Context, hits []hit, headerOnly bool) error {
 	c := endpoint.CallerOf(ctx)
 	if c.Session == nil || c.Session.Principal.User() == "" && c.Session.Principal.OIDCDigest() == "" {
 		return nil
 	}
-	err := command.Do(ctx, h.People, users.ViewMessage{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), HeaderOnly: headers})
+	err := command.Do(ctx, h.Audit, users.ViewMessage{By: c.Name, Message: string(hits[0].Queue) + " " + hits[0].ID.String(), HeaderOnly: headerOnly})
 	if err != nil {
 		return fmt.Errorf("cannot open the message because the access cannot be recorded in the audit log: %w", err)
 	}
@@ -234,19 +234,19 @@ func (h *MessageHandler) noteOpening(ctx context.Context, rows []hit, headers bo
 
 // copyHeaders copies up to and including the first empty line.
 func copyHeaders(w io.Writer, r io.Reader) error {
-	in := bufio.NewReader(io.LimitReader(r, maxHeaderText))
-	start := true
+	in := bufio.NewReader(io.LimitReader(r, maxHeaderBytes))
+	atLineStart := true
 	for {
 		part, err := in.ReadSlice('\n')
 		if _, werr := w.Write(part); werr != nil {
 			return werr
 		}
-		if err == io.EOF || start && strings.TrimRight(string(part), "\r\n") == "" {
+		if err == io.EOF || atLineStart && strings.TrimRight(string(part), "\r\n") == "" {
 			return nil
 		}
 		if err != nil && err != bufio.ErrBufferFull {
 			return err
 		}
-		start = err == nil
+		atLineStart = err == nil
 	}
 }

@@ -30,42 +30,42 @@ type QuarantineHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *QuarantineHandler) Register(a huma.API) {
 	const tag = "quarantine"
-	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", endpoint.ScopeRead))), h.listQuarantine)
-	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", endpoint.ScopeAdmin))), h.getQuarantined)
-	endpoint.Register(a, endpoint.ForReader(endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
+	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", endpoint.ScopeRead))), h.listQuarantine)
+	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", endpoint.ScopeAdmin))), h.getQuarantined)
+	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
 		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin))), h.actOnQuarantine)
 }
 
 func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	wire.Filter
-	After string `query:"after" doc:"cursor: continue after this item, given as quarantine/LOGIN:QUEUE_ID"`
-	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
-	Order string `query:"order" enum:"newest,oldest" default:"oldest" doc:"sort order; newest requires a single account"`
-	Words bool   `query:"words" doc:"include the From header, subject and a preview, if the caller may read mail"`
+	After   string `query:"after" doc:"cursor: continue after this item, given as quarantine/LOGIN:QUEUE_ID"`
+	Limit   int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+	Order   string `query:"order" enum:"newest,oldest" default:"oldest" doc:"sort order; newest requires a single account"`
+	Preview bool   `query:"words" doc:"include the From header, subject and a preview, if the caller may read mail"`
 }) (*huma.StreamResponse, error) {
-	if err := keptOnly(&in.Filter); err != nil {
+	if err := restrictToQuarantine(&in.Filter); err != nil {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	words := in.Words && (c.Scope == endpoint.ScopeReader || c.Scope.Allows(endpoint.ScopeAdmin))
+	preview := in.Preview && (c.Scope == endpoint.ScopeQuarantine || c.Scope.Allows(endpoint.ScopeAdmin))
 	m, err := h.Search.newMatcher(c, &in.Filter, h.Node.Now().Std())
 	if err != nil {
 		return nil, err
 	}
-	if m.newest = in.Order == "newest"; m.newest && m.queues == nil {
+	if m.newestFirst = in.Order == "newest"; m.newestFirst && m.queues == nil {
 		return nil, mail.Fail(mail.Invalid, "order: newest requires a single account; specify one")
 	}
-	return h.Messages.listAs(m, &in.Filter, in.After, in.Limit, func(match *hit) any {
-		out := h.quarantinedOut(c, match)
-		if words {
-			_ = h.peek(&match.Message, out) // what cannot be read is told all the same
+	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *hit) any {
+		out := h.quarantinedToWire(c, match)
+		if preview {
+			_ = h.addPreview(&match.Message, out) // what cannot be read is told all the same
 		}
 		return out
 	})
 }
 
-// keptOnly makes a filter one for mail in quarantine.
-func keptOnly(f *wire.Filter) error {
+// restrictToQuarantine makes a filter one for mail in quarantine.
+func restrictToQuarantine(f *wire.Filter) error {
 	if f.State != "" && f.State != wire.StateQuarantine {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: quarantined mail always has the state quarantine", f.State))
 	}
@@ -73,11 +73,11 @@ func keptOnly(f *wire.Filter) error {
 	return nil
 }
 
-func (h *QuarantineHandler) quarantinedOut(c endpoint.Caller, match *hit) *wire.Quarantined {
+func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
-	out.Barred, _ = h.ReleaseGuard.barred(c, &match.Message) // whoever tries to release it hears of the error
+	out.Barred, _ = h.ReleaseGuard.denialReason(c, &match.Message) // whoever tries to release it hears of the error
 	if match.From.IsNull() {
 		out.Sender = wire.NullSender
 	}
@@ -91,51 +91,51 @@ func (h *QuarantineHandler) quarantinedOut(c endpoint.Caller, match *hit) *wire.
 }
 
 func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDPath) (*endpoint.Response[[]wire.Quarantined], error) {
-	rows, err := h.Search.Hits(ctx, in.ID)
+	hits, err := h.Search.Lookup(ctx, in.ID)
 	if err != nil {
 		return nil, err
 	}
 	var out []wire.Quarantined
-	for i := range rows {
-		if match := &rows[i]; match.state == wire.StateQuarantine {
-			q := h.quarantinedOut(endpoint.CallerOf(ctx), match)
-			if err := h.peek(&match.Message, q); err != nil {
+	for i := range hits {
+		if match := &hits[i]; match.state == wire.StateQuarantine {
+			q := h.quarantinedToWire(endpoint.CallerOf(ctx), match)
+			if err := h.addPreview(&match.Message, q); err != nil {
 				return nil, err
 			}
 			out = append(out, *q)
 		}
 	}
 	if len(out) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", rows[0].ID, rows[0].ID))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", hits[0].ID, hits[0].ID))
 	}
-	if err := h.Messages.noteOpening(ctx, rows, false); err != nil { // its first words are often all of them
+	if err := h.Messages.auditView(ctx, hits, false); err != nil { // its first words are often all of them
 		return nil, err
 	}
 	return &endpoint.Response[[]wire.Quarantined]{Body: out}, nil
 }
 
-// peek adds what people see of a message first.
-func (h *QuarantineHandler) peek(msg *spool.Message, out *wire.Quarantined) error {
-	text, err := h.Node.Spool().Open(msg)
+// addPreview adds what people see of a message first.
+func (h *QuarantineHandler) addPreview(msg *spool.Message, out *wire.Quarantined) error {
+	content, err := h.Node.Spool().Open(msg)
 	if err != nil {
 		return err
 	}
-	defer text.Close()
-	m := mimeparse.Open(io.LimitReader(text, peekBytes), mimeparse.Primary)
+	defer content.Close()
+	m := mimeparse.Open(io.LimitReader(content, maxPeekBytes), mimeparse.Primary)
 	out.From, out.Subject = m.Header.Decoded("From"), m.Header.Decoded("Subject")
 	for p := m.Next(); p != nil && out.Words == ""; p = m.Next() {
 		if p.IsText() {
-			out.Words = shorten(strings.Join(strings.Fields(p.ReadText(peekText).Text), " "))
+			out.Words = truncatePreview(strings.Join(strings.Fields(p.ReadText(maxPeekTextBytes).Text), " "))
 		}
 	}
 	return m.Err()
 }
 
-func shorten(text string) string {
-	if len(text) <= firstWords {
+func truncatePreview(text string) string {
+	if len(text) <= maxPreviewBytes {
 		return text
 	}
-	end := firstWords
+	end := maxPreviewBytes
 	for !utf8.RuneStart(text[end]) {
 		end--
 	}
@@ -144,7 +144,7 @@ func shorten(text string) string {
 
 func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	req := &in.Body
-	if a := actions[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
+	if a := actionsByName[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
 	}
 	if len(req.IDs) == 0 {
@@ -152,10 +152,10 @@ func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Bod
 		if req.Filter != nil {
 			f = *req.Filter
 		}
-		if err := keptOnly(&f); err != nil {
+		if err := restrictToQuarantine(&f); err != nil {
 			return nil, err
 		}
 		req.Filter = &f
 	}
-	return h.Actions.actOn(ctx, req, true)
+	return h.Actions.runAction(ctx, req, true)
 }

@@ -16,8 +16,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// triggersAtOnce are proposed side by side, so that they share log entries.
-const triggersAtOnce = 16
+// maxConcurrentTriggers are proposed side by side, so that they share log entries.
+const maxConcurrentTriggers = 16
 
 // Handler lists, holds, releases and retries queues.
 type Handler struct {
@@ -31,12 +31,12 @@ type Handler struct {
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
 	const tag = "queues"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", endpoint.ScopeRead)), h.listQueues)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelp)), h.retryQueues)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", endpoint.ScopeAdmin)), h.holdQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "Release a queue; individually held messages stay on hold", endpoint.ScopeAdmin)), h.releaseQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelp)), h.retryQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", endpoint.ScopeRead)), h.listQueues)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelpdesk)), h.retryQueues)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", endpoint.ScopeAdmin)), h.holdQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "Release a queue; individually held messages stay on hold", endpoint.ScopeAdmin)), h.releaseQueue)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelpdesk)), h.retryQueue)
 }
 
 // QueuePath names a queue.
@@ -45,23 +45,23 @@ type QueuePath struct {
 	Name string `path:"name" doc:"login or domain"`
 }
 
-// queue is the name of a queue that can be: its account exists.
-func (h *Handler) queue(in QueuePath) (spool.QueueName, error) {
+// queueFromPath is the name of a queue that can be: its account exists.
+func (h *Handler) queueFromPath(in QueuePath) (spool.QueueName, error) {
 	return h.checkQueue(spool.QueueName(in.Kind + "/" + in.Name))
 }
 
 func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 	switch {
 	case q.IsOutbound():
-		d, err := endpoint.DomainNameOf(string(q.Domain()))
+		d, err := endpoint.ParseDomain(string(q.Domain()))
 		return spool.OutboundQueue(d), err
 	case q.Valid():
-		login, err := endpoint.LoginOf(string(q.Login()))
+		login, err := endpoint.ParseLogin(string(q.Login()))
 		if err != nil {
 			return "", err
 		}
 		acct, err := h.Node.Directory().Account(login)
-		if _, err := endpoint.Found(acct, err, "account", login); err != nil {
+		if _, err := endpoint.RequireFound(acct, err, "account", login); err != nil {
 			return "", err
 		}
 		switch {
@@ -76,7 +76,7 @@ func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 }
 
 func AllQueues(rd spool.Reader, after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
-	return endpoint.Pages(endpoint.PageRows, func(last *spool.Queue, err *error) iter.Seq[spool.Queue] {
+	return endpoint.Paginate(endpoint.PageSize, func(last *spool.Queue, err *error) iter.Seq[spool.Queue] {
 		if last == nil {
 			return rd.Queues(after, err)
 		}
@@ -94,22 +94,22 @@ type queuesQuery struct {
 }
 
 func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.StreamResponse, error) {
-	if in.State == wire.StateDeleted && !endpoint.CallerOf(ctx).SeesDeleted() {
-		return nil, deletedDenied()
+	if in.State == wire.StateDeleted && !endpoint.CallerOf(ctx).CanSeeDeleted() {
+		return nil, deletedDeniedError()
 	}
 	if wire.InTrash(in.State) {
 		return h.Search.listTrash(endpoint.CallerOf(ctx), in), nil
 	}
 	if login := endpoint.CallerOf(ctx).Account; login != "" {
-		return h.listQueuesOf(login, in), nil
+		return h.listAccountQueues(login, in), nil
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
-		all, err := h.Summarizer.NewSummaries(h.Node.Now())
+		scanner, err := h.Summarizer.NewScanner(h.Node.Now())
 		if err != nil {
 			return err
 		}
-		defer all.Close()
-		left := in.Limit
+		defer scanner.Close()
+		remaining := in.Limit
 		after := spool.QueueName(in.After)
 		if in.State != "" {
 			after = max(after, FirstQuarantine)
@@ -121,14 +121,14 @@ func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.Stream
 			if q.Messages == 0 && !in.Empty {
 				continue
 			}
-			sum, serr := all.Of(&q, in.Ages)
+			sum, serr := scanner.Summarize(&q, in.Ages)
 			if serr != nil {
 				return serr
 			}
 			if werr := emit(sum); werr != nil {
 				return werr
 			}
-			if left--; left == 0 {
+			if remaining--; remaining == 0 {
 				break
 			}
 		}
@@ -136,11 +136,11 @@ func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.Stream
 	}), nil
 }
 
-// listQueuesOf lists the queues of one account, and looks at no other.
-func (h *Handler) listQueuesOf(login mail.Login, in *queuesQuery) *huma.StreamResponse {
+// listAccountQueues lists the queues of one account, and looks at no other.
+func (h *Handler) listAccountQueues(login mail.Login, in *queuesQuery) *huma.StreamResponse {
 	return h.Streams.Stream(func(emit func(any) error) error {
-		left := in.Limit
-		names := QueuesOf(login)
+		remaining := in.Limit
+		names := AccountQueues(login)
 		if in.State != "" {
 			names = []spool.QueueName{spool.QuarantineQueue(login)}
 		}
@@ -159,7 +159,7 @@ func (h *Handler) listQueuesOf(login mail.Login, in *queuesQuery) *huma.StreamRe
 			if err != nil {
 				return err
 			}
-			if left--; left == 0 {
+			if remaining--; remaining == 0 {
 				break
 			}
 		}
@@ -168,7 +168,7 @@ func (h *Handler) listQueuesOf(login mail.Login, in *queuesQuery) *huma.StreamRe
 }
 
 func (h *Handler) getQueue(_ context.Context, in *QueuePath) (*endpoint.Response[wire.QueueSummary], error) {
-	name, err := h.queue(*in)
+	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 	QueuePath
 	Body wire.QueueHold
 }) (*struct{}, error) {
-	name, err := h.queue(in.QueuePath)
+	name, err := h.queueFromPath(in.QueuePath)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 }
 
 func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*struct{}, error) {
-	name, err := h.queue(*in)
+	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
 	}
@@ -212,11 +212,11 @@ func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*struct{}, e
 }
 
 func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Response[wire.Triggered], error) {
-	name, err := h.queue(*in)
+	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
 	}
-	asked := h.Node.Now()
+	requestedAt := h.Node.Now()
 	t, err := command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
 	if err == nil && t.Denial == spool.NotPushed {
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
@@ -227,7 +227,7 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Resp
 	state := map[spool.Denial]string{spool.Granted: "due", spool.AlreadyClaimed: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
 	out := wire.Triggered{Messages: t.Messages, State: state}
 	if t.Denial == spool.Granted || t.Denial == spool.AlreadyClaimed {
-		node, held, err := h.Summarizer.Pushing(name, asked)
+		node, held, err := h.Summarizer.PushStatus(name, requestedAt)
 		if err != nil {
 			return nil, err
 		}
@@ -249,8 +249,8 @@ func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRe
 		in.Body.All, names = false, []spool.QueueName{spool.AccountQueue(c.Account)}
 	}
 	for _, q := range in.Body.Queues {
-		if !c.Sees(spool.QueueName(strings.ToLower(q)).Login()) {
-			return nil, c.NotHis()
+		if !c.CanSee(spool.QueueName(strings.ToLower(q)).Login()) {
+			return nil, c.NotFoundError()
 		}
 		name, err := h.checkQueue(spool.QueueName(q))
 		if err != nil {
@@ -263,19 +263,19 @@ func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRe
 			return h.triggerAll(ctx, p, names)
 		}
 		var err error
-		var some []spool.QueueName
+		var batch []spool.QueueName
 		for q := range AllQueues(h.Node.Spool(), "", &err) {
 			if q.Messages == 0 || !q.Name.IsPushed() {
 				continue
 			}
-			if some = append(some, q.Name); len(some) == endpoint.PageRows {
-				if terr := h.triggerAll(ctx, p, some); terr != nil {
+			if batch = append(batch, q.Name); len(batch) == endpoint.PageSize {
+				if terr := h.triggerAll(ctx, p, batch); terr != nil {
 					return terr
 				}
-				some = some[:0]
+				batch = batch[:0]
 			}
 		}
-		if terr := h.triggerAll(ctx, p, some); terr != nil {
+		if terr := h.triggerAll(ctx, p, batch); terr != nil {
 			return terr
 		}
 		return err
@@ -286,7 +286,7 @@ func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []
 	by := endpoint.CallerOf(ctx).Name
 	results := make([]spool.TriggerResult, len(names))
 	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(triggersAtOnce)
+	g.SetLimit(maxConcurrentTriggers)
 	for i, name := range names {
 		g.Go(func() (err error) {
 			results[i], err = command.Propose(gctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: by})
@@ -307,5 +307,5 @@ func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []
 			p.Missing++
 		}
 	}
-	return p.Tell()
+	return p.SendIfDue()
 }

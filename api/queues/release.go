@@ -17,16 +17,16 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// maxFreedFields bounds the header fields of one command.
-const maxFreedFields = 1 << 20
+// maxReleaseHeaderBytes bounds the header fields of one command.
+const maxReleaseHeaderBytes = 1 << 20
 
-// letOut releases messages from quarantines to where they would have gone at first.
-func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResult, error) {
+// releaseQuarantine releases messages from quarantines to where they would have gone at first.
+func (h *ActionHandler) releaseQuarantine(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	keys, err := h.Node.Policy().Keys()
 	if err != nil {
 		return spool.ActResult{}, err
 	}
-	r := releasing{h: h, keys: keys, by: c.By, reason: c.Reason, reader: endpoint.CallerOf(ctx).Address}
+	r := releaser{h: h, keys: keys, by: c.By, reason: c.Reason, onlyRecipient: endpoint.CallerOf(ctx).Address}
 	cmd, size := spool.ReleaseQuarantine{By: c.By, Reason: c.Reason}, 0
 	propose := func() error {
 		if len(cmd.Items) == 0 {
@@ -37,8 +37,8 @@ func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResul
 		cmd.Items, size = nil, 0
 		return err
 	}
-	for _, it := range c.Items {
-		item, err := r.message(ctx, it)
+	for _, target := range c.Items {
+		item, err := r.prepare(ctx, target)
 		if err != nil {
 			return r.total, err
 		}
@@ -46,7 +46,7 @@ func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResul
 			continue
 		}
 		cmd.Items = append(cmd.Items, *item)
-		if size += len(item.PrependHeaders); size > maxFreedFields {
+		if size += len(item.PrependHeaders); size > maxReleaseHeaderBytes {
 			if err := propose(); err != nil {
 				return r.total, err
 			}
@@ -56,28 +56,28 @@ func (h *ActionHandler) letOut(ctx context.Context, c spool.Act) (spool.ActResul
 	return r.total, err
 }
 
-// releasing lets messages out of quarantines.
-type releasing struct {
-	h          *ActionHandler
-	keys       []policy.Key
-	by, reason string
-	reader     mail.Address // the only recipient who gets them; empty: all do
+// releaser lets messages out of quarantines.
+type releaser struct {
+	h             *ActionHandler
+	keys          []policy.Key
+	by, reason    string
+	onlyRecipient mail.Address // the only recipient who gets them; empty: all do
 
 	total spool.ActResult
 }
 
-func (r *releasing) add(a spool.ActResult) {
+func (r *releaser) add(a spool.ActResult) {
 	r.total.Done += a.Done
 	r.total.Missing += a.Missing
 	r.total.Refused = append(r.total.Refused, slices.Compact(a.Refused)...) // both queues of a full account say the same
 }
 
-// message sends a message on for those whose mail is forwarded, and says where it goes for the others,
+// prepare sends a message on for those whose mail is forwarded, and says where it goes for the others,
 // and what its header tells from then on; nil: there are none. Of one that has gone, or is damaged, the
 // command says so.
-func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.ReleaseItem, error) {
-	out := &spool.ReleaseItem{Item: it}
-	msg, ok, err := r.h.Node.Spool().Message(it.Queue, it.ID)
+func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.ReleaseItem, error) {
+	out := &spool.ReleaseItem{Item: item}
+	msg, ok, err := r.h.Node.Spool().Message(item.Queue, item.ID)
 	if !ok || mail.KindOf(err) == mail.Broken {
 		return out, nil
 	}
@@ -85,175 +85,175 @@ func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.ReleaseI
 		return nil, err
 	}
 	out.SkipBytes = msg.SkipBytes
-	if out.PrependHeaders, err = r.h.vouched(&msg, r.keys, r.by); err != nil {
+	if out.PrependHeaders, err = r.h.releasedHeaders(&msg, r.keys, r.by); err != nil {
 		return nil, err
 	}
-	var ways []*wayOn
+	var forwards []*forwardPlan
 	for i := range msg.To {
 		to := &msg.To[i]
-		if r.reader != "" && !strings.EqualFold(string(to.Address), string(r.reader)) {
+		if r.onlyRecipient != "" && !strings.EqualFold(string(to.Address), string(r.onlyRecipient)) {
 			continue
 		}
 		d, err := r.h.Node.Directory().Lookup(to.Address)
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		if way, err := r.wayOn(&msg, to, d, out); err != nil {
+		if fwd, err := r.planForward(&msg, to, d, out); err != nil {
 			return nil, err
-		} else if way != nil {
-			ways = joined(ways, way)
+		} else if fwd != nil {
+			forwards = mergePlans(forwards, fwd)
 		} else {
-			out.Targets = targeted(out.Targets, it.Queue.Login(), to.Address, d)
+			out.Targets = addTarget(out.Targets, item.Queue.Login(), to.Address, d)
 		}
 	}
-	var on spool.ActResult
-	for _, way := range ways {
-		if err := r.sendOn(ctx, &msg, way, &on); err != nil {
+	var result spool.ActResult
+	for _, fwd := range forwards {
+		if err := r.forward(ctx, &msg, fwd, &result); err != nil {
 			return nil, err
 		}
 	}
 	if len(out.Targets) > 0 { // it counts once
-		on.Done = 0
+		result.Done = 0
 	}
-	if r.add(on); len(out.Targets) == 0 && on.Done+on.Missing+len(on.Refused) > 0 {
+	if r.add(result); len(out.Targets) == 0 && result.Done+result.Missing+len(result.Refused) > 0 {
 		return nil, nil
 	}
 	return out, nil
 }
 
-// targeted adds a recipient to the queue in which his mail waits. A domain may have gone since, or be
+// addTarget adds a recipient to the queue in which his mail waits. A domain may have gone since, or be
 // somebody else's now: mail that waits stays with the account, and so does this.
-func targeted(all []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
-	anothers := d.Domain != nil && d.Domain.Login != login // whose kind says nothing of this account
-	q := spool.InboundQueue(login, d.InMailbox() && !anothers || d.Kind == directory.NoSuchMailbox)
+func addTarget(targets []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
+	otherOwner := d.Domain != nil && d.Domain.Login != login // whose kind says nothing of this account
+	q := spool.InboundQueue(login, d.InMailbox() && !otherOwner || d.Kind == directory.NoSuchMailbox)
 	to := mail.Recipient{Address: a}
-	if i := slices.IndexFunc(all, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
-		all[i].To = append(all[i].To, to)
-		return all
+	if i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
+		targets[i].To = append(targets[i].To, to)
+		return targets
 	}
-	return append(all, spool.Target{Queue: q, To: []mail.Recipient{to}})
+	return append(targets, spool.Target{Queue: q, To: []mail.Recipient{to}})
 }
 
-// wayOn is where a message goes from the quarantine, for some recipients whose mail is forwarded.
-type wayOn struct {
-	of      []mail.Address
-	targets []spool.Target
-	copies  []spool.Copy
-	passed  []history.Forward
+// forwardPlan is where a message goes from the quarantine, for some recipients whose mail is forwarded.
+type forwardPlan struct {
+	recipients []mail.Address
+	targets    []spool.Target
+	copies     []spool.Copy
+	records    []history.Forward
 }
 
-// wayOn says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
-func (r *releasing) wayOn(msg *spool.Message, to *spool.Recipient, d directory.Destination, own *spool.ReleaseItem) (*wayOn, error) {
+// planForward says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
+func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d directory.Destination, item *spool.ReleaseItem) (*forwardPlan, error) {
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
 	}
-	targets, copies, passed, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{PrependHeaders: own.PrependHeaders, SkipBytes: own.SkipBytes}, r.h.headerOf(msg))
+	targets, copies, record, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.readHeader(msg))
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
-	return &wayOn{[]mail.Address{to.Address}, targets, copies, []history.Forward{passed}}, nil
+	return &forwardPlan{[]mail.Address{to.Address}, targets, copies, []history.Forward{record}}, nil
 }
 
-// joined adds a way to others. Those that lead to the same people become one: they get the message once.
-func joined(all []*wayOn, one *wayOn) (out []*wayOn) {
-	for _, o := range all {
-		if o.meets(one) {
-			o.add(one)
-			one = o
+// mergePlans adds a way to others. Those that lead to the same people become one: they get the message once.
+func mergePlans(plans []*forwardPlan, plan *forwardPlan) (out []*forwardPlan) {
+	for _, p := range plans {
+		if p.overlaps(plan) {
+			p.merge(plan)
+			plan = p
 		} else {
-			out = append(out, o)
+			out = append(out, p)
 		}
 	}
-	return append(out, one)
+	return append(out, plan)
 }
 
-func (o *wayOn) meets(other *wayOn) bool {
+func (p *forwardPlan) overlaps(other *forwardPlan) bool {
 	return slices.ContainsFunc(other.targets, func(t spool.Target) bool {
-		return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return o.has(t.Queue, r.Address) })
+		return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return p.hasTarget(t.Queue, r.Address) })
 	})
 }
 
-func (o *wayOn) has(q spool.QueueName, a mail.Address) bool {
-	return slices.ContainsFunc(o.targets, func(t spool.Target) bool {
+func (p *forwardPlan) hasTarget(q spool.QueueName, a mail.Address) bool {
+	return slices.ContainsFunc(p.targets, func(t spool.Target) bool {
 		return t.Queue == q && slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address == a })
 	})
 }
 
-func (o *wayOn) add(other *wayOn) {
-	o.of, o.passed = append(o.of, other.of...), append(o.passed, other.passed...)
+func (p *forwardPlan) merge(other *forwardPlan) {
+	p.recipients, p.records = append(p.recipients, other.recipients...), append(p.records, other.records...)
 	for n, t := range other.targets {
-		i := slices.IndexFunc(o.targets, func(have spool.Target) bool { return have.Queue == t.Queue })
+		i := slices.IndexFunc(p.targets, func(existing spool.Target) bool { return existing.Queue == t.Queue })
 		if i < 0 {
-			o.targets, o.copies = append(o.targets, t), append(o.copies, other.copies[n])
+			p.targets, p.copies = append(p.targets, t), append(p.copies, other.copies[n])
 			continue
 		}
 		for _, to := range t.To {
-			if !o.has(t.Queue, to.Address) {
-				o.targets[i].To = append(o.targets[i].To, to)
+			if !p.hasTarget(t.Queue, to.Address) {
+				p.targets[i].To = append(p.targets[i].To, to)
 			}
 		}
 	}
 }
 
-// sendOn sends a message on.
-func (r *releasing) sendOn(ctx context.Context, msg *spool.Message, way *wayOn, on *spool.ActResult) error {
-	h := history.Arrival{Forwards: way.passed, Decisions: make([]history.Decision, len(way.targets))}
-	for i := range h.Decisions {
-		h.Decisions[i].Reason = "released by " + r.by
+// forward sends a message on.
+func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forwardPlan, result *spool.ActResult) error {
+	arrival := history.Arrival{Forwards: fwd.records, Decisions: make([]history.Decision, len(fwd.targets))}
+	for i := range arrival.Decisions {
+		arrival.Decisions[i].Reason = "released by " + r.by
 	}
-	past, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
-	if err == nil && len(past) > 0 { // else nobody remembers who had brought it
-		h.Client, h.Helo = past[0].Client, past[0].Helo
+	entries, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
+	if err == nil && len(entries) > 0 { // else nobody remembers who had brought it
+		arrival.Client, arrival.Helo = entries[0].Client, entries[0].Helo
 	}
-	_, err = r.h.Node.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: way.of[0], OtherRecipients: way.of[1:], Targets: way.targets, Copies: way.copies,
-		By: r.by, Reason: r.reason}, h)
-	var said *mail.Error
+	_, err = r.h.Node.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: fwd.recipients[0], OtherRecipients: fwd.recipients[1:], Targets: fwd.targets, Copies: fwd.copies,
+		By: r.by, Reason: r.reason}, arrival)
+	var mailErr *mail.Error
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		on.Done = 1
+		result.Done = 1
 	case kind == mail.NotFound:
-		on.Missing = 1
-	case (kind == mail.OverQuota || kind == mail.Conflict) && errors.As(err, &said):
-		on.Refused = append(on.Refused, msg.ID.String()+": "+said.Error())
+		result.Missing = 1
+	case (kind == mail.OverQuota || kind == mail.Conflict) && errors.As(err, &mailErr):
+		result.Refused = append(result.Refused, msg.ID.String()+": "+mailErr.Error())
 	default:
 		return err
 	}
 	return nil
 }
 
-// headerOf gives a message's header, to be read again.
-func (h *ActionHandler) headerOf(msg *spool.Message) policy.Message {
-	text, err := h.Node.Spool().Open(msg)
+// readHeader gives a message's header, to be read again.
+func (h *ActionHandler) readHeader(msg *spool.Message) policy.Message {
+	content, err := h.Node.Spool().Open(msg)
 	if err != nil {
 		return policy.Message{Open: func() io.Reader { return strings.NewReader("") }}
 	}
-	defer text.Close()
-	first, _ := io.ReadAll(io.LimitReader(text, peekBytes))
-	return policy.Message{Open: func() io.Reader { return bytes.NewReader(first) }, Size: int64(len(first))}
+	defer content.Close()
+	prefix, _ := io.ReadAll(io.LimitReader(content, maxPeekBytes))
+	return policy.Message{Open: func() io.Reader { return bytes.NewReader(prefix) }, Size: int64(len(prefix))}
 }
 
 // Bounds of what is shown of a message: enough to know it again.
 const (
-	peekBytes  = 1 << 20 // read
-	peekText   = 4 << 10 // of one part
-	firstWords = 300     // bytes
+	maxPeekBytes     = 1 << 20 // read
+	maxPeekTextBytes = 4 << 10 // of one part
+	maxPreviewBytes  = 300     // bytes
 )
 
-// vouched are a message's fields with a summary that lets it pass at the customer's server, too,
+// releasedHeaders are a message's fields with a summary that lets it pass at the customer's server, too,
 // and says who wanted that. Without the mark nothing there puts it aside once more.
-func (h *ActionHandler) vouched(msg *spool.Message, keys []policy.Key, by string) (string, error) {
-	fields := policy.StripSpamFlag(msg.PrependHeaders)
-	sum, before, after, found := policy.CutSummary(fields)
+func (h *ActionHandler) releasedHeaders(msg *spool.Message, keys []policy.Key, by string) (string, error) {
+	headers := policy.StripSpamFlag(msg.PrependHeaders)
+	sum, before, after, found := policy.CutSummary(headers)
 	if !found || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecretBytes {
-		return fields, nil
+		return headers, nil
 	}
-	text, err := h.Node.Spool().Open(msg)
+	content, err := h.Node.Spool().Open(msg)
 	if err != nil {
 		return "", err
 	}
-	defer text.Close()
-	header := mimeparse.Open(text, mimeparse.Primary).Header
-	sum.Verdict, sum.Node, sum.At = policy.Accept, h.Name, h.Node.Now()
+	defer content.Close()
+	header := mimeparse.Open(content, mimeparse.Primary).Header
+	sum.Verdict, sum.Node, sum.At = policy.Accept, h.NodeName, h.Node.Now()
 	sum.Reason = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Reason, "; quarantined for: ")
 	return before + sum.Header(keys[0], policy.IdentityOf(header.Get)) + after, nil
 }

@@ -17,12 +17,12 @@ import (
 
 // Bounds of what a Selection tells.
 const (
-	selectedQueues = 100
-	readSubjects   = 200
+	maxSelectionQueues = 100
+	subjectSampleSize  = 200
 )
 
-// choose takes what an action says beside its filter.
-func (m *Matcher) choose(c endpoint.Caller, req *wire.Action) error {
+// applySelection takes what an action says beside its filter.
+func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 	if len(req.Queues) > 0 {
 		var names []spool.QueueName
 		for _, text := range req.Queues {
@@ -30,8 +30,8 @@ func (m *Matcher) choose(c endpoint.Caller, req *wire.Action) error {
 			if !q.Valid() {
 				return mail.Fail(mail.Invalid, fmt.Sprintf("queues: invalid queue name %q; use account/LOGIN, mailbox/LOGIN or out/DOMAIN", text))
 			}
-			if !c.Sees(q.Login()) {
-				return c.NotHis()
+			if !c.CanSee(q.Login()) {
+				return c.NotFoundError()
 			}
 			if m.queues == nil || slices.Contains(m.queues, q) {
 				names = append(names, q)
@@ -40,18 +40,18 @@ func (m *Matcher) choose(c endpoint.Caller, req *wire.Action) error {
 		slices.Sort(names)
 		m.queues = append([]spool.QueueName{}, slices.Compact(names)...) // none of both is not all
 	}
-	m.without = map[mail.ID]bool{}
+	m.excluded = map[mail.ID]bool{}
 	ids, err := parseIDs(req.Without)
 	for _, id := range ids {
-		m.without[id] = true
+		m.excluded[id] = true
 	}
 	m.undo = req.Undo
 	return err
 }
 
-// chosen leaves out what an action is not about although the filter matches.
-func (m *Matcher) chosen(h *hit) bool {
-	if m.without[h.ID] {
+// isSelected leaves out what an action is not about although the filter matches.
+func (m *Matcher) isSelected(h *hit) bool {
+	if m.excluded[h.ID] {
 		return false
 	}
 	if m.undo == nil {
@@ -59,8 +59,8 @@ func (m *Matcher) chosen(h *hit) bool {
 	}
 	by, at := "", mail.Time(0)
 	switch {
-	case h.removed != nil:
-		if by, at = h.removed.By, h.removed.At; by == spool.ByOperator { // the row does not say which
+	case h.trash != nil:
+		if by, at = h.trash.By, h.trash.At; by == spool.ByOperator { // the row does not say which
 			by = m.undo.By
 		}
 	case h.Hold != nil:
@@ -71,7 +71,7 @@ func (m *Matcher) chosen(h *hit) bool {
 
 func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wire.Action }) (*endpoint.Response[wire.Selection], error) {
 	c, now := endpoint.CallerOf(ctx), h.Node.Now().Std()
-	sel := &selecting{h: h, by: map[spool.QueueName]*wire.Chosen{}, stride: 1, now: mail.At(now)}
+	sel := &selectionBuilder{h: h, byQueue: map[spool.QueueName]*wire.Chosen{}, stride: 1, now: mail.At(now)}
 	sel.At = now
 	if !in.Body.At.IsZero() {
 		sel.At = in.Body.At
@@ -86,18 +86,18 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 			return nil, err
 		}
 		for _, id := range ids {
-			rows, err := h.Search.ByID(c, id)
+			hits, err := h.Search.ByID(c, id)
 			if err != nil {
 				return nil, err
 			}
-			for i := range rows {
-				if sel.scope.covers(&rows[i]) && !rows[i].Queue.IsQuarantine() {
-					sel.add(&rows[i])
+			for i := range hits {
+				if sel.scope.covers(&hits[i]) && !hits[i].Queue.IsQuarantine() {
+					sel.add(&hits[i])
 				}
 			}
 		}
 	} else {
-		m, err := h.actionFilter(c, &in.Body, now)
+		m, err := h.actionMatcher(c, &in.Body, now)
 		if err == nil {
 			err = h.applyScope(m, sel.scope, c, &in.Body)
 		}
@@ -108,7 +108,7 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			if m.chosen(&match) && !sel.scope.skipsStored(m, &match, &sel.MailboxCounts) {
+			if m.isSelected(&match) && !sel.scope.skipsStored(m, &match, &sel.MailboxCounts) {
 				sel.add(&match)
 			}
 		}
@@ -116,22 +116,22 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 			return nil, err
 		}
 	}
-	return &endpoint.Response[wire.Selection]{Body: sel.end()}, nil
+	return &endpoint.Response[wire.Selection]{Body: sel.build()}, nil
 }
 
-// selecting sums up what an action would be about.
-type selecting struct {
+// selectionBuilder sums up what an action would be about.
+type selectionBuilder struct {
 	wire.Selection
-	h      *ActionHandler
-	scope  actionScope
-	now    mail.Time
-	by     map[spool.QueueName]*wire.Chosen
-	sample []spool.Message // evenly from all: each stride-th
-	stride int64
+	h       *ActionHandler
+	scope   actionScope
+	now     mail.Time
+	byQueue map[spool.QueueName]*wire.Chosen
+	sample  []spool.Message // evenly from all: each stride-th
+	stride  int64
 }
 
-func (sel *selecting) add(h *hit) {
-	q := sel.by[h.Queue]
+func (sel *selectionBuilder) add(h *hit) {
+	q := sel.byQueue[h.Queue]
 	if q == nil {
 		q = &wire.Chosen{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}
 		if h.QueueRecord != nil {
@@ -140,7 +140,7 @@ func (sel *selecting) add(h *hit) {
 				sel.Pushing++
 			}
 		}
-		sel.by[h.Queue] = q
+		sel.byQueue[h.Queue] = q
 	}
 	sel.scope.count(&sel.MailboxCounts, []spool.Item{h.item()}, 1)
 	q.Messages++
@@ -148,46 +148,46 @@ func (sel *selecting) add(h *hit) {
 	q.Stay = max(0, q.Stay-1)
 	q.Last = h.Arrived.Std()
 	if sel.Messages%sel.stride == 0 {
-		if sel.sample = append(sel.sample, h.Message); len(sel.sample) == 2*readSubjects {
-			for i := range readSubjects {
+		if sel.sample = append(sel.sample, h.Message); len(sel.sample) == 2*subjectSampleSize {
+			for i := range subjectSampleSize {
 				sel.sample[i] = sel.sample[2*i]
 			}
-			sel.sample, sel.stride = sel.sample[:readSubjects], 2*sel.stride
+			sel.sample, sel.stride = sel.sample[:subjectSampleSize], 2*sel.stride
 		}
 	}
 	sel.Messages++
 	sel.Bytes += h.Size
 }
 
-func (sel *selecting) end() wire.Selection {
+func (sel *selectionBuilder) build() wire.Selection {
 	sel.Queues, sel.Subjects = []wire.Chosen{}, []wire.Subject{}
-	set, _ := sel.h.Node.Settings()
-	sel.Kept = int64(set.TrashRetention / time.Second)
-	for _, q := range sel.by {
+	settings, _ := sel.h.Node.Settings()
+	sel.Kept = int64(settings.TrashRetention / time.Second)
+	for _, q := range sel.byQueue {
 		sel.Queues = append(sel.Queues, *q)
 	}
 	slices.SortFunc(sel.Queues, func(a, b wire.Chosen) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Queue, b.Queue))
 	})
 	sel.All = int64(len(sel.Queues))
-	sel.Queues = sel.Queues[:min(len(sel.Queues), selectedQueues)]
-	at := map[string]int{}
+	sel.Queues = sel.Queues[:min(len(sel.Queues), maxSelectionQueues)]
+	index := map[string]int{}
 	for i := range sel.sample {
 		m := &sel.sample[i]
-		text, err := sel.h.subject(m)
+		subject, err := sel.h.readSubject(m)
 		if err != nil {
 			continue // its text is damaged; the action is not about that
 		}
 		sel.Looked++
-		n, there := at[text]
-		if !there {
+		n, ok := index[subject]
+		if !ok {
 			n = len(sel.Subjects)
-			at[text] = n
+			index[subject] = n
 			from := string(m.From)
 			if m.From.IsNull() {
 				from = wire.NullSender
 			}
-			sel.Subjects = append(sel.Subjects, wire.Subject{Text: text, ID: m.ID.String(), Sender: from})
+			sel.Subjects = append(sel.Subjects, wire.Subject{Text: subject, ID: m.ID.String(), Sender: from})
 		}
 		sel.Subjects[n].Messages++
 	}
@@ -195,12 +195,12 @@ func (sel *selecting) end() wire.Selection {
 	return sel.Selection
 }
 
-// subject is that of a message, as people read it.
-func (h *ActionHandler) subject(m *spool.Message) (string, error) {
-	text, err := h.Node.Spool().Open(m)
+// readSubject is that of a message, as people read it.
+func (h *ActionHandler) readSubject(m *spool.Message) (string, error) {
+	content, err := h.Node.Spool().Open(m)
 	if err != nil {
 		return "", err
 	}
-	defer text.Close()
-	return mimeparse.Open(text, mimeparse.Primary).Header.Decoded("Subject"), nil
+	defer content.Close()
+	return mimeparse.Open(content, mimeparse.Primary).Header.Decoded("Subject"), nil
 }

@@ -19,53 +19,53 @@ type Summarizer struct {
 }
 
 // Summarize tells one queue.
-func (s *Summarizer) Summarize(q spool.Queue, ages bool, now time.Time) (*wire.QueueSummary, error) {
+func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wire.QueueSummary, error) {
 	at := mail.At(now)
-	sus, err := s.Node.Spool().ActiveSuspension(q.Name, at)
+	suspension, err := s.Node.Spool().ActiveSuspension(q.Name, at)
 	if err != nil {
 		return nil, err
 	}
-	out := summaryOut(&q, sus, at)
-	if t, ok, err := s.Node.Spool().Problem(q.Name); err == nil && ok {
-		addTrouble(out, &t)
+	out := summaryToWire(&q, suspension, at)
+	if problem, ok, err := s.Node.Spool().Problem(q.Name); err == nil && ok {
+		addProblem(out, &problem)
 	}
-	var failed error
-	for a := range AgesOf(Arrivals(s.Node.Spool(), q.Name, true, !ages, &failed), at) {
-		a.addTo(out, ages)
+	var scanErr error
+	for a := range AgesByQueue(Arrivals(s.Node.Spool(), q.Name, true, !withAges, &scanErr), at) {
+		a.addTo(out, withAges)
 	}
-	if failed != nil && mail.KindOf(failed) != mail.Broken { // a list of messages reports what is broken
-		return nil, failed
+	if scanErr != nil && mail.KindOf(scanErr) != mail.Broken { // a list of messages reports what is broken
+		return nil, scanErr
 	}
 	if out.Account != "" && !q.Name.IsQuarantine() { // which uses none of the quota
 		acct, err := s.Node.Directory().Account(out.Account)
 		if err != nil {
 			return nil, err
 		}
-		use, err := s.Node.Quota().Usage(out.Account)
+		usage, err := s.Node.Quota().Usage(out.Account)
 		if err != nil {
 			return nil, err
 		}
 		if acct != nil {
 			_, limits := s.Node.Settings()
-			addQuota(out, limits.QuotaOf(acct), use.Bytes)
+			addQuota(out, limits.QuotaOf(acct), usage.Bytes)
 		}
 	}
 	return out, nil
 }
 
-func summaryOut(q *spool.Queue, sus *spool.Suspension, now mail.Time) *wire.QueueSummary {
+func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) *wire.QueueSummary {
 	out := &wire.QueueSummary{
 		Queue: string(q.Name), Account: q.Name.Login(), Messages: q.Messages, Bytes: q.Bytes,
 		NextAttempt: q.Next.Std(), NextCause: q.Cause.String(), Failing: q.Failing, Failures: q.Failures,
 		LastAttempt: q.LastAttempt.Std(), LastCause: q.LastCause.String(), LastOutcome: q.LastOutcome.String(), LastWords: q.LastReason,
 		LastRemote: q.LastRemote, LastBanner: q.LastBanner, LastSuccess: q.LastSuccess.Std(), LastLogin: q.LastLogin.Std(),
-		LastTrigger: q.LastLoginTrigger.Std(), Debounced: q.Debounced, Hold: holdOut(q.Hold),
+		LastTrigger: q.LastLoginTrigger.Std(), Debounced: q.Debounced, Hold: holdToWire(q.Hold),
 	}
 	if q.Claim != nil && q.Claim.Until > now {
 		out.Active = q.Claim.Node
 	}
-	if sus != nil {
-		out.Suspended = string(sus.Scope)
+	if suspension != nil {
+		out.Suspended = string(suspension.Scope)
 	}
 	return out
 }
@@ -87,32 +87,32 @@ type queueAges struct {
 
 // Arrivals gives the messages of a queue and, unless alone, of those after it;
 // with oldest only the first.
-func Arrivals(rd spool.Reader, q spool.QueueName, alone, oldest bool, errp *error) iter.Seq[spool.Arrival] {
-	rows := endpoint.AgesRows
-	if oldest {
-		rows = 1
+func Arrivals(rd spool.Reader, q spool.QueueName, singleQueue, oldestOnly bool, errp *error) iter.Seq[spool.Arrival] {
+	pageSize := endpoint.ScanPageSize
+	if oldestOnly {
+		pageSize = 1
 	}
-	all := endpoint.Pages(rows, func(last *spool.Arrival, err *error) iter.Seq[spool.Arrival] {
+	all := endpoint.Paginate(pageSize, func(last *spool.Arrival, err *error) iter.Seq[spool.Arrival] {
 		from := spool.Item{Queue: q}
 		if last != nil {
 			from = last.Item
 		}
 		return func(yield func(spool.Arrival) bool) {
 			for m := range rd.Arrivals(from, err) {
-				if alone && m.Queue != q || !yield(m) {
+				if singleQueue && m.Queue != q || !yield(m) {
 					return
 				}
 			}
 		}
 	}, errp)
-	if oldest {
-		return endpoint.Limited(all, 1)
+	if oldestOnly {
+		return endpoint.Limit(all, 1)
 	}
 	return all
 }
 
-// AgesOf sums up messages that come queue by queue.
-func AgesOf(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges] {
+// AgesByQueue sums up messages that come queue by queue.
+func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges] {
 	return func(yield func(queueAges) bool) {
 		var cur queueAges
 		for m := range messages {
@@ -122,7 +122,7 @@ func AgesOf(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges]
 				}
 				cur = queueAges{queue: m.Queue, oldest: m.Arrived} // it comes first
 			}
-			cur.buckets[BucketOf(now.Sub(m.Arrived))]++
+			cur.buckets[AgeBucket(now.Sub(m.Arrived))]++
 			if m.Held && (m.HeldUntil == 0 || m.HeldUntil > now) {
 				cur.Held++
 			}
@@ -134,17 +134,19 @@ func AgesOf(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges]
 }
 
 // addTo tells the ages; without all only the oldest.
-func (a *queueAges) addTo(out *wire.QueueSummary, all bool) {
+func (a *queueAges) addTo(out *wire.QueueSummary, withBuckets bool) {
 	out.Oldest = a.oldest.Std()
-	if all {
+	if withBuckets {
 		out.Ages, out.HeldMessages = a.buckets[:], a.Held
 	}
 }
 
-// InForce reports a hold that there is and that has not ended.
-func InForce(h *spool.Hold, now mail.Time) bool { return h != nil && (h.Until == 0 || h.Until > now) }
+// IsHoldActive reports a hold that there is and that has not ended.
+func IsHoldActive(h *spool.Hold, now mail.Time) bool {
+	return h != nil && (h.Until == 0 || h.Until > now)
+}
 
-func BucketOf(age time.Duration) int {
+func AgeBucket(age time.Duration) int {
 	for i, minutes := range wire.Ages {
 		if age <= time.Duration(minutes)*time.Minute {
 			return i
@@ -153,20 +155,20 @@ func BucketOf(age time.Duration) int {
 	return len(wire.Ages)
 }
 
-// summaries tells many queues, in order of name. Looking up the account, use,
+// summaryScanner tells many queues, in order of name. Looking up the account, use,
 // suspension and ages of each would cost five reads per queue; read in order beside
 // the queues they cost next to nothing.
-type summaries struct {
-	s        *Summarizer
-	now      mail.Time
-	rules    Suspensions
-	limits   directory.Limits
-	troubles map[spool.QueueName]spool.DeliveryProblem
-	section  string // "account/" or "mailbox/": what beside was opened for
-	ages     *beside[queueAges]
-	accounts *beside[directory.Account]
-	other    *beside[spool.Queue] // the account's queue in the other section: both count towards its quota
-	failed   error
+type summaryScanner struct {
+	summarizer  *Summarizer
+	now         mail.Time
+	suspensions Suspensions
+	limits      directory.Limits
+	problems    map[spool.QueueName]spool.DeliveryProblem
+	section     string // "account/" or "mailbox/": what beside was opened for
+	ages        *joinCursor[queueAges]
+	accounts    *joinCursor[directory.Account]
+	siblings    *joinCursor[spool.Queue] // the account's queue in the other section: both count towards its quota
+	err         error
 }
 
 const (
@@ -174,60 +176,60 @@ const (
 	MailboxSection = "mailbox/"
 )
 
-func (s *Summarizer) NewSummaries(now mail.Time) (*summaries, error) {
-	rules, err := s.Node.Spool().Suspensions()
+func (s *Summarizer) NewScanner(now mail.Time) (*summaryScanner, error) {
+	suspensions, err := s.Node.Spool().Suspensions()
 	if err != nil {
 		return nil, err
 	}
 	_, limits := s.Node.Settings()
-	troubles := map[spool.QueueName]spool.DeliveryProblem{}
-	for t := range s.Node.Spool().Problems(&err) {
-		troubles[t.Queue] = t
+	problems := map[spool.QueueName]spool.DeliveryProblem{}
+	for problem := range s.Node.Spool().Problems(&err) {
+		problems[problem.Queue] = problem
 	}
-	return &summaries{s: s, now: now, rules: rules, limits: limits, troubles: troubles}, err
+	return &summaryScanner{summarizer: s, now: now, suspensions: suspensions, limits: limits, problems: problems}, err
 }
 
-func (m *summaries) Close() {
-	if m.ages != nil {
-		m.ages.stop()
+func (s *summaryScanner) Close() {
+	if s.ages != nil {
+		s.ages.stop()
 	}
-	m.closeSection()
+	s.closeSection()
 }
 
-func (m *summaries) closeSection() {
-	if m.accounts != nil {
-		m.accounts.stop()
-		m.other.stop()
+func (s *summaryScanner) closeSection() {
+	if s.accounts != nil {
+		s.accounts.stop()
+		s.siblings.stop()
 	}
 }
 
-func (m *summaries) Of(q *spool.Queue, ages bool) (*wire.QueueSummary, error) {
-	out := summaryOut(q, m.rules.Of(q.Name, m.now), m.now)
-	if t, ok := m.troubles[q.Name]; ok {
-		addTrouble(out, &t)
+func (s *summaryScanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSummary, error) {
+	out := summaryToWire(q, s.suspensions.ActiveFor(q.Name, s.now), s.now)
+	if problem, ok := s.problems[q.Name]; ok {
+		addProblem(out, &problem)
 	}
 	if out.Account != "" && !q.Name.IsQuarantine() {
-		m.open(q.Name)
-		acct, ok := m.accounts.at(string(out.Account))
-		other, _ := m.other.at(string(out.Account))
+		s.openSection(q.Name)
+		acct, ok := s.accounts.seek(string(out.Account))
+		sibling, _ := s.siblings.seek(string(out.Account))
 		if ok {
-			addQuota(out, m.limits.QuotaOf(&acct), q.Bytes+other.Bytes)
+			addQuota(out, s.limits.QuotaOf(&acct), q.Bytes+sibling.Bytes)
 		}
 	}
 	if q.Messages > 0 {
-		if m.ages == nil {
+		if s.ages == nil {
 			first := q.Name
 			from := func(errp *error) iter.Seq[queueAges] {
-				return AgesOf(Arrivals(m.s.Node.Spool(), first, false, false, errp), m.now)
+				return AgesByQueue(Arrivals(s.summarizer.Node.Spool(), first, false, false, errp), s.now)
 			}
-			m.ages = newBeside(ahead(from, &m.failed), func(a *queueAges) string { return string(a.queue) })
+			s.ages = newJoinCursor(prefetch(from, &s.err), func(a *queueAges) string { return string(a.queue) })
 		}
-		if a, ok := m.ages.at(string(q.Name)); ok {
-			a.addTo(out, ages)
+		if a, ok := s.ages.seek(string(q.Name)); ok {
+			a.addTo(out, withAges)
 		}
 	}
-	if m.failed != nil && mail.KindOf(m.failed) != mail.Broken { // a list of messages reports what is broken
-		return nil, m.failed
+	if s.err != nil && mail.KindOf(s.err) != mail.Broken { // a list of messages reports what is broken
+		return nil, s.err
 	}
 	return out, nil
 }
@@ -235,33 +237,33 @@ func (m *summaries) Of(q *spool.Queue, ages bool) (*wire.QueueSummary, error) {
 // Suspensions are all rules, read once for many queues.
 type Suspensions []spool.Suspension
 
-// Of gives the rule that stops a queue, or nil.
-func (rules Suspensions) Of(q spool.QueueName, now mail.Time) *spool.Suspension {
-	for i, r := range rules {
-		if (r.Scope == spool.ScopeAll || r.Scope == spool.Scope(q)) && InForce(&r.Hold, now) {
-			return &rules[i]
+// ActiveFor gives the rule that stops a queue, or nil.
+func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspension {
+	for i, r := range s {
+		if (r.Scope == spool.ScopeAll || r.Scope == spool.Scope(q)) && IsHoldActive(&r.Hold, now) {
+			return &s[i]
 		}
 	}
 	return nil
 }
 
-// open begins to read beside the queues of a section, from its first queue on.
-func (m *summaries) open(q spool.QueueName) {
+// openSection begins to read beside the queues of a section, from its first queue on.
+func (s *summaryScanner) openSection(q spool.QueueName) {
 	section, other := accountSection, MailboxSection
 	if q.IsMailbox() {
 		section, other = MailboxSection, accountSection
 	}
-	if m.section == section {
+	if s.section == section {
 		return
 	}
-	m.closeSection()
-	m.section = section
+	s.closeSection()
+	s.section = section
 	// The cursors stand just before the queue's login.
 	before := string(q.Login())
 	before = before[:len(before)-1]
-	m.accounts = newBeside(endpoint.AccountsAfter(m.s.Node.Directory(), mail.Login(before), &m.failed),
+	s.accounts = newJoinCursor(endpoint.AccountsAfter(s.summarizer.Node.Directory(), mail.Login(before), &s.err),
 		func(a *directory.Account) string { return string(a.Login) })
-	m.other = newBeside(AllQueues(m.s.Node.Spool(), spool.QueueName(other+before), &m.failed), func(q *spool.Queue) string {
+	s.siblings = newJoinCursor(AllQueues(s.summarizer.Node.Spool(), spool.QueueName(other+before), &s.err), func(q *spool.Queue) string {
 		if login, ok := strings.CutPrefix(string(q.Name), other); ok {
 			return login
 		}
@@ -269,8 +271,8 @@ func (m *summaries) open(q spool.QueueName) {
 	})
 }
 
-// beside reads a sequence in step with another one of the same order.
-type beside[T any] struct {
+// joinCursor reads a sequence in step with another one of the same order.
+type joinCursor[T any] struct {
 	next func() (T, bool)
 	stop func()
 	key  func(*T) string
@@ -278,32 +280,32 @@ type beside[T any] struct {
 	ok   bool
 }
 
-func newBeside[T any](seq iter.Seq[T], key func(*T) string) *beside[T] {
-	b := &beside[T]{key: key}
-	b.next, b.stop = iter.Pull(seq)
-	b.cur, b.ok = b.next()
-	return b
+func newJoinCursor[T any](seq iter.Seq[T], key func(*T) string) *joinCursor[T] {
+	c := &joinCursor[T]{key: key}
+	c.next, c.stop = iter.Pull(seq)
+	c.cur, c.ok = c.next()
+	return c
 }
 
-// at gives the row of a key. Keys must be asked for in order.
-func (b *beside[T]) at(key string) (T, bool) {
-	for b.ok && b.key(&b.cur) < key {
-		b.cur, b.ok = b.next()
+// seek gives the row of a key. Keys must be asked for in order.
+func (c *joinCursor[T]) seek(key string) (T, bool) {
+	for c.ok && c.key(&c.cur) < key {
+		c.cur, c.ok = c.next()
 	}
-	if b.ok && b.key(&b.cur) == key {
-		return b.cur, true
+	if c.ok && c.key(&c.cur) == key {
+		return c.cur, true
 	}
-	var none T
-	return none, false
+	var zero T
+	return zero, false
 }
 
-func holdOut(h *spool.Hold) *wire.Hold {
+func holdToWire(h *spool.Hold) *wire.Hold {
 	if h == nil {
 		return nil
 	}
 	return &wire.Hold{By: h.By, Reason: h.Reason, At: h.At.Std(), Until: h.Until.Std()}
 }
 
-func addTrouble(out *wire.QueueSummary, t *spool.DeliveryProblem) {
-	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.Class(t.Rejection.Category).String(), t.Rejection.Reply.String(), t.Since.Std()
+func addProblem(out *wire.QueueSummary, problem *spool.DeliveryProblem) {
+	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.Class(problem.Rejection.Category).String(), problem.Rejection.Reply.String(), problem.Since.Std()
 }

@@ -16,10 +16,10 @@ import (
 // listTrash sums up removed mail by the queue where it stood: it takes its room until it is purged.
 func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamResponse {
 	return s.Streams.Stream(func(emit func(any) error) error {
-		by, now := map[spool.QueueName]*wire.QueueSummary{}, s.Node.Now()
+		byQueue, now := map[spool.QueueName]*wire.QueueSummary{}, s.Node.Now()
 		var queues []spool.QueueName // nil: all
 		if c.Account != "" {
-			queues = c.VisibleQueues(QueuesOf(c.Account))
+			queues = c.VisibleQueues(AccountQueues(c.Account))
 		}
 		var err error
 		for h := range s.FindTrash(&Matcher{queues: queues, State: in.State, hideFormer: c.Account != ""}, Cursor{}, &err) {
@@ -27,10 +27,10 @@ func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamRespo
 			if string(m.Queue) <= in.After {
 				continue
 			}
-			q := by[m.Queue]
+			q := byQueue[m.Queue]
 			if q == nil {
 				q = &wire.QueueSummary{Queue: string(m.Queue), Account: m.Queue.Login(), Oldest: m.Arrived.Std()}
-				by[m.Queue] = q
+				byQueue[m.Queue] = q
 				if in.Ages {
 					q.Ages = make([]int64, len(wire.Ages)+1)
 				}
@@ -41,17 +41,17 @@ func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamRespo
 				q.Oldest = at
 			}
 			if in.Ages {
-				q.Ages[BucketOf(now.Sub(m.Arrived))]++
+				q.Ages[AgeBucket(now.Sub(m.Arrived))]++
 			}
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return err
 		}
-		for i, name := range slices.Sorted(maps.Keys(by)) {
+		for i, name := range slices.Sorted(maps.Keys(byQueue)) {
 			if in.Limit > 0 && i == in.Limit {
 				break
 			}
-			if err := emit(by[name]); err != nil {
+			if err := emit(byQueue[name]); err != nil {
 				return err
 			}
 		}
@@ -59,14 +59,14 @@ func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamRespo
 	})
 }
 
-func deletedDenied() error {
+func deletedDeniedError() error {
 	return mail.Fail(mail.Denied, "only the provider can list or restore deleted mail; ask your provider")
 }
 
 // trashHit returns a trash record as a search result. Deleted mail is shown with the
 // mailbox into which it would be restored.
 func trashHit(r *spool.TrashEntry) hit {
-	h := hit{Message: r.Message, removed: r, state: wire.StateTrash}
+	h := hit{Message: r.Message, trash: r, state: wire.StateTrash}
 	if h.Queue.IsDeleted() {
 		h.Queue, h.state = h.Queue.RestoreTarget(), wire.StateDeleted
 	}
@@ -76,10 +76,10 @@ func trashHit(r *spool.TrashEntry) hit {
 func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
 	var sources []iter.Seq[spool.TrashEntry]
 	if m.State != wire.StateDeleted {
-		sources = append(sources, s.trash(m.queues, after, errp))
+		sources = append(sources, s.scanTrash(m.queues, after, errp))
 	}
-	if m.State == wire.StateDeleted || m.AndDeleted {
-		sources = append(sources, s.deleted(m.queues, after, errp))
+	if m.State == wire.StateDeleted || m.IncludeDeleted {
+		sources = append(sources, s.scanDeleted(m.queues, after, errp))
 	}
 	return func(yield func(hit) bool) {
 		for _, source := range sources {
@@ -87,7 +87,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] 
 				if m.State == wire.StateReturned && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
-				if h := trashHit(&r); m.wants(&h.Message) && s.cameFrom(m, &h.Message, errp) && !yield(h) {
+				if h := trashHit(&r); m.matches(&h.Message) && s.matchesClient(m, &h.Message, errp) && !yield(h) {
 					return
 				}
 			}
@@ -95,8 +95,8 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] 
 	}
 }
 
-// deleted returns the deleted mail of the mailboxes among queues, or of all mailboxes if queues is nil.
-func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
+// scanDeleted returns the deleted mail of the mailboxes among queues, or of all mailboxes if queues is nil.
+func (s *Search) scanDeleted(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	if after.Queue != "" {
 		after.Queue = spool.DeletedQueue(after.Queue.Login())
 	}
@@ -107,10 +107,10 @@ func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) it
 				names = append(names, spool.DeletedQueue(q.Login()))
 			}
 		}
-		return s.trash(names, after, errp)
+		return s.scanTrash(names, after, errp)
 	}
 	rd := s.Node.Spool()
-	return endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
+	return endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 		if last == nil {
 			return rd.Deleted(after, err)
 		}
@@ -118,11 +118,11 @@ func (s *Search) deleted(queues []spool.QueueName, after Cursor, errp *error) it
 	}, errp)
 }
 
-// trash gives what is in the trash, of some queues in order or, with nil, of all.
-func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
+// scanTrash gives what is in the trash, of some queues in order or, with nil, of all.
+func (s *Search) scanTrash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	rd := s.Node.Spool()
 	if queues == nil {
-		return endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
+		return endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 			if last == nil {
 				return rd.Trash(after, err)
 			}
@@ -138,13 +138,13 @@ func (s *Search) trash(queues []spool.QueueName, after Cursor, errp *error) iter
 			if q < after.Queue {
 				continue
 			}
-			of := endpoint.Pages(endpoint.PageRows, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
+			entries := endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 				if last == nil {
 					return rd.QueueTrash(q, from, err)
 				}
 				return rd.QueueTrash(q, last.Message.ID, err)
 			}, errp)
-			for r := range of {
+			for r := range entries {
 				if !yield(r) {
 					return
 				}

@@ -20,8 +20,8 @@ type Node interface {
 	Now() mail.Time // what times in rows are compared with
 }
 
-// Mirror is the part of mirrors.Mirror that this package uses.
+// Mirror is the part of mirrors.Service that this package uses.
 type Mirror interface {
 	Catalog() catalog.Reader
-	Terms() (longest time.Duration, day relay.Money, room int64)
+	Terms() (maxRetention time.Duration, pricePerDay relay.Money, maxBytes int64)
 }

@@ -28,10 +28,10 @@ type DKIMHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *DKIMHandler) Register(a huma.API) {
 	const tag, path = "relay", "/domains/{domain}/dkim"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", endpoint.ScopeRead)), h.getDKIM)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", endpoint.ScopeRead)), h.getDKIM)
 	endpoint.Register(a, endpoint.Operation("GET", "/dkim", tag, "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", endpoint.ScopeRead), h.listDKIM)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Operation("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.addDKIM)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", endpoint.ScopeAdmin), h.signDKIM)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.addDKIM)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", endpoint.ScopeAdmin), h.activateDKIM)
 	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", endpoint.ScopeAdmin), h.removeDKIM)
 }
 
@@ -41,12 +41,12 @@ type SelectorPath struct {
 	Selector string `path:"selector"`
 }
 
-// allKeys stands for every selector.
-const allKeys = "all"
+// allSelectors stands for every selector.
+const allSelectors = "all"
 
-// signsFor finds whose a domain is; no login: the provider's, or nobody's here.
-func (h *DKIMHandler) signsFor(name string) (mail.Login, mail.Domain, error) {
-	domain, err := endpoint.DomainNameOf(name)
+// domainOwner finds whose a domain is; no login: the provider's, or nobody's here.
+func (h *DKIMHandler) domainOwner(name string) (mail.Login, mail.Domain, error) {
+	domain, err := endpoint.ParseDomain(name)
 	if err != nil {
 		return "", "", err
 	}
@@ -59,8 +59,8 @@ func (h *DKIMHandler) signsFor(name string) (mail.Login, mail.Domain, error) {
 
 func (h *DKIMHandler) listDKIM(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
 	return h.Streams.Stream(func(emit func(any) error) (scanErr error) {
-		for d := range endpoint.Pages(endpoint.PageRows, h.Node.Relay().SigningDomains, &scanErr) {
-			out, err := h.dkimOut(ctx, d.Login, d.Name, false)
+		for d := range endpoint.Paginate(endpoint.PageSize, h.Node.Relay().SigningDomains, &scanErr) {
+			out, err := h.dkimResponse(ctx, d.Login, d.Name, false)
 			if err == nil {
 				err = emit(out.Body)
 			}
@@ -76,14 +76,14 @@ func (h *DKIMHandler) getDKIM(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	DNS bool `query:"dns" default:"true" doc:"look up the published DNS records"`
 }) (*endpoint.Response[wire.DKIM], error) {
-	login, domain, err := h.signsFor(in.Domain)
+	login, domain, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	return h.dkimOut(ctx, login, domain, in.DNS)
+	return h.dkimResponse(ctx, login, domain, in.DNS)
 }
 
-func (h *DKIMHandler) dkimOut(ctx context.Context, login mail.Login, domain mail.Domain, dns bool) (*endpoint.Response[wire.DKIM], error) {
+func (h *DKIMHandler) dkimResponse(ctx context.Context, login mail.Login, domain mail.Domain, useDNS bool) (*endpoint.Response[wire.DKIM], error) {
 	keys, err := h.Node.Relay().DKIM(login, domain)
 	if err != nil {
 		return nil, err
@@ -96,29 +96,29 @@ func (h *DKIMHandler) dkimOut(ctx context.Context, login mail.Login, domain mail
 	defer cancel()
 	for i := range keys.Keys {
 		k := &keys.Keys[i]
-		one := wire.DKIMKey{Selector: k.Selector, State: "signs", Added: k.Added.Std(), By: k.By, Forced: k.Forced}
+		key := wire.DKIMKey{Selector: k.Selector, State: "signs", Added: k.Added.Std(), By: k.By, Forced: k.Forced}
 		switch {
 		case k.RetainUntil != 0:
-			one.State, one.Until = "old", k.RetainUntil.Std()
+			key.State, key.Until = "old", k.RetainUntil.Std()
 		case k.ActiveSince == 0:
-			one.State = "waits"
+			key.State = "waits"
 		}
 		if k.ActiveSince != 0 {
-			one.Signs = k.ActiveSince.Std()
+			key.Signs = k.ActiveSince.Std()
 		}
-		all, err := dnsrecords.DKIMRecords(domain, k)
+		records, err := dnsrecords.DKIMRecords(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
-		for _, r := range all {
+		for _, r := range records {
 			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.SplitTXT(r.Text), Zone: r.ZoneEntry()}
-			if dns {
+			if useDNS {
 				state, found := r.Verify(ctx, h.Host.DNS)
 				rec.Live, rec.Found = string(state), found
 			}
-			one.Records = append(one.Records, rec)
+			key.Records = append(key.Records, rec)
 		}
-		out.Keys = append(out.Keys, one)
+		out.Keys = append(out.Keys, key)
 	}
 	return &endpoint.Response[wire.DKIM]{Body: out}, nil
 }
@@ -127,7 +127,7 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.AddDKIM
 }) (*endpoint.Response[wire.DKIM], error) {
-	login, domain, err := h.signsFor(in.Domain)
+	login, domain, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -141,28 +141,28 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	if _, err := command.Propose(ctx, h.Node, c); err != nil {
 		return nil, err
 	}
-	return h.dkimOut(ctx, login, domain, false)
+	return h.dkimResponse(ctx, login, domain, false)
 }
 
-func (h *DKIMHandler) signDKIM(ctx context.Context, in *struct {
+func (h *DKIMHandler) activateDKIM(ctx context.Context, in *struct {
 	SelectorPath
 	Body wire.SignDKIM
 }) (*struct{}, error) {
-	login, domain, err := h.signsFor(in.Domain)
+	login, domain, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
 	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Forced: in.Body.Force, By: endpoint.CallerOf(ctx).Name}
 	if !in.Body.Force {
-		if c.RSAPrefix, err = h.published(ctx, login, domain, in.Selector); err != nil {
+		if c.RSAPrefix, err = h.verifyPublished(ctx, login, domain, in.Selector); err != nil {
 			return nil, err
 		}
 	}
 	return nil, command.Do(ctx, h.Node, c)
 }
 
-// published makes sure that the records of a key are in DNS, and says which key that is.
-func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain mail.Domain, selector string) ([]byte, error) {
+// verifyPublished makes sure that the records of a key are in DNS, and says which key that is.
+func (h *DKIMHandler) verifyPublished(ctx context.Context, login mail.Login, domain mail.Domain, selector string) ([]byte, error) {
 	keys, err := h.Node.Relay().DKIM(login, domain)
 	if err != nil || keys == nil {
 		return nil, err // the command says that there is none
@@ -174,11 +174,11 @@ func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain ma
 		if k.Selector != selector {
 			continue
 		}
-		all, err := dnsrecords.DKIMRecords(domain, k)
+		records, err := dnsrecords.DKIMRecords(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
-		for _, r := range all {
+		for _, r := range records {
 			if state, found := r.Verify(ctx, h.Host.DNS); state != dnsrecords.Correct {
 				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found))
 			}
@@ -189,12 +189,12 @@ func (h *DKIMHandler) published(ctx context.Context, login mail.Login, domain ma
 }
 
 func (h *DKIMHandler) removeDKIM(ctx context.Context, in *SelectorPath) (*struct{}, error) {
-	login, domain, err := h.signsFor(in.Domain)
+	login, domain, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
 	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Remove: true, By: endpoint.CallerOf(ctx).Name}
-	if in.Selector == allKeys {
+	if in.Selector == allSelectors {
 		c.Selector = ""
 	}
 	return nil, command.Do(ctx, h.Node, c)

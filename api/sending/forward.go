@@ -25,7 +25,7 @@ import (
 // ForwardHandler serves forwarding addresses.
 type ForwardHandler struct {
 	Node       Node
-	Forwarding Forwarding
+	Forwarding Forwarder
 	Host       host.Host
 
 	Streams *endpoint.Streamer
@@ -34,30 +34,30 @@ type ForwardHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ForwardHandler) Register(a huma.API) {
 	const tag, path = "forwards", "/forwards/{from}"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead)), h.listForwards)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead)), h.listForwards)
 	endpoint.Register(a, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin), h.putForward)
 	endpoint.Register(a, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin), h.removeForward)
 }
 
-// Forwarding is what the API needs to know of it.
-type Forwarding interface {
+// Forwarder is what the API needs to know of it.
+type Forwarder interface {
 	MaxForwards() int
 
 	// Release says where a message goes that is let out of a quarantine; no targets: to the customer.
-	Release(m *spool.Message, r *spool.Recipient, whose directory.Destination, own spool.Copy, text policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	Release(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
-// NoForwarding is that of a server without one.
-type NoForwarding struct{}
+// NopForwarder is that of a server without one.
+type NopForwarder struct{}
 
-func (NoForwarding) MaxForwards() int { return relay.MaxForwards }
+func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
 
-func (NoForwarding) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (NopForwarder) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil
 }
 
-// FromPath names what is forwarded.
-type FromPath struct {
+// ForwardPath names what is forwarded.
+type ForwardPath struct {
 	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
 }
 
@@ -65,16 +65,16 @@ func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
 }) (*huma.StreamResponse, error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
 	login := acct.Login
 	seq := func(errp *error) iter.Seq[relay.Forward] { return h.Node.Relay().Forwards(login, errp) }
-	return endpoint.List(h.Streams, seq, in.Limit, h.forwardOut), nil
+	return endpoint.List(h.Streams, seq, in.Limit, h.forwardToWire), nil
 }
 
-func (h *ForwardHandler) forwardOut(f relay.Forward) any {
+func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
 	from := f.From
 	if from == "" { // a mailbox has a name at each of the provider's domains
 		from = mail.Address(f.Login)
@@ -85,16 +85,16 @@ func (h *ForwardHandler) forwardOut(f relay.Forward) any {
 	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
 }
 
-// everybody reads a domain as other systems write it, where all of its addresses are meant: *@DOMAIN.
-func everybody(place string) string {
-	if domain, ok := strings.CutPrefix(place, "*@"); ok {
+// normalizeCatchAll reads a domain as other systems write it, where all of its addresses are meant: *@DOMAIN.
+func normalizeCatchAll(addr string) string {
+	if domain, ok := strings.CutPrefix(addr, "*@"); ok {
 		return "@" + domain
 	}
-	return place
+	return addr
 }
 
-// forwarder finds the account whose an address is.
-func (h *ForwardHandler) forwarder(text string) (mail.Address, mail.Login, error) {
+// resolveSource finds the account whose an address is.
+func (h *ForwardHandler) resolveSource(text string) (mail.Address, mail.Login, error) {
 	from, err := relay.ParseAddressOrDomain(text)
 	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
 		err = fmt.Errorf("%s is a domain; use @%s for all of its addresses", text, text)
@@ -110,42 +110,42 @@ func (h *ForwardHandler) forwarder(text string) (mail.Address, mail.Login, error
 }
 
 func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
-	FromPath
+	ForwardPath
 	Body wire.PutForward
-}) (*Remarked, error) {
-	from, login, err := h.forwarder(everybody(in.From))
+}) (*WarningResponse, error) {
+	from, login, err := h.resolveSource(normalizeCatchAll(in.From))
 	if err != nil {
 		return nil, err
 	}
 	to := slices.Clone(in.Body.To)
 	for i := range to {
-		to[i] = mail.Address(everybody(string(to[i])))
+		to[i] = mail.Address(normalizeCatchAll(string(to[i])))
 	}
 	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, KeepCopy: in.Body.Keep,
 		MaxForwards: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
 	}
-	return &Remarked{h.astray(ctx, to)}, nil
+	return &WarningResponse{h.unknownDomainWarning(ctx, to)}, nil
 }
 
-// Remarked is the answer to a change that was made, and may not be what its caller means.
-type Remarked struct {
+// WarningResponse is the answer to a change that was made, and may not be what its caller means.
+type WarningResponse struct {
 	Warning string `header:"Bsmtpd-Warning" doc:"a possible mistake in the request; absent if none was found"`
 }
 
-// AstrayTime is for the questions whether domains exist.
-const AstrayTime = 3 * time.Second
+// DomainCheckTimeout is for the questions whether domains exist.
+const DomainCheckTimeout = 3 * time.Second
 
-// astray says of which domains DNS knows nothing: all mail for them would come back. A domain may be
+// unknownDomainWarning says of which domains DNS knows nothing: all mail for them would come back. A domain may be
 // new, and DNS down, so this is no reason to refuse them.
-func (h *ForwardHandler) astray(ctx context.Context, to []mail.Address) string {
-	ctx, cancel := context.WithTimeout(ctx, AstrayTime)
+func (h *ForwardHandler) unknownDomainWarning(ctx context.Context, to []mail.Address) string {
+	ctx, cancel := context.WithTimeout(ctx, DomainCheckTimeout)
 	defer cancel()
 	var missing []string
 	for _, a := range to {
 		name := string(a.Domain())
-		if at, err := h.Node.Directory().Lookup(a); err != nil || at.Kind != directory.Unknown || slices.Contains(missing, name) {
+		if dest, err := h.Node.Directory().Lookup(a); err != nil || dest.Kind != directory.Unknown || slices.Contains(missing, name) {
 			continue
 		}
 		if _, _, err := h.Host.DNS.MX(ctx, name); !host.IsNotFound(err) {
@@ -161,17 +161,17 @@ func (h *ForwardHandler) astray(ctx context.Context, to []mail.Address) string {
 	return "no mail server found in DNS for " + strings.Join(missing, ", ") + "; check the spelling"
 }
 
-func (h *ForwardHandler) removeForward(ctx context.Context, in *FromPath) (*struct{}, error) {
+func (h *ForwardHandler) removeForward(ctx context.Context, in *ForwardPath) (*struct{}, error) {
 	remove := func(text string) error {
-		from, login, err := h.forwarder(text)
+		from, login, err := h.resolveSource(text)
 		if err != nil {
 			return err
 		}
 		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
 	}
 	err := remove(in.From) // older builds have kept *@DOMAIN as one address
-	if all := everybody(in.From); all != in.From && mail.KindOf(err) == mail.NotFound {
-		err = remove(all)
+	if catchAll := normalizeCatchAll(in.From); catchAll != in.From && mail.KindOf(err) == mail.NotFound {
+		err = remove(catchAll)
 	}
 	return nil, err
 }

@@ -31,23 +31,23 @@ type UsageHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *UsageHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/usage", "usage", "list-usage",
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/usage", "usage", "list-usage",
 		"List monthly traffic and charges per account, including removed accounts, as JSON lines of Usage", endpoint.ScopeRead)), h.listUsage)
 }
 
 func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) (*huma.StreamResponse, error) {
-	from, to, err := monthsOf(&in.UsageFilter, h.Node.Now())
+	from, to, err := parseMonthRange(&in.UsageFilter, h.Node.Now())
 	if err != nil {
 		return nil, err
 	}
 	b := biller{relay: h.Node.Relay(), prices: h.Relay.Prices(), from: from, to: to, mirrors: h.Mirror.Catalog()}
-	_, b.mirrorDay, _ = h.Mirror.Terms()
-	one := endpoint.CallerOf(ctx).Account
-	b.hideFormer = one != ""
+	_, b.mirrorDayPrice, _ = h.Mirror.Terms()
+	planLogin := endpoint.CallerOf(ctx).Account
+	b.hideFormer = planLogin != ""
 	if in.Account != "" {
-		one, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
+		planLogin, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
 	}
-	b.plans, err = h.plans(one, from.Start())
+	b.plans, err = h.planHistory(planLogin, from.Start())
 	if mail.KindOf(err) == mail.Broken {
 		h.Log.Error("an audit record is corrupt; usage reports may show the current plan for past months", "error", err)
 		err = nil
@@ -55,13 +55,13 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	if err != nil {
 		return nil, err
 	}
-	only, err := h.payer(endpoint.CallerOf(ctx), in.Account, b.plans)
+	onlyLogin, err := h.resolveAccount(endpoint.CallerOf(ctx), in.Account, b.plans)
 	if err != nil {
 		return nil, err
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
 		var err error
-		for login, acct := range h.payers(only, b.plans, &err) {
+		for login, acct := range h.billedAccounts(onlyLogin, b.plans, &err) {
 			if berr := b.bill(login, acct, emit); berr != nil {
 				return berr
 			}
@@ -70,18 +70,18 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	}), nil
 }
 
-// plans are what accounts have had since then; only one, if one is asked about.
-func (h *UsageHandler) plans(only mail.Login, since mail.Time) (directory.PlanHistory, error) {
-	if only != "" {
-		return h.Node.Directory().PlansOf(only, since)
+// planHistory are what accounts have had since then; only one, if one is asked about.
+func (h *UsageHandler) planHistory(onlyLogin mail.Login, since mail.Time) (directory.PlanHistory, error) {
+	if onlyLogin != "" {
+		return h.Node.Directory().PlansOf(onlyLogin, since)
 	}
 	return h.Node.Directory().PlansSince(since)
 }
 
-// monthsOf reads which months are asked for. Of those that are no longer known there would be wrong bills.
-func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err error) {
-	this := relay.MonthOf(now)
-	if to = this.Add(-1); f.To != "" {
+// parseMonthRange reads which months are asked for. Of those that are no longer known there would be wrong bills.
+func parseMonthRange(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err error) {
+	current := relay.MonthOf(now)
+	if to = current.Add(-1); f.To != "" {
 		if to, err = relay.ParseMonth(f.To); err != nil {
 			return "", "", err
 		}
@@ -94,28 +94,28 @@ func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err err
 	if f.To == "" {
 		to = max(from, to)
 	}
-	switch first := relay.OldestRetainedMonth(now); {
+	switch oldest := relay.OldestRetainedMonth(now); {
 	case from > to:
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is after %s", from, to))
-	case to > this:
+	case to > current:
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is in the future", to))
-	case from < first:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is retained for two years; specify %s or later", first))
+	case from < oldest:
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is retained for two years; specify %s or later", oldest))
 	}
 	return from, to, err
 }
 
-// payer is the one account that is asked about; empty: all.
-func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.PlanHistory) (mail.Login, error) {
+// resolveAccount is the one account that is asked about; empty: all.
+func (h *UsageHandler) resolveAccount(c endpoint.Caller, account string, plans directory.PlanHistory) (mail.Login, error) {
 	if account == "" {
 		return c.Account, nil
 	}
-	login, err := endpoint.LoginOf(account)
+	login, err := endpoint.ParseLogin(account)
 	if err != nil {
 		return "", err
 	}
-	if !c.Sees(login) {
-		return "", c.NotHis()
+	if !c.CanSee(login) {
+		return "", c.NotFoundError()
 	}
 	acct, err := h.Node.Directory().Account(login)
 	if acct != nil || err != nil || slices.Contains(plans.Logins(), login) {
@@ -124,18 +124,18 @@ func (h *UsageHandler) payer(c endpoint.Caller, account string, plans directory.
 	for range h.Node.Relay().Usage(login, "", &err) { // it has left
 		return login, nil
 	}
-	_, err = endpoint.Found(acct, err, "account", login)
+	_, err = endpoint.RequireFound(acct, err, "account", login)
 	return "", err
 }
 
-// payers are the accounts that there are, and without an account the logins of those that have left.
-func (h *UsageHandler) payers(only mail.Login, plans directory.PlanHistory, errp *error) iter.Seq2[mail.Login, *directory.Account] {
+// billedAccounts are the accounts that there are, and without an account the logins of those that have left.
+func (h *UsageHandler) billedAccounts(onlyLogin mail.Login, plans directory.PlanHistory, errp *error) iter.Seq2[mail.Login, *directory.Account] {
 	dir := h.Node.Directory()
 	return func(yield func(mail.Login, *directory.Account) bool) {
-		if only != "" {
-			a, err := dir.Account(only)
+		if onlyLogin != "" {
+			a, err := dir.Account(onlyLogin)
 			if *errp = err; err == nil {
-				yield(only, a)
+				yield(onlyLogin, a)
 			}
 			return
 		}
@@ -165,56 +165,56 @@ type biller struct {
 	prices   relay.Prices
 	from, to relay.Month
 
-	mirrors   catalog.Reader
-	mirrorDay relay.Money
+	mirrors        catalog.Reader
+	mirrorDayPrice relay.Money
 
 	hideFormer bool // omit the months before an account was created, which are those of a former account
 }
 
 // bill emits what an account did in each month, where it did something or has to pay.
 func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) error) error {
-	only := b.from
+	onlyMonth := b.from
 	if b.from != b.to {
-		only = ""
+		onlyMonth = ""
 	}
-	var all []relay.UsageRecord
+	var records []relay.UsageRecord
 	var err error
-	for one := range b.relay.Usage(login, only, &err) {
-		if b.from <= one.Month && one.Month <= b.to {
-			all = append(all, one)
+	for record := range b.relay.Usage(login, onlyMonth, &err) {
+		if b.from <= record.Month && record.Month <= b.to {
+			records = append(records, record)
 		}
 	}
-	copied := slices.Collect(b.mirrors.Usage(login, &err))
+	mirrorUsage := slices.Collect(b.mirrors.Usage(login, &err))
 	for m := b.from; m <= b.to && err == nil; m = m.Add(1) {
 		n := 0
-		for n < len(all) && all[n].Month == m {
+		for n < len(records) && records[n].Month == m {
 			n++
 		}
-		if u := b.month(login, acct, m, all[:n], copied); u != nil {
+		if u := b.monthUsage(login, acct, m, records[:n], mirrorUsage); u != nil {
 			err = emit(u)
 		}
-		all = all[n:]
+		records = records[n:]
 	}
 	return err
 }
 
-// month is the bill of one month; nil: there is nothing on it.
-func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.UsageRecord, copied []catalog.Usage) *wire.Usage {
+// monthUsage is the bill of one month; nil: there is nothing on it.
+func (b *biller) monthUsage(login mail.Login, acct *directory.Account, m relay.Month, records []relay.UsageRecord, mirrorUsage []catalog.Usage) *wire.Usage {
 	if b.hideFormer && acct.CreatedAfter(m.Add(1).Start()-1) {
 		return nil
 	}
 	plan := b.plans.PlanDuring(m.Start(), m.Add(1).Start(), login, acct)
-	if plan == "" && len(used) == 0 {
+	if plan == "" && len(records) == 0 {
 		return nil
 	}
 	u := wire.Usage{Account: login, Month: string(m), Plan: string(cmp.Or(plan, directory.PlanFree)), Currency: b.prices.Currency}
-	for _, one := range used {
-		d := wire.DomainUsage{Domain: one.Domain, Traffic: wire.Traffic{MessagesIn: one.In.Messages, BytesIn: one.In.Bytes, MessagesOut: one.Out.Messages, BytesOut: one.Out.Bytes}}
+	for _, record := range records {
+		d := wire.DomainUsage{Domain: record.Domain, Traffic: wire.Traffic{MessagesIn: record.In.Messages, BytesIn: record.In.Bytes, MessagesOut: record.Out.Messages, BytesOut: record.Out.Bytes}}
 		u.Domains = append(u.Domains, d)
 		u.Add(d.Traffic)
 	}
 	u.PriceCents = int64(b.prices.ForPlan(plan).Total(u.BytesOut))
-	if mirrors.AddMirrors(&u, copied, b.mirrorDay); u.PriceCents == 0 && len(u.Domains) == 0 {
+	if mirrors.AddUsage(&u, mirrorUsage, b.mirrorDayPrice); u.PriceCents == 0 && len(u.Domains) == 0 {
 		return nil
 	}
 	return &u

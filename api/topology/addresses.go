@@ -19,14 +19,14 @@ import (
 type Addresses struct {
 	Node         Node
 	Host         host.Host
-	Name         string // this node's name
+	NodeName     string // this node's name
 	Hostname     string
 	Sources      func() []netip.Addr
-	Exits        func() []ippool.Status
+	SourceIPPool func() []ippool.Status
 	Cluster      Cluster
 	ConfiguredMX func() []string // api.mx_hosts
 
-	own atomic.Pointer[cachedAddresses]
+	ownCache atomic.Pointer[cachedAddresses]
 }
 
 // MXHosts are the names that MX records should have.
@@ -55,20 +55,20 @@ func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.
 	return addrs, nil
 }
 
-// AllSources are the addresses from which customers get mail: those of all nodes, for any of them
+// PushSources are the addresses from which customers get mail: those of all nodes, for any of them
 // may push it. missing names the nodes that did not say theirs, and open those where the system
 // chooses.
-func (t *Addresses) AllSources(ctx context.Context) (addrs []netip.Addr, missing, open []string, err error) {
+func (t *Addresses) PushSources(ctx context.Context) (addrs []netip.Addr, missing, unbound []string, err error) {
 	c, err := t.Cluster.State(ctx)
-	if errors.Is(err, nodes.ErrAlone) {
-		c.Members, err = []wire.ClusterMember{{Node: t.Name, Sources: append([]netip.Addr{}, t.Sources()...)}}, nil
+	if errors.Is(err, nodes.ErrStandalone) {
+		c.Members, err = []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.Sources()...)}}, nil
 	}
 	for _, m := range c.Members {
 		switch {
 		case m.Sources == nil:
 			missing = append(missing, m.Node)
 		case len(m.Sources) == 0:
-			open = append(open, m.Node)
+			unbound = append(unbound, m.Node)
 		}
 		for _, a := range m.Sources {
 			if !slices.Contains(addrs, a) {
@@ -76,5 +76,5 @@ func (t *Addresses) AllSources(ctx context.Context) (addrs []netip.Addr, missing
 			}
 		}
 	}
-	return addrs, missing, open, err
+	return addrs, missing, unbound, err
 }

@@ -29,56 +29,56 @@ func (h *SourceHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/delivery/announcements", tag, "list-announcements", "List source IP announcements and their progress", endpoint.ScopeRead), h.listAnnouncements)
 	endpoint.Register(a, endpoint.Operation("POST", "/delivery/announcements", tag, "announce", "Notify all customers by email of additional source IPs", endpoint.ScopeAdmin), h.announce)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/announcements", tag, "withdraw", "Withdraw a source IP announcement", endpoint.ScopeAdmin), h.withdraw)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Needs(endpoint.AnyRows, endpoint.Operation("GET", "/delivery/sources", "delivery", "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", endpoint.ScopeRead))), h.sources)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/sources", "delivery", "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", endpoint.ScopeRead))), h.listSources)
 }
 
-// SourceAhead is an address from which customers will get mail.
-type SourceAhead struct {
+// UpcomingSource is an address from which customers will get mail.
+type UpcomingSource struct {
 	Addr netip.Addr
 	From mail.Time
 }
 
-// Expected adds to the addresses of all nodes those that customers were told of. From their day on they
+// MergeAnnounced adds to the addresses of all nodes those that customers were told of. From their day on they
 // are as the others; before it they are ahead.
-func (h *SourceHandler) Expected(addrs []netip.Addr) (now []netip.Addr, ahead []SourceAhead, err error) {
-	all, err := h.Node.Directory().Announcements()
+func (h *SourceHandler) MergeAnnounced(addrs []netip.Addr) (current []netip.Addr, upcoming []UpcomingSource, err error) {
+	announcements, err := h.Node.Directory().Announcements()
 	known := len(addrs) > 0 // else a list with nothing but these would shut out what comes now
-	for _, a := range all {
+	for _, a := range announcements {
 		for _, addr := range a.Addresses {
 			switch {
 			case slices.Contains(addrs, addr):
 			case a.From > h.Node.Now():
-				ahead = append(ahead, SourceAhead{addr, a.From})
+				upcoming = append(upcoming, UpcomingSource{addr, a.From})
 			case known:
 				addrs = append(addrs, addr)
 			}
 		}
 	}
-	return addrs, ahead, err
+	return addrs, upcoming, err
 }
 
-// WithAhead are the addresses that customers let in today, so that they need not do it twice.
-func WithAhead(addrs []netip.Addr, ahead []SourceAhead) []netip.Addr {
+// WithUpcoming are the addresses that customers let in today, so that they need not do it twice.
+func WithUpcoming(addrs []netip.Addr, upcoming []UpcomingSource) []netip.Addr {
 	addrs = slices.Clip(addrs)
-	for _, a := range ahead {
+	for _, a := range upcoming {
 		addrs = append(addrs, a.Addr)
 	}
 	return addrs
 }
 
 func (h *SourceHandler) listAnnouncements(context.Context, *struct{}) (*endpoint.Response[[]wire.Announcement], error) {
-	all, err := h.Node.Directory().Announcements()
+	announcements, err := h.Node.Directory().Announcements()
 	if err != nil {
 		return nil, err
 	}
 	out := []wire.Announcement{}
-	for i := range all {
-		out = append(out, announcementOut(&all[i]))
+	for i := range announcements {
+		out = append(out, announcementToWire(&announcements[i]))
 	}
 	return &endpoint.Response[[]wire.Announcement]{Body: out}, nil
 }
 
-func announcementOut(a *directory.Announcement) wire.Announcement {
+func announcementToWire(a *directory.Announcement) wire.Announcement {
 	out := wire.Announcement{Addresses: []string{}, From: a.From.Std().Format(time.DateOnly), At: a.At.Std(), By: a.By, Customers: a.Customers,
 		Told: a.Notified, Silent: a.NoContact, Closed: a.Inactive, Done: a.CompletedAt.Std()}
 	for _, addr := range a.Addresses {
@@ -94,7 +94,7 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid date %q; use the format 2027-01-15", in.Body.From))
 	}
 	c := directory.Announce{From: mail.At(from), ShortNotice: in.Body.Soon, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
-	now, _, _, err := h.Addresses.AllSources(ctx)
+	current, _, _, err := h.Addresses.PushSources(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -103,24 +103,24 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 		if err != nil {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", text))
 		}
-		if addr = addr.Unmap(); slices.Contains(now, addr) {
+		if addr = addr.Unmap(); slices.Contains(current, addr) {
 			return nil, mail.Fail(mail.Exists, fmt.Sprintf("%s is already a source IP and is already listed for customers", addr))
 		}
 		c.Addresses = append(c.Addresses, addr)
 	}
-	rows := h.Node.Directory()
+	dir := h.Node.Directory()
 	if err := h.Node.CheckAnnounceSupport(); err != nil {
 		return nil, err
 	}
-	if err := c.Check(rows, h.Node.Now()); err != nil {
+	if err := c.Check(dir, h.Node.Now()); err != nil {
 		return nil, err
 	}
-	customers, but, err := rows.CountAudience()
+	customers, skipped, err := dir.CountAudience()
 	if err != nil {
 		return nil, err
 	}
 	c.Customers = customers
-	out := announcementOut(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, SkipCounts: but})
+	out := announcementToWire(&directory.Announcement{Addresses: c.Addresses, From: c.From, By: c.By, Customers: customers, SkipCounts: skipped})
 	if !in.Body.DryRun {
 		err = command.Do(ctx, h.Node, c)
 	}

@@ -12,29 +12,29 @@ import (
 	"bsmtpd/delivery/ippool"
 )
 
-// PoolOf tells how a node's addresses for mail to the world are. nil stays nil.
-func PoolOf(node string, all []ippool.Status) (out []wire.PoolAddress) {
-	if all != nil {
+// PoolToWire tells how a node's addresses for mail to the world are. nil stays nil.
+func PoolToWire(node string, statuses []ippool.Status) (out []wire.PoolAddress) {
+	if statuses != nil {
 		out = []wire.PoolAddress{}
 	}
-	for _, s := range all {
+	for _, s := range statuses {
 		out = append(out, wire.PoolAddress{Node: node, Address: s.Address, Name: s.Name, For: string(s.For), Weight: s.Weight, Since: s.Since,
 			Own: s.Own, Forwards: s.Forwards, Fault: s.Fault, Why: s.Why, Lists: s.Lists})
 	}
 	return out
 }
 
-// AllExits are the nodes with the addresses from which their mail to the world leaves.
-func (t *Addresses) AllExits(ctx context.Context) ([]wire.ClusterMember, error) {
+// MemberPools are the nodes with the addresses from which their mail to the world leaves.
+func (t *Addresses) MemberPools(ctx context.Context) ([]wire.ClusterMember, error) {
 	c, err := t.Cluster.State(ctx)
-	if errors.Is(err, nodes.ErrAlone) {
-		return []wire.ClusterMember{{Node: t.Name, Sources: append([]netip.Addr{}, t.Sources()...), Pool: PoolOf(t.Name, t.Exits())}}, nil
+	if errors.Is(err, nodes.ErrStandalone) {
+		return []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.Sources()...), Pool: PoolToWire(t.NodeName, t.SourceIPPool())}}, nil
 	}
 	return c.Members, err
 }
 
 func (t *Addresses) RelayPool(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.RelayPool], error) {
-	members, err := t.AllExits(ctx)
+	members, err := t.MemberPools(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -51,30 +51,30 @@ func (t *Addresses) RelayPool(ctx context.Context, _ *struct{}) (*endpoint.Respo
 	return &endpoint.Response[wire.RelayPool]{Body: out}, nil
 }
 
-// WorldSources are the addresses from which mail to the world leaves, those of all nodes: what a
+// OutboundSources are the addresses from which mail to the world leaves, those of all nodes: what a
 // customer's SPF record has to allow. missing names the nodes that did not say theirs, and open
 // those where the system chooses.
-func (t *Addresses) WorldSources(ctx context.Context) (addrs []netip.Addr, missing, open []string, err error) {
-	members, err := t.AllExits(ctx)
+func (t *Addresses) OutboundSources(ctx context.Context) (addrs []netip.Addr, missing, unbound []string, err error) {
+	members, err := t.MemberPools(ctx)
 	for _, m := range members {
-		from := m.Sources
+		sources := m.Sources
 		if len(m.Pool) > 0 {
-			from = nil
+			sources = nil
 			for _, a := range m.Pool {
-				from = append(from, a.Address)
+				sources = append(sources, a.Address)
 			}
 		}
 		switch {
-		case from == nil:
+		case sources == nil:
 			missing = append(missing, m.Node)
-		case len(from) == 0:
-			open = append(open, m.Node)
+		case len(sources) == 0:
+			unbound = append(unbound, m.Node)
 		}
-		for _, a := range from {
+		for _, a := range sources {
 			if !slices.Contains(addrs, a) {
 				addrs = append(addrs, a)
 			}
 		}
 	}
-	return addrs, missing, open, err
+	return addrs, missing, unbound, err
 }

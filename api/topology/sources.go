@@ -11,26 +11,26 @@ import (
 	"bsmtpd/api/wire"
 )
 
-func (h *SourceHandler) sources(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Sources], error) {
-	addrs, missing, open, err := h.Addresses.AllSources(ctx)
+func (h *SourceHandler) listSources(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Sources], error) {
+	addrs, missing, unbound, err := h.Addresses.PushSources(ctx)
 	if err != nil {
 		return nil, err
 	}
-	addrs, ahead, err := h.Expected(addrs)
+	addrs, upcoming, err := h.MergeAnnounced(addrs)
 	if err != nil {
 		return nil, err
 	}
 	out := wire.Sources{Addresses: []string{}, Snippets: []wire.Snippet{}, Missing: missing}
 	if len(addrs) > 0 {
-		out.Missing = append(out.Missing, open...)
+		out.Missing = append(out.Missing, unbound...)
 	}
 	for _, a := range addrs {
 		out.Addresses = append(out.Addresses, a.String())
 	}
 	if len(addrs) > 0 {
-		out.Snippets = Snippets(WithAhead(addrs, ahead))
+		out.Snippets = Snippets(WithUpcoming(addrs, upcoming))
 	}
-	for _, a := range ahead {
+	for _, a := range upcoming {
 		out.Ahead = append(out.Ahead, wire.SourceAhead{Address: a.Addr.String(), From: a.From.Std().Format(time.DateOnly)})
 	}
 	return &endpoint.Response[wire.Sources]{Body: out}, nil
@@ -38,8 +38,8 @@ func (h *SourceHandler) sources(ctx context.Context, _ *struct{}) (*endpoint.Res
 
 // What lets nobody else in.
 const (
-	ClosingPostfix = "postfix, later"
-	Closing365     = "microsoft365, later"
+	PostfixLockdown      = "postfix, later"
+	Microsoft365Lockdown = "microsoft365, later"
 )
 
 // Snippets are what customers put into their servers and firewalls so that mail
@@ -61,13 +61,13 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 			v6 = append(v6, s)
 		}
 	}
-	var postfix, unlimited, nft, cisco strings.Builder
+	var postfix, limitExceptions, nft, cisco strings.Builder
 	for _, p := range prefixes {
 		fmt.Fprintf(&postfix, "%s\tOK\n", p)
 		if address, bits, _ := strings.Cut(p, "/"); strings.Contains(address, ":") {
 			p = "[" + address + "]/" + bits
 		}
-		unlimited.WriteString(", " + p)
+		limitExceptions.WriteString(", " + p)
 	}
 	if len(v4) > 0 {
 		fmt.Fprintf(&nft, "nft add rule inet filter input ip saddr { %s } tcp dport 25 accept\n", strings.Join(v4, ", "))
@@ -95,17 +95,17 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 		{For: "postfix", Text: "# /etc/postfix/bsmtp_clients.cidr\n" + postfix.String() +
 			"# /etc/postfix/main.cf: put your own DNSBL and greylisting checks (reject_rbl_client, check_policy_service) after these entries, in the same list.\n" +
 			"# If you also use smtpd_helo_restrictions or smtpd_sender_restrictions, start them with the same check_client_access\n" +
-			"smtpd_client_restrictions = permit_mynetworks, permit_sasl_authenticated, " + LetInPostfix + "\n" +
-			"smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, " + LetInPostfix + "\n" +
-			"smtpd_client_event_limit_exceptions = $mynetworks" + unlimited.String() + "\n"},
+			"smtpd_client_restrictions = permit_mynetworks, permit_sasl_authenticated, " + PostfixClientAccess + "\n" +
+			"smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, " + PostfixClientAccess + "\n" +
+			"smtpd_client_event_limit_exceptions = $mynetworks" + limitExceptions.String() + "\n"},
 		{For: "exim", Text: "# at the start of the acl_smtp_rcpt ACL\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
 		{For: "exchange", Text: "# Exchange Management Shell; on Exchange 2010 and older, omit -TransportRole FrontendTransport\nNew-ReceiveConnector -Name \"From provider\" -Usage Custom -TransportRole FrontendTransport -Bindings 0.0.0.0:25 -RemoteIPRanges " + list +
 			" -PermissionGroups AnonymousUsers | Add-ADPermission -User \"NT AUTHORITY\\ANONYMOUS LOGON\" -ExtendedRights ms-Exch-Bypass-Anti-Spam\n"},
 		{For: "microsoft365", Text: "# Exchange Online PowerShell\nNew-InboundConnector -Name \"From provider\" -ConnectorType Partner -SenderDomains * -SenderIPAddresses " + list +
 			" -RestrictDomainsToIPAddresses $false -RequireTls $false -EFSkipLastIP $true\nSet-HostedConnectionFilterPolicy -Identity Default -IPAllowList @{Add=" + list + "}\n"},
-		{For: ClosingPostfix, Text: "# /etc/postfix/bsmtp_clients.cidr: append two days after pointing the MX records to us\n" +
+		{For: PostfixLockdown, Text: "# /etc/postfix/bsmtp_clients.cidr: append two days after pointing the MX records to us\n" +
 			"0.0.0.0/0\t450 4.7.1 mail for this domain must be sent to its MX\n::/0\t450 4.7.1 mail for this domain must be sent to its MX\n"},
-		{For: Closing365, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
+		{For: Microsoft365Lockdown, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
 		{For: "nftables", Text: nft.String()},
 		{For: "cisco", Text: cisco.String()},
 		{For: "spf", Text: "# All mail reaches your server from these addresses, so an SPF check on your server\n" +
@@ -116,5 +116,5 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 	}
 }
 
-// LetInPostfix has Postfix look at nothing that stands behind it in a list of restrictions.
-const LetInPostfix = "check_client_access cidr:/etc/postfix/bsmtp_clients.cidr"
+// PostfixClientAccess has Postfix look at nothing that stands behind it in a list of restrictions.
+const PostfixClientAccess = "check_client_access cidr:/etc/postfix/bsmtp_clients.cidr"

@@ -17,14 +17,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Events is who has accounts' feeds and calls their webhooks.
-type Events interface {
+// EventService is who has accounts' feeds and calls their webhooks.
+type EventService interface {
 	Reader() events.Reader
 	// Ready says why no events are written just now.
 	Ready() error
 	Propose(context.Context, events.Command) (events.Result, error)
 	// Await calls look until it has found something: now, and whenever the account has news.
-	Await(ctx context.Context, login mail.Login, look func() (found bool))
+	Await(ctx context.Context, login mail.Login, poll func() (found bool))
 	// DeliverNow calls a webhook now.
 	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error)
 }
@@ -32,7 +32,7 @@ type Events interface {
 // EventHandler serves event feeds and webhooks.
 type EventHandler struct {
 	Node           Node
-	Events         Events
+	Events         EventService
 	Host           host.Host
 	ClusterID      string
 	MaxConnections func() int
@@ -40,44 +40,44 @@ type EventHandler struct {
 
 	Streams *endpoint.Streamer
 
-	waiters waiters
+	waiters waitLimiter
 }
 
 // Register adds the handler's endpoints to the API.
 func (h *EventHandler) Register(a huma.API) {
 	const tag = "events"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/events", tag, "list-events", "List an account's events in order, starting after a cursor", endpoint.ScopeRead)), h.listEvents)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", "/accounts/{login}/feed", tag, "get-feed", "Get the status of an account's event feed", endpoint.ScopeRead)),
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/events", tag, "list-events", "List an account's events in order, starting after a cursor", endpoint.ScopeRead)), h.listEvents)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/feed", tag, "get-feed", "Get the status of an account's event feed", endpoint.ScopeRead)),
 		func(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Feed], error) {
-			return h.feed(in.Login)
+			return h.getFeed(in.Login)
 		})
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("PUT", "/accounts/{login}/feed", tag, "set-feed", "Enable or disable an account's event feed", endpoint.ScopeAdmin)), h.setFeed)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/feed", tag, "set-feed", "Enable or disable an account's event feed", endpoint.ScopeAdmin)), h.setFeed)
 	endpoint.Register(a, endpoint.Operation("GET", "/feeds", tag, "get-feeds", "Get the global event feed setting", endpoint.ScopeRead),
-		func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.feeds() })
-	endpoint.Register(a, endpoint.Operation("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", endpoint.ScopeAdmin), h.setFeeds)
+		func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.getGlobalFeed() })
+	endpoint.Register(a, endpoint.Operation("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", endpoint.ScopeAdmin), h.setGlobalFeed)
 	endpoint.Register(a, endpoint.Operation("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks before a downgrade, or resume them", endpoint.ScopeAdmin), h.pauseFeeds)
 	h.registerWebhooks(a, tag)
 }
 
-func (h *EventHandler) feeds() (*endpoint.Response[wire.Feed], error) {
-	all, used, err := h.Events.Reader().GlobalState()
-	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: all.Enabled, All: all.Enabled, Used: used, Paused: h.Events.Ready() != nil, Types: events.KindFilter(events.Kinds()).Strings()}}, err
+func (h *EventHandler) getGlobalFeed() (*endpoint.Response[wire.Feed], error) {
+	global, used, err := h.Events.Reader().GlobalState()
+	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: global.Enabled, All: global.Enabled, Used: used, Paused: h.Events.Ready() != nil, Types: events.KindFilter(events.Kinds()).Strings()}}, err
 }
 
-func (h *EventHandler) feedOf(account string) (*events.Feed, error) {
-	login, err := endpoint.LoginOf(account)
+func (h *EventHandler) lookupFeed(account string) (*events.Feed, error) {
+	login, err := endpoint.ParseLogin(account)
 	if err != nil {
 		return nil, err
 	}
 	return h.Events.Reader().Feed(login)
 }
 
-func (h *EventHandler) feed(account string) (*endpoint.Response[wire.Feed], error) {
-	f, err := h.feedOf(account)
+func (h *EventHandler) getFeed(account string) (*endpoint.Response[wire.Feed], error) {
+	f, err := h.lookupFeed(account)
 	if err != nil {
 		return nil, err
 	}
-	out, err := h.feeds()
+	out, err := h.getGlobalFeed()
 	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.Enabled || out.Body.All, int64(f.Len())
 	out.Body.Used = false // it tells of other accounts
 	return out, err
@@ -87,28 +87,28 @@ func (h *EventHandler) setFeed(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.SetFeed
 }) (*endpoint.Response[wire.Feed], error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err == nil {
 		_, err = h.Events.Propose(ctx, events.SetEnabled{Login: login, Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name})
 	}
 	if err != nil {
 		return nil, err
 	}
-	return h.feed(in.Login)
+	return h.getFeed(in.Login)
 }
 
-func (h *EventHandler) setFeeds(ctx context.Context, in *struct{ Body wire.SetFeed }) (*endpoint.Response[wire.Feed], error) {
+func (h *EventHandler) setGlobalFeed(ctx context.Context, in *struct{ Body wire.SetFeed }) (*endpoint.Response[wire.Feed], error) {
 	if _, err := h.Events.Propose(ctx, events.SetEnabled{Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name}); err != nil {
 		return nil, err
 	}
-	return h.feeds()
+	return h.getGlobalFeed()
 }
 
 func (h *EventHandler) pauseFeeds(ctx context.Context, in *struct{ Body wire.PauseFeeds }) (*endpoint.Response[wire.Feed], error) {
 	if _, err := h.Events.Propose(ctx, events.Pause{On: in.Body.Paused, By: endpoint.CallerOf(ctx).Name}); err != nil {
 		return nil, err
 	}
-	return h.feeds()
+	return h.getGlobalFeed()
 }
 
 // EventQuery says which events are wanted.
@@ -123,36 +123,36 @@ type EventQuery struct {
 
 // Bounds of waiting for events.
 const (
-	maxEventWait  = 30 * time.Second
-	maxOwnWaiters = 8 // calls of one account at a time
+	maxEventWait      = 30 * time.Second
+	maxAccountWaiters = 8 // calls of one account at a time
 )
 
 func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoint.Response[wire.Events], error) {
-	wanted, err := events.ParseKindFilter([]string{in.Types})
+	kinds, err := events.ParseKindFilter([]string{in.Types})
 	if err != nil {
 		return nil, err
 	}
-	f, err := h.feedOf(in.Login)
+	f, err := h.lookupFeed(in.Login)
 	if err != nil {
 		return nil, err
 	}
-	at, err := h.placeIn(f, in.After, in.Last)
+	pos, err := h.startPosition(f, in.After, in.Last)
 	if err != nil {
 		return nil, err
 	}
 	if in.Wait > 0 {
-		leave, err := h.waiters.enter(f.Login, h.MaxConnections()/2)
+		release, err := h.waiters.acquire(f.Login, h.MaxConnections()/2)
 		if err != nil {
 			return nil, err
 		}
-		defer leave()
+		defer release()
 	}
 	stale, _ := ctx.Value(endpoint.StaleKey{}).(bool)
 	ctx, cancel := context.WithTimeout(ctx, min(time.Duration(min(in.Wait, 3600))*time.Second, maxEventWait, h.WriteTimeout()/2))
 	defer cancel()
-	page := events.Page{Next: at}
+	page := events.Page{Next: pos}
 	h.Events.Await(ctx, f.Login, func() bool {
-		page, err = h.readOn(f.Login, page.Next, wanted, in.Limit, stale)
+		page, err = h.readPage(f.Login, page.Next, kinds, in.Limit, stale)
 		return err != nil || len(page.Events) > 0 || page.More
 	})
 	if err != nil {
@@ -161,14 +161,14 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 	out := wire.Events{Events: make([]wire.Event, 0, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
 	for i := range page.Events {
 		if !h.hidesEvent(endpoint.CallerOf(ctx), &page.Events[i]) {
-			out.Events = append(out.Events, h.eventOut(f.Login, &page.Events[i]))
+			out.Events = append(out.Events, h.eventToWire(f.Login, &page.Events[i]))
 		}
 	}
 	return &endpoint.Response[wire.Events]{Body: out}, nil
 }
 
-// placeIn is where a reader begins.
-func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.Position, error) {
+// startPosition is where a reader begins.
+func (h *EventHandler) startPosition(f *events.Feed, after string, last int) (events.Position, error) {
 	switch after = strings.TrimSpace(after); after {
 	case wire.EventsNow:
 		return f.Last, nil
@@ -182,65 +182,65 @@ func (h *EventHandler) placeIn(f *events.Feed, after string, last int) (events.P
 	return p, nil
 }
 
-// readOn reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
-func (h *EventHandler) readOn(login mail.Login, at events.Position, wanted events.KindFilter, most int, stale bool) (events.Page, error) {
-	rows := h.Events.Reader()
-	f, err := rows.Feed(login)
-	if err != nil || stale && !f.HasReached(at) {
-		return events.Page{Next: at}, err
+// readPage reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
+func (h *EventHandler) readPage(login mail.Login, pos events.Position, kinds events.KindFilter, limit int, stale bool) (events.Page, error) {
+	reader := h.Events.Reader()
+	f, err := reader.Feed(login)
+	if err != nil || stale && !f.HasReached(pos) {
+		return events.Page{Next: pos}, err
 	}
-	all, _, err := rows.GlobalState()
+	global, _, err := reader.GlobalState()
 	if err != nil {
 		return events.Page{}, err
 	}
-	p, err := rows.Read(f, at, wanted, most)
-	if err == nil && !f.Enabled && !all.Enabled && p.Next == at && !p.More {
+	p, err := reader.Read(f, pos, kinds, limit)
+	if err == nil && !f.Enabled && !global.Enabled && p.Next == pos && !p.More {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf(`events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login))
 	}
 	return p, err
 }
 
-// waiters counts the calls that wait for events. Each holds a connection, and some must be left for others.
-type waiters struct {
-	mu  sync.Mutex // guards what follows
-	all int
-	of  map[mail.Login]int
+// waitLimiter counts the calls that wait for events. Each holds a connection, and some must be left for others.
+type waitLimiter struct {
+	mu      sync.Mutex // guards what follows
+	total   int
+	byLogin map[mail.Login]int
 }
 
-func (w *waiters) enter(login mail.Login, most int) (leave func(), err error) {
+func (w *waitLimiter) acquire(login mail.Login, limit int) (release func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.of[login] >= maxOwnWaiters || w.all >= max(most, 1) {
+	if w.byLogin[login] >= maxAccountWaiters || w.total >= max(limit, 1) {
 		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account and half of api.max_connections "+
-			"in total); retry without wait", maxOwnWaiters))
+			"in total); retry without wait", maxAccountWaiters))
 	}
-	if w.of == nil {
-		w.of = map[mail.Login]int{}
+	if w.byLogin == nil {
+		w.byLogin = map[mail.Login]int{}
 	}
-	w.all++
-	w.of[login]++
+	w.total++
+	w.byLogin[login]++
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.all--
-		if w.of[login]--; w.of[login] == 0 {
-			delete(w.of, login)
+		w.total--
+		if w.byLogin[login]--; w.byLogin[login] == 0 {
+			delete(w.byLogin, login)
 		}
 	}, nil
 }
 
 // EventJSON is an event as a webhook gets it: as the feed has it.
 func (h *EventHandler) EventJSON(login mail.Login, e *events.Event) []byte {
-	b, _ := json.Marshal(h.eventOut(login, e)) // texts and numbers always can be, and eventOut makes no time that cannot
+	b, _ := json.Marshal(h.eventToWire(login, e)) // texts and numbers always can be, and eventToWire makes no time that cannot
 	return b
 }
 
-func (h *EventHandler) eventOut(login mail.Login, e *events.Event) wire.Event {
+func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event {
 	at := e.At - mail.Time(e.DelayMicros)
 	if e.Position.Gap || at <= 0 { // it is found now
 		at = h.Node.Now()
 	}
-	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: texts(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
+	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
 		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Count, Of: e.Object, Name: e.Name, State: e.State}
 	if e.MessageID != "" {
 		d.Cluster = h.ClusterID

@@ -33,9 +33,9 @@ type HistoryHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *HistoryHandler) Register(a huma.API) {
 	const tag = "history"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/history", tag, "search-history",
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history", tag, "search-history",
 		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead)), h.searchHistory)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead)), h.getHistory)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead)), h.getHistory)
 }
 
 func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
@@ -43,22 +43,22 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 	After string `query:"after" doc:"pagination cursor: continue after this entry (ID:ACCOUNT)"`
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of entries; 0 means no limit"`
 }) (*huma.StreamResponse, error) {
-	q, err := h.historyQuery(endpoint.CallerOf(ctx), &in.HistoryFilter)
+	q, err := h.buildQuery(endpoint.CallerOf(ctx), &in.HistoryFilter)
 	if err != nil {
 		return nil, err
 	}
-	at, err := historyCursor(in.After)
+	cursor, err := parseHistoryCursor(in.After)
 	if err != nil {
 		return nil, err
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
-		damaged := 0
-		for left := in.Limit; ctx.Err() == nil; {
-			want := endpoint.PageRows
+		corrupt := 0
+		for remaining := in.Limit; ctx.Err() == nil; {
+			pageSize := endpoint.PageSize
 			if in.Limit > 0 {
-				want = min(want, left)
+				pageSize = min(pageSize, remaining)
 			}
-			page, err := h.Node.History().Search(q, at, want)
+			page, err := h.Node.History().Search(q, cursor, pageSize)
 			if err != nil {
 				return err
 			}
@@ -69,26 +69,26 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 				if err := emit(h.historyRow(&page.Entries[i])); err != nil {
 					return err
 				}
-				left--
+				remaining--
 			}
-			damaged += page.Damaged
-			if at = page.Next; !page.More || in.Limit > 0 && left == 0 {
+			corrupt += page.Damaged
+			if cursor = page.Next; !page.More || in.Limit > 0 && remaining == 0 {
 				break
 			}
 		}
-		if damaged > 0 {
-			return mail.Fail(mail.Broken, fmt.Sprintf("skipped %d corrupt history entries", damaged))
+		if corrupt > 0 {
+			return mail.Fail(mail.Broken, fmt.Sprintf("skipped %d corrupt history entries", corrupt))
 		}
 		return ctx.Err()
 	}), nil
 }
 
-func historyCursor(text string) (c history.Cursor, err error) {
+func parseHistoryCursor(text string) (c history.Cursor, err error) {
 	if text == "" {
 		return c, nil
 	}
-	place, login, _ := strings.Cut(text, queues.CursorSep)
-	if c.AttemptID, err = history.ParseAttemptID(place); err == nil && login != "" {
+	attemptID, login, _ := strings.Cut(text, queues.CursorSep)
+	if c.AttemptID, err = history.ParseAttemptID(attemptID); err == nil && login != "" {
 		c.Login, err = mail.ParseLogin(login)
 	}
 	if err != nil {
@@ -97,26 +97,26 @@ func historyCursor(text string) (c history.Cursor, err error) {
 	return c, nil
 }
 
-// historyQuery finds nothing but what the caller sees.
-func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
-	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.Pasted(f.Whom))),
+// buildQuery finds nothing but what the caller sees.
+func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
+	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.Whom))),
 		Since: mail.At(f.Since), Until: mail.At(f.Until)}
 	if f.Account != "" {
-		login, err := endpoint.LoginOf(string(f.Account))
+		login, err := endpoint.ParseLogin(string(f.Account))
 		if err != nil {
 			return nil, err
 		}
-		if !c.Sees(login) {
-			return nil, c.NotHis()
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
 		}
 		q.AllAccounts, q.Login = false, login
-		if err := queues.HasAccount(h.Node.Directory(), &wire.Filter{Account: login}); err != nil {
+		if err := queues.CheckAccountExists(h.Node.Directory(), &wire.Filter{Account: login}); err != nil {
 			return nil, err
 		}
 	}
 	var err error
 	if f.Domain != "" {
-		if q.Domain, err = endpoint.DomainNameOf(f.Domain); err != nil {
+		if q.Domain, err = endpoint.ParseDomain(f.Domain); err != nil {
 			return nil, err
 		}
 	}
@@ -128,7 +128,7 @@ func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) 
 		q.Verdicts |= 1 << v
 	}
 	if f.Client != "" {
-		if q.Client, err = networkOf(f.Client); err != nil {
+		if q.Client, err = parseNetwork(f.Client); err != nil {
 			return nil, err
 		}
 	}
@@ -141,11 +141,11 @@ func (h *HistoryHandler) historyQuery(c endpoint.Caller, f *wire.HistoryFilter) 
 	case "sent":
 		q.Direction = history.Outbound
 	}
-	return q, h.Narrow(q)
+	return q, h.NarrowToAccount(q)
 }
 
-// networkOf reads an address or a network.
-func networkOf(text string) (netip.Prefix, error) {
+// parseNetwork reads an address or a network.
+func parseNetwork(text string) (netip.Prefix, error) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		ip = ip.Unmap().WithZone("")
 		return netip.PrefixFrom(ip, ip.BitLen()), nil
@@ -157,17 +157,17 @@ func networkOf(text string) (netip.Prefix, error) {
 	return net.Masked(), nil
 }
 
-// Narrow looks with one account alone where a domain or an address says whose it is: that is
+// NarrowToAccount looks with one account alone where a domain or an address says whose it is: that is
 // a thousandth of all.
-func (h *HistoryHandler) Narrow(q *history.Query) error {
+func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
 	if !q.AllAccounts || q.Direction == history.Outbound {
 		return nil
 	}
 	dir := h.Node.Directory()
 	if q.Domain != "" {
 		d, err := dir.Domain(q.Domain)
-		if err != nil || d == nil || h.newHere(d) {
-			return endpoint.Passable(err)
+		if err != nil || d == nil || h.isRecentlyAdded(d) {
+			return endpoint.IgnoreCorrupt(err)
 		}
 		q.AllAccounts, q.Login = false, d.Login
 		return nil
@@ -175,9 +175,9 @@ func (h *HistoryHandler) Narrow(q *history.Query) error {
 	if to := q.To.ExactAddress(); to != "" {
 		d, err := dir.Lookup(to)
 		if err != nil || d.Kind != directory.Customer && d.Kind != directory.Mailbox {
-			return endpoint.Passable(err)
+			return endpoint.IgnoreCorrupt(err)
 		}
-		if at, err := dir.Domain(to.Domain()); err == nil && at != nil && h.newHere(at) {
+		if domain, err := dir.Domain(to.Domain()); err == nil && domain != nil && h.isRecentlyAdded(domain) {
 			return nil
 		}
 		q.AllAccounts, q.Login = false, d.Account.Login
@@ -185,51 +185,51 @@ func (h *HistoryHandler) Narrow(q *history.Query) error {
 	return nil
 }
 
-// newHere reports a domain that was perhaps nobody's a while ago: mail for it was refused then, and that stands with no
+// isRecentlyAdded reports a domain that was perhaps nobody's a while ago: mail for it was refused then, and that stands with no
 // account.
-func (h *HistoryHandler) newHere(d *directory.Domain) bool {
+func (h *HistoryHandler) isRecentlyAdded(d *directory.Domain) bool {
 	return h.Node.Now().Sub(d.Created) < 7*24*time.Hour
 }
 
 func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	ID string `path:"id" doc:"ID of a message or a rejected attempt"`
 }) (*endpoint.Response[wire.History], error) {
-	place, err := history.ParseAttemptID(in.ID)
+	attemptID, err := history.ParseAttemptID(in.ID)
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	rows, err := h.Node.History().Lookup(place, endpoint.CallerOf(ctx).Account)
+	entries, err := h.Node.History().Lookup(attemptID, endpoint.CallerOf(ctx).Account)
 	if err != nil {
 		return nil, err
 	}
 	var out wire.History
-	for i := range rows {
-		if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &rows[i]) {
+	for i := range entries {
+		if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &entries[i]) {
 			continue
 		}
-		row := h.historyRow(&rows[i])
-		if row.Holds, err = h.holds(&rows[i]); err != nil {
+		row := h.historyRow(&entries[i])
+		if row.Holds, err = h.holdEvents(&entries[i]); err != nil {
 			return nil, err
 		}
-		if row.Tries, err = h.triesOf(ctx, &rows[i], row); err != nil {
+		if row.Tries, err = h.attemptEvents(ctx, &entries[i], row); err != nil {
 			return nil, err
 		}
-		if rows[i].State == history.StateQuarantined {
-			if row.Barred, err = h.ReleaseGuard.BarredRow(endpoint.CallerOf(ctx), &rows[i]); err != nil {
+		if entries[i].State == history.StateQuarantined {
+			if row.Barred, err = h.ReleaseGuard.HistoryDenialReason(endpoint.CallerOf(ctx), &entries[i]); err != nil {
 				return nil, err
 			}
 		}
 		out.Rows = append(out.Rows, row)
 	}
 	if len(out.Rows) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", place))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", attemptID))
 	}
 	return &endpoint.Response[wire.History]{Body: out}, nil
 }
 
 // historyRow adds where a message is that is still here: the history does not tell a mailbox from a queue.
 func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
-	out := HistoryOut(e)
+	out := EntryToWire(e)
 	if e.State == history.StateWaiting && !e.Outbound {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // damage there keeps nobody from the history
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
@@ -237,9 +237,9 @@ func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
 	return out
 }
 
-func HistoryOut(e *history.Entry) wire.HistoryRow {
-	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: texts(e.To), Helo: e.Helo, Size: e.Size,
-		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: causeOf(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
+func EntryToWire(e *history.Entry) wire.HistoryRow {
+	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size,
+		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
 	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender
 	}
@@ -257,21 +257,21 @@ func HistoryOut(e *history.Entry) wire.HistoryRow {
 		}
 	}
 	for _, event := range e.Events {
-		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.Kind.String(), Recipients: texts(event.To), By: event.By, Words: event.Text})
+		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.Kind.String(), Recipients: addressStrings(event.To), By: event.By, Words: event.Text})
 	}
 	return out
 }
 
-// causeOf is why a message was not simply taken. What was taken as it is has no cause.
-func causeOf(e *history.Entry) string {
+// verdictCause is why a message was not simply taken. What was taken as it is has no cause.
+func verdictCause(e *history.Entry) string {
 	if e.Verdict == history.Accept {
 		return ""
 	}
 	return string(policy.CauseOf(e.Reason, e.Reply))
 }
 
-func texts(all []mail.Address) (out []string) {
-	for _, a := range all {
+func addressStrings(addrs []mail.Address) (out []string) {
+	for _, a := range addrs {
 		out = append(out, string(a))
 	}
 	return out

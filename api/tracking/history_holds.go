@@ -13,9 +13,9 @@ import (
 // maxHoldRecords bounds how much of the audit is read for one message.
 const maxHoldRecords = 20_000
 
-// holds finds who held a message, or the whole queue that it waited in, and who let it go. The history has no events for
+// holdEvents finds who held a message, or the whole queue that it waited in, and who let it go. The history has no events for
 // that; the audit has.
-func (h *HistoryHandler) holds(e *history.Entry) (out []wire.HistoryEvent, err error) {
+func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, err error) {
 	if e.State == history.StateRefused {
 		return nil, nil
 	}
@@ -24,20 +24,20 @@ func (h *HistoryHandler) holds(e *history.Entry) (out []wire.HistoryEvent, err e
 	if n := len(e.Events); n > 0 && e.State != history.StateWaiting {
 		end = e.Events[n-1].At
 	}
-	looked := 0
+	scanned := 0
 	for r := range h.Node.Directory().AuditNewest(0, &err) {
-		if looked++; looked > maxHoldRecords || r.At < e.At {
+		if scanned++; scanned > maxHoldRecords || r.At < e.At {
 			break
 		}
-		what := map[string]string{"queue hold": "held", "queue release": "let-go"}[r.Action]
-		own := slices.ContainsFunc(strings.Split(r.After, "\n"), func(item string) bool {
+		kind := map[string]string{"queue hold": "held", "queue release": "let-go"}[r.Action]
+		namesMessage := slices.ContainsFunc(strings.Split(r.After, "\n"), func(item string) bool {
 			q, _, _ := strings.Cut(item, " ")
 			return strings.HasSuffix(item, id) && (e.Outbound || q == queue)
 		})
-		if what == "" || !own && (e.Outbound || r.Object != queue || r.At > end) {
+		if kind == "" || !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
 			continue
 		}
-		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: what, By: r.By, Words: r.Reason})
+		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: r.Reason})
 	}
 	slices.Reverse(out)
 	if mail.KindOf(err) == mail.Broken {

@@ -20,18 +20,18 @@ import (
 )
 
 func (h *EventHandler) registerWebhooks(a huma.API, tag string) {
-	const all, one = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
+	const listPath, itemPath = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
 	// A partner's webhook would go on telling him of a customer who has left him.
-	own := func(op huma.Operation) huma.Operation {
-		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.OfLogin, op))
+	customerOnly := func(op huma.Operation) huma.Operation {
+		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, op))
 	}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/webhooks", tag, "list-webhooks", "List webhooks, as JSON lines of Webhook", endpoint.ScopeRead)), h.listWebhooks)
-	endpoint.Register(a, endpoint.RecentOnly(own(endpoint.Operation("POST", all, tag, "add-webhook", "Add a webhook for an account's future events; the secret is returned only once", endpoint.ScopeAdmin))), h.addWebhook)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", one, tag, "get-webhook", "Get a webhook and its recent deliveries", endpoint.ScopeRead)), h.getWebhook)
-	endpoint.Register(a, own(endpoint.Operation("DELETE", one, tag, "remove-webhook", "Remove a webhook", endpoint.ScopeAdmin)), h.removeWebhook)
-	endpoint.Register(a, own(endpoint.Operation("POST", one+"/calls", tag, "try-webhook", "Send a test event to a webhook, or redeliver an event", endpoint.ScopeAdmin)), h.tryWebhook)
-	endpoint.Register(a, endpoint.RecentOnly(own(endpoint.Operation("POST", one+"/rotate", tag, "rotate-webhook", "Rotate a webhook's secret; the new secret is returned only once", endpoint.ScopeAdmin))), h.rotateWebhook)
-	endpoint.Register(a, own(endpoint.Operation("POST", one+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", endpoint.ScopeAdmin)), h.resumeWebhook)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/webhooks", tag, "list-webhooks", "List webhooks, as JSON lines of Webhook", endpoint.ScopeRead)), h.listWebhooks)
+	endpoint.Register(a, endpoint.RequireRecentLogin(customerOnly(endpoint.Operation("POST", listPath, tag, "add-webhook", "Add a webhook for an account's future events; the secret is returned only once", endpoint.ScopeAdmin))), h.addWebhook)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", itemPath, tag, "get-webhook", "Get a webhook and its recent deliveries", endpoint.ScopeRead)), h.getWebhook)
+	endpoint.Register(a, customerOnly(endpoint.Operation("DELETE", itemPath, tag, "remove-webhook", "Remove a webhook", endpoint.ScopeAdmin)), h.removeWebhook)
+	endpoint.Register(a, customerOnly(endpoint.Operation("POST", itemPath+"/calls", tag, "try-webhook", "Send a test event to a webhook, or redeliver an event", endpoint.ScopeAdmin)), h.testWebhook)
+	endpoint.Register(a, endpoint.RequireRecentLogin(customerOnly(endpoint.Operation("POST", itemPath+"/rotate", tag, "rotate-webhook", "Rotate a webhook's secret; the new secret is returned only once", endpoint.ScopeAdmin))), h.rotateWebhook)
+	endpoint.Register(a, customerOnly(endpoint.Operation("POST", itemPath+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", endpoint.ScopeAdmin)), h.resumeWebhook)
 }
 
 // WebhookPath names one.
@@ -40,8 +40,8 @@ type WebhookPath struct {
 	Number uint64 `path:"webhook" doc:"webhook number"`
 }
 
-func (h *EventHandler) webhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
-	login, err := endpoint.LoginOf(in.Login)
+func (h *EventHandler) lookupWebhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -51,22 +51,22 @@ func (h *EventHandler) webhook(in WebhookPath) (*events.Feed, *events.Hook, erro
 func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
 	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
-	c, rows := endpoint.CallerOf(ctx), h.Events.Reader()
-	next := func(after mail.Login) ([]mail.Login, error) { return rows.LoginsWithHooks(after, endpoint.PageRows) }
+	c, reader := endpoint.CallerOf(ctx), h.Events.Reader()
+	next := func(after mail.Login) ([]mail.Login, error) { return reader.LoginsWithHooks(after, endpoint.PageSize) }
 	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
-		login, err := endpoint.LoginOf(account)
+		login, err := endpoint.ParseLogin(account)
 		if err != nil {
 			return nil, err
 		}
-		if !c.Sees(login) {
-			return nil, c.NotHis()
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
 		}
-		if _, err := endpoint.AccountOf(h.Node.Directory(), account); err != nil {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), account); err != nil {
 			return nil, err
 		}
 		next = func(mail.Login) ([]mail.Login, error) { return []mail.Login{login}, nil }
 	}
-	return h.Streams.Stream(func(emit func(any) error) (damaged error) {
+	return h.Streams.Stream(func(emit func(any) error) (corrupt error) {
 		for after := mail.Login(""); ; {
 			logins, err := next(after)
 			if err != nil {
@@ -74,13 +74,13 @@ func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
 			}
 			for _, after = range logins {
 				if err := h.emitWebhooks(ctx, after, emit); mail.KindOf(err) == mail.Broken {
-					damaged = err
+					corrupt = err
 				} else if err != nil && mail.KindOf(err) != mail.NotFound {
 					return err
 				}
 			}
-			if len(logins) < endpoint.PageRows {
-				return damaged
+			if len(logins) < endpoint.PageSize {
+				return corrupt
 			}
 		}
 	}), nil
@@ -93,9 +93,9 @@ func (h *EventHandler) emitWebhooks(ctx context.Context, login mail.Login, emit 
 	}
 	hooks, err := h.Events.Reader().Hooks(f)
 	for _, hook := range hooks {
-		out := h.webhookOut(ctx, f, hook)
+		out := h.webhookToWire(ctx, f, hook)
 		if hook.LastAttempt.At != 0 {
-			out.Calls = []wire.WebhookCall{callOut(ctx, login, &hook.LastAttempt)}
+			out.Calls = []wire.WebhookCall{attemptToWire(ctx, login, &hook.LastAttempt)}
 		}
 		if err := emit(out); err != nil {
 			return err
@@ -105,46 +105,46 @@ func (h *EventHandler) emitWebhooks(ctx context.Context, login mail.Login, emit 
 }
 
 func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoint.Response[wire.Webhook], error) {
-	f, hook, err := h.webhook(*in)
+	f, hook, err := h.lookupWebhook(*in)
 	if err != nil {
 		return nil, err
 	}
-	out := h.webhookOut(ctx, f, hook)
-	calls, err := h.Events.Reader().Attempts(hook)
-	for i := range calls {
-		out.Calls = append(out.Calls, callOut(ctx, hook.Login, &calls[i]))
+	out := h.webhookToWire(ctx, f, hook)
+	attempts, err := h.Events.Reader().Attempts(hook)
+	for i := range attempts {
+		out.Calls = append(out.Calls, attemptToWire(ctx, hook.Login, &attempts[i]))
 	}
 	return &endpoint.Response[wire.Webhook]{Body: out}, err
 }
 
-// changedWebhook proposes a command, and tells of the webhook as it is then.
-func (h *EventHandler) changedWebhook(ctx context.Context, at WebhookPath, c events.Command, secret []byte) (*endpoint.Response[wire.Webhook], error) {
-	done, err := h.Events.Propose(ctx, c)
+// changeWebhook proposes a command, and tells of the webhook as it is then.
+func (h *EventHandler) changeWebhook(ctx context.Context, path WebhookPath, c events.Command, secret []byte) (*endpoint.Response[wire.Webhook], error) {
+	result, err := h.Events.Propose(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	at.Number = cmp.Or(done.Hook, at.Number)
-	out, err := h.getWebhook(ctx, &at)
+	path.Number = cmp.Or(result.Hook, path.Number)
+	out, err := h.getWebhook(ctx, &path)
 	if err == nil && secret != nil {
 		out.Body.Secret = "whsec_" + base64.StdEncoding.EncodeToString(secret)
 	}
 	return out, err
 }
 
-func (h *EventHandler) webhookSecret() []byte {
+func (h *EventHandler) newWebhookSecret() []byte {
 	secret := make([]byte, events.SecretBytes)
 	io.ReadFull(host.RandReader(h.Host.Rand("webhook-secret")), secret) // chance never ends
 	return secret
 }
 
-// webhookURL is a URL as it is called: with its name as DNS has it.
-func webhookURL(text string) (string, error) {
+// normalizeWebhookURL is a URL as it is called: with its name as DNS has it.
+func normalizeWebhookURL(text string) (string, error) {
 	u, err := events.CheckURL(text)
 	if err != nil {
 		return "", err
 	}
 	if _, err := netip.ParseAddr(u.Hostname()); err != nil {
-		name, err := endpoint.DomainNameOf(u.Hostname())
+		name, err := endpoint.ParseDomain(u.Hostname())
 		if err != nil {
 			return "", endpoint.Invalid(fmt.Errorf("url: %w", err))
 		}
@@ -157,32 +157,32 @@ func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AddWebhook
 }) (_ *endpoint.Response[wire.Webhook], err error) {
-	c := events.AddHook{Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
-	if c.Login, err = endpoint.LoginOf(in.Login); err != nil {
+	c := events.AddHook{Secret: h.newWebhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	if c.Login, err = endpoint.ParseLogin(in.Login); err != nil {
 		return nil, err
 	}
-	if c.URL, err = webhookURL(in.Body.URL); err != nil {
+	if c.URL, err = normalizeWebhookURL(in.Body.URL); err != nil {
 		return nil, err
 	}
 	if c.Kinds, err = events.ParseKindFilter(in.Body.Types); err != nil {
 		return nil, err
 	}
-	return h.changedWebhook(ctx, WebhookPath{LoginPath: in.LoginPath}, c, c.Secret)
+	return h.changeWebhook(ctx, WebhookPath{LoginPath: in.LoginPath}, c, c.Secret)
 }
 
 func (h *EventHandler) removeWebhook(ctx context.Context, in *WebhookPath) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err == nil {
 		_, err = h.Events.Propose(ctx, events.RemoveHook{Hook: events.HookID{Login: login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
 	}
 	return nil, err
 }
 
-func (h *EventHandler) tryWebhook(ctx context.Context, in *struct {
+func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 	WebhookPath
 	Body wire.TryWebhook
 }) (*endpoint.Response[wire.WebhookCall], error) {
-	f, hook, err := h.webhook(in.WebhookPath)
+	f, hook, err := h.lookupWebhook(in.WebhookPath)
 	if err != nil {
 		return nil, err
 	}
@@ -197,53 +197,53 @@ func (h *EventHandler) tryWebhook(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	c, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.WebhookCall]{Body: callOut(ctx, hook.Login, &c)}, err
+	attempt, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.WebhookCall]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
 }
 
 func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
 	WebhookPath
 	Body wire.RotateWebhook
 }) (*endpoint.Response[wire.Webhook], error) {
-	_, hook, err := h.webhook(in.WebhookPath)
+	_, hook, err := h.lookupWebhook(in.WebhookPath)
 	if err != nil {
 		return nil, err
 	}
-	c := events.RotateSecret{Hook: hook.ID(), Secret: h.webhookSecret(), By: endpoint.CallerOf(ctx).Name}
+	c := events.RotateSecret{Hook: hook.ID(), Secret: h.newWebhookSecret(), By: endpoint.CallerOf(ctx).Name}
 	if c.Overlap, err = mail.ParseDuration(cmp.Or(in.Body.Overlap, "24h")); err != nil {
 		return nil, endpoint.Invalid(fmt.Errorf("overlap: %w", err))
 	}
-	return h.changedWebhook(ctx, in.WebhookPath, c, c.Secret)
+	return h.changeWebhook(ctx, in.WebhookPath, c, c.Secret)
 }
 
 func (h *EventHandler) resumeWebhook(ctx context.Context, in *struct {
 	WebhookPath
 	Body wire.ResumeWebhook
 }) (*endpoint.Response[wire.Webhook], error) {
-	f, hook, err := h.webhook(in.WebhookPath)
+	f, hook, err := h.lookupWebhook(in.WebhookPath)
 	if err != nil {
 		return nil, err
 	}
 	c := events.ResumeHook{Hook: hook.ID(), By: endpoint.CallerOf(ctx).Name}
 	if in.Body.URL != "" && in.Body.URL != hook.URL {
-		if err := endpoint.CallerOf(ctx).IsRecent(); err != nil {
+		if err := endpoint.CallerOf(ctx).CheckRecentCustomerLogin(); err != nil {
 			return nil, err
 		}
-		if c.URL, err = webhookURL(in.Body.URL); err != nil {
+		if c.URL, err = normalizeWebhookURL(in.Body.URL); err != nil {
 			return nil, err
 		}
 	}
 	if strings.TrimSpace(in.Body.After) != "" {
-		at, err := h.placeIn(f, in.Body.After, 0)
+		pos, err := h.startPosition(f, in.Body.After, 0)
 		if err != nil {
 			return nil, err
 		}
-		c.After = &at
+		c.After = &pos
 	}
-	return h.changedWebhook(ctx, in.WebhookPath, c, nil)
+	return h.changeWebhook(ctx, in.WebhookPath, c, nil)
 }
 
-func (h *EventHandler) webhookOut(ctx context.Context, f *events.Feed, hook *events.Hook) wire.Webhook {
+func (h *EventHandler) webhookToWire(ctx context.Context, f *events.Feed, hook *events.Hook) wire.Webhook {
 	out := wire.Webhook{Account: hook.Login, Number: int64(hook.Number), URL: hook.URL, Types: hook.Kinds.Strings(), State: hook.State(), Added: hook.Added.Std(), By: hook.By,
 		Behind: int64(f.Last.Number - min(hook.Position.Number, f.Last.Number)), Failures: int64(hook.Failures), Failing: hook.FailingSince.Std(), NextTry: hook.RetryAt.Std()}
 	if endpoint.CallerOf(ctx).Partner != "" { // the rest may hold a password
@@ -255,10 +255,10 @@ func (h *EventHandler) webhookOut(ctx context.Context, f *events.Feed, hook *eve
 	return out
 }
 
-func callOut(ctx context.Context, login mail.Login, c *events.Attempt) wire.WebhookCall {
-	out := wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Succeeded(), Status: int64(c.Status), Words: c.Response,
-		Millis: c.Duration.Milliseconds(), By: c.By}
-	if endpoint.CallerOf(ctx).Partner != "" && c.Status != 0 { // a redirection or a "not found" repeats the URL
+func attemptToWire(ctx context.Context, login mail.Login, a *events.Attempt) wire.WebhookCall {
+	out := wire.WebhookCall{Time: a.At.Std(), Event: a.Event.Cursor(login), Type: string(a.Kind), Taken: a.Succeeded(), Status: int64(a.Status), Words: a.Response,
+		Millis: a.Duration.Milliseconds(), By: a.By}
+	if endpoint.CallerOf(ctx).Partner != "" && a.Status != 0 { // a redirection or a "not found" repeats the URL
 		out.Words = ""
 	}
 	return out

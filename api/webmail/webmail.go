@@ -37,7 +37,7 @@ type Handler struct {
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
 	his := func(method, path, id, summary string) huma.Operation {
-		return endpoint.NotForPeople(endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin)))
+		return endpoint.NotForStaff(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin)))
 	}
 	const letter = "/folders/{folder}/letters/{uid}"
 	endpoint.Register(a, his("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
@@ -50,13 +50,13 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, his("GET", letter+"/files/{part}", "get-letter-file", "Download an attachment"), h.getLetterFile)
 	endpoint.Register(a, his("GET", "/draft", "get-draft", "Get a prefilled draft for a new message or a reply; nothing is stored"), h.getDraft)
 	send := his("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
-	send.MaxBodyBytes = 8 * mailview.MaxTyped // JSON has six bytes for some
+	send.MaxBodyBytes = 8 * mailview.MaxDraftBytes // JSON has six bytes for some
 	endpoint.Register(a, send, h.sendLetter)
 }
 
 // State is what its calls share.
 type State struct {
-	cleaner func() *mailview.Cleaner
+	cleaner func() *mailview.Sanitizer
 	sends   sends
 
 	mu      sync.Mutex // guards the two below
@@ -66,7 +66,7 @@ type State struct {
 
 // NewState returns a State with no reads or submissions in progress.
 func NewState() *State {
-	return &State{cleaner: sync.OnceValue(mailview.NewCleaner), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
+	return &State{cleaner: sync.OnceValue(mailview.NewSanitizer), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
 }
 
 // So many calls at a time may search, or hold a message with its pictures: on a node, and for one account. The second
@@ -103,7 +103,7 @@ type FolderPath struct {
 
 // box opens the folders of the account that a path names.
 func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mail
 	if endpoint.CallerOf(ctx).Session == nil {
 		by = "API"
 	}
-	if from, ok := ctx.Value(endpoint.FromKey{}).(netip.Addr); ok {
+	if from, ok := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr); ok {
 		by += " from " + from.String()
 	}
 	v, err := h.Mailbox.NewSession(login, by)

@@ -81,8 +81,8 @@ func (h *Handler) listLetters(ctx context.Context, in *struct {
 		found := in.Words == ""
 		if oerr == nil {
 			m.Reset(o.text, mimeparse.Primary)
-			if found = search.Finds(m, string(o.from), string(o.head.Recipient)); found {
-				mailview.Introduce(m.Header, &o.head)
+			if found = search.Matches(m, string(o.from), string(o.head.Recipient)); found {
+				mailview.ReadHeader(m.Header, &o.head)
 			}
 			read, oerr = read+m.Size(), m.Err()
 		}
@@ -181,7 +181,7 @@ func (h *Handler) getLetterFile(ctx context.Context, in *struct {
 		return nil, err
 	}
 	m := mimeparse.Open(o.text, mimeparse.Primary)
-	file, name := mailview.File(m, in.Part)
+	file, name := mailview.Attachment(m, in.Part)
 	if file == nil {
 		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such attachment")))
 	}
@@ -204,7 +204,7 @@ func (h *Handler) hand(header map[string]string, write func(io.Writer) error) *h
 		}
 		ctx.SetHeader("X-Content-Type-Options", "nosniff")
 		_, w := humago.Unwrap(ctx)
-		out := h.Streams.NewLines(w)
+		out := h.Streams.NewLineWriter(w)
 		if err := write(out.Buf); err != nil {
 			if mail.KindOf(err) == mail.Broken {
 				h.Log.Error("cannot return the complete message", "path", ctx.URL().Path, "error", err)

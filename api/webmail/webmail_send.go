@@ -101,7 +101,7 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		d = mailview.Answer(l, header, in.All, own)
+		d = mailview.Reply(l, header, in.All, own)
 		if d.Folder, d.UID = in.Folder, in.UID; l.Recipient != "" && own(l.Recipient) {
 			d.From = string(l.Recipient)
 		}
@@ -116,10 +116,10 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 func (h *Handler) usualAuthor(box *mailbox.Mailbox) string {
 	for _, header := range lastSent(box, 1) {
 		var head wire.LetterHead
-		mailview.Introduce(header, &head)
+		mailview.ReadHeader(header, &head)
 		if a, err := mail.ParseAddress(head.From.Address); err == nil {
 			if ok, _ := h.owns(box.Login, a); ok {
-				return mailview.Typed(head.From)
+				return mailview.FormatAddress(head.From)
 			}
 		}
 	}
@@ -154,19 +154,19 @@ func (h *Handler) sendLetter(ctx context.Context, in *struct {
 	}
 	d := in.Body
 	d.Key = cmp.Or(d.Key, h.draftKey())
-	w, err := mailview.Write(d, time.Now())
+	w, err := mailview.Compose(d, time.Now())
 	if err != nil {
 		return nil, err
 	}
 	if ok, err := h.owns(box.Login, w.From); !ok {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this address does not belong to account %s", box.Login))))
 	}
-	out, err := h.State.sends.once(string(box.Login)+" "+w.ID, func() (wire.LetterSent, error) {
-		if slices.ContainsFunc(lastSent(box, sentLooked), func(header mimeparse.Header) bool { return header.Get("Message-ID") == w.ID }) {
+	out, err := h.State.sends.once(string(box.Login)+" "+w.MessageID, func() (wire.LetterSent, error) {
+		if slices.ContainsFunc(lastSent(box, sentLooked), func(header mimeparse.Header) bool { return header.Get("Message-ID") == w.MessageID }) {
 			return wire.LetterSent{Again: true}, nil
 		}
-		at, _ := ctx.Value(endpoint.FromKey{}).(netip.Addr) // the admin socket has none
-		id, err := h.Submit(box.Login, at, w.From, w.To, w.Text)
+		at, _ := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr) // the admin socket has none
+		id, err := h.Submit(box.Login, at, w.From, w.To, w.Data)
 		if err != nil {
 			return wire.LetterSent{}, err
 		}
@@ -177,12 +177,12 @@ func (h *Handler) sendLetter(ctx context.Context, in *struct {
 
 // noteSent keeps a copy of a message that has left, and says why it could not. Nothing here is an error:
 // he would send it again.
-func (h *Handler) noteSent(ctx context.Context, box *mailbox.Mailbox, d *wire.Draft, w *mailview.Written) (noCopy string) {
+func (h *Handler) noteSent(ctx context.Context, box *mailbox.Mailbox, d *wire.Draft, w *mailview.Message) (noCopy string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), copyTime)
 	defer cancel()
 	sent, err := folderFor(ctx, box, folders.Sent)
 	if err == nil {
-		_, err = box.Append(ctx, sent.ID, bytes.NewReader(w.Text), int64(len(w.Text)), 0, folders.FlagSet{Flags: folders.Seen})
+		_, err = box.Append(ctx, sent.ID, bytes.NewReader(w.Data), int64(len(w.Data)), 0, folders.FlagSet{Flags: folders.Seen})
 	}
 	if d.UID != 0 { // it may have been pushed or deleted meanwhile
 		_ = box.StoreFlags(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})

@@ -17,17 +17,17 @@ import (
 	"bsmtpd/spool"
 )
 
-// Rules has the operators' rules; cluster.Node does.
-type Rules interface {
+// RuleStore has the operators' rules; cluster.Node does.
+type RuleStore interface {
 	command.Proposer
 	Rulebook() rulebook.Reader
 }
 
 // RuleHandler serves operator rules.
 type RuleHandler struct {
-	Node    Node
-	Rules   Rules // may be nil
-	TryRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
+	Node       Node
+	Rules      RuleStore // may be nil
+	DryRunRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
 }
 
 // Register adds the handler's endpoints to the API.
@@ -35,7 +35,7 @@ func (h *RuleHandler) Register(a huma.API) {
 	const tag = "rules"
 	endpoint.Register(a, endpoint.Operation("GET", "/rules", tag, "list-rules", "List active operator rules, and ended rules that still have mail on hold", endpoint.ScopeRead), h.listRules)
 	endpoint.Register(a, endpoint.Operation("POST", "/rules", tag, "add-rule", "Add a rule; hold and suspend rules also apply to mail that is already queued", endpoint.ScopeAdmin), h.addRule)
-	endpoint.Register(a, endpoint.Operation("POST", "/rules/trials", tag, "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", endpoint.ScopeAdmin), h.tryRule)
+	endpoint.Register(a, endpoint.Operation("POST", "/rules/trials", tag, "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", endpoint.ScopeAdmin), h.dryRunRule)
 	endpoint.Register(a, endpoint.Operation("GET", "/rules/{rule}", tag, "get-rule", "Get a rule and its statistics", endpoint.ScopeRead), h.getRule)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/rules/{rule}", tag, "extend-rule", "Change a rule's expiration time", endpoint.ScopeAdmin), h.extendRule)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule; suspended mail resumes delivery, and held mail stays on hold until released", endpoint.ScopeAdmin), h.removeRule)
@@ -49,31 +49,31 @@ type RulePath struct {
 var errNoRules = mail.Fail(mail.NotFound, "rules are not available on this server")
 
 // AllRules gives them with what they keep: in one queue, or with "" in all. One that is damaged is left out.
-func (h *RuleHandler) AllRules(in spool.QueueName) (out []wire.Rule, damaged, err error) {
+func (h *RuleHandler) AllRules(queue spool.QueueName) (out []wire.Rule, corrupt, err error) {
 	out = []wire.Rule{}
 	if h.Rules == nil {
 		return out, nil, nil
 	}
-	rows := h.Rules.Rulebook()
-	all, damaged, err := rows.Rules()
+	reader := h.Rules.Rulebook()
+	rules, corrupt, err := reader.Rules()
 	held := map[rulebook.ID]int64{}
-	if slices.ContainsFunc(all, func(r rulebook.Rule) bool { return r.Spec.Action.HoldsMail() }) {
-		for id := range rows.HeldMessages(in, &err) {
+	if slices.ContainsFunc(rules, func(r rulebook.Rule) bool { return r.Spec.Action.HoldsMail() }) {
+		for id := range reader.HeldMessages(queue, &err) {
 			held[id]++
 		}
 	}
-	for i := range all {
-		t, terr := rows.Stats(all[i].ID)
-		one := h.ruleOut(&all[i])
-		one.Matched, one.PutOff, one.LastMatch, one.Held = t.Matched, t.Deferred, t.Last.Std(), held[all[i].ID]
-		if err = cmp.Or(err, terr); !one.Ended || one.Held > 0 { // else the leader is about to drop it
-			out = append(out, one)
+	for i := range rules {
+		t, terr := reader.Stats(rules[i].ID)
+		rule := h.ruleToWire(&rules[i])
+		rule.Matched, rule.PutOff, rule.LastMatch, rule.Held = t.Matched, t.Deferred, t.Last.Std(), held[rules[i].ID]
+		if err = cmp.Or(err, terr); !rule.Ended || rule.Held > 0 { // else the leader is about to drop it
+			out = append(out, rule)
 		}
 	}
-	return out, damaged, err
+	return out, corrupt, err
 }
 
-func (h *RuleHandler) ruleOut(r *rulebook.Rule) wire.Rule {
+func (h *RuleHandler) ruleToWire(r *rulebook.Rule) wire.Rule {
 	t, c := &r.Spec, &r.Spec.When
 	return wire.Rule{ID: uint64(r.ID), Does: t.ActionText(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.IsActive(h.Node.Now()),
 		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Direction), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
@@ -83,32 +83,32 @@ func (h *RuleHandler) ruleOut(r *rulebook.Rule) wire.Rule {
 func (h *RuleHandler) listRules(_ context.Context, in *struct {
 	Queue string `query:"queue" doc:"only rules that hold or suspend mail in this queue; held then counts only this queue"`
 }) (*endpoint.Response[[]wire.Rule], error) {
-	all, _, err := h.AllRules(spool.QueueName(strings.ToLower(in.Queue)))
+	rules, _, err := h.AllRules(spool.QueueName(strings.ToLower(in.Queue)))
 	if in.Queue != "" {
-		all = slices.DeleteFunc(all, func(r wire.Rule) bool { return r.Held == 0 })
+		rules = slices.DeleteFunc(rules, func(r wire.Rule) bool { return r.Held == 0 })
 	}
-	return &endpoint.Response[[]wire.Rule]{Body: all}, err
+	return &endpoint.Response[[]wire.Rule]{Body: rules}, err
 }
 
-// oneRule is for a rule that the list would leave out, too. It does not say what the rule keeps.
-func (h *RuleHandler) oneRule(id uint64) (wire.Rule, error) {
+// loadRule is for a rule that the list would leave out, too. It does not say what the rule keeps.
+func (h *RuleHandler) loadRule(id uint64) (wire.Rule, error) {
 	if h.Rules == nil {
 		return wire.Rule{}, errNoRules
 	}
-	rows := h.Rules.Rulebook()
-	r, err := rows.Rule(rulebook.ID(id))
-	t, terr := rows.Stats(r.ID)
-	out := h.ruleOut(&r)
+	reader := h.Rules.Rulebook()
+	r, err := reader.Rule(rulebook.ID(id))
+	t, terr := reader.Stats(r.ID)
+	out := h.ruleToWire(&r)
 	out.Matched, out.PutOff, out.LastMatch = t.Matched, t.Deferred, t.Last.Std()
 	return out, cmp.Or(err, terr)
 }
 
 // countHeld adds that, looking at so many messages; 0: at all.
-func (h *RuleHandler) countHeld(r *wire.Rule, most int) (err error) {
+func (h *RuleHandler) countHeld(r *wire.Rule, limit int) (err error) {
 	if !rulebook.Action(r.Action).HoldsMail() {
 		return nil
 	}
-	for id := range h.Rules.Rulebook().ScanHeld(&rulebook.HeldScan{Limit: most}, &err) {
+	for id := range h.Rules.Rulebook().ScanHeld(&rulebook.HeldScan{Limit: limit}, &err) {
 		if uint64(id) == r.ID {
 			r.Held++
 		}
@@ -117,15 +117,15 @@ func (h *RuleHandler) countHeld(r *wire.Rule, most int) (err error) {
 }
 
 func (h *RuleHandler) getRule(_ context.Context, in *RulePath) (*endpoint.Response[wire.Rule], error) {
-	r, err := h.oneRule(in.Rule)
+	r, err := h.loadRule(in.Rule)
 	if err == nil {
 		err = h.countHeld(&r, 0)
 	}
 	return &endpoint.Response[wire.Rule]{Body: r}, err
 }
 
-// termsOf refuses what names an account that there is not: it would match nothing, without a word.
-func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Spec, err error) {
+// parseRule refuses what names an account that there is not: it would match nothing, without a word.
+func (h *RuleHandler) parseRule(in *wire.NewRule) (t rulebook.Spec, err error) {
 	if h.Rules == nil {
 		return t, errNoRules
 	}
@@ -142,7 +142,7 @@ func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Spec, err error) {
 	}
 	for _, login := range []mail.Login{t.When.Account, spool.QueueName(t.When.Route).Login()} {
 		if login != "" && !strings.ContainsAny(string(login), "*?") {
-			if _, err := endpoint.AccountOf(h.Node.Directory(), string(login)); err != nil {
+			if _, err := endpoint.LookupAccount(h.Node.Directory(), string(login)); err != nil {
 				return t, err
 			}
 		}
@@ -152,24 +152,24 @@ func (h *RuleHandler) termsOf(in *wire.NewRule) (t rulebook.Spec, err error) {
 }
 
 func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.Rule], error) {
-	terms, err := h.termsOf(&in.Body)
+	terms, err := h.parseRule(&in.Body)
 	if err != nil {
 		return nil, err
 	}
-	life, _ := rulebook.ParseLifetime(in.Body.For) // termsOf has read it
-	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Spec: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Lifetime: life})
-	return &endpoint.Response[wire.Rule]{Body: h.ruleOut(&r)}, err
+	lifetime, _ := rulebook.ParseLifetime(in.Body.For) // parseRule has read it
+	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Spec: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Lifetime: lifetime})
+	return &endpoint.Response[wire.Rule]{Body: h.ruleToWire(&r)}, err
 }
 
-func (h *RuleHandler) tryRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTrial], error) {
-	terms, err := h.termsOf(&in.Body)
+func (h *RuleHandler) dryRunRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTrial], error) {
+	terms, err := h.parseRule(&in.Body)
 	if err != nil {
 		return nil, err
 	}
-	t, err := h.TryRule(ctx, terms)
-	out := wire.RuleTrial{Does: terms.ActionText(), About: terms.When.String(), Since: t.Since.Std(), Looked: t.Scanned, Taken: t.Accepted, Refused: t.Rejected, PutOff: t.Deferred, Queued: t.Queued,
-		Examples: []wire.RuleExample{}, Unknown: append([]string{}, t.Caveats...)}
-	for _, e := range t.Examples {
+	result, err := h.DryRunRule(ctx, terms)
+	out := wire.RuleTrial{Does: terms.ActionText(), About: terms.When.String(), Since: result.Since.Std(), Looked: result.Scanned, Taken: result.Accepted, Refused: result.Rejected, PutOff: result.Deferred, Queued: result.Queued,
+		Examples: []wire.RuleExample{}, Unknown: append([]string{}, result.Caveats...)}
+	for _, e := range result.Examples {
 		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.ToAccount, e.Mail.FromAccount),
 			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
 	}
@@ -180,36 +180,36 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	RulePath
 	Body wire.RuleLife
 }) (*endpoint.Response[wire.Rule], error) {
-	life, err := rulebook.ParseLifetime(in.Body.For)
+	lifetime, err := rulebook.ParseLifetime(in.Body.For)
 	if err != nil {
 		return nil, err
 	}
-	out, err := h.oneRule(in.Rule)
+	out, err := h.loadRule(in.Rule)
 	if err != nil {
 		return nil, err
 	}
-	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Lifetime: life})
+	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Lifetime: lifetime})
 	if out.Until = r.Until.Std(); err == nil {
 		_ = h.countHeld(&out, 0) // it is done, whatever the count
 	}
 	return &endpoint.Response[wire.Rule]{Body: out}, err
 }
 
-// countedFirst is how many messages the end of a suspension waits to have counted.
-const countedFirst = 10_000
+// maxCountBeforeResume is how many messages the end of a suspension waits to have counted.
+const maxCountBeforeResume = 10_000
 
 // removeRule is the emergency stop: no count fails it, or keeps it waiting for long.
 func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	RulePath
 	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
 }) (*endpoint.Response[wire.Rule], error) {
-	out, err := h.oneRule(in.Rule)
+	out, err := h.loadRule(in.Rule)
 	if err != nil && !rulebook.IsUndecodable(err) {
 		return nil, err
 	}
 	suspends := out.Action == string(rulebook.Suspend)
 	if suspends { // first: its mail goes at once
-		_ = h.countHeld(&out, countedFirst)
+		_ = h.countHeld(&out, maxCountBeforeResume)
 	}
 	r, err := command.Propose(ctx, h.Rules, rulebook.Remove{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 	out.ID, out.Until, out.Ended = in.Rule, r.Until.Std(), true
@@ -219,8 +219,8 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Rule]{Body: out}, err
 }
 
-// Forgotten says what is wrong with a rule that is Forgotten, and what to do.
-func Forgotten(r *wire.Rule) (found, advice string) {
+// DescribeLeftoverHolds says what is wrong with a rule that is Forgotten, and what to do.
+func DescribeLeftoverHolds(r *wire.Rule) (finding, advice string) {
 	return fmt.Sprintf("rule %d has ended but still holds %s", r.ID, endpoint.Plural(int(r.Held), "message")),
 		fmt.Sprintf("bsmtpd rule release %d, or bsmtpd queue remove --rule %[1]d", r.ID)
 }

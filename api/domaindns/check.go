@@ -20,7 +20,7 @@ import (
 type CheckHandler struct {
 	Node         Node
 	Relay        Relay
-	DNS          DNSWatch // may be nil
+	DNS          Monitor // may be nil
 	Host         host.Host
 	ProbeTimeout func() time.Duration
 
@@ -28,31 +28,31 @@ type CheckHandler struct {
 }
 
 func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.DomainCheck], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
 	acct, err := h.Node.Directory().Account(d.Login)
-	if acct, err = endpoint.Found(acct, err, "account", d.Login); err != nil {
+	if acct, err = endpoint.RequireFound(acct, err, "account", d.Login); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	return &endpoint.Response[wire.DomainCheck]{Body: h.DomainCheck(ctx, acct, d, true)}, nil
+	return &endpoint.Response[wire.DomainCheck]{Body: h.RunChecks(ctx, acct, d, true)}, nil
 }
 
-// DomainCheck looks at a domain's MX records and its route.
-func (h *CheckHandler) DomainCheck(ctx context.Context, acct *directory.Account, d *directory.Domain, dns bool) wire.DomainCheck {
+// RunChecks looks at a domain's MX records and its route.
+func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) wire.DomainCheck {
 	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped}
-	if dns {
+	if useDNS {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
-		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, route, dns))
+		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, route, useDNS))
 	} else {
-		out.Checks = append(out.Checks, checkBox(d))
+		out.Checks = append(out.Checks, checkMailbox(d))
 	}
-	if dns {
+	if useDNS {
 		if c, ok := h.checkSPF(ctx, acct, d); ok {
 			out.Checks = append(out.Checks, c)
 		}
@@ -69,55 +69,55 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 	for i, name := range want {
 		out.Wanted = append(out.Wanted, fmt.Sprintf("%d %s", 10*(i+1), strings.ToLower(strings.TrimSuffix(name, "."))))
 	}
-	wanted := fmt.Sprintf("the MX records of %s must point to %s", d.Name, strings.Join(want, " and "))
+	advice := fmt.Sprintf("the MX records of %s must point to %s", d.Name, strings.Join(want, " and "))
 	records, _, err := h.Host.DNS.MX(ctx, string(d.Name))
 	switch {
 	case host.IsNotFound(err):
-		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("%s has no MX record", d.Name), wanted
+		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("%s has no MX record", d.Name), advice
 		return c
 	case err != nil:
 		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("MX lookup for %s failed: %v", d.Name, err), "try again later; if only this domain is affected, check its name servers, otherwise check this server's resolver"
 		return c
 	}
-	ours, best := 0, uint16(0xffff)
+	ownCount, bestPref := 0, uint16(0xffff)
 	for _, mx := range records {
-		best = min(best, mx.Pref)
+		bestPref = min(bestPref, mx.Pref)
 	}
-	bestOurs, lastOurs := false, uint16(0)
+	isPrimary, maxOwnPref := false, uint16(0)
 	for _, mx := range records {
 		name := strings.ToLower(strings.TrimSuffix(mx.Host, "."))
 		out.MX = append(out.MX, fmt.Sprintf("%d %s", mx.Pref, name))
 		if slices.ContainsFunc(want, func(w string) bool { return strings.EqualFold(strings.TrimSuffix(w, "."), name) }) {
-			ours++
-			bestOurs, lastOurs = bestOurs || mx.Pref == best, max(lastOurs, mx.Pref)
+			ownCount++
+			isPrimary, maxOwnPref = isPrimary || mx.Pref == bestPref, max(maxOwnPref, mx.Pref)
 		}
 	}
 	c.Found = fmt.Sprintf("MX of %s: %s", d.Name, strings.Join(out.MX, ", "))
 	switch {
 	case len(want) == 0:
 		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the host names that MX records must point to"
-	case ours == len(records):
+	case ownCount == len(records):
 		c.Verdict = wire.OK
-	case ours > 0 && countUpTo(records, lastOurs) == ours && DNSOff(h.DNS) == "": // reserves behind ours, which the watch allows
+	case ownCount > 0 && countUpToPref(records, maxOwnPref) == ownCount && DisabledReason(h.DNS) == "": // reserves behind ours, which the watch allows
 		c.Verdict, c.Advice = wire.OK, "mail sent to the backup MX hosts is not filtered or queued here"
-	case bestOurs:
-		c.Verdict, c.Advice = wire.Warn, "some mail can bypass this server; "+wanted+" only"
+	case isPrimary:
+		c.Verdict, c.Advice = wire.Warn, "some mail can bypass this server; "+advice+" only"
 	default:
-		c.Verdict, c.Advice = wire.Bad, "the primary MX is another server; "+wanted
-		ask := "notify us"
+		c.Verdict, c.Advice = wire.Bad, "the primary MX is another server; "+advice
+		action := "notify us"
 		if endpoint.CallerOf(ctx).Account == "" {
 			c.Advice += ". If the current MX hosts resolve to this server, list them in api.mx_hosts"
-			ask = "run \"bsmtpd domain remove " + string(d.Name) + "\""
+			action = "run \"bsmtpd domain remove " + string(d.Name) + "\""
 		}
-		if ours == 0 {
-			c.Advice += ". If the domain has moved to another provider, " + ask + ". Until then, mail from other customers on this system is still delivered to the old server"
+		if ownCount == 0 {
+			c.Advice += ". If the domain has moved to another provider, " + action + ". Until then, mail from other customers on this system is still delivered to the old server"
 		}
 	}
 	return c
 }
 
-// countUpTo counts the records whose number is not higher than pref.
-func countUpTo(records []*net.MX, pref uint16) (n int) {
+// countUpToPref counts the records whose number is not higher than pref.
+func countUpToPref(records []*net.MX, pref uint16) (n int) {
 	for _, mx := range records {
 		if mx.Pref <= pref {
 			n++
@@ -127,13 +127,13 @@ func countUpTo(records []*net.MX, pref uint16) (n int) {
 }
 
 // checkRoute says where a route points.
-func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, dns bool) wire.Check {
+func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, useDNS bool) wire.Check {
 	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
 	if route == (directory.Route{}) {
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
 			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
 	}
-	if !dns {
+	if !useDNS {
 		return c
 	}
 	addrs, err := topology.Resolve(ctx, h.Host.DNS, route)
@@ -147,18 +147,18 @@ func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, dn
 		if !strings.Contains(route.String(), target.String()) {
 			c.Found += ", " + netip.AddrPortFrom(target, route.Port).String()
 		}
-		if owner, err := h.Node.Directory().ByAddress(target); err == nil && owner != "" && endpoint.CallerOf(ctx).Sees(owner) {
+		if owner, err := h.Node.Directory().ByAddress(target); err == nil && owner != "" && endpoint.CallerOf(ctx).CanSee(owner) {
 			c.Found += fmt.Sprintf(" (fixed address of account %s)", owner)
 		}
 	}
 	return c
 }
 
-// checkBox stands in the place of checkRoute where nothing is pushed.
-func checkBox(d *directory.Domain) wire.Check {
-	whose := "all addresses"
+// checkMailbox stands in the place of checkRoute where nothing is pushed.
+func checkMailbox(d *directory.Domain) wire.Check {
+	recipients := "all addresses"
 	if d.Kind == directory.KindMailbox {
-		whose = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
+		recipients = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
 	}
-	return endpoint.Verdict("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", whose, d.Login)
+	return endpoint.NewCheck("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", recipients, d.Login)
 }

@@ -28,16 +28,16 @@ type ServerHandler struct {
 // RegisterRelay adds the relay endpoints to the API.
 func (h *ServerHandler) RegisterRelay(a huma.API) {
 	const tag, path = "relay", "/accounts/{login}/relay-servers"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfLogin, endpoint.Operation("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)), h.listRelayServers)
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Operation("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", endpoint.ScopeAdmin)), h.putRelayServer)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)), h.listRelayServers)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", endpoint.ScopeAdmin)), h.putRelayServer)
 	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{server}", tag, "remove-relay-server", "Revoke a server's permission to relay", endpoint.ScopeAdmin), h.removeRelayServer)
 	endpoint.Register(a, endpoint.Operation("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", endpoint.ScopeRead), h.Addresses.RelayPool)
 }
 
-func (h *ServerHandler) relayServerOut(r relay.Server) any {
+func (h *ServerHandler) serverToWire(r relay.Server) any {
 	out := wire.RelayServer{Account: r.Login, Server: cmp.Or(r.Name, endpoint.PasswordServer), Note: r.Note, Added: r.Added.Std(), By: r.By}
-	if st, err := h.Node.Relay().Reputation(r.Client()); err == nil {
-		out.Trust = relayStatus(st, h.Node.Now())
+	if reputation, err := h.Node.Relay().Reputation(r.Client()); err == nil {
+		out.Trust = reputationToWire(reputation, h.Node.Now())
 	}
 	return out
 }
@@ -46,33 +46,33 @@ func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
 }) (*huma.StreamResponse, error) {
-	acct, err := endpoint.AccountOf(h.Node.Directory(), in.Login)
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
 	}
 	login := acct.Login
 	seq := func(errp *error) iter.Seq[relay.Server] { return h.senders(login, errp) }
-	return endpoint.List(h.Streams, seq, in.Limit, h.relayServerOut), nil
+	return endpoint.List(h.Streams, seq, in.Limit, h.serverToWire), nil
 }
 
 // senders gives the servers that are registered, and behind them who else is not trusted: the account
 // itself, by its password, and servers that were removed.
 func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Server] {
-	rows, now := h.Node.Relay(), h.Node.Now()
+	reader, now := h.Node.Relay(), h.Node.Now()
 	return func(yield func(relay.Server) bool) {
-		for r := range rows.Servers(login, errp) {
+		for r := range reader.Servers(login, errp) {
 			if !yield(r) {
 				return
 			}
 		}
-		for st := range rows.Reputations(login, errp) {
-			if st.StatusAt(now) == relay.Safe {
+		for reputation := range reader.Reputations(login, errp) {
+			if reputation.StatusAt(now) == relay.Safe {
 				continue
 			}
-			if r, err := rows.Server(st.Client); err != nil || r != nil {
+			if r, err := reader.Server(reputation.Client); err != nil || r != nil {
 				continue // it is above, or its row is damaged, which was said
 			}
-			if !yield(relay.Server{Login: login, Name: st.Client.Server}) {
+			if !yield(relay.Server{Login: login, Name: reputation.Client.Server}) {
 				return
 			}
 		}
@@ -83,7 +83,7 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.PutRelayServer
 }) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {
-	login, err := endpoint.LoginOf(in.Login)
+	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -105,14 +105,14 @@ type Relay interface {
 	Prices() relay.Prices               // what that costs
 	// SPF says whether customers' SPF records are watched, and names the provider's, which theirs
 	// should include; empty: there is none.
-	SPF() (watched bool, include mail.Domain)
+	SPF() (monitored bool, include mail.Domain)
 }
 
-// NoRelay is that of a server without one.
-type NoRelay struct{}
+// NopRelay is that of a server without one.
+type NopRelay struct{}
 
-func (NoRelay) MaxServers() int { return relay.MaxServers }
+func (NopRelay) MaxServers() int { return relay.MaxServers }
 
-func (NoRelay) Plan(*directory.Account) relay.Plan { return relay.Plan{} }
-func (NoRelay) Prices() relay.Prices               { return relay.Prices{} }
-func (NoRelay) SPF() (bool, mail.Domain)           { return false, "" }
+func (NopRelay) Plan(*directory.Account) relay.Plan { return relay.Plan{} }
+func (NopRelay) Prices() relay.Prices               { return relay.Prices{} }
+func (NopRelay) SPF() (bool, mail.Domain)           { return false, "" }

@@ -20,87 +20,87 @@ import (
 
 // Limits of the cache of the cluster's own addresses. Collecting them takes an RPC to each node.
 const (
-	ownAddressesLife    = time.Minute
+	ownAddressesTTL     = time.Minute
 	ownAddressesTimeout = 10 * time.Second
 )
 
 // cachedAddresses is a result of OwnAddresses.
 type cachedAddresses struct {
-	addrs []netip.Addr
-	until time.Time
+	addrs   []netip.Addr
+	expires time.Time
 }
 
-// RouteFence implements smtpclient.RouteGuardFunc for pushes and callouts.
-func (t *Addresses) RouteFence(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
+// RouteGuard implements smtpclient.RouteGuardFunc for pushes and callouts.
+func (t *Addresses) RouteGuard(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
 	acct, err := t.Node.Directory().Account(login)
-	if acct, err = endpoint.Found(acct, err, "account", login); err != nil {
+	if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 		return nil, err
 	}
-	return t.FenceFor(ctx, acct, t.cachedOwnAddresses)
+	return t.NewRouteGuard(ctx, acct, t.cachedOwnAddresses)
 }
 
 // cachedOwnAddresses is OwnAddresses with a cache. While one caller refreshes it, the others use the previous result.
 func (t *Addresses) cachedOwnAddresses(ctx context.Context) ([]netip.Addr, error) {
-	old, until := t.own.Load(), time.Now().Add(ownAddressesLife)
-	if old != nil && (time.Now().Before(old.until) || !t.own.CompareAndSwap(old, &cachedAddresses{old.addrs, until})) {
+	old, expires := t.ownCache.Load(), time.Now().Add(ownAddressesTTL)
+	if old != nil && (time.Now().Before(old.expires) || !t.ownCache.CompareAndSwap(old, &cachedAddresses{old.addrs, expires})) {
 		return old.addrs, nil
 	}
-	bounded, cancel := context.WithTimeout(ctx, ownAddressesTimeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, ownAddressesTimeout)
 	defer cancel()
-	addrs, err := t.OwnAddresses(bounded)
+	addrs, err := t.OwnAddresses(timeoutCtx)
 	if err = cmp.Or(err, ctx.Err()); err != nil { // the list of a cancelled call may be incomplete
 		return nil, err
 	}
-	t.own.Store(&cachedAddresses{addrs, until})
+	t.ownCache.Store(&cachedAddresses{addrs, expires})
 	return addrs, nil
 }
 
-// FenceFor builds the fence of an account. own returns the cluster's addresses.
-func (t *Addresses) FenceFor(ctx context.Context, acct *directory.Account, own func(context.Context) ([]netip.Addr, error)) (*smtpclient.RouteGuard, error) {
-	f := &smtpclient.RouteGuard{Customer: slices.Clone(acct.Addresses)}
-	now, life := endpoint.SessionClock(t.Node)
-	online, err := t.Node.Directory().Presence(acct.Login, now, life)
+// NewRouteGuard builds the fence of an account. own returns the cluster's addresses.
+func (t *Addresses) NewRouteGuard(ctx context.Context, acct *directory.Account, clusterAddrs func(context.Context) ([]netip.Addr, error)) (*smtpclient.RouteGuard, error) {
+	guard := &smtpclient.RouteGuard{Customer: slices.Clone(acct.Addresses)}
+	now, lifetime := endpoint.SessionClock(t.Node)
+	presence, err := t.Node.Directory().Presence(acct.Login, now, lifetime)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	for _, one := range online.Sessions {
-		if one.Stopped == 0 && one.Address.IsValid() {
-			f.Customer = append(f.Customer, one.Address.Unmap())
+	for _, session := range presence.Sessions {
+		if session.Stopped == 0 && session.Address.IsValid() {
+			guard.Customer = append(guard.Customer, session.Address.Unmap())
 		}
 	}
-	f.Cluster, err = own(ctx)
-	return f, err
+	guard.Cluster, err = clusterAddrs(ctx)
+	return guard, err
 }
 
 // RouteSetter returns who sets the route in a write. named says that the request names a route, and marked that the
 // present one is a customer's. An operator is stated only where it matters, because older builds do not know the field.
-func RouteSetter(ctx context.Context, named, marked bool) directory.RouteSetter {
+func RouteSetter(ctx context.Context, setsRoute, isCustomerRoute bool) directory.RouteSetter {
 	switch c := endpoint.CallerOf(ctx); {
-	case named && c.Partner != "":
+	case setsRoute && c.Partner != "":
 		return directory.RouteByPartner
-	case named && c.Account != "":
+	case setsRoute && c.Account != "":
 		return directory.RouteByCustomer
-	case named && marked:
+	case setsRoute && isCustomerRoute:
 		return directory.RouteByOperator
 	}
 	return directory.RouteUnstated
 }
 
 // OwnAddresses are those of all nodes, as far as anybody has told of them.
-func (t *Addresses) OwnAddresses(ctx context.Context) (ours []netip.Addr, err error) {
+func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err error) {
 	c, err := t.Cluster.State(ctx)
-	if err != nil && !errors.Is(err, nodes.ErrAlone) {
+	if err != nil && !errors.Is(err, nodes.ErrStandalone) {
 		return nil, fmt.Errorf("cannot determine the provider's own IP addresses: %w", err)
 	}
 	c.Members = append(c.Members, wire.ClusterMember{Sources: t.Sources()})
-	for _, a := range t.Exits() {
-		ours = append(ours, a.Address)
+	for _, a := range t.SourceIPPool() {
+		own = append(own, a.Address)
 	}
 	names := slices.Clone(t.MXHosts())
 	for _, m := range c.Members {
-		ours = append(ours, m.Sources...)
+		own = append(own, m.Sources...)
 		for _, p := range m.Pool {
-			ours = append(ours, p.Address)
+			own = append(own, p.Address)
 		}
 		if name, _, err := net.SplitHostPort(m.Address); err == nil {
 			names = append(names, name)
@@ -109,11 +109,11 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (ours []netip.Addr, err er
 	for _, name := range names {
 		// A name that is not found is nobody's address.
 		if addrs, err := Resolve(ctx, t.Host.DNS, directory.Route{Host: name}); err == nil {
-			ours = append(ours, addrs...)
+			own = append(own, addrs...)
 		}
 	}
-	for i, a := range ours {
-		ours[i] = a.Unmap().WithZone("")
+	for i, a := range own {
+		own[i] = a.Unmap().WithZone("")
 	}
-	return ours, nil
+	return own, nil
 }

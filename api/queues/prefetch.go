@@ -7,25 +7,25 @@ import (
 )
 
 const (
-	aheadBatch   = 256 // values that are handed over at once
-	aheadBatches = 4   // of them, that may wait
+	prefetchBatchSize  = 256 // values that are handed over at once
+	maxPrefetchBatches = 4   // of them, that may wait
 )
 
-// ahead makes a sequence on a goroutine of its own, a few batches ahead of whoever
+// prefetch makes a sequence on a goroutine of its own, a few batches ahead of whoever
 // reads it: what is read from the rows and what is written to the client then share
 // the work of two processors. *errp is set when the sequence has ended, by its reader.
-func ahead[T any](from func(errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
+func prefetch[T any](source func(errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		var failed error // of the goroutine, until it has closed batches
-		batches, stop := make(chan []T, aheadBatches), make(chan struct{})
+		var sourceErr error // of the goroutine, until it has closed batches
+		batches, stop := make(chan []T, maxPrefetchBatches), make(chan struct{})
 		go func() {
 			defer close(batches)
 			defer func() {
 				if p := recover(); p != nil {
-					failed = fmt.Errorf("internal error: %v\n%s", p, debug.Stack())
+					sourceErr = fmt.Errorf("internal error: %v\n%s", p, debug.Stack())
 				}
 			}()
-			for batch := range inBatches(from(&failed), aheadBatch) {
+			for batch := range inBatches(source(&sourceErr), prefetchBatchSize) {
 				select {
 				case batches <- batch:
 				case <-stop:
@@ -37,8 +37,8 @@ func ahead[T any](from func(errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 			close(stop)
 			for range batches { // the rows are let go before the reader goes on
 			}
-			if failed != nil {
-				*errp = failed
+			if sourceErr != nil {
+				*errp = sourceErr
 			}
 		}()
 		for batch := range batches {

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// DNSWatch is who looks after the DNS of customers' domains.
-type DNSWatch interface {
+// Monitor is who looks after the DNS of customers' domains.
+type Monitor interface {
 	// DisabledReason says why no domain is watched; empty: they are.
 	DisabledReason() string
 	// ResolverProblem says why nothing can be said of any domain just now; empty: it can.
@@ -26,56 +26,56 @@ type DNSWatch interface {
 	// CheckDomain asks DNS now. mail.Unavailable: there is such trouble.
 	CheckDomain(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
 	Rules() findings.Settings
-	Rows() findings.Reader
+	Findings() findings.Reader
 	Decide(context.Context, findings.Decide) error
 	// RemoveDomain is that of Node, and the domain's owner will hear of it.
 	RemoveDomain(context.Context, directory.RemoveDomain) error
 }
 
-// WatchHandler serves the results of periodic DNS monitoring.
-type WatchHandler struct {
+// MonitorHandler serves the results of periodic DNS monitoring.
+type MonitorHandler struct {
 	Node         Node
-	DNS          DNSWatch // may be nil
+	DNS          Monitor // may be nil
 	ProbeTimeout func() time.Duration
 
 	Streams *endpoint.Streamer
 }
 
 // Register adds the handler's endpoints to the API.
-func (h *WatchHandler) Register(a huma.API) {
+func (h *MonitorHandler) Register(a huma.API) {
 	const tag = "domains"
 	endpoint.Register(a, endpoint.Operation("GET", "/dns", tag, "get-dns-status", "Get the DNS monitoring status, including whether notifications are on hold", endpoint.ScopeRead), h.dnsStatus)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/dns/domains", tag, "list-dns", "List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", endpoint.ScopeRead)), h.listDNS)
-	endpoint.Register(a, endpoint.Operation("POST", "/dns/actions", tag, "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", endpoint.ScopeAdmin), h.decideDNS)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfDomain, endpoint.Operation("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", endpoint.ScopeRead)), h.getDNS)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/dns/domains", tag, "list-dns", "List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", endpoint.ScopeRead)), h.listDNS)
+	endpoint.Register(a, endpoint.Operation("POST", "/dns/actions", tag, "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", endpoint.ScopeAdmin), h.actOnDNS)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", endpoint.ScopeRead)), h.getDNS)
 }
 
-// DNSOff says why no domain is watched; empty: they are.
-func DNSOff(watch DNSWatch) string {
-	if watch == nil {
+// DisabledReason says why no domain is watched; empty: they are.
+func DisabledReason(monitor Monitor) string {
+	if monitor == nil {
 		return "not available on this server"
 	}
-	return watch.DisabledReason()
+	return monitor.DisabledReason()
 }
 
-func (h *WatchHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DNSStatus], error) {
-	if off := DNSOff(h.DNS); off != "" {
-		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: off}}, nil
+func (h *MonitorHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DNSStatus], error) {
+	if reason := DisabledReason(h.DNS); reason != "" {
+		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: reason}}, nil
 	}
-	all, err := h.DNS.Rows().Summary(h.Node.Now(), h.DNS.Rules(), 0)
+	summary, err := h.DNS.Findings().Summary(h.Node.Now(), h.DNS.Rules(), 0)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	r, in := all.Scan, func(state findings.State) int64 { return int64(all.States[state]) }
+	scan, count := summary.Scan, func(state findings.State) int64 { return int64(summary.States[state]) }
 	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.ResolverProblem(ctx),
-		Domains: int64(r.Domains), Looked: int64(r.Checked), Began: r.Started.Std(), Done: r.Done, Ended: r.LastCompleted.Std(),
-		Wrong: in(findings.StateFaulty), Doubted: in(findings.StateUnconfirmed), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
-		Waiting: int64(all.Pending), Leaving: int64(all.Released), Sent: int64(all.Sent), Most: int64(all.DailyLimit), Held: all.IsHeld()}}, nil
+		Domains: int64(scan.Domains), Looked: int64(scan.Checked), Began: scan.Started.Std(), Done: scan.Done, Ended: scan.LastCompleted.Std(),
+		Wrong: count(findings.StateFaulty), Doubted: count(findings.StateUnconfirmed), Unknown: count(findings.StateUnknown), Removed: count(findings.StateRemoved),
+		Waiting: int64(summary.Pending), Leaving: int64(summary.Released), Sent: int64(summary.Sent), Most: int64(summary.DailyLimit), Held: summary.IsHeld()}}, nil
 }
 
-func (h *WatchHandler) listDNS(ctx context.Context, in *struct {
+func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
 	endpoint.Page
 	Account string `query:"account" doc:"filter by account"`
 	State   string `query:"state" enum:"wrong,doubted,unknown,removed" doc:"filter by state; doubted means unconfirmed"`
@@ -83,74 +83,74 @@ func (h *WatchHandler) listDNS(ctx context.Context, in *struct {
 	var login mail.Login
 	c := endpoint.CallerOf(ctx)
 	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
-		if login, err = endpoint.LoginOf(account); err != nil {
+		if login, err = endpoint.ParseLogin(account); err != nil {
 			return nil, err
 		}
-		if !c.Sees(login) {
-			return nil, c.NotHis()
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
 		}
-		if _, err := endpoint.AccountOf(h.Node.Directory(), account); err != nil {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), account); err != nil {
 			return nil, err
 		}
 	}
-	if DNSOff(h.DNS) != "" { // what is left of a watch that has ended is true no more
+	if DisabledReason(h.DNS) != "" { // what is left of a watch that has ended is true no more
 		return h.Streams.Stream(func(func(any) error) error { return nil }), nil
 	}
-	rd := h.DNS.Rows()
-	glance, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
+	rd := h.DNS.Findings()
+	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
 	if err != nil {
 		return nil, err
 	}
 	afterLogin, afterDomain, _ := strings.Cut(in.After, "/")
 	seq := func(errp *error) iter.Seq[findings.DomainStatus] {
-		return onlyState(in.State, endpoint.Pages(endpoint.PageRows, func(after *findings.DomainStatus, err *error) iter.Seq[findings.DomainStatus] {
+		return filterByState(in.State, endpoint.Paginate(endpoint.PageSize, func(after *findings.DomainStatus, err *error) iter.Seq[findings.DomainStatus] {
 			if after == nil {
 				return rd.Statuses(login, findings.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
 			}
 			return rd.Statuses(login, after.Key(), err)
 		}, errp))
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(w findings.DomainStatus) any { return watchOut(glance, &w) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(status findings.DomainStatus) any { return statusToWire(summary, &status) }), nil
 }
 
-// onlyState leaves out the rows of other states; without one, those that are right.
-func onlyState(wanted string, all iter.Seq[findings.DomainStatus]) iter.Seq[findings.DomainStatus] {
+// filterByState leaves out the rows of other states; without one, those that are right.
+func filterByState(want string, statuses iter.Seq[findings.DomainStatus]) iter.Seq[findings.DomainStatus] {
 	return func(yield func(findings.DomainStatus) bool) {
-		for w := range all {
-			state, _ := w.State()
-			if (string(state) == wanted || wanted == "" && state != findings.StateOK) && !yield(w) {
+		for status := range statuses {
+			state, _ := status.State()
+			if (string(state) == want || want == "" && state != findings.StateOK) && !yield(status) {
 				return
 			}
 		}
 	}
 }
 
-func (h *WatchHandler) getDNS(ctx context.Context, in *struct {
+func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	DNS bool `query:"dns" default:"true" doc:"look up the current DNS records"`
 }) (*endpoint.Response[wire.DNSDomain], error) {
-	d, err := endpoint.DomainOf(h.Node.Directory(), in.Domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	acct, err := endpoint.AccountOf(h.Node.Directory(), string(d.Login))
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(d.Login))
 	if err != nil {
 		return nil, err
 	}
-	if DNSOff(h.DNS) != "" || acct.Inactive != "" {
+	if DisabledReason(h.DNS) != "" || acct.Inactive != "" {
 		return &endpoint.Response[wire.DNSDomain]{Body: wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
 	}
-	rd := h.DNS.Rows()
-	glance, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
+	rd := h.DNS.Findings()
+	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
 	if err != nil {
 		return nil, err
 	}
-	w, err := rd.Status(findings.Key{Login: d.Login, Domain: d.Name})
+	status, err := rd.Status(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
 		return nil, err
 	}
-	w.Removed = 0 // if it was, it has been added again
-	out := watchOut(glance, &w)
+	status.Removed = 0 // if it was, it has been added again
+	out := statusToWire(summary, &status)
 	if in.DNS {
 		ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 		defer cancel()
@@ -158,32 +158,32 @@ func (h *WatchHandler) getDNS(ctx context.Context, in *struct {
 		if err != nil && mail.KindOf(err) != mail.Unavailable {
 			return nil, err
 		}
-		out.Live = findingsOut(live)
+		out.Live = findingsToWire(live)
 	}
 	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
 }
 
-func (h *WatchHandler) decideDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
-	if off := DNSOff(h.DNS); off != "" {
-		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+off)
+func (h *MonitorHandler) actOnDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
+	if reason := DisabledReason(h.DNS); reason != "" {
+		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+reason)
 	}
 	return nil, h.DNS.Decide(ctx, findings.Decide{Action: findings.Action(in.Body.Action), By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason})
 }
 
-func watchOut(glance *findings.Summary, w *findings.DomainStatus) wire.DNSDomain {
-	state, since := w.State()
-	faults := w.Faults
+func statusToWire(summary *findings.Summary, status *findings.DomainStatus) wire.DNSDomain {
+	state, since := status.State()
+	faults := status.Faults
 	if state == findings.StateUnconfirmed {
-		faults = w.Unconfirmed
+		faults = status.Unconfirmed
 	}
-	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Disposition(w))}
-	if len(w.Notified) > 0 {
-		out.Told, out.Reminded = w.NotifiedAt.Std(), w.Reminded
+	out := wire.DNSDomain{Domain: status.Domain, Login: status.Login, State: string(state), Since: since.Std(), Faults: findingsToWire(slices.Concat(faults, status.Unknown)), News: string(summary.Disposition(status))}
+	if len(status.Notified) > 0 {
+		out.Told, out.Reminded = status.NotifiedAt.Std(), status.Reminded
 	}
 	return out
 }
 
-func findingsOut(all findings.Findings) []wire.DNSRecord {
+func findingsToWire(all findings.Findings) []wire.DNSRecord {
 	out := []wire.DNSRecord{}
 	for _, f := range all {
 		state := findings.StateOK
@@ -192,14 +192,14 @@ func findingsOut(all findings.Findings) []wire.DNSRecord {
 		} else if f.Verdict.IsUnknown() {
 			state = findings.StateUnknown
 		}
-		out = append(out, wire.DNSRecord{Topic: string(f.Kind), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
+		out = append(out, wire.DNSRecord{Topic: string(f.Kind), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictTexts[f.Verdict],
 			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Expected...)})
 	}
 	return out
 }
 
-// verdictWords are for the provider's people. Letters and customers' pages have their own.
-var verdictWords = map[findings.Verdict]string{
+// verdictTexts are for the provider's people. Letters and customers' pages have their own.
+var verdictTexts = map[findings.Verdict]string{
 	findings.NoAnswer:        "the DNS lookup was inconclusive",
 	findings.Inconsistent:    "the resolvers disagree",
 	findings.NXDomain:        "the domain does not exist in DNS",

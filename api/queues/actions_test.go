@@ -16,7 +16,7 @@ import (
 )
 
 // A hold that waits for a session says so: else nobody knows whether the command hangs.
-func TestAnActionThatWaitsSaysForWhat(t *testing.T) {
+func TestWaitingActionReportsReason(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -25,30 +25,30 @@ func TestAnActionThatWaitsSaysForWhat(t *testing.T) {
 	node := spoolNode{store: store}
 	h := &ActionHandler{Node: node}
 	var items []spool.Item
-	node.apply(t, func(m *spool.Txn) error {
+	node.apply(t, func(txn *spool.Txn) error {
 		const text = "Subject: test\r\n\r\n"
 		target := spool.Target{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}
 		message := spool.Enqueue{Size: int64(len(text)), Targets: []spool.Target{target}}
-		out, err := m.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: message, Copies: []spool.Copy{{}}}, []byte(text))
+		out, err := txn.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: message, Copies: []spool.Copy{{}}}, []byte(text))
 		items = append(items, spool.Item{Queue: target.Queue, ID: out.ID})
 		return err
 	})
-	if got := h.whoSends(items); got != "" {
+	if got := h.describeActiveDelivery(items); got != "" {
 		t.Errorf("nobody sends, and yet %q", got)
 	}
-	node.apply(t, func(m *spool.Txn) error {
-		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
+	node.apply(t, func(txn *spool.Txn) error {
+		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: txn.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(txn)
 		return err
 	})
 	var lines []wire.Progress
 	emit := func(v any) error { lines = append(lines, v.(wire.Progress)); return nil }
-	at := &worker{h: h, Reporter: endpoint.NewReporter(emit, func() {})}
+	w := &actionWorker{h: h, Reporter: endpoint.NewReporter(emit, func() {})}
 	synctest.Test(t, func(t *testing.T) {
-		_, err := at.patiently(items, func() (spool.ActResult, error) { time.Sleep(20 * time.Second); return spool.ActResult{}, nil })
+		_, err := w.runReportingWait(items, func() (spool.ActResult, error) { time.Sleep(20 * time.Second); return spool.ActResult{}, nil })
 		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is delivering mail from account/jansen and has been asked to stop" {
 			t.Errorf("%+v, %v", lines, err)
 		}
-		if _, err := at.patiently(items, func() (spool.ActResult, error) { return spool.ActResult{}, nil }); err != nil || len(lines) != 1 {
+		if _, err := w.runReportingWait(items, func() (spool.ActResult, error) { return spool.ActResult{}, nil }); err != nil || len(lines) != 1 {
 			t.Errorf("one that is done at once is told of: %+v, %v", lines, err)
 		}
 	})
@@ -67,10 +67,10 @@ func (n spoolNode) apply(t *testing.T, command func(*spool.Txn) error) {
 	t.Helper()
 	batch := n.store.Begin()
 	tx := kv.NewOverlay(batch)
-	m := &spool.Txn{Tx: tx, Now: n.Now(), Settings: spool.DefaultSettings()}
-	m.NewID = func() mail.ID { return mail.NewID(1, 0) }
-	m.Charge = func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil }
-	if err := errors.Join(command(m), tx.Apply(), batch.Commit()); err != nil {
+	txn := &spool.Txn{Tx: tx, Now: n.Now(), Settings: spool.DefaultSettings()}
+	txn.NewID = func() mail.ID { return mail.NewID(1, 0) }
+	txn.Charge = func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil }
+	if err := errors.Join(command(txn), tx.Apply(), batch.Commit()); err != nil {
 		t.Fatal(err)
 	}
 }

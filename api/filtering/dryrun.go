@@ -32,16 +32,16 @@ type Filter interface {
 
 // Limits of messages that are shown to the filter.
 const (
-	maxShown  = 64 << 20    // bytes of one
-	MaxShows  = 4           // that are in memory at a time
-	trialTime = time.Minute // for the look at one, as long as for real mail
+	maxSampleBytes       = 64 << 20    // bytes of one
+	MaxConcurrentSamples = 4           // that are in memory at a time
+	dryRunTimeout        = time.Minute // for the look at one, as long as for real mail
 )
 
 // SampleHandler tests the filter and trains the classifier on sample messages.
 type SampleHandler struct {
 	Node         Node
 	Filter       Filter
-	MessageSlots chan struct{} // semaphore with capacity MaxShows
+	MessageSlots chan struct{} // semaphore with capacity MaxConcurrentSamples
 
 	Search  *queues.Search
 	Streams *endpoint.Streamer
@@ -50,20 +50,20 @@ type SampleHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *SampleHandler) Register(a huma.API) {
 	const tag = "filter"
-	try := endpoint.Operation("POST", "/filter/trials", tag, "try-filter",
+	dryRunOp := endpoint.Operation("POST", "/filter/trials", tag, "try-filter",
 		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", endpoint.ScopeAdmin)
-	try.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"message/rfc822": {}, "application/mbox": {}}}
-	endpoint.Register(a, try, h.tryFilter)
-	teach := endpoint.Operation("POST", "/filter/lessons", tag, "teach-filter",
+	dryRunOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"message/rfc822": {}, "application/mbox": {}}}
+	endpoint.Register(a, dryRunOp, h.dryRunFilter)
+	trainOp := endpoint.Operation("POST", "/filter/lessons", tag, "teach-filter",
 		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	teach.RequestBody = try.RequestBody
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, teach), h.teachFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("POST", "/messages/{id}/lesson", tag, "teach-message",
-		"Train the classifier on a queued, quarantined or removed message as spam or ham", endpoint.ScopeAdmin)), h.teachMessage)
+	trainOp.RequestBody = dryRunOp.RequestBody
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, trainOp), h.trainFromUpload)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/messages/{id}/lesson", tag, "teach-message",
+		"Train the classifier on a queued, quarantined or removed message as spam or ham", endpoint.ScopeAdmin)), h.trainFromStored)
 }
 
-// TrialQuery says how a message would come. What it leaves out is taken from the header.
-type TrialQuery struct {
+// DryRunQuery says how a message would come. What it leaves out is taken from the header.
+type DryRunQuery struct {
 	To     string `query:"to" doc:"envelope recipient"`
 	Domain string `query:"domain" doc:"a customer domain, as an alternative to the to parameter; uses that domain's recipient from the headers, or else its postmaster"`
 	From   string `query:"from" doc:"envelope sender; <> for the null sender"`
@@ -71,7 +71,7 @@ type TrialQuery struct {
 	Helo   string `query:"helo" maxLength:"255" doc:"HELO name of the SMTP client"`
 }
 
-func (q *TrialQuery) inquiry() (out policy.DryRunRequest, err error) {
+func (q *DryRunQuery) parse() (out policy.DryRunRequest, err error) {
 	if out.Helo = q.Helo; strings.ContainsAny(q.Helo, "\r\n\x00") {
 		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
 	}
@@ -84,7 +84,7 @@ func (q *TrialQuery) inquiry() (out policy.DryRunRequest, err error) {
 		if q.To != "" {
 			return out, mail.Fail(mail.Invalid, "the parameters to and domain cannot be combined")
 		}
-		if out.Domain, err = endpoint.DomainNameOf(q.Domain); err != nil {
+		if out.Domain, err = endpoint.ParseDomain(q.Domain); err != nil {
 			return out, err
 		}
 	}
@@ -106,93 +106,93 @@ func (q *TrialQuery) inquiry() (out policy.DryRunRequest, err error) {
 	return out, nil
 }
 
-func (h *SampleHandler) tryFilter(ctx context.Context, in *TrialQuery) (*huma.StreamResponse, error) {
-	q, err := in.inquiry()
+func (h *SampleHandler) dryRunFilter(ctx context.Context, in *DryRunQuery) (*huma.StreamResponse, error) {
+	q, err := in.parse()
 	if err != nil {
 		return nil, err
 	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
-		file := h.Streams.Upload(hctx)
+		file := h.Streams.UploadReader(hctx)
 		h.Streams.Stream(func(emit func(any) error) error {
-			return h.shown(ctx, file, func(text policy.Message) error {
-				ctx, cancel := context.WithTimeout(ctx, trialTime)
+			return h.forEachMessage(ctx, file, func(msg policy.Message) error {
+				ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 				defer cancel()
-				t, err := h.Filter.DryRun(ctx, q, text)
+				result, err := h.Filter.DryRun(ctx, q, msg)
 				if err != nil {
 					return err
 				}
-				return emit(trialOut(&t))
+				return emit(dryRunToWire(&result))
 			})
 		}).Body(hctx)
 	}}, nil
 }
 
-// shown gives the messages of a file one by one. The file is read as people save it.
-func (h *SampleHandler) shown(ctx context.Context, file io.Reader, do func(policy.Message) error) error {
+// forEachMessage gives the messages of a file one by one. The file is read as people save it.
+func (h *SampleHandler) forEachMessage(ctx context.Context, file io.Reader, fn func(policy.Message) error) error {
 	select {
 	case h.MessageSlots <- struct{}{}:
 		defer func() { <-h.MessageSlots }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for b, err := range textfile.Messages(file, maxShown) {
+	for b, err := range textfile.Messages(file, maxSampleBytes) {
 		if err != nil {
-			var long *http.MaxBytesError
-			if errors.Is(err, textfile.ErrNotMessage) || errors.As(err, &long) {
+			var tooLarge *http.MaxBytesError
+			if errors.Is(err, textfile.ErrNotMessage) || errors.As(err, &tooLarge) {
 				err = endpoint.Invalid(err)
 			}
 			return err
 		}
-		if err := do(textOf(b)); err != nil {
+		if err := fn(messageFromBytes(b)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func textOf(b []byte) policy.Message {
+func messageFromBytes(b []byte) policy.Message {
 	return policy.Message{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
 }
 
-func trialOut(t *policy.DryRunResult) wire.FilterTrial {
-	out := wire.FilterTrial{Helo: t.Client.Helo, From: cmp.Or(string(t.Client.From), wire.NullSender), To: string(t.To), Account: t.Login, Guessed: t.FromHeader,
-		Filtered: t.Filtered, Stages: make([]wire.FilterStage, 0, len(t.Steps))}
-	if a := t.Client.Addr.Addr(); a.IsValid() {
+func dryRunToWire(result *policy.DryRunResult) wire.FilterTrial {
+	out := wire.FilterTrial{Helo: result.Client.Helo, From: cmp.Or(string(result.Client.From), wire.NullSender), To: string(result.To), Account: result.Login, Guessed: result.FromHeader,
+		Filtered: result.Filtered, Stages: make([]wire.FilterStage, 0, len(result.Steps))}
+	if a := result.Client.Addr.Addr(); a.IsValid() {
 		out.Client = a.String()
 	}
-	if r := t.FirstRejection(); r != nil {
+	if r := result.FirstRejection(); r != nil {
 		out.Reply = r.String()
 	}
-	if t.Filtered {
-		out.Verdict, out.Score, out.Why = t.Verdict.String(), endpoint.Tenth(t.Score), t.Reason
-		if t.Reply.Code != 0 {
-			out.Answer = t.Reply.String()
+	if result.Filtered {
+		out.Verdict, out.Score, out.Why = result.Verdict.String(), endpoint.RoundTenth(result.Score), result.Reason
+		if result.Reply.Code != 0 {
+			out.Answer = result.Reply.String()
 		} else {
-			out.Fields = t.PrependHeaders
+			out.Fields = result.PrependHeaders
 		}
 	}
-	for i := range t.Steps {
-		step := &t.Steps[i]
-		st := wire.FilterStage{Name: step.Name, Took: step.Duration, Memory: step.Memory}
+	for i := range result.Steps {
+		step := &result.Steps[i]
+		stage := wire.FilterStage{Name: step.Name, Took: step.Duration, Memory: step.Memory}
 		if r := step.Rejection; r != nil {
-			st.Reply = r.String()
-			st.Found = notEmpty(st.Found, r.Detail)
+			stage.Reply = r.String()
+			stage.Found = appendNonEmpty(stage.Found, r.Detail)
 		}
 		for _, f := range step.Findings {
-			st.Score += f.Score
+			stage.Score += f.Score
 			note := f.Note
 			if f.Class == policy.HasFile {
 				note += " [" + f.Setting + "]"
 			}
-			st.Found = notEmpty(st.Found, note)
+			stage.Found = appendNonEmpty(stage.Found, note)
 		}
-		st.Score, st.Found = endpoint.Tenth(st.Score), notEmpty(st.Found, step.Note)
-		out.Stages = append(out.Stages, st)
+		stage.Score, stage.Found = endpoint.RoundTenth(stage.Score), appendNonEmpty(stage.Found, step.Note)
+		out.Stages = append(out.Stages, stage)
 	}
 	return out
 }
 
-func notEmpty(list []string, text string) []string {
+func appendNonEmpty(list []string, text string) []string {
 	if text == "" {
 		return list
 	}

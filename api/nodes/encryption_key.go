@@ -12,16 +12,16 @@ import (
 
 // RegisterKey adds the key endpoints to the API.
 func (h *ClusterHandler) RegisterKey(a huma.API) {
-	endpoint.Register(a, endpoint.RecentOnly(endpoint.Needs(endpoint.AnyRows, endpoint.Operation("POST", "/key/exchange", "status", "exchange-key",
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/key/exchange", "status", "exchange-key",
 		"Rotate this node's encryption key to the first key from its key file or command, with a new data key; "+
-			"files are re-encrypted in the background", endpoint.ScopeAdmin))), h.exchangeKey)
+			"files are re-encrypted in the background", endpoint.ScopeAdmin))), h.rotateKey)
 }
 
-func (h *ClusterHandler) exchangeKey(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Encryption], error) {
-	if h.ExchangeKey == nil {
+func (h *ClusterHandler) rotateKey(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Encryption], error) {
+	if h.RotateKey == nil {
 		return nil, mail.Fail(mail.Conflict, "encryption at rest is not enabled on this server")
 	}
-	e, err := h.ExchangeKey()
+	e, err := h.RotateKey()
 	if err != nil {
 		return nil, err
 	}

@@ -22,43 +22,43 @@ import (
 	"bsmtpd/test/external"
 )
 
-func open(text string) *mimeparse.Message {
-	return mimeparse.Open(strings.NewReader(text), mimeparse.Primary)
+func open(raw string) *mimeparse.Message {
+	return mimeparse.Open(strings.NewReader(raw), mimeparse.Primary)
 }
 
-func read(t testing.TB, text string) (l wire.Letter) {
+func read(t testing.TB, raw string) (l wire.Letter) {
 	t.Helper()
-	if err := Read(open(text), &l); err != nil {
+	if err := Read(open(raw), &l); err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-var cleaner = NewCleaner()
+var sanitizer = NewSanitizer()
 
-// page is what stands in the body of one.
-func page(t testing.TB, text string, remote bool) string {
+// renderPage is what stands in the body of one.
+func renderPage(t testing.TB, raw string, remote bool) string {
 	t.Helper()
-	p, err := cleaner.Page(open(text))
+	p, err := sanitizer.Page(open(raw))
 	var b strings.Builder
 	if err != nil || p.Write(&b, remote) != nil {
 		t.Fatal(err)
 	}
-	return strings.TrimSuffix(strings.TrimPrefix(b.String(), pageTop), "</body></html>\n")
+	return strings.TrimSuffix(strings.TrimPrefix(b.String(), pageHeader), "</body></html>\n")
 }
 
-func multipart(kind string, all ...string) string {
-	return "Content-Type: multipart/" + kind + "; boundary=" + kind + "\r\n\r\n--" + kind + "\r\n" + strings.Join(all, "\r\n--"+kind+"\r\n") + "\r\n--" + kind + "--\r\n"
+func multipart(kind string, parts ...string) string {
+	return "Content-Type: multipart/" + kind + "; boundary=" + kind + "\r\n\r\n--" + kind + "\r\n" + strings.Join(parts, "\r\n--"+kind+"\r\n") + "\r\n--" + kind + "--\r\n"
 }
 
 const (
-	asHTML = "Content-Type: text/html\r\n\r\n"
-	aGIF   = "Content-Type: application/octet-stream\r\nContent-ID: <a@b>\r\n\r\nGIF89a"
-	anSVG  = "Content-Type: image/png\r\nContent-ID: <svg>\r\n\r\n<svg onload='x()'/>"
+	htmlHeader = "Content-Type: text/html\r\n\r\n"
+	gifPart    = "Content-Type: application/octet-stream\r\nContent-ID: <a@b>\r\n\r\nGIF89a"
+	svgPart    = "Content-Type: image/png\r\nContent-ID: <svg>\r\n\r\n<svg onload='x()'/>"
 )
 
-// harmless fails unless a browser finds nothing in a page that runs or loads.
-func harmless(t testing.TB, page string) {
+// assertSafeHTML fails unless a browser finds nothing in a page that runs or loads.
+func assertSafeHTML(t testing.TB, page string) {
 	t.Helper()
 	root, err := html.Parse(strings.NewReader(page))
 	if err != nil {
@@ -73,7 +73,7 @@ func harmless(t testing.TB, page string) {
 		}
 		for _, a := range n.Attr {
 			scheme, _, _ := strings.Cut(a.Val, ":")
-			if strings.HasPrefix(a.Key, "on") || a.Key == "srcset" || a.Key == "background" || a.Key == "src" && !aPicture.MatchString(a.Val) ||
+			if strings.HasPrefix(a.Key, "on") || a.Key == "srcset" || a.Key == "background" || a.Key == "src" && !dataImageRE.MatchString(a.Val) ||
 				a.Key == "href" && !slices.Contains([]string{"http", "https", "mailto", "tel"}, scheme) ||
 				a.Key == "style" && (strings.Contains(strings.ToLower(a.Val), "url(") || strings.Contains(a.Val, `\`)) {
 				t.Fatalf("%s=%q in %.500s", a.Key, a.Val, page)
@@ -82,7 +82,7 @@ func harmless(t testing.TB, page string) {
 	}
 }
 
-var cleaned = [][2]string{
+var sanitizeCases = [][2]string{
 	{`<b onclick="x()">a</b><script>x()</script><style>b{}</style>`, `<b>a</b>`},
 	{`<svg><image href="https://spy.example/"/><a href="https://x.example">b</a></svg>a`, `a`},
 	{`<base href="https://x.example"><meta http-equiv=refresh content=0><form action=/x><input>a</form>`, `a`},
@@ -95,39 +95,39 @@ var cleaned = [][2]string{
 	{`<img src="cid:a%40b"><img src="cid:svg"><img src="data:image/svg+xml;base64,AA">`, `<img src="data:image/gif;base64,R0lGODlh"><img><img>`},
 }
 
-func TestWhatIsLeftOfHTML(t *testing.T) {
-	for _, c := range cleaned {
-		if got := page(t, multipart("related", asHTML+c[0], aGIF, anSVG), false); got != c[1] {
+func TestSanitizeHTML(t *testing.T) {
+	for _, c := range sanitizeCases {
+		if got := renderPage(t, multipart("related", htmlHeader+c[0], gifPart, svgPart), false); got != c[1] {
 			t.Errorf("%s\n got %s\nwant %s", c[0], got, c[1])
 		}
 	}
-	spy := asHTML + `<img src="http://spy.example/a"><img src="/my/">`
-	if got := page(t, spy, true); got != `<img src="https://spy.example/a"><img>` || !read(t, spy).Pictures {
+	tracker := htmlHeader + `<img src="http://spy.example/a"><img src="/my/">`
+	if got := renderPage(t, tracker, true); got != `<img src="https://spy.example/a"><img>` || !read(t, tracker).Pictures {
 		t.Errorf("with pictures: %s", got)
 	}
 }
 
 func FuzzPage(f *testing.F) {
-	for _, c := range cleaned {
-		f.Add(multipart("related", asHTML+c[0], aGIF))
+	for _, c := range sanitizeCases {
+		f.Add(multipart("related", htmlHeader+c[0], gifPart))
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		harmless(t, page(t, text, false))
+		assertSafeHTML(t, renderPage(t, text, false))
 		read(t, text)
 	})
 }
 
-func TestWhatPeopleReadOfAMessage(t *testing.T) {
-	both := multipart("alternative", "\r\nplain", asHTML+"<p>rich")
+func TestDisplayedText(t *testing.T) {
+	both := multipart("alternative", "\r\nplain", htmlHeader+"<p>rich")
 	for _, c := range []struct{ name, message, text, page string }{
 		{"two forms and a footer", multipart("mixed", both, "\r\nfoot <er>"), "plain\n\nfoot <er>", "<p>rich<pre>foot &lt;er&gt;</pre>"},
-		{"an empty plain form", multipart("alternative", "\r\n ", asHTML+"<p>rich"), "rich", "<p>rich"},
+		{"an empty plain form", multipart("alternative", "\r\n ", htmlHeader+"<p>rich"), "rich", "<p>rich"},
 		{"a charset", "Content-Type: text/html; charset=koi8-r\r\n\r\n\xc4\xc1", "да", "да"},
-		{"none", asHTML + "caf\xe9", "café", "café"},
+		{"none", htmlHeader + "caf\xe9", "café", "café"},
 		{"no such boundary", "Content-Type: multipart/mixed; boundary=x\r\n\r\nall the same", "all the same", "<pre>all the same</pre>"},
 		{"a message in it", "Content-Type: message/rfc822\r\n\r\nSubject: in\r\n\r\nner", "----------\nSubject: in\n\nner", "<pre>----------\nSubject: in</pre><pre>ner</pre>"},
 	} {
-		if text, page := read(t, c.message).Text, page(t, c.message, false); text != c.text || page != c.page {
+		if text, page := read(t, c.message).Text, renderPage(t, c.message, false); text != c.text || page != c.page {
 			t.Errorf("%s: %q and %q", c.name, text, page)
 		}
 	}
@@ -146,14 +146,14 @@ func TestRealMailShowsSomething(t *testing.T) {
 			}
 			text := string(data)
 			l := read(t, text)
-			harmless(t, page(t, text, false))
+			assertSafeHTML(t, renderPage(t, text, false))
 			view, _ := open(text).Summarize()
-			has := slices.ContainsFunc(view.Texts, func(t mimeparse.Text) bool { return strings.TrimSpace(t.Text) != "" })
-			if !utf8.ValidString(l.Text+l.Subject) || has && l.Text == "" {
+			hasText := slices.ContainsFunc(view.Texts, func(t mimeparse.Text) bool { return strings.TrimSpace(t.Text) != "" })
+			if !utf8.ValidString(l.Text+l.Subject) || hasText && l.Text == "" {
 				t.Errorf("%s reads %.100q", path, l.Text)
 			}
 			for _, f := range l.Files {
-				if content, name := File(open(text), f.Part); content == nil || name != f.Name {
+				if content, name := Attachment(open(text), f.Part); content == nil || name != f.Name {
 					t.Errorf("%s: %+v is %q", path, f, name)
 				}
 			}
@@ -164,7 +164,7 @@ func TestRealMailShowsSomething(t *testing.T) {
 
 func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	large := func() *mimeparse.Message {
-		all := []io.Reader{strings.NewReader(strings.TrimSuffix(multipart("related", asHTML+`<img src="cid:a@b">`, aGIF), "--related--\r\n"))}
+		all := []io.Reader{strings.NewReader(strings.TrimSuffix(multipart("related", htmlHeader+`<img src="cid:a@b">`, gifPart), "--related--\r\n"))}
 		megabyte := strings.Repeat(strings.Repeat("x", 1022)+"\r\n", 1024)
 		for range 50 {
 			all = append(all, strings.NewReader(megabyte))
@@ -175,53 +175,53 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	var l wire.Letter
 	err := Read(large(), &l)
-	p, perr := cleaner.Page(large())
+	p, perr := sanitizer.Page(large())
 	runtime.ReadMemStats(&after)
-	if took := after.TotalAlloc - before.TotalAlloc; err != nil || perr != nil || len(p.pictures) != 0 || l.Files[0].Size < 50<<20 || took > 45<<20 {
-		t.Errorf("%v, %v, %+v, %d MiB", err, perr, l.Files, took>>20)
+	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || perr != nil || len(p.images) != 0 || l.Files[0].Size < 50<<20 || allocated > 45<<20 {
+		t.Errorf("%v, %v, %+v, %d MiB", err, perr, l.Files, allocated>>20)
 	}
-	often := multipart("related", asHTML+strings.Repeat(`<img src="cid:a@b">`, 100), aGIF+strings.Repeat("x", 1<<20))
-	if n := len(page(t, often, false)); n > 2*maxPictures {
+	repeated := multipart("related", htmlHeader+strings.Repeat(`<img src="cid:a@b">`, 100), gifPart+strings.Repeat("x", 1<<20))
+	if n := len(renderPage(t, repeated, false)); n > 2*maxImageBytes {
 		t.Errorf("a picture that stands a hundred times makes %d bytes", n)
 	}
 }
 
-func TestNothingThatIsTypedBecomesAField(t *testing.T) {
-	const more = "\r\nBcc: thief@else.example\r\n\r\nx"
+func TestComposePreventsHeaderInjection(t *testing.T) {
+	const injection = "\r\nBcc: thief@else.example\r\n\r\nx"
 	good := wire.Draft{From: "Kees Jänsen <kees@jansen.example>", To: `"Smit, Anna" <anna@bäcker.example>; b@else.example`, Cc: "b@else.example",
-		Subject: strings.Repeat("é", 200) + more, Text: ".\nÜ " + strings.Repeat("long ", 400), References: "<a@b>" + more + "<c@d>"}
-	w, err := Write(good, time.Now())
+		Subject: strings.Repeat("é", 200) + injection, Text: ".\nÜ " + strings.Repeat("long ", 400), References: "<a@b>" + injection + "<c@d>"}
+	w, err := Compose(good, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := netmail.ReadMessage(bytes.NewReader(w.Text))
+	m, err := netmail.ReadMessage(bytes.NewReader(w.Data))
 	if err != nil || m.Header.Get("Bcc") != "" || m.Header.Get("In-Reply-To") != "<c@d>" || m.Header.Get("References") != "<a@b> <c@d>" {
-		t.Fatalf("%v\n%s", err, w.Text)
+		t.Fatalf("%v\n%s", err, w.Data)
 	}
-	l := read(t, string(w.Text))
+	l := read(t, string(w.Data))
 	if !slices.Equal(w.To, []mail.Address{"anna@xn--bcker-gra.example", "b@else.example"}) || l.From.Name != "Kees Jänsen" || l.To[0].Name != "Smit, Anna" ||
 		l.Text != strings.TrimSpace(good.Text) || !strings.HasPrefix(l.Subject, strings.Repeat("é", 200)) {
 		t.Errorf("%v %+v", w.To, l)
 	}
-	for line := range bytes.Lines(w.Text) {
+	for line := range bytes.Lines(w.Data) {
 		if len(line) > 100 {
 			t.Errorf("a long line: %s", line)
 		}
 	}
-	for _, to := range []string{"a@else.example" + more, "\"a" + more + "\"@else.example", "=?utf-8?q?a=0D=0ABcc=3A_x?= <a@else.example>", "", "anna"} {
+	for _, to := range []string{"a@else.example" + injection, "\"a" + injection + "\"@else.example", "=?utf-8?q?a=0D=0ABcc=3A_x?= <a@else.example>", "", "anna"} {
 		d := wire.Draft{From: good.From, To: to}
-		if w, err := Write(d, time.Now()); err == nil && bytes.Contains(w.Text, []byte("\nBcc")) || err != nil && !strings.HasPrefix(err.Error(), "to: ") {
+		if w, err := Compose(d, time.Now()); err == nil && bytes.Contains(w.Data, []byte("\nBcc")) || err != nil && !strings.HasPrefix(err.Error(), "to: ") {
 			t.Errorf("%q: %v", to, err)
 		}
 	}
 }
 
-func TestAnAnswerGoesToAllButWhoWritesIt(t *testing.T) {
+func TestReplyAllExcludesSelf(t *testing.T) {
 	text := "From: anna@else.example\r\nReply-To: \"List, \\\"the\\\"\" <list@else.example>\r\nTo: Kees@jansen.example, list@else.example\r\nCc: piet@jansen.example\r\n" +
 		"Subject: RE: x\r\nMessage-ID: <2@else>\r\nReferences: <1@else>\r\n\r\na\r\n\r\nb\r\n"
 	l := read(t, text)
 	l.Recipient = "kees@jansen.example"
-	d := Answer(&l, open(text).Header, true, func(a mail.Address) bool { return a.Domain() == "jansen.example" })
+	d := Reply(&l, open(text).Header, true, func(a mail.Address) bool { return a.Domain() == "jansen.example" })
 	want := wire.Draft{To: `"List, \"the\"" <list@else.example>`, Cc: "piet@jansen.example", Subject: "RE: x", Text: "> a\n>\n> b\n", References: "<1@else> <2@else>"}
 	if d != want {
 		t.Errorf("%+v", d)

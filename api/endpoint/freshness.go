@@ -25,8 +25,8 @@ type Replica interface {
 
 // Bounds of waiting for the others before a call is answered.
 const (
-	FreshTime  = 3 * time.Second // several elections
-	StatusTime = time.Second     // the same of a call that is answered anyhow
+	CatchUpTimeout    = 3 * time.Second // several elections
+	BestEffortTimeout = time.Second     // the same of a call that is answered anyhow
 )
 
 // Freshness is what a call needs of the rows before it reads them. Calls that change
@@ -34,16 +34,16 @@ const (
 type Freshness int
 
 const (
-	UpToDate Freshness = iota // what was committed before the call, or an error
-	IfCan                     // the same if it comes soon, else what there is; see LagOf
-	AnyRows                   // the call reads no rows, or does not mind
+	UpToDate   Freshness = iota // what was committed before the call, or an error
+	BestEffort                  // the same if it comes soon, else what there is; see LagError
+	AllowStale                  // the call reads no rows, or does not mind
 )
 
-const FreshMeta = "fresh"
+const FreshnessMeta = "fresh"
 
-// Needs says what a call needs of the rows, if it is not UpToDate.
-func Needs(f Freshness, op huma.Operation) huma.Operation {
-	op.Metadata[FreshMeta] = f
+// WithFreshness says what a call needs of the rows, if it is not UpToDate.
+func WithFreshness(f Freshness, op huma.Operation) huma.Operation {
+	op.Metadata[FreshnessMeta] = f
 	return op
 }
 
@@ -52,15 +52,15 @@ type (
 	LagKey   struct{} // error: why the rows may be old, of a call that is answered anyhow
 )
 
-// LagOf says why the rows that a call of IfCan reads may be old; nil: they are not.
-func LagOf(ctx context.Context) error {
+// LagError says why the rows that a call of BestEffort reads may be old; nil: they are not.
+func LagError(ctx context.Context) error {
 	err, _ := ctx.Value(LagKey{}).(error)
 	return err
 }
 
-// TakeStale takes the parameter of all calls that read from the query, so that none
+// ExtractStaleParam takes the parameter of all calls that read from the query, so that none
 // has to name it.
-func TakeStale(next http.Handler) http.Handler {
+func ExtractStaleParam(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		if !q.Has(wire.StaleParam) {
@@ -84,20 +84,20 @@ func TakeStale(next http.Handler) http.Handler {
 	})
 }
 
-// staleDoc tells the OpenAPI document of the parameter that TakeStale takes.
-func staleDoc(op *huma.Operation) {
-	if f, _ := op.Metadata[FreshMeta].(Freshness); f != AnyRows && op.Method == http.MethodGet {
+// documentStaleParam tells the OpenAPI document of the parameter that ExtractStaleParam takes.
+func documentStaleParam(op *huma.Operation) {
+	if f, _ := op.Metadata[FreshnessMeta].(Freshness); f != AllowStale && op.Method == http.MethodGet {
 		op.Parameters = append(op.Parameters, &huma.Param{Name: wire.StaleParam, In: "query", Schema: &huma.Schema{Type: huma.TypeBoolean},
 			Description: "if true, read this node's local state even if it is out of date; the " + wire.AsOfHeader + " header reports how current it is"})
 	}
 }
 
-func WaitFresh(ctx context.Context, replica Replica, need Freshness) error {
-	limit := FreshTime
-	if need == IfCan {
-		limit = StatusTime
+func WaitFresh(ctx context.Context, replica Replica, freshness Freshness) error {
+	timeout := CatchUpTimeout
+	if freshness == BestEffort {
+		timeout = BestEffortTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return replica.CatchUp(ctx)
 }

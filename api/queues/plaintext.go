@@ -10,24 +10,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// plainText bounds what is shown of a message's text.
-const plainText = 64 << 10 // bytes
+// maxPlainTextBytes bounds what is shown of a message's text.
+const maxPlainTextBytes = 64 << 10 // bytes
 
 // writePlain writes the text of a message as people read it, without pictures and files, of which it
 // gives the names. Where a message says the same as text and as HTML, that is the text.
 func writePlain(w io.Writer, r io.Reader) error {
 	m := mimeparse.Open(r, mimeparse.Primary)
-	var plain, html, files []string
-	left := plainText
+	var plain, html, attachments []string
+	remaining := maxPlainTextBytes
 	for p := m.Next(); p != nil; p = m.Next() {
 		names := p.Names()
 		switch {
 		case p.Kind != mimeparse.Leaf:
 		case !p.IsText() || p.Disposition == "attachment" || len(names) > 0:
-			files = append(files, strings.Join(append(names, p.Type), ", "))
-		case left > 0:
-			t := p.ReadText(left)
-			left -= len(t.Text)
+			attachments = append(attachments, strings.Join(append(names, p.Type), ", "))
+		case remaining > 0:
+			t := p.ReadText(remaining)
+			remaining -= len(t.Text)
 			if t.HTML {
 				html = append(html, t.Text)
 			} else {
@@ -39,10 +39,10 @@ func writePlain(w io.Writer, r io.Reader) error {
 	if text == "" {
 		text = strings.TrimSpace(strings.Join(html, "\n\n"))
 	}
-	if left <= 0 {
+	if remaining <= 0 {
 		text += "\n\n[truncated]"
 	}
-	for _, f := range files {
+	for _, f := range attachments {
 		text += "\n[attachment: " + f + "]"
 	}
 	if _, err := fmt.Fprintln(w, text); err != nil {
@@ -51,13 +51,13 @@ func writePlain(w io.Writer, r io.Reader) error {
 	return m.Err()
 }
 
-// introduce adds by what people know a message again. A damaged text has none.
-func (h *MessageHandler) introduce(m *spool.Message, out *wire.Message) {
-	text, err := h.Node.Spool().Open(m)
+// addHeaderFields adds by what people know a message again. A damaged text has none.
+func (h *MessageHandler) addHeaderFields(m *spool.Message, out *wire.Message) {
+	content, err := h.Node.Spool().Open(m)
 	if err != nil {
 		return
 	}
-	defer text.Close()
-	header := mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.Primary).Header
+	defer content.Close()
+	header := mimeparse.Open(io.LimitReader(content, maxHeaderBytes), mimeparse.Primary).Header
 	out.From, out.Subject, out.MessageID = header.Decoded("From"), header.Decoded("Subject"), strings.TrimSpace(header.Get("Message-ID"))
 }

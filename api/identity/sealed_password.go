@@ -19,9 +19,9 @@ import (
 // encrypted with a key derived from the session token, of which the server stores only a hash.
 
 const (
-	sealedBlock  = 64              // passwords are padded to a multiple of this, which hides their length
-	sealedEnd    = 0x80            // separates a password from its padding (ISO/IEC 7816-4)
-	leaveTimeout = 3 * time.Second // for deleting a session whose password was rejected
+	paddingBlockSize  = 64              // passwords are padded to a multiple of this, which hides their length
+	paddingMarker     = 0x80            // separates a password from its padding (ISO/IEC 7816-4)
+	endSessionTimeout = 3 * time.Second // for deleting a session whose password was rejected
 )
 
 // tokenCipher returns the cipher and nonce of a token. A token encrypts only one password, so the nonce can be fixed.
@@ -50,8 +50,8 @@ func sealPassword(token string, password credentials.Cleartext) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	padded := make([]byte, (len(password)/sealedBlock+1)*sealedBlock)
-	padded[copy(padded, password)] = sealedEnd
+	padded := make([]byte, (len(password)/paddingBlockSize+1)*paddingBlockSize)
+	padded[copy(padded, password)] = paddingMarker
 	return aead.Seal(nil, nonce, padded, nil), nil
 }
 
@@ -65,7 +65,7 @@ func OpenPassword(token string, sealed []byte) (credentials.Cleartext, error) {
 		return "", err
 	}
 	padded, err := aead.Open(nil, nonce, sealed, nil)
-	end := bytes.LastIndexByte(padded, sealedEnd)
+	end := bytes.LastIndexByte(padded, paddingMarker)
 	if err != nil || end < 0 {
 		return "", mail.Fail(mail.Denied, "the session record is corrupt; log in again")
 	}
@@ -74,18 +74,18 @@ func OpenPassword(token string, sealed []byte) (credentials.Cleartext, error) {
 
 // RecheckSession returns mail.Denied if RADIUS no longer accepts the password that opened a session. It then deletes
 // the session, so that it ends on all nodes.
-func (h *SessionHandler) RecheckSession(ctx context.Context, one *users.Session, token string) error {
-	password, err := OpenPassword(token, one.SealedPassword)
+func (h *SessionHandler) RecheckSession(ctx context.Context, session *users.Session, token string) error {
+	password, err := OpenPassword(token, session.SealedPassword)
 	if password == "" {
 		return err
 	}
-	if err := h.Gate.Recheck(ctx, one.Principal.Account(), password, one.Since.Std()); mail.KindOf(err) != mail.Denied {
+	if err := h.Auth.Recheck(ctx, session.Principal.Account(), password, session.Since.Std()); mail.KindOf(err) != mail.Denied {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endSessionTimeout)
 	defer cancel()
-	if _, err := command.Propose(ctx, h.People, users.EndSessions{Digest: one.Digest}); err != nil {
-		h.Log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(one.Principal), "error", err)
+	if _, err := command.Propose(ctx, h.Store, users.EndSessions{Digest: session.Digest}); err != nil {
+		h.Log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(session.Principal), "error", err)
 	}
-	return NewPasswordSince()
+	return PasswordChangedError()
 }

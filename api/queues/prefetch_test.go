@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// upTo gives 0, 1, … below n, and then an error.
-func upTo(n int, failure error) func(errp *error) iter.Seq[int] {
+// countThenFail gives 0, 1, … below n, and then an error.
+func countThenFail(n int, failure error) func(errp *error) iter.Seq[int] {
 	return func(errp *error) iter.Seq[int] {
 		return func(yield func(int) bool) {
 			for i := range n {
@@ -21,12 +21,12 @@ func upTo(n int, failure error) func(errp *error) iter.Seq[int] {
 	}
 }
 
-func TestWhatIsMadeAheadComesInOrderWithItsError(t *testing.T) {
+func TestPrefetchPreservesOrderAndError(t *testing.T) {
 	failure := errors.New("the disk fails")
-	for _, n := range []int{0, 1, aheadBatch, 5*aheadBatch + 3} {
+	for _, n := range []int{0, 1, prefetchBatchSize, 5*prefetchBatchSize + 3} {
 		var err error
 		next := 0
-		for v := range ahead(upTo(n, failure), &err) {
+		for v := range prefetch(countThenFail(n, failure), &err) {
 			if v != next || err != nil {
 				t.Fatalf("%d of %d came as %d, %v", next, n, v, err)
 			}
@@ -40,15 +40,15 @@ func TestWhatIsMadeAheadComesInOrderWithItsError(t *testing.T) {
 
 // Whoever reads no further leaves no goroutine behind, and a bug ends the sequence
 // only.
-func TestWhatIsMadeAheadEndsWithItsReader(t *testing.T) {
+func TestPrefetchStopsWithConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var err error
-		for v := range ahead(upTo(1_000_000, nil), &err) {
+		for v := range prefetch(countThenFail(1_000_000, nil), &err) {
 			if v == 10 {
 				break
 			}
 		}
-		for range ahead(func(*error) iter.Seq[int] { return func(func(int) bool) { panic("oops") } }, &err) {
+		for range prefetch(func(*error) iter.Seq[int] { return func(func(int) bool) { panic("oops") } }, &err) {
 			t.Error("a value came")
 		}
 		if err == nil {

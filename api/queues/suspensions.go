@@ -22,27 +22,27 @@ type SuspensionHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *SuspensionHandler) Register(a huma.API) {
 	const tag = "delivery"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.OfCaller, endpoint.Operation("GET", "/delivery/suspensions", tag, "list-suspensions", "List delivery suspensions", endpoint.ScopeRead)), h.listSuspensions)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/delivery/suspensions", tag, "list-suspensions", "List delivery suspensions", endpoint.ScopeRead)), h.listSuspensions)
 	endpoint.Register(a, endpoint.Operation("POST", "/delivery/suspensions", tag, "suspend", "Suspend delivery; mail is still accepted and queued", endpoint.ScopeAdmin), h.suspend)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/suspensions", tag, "resume", "Resume suspended delivery", endpoint.ScopeAdmin), h.Resume)
 }
 
 func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.Suspension], error) {
-	rules, err := h.Node.Spool().Suspensions()
+	suspensions, err := h.Node.Spool().Suspensions()
 	if err != nil {
 		return nil, err
 	}
 	now := h.Node.Now()
 	out := []wire.Suspension{}
-	for _, r := range rules {
-		if InForce(&r.Hold, now) && (r.Scope == spool.ScopeAll || endpoint.CallerOf(ctx).Sees(spool.QueueName(r.Scope).Login())) {
+	for _, r := range suspensions {
+		if IsHoldActive(&r.Hold, now) && (r.Scope == spool.ScopeAll || endpoint.CallerOf(ctx).CanSee(spool.QueueName(r.Scope).Login())) {
 			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: r.Hold.Reason, Until: r.Hold.Until.Std(), By: r.Hold.By, At: r.Hold.At.Std()})
 		}
 	}
 	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil
 }
 
-func (h *SuspensionHandler) scope(text string) (spool.Scope, error) {
+func (h *SuspensionHandler) parseScope(text string) (spool.Scope, error) {
 	if text == string(spool.ScopeAll) {
 		return spool.ScopeAll, nil
 	}
@@ -57,7 +57,7 @@ func (h *SuspensionHandler) scope(text string) (spool.Scope, error) {
 }
 
 func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.Suspension }) (*struct{}, error) {
-	scope, err := h.scope(in.Body.Scope)
+	scope, err := h.parseScope(in.Body.Scope)
 	if err != nil {
 		return nil, err
 	}
@@ -67,17 +67,17 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 	return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
 }
 
-// Suspended names what is.
-type Suspended struct {
+// ResumeQuery names what is.
+type ResumeQuery struct {
 	Scope string `query:"scope" required:"true" doc:"all, account/LOGIN or out/DOMAIN"`
 }
 
-func (h *SuspensionHandler) Resume(ctx context.Context, in *Suspended) (*struct{}, error) {
-	rules, err := h.Node.Spool().Suspensions()
+func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*struct{}, error) {
+	suspensions, err := h.Node.Spool().Suspensions()
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range rules {
+	for _, r := range suspensions {
 		if string(r.Scope) == in.Scope {
 			return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: r.Scope, Resume: true, By: endpoint.CallerOf(ctx).Name})
 		}

@@ -11,8 +11,8 @@ import (
 // Removed mail and outbound mail outlive their account. If the login is reused, they stay visible to the
 // provider only. See doc/design/api.md.
 
-// RemovedBefore reports whether a trash record belongs to a former account with the login of a.
-func RemovedBefore(a *directory.Account, r *spool.TrashEntry) bool {
+// IsFromFormerAccount reports whether a trash record belongs to a former account with the login of a.
+func IsFromFormerAccount(a *directory.Account, r *spool.TrashEntry) bool {
 	return a.CreatedAfter(r.Message.Arrived) && r.At <= a.Created
 }
 
@@ -24,12 +24,12 @@ func (s *Search) isFormer(r *spool.TrashEntry) bool {
 		return false
 	}
 	a, err := s.Node.Directory().Account(login)
-	return err != nil || RemovedBefore(a, r)
+	return err != nil || IsFromFormerAccount(a, r)
 }
 
-// SenderOf returns the account that sent an outbound message, or "" if there is none or its login
+// SenderAccount returns the account that sent an outbound message, or "" if there is none or its login
 // has been reused since.
-func SenderOf(dir directory.Reader, m *spool.Message) mail.Login {
+func SenderAccount(dir directory.Reader, m *spool.Message) mail.Login {
 	if m.Sender == nil {
 		return ""
 	}
@@ -39,10 +39,10 @@ func SenderOf(dir directory.Reader, m *spool.Message) mail.Login {
 	return m.Sender.Login
 }
 
-// refusesFormer reports whether a requeue must skip a message because that would give it to another
+// rejectFormer reports whether a requeue must skip a message because that would give it to another
 // customer. It counts the message as failed.
-func (w *worker) refusesFormer(h *hit) bool {
-	if w.cmd.Action != spool.ActRequeue || w.scope.formerAccount || h.removed == nil || !w.h.Search.isFormer(h.removed) {
+func (w *actionWorker) rejectFormer(h *hit) bool {
+	if w.cmd.Action != spool.ActRequeue || w.scope.formerAccount || h.trash == nil || !w.h.Search.isFormer(h.trash) {
 		return false
 	}
 	w.Seen++

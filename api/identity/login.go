@@ -1,0 +1,258 @@
+package identity
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// OIDCProvider is another server that finds out who the provider's people are (OpenID Connect). What it answers
+// somebody is looked at here and by it: there is no call by which one could vouch for himself.
+type OIDCProvider interface {
+	// Enabled reports whether there is one just now.
+	Enabled() bool
+	// Ask says where somebody proves who he is.
+	Ask(context.Context, wire.Ask) (wire.Asked, error)
+	// Redeem asks the issuer whom it has meant by its answer.
+	Redeem(context.Context, wire.Issued) (OIDCIdentity, error)
+}
+
+// OIDCIdentity is somebody whom an issuer knows. Issuer and Subject are who he is; the rest may change.
+type OIDCIdentity struct {
+	Issuer, Subject string
+	Name            string
+	Role            users.Role
+	AuthTime        time.Time // when the issuer authenticated the user; zero if unknown
+}
+
+// BadCredentialsText is all that a stranger hears of a wrong log-in: neither who there is, nor what is wrong.
+const BadCredentialsText = "incorrect username or password"
+
+func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*endpoint.Response[wire.LoggedIn], error) {
+	req := &in.Body
+	if err := h.Store.Ready(); err != nil {
+		return nil, err
+	}
+	token, digest := h.newToken()
+	start, err := h.authenticate(ctx, req, token)
+	if err != nil {
+		h.Log.Info("login failed", "from", addrString(endpoint.ClientAddr(ctx)), "error", err)
+		return nil, h.redactLoginError(req, endpoint.ClientAddr(ctx), err)
+	}
+	start.Digest = digest
+	principal := start.Session.Principal
+	totp, err := LookupTOTP(h.Store.Users(), principal, start.Session.OwnerCreated)
+	if err != nil {
+		return nil, err
+	}
+	if totp != nil && req.Passkey == nil { // the device has asked for more than a password
+		if req.Code == "" {
+			return h.beginTOTPStep(ctx, start, token)
+		}
+		if err := h.verifyTOTP(ctx, &start, totp, req.Code); err != nil {
+			h.Log.Info("2FA code rejected", "who", string(principal), "from", start.Session.ClientAddr, "error", err)
+			return nil, err
+		}
+	}
+	if err := h.Store.StartSession(ctx, start); err != nil {
+		return nil, err
+	}
+	h.Log.Info("logged in", "who", principal.AuditName(start.Session.Name), "from", start.Session.ClientAddr)
+	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(start.Lifetime).UTC()}}, nil
+}
+
+// redactLoginError leaves out of an error what a stranger must not learn, and tells how often he may try.
+func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr, err error) error {
+	kind := mail.KindOf(err)
+	if req.Link != "" || req.Issued != nil || req.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Auth.IsDisabled(err) {
+		return err
+	}
+	text := err.Error()
+	if kind == mail.Denied {
+		text = BadCredentialsText
+	}
+	remaining, wait := h.Auth.RemainingAttempts(req.Name, clientAddr)
+	return &mail.Error{Kind: kind, Err: &wire.WrongLogIn{Text: text, Tries: wire.Tries{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}}}
+}
+
+// authenticate finds who it is by his password, by a link or a passkey that he has, or by another server's word.
+// token is that of the new session.
+func (h *SessionHandler) authenticate(ctx context.Context, req *wire.LogIn, token string) (users.StartSession, error) {
+	clientAddr := endpoint.ClientAddr(ctx)
+	start := users.StartSession{Lifetime: CustomerSessionLifetime, Session: users.Session{ClientAddr: addrString(clientAddr)}}
+	switch {
+	case req.Link != "":
+		return start, h.authenticateLink(ctx, &start, req.Link, token)
+	case req.Issued != nil:
+		return start, h.authenticateOIDC(ctx, &start, req.Issued)
+	case req.Passkey != nil:
+		return start, h.authenticatePasskey(&start, req.Passkey)
+	case req.Name == "" || req.Password == "":
+		return start, mail.Fail(mail.Invalid, "a username and password are required")
+	}
+	if name, err := users.CheckName(req.Name); err == nil {
+		user, err := h.Store.Users().User(name)
+		if err != nil {
+			return start, err
+		}
+		if user != nil && !user.Disabled {
+			err := h.Auth.CheckUser(ctx, name, user.Hash, req.Password, clientAddr)
+			if err == nil {
+				start.Session.Principal, start.Session.OwnerCreated, start.Session.PasswordSetAt, start.Lifetime = users.UserPrincipal(name), user.Created, user.PasswordSetAt, staffSessionLifetime
+				return start, nil
+			}
+			// A customer may have the same name.
+			if a, aerr := h.Node.Directory().Account(mail.Login(name)); aerr != nil || a == nil {
+				return start, cmp.Or(aerr, err)
+			}
+		}
+	}
+	return start, h.authenticateAccount(ctx, &start, req, clientAddr, token)
+}
+
+func (h *SessionHandler) authenticateAccount(ctx context.Context, start *users.StartSession, req *wire.LogIn, clientAddr netip.Addr, token string) error {
+	grant, err := h.Auth.Authenticate(ctx, req.Name, req.Password, clientAddr)
+	if err == nil && grant.Client.Server != "" {
+		err = mail.Fail(mail.Invalid, "a sending account cannot use the portal; log in with the main account")
+	}
+	if err != nil {
+		return err
+	}
+	start.Session.Principal, start.Session.OwnerCreated, start.Session.PasswordSetAt = users.AccountPrincipal(grant.Client.Login), grant.AccountCreated, grant.SetAt
+	start.Session.SealedPassword, err = sealPassword(token, grant.RadiusPassword)
+	return err
+}
+
+// authenticateLink goes on with a log-in that was offered. One from before a change of the password is over.
+func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.StartSession, link, token string) error {
+	l, err := h.LookupSession(ctx, link)
+	if err != nil {
+		return err
+	}
+	invalid := l == nil || !l.Link || l.Expires <= h.Node.Now()
+	if !invalid && l.Principal.Account() != "" {
+		passwordSetAt, err := PasswordSetAt(h.Node.Secrets(), l.Principal.Account(), l.OwnerCreated)
+		if err != nil {
+			return err
+		}
+		if invalid = passwordSetAt != l.PasswordSetAt; !invalid && !l.AwaitingTOTP {
+			if invalid, err = h.isLinkRevoked(l); err != nil {
+				return err
+			}
+		}
+	}
+	if !invalid && l.InheritedSince != 0 {
+		start.Lifetime = l.InheritedSince.Add(CustomerSessionLifetime).Sub(h.Node.Now())
+		invalid = start.Lifetime <= 0
+	}
+	if invalid {
+		return mail.Fail(mail.Denied, "this link has expired or was already used; request a new one")
+	}
+	clientAddr := start.Session.ClientAddr
+	start.LinkDigest, start.Session = l.Digest, *l
+	start.Session.ClientAddr, start.Session.Link, start.Session.AwaitingTOTP, start.Session.ViaEmailLink = clientAddr, false, false, !l.AwaitingTOTP
+	if l.Principal.User() != "" {
+		start.Lifetime = staffSessionLifetime
+	}
+	password, err := OpenPassword(link, l.SealedPassword)
+	if err != nil {
+		return err
+	}
+	start.Session.SealedPassword, err = sealPassword(token, password)
+	return err
+}
+
+func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.StartSession, callback *wire.Issued) error {
+	if h.OIDC == nil || !h.OIDC.Enabled() {
+		return oidcDisabledError()
+	}
+	user, err := h.OIDC.Redeem(ctx, *callback)
+	if err != nil {
+		return err
+	}
+	if user.Role != users.Operator && user.Role != users.Helpdesk {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is not in a group that is allowed to log in", user.Name))
+	}
+	start.Lifetime, start.Session.Principal, start.Session.Name, start.Session.Role = oidcSessionLifetime(user.AuthTime, time.Now()), users.OIDCPrincipal(user.Issuer, user.Subject), user.Name, user.Role
+	return nil
+}
+
+func oidcDisabledError() error {
+	return mail.Fail(mail.NotFound, "single sign-on is not configured; see the setting portal.oidc")
+}
+
+func (h *SessionHandler) startOIDCLogin(ctx context.Context, in *struct{ Body wire.Ask }) (*endpoint.Response[wire.Asked], error) {
+	if h.OIDC == nil || !h.OIDC.Enabled() {
+		return nil, oidcDisabledError()
+	}
+	out, err := h.OIDC.Ask(ctx, in.Body)
+	return &endpoint.Response[wire.Asked]{Body: out}, err
+}
+
+func addrString(a netip.Addr) string {
+	if !a.IsValid() {
+		return ""
+	}
+	return a.String()
+}
+
+// beginTOTPStep lets somebody whose password was right come again with a code.
+func (h *SessionHandler) beginTOTPStep(ctx context.Context, start users.StartSession, token string) (*endpoint.Response[wire.LoggedIn], error) {
+	if start.LinkDigest != (users.Digest{}) {
+		return nil, mail.Fail(mail.Invalid, "a 2FA code is required")
+	}
+	start.Session.Link, start.Session.AwaitingTOTP, start.Lifetime = true, true, totpStepLifetime
+	if err := h.Store.StartSession(ctx, start); err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Link: token}}, nil
+}
+
+// LookupSession is the one of a token; nil: there is none. Another node may have begun it just now.
+func (h *SessionHandler) LookupSession(ctx context.Context, token string) (*users.Session, error) {
+	if !strings.HasPrefix(token, sessionTokenPrefix) {
+		return nil, nil
+	}
+	digest := users.Digest(sha256.Sum256([]byte(token)))
+	session, err := h.Store.Users().Session(digest)
+	if session != nil || err != nil || h.Replica == nil {
+		return session, err
+	}
+	if err := endpoint.WaitFresh(ctx, h.Replica, endpoint.BestEffort); err != nil {
+		return nil, err
+	}
+	return h.Store.Users().Session(digest)
+}
+
+func PasswordChangedError() error {
+	return mail.Fail(mail.Denied, "the password has changed; log in with the new password")
+}
+
+// CheckEnabled refuses the customer of an account that is closed, however he has logged in.
+func CheckEnabled(a *directory.Account) error {
+	if a.Inactive == "" {
+		return nil
+	}
+	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive))
+}
+
+// PasswordSetAt is when the password of an account was set; 0: none is kept here.
+func PasswordSetAt(secrets credentials.Reader, login mail.Login, created mail.Time) (mail.Time, error) {
+	secret, err := secrets.Secret(relay.Client{Login: login})
+	if err != nil || secret == nil || secret.AccountCreated != created {
+		return 0, err
+	}
+	return secret.SetAt, nil
+}

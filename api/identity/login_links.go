@@ -1,0 +1,92 @@
+package identity
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// minLinkResponseTime is how long it takes to send a letter, or none: no time tells who is known here.
+const minLinkResponseTime = time.Second
+
+func (h *SessionHandler) requestLink(ctx context.Context, in *struct{ Body wire.Link }) (*struct{}, error) {
+	start, clientAddr := time.Now(), endpoint.ClientAddr(ctx)
+	if err := cmp.Or(h.Store.Ready(), h.Store.CheckLoginLinks()); err != nil {
+		return nil, err
+	}
+	if err := h.Auth.LimitMailRequest(clientAddr); err != nil {
+		return nil, err
+	}
+	err := h.SendLoginLink(ctx, &in.Body, clientAddr)
+	if err != nil {
+		h.Log.Info("login link not sent", "from", addrString(clientAddr), "error", err)
+	}
+	if serr := host.Sleep(ctx, minLinkResponseTime-time.Since(start)); serr != nil {
+		return nil, serr
+	}
+	if mail.KindOf(err) == mail.Unavailable {
+		return nil, mail.Fail(mail.Unavailable, "cannot send email at the moment; try again in a minute")
+	}
+	return nil, nil // whoever asks does not learn whom there is
+}
+
+func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clientAddr netip.Addr) error {
+	to, principal, acct, err := h.resolveLinkRecipient(req.To)
+	if err != nil || acct == nil || CheckEnabled(acct) != nil {
+		return err
+	}
+	start := users.StartSession{Lifetime: LinkLifetime, Session: users.Session{Principal: principal, OwnerCreated: acct.Created, Link: true, ClientAddr: addrString(clientAddr)}}
+	token := ""
+	token, start.Digest = h.newToken()
+	link := "/link?" + url.Values{"t": {token}}.Encode()
+	if principal.Account() != "" {
+		if start.Session.PasswordSetAt, err = PasswordSetAt(h.Node.Secrets(), acct.Login, acct.Created); err != nil {
+			return err
+		}
+		if start.Session.InheritedSince, err = h.inheritedLoginTime(acct, &start.Session); err != nil {
+			return err
+		}
+		reason, err := h.linkExposure(acct)
+		if err != nil {
+			return err
+		}
+		if reason != "" {
+			// The token is discarded. Its record still limits how often the notice is sent.
+			link = ""
+			h.Log.Info("login link withheld", "account", string(acct.Login), "from", addrString(clientAddr), "reason", reason)
+		}
+	}
+	return h.Store.Invite(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
+}
+
+// resolveLinkRecipient finds whom a link is for: the reader of an address, or the contact of an account.
+func (h *SessionHandler) resolveLinkRecipient(text string) (to mail.Address, principal users.Principal, acct *directory.Account, err error) {
+	text = strings.ToLower(endpoint.ExtractAddress(text))
+	if a, perr := mail.ParseAddress(idn.AddressToASCII(text)); perr == nil && a.Domain() != "" {
+		dest, err := h.Node.Directory().Lookup(a)
+		if err != nil || dest.Account == nil {
+			return "", "", nil, endpoint.IgnoreCorrupt(err)
+		}
+		return a, users.ReaderPrincipal(a), dest.Account, nil
+	}
+	login, perr := mail.ParseLogin(text)
+	if perr != nil {
+		return "", "", nil, nil
+	}
+	acct, err = h.Node.Directory().Account(login)
+	if err != nil || acct == nil || acct.Contact == "" {
+		return "", "", nil, endpoint.IgnoreCorrupt(err)
+	}
+	return acct.Contact, users.AccountPrincipal(login), acct, nil
+}

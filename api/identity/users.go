@@ -1,0 +1,228 @@
+package identity
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/netip"
+	"time"
+	"unicode/utf8"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// UserStore keeps who may look at the pages, and who is logged in. Errors are *mail.Error.
+type UserStore interface {
+	command.Proposer
+	Users() users.Reader
+	StartSession(context.Context, users.StartSession) error
+
+	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
+	Ready() error
+	CheckLoginLinks() error
+	// Invite sends a letter with a link. to is who reads it, login whose customer he is.
+	// If link is empty, the notice explains why no link can be sent to that address.
+	Invite(ctx context.Context, start users.StartSession, login mail.Login, to mail.Address, locale, link string) error
+}
+
+// Authenticator finds out who gives a name and a password.
+type Authenticator interface {
+	Check(ctx context.Context, name, password string, clientAddr netip.Addr) (relay.Client, error)
+	// Authenticate is Check for a login that opens a session.
+	Authenticate(ctx context.Context, name, password string, clientAddr netip.Addr) (credentials.Grant, error)
+	// Recheck returns mail.Denied if RADIUS no longer accepts the password of a session that began at opened.
+	Recheck(ctx context.Context, login mail.Login, password credentials.Cleartext, opened time.Time) error
+	CheckUser(ctx context.Context, name string, hash pwhash.Hash, password string, clientAddr netip.Addr) error
+	// CheckCode runs the check of a second-factor code under the wrong-password limit. login is an
+	// account's, or "person/NAME".
+	CheckCode(ctx context.Context, login mail.Login, clientAddr netip.Addr, check func() error) error
+	LimitMailRequest(clientAddr netip.Addr) error
+	// RemainingAttempts says how often a name and a wrong password may still be given, and when there is another try
+	// once there is none; -1: nobody counts.
+	RemainingAttempts(name string, clientAddr netip.Addr) (remaining int, wait time.Duration)
+	// IsDisabled reports an error of Check that says that the password was right, but the account is closed.
+	IsDisabled(error) bool
+	TOTPProvider
+}
+
+// UserPath names a person.
+type UserPath struct {
+	Name string `path:"name" example:"marloes"`
+}
+
+// UserHandler serves staff and partner users.
+type UserHandler struct {
+	Node   Node
+	Hasher PasswordHasher
+	Store  UserStore
+	Auth   Authenticator
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *UserHandler) Register(a huma.API) {
+	const tag = "people"
+	endpoint.Register(a, endpoint.Operation("GET", "/people", tag, "list-people", "List portal users (staff and partners), as JSON lines of Person", endpoint.ScopeRead), h.listUsers)
+	endpoint.Register(a, endpoint.Operation("GET", "/people/{name}", tag, "get-person", "Get a portal user", endpoint.ScopeRead), h.getUser)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", "/people/{name}", tag, "put-person", "Add or update a portal user", endpoint.ScopeAdmin)), h.putUser)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/people/{name}", tag, "remove-person", "Remove a portal user and revoke their sessions", endpoint.ScopeAdmin)), h.removeUser)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/factors", tag, "drop-factor", "Reset a user's two-factor authentication", endpoint.ScopeAdmin)), h.resetTOTP)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", "/accounts/{login}/partner", "accounts", "set-partner", "Assign an account to a partner, who gets the customer's view of it", endpoint.ScopeAdmin)), h.setPartner)
+	endpoint.Register(a, endpoint.Operation("GET", "/people/{name}/customers", tag, "list-customers", "List a partner's accounts, as JSON lines of PartnerCustomer", endpoint.ScopeRead), h.listCustomers)
+	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/password", "sessions", "change-password", "Change your password and revoke all your sessions. Customers use PUT /accounts/{login}/password", endpoint.ScopePublic)), h.changePassword)
+}
+
+func (h *UserHandler) listUsers(_ context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
+	reader := h.Store.Users()
+	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.User] { return reader.Users(in.After, errp) }, in.Limit, func(user users.User) any { return h.userToWire(&user) }), nil
+}
+
+func (h *UserHandler) getUser(_ context.Context, in *UserPath) (*endpoint.Response[wire.Person], error) {
+	user, err := h.Store.Users().User(in.Name)
+	if user, err = endpoint.RequireFound(user, err, "user", in.Name); err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.Person]{Body: h.userToWire(user)}, nil
+}
+
+func (h *UserHandler) userToWire(user *users.User) wire.Person {
+	totp, _ := h.Store.Users().TOTP(users.UserPrincipal(user.Name)) // whoever logs in hears of the error
+	return wire.Person{Name: user.Name, Role: string(user.Role), Mail: user.Email, Closed: user.Disabled, Factor: totp != nil && totp.OwnerCreated == user.Created, Made: user.Created.Std(), Since: user.PasswordSetAt.Std()}
+}
+
+func (h *UserHandler) putUser(ctx context.Context, in *struct {
+	UserPath
+	Body wire.PutPerson
+}) (*passwordResponse, error) {
+	name, err := users.CheckName(in.Name)
+	if err != nil {
+		return nil, err
+	}
+	c := users.Put{Name: name, Role: users.Role(in.Body.Role), Disabled: in.Body.Closed, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
+	if in.Body.Mail != "" {
+		if c.Email, err = mail.ParseAddress(idn.AddressToASCII(string(in.Body.Mail))); err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+	}
+	if err := checkSelfLockout(endpoint.CallerOf(ctx), name, in.Body.Role != "" || in.Body.Closed != nil && *in.Body.Closed); err != nil {
+		return nil, err
+	}
+	out := wire.NewPassword{Name: name}
+	password := in.Body.Password
+	if in.Body.Generate {
+		if password != "" {
+			return nil, mail.Fail(mail.Invalid, "specify a password or generate one, not both")
+		}
+		out.Secret = h.Hasher.GenerateSecret()
+		password = out.Secret
+	}
+	if password != "" {
+		if err := validateUserPassword(name, password); err != nil {
+			return nil, err
+		}
+		if c.Hash, err = h.Hasher.HashPassword(ctx, password, false, out.Secret != ""); err != nil {
+			return nil, err
+		}
+	}
+	return &passwordResponse{out}, command.Do(ctx, h.Store, c)
+}
+
+func (h *UserHandler) removeUser(ctx context.Context, in *struct {
+	UserPath
+	Reason string `query:"reason" maxLength:"200"`
+}) (*struct{}, error) {
+	if err := checkSelfLockout(endpoint.CallerOf(ctx), in.Name, true); err != nil {
+		return nil, err
+	}
+	return nil, command.Do(ctx, h.Store, users.Remove{Name: in.Name, By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+}
+
+// checkSelfLockout keeps an operator from shutting himself out, and with him perhaps the last one. On the admin
+// socket he has no name here, and may.
+func checkSelfLockout(c endpoint.Caller, name string, losesAccess bool) error {
+	if losesAccess && c.Session != nil && c.Session.Principal == users.UserPrincipal(name) {
+		return mail.Fail(mail.Conflict, "you cannot remove your own access; ask another operator, or use \"bsmtpd user\" on the server")
+	}
+	return nil
+}
+
+func validateUserPassword(name, password string) error {
+	if utf8.RuneCountInString(password) < wire.LeastOwnPassword {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastOwnPassword))
+	}
+	return validatePassword(mail.Login(name), password)
+}
+
+// changePassword is for people; customers change their account's.
+func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.OwnPassword }) (*struct{}, error) {
+	session, err := callerSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	name := session.Principal.User()
+	if name == "" {
+		return nil, mail.Fail(mail.Invalid, "you have no user password on this server; customers change their account password instead")
+	}
+	user, err := h.Store.Users().User(name)
+	if user, err = endpoint.RequireFound(user, err, "user", name); err != nil {
+		return nil, err
+	}
+	if err := oldPasswordError(h.Auth.CheckUser(ctx, name, user.Hash, in.Body.Old, endpoint.ClientAddr(ctx))); err != nil {
+		return nil, err
+	}
+	if err := validateUserPassword(name, in.Body.New); err != nil {
+		return nil, err
+	}
+	c := users.Put{Name: name, By: endpoint.CallerOf(ctx).Name}
+	if c.Hash, err = h.Hasher.HashPassword(ctx, in.Body.New, false, false); err != nil {
+		return nil, err
+	}
+	return nil, command.Do(ctx, h.Store, c)
+}
+
+// oldPasswordError tells of a wrong one in the words of who changes it.
+func oldPasswordError(err error) error {
+	if mail.KindOf(err) == mail.Denied {
+		return mail.Fail(mail.Invalid, wire.WrongOld)
+	}
+	return err
+}
+
+func (h *UserHandler) listCustomers(_ context.Context, in *struct {
+	UserPath
+	endpoint.Page
+}) (*huma.StreamResponse, error) {
+	return endpoint.List(h.Streams, func(errp *error) iter.Seq[directory.Account] {
+		return endpoint.PartnerAccounts(h.Store.Users(), h.Node.Directory(), in.Name, mail.Login(in.After), errp)
+	}, in.Limit, func(a directory.Account) any { return wire.PartnerCustomer{Login: a.Login} }), nil
+}
+
+func (h *UserHandler) resetTOTP(ctx context.Context, in *struct {
+	Principal string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
+	Reason    string `query:"reason" maxLength:"200"`
+}) (*struct{}, error) {
+	return nil, command.Do(ctx, h.Store, users.PutTOTP{Principal: users.Principal(in.Principal), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
+}
+
+func (h *UserHandler) setPartner(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.SetPartner
+}) (*struct{}, error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return nil, command.Do(ctx, h.Store, users.AssignPartner{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
+}

@@ -1,0 +1,158 @@
+package queues
+
+import (
+	"fmt"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// denialTexts say why a customer may not release a message himself, and what to do.
+var denialTexts = map[policy.Restriction]string{
+	policy.RestrictedVirus:      "a scanner found a virus in this message; if you still need it, contact your provider",
+	policy.RestrictedUnknown:    "this message has no virus scan result; ask your provider to release it",
+	policy.RestrictedToProvider: "only your provider can release mail for this domain; contact your provider",
+}
+
+func ruleHoldText(id rulebook.ID) string {
+	return "this message is held by your provider's " + id.String() + "; contact your provider"
+}
+
+// ReleaseGuard decides whether a caller may read or release a quarantined message.
+type ReleaseGuard struct {
+	Node      Node
+	WouldHold func(spool.Message) (rulebook.ID, error) // may be nil
+	Defaults  func() policy.Settings
+}
+
+// denialReason is why the caller may not release a message from quarantine; empty: he may. Who has no
+// account here is the provider.
+func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (string, error) {
+	if c.Account == "" {
+		return "", nil
+	}
+	if g.WouldHold != nil {
+		if id, err := g.WouldHold(*msg); id != 0 || err != nil {
+			return ruleHoldText(id), err
+		}
+	}
+	to := make([]mail.Address, len(msg.To))
+	for i, r := range msg.To {
+		to[i] = r.Address
+	}
+	b, err := g.Node.Policy().ReleaseRestriction(msg.Queue.Login(), to, msg.PrependHeaders, g.Defaults())
+	return denialTexts[b], err
+}
+
+// checkRead refuses the text of a message that the caller may not release: it is all that he would get
+// by that. rows are where the message is.
+func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []hit) error {
+	isRuleHold := func(h *spool.Hold) bool {
+		return c.Account != "" && rulebook.HoldingRule(h) != 0 && !rulebook.IsUnheldOrSuspended(h)
+	}
+	for i := range hits {
+		if !hits[i].Queue.IsQuarantine() && !isRuleHold(hits[i].Hold) {
+			return nil // he gets it anyhow
+		}
+	}
+	for i := range hits {
+		reason, err := g.denialReason(c, &hits[i].Message)
+		if err != nil {
+			return err
+		}
+		if isRuleHold(hits[i].Hold) {
+			reason = ruleHoldText(rulebook.HoldingRule(hits[i].Hold))
+		}
+		if reason != "" {
+			return mail.Fail(mail.Denied, fmt.Sprintf("message %s: %s", hits[i].ID, reason))
+		}
+	}
+	return nil
+}
+
+// HistoryDenialReason says the same of a message that the history knows.
+func (g *ReleaseGuard) HistoryDenialReason(c endpoint.Caller, e *history.Entry) (string, error) {
+	if c.Account == "" {
+		return "", nil
+	}
+	msg, ok, err := g.Node.Spool().Message(spool.QuarantineQueue(e.Login), e.AttemptID.ID)
+	if !ok || err != nil {
+		return "", endpoint.IgnoreCorrupt(err)
+	}
+	return g.denialReason(c, &msg)
+}
+
+// filterPermitted leaves out what the caller may not release, and tells him of it: one by one where he
+// has named them.
+func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error) {
+	c := endpoint.CallerOf(w.ctx)
+	if c.Address != "" && w.cmd.Action == spool.ActRemove {
+		return w.filterSoleRecipient(c.Address, items)
+	}
+	endsRuleHold := !w.quarantine && w.cmd.Action != spool.ActRetry // each would end a rule's hold
+	if c.Account == "" || !endsRuleHold && (!w.quarantine || w.cmd.Action != spool.ActRelease) {
+		return items, nil
+	}
+	var out []spool.Item
+	for _, item := range items {
+		msg, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+		if endsRuleHold && w.cmd.Action.AppliesToTrash() {
+			if msg.Hold, err = w.h.ReleaseGuard.holdAtRemoval(item); err != nil {
+				return nil, err
+			}
+		}
+		reason := ""
+		if id := rulebook.HoldingRule(msg.Hold); endsRuleHold && id != 0 {
+			reason = ruleHoldText(id)
+		} else if !endsRuleHold && ok && err == nil { // else the command says what is wrong
+			if reason, err = w.h.ReleaseGuard.denialReason(c, &msg); err != nil {
+				return nil, err
+			}
+		}
+		if reason == "" {
+			out = append(out, item)
+			continue
+		}
+		w.Barred++
+		if w.explicitIDs {
+			w.Warn(item.ID.String() + ": " + reason)
+		}
+	}
+	return out, nil
+}
+
+// holdAtRemoval is the hold that a message had when it was removed.
+func (g *ReleaseGuard) holdAtRemoval(item spool.Item) (*spool.Hold, error) {
+	entries, err := g.Node.Spool().TrashByID(item.ID)
+	for i := range entries {
+		if entries[i].Message.Queue == item.Queue {
+			return entries[i].Message.Hold, err
+		}
+	}
+	return nil, err
+}
+
+// filterSoleRecipient leaves out what others are to get as well: a reader removes nothing of theirs.
+func (w *actionWorker) filterSoleRecipient(recipient mail.Address, items []spool.Item) ([]spool.Item, error) {
+	var out []spool.Item
+	for _, item := range items {
+		msg, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+		if ok && (len(msg.To) != 1 || !hasRecipient(&msg, recipient)) {
+			w.Barred++
+			w.Warn(item.ID.String() + ": the message has other recipients and cannot be removed; it will expire automatically")
+			continue
+		}
+		out = append(out, item)
+	}
+	return out, nil
+}

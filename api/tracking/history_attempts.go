@@ -1,0 +1,91 @@
+package tracking
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/spool/history"
+)
+
+// Bounds of the look for earlier attempts at one message.
+const (
+	deferralLookback = 3 * 24 * time.Hour
+	maxDeferrals     = 500
+)
+
+// attemptEvents tells why a message is late: how often its sender had to come again, and how often it was tried since. Of what was
+// delivered only the last attempt before is kept.
+func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, row wire.HistoryRow) (out []wire.HistoryEvent, err error) {
+	if e.Count > 0 {
+		return nil, nil
+	}
+	deferral, err := h.deferralEvent(e, row)
+	if deferral != nil {
+		out = append(out, *deferral)
+	}
+	out = append(out, lastFailureEvents(e.Events)...)
+	if err != nil || e.State != history.StateWaiting {
+		return out, err
+	}
+	hits, err := h.Search.ByID(endpoint.CallerOf(ctx), e.AttemptID.ID)
+	for i := range hits {
+		match := &hits[i]
+		if match.QueueRecord == nil || !match.Queue.IsPushed() || match.QueueRecord.LastAttempt < match.Arrived || !e.Outbound && match.Queue.Login() != e.Login {
+			continue
+		}
+		r := queues.ToQueueRow(match)
+		n, reason, to := max(r.Attempts, r.Failures), "", []string(nil)
+		for _, rcpt := range r.Recipients {
+			reason, to = cmp.Or(reason, rcpt.DelayReason), append(to, rcpt.Address)
+		}
+		if n > 0 {
+			out = append(out, wire.HistoryEvent{Time: match.QueueRecord.LastAttempt.Std(), What: "tried", Recipients: to, Times: int64(n), Words: reason})
+		}
+	}
+	return out, err
+}
+
+// lastFailureEvents tells what kept those who have a message now. What kept several of them is told once.
+func lastFailureEvents(events []history.Event) (out []wire.HistoryEvent) {
+	for _, e := range events {
+		if e.LastFailureAt == 0 {
+			continue
+		}
+		i := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.LastFailureAt.Std()) && o.Words == e.LastFailure })
+		if i < 0 {
+			i, out = len(out), append(out, wire.HistoryEvent{Time: e.LastFailureAt.Std(), What: "tried", Words: e.LastFailure})
+		}
+		out[i].Recipients = append(out[i].Recipients, addressStrings(e.To)...)
+	}
+	return out
+}
+
+// deferralEvent are the attempts before this one at which its sender was asked to come again: each has a row of its own.
+func (h *HistoryHandler) deferralEvent(e *history.Entry, row wire.HistoryRow) (*wire.HistoryEvent, error) {
+	q := &history.Query{Login: e.Login, AllAccounts: e.Login == "", From: history.NewPattern(cmp.Or(string(e.From), "<>")), Until: e.At, Since: e.At.Add(-deferralLookback), Verdicts: 1 << history.Defer}
+	page, err := h.Node.History().Search(q, history.Cursor{}, maxDeferrals)
+	if err != nil {
+		return nil, endpoint.IgnoreCorrupt(err)
+	}
+	rows, reason := []wire.HistoryRow{row}, ""
+	for i := range page.Entries {
+		if earlier := EntryToWire(&page.Entries[i]); earlier.ID != row.ID {
+			if rows = append(rows, earlier); reason == "" && len(wire.Fold([]wire.HistoryRow{row, earlier})) == 1 {
+				reason = cmp.Or(earlier.Reply, earlier.Reason)
+			}
+		}
+	}
+	folded := wire.Fold(rows)[0]
+	if row.PutOff() {
+		folded.PutOffs--
+	}
+	if folded.PutOffs <= 0 {
+		return nil, nil
+	}
+	return &wire.HistoryEvent{Time: folded.Since, What: "put-off", Times: int64(folded.PutOffs), Words: reason}, nil
+}
