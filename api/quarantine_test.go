@@ -253,7 +253,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 // onward has mail for all addresses but x forwarded to another customer.
 type onward struct{ sending.NopForwarder }
 
-func (onward) Release(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (onward) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	if r.Address == "x@jansen.example" {
 		return nil, nil, history.Forward{}, nil
 	}

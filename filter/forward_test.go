@@ -19,7 +19,7 @@ import (
 )
 
 // newForwarder is that of a node without domains of the provider.
-func (fx *fixture) newForwarder(dir directory.Reader) *forward.Desk {
+func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
 		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now,
 			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})

@@ -28,7 +28,7 @@ func (r replicated) Settings() (spool.Settings, directory.Limits) {
 // noticeRouter returns the router for generated mail. It may be called before n.forward is set.
 func (n *Node) noticeRouter() notice.Router {
 	return notice.Router{Directory: n.cluster.Directory(), Users: n.cluster.Users(),
-		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.Back(a) }}
+		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.ReverseSRS(a) }}
 }
 
 func (r replicated) accuse(ctx context.Context, c relay.Client, since mail.Time, letter spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
@@ -65,7 +65,7 @@ func (r replica) AsOf() wire.AsOf {
 
 // returned writes the notification about mail that was never queued.
 func (n *Node) returned(o spool.PendingDSN, original io.Reader) ([]byte, error) {
-	dsn, err := n.bounce.Return(o, original)
+	dsn, err := n.bounce.ComposeUnqueued(o, original)
 	return dsn.Body, err
 }
 

@@ -10,9 +10,9 @@ import (
 // announcer makes who tells customers from where they will get their mail.
 func (n *Node) announcer() *notice.Announcer {
 	cl := n.cluster
-	return &notice.Announcer{Hostname: n.hostname, Rows: cl.Directory, Inform: cl.SendAnnouncement, Expire: cl.ExpireAnnouncements, Now: cl.Now, Log: n.log,
-		Contact: func(login mail.Login) notice.People { return n.noticeRouter().Contacts("", login) },
-		Pages: func() string {
+	return &notice.Announcer{Hostname: n.hostname, Directory: cl.Directory, Commit: cl.SendAnnouncement, Expire: cl.ExpireAnnouncements, Now: cl.Now, Log: n.log,
+		Contact: func(login mail.Login) notice.Recipients { return n.noticeRouter().Contacts("", login) },
+		PortalURL: func() string {
 			if url := *n.portalURL.Load(); url != "" {
 				return strings.TrimRight(url, "/") + "/my/setup"
 			}

@@ -69,15 +69,15 @@ func (n *Node) build() error {
 	n.leads.join(
 		n.delivery.SetLeader,
 		n.house.SetActive,
-		n.bounce.Lead,
-		n.alarm.Lead,
-		n.warner.Lead,
-		n.servers.Lead,
+		n.bounce.SetLeader,
+		n.alarm.SetLeader,
+		n.warner.SetLeader,
+		n.servers.SetLeader,
 		n.access.SetLeader,
 		n.webhooks.SetLeader,
 		n.records.SetLeader,
 		n.dns.SetLeader,
-		n.digester.Lead,
+		n.digester.SetLeader,
 		n.warden.SetLeader,
 		n.enforce.SetLeader,
 	)
@@ -173,27 +173,27 @@ func (n *Node) buildDoors(b *building) (err error) {
 // buildDelivery makes those that send mail and write letters.
 func (n *Node) buildDelivery(b *building) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
-	patience := dispatch.Patience(c.Node.Cluster.Election)
+	patience := dispatch.ElectionTimeout(c.Node.Cluster.Election)
 	var remote delivery.Remote
 	if client := cl.Client(); client != nil {
-		n.lines = dispatch.New(dispatch.Deps{Client: client, Members: cl.PeerNames, Silent: cl.SinceContact, GivesUp: cl.StopsWhenLeaderless, Patience: patience, Log: n.log})
-		n.leads.join(n.lines.Lead)
+		n.lines = dispatch.New(dispatch.Deps{Client: client, Peers: cl.PeerNames, SinceContact: cl.SinceContact, SelfFences: cl.StopsWhenLeaderless, ElectionTimeout: patience, Log: n.log})
+		n.leads.join(n.lines.SetLeader)
 		remote = n.lines
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
-		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
-		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().UsageBreakdown,
+		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
+		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Usage: cl.Spool().UsageBreakdown,
 	})
-	n.alarm = notice.NewAlarm(notice.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.NotifyProblems, Now: cl.Now, Log: n.log,
-		People: n.noticeRouter().ForQueue})
+	n.alarm = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
+		Recipients: n.noticeRouter().ForQueue})
 	n.alarm.SetOperator(c.SMTPD.Postmaster)
-	n.warner = notice.NewWarner(notice.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: replicated{cl}.limit,
-		Owners: n.noticeRouter().Owners, Warn: replicated{cl}.warn, Now: cl.Now, Log: n.log})
-	n.digester = notice.NewDigester(notice.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.DigestEnabled, Barred: n.filter.ReleaseRestriction, Reader: n.noticeRouter().ForDigest,
-		Private: n.noticeRouter().IsPrivate, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
-	n.accuser = notice.NewAccuser(notice.AccuserDeps{Hostname: n.hostname, People: n.noticeRouter().Contacts, Accuse: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
+	n.warner = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: replicated{cl}.limit,
+		Owners: n.noticeRouter().Owners, Commit: replicated{cl}.warn, Now: cl.Now, Log: n.log})
+	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Enabled: n.filter.DigestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
+		IsPrivate: n.noticeRouter().IsPrivate, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
+	n.accuser = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
-	n.warden = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Dismiss, SendNotice: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
+	n.warden = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Dismiss, SendNotice: n.accuser.Send, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
 	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
@@ -204,14 +204,16 @@ func (n *Node) buildDelivery(b *building) {
 		Remote:         remote,
 		RecipientCache: n.filter,
 		IsSuspended:    n.enforce.BlocksDelivery,
-		SourceIPs:      n.exits.Exits,
+		SourceIPs:      n.exits.SourceIPs,
 		RecordAbuse:    n.outbound.ReportAbuse,
-		OnSourceBlock:  func(b session.SourceBlock) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Reason) },
+		OnSourceBlock:  func(b session.SourceBlock) { n.exits.RecordBlock(b.Source, b.Receiver+" said: "+b.Reason) },
 		TLSPolicies:    n.policies,
 		RouteGuards:    n.routeFence,
-		LeaderContact:  func(since time.Time) session.LeaderContact { return patience.Touch(cl.LongestLeaderless(since)) },
-		AppliedTime:    cl.AppliedTime,
-		Traces:         n.board,
+		LeaderContact: func(since time.Time) session.LeaderContact {
+			return patience.LeaderContact(cl.LongestLeaderless(since))
+		},
+		AppliedTime: cl.AppliedTime,
+		Traces:      n.board,
 	})
 	n.pusher.Store(n.delivery)
 }
@@ -227,18 +229,18 @@ func (n *Node) buildHouse(b *building) {
 	keys := housekeeping.KeyRotator{Cluster: cl, Host: n.opts.Host}
 	n.house.AddTask("filter key", keys.RotateFilterKey)
 	n.house.AddTask("forward key", keys.RotateSRSKey)
-	n.srsMX = &forward.MXChecker{Hostname: n.hostname, Domain: n.forward.Domain, Relay: cl.Relay(),
+	n.srsMX = &forward.MXChecker{Hostname: n.hostname, Domain: n.forward.SRSDomain, Relay: cl.Relay(),
 		Directory: cl.Directory(), DNS: n.opts.Host.DNS}
 	n.srsMX.SetHosts(c.API.MXHosts)
 	n.house.AddTask("forward domain", n.srsMX.Check)
-	n.house.AddTask("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
-	n.house.AddTask("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).Turn)
+	n.house.AddTask("late mail", (&bounce.DelayWarner{State: cl.Spool(), Proposer: cl, Now: cl.Now, DelayAfter: n.bounce.DelayAfter}).RunOnce)
+	n.house.AddTask("old mail", (&bounce.LifetimeEnforcer{State: cl.Spool(), Proposer: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).RunOnce)
 	n.house.AddTask("history", func(ctx context.Context) error {
 		return housekeeping.ExpireHistory(ctx, cl, time.Duration(n.life.Load()))
 	})
 	n.house.AddTask("events", n.webhooks.Expire)
 	n.house.AddTask("usage", (&housekeeping.UsagePruner{State: cl.Relay(), Cluster: cl, Now: cl.Now}).Prune)
-	n.house.AddTask("announcements", n.announcer().Tell)
+	n.house.AddTask("announcements", n.announcer().RunOnce)
 	n.house.AddTask("sessions", func(ctx context.Context) error { return housekeeping.ExpireSessions(ctx, cl) })
 	n.house.AddTask("filter lists", func(ctx context.Context) error { return housekeeping.ExpireLists(ctx, cl) })
 }

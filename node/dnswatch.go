@@ -29,7 +29,7 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 			if err != nil {
 				return spool.Enqueue{}, nil, err
 			}
-			return notice.AboutDNS(about, who, n.hostname, *n.portalURL.Load(), cl.Now())
+			return notice.ComposeDNS(about, who, n.hostname, *n.portalURL.Load(), cl.Now())
 		},
 		Now: cl.Now, Log: n.log, Metrics: n.reg, StartAsFollower: cl.Client() != nil,
 	})

@@ -14,15 +14,15 @@ import (
 // node's and those of customers' servers.
 func (n *Node) watchExits(c *config.Config) {
 	cl := n.cluster
-	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.RecordListings, Published: cl.RecordSPFStatus, Now: cl.Now,
-		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
-	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.LookupDNSBL,
-		Plain: n.pusher.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
-	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.LookupDNSBL, Saw: n.outbound.ReportAbuse,
-		Note: letters.Customer,
-		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
+	letters := notice.NewDeliverabilityNotifier(notice.DeliverabilityDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus, Now: cl.Now,
+		Operator: func() notice.Recipients { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
+	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Blocklists: n.filter.LookupDNSBL,
+		DefaultAddrs: n.pusher.pushesFrom, Notify: letters.NotifySourceBlock, Log: n.log, Metrics: n.reg})
+	n.servers = monitor.NewCustomerMonitor(monitor.CustomerDeps{Relay: cl.Relay(), Blocklists: n.filter.LookupDNSBL, RecordAbuse: n.outbound.ReportAbuse,
+		RecordListings: letters.NotifyListings,
+		Now:            cl.Now, Log: n.log, Clustered: cl.Client() != nil})
 	n.dns = n.watchDNS(c)
-	n.records = n.outbound.NewSPFMonitor(outbound.SPFMonitorDeps{Relay: cl.Relay(), Directory: cl.Directory(), RecordStatus: letters.Unpublished, Now: cl.Now, Log: n.log, Clustered: cl.Client() != nil,
+	n.records = n.outbound.NewSPFMonitor(outbound.SPFMonitorDeps{Relay: cl.Relay(), Directory: cl.Directory(), RecordStatus: letters.NotifySPFStatus, Now: cl.Now, Log: n.log, Clustered: cl.Client() != nil,
 		DNSWatchEnabled: n.dns.IsMonitoring})
 }
 

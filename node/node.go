@@ -94,20 +94,20 @@ type Node struct {
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Checker
 	signin    *auth.Authenticator
-	exits     *monitor.Keeper
+	exits     *monitor.Monitor
 	srsMX     *forward.MXChecker
-	servers   *monitor.Customers
+	servers   *monitor.CustomerMonitor
 	records   *outbound.SPFMonitor
 	dns       *dnswatch.Watcher
 	pickup    *pickup.Collector
 	turn      *etrn.Service
 	mailbox   *mailbox.Service
 	mirror    atomic.Pointer[mirror.Service] // other nodes call while it is built
-	forward   *forward.Desk
+	forward   *forward.Forwarder
 	witness   *reputation.Collector // of what customers' servers do
 	warden    *reputation.Enforcer
 	enforce   *enforce.Enforcer
-	accuser   *notice.Accuser
+	accuser   *notice.AbuseNotifier
 	access    *enforcer.Enforcer
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
@@ -116,17 +116,17 @@ type Node struct {
 	delivery  *delivery.Pusher
 	house     *delivery.Housekeeper
 	bounce    *bounce.Server
-	alarm     *notice.Alarm
+	alarm     *notice.ProblemNotifier
 	digester  *notice.Digester
-	warner    *notice.Warner
+	warner    *notice.QuotaNotifier
 	api       *api.Server
 	portal    *portal.Server
 	watcher   *config.Watcher
 	rules     advertisedSettings
 	leads     leads
 	keySource *keysource.Watcher
-	lines     *dispatch.Lines // nil: this node is alone
-	pusher    pusherRef       // delivery, for calls that come while it is built
+	lines     *dispatch.Dispatcher // nil: this node is alone
+	pusher    pusherRef            // delivery, for calls that come while it is built
 
 	postmaster *postmaster.Mailbox
 	shelf      atomic.Pointer[shelf]

@@ -100,13 +100,13 @@ func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.L
 		return err
 	}
 	who.Locale = mailgen.Locale(locale)
-	w := notice.Inviter{Hostname: v.of.hostname, Now: v.Now}
+	w := notice.PortalComposer{Hostname: v.of.hostname, Now: v.Now}
 	var letter spool.Enqueue
 	var body []byte
 	if link == "" {
-		letter, body, err = w.Withheld(who, login)
+		letter, body, err = w.LinkWithheld(who, login)
 	} else {
-		letter, body, err = w.Letter(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Lifetime/time.Minute)))
+		letter, body, err = w.LoginLink(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Lifetime/time.Minute)))
 	}
 	if err != nil {
 		return err

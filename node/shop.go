@@ -43,8 +43,8 @@ func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price
 	if to != "" {
 		who, err := s.noticeRouter().ForAddress(to)
 		if err == nil {
-			w := notice.Inviter{Hostname: s.hostname, Now: s.cluster.Now}
-			c.Notice, body, err = w.Ordered(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
+			w := notice.PortalComposer{Hostname: s.hostname, Now: s.cluster.Now}
+			c.Notice, body, err = w.OrderNotice(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
 		}
 		if err != nil {
 			s.log.Warn("cannot notify the provider of an order; it is recorded in the account's audit log", "account", login, "offer", offer, "error", err)

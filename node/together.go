@@ -176,7 +176,7 @@ func (t together) Transfer(ctx context.Context, to string) (string, error) {
 
 // calls are what other nodes may ask this one, beside what cluster answers itself.
 func (n *Node) calls() map[string]http.Handler {
-	calls := dispatch.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *dispatch.Lines { return n.lines }}.Calls()
+	calls := dispatch.Server{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.lines }}.Handlers()
 	calls[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	calls[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(calls, n.board.Handlers())

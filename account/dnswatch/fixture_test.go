@@ -144,7 +144,7 @@ func (fx *fixture) startWatcher() *Watcher {
 		},
 		ComposeNotice: func(r findings.Notice) (spool.Enqueue, []byte, error) {
 			to := spool.Target{Queue: spool.MailboxQueue(r.Status.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
-			return notice.AboutDNS(r, notice.People{To: []spool.Target{to}}, "mx1.provider.example", "", now())
+			return notice.ComposeDNS(r, notice.Recipients{To: []spool.Target{to}}, "mx1.provider.example", "", now())
 		},
 		Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, stop := context.WithCancel(context.Background())

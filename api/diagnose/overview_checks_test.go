@@ -12,10 +12,10 @@ func TestDescribeIPFault(t *testing.T) {
 		fault           ippool.Fault
 		problem, advice string
 	}{
-		{ippool.Listed, "is listed on a DNSBL", "request delisting"},
+		{ippool.Blocklisted, "is listed on a DNSBL", "request delisting"},
 		{ippool.Blocked, "is blocked by a receiver", "request delisting"},
-		{ippool.Misnamed, "has mismatched reverse DNS", "PTR record"},
-		{ippool.Absent, "is not assigned to a network interface", "Add the address"},
+		{ippool.BadReverseDNS, "has mismatched reverse DNS", "PTR record"},
+		{ippool.NotLocal, "is not assigned to a network interface", "Add the address"},
 	} {
 		if problem, advice := describeIPFault(c.fault.String()); problem != c.problem || !strings.Contains(advice, c.advice) {
 			t.Errorf("%s: got %q, %q; want %q and advice containing %q", c.fault, problem, advice, c.problem, c.advice)

@@ -36,7 +36,7 @@ type Node interface {
 
 // Forwarding is the part of sending.Forwarder that this package uses.
 type Forwarding interface {
-	Release(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	ReleaseTargets(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // Filter is the part of filtering.Filter that this package uses.

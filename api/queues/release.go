@@ -147,7 +147,7 @@ func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d direct
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
 	}
-	targets, copies, record, err := r.h.Forwarding.Release(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.readHeader(msg))
+	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.readHeader(msg))
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}

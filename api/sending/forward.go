@@ -43,8 +43,8 @@ func (h *ForwardHandler) Register(a huma.API) {
 type Forwarder interface {
 	MaxForwards() int
 
-	// Release says where a message goes that is let out of a quarantine; no targets: to the customer.
-	Release(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	// ReleaseTargets says where a message goes that is let out of a quarantine; no targets: to the customer.
+	ReleaseTargets(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // NopForwarder is that of a server without one.
@@ -52,7 +52,7 @@ type NopForwarder struct{}
 
 func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
 
-func (NopForwarder) Release(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil
 }
 

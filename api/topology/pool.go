@@ -18,8 +18,8 @@ func PoolToWire(node string, statuses []ippool.Status) (out []wire.PoolAddress) 
 		out = []wire.PoolAddress{}
 	}
 	for _, s := range statuses {
-		out = append(out, wire.PoolAddress{Node: node, Address: s.Address, Name: s.Name, For: string(s.For), Weight: s.Weight, Since: s.Since,
-			Own: s.Own, Forwards: s.Forwards, Fault: s.Fault, Why: s.Why, Lists: s.Lists})
+		out = append(out, wire.PoolAddress{Node: node, Address: s.Address, Name: s.Name, For: string(s.Purpose), Weight: s.Weight, Since: s.WarmUpStart,
+			Own: s.OwnShare, Forwards: s.ForwardShare, Fault: s.Fault, Why: s.Reasons, Lists: s.Blocklists})
 	}
 	return out
 }

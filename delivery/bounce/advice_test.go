@@ -8,12 +8,12 @@ import (
 	"bsmtpd/spool"
 )
 
-func TestASenderHearsWhatHeCanDoAboutARefusal(t *testing.T) {
-	o := spool.PendingDSN{From: "anna@jansen.example", To: []spool.DSNRecipient{{Address: "info@world.example", Action: spool.NotifyFailed, Cause: spool.FailRemote,
+func TestDSNIncludesProviderAdvice(t *testing.T) {
+	dsn := spool.PendingDSN{From: "anna@jansen.example", To: []spool.DSNRecipient{{Address: "info@world.example", Action: spool.NotifyFailed, Cause: spool.FailRemote,
 		Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 26}, Text: "unauthenticated"}, Remote: "mx.google.com"}}}
-	n, err := Compose(o, nil, Options{Hostname: "mx.provider.example", Boundary: "x", Advice: func(host string, said mail.Reply) string {
-		if host != "mx.google.com" || said.Code != 550 {
-			t.Errorf("asked about %s, %s", host, said)
+	n, err := Compose(dsn, nil, Options{Hostname: "mx.provider.example", Boundary: "x", Advice: func(host string, reply mail.Reply) string {
+		if host != "mx.google.com" || reply.Code != 550 {
+			t.Errorf("asked about %s, %s", host, reply)
 		}
 		return "The domain needs an SPF record."
 	}})

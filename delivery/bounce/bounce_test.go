@@ -24,77 +24,77 @@ import (
 	"bsmtpd/spool"
 )
 
-// world is a spool in memory with a Server on it.
-type world struct {
-	t *testing.T
-	s *Server
+// fixture is a spool in memory with a Server on it.
+type fixture struct {
+	t      *testing.T
+	server *Server
 
-	mu     sync.Mutex
-	rows   []spool.PendingDSN
-	sent   []sentDSN
-	waived []spool.DiscardDSN
-	trouble
-	places map[mail.Address]mailgen.Destination
-	seq    uint64 // of rows that fails has added
-	log    bytes.Buffer
+	mu        sync.Mutex
+	pending   []spool.PendingDSN
+	sent      []sentDSN
+	discarded []spool.DiscardDSN
+	faults
+	destinations map[mail.Address]mailgen.Destination
+	seq          uint64 // of rows that fails has added
+	log          bytes.Buffer
 }
 
-// trouble is what goes wrong, by sender.
-type trouble struct {
-	enqueue map[mail.Address]error
-	refuse  map[mail.Address]spool.Refusal
-	resolve map[mail.Address]error
-	body    func() (io.ReadCloser, error)
+// faults is what goes wrong, by sender.
+type faults struct {
+	enqueueErr map[mail.Address]error
+	refusals   map[mail.Address]spool.Refusal
+	resolveErr map[mail.Address]error
+	openBody   func() (io.ReadCloser, error)
 }
 
 type sentDSN struct {
 	at    time.Time
 	queue spool.QueueName
-	m     spool.Enqueue
-	text  string
+	cmd   spool.Enqueue
+	body  string
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, places: map[mail.Address]mailgen.Destination{}, trouble: trouble{enqueue: map[mail.Address]error{},
-		refuse: map[mail.Address]spool.Refusal{}, resolve: map[mail.Address]error{}}}
-	log := slog.New(slog.NewTextHandler(&w.log, nil))
-	w.s = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, destinations: map[mail.Address]mailgen.Destination{}, faults: faults{enqueueErr: map[mail.Address]error{},
+		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}}
+	log := slog.New(slog.NewTextHandler(&f.log, nil))
+	f.server = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:  host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
-		Spool: w, Queue: w, Resolver: w, Metrics: metric.New(), Log: log, Mail: metric.NewMailLog(log)})
-	return w
+		Spool: f, Queue: f, Resolver: f, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
+	return f
 }
 
-// Owes adds a row for a sender and wakes the server.
-func (w *world) Owes(from mail.Address) {
-	w.mu.Lock()
-	o := owed(func(o *spool.PendingDSN) { o.From, o.Created = from, mail.At(time.Now()) })
-	o.Key.Seq = uint64(len(w.rows) + len(w.sent) + len(w.waived) + 1)
-	w.rows = append(w.rows, o)
-	w.mu.Unlock()
-	w.s.Wake()
+// AddPending adds a row for a sender and wakes the server.
+func (f *fixture) AddPending(from mail.Address) {
+	f.mu.Lock()
+	dsn := pendingDSN(func(dsn *spool.PendingDSN) { dsn.From, dsn.Created = from, mail.At(time.Now()) })
+	dsn.Key.Seq = uint64(len(f.pending) + len(f.sent) + len(f.discarded) + 1)
+	f.pending = append(f.pending, dsn)
+	f.mu.Unlock()
+	f.server.Wake()
 }
 
-func (w *world) Left() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.rows)
+func (f *fixture) NumPending() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.pending)
 }
 
-func (w *world) clear(k spool.DSNKey) error {
-	for i, r := range w.rows {
+func (f *fixture) removePending(k spool.DSNKey) error {
+	for i, r := range f.pending {
 		if r.Key == k {
-			w.rows = append(w.rows[:i:i], w.rows[i+1:]...)
+			f.pending = append(f.pending[:i:i], f.pending[i+1:]...)
 			return nil
 		}
 	}
 	return mail.Fail(mail.NotFound, "not owed any more")
 }
 
-func (w *world) PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (f *fixture) PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var out []spool.PendingDSN
-	for _, r := range w.rows {
+	for _, r := range f.pending {
 		if r.Key.Seq > after.Seq && len(out) < limit {
 			out = append(out, r)
 		}
@@ -102,73 +102,73 @@ func (w *world) PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, 
 	return out, nil
 }
 
-func (w *world) OpenBody(spool.BodyID) (io.ReadCloser, error) {
-	if w.body != nil {
-		return w.body()
+func (f *fixture) OpenBody(spool.BodyID) (io.ReadCloser, error) {
+	if f.openBody != nil {
+		return f.openBody()
 	}
 	return io.NopCloser(strings.NewReader(original)), nil
 }
 
-func (w *world) Resolve(a mail.Address) (mailgen.Destination, bool, error) {
-	p, here := w.places[a]
-	return p, here, w.resolve[a]
+func (f *fixture) Resolve(a mail.Address) (mailgen.Destination, bool, error) {
+	dest, local := f.destinations[a]
+	return dest, local, f.resolveErr[a]
 }
 
-// count is how many notifications were sent, and how many rows were dropped without one.
-func (w *world) count() (told, dropped int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.sent), len(w.waived)
+// counts is how many notifications were sent, and how many rows were dropped without one.
+func (f *fixture) counts() (sent, discarded int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.sent), len(f.discarded)
 }
 
-func (w *world) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
+func (f *fixture) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	b, err := io.ReadAll(body)
 	if err != nil || int64(len(b)) != m.Size {
-		w.t.Errorf("%d bytes of %d, %v", len(b), m.Size, err)
+		f.t.Errorf("%d bytes of %d, %v", len(b), m.Size, err)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	to := m.Targets[0].To[0].Address
-	if err := w.enqueue[to]; err != nil {
+	if err := f.enqueueErr[to]; err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	if why := w.refuse[to]; why != spool.Accepted {
-		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: why, Usage: 21 << 20, Quota: 20 << 20}}}, nil
+	if refusal := f.refusals[to]; refusal != spool.Accepted {
+		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: refusal, Usage: 21 << 20, Quota: 20 << 20}}}, nil
 	}
-	if err := w.clear(*m.SettlesDSN); err != nil {
+	if err := f.removePending(*m.SettlesDSN); err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	w.sent = append(w.sent, sentDSN{time.Now(), m.Targets[0].Queue, m, string(b)})
-	return spool.EnqueueResult{ID: mail.NewID(99, len(w.sent)), Targets: make([]spool.TargetResult, 1)}, nil
+	f.sent = append(f.sent, sentDSN{time.Now(), m.Targets[0].Queue, m, string(b)})
+	return spool.EnqueueResult{ID: mail.NewID(99, len(f.sent)), Targets: make([]spool.TargetResult, 1)}, nil
 }
 
 // ProposeCommand implements command.Proposer.
-func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+func (f *fixture) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
 	case spool.DiscardDSN:
-		return nil, w.Waive(ctx, cmd)
+		return nil, f.Discard(ctx, cmd)
 	}
 	return nil, req.Unsupported()
 }
 
-func (w *world) Waive(_ context.Context, c spool.DiscardDSN) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	err := w.clear(c.Key)
+func (f *fixture) Discard(_ context.Context, c spool.DiscardDSN) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := f.removePending(c.Key)
 	if err == nil {
-		w.waived = append(w.waived, c)
+		f.discarded = append(f.discarded, c)
 	}
 	return err
 }
 
-// run gives the story a running server in a bubble.
-func run(t *testing.T, story func(t *testing.T, w *world)) {
+// withFixture gives the story a running server in a bubble.
+func withFixture(t *testing.T, fn func(t *testing.T, f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		f := newFixture(t)
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- w.s.Run(ctx) }()
-		story(t, w)
+		go func() { done <- f.server.Run(ctx) }()
+		fn(t, f)
 		stop()
 		if err := <-done; err != nil {
 			t.Errorf("Run: %v", err)
@@ -176,205 +176,207 @@ func run(t *testing.T, story func(t *testing.T, w *world)) {
 	})
 }
 
-func TestASenderElsewhereIsToldAtOnceAndOnce(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
+func TestRemoteSenderGetsOneDSNImmediately(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
 		synctest.Wait()
-		began := time.Now()
-		w.Owes("els@example.org")
+		start := time.Now()
+		f.AddPending("els@example.org")
 		synctest.Wait()
 		time.Sleep(time.Hour)
-		if len(w.sent) != 1 || w.Left() != 0 {
-			t.Fatalf("sent %d, left %d", len(w.sent), w.Left())
+		if len(f.sent) != 1 || f.NumPending() != 0 {
+			t.Fatalf("sent %d, left %d", len(f.sent), f.NumPending())
 		}
-		got := w.sent[0]
-		to := got.m.Targets[0].To[0]
-		if got.at != began || got.queue != "out/example.org" || to.Address != "els@example.org" || to.Notify != mail.NotifyNever ||
-			!got.m.Envelope.From.IsNull() || got.m.Envelope.Return != mail.ReturnUnset {
-			t.Errorf("%v %+v", got.at.Sub(began), got.m)
+		got := f.sent[0]
+		to := got.cmd.Targets[0].To[0]
+		if got.at != start || got.queue != "out/example.org" || to.Address != "els@example.org" || to.Notify != mail.NotifyNever ||
+			!got.cmd.Envelope.From.IsNull() || got.cmd.Envelope.Return != mail.ReturnUnset {
+			t.Errorf("%v %+v", got.at.Sub(start), got.cmd)
 		}
-		if !strings.Contains(w.log.String(), "msg=bounced") {
-			t.Errorf("the log says %s", &w.log)
+		if !strings.Contains(f.log.String(), "msg=bounced") {
+			t.Errorf("the log says %s", &f.log)
 		}
 	})
 }
 
-func TestACustomerIsToldInTheirLanguageThroughTheirOwnQueue(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.places["piet@klant.example"] = mailgen.Destination{Queue: "account/piet", Locale: mailgen.Dutch, Since: owed().Arrived}
-		w.Owes("piet@klant.example")
+func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.destinations["piet@klant.example"] = mailgen.Destination{Queue: "account/piet", Locale: mailgen.Dutch, AccountCreated: pendingDSN().Arrived}
+		f.AddPending("piet@klant.example")
 		synctest.Wait()
-		if len(w.sent) != 1 || w.sent[0].queue != "account/piet" || !strings.Contains(w.sent[0].text, "Subject: Uw bericht") {
-			t.Errorf("%+v", w.sent)
+		if len(f.sent) != 1 || f.sent[0].queue != "account/piet" || !strings.Contains(f.sent[0].body, "Subject: Uw bericht") {
+			t.Errorf("%+v", f.sent)
 		}
 	})
 }
 
-func TestTheConfiguredLanguageIsForStrangers(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		cfg := w.s.config()
+func TestExternalSenderGetsConfiguredLocale(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		cfg := f.server.config()
 		cfg.Locale = "nl"
-		w.s.SetConfig(cfg)
-		w.Owes("els@example.org")
+		f.server.SetConfig(cfg)
+		f.AddPending("els@example.org")
 		synctest.Wait()
-		if len(w.sent) != 1 || !strings.Contains(w.sent[0].text, "Content-Language: nl") {
-			t.Errorf("%+v", w.sent)
+		if len(f.sent) != 1 || !strings.Contains(f.sent[0].body, "Content-Language: nl") {
+			t.Errorf("%+v", f.sent)
 		}
 	})
 }
 
-func TestWithoutAWakeTheRowIsFoundWithinAMinute(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
+func TestPollingFindsPendingDSN(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
 		synctest.Wait()
-		w.mu.Lock()
-		w.rows = append(w.rows, owed())
-		w.mu.Unlock()
-		time.Sleep(lookAgain + time.Second)
+		f.mu.Lock()
+		f.pending = append(f.pending, pendingDSN())
+		f.mu.Unlock()
+		time.Sleep(pollInterval + time.Second)
 		synctest.Wait()
-		if w.Left() != 0 {
+		if f.NumPending() != 0 {
 			t.Error("the row still stands")
 		}
 	})
 }
 
-func TestWhoCannotBeToldIsWaivedWithTheReason(t *testing.T) {
+func TestUndeliverableDSNIsDiscardedWithReason(t *testing.T) {
 	for name, c := range map[string]struct {
-		trouble func(*world)
-		reason  string
-		cause   string
+		setup  func(*fixture)
+		reason string
+		cause  string
 	}{
-		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", waivedRefused},
-		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "no longer exists", waivedRefused},
-		"no such mailbox": {func(w *world) { w.resolve["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", waivedSender},
-		"reused login":    {func(w *world) { w.places["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},
-		"invalid":         {func(w *world) { w.enqueue["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", waivedPoison},
-		"panic":           {func(w *world) { w.body = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", waivedPoison},
+		"full":            {func(f *fixture) { f.refusals["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", discardRefused},
+		"gone":            {func(f *fixture) { f.refusals["els@example.org"] = spool.NoAccount }, "no longer exists", discardRefused},
+		"no such mailbox": {func(f *fixture) { f.resolveErr["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", discardSender},
+		"reused login": {func(f *fixture) {
+			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountCreated: noon}
+		}, "newer than the message", discardSender},
+		"invalid": {func(f *fixture) { f.enqueueErr["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", discardPoison},
+		"panic":   {func(f *fixture) { f.openBody = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", discardPoison},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T, w *world) {
-				c.trouble(w)
-				w.Owes("els@example.org")
+			withFixture(t, func(t *testing.T, f *fixture) {
+				c.setup(f)
+				f.AddPending("els@example.org")
 				synctest.Wait()
-				if len(w.waived) != 1 || !strings.Contains(w.waived[0].Reason, c.reason) || len(w.sent) != 0 {
-					t.Errorf("waived %+v, sent %d", w.waived, len(w.sent))
+				if len(f.discarded) != 1 || !strings.Contains(f.discarded[0].Reason, c.reason) || len(f.sent) != 0 {
+					t.Errorf("waived %+v, sent %d", f.discarded, len(f.sent))
 				}
-				if n := count(t, w.s.m.waived.WithLabelValues(c.cause)); n != 1 {
+				if n := counterValue(t, f.server.metrics.discarded.WithLabelValues(c.cause)); n != 1 {
 					t.Errorf("%v counted as %s", n, c.cause)
 				}
-				if !strings.Contains(w.log.String(), "msg=unbounced") {
-					t.Errorf("the log says %s", &w.log)
+				if !strings.Contains(f.log.String(), "msg=unbounced") {
+					t.Errorf("the log says %s", &f.log)
 				}
 			})
 		})
 	}
 }
 
-func TestANullSenderIsNeverToldAnything(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.Owes(mail.Null)
+func TestNullSenderGetsNoDSN(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.AddPending(mail.Null)
 		synctest.Wait()
-		if len(w.sent) != 0 || len(w.waived) != 1 {
-			t.Errorf("sent %d, waived %d", len(w.sent), len(w.waived))
+		if len(f.sent) != 0 || len(f.discarded) != 1 {
+			t.Errorf("sent %d, waived %d", len(f.sent), len(f.discarded))
 		}
 	})
 }
 
 func TestAnUnavailableLogDelaysAndLosesNothing(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.mu.Lock()
-		w.enqueue["els@example.org"] = mail.Fail(mail.Unavailable, "no leader")
-		w.mu.Unlock()
-		w.Owes("els@example.org")
-		w.Owes("kees@example.com")
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.mu.Lock()
+		f.enqueueErr["els@example.org"] = mail.Fail(mail.Unavailable, "no leader")
+		f.mu.Unlock()
+		f.AddPending("els@example.org")
+		f.AddPending("kees@example.com")
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		if w.Left() != 1 || len(w.sent) != 1 || w.sent[0].queue != "out/example.com" {
-			t.Errorf("left %d, sent %+v: one row's trouble held up the other", w.Left(), w.sent)
+		if f.NumPending() != 1 || len(f.sent) != 1 || f.sent[0].queue != "out/example.com" {
+			t.Errorf("left %d, sent %+v: one row's trouble held up the other", f.NumPending(), f.sent)
 		}
-		if n := count(t, w.s.m.retried); n < 10 || n > 30 {
+		if n := counterValue(t, f.server.metrics.retried); n < 10 || n > 30 {
 			t.Errorf("%v attempts in ten minutes", n)
 		}
-		w.mu.Lock()
-		delete(w.enqueue, "els@example.org")
-		w.mu.Unlock()
-		time.Sleep(pauseMax)
+		f.mu.Lock()
+		delete(f.enqueueErr, "els@example.org")
+		f.mu.Unlock()
+		time.Sleep(maxRetryDelay)
 		synctest.Wait()
-		if w.Left() != 0 || len(w.sent) != 2 {
-			t.Errorf("left %d, sent %d", w.Left(), len(w.sent))
+		if f.NumPending() != 0 || len(f.sent) != 2 {
+			t.Errorf("left %d, sent %d", f.NumPending(), len(f.sent))
 		}
 	})
 }
 
-func TestRowsThatCannotBeToldDoNotHoldUpOthers(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.mu.Lock()
-		w.resolve["els@example.org"] = mail.Fail(mail.Broken, "the row of the account is damaged")
-		w.mu.Unlock()
-		for range 2 * pageRows {
-			w.Owes("els@example.org")
+func TestFailingDSNsDoNotBlockOthers(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.mu.Lock()
+		f.resolveErr["els@example.org"] = mail.Fail(mail.Broken, "the row of the account is damaged")
+		f.mu.Unlock()
+		for range 2 * pageSize {
+			f.AddPending("els@example.org")
 		}
-		w.Owes("kees@example.com")
-		time.Sleep(pauseFirst) // the first look may have come before the last row
+		f.AddPending("kees@example.com")
+		time.Sleep(minRetryDelay) // the first look may have come before the last row
 		synctest.Wait()
-		if len(w.sent) != 1 || w.Left() != 2*pageRows {
-			t.Errorf("sent %d, left %d", len(w.sent), w.Left())
+		if len(f.sent) != 1 || f.NumPending() != 2*pageSize {
+			t.Errorf("sent %d, left %d", len(f.sent), f.NumPending())
 		}
 		time.Sleep(time.Hour)
-		began := time.Now()
-		w.Owes("kees@example.com")
-		time.Sleep(pauseMax)
+		start := time.Now()
+		f.AddPending("kees@example.com")
+		time.Sleep(maxRetryDelay)
 		synctest.Wait()
-		if len(w.sent) != 2 || w.sent[1].at.Sub(began) > 2*pauseFirst {
-			t.Errorf("sent %d; a new one waits for the trouble of the old", len(w.sent))
+		if len(f.sent) != 2 || f.sent[1].at.Sub(start) > 2*minRetryDelay {
+			t.Errorf("sent %d; a new one waits for the trouble of the old", len(f.sent))
 		}
 	})
 }
 
-func TestARowThatAnotherNodeDealtWithIsNoTrouble(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.mu.Lock()
-		w.enqueue["els@example.org"] = mail.Fail(mail.NotFound, "not owed any more")
-		w.mu.Unlock()
-		w.Owes("els@example.org")
+func TestDSNSentByAnotherNodeIsNotRetried(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.mu.Lock()
+		f.enqueueErr["els@example.org"] = mail.Fail(mail.NotFound, "not owed any more")
+		f.mu.Unlock()
+		f.AddPending("els@example.org")
 		synctest.Wait()
-		if n := count(t, w.s.m.retried); n != 0 || len(w.waived) != 0 {
-			t.Errorf("%v retried, %d waived", n, len(w.waived))
+		if n := counterValue(t, f.server.metrics.retried); n != 0 || len(f.discarded) != 0 {
+			t.Errorf("%v retried, %d waived", n, len(f.discarded))
 		}
-		w.mu.Lock()
-		w.rows = nil
-		w.mu.Unlock()
+		f.mu.Lock()
+		f.pending = nil
+		f.mu.Unlock()
 	})
 }
 
-func TestAnUnreadableOriginalStillTellsTheSender(t *testing.T) {
+func TestDSNIsSentWithoutUnreadableOriginal(t *testing.T) {
 	broken := errors.New("checksum mismatch")
 	for name, body := range map[string]func() (io.ReadCloser, error){
 		"opening": func() (io.ReadCloser, error) { return nil, broken },
-		"reading": func() (io.ReadCloser, error) { return io.NopCloser(failing{broken}), nil },
+		"reading": func() (io.ReadCloser, error) { return io.NopCloser(errReader{broken}), nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T, w *world) {
-				w.body = body
-				w.Owes("els@example.org")
+			withFixture(t, func(t *testing.T, f *fixture) {
+				f.openBody = body
+				f.AddPending("els@example.org")
 				synctest.Wait()
-				if len(w.sent) != 1 || strings.Contains(w.sent[0].text, "rfc822-headers") {
-					t.Fatalf("%+v", w.sent)
+				if len(f.sent) != 1 || strings.Contains(f.sent[0].body, "rfc822-headers") {
+					t.Fatalf("%+v", f.sent)
 				}
-				if !strings.Contains(w.log.String(), "checksum mismatch") {
-					t.Errorf("the log says %s", &w.log)
+				if !strings.Contains(f.log.String(), "checksum mismatch") {
+					t.Errorf("the log says %s", &f.log)
 				}
 			})
 		})
 	}
 }
 
-func TestManyRowsAreAllTold(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		for range 3*pageRows + 7 {
-			w.Owes("els@example.org")
+func TestAllPagesOfDSNsAreSent(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for range 3*pageSize + 7 {
+			f.AddPending("els@example.org")
 		}
 		synctest.Wait()
-		if len(w.sent) != 3*pageRows+7 {
-			t.Errorf("sent %d, left %d", len(w.sent), w.Left())
+		if len(f.sent) != 3*pageSize+7 {
+			t.Errorf("sent %d, left %d", len(f.sent), f.NumPending())
 		}
 	})
 }
@@ -392,7 +394,7 @@ func TestConfigSaysWhatIsNotAllowed(t *testing.T) {
 	}
 }
 
-func count(t *testing.T, c prometheus.Counter) float64 {
+func counterValue(t *testing.T, c prometheus.Counter) float64 {
 	t.Helper()
 	var m dto.Metric
 	if err := c.Write(&m); err != nil {
@@ -401,23 +403,23 @@ func count(t *testing.T, c prometheus.Counter) float64 {
 	return m.GetCounter().GetValue()
 }
 
-func TestOnlyTheLeaderTellsAndANewOneAtOnce(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.s.Lead(false)
-		w.Owes("stranger@elsewhere.example")
+func TestOnlyLeaderSendsDSNs(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.server.SetLeader(false)
+		f.AddPending("stranger@elsewhere.example")
 		time.Sleep(10 * time.Minute)
-		if w.Left() != 1 {
+		if f.NumPending() != 1 {
 			t.Fatal("a follower told the sender")
 		}
-		w.s.Lead(true)
-		w.s.Lead(true)
+		f.server.SetLeader(true)
+		f.server.SetLeader(true)
 		time.Sleep(time.Second)
-		if w.Left() != 0 || len(w.sent) != 1 {
-			t.Fatal(w.Left(), w.sent)
+		if f.NumPending() != 0 || len(f.sent) != 1 {
+			t.Fatal(f.NumPending(), f.sent)
 		}
 	})
-	f := New(Config{Parallel: 1}, Deps{Follow: true, Metrics: metric.New(), Host: host.Host{Rand: func(string) *rand.Rand { return nil }}})
-	if f.leads.Load() {
+	follower := New(Config{Parallel: 1}, Deps{Clustered: true, Metrics: metric.New(), Host: host.Host{Rand: func(string) *rand.Rand { return nil }}})
+	if follower.leader.Load() {
 		t.Fatal("one of several nodes leads before it is told to")
 	}
 }

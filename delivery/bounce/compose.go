@@ -37,7 +37,7 @@ type Options struct {
 	Boundary  string         // letters and digits drawn by chance; changed where a part contains it
 	MaxReturn int64          // bytes of a message that is returned in full at most
 
-	Advice func(host string, said mail.Reply) string // see Deps
+	Advice func(host string, reply mail.Reply) string // see Deps
 }
 
 // Notice is a composed notification with what its envelope must say.
@@ -53,38 +53,38 @@ type Notice struct {
 // original) the result is a well-formed multipart/report. An error means that
 // the row cannot be reported to anybody, ever, or is an *OriginalError or an
 // *OptionsError.
-func Compose(o spool.PendingDSN, original io.Reader, opt Options) (Notice, error) {
+func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, error) {
 	if !opt.Locale.Valid() {
 		opt.Locale = mailgen.English
 	}
-	if err := check(&o, &opt); err != nil {
+	if err := validate(&dsn, &opt); err != nil {
 		return Notice{}, err
 	}
-	o.To = withoutNotes(o.To)
-	back, err := giveBack(&o, original, opt.MaxReturn)
+	dsn.To = redactOperatorReason(dsn.To)
+	orig, err := attachOriginal(&dsn, original, opt.MaxReturn)
 	if err != nil {
 		return Notice{}, err
 	}
-	l := newExplanation(opt.Locale, &o, opt.Hostname)
-	l.advice = opt.Advice
-	text, err := l.write(&o, back.name)
+	expl := newExplanation(opt.Locale, &dsn, opt.Hostname)
+	expl.advice = opt.Advice
+	text, err := expl.render(&dsn, orig.kind)
 	if err != nil {
 		return Notice{}, err
 	}
-	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale), statusPart(&o, opt.Hostname)}
-	if back.name != "" {
-		parts = append(parts, back.part)
+	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale), statusPart(&dsn, opt.Hostname)}
+	if orig.kind != "" {
+		parts = append(parts, orig.part)
 	}
-	subject, err := l.Sentence("subject-" + actionName(worst(&o)))
+	subject, err := expl.Sentence("subject-" + actionName(worstAction(&dsn)))
 	if err != nil {
 		return Notice{}, err
 	}
-	return assemble(&o, opt, subject, back.id, parts), nil
+	return assemble(&dsn, opt, subject, orig.messageID, parts), nil
 }
 
-// withoutNotes leaves out why an operator returned a message, which is no stranger's
+// redactOperatorReason leaves out why an operator returned a message, which is no stranger's
 // business; the log and the audit have it.
-func withoutNotes(to []spool.DSNRecipient) []spool.DSNRecipient {
+func redactOperatorReason(to []spool.DSNRecipient) []spool.DSNRecipient {
 	const (
 		byOperator    = "delivery canceled by the administrator"
 		oldByOperator = "returned by the operator" // stored by older protocol versions
@@ -98,18 +98,18 @@ func withoutNotes(to []spool.DSNRecipient) []spool.DSNRecipient {
 	return out
 }
 
-func check(o *spool.PendingDSN, opt *Options) error {
-	if o.From.IsNull() {
+func validate(dsn *spool.PendingDSN, opt *Options) error {
+	if dsn.From.IsNull() {
 		// RFC 5321 section 6.1: a notification must never be answered with another.
 		return errors.New("DSNs are never sent to the null sender")
 	}
-	if _, err := mail.ParseAddress(string(o.From)); err != nil {
+	if _, err := mail.ParseAddress(string(dsn.From)); err != nil {
 		return fmt.Errorf("invalid sender address: %w", err)
 	}
-	if len(o.To) == 0 {
+	if len(dsn.To) == 0 {
 		return errors.New("no recipients to report")
 	}
-	if err := checkOptions(opt); err != nil {
+	if err := validateOptions(opt); err != nil {
 		return &OptionsError{err}
 	}
 	return nil
@@ -124,7 +124,7 @@ func (e *OptionsError) Error() string { return e.Err.Error() }
 // Unwrap gives the cause.
 func (e *OptionsError) Unwrap() error { return e.Err }
 
-func checkOptions(opt *Options) error {
+func validateOptions(opt *Options) error {
 	if _, err := mail.ParseDomain(opt.Hostname); err != nil {
 		return fmt.Errorf("invalid node.hostname: %w", err)
 	}
@@ -144,26 +144,26 @@ func checkOptions(opt *Options) error {
 	return nil
 }
 
-func assemble(o *spool.PendingDSN, opt Options, subject, about string, parts []mailgen.Part) Notice {
+func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, parts []mailgen.Part) Notice {
 	boundary := opt.Boundary
-	for used(parts, boundary) {
+	for containsBoundary(parts, boundary) {
 		boundary += "x"
 	}
 	var b bytes.Buffer
-	field := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
-	field("From", opt.From)
-	field("To", mailgen.HeaderAddress(o.From))
-	field("Subject", mime.QEncoding.Encode("utf-8", subject))
-	field("Date", mailgen.HeaderDate(opt.Now))
-	field("Message-ID", fmt.Sprintf("<%s.%s@%s>", o.Key.ID, opt.Boundary, opt.Hostname))
-	if about != "" { // so that it stands beside the message in its sender's program (RFC 3834 section 3.1.5)
-		field("In-Reply-To", about)
-		field("References", about)
+	header := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
+	header("From", opt.From)
+	header("To", mailgen.HeaderAddress(dsn.From))
+	header("Subject", mime.QEncoding.Encode("utf-8", subject))
+	header("Date", mailgen.HeaderDate(opt.Now))
+	header("Message-ID", fmt.Sprintf("<%s.%s@%s>", dsn.Key.ID, opt.Boundary, opt.Hostname))
+	if inReplyTo != "" { // so that it stands beside the message in its sender's program (RFC 3834 section 3.1.5)
+		header("In-Reply-To", inReplyTo)
+		header("References", inReplyTo)
 	}
-	field("Auto-Submitted", "auto-replied") // RFC 3834 section 5: stops auto-responders
-	field("MIME-Version", "1.0")
-	field("Content-Type", "multipart/report; report-type=delivery-status;"+crlf+"\tboundary="+boundary)
-	n := Notice{UTF8: o.From.NeedsUTF8()}
+	header("Auto-Submitted", "auto-replied") // RFC 3834 section 5: stops auto-responders
+	header("MIME-Version", "1.0")
+	header("Content-Type", "multipart/report; report-type=delivery-status;"+crlf+"\tboundary="+boundary)
+	n := Notice{UTF8: dsn.From.NeedsUTF8()}
 	var body bytes.Buffer
 	for _, p := range parts {
 		body.WriteString(crlf + "--" + boundary + crlf + p.Header + crlf)
@@ -173,14 +173,14 @@ func assemble(o *spool.PendingDSN, opt Options, subject, about string, parts []m
 	n.EightBit = !mailgen.IsASCII(body.Bytes())
 	if n.EightBit {
 		// RFC 2045 section 6.2: a multipart is 8bit when a part of it is.
-		field("Content-Transfer-Encoding", "8bit")
+		header("Content-Transfer-Encoding", "8bit")
 	}
 	b.Write(body.Bytes())
 	n.Body = b.Bytes()
 	return n
 }
 
-func used(parts []mailgen.Part, boundary string) bool {
+func containsBoundary(parts []mailgen.Part, boundary string) bool {
 	for _, p := range parts {
 		if bytes.Contains(p.Content, []byte("--"+boundary)) {
 			return true

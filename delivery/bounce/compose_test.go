@@ -32,13 +32,13 @@ const original = "Received: from pc.example.org by mx.example.net; Mon, 23 Nov 2
 	"From: Els <els@example.org>\r\nTo: jansen@klant.example\r\nSubject: Offerte\r\n" +
 	"Message-ID: <1@pc.example.org>\r\n\r\nGoedemorgen,\r\n\r\n-- \r\nEls\r\n"
 
-func options() Options {
+func testOptions() Options {
 	return Options{Hostname: "mx.example.net", Locale: mailgen.English, Now: noon, Boundary: "dsn4f1x", MaxReturn: 50 << 10}
 }
 
-// owed is one failed recipient of Els's message.
-func owed(change ...func(*spool.PendingDSN)) spool.PendingDSN {
-	o := spool.PendingDSN{
+// pendingDSN is one failed recipient of Els's message.
+func pendingDSN(change ...func(*spool.PendingDSN)) spool.PendingDSN {
+	dsn := spool.PendingDSN{
 		Key:     spool.DSNKey{ID: mail.NewID(7, 1), Queue: "account/jansen", Seq: 3},
 		From:    "els@example.org",
 		EnvID:   "QQ314159",
@@ -54,14 +54,14 @@ func owed(change ...func(*spool.PendingDSN)) spool.PendingDSN {
 		}},
 	}
 	for _, f := range change {
-		f(&o)
+		f(&dsn)
 	}
-	return o
+	return dsn
 }
 
-func cause(action spool.NotifyAction, c spool.FailCause, r mail.Reply, remote string) func(*spool.PendingDSN) {
-	return func(o *spool.PendingDSN) {
-		t := &o.To[0]
+func withCause(action spool.NotifyAction, c spool.FailCause, r mail.Reply, remote string) func(*spool.PendingDSN) {
+	return func(dsn *spool.PendingDSN) {
+		t := &dsn.To[0]
 		t.Action, t.Cause, t.Reply, t.Remote = action, c, r, remote
 	}
 }
@@ -71,41 +71,41 @@ func reply(code int, s mail.Status, text string) mail.Reply {
 }
 
 func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
-	again := owed().To[0]
-	again.Address, again.Original, again.Action, again.Cause = "piet@klant.example", "", spool.NotifyDelayed, spool.FailRemote
-	again.Reply = reply(451, mail.Status{4, 3, 2}, "come back later")
+	delayed := pendingDSN().To[0]
+	delayed.Address, delayed.Original, delayed.Action, delayed.Cause = "piet@klant.example", "", spool.NotifyDelayed, spool.FailRemote
+	delayed.Reply = reply(451, mail.Status{4, 3, 2}, "come back later")
 	cases := map[string]spool.PendingDSN{
-		"remote":   owed(),
-		"policy":   owed(cause(spool.NotifyFailed, spool.FailRemote, reply(554, mail.Status{5, 7, 1}, "we do not like you\nsee https://example.com/why"), "mail.klant.example")),
-		"quota":    owed(cause(spool.NotifyFailed, spool.FailQuota, reply(552, mail.Status{5, 2, 2}, "the mailbox is full"), "")),
-		"expired":  owed(cause(spool.NotifyFailed, spool.FailExpired, reply(0, mail.Status{}, "connect to mail.klant.example: connection refused"), "")),
-		"operator": owed(cause(spool.NotifyFailed, spool.FailOperator, mail.Reply{}, "")),
-		"account":  owed(cause(spool.NotifyFailed, spool.FailAccount, reply(550, mail.Status{5, 1, 1}, "the account no longer exists"), "")),
-		"delayed":  owed(cause(spool.NotifyDelayed, spool.FailRemote, reply(450, mail.Status{4, 2, 0}, "greylisted"), "mail.klant.example"), func(o *spool.PendingDSN) { o.To[0].RetryUntil = noon.Add(5 * 24 * time.Hour) }),
-		"relayed":  owed(cause(spool.NotifyRelayed, spool.FailRelayed, reply(250, mail.Status{2, 0, 0}, "ok"), "mail.klant.example")),
-		"full":     owed(func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }),
-		"mixed":    owed(func(o *spool.PendingDSN) { o.To = append(o.To, again, owed().To[0]) }),
-		"utf8": owed(func(o *spool.PendingDSN) {
-			o.UTF8, o.From, o.To[0].Address, o.To[0].Original = true, "élise@exemple.example", "józef@klant.example", "utf-8;józef@klant.example"
+		"remote":   pendingDSN(),
+		"policy":   pendingDSN(withCause(spool.NotifyFailed, spool.FailRemote, reply(554, mail.Status{5, 7, 1}, "we do not like you\nsee https://example.com/why"), "mail.klant.example")),
+		"quota":    pendingDSN(withCause(spool.NotifyFailed, spool.FailQuota, reply(552, mail.Status{5, 2, 2}, "the mailbox is full"), "")),
+		"expired":  pendingDSN(withCause(spool.NotifyFailed, spool.FailExpired, reply(0, mail.Status{}, "connect to mail.klant.example: connection refused"), "")),
+		"operator": pendingDSN(withCause(spool.NotifyFailed, spool.FailOperator, mail.Reply{}, "")),
+		"account":  pendingDSN(withCause(spool.NotifyFailed, spool.FailAccount, reply(550, mail.Status{5, 1, 1}, "the account no longer exists"), "")),
+		"delayed":  pendingDSN(withCause(spool.NotifyDelayed, spool.FailRemote, reply(450, mail.Status{4, 2, 0}, "greylisted"), "mail.klant.example"), func(dsn *spool.PendingDSN) { dsn.To[0].RetryUntil = noon.Add(5 * 24 * time.Hour) }),
+		"relayed":  pendingDSN(withCause(spool.NotifyRelayed, spool.FailRelayed, reply(250, mail.Status{2, 0, 0}, "ok"), "mail.klant.example")),
+		"full":     pendingDSN(func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }),
+		"mixed":    pendingDSN(func(dsn *spool.PendingDSN) { dsn.To = append(dsn.To, delayed, pendingDSN().To[0]) }),
+		"utf8": pendingDSN(func(dsn *spool.PendingDSN) {
+			dsn.UTF8, dsn.From, dsn.To[0].Address, dsn.To[0].Original = true, "élise@exemple.example", "józef@klant.example", "utf-8;józef@klant.example"
 		}),
 	}
-	for name, o := range cases {
+	for name, dsn := range cases {
 		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 			t.Run(name+"."+string(l), func(t *testing.T) {
-				opt := options()
+				opt := testOptions()
 				opt.Locale = l
-				n, err := Compose(o, strings.NewReader(original), opt)
+				n, err := Compose(dsn, strings.NewReader(original), opt)
 				if err != nil {
 					t.Fatal(err)
 				}
-				mustBeWellFormed(t, &o, n)
-				golden(t, name+"."+string(l)+".eml", n.Body)
+				mustBeWellFormed(t, &dsn, n)
+				checkGolden(t, name+"."+string(l)+".eml", n.Body)
 			})
 		}
 	}
 }
 
-func golden(t *testing.T, name string, got []byte) {
+func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
 	got = bytes.ReplaceAll(got, []byte("\r\n"), []byte("\n")) // for reviews; mustBeWellFormed looks at line ends
@@ -134,33 +134,33 @@ func TestRETDecidesWhatIsReturned(t *testing.T) {
 		want     string // media type of the third part
 	}{
 		{"not asked", func(*spool.PendingDSN) {}, original, 1 << 20, "text/rfc822-headers"},
-		{"headers", func(o *spool.PendingDSN) { o.Return = mail.ReturnHeaders }, original, 1 << 20, "text/rfc822-headers"},
-		{"full", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, 1 << 20, "message/rfc822"},
-		{"exactly as large as allowed", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, int64(len(original)), "message/rfc822"},
-		{"a byte too large", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, original, int64(len(original)) - 1, "text/rfc822-headers"},
-		{"larger than its row says", func(o *spool.PendingDSN) { o.Return, o.Size = mail.ReturnFull, 1 }, original, 100, "text/rfc822-headers"},
-		{"a full account", func(o *spool.PendingDSN) { o.Return, o.To[0].Cause = mail.ReturnFull, spool.FailQuota }, original, 1 << 20, "text/rfc822-headers"},
-		{"a delay", func(o *spool.PendingDSN) { o.Return, o.To[0].Action = mail.ReturnFull, spool.NotifyDelayed }, original, 1 << 20, "text/rfc822-headers"},
-		{"an over-long line", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n" + long + "\r\n", 1 << 20, "text/rfc822-headers"},
-		{"a bare CR", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\na\rb\r\n", 1 << 20, "text/rfc822-headers"},
-		{"international headers", func(o *spool.PendingDSN) { o.UTF8 = true }, "Subject: été\r\n\r\n", 1 << 20, "message/global-headers"},
-		{"an international message", func(o *spool.PendingDSN) { o.UTF8, o.Return = true, mail.ReturnFull }, "Subject: été\r\n\r\nx\r\n", 1 << 20, "message/global"},
+		{"headers", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnHeaders }, original, 1 << 20, "text/rfc822-headers"},
+		{"full", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, original, 1 << 20, "message/rfc822"},
+		{"exactly as large as allowed", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, original, int64(len(original)), "message/rfc822"},
+		{"a byte too large", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, original, int64(len(original)) - 1, "text/rfc822-headers"},
+		{"larger than its row says", func(dsn *spool.PendingDSN) { dsn.Return, dsn.Size = mail.ReturnFull, 1 }, original, 100, "text/rfc822-headers"},
+		{"a full account", func(dsn *spool.PendingDSN) { dsn.Return, dsn.To[0].Cause = mail.ReturnFull, spool.FailQuota }, original, 1 << 20, "text/rfc822-headers"},
+		{"a delay", func(dsn *spool.PendingDSN) { dsn.Return, dsn.To[0].Action = mail.ReturnFull, spool.NotifyDelayed }, original, 1 << 20, "text/rfc822-headers"},
+		{"an over-long line", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, "Subject: a\r\n\r\n" + long + "\r\n", 1 << 20, "text/rfc822-headers"},
+		{"a bare CR", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, "Subject: a\r\n\r\na\rb\r\n", 1 << 20, "text/rfc822-headers"},
+		{"international headers", func(dsn *spool.PendingDSN) { dsn.UTF8 = true }, "Subject: été\r\n\r\n", 1 << 20, "message/global-headers"},
+		{"an international message", func(dsn *spool.PendingDSN) { dsn.UTF8, dsn.Return = true, mail.ReturnFull }, "Subject: été\r\n\r\nx\r\n", 1 << 20, "message/global"},
 		{"illegal 8-bit headers", func(*spool.PendingDSN) {}, "Subject: \xe9t\xe9\r\n\r\n", 1 << 20, "text/rfc822-headers"},
-		{"an 8-bit body", func(o *spool.PendingDSN) { o.Return = mail.ReturnFull }, "Subject: a\r\n\r\n\xe9t\xe9\r\n", 1 << 20, "message/rfc822"},
+		{"an 8-bit body", func(dsn *spool.PendingDSN) { dsn.Return = mail.ReturnFull }, "Subject: a\r\n\r\n\xe9t\xe9\r\n", 1 << 20, "message/rfc822"},
 		{"nothing", func(*spool.PendingDSN) {}, "", 1 << 20, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			o := owed(c.change)
-			opt := options()
+			dsn := pendingDSN(c.change)
+			opt := testOptions()
 			opt.MaxReturn = c.max
-			n, err := Compose(o, strings.NewReader(c.original), opt)
+			n, err := Compose(dsn, strings.NewReader(c.original), opt)
 			if err != nil {
 				t.Fatal(err)
 			}
-			parts := mustBeWellFormed(t, &o, n)
+			parts := mustBeWellFormed(t, &dsn, n)
 			got := ""
 			if len(parts) == 3 {
-				got = parts[2].kind
+				got = parts[2].mediaType
 			}
 			if got != c.want {
 				t.Errorf("returned %q, want %q", got, c.want)
@@ -184,16 +184,16 @@ func TestANotificationNamesItsMessage(t *testing.T) {
 		"X-Message-ID: <1@pc>\r\n":                     "",
 	} {
 		for _, whole := range []bool{false, true} {
-			o := owed(func(o *spool.PendingDSN) {
+			dsn := pendingDSN(func(dsn *spool.PendingDSN) {
 				if whole {
-					o.Return = mail.ReturnFull
+					dsn.Return = mail.ReturnFull
 				}
 			})
-			n, err := Compose(o, strings.NewReader(header+"\r\nMessage-ID: <text@pc>\r\n"), options())
+			n, err := Compose(dsn, strings.NewReader(header+"\r\nMessage-ID: <text@pc>\r\n"), testOptions())
 			if err != nil {
 				t.Fatal(err)
 			}
-			mustBeWellFormed(t, &o, n)
+			mustBeWellFormed(t, &dsn, n)
 			m, _ := netmail.ReadMessage(bytes.NewReader(n.Body))
 			if m.Header.Get("In-Reply-To") != want || m.Header.Get("References") != want {
 				t.Errorf("%q: In-Reply-To %q, References %q", header, m.Header.Get("In-Reply-To"), m.Header.Get("References"))
@@ -207,14 +207,14 @@ func TestHeadersAreCutAtAWholeLine(t *testing.T) {
 	for i := range 5000 {
 		fmt.Fprintf(&b, "X-%04d: %s\r\n", i, strings.Repeat("y", 60))
 	}
-	o := owed()
-	n, err := Compose(o, strings.NewReader(b.String()), options())
+	dsn := pendingDSN()
+	n, err := Compose(dsn, strings.NewReader(b.String()), testOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
-	back := mustBeWellFormed(t, &o, n)[2].content
-	if len(back) > maxHeaderBytes || len(back) < maxHeaderBytes-100 || !strings.HasSuffix(string(back), "y\r\n") {
-		t.Errorf("%d bytes came back, the end is %q", len(back), back[len(back)-80:])
+	attached := mustBeWellFormed(t, &dsn, n)[2].content
+	if len(attached) > maxHeaderBytes || len(attached) < maxHeaderBytes-100 || !strings.HasSuffix(string(attached), "y\r\n") {
+		t.Errorf("%d bytes came back, the end is %q", len(attached), attached[len(attached)-80:])
 	}
 }
 
@@ -222,7 +222,7 @@ func TestStatusFitsTheAction(t *testing.T) {
 	for _, c := range []struct {
 		action spool.NotifyAction
 		cause  spool.FailCause
-		said   mail.Status
+		status mail.Status
 		want   string
 	}{
 		{spool.NotifyFailed, spool.FailRemote, mail.Status{5, 1, 1}, "5.1.1"},
@@ -238,9 +238,9 @@ func TestStatusFitsTheAction(t *testing.T) {
 		{spool.NotifyDelayed, spool.FailRemote, mail.Status{5, 2, 0}, "4.4.7"},
 		{spool.NotifyRelayed, spool.FailRelayed, mail.Status{2, 0, 0}, "2.1.9"},
 	} {
-		got := statusOf(spool.DSNRecipient{Action: c.action, Cause: c.cause, Reply: mail.Reply{Status: c.said}})
+		got := statusOf(spool.DSNRecipient{Action: c.action, Cause: c.cause, Reply: mail.Reply{Status: c.status}})
 		if got.String() != c.want {
-			t.Errorf("action %d cause %d said %s: %s, want %s", c.action, c.cause, c.said, got, c.want)
+			t.Errorf("action %d cause %d said %s: %s, want %s", c.action, c.cause, c.status, got, c.want)
 		}
 	}
 }
@@ -248,79 +248,79 @@ func TestStatusFitsTheAction(t *testing.T) {
 func TestWhatCannotBeReportedIsAnError(t *testing.T) {
 	broken := errors.New("disk on fire")
 	for name, c := range map[string]struct {
-		o   spool.PendingDSN
+		arg spool.PendingDSN
 		opt func(*Options)
 	}{
-		"null sender":   {owed(func(o *spool.PendingDSN) { o.From = mail.Null }), nil},
-		"no address":    {owed(func(o *spool.PendingDSN) { o.From = "a\r\nBcc: x@y" }), nil},
-		"no recipient":  {owed(func(o *spool.PendingDSN) { o.To = nil }), nil},
-		"no host name":  {owed(), func(o *Options) { o.Hostname = "" }},
-		"bad boundary":  {owed(), func(o *Options) { o.Boundary = "a b" }},
-		"bad from line": {owed(), func(o *Options) { o.From = "x\r\ny" }},
+		"null sender":   {pendingDSN(func(arg *spool.PendingDSN) { arg.From = mail.Null }), nil},
+		"no address":    {pendingDSN(func(arg *spool.PendingDSN) { arg.From = "a\r\nBcc: x@y" }), nil},
+		"no recipient":  {pendingDSN(func(arg *spool.PendingDSN) { arg.To = nil }), nil},
+		"no host name":  {pendingDSN(), func(arg *Options) { arg.Hostname = "" }},
+		"bad boundary":  {pendingDSN(), func(arg *Options) { arg.Boundary = "a b" }},
+		"bad from line": {pendingDSN(), func(arg *Options) { arg.From = "x\r\ny" }},
 	} {
-		opt := options()
+		opt := testOptions()
 		if c.opt != nil {
 			c.opt(&opt)
 		}
-		if n, err := Compose(c.o, nil, opt); err == nil {
+		if n, err := Compose(c.arg, nil, opt); err == nil {
 			t.Errorf("%s: no error, but\n%s", name, n.Body)
 		}
 	}
-	_, err := Compose(owed(), io.MultiReader(strings.NewReader("A: b\r\n"), failing{broken}), options())
-	var unread *OriginalError
-	if !errors.As(err, &unread) || !errors.Is(err, broken) {
+	_, err := Compose(pendingDSN(), io.MultiReader(strings.NewReader("A: b\r\n"), errReader{broken}), testOptions())
+	var readErr *OriginalError
+	if !errors.As(err, &readErr) || !errors.Is(err, broken) {
 		t.Errorf("a failing disk gives %v", err)
 	}
 }
 
-type failing struct{ err error }
+type errReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f errReader) Read([]byte) (int, error) { return 0, f.err }
 
 func FuzzCompose(f *testing.F) {
 	f.Add("550 no\r\nSubject: x", "a@b.example", "e@f.example", "rfc822;x", "id", "host", original, uint8(0xff), 550)
 	f.Add("\xff\u2028\x00--dsn4f1x\r\n", "\"a b\"@b", "é@f", "utf-8;é", "\r\n\r\n", "\t", "--dsn4f1x--\r\n\r\n--dsn4f1x", uint8(7), 0)
 	f.Add(strings.Repeat("w", 3000), strings.Repeat("é", 600), "e@f", strings.Repeat("a", 999)+";"+strings.Repeat("\n", 999), "", "", "A: b\r\n\tc\r\n\r\n", uint8(64), 0)
-	f.Fuzz(func(t *testing.T, words, addr, from, orcpt, envid, remote, orig string, bits uint8, code int) {
-		o := owed(func(o *spool.PendingDSN) {
-			o.From, o.EnvID, o.UTF8 = mail.Address(from), envid, bits&1 != 0
-			o.Return, o.Size = mail.Return(bits>>1&3), int64(len(orig))
-			r := &o.To[0]
+	f.Fuzz(func(t *testing.T, text, addr, from, orcpt, envid, remote, orig string, bits uint8, code int) {
+		dsn := pendingDSN(func(dsn *spool.PendingDSN) {
+			dsn.From, dsn.EnvID, dsn.UTF8 = mail.Address(from), envid, bits&1 != 0
+			dsn.Return, dsn.Size = mail.Return(bits>>1&3), int64(len(orig))
+			r := &dsn.To[0]
 			r.Address, r.Original, r.Remote = mail.Address(addr), orcpt, remote
 			r.Action, r.Cause = spool.NotifyAction(bits>>3&3), spool.FailCause(bits>>5)
-			r.Reply = reply(code, mail.Status{bits >> 5, bits >> 4, bits}, words)
-			o.To = append(o.To, *r)
+			r.Reply = reply(code, mail.Status{bits >> 5, bits >> 4, bits}, text)
+			dsn.To = append(dsn.To, *r)
 		})
-		opt := options()
+		opt := testOptions()
 		if bits&4 != 0 {
 			opt.Locale = mailgen.Dutch
 		}
-		n, err := Compose(o, strings.NewReader(orig), opt)
+		n, err := Compose(dsn, strings.NewReader(orig), opt)
 		if err != nil {
 			if _, bad := mail.ParseAddress(from); bad == nil {
 				t.Fatalf("a usable sender %q gives %v", from, err)
 			}
 			return
 		}
-		mustBeWellFormed(t, &o, n)
+		mustBeWellFormed(t, &dsn, n)
 	})
 }
 
-type readPart struct {
-	kind    string
-	content []byte
+type parsedPart struct {
+	mediaType string
+	content   []byte
 }
 
 var (
-	topFields     = []string{"From", "To", "Subject", "Date", "Message-Id", "In-Reply-To", "References", "Auto-Submitted", "Mime-Version", "Content-Type", "Content-Transfer-Encoding"}
+	topHeaders    = []string{"From", "To", "Subject", "Date", "Message-Id", "In-Reply-To", "References", "Auto-Submitted", "Mime-Version", "Content-Type", "Content-Transfer-Encoding"}
 	messageFields = []string{"Reporting-Mta", "Original-Envelope-Id", "Arrival-Date", "X-Bsmtpd-Queue-Id"}
 	rcptFields    = []string{"Original-Recipient", "Final-Recipient", "Action", "Status", "Remote-Mta", "Diagnostic-Code", "Last-Attempt-Date", "Will-Retry-Until"}
 )
 
 // mustBeWellFormed reads a notification as a stranger would.
-func mustBeWellFormed(t *testing.T, o *spool.PendingDSN, n Notice) []readPart {
+func mustBeWellFormed(t *testing.T, dsn *spool.PendingDSN, n Notice) []parsedPart {
 	t.Helper()
-	if !mailgen.IsClean(n.Body) {
+	if !mailgen.HasValidLines(n.Body) {
 		t.Fatalf("a line is too long, or not ended by CRLF: %q", n.Body)
 	}
 	head, _, _ := bytes.Cut(n.Body, []byte("\r\n\r\n"))
@@ -331,8 +331,8 @@ func mustBeWellFormed(t *testing.T, o *spool.PendingDSN, n Notice) []readPart {
 	if err != nil {
 		t.Fatalf("%v in %q", err, n.Body)
 	}
-	only(t, textproto.MIMEHeader(m.Header), topFields, []string{"From", "To", "Subject", "Date", "Message-Id", "Auto-Submitted"})
-	if got := m.Header.Get("To"); got != "<"+o.From.Wire()+">" {
+	checkHeaders(t, textproto.MIMEHeader(m.Header), topHeaders, []string{"From", "To", "Subject", "Date", "Message-Id", "Auto-Submitted"})
+	if got := m.Header.Get("To"); got != "<"+dsn.From.Wire()+">" {
 		t.Errorf("To is %q", got)
 	}
 	kind, params, err := mime.ParseMediaType(m.Header.Get("Content-Type"))
@@ -340,7 +340,7 @@ func mustBeWellFormed(t *testing.T, o *spool.PendingDSN, n Notice) []readPart {
 		t.Fatalf("content type %q %v %v", kind, params, err)
 	}
 	r := multipart.NewReader(m.Body, params["boundary"])
-	var parts []readPart
+	var parts []parsedPart
 	for {
 		p, err := r.NextRawPart()
 		if errors.Is(err, io.EOF) {
@@ -360,17 +360,17 @@ func mustBeWellFormed(t *testing.T, o *spool.PendingDSN, n Notice) []readPart {
 		if enc := p.Header.Get("Content-Transfer-Encoding"); (enc == "7bit" || enc == "quoted-printable") && !mailgen.IsASCII(b) {
 			t.Errorf("8-bit bytes in part %d, encoding %q", len(parts)+1, enc)
 		}
-		parts = append(parts, readPart{kind, b})
+		parts = append(parts, parsedPart{kind, b})
 	}
-	if len(parts) < 2 || len(parts) > 3 || parts[0].kind != "text/plain" ||
-		!strings.HasSuffix(parts[1].kind, "delivery-status") {
+	if len(parts) < 2 || len(parts) > 3 || parts[0].mediaType != "text/plain" ||
+		!strings.HasSuffix(parts[1].mediaType, "delivery-status") {
 		t.Fatalf("%d parts: %q", len(parts), n.Body)
 	}
-	statusMustBeWellFormed(t, o, parts[1].content)
+	statusMustBeWellFormed(t, dsn, parts[1].content)
 	return parts
 }
 
-func statusMustBeWellFormed(t *testing.T, o *spool.PendingDSN, b []byte) {
+func statusMustBeWellFormed(t *testing.T, dsn *spool.PendingDSN, b []byte) {
 	t.Helper()
 	if !utf8.Valid(b) {
 		t.Errorf("the status part is not UTF-8: %q", b)
@@ -382,10 +382,10 @@ func statusMustBeWellFormed(t *testing.T, o *spool.PendingDSN, b []byte) {
 			t.Fatalf("%v in %q", err, b)
 		}
 		if groups == 0 {
-			only(t, h, messageFields, []string{"Reporting-Mta"})
+			checkHeaders(t, h, messageFields, []string{"Reporting-Mta"})
 		} else {
-			only(t, h, rcptFields, []string{"Final-Recipient", "Action", "Status"})
-			r := o.To[groups-1]
+			checkHeaders(t, h, rcptFields, []string{"Final-Recipient", "Action", "Status"})
+			r := dsn.To[groups-1]
 			if _, err := mail.ParseAddress(string(r.Address)); err == nil && !strings.ContainsAny(string(r.Address), "\" ") &&
 				mailgen.Printable(string(r.Address), true) == string(r.Address) && !strings.HasSuffix(h.Get("Final-Recipient"), ";"+string(r.Address)) {
 				t.Errorf("final recipient %q is %q", r.Address, h.Get("Final-Recipient"))
@@ -393,19 +393,19 @@ func statusMustBeWellFormed(t *testing.T, o *spool.PendingDSN, b []byte) {
 		}
 		groups++
 	}
-	if groups != 1+len(o.To) {
-		t.Errorf("%d groups for %d recipients: %q", groups, len(o.To), b)
+	if groups != 1+len(dsn.To) {
+		t.Errorf("%d groups for %d recipients: %q", groups, len(dsn.To), b)
 	}
 }
 
-func only(t *testing.T, h textproto.MIMEHeader, allowed, needed []string) {
+func checkHeaders(t *testing.T, h textproto.MIMEHeader, allowed, required []string) {
 	t.Helper()
 	for k, v := range h {
 		if !slices.Contains(allowed, k) || len(v) != 1 {
 			t.Errorf("field %s: %q", k, v)
 		}
 	}
-	for _, k := range needed {
+	for _, k := range required {
 		if h.Get(k) == "" {
 			t.Errorf("no field %s in %q", k, h)
 		}

@@ -15,30 +15,30 @@ var english string
 //go:embed nl.txt
 var dutch string
 
-// sentences are those of each language, by name.
-var sentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+// catalogs are those of each language, by name.
+var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
 // explanation builds the human-readable part of a DSN.
 type explanation struct {
 	mailgen.Text
-	advice func(host string, said mail.Reply) string // nil if there is no advice
+	advice func(host string, reply mail.Reply) string // nil if there is no advice
 }
 
-func newExplanation(l mailgen.Locale, o *spool.PendingDSN, hostname string) *explanation {
+func newExplanation(locale mailgen.Locale, dsn *spool.PendingDSN, hostname string) *explanation {
 	return &explanation{Text: mailgen.Text{
-		Catalog: sentences[l], Host: hostname, ID: o.Key.ID.String(), Arrived: mailgen.DisplayTime(o.Arrived),
+		Catalog: catalogs[locale], Host: hostname, ID: dsn.Key.ID.String(), Arrived: mailgen.DisplayTime(dsn.Arrived),
 	}}
 }
 
-// write composes the whole text. returned names what is attached: "full",
+// render composes the whole text. returned names what is attached: "full",
 // "headers" or nothing.
-func (l *explanation) write(o *spool.PendingDSN, returned string) (string, error) {
-	if err := l.Add(0, "greeting"); err != nil {
+func (e *explanation) render(dsn *spool.PendingDSN, attached string) (string, error) {
+	if err := e.Add(0, "greeting"); err != nil {
 		return "", err
 	}
-	for _, action := range reported {
+	for _, action := range actionsBySeverity {
 		var to []spool.DSNRecipient
-		for _, r := range o.To {
+		for _, r := range dsn.To {
 			if actionOf(r) == action {
 				to = append(to, r)
 			}
@@ -46,58 +46,58 @@ func (l *explanation) write(o *spool.PendingDSN, returned string) (string, error
 		if len(to) == 0 {
 			continue
 		}
-		number := "-one"
+		plural := "-one"
 		if len(to) > 1 {
-			number = "-many"
+			plural = "-many"
 		}
-		l.BlankLine()
-		if err := l.Add(0, "intro-"+actionName(action)+number); err != nil {
+		e.BlankLine()
+		if err := e.Add(0, "intro-"+actionName(action)+plural); err != nil {
 			return "", err
 		}
 		for _, r := range to {
-			l.BlankLine()
-			if err := l.recipient(r); err != nil {
+			e.BlankLine()
+			if err := e.addRecipient(r); err != nil {
 				return "", err
 			}
 		}
 	}
-	l.BlankLine()
+	e.BlankLine()
 	closing := []string{"closing"}
-	if returned != "" {
-		closing = []string{"returned-" + returned, "closing"}
+	if attached != "" {
+		closing = []string{"returned-" + attached, "closing"}
 	}
-	err := l.Add(0, closing...)
-	return l.Body.String(), err
+	err := e.Add(0, closing...)
+	return e.Body.String(), err
 }
 
-func (l *explanation) recipient(r spool.DSNRecipient) error {
-	l.Paragraph(2, "<"+mailgen.Printable(string(r.Address), true)+">")
+func (e *explanation) addRecipient(r spool.DSNRecipient) error {
+	e.Paragraph(2, "<"+mailgen.Printable(string(r.Address), true)+">")
 	cause := causeName(r)
-	if err := l.Add(4, "cause-"+cause); err != nil {
+	if err := e.Add(4, "cause-"+cause); err != nil {
 		return err
 	}
-	if words := mailgen.Printable(r.Reply.String(), true); words != "" {
-		l.Remote = mailgen.Printable(r.Remote, true)
-		who := "words-remote"
-		if l.Remote == "" {
-			who = "words-local"
+	if replyText := mailgen.Printable(r.Reply.String(), true); replyText != "" {
+		e.Remote = mailgen.Printable(r.Remote, true)
+		key := "words-remote"
+		if e.Remote == "" {
+			key = "words-local"
 		}
-		if err := l.Add(4, who); err != nil {
+		if err := e.Add(4, key); err != nil {
 			return err
 		}
-		l.Paragraph(8, words)
+		e.Paragraph(8, replyText)
 	}
-	if l.advice != nil && r.Remote != "" {
-		if text := l.advice(r.Remote, r.Reply); text != "" {
-			l.Paragraph(4, text)
+	if e.advice != nil && r.Remote != "" {
+		if text := e.advice(r.Remote, r.Reply); text != "" {
+			e.Paragraph(4, text)
 			return nil
 		}
 	}
 	if causeName(r) == "delayed" && r.RetryUntil != 0 {
-		l.Placeholders = []string{"{until}", mailgen.DisplayTime(r.RetryUntil)}
-		return l.Add(4, "do-delayed-until")
+		e.Placeholders = []string{"{until}", mailgen.DisplayTime(r.RetryUntil)}
+		return e.Add(4, "do-delayed-until")
 	}
-	return l.Add(4, "do-"+advice(r))
+	return e.Add(4, "do-"+adviceName(r))
 }
 
 // causeName is the end of a sentence's name.
@@ -123,10 +123,10 @@ func causeName(r spool.DSNRecipient) string {
 	return "unknown"
 }
 
-// advice is the end of the name of the sentence that says what to do. For a
+// adviceName is the end of the name of the sentence that says what to do. For a
 // refusal by the other side its enhanced status code (RFC 3463) tells more than
 // that it refused.
-func advice(r spool.DSNRecipient) string {
+func adviceName(r spool.DSNRecipient) string {
 	cause := causeName(r)
 	if cause == "unknown" {
 		return "remote"

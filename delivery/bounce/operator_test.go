@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// The pending DSN comes from a real spool, so this test fails if spool and withoutNotes
+// The pending DSN comes from a real spool, so this test fails if spool and redactOperatorReason
 // disagree about the stored text. Protocol 0 means the newest version.
 func TestBounceHidesOperatorReason(t *testing.T) {
 	const reason = "unpaid-invoice" // one word, so that line wrapping cannot hide a leak
@@ -24,7 +24,7 @@ func TestBounceHidesOperatorReason(t *testing.T) {
 				if stored := pending.To[0].Reply.Text; !strings.Contains(stored, reason) {
 					t.Fatalf("stored reply %q lacks the reason", stored)
 				}
-				opt := options()
+				opt := testOptions()
 				opt.Locale = locale
 				notice, err := Compose(pending, strings.NewReader(original), opt)
 				if err != nil {
@@ -54,13 +54,13 @@ func bounceByOperator(t *testing.T, protocol int, reason string) spool.PendingDS
 	defer tx.Discard()
 
 	ids := 0
-	m := &spool.Txn{Tx: tx, Now: noon, Settings: spool.DefaultSettings(), Protocol: protocol,
+	txn := &spool.Txn{Tx: tx, Now: noon, Settings: spool.DefaultSettings(), Protocol: protocol,
 		NewID:  func() mail.ID { ids++; return mail.NewID(1, ids) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 		Refund: func(spool.QueueName, int64, int64) error { return nil },
 	}
 	const queue = "account/jansen"
-	queued, err := m.Enqueue(spool.Enqueue{
+	queued, err := txn.Enqueue(spool.Enqueue{
 		Envelope: mail.Envelope{From: "els@example.org"},
 		Targets:  []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "jansen@klant.example"}}}},
 		Size:     int64(len(original)),
@@ -68,7 +68,7 @@ func bounceByOperator(t *testing.T, protocol int, reason string) spool.PendingDS
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (spool.Act{Action: spool.ActBounce, Items: []spool.Item{{Queue: queue, ID: queued.ID}}, By: "ann", Reason: reason}).Apply(m); err != nil {
+	if _, err := (spool.Act{Action: spool.ActBounce, Items: []spool.Item{{Queue: queue, ID: queued.ID}}, By: "ann", Reason: reason}).Apply(txn); err != nil {
 		t.Fatal(err)
 	}
 	pending, err := spool.Reader{R: tx}.PendingDSNs(spool.DSNKey{}, 2)

@@ -22,78 +22,78 @@ func (e *OriginalError) Error() string { return "read original message: " + e.Er
 // Unwrap gives the cause.
 func (e *OriginalError) Unwrap() error { return e.Err }
 
-// returned is the part that gives the original back.
-type returned struct {
-	part mailgen.Part
-	name string // "full", "headers", or empty: nothing is given back
-	id   string // the message's Message-ID; empty: it has none that can be repeated
+// attachedOriginal is the part that gives the original back.
+type attachedOriginal struct {
+	part      mailgen.Part
+	kind      string // "full", "headers", or empty: nothing is given back
+	messageID string // the message's Message-ID; empty: it has none that can be repeated
 }
 
-// messageID finds the identifier in a header.
-var messageID = regexp.MustCompile(`(?im)^message-id[ \t]*:[ \t]*(?:\r?\n[ \t]+)?(<[!-;=?-~]{1,250}>)`)
+// messageIDRE finds the identifier in a header.
+var messageIDRE = regexp.MustCompile(`(?im)^message-id[ \t]*:[ \t]*(?:\r?\n[ \t]+)?(<[!-;=?-~]{1,250}>)`)
 
 // withID adds the identifier of the original, whose header is at the beginning of text.
-func (r returned) withID(text []byte) returned {
-	head, _, _ := bytes.Cut(text, []byte(crlf+crlf))
-	if m := messageID.FindSubmatch(head); m != nil {
-		r.id = string(m[1])
+func (a attachedOriginal) withID(data []byte) attachedOriginal {
+	head, _, _ := bytes.Cut(data, []byte(crlf+crlf))
+	if m := messageIDRE.FindSubmatch(head); m != nil {
+		a.messageID = string(m[1])
 	}
-	return r
+	return a
 }
 
-// giveBack makes the third part by RET (RFC 3461 section 6.2): the whole
+// attachOriginal makes the third part by RET (RFC 3461 section 6.2): the whole
 // message only where a failure is reported, the sender asked for it, and it is
 // not too large. For a full account it is always the headers: the sender would
 // get back many large messages that nobody wants twice.
-func giveBack(o *spool.PendingDSN, original io.Reader, maxReturn int64) (returned, error) {
+func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) (attachedOriginal, error) {
 	if original == nil {
-		return returned{}, nil
+		return attachedOriginal{}, nil
 	}
-	full := o.Return == mail.ReturnFull && o.Size <= maxReturn && worst(o) == spool.NotifyFailed
-	for _, r := range o.To {
+	full := dsn.Return == mail.ReturnFull && dsn.Size <= maxReturn && worstAction(dsn) == spool.NotifyFailed
+	for _, r := range dsn.To {
 		full = full && r.Cause != spool.FailQuota
 	}
 	if !full {
 		head, err := readHeaders(original)
-		return headersPart(head, o.UTF8).withID(head), err
+		return headersPart(head, dsn.UTF8).withID(head), err
 	}
-	all, err := io.ReadAll(io.LimitReader(original, maxReturn+1))
+	data, err := io.ReadAll(io.LimitReader(original, maxReturn+1))
 	if err != nil {
-		return returned{}, &OriginalError{err}
+		return attachedOriginal{}, &OriginalError{err}
 	}
 	// A message with broken lines would need an encoding, and message/rfc822
 	// allows none (RFC 2046 section 5.2.1).
-	if int64(len(all)) > maxReturn || !mailgen.IsClean(all) {
-		head, err := readHeaders(bytes.NewReader(all))
-		return headersPart(head, o.UTF8).withID(head), err
+	if int64(len(data)) > maxReturn || !mailgen.HasValidLines(data) {
+		head, err := readHeaders(bytes.NewReader(data))
+		return headersPart(head, dsn.UTF8).withID(head), err
 	}
-	kind, encoding := "message/rfc822", "7bit"
-	if !mailgen.IsASCII(all) {
+	mediaType, encoding := "message/rfc822", "7bit"
+	if !mailgen.IsASCII(data) {
 		encoding = "8bit"
-		if head, err := readHeaders(bytes.NewReader(all)); err == nil && international(head, o.UTF8) {
-			kind = "message/global" // RFC 6532 section 3.7
+		if head, err := readHeaders(bytes.NewReader(data)); err == nil && hasUTF8Headers(head, dsn.UTF8) {
+			mediaType = "message/global" // RFC 6532 section 3.7
 		}
 	}
-	return returned{part: mailgen.Part{Header: contentLines(kind, encoding), Content: all}, name: "full"}.withID(all), nil
+	return attachedOriginal{part: mailgen.Part{Header: contentHeaders(mediaType, encoding), Content: data}, kind: "full"}.withID(data), nil
 }
 
-func contentLines(kind, encoding string) string {
-	return "Content-Type: " + kind + crlf + "Content-Transfer-Encoding: " + encoding + crlf
+func contentHeaders(mediaType, encoding string) string {
+	return "Content-Type: " + mediaType + crlf + "Content-Transfer-Encoding: " + encoding + crlf
 }
 
-func international(head []byte, utf8Mail bool) bool {
+func hasUTF8Headers(head []byte, utf8Mail bool) bool {
 	return utf8Mail && !mailgen.IsASCII(head) && utf8.Valid(head)
 }
 
-func headersPart(head []byte, utf8Mail bool) returned {
+func headersPart(head []byte, utf8Mail bool) attachedOriginal {
 	if len(head) == 0 {
-		return returned{}
+		return attachedOriginal{}
 	}
-	if international(head, utf8Mail) && mailgen.IsClean(head) {
-		return returned{part: mailgen.Part{Header: contentLines("message/global-headers", "8bit"), Content: head}, name: "headers"} // RFC 6533 section 5
+	if hasUTF8Headers(head, utf8Mail) && mailgen.HasValidLines(head) {
+		return attachedOriginal{part: mailgen.Part{Header: contentHeaders("message/global-headers", "8bit"), Content: head}, kind: "headers"} // RFC 6533 section 5
 	}
 	content, encoding := mailgen.EncodeText(head)
-	return returned{part: mailgen.Part{Header: contentLines("text/rfc822-headers", encoding), Content: content}, name: "headers"}
+	return attachedOriginal{part: mailgen.Part{Header: contentHeaders("text/rfc822-headers", encoding), Content: content}, kind: "headers"}
 }
 
 // readHeaders reads up to the empty line, which it leaves out, and not more

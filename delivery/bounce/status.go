@@ -16,8 +16,8 @@ const (
 	maxFieldBytes = 2 * spool.MaxReplyTextBytes // the rest is cut off
 )
 
-// reported are the actions, the worst first.
-var reported = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed}
+// actionsBySeverity are the actions, the worst first.
+var actionsBySeverity = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed}
 
 // actionOf takes an action that this build does not know for a failure.
 func actionOf(r spool.DSNRecipient) spool.NotifyAction {
@@ -38,10 +38,10 @@ func actionName(a spool.NotifyAction) string {
 	return "failed"
 }
 
-// worst is the action that the subject tells.
-func worst(o *spool.PendingDSN) spool.NotifyAction {
-	for _, a := range reported {
-		for _, r := range o.To {
+// worstAction is the action that the subject tells.
+func worstAction(dsn *spool.PendingDSN) spool.NotifyAction {
+	for _, a := range actionsBySeverity {
+		for _, r := range dsn.To {
 			if actionOf(r) == a {
 				return a
 			}
@@ -53,21 +53,21 @@ func worst(o *spool.PendingDSN) spool.NotifyAction {
 // statusPart is the part that programs read (RFC 3464 section 2). With
 // international addresses it is the one of RFC 6533 section 4, which may carry
 // them as they are.
-func statusPart(o *spool.PendingDSN, hostname string) mailgen.Part {
+func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
 	global := false
-	for _, r := range o.To {
+	for _, r := range dsn.To {
 		global = global || r.Address.NeedsUTF8()
 	}
-	s := status{global: global}
+	s := statusWriter{global: global}
 	s.field("Reporting-MTA", "dns; "+hostname)
-	if o.EnvID != "" {
-		s.field("Original-Envelope-Id", xtext(o.EnvID))
+	if dsn.EnvID != "" {
+		s.field("Original-Envelope-Id", xtext(dsn.EnvID))
 	}
-	if o.Arrived != 0 {
-		s.field("Arrival-Date", mailgen.HeaderDate(o.Arrived))
+	if dsn.Arrived != 0 {
+		s.field("Arrival-Date", mailgen.HeaderDate(dsn.Arrived))
 	}
-	s.field("X-Bsmtpd-Queue-ID", o.Key.ID.String())
-	for _, r := range o.To {
+	s.field("X-Bsmtpd-Queue-ID", dsn.Key.ID.String())
+	for _, r := range dsn.To {
 		s.b.WriteString(crlf)
 		s.recipient(r)
 	}
@@ -81,21 +81,21 @@ func statusPart(o *spool.PendingDSN, hostname string) mailgen.Part {
 	return mailgen.Part{Header: "Content-Type: " + kind + crlf + "Content-Transfer-Encoding: " + encoding + crlf, Content: s.b.Bytes()}
 }
 
-// status collects the fields of a delivery-status part.
-type status struct {
+// statusWriter collects the fields of a delivery-status part.
+type statusWriter struct {
 	b      bytes.Buffer
 	global bool // UTF-8 is allowed
 }
 
 // field writes one field on one line, if that is possible at all: an address or
 // identifier that is broken compares equal to nothing.
-func (s *status) field(name, value string) { s.write(name, value, maxWordBytes) }
+func (s *statusWriter) field(name, value string) { s.write(name, value, maxWordBytes) }
 
-// words writes a field of free text, folded.
-func (s *status) words(name, value string) { s.write(name, value, foldWidth) }
+// foldedField writes a field of free text, folded.
+func (s *statusWriter) foldedField(name, value string) { s.write(name, value, foldWidth) }
 
 // write makes the value harmless, so that no caller can forget it.
-func (s *status) write(name, value string, width int) {
+func (s *statusWriter) write(name, value string, width int) {
 	value = mailgen.Printable(value, s.global)
 	if len(value) > maxFieldBytes {
 		value = strings.ToValidUTF8(value[:maxFieldBytes], "")
@@ -110,12 +110,12 @@ func (s *status) write(name, value string, width int) {
 	s.b.WriteString(name + ": " + strings.Join(lines, crlf+"\t") + crlf)
 }
 
-func (s *status) recipient(r spool.DSNRecipient) {
+func (s *statusWriter) recipient(r spool.DSNRecipient) {
 	if kind, addr, ok := strings.Cut(r.Original, ";"); ok && kind != "" && addr != "" {
 		if !s.global {
 			addr = xtext(addr)
 		}
-		s.field("Original-Recipient", atom(kind)+";"+addr)
+		s.field("Original-Recipient", sanitizeAtom(kind)+";"+addr)
 	}
 	kind := "rfc822"
 	if r.Address.NeedsUTF8() {
@@ -129,10 +129,10 @@ func (s *status) recipient(r spool.DSNRecipient) {
 	}
 	switch {
 	case r.Reply.Code != 0:
-		s.words("Diagnostic-Code", "smtp; "+r.Reply.String())
+		s.foldedField("Diagnostic-Code", "smtp; "+r.Reply.String())
 	case r.Reply.Text != "":
 		// Not words of SMTP: a name or route could not be reached.
-		s.words("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
+		s.foldedField("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
 	}
 	if r.LastAttempt != 0 {
 		s.field("Last-Attempt-Date", mailgen.HeaderDate(r.LastAttempt))
@@ -145,19 +145,19 @@ func (s *status) recipient(r spool.DSNRecipient) {
 // statusOf is the Status field: the other side's code where it fits the action,
 // else one that says the cause (RFC 3464 section 2.3.4).
 func statusOf(r spool.DSNRecipient) mail.Status {
-	said := r.Reply.Status
+	status := r.Reply.Status
 	switch actionOf(r) {
 	case spool.NotifyRelayed:
 		return mail.Status{2, 1, 9} // relayed to non-compliant mailer (RFC 3886)
 	case spool.NotifyDelayed:
-		if said[0] == 4 {
-			return said
+		if status[0] == 4 {
+			return status
 		}
 		return mail.Status{4, 4, 7}
 	}
 	switch {
-	case said[0] == 5, said[0] == 4 && r.Cause == spool.FailExpired:
-		return said
+	case status[0] == 5, status[0] == 4 && r.Cause == spool.FailExpired:
+		return status
 	}
 	switch r.Cause {
 	case spool.FailQuota:
@@ -186,8 +186,8 @@ func xtext(s string) string {
 	return b.String()
 }
 
-// atom keeps of an address type what may stand in one.
-func atom(s string) string {
+// sanitizeAtom keeps of an address type what may stand in one.
+func sanitizeAtom(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '-' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
 			return r

@@ -47,83 +47,83 @@ type Deps struct {
 	Sealer func(context.Context, mail.Domain) (*policy.Sealer, error)
 }
 
-// Desk is a node's. Make it with New.
-type Desk struct {
+// Forwarder is a node's. Make it with New.
+type Forwarder struct {
 	deps  Deps
-	set   atomic.Pointer[Config]
+	cfg   atomic.Pointer[Config]
 	names atomic.Pointer[Names]
 
-	noSender atomic.Pointer[noSender] // the latest one; nil if there was none
+	lastNoSender atomic.Pointer[noSenderEvent] // the latest one; nil if there was none
 }
 
 // New makes a desk.
-func New(c Config, deps Deps) *Desk {
-	d := &Desk{deps: deps}
-	d.SetConfig(c)
-	d.SetNames(Names{})
-	return d
+func New(c Config, deps Deps) *Forwarder {
+	f := &Forwarder{deps: deps}
+	f.SetConfig(c)
+	f.SetNames(Names{})
+	return f
 }
 
 // SetConfig takes new settings for messages that come from now on.
-func (d *Desk) SetConfig(c Config) { d.set.Store(&c) }
+func (f *Forwarder) SetConfig(c Config) { f.cfg.Store(&c) }
 
 // MaxForwards is how many forwards a customer may have.
-func (d *Desk) MaxForwards() int { return d.set.Load().MaxForwards }
+func (f *Forwarder) MaxForwards() int { return f.cfg.Load().MaxForwards }
 
-// Domain is that of the senders of forwarded mail.
-func (d *Desk) Domain() mail.Domain {
-	switch set := d.set.Load(); {
-	case set.SRSDomain != "":
-		return mail.Domain(strings.ToLower(string(set.SRSDomain)))
-	case len(d.deps.Directory.ProviderDomains) > 0:
-		return d.deps.Directory.ProviderDomains[0]
+// SRSDomain is that of the senders of forwarded mail.
+func (f *Forwarder) SRSDomain() mail.Domain {
+	switch cfg := f.cfg.Load(); {
+	case cfg.SRSDomain != "":
+		return mail.Domain(strings.ToLower(string(cfg.SRSDomain)))
+	case len(f.deps.Directory.ProviderDomains) > 0:
+		return f.deps.Directory.ProviderDomains[0]
 	}
-	return mail.Domain(strings.ToLower(d.deps.Hostname))
+	return mail.Domain(strings.ToLower(f.deps.Hostname))
 }
 
-// Way says where mail for an address goes; nil: it stays. whose is the customer it is for.
-func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Expansion, error) {
-	return d.deps.Relay.Expand(d.deps.Directory, to, whose)
+// Expand says where mail for an address goes; nil: it stays. whose is the customer it is for.
+func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.Expansion, error) {
+	return f.deps.Relay.Expand(f.deps.Directory, to, dest)
 }
 
-// Back says to whom a notification for an address goes. The error is *policy.Rejection where it is
+// ReverseSRS says to whom a notification for an address goes. The error is *policy.Rejection where it is
 // none that leads back, though it looks like one; empty without an error: it is an address like
 // others.
-func (d *Desk) Back(to mail.Address) (mail.Address, error) {
+func (f *Forwarder) ReverseSRS(to mail.Address) (mail.Address, error) {
 	if !srs.IsAddress(to) {
 		return "", nil
 	}
-	origin, err := d.deps.Relay.ReverseSRS(to, d.deps.Now())
+	origin, err := f.deps.Relay.ReverseSRS(to, f.deps.Now())
 	switch {
 	case err == nil:
 		return origin, nil
 	case !errors.Is(err, srs.ErrNotSRS) && !errors.Is(err, srs.ErrForged) && !errors.Is(err, srs.ErrExpired):
 		return "", err
 	}
-	if ours := to.Domain() == d.Domain() || strings.EqualFold(string(to.Domain()), d.deps.Hostname) || slices.Contains(d.deps.Directory.ProviderDomains, to.Domain()); !ours {
+	if local := to.Domain() == f.SRSDomain() || strings.EqualFold(string(to.Domain()), f.deps.Hostname) || slices.Contains(f.deps.Directory.ProviderDomains, to.Domain()); !local {
 		return "", nil
 	}
 	return "", &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}
 }
 
-// Been gives the addresses by whose forwards a message has come before. Each stands in a field that
+// DeliveredTo gives the addresses by whose forwards a message has come before. Each stands in a field that
 // other servers know as well.
-func (d *Desk) Been(text policy.Message) []mail.Address {
-	h := mimeparse.Open(text.Open(), mimeparse.Primary).Header
-	var been []mail.Address
+func (f *Forwarder) DeliveredTo(data policy.Message) []mail.Address {
+	h := mimeparse.Open(data.Open(), mimeparse.Primary).Header
+	var deliveredTo []mail.Address
 	for _, a := range h.Addresses("Delivered-To") {
 		if to, err := mail.ParseAddress(a.Addr); err == nil {
-			been = append(been, relay.NormalizeAddress(to))
+			deliveredTo = append(deliveredTo, relay.NormalizeAddress(to))
 		}
 	}
-	return been
+	return deliveredTo
 }
 
 // Sealer is who seals forwarded mail: the domain in whose name it leaves, if it has a key that is in
 // DNS.
-func (d *Desk) Sealer(ctx context.Context) (*policy.Sealer, error) {
-	if d.deps.Sealer == nil {
+func (f *Forwarder) Sealer(ctx context.Context) (*policy.Sealer, error) {
+	if f.deps.Sealer == nil {
 		return nil, nil
 	}
-	return d.deps.Sealer(ctx, d.Domain())
+	return f.deps.Sealer(ctx, f.SRSDomain())
 }

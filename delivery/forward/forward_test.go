@@ -18,7 +18,7 @@ import (
 
 const now = mail.Time(1_798_000_000_000_000)
 
-func newDesk(t *testing.T, a directory.Account) *Desk {
+func newForwarder(t *testing.T, a directory.Account) *Forwarder {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -42,41 +42,41 @@ func newDesk(t *testing.T, a directory.Account) *Desk {
 
 // Others forward, too, and make such senders with keys of their own. A notification that a customer's server
 // sends to one of them is mail like any other, while one that claims to be ours must be.
-func TestTheSenderOfAnothersForwardIsAnAddressLikeOthers(t *testing.T) {
-	d := newDesk(t, directory.Account{Login: "jansen"})
-	ours, err := d.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", SenderVerified: true})
-	if err != nil || !strings.HasSuffix(string(ours.From), "=world.example=anna@provider.example") {
-		t.Fatalf("%+v, %v", ours, err)
+func TestForeignSRSAddressIsNotReversed(t *testing.T) {
+	f := newForwarder(t, directory.Account{Login: "jansen"})
+	rewritten, err := f.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", SenderVerified: true})
+	if err != nil || !strings.HasSuffix(string(rewritten.From), "=world.example=anna@provider.example") {
+		t.Fatalf("%+v, %v", rewritten, err)
 	}
-	local, _, _ := strings.Cut(string(ours.From), "@")
+	local, _, _ := strings.Cut(string(rewritten.From), "@")
 	for _, c := range []struct {
-		to, back mail.Address
-		refused  bool
+		to, original mail.Address
+		refused      bool
 	}{
-		{ours.From, "anna@world.example", false},
-		{mail.Address(strings.ToLower(string(ours.From))), "anna@world.example", false},
+		{rewritten.From, "anna@world.example", false},
+		{mail.Address(strings.ToLower(string(rewritten.From))), "anna@world.example", false},
 		{"SRS0=Xv9a=EF=world.example=anna@other.example", "", false},
 		{"srs1=Xv9a=third.example==ab12=EF=world.example=anna@other.example", "", false},
 		{"SRS0=Xv9a=EF=world.example=anna@provider.example", "", true},
 		{mail.Address(strings.Replace(local, "anna", "boss", 1) + "@provider.example"), "", true},
 		{"anna@provider.example", "", false},
 	} {
-		back, err := d.Back(c.to)
+		original, err := f.ReverseSRS(c.to)
 		var r *policy.Rejection
-		if back != c.back || errors.As(err, &r) != c.refused || err != nil && !c.refused {
-			t.Errorf("%s leads to %q, %v", c.to, back, err)
+		if original != c.original || errors.As(err, &r) != c.refused || err != nil && !c.refused {
+			t.Errorf("%s leads to %q, %v", c.to, original, err)
 		}
 	}
 }
 
 // Who cannot be proven to have sent a message hears nothing of it. The customer does, wherever he reads mail.
-func TestTheCustomerHearsOfWhatLeavesInHisName(t *testing.T) {
+func TestBouncesForUnverifiedSenderGoToCustomer(t *testing.T) {
 	for contact, want := range map[mail.Address]string{
 		"":                   "jansen@provider.example",
 		"boss@world.example": "=world.example=boss@provider.example",
 	} {
-		d := newDesk(t, directory.Account{Login: "jansen", Contact: contact})
-		got, err := d.Sender(ownership.Origin{From: "www-data@web01.internal", Login: "jansen"})
+		f := newForwarder(t, directory.Account{Login: "jansen", Contact: contact})
+		got, err := f.Sender(ownership.Origin{From: "www-data@web01.internal", Login: "jansen"})
 		if err != nil || !strings.HasSuffix(string(got.From), want) || got.SuppressDSN {
 			t.Errorf("with contact %q it leaves from %+v, %v", contact, got, err)
 		}

@@ -38,46 +38,46 @@ func (c *MXChecker) Warnings() []string {
 	return nil
 }
 
-// mxTime is for the question where they go.
-const mxTime = 20 * time.Second
+// mxLookupTimeout is for the question where they go.
+const mxLookupTimeout = 20 * time.Second
 
 // Check looks whether the domain in the senders of forwarded mail leads here.
 func (c *MXChecker) Check(ctx context.Context) error {
-	some, err := c.Relay.HasForwards()
-	if err != nil || !some {
+	hasForwards, err := c.Relay.HasForwards()
+	if err != nil || !hasForwards {
 		c.warning.Store(nil)
 		return err
 	}
 	domain := c.Domain()
-	not := func(format string, args ...any) {
-		text := fmt.Sprintf("bounces of forwarded mail cannot be returned to the sender: "+format+
+	warn := func(format string, args ...any) {
+		warning := fmt.Sprintf("bounces of forwarded mail cannot be returned to the sender: "+format+
 			"; fix this, or set relay.srs_domain to a domain whose MX records point here", args...)
-		c.warning.Store(&text)
+		c.warning.Store(&warning)
 	}
-	if d, err := c.Directory.Domain(domain); err != nil || d != nil {
+	if hosted, err := c.Directory.Domain(domain); err != nil || hosted != nil {
 		if err == nil {
-			not("%s belongs to account %s", domain, d.Login)
+			warn("%s belongs to account %s", domain, hosted.Login)
 		}
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, mxTime)
+	ctx, cancel := context.WithTimeout(ctx, mxLookupTimeout)
 	defer cancel()
 	records, _, err := c.DNS.MX(ctx, string(domain))
-	switch ours := append(slices.Clone(*c.hosts.Load()), c.Hostname); {
+	switch mxHosts := append(slices.Clone(*c.hosts.Load()), c.Hostname); {
 	case err != nil && !host.IsNotFound(err): // nobody knows now
 	case len(records) == 0 && strings.EqualFold(string(domain), c.Hostname): // then its address counts (RFC 5321 section 5.1)
 		c.warning.Store(nil)
 	case len(records) == 0:
-		not("%s has no MX record", domain)
+		warn("%s has no MX record", domain)
 	default:
 		for _, r := range records {
 			name := strings.TrimSuffix(r.Host, ".")
-			if slices.ContainsFunc(ours, func(h string) bool { return strings.EqualFold(strings.TrimSuffix(h, "."), name) }) {
+			if slices.ContainsFunc(mxHosts, func(h string) bool { return strings.EqualFold(strings.TrimSuffix(h, "."), name) }) {
 				c.warning.Store(nil)
 				return nil
 			}
 		}
-		not("the MX records of %s do not point to %s (api.mx_hosts)", domain, strings.Join(ours, " or "))
+		warn("the MX records of %s do not point to %s (api.mx_hosts)", domain, strings.Join(mxHosts, " or "))
 	}
 	return nil
 }

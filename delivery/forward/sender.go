@@ -13,28 +13,28 @@ import (
 
 // Names are the provider's names that come from other sections of the configuration.
 type Names struct {
-	HELO []mail.Domain // of the source addresses, in addition to the hostname
-	Sign mail.Domain   // of the fallback DKIM signature; may be empty
+	HELO       []mail.Domain // of the source addresses, in addition to the hostname
+	DKIMDomain mail.Domain   // of the fallback DKIM signature; may be empty
 }
 
 // SetNames sets the names for messages that arrive from now on.
-func (d *Desk) SetNames(n Names) { d.names.Store(&n) }
+func (f *Forwarder) SetNames(n Names) { f.names.Store(&n) }
 
-func (d *Desk) hostname() mail.Domain { return mail.Domain(strings.ToLower(d.deps.Hostname)) }
+func (f *Forwarder) hostname() mail.Domain { return mail.Domain(strings.ToLower(f.deps.Hostname)) }
 
-func (d *Desk) heloNames() []mail.Domain {
-	return append(slices.Clip(d.names.Load().HELO), d.hostname())
+func (f *Forwarder) heloNames() []mail.Domain {
+	return append(slices.Clip(f.names.Load().HELO), f.hostname())
 }
 
-func (d *Desk) owners() ownership.Resolver {
-	return ownership.Resolver{Directory: d.deps.Directory, ProviderNames: append(d.heloNames(), d.Domain(), d.names.Load().Sign)}
+func (f *Forwarder) owners() ownership.Resolver {
+	return ownership.Resolver{Directory: f.deps.Directory, ProviderNames: append(f.heloNames(), f.SRSDomain(), f.names.Load().DKIMDomain)}
 }
 
-// Submitted returns the envelope sender for a message that a customer submits for remote
+// SubmissionSender returns the envelope sender for a message that a customer submits for remote
 // recipients. The result is zero if the sender stays unchanged. unreachable is set if the sender's
 // domain does not exist, so that bounces must go to the customer.
-func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Message) (relay.ForwardSender, error) {
-	owners, authors := d.owners(), ownership.ReadAuthors(text.Open())
+func (f *Forwarder) SubmissionSender(from mail.Address, login mail.Login, unreachable bool, data policy.Message) (relay.ForwardSender, error) {
+	owners, authors := f.owners(), ownership.ReadAuthors(data.Open())
 	if len(authors.Addresses) == 0 && !from.IsNull() { // the sender may be added as the From header
 		authors.Addresses = []mail.Address{from}
 	}
@@ -44,23 +44,23 @@ func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, 
 	}
 	o := ownership.Origin{From: from, Login: login, Submitter: login, UnverifiedAuthors: unowned}
 	if from.IsNull() || unreachable {
-		return d.Sender(o)
+		return f.Sender(o)
 	}
-	if forged, err := d.impersonates(o); !forged || err != nil {
+	if forged, err := f.impersonates(o); !forged || err != nil {
 		return relay.ForwardSender{}, err
 	}
-	dest, err := d.deps.Directory.Lookup(from)
+	dest, err := f.deps.Directory.Lookup(from)
 	if err != nil {
 		return relay.ForwardSender{}, err
 	}
 	o.SenderVerified = dest.Kind != directory.NoSuchMailbox
-	return d.Sender(o)
+	return f.Sender(o)
 }
 
 // impersonates reports whether the unchanged envelope sender could pass SPF in the name of the
 // provider or of an account other than the submitter.
-func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
-	owners := d.owners()
+func (f *Forwarder) impersonates(o ownership.Origin) (bool, error) {
+	owners := f.owners()
 	switch owner, _, err := owners.Owner(o.Submitter, o.From); {
 	case err != nil:
 		return false, err
@@ -84,63 +84,63 @@ func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
 //
 // Bounces go to the original sender if it is proven, so that a forged one gets no backscatter.
 // Otherwise they go to the customer's contact or mailbox.
-func (d *Desk) Sender(o ownership.Origin) (out relay.ForwardSender, err error) {
+func (f *Forwarder) Sender(o ownership.Origin) (out relay.ForwardSender, err error) {
 	if o.From.IsNull() {
 		// SPF checks the HELO name of a null sender (RFC 7208 section 2.4).
-		if !slices.ContainsFunc(d.heloNames(), o.UnverifiedAuthors.Aligned) {
+		if !slices.ContainsFunc(f.heloNames(), o.UnverifiedAuthors.Aligned) {
 			return out, nil
 		}
 		o.SenderVerified, out.SuppressDSN = false, true
 	}
-	who, usable := o.From, false
+	sender, usable := o.From, false
 	if o.SenderVerified {
-		usable, err = d.usable(who, o.Submitter)
-	} else if who, err = d.customerAddress(o.Login); who == "" {
-		who, usable, out.SuppressDSN = mail.Address("postmaster@"+string(d.Domain())), true, true
+		usable, err = f.isUsableSender(sender, o.Submitter)
+	} else if sender, err = f.customerAddress(o.Login); sender == "" {
+		sender, usable, out.SuppressDSN = mail.Address("postmaster@"+string(f.SRSDomain())), true, true
 	} else {
-		usable, err = d.usable(who, o.Login)
+		usable, err = f.isUsableSender(sender, o.Login)
 	}
-	if err != nil || usable && !o.UnverifiedAuthors.Aligned(who.Domain()) {
-		out.From = who
+	if err != nil || usable && !o.UnverifiedAuthors.Aligned(sender.Domain()) {
+		out.From = sender
 		return out, err
 	}
-	domain, err := d.unalignedDomain(o)
+	domain, err := f.unalignedDomain(o)
 	if err != nil {
 		return out, err
 	}
 	if domain == "" {
 		if o.SenderVerified { // a foreign sender can stay, although SPF may then fail
-			if forged, err := d.impersonates(o); !forged || err != nil {
+			if forged, err := f.impersonates(o); !forged || err != nil {
 				return out, err
 			}
 		}
 		return relay.ForwardSender{NoSender: true}, nil
 	}
-	out.From, out.Original, err = d.rewrite(who, domain)
+	out.From, out.Original, err = f.rewriteSRS(sender, domain)
 	return out, err
 }
 
 // customerAddress returns the address at which a customer receives bounces; empty if there is none.
-func (d *Desk) customerAddress(login mail.Login) (mail.Address, error) {
+func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 	if login == "" {
 		return "", nil
 	}
-	switch a, err := d.deps.Directory.Account(login); {
+	switch a, err := f.deps.Directory.Account(login); {
 	case err != nil:
 		return "", err
 	case a != nil && a.Contact != "":
 		return a.Contact, nil
-	case len(d.deps.Directory.ProviderDomains) > 0:
-		return mail.Address(string(login) + "@" + string(d.deps.Directory.ProviderDomains[0])), nil
+	case len(f.deps.Directory.ProviderDomains) > 0:
+		return mail.Address(string(login) + "@" + string(f.deps.Directory.ProviderDomains[0])), nil
 	}
 	return "", nil
 }
 
-// usable reports whether an address can be the envelope sender without SRS: its mail arrives here, and
+// isUsableSender reports whether an address can be the envelope sender without SRS: its mail arrives here, and
 // it belongs to the account. An external sender (no login) can prove a customer's domain, but not a
 // mailbox, because all mailboxes share the provider's domain.
-func (d *Desk) usable(a mail.Address, login mail.Login) (bool, error) {
-	dest, err := d.deps.Directory.Lookup(a)
+func (f *Forwarder) isUsableSender(a mail.Address, login mail.Login) (bool, error) {
+	dest, err := f.deps.Directory.Lookup(a)
 	if login == "" {
 		return dest.Kind == directory.Customer, err
 	}
@@ -149,18 +149,18 @@ func (d *Desk) usable(a mail.Address, login mail.Login) (bool, error) {
 
 // unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
 // author; empty if there is none.
-func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
-	for _, domain := range slices.Concat([]mail.Domain{d.Domain()}, d.deps.Directory.ProviderDomains, []mail.Domain{d.hostname()}) {
+func (f *Forwarder) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
+	for _, domain := range slices.Concat([]mail.Domain{f.SRSDomain()}, f.deps.Directory.ProviderDomains, []mail.Domain{f.hostname()}) {
 		if !o.UnverifiedAuthors.Aligned(domain) {
 			return domain, nil
 		}
 	}
-	d.noteNoSender(o) // the SPF record of any other domain may not name this server
+	f.recordNoSender(o) // the SPF record of any other domain may not name this server
 	if o.Login == "" {
 		return "", nil
 	}
-	own, err := d.deps.Directory.DomainsOf(o.Login)
-	for _, domain := range own {
+	domains, err := f.deps.Directory.DomainsOf(o.Login)
+	for _, domain := range domains {
 		if !o.UnverifiedAuthors.Aligned(domain.Name) {
 			return domain.Name, nil
 		}
@@ -168,17 +168,17 @@ func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 	return "", err
 }
 
-// rewrite returns the SRS address for a sender. behind is the sender if it is too long to be part of
+// rewriteSRS returns the SRS address for a sender. behind is the sender if it is too long to be part of
 // that address, and must be stored with the message.
-func (d *Desk) rewrite(sender mail.Address, domain mail.Domain) (address, behind mail.Address, err error) {
-	keys, err := d.deps.Relay.SRSKeys()
+func (f *Forwarder) rewriteSRS(sender mail.Address, domain mail.Domain) (address, original mail.Address, err error) {
+	keys, err := f.deps.Relay.SRSKeys()
 	if err != nil {
 		return "", "", err
 	}
 	if len(keys) == 0 {
 		return "", "", mail.Fail(mail.Unavailable, "the SRS key for forwarded mail has not been created yet")
 	}
-	now := d.deps.Now()
+	now := f.deps.Now()
 	if address, fits := keys.Forward(sender, domain, now); fits {
 		return address, "", nil
 	}

@@ -17,23 +17,23 @@ import (
 	"bsmtpd/spool"
 )
 
-// newCustomers returns a Desk with the accounts jansen and bakker, which have domains, and piet, which
+// newForwarderWithAccounts returns a Desk with the accounts jansen and bakker, which have domains, and piet, which
 // has only a mailbox that is forwarded.
-func newCustomers(t *testing.T) *Desk {
+func newForwarderWithAccounts(t *testing.T) *Forwarder {
 	t.Helper()
-	d := newDesk(t, directory.Account{Login: "jansen"})
-	tx := d.deps.Directory.R.(*kv.Store).Begin()
+	f := newForwarder(t, directory.Account{Login: "jansen"})
+	tx := f.deps.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "bakker", Contact: "billing@provider.example"}}, {Account: directory.Account{Login: "piet"}}}}.Apply(tx, now)
 	var domains directory.PutDomains
 	for name, login := range map[mail.Domain]mail.Login{"jansen.example": "jansen", "jansen.provider.example": "jansen", "bakker.example": "bakker", "mail.corp.example": "bakker"} {
 		domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: name, Login: login}})
 	}
 	_, domainErr := domains.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.ProviderDomains, MaxForwards: 1}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: f.deps.Directory.ProviderDomains, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, domainErr, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	return d
+	return f
 }
 
 func messageFrom(author string) policy.Message {
@@ -42,12 +42,12 @@ func messageFrom(author string) policy.Message {
 
 var srsPrefix = regexp.MustCompile(`^SRS0=\w+=\w+=`)
 
-// short abbreviates the hash and the timestamp of an SRS address.
-func short(a mail.Address) string { return srsPrefix.ReplaceAllString(string(a), "SRS ") }
+// abbreviateSRS abbreviates the hash and the timestamp of an SRS address.
+func abbreviateSRS(a mail.Address) string { return srsPrefix.ReplaceAllString(string(a), "SRS ") }
 
 func TestSubmittedMailPassesSPFOnlyInItsOwnName(t *testing.T) {
-	d := newCustomers(t)
-	d.SetNames(Names{HELO: []mail.Domain{"out.pool.example"}, Sign: "signer.example"})
+	f := newForwarderWithAccounts(t)
+	f.SetNames(Names{HELO: []mail.Domain{"out.pool.example"}, DKIMDomain: "signer.example"})
 	for _, c := range []struct {
 		login        mail.Login
 		from         mail.Address
@@ -71,20 +71,20 @@ func TestSubmittedMailPassesSPFOnlyInItsOwnName(t *testing.T) {
 		{"jansen", "", "a@pool.example", "jansen@provider.example"},
 		{"piet", "bakker@provider.example", "bakker@provider.example", ""},
 	} {
-		got, err := d.Submitted(c.from, c.login, false, messageFrom(c.author))
-		if err != nil || short(got.From) != c.want || got.SuppressDSN != (c.from.IsNull() && c.want != "") || got.NoSender != (c.login == "piet") {
+		got, err := f.SubmissionSender(c.from, c.login, false, messageFrom(c.author))
+		if err != nil || abbreviateSRS(got.From) != c.want || got.SuppressDSN != (c.from.IsNull() && c.want != "") || got.NoSender != (c.login == "piet") {
 			t.Errorf("%s sends as <%s>, author %s: got %+v (%v), want %q", c.login, c.from, c.author, got, err, c.want)
 		}
 	}
-	d.SetConfig(Config{SRSDomain: "provider-mail.example"})
-	got, err := d.Submitted("bakker@provider.example", "piet", false, messageFrom("bakker@provider.example"))
-	if back, _ := d.Back(got.From); err != nil || got.From.Domain() != "provider-mail.example" || back != "bakker@provider.example" {
-		t.Errorf("with a separate SRS domain: got %+v (%v), bounces go to <%s>", got, err, back)
+	f.SetConfig(Config{SRSDomain: "provider-mail.example"})
+	got, err := f.SubmissionSender("bakker@provider.example", "piet", false, messageFrom("bakker@provider.example"))
+	if original, _ := f.ReverseSRS(got.From); err != nil || got.From.Domain() != "provider-mail.example" || original != "bakker@provider.example" {
+		t.Errorf("with a separate SRS domain: got %+v (%v), bounces go to <%s>", got, err, original)
 	}
 }
 
 func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
-	d := newCustomers(t)
+	f := newForwarderWithAccounts(t)
 	provider := ownership.Authors{Addresses: []mail.Address{"billing@provider.example"}}
 	for _, c := range []struct {
 		origin ownership.Origin
@@ -98,21 +98,21 @@ func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
 		{ownership.Origin{From: "a@world.example", Login: "jansen", SenderVerified: true, UnverifiedAuthors: provider}, "SRS world.example=a@jansen.example"},
 		{ownership.Origin{From: "a@world.example", Login: "piet", SenderVerified: true, UnverifiedAuthors: provider}, ""},
 	} {
-		if got, err := d.Sender(c.origin); err != nil || short(got.From) != c.want || got.NoSender {
+		if got, err := f.Sender(c.origin); err != nil || abbreviateSRS(got.From) != c.want || got.NoSender {
 			t.Errorf("%+v: got %+v (%v), want %q", c.origin, got, err, c.want)
 		}
 	}
 }
 
 func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
-	d := newCustomers(t)
+	f := newForwarderWithAccounts(t)
 	to := &spool.Recipient{Address: "piet@provider.example"}
-	whose, err := d.deps.Directory.Lookup(to.Address)
+	dest, err := f.deps.Directory.Lookup(to.Address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for author, want := range map[string]int{"anna@world.example": 1, "billing@provider.example": 0} {
-		targets, _, _, err := d.Release(&spool.Message{From: "anna@world.example"}, to, whose, spool.Copy{}, messageFrom(author))
+		targets, _, _, err := f.ReleaseTargets(&spool.Message{From: "anna@world.example"}, to, dest, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
 		}
@@ -120,20 +120,20 @@ func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
 }
 
 func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
-	d := newCustomers(t)
-	tx := d.deps.Directory.R.(*kv.Store).Begin()
+	f := newForwarderWithAccounts(t)
+	tx := f.deps.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "bakker", Filtered: true}}}}.Apply(tx, now)
 	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"books@bakker.example"}, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	to := &spool.Recipient{Address: "info@jansen.example"}
-	whose, err := d.deps.Directory.Lookup(to.Address)
+	dest, err := f.deps.Directory.Lookup(to.Address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for author, want := range map[string]int{"anna@world.example": 1, "boss@bakker.example": 0, `"boss@bakker.example" <anna@world.example>`: 0, "nobody": 0} {
-		targets, _, _, err := d.Release(&spool.Message{From: "anna@world.example"}, to, whose, spool.Copy{}, messageFrom(author))
+		targets, _, _, err := f.ReleaseTargets(&spool.Message{From: "anna@world.example"}, to, dest, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
 		}
@@ -141,21 +141,21 @@ func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
 }
 
 func TestMailWithoutASenderDomainCausesAWarning(t *testing.T) {
-	d := newCustomers(t)
-	if got := d.Warnings(); len(got) != 0 {
+	f := newForwarderWithAccounts(t)
+	if got := f.Warnings(); len(got) != 0 {
 		t.Errorf("before any mail: %q", got)
 	}
-	if _, err := d.Submitted("billing@provider.example", "piet", false, messageFrom("billing@provider.example")); err != nil {
+	if _, err := f.SubmissionSender("billing@provider.example", "piet", false, messageFrom("billing@provider.example")); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
 		domain mail.Domain
 		after  time.Duration
 		want   bool
-	}{{"", 0, true}, {"srs.provider.example", 0, true}, {"provider-mail.example", 0, false}, {"", warningLife + time.Second, false}} {
-		d.SetConfig(Config{SRSDomain: c.domain})
-		d.deps.Now = func() mail.Time { return now.Add(c.after) }
-		if got := strings.Join(d.Warnings(), ""); strings.Contains(got, "account piet") != c.want {
+	}{{"", 0, true}, {"srs.provider.example", 0, true}, {"provider-mail.example", 0, false}, {"", warningTTL + time.Second, false}} {
+		f.SetConfig(Config{SRSDomain: c.domain})
+		f.deps.Now = func() mail.Time { return now.Add(c.after) }
+		if got := strings.Join(f.Warnings(), ""); strings.Contains(got, "account piet") != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -164,9 +164,9 @@ func TestMailWithoutASenderDomainCausesAWarning(t *testing.T) {
 func TestASenderThatMayFailSPFCausesAWarning(t *testing.T) {
 	provider := ownership.Authors{Addresses: []mail.Address{"billing@provider.example"}}
 	for _, login := range []mail.Login{"jansen", "piet"} { // with and without a domain
-		d := newCustomers(t)
-		_, err := d.Sender(ownership.Origin{From: "a@world.example", Login: login, SenderVerified: true, UnverifiedAuthors: provider})
-		if got := strings.Join(d.Warnings(), ""); err != nil || !strings.Contains(got, "account "+string(login)) {
+		f := newForwarderWithAccounts(t)
+		_, err := f.Sender(ownership.Origin{From: "a@world.example", Login: login, SenderVerified: true, UnverifiedAuthors: provider})
+		if got := strings.Join(f.Warnings(), ""); err != nil || !strings.Contains(got, "account "+string(login)) {
 			t.Errorf("%s: %q, %v", login, got, err)
 		}
 	}

@@ -8,31 +8,31 @@ import (
 	"bsmtpd/mail"
 )
 
-// warningLife is how long a noSender is reported.
-const warningLife = 24 * time.Hour
+// warningTTL is how long a noSender is reported.
+const warningTTL = 24 * time.Hour
 
-// noSender records a message for which none of the provider's domains could be the sender domain.
-type noSender struct {
+// noSenderEvent records a message for which none of the provider's domains could be the sender domain.
+type noSenderEvent struct {
 	login mail.Login // empty for a relayed bounce
 	at    mail.Time
 }
 
-func (d *Desk) noteNoSender(o ownership.Origin) {
+func (f *Forwarder) recordNoSender(o ownership.Origin) {
 	if !o.UnverifiedAuthors.Incomplete { // otherwise no setting would help
-		d.noSender.Store(&noSender{o.Login, d.deps.Now()})
+		f.lastNoSender.Store(&noSenderEvent{o.Login, f.deps.Now()})
 	}
 }
 
 // Warnings reports recent mail that had no usable SRS domain, until the operator sets a separate SRS domain.
-func (d *Desk) Warnings() []string {
-	last, domain := d.noSender.Load(), d.Domain()
-	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.ProviderDomains...)) {
+func (f *Forwarder) Warnings() []string {
+	last, domain := f.lastNoSender.Load(), f.SRSDomain()
+	if last == nil || f.deps.Now() > last.at.Add(warningTTL) || !ownership.AlignedWithAny(domain, append(f.heloNames(), f.deps.Directory.ProviderDomains...)) {
 		return nil
 	}
-	what := "a bounce"
+	desc := "a bounce"
 	if last.login != "" {
-		what = "mail from account " + string(last.login)
+		desc = "mail from account " + string(last.login)
 	}
 	return []string{fmt.Sprintf("at %s, %s was deferred, not forwarded, or given an envelope sender that may fail SPF, because a sender at %s would authenticate its unproven From address: "+
-		"set relay.srs_domain to a separate organizational domain, not a subdomain", last.at.Std().UTC().Format(time.RFC3339), what, domain)}
+		"set relay.srs_domain to a separate organizational domain, not a subdomain", last.at.Std().UTC().Format(time.RFC3339), desc, domain)}
 }

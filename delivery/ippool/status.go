@@ -10,11 +10,11 @@ func (f Fault) String() string {
 	switch f {
 	case Clean:
 		return "clean"
-	case Untried:
+	case Unchecked:
 		return "untried"
-	case Listed:
+	case Blocklisted:
 		return "listed"
-	case Misnamed:
+	case BadReverseDNS:
 		return "misnamed"
 	case Blocked:
 		return "blocked"
@@ -24,23 +24,23 @@ func (f Fault) String() string {
 
 // Status is how an address is, as nodes tell it each other and people.
 type Status struct {
-	Address netip.Addr `json:"address"`
-	Name    string     `json:"name,omitempty"`
-	For     Purpose    `json:"for"`
-	Weight  float64    `json:"weight"`
-	Since   time.Time  `json:"since,omitzero"`
+	Address     netip.Addr `json:"address"`
+	Name        string     `json:"name,omitempty"`
+	Purpose     Purpose    `json:"for"`
+	Weight      float64    `json:"weight"`
+	WarmUpStart time.Time  `json:"since,omitzero"`
 
-	Own      float64 `json:"own"`      // part of customers' own mail that it carries now
-	Forwards float64 `json:"forwards"` // the same of forwards
+	OwnShare     float64 `json:"own"`      // part of customers' own mail that it carries now
+	ForwardShare float64 `json:"forwards"` // the same of forwards
 
-	Fault string   `json:"fault"`
-	Why   []string `json:"why,omitempty"` // what speaks against it
-	Lists []string `json:"lists,omitempty"`
+	Fault      string   `json:"fault"`
+	Reasons    []string `json:"why,omitempty"` // what speaks against it
+	Blocklists []string `json:"lists,omitempty"`
 }
 
-// Use says in words whether mail leaves from it.
-func (s *Status) Use() string {
-	if s.Own+s.Forwards == 0 {
+// DescribeUse says in words whether mail leaves from it.
+func (s *Status) DescribeUse() string {
+	if s.OwnShare+s.ForwardShare == 0 {
 		return "currently not used for sending"
 	}
 	return "still in use because the other addresses cannot handle all traffic"

@@ -21,8 +21,8 @@ func (l Locale) Valid() bool { return l == English || l == Dutch }
 
 // Destination is where a notification goes.
 type Destination struct {
-	Queue  spool.QueueName // of the address's account or mailbox
-	Locale Locale          // of the account; empty: not known
-	To     mail.Address    // whom the address stands for, if it is one under which mail was forwarded
-	Since  mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
+	Queue          spool.QueueName // of the address's account or mailbox
+	Locale         Locale          // of the account; empty: not known
+	OriginalSender mail.Address    // whom the address stands for, if it is one under which mail was forwarded
+	AccountCreated mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
 }

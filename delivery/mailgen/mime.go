@@ -29,7 +29,7 @@ func TextPart(text string, l Locale) Part {
 // EncodeText gives the bytes as they are where they are short lines of ASCII,
 // else as quoted-printable.
 func EncodeText(b []byte) (content []byte, encoding string) {
-	if IsClean(b) && IsASCII(b) {
+	if HasValidLines(b) && IsASCII(b) {
 		return b, "7bit"
 	}
 	return QuotedPrintable(b), "quoted-printable"
@@ -47,9 +47,9 @@ func QuotedPrintable(b []byte) []byte {
 	return out.Bytes()
 }
 
-// IsClean reports that b is whole lines ended by CRLF, none of them too long,
+// HasValidLines reports that b is whole lines ended by CRLF, none of them too long,
 // without NUL: fit to travel as 7bit or 8bit (RFC 2045 section 2.7, 2.8).
-func IsClean(b []byte) bool {
+func HasValidLines(b []byte) bool {
 	if len(b) == 0 {
 		return true
 	}

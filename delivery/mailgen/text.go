@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-const letterWidth = 72
+const wrapWidth = 72
 
 // Text is the part that people read.
 type Text struct {
@@ -29,56 +29,56 @@ func DisplayTime(t mail.Time) string {
 }
 
 // Sentence fills one in. What it puts there is not looked at again.
-func (l *Text) Sentence(name string) (string, error) {
-	text, ok := l.Catalog[name]
+func (t *Text) Sentence(name string) (string, error) {
+	text, ok := t.Catalog[name]
 	if !ok {
 		return "", fmt.Errorf("missing notification text %q", name)
 	}
-	names := append([]string{"{host}", l.Host, "{arrived}", l.Arrived, "{id}", l.ID, "{remote}", l.Remote, "{account}", l.Account}, l.Placeholders...)
+	names := append([]string{"{host}", t.Host, "{arrived}", t.Arrived, "{id}", t.ID, "{remote}", t.Remote, "{account}", t.Account}, t.Placeholders...)
 	return strings.NewReplacer(names...).Replace(text), nil
 }
 
 // Add adds sentences as one paragraph.
-func (l *Text) Add(indent int, names ...string) error {
-	var all []string
+func (t *Text) Add(indent int, names ...string) error {
+	var sentences []string
 	for _, n := range names {
-		s, err := l.Sentence(n)
+		s, err := t.Sentence(n)
 		if err != nil {
 			return err
 		}
-		all = append(all, s)
+		sentences = append(sentences, s)
 	}
-	l.Paragraph(indent, strings.Join(all, " "))
+	t.Paragraph(indent, strings.Join(sentences, " "))
 	return nil
 }
 
-// maxRecord bounds a line that is not wrapped: RFC 5322 section 2.1.1 allows 998 characters.
-const maxRecord = 900
+// maxUnwrappedBytes bounds a line that is not wrapped: RFC 5322 section 2.1.1 allows 998 characters.
+const maxUnwrappedBytes = 900
 
 // Paragraph adds text as an indented, wrapped paragraph. SPF records are not wrapped.
-func (l *Text) Paragraph(indent int, text string) {
+func (t *Text) Paragraph(indent int, text string) {
 	margin := strings.Repeat(" ", indent)
-	if before, record, is := strings.Cut(text, "v=spf1 "); is && before != "" && len(text) > letterWidth-indent && len(record) < maxRecord {
-		l.Paragraph(indent, before) // a record is copied, and half of it does harm
-		l.Body.WriteString(margin + "v=spf1 " + record + crlf)
+	if before, record, found := strings.Cut(text, "v=spf1 "); found && before != "" && len(text) > wrapWidth-indent && len(record) < maxUnwrappedBytes {
+		t.Paragraph(indent, before) // a record is copied, and half of it does harm
+		t.Body.WriteString(margin + "v=spf1 " + record + crlf)
 		return
 	}
-	for _, line := range Wrap(text, letterWidth-indent, letterWidth-indent) {
-		l.Body.WriteString(margin + line + crlf)
+	for _, line := range Wrap(text, wrapWidth-indent, wrapWidth-indent) {
+		t.Body.WriteString(margin + line + crlf)
 	}
 }
 
 // BlankLine adds an empty line.
-func (l *Text) BlankLine() { l.Body.WriteString(crlf) }
+func (t *Text) BlankLine() { t.Body.WriteString(crlf) }
 
 // Wrap breaks text at spaces into lines of at most width bytes. A longer word has
 // a line of its own, and is cut, at a character, where it is longer than cutAt.
-func Wrap(text string, width, cutAt int) []string {
+func Wrap(text string, width, maxWord int) []string {
 	var lines []string
 	line := ""
 	for _, word := range strings.Fields(text) {
-		for len(word) > cutAt {
-			cut := cutAt
+		for len(word) > maxWord {
+			cut := maxWord
 			for cut > 1 && word[cut]&0xc0 == 0x80 {
 				cut--
 			}
@@ -105,12 +105,12 @@ func Wrap(text string, width, cutAt int) []string {
 // Printable makes a text of strangers harmless: one line, no control or format
 // characters (which could break a header or turn a reader's line around), valid
 // UTF-8, and ASCII unless utf8ok.
-func Printable(s string, utf8ok bool) string {
+func Printable(s string, allowUTF8 bool) string {
 	clean := strings.Map(func(r rune) rune {
 		switch {
 		case r == '\t' || r == '\r' || r == '\n':
 			return ' '
-		case r == utf8.RuneError || !unicode.IsPrint(r) || r >= 0x80 && !utf8ok:
+		case r == utf8.RuneError || !unicode.IsPrint(r) || r >= 0x80 && !allowUTF8:
 			return '?'
 		}
 		return r

@@ -18,105 +18,105 @@ import (
 	"bsmtpd/spool"
 )
 
-// bureau has customers, and takes letters to them.
-type bureau struct {
+// announceFixture has customers, and takes letters to them.
+type announceFixture struct {
 	t       *testing.T
 	db      *kv.Store
 	now     mail.Time
-	letters []string
-	fails   func(n int) (before, after error) // the power, before or after the command of the letter n is applied
+	notices []string
+	fault   func(n int) (before, after error) // the power, before or after the command of the letter n is applied
 }
 
-func newBureau(t *testing.T) *bureau {
+func newAnnounceFixture(t *testing.T) *announceFixture {
 	db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	return &bureau{t: t, db: db, now: mail.At(time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)), fails: func(int) (error, error) { return nil, nil }}
+	return &announceFixture{t: t, db: db, now: mail.At(time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)), fault: func(int) (error, error) { return nil, nil }}
 }
 
-func (b *bureau) rows() directory.Reader { return directory.Reader{R: b.db} }
+func (f *announceFixture) reader() directory.Reader { return directory.Reader{R: f.db} }
 
-func (b *bureau) change(do func(kv.Tx) error) error {
-	tx := b.db.Begin()
-	if err := do(tx); err != nil {
+func (f *announceFixture) update(fn func(kv.Tx) error) error {
+	tx := f.db.Begin()
+	if err := fn(tx); err != nil {
 		tx.Discard()
 		return err
 	}
 	return tx.Commit()
 }
 
-func (b *bureau) customer(login, contact string, locale directory.Locale) {
-	b.t.Helper()
+func (f *announceFixture) addCustomer(login, contact string, locale directory.Locale) {
+	f.t.Helper()
 	item := directory.PutAccount{Account: directory.Account{Login: mail.Login(login), Contact: mail.Address(contact), Locale: locale}, IfVersion: directory.AnyVersion}
-	if err := b.change(func(tx kv.Tx) error {
-		_, err := directory.PutAccounts{Items: []directory.PutAccount{item}}.Apply(tx, b.now)
+	if err := f.update(func(tx kv.Tx) error {
+		_, err := directory.PutAccounts{Items: []directory.PutAccount{item}}.Apply(tx, f.now)
 		return err
 	}); err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
-func (b *bureau) inform(_ context.Context, c directory.AdvanceAnnouncement, letter spool.Enqueue, body []byte) (out spool.EnqueueResult, err error) {
-	before, after := b.fails(len(b.letters))
+func (f *announceFixture) commit(_ context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (out spool.EnqueueResult, err error) {
+	before, after := f.fault(len(f.notices))
 	if before != nil {
 		return out, before
 	}
-	if letter.Size != int64(len(body)) {
-		b.t.Errorf("the letter has %d bytes and is said to have %d", len(body), letter.Size)
+	if notice.Size != int64(len(body)) {
+		f.t.Errorf("the letter has %d bytes and is said to have %d", len(body), notice.Size)
 	}
-	told := len(letter.Targets) > 0
-	if err := b.change(func(tx kv.Tx) error { return c.Apply(tx, b.now, told) }); err != nil {
+	notified := len(notice.Targets) > 0
+	if err := f.update(func(tx kv.Tx) error { return c.Apply(tx, f.now, notified) }); err != nil {
 		return out, err
 	}
-	if told {
-		b.letters = append(b.letters, string(body))
-		out.ID = mail.ID(len(b.letters))
+	if notified {
+		f.notices = append(f.notices, string(body))
+		out.ID = mail.ID(len(f.notices))
 	}
 	return out, after
 }
 
-// leader is a new one: it knows nothing but the rows.
-func (b *bureau) leader() *Announcer {
-	return &Announcer{Hostname: "mx.provider.example", Rows: b.rows, Inform: b.inform, Now: func() mail.Time { return b.now }, Log: slog.New(slog.DiscardHandler),
+// newLeader is a new one: it knows nothing but the rows.
+func (f *announceFixture) newLeader() *Announcer {
+	return &Announcer{Hostname: "mx.provider.example", Directory: f.reader, Commit: f.commit, Now: func() mail.Time { return f.now }, Log: slog.New(slog.DiscardHandler),
 		Expire: func(context.Context) (n int, err error) {
-			return n, b.change(func(tx kv.Tx) error { n, err = directory.ExpireAnnouncements{}.Apply(tx, b.now); return err })
+			return n, f.update(func(tx kv.Tx) error { n, err = directory.ExpireAnnouncements{}.Apply(tx, f.now); return err })
 		},
-		Contact: func(login mail.Login) People {
-			a, err := b.rows().Account(login)
+		Contact: func(login mail.Login) Recipients {
+			a, err := f.reader().Account(login)
 			if err != nil || a.Contact == "nobody@provider.example" { // there is no such mailbox
-				return People{}
+				return Recipients{}
 			}
-			return People{Locale: mailgen.Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
+			return Recipients{Locale: mailgen.Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
 		},
-		Pages: func() string { return "https://mail.provider.example/my/setup" }}
+		PortalURL: func() string { return "https://mail.provider.example/my/setup" }}
 }
 
 // Leaders lose power before and after a customer is told. The next one goes on where the rows say.
-func TestCustomersHearOnceOfNewAddressesWhateverBecomesOfTheLeader(t *testing.T) {
-	b := newBureau(t)
-	b.customer("anna", "boss@anna.example", "nl")
-	b.customer("bert", "", "")
-	b.customer("carla", "nobody@provider.example", "")
-	b.customer("dirk", "boss@dirk.example", "")
-	b.customer("emma", "boss@emma.example", "")
+func TestAnnouncementIsSentOnceDespiteLeaderCrashes(t *testing.T) {
+	f := newAnnounceFixture(t)
+	f.addCustomer("anna", "boss@anna.example", "nl")
+	f.addCustomer("bert", "", "")
+	f.addCustomer("carla", "nobody@provider.example", "")
+	f.addCustomer("dirk", "boss@dirk.example", "")
+	f.addCustomer("emma", "boss@emma.example", "")
 	c := directory.Announce{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::9")}, From: mail.At(time.Date(2027, 2, 1, 0, 0, 0, 0, time.UTC)), Customers: 3}
-	if err := b.change(func(tx kv.Tx) error { return c.Apply(tx, b.now) }); err != nil {
+	if err := f.update(func(tx kv.Tx) error { return c.Apply(tx, f.now) }); err != nil {
 		t.Fatal(err)
 	}
-	down, failed := errors.New("the power has failed"), map[int]bool{}
-	b.fails = func(n int) (before, after error) {
+	crashErr, failed := errors.New("the power has failed"), map[int]bool{}
+	f.fault = func(n int) (before, after error) {
 		if !failed[n] {
 			failed[n] = true
-			return map[int]error{1: down}[n], map[int]error{0: down, 2: down}[n]
+			return map[int]error{1: crashErr}[n], map[int]error{0: crashErr, 2: crashErr}[n]
 		}
 		return nil, nil
 	}
 	leaders := 1
-	for ; b.leader().Tell(t.Context()) != nil; leaders++ {
+	for ; f.newLeader().RunOnce(t.Context()) != nil; leaders++ {
 	}
-	all, err := b.rows().Announcements()
+	all, err := f.reader().Announcements()
 	if err != nil || leaders != 4 || all[0].Notified != 3 || all[0].NoContact != 2 || all[0].CompletedAt == 0 {
 		t.Errorf("after %d leaders: %+v, %v", leaders, all, err)
 	}
@@ -125,37 +125,37 @@ func TestCustomersHearOnceOfNewAddressesWhateverBecomesOfTheLeader(t *testing.T)
 		"To: <boss@dirk.example>\r\nSubject: New IP addresses for mail delivery starting 1 February 2027\r\n",
 		"To: <boss@emma.example>\r\n",
 	} {
-		if i >= len(b.letters) || !strings.Contains(b.letters[i], want) || !strings.Contains(b.letters[i], "\r\n\r\n    192.0.2.9\r\n    2001:db8::9\r\n\r\n") ||
-			!strings.Contains(b.letters[i], "\r\nhttps://mail.provider.example/my/setup\r\n") {
-			t.Errorf("letter %d of %d lacks %q:\n%s", i, len(b.letters), want, strings.Join(b.letters, "\n=====\n"))
+		if i >= len(f.notices) || !strings.Contains(f.notices[i], want) || !strings.Contains(f.notices[i], "\r\n\r\n    192.0.2.9\r\n    2001:db8::9\r\n\r\n") ||
+			!strings.Contains(f.notices[i], "\r\nhttps://mail.provider.example/my/setup\r\n") {
+			t.Errorf("letter %d of %d lacks %q:\n%s", i, len(f.notices), want, strings.Join(f.notices, "\n=====\n"))
 		}
 	}
-	if len(b.letters) != 3 {
-		t.Errorf("%d letters for 3 customers", len(b.letters))
+	if len(f.notices) != 3 {
+		t.Errorf("%d letters for 3 customers", len(f.notices))
 	}
-	b.now = b.now.Add(60 * 24 * time.Hour)
-	if err := b.leader().Tell(t.Context()); err != nil {
+	f.now = f.now.Add(60 * 24 * time.Hour)
+	if err := f.newLeader().RunOnce(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if all, _ := b.rows().Announcements(); len(all) != 0 {
+	if all, _ := f.reader().Announcements(); len(all) != 0 {
 		t.Errorf("a month after the day it still stands: %+v", all)
 	}
 }
 
 // Receivers see no burst, and an operator who was wrong has time to withdraw it.
-func TestLettersAboutAddressesLeaveAFewAtATime(t *testing.T) {
-	b := newBureau(t)
-	for i := range announcedATurn + 1 {
-		b.customer("c"+string(rune('a'+i/26))+string(rune('a'+i%26)), "boss@c.example", "")
+func TestAnnouncementsAreSentInBatches(t *testing.T) {
+	f := newAnnounceFixture(t)
+	for i := range announceBatchSize + 1 {
+		f.addCustomer("c"+string(rune('a'+i/26))+string(rune('a'+i%26)), "boss@c.example", "")
 	}
 	c := directory.Announce{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}, From: mail.At(time.Date(2027, 2, 1, 0, 0, 0, 0, time.UTC))}
-	if err := b.change(func(tx kv.Tx) error { return c.Apply(tx, b.now) }); err != nil {
+	if err := f.update(func(tx kv.Tx) error { return c.Apply(tx, f.now) }); err != nil {
 		t.Fatal(err)
 	}
-	leader := b.leader()
-	for _, want := range []int{announcedATurn, announcedATurn + 1, announcedATurn + 1} {
-		if err := leader.Tell(t.Context()); err != nil || len(b.letters) != want {
-			t.Errorf("%d letters, want %d; %v", len(b.letters), want, err)
+	leader := f.newLeader()
+	for _, want := range []int{announceBatchSize, announceBatchSize + 1, announceBatchSize + 1} {
+		if err := leader.RunOnce(t.Context()); err != nil || len(f.notices) != want {
+			t.Errorf("%d letters, want %d; %v", len(f.notices), want, err)
 		}
 	}
 }

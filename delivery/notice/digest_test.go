@@ -25,29 +25,29 @@ import (
 	"bsmtpd/spool"
 )
 
-// cellar is the quarantine of one account, jansen, on a cluster of two nodes.
-type cellar struct {
+// digestFixture is the quarantine of one account, jansen, on a cluster of two nodes.
+type digestFixture struct {
 	*testing.T
-	mu      sync.Mutex // held by the test, except while time passes
-	nodes   [2]*Digester
-	kept    []spool.Message
-	texts   map[ours.ID]string
-	told    spool.DigestPosition
-	off     bool
-	nobody  bool
-	strict  bool // his provider alone releases mail
-	locale  mailgen.Locale
-	down    error // of the log
-	lost    bool  // the answer, not the command
-	letters []string
-	refused []spool.TrashEntry
-	log     bytes.Buffer
+	mu           sync.Mutex // held by the test, except while time passes
+	nodes        [2]*Digester
+	quarantined  []spool.Message
+	bodies       map[ours.ID]string
+	position     spool.DigestPosition
+	disabled     bool
+	noRecipient  bool
+	providerOnly bool // his provider alone releases mail
+	locale       mailgen.Locale
+	commitErr    error // of the log
+	loseReply    bool  // the answer, not the command
+	digests      []string
+	trash        []spool.TrashEntry
+	log          bytes.Buffer
 }
 
-func (c *cellar) Queues(after spool.QueueName, _ *error) iter.Seq[spool.Queue] {
-	c.mu.Lock()
-	n := int64(len(c.kept))
-	c.mu.Unlock()
+func (f *digestFixture) Queues(after spool.QueueName, _ *error) iter.Seq[spool.Queue] {
+	f.mu.Lock()
+	n := int64(len(f.quarantined))
+	f.mu.Unlock()
 	return func(yield func(spool.Queue) bool) {
 		if after == "quarantine/" {
 			_ = yield(spool.Queue{Name: "quarantine/empty"}) && yield(spool.Queue{Name: "quarantine/jansen", Messages: n}) && yield(spool.Queue{Name: "zoo"})
@@ -55,12 +55,12 @@ func (c *cellar) Queues(after spool.QueueName, _ *error) iter.Seq[spool.Queue] {
 	}
 }
 
-func (c *cellar) Messages(q spool.QueueName, after ours.ID, _ *error) iter.Seq[spool.Message] {
-	c.mu.Lock()
-	kept := c.kept
-	c.mu.Unlock()
+func (f *digestFixture) Messages(q spool.QueueName, after ours.ID, _ *error) iter.Seq[spool.Message] {
+	f.mu.Lock()
+	messages := f.quarantined
+	f.mu.Unlock()
 	return func(yield func(spool.Message) bool) {
-		for _, m := range kept {
+		for _, m := range messages {
 			if q == "quarantine/jansen" && m.ID > after && !yield(m) {
 				return
 			}
@@ -68,127 +68,127 @@ func (c *cellar) Messages(q spool.QueueName, after ours.ID, _ *error) iter.Seq[s
 	}
 }
 
-func (c *cellar) DigestPosition(spool.QueueName) (spool.DigestPosition, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.told, nil
+func (f *digestFixture) DigestPosition(spool.QueueName) (spool.DigestPosition, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.position, nil
 }
 
-func (c *cellar) Open(m *spool.Message) (io.ReadCloser, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.texts[m.ID] == "a bomb" {
+func (f *digestFixture) Open(m *spool.Message) (io.ReadCloser, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.bodies[m.ID] == "a bomb" {
 		panic("a bug in the reading of messages")
 	}
-	if text, ok := c.texts[m.ID]; ok {
+	if text, ok := f.bodies[m.ID]; ok {
 		return io.NopCloser(strings.NewReader(m.PrependHeaders + text)), nil
 	}
 	return nil, ours.Fail(ours.Broken, "the text is damaged")
 }
 
-// digest is the command: its rules are those of spool.Digest.
-func (c *cellar) digest(_ context.Context, d spool.Digest, body []byte) (spool.EnqueueResult, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.down != nil {
-		return spool.EnqueueResult{}, c.down
+// commit is the command: its rules are those of spool.Digest.
+func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (spool.EnqueueResult, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.commitErr != nil {
+		return spool.EnqueueResult{}, f.commitErr
 	}
-	if d.After != c.told.UpTo {
+	if d.After != f.position.UpTo {
 		return spool.EnqueueResult{}, ours.Fail(ours.NotFound, "told before")
 	}
-	c.told = spool.DigestPosition{UpTo: d.UpTo, At: ours.At(time.Now())}
+	f.position = spool.DigestPosition{UpTo: d.UpTo, At: ours.At(time.Now())}
 	if len(d.Notice.Targets) == 0 {
 		return spool.EnqueueResult{}, nil
 	}
-	c.letters = append(c.letters, string(body))
-	if c.lost {
+	f.digests = append(f.digests, string(body))
+	if f.loseReply {
 		return spool.EnqueueResult{}, ours.Fail(ours.Unavailable, "the leader has gone")
 	}
 	return spool.EnqueueResult{ID: 1}, nil
 }
 
-// begin starts a node, as after a crash.
-func (c *cellar) begin(ctx context.Context, i int) {
-	c.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: c, Digest: c.digest, Now: func() ours.Time { return ours.At(time.Now()) },
-		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&c.log, nil)), Metrics: metric.New(), Follow: true,
-		Barred: func(m *spool.Message) (policy.Restriction, error) {
-			if c.strict || strings.Contains(m.PrependHeaders, "apart=virus") {
+// startNode starts a node, as after a crash.
+func (f *digestFixture) startNode(ctx context.Context, i int) {
+	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
+		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(), Clustered: true,
+		ReleaseRestriction: func(m *spool.Message) (policy.Restriction, error) {
+			if f.providerOnly || strings.Contains(m.PrependHeaders, "apart=virus") {
 				return policy.RestrictedToProvider, nil
 			}
 			return policy.Unrestricted, nil
 		},
-		Private: func(m *spool.Message, _ People) bool { return m.To[0].Address == "private@provider.example" },
-		Wants: func(ours.Login) (bool, error) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return !c.off, nil
+		IsPrivate: func(m *spool.Message, _ Recipients) bool { return m.To[0].Address == "private@provider.example" },
+		Enabled: func(ours.Login) (bool, error) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			return !f.disabled, nil
 		},
-		Reader: func(ours.Login) People {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			if c.nobody {
-				return People{}
+		Recipients: func(ours.Login) Recipients {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if f.noRecipient {
+				return Recipients{}
 			}
-			return People{Locale: c.locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
+			return Recipients{Locale: f.locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
 		}})
-	c.nodes[i].SetTime(7 * time.Hour)
-	c.nodes[i].SetOperator("help@provider.example")
-	go c.nodes[i].Run(ctx)
+	f.nodes[i].SetTime(7 * time.Hour)
+	f.nodes[i].SetOperator("help@provider.example")
+	go f.nodes[i].Run(ctx)
 }
 
-func (c *cellar) leads(i int) {
-	c.nodes[1-i].Lead(false)
-	c.nodes[i].Lead(true)
+func (f *digestFixture) setLeader(i int) {
+	f.nodes[1-i].SetLeader(false)
+	f.nodes[i].SetLeader(true)
 }
 
-// comes puts a message into the quarantine.
-func (c *cellar) comes(apart policy.Category, why, text string) ours.ID {
-	id := ours.NewID(uint64(len(c.kept)+1), 0)
-	line := policy.Summary{Verdict: policy.Quarantine, Category: apart, Reason: why}.Header(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecretBytes)}, policy.Identity{})
+// quarantine puts a message into the quarantine.
+func (f *digestFixture) quarantine(category policy.Category, reason, text string) ours.ID {
+	id := ours.NewID(uint64(len(f.quarantined)+1), 0)
+	line := policy.Summary{Verdict: policy.Quarantine, Category: category, Reason: reason}.Header(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecretBytes)}, policy.Identity{})
 	now := ours.At(time.Now())
-	c.kept = append(c.kept, spool.Message{ID: id, Queue: "quarantine/jansen", From: "bounce@bulk.example", To: []spool.Recipient{{Address: "info@jansen.example"}},
+	f.quarantined = append(f.quarantined, spool.Message{ID: id, Queue: "quarantine/jansen", From: "bounce@bulk.example", To: []spool.Recipient{{Address: "info@jansen.example"}},
 		Arrived: now, Expires: now.Add(30 * 24 * time.Hour), PrependHeaders: line})
-	c.texts[id] = text
+	f.bodies[id] = text
 	return id
 }
 
-// until lets time pass to a time of day.
-func (c *cellar) until(clock string) {
+// advanceTo lets time pass to a time of day.
+func (f *digestFixture) advanceTo(clock string) {
 	t, _ := time.Parse("15:04", clock)
 	now := time.Now().UTC()
 	next := time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), 0, 0, time.UTC)
 	if !next.After(now) {
 		next = next.AddDate(0, 0, 1)
 	}
-	c.mu.Unlock()
+	f.mu.Unlock()
 	time.Sleep(time.Until(next))
 	synctest.Wait()
-	c.mu.Lock()
+	f.mu.Lock()
 }
 
-func (c *cellar) wantLetters(n int, when string) {
-	c.Helper()
-	if len(c.letters) != n {
-		c.Fatalf("%s: %d letters, want %d\n%s", when, len(c.letters), n, &c.log)
+func (f *digestFixture) wantDigests(n int, when string) {
+	f.Helper()
+	if len(f.digests) != n {
+		f.Fatalf("%s: %d letters, want %d\n%s", when, len(f.digests), n, &f.log)
 	}
 }
 
-// waits is for how many seconds the oldest message waits to be told of, as a node's metric says.
-func (c *cellar) waits(i int) float64 {
-	c.Helper()
-	all, err := c.nodes[i].d.Metrics.Gatherer().Gather()
+// pendingAge is for how many seconds the oldest message waits to be told of, as a node's metric says.
+func (f *digestFixture) pendingAge(i int) float64 {
+	f.Helper()
+	all, err := f.nodes[i].deps.Metrics.Gatherer().Gather()
 	if err != nil || len(all) != 1 || all[0].GetName() != "bsmtpd_quarantine_untold_seconds" {
-		c.Fatal(all, err)
+		f.Fatal(all, err)
 	}
 	return all[0].GetMetric()[0].GetGauge().GetValue()
 }
 
-// read gives a letter as its reader sees it.
-func (c *cellar) read(i int) (subject, text string) {
-	c.Helper()
-	m, err := mail.ReadMessage(strings.NewReader(c.letters[i]))
+// readDigest gives a letter as its reader sees it.
+func (f *digestFixture) readDigest(i int) (subject, text string) {
+	f.Helper()
+	m, err := mail.ReadMessage(strings.NewReader(f.digests[i]))
 	if err != nil {
-		c.Fatal(err)
+		f.Fatal(err)
 	}
 	var body io.Reader = m.Body
 	if m.Header.Get("Content-Transfer-Encoding") == "quoted-printable" {
@@ -196,25 +196,25 @@ func (c *cellar) read(i int) (subject, text string) {
 	}
 	all, err := io.ReadAll(body)
 	if err != nil {
-		c.Fatal(err)
+		f.Fatal(err)
 	}
 	subject, err = new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject"))
 	if err != nil || m.Header.Get("Auto-Submitted") != "auto-generated" {
-		c.Fatal(m.Header, err)
+		f.Fatal(m.Header, err)
 	}
 	return subject, string(all)
 }
 
-func cellared(t *testing.T, tell func(ctx context.Context, c *cellar)) {
+func withDigester(t *testing.T, fn func(ctx context.Context, f *digestFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cellar{T: t, texts: map[ours.ID]string{}}
+		f := &digestFixture{T: t, bodies: map[ours.ID]string{}}
 		ctx, cancel := context.WithCancel(t.Context())
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.begin(ctx, 0)
-		c.begin(ctx, 1)
-		c.leads(0)
-		tell(ctx, c)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.startNode(ctx, 0)
+		f.startNode(ctx, 1)
+		f.setLeader(0)
+		fn(ctx, f)
 		cancel()
 		synctest.Wait()
 	})
@@ -223,41 +223,41 @@ func cellared(t *testing.T, tell func(ctx context.Context, c *cellar)) {
 const invoice = "From: \"Piet de Vries\" <piet@friend.example>\r\nSubject: Invoice 7\r\n\r\nDear Jansen,\r\nplease find it on https://friend.example/7\r\n"
 
 // A customer hears each morning of what came since the morning before, and not at all of nothing.
-func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
+func TestDigestIsSentOnceADay(t *testing.T) {
 	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
-		cellared(t, func(_ context.Context, c *cellar) {
-			c.locale = l
-			c.until("07:30")
-			c.wantLetters(0, "nothing is kept")
-			c.until("09:15")
-			id := c.comes(policy.CategorySpam, "its words (8.0)", invoice)
-			c.until("06:59")
-			c.wantLetters(0, "before the time of day")
-			if age := c.waits(1); age < 20*3600 {
+		withDigester(t, func(_ context.Context, f *digestFixture) {
+			f.locale = l
+			f.advanceTo("07:30")
+			f.wantDigests(0, "nothing is kept")
+			f.advanceTo("09:15")
+			id := f.quarantine(policy.CategorySpam, "its words (8.0)", invoice)
+			f.advanceTo("06:59")
+			f.wantDigests(0, "before the time of day")
+			if age := f.pendingAge(1); age < 20*3600 {
 				t.Errorf("somebody waits to be told for %v s", age)
 			}
-			c.until("07:10")
-			c.wantLetters(1, "in the morning")
-			if age := c.waits(0); age != 0 {
+			f.advanceTo("07:10")
+			f.wantDigests(1, "in the morning")
+			if age := f.pendingAge(0); age != 0 {
 				t.Errorf("he has just been told, and waits for %v s", age)
 			}
-			c.comes(policy.CategorySpam, "", invoice)
-			c.until("06:59")
-			c.wantLetters(1, "later that day")
-			c.until("07:10")
-			c.wantLetters(2, "the next morning")
-			c.until("07:09")
-			c.wantLetters(2, "a day without such mail")
-			if age := c.waits(1); age != 0 {
+			f.quarantine(policy.CategorySpam, "", invoice)
+			f.advanceTo("06:59")
+			f.wantDigests(1, "later that day")
+			f.advanceTo("07:10")
+			f.wantDigests(2, "the next morning")
+			f.advanceTo("07:09")
+			f.wantDigests(2, "a day without such mail")
+			if age := f.pendingAge(1); age != 0 {
 				t.Errorf("everybody was told, and somebody waits for %v s", age)
 			}
-			subject, text := c.read(0)
+			subject, text := f.readDigest(0)
 			t.Logf("%s\n\n%s", subject, text)
-			why := "its words (8.0)" // as the filter says it, in English
+			reason := "its words (8.0)" // as the filter says it, in English
 			if l == mailgen.Dutch {
-				why = "Reden: vermoedelijk spam"
+				reason = "Reden: vermoedelijk spam"
 			}
-			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", why,
+			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", reason,
 				"Dear Jansen, please find it on https[:]//friend[.]example/7", id.String(), "bsmtpd quarantine release ID", "09:15", "help@provider.example"} {
 				if !strings.Contains(strings.ReplaceAll(text, "[8.0]", "(8.0)"), want) && !strings.Contains(text, strings.ReplaceAll(want, "(8.0)", "'8.0'")) {
 					t.Errorf("%s: the letter does not say %q", l, want)
@@ -271,54 +271,66 @@ func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
 }
 
 // Whatever happens in the minutes in which the letter is due, the customer gets one.
-func TestOneLetterAlsoOverACrashAndAnotherLeader(t *testing.T) {
-	for name, happens := range map[string]func(ctx context.Context, c *cellar){
-		"another leads before":     func(_ context.Context, c *cellar) { c.leads(1) },
-		"both believe to lead":     func(_ context.Context, c *cellar) { c.nodes[1].Lead(true) },
-		"nobody leads for a while": func(_ context.Context, c *cellar) { c.nodes[0].Lead(false); c.until("07:20"); c.leads(1) },
-		"there is no majority": func(_ context.Context, c *cellar) {
-			c.down = ours.Fail(ours.Unavailable, "")
-			c.until("08:00")
-			c.down = nil
+func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
+	for name, scenario := range map[string]func(ctx context.Context, f *digestFixture){
+		"another leads before": func(_ context.Context, f *digestFixture) { f.setLeader(1) },
+		"both believe to lead": func(_ context.Context, f *digestFixture) { f.nodes[1].SetLeader(true) },
+		"nobody leads for a while": func(_ context.Context, f *digestFixture) {
+			f.nodes[0].SetLeader(false)
+			f.advanceTo("07:20")
+			f.setLeader(1)
 		},
-		"the answer is lost":        func(_ context.Context, c *cellar) { c.lost = true; c.until("07:20"); c.leads(1) },
-		"the leader crashes before": func(ctx context.Context, c *cellar) { c.nodes[0].Lead(false); c.begin(ctx, 0); c.leads(0) },
-		"the leader crashes behind it": func(ctx context.Context, c *cellar) {
-			c.until("07:06")
-			c.nodes[0].Lead(false)
-			c.begin(ctx, 0)
-			c.leads(0)
+		"there is no majority": func(_ context.Context, f *digestFixture) {
+			f.commitErr = ours.Fail(ours.Unavailable, "")
+			f.advanceTo("08:00")
+			f.commitErr = nil
 		},
-		"another leads behind it":        func(_ context.Context, c *cellar) { c.until("07:06"); c.leads(1) },
-		"all are down from six to eight": func(_ context.Context, c *cellar) { c.nodes[0].Lead(false); c.until("08:00"); c.leads(0) },
+		"the answer is lost": func(_ context.Context, f *digestFixture) { f.loseReply = true; f.advanceTo("07:20"); f.setLeader(1) },
+		"the leader crashes before": func(ctx context.Context, f *digestFixture) {
+			f.nodes[0].SetLeader(false)
+			f.startNode(ctx, 0)
+			f.setLeader(0)
+		},
+		"the leader crashes behind it": func(ctx context.Context, f *digestFixture) {
+			f.advanceTo("07:06")
+			f.nodes[0].SetLeader(false)
+			f.startNode(ctx, 0)
+			f.setLeader(0)
+		},
+		"another leads behind it": func(_ context.Context, f *digestFixture) { f.advanceTo("07:06"); f.setLeader(1) },
+		"all are down from six to eight": func(_ context.Context, f *digestFixture) {
+			f.nodes[0].SetLeader(false)
+			f.advanceTo("08:00")
+			f.setLeader(0)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cellared(t, func(ctx context.Context, c *cellar) {
-				c.comes(policy.CategorySpam, "", invoice)
-				c.until("06:59")
-				happens(ctx, c)
-				c.until("06:50")
-				c.wantLetters(1, name)
+			withDigester(t, func(ctx context.Context, f *digestFixture) {
+				f.quarantine(policy.CategorySpam, "", invoice)
+				f.advanceTo("06:59")
+				scenario(ctx, f)
+				f.advanceTo("06:50")
+				f.wantDigests(1, name)
 			})
 		})
 	}
 }
 
 // Ten thousand messages have come in a night, viruses among them.
-func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
+func TestDigestOfManyMessagesIsShort(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
 		for i := range 10_000 {
-			apart := policy.CategorySpam
+			category := policy.CategorySpam
 			if i%1000 == 3 {
-				apart = policy.CategoryVirus
+				category = policy.CategoryVirus
 			}
-			c.comes(apart, "", fmt.Sprintf("Subject: number %d.\r\n\r\n%s", i, strings.Repeat("buy ", 1000)))
+			f.quarantine(category, "", fmt.Sprintf("Subject: number %d.\r\n\r\n%s", i, strings.Repeat("buy ", 1000)))
 		}
-		c.until("07:10")
-		c.wantLetters(1, "in the morning")
-		_, text := c.read(0)
-		if len(c.letters[0]) > 30_000 || strings.Count(text, "\r\n* ") != 10+mostDigested || !strings.Contains(text, "and 9970 more") {
-			t.Errorf("%d bytes about %d messages:\n%s", len(c.letters[0]), strings.Count(text, "\r\n* "), text)
+		f.advanceTo("07:10")
+		f.wantDigests(1, "in the morning")
+		_, text := f.readDigest(0)
+		if len(f.digests[0]) > 30_000 || strings.Count(text, "\r\n* ") != 10+maxDigestItems || !strings.Contains(text, "and 9970 more") {
+			t.Errorf("%d bytes about %d messages:\n%s", len(f.digests[0]), strings.Count(text, "\r\n* "), text)
 		}
 		at := -1
 		for _, want := range []string{"CAUTION (10)", "number 9003.", "number 8003.", "number 3.", "SPAM (9990)", "number 9999.", "number 9998.", "number 9980."} {
@@ -328,40 +340,40 @@ func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
 				at = i
 			}
 		}
-		if c.told.UpTo != c.kept[9999].ID {
-			t.Errorf("told up to %s", c.told.UpTo)
+		if f.position.UpTo != f.quarantined[9999].ID {
+			t.Errorf("told up to %s", f.position.UpTo)
 		}
 	})
 }
 
 // Who wants no letters gets none, and what nobody can be told is not taken for told.
-func TestWhoGetsNoLetter(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.off = true
-		c.comes(policy.CategorySpam, "", invoice)
-		c.until("07:10")
-		c.wantLetters(0, "he does not want to hear")
-		if age := c.waits(0); age != 0 {
+func TestNoDigestIfDisabledOrWithoutRecipient(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.disabled = true
+		f.quarantine(policy.CategorySpam, "", invoice)
+		f.advanceTo("07:10")
+		f.wantDigests(0, "he does not want to hear")
+		if age := f.pendingAge(0); age != 0 {
 			t.Errorf("he waits for %v s", age)
 		}
-		c.off, c.nobody = false, true
-		c.until("07:10")
-		c.wantLetters(0, "he has no address")
-		if age := c.waits(0); age < 24*3600 || !strings.Contains(c.log.String(), "set a contact address for the account") {
-			t.Errorf("nobody hears of it: %v s\n%s", age, &c.log)
+		f.disabled, f.noRecipient = false, true
+		f.advanceTo("07:10")
+		f.wantDigests(0, "he has no address")
+		if age := f.pendingAge(0); age < 24*3600 || !strings.Contains(f.log.String(), "set a contact address for the account") {
+			t.Errorf("nobody hears of it: %v s\n%s", age, &f.log)
 		}
-		c.nobody = false
-		delete(c.texts, c.kept[0].ID) // its text is damaged
-		c.until("07:20")
-		c.wantLetters(1, "he has one again")
+		f.noRecipient = false
+		delete(f.bodies, f.quarantined[0].ID) // its text is damaged
+		f.advanceTo("07:20")
+		f.wantDigests(1, "he has one again")
 	})
 }
 
-// link finds what programs take for one: a name with a dot in it, a scheme, or four numbers.
-var link = regexp.MustCompile(`://|[\pL\pN_-][.。．｡][\pL]|\d\.\d+\.\d+\.\d`)
+// linkRE finds what programs take for one: a name with a dot in it, a scheme, or four numbers.
+var linkRE = regexp.MustCompile(`://|[\pL\pN_-][.。．｡][\pL]|\d\.\d+\.\d+\.\d`)
 
 // What strangers write stays on its line, cannot be clicked, and hides nothing.
-func TestWhatStrangersWriteIsHarmless(t *testing.T) {
+func TestUntrustedTextIsDefanged(t *testing.T) {
 	for in, want := range map[string]string{
 		"Now only 3.50 at www.evil.example!":                 "Now only 3.50 at www[.]evil[.]example!",
 		"see http://192.0.2.1/x":                             "see http[:]//192[.]0[.]2[.]1/x",
@@ -372,21 +384,21 @@ func TestWhatStrangersWriteIsHarmless(t *testing.T) {
 		strings.Repeat("é", 200):                             strings.Repeat("é", 100) + "…",
 		"":                                                   "",
 	} {
-		if got := inert(in, maxWords); got != want {
+		if got := defang(in, maxPreviewBytes); got != want {
 			t.Errorf("%q became %q, want %q", in, got, want)
 		}
 	}
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.comes(policy.CategoryUnscanned, "its structure) cannot\r\nbe read: {id} www.evil.example", "From: www.evil.example/x@evil.example, \"https://evil.example\" <a@b.example>\r\n"+
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.quarantine(policy.CategoryUnscanned, "its structure) cannot\r\nbe read: {id} www.evil.example", "From: www.evil.example/x@evil.example, \"https://evil.example\" <a@b.example>\r\n"+
 			"Subject: =?utf-8?q?a=0D=0ABcc:_x=0D=0A=0D=0A{account}_https://evil.example?=\r\nContent-Type: text/html\r\n\r\n<a href='https://evil.example'>Click</a><p hidden>no</p> evil.example")
-		c.comes(policy.CategorySpam, "", "no header at all \x00\xff")
-		c.comes(policy.CategorySpam, "", "Content-Type: multipart/mixed; boundary=abc\r\n\r\nThe boundary never comes.")
-		c.comes(policy.CategorySpam, "", "")
-		c.until("07:10")
-		c.wantLetters(1, "in the morning")
-		_, text := c.read(0)
+		f.quarantine(policy.CategorySpam, "", "no header at all \x00\xff")
+		f.quarantine(policy.CategorySpam, "", "Content-Type: multipart/mixed; boundary=abc\r\n\r\nThe boundary never comes.")
+		f.quarantine(policy.CategorySpam, "", "")
+		f.advanceTo("07:10")
+		f.wantDigests(1, "in the morning")
+		_, text := f.readDigest(0)
 		for line := range strings.Lines(text) {
-			if _, said, ok := strings.Cut(line, ": "); ok && link.MatchString(said) && !strings.Contains(said, "@") {
+			if _, value, ok := strings.Cut(line, ": "); ok && linkRE.MatchString(value) && !strings.Contains(value, "@") {
 				t.Errorf("this can be clicked: %q", line)
 			}
 		}
@@ -398,104 +410,104 @@ func TestWhatStrangersWriteIsHarmless(t *testing.T) {
 	})
 }
 
-func FuzzInert(f *testing.F) {
+func FuzzDefang(f *testing.F) {
 	for _, s := range []string{"a.b", "http://x", "1.2.3.4", "a\u200b.b", "a.\u0301b", "x。y", "\xff.\xfe", "..a..b"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		got := inert(s, maxWords)
-		if len(got) > maxWords+len("…") || !utf8.ValidString(got) || strings.ContainsAny(got, "\r\n\x00\x1b\u202e\u200b") || link.MatchString(got) {
+		got := defang(s, maxPreviewBytes)
+		if len(got) > maxPreviewBytes+len("…") || !utf8.ValidString(got) || strings.ContainsAny(got, "\r\n\x00\x1b\u202e\u200b") || linkRE.MatchString(got) {
 			t.Errorf("%q became %q", s, got)
 		}
 	})
 }
 
 // The letter leaves at the time that the clock on the wall says, also when it is put forward.
-func TestTheTimeOfDayIsThatOfTheWall(t *testing.T) {
+func TestDigestTimeFollowsDaylightSaving(t *testing.T) {
 	zone, err := time.LoadLocation("Europe/Amsterdam")
 	if err != nil {
 		t.Skip("this computer has no time zones: ", err)
 	}
-	for _, c := range [][2]string{{"2026-03-29 06:59", "2026-03-28 07:00"}, {"2026-03-29 07:00", "2026-03-29 07:00"}, {"2026-10-25 12:00", "2026-10-25 07:00"}, {"2026-01-01 00:10", "2025-12-31 07:00"}} {
-		now, _ := time.ParseInLocation("2006-01-02 15:04", c[0], zone)
-		if got := lastAt(now, 7*time.Hour).Format("2006-01-02 15:04"); got != c[1] {
-			t.Errorf("at %s it was last time %s, want %s", c[0], got, c[1])
+	for _, tc := range [][2]string{{"2026-03-29 06:59", "2026-03-28 07:00"}, {"2026-03-29 07:00", "2026-03-29 07:00"}, {"2026-10-25 12:00", "2026-10-25 07:00"}, {"2026-01-01 00:10", "2025-12-31 07:00"}} {
+		now, _ := time.ParseInLocation("2006-01-02 15:04", tc[0], zone)
+		if got := lastOccurrence(now, 7*time.Hour).Format("2006-01-02 15:04"); got != tc[1] {
+			t.Errorf("at %s it was last time %s, want %s", tc[0], got, tc[1])
 		}
 	}
 }
 
 // Many customers have neither a contact nor a mailbox here, and the log is for other things, too.
-func TestWhoCannotBeToldIsNamedOnceADay(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.nobody = true
-		c.until("12:00")
-		c.comes(policy.CategorySpam, "", invoice)
+func TestMissingRecipientIsLoggedOnceADay(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.noRecipient = true
+		f.advanceTo("12:00")
+		f.quarantine(policy.CategorySpam, "", invoice)
 		for day := 1; day <= 2; day++ {
-			c.until("06:59")
-			c.until("06:58")
-			if n := strings.Count(c.log.String(), "no recipient for quarantine digest"); n != day {
+			f.advanceTo("06:59")
+			f.advanceTo("06:58")
+			if n := strings.Count(f.log.String(), "no recipient for quarantine digest"); n != day {
 				t.Errorf("after %d days the log says it %d times", day, n)
 			}
 		}
-		c.nobody = false
-		c.until("07:10")
-		c.wantLetters(1, "he has a contact now")
+		f.noRecipient = false
+		f.advanceTo("07:10")
+		f.wantDigests(1, "he has a contact now")
 	})
 }
 
-func TestAMessageThatBreaksItsReaderIsToldOfLikeOthers(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.until("12:00")
-		bomb := c.comes(policy.CategorySpam, "its words (8.0)", "a bomb")
-		c.comes(policy.CategorySpam, "", invoice)
-		c.until("07:10")
-		c.wantLetters(1, "in the morning")
-		if _, text := c.read(0); !strings.Contains(text, bomb.String()) || !strings.Contains(text, "Invoice 7") {
+func TestMessageThatPanicsParserIsListed(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.advanceTo("12:00")
+		bomb := f.quarantine(policy.CategorySpam, "its words (8.0)", "a bomb")
+		f.quarantine(policy.CategorySpam, "", invoice)
+		f.advanceTo("07:10")
+		f.wantDigests(1, "in the morning")
+		if _, text := f.readDigest(0); !strings.Contains(text, bomb.String()) || !strings.Contains(text, "Invoice 7") {
 			t.Error(text)
 		}
 	})
 }
 
 // A customer's contact may be elsewhere, and send all mail on to his address here.
-func TestALetterThatComesBackIsNoReasonForAnother(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.until("12:00")
-		c.comes(policy.CategorySpam, "its words (8.0)", invoice)
-		c.until("07:10")
-		c.wantLetters(1, "in the morning")
+func TestQuarantinedDigestDoesNotLoop(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.advanceTo("12:00")
+		f.quarantine(policy.CategorySpam, "its words (8.0)", invoice)
+		f.advanceTo("07:10")
+		f.wantDigests(1, "in the morning")
 		for range 3 {
-			c.comes(policy.CategorySpam, "its words (9.0)", "Received: from elsewhere\r\n"+c.letters[len(c.letters)-1])
-			c.until("07:10")
+			f.quarantine(policy.CategorySpam, "its words (9.0)", "Received: from elsewhere\r\n"+f.digests[len(f.digests)-1])
+			f.advanceTo("07:10")
 		}
-		c.wantLetters(1, "three mornings later")
-		if age := c.waits(0); age != 0 || !strings.Contains(c.log.String(), "are forwarded back") {
-			t.Errorf("somebody waits for %v s\n%s", age, &c.log)
+		f.wantDigests(1, "three mornings later")
+		if age := f.pendingAge(0); age != 0 || !strings.Contains(f.log.String(), "are forwarded back") {
+			t.Errorf("somebody waits for %v s\n%s", age, &f.log)
 		}
-		c.comes(policy.CategorySpam, "", c.letters[0])
-		c.comes(policy.CategorySpam, "", invoice)
-		c.until("07:10")
-		c.wantLetters(2, "something else came, too")
+		f.quarantine(policy.CategorySpam, "", f.digests[0])
+		f.quarantine(policy.CategorySpam, "", invoice)
+		f.advanceTo("07:10")
+		f.wantDigests(2, "something else came, too")
 	})
 }
 
-func TestTheDigestOfAMailingListIsToldOfLikeOtherMail(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		c.until("12:00")
-		c.comes(policy.CategorySpam, "", "Message-ID: <digest.1204.7@lists.example>\r\n"+invoice)
-		c.until("07:10")
-		c.wantLetters(1, "in the morning")
+func TestMailingListDigestIsListed(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.advanceTo("12:00")
+		f.quarantine(policy.CategorySpam, "", "Message-ID: <digest.1204.7@lists.example>\r\n"+invoice)
+		f.advanceTo("07:10")
+		f.wantDigests(1, "in the morning")
 	})
 }
 
 func TestADigestDoesNotQuotePrivateMail(t *testing.T) {
-	cellared(t, func(_ context.Context, c *cellar) {
-		id := c.comes("", "", "From: SECRET <a@b.example>\r\nSubject: SECRET\r\n\r\nSECRET\r\n")
-		c.kept[0].To[0].Address = "private@provider.example"
-		c.comes("", "", "Subject: PUBLIC\r\n\r\ntext\r\n")
-		c.until("08:00")
-		c.wantLetters(1, "in the morning")
-		if _, text := c.read(0); strings.Contains(text, "SECRET") || !strings.Contains(text, "PUBLIC") || !strings.Contains(text, id.String()) {
-			c.Error(text)
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		id := f.quarantine("", "", "From: SECRET <a@b.example>\r\nSubject: SECRET\r\n\r\nSECRET\r\n")
+		f.quarantined[0].To[0].Address = "private@provider.example"
+		f.quarantine("", "", "Subject: PUBLIC\r\n\r\ntext\r\n")
+		f.advanceTo("08:00")
+		f.wantDigests(1, "in the morning")
+		if _, text := f.readDigest(0); strings.Contains(text, "SECRET") || !strings.Contains(text, "PUBLIC") || !strings.Contains(text, id.String()) {
+			f.Error(text)
 		}
 	})
 }

@@ -25,43 +25,43 @@ var english string
 //go:embed nl.txt
 var dutch string
 
-// sentences are those of each language, by name.
-var sentences = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+// catalogs are those of each language, by name.
+var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
-// People are who is told of a trouble, and where their mail goes.
-type People struct {
+// Recipients are who is told of a trouble, and where their mail goes.
+type Recipients struct {
 	To     []spool.Target // none: nobody can be told
 	Locale mailgen.Locale
 }
 
-func recipients(to []spool.Target) (all []mail.Address) {
+func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	for _, t := range to {
 		for _, r := range t.To {
-			all = append(all, r.Address)
+			addrs = append(addrs, r.Address)
 		}
 	}
-	return all
+	return addrs
 }
 
 // buildMessage makes a message of a letter that nobody has asked for.
-func buildMessage(l *mailgen.Text, locale mailgen.Locale, who People, subject, id string, now mail.Time) []byte {
-	text := mailgen.TextPart(l.Body.String(), locale)
+func buildMessage(text *mailgen.Text, locale mailgen.Locale, rcpts Recipients, subject, id string, now mail.Time) []byte {
+	part := mailgen.TextPart(text.Body.String(), locale)
 	var b bytes.Buffer
-	field := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
-	field("From", "Mail Delivery System <MAILER-DAEMON@"+l.Host+">")
-	for i, to := range recipients(who.To) {
-		field([]string{"To", "Cc"}[min(i, 1)], mailgen.HeaderAddress(to))
+	header := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
+	header("From", "Mail Delivery System <MAILER-DAEMON@"+text.Host+">")
+	for i, to := range targetAddresses(rcpts.To) {
+		header([]string{"To", "Cc"}[min(i, 1)], mailgen.HeaderAddress(to))
 	}
-	field("Subject", mime.QEncoding.Encode("utf-8", subject))
-	field("Date", mailgen.HeaderDate(now))
-	field("Message-ID", id)
-	field("Auto-Submitted", "auto-generated") // RFC 3834 section 5
-	field("MIME-Version", "1.0")
-	b.WriteString(text.Header + crlf)
-	b.Write(text.Content)
+	header("Subject", mime.QEncoding.Encode("utf-8", subject))
+	header("Date", mailgen.HeaderDate(now))
+	header("Message-ID", id)
+	header("Auto-Submitted", "auto-generated") // RFC 3834 section 5
+	header("MIME-Version", "1.0")
+	b.WriteString(part.Header + crlf)
+	b.Write(part.Content)
 	return b.Bytes()
 }
 
-func letterTo(who People, body []byte) spool.Enqueue {
-	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
+func enqueueCommand(rcpts Recipients, body []byte) spool.Enqueue {
+	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
 }

@@ -8,18 +8,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// Ordered is a letter to the provider about what a customer has ordered.
-func (v *Inviter) Ordered(who People, account, offer, price, by string) (spool.Enqueue, []byte, error) {
-	now := v.Now()
-	l := &mailgen.Text{Catalog: sentences[mailgen.English], Host: v.Hostname, Account: mailgen.Printable(account, true),
-		Placeholders: []string{"{offer}", mailgen.Printable(offer, true), "{price}", mailgen.Printable(price, true), "{by}", mailgen.Printable(by, true)}}
-	subject, err := l.Sentence("subject-order")
+// OrderNotice is a letter to the provider about what a customer has ordered.
+func (c *PortalComposer) OrderNotice(rcpts Recipients, account, offer, price, orderedBy string) (spool.Enqueue, []byte, error) {
+	now := c.Now()
+	text := &mailgen.Text{Catalog: catalogs[mailgen.English], Host: c.Hostname, Account: mailgen.Printable(account, true),
+		Placeholders: []string{"{offer}", mailgen.Printable(offer, true), "{price}", mailgen.Printable(price, true), "{by}", mailgen.Printable(orderedBy, true)}}
+	subject, err := text.Sentence("subject-order")
 	if err == nil {
-		err = l.Add(0, "order-what")
+		err = text.Add(0, "order-what")
 	}
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	body := buildMessage(l, mailgen.English, who, subject, fmt.Sprintf("<order.%s@%s>", mail.ID(now), v.Hostname), now)
-	return letterTo(who, body), body, nil
+	body := buildMessage(text, mailgen.English, rcpts, subject, fmt.Sprintf("<order.%s@%s>", mail.ID(now), c.Hostname), now)
+	return enqueueCommand(rcpts, body), body, nil
 }

@@ -26,11 +26,11 @@ type Router struct {
 func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	if origin, err := rt.ReverseSRS(to); origin != "" || err != nil {
 		if err != nil {
-			return mailgen.Destination{}, false, backless(err)
+			return mailgen.Destination{}, false, refusalToNotFound(err)
 		}
-		place, here, err := rt.Resolve(origin)
-		place.To = origin
-		return place, here, err
+		dest, local, err := rt.Resolve(origin)
+		dest.OriginalSender = origin
+		return dest, local, err
 	}
 	d, err := rt.Directory.Lookup(to)
 	if err != nil {
@@ -42,16 +42,16 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	case directory.NoSuchMailbox:
 		return mailgen.Destination{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
 	}
-	place := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}
+	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}
 	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
-		place.Since = d.Account.Created
+		dest.AccountCreated = d.Account.Created
 	}
-	return place, true, nil
+	return dest, true, nil
 }
 
-// backless is an error of forward.Desk.Back as bounce knows it: nobody can be told at an address that
+// refusalToNotFound is an error of forward.Forwarder.Back as bounce knows it: nobody can be told at an address that
 // has expired.
-func backless(err error) error {
+func refusalToNotFound(err error) error {
 	var r *policy.Rejection
 	if errors.As(err, &r) {
 		return mail.Fail(mail.NotFound, r.Text)
@@ -61,46 +61,46 @@ func backless(err error) error {
 
 // ForQueue are the operator and the customer's contact, as far as they can get mail about a
 // queue: what goes to the queue itself waits there.
-func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) People {
-	var out People
-	who := []mail.Address{operator}
+func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
+	var out Recipients
+	addrs := []mail.Address{operator}
 	if acct, err := rt.Directory.Account(q.Login()); err == nil && acct != nil {
-		who, out.Locale = append(who, acct.Contact), mailgen.Locale(acct.Locale)
+		addrs, out.Locale = append(addrs, acct.Contact), mailgen.Locale(acct.Locale)
 	}
-	for i, to := range who {
-		place, here, err := rt.Resolve(to)
-		if to == "" || err != nil || slices.Contains(who[:i], to) {
+	for i, to := range addrs {
+		dest, local, err := rt.Resolve(to)
+		if to == "" || err != nil || slices.Contains(addrs[:i], to) {
 			continue
 		}
-		if !here {
-			place.Queue = spool.OutboundQueue(to.Domain())
+		if !local {
+			dest.Queue = spool.OutboundQueue(to.Domain())
 		}
-		if place.Queue == q {
+		if dest.Queue == q {
 			continue
 		}
 		r := mail.Recipient{Address: to, Notify: mail.NotifyNever}
-		if i := slices.IndexFunc(out.To, func(t spool.Target) bool { return t.Queue == place.Queue }); i >= 0 {
+		if i := slices.IndexFunc(out.To, func(t spool.Target) bool { return t.Queue == dest.Queue }); i >= 0 {
 			out.To[i].To = append(out.To[i].To, r)
 		} else {
-			out.To = append(out.To, spool.Target{Queue: place.Queue, To: []mail.Recipient{r}})
+			out.To = append(out.To, spool.Target{Queue: dest.Queue, To: []mail.Recipient{r}})
 		}
 	}
 	return out
 }
 
 // Contacts are the operator and an account's contact, wherever their mail waits.
-func (rt Router) Contacts(operator mail.Address, login mail.Login) People {
+func (rt Router) Contacts(operator mail.Address, login mail.Login) Recipients {
 	return rt.ForQueue(operator, spool.QuarantineQueue(login)) // no letter goes there
 }
 
 // Owners are whom an account's own affairs are told: its mailbox, and its contact.
-func (rt Router) Owners(login mail.Login) People {
+func (rt Router) Owners(login mail.Login) Recipients {
 	dir := rt.Directory
 	acct, err := dir.Account(login)
 	if err != nil || acct == nil {
-		return People{}
+		return Recipients{}
 	}
-	out := People{Locale: mailgen.Locale(acct.Locale)}
+	out := Recipients{Locale: mailgen.Locale(acct.Locale)}
 	add := func(q spool.QueueName, to mail.Address) {
 		r := mail.Recipient{Address: to, Notify: mail.NotifyNever}
 		if i := slices.IndexFunc(out.To, func(t spool.Target) bool { return t.Queue == q }); i < 0 {
@@ -111,11 +111,11 @@ func (rt Router) Owners(login mail.Login) People {
 		add(spool.MailboxQueue(login), mail.Address(string(login)+"@"+string(dir.ProviderDomains[0])))
 	}
 	if acct.Contact != "" {
-		place, here, err := rt.Resolve(acct.Contact)
+		dest, local, err := rt.Resolve(acct.Contact)
 		switch {
 		case err != nil: // there is no such mailbox
-		case here:
-			add(place.Queue, acct.Contact)
+		case local:
+			add(dest.Queue, acct.Contact)
 		default:
 			add(spool.OutboundQueue(acct.Contact.Domain()), acct.Contact)
 		}
@@ -125,31 +125,31 @@ func (rt Router) Owners(login mail.Login) People {
 
 // ForDigest is who reads what is kept from an account: its contact, and where it has none that gets
 // mail, its mailbox.
-func (rt Router) ForDigest(login mail.Login) People {
+func (rt Router) ForDigest(login mail.Login) Recipients {
 	out := rt.Owners(login)
 	out.To = out.To[max(0, len(out.To)-1):]
 	return out
 }
 
 // ForAddress is where mail for one reader waits.
-func (rt Router) ForAddress(to mail.Address) (People, error) {
-	place, here, err := rt.Resolve(to)
+func (rt Router) ForAddress(to mail.Address) (Recipients, error) {
+	dest, local, err := rt.Resolve(to)
 	if err != nil {
-		return People{}, err
+		return Recipients{}, err
 	}
-	if !here {
-		place.Queue = spool.OutboundQueue(to.Domain())
+	if !local {
+		dest.Queue = spool.OutboundQueue(to.Domain())
 	}
-	return People{To: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
+	return Recipients{To: []spool.Target{{Queue: dest.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
 }
 
 // IsPrivate reports whether a quarantined message is hidden from partners, and a partner could read a digest to these readers.
-func (rt Router) IsPrivate(m *spool.Message, readers People) bool {
+func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
 	dir := rt.Directory
 	if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) }) {
 		return false
 	}
-	return slices.ContainsFunc(readers.To, func(t spool.Target) bool {
+	return slices.ContainsFunc(rcpts.To, func(t spool.Target) bool {
 		d, err := dir.Lookup(t.To[0].Address)
 		if err != nil || d.Account == nil || d.InMailbox() {
 			return err != nil
@@ -161,53 +161,53 @@ func (rt Router) IsPrivate(m *spool.Message, readers People) bool {
 
 // ForDNS is who hears of a domain: the account's contact, or without one a postmaster of his, and the
 // account's mailbox. An address at a domain that is here gets it without a look at DNS, which may be what is wrong.
-func (rt Router) ForDNS(n *findings.Notice) (People, error) {
-	w, dir := &n.Status, rt.Directory
-	acct, err := dir.Account(w.Login)
+func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
+	status, dir := &n.Status, rt.Directory
+	acct, err := dir.Account(status.Login)
 	if err != nil || acct == nil {
-		return People{}, err
+		return Recipients{}, err
 	}
-	out := People{Locale: mailgen.Locale(acct.Locale)}
+	out := Recipients{Locale: mailgen.Locale(acct.Locale)}
 	removal := n.Kind == findings.NoticeRemoval
-	var left []directory.Domain
+	var remaining []directory.Domain
 	if removal {
-		if left, err = dir.DomainsOf(w.Login); err != nil {
+		if remaining, err = dir.DomainsOf(status.Login); err != nil {
 			return out, err
 		}
 	}
 	add := func(q spool.QueueName, to mail.Address) {
 		// An account is removed when it has no mail. So a closed one gets none, and one that may be on its way
 		// out only where mail for its other domains has to be waited for as well.
-		fills := func(d directory.Domain) bool { return spool.InboundQueue(w.Login, !d.IsPushed()) == q }
-		hinders := q.Login() == w.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(left, fills))
-		if !hinders && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
+		usesQueue := func(d directory.Domain) bool { return spool.InboundQueue(status.Login, !d.IsPushed()) == q }
+		blocksRemoval := q.Login() == status.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(remaining, usesQueue))
+		if !blocksRemoval && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
 			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}})
 		}
 	}
 	var to mail.Address
 	switch {
-	case acct.Contact != "" && !(removal && acct.Contact.Domain() == w.Domain && n.MX.Verdict != findings.MXElsewhere):
+	case acct.Contact != "" && !(removal && acct.Contact.Domain() == status.Domain && n.MX.Verdict != findings.MXElsewhere):
 		to = acct.Contact
-	case acct.Contact != "" && w.Pushed: // DNS would lead it to us, or nowhere: it goes where his mail went
-		add(spool.AccountQueue(w.Login), acct.Contact)
+	case acct.Contact != "" && status.Pushed: // DNS would lead it to us, or nowhere: it goes where his mail went
+		add(spool.AccountQueue(status.Login), acct.Contact)
 	case !removal:
-		to = mail.Address("postmaster@" + string(w.Domain))
-	case len(left) > 0: // that of the removed domain may be a stranger
-		to = mail.Address("postmaster@" + string(left[0].Name))
+		to = mail.Address("postmaster@" + string(status.Domain))
+	case len(remaining) > 0: // that of the removed domain may be a stranger
+		to = mail.Address("postmaster@" + string(remaining[0].Name))
 	}
 	if to != "" {
-		switch place, here, err := rt.Resolve(to); {
+		switch dest, local, err := rt.Resolve(to); {
 		case mail.KindOf(err) == mail.NotFound && err != nil: // there is no such mailbox
 		case err != nil:
 			return out, err
-		case here:
-			add(place.Queue, to)
+		case local:
+			add(dest.Queue, to)
 		default:
 			add(spool.OutboundQueue(to.Domain()), to)
 		}
 	}
 	if len(dir.ProviderDomains) > 0 {
-		add(spool.MailboxQueue(w.Login), mail.Address(string(w.Login)+"@"+string(dir.ProviderDomains[0])))
+		add(spool.MailboxQueue(status.Login), mail.Address(string(status.Login)+"@"+string(dir.ProviderDomains[0])))
 	}
 	return out, nil
 }

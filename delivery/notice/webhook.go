@@ -13,36 +13,36 @@ import (
 	"bsmtpd/spool"
 )
 
-// AboutWebhook is the letter to the owner of one that gets no calls any more. pages is where customers log in; empty: nowhere.
-func AboutWebhook(h *events.Hook, who People, hostname, pages string, now mail.Time) (spool.Enqueue, []byte, error) {
-	locale := who.Locale
+// ComposeWebhook is the letter to the owner of one that gets no calls any more. pages is where customers log in; empty: nowhere.
+func ComposeWebhook(h *events.Hook, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
+	locale := rcpts.Locale
 	if !locale.Valid() {
 		locale = mailgen.English
 	}
-	why := h.LastAttempt.Response
+	reason := h.LastAttempt.Response
 	if h.LastAttempt.Status != 0 {
-		why = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, why))
+		reason = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, reason))
 	}
-	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Account: string(h.Login),
+	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Account: string(h.Login),
 		Placeholders: []string{"{number}", strconv.FormatUint(h.Number, 10), "{place}", mailgen.Printable(h.Host(), true), "{since}", mailgen.DisplayTime(h.FailingSince)}}
-	subject, err := l.Sentence("subject-webhook")
+	subject, err := text.Sentence("subject-webhook")
 	if err == nil {
-		err = l.Add(0, "webhook-"+string(h.StopReason))
+		err = text.Add(0, "webhook-"+string(h.StopReason))
 	}
 	if err == nil {
-		l.BlankLine()
-		l.Paragraph(4, mailgen.Printable(why, true))
-		l.BlankLine()
-		err = l.Add(0, "webhook-do")
+		text.BlankLine()
+		text.Paragraph(4, mailgen.Printable(reason, true))
+		text.BlankLine()
+		err = text.Add(0, "webhook-do")
 	}
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	if pages != "" {
-		l.Body.WriteString(fmt.Sprintf("%s%s/my/events/webhooks/%d%[1]s", crlf, pages, h.Number)) // on a line of its own, however long
+	if portalURL != "" {
+		text.Body.WriteString(fmt.Sprintf("%s%s/my/events/webhooks/%d%[1]s", crlf, portalURL, h.Number)) // on a line of its own, however long
 	}
-	body := buildMessage(l, locale, who, subject, fmt.Sprintf("<webhook.%d.%s@%s>", h.Number, mail.ID(now), hostname), now)
-	return letterTo(who, body), body, nil
+	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<webhook.%d.%s@%s>", h.Number, mail.ID(now), hostname), now)
+	return enqueueCommand(rcpts, body), body, nil
 }
 
 // WebhookNotifier notifies an account that one of its webhooks was disabled.
@@ -59,15 +59,15 @@ type WebhookNotifier struct {
 
 // Send writes the letter about one that gets no calls any more.
 func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
-	who := n.Router.Owners(h.Login)
-	if len(who.To) == 0 { // his mailbox is there though no address leads to it
-		who.To = mailboxTarget(h.Login, n.Hostname)
+	rcpts := n.Router.Owners(h.Login)
+	if len(rcpts.To) == 0 { // his mailbox is there though no address leads to it
+		rcpts.To = mailboxTarget(h.Login, n.Hostname)
 	}
-	letter, body, err := AboutWebhook(h, who, n.Hostname, strings.TrimRight(n.PortalURL(), "/"), n.Now())
+	notice, body, err := ComposeWebhook(h, rcpts, n.Hostname, strings.TrimRight(n.PortalURL(), "/"), n.Now())
 	if err != nil {
 		n.Log.Error("cannot compose webhook notification; please report this bug", "account", h.Login, "error", err)
 	}
-	if err = n.Commit(ctx, events.MarkNotified{Hook: h.ID(), Version: h.Version}, letter, body); err == nil {
+	if err = n.Commit(ctx, events.MarkNotified{Hook: h.ID(), Version: h.Version}, notice, body); err == nil {
 		n.Log.Info("webhook disabled and owner notified", "account", h.Login, "webhook", h.Number, "host", h.Host(), "state", h.State())
 	}
 	return err

@@ -14,34 +14,34 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Forwarding sends customers' mail on to other places; forward.Desk does. Its errors are
+// Forwarding sends customers' mail on to other places; forward.Forwarder does. Its errors are
 // *policy.Rejection, or else faults, for which the client is asked to come again.
 type Forwarding interface {
-	// Way says where mail for an address goes; nil: it stays. d is the customer whose it is.
-	Way(to mail.Address, d directory.Destination) (*relay.Expansion, error)
-	// Back says to whom a notification for the sender of a forwarded message goes; empty: the
+	// Expand says where mail for an address goes; nil: it stays. d is the customer whose it is.
+	Expand(to mail.Address, d directory.Destination) (*relay.Expansion, error)
+	// ReverseSRS says to whom a notification for the sender of a forwarded message goes; empty: the
 	// address is no such sender.
-	Back(to mail.Address) (mail.Address, error)
-	// Been gives the addresses by whose forwards a message has come before.
-	Been(text policy.Message) []mail.Address
+	ReverseSRS(to mail.Address) (mail.Address, error)
+	// DeliveredTo gives the addresses by whose forwards a message has come before.
+	DeliveredTo(text policy.Message) []mail.Address
 	// Sealer is who seals what leaves; nil: there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
 	Sender(ownership.Origin) (relay.ForwardSender, error)
-	// Submitted returns the envelope sender for a customer's outbound message; zero if it stays
+	// SubmissionSender returns the envelope sender for a customer's outbound message; zero if it stays
 	// unchanged. unreachable is set if the sender's domain does not exist.
-	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Message) (relay.ForwardSender, error)
+	SubmissionSender(from mail.Address, login mail.Login, unreachable bool, text policy.Message) (relay.ForwardSender, error)
 }
 
 // stays is the Forwarding of a server that has none.
 type stays struct{}
 
-func (stays) Way(mail.Address, directory.Destination) (*relay.Expansion, error) { return nil, nil }
-func (stays) Back(mail.Address) (mail.Address, error)                           { return "", nil }
-func (stays) Been(policy.Message) []mail.Address                                { return nil }
-func (stays) Sealer(context.Context) (*policy.Sealer, error)                    { return nil, nil }
-func (stays) Sender(ownership.Origin) (relay.ForwardSender, error)              { return relay.ForwardSender{}, nil }
-func (stays) Submitted(mail.Address, mail.Login, bool, policy.Message) (relay.ForwardSender, error) {
+func (stays) Expand(mail.Address, directory.Destination) (*relay.Expansion, error) { return nil, nil }
+func (stays) ReverseSRS(mail.Address) (mail.Address, error)                        { return "", nil }
+func (stays) DeliveredTo(policy.Message) []mail.Address                            { return nil }
+func (stays) Sealer(context.Context) (*policy.Sealer, error)                       { return nil, nil }
+func (stays) Sender(ownership.Origin) (relay.ForwardSender, error)                 { return relay.ForwardSender{}, nil }
+func (stays) SubmissionSender(mail.Address, mail.Login, bool, policy.Message) (relay.ForwardSender, error) {
 	return relay.ForwardSender{}, nil
 }
 
@@ -65,7 +65,7 @@ func (o *onward) keeps() bool { return o.way.DeliversTo(o.login) }
 // command with what the message has already is for another one.
 func (e edge) forwards(s *session, to mail.Address, d directory.Destination) (*onward, error) {
 	delete(s.tx.onward, to)
-	way, err := e.forwarding.Way(to, d)
+	way, err := e.forwarding.Expand(to, d)
 	if way == nil || err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (t *transaction) taken(q spool.QueueName, login mail.Login) bool {
 // leadsBack takes notifications for senders of forwarded mail, and brings them back. queue is empty
 // where the address is none.
 func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err error) {
-	origin, err := e.forwarding.Back(to)
+	origin, err := e.forwarding.ReverseSRS(to)
 	if err != nil {
 		return "", refusalOf(passing(err))
 	}
@@ -153,7 +153,7 @@ func (e edge) isReturnAddress(s *session, to mail.Address) bool {
 	if !s.tx.env.From.IsNull() {
 		return false
 	}
-	origin, _ := e.forwarding.Back(to) // after an error the customer receives the bounce
+	origin, _ := e.forwarding.ReverseSRS(to) // after an error the customer receives the bounce
 	return origin != ""
 }
 
@@ -245,7 +245,7 @@ func (e edge) inspect(ctx context.Context, s *session, text policy.Message) (*fo
 	if sealer != nil && unproven.Aligned(sealer.Domain) {
 		seen.Seal = ""
 	}
-	return &forwarded{seen: seen, been: e.forwarding.Been(text), unproven: unproven}, nil
+	return &forwarded{seen: seen, been: e.forwarding.DeliveredTo(text), unproven: unproven}, nil
 }
 
 // checkEnds runs the spoofing check of each other customer at which the forward ends. Otherwise a

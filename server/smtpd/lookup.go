@@ -87,13 +87,13 @@ func newKnownToStay(f Forwarding, version func() uint64) *knownToStay {
 	return k
 }
 
-// Way implements Forwarding.
-func (k *knownToStay) Way(to mail.Address, d directory.Destination) (*relay.Expansion, error) {
+// Expand implements Forwarding.
+func (k *knownToStay) Expand(to mail.Address, d directory.Destination) (*relay.Expansion, error) {
 	if d.Kind != directory.Customer {
-		return k.Forwarding.Way(to, d)
+		return k.Forwarding.Expand(to, d)
 	}
 	return k.get(customersAddress{d.Account.Login, to}, func() (*relay.Expansion, bool, error) {
-		way, err := k.Forwarding.Way(to, d)
+		way, err := k.Forwarding.Expand(to, d)
 		return way, way == nil, err
 	})
 }

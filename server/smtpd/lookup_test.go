@@ -86,7 +86,7 @@ type oneForward struct {
 	asked int
 }
 
-func (f *oneForward) Way(mail.Address, directory.Destination) (*relay.Expansion, error) {
+func (f *oneForward) Expand(mail.Address, directory.Destination) (*relay.Expansion, error) {
 	f.asked++
 	return f.way, nil
 }
@@ -96,12 +96,12 @@ func TestANewForwardCountsFromTheNextMessage(t *testing.T) {
 	k := newKnownToStay(f, func() uint64 { return version })
 	his := directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen"}}
 	for range 3 {
-		if way, _ := k.Way("piet@jansen.example", his); way != nil || f.asked != 1 {
+		if way, _ := k.Expand("piet@jansen.example", his); way != nil || f.asked != 1 {
 			t.Fatalf("it goes %v, and the rows were read %d times", way, f.asked)
 		}
 	}
 	f.way, version = &relay.Expansion{}, 2
-	if way, _ := k.Way("piet@jansen.example", his); way == nil {
+	if way, _ := k.Expand("piet@jansen.example", his); way == nil {
 		t.Error("it still stays")
 	}
 }

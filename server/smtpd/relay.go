@@ -209,7 +209,7 @@ func (r relaying) data(s *session) (sifted, error) {
 // envelopeSender returns the envelope sender of the outbound copies; zero if it stays unchanged.
 func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Message) (relay.ForwardSender, error) {
 	from, login := s.tx.env.From, s.tx.who.Login
-	as, err := r.edge.forwarding.Submitted(from, login, unreachable, text)
+	as, err := r.edge.forwarding.SubmissionSender(from, login, unreachable, text)
 	switch {
 	case err != nil && unreachable: // a domain that does not exist passes no SPF check
 		s.srv.log.Warn("sending a message with an undeliverable sender address", "from", string(from), "account", string(login), "error", err)

@@ -145,7 +145,7 @@ func (lost) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay
 	return relay.OutboundResult{UnroutableSender: true}, nil
 }
 
-func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Message) (relay.ForwardSender, error) {
+func (known) SubmissionSender(from mail.Address, login mail.Login, _ bool, _ policy.Message) (relay.ForwardSender, error) {
 	if from == "fail@web.internal" {
 		return relay.ForwardSender{}, mail.Fail(mail.Unavailable, "key not found yet")
 	}

@@ -19,36 +19,38 @@ type PoolConfig struct {
 
 // Address is one address.
 type Address struct {
-	Address string  `key:"address" default:"" doc:"An IP address of this node."`
-	Name    string  `key:"name" default:"" doc:"EHLO host name for this address. The PTR record must point to this name, and the name must resolve back to the address. Otherwise receivers distrust the address, and it is excluded from the pool."`
-	Weight  float64 `key:"weight" default:"1" doc:"Relative share of traffic, greater than 0 and at most 100."`
-	For     string  `key:"for" default:"both" doc:"Type of mail sent from this address: own (customer mail and notifications), forwards (forwarded inbound mail) or both. Forwarded mail includes spam, which harms the reputation of the address."`
-	Since   string  `key:"since" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
+	Address     string  `key:"address" default:"" doc:"An IP address of this node."`
+	Name        string  `key:"name" default:"" doc:"EHLO host name for this address. The PTR record must point to this name, and the name must resolve back to the address. Otherwise receivers distrust the address, and it is excluded from the pool."`
+	Weight      float64 `key:"weight" default:"1" doc:"Relative share of traffic, greater than 0 and at most 100."`
+	Purpose     string  `key:"for" default:"both" doc:"Type of mail sent from this address: own (customer mail and notifications), forwards (forwarded inbound mail) or both. Forwarded mail includes spam, which harms the reputation of the address."`
+	WarmUpStart string  `key:"since" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
 }
 
-// day is how Since is written.
-const day = "2006-01-02"
+// dateLayout is how Since is written.
+const dateLayout = "2006-01-02"
 
-// MaxPool bounds the addresses of a node.
-const MaxPool = 256
+// MaxPoolSize bounds the addresses of a node.
+const MaxPoolSize = 256
 
 // Check reports every impossible value; each text begins with its key.
 func (c PoolConfig) Check() error {
-	all, err := c.addresses()
-	if err != nil || len(all) == 0 {
+	addrs, err := c.addresses()
+	if err != nil || len(addrs) == 0 {
 		return err
 	}
 	var errs []error
-	if len(all) > MaxPool {
-		errs = append(errs, fmt.Errorf("pool: too many addresses (%d); the maximum is %d", len(all), MaxPool))
+	if len(addrs) > MaxPoolSize {
+		errs = append(errs, fmt.Errorf("pool: too many addresses (%d); the maximum is %d", len(addrs), MaxPoolSize))
 	}
-	family, word := netip.Addr.Is6, "" // what each kind of mail needs
-	if slices.ContainsFunc(all, func(a ippool.Address) bool { return a.Addr.Is4() }) {
-		family, word = netip.Addr.Is4, " IPv4"
+	inFamily, familyName := netip.Addr.Is6, "" // what each kind of mail needs
+	if slices.ContainsFunc(addrs, func(a ippool.Address) bool { return a.Addr.Is4() }) {
+		inFamily, familyName = netip.Addr.Is4, " IPv4"
 	}
-	for _, kind := range []ippool.Purpose{ippool.Own, ippool.Forwards} {
-		if !slices.ContainsFunc(all, func(a ippool.Address) bool { return family(a.Addr) && (a.For == kind || a.For == ippool.Both) }) {
-			errs = append(errs, fmt.Errorf("pool: no%s address is configured for %s mail; set \"for: %s\" or \"for: both\" on at least one", word, map[ippool.Purpose]string{ippool.Own: "customers' own", ippool.Forwards: "forwarded"}[kind], kind))
+	for _, purpose := range []ippool.Purpose{ippool.PurposeOwn, ippool.PurposeForwards} {
+		if !slices.ContainsFunc(addrs, func(a ippool.Address) bool {
+			return inFamily(a.Addr) && (a.Purpose == purpose || a.Purpose == ippool.PurposeBoth)
+		}) {
+			errs = append(errs, fmt.Errorf("pool: no%s address is configured for %s mail; set \"for: %s\" or \"for: both\" on at least one", familyName, map[ippool.Purpose]string{ippool.PurposeOwn: "customers' own", ippool.PurposeForwards: "forwarded"}[purpose], purpose))
 		}
 	}
 	return errors.Join(errs...)
@@ -58,8 +60,8 @@ func (c PoolConfig) Check() error {
 func (c PoolConfig) addresses() (out []ippool.Address, err error) {
 	var errs []error
 	seen := map[netip.Addr]bool{}
-	for i, from := range c.Pool {
-		a, err := from.parse()
+	for i, entry := range c.Pool {
+		a, err := entry.parse()
 		if err == nil && seen[a.Addr] {
 			err = fmt.Errorf("address: %s is listed twice", a.Addr)
 		}
@@ -85,13 +87,13 @@ func (a Address) parse() (out ippool.Address, err error) {
 	if !(a.Weight > 0 && a.Weight <= 100) {
 		return out, fmt.Errorf("weight: %v is not allowed; use a value greater than 0 and at most 100", a.Weight)
 	}
-	out = ippool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, For: ippool.Purpose(a.For)}
-	if !slices.Contains([]ippool.Purpose{ippool.Own, ippool.Forwards, ippool.Both}, out.For) {
-		return out, fmt.Errorf("for: %q is not allowed; use own, forwards or both", a.For)
+	out = ippool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, Purpose: ippool.Purpose(a.Purpose)}
+	if !slices.Contains([]ippool.Purpose{ippool.PurposeOwn, ippool.PurposeForwards, ippool.PurposeBoth}, out.Purpose) {
+		return out, fmt.Errorf("for: %q is not allowed; use own, forwards or both", a.Purpose)
 	}
-	if a.Since != "" {
-		if out.Since, err = time.Parse(day, a.Since); err != nil {
-			return out, fmt.Errorf("since: %q is not a date; use a value such as 2026-01-31", a.Since)
+	if a.WarmUpStart != "" {
+		if out.WarmUpStart, err = time.Parse(dateLayout, a.WarmUpStart); err != nil {
+			return out, fmt.Errorf("since: %q is not a date; use a value such as 2026-01-31", a.WarmUpStart)
 		}
 	}
 	return out, nil

@@ -12,7 +12,7 @@ func mailLogin(n int) mail.Login {
 }
 
 func TestWrongPoolsAreRefused(t *testing.T) {
-	good := Address{Address: "192.0.2.1", Name: "out.example.net", Weight: 1, For: "both"}
+	good := Address{Address: "192.0.2.1", Name: "out.example.net", Weight: 1, Purpose: "both"}
 	for _, c := range []struct {
 		change func(a *Address)
 		want   string
@@ -21,10 +21,10 @@ func TestWrongPoolsAreRefused(t *testing.T) {
 		{func(a *Address) { a.Name = "" }, `pool[0].name: "" is not a fully qualified host name`},
 		{func(a *Address) { a.Name = "out" }, `pool[0].name: "out" is not a fully qualified host name`},
 		{func(a *Address) { a.Weight = 0 }, "pool[0].weight: 0 is not allowed"},
-		{func(a *Address) { a.For = "spam" }, `pool[0].for: "spam" is not allowed; use own, forwards or both`},
-		{func(a *Address) { a.For = "own" }, "pool: no IPv4 address is configured for forwarded mail"},
-		{func(a *Address) { a.Address, a.For = "2001:db8::1", "forwards" }, "pool: no address is configured for customers' own mail"},
-		{func(a *Address) { a.Since = "31.1.2026" }, `pool[0].since: "31.1.2026" is not a date`},
+		{func(a *Address) { a.Purpose = "spam" }, `pool[0].for: "spam" is not allowed; use own, forwards or both`},
+		{func(a *Address) { a.Purpose = "own" }, "pool: no IPv4 address is configured for forwarded mail"},
+		{func(a *Address) { a.Address, a.Purpose = "2001:db8::1", "forwards" }, "pool: no address is configured for customers' own mail"},
+		{func(a *Address) { a.WarmUpStart = "31.1.2026" }, `pool[0].since: "31.1.2026" is not a date`},
 	} {
 		a := good
 		c.change(&a)

@@ -18,7 +18,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
+func TestCustomerIsNotifiedOnceOfListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
 		if err != nil {
@@ -44,52 +44,52 @@ func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
 		}
 		var mu sync.Mutex // guards lists
 		lists := map[string][]string{"198.51.100.2": {"zen.example"}}
-		on := func(name ...string) {
+		setListings := func(name ...string) {
 			mu.Lock()
 			defer mu.Unlock()
 			lists["198.51.100.2"] = name
 		}
-		var saw, told []string
-		c := NewCustomers(CustomerDeps{Relay: relay.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-			Lists: func(_ context.Context, a netip.Addr) ([]string, bool) {
+		var evidence, notified []string
+		c := NewCustomerMonitor(CustomerDeps{Relay: relay.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+			Blocklists: func(_ context.Context, a netip.Addr) ([]string, bool) {
 				mu.Lock()
 				defer mu.Unlock()
 				return lists[a.String()], true
 			},
-			Saw: func(e relay.Evidence) { saw = append(saw, fmt.Sprint(e.Client, " ", e.Kind, " ", e.Detail)) },
-			Note: func(_ context.Context, who relay.Client, lists []string) error {
+			RecordAbuse: func(e relay.Evidence) { evidence = append(evidence, fmt.Sprint(e.Client, " ", e.Kind, " ", e.Detail)) },
+			RecordListings: func(_ context.Context, client relay.Client, lists []string) error {
 				return apply(func(tx kv.Tx) error {
-					tell, err := relay.RecordListings{Login: who.Login, Name: who.Server, Lists: lists}.Apply(tx, now())
-					if tell && err == nil {
-						told = append(told, who.String())
+					notify, err := relay.RecordListings{Login: client.Login, Name: client.Server, Lists: lists}.Apply(tx, now())
+					if notify && err == nil {
+						notified = append(notified, client.String())
 					}
 					return err
 				})
 			}})
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan struct{})
-		go func() { c.Run(ctx); close(ended) }()
-		expect := func(rounds int, want ...string) {
+		done := make(chan struct{})
+		go func() { c.Run(ctx); close(done) }()
+		expect := func(scans int, want ...string) {
 			t.Helper()
-			time.Sleep(time.Duration(rounds) * (roundEvery + time.Minute))
+			time.Sleep(time.Duration(scans) * (customerScanInterval + time.Minute))
 			synctest.Wait()
-			if !slices.Equal(told, want) {
-				t.Errorf("told %v, want %v", told, want)
+			if !slices.Equal(notified, want) {
+				t.Errorf("told %v, want %v", notified, want)
 			}
 		}
 		expect(3, "jansen/198.51.100.2")
-		if len(saw) != 4 || saw[0] != "jansen/198.51.100.2 its address is in a block list 198.51.100.2 is listed on zen.example" {
-			t.Errorf("seen %d times: %.200q", len(saw), saw)
+		if len(evidence) != 4 || evidence[0] != "jansen/198.51.100.2 its address is in a block list 198.51.100.2 is listed on zen.example" {
+			t.Errorf("seen %d times: %.200q", len(evidence), evidence)
 		}
-		on()
+		setListings()
 		expect(1, "jansen/198.51.100.2")
-		on("zen.example")
+		setListings("zen.example")
 		expect(1, "jansen/198.51.100.2") // it was off for hours only
-		on()
+		setListings()
 		expect(40, "jansen/198.51.100.2")
-		on("zen.example")
+		setListings("zen.example")
 		expect(1, "jansen/198.51.100.2", "jansen/198.51.100.2")
 		cancel()
-		<-ended
+		<-done
 	})
 }

@@ -1,0 +1,198 @@
+package bounce
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// addFailure adds what is owed about one message, a row for each customer.
+func (f *fixture) addFailure(number int, from mail.Address, customers ...string) {
+	f.mu.Lock()
+	for _, c := range customers {
+		dsn := pendingDSN(func(dsn *spool.PendingDSN) { dsn.From, dsn.Created = from, mail.At(time.Now()) })
+		f.seq++
+		dsn.Key = spool.DSNKey{ID: mail.NewID(uint64(number), 0), Queue: spool.QueueName("account/" + c), Seq: f.seq}
+		dsn.To = dsn.To[:1]
+		dsn.To[0].Address = mail.Address("info@" + c + ".example")
+		f.pending = append(f.pending, dsn)
+	}
+	f.mu.Unlock()
+	f.server.Wake()
+}
+
+func (f *fixture) sentTo(from mail.Address) (bodies []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, d := range f.sent {
+		if d.cmd.Targets[0].To[0].Address == from {
+			bodies = append(bodies, d.body)
+		}
+	}
+	return bodies
+}
+
+func withRateLimit(t *testing.T, limit int, fn func(t *testing.T, f *fixture)) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		synctest.Wait()
+		cfg := f.server.config()
+		cfg.PerSender = limit
+		f.server.SetConfig(cfg)
+		fn(t, f)
+	})
+}
+
+// Whoever forges a sender must not bring him a notification for each customer.
+func TestOneMessageMakesOneNotification(t *testing.T) {
+	withRateLimit(t, 10, func(t *testing.T, f *fixture) {
+		var customers []string
+		for i := range 2*pageSize + 50 {
+			customers = append(customers, fmt.Sprintf("c%d", i))
+		}
+		f.addFailure(1, "els@example.org", "jansen")
+		time.Sleep(coalesceDelay / 2)
+		f.addFailure(1, "els@example.org", customers...)
+		f.addFailure(2, "piet@example.org", "jansen", "devries")
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		els, piet := f.sentTo("els@example.org"), f.sentTo("piet@example.org")
+		if len(els) != 1 || len(piet) != 1 || f.NumPending() != 0 {
+			t.Fatalf("els was told %d times, piet %d times, %d rows are left", len(els), len(piet), f.NumPending())
+		}
+		for _, c := range append(customers, "jansen") {
+			if !strings.Contains(els[0], "Final-Recipient: rfc822;info@"+c+".example\r\n") {
+				t.Errorf("%s is not named", c)
+			}
+		}
+		f.addFailure(1, "els@example.org", "late", "later") // their servers were off
+		time.Sleep(30 * time.Minute)
+		if n := len(f.sentTo("els@example.org")); n != 1 {
+			t.Errorf("told %d times within the hour", n)
+		}
+		time.Sleep(40 * time.Minute)
+		if els = f.sentTo("els@example.org"); len(els) != 2 || !strings.Contains(els[1], "info@later.example") || f.NumPending() != 0 {
+			t.Errorf("told %d times, %d rows are left", len(els), f.NumPending())
+		}
+	})
+}
+
+func TestExcessDSNsWaitForNextHour(t *testing.T) {
+	withRateLimit(t, 3, func(t *testing.T, f *fixture) {
+		for i := range 8 {
+			f.addFailure(i+1, "els@example.org", "jansen")
+		}
+		f.addFailure(9, "piet@example.org", "jansen")
+		for hour, want := range []int{3, 6, 8} {
+			time.Sleep(10 * time.Minute)
+			if n := len(f.sentTo("els@example.org")); n != want {
+				t.Errorf("hour %d: told %d times, want %d", hour, n, want)
+			}
+			time.Sleep(52 * time.Minute)
+		}
+		if len(f.sentTo("piet@example.org")) != 1 || f.NumPending() != 0 {
+			t.Errorf("%d rows are left", f.NumPending())
+		}
+		if n := counterValue(t, f.server.metrics.limited); n != 2 || strings.Count(f.log.String(), "sender=els@example.org limit=3") != 2 {
+			t.Errorf("counted %v times, and the log says\n%s", n, f.log.String())
+		}
+	})
+}
+
+// What waits keeps the originals, and the disk is not a stranger's.
+func TestPendingDSNsPerSenderAreBounded(t *testing.T) {
+	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
+		for i := range maxPendingPerSender + 11 {
+			f.addFailure(i+1, "els@example.org", "jansen")
+		}
+		time.Sleep(10 * time.Second)
+		if sent, dropped := f.counts(); sent != 1 || f.NumPending() != maxPendingPerSender || dropped != 10 {
+			t.Errorf("told %d, left %d, dropped %d", sent, f.NumPending(), dropped)
+		}
+	})
+}
+
+// Anna's own letters fail after a stranger's under her name: one that was sent after them, and
+// one from before, whose server was off for days and which is therefore read first.
+func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
+	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
+		f.seq = 1
+		for i := range maxPendingPerSender + 100 {
+			f.addFailure(i+2, "anna@example.org", "forged")
+		}
+		time.Sleep(10 * time.Second)
+		f.addFailure(5000, "anna@example.org", "new")
+		f.addFailure(1, "anna@example.org", "old")
+		f.mu.Lock()
+		last := len(f.pending) - 1
+		old := f.pending[last]
+		old.Key.Seq = 1
+		f.pending = append([]spool.PendingDSN{old}, f.pending[:last]...)
+		f.mu.Unlock()
+		time.Sleep(2 * time.Minute)
+		if n := counterValue(t, f.server.metrics.discarded.WithLabelValues(discardFlood)); n != 101 || f.NumPending() != maxPendingPerSender ||
+			strings.Count(f.log.String(), "too many DSNs pending for anna@example.org") != 101 {
+			t.Errorf("dropped %v, left %d", n, f.NumPending())
+		}
+		f.server.SetConfig(Config{Locale: "en", Parallel: 4}) // no limit: all that waits is told
+		time.Sleep(2 * time.Minute)
+		sent := strings.Join(f.sentTo("anna@example.org"), "")
+		for _, c := range []string{"new", "old"} {
+			if !strings.Contains(sent, "info@"+c+".example") {
+				t.Errorf("Anna is not told that her %s letter failed", c)
+			}
+		}
+	})
+}
+
+// An attempt that failed is no notification.
+func TestFailedSendDoesNotCountTowardLimit(t *testing.T) {
+	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
+		f.mu.Lock()
+		f.enqueueErr["els@example.org"] = mail.Fail(mail.Unavailable, "no leader")
+		f.mu.Unlock()
+		f.addFailure(1, "els@example.org", "jansen", "devries")
+		time.Sleep(20 * time.Second)
+		f.mu.Lock()
+		delete(f.enqueueErr, "els@example.org")
+		f.mu.Unlock()
+		time.Sleep(2 * time.Minute)
+		if len(f.sentTo("els@example.org")) != 1 || f.NumPending() != 0 {
+			t.Errorf("told %d times, left %d", len(f.sent), f.NumPending())
+		}
+	})
+}
+
+func TestOperatorReasonIsRedacted(t *testing.T) {
+	dsn := pendingDSN(func(dsn *spool.PendingDSN) {
+		dsn.To = dsn.To[:1]
+		dsn.To[0].Cause = spool.FailOperator
+		dsn.To[0].Reply = mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: "returned by the operator: bill not paid"}
+	})
+	n, err := Compose(dsn, nil, Options{Hostname: "mx.example.net", Boundary: "x"})
+	if err != nil || strings.Contains(string(n.Body), "bill") || !strings.Contains(string(n.Body), "delivery canceled by the administrator") {
+		t.Errorf("%v\n%s", err, n.Body)
+	}
+}
+
+// A sender hears that his message is late. When it fails soon after, he hears that at once, and not in an hour.
+func TestDelayWarningDoesNotDelayBounce(t *testing.T) {
+	withRateLimit(t, 10, func(t *testing.T, f *fixture) {
+		f.addFailure(1, "els@example.org", "jansen")
+		f.mu.Lock()
+		f.pending[0].To[0].Action = spool.NotifyDelayed
+		f.mu.Unlock()
+		time.Sleep(10 * time.Second)
+		f.addFailure(1, "els@example.org", "jansen")
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		sent := f.sentTo("els@example.org")
+		if len(sent) != 2 || !strings.Contains(sent[0], "Action: delayed") || !strings.Contains(sent[1], "Action: failed") {
+			t.Errorf("els was told %d times: %q", len(sent), sent)
+		}
+	})
+}

@@ -1,0 +1,83 @@
+package dispatch
+
+import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/delivery"
+	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// startingNodeHandler is a node that is asked before it pushes anything.
+func startingNodeHandler(name string, dispatcher *Dispatcher) http.Handler {
+	srv := Server{Node: name, Pusher: func() *delivery.Pusher { return new(delivery.Pusher) }, Ready: func() bool { return false }, Dispatcher: func() *Dispatcher { return dispatcher }}
+	return srv.Handlers()["POST "+idleQueryPath]
+}
+
+func TestFindOrphans(t *testing.T) {
+	queues := []spool.QueueName{testQueue(1), testQueue(2)}
+	n2 := httptest.NewServer(startingNodeHandler("n2", nil))
+	defer n2.Close()
+	const dead = "http://127.0.0.1:1" // its port refuses
+	unreachable := httptest.NewServer(http.NotFoundHandler())
+	defer unreachable.Close()
+	for name, c := range map[string]struct {
+		from, fromPeer string // where n2 is for the leader, and for n3
+		sinceContact   time.Duration
+		selfFences     bool
+		election       ElectionTimeout
+		want           string // why; empty: that is not known
+	}{
+		"it says so":                      {from: n2.URL, fromPeer: unreachable.URL, want: "no longer delivering"},
+		"it says so to another":           {from: unreachable.URL, fromPeer: n2.URL, want: "no longer delivering"},
+		"it has died":                     {from: dead, fromPeer: unreachable.URL, sinceContact: deadAfter, want: "the node is down"},
+		"its port refuses, and it lives":  {from: dead, fromPeer: unreachable.URL, sinceContact: deadAfter - 1},
+		"it is cut off":                   {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, selfFences: true, want: "no contact with the node"},
+		"it is cut off, not for long":     {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter - 1, selfFences: true},
+		"it is cut off and holds on":      {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: time.Hour},
+		"it is cut off in a slow cluster": {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, selfFences: true, election: ElectionTimeout(2 * defaultElectionTimeout)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			from := func(baseURL string) *Dispatcher {
+				d := New(Deps{Client: http.DefaultClient, Peers: func() []string { return []string{"n2", "n3"} }, ElectionTimeout: c.election, Log: slog.New(slog.DiscardHandler),
+					SinceContact: func(string) time.Duration { return c.sinceContact }, SelfFences: func(string) bool { return c.selfFences }})
+				d.url, d.queryTimeout = func(_, path string) string { return baseURL + path }, time.Minute
+				return d
+			}
+			n3 := httptest.NewServer(startingNodeHandler("n3", from(c.fromPeer)))
+			defer n3.Close()
+			leader := from(c.from)
+			leader.url = func(node, path string) string { return map[string]string{"n2": c.from, "n3": n3.URL}[node] + path }
+			orphans, reason, err := leader.FindOrphans(t.Context(), "n2", queues)
+			switch {
+			case c.want == "" && mail.KindOf(err) != mail.Unavailable:
+				t.Errorf("%v are said to be free, for %q; %v", orphans, reason, err)
+			case c.want != "" && (err != nil || !slices.Equal(orphans, queues) || !strings.Contains(reason, c.want)):
+				t.Errorf("%v, %q, %v", orphans, reason, err)
+			}
+		})
+	}
+}
+
+// By the time at which a leader gives its queues away, a node must have stopped to push them.
+func TestANodeWithoutALeaderGivesUpBeforeOthersTakeOver(t *testing.T) {
+	for _, p := range []ElectionTimeout{0, ElectionTimeout(defaultElectionTimeout), ElectionTimeout(4 * defaultElectionTimeout)} {
+		expiry := p.scale(orphanedAfter)
+		if got := p.LeaderContact(expiry - expiry/10); got != session.ContactLost {
+			t.Errorf("patience %v: %v shortly before its claims are over", time.Duration(p), got)
+		}
+		if got := p.LeaderContact(expiry / 2); got != session.ContactStale {
+			t.Errorf("patience %v: %v at half that time", time.Duration(p), got)
+		}
+		if got := p.LeaderContact(expiry / 4); got != session.ContactOK {
+			t.Errorf("patience %v: %v at a quarter of it", time.Duration(p), got)
+		}
+	}
+}

@@ -1,0 +1,214 @@
+package dispatch
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"bsmtpd/delivery"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// stream is the line to one node. It is opened again whenever it breaks.
+type stream struct {
+	node   string
+	url    string
+	client *http.Client
+	log    *slog.Logger
+	cancel context.CancelFunc
+
+	idleTimeout, reconnectDelay time.Duration
+
+	mu       sync.Mutex  // guards what follows
+	conn     *streamConn // nil: it is not
+	capacity delivery.Capacity
+	lastID   uint64
+}
+
+// streamConn is a line as long as it holds.
+type streamConn struct {
+	out  chan []byte
+	done chan struct{} // closed when it breaks
+
+	pending map[uint64]chan event // guarded by the line's mutex
+}
+
+func (s *stream) currentCapacity() delivery.Capacity {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn == nil {
+		return delivery.Capacity{}
+	}
+	return s.capacity
+}
+
+// push sends one assignment and hears of it.
+func (s *stream) push(ctx context.Context, a delivery.Assignment, onClaim func()) (delivery.Report, error) {
+	events := make(chan event, 2) // all that can come: claimed, and ended or refused
+	s.mu.Lock()
+	c := s.conn
+	s.lastID++
+	id := s.lastID
+	if c != nil {
+		c.pending[id] = events
+	}
+	s.mu.Unlock()
+	if c == nil {
+		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "the dispatch stream to node "+s.node+" is down")
+	}
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(c.pending, id)
+	}()
+	data, err := json.Marshal(assignment{id, a})
+	if err != nil {
+		return delivery.Report{}, err
+	}
+	select {
+	case c.out <- append(data, '\n'):
+	case <-c.done:
+		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "lost the dispatch stream to node "+s.node)
+	case <-ctx.Done():
+		return delivery.Report{}, context.Cause(ctx)
+	}
+	for {
+		var e event
+		select {
+		case e = <-events:
+		case <-ctx.Done():
+			return delivery.Report{}, context.Cause(ctx)
+		case <-c.done:
+			select {
+			case e = <-events: // it came before the line broke
+			default:
+				return delivery.Report{}, errors.New("lost the dispatch stream to node " + s.node)
+			}
+		}
+		switch {
+		case e.Claimed:
+			onClaim()
+		case e.Ended != nil:
+			return *e.Ended, nil
+		case e.Refused != "":
+			kind := mail.Unavailable
+			if e.Full {
+				kind = mail.Limit
+			}
+			return delivery.Report{}, delivery.NotStarted(kind, e.Refused)
+		}
+	}
+}
+
+// run opens the line again and again until ctx ends.
+func (s *stream) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		err := s.runOnce(ctx)
+		if ctx.Err() == nil {
+			s.log.Debug("dispatch stream lost; reconnecting", "to", s.node, "error", err)
+		}
+		if host.Sleep(ctx, s.reconnectDelay) != nil {
+			return
+		}
+	}
+}
+
+// runOnce opens the line and uses it until it breaks.
+func (s *stream) runOnce(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idleTimer := time.AfterFunc(s.idleTimeout, func() { cancel(errors.New("the node is not responding")) })
+	defer idleTimer.Stop()
+	r, w := io.Pipe()
+	defer w.Close()
+	// net/http does not look at ctx while it waits for more of the body.
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
+	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{}), pending: map[uint64]chan event{}}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, r)
+	if err != nil {
+		return err
+	}
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
+		return fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(body))
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer w.Close() // ends a write
+	defer close(c.done)
+	wg.Go(func() { c.writeLoop(w) })
+	s.setConn(c)
+	defer s.setConn(nil)
+	err = s.readLoop(resp.Body, c, func() { idleTimer.Reset(s.idleTimeout) })
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
+}
+
+func (s *stream) setConn(c *streamConn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conn, s.capacity = c, delivery.Capacity{}
+}
+
+// writeLoop sends what is to be sent; messages that wait share a frame.
+func (c *streamConn) writeLoop(w io.Writer) {
+	for {
+		var data []byte
+		select {
+		case data = <-c.out:
+		case <-c.done:
+			return
+		}
+		for n := len(c.out); n > 0; n-- {
+			data = append(data, <-c.out...)
+		}
+		if _, err := w.Write(data); err != nil {
+			return // the reader finds out
+		}
+	}
+}
+
+// readLoop hands out what comes up the line.
+func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
+	scanner := bufio.NewScanner(body)
+	scanner.Buffer(nil, maxMessageBytes)
+	for scanner.Scan() {
+		var e event
+		if err := json.Unmarshal(scanner.Bytes(), &e); err != nil {
+			return fmt.Errorf("malformed event from node: %w", err)
+		}
+		onEvent()
+		s.mu.Lock()
+		if e.Capacity != nil {
+			s.capacity = *e.Capacity
+		}
+		events := c.pending[e.ID]
+		s.mu.Unlock()
+		if events != nil {
+			select {
+			case events <- e:
+			default: // more than there can be; nobody waits for it
+			}
+		}
+	}
+	if err := scanner.Err(); err != nil {
+		return err
+	}
+	return io.ErrUnexpectedEOF
+}

@@ -1,0 +1,120 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/delivery/ippool"
+	"bsmtpd/host"
+)
+
+// How often names are looked up, and how long that may take.
+const (
+	rdnsInterval        = 24 * time.Hour
+	rdnsRecheckInterval = 10 * time.Minute // so that what was mended is soon in use
+	rdnsRetryDelay      = time.Minute      // when DNS did not answer
+	rdnsTimeout         = 20 * time.Second
+)
+
+// rdnsState is what is known of an address's name.
+type rdnsState struct {
+	nextCheck time.Time // when it is looked at again
+	checked   bool      // it was found right or wrong; before, it is not in use while others are
+	problem   string    // why; empty: it is right
+	notLocal  bool      // this machine does not have the address
+}
+
+func (s *rdnsState) fault() ippool.Fault {
+	switch {
+	case s.notLocal:
+		return ippool.NotLocal
+	case s.problem != "":
+		return ippool.BadReverseDNS
+	case !s.checked:
+		return ippool.Unchecked
+	}
+	return ippool.Clean
+}
+
+// checkRDNS looks whether this machine has an address, and whether its name leads to it and back.
+func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
+	m.mu.Lock()
+	prev, a := ip.rdns, ip.Address
+	m.mu.Unlock()
+	if time.Now().Before(prev.nextCheck) {
+		return
+	}
+	cur := rdnsState{checked: true}
+	var err error
+	if cur.problem = m.bindProblem(a.Addr); cur.problem != "" {
+		cur.notLocal = true
+	} else {
+		cur.problem, err = m.rdnsProblem(ctx, a)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		cur = prev
+		cur.nextCheck = time.Now().Add(rdnsRetryDelay)
+		m.deps.Log.Warn("DNS check of relay.pool address failed; keeping its previous status", "address", a.Addr, "error", err)
+	case cur.problem != "":
+		cur.nextCheck = time.Now().Add(rdnsRecheckInterval)
+	default:
+		cur.nextCheck = time.Now().Add(rdnsInterval)
+	}
+	m.mu.Lock()
+	ip.rdns = cur
+	m.updateFaults()
+	m.mu.Unlock()
+	switch {
+	case cur.problem == prev.problem:
+	case cur.problem != "":
+		m.deps.Log.Error("relay.pool address is misconfigured; excluded while other addresses are usable", "address", a.Addr, "why", cur.problem)
+	default:
+		m.deps.Log.Info("relay.pool address is usable again", "address", a.Addr, "name", a.Name)
+	}
+}
+
+// bindProblem says why mail cannot leave from an address; empty: it can.
+func (m *Monitor) bindProblem(a netip.Addr) string {
+	l, err := m.deps.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
+	if err != nil {
+		return fmt.Sprintf("not configured on this host: %v", host.SimplifyError(err))
+	}
+	l.Close()
+	return ""
+}
+
+// rdnsProblem says what is wrong with the name of an address; empty: nothing. An error is a DNS that
+// does not tell.
+func (m *Monitor) rdnsProblem(ctx context.Context, a ippool.Address) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, rdnsTimeout)
+	defer cancel()
+	dns := m.deps.DNS()
+	names, err := dns.PTR(ctx, a.Addr)
+	if err != nil && !host.IsNotFound(err) {
+		return "", host.SimplifyError(err)
+	}
+	for i := range names {
+		names[i] = strings.ToLower(strings.TrimSuffix(names[i], "."))
+	}
+	switch {
+	case len(names) == 0:
+		return fmt.Sprintf("no PTR record; add one that points to %s", a.Name), nil
+	case !slices.Contains(names, a.Name):
+		return fmt.Sprintf("the PTR record points to %s instead of %s; correct the record or the configured name", strings.Join(names[:min(len(names), 3)], ", "), a.Name), nil
+	}
+	addrs, _, err := dns.Addrs(ctx, a.Name)
+	if err != nil && !host.IsNotFound(err) {
+		return "", host.SimplifyError(err)
+	}
+	if !slices.ContainsFunc(addrs, func(b netip.Addr) bool { return b.Unmap() == a.Addr }) {
+		return fmt.Sprintf("%s does not resolve to this address; add an A or AAAA record", a.Name), nil
+	}
+	return "", nil
+}

@@ -1,0 +1,102 @@
+package notice
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// AbuseDeps are the parts that an Accuser stands on.
+type AbuseDeps struct {
+	Hostname string
+	// Recipients are the operator and the contact of an account.
+	Recipients func(operator mail.Address, login mail.Login) Recipients
+	// Commit queues a letter and notes that people were told; mail.NotFound: they were before.
+	Commit func(ctx context.Context, c relay.Client, since mail.Time, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Now    func() mail.Time
+	Log    *slog.Logger
+}
+
+// AbuseNotifier writes to the operator and to a customer whose server seems to send spam.
+type AbuseNotifier struct {
+	deps     AbuseDeps
+	operator atomic.Value // mail.Address
+}
+
+// NewAbuseNotifier makes an Accuser.
+func NewAbuseNotifier(d AbuseDeps) *AbuseNotifier {
+	a := &AbuseNotifier{deps: d}
+	a.SetOperator("")
+	return a
+}
+
+// SetOperator says where the operator reads mail; empty: nowhere.
+func (a *AbuseNotifier) SetOperator(to string) { a.operator.Store(mail.Address(to)) }
+
+// Send writes one letter about a server's status as it is now.
+func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
+	rcpts := a.deps.Recipients(a.operator.Load().(mail.Address), rep.Client.Login)
+	var notice spool.Enqueue
+	var body []byte
+	if len(rcpts.To) > 0 {
+		var err error
+		if body, err = composeAbuse(rep, rcpts, a.deps.Hostname, a.deps.Now()); err != nil {
+			a.deps.Log.Error("cannot compose spam notification; please report this bug", "server", rep.Client.String(), "error", err)
+			return
+		}
+		notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+	}
+	res, err := a.deps.Commit(ctx, rep.Client, rep.Since, notice, body)
+	switch {
+	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
+	case err != nil:
+		a.deps.Log.Warn("cannot queue spam notification; will retry", "server", rep.Client.String(), "error", err)
+	case len(rcpts.To) == 0:
+		a.deps.Log.Warn("customer server suspected of sending spam, but the notification has no recipient; "+
+			"check that smtpd.postmaster is deliverable and set a contact address for the account", "server", rep.Client.String(), "status", rep.Status.String())
+	default:
+		a.deps.Log.Info("customer server suspected of sending spam; notification queued", "server", rep.Client.String(), "status", rep.Status.String(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+	}
+}
+
+// composeAbuse is a whole message in plain text.
+func composeAbuse(rep *relay.Reputation, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
+	locale := cmp.Or(rcpts.Locale, mailgen.English)
+	if !locale.Valid() {
+		locale = mailgen.English
+	}
+	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(rep.Since), Account: mailgen.Printable(rep.Client.String(), true)}
+	subject, err := text.Sentence("subject-" + rep.Status.String())
+	if err != nil {
+		return nil, err
+	}
+	if err := text.Add(0, "abuse-intro"); err != nil {
+		return nil, err
+	}
+	for _, ev := range slices.Backward(rep.Evidence) {
+		desc, err := text.Sentence("offence-" + ev.Kind.Label())
+		if err != nil {
+			return nil, err
+		}
+		text.BlankLine()
+		text.Paragraph(4, fmt.Sprintf("%s (%d, %s)", desc, ev.Count, mailgen.DisplayTime(ev.At)))
+		if detail := mailgen.Printable(ev.Detail, true); detail != "" {
+			text.Paragraph(8, detail)
+		}
+	}
+	for _, paragraph := range []string{"abuse-" + rep.Status.String(), "abuse-do", "abuse-once"} {
+		text.BlankLine()
+		if err := text.Add(0, paragraph); err != nil {
+			return nil, err
+		}
+	}
+	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<server.%d.%s@%s>", rep.Since, mail.ID(now), hostname), now), nil
+}

@@ -1,0 +1,194 @@
+package notice
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"iter"
+	"log/slog"
+	"net/mail"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/delivery/mailgen"
+	ours "bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/spool"
+)
+
+// problemFixture are those of a spool in memory, and the letters about them.
+type problemFixture struct {
+	mu           sync.Mutex // held by the test, except while time passes
+	log          bytes.Buffer
+	noOperator   bool // nobody gets the operator's mail
+	empty        bool // nothing waits
+	problems     map[spool.QueueName]*spool.DeliveryProblem
+	notices      []string
+	noticeQueues [][]spool.QueueName
+	commitErr    error
+}
+
+func (f *problemFixture) Problems(*error) iter.Seq[spool.DeliveryProblem] {
+	return func(yield func(spool.DeliveryProblem) bool) {
+		for _, q := range []spool.QueueName{"account/jansen", "out/a.example", "out/b.example"} {
+			f.mu.Lock()
+			t := f.problems[q]
+			f.mu.Unlock()
+			if t != nil && !yield(*t) {
+				return
+			}
+		}
+	}
+}
+
+func (f *problemFixture) Queue(q spool.QueueName) (spool.Queue, bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.empty {
+		return spool.Queue{Name: q}, true, nil
+	}
+	return spool.Queue{Name: q, Messages: 1}, true, nil
+}
+
+func (f *problemFixture) commit(_ context.Context, t spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.commitErr != nil {
+		return spool.EnqueueResult{}, f.commitErr
+	}
+	for _, q := range t.Queues {
+		f.problems[q].NotifiedAt = 1
+	}
+	f.notices, f.noticeQueues = append(f.notices, string(body)), append(f.noticeQueues, t.Queues)
+	return spool.EnqueueResult{}, nil
+}
+
+// advance lets time go by, in which the alarm is at work.
+func (f *problemFixture) advance(d time.Duration) {
+	f.mu.Unlock()
+	time.Sleep(d)
+	synctest.Wait()
+	f.mu.Lock()
+}
+
+func withProblemNotifier(t *testing.T, locale mailgen.Locale, fn func(f *problemFixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &problemFixture{problems: map[spool.QueueName]*spool.DeliveryProblem{}}
+		a := NewProblemNotifier(ProblemDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&f.log, nil)),
+			Recipients: func(operator ours.Address, q spool.QueueName) Recipients {
+				p := Recipients{Locale: locale, To: []spool.Target{{Queue: "out/provider.example", To: []ours.Recipient{{Address: operator}}}}}
+				if f.noOperator {
+					p.To = nil
+				}
+				if q == "account/jansen" {
+					p.To = append(p.To, spool.Target{Queue: "out/elsewhere.example", To: []ours.Recipient{{Address: "jansen@elsewhere.example"}}})
+				}
+				return p
+			}})
+		a.SetOperator("noc@provider.example")
+		ctx, cancel := context.WithCancel(t.Context())
+		go a.Run(ctx)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		fn(f)
+		cancel()
+		synctest.Wait()
+	})
+}
+
+func (f *problemFixture) addProblem(q spool.QueueName, class replyclass.Class) {
+	f.problems[q] = &spool.DeliveryProblem{Queue: q, Since: ours.At(time.Now()), Rejection: spool.Rejection{Category: uint8(class), Remote: "mail.jansen.example:25",
+		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
+}
+
+// A route leads to a wrong server for an hour: one letter, to those who can mend it.
+func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
+	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
+		withProblemNotifier(t, l, func(f *problemFixture) {
+			f.addProblem("account/jansen", replyclass.RelayDenied)
+			f.advance(problemNoticeDelay - time.Minute)
+			if len(f.notices) != 0 {
+				t.Fatal("told at once")
+			}
+			f.commitErr = ours.Fail(ours.Unavailable, "no leader")
+			f.advance(5 * time.Minute)
+			f.commitErr = nil
+			f.advance(3 * time.Hour)
+			if len(f.notices) != 1 {
+				t.Fatal(len(f.notices), "letters")
+			}
+			m, err := mail.ReadMessage(strings.NewReader(f.notices[0]))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if h := m.Header; h.Get("To") != "<noc@provider.example>" || h.Get("Cc") != "<jansen@elsewhere.example>" || h.Get("Bcc") != "" || h.Get("Auto-Submitted") != "auto-generated" {
+				t.Fatal(h)
+			}
+			text, _ := io.ReadAll(m.Body)
+			t.Logf("%s\n%s", f.notices[0], text)
+			for _, want := range []string{"jansen", "554 5.7.1 Relay access denied", "mail.jansen.example:25", map[mailgen.Locale]string{mailgen.Dutch: "domein"}[l]} {
+				if !strings.Contains(string(text), want) {
+					t.Errorf("the letter does not say %q:\n%s", want, text)
+				}
+			}
+		})
+	}
+}
+
+// All mail to the world waits for one smarthost: the operator gets one letter, not one for
+// each domain.
+func TestSmarthostProblemCausesOneNotice(t *testing.T) {
+	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
+		f.addProblem("out/a.example", replyclass.AuthRequired)
+		f.addProblem("out/b.example", replyclass.AuthRequired)
+		f.advance(3 * time.Hour)
+		if len(f.notices) != 1 || len(f.noticeQueues[0]) != 2 || strings.Contains(f.notices[0], "Cc:") {
+			t.Fatal(f.noticeQueues, f.notices)
+		}
+	})
+}
+
+// An operator has taken out what waited: people hear of the server when more mail waits for it.
+func TestEmptyQueueCausesNoNotice(t *testing.T) {
+	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
+		f.addProblem("account/jansen", replyclass.RelayDenied)
+		f.empty = true
+		f.advance(3 * time.Hour)
+		if len(f.notices) != 0 {
+			t.Fatal(f.notices)
+		}
+		f.empty = false
+		f.advance(5 * time.Minute)
+		if len(f.notices) != 1 {
+			t.Fatal(len(f.notices), "letters")
+		}
+	})
+}
+
+// Whatever a server can be in trouble for has its sentence, in both languages.
+func TestEachProblemClassHasAdvice(t *testing.T) {
+	for class := replyclass.AuthRequired; class.String() != ""; class++ {
+		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
+			if catalogs[l]["trouble-"+class.String()] == "" {
+				t.Errorf("%s has no sentence about %s", l, class)
+			}
+		}
+	}
+}
+
+// The operator's address is in no mailbox: the customer gets his letter, and the log tells it.
+func TestUnreachableOperatorIsLogged(t *testing.T) {
+	for _, noOperator := range []bool{false, true} {
+		withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
+			f.noOperator = noOperator
+			f.addProblem("account/jansen", replyclass.RelayDenied)
+			f.advance(time.Hour)
+			if logged := strings.Contains(f.log.String(), "smtpd.postmaster not notified"); len(f.notices) != 1 || logged != noOperator {
+				t.Errorf("unread %v: %d letters; the log:\n%s", noOperator, len(f.notices), &f.log)
+			}
+		})
+	}
+}

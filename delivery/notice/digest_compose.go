@@ -1,0 +1,337 @@
+package notice
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+)
+
+// What a digest shows of a message: enough to know it again. In bytes.
+const (
+	maxPreviewRead      = 256 << 10 // that are read of a message
+	maxDefangInput      = 4 << 10   // of a text before it is cleaned
+	maxSubjectBytes     = 120       // of a subject
+	maxNameBytes        = 80        // of an address, or of its name
+	maxPreviewBytes     = 200       // of a text
+	maxReasonBytes      = 400       // of a reason: it names files
+	maxListedRecipients = 3         // recipients that are named
+)
+
+// compose is a whole message in plain text. Its lines are as long as they are: a telephone breaks
+// them where its screen ends, and lines that were broken before would be broken twice.
+func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients) ([]byte, error) {
+	text, locale, operator := d.newText(login, &rcpts)
+	placeholders := text.Placeholders
+	setCount := func(n int) { text.Placeholders = append(slices.Clip(placeholders), "{count}", strconv.Itoa(n)) }
+	setCount(n.count())
+	subject, err := text.Sentence("subject-digest")
+	if err != nil {
+		return nil, err
+	}
+	contactKey := "digest-ask"
+	if operator == "" {
+		contactKey = "digest-ask-provider"
+	}
+	intro := []string{"digest-intro", "", contactKey}
+	releasable := slices.ContainsFunc(n.groups(), func(group *digestGroup) bool {
+		return slices.ContainsFunc(group.newest, func(item digestItem) bool { return !item.restricted })
+	})
+	if releasable {
+		intro = append(intro, "", "digest-command")
+	}
+	if err := addLines(text, intro...); err != nil {
+		return nil, err
+	}
+	for _, part := range []struct {
+		group *digestGroup
+		title string
+	}{{&n.attachments, "digest-files"}, {&n.caution, "digest-apart"}, {&n.spam, "digest-spam"}} {
+		if part.group.count == 0 {
+			continue
+		}
+		setCount(part.group.count)
+		if err := addLines(text, "", "", part.title); err != nil {
+			return nil, err
+		}
+		for i := range part.group.newest {
+			item := &part.group.newest[i]
+			text.Placeholders, text.ID = d.itemPlaceholders(item, rcpts, text.Catalog, locale), item.ID.String()
+			if item.restricted && releasable {
+				text.Placeholders = append(text.Placeholders, "{barred}", item.ID.String())
+			}
+			if err := addLines(text, append([]string{""}, itemLines(text.Placeholders)...)...); err != nil {
+				return nil, err
+			}
+		}
+		if rest := part.group.count - len(part.group.newest); rest > 0 {
+			setCount(rest)
+			if err := addLines(text, "", "digest-more"); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return d.assemble(text, n, locale, rcpts, subject, operator), nil
+}
+
+func (d *Digester) newText(login mail.Login, rcpts *Recipients) (*mailgen.Text, mailgen.Locale, mail.Address) {
+	locale := rcpts.Locale
+	if !locale.Valid() {
+		locale = mailgen.English
+	}
+	operator := d.operator.Load().(mail.Address)
+	return &mailgen.Text{Catalog: catalogs[locale], Host: d.deps.Hostname, Account: mailgen.Printable(string(login), true),
+		Placeholders: []string{"{operator}", mailgen.Printable(string(operator), true)}}, locale, operator
+}
+
+func (d *Digester) assemble(text *mailgen.Text, content *digestContent, locale mailgen.Locale, rcpts Recipients, subject string, operator mail.Address) []byte {
+	now := d.deps.Now()
+	b := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<digest.%s.%s@%s>", content.lastID, mail.ID(now), d.deps.Hostname), now)
+	if operator != "" {
+		b = append([]byte("Reply-To: "+mailgen.HeaderAddress(operator)+crlf), b...)
+	}
+	return b
+}
+
+// composeWithoutDetails is a letter without a word of strangers, for a server that has taken theirs for ours.
+func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) ([]byte, error) {
+	text, locale, operator := d.newText(login, &rcpts)
+	text.Placeholders = append(text.Placeholders, "{count}", strconv.Itoa(content.count()))
+	subject, err := text.Sentence("subject-digest")
+	if err != nil {
+		return nil, err
+	}
+	contactKey := "digest-bare-ask"
+	if operator == "" {
+		contactKey = "digest-bare-ask-provider"
+	}
+	if err := addLines(text, "digest-bare", "", contactKey, "", "digest-bare-pass"); err != nil {
+		return nil, err
+	}
+	return d.assemble(text, content, locale, rcpts, subject, operator), nil
+}
+
+// recentRejection is what a reader's own server has said to a letter of the last days; empty: nothing. A letter
+// about unwanted mail quotes it, and many a filter goes by words.
+func (d *Digester) recentRejection(to []spool.Target) string {
+	for _, t := range to {
+		var err error // of one row: then the letter is as usual
+		for r := range d.deps.Spool.QueueTrash(t.Queue, 0, &err) {
+			if len(r.Bounced) == 0 || !r.Message.From.IsNull() {
+				continue
+			}
+			if digest, received := d.isDigest(&r.Message); digest && !received {
+				return r.Reason
+			}
+		}
+	}
+	return ""
+}
+
+// addLines adds sentences, each on a line of its own; one without a name is an empty line.
+func addLines(text *mailgen.Text, names ...string) error {
+	for _, name := range names {
+		if name != "" {
+			s, err := text.Sentence(name)
+			if err != nil {
+				return err
+			}
+			text.Body.WriteString(s)
+		}
+		text.BlankLine()
+	}
+	return nil
+}
+
+// itemLines names the sentences about a message, without those that would say nothing.
+func itemLines(placeholders []string) (names []string) {
+	for i := 0; i < len(placeholders); i += 2 {
+		if placeholders[i+1] != "" {
+			names = append(names, "digest-item-"+strings.Trim(placeholders[i], "{}"))
+		}
+	}
+	return append(names, "digest-item-id")
+}
+
+// itemPlaceholders says what there is to say of a message, in the order in which people want to know.
+func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog map[string]string, locale mailgen.Locale) []string {
+	formatTime := func(t mail.Time) string { return t.Std().In(d.deps.Zone).Format("2006-01-02 15:04 MST") }
+	var subject, from, excerpt string
+	if d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, rcpts) {
+		subject, from, excerpt = d.preview(&item.Message)
+		subject = cmp.Or(subject, catalog["digest-no-subject"])
+	}
+	sender := safeAddress(string(item.From))
+	if sender == from || strings.HasSuffix(from, "<"+sender+">") {
+		sender = "" // said once
+	}
+	var to []string
+	for _, r := range item.To[:min(len(item.To), maxListedRecipients)] {
+		to = append(to, safeAddress(string(r.Address)))
+	}
+	if rest := len(item.To) - len(to); rest > 0 {
+		to = append(to, "+"+strconv.Itoa(rest))
+	}
+	until := ""
+	if item.Expires != 0 {
+		until = formatTime(item.Expires)
+	}
+	return []string{
+		"{subject}", subject, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", formatTime(item.Arrived),
+		"{why}", cmp.Or(quarantineReason(item.summary.Reason, locale), catalog["digest-no-reason"]), "{words}", excerpt, "{until}", until,
+	}
+}
+
+// quarantineReason is a message's reason as its reader has it; empty: it looks unwanted, as a whole. Reasons that name
+// files stay as they are.
+func quarantineReason(reason string, locale mailgen.Locale) string {
+	switch c := policy.CauseOf(reason, ""); {
+	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == mailgen.English:
+		return defang(reason, maxReasonBytes)
+	default:
+		return i18n.Causes(string(locale))[string(c)]
+	}
+}
+
+// preview reads what people would see first of a message. What cannot be read is empty: they
+// hear of the message all the same.
+func (d *Digester) preview(msg *spool.Message) (subject, from, excerpt string) {
+	defer d.recoverPanic(msg)
+	body, err := d.deps.Spool.Open(msg)
+	if err != nil {
+		return "", "", ""
+	}
+	defer body.Close()
+	v, _ := mimeparse.Summarize(io.LimitReader(body, maxPreviewRead), mimeparse.Primary) // an error: what came before it
+	subject = defang(v.Header.Decoded("Subject"), maxSubjectBytes)
+	if addrs := v.Header.Addresses("From"); len(addrs) > 0 {
+		from = safeAddress(addrs[0].Addr)
+		if name := defang(addrs[0].Name, maxNameBytes); name != "" {
+			from = name + " <" + from + ">"
+		}
+	}
+	for i := 0; i < len(v.Texts) && excerpt == ""; i++ {
+		excerpt = defang(v.Texts[i].Text, maxPreviewBytes)
+	}
+	return subject, from, excerpt
+}
+
+// digestIDRE is how the Message-ID of a digest begins, whichever node has written it. Mailing lists
+// send digests, too, and those are mail like any other.
+var digestIDRE = regexp.MustCompile(`^<digest\.[0-9A-V]{13}\.[0-9A-V]{13}@`)
+
+// isLoop reports whether all that is new are digests that somebody has sent on to the account:
+// a letter about them would come back as well, day after day.
+func (d *Digester) isLoop(content *digestContent) bool {
+	for _, group := range content.groups() {
+		if group.count > len(group.newest) {
+			return false
+		}
+		for i := range group.newest {
+			if digest, _ := d.isDigest(&group.newest[i].Message); !digest {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// isDigest reports whether a message calls itself a digest, as anybody's can, and whether it has come
+// from elsewhere: then this server's Received field stands in it, which letters that are written here lack.
+func (d *Digester) isDigest(msg *spool.Message) (ok, received bool) {
+	defer d.recoverPanic(msg)
+	body, err := d.deps.Spool.Open(msg)
+	if err != nil {
+		return false, false
+	}
+	defer body.Close()
+	h := mimeparse.Open(io.LimitReader(body, maxPreviewRead), mimeparse.Primary).Header
+	return digestIDRE.MatchString(strings.TrimSpace(h.Get("Message-ID"))), h.Get("Received") != ""
+}
+
+// recoverPanic is deferred where a message is read. Some are made to break programs, and one that
+// breaks this must not end the node, and then the next one that leads.
+func (d *Digester) recoverPanic(msg *spool.Message) {
+	if p := recover(); p != nil {
+		d.deps.Log.Error("panic while parsing quarantined message; please report this bug", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
+	}
+}
+
+// plainAddressRE is one of which a mail program makes an address and nothing else.
+var plainAddressRE = regexp.MustCompile(`^[A-Za-z0-9._+=-]+@[A-Za-z0-9.-]+$`)
+
+func safeAddress(a string) string {
+	if len(a) <= maxNameBytes && plainAddressRE.MatchString(a) {
+		return a
+	}
+	return defang(a, maxNameBytes)
+}
+
+// defang makes a text of strangers one line of at most so many bytes, in which nothing is hidden
+// and of which no program makes a link: example[.]com. A character that nobody sees would not do
+// for that, for programs pass over it, as those do that look up names.
+func defang(s string, limit int) string {
+	s = strings.ToValidUTF8(s[:min(len(s), maxDefangInput)], "")
+	var words []string
+	for word := range strings.FieldsSeq(strings.Map(visibleRune, s)) {
+		if strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsMark(r) }) {
+			words = append(words, defangWord(word))
+		}
+	}
+	s = strings.Join(words, " ")
+	if len(s) <= limit {
+		return s
+	}
+	end := limit
+	for !utf8.RuneStart(s[end]) {
+		end--
+	}
+	return s[:end] + "…"
+}
+
+// visibleRune drops what has no form of its own: control characters, and those that turn the line
+// around or hide between letters.
+func visibleRune(r rune) rune {
+	switch {
+	case unicode.IsSpace(r):
+		return ' '
+	case !unicode.IsPrint(r):
+		return -1
+	}
+	return r
+}
+
+// defangWord takes a word apart where it might be an address on the web.
+func defangWord(word string) string {
+	word = strings.ReplaceAll(word, "://", "[:]//")
+	isNumber := strings.Count(word, ".") >= 3 // an address of four numbers
+	var b strings.Builder
+	prev := ' '
+	for i, r := range word {
+		next, _ := utf8.DecodeRuneInString(word[i+utf8.RuneLen(r):])
+		inWord := isWordRune(prev) && isWordRune(next) && (isNumber || !unicode.IsDigit(next))
+		if prev = r; inWord && strings.ContainsRune(".。．｡", r) {
+			b.WriteString("[.]")
+			continue
+		}
+		b.WriteRune(r)
+	}
+	return b.String()
+}
+
+func isWordRune(r rune) bool {
+	return r == '-' || r == '_' || unicode.IsLetter(r) || unicode.IsNumber(r) || unicode.IsMark(r)
+}

@@ -1,0 +1,263 @@
+package notice
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+
+	"bsmtpd/account/port25"
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+//go:embed access_en.txt
+var port25EN string
+
+//go:embed access_nl.txt
+var port25NL string
+
+var port25Catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(port25EN), mailgen.Dutch: i18n.Parse(port25NL)}
+
+// Port25Composer is one about port 25, or about a case (A9).
+type Port25Composer struct {
+	Hostname  string
+	PortalURL string // where customers see their cases; empty: nowhere
+	Record    *port25.Record
+	Notice    port25.Notice
+	Notes     []port25.Note // of its case
+
+	text *mailgen.Text
+	err  error // the first
+}
+
+// Compose gives the whole message. It has no targets where what it is about has gone, or is otherwise by now.
+func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue, []byte, error) {
+	locale := rcpts.Locale
+	if !locale.Valid() || p.Notice.Kind.IsForProvider() {
+		locale = mailgen.English
+	}
+	p.text = &mailgen.Text{Catalog: port25Catalogs[locale], Host: p.Hostname, Account: string(p.Record.Login)}
+	address := p.text.Catalog["whole-line"]
+	if p.Notice.Address.IsValid() {
+		address = p.Notice.Address.String()
+	}
+	p.addPlaceholders("address", address, "case", strconv.Itoa(p.Notice.Case))
+	switch x, c := p.Record.Exception(p.Notice.Address), p.Record.Case(p.Notice.Case); {
+	case len(rcpts.To) == 0:
+		return spool.Enqueue{}, nil, nil
+	case p.Notice.Case == 0 && x != nil && !p.isOutdated(x):
+		p.addException(x)
+	case c != nil && (c.IsOpen() || p.Notice.Kind == port25.NoticeUnblocked):
+		p.addCase(c)
+	default:
+		return spool.Enqueue{}, nil, nil
+	}
+	subject, err := p.text.Sentence("subject-" + string(p.Notice.Kind))
+	if err = cmp.Or(p.err, err); err != nil {
+		return spool.Enqueue{}, nil, err
+	}
+	body := buildMessage(p.text, locale, rcpts, subject, fmt.Sprintf("<access.%d.%s@%s>", p.Notice.Number, mail.ID(now), p.Hostname), now)
+	return enqueueCommand(rcpts, body), body, nil
+}
+
+// outdated: a request that is decided needs no letter, and a decision that was changed has another.
+func (p *Port25Composer) isOutdated(x *port25.Exception) bool {
+	if p.Notice.Kind.IsForProvider() {
+		return x.State != port25.Requested
+	}
+	return string(x.State) != string(p.Notice.Kind)
+}
+
+func (p *Port25Composer) addPlaceholders(pairs ...string) {
+	for i := 0; i+1 < len(pairs); i += 2 {
+		p.text.Placeholders = append(p.text.Placeholders, "{"+pairs[i]+"}", mailgen.Printable(pairs[i+1], true))
+	}
+}
+
+// addParagraph adds a paragraph of sentences.
+func (p *Port25Composer) addParagraph(indent int, names ...string) {
+	if p.text.Body.Len() > 0 {
+		p.text.BlankLine()
+	}
+	p.err = cmp.Or(p.err, p.text.Add(indent, names...))
+}
+
+// addQuote adds somebody's words.
+func (p *Port25Composer) addQuote(text string) {
+	p.text.BlankLine()
+	for line := range strings.Lines(text) {
+		p.text.Paragraph(4, mailgen.Printable(strings.TrimSpace(line), true))
+	}
+}
+
+// addCommand adds a line to be copied, which is not wrapped.
+func (p *Port25Composer) addCommand(name string) {
+	text, err := p.text.Sentence(name)
+	p.err = cmp.Or(p.err, err)
+	p.text.Body.WriteString(crlf + "    " + text + crlf)
+}
+
+func (p *Port25Composer) addException(x *port25.Exception) {
+	p.addPlaceholders("ground", string(x.Category), "due", mailgen.DisplayTime(x.Due()))
+	p.addParagraph(0, string(p.Notice.Kind))
+	if p.Notice.Kind.IsForProvider() {
+		p.addQuote(x.Justification)
+		p.addParagraph(0, "decide")
+		p.addCommand("decide-command")
+		return
+	}
+	p.addQuote(x.Reason)
+	if x.State == port25.Granted && p.Record.BlockingCase(x.Address) != nil {
+		p.addParagraph(0, "granted-blocked")
+	}
+	p.addParagraph(0, "mail-comes")
+}
+
+func (p *Port25Composer) addCase(c *port25.Case) {
+	kind := p.Notice.Kind
+	p.addPlaceholders("due", mailgen.DisplayTime(c.Due))
+	p.addParagraph(0, string(kind))
+	switch kind {
+	case port25.NoticeCustomerReply, port25.NoticeOverdue:
+		if kind == port25.NoticeCustomerReply {
+			p.addQuote(p.lastNote(port25.NoteCustomerReply).Text)
+		}
+		p.addParagraph(0, map[bool]string{true: "turn-ours", false: "turn-his"}[c.AwaitsProvider])
+		p.addCommand("case-command")
+		return
+	case port25.NoticeUnblocked:
+		if c.ClosedBy != port25.SystemActor {
+			p.addQuote(c.Reason)
+		}
+		if slices.ContainsFunc(p.Record.Cases, func(o port25.Case) bool { return o.IsOpen() }) {
+			p.addParagraph(0, "lifted-other")
+		}
+	case port25.NoticeProviderComment:
+		p.addQuote(p.lastNote(port25.NoteProviderComment).Text)
+	case port25.NoticeTestResult:
+		p.addParagraph(0, p.stillBlockedKey(c))
+	default:
+		p.addInstructions(c)
+	}
+	if p.PortalURL != "" {
+		p.addParagraph(0, "pages")
+		p.text.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, p.PortalURL, c.Number)) // on a line of its own, however long
+	}
+	if kind == port25.NoticeOpenRelay {
+		p.addTranscript(p.lastNote(port25.NoteFinding))
+	}
+}
+
+func (p *Port25Composer) lastNote(kind port25.NoteKind) port25.Note {
+	for _, n := range slices.Backward(p.Notes) {
+		if n.Kind == kind {
+			return n
+		}
+	}
+	return port25.Note{}
+}
+
+// stillBlockedKey names the sentence that says why a test has lifted nothing.
+func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
+	switch t := p.Record.LatestTest(c.Address); {
+	case t != nil && t.Stage == port25.StageInconclusive:
+		return "doubt-" + string(t.Inconclusive)
+	case c.HasComplaint:
+		return "still-abused"
+	}
+	return "still-queue"
+}
+
+// addInstructions tells what is closed, and how it is opened again.
+func (p *Port25Composer) addInstructions(c *port25.Case) {
+	b := p.Record.Blocks(c)
+	p.addParagraph(0, "closed")
+	if b.Filter {
+		p.addParagraph(4, "closed-filter")
+	} else {
+		p.addParagraph(4, "closed-port")
+	}
+	if b.Relay {
+		p.addParagraph(4, "closed-relay")
+	}
+	p.addParagraph(0, "mail-comes")
+	p.addParagraph(0, "do")
+	p.addParagraph(4, "do-mend")
+	p.addParagraph(4, "do-queue")
+	if c.HasComplaint {
+		p.addParagraph(4, "do-answer")
+	} else {
+		p.addParagraph(4, "do-test")
+	}
+	if p.Notice.Kind != port25.NoticeNoResponse && !c.AwaitsProvider {
+		p.addParagraph(0, "do-until")
+	}
+}
+
+func (p *Port25Composer) addTranscript(n port25.Note) {
+	if len(n.Blocklists) > 0 {
+		p.addPlaceholders("lists", strings.Join(n.Blocklists, ", "))
+		p.addParagraph(0, "lists")
+	}
+	if len(n.Transcript) == 0 {
+		return
+	}
+	p.addParagraph(0, "dialogue")
+	p.text.BlankLine()
+	for _, line := range n.Transcript {
+		prefix := "    <- "
+		if line.FromClient {
+			prefix = "    -> "
+		} else if line.ShouldReject {
+			prefix = "!!! <- "
+		}
+		p.text.Body.WriteString(prefix + mailgen.Printable(line.Text, true) + crlf)
+	}
+}
+
+// Port25Notifier sends the notices about port 25 exceptions and open-relay cases.
+type Port25Notifier struct {
+	Hostname  string
+	Router    Router
+	Cases     port25.Reader
+	Operator  func() mail.Address
+	PortalURL func() string
+	Now       func() mail.Time
+	Log       *slog.Logger
+
+	// Commit queues the notice and records it as sent, in one command.
+	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
+}
+
+// Send writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
+// the same.
+func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending port25.Notice) error {
+	notes, err := n.Cases.Notes(rec.Login, pending.Case)
+	if err != nil {
+		return err
+	}
+	composer := Port25Composer{Hostname: n.Hostname, Record: rec, Notice: pending, Notes: notes}
+	if url := n.PortalURL(); url != "" {
+		composer.PortalURL = strings.TrimRight(url, "/") + "/my/port25"
+	}
+	rcpts := n.Router.Owners(rec.Login)
+	if pending.Kind.IsForProvider() {
+		if rcpts = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(rcpts.To) == 0 {
+			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", rec.Login, "about", string(pending.Kind))
+		}
+	} else if len(rcpts.To) == 0 { // his mailbox is there though no address leads to it
+		rcpts.To = mailboxTarget(rec.Login, n.Hostname)
+	}
+	notice, body, err := composer.Compose(rcpts, n.Now())
+	if err != nil {
+		n.Log.Error("cannot compose port 25 notification; please report this bug", "account", rec.Login, "about", string(pending.Kind), "error", err)
+	}
+	return n.Commit(ctx, port25.MarkNotified{Login: rec.Login, Number: pending.Number}, notice, body)
+}

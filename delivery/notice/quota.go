@@ -1,0 +1,229 @@
+package notice
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// Bounds of warnings about quotas.
+const (
+	quotaPollInterval = 5 * time.Minute
+	maxWarnings       = 500    // of one look
+	maxSummaryScan    = 20_000 // messages of a queue that are looked at for one letter
+	maxLargestListed  = 5
+)
+
+// QuotaDeps are the parts that a Warner stands on.
+type QuotaDeps struct {
+	Hostname string
+	Quota    interface {
+		All(err *error) iter.Seq2[mail.Login, quota.Usage]
+		Warnings(err *error) iter.Seq2[mail.Login, quota.Warning]
+	}
+	Spool interface {
+		Queue(name spool.QueueName) (spool.Queue, bool, error)
+		Messages(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.Message]
+	}
+	// Limit is an account's quota in bytes; 0: there is no such account.
+	Limit func(mail.Login) int64
+	// Owners are the account's mailbox and contact.
+	Owners func(mail.Login) Recipients
+	// Commit queues a letter and notes the mark; mail.NotFound: it is not so any more, or was told.
+	Commit    func(ctx context.Context, login mail.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Now       func() mail.Time
+	Log       *slog.Logger
+	Clustered bool // there are other nodes: nobody is told anything before Lead(true)
+}
+
+// QuotaNotifier writes to customers whose mail fills their quota, once at each mark (quota.Threshold). Only
+// the leader's works.
+type QuotaNotifier struct {
+	deps   QuotaDeps
+	leader atomic.Bool
+}
+
+// NewQuotaNotifier makes a Warner.
+func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
+	n := &QuotaNotifier{deps: d}
+	n.leader.Store(!d.Clustered)
+	return n
+}
+
+// SetLeader says whether this node is the one that writes.
+func (n *QuotaNotifier) SetLeader(on bool) { n.leader.Store(on) }
+
+// Run looks at all quotas until ctx ends.
+func (n *QuotaNotifier) Run(ctx context.Context) error {
+	for host.Sleep(ctx, quotaPollInterval) == nil {
+		if n.leader.Load() {
+			n.poll(ctx)
+		}
+	}
+	return nil
+}
+
+// thresholdChange is an account that has come to another mark.
+type thresholdChange struct {
+	login           mail.Login
+	used, limit     int64
+	prev, threshold int
+}
+
+func (n *QuotaNotifier) poll(ctx context.Context) {
+	var werr, err error
+	thresholds := map[mail.Login]int{}
+	for login, warning := range n.deps.Quota.Warnings(&werr) {
+		thresholds[login] = warning.Threshold
+	}
+	var changes []thresholdChange
+	add := func(login mail.Login, used int64) {
+		c := thresholdChange{login: login, used: used, limit: n.deps.Limit(login), prev: thresholds[login]}
+		if c.threshold = quota.Threshold(c.used, c.limit, c.prev); c.threshold != c.prev && len(changes) < maxWarnings {
+			changes = append(changes, c)
+		}
+		delete(thresholds, login)
+	}
+	for login, usage := range n.deps.Quota.All(&err) {
+		add(login, usage.Bytes)
+	}
+	if werr != nil || err != nil && mail.KindOf(err) != mail.Broken {
+		n.deps.Log.Error("cannot read quota usage; will retry", "error", cmp.Or(werr, err))
+		return
+	}
+	if err == nil { // those whose mail has all gone
+		for login := range thresholds {
+			add(login, 0)
+		}
+	}
+	for i := range changes {
+		if ctx.Err() != nil {
+			return
+		}
+		n.send(ctx, &changes[i])
+	}
+}
+
+// send tells an account of its mark, or only notes that there is room again.
+func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
+	var notice spool.Enqueue
+	var body []byte
+	rcpts := Recipients{}
+	if c.threshold > c.prev {
+		if rcpts = n.deps.Owners(c.login); len(rcpts.To) > 0 {
+			var err error
+			if body, err = n.compose(c, rcpts); err != nil {
+				n.deps.Log.Error("cannot compose quota warning; please report this bug", "account", c.login, "error", err)
+				return
+			}
+			notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+		}
+	}
+	res, err := n.deps.Commit(ctx, c.login, c.threshold, notice, body)
+	switch {
+	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
+	case err != nil:
+		n.deps.Log.Warn("cannot queue quota warning; will retry", "account", c.login, "error", err)
+	case c.threshold > c.prev && len(rcpts.To) == 0:
+		n.deps.Log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "account", c.login, "percent", c.threshold)
+	case c.threshold > c.prev:
+		n.deps.Log.Info("quota warning queued", "account", c.login, "percent", c.threshold, "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+	}
+}
+
+// queueSummary is what a queue holds, with what is worth telling of it.
+type queueSummary struct {
+	spool.Queue
+	oldest  mail.Time
+	largest []spool.Message
+}
+
+func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
+	q, _, err := n.deps.Spool.Queue(name)
+	s := queueSummary{Queue: q}
+	if err != nil {
+		return s, err
+	}
+	scanned := 0
+	for m := range n.deps.Spool.Messages(name, 0, &err) {
+		if scanned++; scanned == 1 {
+			s.oldest = m.Arrived
+		}
+		if scanned > maxSummaryScan {
+			break
+		}
+		s.largest = keepLargest(s.largest, m)
+	}
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	return s, err
+}
+
+// keepLargest keeps the largest messages, the largest first.
+func keepLargest(list []spool.Message, more ...spool.Message) []spool.Message {
+	list = append(list, more...)
+	slices.SortStableFunc(list, func(a, b spool.Message) int { return cmp.Compare(b.Size, a.Size) })
+	return list[:min(len(list), maxLargestListed)]
+}
+
+// compose is a whole message in plain text.
+func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, error) {
+	queue, err := n.summarize(spool.AccountQueue(c.login))
+	if err != nil {
+		return nil, err
+	}
+	mailbox, err := n.summarize(spool.MailboxQueue(c.login))
+	if err != nil {
+		return nil, err
+	}
+	locale := rcpts.Locale
+	if !locale.Valid() {
+		locale = mailgen.English
+	}
+	oldest, since := queue.oldest, cmp.Or(queue.LastSuccess, queue.oldest)
+	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
+		oldest = mailbox.oldest
+	}
+	formatTotals := func(s *queueSummary) string { return fmt.Sprintf("%d (%s)", s.Queue.Messages, mail.Size(s.Bytes)) }
+	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: mailgen.Printable(string(c.login), true), Placeholders: []string{
+		"{percent}", fmt.Sprint(int(float64(c.used) / float64(c.limit) * 100)), "{used}", mail.Size(c.used).String(), "{quota}", mail.Size(c.limit).String(),
+		"{queue}", formatTotals(&queue), "{mailbox}", formatTotals(&mailbox), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
+	subject, err := text.Sentence("subject-full")
+	if err != nil {
+		return nil, err
+	}
+	paragraphs := [][]string{{"full-intro"}}
+	if queue.Queue.Messages > 0 {
+		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-waits"}[queue.Failing], "full-collect"})
+	}
+	if mailbox.Queue.Messages > 0 {
+		paragraphs = append(paragraphs, []string{"full-mailbox"})
+	}
+	for _, p := range append(paragraphs, []string{"full-largest"}) {
+		if err := text.Add(0, p...); err != nil {
+			return nil, err
+		}
+		text.BlankLine()
+	}
+	for _, m := range keepLargest(queue.largest, mailbox.largest...) {
+		text.Paragraph(4, mailgen.Printable(fmt.Sprintf("%s, %s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived), cmp.Or(string(m.From), "MAILER-DAEMON")), true))
+	}
+	text.BlankLine()
+	if err := text.Add(0, "full-oldest", "full-once"); err != nil {
+		return nil, err
+	}
+	now := n.deps.Now()
+	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<full.%d.%s@%s>", c.threshold, mail.ID(now), n.deps.Hostname), now), nil
+}

@@ -1,0 +1,174 @@
+package notice
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"iter"
+	"log/slog"
+	"maps"
+	"net/mail"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/delivery/mailgen"
+	ours "bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// quotaFixture is one account, jansen, and what is known of its quota.
+type quotaFixture struct {
+	mu        sync.Mutex // what the story has changed is seen by whoever looks next
+	used      int64
+	threshold int
+	failing   bool
+	commitErr error
+	notices   []string
+	messages  []spool.Message
+}
+
+func (f *quotaFixture) All(*error) iter.Seq2[ours.Login, quota.Usage] {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.All(map[ours.Login]quota.Usage{"jansen": {Bytes: f.used, Messages: 1}})
+}
+
+func (f *quotaFixture) Warnings(*error) iter.Seq2[ours.Login, quota.Warning] {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.All(map[ours.Login]quota.Warning{"jansen": {Threshold: f.threshold}})
+}
+
+func (f *quotaFixture) Queue(name spool.QueueName) (spool.Queue, bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return spool.Queue{Name: name, Messages: int64(len(f.messages)), Bytes: f.used, Failing: f.failing, LastSuccess: ours.At(time.Date(2026, 11, 2, 10, 0, 0, 0, time.UTC))}, true, nil
+}
+
+func (f *quotaFixture) Messages(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spool.Message] {
+	return func(yield func(spool.Message) bool) {
+		for _, m := range f.messages {
+			if q.IsAccount() && !yield(m) {
+				return
+			}
+		}
+	}
+}
+
+func (f *quotaFixture) commit(_ context.Context, _ ours.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.commitErr != nil {
+		return spool.EnqueueResult{}, f.commitErr
+	}
+	if f.threshold = threshold; len(notice.Targets) > 0 {
+		f.notices = append(f.notices, string(body))
+	}
+	return spool.EnqueueResult{}, nil
+}
+
+func (f *quotaFixture) setUsage(bytes int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.used = bytes
+}
+
+func (f *quotaFixture) setCommitErr(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.commitErr = err
+}
+
+func (f *quotaFixture) advance(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixture, n *QuotaNotifier)) {
+	synctest.Test(t, func(t *testing.T) {
+		at := ours.At(time.Date(2026, 11, 1, 8, 0, 0, 0, time.UTC))
+		f := &quotaFixture{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
+		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Limit: func(ours.Login) int64 { return 20 << 20 },
+			Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
+			Owners: func(ours.Login) Recipients {
+				return Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
+			}})
+		n.SetLeader(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		go n.Run(ctx)
+		fn(f, n)
+		cancel()
+		synctest.Wait()
+	})
+}
+
+// Holidays: mail piles up, some is collected, and more comes.
+func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
+	withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, n *QuotaNotifier) {
+		for i, step := range []struct {
+			percent int64
+			notices int
+		}{{79, 0}, {80, 1}, {79, 1}, {94, 1}, {96, 2}, {86, 2}, {96, 2}, {60, 2}, {81, 3}} {
+			f.setUsage(step.percent * (20 << 20) / 100)
+			f.advance(time.Hour)
+			if len(f.notices) != step.notices {
+				t.Fatalf("step %d: %d letters at %d %%, want %d", i, len(f.notices), step.percent, step.notices)
+			}
+		}
+		n.SetLeader(false)
+		f.setUsage(20 << 20)
+		f.advance(time.Hour)
+		if len(f.notices) != 3 {
+			t.Error("a follower has written")
+		}
+		f.setCommitErr(ours.Fail(ours.Unavailable, "no leader"))
+		n.SetLeader(true)
+		f.advance(time.Hour)
+		f.setCommitErr(nil)
+		f.advance(time.Hour)
+		if len(f.notices) != 4 {
+			t.Errorf("%d letters after a fault", len(f.notices))
+		}
+	})
+}
+
+func TestQuotaWarningWithoutRecipientIsLogged(t *testing.T) {
+	var log bytes.Buffer
+	f := &quotaFixture{used: 17 << 20}
+	n := NewQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Limit: func(ours.Login) int64 { return 20 << 20 }, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	n.poll(t.Context())
+	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || f.threshold != quota.WarnPercent {
+		t.Errorf("at %d the log says %s", f.threshold, got)
+	}
+}
+
+func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
+	for locale, phrases := range map[mailgen.Locale][]string{mailgen.English: {"since 2026-11-02 10:00 UTC", "port 25"}, mailgen.Dutch: {"sinds 2026-11-02 10:00 UTC", "poort 25"}} {
+		withQuotaNotifier(t, locale, func(f *quotaFixture, _ *QuotaNotifier) {
+			f.setUsage(17 << 20)
+			f.advance(time.Hour)
+			if len(f.notices) != 1 {
+				t.Fatal(len(f.notices), "letters")
+			}
+			m, err := mail.ReadMessage(strings.NewReader(f.notices[0]))
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, _ := io.ReadAll(m.Body)
+			t.Logf("%s: %s\n%s", m.Header.Get("To"), m.Header.Get("Subject"), body)
+			text := strings.Join(strings.Fields(string(body)), " ")
+			for _, want := range append(phrases, "POP3", "IMAP", "17MiB", "20MiB", "12MiB, 2026-11-01 08:00 UTC, large@else.example", "jansen") {
+				if !strings.Contains(text, want) {
+					t.Errorf("%s: the letter does not say %q:\n%s", locale, want, body)
+				}
+			}
+			if strings.Contains(text, "{") || !strings.Contains(m.Header.Get("Subject"), "85%") {
+				t.Errorf("%s\n%s", m.Header.Get("Subject"), body)
+			}
+		})
+	}
+}
