@@ -79,7 +79,7 @@ var commands = map[Kind]commandSpec{
 	45: {1, 1, memberCache, handle[membership.RemoveMember](removeMemberWithGrace)},
 	46: {1, 3, memberCache, handle[membership.RotateCA](rotateCA)},
 
-	kindEnqueueFiltered: {1, 4, noCache, handleWithBody[EnqueueFiltered]((*txn).enqueueWithHistory)},
+	kindEnqueueFiltered: {1, 4, noCache, handleWithBody[EnqueueFiltered]((*txn).applyEnqueueFiltered)},
 	51:                  {2, 4, noCache, handleNoReply[history.RecordRefusals](recordRefusals)},
 	52:                  {1, 4, noCache, handle[history.Expire](expireHistory)},
 	53:                  {1, 4, noCache, handleNoReply[learned.Learn](applyLearn)},

@@ -13,8 +13,8 @@ import (
 // What the history is told: of each message that arrives, in the same batch, and of what
 // becomes of it.
 
-// enqueueWithHistory keeps a message and writes it down.
-func (tx *txn) enqueueWithHistory(c EnqueueFiltered, body []byte) (spool.EnqueueResult, error) {
+// applyEnqueueFiltered keeps a message and writes it down.
+func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.EnqueueResult, error) {
 	c.Message.Tracked = true
 	out, err := tx.EnqueueFiltered(c.Message, body)
 	if err != nil {

@@ -48,7 +48,7 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	if deferral != nil {
 		out, err = tx.DeferEnqueue(c.Mail, *deferral)
 	} else {
-		out, err = tx.enqueueWithHistory(EnqueueFiltered{Message: c.Mail, History: c.History}, body)
+		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Mail, History: c.History}, body)
 	}
 	if err != nil {
 		return out, err

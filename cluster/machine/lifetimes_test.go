@@ -74,7 +74,7 @@ func TestMailThatARuleSuspendedHasADayOfAttempts(t *testing.T) {
 	f.wantBounceAfterOneDay()
 }
 
-func TestMailThatIsReleasedBesideAnOlderMemberHasADayOfAttempts(t *testing.T) {
+func TestMailReleasedWithOlderMemberGetsADayOfAttempts(t *testing.T) {
 	f := newLifetimeFixture(t)
 	f.do(spool.Act{Action: spool.ActHold, Items: []spool.Item{f.item}, By: "op"})
 	f.attemptHourly(30, spool.OutcomeFailed)

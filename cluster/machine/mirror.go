@@ -97,7 +97,7 @@ func (tx *txn) resend(c Resend, body []byte) (out spool.EnqueueResult, err error
 			return 0, nil
 		}
 		var err error
-		out, err = tx.enqueueWithHistory(EnqueueFiltered{Message: c.Message, History: history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}}, body)
+		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Message, History: history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}}, body)
 		if err == nil && out.ID == 0 {
 			err = mail.Fail(mail.OverQuota, tx.overQuotaText(out.Targets[0]))
 		}

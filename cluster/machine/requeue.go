@@ -22,7 +22,7 @@ func requeue(tx *txn, c Requeue, rules *rulebook.Screening, body []byte) (spool.
 	}
 	msg.Copies[0].Hold = c.Hold
 	tx.allowOverQuota()
-	out, err := tx.enqueueWithHistory(c.Message, body)
+	out, err := tx.applyEnqueueFiltered(c.Message, body)
 	if err != nil {
 		return out, err
 	}
