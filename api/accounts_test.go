@@ -16,21 +16,21 @@ import (
 func ptr[T any](v T) *T { return &v }
 
 func TestAnAccountThroughItsLife(t *testing.T) {
-	w := newTown(t)
-	put, err := w.admin.AddAccount(w.ctx(), wire.Account{Login: "Jansen", Addresses: []string{"192.0.2.10"}, Route: "mail.jansen.example:2525/require", Aliases: []string{"info"}})
+	fx := newFixture(t)
+	put, err := fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "Jansen", Addresses: []string{"192.0.2.10"}, Route: "mail.jansen.example:2525/require", Aliases: []string{"info"}})
 	if err != nil || put != (wire.Put{Version: 1, Created: true}) {
 		t.Fatal(put, err)
 	}
-	_, err = w.admin.AddAccount(w.ctx(), wire.Account{Login: "jansen"})
+	_, err = fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "jansen"})
 	wantKind(t, err, mail.Exists, "jansen already exists")
 
-	put, err = w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid"), Quota: ptr(int64(1 << 30)), AddAddresses: []string{"192.0.2.11", "192.0.2.10"},
+	put, err = fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid"), Quota: ptr(int64(1 << 30)), AddAddresses: []string{"192.0.2.11", "192.0.2.10"},
 		RemoveAliases: []string{"INFO"}, AddAliases: []string{"Sales"}, Route: ptr("")})
 	if err != nil || put.Version != 2 {
 		t.Fatal(put, err)
 	}
-	w.mail("account/jansen", "a@b.example", "x@jansen.example", 1000, 0)
-	got, err := w.admin.Account(w.ctx(), "JANSEN")
+	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 1000, 0)
+	got, err := fx.admin.Account(fx.ctx(), "JANSEN")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,79 +38,79 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 		"jansen [192.0.2.10 192.0.2.11] paid 1073741824  [sales] 2 1073741824 1000 1\n" {
 		t.Fatal(s)
 	}
-	if _, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{}, Inactive: ptr("not paid")}); err != nil {
+	if _, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{}, Inactive: ptr("not paid")}); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := w.admin.Account(w.ctx(), "jansen"); len(got.Addresses) != 0 || got.Inactive != "not paid" || got.Plan != "paid" {
+	if got, _ := fx.admin.Account(fx.ctx(), "jansen"); len(got.Addresses) != 0 || got.Inactive != "not paid" || got.Plan != "paid" {
 		t.Fatalf("%+v", got)
 	}
-	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/jansen", Reason: "invoice 4711"}))
-	if err := w.admin.RemoveAccount(w.ctx(), "jansen"); err != nil {
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "account/jansen", Reason: "invoice 4711"}))
+	if err := fx.admin.RemoveAccount(fx.ctx(), "jansen"); err != nil {
 		t.Fatal(err)
 	}
-	if left, err := w.admin.Suspensions(w.ctx()); err != nil || len(left) != 0 {
+	if left, err := fx.admin.Suspensions(fx.ctx()); err != nil || len(left) != 0 {
 		t.Errorf("whoever gets the login next would wait for his mail: %+v, %v", left, err)
 	}
-	_, err = w.admin.Account(w.ctx(), "jansen")
+	_, err = fx.admin.Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "there is no account jansen")
-	wantKind(t, w.admin.RemoveAccount(w.ctx(), "jansen"), mail.NotFound, "jansen")
-	_, err = w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{})
+	wantKind(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"), mail.NotFound, "jansen")
+	_, err = fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{})
 	wantKind(t, err, mail.NotFound, "jansen")
 }
 
-func TestWhoMendsARouteSeesTheMailGo(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
-	w.mail("account/jansen", "els@news.example", "info@jansen.example", 100, time.Hour)
-	waits := func() bool {
-		q, err := w.admin.Queue(w.ctx(), "account/jansen")
+func TestChangingARouteTriggersDelivery(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.enqueue("account/jansen", "els@news.example", "info@jansen.example", 100, time.Hour)
+	isWaiting := func() bool {
+		q, err := fx.admin.Queue(fx.ctx(), "account/jansen")
 		if err != nil {
 			t.Fatal(err)
 		}
 		return q.NextCause != "operator"
 	}
-	for name, mend := range map[string]func() error{
+	for name, fixRoute := range map[string]func() error{
 		"account": func() error {
-			_, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Route: ptr("192.0.2.11")})
+			_, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Route: ptr("192.0.2.11")})
 			return err
 		},
 		"domain": func() error {
-			_, err := w.admin.SetDomain(w.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("192.0.2.12")})
+			_, err := fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("192.0.2.12")})
 			return err
 		},
 	} {
-		w.attempt("account/jansen", "connection refused", 0)
-		if !waits() {
+		fx.failAttempt("account/jansen", "connection refused", 0)
+		if !isWaiting() {
 			t.Fatal("the queue is due before anything was changed")
 		}
-		if err := mend(); err != nil {
+		if err := fixRoute(); err != nil {
 			t.Fatal(err)
 		}
-		if waits() {
+		if isWaiting() {
 			t.Errorf("%s: mail waits for the timer, though its route was mended", name)
 		}
 	}
 }
 
 func TestReplacingAnAccountMindsItsVersion(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	if put, err := w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Quota: 5, Version: 1}); err != nil || put.Version != 2 {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	if put, err := fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Quota: 5, Version: 1}); err != nil || put.Version != 2 {
 		t.Fatal(put, err)
 	}
-	_, err := w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Quota: 6, Version: 1})
+	_, err := fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Quota: 6, Version: 1})
 	wantKind(t, err, mail.Conflict, "version 2, expected 1")
-	if put, err := w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Quota: 7}); err != nil || put.Version != 3 {
+	if put, err := fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Quota: 7}); err != nil || put.Version != 3 {
 		t.Fatal(put, err)
 	}
-	code, text := do(w.server.admin, "PUT", "/api/v1/accounts/jansen", `{"login":"other"}`)
+	code, text := serveRequest(fx.server.admin, "PUT", "/api/v1/accounts/jansen", `{"login":"other"}`)
 	if code != 422 || !strings.Contains(text, "the login cannot be changed") {
 		t.Fatal(code, text)
 	}
 }
 
 func TestWrongFieldsAreNamed(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	for word, a := range map[string]wire.Account{
 		"character":        {Login: "jan sen"},
 		"not an IP addres": {Login: "j", Addresses: []string{"1.2.3"}},
@@ -118,33 +118,33 @@ func TestWrongFieldsAreNamed(t *testing.T) {
 		"port":             {Login: "j", Route: "host:x"},
 		"contact":          {Login: "j", Contact: "me"},
 	} {
-		_, err := w.admin.AddAccount(w.ctx(), a)
+		_, err := fx.admin.AddAccount(fx.ctx(), a)
 		wantKind(t, err, mail.Invalid, word)
 	}
 }
 
 func TestAListOfManyAccountsHasACursor(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	var items []directory.PutAccount
 	for i := range 2*endpoint.PageSize + 50 {
 		items = append(items, directory.PutAccount{Account: directory.Account{Login: mail.Login(fmt.Sprintf("a%04d", i))}})
 	}
-	if _, err := w.PutAccounts(w.ctx(), directory.PutAccounts{Items: items}); err != nil {
+	if _, err := fx.PutAccounts(fx.ctx(), directory.PutAccounts{Items: items}); err != nil {
 		t.Fatal(err)
 	}
-	all := collect(t, w.admin.Accounts(w.ctx(), client.Page{}))
+	all := collect(t, fx.admin.Accounts(fx.ctx(), client.Page{}))
 	if len(all) != len(items) || all[len(all)-1].Login != "a0449" {
 		t.Fatal(len(all))
 	}
-	some := collect(t, w.admin.Accounts(w.ctx(), client.Page{After: "a0210", Limit: 3}))
+	some := collect(t, fx.admin.Accounts(fx.ctx(), client.Page{After: "a0210", Limit: 3}))
 	if len(some) != 3 || some[0].Login != "a0211" {
 		t.Fatal(some)
 	}
 }
 
 func TestHostileBodiesAreRefusedWithAReason(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	for _, c := range []struct {
 		method, path, body string
 		code               int
@@ -178,7 +178,7 @@ func TestHostileBodiesAreRefusedWithAReason(t *testing.T) {
 		{"POST", "/delivery/suspensions", `{"scope":"some"}`, 422, "use all"},
 		{"POST", "/queues/account/jansen/hold", `{"until":"2001-01-01T00:00:00Z"}`, 422, "past"},
 	} {
-		code, text := w.rawAdmin(c.method, wire.Prefix+c.path, c.body)
+		code, text := fx.rawAdmin(c.method, wire.Prefix+c.path, c.body)
 		if code != c.code || !strings.Contains(text, c.word) || !strings.Contains(text, `"kind":"`) {
 			t.Errorf("%s %s %.40s: got %d %s; want %d with %q", c.method, c.path, c.body, code, text, c.code, c.word)
 		}
@@ -186,22 +186,22 @@ func TestHostileBodiesAreRefusedWithAReason(t *testing.T) {
 }
 
 // rawAdmin is raw on the admin door.
-func (w *town) rawAdmin(method, path, body string) (int, string) {
-	w.t.Helper()
-	return do(w.server.admin, method, path, body)
+func (fx *fixture) rawAdmin(method, path, body string) (int, string) {
+	fx.t.Helper()
+	return serveRequest(fx.server.admin, method, path, body)
 }
 
 func TestADomainIsAddedAsItsOwnerWritesIt(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.must(w.admin.AddDomain(w.ctx(), wire.Domain{Name: "Bäckerei.example", Login: "jansen"}))
-	d, err := w.admin.Domain(w.ctx(), "bäckerei.example")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "Bäckerei.example", Login: "jansen"}))
+	d, err := fx.admin.Domain(fx.ctx(), "bäckerei.example")
 	if err != nil || d.Login != "jansen" || d.Name != "xn--bckerei-5wa.example" {
 		t.Errorf("%+v %v", d, err)
 	}
 	contact, route := mail.Address("jörg@bäckerei.example"), "bäckerei.example:26"
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Contact: &contact, Route: &route}))
-	a, err := w.admin.Account(w.ctx(), "jansen")
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: &contact, Route: &route}))
+	a, err := fx.admin.Account(fx.ctx(), "jansen")
 	if err != nil || a.Contact != "jörg@xn--bckerei-5wa.example" || a.Route != "xn--bckerei-5wa.example:26" {
 		t.Errorf("%+v %v", a, err)
 	}

@@ -30,7 +30,7 @@ type chargedKey struct{}
 func (s *Server) trackClient(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, addr := connOf(r), s.clientAddr(r); c != nil && addr.IsValid() {
-			c.place.SetClient(net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, 0)))
+			c.slot.SetClient(net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, 0)))
 		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), chargedKey{}, new(atomic.Bool))))
 	})
@@ -56,7 +56,7 @@ func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c endpoint
 	}
 	logout := r.Method == http.MethodDelete && r.URL.Path == wire.Prefix+"/me" && c.Session != nil
 	if !charged.Load() && !logout {
-		perMinute := cfg.RateLimit.of(p.class)
+		perMinute := cfg.RateLimit.forClass(p.class)
 		if wait := s.rates.take(p, perMinute, time.Now()); wait > 0 {
 			s.metrics.rateLimited.WithLabelValues(string(p.class)).Inc()
 			writeRateLimited(w, p.class, perMinute, wait)
@@ -68,9 +68,9 @@ func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c endpoint
 	switch {
 	case conn == nil:
 	case p.class == classOperator || p.class == classLoginHook:
-		return conn.place.MarkBusy(), true
+		return conn.slot.MarkBusy(), true
 	case s.shares.acquire(p, cfg.MaxConnections):
-		done := conn.place.MarkBusy()
+		done := conn.slot.MarkBusy()
 		return func() { done(); s.shares.release(p) }, true
 	}
 	return func() {}, true
@@ -87,8 +87,8 @@ func writeRateLimited(w http.ResponseWriter, class callerClass, perMinute int, w
 
 // Customers' and partners' requests protect at most these parts of api.max_connections.
 const (
-	eighthsForOne = 1
-	eighthsForAll = 6
+	maxEighthsPerPrincipal = 1
+	maxEighthsTotal        = 6
 )
 
 // slotShares counts the requests of customers and partners that protect their connections. A
@@ -104,7 +104,7 @@ type slotShares struct {
 func (s *slotShares) acquire(p principal, slots int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held[p] >= max(slots*eighthsForOne/8, 1) || s.total >= slots*eighthsForAll/8 {
+	if s.held[p] >= max(slots*maxEighthsPerPrincipal/8, 1) || s.total >= slots*maxEighthsTotal/8 {
 		return false
 	}
 	if s.held == nil {

@@ -17,13 +17,13 @@ import (
 )
 
 func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
-	if _, err := w.admin.Advice(w.ctx(), "jansen", "", false); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "source_addresses") {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	if _, err := fx.admin.Advice(fx.ctx(), "jansen", "", false); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "source_addresses") {
 		t.Errorf("without addresses: %v", err)
 	}
-	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
-	w.out.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.10")}
+	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
+	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.10")}
 	yes, nl := true, directory.LocaleNL
 	text := func(adv wire.Advice) string {
 		all := adv.Text
@@ -40,7 +40,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	}
 	get := func(locale string) wire.Advice {
 		t.Helper()
-		adv, err := w.admin.Advice(w.ctx(), "jansen", locale, true)
+		adv, err := fx.admin.Advice(fx.ctx(), "jansen", locale, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,15 +56,15 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 		t.Error("it tells of marks, and he has no filter")
 	}
 
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Filtered: &yes, Locale: (*string)(&nl)}))
-	w.mail("account/jansen", "a@else.example", "info@jansen.example", 100, 0)
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filtered: &yes, Locale: (*string)(&nl)}))
+	fx.enqueue("account/jansen", "a@else.example", "info@jansen.example", 100, 0)
 	banner := "220 mail.jansen.example Microsoft ESMTP MAIL Service ready"
-	run(t, w.apply(func(m *spool.Txn) error {
+	noError(t, fx.apply(func(txn *spool.Txn) error {
 		q := spool.AccountQueue("jansen")
-		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now + 1e6, Cause: spool.CauseTimer}).Apply(m); err != nil {
+		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: txn.Now + 1e6, Cause: spool.CauseTimer}).Apply(txn); err != nil {
 			return err
 		}
-		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Banner: banner, Cause: spool.CauseTimer}.Apply(m)
+		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeDone, Began: txn.Now, Banner: banner, Cause: spool.CauseTimer}.Apply(txn)
 		return err
 	}))
 	dutch := get("")
@@ -82,12 +82,12 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 
 // Whoever does as the letter says while other servers still know his old MX records loses no mail.
 func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
-	w.setDeps(func(d *Deps) { d.Largest = func() int64 { return 50_000_000 } })
-	adv, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
-	run(t, err)
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
+	fx.setDeps(func(d *Deps) { d.MaxMessageSize = func() int64 { return 50_000_000 } })
+	adv, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+	noError(t, err)
 	at := func(what string) int {
 		t.Helper()
 		i := slices.IndexFunc(adv.Sections, func(n wire.AdviceNote) bool { return strings.Contains(fmt.Sprint(n), what) })
@@ -109,28 +109,28 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 	}
 }
 
-// spread is a cluster of which only the members are known.
-type spread struct {
+// staticCluster is a cluster of which only the members are known.
+type staticCluster struct {
 	nodes.Standalone
 	members []wire.ClusterMember
 }
 
-func (s *spread) State(context.Context) (wire.Cluster, error) {
+func (s *staticCluster) State(context.Context) (wire.Cluster, error) {
 	return wire.Cluster{Members: s.members}, nil
 }
 
 // After a failover another node pushes, from its own address.
 func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	one, two := netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("203.0.113.2")
-	all := &spread{members: []wire.ClusterMember{{Node: "n1", Sources: []netip.Addr{one}}, {Node: "n2", Sources: []netip.Addr{two, one}}}}
-	w.setDeps(func(d *Deps) { d.Cluster = all })
+	all := &staticCluster{members: []wire.ClusterMember{{Node: "n1", Sources: []netip.Addr{one}}, {Node: "n2", Sources: []netip.Addr{two, one}}}}
+	fx.setDeps(func(d *Deps) { d.Cluster = all })
 	const missing = "our server n3, n4, whose IP addresses are not shown"
 	advice := func() (wire.Advice, string) {
 		t.Helper()
-		adv, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
-		run(t, err)
+		adv, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+		noError(t, err)
 		return adv, fmt.Sprint(adv)
 	}
 	if adv, text := advice(); !strings.Contains(text, "these IP addresses: 203.0.113.1, 203.0.113.2. ") || !strings.Contains(text, "saddr { 203.0.113.1, 203.0.113.2 }") || len(adv.Missing) > 0 || strings.Contains(text, "incomplete") {
@@ -147,9 +147,9 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 		}
 	}
 	all.members[2].Sources = []netip.Addr{}
-	_, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
+	_, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
 	wantKind(t, err, mail.Conflict, "node n3 because it has no fixed source IP")
-	if s, err := w.admin.Sources(w.ctx()); err != nil || !slices.Equal(s.Addresses, []string{"203.0.113.1", "203.0.113.2"}) || !slices.Equal(s.Missing, []string{"n4", "n3"}) {
+	if s, err := fx.admin.Sources(fx.ctx()); err != nil || !slices.Equal(s.Addresses, []string{"203.0.113.1", "203.0.113.2"}) || !slices.Equal(s.Missing, []string{"n4", "n3"}) {
 		t.Errorf("the list for firewalls: %+v, %v", s, err)
 	}
 }

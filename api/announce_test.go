@@ -14,28 +14,28 @@ import (
 
 // A customer who puts today's snippet into his firewall need not touch it when the day has come.
 func TestAddressesToComeAreInTheListBeforeTheirDay(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("silent")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("silent")
 	contact := mail.Address("boss@jansen-office.example")
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
-	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
+	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	from := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 20)
 	put := wire.PutAnnouncement{Addresses: []string{"192.0.2.9"}, From: from.Format(time.DateOnly), DryRun: true, Reason: "a new line"}
 
-	a, err := w.admin.Announce(w.ctx(), put)
-	if all, lerr := w.admin.Announcements(w.ctx()); err != nil || lerr != nil || a.Customers != 1 || a.Silent != 1 || len(all) != 0 {
+	a, err := fx.admin.Announce(fx.ctx(), put)
+	if all, lerr := fx.admin.Announcements(fx.ctx()); err != nil || lerr != nil || a.Customers != 1 || a.Silent != 1 || len(all) != 0 {
 		t.Errorf("a dry run: %+v, %v; it has left %+v, %v", a, err, all, lerr)
 	}
 	put.DryRun = false
-	w.must(w.admin.Announce(w.ctx(), put))
-	if all, err := w.admin.Announcements(w.ctx()); err != nil || len(all) != 1 || all[0].Customers != 1 || all[0].From != put.From || all[0].By == "" {
+	fx.must(fx.admin.Announce(fx.ctx(), put))
+	if all, err := fx.admin.Announcements(fx.ctx()); err != nil || len(all) != 1 || all[0].Customers != 1 || all[0].From != put.From || all[0].By == "" {
 		t.Errorf("%+v, %v", all, err)
 	}
 
 	sources := func(addresses, ahead string) {
 		t.Helper()
-		s, err := w.admin.Sources(w.ctx())
+		s, err := fx.admin.Sources(fx.ctx())
 		if err != nil || fmt.Sprint(s.Addresses) != addresses || fmt.Sprint(s.Ahead) != ahead {
 			t.Errorf("%v, %v, %v; want %s and ahead %s", s.Addresses, s.Ahead, err, addresses, ahead)
 		}
@@ -45,42 +45,42 @@ func TestAddressesToComeAreInTheListBeforeTheirDay(t *testing.T) {
 	}
 	sources("[203.0.113.1]", "[{192.0.2.9 "+put.From+"}]")
 	for locale, want := range map[string]string{"en": "203.0.113.1, 192.0.2.9 (from " + from.Format("2 January 2006") + "). Exempt", "nl": "203.0.113.1, 192.0.2.9 (vanaf "} {
-		adv, err := w.admin.Advice(w.ctx(), "jansen", locale, false)
+		adv, err := fx.admin.Advice(fx.ctx(), "jansen", locale, false)
 		if err != nil || !strings.Contains(fmt.Sprint(adv), want) || !strings.Contains(fmt.Sprint(adv), "saddr { 203.0.113.1, 192.0.2.9 }") {
 			t.Errorf("%s: %q is not in %v, %v", locale, want, adv, err)
 		}
 	}
-	w.ahead = 21 * 24 * time.Hour
+	fx.clockOffset = 21 * 24 * time.Hour
 	sources("[203.0.113.1 192.0.2.9]", "[]")
-	w.ahead = 0
+	fx.clockOffset = 0
 
-	w.must(nil, w.admin.Withdraw(w.ctx(), "192.0.2.9", "the line is not ready"))
-	if s, err := w.admin.Sources(w.ctx()); err != nil || len(s.Ahead) != 0 {
+	fx.must(nil, fx.admin.Withdraw(fx.ctx(), "192.0.2.9", "the line is not ready"))
+	if s, err := fx.admin.Sources(fx.ctx()); err != nil || len(s.Ahead) != 0 {
 		t.Errorf("%+v, %v", s, err)
 	}
-	wantKind(t, w.admin.Withdraw(w.ctx(), "192.0.2.9", ""), mail.NotFound, "192.0.2.9 is not announced")
+	wantKind(t, fx.admin.Withdraw(fx.ctx(), "192.0.2.9", ""), mail.NotFound, "192.0.2.9 is not announced")
 }
 
 // A list with nothing but what is to come would shut out what comes now.
 func TestWhereTheSystemChoosesTheAddressNothingIsShutOut(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	from := time.Now().UTC().AddDate(0, 0, 20).Format(time.DateOnly)
-	w.must(w.admin.Announce(w.ctx(), wire.PutAnnouncement{Addresses: []string{"192.0.2.9"}, From: from}))
-	for _, w.ahead = range []time.Duration{0, 21 * 24 * time.Hour} {
-		if s, err := w.admin.Sources(w.ctx()); err != nil || len(s.Addresses) != 0 || len(s.Snippets) != 0 {
-			t.Errorf("after %v: %+v, %v", w.ahead, s, err)
+	fx.must(fx.admin.Announce(fx.ctx(), wire.PutAnnouncement{Addresses: []string{"192.0.2.9"}, From: from}))
+	for _, fx.clockOffset = range []time.Duration{0, 21 * 24 * time.Hour} {
+		if s, err := fx.admin.Sources(fx.ctx()); err != nil || len(s.Addresses) != 0 || len(s.Snippets) != 0 {
+			t.Errorf("after %v: %+v, %v", fx.clockOffset, s, err)
 		}
 	}
 }
 
 func TestWhatCannotBeAnnounced(t *testing.T) {
-	w := newTown(t)
-	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
+	fx := newFixture(t)
+	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	day := func(days int) string { return time.Now().UTC().AddDate(0, 0, days).Format(time.DateOnly) }
 	for _, c := range []struct {
 		address, from string
 		kind          mail.Kind
-		why           string
+		reason        string
 	}{
 		{"here", day(20), mail.Invalid, `"here" is not an IP address`},
 		{"192.0.2.9", "15 January", mail.Invalid, `invalid date "15 January"; use the format 2027-01-15`},
@@ -88,7 +88,7 @@ func TestWhatCannotBeAnnounced(t *testing.T) {
 		{"192.0.2.9", day(5), mail.Invalid, "only 5 days away"},
 		{"::ffff:203.0.113.1", day(20), mail.Exists, "203.0.113.1 is already a source IP"},
 	} {
-		_, err := w.admin.Announce(w.ctx(), wire.PutAnnouncement{Addresses: []string{c.address}, From: c.from, DryRun: true})
-		wantKind(t, err, c.kind, c.why)
+		_, err := fx.admin.Announce(fx.ctx(), wire.PutAnnouncement{Addresses: []string{c.address}, From: c.from, DryRun: true})
+		wantKind(t, err, c.kind, c.reason)
 	}
 }

@@ -30,11 +30,11 @@ const (
 )
 
 type token struct {
-	name    string
-	scope   endpoint.Scope
-	digest  [sha256.Size]byte
-	account mail.Login
-	seen    mail.Time // see dateTokens
+	name      string
+	scope     endpoint.Scope
+	digest    [sha256.Size]byte
+	account   mail.Login
+	firstSeen mail.Time // see recordTokenAges
 }
 
 type tokenSet struct{ tokens []token }
@@ -43,14 +43,14 @@ type tokenSet struct{ tokens []token }
 // measured from outside says nothing about the digests.
 func (t *tokenSet) find(secret string) (token, bool) {
 	digest := sha256.Sum256([]byte(secret))
-	at := -1
+	match := -1
 	for i := range t.tokens {
-		at = subtle.ConstantTimeSelect(subtle.ConstantTimeCompare(digest[:], t.tokens[i].digest[:]), i, at)
+		match = subtle.ConstantTimeSelect(subtle.ConstantTimeCompare(digest[:], t.tokens[i].digest[:]), i, match)
 	}
-	if at < 0 {
+	if match < 0 {
 		return token{}, false
 	}
-	return t.tokens[at], true
+	return t.tokens[match], true
 }
 
 // parseTokens reads lines "name scope sha256hex [account]"; # begins a comment. The account
@@ -61,29 +61,29 @@ func parseTokens(data []byte) ([]token, error) {
 	lines := bufio.NewScanner(bytes.NewReader(data))
 	for n := 1; lines.Scan(); n++ {
 		text, _, _ := strings.Cut(lines.Text(), "#")
-		f := strings.Fields(text)
-		if len(f) == 0 {
+		fields := strings.Fields(text)
+		if len(fields) == 0 {
 			continue
 		}
-		if len(f) != 3 && len(f) != 4 {
-			return nil, fmt.Errorf("line %d: expected 'name scope sha256hex', optionally followed by the account that the token is restricted to; found %d fields", n, len(f))
+		if len(fields) != 3 && len(fields) != 4 {
+			return nil, fmt.Errorf("line %d: expected 'name scope sha256hex', optionally followed by the account that the token is restricted to; found %d fields", n, len(fields))
 		}
-		t := token{name: f[0], scope: endpoint.Scope(f[1])}
+		t := token{name: fields[0], scope: endpoint.Scope(fields[1])}
 		switch t.scope {
 		case endpoint.ScopeAdmin, endpoint.ScopeRead, endpoint.ScopeLogin, endpoint.ScopeMetrics:
 		default:
-			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, f[1])
+			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, fields[1])
 		}
 		// The words are not repeated in the error: a token may stand there by mistake.
-		if k, err := hex.Decode(t.digest[:], []byte(f[2])); len(f[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
+		if k, err := hex.Decode(t.digest[:], []byte(fields[2])); len(fields[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
 			return nil, fmt.Errorf("line %d: the third field is not a SHA-256 digest of 64 hexadecimal digits", n)
 		}
-		if len(f) == 4 && t.scope == endpoint.ScopeMetrics {
+		if len(fields) == 4 && t.scope == endpoint.ScopeMetrics {
 			return nil, fmt.Errorf("line %d: a metrics token cannot be restricted to an account; remove the fourth field", n)
 		}
-		if len(f) == 4 {
+		if len(fields) == 4 {
 			var err error
-			if t.account, err = mail.ParseLogin(f[3]); err != nil {
+			if t.account, err = mail.ParseLogin(fields[3]); err != nil {
 				return nil, fmt.Errorf("line %d: the fourth field is not a valid account login", n)
 			}
 		}
@@ -97,10 +97,10 @@ func parseTokens(data []byte) ([]token, error) {
 func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	set := &tokenSet{}
 	path := s.deps.Host.FS.PathJoin(s.deps.DataDir, TokenName)
-	own, err := host.ReadFile(s.deps.Host.FS, path, 4096)
+	adminToken, err := host.ReadFile(s.deps.Host.FS, path, 4096)
 	switch {
 	case err == nil:
-		if secret := strings.TrimSpace(string(own)); secret != "" {
+		if secret := strings.TrimSpace(string(adminToken)); secret != "" {
 			set.tokens = append(set.tokens, token{name: TokenName, scope: endpoint.ScopeAdmin, digest: sha256.Sum256([]byte(secret))})
 		}
 	case !errors.Is(err, fs.ErrNotExist):
@@ -114,14 +114,14 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 		return nil, fmt.Errorf("read the token file (setting api.token_file): %w", err)
 	}
 	data, err = textfile.Decode(data)
-	var more []token
+	var fileTokens []token
 	if err == nil {
-		more, err = parseTokens(data)
+		fileTokens, err = parseTokens(data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("token file %s: %w", cfg.TokenFile, err)
 	}
-	set.tokens = append(set.tokens, more...)
+	set.tokens = append(set.tokens, fileTokens...)
 	return set, nil
 }
 
@@ -165,29 +165,29 @@ func (s *Server) ensureToken() error {
 	return nil
 }
 
-// bearer lets callers in who show a token.
-func (s *Server) bearer(next http.Handler) http.Handler {
+// requireToken lets callers in who show a token.
+func (s *Server) requireToken(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		kind, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		if isLogIn(r) {
+		scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+		if isLoginRequest(r) {
 			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, endpoint.Caller{Name: "nobody", Role: "nobody", Scope: endpoint.ScopePublic})))
 			return
 		}
-		if !strings.EqualFold(kind, "Bearer") || secret == "" {
-			s.unauthorized(w, "no-token", "missing token; send the header Authorization: Bearer TOKEN")
+		if !strings.EqualFold(scheme, "Bearer") || secret == "" {
+			s.writeUnauthorized(w, "no-token", "missing token; send the header Authorization: Bearer TOKEN")
 			return
 		}
-		c, err := s.callerBy(r.Context(), strings.TrimSpace(secret))
+		c, err := s.callerForToken(r.Context(), strings.TrimSpace(secret))
 		if err == nil {
 			release, ok := s.admitRequest(w, r, c)
 			if !ok {
 				return
 			}
 			defer release()
-			c, err = s.onBehalf(c, r.Header.Get(wire.ForHeader))
+			c, err = s.actOnBehalf(c, r.Header.Get(wire.ForHeader))
 		}
 		if mail.KindOf(err) == mail.Denied && c.Name == "" {
-			s.unauthorized(w, "wrong-token", err.Error())
+			s.writeUnauthorized(w, "wrong-token", err.Error())
 			return
 		}
 		if err != nil {
@@ -195,20 +195,20 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 			return
 		}
 		endpoint.ServeUntilRevoked(next, w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, c)), func(ctx context.Context) bool {
-			return s.lostAccess(ctx, strings.TrimSpace(secret), c)
+			return s.hasLostAccess(ctx, strings.TrimSpace(secret), c)
 		})
 	})
 }
 
-func (s *Server) unauthorized(w http.ResponseWriter, reason, text string) {
-	s.metrics.refused.WithLabelValues(reason).Inc()
+func (s *Server) writeUnauthorized(w http.ResponseWriter, reason, text string) {
+	s.metrics.rejected.WithLabelValues(reason).Inc()
 	w.Header().Set("WWW-Authenticate", `Bearer realm="bsmtpd"`)
 	endpoint.WriteProblem(w, http.StatusUnauthorized, mail.Denied, text)
 }
 
-// socketCaller gives callers on the admin socket full rights: its file mode has
+// withSocketCaller gives callers on the admin socket full rights: its file mode has
 // let them in.
-func socketCaller(next http.Handler) http.Handler {
+func withSocketCaller(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := SocketName
 		if c := connOf(r); c != nil {

@@ -17,15 +17,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// isLogIn reports a call that nobody can have a token for yet. One that is sent along says nothing: it
+// isLoginRequest reports a call that nobody can have a token for yet. One that is sent along says nothing: it
 // may be of a session that has ended.
-func isLogIn(r *http.Request) bool {
+func isLoginRequest(r *http.Request) bool {
 	path, ok := strings.CutPrefix(r.URL.Path, wire.Prefix+"/sessions")
 	return ok && r.Method == http.MethodPost && (path == "" || path == "/links" || path == "/issuer" || path == "/passkeys")
 }
 
-// withFrom stores the client's address in the context, for logins and the history.
-func (s *Server) withFrom(next http.Handler) http.Handler {
+// withClientAddr stores the client's address in the context, for logins and the history.
+func (s *Server) withClientAddr(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if addr := s.clientAddr(r); addr.IsValid() {
 			r = r.WithContext(context.WithValue(r.Context(), endpoint.ClientAddrKey{}, addr))
@@ -34,49 +34,49 @@ func (s *Server) withFrom(next http.Handler) http.Handler {
 	})
 }
 
-// callerBy is who has a token. An error without a caller says that nobody has it.
-func (s *Server) callerBy(ctx context.Context, secret string) (endpoint.Caller, error) {
+// callerForToken is who has a token. An error without a caller says that nobody has it.
+func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
-		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenFirstSeen: t.seen}
+		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenFirstSeen: t.firstSeen}
 		return c, s.checkTokenAge(c)
 	}
-	one, err := s.resources.sessions.LookupSession(ctx, secret)
+	session, err := s.resources.sessions.LookupSession(ctx, secret)
 	if err != nil {
 		return endpoint.Caller{Name: "?"}, err
 	}
-	c, err := s.visitor(one)
+	c, err := s.callerForSession(session)
 	if err == nil {
-		if err = s.resources.sessions.RecheckSession(ctx, one, secret); mail.KindOf(err) == mail.Denied {
+		if err = s.resources.sessions.RecheckSession(ctx, session, secret); mail.KindOf(err) == mail.Denied {
 			return endpoint.Caller{}, err
 		}
 	}
 	return c, err
 }
 
-// visitor is who has a session, and may do what the rows say just now.
-func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
+// callerForSession is who has a session, and may do what the rows say just now.
+func (s *Server) callerForSession(session *users.Session) (endpoint.Caller, error) {
 	now := s.deps.Node.Now()
-	if one == nil || one.Link || one.Expires <= now {
+	if session == nil || session.Link || session.Expires <= now {
 		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
-	c := endpoint.Caller{Name: one.Principal.AuditName(one.Name), Session: one, StaleLogin: now > identity.RecentUntil(one)}
-	removed, err := s.deps.People.Users().PasskeyRemoved(one)
-	switch who := one.Principal; {
+	c := endpoint.Caller{Name: session.Principal.AuditName(session.Name), Session: session, StaleLogin: now > identity.RecentUntil(session)}
+	removed, err := s.deps.Users.Users().PasskeyRemoved(session)
+	switch owner := session.Principal; {
 	case err != nil:
 	case removed:
 		err = mail.Fail(mail.Denied, "the passkey used for this session has been removed; log in again")
-	case who.User() != "":
-		err = s.asPerson(&c, who.User())
-	case who.OIDCDigest() != "":
-		if s.deps.Issuer == nil || !s.deps.Issuer.Enabled() {
+	case owner.User() != "":
+		err = s.authorizeUser(&c, owner.User())
+	case owner.OIDCDigest() != "":
+		if s.deps.OIDC == nil || !s.deps.OIDC.Enabled() {
 			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
 		}
-		err = c.SetRole(one.Role, "")
-	case who.Reader() != "":
-		err = s.asReader(&c, who.Reader())
+		err = c.SetRole(session.Role, "")
+	case owner.Reader() != "":
+		err = s.authorizeReader(&c, owner.Reader())
 	default:
-		err = s.asCustomer(&c, who.Account())
+		err = s.authorizeCustomer(&c, owner.Account())
 	}
 	if mail.KindOf(err) == mail.Denied {
 		return endpoint.Caller{}, err
@@ -84,64 +84,64 @@ func (s *Server) visitor(one *users.Session) (endpoint.Caller, error) {
 	return c, err
 }
 
-// asPerson looks at each call what a person may: a role that was taken is gone at once.
-func (s *Server) asPerson(c *endpoint.Caller, name string) error {
-	p, err := s.deps.People.Users().User(name)
+// authorizeUser looks at each call what a person may: a role that was taken is gone at once.
+func (s *Server) authorizeUser(c *endpoint.Caller, name string) error {
+	user, err := s.deps.Users.Users().User(name)
 	if err != nil {
 		return err
 	}
-	if p == nil || p.Disabled || p.Created != c.Session.OwnerCreated {
+	if user == nil || user.Disabled || user.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, "user "+name+" is no longer allowed to log in")
 	}
-	if p.PasswordSetAt != c.Session.PasswordSetAt {
+	if user.PasswordSetAt != c.Session.PasswordSetAt {
 		return identity.PasswordChangedError()
 	}
-	if err := c.SetRole(p.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.NeedFactor() {
+	if err := c.SetRole(user.Role, name); err != nil || c.Partner != "" || c.Session.ViaPasskey || !s.deps.Require2FA() {
 		return err
 	}
-	f, err := identity.LookupTOTP(s.deps.People.Users(), c.Session.Principal, c.Session.OwnerCreated)
-	if err == nil && f == nil {
+	totp, err := identity.LookupTOTP(s.deps.Users.Users(), c.Session.Principal, c.Session.OwnerCreated)
+	if err == nil && totp == nil {
 		c.Scope, c.NeedsTOTP = endpoint.ScopePublic, true
 	}
 	return err
 }
 
-// lookAgain asks once more who has a session, now that the rows are as new as the call needs them:
+// recheckSession asks once more who has a session, now that the rows are as new as the call needs them:
 // it may have ended, or he may have lost his role, on another node.
-func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
+func (s *Server) recheckSession(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		c := endpoint.CallerOf(ctx.Context())
 		if c.Session == nil || s.deps.Replica == nil {
 			next(ctx)
 			return
 		}
-		one, err := s.deps.People.Users().Session(c.Session.Digest)
+		session, err := s.deps.Users.Users().Session(c.Session.Digest)
 		behalf := c.OnBehalfOf
 		if err == nil {
-			c, err = s.visitor(one)
+			c, err = s.callerForSession(session)
 		}
 		if err == nil {
-			c, err = s.onBehalf(c, behalf)
+			c, err = s.actOnBehalf(c, behalf)
 		}
 		status := wire.StatusOf(mail.KindOf(err))
 		if mail.KindOf(err) == mail.Denied && c.Name == "" {
 			status = http.StatusUnauthorized
 		}
-		why := ""
+		denial := ""
 		if err != nil {
-			why = err.Error()
-		} else if why = c.DenialReason(ctx.Operation()); why != "" {
+			denial = err.Error()
+		} else if denial = c.DenialReason(ctx.Operation()); denial != "" {
 			status = http.StatusForbidden
 		}
-		if why != "" {
-			huma.WriteErr(a, ctx, status, why)
+		if denial != "" {
+			huma.WriteErr(a, ctx, status, denial)
 			return
 		}
 		next(huma.WithValue(ctx, endpoint.CallerKey{}, c))
 	}
 }
 
-func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
+func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
 	a, err := s.deps.Node.Directory().Account(login)
 	if err != nil {
 		return err
@@ -152,35 +152,35 @@ func (s *Server) asCustomer(c *endpoint.Caller, login mail.Login) error {
 	if err := identity.CheckEnabled(a); err != nil {
 		return err
 	}
-	pass, err := identity.PasswordSetAt(s.deps.Node.Secrets(), login, a.Created)
+	passwordSetAt, err := identity.PasswordSetAt(s.deps.Node.Secrets(), login, a.Created)
 	if err != nil {
 		return err
 	}
-	if pass != c.Session.PasswordSetAt {
+	if passwordSetAt != c.Session.PasswordSetAt {
 		return identity.PasswordChangedError()
 	}
 	c.Role, c.Scope, c.Account = "customer", endpoint.ScopeAdmin, login
 	return nil
 }
 
-func (s *Server) asReader(c *endpoint.Caller, address mail.Address) error {
-	at, err := s.deps.Node.Directory().Lookup(address)
+func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error {
+	dest, err := s.deps.Node.Directory().Lookup(address)
 	if err != nil {
 		return err
 	}
-	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.Session.OwnerCreated {
+	if dest.Account == nil || dest.Kind != directory.Customer && dest.Kind != directory.Mailbox || dest.Account.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
-	if err := identity.CheckEnabled(at.Account); err != nil {
+	if err := identity.CheckEnabled(dest.Account); err != nil {
 		return err
 	}
-	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, at.Account.Login, address
+	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, dest.Account.Login, address
 	return nil
 }
 
-// onBehalf makes a caller one who has an account, if he asks for that: a partner for a customer that
+// actOnBehalf makes a caller one who has an account, if he asks for that: a partner for a customer that
 // he brought, the provider's people to see what the customer sees, and tokens of the provider.
-func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
+func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
 	if account == "" || c.NeedsTOTP {
 		return c, nil
 	}
@@ -200,7 +200,7 @@ func (s *Server) onBehalf(c endpoint.Caller, account string) (endpoint.Caller, e
 		a, err := s.deps.Node.Directory().Account(login)
 		partner := ""
 		if err == nil && a != nil {
-			partner, err = s.deps.People.Users().PartnerOf(login, a.Created)
+			partner, err = s.deps.Users.Users().PartnerOf(login, a.Created)
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return c, mail.Fail(mail.Unavailable, "cannot look up this customer's partner at the moment")

@@ -95,7 +95,7 @@ func (s openAPISchema) goType() string {
 
 // clientOperations returns the server's operations by ID.
 func clientOperations(t *testing.T) map[string]clientOperation {
-	_, text := newTown(t).rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	_, text := newFixture(t).rawAdmin("GET", wire.Prefix+"/openapi.json", "")
 	var doc struct {
 		Paths map[string]map[string]clientOperation
 	}

@@ -8,12 +8,12 @@ import (
 func (s *Server) Close() error {
 	s.resources.overview.Close()
 	s.mu.Lock()
-	doors := s.listeners
+	listeners := s.listeners
 	s.listeners = nil
 	s.mu.Unlock()
 	var errs []error
-	for _, d := range doors {
-		errs = append(errs, d.l.Close())
+	for _, ln := range listeners {
+		errs = append(errs, ln.socket.Close())
 	}
 	return errors.Join(errs...)
 }

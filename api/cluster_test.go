@@ -17,163 +17,163 @@ import (
 
 // nodes is a cluster of n1, which leads, and n2.
 type fakeCluster struct {
-	remembers string   // of a backup
-	said      []string // what was asked, in short
-	gone      bool     // n2 was removed
-	backup    string
-	claims    int64         // bytes that a backup says to have; 0: as many as it has
-	breaks    error         // a backup ends with it
-	waits     chan struct{} // a backup waits for it
-	refused   error
+	lastBackup  string   // of a backup
+	calls       []string // what was asked, in short
+	removed     bool     // n2 was removed
+	backup      string
+	backupSize  int64         // bytes that a backup says to have; 0: as many as it has
+	backupErr   error         // a backup ends with it
+	backupReady chan struct{} // a backup waits for it
+	err         error
 }
 
 var _ nodes.Cluster = (*fakeCluster)(nil)
 
-func (n *fakeCluster) note(format string, args ...any) {
-	n.said = append(n.said, fmt.Sprintf(format, args...))
+func (fc *fakeCluster) record(format string, args ...any) {
+	fc.calls = append(fc.calls, fmt.Sprintf(format, args...))
 }
 
-func (n *fakeCluster) State(context.Context) (wire.Cluster, error) {
+func (fc *fakeCluster) State(context.Context) (wire.Cluster, error) {
 	s := wire.Cluster{Cluster: "c1", Node: "n1", Leader: "n1", Term: 3, Speaks: 2, Members: []wire.ClusterMember{
 		{Node: "n1", Address: "192.0.2.1:2600", Role: wire.RoleLeader, Reachable: true, Term: 3, Applied: 100, DiskFree: 1 << 30, Version: "1.0", Speaks: 2, Ready: true}}}
-	if !n.gone {
+	if !fc.removed {
 		s.Members = append(s.Members, wire.ClusterMember{Node: "n2", Address: "192.0.2.2:2600", Role: wire.RoleVoter, LastContactMS: -1, Reasons: []string{"it does not answer"}})
 	}
-	return s, n.refused
+	return s, fc.err
 }
 
-func (n *fakeCluster) CreateToken(_ context.Context, uses int, life time.Duration, by string) (wire.ClusterToken, error) {
-	n.note("token for %d, %s, by %s", uses, life, by)
-	return wire.ClusterToken{ID: "ab", Uses: uses, Expires: time.Unix(1, 0).Add(life).UTC(), Token: "bsmtpd1_secret"}, n.refused
+func (fc *fakeCluster) CreateToken(_ context.Context, uses int, lifetime time.Duration, by string) (wire.ClusterToken, error) {
+	fc.record("token for %d, %s, by %s", uses, lifetime, by)
+	return wire.ClusterToken{ID: "ab", Uses: uses, Expires: time.Unix(1, 0).Add(lifetime).UTC(), Token: "bsmtpd1_secret"}, fc.err
 }
 
-func (n *fakeCluster) Tokens(context.Context) ([]wire.ClusterToken, error) {
-	return []wire.ClusterToken{{ID: "ab", Uses: 2, Used: []string{"n2"}, Token: "told by mistake"}}, n.refused
+func (fc *fakeCluster) Tokens(context.Context) ([]wire.ClusterToken, error) {
+	return []wire.ClusterToken{{ID: "ab", Uses: 2, Used: []string{"n2"}, Token: "told by mistake"}}, fc.err
 }
 
-func (n *fakeCluster) RevokeToken(_ context.Context, id, by string) error {
-	n.note("drop %s by %s", id, by)
-	return n.refused
+func (fc *fakeCluster) RevokeToken(_ context.Context, id, by string) error {
+	fc.record("drop %s by %s", id, by)
+	return fc.err
 }
 
-func (n *fakeCluster) Remove(_ context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
+func (fc *fakeCluster) Remove(_ context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
 	if node != "n2" {
 		return wire.ClusterRemoved{}, mail.Fail(mail.NotFound, "there is no member "+node)
 	}
-	n.note("remove %s by %s: %s", node, by, reason)
-	n.gone = true
-	return wire.ClusterRemoved{Node: node, Tokens: []string{"ab"}}, n.refused
+	fc.record("remove %s by %s: %s", node, by, reason)
+	fc.removed = true
+	return wire.ClusterRemoved{Node: node, Tokens: []string{"ab"}}, fc.err
 }
 
-func (n *fakeCluster) Transfer(_ context.Context, to string) (string, error) {
-	n.note("transfer to %q", to)
-	return "n2", n.refused
+func (fc *fakeCluster) Transfer(_ context.Context, to string) (string, error) {
+	fc.record("transfer to %q", to)
+	return "n2", fc.err
 }
 
-func (n *fakeCluster) Rotate(_ context.Context, by, reason string) (wire.ClusterRotated, error) {
-	n.note("rotate by %s: %s", by, reason)
-	return wire.ClusterRotated{Tokens: []string{"ab"}, Pending: []string{"n2"}}, n.refused
+func (fc *fakeCluster) Rotate(_ context.Context, by, reason string) (wire.ClusterRotated, error) {
+	fc.record("rotate by %s: %s", by, reason)
+	return wire.ClusterRotated{Tokens: []string{"ab"}, Pending: []string{"n2"}}, fc.err
 }
 
-func (n *fakeCluster) Snapshot(context.Context) error { n.note("snapshot"); return n.refused }
+func (fc *fakeCluster) Snapshot(context.Context) error { fc.record("snapshot"); return fc.err }
 
-func (n *fakeCluster) StepBack(_ context.Context, by string) (int, error) {
-	n.note("downgrade by %s", by)
-	return 7, n.refused
+func (fc *fakeCluster) StepBack(_ context.Context, by string) (int, error) {
+	fc.record("downgrade by %s", by)
+	return 7, fc.err
 }
 
-func (n *fakeCluster) RecordBackup(_ context.Context, by string, bytes int64) error {
-	n.remembers = fmt.Sprintf("%d bytes by %s", bytes, by)
-	return n.refused
+func (fc *fakeCluster) RecordBackup(_ context.Context, by string, bytes int64) error {
+	fc.lastBackup = fmt.Sprintf("%d bytes by %s", bytes, by)
+	return fc.err
 }
 
-func (n *fakeCluster) Backup(context.Context) (io.ReadCloser, int64, error) {
-	if n.waits != nil {
-		<-n.waits
+func (fc *fakeCluster) Backup(context.Context) (io.ReadCloser, int64, error) {
+	if fc.backupReady != nil {
+		<-fc.backupReady
 	}
-	size := n.claims
+	size := fc.backupSize
 	if size == 0 {
-		size = int64(len(n.backup))
+		size = int64(len(fc.backup))
 	}
-	return io.NopCloser(io.MultiReader(strings.NewReader(n.backup), broken{n.breaks})), size, n.refused
+	return io.NopCloser(io.MultiReader(strings.NewReader(fc.backup), errReader{fc.backupErr})), size, fc.err
 }
 
-type broken struct{ err error }
+type errReader struct{ err error }
 
-func (b broken) Read([]byte) (int, error) {
-	if b.err != nil {
-		return 0, b.err
+func (r errReader) Read([]byte) (int, error) {
+	if r.err != nil {
+		return 0, r.err
 	}
 	return 0, io.EOF
 }
 
-// clustered is a town whose node has others.
-func clustered(t *testing.T) (*town, *fakeCluster) {
-	w, n := newTown(t), &fakeCluster{}
-	w.setDeps(func(d *Deps) { d.Cluster = n })
-	return w, n
+// newClusterFixture is a town whose node has others.
+func newClusterFixture(t *testing.T) (*fixture, *fakeCluster) {
+	fx, fc := newFixture(t), &fakeCluster{}
+	fx.setDeps(func(d *Deps) { d.Cluster = fc })
+	return fx, fc
 }
 
 func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
-	w, n := clustered(t)
-	c, err := w.admin.Cluster(w.ctx())
+	fx, fc := newClusterFixture(t)
+	c, err := fx.admin.Cluster(fx.ctx())
 	if err != nil || c.Leader != "n1" || len(c.Members) != 2 || c.Members[1].Reasons[0] != "it does not answer" {
 		t.Fatal(c, err)
 	}
-	if tok, err := w.admin.MakeClusterToken(w.ctx(), wire.ClusterTokenOrder{}); err != nil || tok.Token != "bsmtpd1_secret" {
+	if tok, err := fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{}); err != nil || tok.Token != "bsmtpd1_secret" {
 		t.Fatal(tok, err)
 	}
-	if _, err := w.admin.MakeClusterToken(w.ctx(), wire.ClusterTokenOrder{Uses: 4, LifeSeconds: 600}); err != nil {
+	if _, err := fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{Uses: 4, LifeSeconds: 600}); err != nil {
 		t.Fatal(err)
 	}
-	_, err = w.admin.MakeClusterToken(w.ctx(), wire.ClusterTokenOrder{Uses: 101})
+	_, err = fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{Uses: 101})
 	wantKind(t, err, mail.Invalid, "uses")
-	_, err = w.admin.MakeClusterToken(w.ctx(), wire.ClusterTokenOrder{LifeSeconds: 5})
+	_, err = fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{LifeSeconds: 5})
 	wantKind(t, err, mail.Invalid, "life_seconds")
-	all, err := w.admin.ClusterTokens(w.ctx())
+	all, err := fx.admin.ClusterTokens(fx.ctx())
 	if err != nil || len(all) != 1 || all[0].Token != "" || all[0].Used[0] != "n2" {
 		t.Fatal(all, err)
 	}
-	if err := w.admin.DropClusterToken(w.ctx(), "ab"); err != nil {
+	if err := fx.admin.DropClusterToken(fx.ctx(), "ab"); err != nil {
 		t.Fatal(err)
 	}
-	if l, err := w.admin.Transfer(w.ctx(), "n2"); err != nil || l.Leader != "n2" {
+	if l, err := fx.admin.Transfer(fx.ctx(), "n2"); err != nil || l.Leader != "n2" {
 		t.Fatal(l, err)
 	}
-	if err := w.admin.Snapshot(w.ctx()); err != nil {
+	if err := fx.admin.Snapshot(fx.ctx()); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := w.admin.Rotate(w.ctx(), "stolen"); err != nil || r.Tokens[0] != "ab" || r.Pending[0] != "n2" {
+	if r, err := fx.admin.Rotate(fx.ctx(), "stolen"); err != nil || r.Tokens[0] != "ab" || r.Pending[0] != "n2" {
 		t.Fatal(r, err)
 	}
-	if d, err := w.admin.Downgrade(w.ctx()); err != nil || d.Changed != 7 {
+	if d, err := fx.admin.Downgrade(fx.ctx()); err != nil || d.Changed != 7 {
 		t.Fatal(d, err)
 	}
-	if r, err := w.admin.RemoveMember(w.ctx(), "n2", "it burned"); err != nil || r.Tokens[0] != "ab" {
+	if r, err := fx.admin.RemoveMember(fx.ctx(), "n2", "it burned"); err != nil || r.Tokens[0] != "ab" {
 		t.Fatal(r, err)
 	}
-	_, err = w.admin.RemoveMember(w.ctx(), "n9", "")
+	_, err = fx.admin.RemoveMember(fx.ctx(), "n9", "")
 	wantKind(t, err, mail.NotFound, "n9")
-	if c, _ := w.admin.Cluster(w.ctx()); len(c.Members) != 1 {
+	if c, _ := fx.admin.Cluster(fx.ctx()); len(c.Members) != 1 {
 		t.Error(c.Members)
 	}
 	want := []string{"token for 1, 1h0m0s, by ", "token for 4, 10m0s, by ", "drop ab by ", `transfer to "n2"`, "snapshot", "rotate by ", "downgrade by ", "remove n2 by "}
-	for i, s := range n.said {
+	for i, s := range fc.calls {
 		if i >= len(want) || !strings.HasPrefix(s, want[i]) || strings.Contains(want[i], " by ") && !strings.Contains(s, "admin.sock") {
 			t.Errorf("%d: %s", i, s)
 		}
 	}
-	if len(n.said) != len(want) || !strings.HasSuffix(n.said[7], ": it burned") {
-		t.Error(n.said)
+	if len(fc.calls) != len(want) || !strings.HasSuffix(fc.calls[7], ": it burned") {
+		t.Error(fc.calls)
 	}
-	n.refused = mail.Fail(mail.Unavailable, "no leader")
-	_, err = w.admin.Transfer(w.ctx(), "")
+	fc.err = mail.Fail(mail.Unavailable, "no leader")
+	_, err = fx.admin.Transfer(fx.ctx(), "")
 	wantKind(t, err, mail.Unavailable, "no leader")
 }
 
 func TestTheClusterIsForAdministrators(t *testing.T) {
-	w, _ := clustered(t)
-	if err := w.tokens("dash read "+digest("r"), "portal admin "+digest("a")); err != nil {
+	fx, _ := newClusterFixture(t)
+	if err := fx.setTokens("dash read "+digest("r"), "portal admin "+digest("a")); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -184,7 +184,7 @@ func TestTheClusterIsForAdministrators(t *testing.T) {
 		{"r", "POST", "/cluster/snapshot", 403}, {"r", "DELETE", "/cluster/members/n2", 403},
 		{"a", "GET", "/cluster/tokens", 200}, {"a", "GET", "/cluster/backup", 200},
 	} {
-		code, text := w.raw(w.tcp.URL, c.method, wire.Prefix+c.path, "", "Authorization", "Bearer "+c.token)
+		code, text := fx.rawRequest(fx.tcp.URL, c.method, wire.Prefix+c.path, "", "Authorization", "Bearer "+c.token)
 		if code != c.code {
 			t.Errorf("token %q %s %s: %d %s, want %d", c.token, c.method, c.path, code, text, c.code)
 		}
@@ -192,69 +192,69 @@ func TestTheClusterIsForAdministrators(t *testing.T) {
 }
 
 func TestABackupIsWholeOrAnError(t *testing.T) {
-	w, n := clustered(t)
-	n.backup = strings.Repeat("all the mail ", 100_000)
+	fx, fc := newClusterFixture(t)
+	fc.backup = strings.Repeat("all the mail ", 100_000)
 	var got bytes.Buffer
 	var last, total int64
-	fetched, err := w.admin.Backup(w.ctx(), &got, func(d, t int64) { last, total = d, t })
+	fetched, err := fx.admin.Backup(fx.ctx(), &got, func(d, t int64) { last, total = d, t })
 	size := fetched.Bytes
-	if err != nil || got.String() != n.backup || size != int64(got.Len()) || last != size || total != size {
+	if err != nil || got.String() != fc.backup || size != int64(got.Len()) || last != size || total != size {
 		t.Fatal(size, err, last, total)
 	}
-	n.breaks = errors.New("the disk is gone")
-	if want := fmt.Sprintf("%d bytes by ", len(n.backup)); !strings.HasPrefix(n.remembers, want) {
-		t.Errorf("the cluster remembers %q, not %q", n.remembers, want)
+	fc.backupErr = errors.New("the disk is gone")
+	if want := fmt.Sprintf("%d bytes by ", len(fc.backup)); !strings.HasPrefix(fc.lastBackup, want) {
+		t.Errorf("the cluster remembers %q, not %q", fc.lastBackup, want)
 	}
-	n.claims = int64(len(n.backup)) + 1
-	_, err = w.admin.Backup(w.ctx(), &got, nil)
+	fc.backupSize = int64(len(fc.backup)) + 1
+	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.Unavailable, "was interrupted after")
-	n.breaks = nil // it ends early, and does not say so
-	_, err = w.admin.Backup(w.ctx(), &got, nil)
+	fc.backupErr = nil // it ends early, and does not say so
+	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.Unavailable, "was interrupted after")
-	n.claims = 0
-	_, err = w.admin.Backup(w.ctx(), full{}, nil)
+	fc.backupSize = 0
+	_, err = fx.admin.Backup(fx.ctx(), fullWriter{}, nil)
 	if err == nil || !strings.Contains(err.Error(), "write the backup: no space") {
 		t.Error(err)
 	}
-	for len(w.server.resources.cluster.BackupSlots) > 0 { // the server hears of it later
+	for len(fx.server.resources.cluster.BackupSlots) > 0 { // the server hears of it later
 		time.Sleep(time.Millisecond)
 	}
-	n.refused = mail.Fail(mail.LowSpace, "no room to keep the rows of this moment")
-	_, err = w.admin.Backup(w.ctx(), &got, nil)
+	fc.err = mail.Fail(mail.LowSpace, "no room to keep the rows of this moment")
+	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.LowSpace, "no room")
-	n.refused = nil
-	if _, err = w.admin.Backup(w.ctx(), &got, nil); err != nil { // none has kept its place
+	fc.err = nil
+	if _, err = fx.admin.Backup(fx.ctx(), &got, nil); err != nil { // none has kept its place
 		t.Error(err)
 	}
 }
 
-type full struct{}
+type fullWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, errors.New("no space") }
+func (fullWriter) Write([]byte) (int, error) { return 0, errors.New("no space") }
 
-func TestBackupsTakeTurns(t *testing.T) {
-	w, n := clustered(t)
-	n.backup, n.waits = "x", make(chan struct{})
+func TestOnlyOneBackupRunsAtATime(t *testing.T) {
+	fx, fc := newClusterFixture(t)
+	fc.backup, fc.backupReady = "x", make(chan struct{})
 	first := make(chan error)
 	go func() {
-		_, err := w.admin.Backup(w.ctx(), io.Discard, nil)
+		_, err := fx.admin.Backup(fx.ctx(), io.Discard, nil)
 		first <- err
 	}()
-	for len(w.server.resources.cluster.BackupSlots) == 0 {
+	for len(fx.server.resources.cluster.BackupSlots) == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	_, err := w.admin.Backup(w.ctx(), io.Discard, nil)
+	_, err := fx.admin.Backup(fx.ctx(), io.Discard, nil)
 	wantKind(t, err, mail.Limit, "already running")
-	close(n.waits)
+	close(fc.backupReady)
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
 }
 
 func TestAServerWithoutAClusterSaysSo(t *testing.T) {
-	w := newTown(t)
-	_, err := w.admin.Cluster(w.ctx())
+	fx := newFixture(t)
+	_, err := fx.admin.Cluster(fx.ctx())
 	wantKind(t, err, mail.Conflict, "not part of a cluster")
-	_, err = w.admin.Backup(w.ctx(), io.Discard, nil)
+	_, err = fx.admin.Backup(fx.ctx(), io.Discard, nil)
 	wantKind(t, err, mail.Conflict, "not part of a cluster")
 }

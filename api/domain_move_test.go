@@ -10,22 +10,22 @@ import (
 
 func TestAMovedDomainLosesTheFormerOwnersRoute(t *testing.T) {
 	const name, former, other = "moved.example", "old.example:25", "new.example:25"
-	w := newTown(t)
-	ctx, buyer := w.ctx(), mail.Login("buyer")
+	fx := newFixture(t)
+	ctx, buyer := fx.ctx(), mail.Login("buyer")
 	for _, login := range []mail.Login{"seller", buyer} {
-		w.must(w.admin.AddAccount(ctx, wire.Account{Login: login}))
+		fx.must(fx.admin.AddAccount(ctx, wire.Account{Login: login}))
 	}
 	patch := func(route *string) func() {
-		return func() { w.must(w.admin.SetDomain(ctx, name, wire.DomainPatch{Login: &buyer, Route: route})) }
+		return func() { fx.must(fx.admin.SetDomain(ctx, name, wire.DomainPatch{Login: &buyer, Route: route})) }
 	}
 	put := func(route string) func() {
-		return func() { w.must(w.admin.PutDomain(ctx, wire.Domain{Name: name, Login: buyer, Route: route})) }
+		return func() { fx.must(fx.admin.PutDomain(ctx, wire.Domain{Name: name, Login: buyer, Route: route})) }
 	}
 	importDomains := func(csv string) func() {
-		return func() { w.must(w.admin.UpdateDomains(ctx, strings.NewReader(csv), "csv", "f", false, nil)) }
+		return func() { fx.must(fx.admin.UpdateDomains(ctx, strings.NewReader(csv), "csv", "f", false, nil)) }
 	}
 	importAccounts := func() {
-		w.must(w.admin.ImportAccounts(ctx, strings.NewReader("login,domains\nbuyer,"+name+"\n"), "csv", "f", false, nil))
+		fx.must(fx.admin.ImportAccounts(ctx, strings.NewReader("login,domains\nbuyer,"+name+"\n"), "csv", "f", false, nil))
 	}
 	for _, c := range []struct {
 		how  string
@@ -43,10 +43,10 @@ func TestAMovedDomainLosesTheFormerOwnersRoute(t *testing.T) {
 		{"account import", importAccounts, ""},
 	} {
 		for range 2 { // a move may drop the route
-			w.must(w.admin.PutDomain(ctx, wire.Domain{Name: name, Login: "seller", Route: former}))
+			fx.must(fx.admin.PutDomain(ctx, wire.Domain{Name: name, Login: "seller", Route: former}))
 		}
 		c.move()
-		if d, err := w.admin.Domain(ctx, name); err != nil || d.Login != buyer || d.Route != c.want {
+		if d, err := fx.admin.Domain(ctx, name); err != nil || d.Login != buyer || d.Route != c.want {
 			t.Errorf("%s: account %s, route %q, want route %q (%v)", c.how, d.Login, d.Route, c.want, err)
 		}
 	}

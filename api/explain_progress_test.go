@@ -12,18 +12,18 @@ import (
 )
 
 // A server that takes eight minutes for a message looks dead to its owner. He is told how far it is.
-func TestASlowServerIsToldFromADeadOne(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+func TestExplainDistinguishesSlowFromDeadServers(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	for range 4 {
-		w.mail("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)
+		fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)
 	}
-	heldAlone(2)(w)
-	w.clock = -24 * time.Minute
-	claimedByAnother(w)
-	w.clock = 0
+	holdMessages(2)(fx)
+	fx.commandOffset = -24 * time.Minute
+	claimOnOtherNode(fx)
+	fx.commandOffset = 0
 	found := func() string {
-		e, err := w.admin.ExplainTo(w.ctx(), "jansen", "", false, false)
+		e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "", false, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,14 +37,14 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 	if got := found(); !strings.HasPrefix(got, "a delivery session on node n2 has been running for ") {
 		t.Errorf("nothing was sent yet: %s", got)
 	}
-	run(t, w.apply(func(m *spool.Txn) error {
+	noError(t, fx.apply(func(txn *spool.Txn) error {
 		for _, ago := range []time.Duration{2 * time.Hour, 16 * time.Minute, 8 * time.Minute, time.Minute} {
-			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: m.Now.Add(-ago), CommandID: id}
-			if err := past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}); err != nil {
+			id := txn.NewID()
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now.Add(-ago), CommandID: id}
+			if err := historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}); err != nil {
 				return err
 			}
-			if err := past.RecordEvent("jansen", id, history.Event{At: m.Now.Add(-ago), Kind: history.Delivered}); err != nil {
+			if err := historyWriter.RecordEvent("jansen", id, history.Event{At: txn.Now.Add(-ago), Kind: history.Delivered}); err != nil {
 				return err
 			}
 		}
@@ -53,11 +53,11 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 	if got := found(); !strings.HasPrefix(got, "3 of 5 sent, 48") || !strings.Contains(got, " s per message; a delivery session on node n2 ") {
 		t.Errorf("it said: %s", got)
 	}
-	if s, err := w.admin.Status(w.ctx()); err != nil || s.HeldMessages != 2 || s.Held != 0 || s.Active != 1 {
+	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.HeldMessages != 2 || s.Held != 0 || s.Active != 1 {
 		t.Errorf("two are held by themselves: %+v, %v", s, err)
 	}
-	run(t, w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{}))
-	if s, err := w.admin.Status(w.ctx()); err != nil || s.HeldMessages != 4 || s.Held != 1 {
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{}))
+	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.HeldMessages != 4 || s.Held != 1 {
 		t.Errorf("the queue is held: %+v, %v", s, err)
 	}
 }

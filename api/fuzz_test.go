@@ -21,11 +21,11 @@ func FuzzBodies(f *testing.F) {
 	f.Add(uint8(9), `{"login":"jansen","event":"stop","address":"::ffff:1.2.3.4"}`)
 	f.Add(uint8(10), "login,domains\na,a.example=h:25\n")
 	f.Add(uint8(11), `{"login":"a","domains":[{"domain":"x.example","route":"h"}]}`)
-	w := newTown(f)
-	w.account("jansen")
+	fx := newFixture(f)
+	fx.addAccount("jansen")
 	f.Fuzz(func(t *testing.T, which uint8, body string) {
 		method, path, _ := strings.Cut(paths[int(which)%len(paths)], " ")
-		code, text := do(w.server.admin, method, wire.Prefix+path, body)
+		code, text := serveRequest(fx.server.admin, method, wire.Prefix+path, body)
 		if code == 500 {
 			t.Fatalf("%d %s", code, text)
 		}
@@ -41,14 +41,14 @@ func FuzzBodies(f *testing.F) {
 func FuzzFilter(f *testing.F) {
 	f.Add("sender=*a*&min_age=3d&state=hold")
 	f.Add("after=account/jansen:000000000000G&limit=1")
-	w := newTown(f)
-	w.account("jansen")
-	w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
+	fx := newFixture(f)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	f.Fuzz(func(t *testing.T, query string) {
 		if strings.ContainsFunc(query, func(r rune) bool { return r <= ' ' || r == 0x7f || r == '#' || r == '%' }) {
 			return // no request line
 		}
-		if code, text := do(w.server.admin, "GET", wire.Prefix+"/messages?"+query, ""); code >= 500 {
+		if code, text := serveRequest(fx.server.admin, "GET", wire.Prefix+"/messages?"+query, ""); code >= 500 {
 			t.Fatalf("%d %s", code, text)
 		}
 	})

@@ -19,10 +19,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// handlers builds what stands behind the two doors.
-func (s *Server) handlers() (admin, tcp http.Handler) {
-	calls := http.NewServeMux()
-	a := humago.New(calls, huma.Config{
+// buildHandlers builds what stands behind the two doors.
+func (s *Server) buildHandlers() (admin, tcp http.Handler) {
+	apiMux := http.NewServeMux()
+	a := humago.New(apiMux, huma.Config{
 		OpenAPI: &huma.OpenAPI{
 			Info: &huma.Info{Title: "bsmtpd", Version: s.deps.Version,
 				Description: "Manage the accounts, domains, queues, delivery, logins and audit log of a bsmtpd node. " +
@@ -32,57 +32,57 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 				SecuritySchemes: map[string]*huma.SecurityScheme{"bearer": {Type: "http", Scheme: "bearer"}},
 			},
 		},
-		Formats:                      map[string]huma.Format{"application/json": asWritten(), "json": asWritten()},
+		Formats:                      map[string]huma.Format{"application/json": lenientJSONFormat(), "json": lenientJSONFormat()},
 		DefaultFormat:                "application/json",
 		RejectUnknownQueryParameters: true,
 		Transformers:                 []huma.Transformer{endpoint.TransformError},
 	})
-	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.lookAgain(a), s.checkAccount(a))
+	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.recheckSession(a), s.checkAccount(a))
 	s.registerAll(a)
-	calls.HandleFunc("/", noCall)
+	apiMux.HandleFunc("/", unknownEndpoint)
 
-	taken := endpoint.ExtractStaleParam(calls)
-	doc := sync.OnceValue(func() document { return newDocument(a) })
-	s.local = s.withFrom(s.bearer(taken))
+	apiHandler := endpoint.ExtractStaleParam(apiMux)
+	doc := sync.OnceValue(func() openAPIDocument { return newOpenAPIDocument(a) })
+	s.local = s.withClientAddr(s.requireToken(apiHandler))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
 		return promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
 	}
-	open := http.NewServeMux()
-	s.openPages(open, doc)
-	open.Handle("GET /metrics", s.guardMetrics(metrics()))
-	open.Handle(wire.Prefix+"/", s.local)
-	open.HandleFunc("/api/", noCall) // a program that is led to a page takes that for its answer
-	open.HandleFunc("/api", noCall)
-	open.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		if p := s.pages.Load(); p != nil {
+	tcpMux := http.NewServeMux()
+	s.registerPublic(tcpMux, doc)
+	tcpMux.Handle("GET /metrics", s.guardMetrics(metrics()))
+	tcpMux.Handle(wire.Prefix+"/", s.local)
+	tcpMux.HandleFunc("/api/", unknownEndpoint) // a program that is led to a page takes that for its answer
+	tcpMux.HandleFunc("/api", unknownEndpoint)
+	tcpMux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if p := s.portal.Load(); p != nil {
 			(*p).ServeHTTP(w, r)
 			return
 		}
 		s.local.ServeHTTP(w, r)
 	})
 
-	own := http.NewServeMux()
-	s.openPages(own, doc)
-	own.Handle("GET /metrics", metrics())
-	own.HandleFunc("GET /debug/pprof/", pprof.Index)
-	own.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
-	own.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
-	own.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
-	own.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	own.Handle("/", socketCaller(atWork(taken)))
-	return s.guard("socket", own), s.guard("tcp", s.trackClient(open))
+	socketMux := http.NewServeMux()
+	s.registerPublic(socketMux, doc)
+	socketMux.Handle("GET /metrics", metrics())
+	socketMux.HandleFunc("GET /debug/pprof/", pprof.Index)
+	socketMux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
+	socketMux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
+	socketMux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
+	socketMux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	socketMux.Handle("/", withSocketCaller(markBusy(apiHandler)))
+	return s.wrapHandler("socket", socketMux), s.wrapHandler("tcp", s.trackClient(tcpMux))
 }
 
-func noCall(w http.ResponseWriter, r *http.Request) {
+func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
 	endpoint.WriteProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
-// document is the OpenAPI document. It is made when it is first asked for: that
+// openAPIDocument is the OpenAPI document. It is made when it is first asked for: that
 // takes longer than the rest of a start. (huma's own page would make it without a
 // lock.)
-type document struct{ json, yaml []byte }
+type openAPIDocument struct{ json, yaml []byte }
 
-func newDocument(a huma.API) document {
+func newOpenAPIDocument(a huma.API) openAPIDocument {
 	describeRows(a.OpenAPI())
 	js, err := a.OpenAPI().MarshalJSON()
 	if err != nil {
@@ -92,16 +92,16 @@ func newDocument(a huma.API) document {
 	if err != nil {
 		panic("api: cannot generate the OpenAPI document: " + err.Error())
 	}
-	return document{js, yaml}
+	return openAPIDocument{js, yaml}
 }
 
-// openPages need no token.
-func (s *Server) openPages(mux *http.ServeMux, doc func() document) {
+// registerPublic need no token.
+func (s *Server) registerPublic(mux *http.ServeMux, doc func() openAPIDocument) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if why := s.deps.NotReady(); len(why) > 0 {
+		if reasons := s.deps.NotReady(); len(reasons) > 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprintln(w, strings.Join(why, "\n"))
+			fmt.Fprintln(w, strings.Join(reasons, "\n"))
 			return
 		}
 		fmt.Fprintln(w, "ok")
@@ -116,15 +116,15 @@ func (s *Server) openPages(mux *http.ServeMux, doc func() document) {
 	})
 }
 
-// guard is the top of every call: deadlines, the counter, and the end of a panic.
-func (s *Server) guard(door string, next http.Handler) http.Handler {
+// wrapHandler is the top of every call: deadlines, the counter, and the end of a panic.
+func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		rw := &response{ResponseWriter: w}
+		rw := &statusRecorder{ResponseWriter: w}
 		cfg := s.config()
 		rc := http.NewResponseController(w)
 		if r.Body != http.NoBody {
 			rc.SetReadDeadline(time.Now().Add(cfg.ReadTimeout))
-			r.Body = wholeBody{r.Body, rc}
+			r.Body = deadlineBody{r.Body, rc}
 		}
 		if !strings.HasPrefix(r.URL.Path, "/debug/pprof/") { // a profile takes as long as it is asked to
 			rc.SetWriteDeadline(time.Now().Add(cfg.WriteTimeout))
@@ -142,21 +142,21 @@ func (s *Server) guard(door string, next http.Handler) http.Handler {
 					panic(http.ErrAbortHandler) // so that the caller does not take the answer for whole
 				}
 			}
-			s.metrics.requests.WithLabelValues(door, fmt.Sprintf("%dxx", max(rw.status, 200)/100)).Inc()
+			s.metrics.requests.WithLabelValues(listenerName, fmt.Sprintf("%dxx", max(rw.status, 200)/100)).Inc()
 		}()
 		next.ServeHTTP(rw, r)
 	})
 }
 
-// wholeBody ends the read deadline with the last byte of a request. net/http goes on reading, to hear when the caller
+// deadlineBody ends the read deadline with the last byte of a request. net/http goes on reading, to hear when the caller
 // leaves, and takes a deadline that passes for that: it would end the call at work.
-type wholeBody struct {
+type deadlineBody struct {
 	io.ReadCloser
 	rc *http.ResponseController
 }
 
 // Read implements io.Reader.
-func (b wholeBody) Read(p []byte) (int, error) {
+func (b deadlineBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
 		b.rc.SetReadDeadline(time.Time{})
@@ -164,20 +164,20 @@ func (b wholeBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// response remembers the status.
-type response struct {
+// statusRecorder remembers the status.
+type statusRecorder struct {
 	http.ResponseWriter
 	status int
 }
 
-func (w *response) WriteHeader(status int) {
+func (w *statusRecorder) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 	}
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *response) Write(b []byte) (int, error) {
+func (w *statusRecorder) Write(b []byte) (int, error) {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
@@ -185,4 +185,4 @@ func (w *response) Write(b []byte) (int, error) {
 }
 
 // Unwrap lets http.ResponseController reach the connection.
-func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *statusRecorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -13,15 +13,15 @@ import (
 
 // Somebody asks why spam came in: the header says whether it came by here at all.
 func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	id := w.suspect("jansen", "a prize", "x@jansen.example")
-	w.must(w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil))
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	id := fx.quarantineSpam("jansen", "a prize", "x@jansen.example")
+	fx.must(fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil))
 	n, _ := mail.ParseID(id)
-	m, _, err := w.Spool().Message("account/jansen", n)
-	run(t, err)
-	text, err := w.Spool().Open(&m)
-	run(t, err)
+	m, _, err := fx.Spool().Message("account/jansen", n)
+	noError(t, err)
+	text, err := fx.Spool().Open(&m)
+	noError(t, err)
 	defer text.Close()
 	h := mimeparse.Open(io.Reader(text), mimeparse.Primary).Header
 	ours := h.Get(policy.SummaryHeader)
@@ -29,7 +29,7 @@ func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 	check := func(result, word string, summaries ...string) {
 		t.Helper()
 		fields.Summary = append([]string{}, summaries...)
-		got, err := w.admin.CheckHeader(w.ctx(), fields)
+		got, err := fx.admin.CheckHeader(fx.ctx(), fields)
 		if err != nil || got.Result != result || !strings.Contains(got.Means+got.Advice, word) || (got.Verdict != "") != (result == "genuine") {
 			t.Errorf("%s: %+v, %v", result, got, err)
 		}

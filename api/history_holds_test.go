@@ -14,36 +14,36 @@ import (
 
 // Who asks why a message came so late has to see that somebody held it, and not what was done before it came or after it
 // had left.
-func TestAWayTellsWhoHeldTheMessage(t *testing.T) {
-	w := well(t)
+func TestHistoryShowsWhoHeldTheMessage(t *testing.T) {
+	fx := newHealthyFixture(t)
 	var ids []mail.ID
 	arrive := func() {
-		run(t, w.apply(func(m *spool.Txn) error {
-			id := m.NewID()
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			id := txn.NewID()
 			ids = append(ids, id)
-			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
-			return past.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}})
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
+			return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}})
 		}))
 	}
-	did := func(action, object, after, reason string) {
-		w.ahead += time.Minute
-		run(t, w.apply(func(m *spool.Txn) error {
-			return directory.AuditRecord{By: "root@admin.sock", Action: action, Object: object, After: after, Reason: reason}.Apply(m.Tx, m.Now)
+	audit := func(action, object, after, reason string) {
+		fx.clockOffset += time.Minute
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			return directory.AuditRecord{By: "root@admin.sock", Action: action, Object: object, After: after, Reason: reason}.Apply(txn.Tx, txn.Now)
 		}))
 	}
-	did("queue hold", "account/jansen", "", "before it came")
-	w.ahead += time.Minute
+	audit("queue hold", "account/jansen", "", "before it came")
+	fx.clockOffset += time.Minute
 	arrive()
 	arrive()
-	did("queue hold", "2 messages", fmt.Sprintf("account/jansen %s\naccount/pietersen %s", ids[0], ids[1]), "looks odd")
-	did("queue release", fmt.Sprintf("account/jansen %s", ids[0]), fmt.Sprintf("account/jansen %s", ids[0]), "")
-	did("queue hold", "account/pietersen", "", "another's")
-	did("queue hold", "account/jansen", "", "his server is ill")
+	audit("queue hold", "2 messages", fmt.Sprintf("account/jansen %s\naccount/pietersen %s", ids[0], ids[1]), "looks odd")
+	audit("queue release", fmt.Sprintf("account/jansen %s", ids[0]), fmt.Sprintf("account/jansen %s", ids[0]), "")
+	audit("queue hold", "account/pietersen", "", "another's")
+	audit("queue hold", "account/jansen", "", "his server is ill")
 	for i, want := range []string{"held looks odd; let-go ; held his server is ill", "held his server is ill"} {
-		way, err := w.admin.Way(w.ctx(), ids[i].String())
-		run(t, err)
+		trace, err := fx.admin.Way(fx.ctx(), ids[i].String())
+		noError(t, err)
 		var got []string
-		for _, h := range way.Rows[0].Holds {
+		for _, h := range trace.Rows[0].Holds {
 			got = append(got, h.What+" "+h.Words)
 		}
 		if s := strings.Join(got, "; "); s != want {

@@ -14,45 +14,45 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// remembers writes a day of the past: a message an hour for jansen and pietersen, every third
+// newHistoryFixture writes a day of the past: a message an hour for jansen and pietersen, every third
 // refused.
-func remembers(t *testing.T, hours int) (w *town, begin time.Time) {
-	w = newTown(t)
-	w.account("jansen", "192.0.2.10")
-	w.account("pietersen", "192.0.2.11")
+func newHistoryFixture(t *testing.T, hours int) (fx *fixture, begin time.Time) {
+	fx = newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.addAccount("pietersen", "192.0.2.11")
 	begin = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
-	run(t, w.apply(func(m *spool.Txn) error {
+	noError(t, fx.apply(func(txn *spool.Txn) error {
 		for i := range hours {
-			id := m.NewID()
-			past := history.Writer{Tx: m.Tx, Now: mail.At(begin.Add(time.Duration(i) * time.Hour)), CommandID: id}
+			id := txn.NewID()
+			historyWriter := history.Writer{Tx: txn.Tx, Now: mail.At(begin.Add(time.Duration(i) * time.Hour)), CommandID: id}
 			login := mail.Login([]string{"jansen", "pietersen"}[i%2])
 			a := history.Attempt{Login: login, From: mail.Address(fmt.Sprintf("from%d@shop.example", i)), To: []mail.Address{mail.Address("Info@" + login + ".example")},
 				Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Score: 735}
 			if i%3 == 0 {
 				a.Verdict, a.Reason, a.Count, a.PrefixBits, a.Duration = history.Reject, "no such user", 12, 24, 30_000_000
-				if err := past.RecordRefusals(id, history.RecordRefusals{Attempts: []history.Attempt{a}}); err != nil {
+				if err := historyWriter.RecordRefusals(id, history.RecordRefusals{Attempts: []history.Attempt{a}}); err != nil {
 					return err
 				}
-			} else if err := past.RecordArrival(id, &a); err != nil {
+			} else if err := historyWriter.RecordArrival(id, &a); err != nil {
 				return err
 			}
 		}
 		return nil
 	}))
-	return w, begin
+	return fx, begin
 }
 
-func (w *town) history(f wire.HistoryFilter, p client.Page) string {
-	w.t.Helper()
+func (fx *fixture) history(f wire.HistoryFilter, p client.Page) string {
+	fx.t.Helper()
 	var out []string
-	for _, r := range collect(w.t, w.admin.History(w.ctx(), f, p)) {
+	for _, r := range collect(fx.t, fx.admin.History(fx.ctx(), f, p)) {
 		out = append(out, strings.TrimSuffix(strings.TrimPrefix(r.Sender, "from"), "@shop.example"))
 	}
 	return strings.Join(out, " ")
 }
 
 func TestTheHistoryIsSearched(t *testing.T) {
-	w, begin := remembers(t, 12)
+	fx, begin := newHistoryFixture(t, 12)
 	for _, c := range []struct {
 		f    wire.HistoryFilter
 		want string
@@ -68,13 +68,13 @@ func TestTheHistoryIsSearched(t *testing.T) {
 		{wire.HistoryFilter{Since: begin.Add(9 * time.Hour)}, "11 10 9"},
 		{wire.HistoryFilter{Since: begin.Add(3 * time.Hour), Until: begin.Add(5 * time.Hour)}, "5 4 3"},
 	} {
-		if got := w.history(c.f, client.Page{}); got != c.want {
+		if got := fx.history(c.f, client.Page{}); got != c.want {
 			t.Errorf("%+v: %s, want %s", c.f, got, c.want)
 		}
 	}
-	rows := collect(t, w.admin.History(w.ctx(), wire.HistoryFilter{}, client.Page{Limit: 4}))
+	rows := collect(t, fx.admin.History(fx.ctx(), wire.HistoryFilter{}, client.Page{Limit: 4}))
 	last := rows[len(rows)-1]
-	if got := w.history(wire.HistoryFilter{}, client.Page{After: last.ID + ":" + string(last.Account), Limit: 3}); got != "7 6 5" {
+	if got := fx.history(wire.HistoryFilter{}, client.Page{After: last.ID + ":" + string(last.Account), Limit: 3}); got != "7 6 5" {
 		t.Errorf("the next page has %s", got)
 	}
 	many := rows[2]
@@ -82,15 +82,15 @@ func TestTheHistoryIsSearched(t *testing.T) {
 		t.Errorf("%+v", many)
 	}
 	for _, r := range rows {
-		way, err := w.admin.Way(w.ctx(), strings.ToLower(r.ID))
-		if err != nil || len(way.Rows) != 1 || way.Rows[0].Sender != r.Sender {
-			t.Errorf("%s: %+v, %v", r.ID, way, err)
+		trace, err := fx.admin.Way(fx.ctx(), strings.ToLower(r.ID))
+		if err != nil || len(trace.Rows) != 1 || trace.Rows[0].Sender != r.Sender {
+			t.Errorf("%s: %+v, %v", r.ID, trace, err)
 		}
 	}
 }
 
-func TestAWrongQuestionToTheHistoryIsTold(t *testing.T) {
-	w, _ := remembers(t, 1)
+func TestInvalidHistoryQueriesAreRejected(t *testing.T) {
+	fx, _ := newHistoryFixture(t, 1)
 	for query, want := range map[string]string{
 		"?account=nobody":    "there is no account nobody",
 		"?client=here":       "not an IP address or a network",
@@ -103,7 +103,7 @@ func TestAWrongQuestionToTheHistoryIsTold(t *testing.T) {
 		"/000000000S002-0":   "is not a history ID",
 		"/000000000S002-700": "history entry 000000000S002-700 not found",
 	} {
-		if code, text := w.rawAdmin("GET", wire.Prefix+"/history"+query, ""); code/100 != 4 || !strings.Contains(text, want) {
+		if code, text := fx.rawAdmin("GET", wire.Prefix+"/history"+query, ""); code/100 != 4 || !strings.Contains(text, want) {
 			t.Errorf("%s: %d %s, want %q", query, code, text, want)
 		}
 	}
@@ -112,13 +112,13 @@ func TestAWrongQuestionToTheHistoryIsTold(t *testing.T) {
 // A domain was removed by mistake, and is back. What its senders heard meanwhile stands with no account, and must be
 // found, for he asks what he has missed.
 func TestWhatWasRefusedWhileADomainWasAwayIsFound(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	run(t, w.apply(func(m *spool.Txn) error {
-		past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
-		return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reply: "554 5.7.1 relay access denied"}}})
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: txn.NewID()}
+		return historyWriter.RecordRefusals(txn.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reply: "554 5.7.1 relay access denied"}}})
 	}))
-	if got := collect(t, w.admin.History(w.ctx(), wire.HistoryFilter{To: "info@jansen.example"}, client.Page{})); len(got) != 1 {
+	if got := collect(t, fx.admin.History(fx.ctx(), wire.HistoryFilter{To: "info@jansen.example"}, client.Page{})); len(got) != 1 {
 		t.Errorf("found: %+v", got)
 	}
 }

@@ -12,66 +12,66 @@ import (
 	"bsmtpd/api/wire"
 )
 
-type importCall func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error)
+type importFunc func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error)
 
-// imports sends a file, and wants these errors and changes, and figures: seen, created,
+// checkImport sends a file, and wants these errors and changes, and figures: seen, created,
 // unchanged and failed.
-func (w *town) imports(call importCall, file string, dryRun bool, figures string, want ...string) {
-	w.t.Helper()
-	var told []string
-	last, err := call(w.admin, w.ctx(), strings.NewReader(file), "csv", "f", dryRun, func(p wire.Progress) {
-		told = append(told, p.Errors...)
+func (fx *fixture) checkImport(call importFunc, file string, dryRun bool, counts string, want ...string) {
+	fx.t.Helper()
+	var reported []string
+	last, err := call(fx.admin, fx.ctx(), strings.NewReader(file), "csv", "f", dryRun, func(p wire.Progress) {
+		reported = append(reported, p.Errors...)
 		for _, c := range p.Changes {
-			told = append(told, fmt.Sprint(c.Object, " ", c.Fields))
+			reported = append(reported, fmt.Sprint(c.Object, " ", c.Fields))
 		}
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	got := fmt.Sprint(last.Seen, last.Created, last.Unchanged, last.Failed)
-	if got != figures || !last.Final || !slices.EqualFunc(told, want, strings.Contains) {
-		w.t.Errorf("%s\ngives %s, want %s; told\n%s\nwant\n%s", file, got, figures, strings.Join(told, "\n"), strings.Join(want, "\n"))
+	if got != counts || !last.Final || !slices.EqualFunc(reported, want, strings.Contains) {
+		fx.t.Errorf("%s\ngives %s, want %s; told\n%s\nwant\n%s", file, got, counts, strings.Join(reported, "\n"), strings.Join(want, "\n"))
 	}
 }
 
 func TestAListOfAccountsChangesWhatItHasColumnsFor(t *testing.T) {
-	w := newTown(t)
-	w.imports((*client.Client).UpdateAccounts, "login,route,aliases\njansen,a.example,info\npiet,b.example,\n", false, "2 2 0 0")
+	fx := newFixture(t)
+	fx.checkImport((*client.Client).UpdateAccounts, "login,route,aliases\njansen,a.example,info\npiet,b.example,\n", false, "2 2 0 0")
 	const quotas = "login,quota\njansen,5MB\npiet,0\nx y,1MB\n"
 	change := "account/jansen [{quota 0 5000000}]"
-	w.imports((*client.Client).UpdateAccounts, quotas, true, "3 0 1 1", `f:4: login "x y"`, change)
-	w.imports((*client.Client).UpdateAccounts, quotas, false, "3 0 1 1", `f:4: login "x y"`)
-	w.imports((*client.Client).UpdateAccounts, quotas, false, "3 0 2 1", `f:4: login "x y"`)
-	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "a.example" || len(a.Aliases) != 1 || a.Version != 2 {
+	fx.checkImport((*client.Client).UpdateAccounts, quotas, true, "3 0 1 1", `f:4: login "x y"`, change)
+	fx.checkImport((*client.Client).UpdateAccounts, quotas, false, "3 0 1 1", `f:4: login "x y"`)
+	fx.checkImport((*client.Client).UpdateAccounts, quotas, false, "3 0 2 1", `f:4: login "x y"`)
+	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "a.example" || len(a.Aliases) != 1 || a.Version != 2 {
 		t.Errorf("%+v, %v", a, err)
 	}
 	// Programs of the first release rely on this: what has no column is emptied.
-	w.imports((*client.Client).ImportAccounts, quotas, false, "3 0 0 1", `f:4: login "x y"`)
-	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "" || len(a.Aliases) != 0 {
+	fx.checkImport((*client.Client).ImportAccounts, quotas, false, "3 0 0 1", `f:4: login "x y"`)
+	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "" || len(a.Aliases) != 0 {
 		t.Errorf("%+v, %v", a, err)
 	}
 }
 
-func TestAStrayWordDoesNotBecomeADomain(t *testing.T) {
-	w := newTown(t)
-	w.importsBothWays((*client.Client).UpdateAccounts, "login,domains\njansen,a.example and b.example\n", "1 0 0 1", "f:2: domain and has no dot")
+func TestAnExtraWordDoesNotBecomeADomain(t *testing.T) {
+	fx := newFixture(t)
+	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,domains\njansen,a.example and b.example\n", "1 0 0 1", "f:2: domain and has no dot")
 }
 
 func TestAnExportWithADotlessDomainImportsIntoANewServer(t *testing.T) {
-	w := newTown(t)
-	w.account("piet")
+	fx := newFixture(t)
+	fx.addAccount("piet")
 	const warning = "domain intranet has no dot, so"
-	w.importsBothWays((*client.Client).UpdateDomains, "domain,account\nintranet,piet\n", "1 1 0 0", warning)
-	w.importsBothWays((*client.Client).UpdateAccounts, "login,domains\npiet,intranet\n", "1 0 1 0")
+	fx.checkDryRunAndImport((*client.Client).UpdateDomains, "domain,account\nintranet,piet\n", "1 1 0 0", warning)
+	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,domains\npiet,intranet\n", "1 0 1 0")
 	var export strings.Builder
-	run(t, w.admin.ExportAccounts(w.ctx(), &export, "csv"))
-	newTown(t).importsBothWays((*client.Client).UpdateAccounts, export.String(), "1 1 0 0", warning)
+	noError(t, fx.admin.ExportAccounts(fx.ctx(), &export, "csv"))
+	newFixture(t).checkDryRunAndImport((*client.Client).UpdateAccounts, export.String(), "1 1 0 0", warning)
 }
 
 func TestAnImportReportsListedWithoutAList(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	for _, dryRun := range []bool{true, false} {
-		p, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader("login,recipients,domains\njansen,listed,a.example\npiet,off,b.example\n"), "csv", "f", dryRun, nil)
+		p, err := fx.admin.UpdateAccounts(fx.ctx(), strings.NewReader("login,recipients,domains\njansen,listed,a.example\npiet,off,b.example\n"), "csv", "f", dryRun, nil)
 		if err != nil || p.NoEffectCount != 1 || !strings.HasPrefix(p.NoEffect, "f:2: recipients=listed has no effect") {
 			t.Errorf("dry run %v: %+v, %v", dryRun, p, err)
 		}
@@ -79,32 +79,32 @@ func TestAnImportReportsListedWithoutAList(t *testing.T) {
 }
 
 func TestAListOfDomainsAddsAndMovesThem(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
-	update := importCall((*client.Client).UpdateDomains)
-	w.imports(update, "domain,account,route\na.example,jansen,mail.a.example\n", false, "1 1 0 0")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
+	update := importFunc((*client.Client).UpdateDomains)
+	fx.checkImport(update, "domain,account,route\na.example,jansen,mail.a.example\n", false, "1 1 0 0")
 	const file = "domain,account\na.example,piet\njansen.example,jansen\nnew.example,piet\nprovider.example,piet\nlost.example,nobody\n"
 	wrong := []string{"domain provider.example is a provider domain", "f:2: domain a.example no longer has the route mail.a.example", "nobody"}
-	w.imports(update, file, true, "5 1 1 2", append(wrong, "domain/a.example [{account jansen piet} {route mail.a.example }]", "domain/new.example [{account  piet}]")...)
-	if d, err := w.admin.Domain(w.ctx(), "a.example"); err != nil || d.Login != "jansen" {
+	fx.checkImport(update, file, true, "5 1 1 2", append(wrong, "domain/a.example [{account jansen piet} {route mail.a.example }]", "domain/new.example [{account  piet}]")...)
+	if d, err := fx.admin.Domain(fx.ctx(), "a.example"); err != nil || d.Login != "jansen" {
 		t.Errorf("after a dry run: %+v, %v", d, err)
 	}
-	w.imports(update, file, false, "5 1 1 2", wrong...)
-	if d, err := w.admin.Domain(w.ctx(), "a.example"); err != nil || d.Login != "piet" || d.Route != "" {
+	fx.checkImport(update, file, false, "5 1 1 2", wrong...)
+	if d, err := fx.admin.Domain(fx.ctx(), "a.example"); err != nil || d.Login != "piet" || d.Route != "" {
 		t.Errorf("%+v, %v", d, err)
 	}
-	w.imports(update, "domain\nstranger.example\n", false, "1 0 0 1", "domain stranger.example is new; specify its owner")
+	fx.checkImport(update, "domain\nstranger.example\n", false, "1 0 0 1", "domain stranger.example is new; specify its owner")
 }
 
 // A list of accounts that moves a customer's domain says so, though no account changes.
-func TestAListOfAccountsTellsOfDomainsThatItMoves(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
+func TestAnAccountImportReportsMovedDomains(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
 	const file = "login,domains\npiet,jansen.example\njansen,\n"
 	for i, want := range []int64{1, 0} {
-		last, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader(file), "csv", "f", false, func(wire.Progress) {})
+		last, err := fx.admin.UpdateAccounts(fx.ctx(), strings.NewReader(file), "csv", "f", false, func(wire.Progress) {})
 		if err != nil || last.Unchanged != 2 || last.Domains != want {
 			t.Errorf("import %d: %+v, %v", i+1, last, err)
 		}
@@ -113,8 +113,8 @@ func TestAListOfAccountsTellsOfDomainsThatItMoves(t *testing.T) {
 
 // Two thousand customers come from an old system, and most of their lines are refused for what other
 // customers have: each is told, with its line, or nobody would mend it.
-func TestEachLineThatIsRefusedIsTold(t *testing.T) {
-	w := newTown(t)
+func TestEachRejectedLineIsReported(t *testing.T) {
+	fx := newFixture(t)
 	owners, accounts, domains := "login,addresses\n", "login,addresses\n", "domain,account\n"
 	var taken, lost []string
 	for i := range 2*wire.MaxProgressErrors + 50 {
@@ -124,8 +124,8 @@ func TestEachLineThatIsRefusedIsTold(t *testing.T) {
 		domains += fmt.Sprintf("d%d.example,nobody\n", i)
 		lost = append(lost, fmt.Sprintf("f:%d: ", i+2))
 	}
-	w.imports((*client.Client).UpdateAccounts, owners, false, "250 250 0 0")
-	w.imports((*client.Client).UpdateAccounts, accounts, true, "250 0 0 250", taken...)
-	w.imports((*client.Client).UpdateAccounts, accounts, false, "250 0 0 250", taken...)
-	w.imports((*client.Client).UpdateDomains, domains, false, "250 0 0 250", lost...)
+	fx.checkImport((*client.Client).UpdateAccounts, owners, false, "250 250 0 0")
+	fx.checkImport((*client.Client).UpdateAccounts, accounts, true, "250 0 0 250", taken...)
+	fx.checkImport((*client.Client).UpdateAccounts, accounts, false, "250 0 0 250", taken...)
+	fx.checkImport((*client.Client).UpdateDomains, domains, false, "250 0 0 250", lost...)
 }

@@ -12,63 +12,63 @@ import (
 	"bsmtpd/mail"
 )
 
-func (w *town) listed(f client.ListFilter) string {
-	w.t.Helper()
+func (fx *fixture) listEntries(f client.ListFilter) string {
+	fx.t.Helper()
 	var out []string
-	for _, e := range collect(w.t, w.admin.Entries(w.ctx(), f)) {
+	for _, e := range collect(fx.t, fx.admin.Entries(fx.ctx(), f)) {
 		out = append(out, fmt.Sprintf("%s %s%s%s", e.List, e.Whom, e.Account, e.Domain))
 	}
 	return strings.Join(out, ", ")
 }
 
 // One command against a spammer whose mail stands in three queues already.
-func TestASpammerIsBlockedAndHisMailHeld(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
+func TestASpammerIsBlockedAndQueuedMailHeld(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
 	for _, m := range [][2]string{{"account/jansen", "Spammer@example.net"}, {"account/piet", "prvs=1234abcd=spammer@example.net"}, {"out/x.example", "SRS0=ab=cd=example.net=spammer@fwd.example"},
 		{"account/piet", "anna@example.net"}} {
-		w.mail(m[0], m[1], "x@y.example", 100, time.Minute)
+		fx.enqueue(m[0], m[1], "x@y.example", 100, time.Minute)
 	}
-	w.must(w.admin.PutEntry(w.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "<spammer@example.net>", Reason: "flood"}}))
+	fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "<spammer@example.net>", Reason: "flood"}}))
 	act := wire.Action{Action: "hold", Filter: &wire.Filter{Whom: "spammer@example.net"}, DryRun: true}
 	for range 2 {
-		if p, err := w.admin.Act(w.ctx(), act, nil); err != nil || p.Done != 3 {
+		if p, err := fx.admin.Act(fx.ctx(), act, nil); err != nil || p.Done != 3 {
 			t.Errorf("%+v, %v", p, err)
 		}
 		act.DryRun = false
 	}
-	if held := collect(t, w.admin.Messages(w.ctx(), wire.Filter{State: "hold", Whom: "example.net"}, client.Page{})); len(held) != 3 {
+	if held := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{State: "hold", Whom: "example.net"}, client.Page{})); len(held) != 3 {
 		t.Errorf("%d messages are held", len(held))
 	}
 }
 
 // He writes as somebody else each time, and comes from one network: what his client has brought is
 // found by the history, or by our own Received field, and not by one that he has written himself.
-func TestMailIsFoundByWhoHasBroughtIt(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+func TestMailIsFoundByClientAddress(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	from := func(client, text string) string {
-		return w.postText("account/jansen", "Received: from a.example ("+client+")\r\n\tby mx1 with ESMTP;\r\n\tMon, 21 Dec 2026 12:00:00 +0000\r\n"+text+"\r\n\r\nx")
+		return fx.enqueueBody("account/jansen", "Received: from a.example ("+client+")\r\n\tby mx1 with ESMTP;\r\n\tMon, 21 Dec 2026 12:00:00 +0000\r\n"+text+"\r\n\r\nx")
 	}
-	his := []string{from("[192.0.2.1]", "Subject: x"), from("[192.0.2.77]", "Subject: x"), from("[IPv6:2001:db8::1]", "Subject: x")}
+	ids := []string{from("[192.0.2.1]", "Subject: x"), from("[192.0.2.77]", "Subject: x"), from("[IPv6:2001:db8::1]", "Subject: x")}
 	from("[198.51.100.1]", "Received: from evil ([192.0.2.1])\r\n\tby mx1")
-	w.mail("account/jansen", "", "x@y.example", 100, time.Minute) // a notification has come from nobody
-	for whom, want := range map[string][]string{"192.0.2.1": his[:1], "192.0.2.0/24": his[:2], "[IPv6:2001:db8::1]": his[2:], "203.0.113.1": nil} {
+	fx.enqueue("account/jansen", "", "x@y.example", 100, time.Minute) // a notification has come from nobody
+	for pattern, want := range map[string][]string{"192.0.2.1": ids[:1], "192.0.2.0/24": ids[:2], "[IPv6:2001:db8::1]": ids[2:], "203.0.113.1": nil} {
 		var got []string
-		for _, m := range collect(t, w.admin.Messages(w.ctx(), wire.Filter{Whom: whom}, client.Page{})) {
+		for _, m := range collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Whom: pattern}, client.Page{})) {
 			got = append(got, m.QueueID)
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("%s has brought %v, want %v", whom, got, want)
+			t.Errorf("%s has brought %v, want %v", pattern, got, want)
 		}
 	}
-	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: his[:1]}, nil))
-	if got := collect(t, w.admin.Messages(w.ctx(), wire.Filter{Whom: "192.0.2.1", State: wire.StateTrash}, client.Page{})); len(got) != 1 || got[0].QueueID != his[0] {
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: ids[:1]}, nil))
+	if got := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Whom: "192.0.2.1", State: wire.StateTrash}, client.Page{})); len(got) != 1 || got[0].QueueID != ids[0] {
 		t.Errorf("what was removed of his is %+v", got)
 	}
-	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "requeue", IDs: his[:1]}, nil))
-	page, err := w.admin.Waiting(w.ctx(), wire.QueuesView{By: "client", Sort: "name", Limit: 10})
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "requeue", IDs: ids[:1]}, nil))
+	page, err := fx.admin.Waiting(fx.ctx(), wire.QueuesView{By: "client", Sort: "name", Limit: 10})
 	var names []string
 	for _, r := range page.Rows {
 		names = append(names, fmt.Sprint(r.Name, " ", r.Messages))
@@ -78,34 +78,34 @@ func TestMailIsFoundByWhoHasBroughtIt(t *testing.T) {
 	}
 }
 
-func TestWhoIsBlockedByMistakeIsAskedFor(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10", "2001:db8::10")
-	for whom, word := range map[string]string{
+func TestRiskyBlocklistEntriesNeedConfirmation(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10", "2001:db8::10")
+	for pattern, word := range map[string]string{
 		"info@jansen.example": "domain of customer jansen", "jansen.example": "domain of customer jansen", "@provider.example": "the provider's own",
 		"192.0.2.10": "192.0.2.10 is a fixed IP address of customer jansen", "192.0.2.0/24": "customer jansen", "2001:db8::/48": "2001:db8::10 is a fixed",
 		"10.0.0.0/8": "very large network", "example": "top-level domain",
 	} {
-		p := wire.ListPut{ListEntry: wire.ListEntry{Whom: whom}}
-		_, err := w.admin.PutEntry(w.ctx(), p)
+		p := wire.ListPut{ListEntry: wire.ListEntry{Whom: pattern}}
+		_, err := fx.admin.PutEntry(fx.ctx(), p)
 		wantKind(t, err, mail.Conflict, word)
 		p.Sure = true
-		w.must(w.admin.PutEntry(w.ctx(), p))
+		fx.must(fx.admin.PutEntry(fx.ctx(), p))
 	}
-	for _, whom := range []string{"192.0.3.0/24", "192.0.2.11", "2001:db8:1::/48", "someone@else.example", "anna@münchen.example"} {
-		w.must(w.admin.PutEntry(w.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: whom}}))
+	for _, pattern := range []string{"192.0.3.0/24", "192.0.2.11", "2001:db8:1::/48", "someone@else.example", "anna@münchen.example"} {
+		fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: pattern}}))
 	}
-	if got := w.listed(client.ListFilter{Whom: "anna@xn--mnchen-3ya.example"}); got != "block anna@xn--mnchen-3ya.example, block example" {
+	if got := fx.listEntries(client.ListFilter{Whom: "anna@xn--mnchen-3ya.example"}); got != "block anna@xn--mnchen-3ya.example, block example" {
 		t.Error(got)
 	}
 }
 
 func TestEntriesAreFoundAndRemoved(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	put := func(e wire.ListEntry) wire.ListDone {
 		t.Helper()
-		d, err := w.admin.PutEntry(w.ctx(), wire.ListPut{ListEntry: e})
+		d, err := fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: e})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,40 +125,40 @@ func TestEntriesAreFoundAndRemoved(t *testing.T) {
 		"block 192.0.2.0/24":                                                         {Whom: "192.0.2.7"},
 		"":                                                                           {List: "allow", All: true},
 	} {
-		if got := w.listed(f); got != want {
+		if got := fx.listEntries(f); got != want {
 			t.Errorf("%+v: %s; want %s", f, got, want)
 		}
 	}
-	_, err := w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example", List: "allow"}, "")
+	_, err := fx.admin.RemoveEntry(fx.ctx(), client.ListFilter{Whom: "x.example", List: "allow"}, "")
 	wantKind(t, err, mail.NotFound, "not on the allowlist; it is on the blocklist")
-	w.must(w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example"}, "he is sorry"))
-	_, err = w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example"}, "")
+	fx.must(fx.admin.RemoveEntry(fx.ctx(), client.ListFilter{Whom: "x.example"}, "he is sorry"))
+	_, err = fx.admin.RemoveEntry(fx.ctx(), client.ListFilter{Whom: "x.example"}, "")
 	wantKind(t, err, mail.NotFound, "no entry for x.example")
-	run(t, w.admin.RemoveDomain(w.ctx(), "jansen.example"))
-	w.must(w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "a@x.example", Account: "jansen", Domain: "jansen.example"}, ""))
+	noError(t, fx.admin.RemoveDomain(fx.ctx(), "jansen.example"))
+	fx.must(fx.admin.RemoveEntry(fx.ctx(), client.ListFilter{Whom: "a@x.example", Account: "jansen", Domain: "jansen.example"}, ""))
 }
 
 func TestAFileOfEntriesIsImportedTwice(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
 	const file = "# old server\n192.0.3.0/24 REJECT\nfriend.example OK\n192.0.2.10 REJECT\nanna@@example.net\n"
-	var wrong []string
-	told := func(p wire.Progress) { wrong = append(wrong, p.Errors...) }
+	var errs []string
+	onProgress := func(p wire.Progress) { errs = append(errs, p.Errors...) }
 	imp := func(dry bool) wire.Progress {
-		p, err := w.admin.ImportEntries(w.ctx(), strings.NewReader(file), "access", client.ListFilter{}, wire.ListPut{DryRun: dry, ListEntry: wire.ListEntry{Reason: "moved"}}, told)
+		p, err := fx.admin.ImportEntries(fx.ctx(), strings.NewReader(file), "access", client.ListFilter{}, wire.ListPut{DryRun: dry, ListEntry: wire.ListEntry{Reason: "moved"}}, onProgress)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
-	if p := imp(true); p.Created != 2 || w.listed(client.ListFilter{}) != "" {
+	if p := imp(true); p.Created != 2 || fx.listEntries(client.ListFilter{}) != "" {
 		t.Errorf("%+v", p)
 	}
-	if p := imp(false); p.Seen != 4 || p.Created != 2 || p.Failed != 2 || len(wrong) != 4 || !strings.HasPrefix(wrong[3], "access:5: ") {
-		t.Errorf("%+v %q", p, wrong)
+	if p := imp(false); p.Seen != 4 || p.Created != 2 || p.Failed != 2 || len(errs) != 4 || !strings.HasPrefix(errs[3], "access:5: ") {
+		t.Errorf("%+v %q", p, errs)
 	}
 	var out strings.Builder
-	run(t, w.admin.ExportEntries(w.ctx(), &out, client.ListFilter{}))
+	noError(t, fx.admin.ExportEntries(fx.ctx(), &out, client.ListFilter{}))
 	if want := "whom,list,account,domain,final,reason,until\n192.0.3.0/24,block,,,,moved,\nfriend.example,allow,,,,moved,\n"; out.String() != want {
 		t.Errorf("%s", out.String())
 	}

@@ -19,77 +19,79 @@ import (
 // What is said of a push is true: who has the queue already, and that none can begin.
 func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 	for name, c := range map[string]struct {
-		before func(w *town)
+		before func(fx *fixture)
 		login  wire.LoginResult
 		retry  wire.Triggered
 	}{
-		"nothing": {func(*town) {}, wire.LoginResult{Triggered: true}, wire.Triggered{State: "due"}},
-		"a session": {func(w *town) {
-			run(t, w.apply(func(m *spool.Txn) error {
-				_, err := spool.Claim{Queue: "account/jansen", Node: "n2", TTL: time.Hour, Cause: spool.CauseTimer}.Apply(m)
+		"nothing": {func(*fixture) {}, wire.LoginResult{Triggered: true}, wire.Triggered{State: "due"}},
+		"a session": {func(fx *fixture) {
+			noError(t, fx.apply(func(txn *spool.Txn) error {
+				_, err := spool.Claim{Queue: "account/jansen", Node: "n2", TTL: time.Hour, Cause: spool.CauseTimer}.Apply(txn)
 				return err
 			}))
 			time.Sleep(2 * time.Millisecond)
 		}, wire.LoginResult{Triggered: true, Busy: "n2"}, wire.Triggered{State: "busy", Node: "n2"}},
-		"a hold": {func(w *town) { run(t, w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"})) },
+		"a hold": {func(fx *fixture) {
+			noError(t, fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"}))
+		},
 			wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
-		"all is suspended": {func(w *town) {
-			run(t, w.apply(func(m *spool.Txn) error { return spool.Suspend{Scope: spool.ScopeAll, By: "me"}.Apply(m) }))
+		"all is suspended": {func(fx *fixture) {
+			noError(t, fx.apply(func(txn *spool.Txn) error { return spool.Suspend{Scope: spool.ScopeAll, By: "me"}.Apply(txn) }))
 		}, wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newTown(t)
-			w.account("jansen", "192.0.2.10")
-			w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
-			c.before(w)
+			fx := newFixture(t)
+			fx.addAccount("jansen", "192.0.2.10")
+			fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
+			c.before(fx)
 			c.login.Login, c.login.Online, c.login.Queued, c.retry.Messages = "jansen", true, 1, 1
-			if r, err := w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "jansen", Address: "192.0.2.10", NAS: "nas1", Session: "1"}); err != nil || r != c.login {
+			if r, err := fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Address: "192.0.2.10", NAS: "nas1", Session: "1"}); err != nil || r != c.login {
 				t.Errorf("%+v %v", r, err)
 			}
-			if r, err := w.admin.RetryQueue(w.ctx(), "account/jansen"); err != nil || r != c.retry {
+			if r, err := fx.admin.RetryQueue(fx.ctx(), "account/jansen"); err != nil || r != c.retry {
 				t.Errorf("%+v %v", r, err)
 			}
 		})
 	}
 }
 
-func TestALoginEventIsToldAndShown(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
-	w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
+func TestALoginEventIsRecordedAndShown(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	start := wire.LoginEvent{Login: "Jansen", Address: "192.0.2.10", NAS: "nas1", Session: "1"}
-	r, err := w.admin.SendLogin(w.ctx(), start)
+	r, err := fx.admin.SendLogin(fx.ctx(), start)
 	if err != nil || r != (wire.LoginResult{Login: "jansen", Online: true, Triggered: true, Queued: 1}) {
 		t.Fatalf("%+v %v", r, err)
 	}
-	if r, err = w.admin.SendLogin(w.ctx(), start); err != nil || !r.Duplicate || r.Triggered {
+	if r, err = fx.admin.SendLogin(fx.ctx(), start); err != nil || !r.Duplicate || r.Triggered {
 		t.Fatalf("%+v %v", r, err)
 	}
-	r, err = w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "jansen", Address: "198.51.100.1", NAS: "nas1", Session: "2"})
+	r, err = fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Address: "198.51.100.1", NAS: "nas1", Session: "2"})
 	if err != nil || !r.Debounced || r.Double != "session" {
 		t.Fatalf("%+v %v", r, err)
 	}
-	r, err = w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "nobody"})
+	r, err = fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "nobody"})
 	if err != nil || r != (wire.LoginResult{Login: "nobody", Unknown: true}) {
 		t.Fatalf("%+v %v", r, err)
 	}
 
-	if _, text := w.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_doubles_total{way="session"} 1`) {
+	if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_doubles_total{way="session"} 1`) {
 		t.Error("the double login was not counted")
 	}
-	p, err := w.admin.Login(w.ctx(), "jansen")
+	p, err := fx.admin.Login(fx.ctx(), "jansen")
 	if err != nil || !p.Online || len(p.Sessions) != 2 || p.Sessions[0].Address != "192.0.2.10" || p.Doubles == 0 {
 		t.Fatalf("%+v %v", p, err)
 	}
-	w.account("offline")
+	fx.addAccount("offline")
 	for _, e := range []string{"start", "stop"} {
-		if _, err := w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "offline", Event: e, NAS: "n", Session: "9"}); err != nil {
+		if _, err := fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "offline", Event: e, NAS: "n", Session: "9"}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	names := func(online, double bool) string {
 		var out []string
-		for _, p := range collect(t, w.admin.Logins(w.ctx(), online, double, client.Page{})) {
+		for _, p := range collect(t, fx.admin.Logins(fx.ctx(), online, double, client.Page{})) {
 			out = append(out, string(p.Login))
 		}
 		return strings.Join(out, " ")
@@ -97,48 +99,48 @@ func TestALoginEventIsToldAndShown(t *testing.T) {
 	if got := names(false, false) + "/" + names(true, false) + "/" + names(false, true); got != "jansen offline/jansen/jansen" {
 		t.Fatal(got)
 	}
-	if r, err = w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop", NAS: "nas1", Session: "2"}); err != nil || r.Queued != 1 || r.Triggered {
+	if r, err = fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop", NAS: "nas1", Session: "2"}); err != nil || r.Queued != 1 || r.Triggered {
 		t.Errorf("while one message waits he goes: %+v %v", r, err)
 	}
-	_, err = w.admin.Login(w.ctx(), "nobody")
+	_, err = fx.admin.Login(fx.ctx(), "nobody")
 	wantKind(t, err, mail.NotFound, "no login event")
 }
 
 // A program finds its mistake by the 422; FreeRADIUS would send the event for ever.
 func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
-	w := newTown(t)
-	tell := func(section, body string) (int, string) {
+	fx := newFixture(t)
+	post := func(section, body string) (int, string) {
 		r := httptest.NewRequest("POST", wire.Prefix+"/logins", strings.NewReader(body))
 		r.Header.Set("Content-Type", "application/json")
 		r.Header.Set("X-FreeRADIUS-Section", section)
 		rec := httptest.NewRecorder()
-		w.server.admin.ServeHTTP(rec, r)
+		fx.server.admin.ServeHTTP(rec, r)
 		return rec.Code, rec.Body.String()
 	}
-	const strange = `{"login":"jan jansen","event":"start","address":"","nas":"nas1","session":"s1"}`
-	if code, text := tell("", strange); code != 422 || !strings.Contains(text, `\"jan jansen\" contains invalid character`) {
+	const invalid = `{"login":"jan jansen","event":"start","address":"","nas":"nas1","session":"s1"}`
+	if code, text := post("", invalid); code != 422 || !strings.Contains(text, `\"jan jansen\" contains invalid character`) {
 		t.Errorf("a program is told %d %s", code, text)
 	}
-	if code, text := tell("accounting", strange); code != 200 || !strings.Contains(text, `"unknown":true`) {
+	if code, text := post("accounting", invalid); code != 200 || !strings.Contains(text, `"unknown":true`) {
 		t.Errorf("FreeRADIUS is told %d %s", code, text)
 	}
-	w.fail = mail.Fail(mail.Unavailable, "no leader")
-	if code, text := tell("accounting", `{"login":"jansen"}`); code != 503 {
+	fx.commandErr = mail.Fail(mail.Unavailable, "no leader")
+	if code, text := post("accounting", `{"login":"jansen"}`); code != 503 {
 		t.Errorf("what may succeed later: %d %s", code, text)
 	}
-	w.fail = nil
-	if _, text := w.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_events_total{outcome="refused",source="cli"} 2`) {
+	fx.commandErr = nil
+	if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_events_total{outcome="refused",source="cli"} 2`) {
 		t.Error("what was refused is not counted")
 	}
 }
 
 func TestTheAuditIsReadInBothDirections(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	const n = endpoint.PageSize + 20
-	if err := w.apply(func(m *spool.Txn) error {
+	if err := fx.apply(func(txn *spool.Txn) error {
 		for i := range n {
 			rec := directory.AuditRecord{By: fmt.Sprint("by", i%2), Action: "queue hold", Object: fmt.Sprint("o", i%3)}
-			if err := rec.Apply(m.Tx, m.Now); err != nil {
+			if err := rec.Apply(txn.Tx, txn.Now); err != nil {
 				return err
 			}
 		}
@@ -148,7 +150,7 @@ func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	}
 	seqs := func(f client.AuditFilter, p client.Page) []uint64 {
 		var out []uint64
-		for _, r := range collect(t, w.admin.Audit(w.ctx(), f, p)) {
+		for _, r := range collect(t, fx.admin.Audit(fx.ctx(), f, p)) {
 			out = append(out, r.Seq)
 		}
 		return out
@@ -163,9 +165,9 @@ func TestTheAuditIsReadInBothDirections(t *testing.T) {
 	if got := fmt.Sprint(seqs(client.AuditFilter{Oldest: true, By: "by1", Object: "o2", Action: "queue"}, client.Page{After: "3", Limit: 2})); got != "[6 12]" {
 		t.Fatal(got)
 	}
-	if err := w.apply(func(m *spool.Txn) error {
+	if err := fx.apply(func(txn *spool.Txn) error {
 		rec := directory.AuditRecord{By: "person/marloes", Action: "account set", Object: "account/jansen"}
-		return rec.Apply(m.Tx, m.Now)
+		return rec.Apply(txn.Tx, txn.Now)
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -178,15 +180,15 @@ func TestTheAuditIsReadInBothDirections(t *testing.T) {
 }
 
 func TestAListThatIsNotWholeEndsWithItsProblem(t *testing.T) {
-	w := newTown(t)
-	w.account("a")
-	w.account("c")
-	if err := w.apply(func(m *spool.Txn) error { return m.Tx.Set([]byte("A/b"), []byte{0xff}) }); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("a")
+	fx.addAccount("c")
+	if err := fx.apply(func(txn *spool.Txn) error { return txn.Tx.Set([]byte("A/b"), []byte{0xff}) }); err != nil {
 		t.Fatal(err)
 	}
 	var got []mail.Login
 	var last error
-	for a, err := range w.admin.Accounts(w.ctx(), client.Page{}) {
+	for a, err := range fx.admin.Accounts(fx.ctx(), client.Page{}) {
 		if err != nil {
 			last = err
 			break
@@ -200,13 +202,13 @@ func TestAListThatIsNotWholeEndsWithItsProblem(t *testing.T) {
 }
 
 func TestSourcesComeWithConfigurationForTheOtherSide(t *testing.T) {
-	w := newTown(t)
-	s, err := w.admin.Sources(w.ctx())
+	fx := newFixture(t)
+	s, err := fx.admin.Sources(fx.ctx())
 	if err != nil || len(s.Addresses) != 0 || len(s.Snippets) != 0 {
 		t.Fatal(s, err)
 	}
-	w.sources = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}
-	if s, err = w.admin.Sources(w.ctx()); err != nil {
+	fx.sources = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}
+	if s, err = fx.admin.Sources(fx.ctx()); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]string{"postfix": "192.0.2.1/32\tOK", "exchange": "New-ReceiveConnector", "microsoft365": "Set-HostedConnectionFilterPolicy",

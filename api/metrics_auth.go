@@ -9,10 +9,10 @@ import (
 
 // guardMetrics requires a token for the metrics while api.metrics_require_token is set.
 func (s *Server) guardMetrics(metrics http.Handler) http.Handler {
-	withToken := s.bearer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	withToken := s.requireToken(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := endpoint.CallerOf(r.Context())
 		if c.Account != "" || c.Partner != "" || c.Scope != endpoint.ScopeMetrics && !c.Scope.Allows(endpoint.ScopeRead) {
-			s.metrics.refused.WithLabelValues("scope").Inc()
+			s.metrics.rejected.WithLabelValues("scope").Inc()
 			endpoint.WriteProblem(w, http.StatusForbidden, mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account")
 			return
 		}

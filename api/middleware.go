@@ -22,13 +22,13 @@ func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
 			next(ctx)
 			return
 		}
-		need, _ := ctx.Operation().Metadata[endpoint.FreshnessMeta].(endpoint.Freshness)
+		freshness, _ := ctx.Operation().Metadata[endpoint.FreshnessMeta].(endpoint.Freshness)
 		stale, _ := ctx.Context().Value(endpoint.StaleKey{}).(bool)
-		if !stale && need != endpoint.AllowStale {
-			err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, need)
-			if err != nil && need == endpoint.UpToDate {
+		if !stale && freshness != endpoint.AllowStale {
+			err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, freshness)
+			if err != nil && freshness == endpoint.UpToDate {
 				ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
-				huma.WriteErr(a, ctx, http.StatusServiceUnavailable, s.notFresh(err, ctx.Method()))
+				huma.WriteErr(a, ctx, http.StatusServiceUnavailable, s.staleMessage(err, ctx.Method()))
 				return
 			}
 			if err != nil {
@@ -40,8 +40,8 @@ func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
 	}
 }
 
-// notFresh says why a call is not answered, and what to do.
-func (s *Server) notFresh(err error, method string) string {
+// staleMessage says why a call is not answered, and what to do.
+func (s *Server) staleMessage(err error, method string) string {
 	if method == http.MethodGet {
 		return fmt.Sprintf("node %s cannot confirm that its data is current: %v; use --stale (?%s=true) to read its local copy", s.deps.Name, err, wire.StaleParam)
 	}
@@ -52,29 +52,29 @@ func (s *Server) notFresh(err error, method string) string {
 func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		c := endpoint.CallerOf(ctx.Context())
-		if why := c.DenialReason(ctx.Operation()); why != "" {
+		if denial := c.DenialReason(ctx.Operation()); denial != "" {
 			reason := "scope"
 			if c.Account != "" && c.Scope.Allows(ctx.Operation().Metadata[endpoint.ScopeMeta].(endpoint.Scope)) {
 				reason = "account"
 			}
-			s.metrics.refused.WithLabelValues(reason).Inc()
-			huma.WriteErr(a, ctx, http.StatusForbidden, why)
+			s.metrics.rejected.WithLabelValues(reason).Inc()
+			huma.WriteErr(a, ctx, http.StatusForbidden, denial)
 			return
 		}
 		next(ctx)
 	}
 }
 
-// lostAccess reports whether a token no longer gives the rights that it gave to was. A read error is not a loss.
-func (s *Server) lostAccess(ctx context.Context, token string, was endpoint.Caller) bool {
-	now, err := s.callerBy(ctx, token)
+// hasLostAccess reports whether a token no longer gives the rights that it gave to was. A read error is not a loss.
+func (s *Server) hasLostAccess(ctx context.Context, token string, original endpoint.Caller) bool {
+	current, err := s.callerForToken(ctx, token)
 	if err == nil {
-		now, err = s.onBehalf(now, was.OnBehalfOf)
+		current, err = s.actOnBehalf(current, original.OnBehalfOf)
 	}
 	if err != nil {
 		return mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.NotFound
 	}
-	return now.Scope != was.Scope || now.Account != was.Account || now.Partner != was.Partner
+	return current.Scope != original.Scope || current.Account != original.Account || current.Partner != original.Partner
 }
 
 // checkAccount lets a call run that is about what the caller may see. It reads whose that is
@@ -82,11 +82,11 @@ func (s *Server) lostAccess(ctx context.Context, token string, was endpoint.Call
 func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
-			if err := s.mayAsk(c, ctx); err != nil {
+			if err := s.checkOwner(c, ctx); err != nil {
 				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
 				return
 			}
-			if err := s.noteLook(ctx.Context(), c, ctx.Operation()); err != nil {
+			if err := s.auditAccountView(ctx.Context(), c, ctx.Operation()); err != nil {
 				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
 				return
 			}
@@ -95,29 +95,29 @@ func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context))
 	}
 }
 
-// noteLook writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
+// auditAccountView writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
 // the list of a partner's customers tells of all of them: that is no look at one.
-func (s *Server) noteLook(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
+func (s *Server) auditAccountView(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
 	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.ViewedAccounts, c.Account) || op.Metadata[endpoint.NoViewAuditMeta] != nil {
 		return nil
 	}
-	if err := command.Do(ctx, s.deps.People, users.ViewAccount{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
+	if err := command.Do(ctx, s.deps.Users, users.ViewAccount{Digest: c.Session.Digest, Login: c.Account, By: c.Name}); err != nil {
 		return fmt.Errorf("cannot view account %s because the access cannot be recorded in the audit log: %w", c.Account, err)
 	}
 	return nil
 }
 
-func (s *Server) mayAsk(c endpoint.Caller, ctx huma.Context) error {
+func (s *Server) checkOwner(c endpoint.Caller, ctx huma.Context) error {
 	acct, err := s.deps.Node.Directory().Account(c.Account)
 	if acct == nil && err == nil { // a row that does not decode is one
-		s.metrics.refused.WithLabelValues("account").Inc()
+		s.metrics.rejected.WithLabelValues("account").Inc()
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is restricted to account %s, which does not exist", c.Name, c.Account))
 	}
 	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
 		return err
 	}
-	of, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.OwnerFunc)
-	login, err := of(s.deps.Node.Directory(), ctx)
+	ownerOf, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.OwnerFunc)
+	login, err := ownerOf(s.deps.Node.Directory(), ctx)
 	switch kind := mail.KindOf(err); {
 	case err != nil && kind != mail.Invalid && kind != mail.NotFound && kind != mail.Broken:
 		return err

@@ -13,18 +13,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// stall sells one thing in a town, as long as somebody has less.
-type stall struct{ w *town }
+// fakeShop sells one thing in a town, as long as somebody has less.
+type fakeShop struct{ fx *fixture }
 
-var _ accounts.Shop = stall{}
+var _ accounts.Shop = fakeShop{}
 
-func (stall) Offers() []wire.Offer {
+func (fakeShop) Offers() []wire.Offer {
 	return []wire.Offer{{Name: "More room", Price: "2.50", PriceNL: "2,50", Quota: 1 << 30, Plan: "paid"}}
 }
 
-func (s stall) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
-	s.w.links = append(s.w.links, offer+" "+price)
-	puts, err := s.w.PutAccounts(ctx, put)
+func (s fakeShop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
+	s.fx.links = append(s.fx.links, offer+" "+price)
+	puts, err := s.fx.PutAccounts(ctx, put)
 	if err == nil {
 		err = puts[0].Err()
 	}
@@ -32,59 +32,59 @@ func (s stall) Order(ctx context.Context, put directory.PutAccounts, offer, pric
 }
 
 // A customer orders at the price that he has seen, and nothing else changes.
-func TestACustomerOrdersAtThePriceThatHeHasSeen(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
-	run(t, w.admin.SetContact(w.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@jansen.example")), Locale: ptr("nl")}))
-	wantKind(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "1.00"}), mail.Conflict, "2.50; the order was not placed")
-	wantKind(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "Gold", Price: "1.00"}), mail.NotFound, "not offered")
-	run(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2,50"}))
-	a, err := w.admin.Account(w.ctx(), "jansen")
+func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@jansen.example")), Locale: ptr("nl")}))
+	wantKind(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "1.00"}), mail.Conflict, "2.50; the order was not placed")
+	wantKind(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "Gold", Price: "1.00"}), mail.NotFound, "not offered")
+	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2,50"}))
+	a, err := fx.admin.Account(fx.ctx(), "jansen")
 	if err != nil || a.Quota != 1<<30 || a.Plan != "paid" || a.Filtered || a.Contact != "kees@jansen.example" || a.Locale != "nl" || len(a.Addresses) != 1 {
 		t.Errorf("%+v %v", a, err)
 	}
-	offers, err := w.admin.Offers(w.ctx(), "jansen")
+	offers, err := fx.admin.Offers(fx.ctx(), "jansen")
 	if err != nil || len(offers) != 1 || !offers[0].Has {
 		t.Errorf("%+v %v", offers, err)
 	}
-	run(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"})) // pressed twice
-	if got := strings.Join(w.links, "; "); got != "More room 2,50" {
+	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"})) // pressed twice
+	if got := strings.Join(fx.links, "; "); got != "More room 2,50" {
 		t.Error("sold:", got)
 	}
 }
 
-// busyStall needs a while to sell something.
-type busyStall struct {
-	stall
-	takes time.Duration
+// slowShop needs a while to sell something.
+type slowShop struct {
+	fakeShop
+	delay time.Duration
 }
 
-func (s busyStall) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
-	if err := host.Sleep(ctx, s.takes); err != nil {
+func (s slowShop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
+	if err := host.Sleep(ctx, s.delay); err != nil {
 		return err
 	}
-	return s.stall.Order(ctx, put, offer, price)
+	return s.fakeShop.Order(ctx, put, offer, price)
 }
 
 // How long a caller may take to send a call says nothing of how long it may be at work.
 func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	t.Parallel()
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	c := testConfig()
 	c.ReadTimeout = 100 * time.Millisecond
-	w.server.cfg.Store(&c)
-	w.setDeps(func(d *Deps) { d.Shop = busyStall{stall{w}, 5500 * time.Millisecond} }) // huma gives a body five seconds
-	if err := w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
+	fx.server.cfg.Store(&c)
+	fx.setDeps(func(d *Deps) { d.Shop = slowShop{fakeShop{fx}, 5500 * time.Millisecond} }) // huma gives a body five seconds
+	if err := fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
 		t.Error(err)
 	}
-	w.setDeps(func(d *Deps) { d.Replica = slowly{&follower{}} })
-	if _, err := w.admin.Account(w.ctx(), "jansen"); err != nil {
+	fx.setDeps(func(d *Deps) { d.Replica = slowReplica{&fakeReplica{}} })
+	if _, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil {
 		t.Error(err)
 	}
 }
 
-// slowly hears of the other nodes after a while.
-type slowly struct{ *follower }
+// slowReplica hears of the other nodes after a while.
+type slowReplica struct{ *fakeReplica }
 
-func (slowly) CatchUp(ctx context.Context) error { return host.Sleep(ctx, time.Second) }
+func (slowReplica) CatchUp(ctx context.Context) error { return host.Sleep(ctx, time.Second) }

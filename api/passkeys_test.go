@@ -15,14 +15,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-const pagesURL = "https://mail.provider.example"
+const portalURL = "https://mail.provider.example"
 
-// withPasskeys says where the pages are, and gives the cluster a key.
-func (w *town) withPasskeys() {
-	w.t.Helper()
-	w.setDeps(func(d *Deps) { d.PagesURL = func() string { return pagesURL + "/" } })
-	w.must(nil, w.apply(func(m *spool.Txn) error {
-		_, err := policy.PutKey{Secret: []byte("0123456789abcdef0123456789abcdef")}.Apply(m.Tx, m.Now)
+// enablePasskeys says where the pages are, and gives the cluster a key.
+func (fx *fixture) enablePasskeys() {
+	fx.t.Helper()
+	fx.setDeps(func(d *Deps) { d.PortalURL = func() string { return portalURL + "/" } })
+	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
+		_, err := policy.PutKey{Secret: []byte("0123456789abcdef0123456789abcdef")}.Apply(txn.Tx, txn.Now)
 		return err
 	}))
 }
@@ -34,156 +34,158 @@ type device struct {
 }
 
 // addPasskey makes one for who is logged in.
-func (w *town) addPasskey(c *client.Client, name string) (device, error) {
-	w.t.Helper()
-	q, err := c.NewPasskey(w.ctx())
-	w.must(nil, err)
-	d := device{harness.NewPasskey(pagesURL, q.Host), q.User}
-	return d, c.PutPasskey(w.ctx(), d.begin(name, q.Challenge))
+func (fx *fixture) addPasskey(c *client.Client, name string) (device, error) {
+	fx.t.Helper()
+	q, err := c.NewPasskey(fx.ctx())
+	fx.must(nil, err)
+	d := device{harness.NewPasskey(portalURL, q.Host), q.User}
+	return d, c.PutPasskey(fx.ctx(), d.register(name, q.Challenge))
 }
 
-func (d device) begin(name string, question []byte) wire.PutPasskey {
+func (d device) register(name string, challenge []byte) wire.PutPasskey {
 	p := wire.PutPasskey{Name: name}
-	p.ClientData, p.Authenticator, p.Key = d.Begin(question)
+	p.ClientData, p.Authenticator, p.Key = d.Begin(challenge)
 	return p
 }
 
-func (d device) answer(question []byte) wire.LogIn {
+func (d device) assert(challenge []byte) wire.LogIn {
 	a := &wire.PasskeyAnswer{ID: d.ID, User: d.user}
-	a.ClientData, a.Authenticator, a.Signature = d.Answer(question)
+	a.ClientData, a.Authenticator, a.Signature = d.Answer(challenge)
 	return wire.LogIn{Passkey: a}
 }
 
-// logsIn asks for a question and answers it.
-func (w *town) logsIn(d device) (*client.Client, error) {
-	w.t.Helper()
-	q, err := w.as("").AskPasskey(w.ctx())
-	w.must(nil, err)
-	in, err := w.as("").LogIn(w.ctx(), d.answer(q.Challenge))
-	return w.as(in.Token), err
+// logInWithPasskey asks for a question and answers it.
+func (fx *fixture) logInWithPasskey(d device) (*client.Client, error) {
+	fx.t.Helper()
+	q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+	fx.must(nil, err)
+	in, err := fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge))
+	return fx.clientWithToken(in.Token), err
 }
 
 func TestWhoHasAPasskeyNeedsNeitherPasswordNorCode(t *testing.T) {
-	w := newTown(t)
-	w.withPasskeys()
-	w.person("marloes", "operator")
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.enablePasskeys()
+	fx.addUser("marloes", "operator")
+	fx.addAccount("jansen")
 	for name, password := range map[string]string{"marloes": longPassword, "jansen": "jansenjansen"} {
-		s := w.logIn(name, password)
-		w.must(s.PutFactor(w.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
-		d, err := w.addPasskey(s, " my  telephone ")
-		w.must(nil, err)
-		in, err := w.logsIn(d)
-		w.must(nil, err)
-		if me, err := in.Me(w.ctx()); err != nil || !strings.HasSuffix(me.Name, "/"+name) {
+		s := fx.logIn(name, password)
+		fx.must(s.PutFactor(fx.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
+		d, err := fx.addPasskey(s, " my  telephone ")
+		fx.must(nil, err)
+		in, err := fx.logInWithPasskey(d)
+		fx.must(nil, err)
+		if me, err := in.Me(fx.ctx()); err != nil || !strings.HasSuffix(me.Name, "/"+name) {
 			t.Errorf("%s is %+v, %v", name, me, err)
 		}
-		all := collect(t, in.OwnPasskeys(w.ctx()))
+		all := collect(t, in.OwnPasskeys(fx.ctx()))
 		if len(all) != 1 || all[0].Name != "my telephone" || all[0].Used.IsZero() {
 			t.Fatalf("%s has %+v", name, all)
 		}
-		wantKind(t, w.as("").PutPasskey(w.ctx(), wire.PutPasskey{}), mail.Denied, "")
-		w.must(nil, in.RemovePasskey(w.ctx(), all[0].ID))
-		wantKind(t, s.RemovePasskey(w.ctx(), all[0].ID), mail.NotFound, "")
-		_, err = w.logsIn(d)
+		wantKind(t, fx.clientWithToken("").PutPasskey(fx.ctx(), wire.PutPasskey{}), mail.Denied, "")
+		fx.must(nil, in.RemovePasskey(fx.ctx(), all[0].ID))
+		wantKind(t, s.RemovePasskey(fx.ctx(), all[0].ID), mail.NotFound, "")
+		_, err = fx.logInWithPasskey(d)
 		wantKind(t, err, mail.Denied, "")
 	}
 }
 
-func TestAnAnswerIsGoodOnceAndForItsQuestion(t *testing.T) {
-	w := newTown(t)
-	w.withPasskeys()
-	w.person("marloes", "operator")
-	w.person("pieter", "operator")
-	marloes, pieter := w.logIn("marloes", longPassword), w.logIn("pieter", longPassword)
-	d, err := w.addPasskey(marloes, "telephone")
-	w.must(nil, err)
+func TestAnAssertionIsValidOnceAndForItsChallenge(t *testing.T) {
+	fx := newFixture(t)
+	fx.enablePasskeys()
+	fx.addUser("marloes", "operator")
+	fx.addUser("pieter", "operator")
+	marloes, pieter := fx.logIn("marloes", longPassword), fx.logIn("pieter", longPassword)
+	d, err := fx.addPasskey(marloes, "telephone")
+	fx.must(nil, err)
 
-	ask := func() []byte {
-		q, err := w.as("").AskPasskey(w.ctx())
-		w.must(nil, err)
+	newChallenge := func() []byte {
+		q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+		fx.must(nil, err)
 		return q.Challenge
 	}
-	once := d.answer(ask())
-	w.must(w.as("").LogIn(w.ctx(), once))
-	_, err = w.as("").LogIn(w.ctx(), once)
+	once := d.assert(newChallenge())
+	fx.must(fx.clientWithToken("").LogIn(fx.ctx(), once))
+	_, err = fx.clientWithToken("").LogIn(fx.ctx(), once)
 	wantKind(t, err, mail.Denied, "")
-	_, err = w.as("").LogIn(w.ctx(), d.answer([]byte("a question that nobody has asked")))
+	_, err = fx.clientWithToken("").LogIn(fx.ctx(), d.assert([]byte("a question that nobody has asked")))
 	wantKind(t, err, mail.Denied, "")
 	other := d
 	other.user = []byte("pieter")
-	_, err = w.as("").LogIn(w.ctx(), other.answer(ask()))
+	_, err = fx.clientWithToken("").LogIn(fx.ctx(), other.assert(newChallenge()))
 	wantKind(t, err, mail.Denied, "")
 
 	// What one is asked about a new passkey is no question for another, nor for a log-in.
-	q, err := marloes.NewPasskey(w.ctx())
-	w.must(nil, err)
+	q, err := marloes.NewPasskey(fx.ctx())
+	fx.must(nil, err)
 	if len(q.Have) != 1 || string(q.Have[0]) != string(d.ID) {
 		t.Errorf("the browser does not hear which she has: %x", q.Have)
 	}
-	wantKind(t, pieter.PutPasskey(w.ctx(), device{harness.NewPasskey(pagesURL, q.Host), nil}.begin("hers", q.Challenge)), mail.Denied, "")
-	_, err = w.as("").LogIn(w.ctx(), d.answer(q.Challenge))
+	wantKind(t, pieter.PutPasskey(fx.ctx(), device{harness.NewPasskey(portalURL, q.Host), nil}.register("hers", q.Challenge)), mail.Denied, "")
+	_, err = fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge))
 	wantKind(t, err, mail.Denied, "")
-	wantKind(t, marloes.PutPasskey(w.ctx(), d.begin("again", q.Challenge)), mail.Exists, "")
-	wantKind(t, marloes.PutPasskey(w.ctx(), d.begin(" ", q.Challenge)), mail.Invalid, "")
+	wantKind(t, marloes.PutPasskey(fx.ctx(), d.register("again", q.Challenge)), mail.Exists, "")
+	wantKind(t, marloes.PutPasskey(fx.ctx(), d.register(" ", q.Challenge)), mail.Invalid, "")
 }
 
-func TestWhatKeepsSomebodyOutKeepsHisPasskeyOut(t *testing.T) {
+func TestAPasskeyDoesNotBypassRevokedAccess(t *testing.T) {
 	yes, gone := true, "moved away"
-	for name, change := range map[string]func(w *town){
-		"closed":  func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Closed: &yes})) },
-		"removed": func(w *town) { run(t, w.admin.RemovePerson(w.ctx(), "marloes", "")) },
-		"lost":    func(w *town) { run(t, w.admin.DropPasskeys(w.ctx(), "person/marloes", "", "stolen")) },
-		"no site": func(w *town) {
-			w.setDeps(func(d *Deps) { d.PagesURL = func() string { return "https://192.0.2.1" } })
+	for name, change := range map[string]func(fx *fixture){
+		"closed":  func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Closed: &yes})) },
+		"removed": func(fx *fixture) { noError(t, fx.admin.RemovePerson(fx.ctx(), "marloes", "")) },
+		"lost":    func(fx *fixture) { noError(t, fx.admin.DropPasskeys(fx.ctx(), "person/marloes", "", "stolen")) },
+		"no site": func(fx *fixture) {
+			fx.setDeps(func(d *Deps) { d.PortalURL = func() string { return "https://192.0.2.1" } })
 		},
-		"the customer": func(w *town) { w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Inactive: &gone})) },
+		"the customer": func(fx *fixture) {
+			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: &gone}))
+		},
 	} {
-		w := newTown(t)
-		w.withPasskeys()
-		who, password := "marloes", longPassword
-		if w.person(who, "operator"); name == "the customer" {
-			who, password = "jansen", "jansenjansen"
-			w.account("jansen")
+		fx := newFixture(t)
+		fx.enablePasskeys()
+		login, password := "marloes", longPassword
+		if fx.addUser(login, "operator"); name == "the customer" {
+			login, password = "jansen", "jansenjansen"
+			fx.addAccount("jansen")
 		}
-		d, err := w.addPasskey(w.logIn(who, password), "telephone")
-		w.must(nil, err)
-		q, err := w.as("").AskPasskey(w.ctx())
-		w.must(nil, err)
-		change(w)
-		if _, err := w.as("").LogIn(w.ctx(), d.answer(q.Challenge)); err == nil {
+		d, err := fx.addPasskey(fx.logIn(login, password), "telephone")
+		fx.must(nil, err)
+		q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+		fx.must(nil, err)
+		change(fx)
+		if _, err := fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge)); err == nil {
 			t.Errorf("%s: she gets in", name)
 		}
 	}
 }
 
 func TestAPasskeyIsBothFactorsWhereTheyAreNeeded(t *testing.T) {
-	w := newTown(t)
-	w.withPasskeys()
-	w.person("marloes", "operator")
-	d, err := w.addPasskey(w.logIn("marloes", longPassword), "telephone")
-	w.must(nil, err)
-	w.setDeps(func(d *Deps) { d.NeedFactor = func() bool { return true } })
-	by := map[string]*client.Client{"password": w.logIn("marloes", longPassword)}
-	by["passkey"], err = w.logsIn(d)
-	w.must(nil, err)
+	fx := newFixture(t)
+	fx.enablePasskeys()
+	fx.addUser("marloes", "operator")
+	d, err := fx.addPasskey(fx.logIn("marloes", longPassword), "telephone")
+	fx.must(nil, err)
+	fx.setDeps(func(d *Deps) { d.Require2FA = func() bool { return true } })
+	by := map[string]*client.Client{"password": fx.logIn("marloes", longPassword)}
+	by["passkey"], err = fx.logInWithPasskey(d)
+	fx.must(nil, err)
 	for how, c := range by {
-		if me, err := c.Me(w.ctx()); err != nil || me.Need != (how == "password") {
+		if me, err := c.Me(fx.ctx()); err != nil || me.Need != (how == "password") {
 			t.Errorf("by %s: %+v, %v", how, me, err)
 		}
 	}
 }
 
 func TestAnOldLogInAddsNoPasskey(t *testing.T) {
-	w := newTown(t)
-	w.withPasskeys()
-	w.person("marloes", "operator")
-	s := w.logIn("marloes", longPassword)
-	d, err := w.addPasskey(s, "telephone")
-	w.must(nil, err)
-	w.ahead += time.Hour
-	_, err = w.addPasskey(s, "tablet")
+	fx := newFixture(t)
+	fx.enablePasskeys()
+	fx.addUser("marloes", "operator")
+	s := fx.logIn("marloes", longPassword)
+	d, err := fx.addPasskey(s, "telephone")
+	fx.must(nil, err)
+	fx.clockOffset += time.Hour
+	_, err = fx.addPasskey(s, "tablet")
 	wantKind(t, err, mail.Denied, "")
 	id := users.PasskeyDigest(d.ID)
-	wantKind(t, s.RemovePasskey(w.ctx(), hex.EncodeToString(id[:])), mail.Denied, "")
+	wantKind(t, s.RemovePasskey(fx.ctx(), hex.EncodeToString(id[:])), mail.Denied, "")
 }

@@ -9,24 +9,24 @@ import (
 	"bsmtpd/mail"
 )
 
-func (w *town) hashOf(who string) string {
-	w.t.Helper()
-	c, err := relay.ParseClient(who)
+func (fx *fixture) hashOf(name string) string {
+	fx.t.Helper()
+	c, err := relay.ParseClient(name)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	s, err := w.Secrets().Secret(c)
+	s, err := fx.Secrets().Secret(c)
 	if err != nil || s == nil {
 		return ""
 	}
 	return string(s.Hash)
 }
 
-func TestPasswordsAreSetAndNotTold(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+func TestPasswordsAreSetAndNotReturned(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	set := func(p wire.SetPassword) (string, error) {
-		out, err := w.admin.SetPassword(w.ctx(), "jansen", "", p)
+		out, err := fx.admin.SetPassword(fx.ctx(), "jansen", "", p)
 		return out.Secret, err
 	}
 	for _, c := range []struct {
@@ -43,19 +43,19 @@ func TestPasswordsAreSetAndNotTold(t *testing.T) {
 			t.Errorf("%+v: %v; want %q", c.p, err, c.want)
 		}
 	}
-	if secret, err := set(wire.SetPassword{Password: "een goed wachtwoord"}); secret != "" || err != nil || w.hashOf("jansen") == "" {
+	if secret, err := set(wire.SetPassword{Password: "een goed wachtwoord"}); secret != "" || err != nil || fx.hashOf("jansen") == "" {
 		t.Errorf("a chosen password came back as %q, %v", secret, err)
 	}
-	if secret, err := set(wire.SetPassword{Hash: "{PLAIN}oud wachtwoord"}); secret != "" || err != nil || strings.Contains(w.hashOf("jansen"), "oud") {
-		t.Errorf("a password in clear is kept so: %s, %v", w.hashOf("jansen"), err)
+	if secret, err := set(wire.SetPassword{Hash: "{PLAIN}oud wachtwoord"}); secret != "" || err != nil || strings.Contains(fx.hashOf("jansen"), "oud") {
+		t.Errorf("a password in clear is kept so: %s, %v", fx.hashOf("jansen"), err)
 	}
 	if secret, err := set(wire.SetPassword{}); len(secret) < 20 || err != nil {
 		t.Errorf("none was made up: %q, %v", secret, err)
 	}
-	if _, err := w.admin.SetPassword(w.ctx(), "jansen", "exchange", wire.SetPassword{Password: "een goed wachtwoord"}); mail.KindOf(err) != mail.Invalid {
+	if _, err := fx.admin.SetPassword(fx.ctx(), "jansen", "exchange", wire.SetPassword{Password: "een goed wachtwoord"}); mail.KindOf(err) != mail.Invalid {
 		t.Errorf("somebody chose the secret of a sending account: %v", err)
 	}
-	if _, err := w.admin.SetPassword(w.ctx(), "nobody", "", wire.SetPassword{}); mail.KindOf(err) != mail.NotFound {
+	if _, err := fx.admin.SetPassword(fx.ctx(), "nobody", "", wire.SetPassword{}); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("for an account that is not there: %v", err)
 	}
 }
@@ -71,12 +71,12 @@ func TestPasswordFilesOfOtherSystems(t *testing.T) {
 			`f:2: nobody: there is no account nobody|f:3: missing colon between login and hash|f:4: jan sen: login "jan sen" contains|f:5: not a recognized hash`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newTown(t)
-			w.account("jansen")
+			fx := newFixture(t)
+			fx.addAccount("jansen")
 			var errs []string
-			p, err := w.admin.ImportPasswords(w.ctx(), strings.NewReader(c.file), "f", false, func(p wire.Progress) { errs = append(errs, p.Errors...) })
-			if err != nil || p.Created != 1 || w.hashOf("jansen") != hash {
-				t.Errorf("%+v, %v; jansen has %q", p, err, w.hashOf("jansen"))
+			p, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader(c.file), "f", false, func(p wire.Progress) { errs = append(errs, p.Errors...) })
+			if err != nil || p.Created != 1 || fx.hashOf("jansen") != hash {
+				t.Errorf("%+v, %v; jansen has %q", p, err, fx.hashOf("jansen"))
 			}
 			want := strings.Split(c.errors, "|")
 			if c.errors == "" {
@@ -92,8 +92,8 @@ func TestPasswordFilesOfOtherSystems(t *testing.T) {
 			}
 		})
 	}
-	w := newTown(t)
-	if _, err := w.admin.ImportPasswords(w.ctx(), strings.NewReader("jansen\ndevries\n"), "f", false, func(wire.Progress) {}); err == nil || !strings.Contains(err.Error(), "LOGIN:HASH") {
+	fx := newFixture(t)
+	if _, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader("jansen\ndevries\n"), "f", false, func(wire.Progress) {}); err == nil || !strings.Contains(err.Error(), "LOGIN:HASH") {
 		t.Errorf("a list of names: %v", err)
 	}
 }

@@ -14,27 +14,27 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// partnerTown has the account jansen, and returns a client of its partner.
-func partnerTown(t *testing.T) (*town, *client.Client) {
-	w := newTown(t)
-	w.account("jansen")
-	w.person("acme", "partner")
-	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
-	return w, w.logIn("acme", longPassword).For("jansen")
+// newPartnerFixture has the account jansen, and returns a client of its partner.
+func newPartnerFixture(t *testing.T) (*fixture, *client.Client) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("acme", "partner")
+	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
+	return fx, fx.logIn("acme", longPassword).For("jansen")
 }
 
 func TestPartnerCannotReachMailInTheMailbox(t *testing.T) {
-	w, partner := partnerTown(t)
-	ctx, text := w.ctx(), "Subject: private\r\n\r\ntext\r\n"
-	queued, stored, removed := w.postText("account/jansen", text), w.postText("mailbox/jansen", text), w.postText("mailbox/jansen", text)
-	w.must(w.admin.Act(ctx, wire.Action{Action: "remove", IDs: []string{removed}}, nil))
-	customer := w.logIn("jansen", "jansenjansen")
+	fx, partner := newPartnerFixture(t)
+	ctx, text := fx.ctx(), "Subject: private\r\n\r\ntext\r\n"
+	queued, stored, removed := fx.enqueueBody("account/jansen", text), fx.enqueueBody("mailbox/jansen", text), fx.enqueueBody("mailbox/jansen", text)
+	fx.must(fx.admin.Act(ctx, wire.Action{Action: "remove", IDs: []string{removed}}, nil))
+	customer := fx.logIn("jansen", "jansenjansen")
 
-	run(t, partner.Body(ctx, io.Discard, queued, false))
+	noError(t, partner.Body(ctx, io.Discard, queued, false))
 	for _, id := range []string{stored, removed} {
-		run(t, customer.Body(ctx, io.Discard, id, false))
+		noError(t, customer.Body(ctx, io.Discard, id, false))
 		for _, err := range []error{
-			second(partner.Message(ctx, id)),
+			errOf(partner.Message(ctx, id)),
 			partner.Body(ctx, io.Discard, id, false),
 			partner.Body(ctx, io.Discard, id, true),
 			partner.TeachMessage(ctx, id, client.Lesson{As: wire.Spam}),
@@ -68,32 +68,32 @@ func TestPartnerCannotReachMailInTheMailbox(t *testing.T) {
 }
 
 func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
-	w, partner := partnerTown(t)
-	ctx := w.ctx()
-	w.must(w.admin.SetFeed(ctx, "jansen", true))
+	fx, partner := newPartnerFixture(t)
+	ctx := fx.ctx()
+	fx.must(fx.admin.SetFeed(ctx, "jansen", true))
 	arrive := func(to mail.Address) (id mail.ID) {
-		run(t, w.apply(func(m *spool.Txn) error {
-			id = m.NewID()
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			id = txn.NewID()
 			a := history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{to}, Client: netip.MustParseAddr("192.0.2.1")}
-			if _, err := events.Publish(m.Tx, m.Now, events.GlobalState{}, "jansen", events.FromAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {
+			if _, err := events.Publish(txn.Tx, txn.Now, events.GlobalState{}, "jansen", events.FromAttempt(history.AttemptID{ID: id}, &a, 0)); err != nil {
 				return err
 			}
-			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: id}
-			return past.RecordArrival(id, &a)
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
+			return historyWriter.RecordArrival(id, &a)
 		}))
 		return id
 	}
-	began := w.Now().Std()
+	start := fx.Now().Std()
 	queued, stored := arrive("info@jansen.example").String(), arrive("jansen@provider.example").String()
 	header := wire.HeaderFields{Summary: []string{}, Received: []string{
-		"from x ([192.0.2.1]) by mx.else.example for <jansen@provider.example>; " + began.Format(time.RFC1123Z)}}
+		"from x ([192.0.2.1]) by mx.else.example for <jansen@provider.example>; " + start.Format(time.RFC1123Z)}}
 
 	for _, c := range []struct {
 		name   string
 		client *client.Client
 		sees   bool
 		newest string
-	}{{"partner", partner, false, queued}, {"customer", w.logIn("jansen", "jansenjansen"), true, stored}} {
+	}{{"partner", partner, false, queued}, {"customer", fx.logIn("jansen", "jansenjansen"), true, stored}} {
 		if rows := collect(t, c.client.History(ctx, wire.HistoryFilter{}, client.Page{Limit: 1})); len(rows) != 1 || rows[0].ID != c.newest {
 			t.Errorf("%s: the history begins with %+v, want %s", c.name, rows, c.newest)
 		}
@@ -112,24 +112,24 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 
 // A partner can change the filter settings, and could so divert the mailbox's mail to the quarantine.
 func TestPartnerCannotReachQuarantinedMailForTheMailbox(t *testing.T) {
-	w, partner := partnerTown(t)
-	ctx, text := w.ctx(), "Subject: private\r\n\r\ntext\r\n"
-	pushed := w.post("quarantine/jansen", "anna@example.net", "info@jansen.example", text)
-	private := w.post("quarantine/jansen", "anna@example.net", "jansen@provider.example", text)
-	w.post("quarantine/jansen", "anna@example.net", "info@removed.example", text)
-	w.must(w.logIn("jansen", "jansenjansen").Quarantined(ctx, private))
+	fx, partner := newPartnerFixture(t)
+	ctx, text := fx.ctx(), "Subject: private\r\n\r\ntext\r\n"
+	pushed := fx.enqueueMessage("quarantine/jansen", "anna@example.net", "info@jansen.example", text)
+	private := fx.enqueueMessage("quarantine/jansen", "anna@example.net", "jansen@provider.example", text)
+	fx.enqueueMessage("quarantine/jansen", "anna@example.net", "info@removed.example", text)
+	fx.must(fx.logIn("jansen", "jansenjansen").Quarantined(ctx, private))
 
 	for _, state := range []string{wire.StateQuarantine, wire.StateTrash} {
 		if rows := collect(t, partner.Messages(ctx, wire.Filter{State: state}, client.Page{})); len(rows) != 1 || rows[0].QueueID != pushed {
 			t.Errorf("%s: the partner lists %+v, want only %s", state, rows, pushed)
 		}
-		run(t, partner.Body(ctx, io.Discard, pushed, true))
+		noError(t, partner.Body(ctx, io.Discard, pushed, true))
 		wantKind(t, partner.Body(ctx, io.Discard, private, true), mail.NotFound, "is not in the queue")
 		if state == wire.StateQuarantine {
 			if p, err := partner.ActOnQuarantine(ctx, wire.Action{Action: "remove", All: true}, nil); err != nil || p.Done != 1 {
 				t.Errorf("the partner removes %+v, %v", p, err)
 			}
-			w.must(w.admin.ActOnQuarantine(ctx, wire.Action{Action: "remove", IDs: []string{private}}, nil))
+			fx.must(fx.admin.ActOnQuarantine(ctx, wire.Action{Action: "remove", IDs: []string{private}}, nil))
 		}
 	}
 }

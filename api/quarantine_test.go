@@ -19,98 +19,98 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// suspect brings a message that the filter keeps from an account; the ID.
-func (w *town) suspect(login, why string, to ...mail.Address) string {
-	w.t.Helper()
-	return w.keep(login, policy.Summary{Verdict: policy.Quarantine, Score: 7.5, Node: "n2", Reason: why}, to...)
+// quarantineSpam brings a message that the filter keeps from an account; the ID.
+func (fx *fixture) quarantineSpam(login, reason string, to ...mail.Address) string {
+	fx.t.Helper()
+	return fx.quarantine(login, policy.Summary{Verdict: policy.Quarantine, Score: 7.5, Node: "n2", Reason: reason}, to...)
 }
 
-// keep does so with what the filter has found; nothing: its field is not there.
-func (w *town) keep(login string, sum policy.Summary, to ...mail.Address) string {
-	w.t.Helper()
+// quarantine does so with what the filter has found; nothing: its field is not there.
+func (fx *fixture) quarantine(login string, sum policy.Summary, to ...mail.Address) string {
+	fx.t.Helper()
 	text := "From: =?utf-8?q?Fl=C3=B3ra?= <flora@else.example>\r\nSubject: You have won\r\nMessage-ID: <1@else.example>\r\n" +
 		"Content-Type: text/html\r\n\r\n<style>x</style><p>Dear <b>winner</b>,</p>\r\n"
 	if sum.Node == "" { // a stranger has written one
 		text = policy.SummaryHeader + ": verdict=quarantine; score=1.0; apart=file;\r\n\tkey=1; sig=x\r\n" + text
 	}
-	if _, err := w.Policy().Keys(); err != nil {
-		w.t.Fatal(err)
+	if _, err := fx.Policy().Keys(); err != nil {
+		fx.t.Fatal(err)
 	}
 	var out spool.EnqueueResult
-	w.must(nil, w.apply(func(m *spool.Txn) (err error) {
-		keys, _ := policy.Reader{R: m.Tx}.Keys()
+	fx.must(nil, fx.apply(func(txn *spool.Txn) (err error) {
+		keys, _ := policy.Reader{R: txn.Tx}.Keys()
 		if len(keys) == 0 {
-			if _, err := (policy.PutKey{Secret: bytes.Repeat([]byte("k"), 32)}).Apply(m.Tx, m.Now); err != nil {
+			if _, err := (policy.PutKey{Secret: bytes.Repeat([]byte("k"), 32)}).Apply(txn.Tx, txn.Now); err != nil {
 				return err
 			}
-			keys, _ = policy.Reader{R: m.Tx}.Keys()
+			keys, _ = policy.Reader{R: txn.Tx}.Keys()
 		}
-		sum.At = m.Now
+		sum.At = txn.Now
 		line := sum.Header(keys[0], policy.Identity{MessageID: "<1@else.example>"})
 		if sum.Node == "" {
 			line = ""
 		}
 		a := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "flora@else.example"}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(mail.Login(login))}}},
-			Copies: []spool.Copy{{PrependHeaders: "X-Before: 1\r\n" + line + policy.SpamFlag + "X-Behind: 2\r\n", Expires: m.Now.Add(14 * 24 * time.Hour), QuarantineLimit: 1 << 20}}}
+			Copies: []spool.Copy{{PrependHeaders: "X-Before: 1\r\n" + line + policy.SpamFlag + "X-Behind: 2\r\n", Expires: txn.Now.Add(14 * 24 * time.Hour), QuarantineLimit: 1 << 20}}}
 		for _, a1 := range to {
 			a.Enqueue.Targets[0].To = append(a.Enqueue.Targets[0].To, mail.Recipient{Address: a1})
 		}
-		out, err = m.EnqueueFiltered(a, []byte(text))
+		out, err = txn.EnqueueFiltered(a, []byte(text))
 		return err
 	}))
 	if out.ID == 0 {
-		w.t.Fatalf("it was refused: %+v", out)
+		fx.t.Fatalf("it was refused: %+v", out)
 	}
 	return out.ID.String()
 }
 
 func TestMailInQuarantineIsShownToWhoAsksForIt(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
-	waits := w.mail("account/jansen", "friend@else.example", "x@jansen.example", 100, 0)
-	id := w.suspect("jansen", "looks like an advertisement (7.5)", "x@jansen.example", "jansen@provider.example")
-	w.suspect("piet", "", "x@piet.example")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
+	queued := fx.enqueue("account/jansen", "friend@else.example", "x@jansen.example", 100, 0)
+	id := fx.quarantineSpam("jansen", "looks like an advertisement (7.5)", "x@jansen.example", "jansen@provider.example")
+	fx.quarantineSpam("piet", "", "x@piet.example")
 	for _, f := range []wire.Filter{{}, {Account: "jansen"}, {Domain: "jansen.example"}, {State: "deferred"}} {
-		if got := collect(t, w.admin.Messages(w.ctx(), f, client.Page{})); len(got) != 1 || got[0].QueueID != waits {
+		if got := collect(t, fx.admin.Messages(fx.ctx(), f, client.Page{})); len(got) != 1 || got[0].QueueID != queued {
 			t.Errorf("%+v finds %+v", f, got)
 		}
 	}
 	for _, f := range []wire.Filter{{State: "quarantine", Account: "jansen"}, {Queue: "quarantine/jansen"}, {State: "quarantine", Domain: "jansen.example"}} {
-		if got := collect(t, w.admin.Messages(w.ctx(), f, client.Page{})); len(got) != 1 || got[0].QueueID != id || got[0].QueueName != "quarantine" {
+		if got := collect(t, fx.admin.Messages(fx.ctx(), f, client.Page{})); len(got) != 1 || got[0].QueueID != id || got[0].QueueName != "quarantine" {
 			t.Errorf("%+v finds %+v", f, got)
 		}
 	}
-	if got := collect(t, w.admin.Queues(w.ctx(), true, true, client.Page{})); len(got) != 1 || got[0].Queue != "account/jansen" {
+	if got := collect(t, fx.admin.Queues(fx.ctx(), true, true, client.Page{})); len(got) != 1 || got[0].Queue != "account/jansen" {
 		t.Errorf("queues: %+v", got)
 	}
-	if got := collect(t, w.admin.QueuesIn(w.ctx(), "quarantine", true, false, client.Page{})); len(got) != 2 || got[0].Queue != "quarantine/jansen" || got[0].QuotaBytes != 0 {
+	if got := collect(t, fx.admin.QueuesIn(fx.ctx(), "quarantine", true, false, client.Page{})); len(got) != 2 || got[0].Queue != "quarantine/jansen" || got[0].QuotaBytes != 0 {
 		t.Errorf("quarantines: %+v", got)
 	}
-	if s, err := w.admin.Status(w.ctx()); err != nil || s.Messages != 1 {
+	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.Messages != 1 {
 		t.Errorf("the status counts %d, %v", s.Messages, err)
 	}
 
-	all := collect(t, w.admin.Quarantine(w.ctx(), wire.Filter{}, client.Page{}))
+	all := collect(t, fx.admin.Quarantine(fx.ctx(), wire.Filter{}, client.Page{}))
 	if len(all) != 2 || all[0].QueueID != id || all[0].Reason != "looks like an advertisement [7.5]" || all[0].Score != 7.5 || all[0].Verdict != "quarantine" || all[0].Words != "" {
 		t.Errorf("in quarantine: %+v", all)
 	}
-	if rest := collect(t, w.admin.Quarantine(w.ctx(), wire.Filter{}, client.Page{After: "quarantine/jansen:" + id})); len(rest) != 1 || rest[0].Account != "piet" {
+	if rest := collect(t, fx.admin.Quarantine(fx.ctx(), wire.Filter{}, client.Page{After: "quarantine/jansen:" + id})); len(rest) != 1 || rest[0].Account != "piet" {
 		t.Errorf("behind the first: %+v", rest)
 	}
-	one, err := w.admin.Quarantined(w.ctx(), id)
+	one, err := fx.admin.Quarantined(fx.ctx(), id)
 	if err != nil || len(one) != 1 || one[0].Subject != "You have won" || one[0].From != "Flóra <flora@else.example>" || one[0].Words != "Dear winner," || len(one[0].Recipients) != 2 {
 		t.Errorf("it is %+v, %v", one, err)
 	}
-	_, err = w.admin.Quarantined(w.ctx(), waits)
+	_, err = fx.admin.Quarantined(fx.ctx(), queued)
 	wantKind(t, err, mail.NotFound, "is not in quarantine")
-	if e, err := w.admin.Explain(w.ctx(), "jansen", false, false); err != nil || !strings.Contains(w.found(e, "quarantine"), "1 message in quarantine") {
+	if e, err := fx.admin.Explain(fx.ctx(), "jansen", false, false); err != nil || !strings.Contains(fx.checkText(e, "quarantine"), "1 message in quarantine") {
 		t.Errorf("the explanation does not tell of it: %+v, %v", e.Checks, err)
 	}
 }
 
-func (w *town) found(e wire.Explain, name string) string {
+func (fx *fixture) checkText(e wire.Explain, name string) string {
 	for _, c := range e.Checks {
 		if c.Name == name {
 			return c.Found
@@ -120,47 +120,47 @@ func (w *town) found(e wire.Explain, name string) string {
 }
 
 func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	id := w.suspect("jansen", "a prize", "x@jansen.example", "jansen@provider.example")
-	other := w.suspect("jansen", "a prize", "x@jansen.example")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	id := fx.quarantineSpam("jansen", "a prize", "x@jansen.example", "jansen@provider.example")
+	other := fx.quarantineSpam("jansen", "a prize", "x@jansen.example")
 	release := func(a wire.Action) wire.Progress {
 		t.Helper()
 		a.Action = "release"
-		p, err := w.admin.ActOnQuarantine(w.ctx(), a, nil)
-		run(t, err)
+		p, err := fx.admin.ActOnQuarantine(fx.ctx(), a, nil)
+		noError(t, err)
 		return p
 	}
 	if p := release(wire.Action{Filter: &wire.Filter{Account: "jansen"}, DryRun: true}); p.Done != 2 {
 		t.Errorf("a dry run counts %+v", p)
 	}
-	_, err := w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "release"}, nil)
+	_, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release"}, nil)
 	wantKind(t, err, mail.Invalid, "every message")
-	_, err = w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "bounce", All: true}, nil)
+	_, err = fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "bounce", All: true}, nil)
 	wantKind(t, err, mail.Invalid, "can only be released or removed")
 
-	w.limits.Quota = 10
+	fx.limits.Quota = 10
 	if p := release(wire.Action{IDs: []string{id}}); p.Done != 0 || p.Failed != 1 || !strings.Contains(strings.Join(p.Errors, ""), "raise its quota with") {
 		t.Errorf("a full account: %+v", p)
 	}
-	w.limits.Quota = 1 << 20
+	fx.limits.Quota = 1 << 20
 	if p := release(wire.Action{IDs: []string{id}}); p.Done != 1 || p.Failed != 0 {
 		t.Fatalf("released: %+v", p)
 	}
 	for _, q := range []spool.QueueName{"account/jansen", "mailbox/jansen"} {
 		n, err := mail.ParseID(id)
-		run(t, err)
-		m, ok, err := w.Spool().Message(q, n)
+		noError(t, err)
+		m, ok, err := fx.Spool().Message(q, n)
 		if err != nil || !ok || len(m.To) != 1 {
 			t.Fatalf("%s has %+v, %v", q, m, err)
 		}
-		text, err := w.Spool().Open(&m)
-		run(t, err)
+		text, err := fx.Spool().Open(&m)
+		noError(t, err)
 		all, err := io.ReadAll(text)
-		run(t, err)
+		noError(t, err)
 		text.Close()
 		h := mimeparse.Open(bytes.NewReader(all), mimeparse.Primary).Header
-		keys, _ := w.Policy().Keys()
+		keys, _ := fx.Policy().Keys()
 		sum, checked := policy.VerifySummary(h.Get(policy.SummaryHeader), keys, policy.IdentityOf(h.Get))
 		if checked != policy.Genuine || sum.Verdict != policy.Accept || sum.Node != "n1" || h.Get("X-Before") != "1" || h.Get("X-Behind") != "2" ||
 			strings.Count(string(all), policy.SummaryHeader) != 1 || !strings.Contains(string(all), "quarantined for: a prize") {
@@ -169,13 +169,13 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 	}
 
 	// What is named for the queue is not meant for the quarantine, unless it is only there.
-	if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "hold", IDs: []string{other}}, nil); err != nil || p.Failed != 1 {
+	if p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{other}}, nil); err != nil || p.Failed != 1 {
 		t.Errorf("held: %+v, %v", p, err)
 	}
-	if p, err := w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "remove", All: true}, nil); err != nil || p.Done != 1 {
+	if p, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "remove", All: true}, nil); err != nil || p.Done != 1 {
 		t.Errorf("removed: %+v, %v", p, err)
 	}
-	if got := collect(t, w.admin.Messages(w.ctx(), wire.Filter{Account: "jansen", State: "trash"}, client.Page{})); len(got) != 1 {
+	if got := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Account: "jansen", State: "trash"}, client.Page{})); len(got) != 1 {
 		t.Errorf("the trash has %+v", got)
 	}
 }
@@ -183,15 +183,15 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 // Customers' servers put aside what is marked, as we advise: whoever had released a message would look
 // for it in vain once more.
 func TestReleasedMailIsNoLongerMarkedAsSpam(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	for _, id := range []string{w.suspect("jansen", "a prize", "x@jansen.example"), w.keep("jansen", policy.Summary{}, "x@jansen.example")} {
-		if p, err := w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil); err != nil || p.Done != 1 {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	for _, id := range []string{fx.quarantineSpam("jansen", "a prize", "x@jansen.example"), fx.quarantine("jansen", policy.Summary{}, "x@jansen.example")} {
+		if p, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil); err != nil || p.Done != 1 {
 			t.Fatalf("released: %+v, %v", p, err)
 		}
 		n, err := mail.ParseID(id)
-		run(t, err)
-		m, ok, err := w.Spool().Message("account/jansen", n)
+		noError(t, err)
+		m, ok, err := fx.Spool().Message("account/jansen", n)
 		if err != nil || !ok || strings.Contains(m.PrependHeaders, "X-Spam-Flag") || !strings.HasPrefix(m.PrependHeaders, "X-Before: 1\r\n") || !strings.HasSuffix(m.PrependHeaders, "\r\nX-Behind: 2\r\n") {
 			t.Errorf("in front of %s stands %q, %v", id, m.PrependHeaders, err)
 		}
@@ -199,61 +199,61 @@ func TestReleasedMailIsNoLongerMarkedAsSpam(t *testing.T) {
 }
 
 func TestTheFilterLearnsFromWhatIsReleasedAndRemoved(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
-	prize, order := w.suspect("jansen", "a prize", "x@jansen.example"), w.suspect("piet", "a prize", "x@piet.example")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
+	prize, order := fx.quarantineSpam("jansen", "a prize", "x@jansen.example"), fx.quarantineSpam("piet", "a prize", "x@piet.example")
 	act := func(a wire.Action) wire.Progress {
 		t.Helper()
-		p, err := w.admin.ActOnQuarantine(w.ctx(), a, nil)
-		run(t, err)
+		p, err := fx.admin.ActOnQuarantine(fx.ctx(), a, nil)
+		noError(t, err)
 		return p
 	}
 	act(wire.Action{Action: "remove", All: true, Learn: true, DryRun: true})
-	if len(w.filter.lessons) > 0 {
-		t.Errorf("a dry run teaches %q", w.filter.lessons)
+	if len(fx.filter.samples) > 0 {
+		t.Errorf("a dry run teaches %q", fx.filter.samples)
 	}
 	if p := act(wire.Action{Action: "release", IDs: []string{order}, Learn: true}); p.Done != 1 {
 		t.Errorf("released: %+v", p)
 	}
-	w.filter.dull = true
+	fx.filter.failTraining = true
 	if p := act(wire.Action{Action: "remove", Filter: &wire.Filter{Account: "jansen"}, Learn: true}); p.Done != 1 || p.Failed != 0 || !strings.Contains(strings.Join(p.Errors, ""), "nothing to learn") {
 		t.Errorf("removed, though nothing was learned: %+v", p)
 	}
-	if want := []string{"piet/ham: message " + order + " by admin.sock, 0", "jansen/spam: message " + prize + " by admin.sock, 0"}; !slices.Equal(w.filter.lessons, want) {
-		t.Errorf("taught %q, want %q", w.filter.lessons, want)
+	if want := []string{"piet/ham: message " + order + " by admin.sock, 0", "jansen/spam: message " + prize + " by admin.sock, 0"}; !slices.Equal(fx.filter.samples, want) {
+		t.Errorf("taught %q, want %q", fx.filter.samples, want)
 	}
-	_, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: []string{order}, Learn: true}, nil)
+	_, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: []string{order}, Learn: true}, nil)
 	wantKind(t, err, mail.Invalid, "only to quarantined mail")
 }
 
 // People look at what has come last, and know a message by its subject. Who may not read mail sees neither
 // that nor its first words.
 func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	ids := []string{w.suspect("jansen", "a", "x@jansen.example"), w.suspect("jansen", "b", "x@jansen.example"), w.suspect("jansen", "c", "x@jansen.example")}
-	first := collect(t, w.admin.QuarantineWords(w.ctx(), wire.Filter{Account: "jansen"}, client.Page{Limit: 2}))
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	ids := []string{fx.quarantineSpam("jansen", "a", "x@jansen.example"), fx.quarantineSpam("jansen", "b", "x@jansen.example"), fx.quarantineSpam("jansen", "c", "x@jansen.example")}
+	first := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{Limit: 2}))
 	if len(first) != 2 || first[0].QueueID != ids[2] || first[1].QueueID != ids[1] || first[0].Subject != "You have won" || first[0].Words != "Dear winner," {
 		t.Fatalf("%+v", first)
 	}
-	rest := collect(t, w.admin.QuarantineWords(w.ctx(), wire.Filter{Account: "jansen"}, client.Page{After: "quarantine/jansen:" + ids[1]}))
+	rest := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{After: "quarantine/jansen:" + ids[1]}))
 	if len(rest) != 1 || rest[0].QueueID != ids[0] {
 		t.Fatalf("%+v", rest)
 	}
-	for _, err := range w.admin.QuarantineWords(w.ctx(), wire.Filter{}, client.Page{}) {
+	for _, err := range fx.admin.QuarantineWords(fx.ctx(), wire.Filter{}, client.Page{}) {
 		wantKind(t, err, mail.Invalid, "a single account")
 	}
-	run(t, w.tokens("looks read "+digest("looks")+" jansen"))
-	if code, text := w.raw(w.tcp.URL, "GET", wire.Prefix+"/quarantine?words=true", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "won") || !strings.Contains(text, ids[0]) {
+	noError(t, fx.setTokens("looks read "+digest("looks")+" jansen"))
+	if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/quarantine?words=true", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "won") || !strings.Contains(text, ids[0]) {
 		t.Errorf("who may only look reads: %d %s", code, text)
 	}
 }
 
-// onward has mail for all addresses but x forwarded to another customer.
-type onward struct{ sending.NopForwarder }
+// fakeForwarding has mail for all addresses but x forwarded to another customer.
+type fakeForwarding struct{ sending.NopForwarder }
 
-func (onward) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	if r.Address == "x@jansen.example" {
 		return nil, nil, history.Forward{}, nil
 	}
@@ -263,36 +263,36 @@ func (onward) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.D
 // Of two addresses one has his mail forwarded. What is released goes both ways, and counts once;
 // while a node is older it goes to his own server.
 func TestReleasedMailIsForwardedForWhomThatIsSo(t *testing.T) {
-	w := newTown(t)
-	w.setDeps(func(d *Deps) { d.Forwarding = onward{} })
-	w.account("jansen")
-	w.account("piet")
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) { d.Forwarding = fakeForwarding{} })
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
 	release := func(id string) wire.Progress {
 		t.Helper()
-		p, err := w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil)
-		run(t, err)
+		p, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", IDs: []string{id}}, nil)
+		noError(t, err)
 		return p
 	}
-	waits := func(q spool.QueueName) int64 {
+	queued := func(q spool.QueueName) int64 {
 		t.Helper()
-		at, _, err := w.Spool().Queue(q)
-		run(t, err)
+		at, _, err := fx.Spool().Queue(q)
+		noError(t, err)
 		return at.Messages
 	}
-	both := w.suspect("jansen", "a prize", "info@jansen.example", "x@jansen.example")
-	if p := release(both); p.Done != 1 || p.Failed != 0 || waits("account/jansen") != 1 || waits("account/piet") != 1 || waits("quarantine/jansen") != 0 || len(w.passed) != 1 {
-		t.Errorf("%+v; %d, %d and %d wait", p, waits("account/jansen"), waits("account/piet"), waits("quarantine/jansen"))
+	both := fx.quarantineSpam("jansen", "a prize", "info@jansen.example", "x@jansen.example")
+	if p := release(both); p.Done != 1 || p.Failed != 0 || queued("account/jansen") != 1 || queued("account/piet") != 1 || queued("quarantine/jansen") != 0 || len(fx.forwarded) != 1 {
+		t.Errorf("%+v; %d, %d and %d wait", p, queued("account/jansen"), queued("account/piet"), queued("quarantine/jansen"))
 	}
 	if p := release(both); p.Done != 0 || p.Missing != 0 && p.Failed != 0 {
 		t.Errorf("once more: %+v", p)
 	}
 	// Two addresses lead to the same people, who get it once.
-	if p := release(w.suspect("jansen", "a prize", "info@jansen.example", "x@jansen.example", "sales@jansen.example")); p.Done != 1 || waits("account/jansen") != 2 || waits("account/piet") != 2 || waits("quarantine/jansen") != 0 {
-		t.Errorf("%+v; %d, %d and %d wait", p, waits("account/jansen"), waits("account/piet"), waits("quarantine/jansen"))
+	if p := release(fx.quarantineSpam("jansen", "a prize", "info@jansen.example", "x@jansen.example", "sales@jansen.example")); p.Done != 1 || queued("account/jansen") != 2 || queued("account/piet") != 2 || queued("quarantine/jansen") != 0 {
+		t.Errorf("%+v; %d, %d and %d wait", p, queued("account/jansen"), queued("account/piet"), queued("quarantine/jansen"))
 	}
-	id := w.suspect("jansen", "a prize", "info@jansen.example")
-	w.behind = true
-	if p := release(id); p.Done != 1 || waits("account/jansen") != 3 {
+	id := fx.quarantineSpam("jansen", "a prize", "info@jansen.example")
+	fx.hasOldNode = true
+	if p := release(id); p.Done != 1 || queued("account/jansen") != 3 {
 		t.Errorf("while a node is older: %+v", p)
 	}
 }

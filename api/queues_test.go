@@ -18,25 +18,25 @@ import (
 	"bsmtpd/spool"
 )
 
-// stocked is a town with mail of every sort; the IDs by a letter each.
-func stocked(t *testing.T) (*town, map[string]string) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10")
-	w.account("pietersen")
+// newQueuesFixture is a town with mail of every sort; the IDs by a letter each.
+func newQueuesFixture(t *testing.T) (*fixture, map[string]string) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.addAccount("pietersen")
 	ids := map[string]string{
-		"a": w.mail("account/jansen", "alice@news.example", "x@jansen.example", 1000, 3*time.Hour),
-		"b": w.mail("account/jansen", "Bob@shop.example", "info@jansen.example", 5000, 50*time.Minute),
-		"c": w.mail("account/jansen", "", "x@jansen.example", 200, time.Minute),
-		"d": w.mail("account/pietersen", "alice@news.example", "p@pietersen.example", 1000, 26*time.Hour),
-		"e": w.mail("mailbox/jansen", "carol@x.example", "jansen@provider.example", 300, time.Hour),
-		"f": w.mail("out/far.example", "jansen@jansen.example", "z@far.example", 400, 2*time.Hour),
+		"a": fx.enqueue("account/jansen", "alice@news.example", "x@jansen.example", 1000, 3*time.Hour),
+		"b": fx.enqueue("account/jansen", "Bob@shop.example", "info@jansen.example", 5000, 50*time.Minute),
+		"c": fx.enqueue("account/jansen", "", "x@jansen.example", 200, time.Minute),
+		"d": fx.enqueue("account/pietersen", "alice@news.example", "p@pietersen.example", 1000, 26*time.Hour),
+		"e": fx.enqueue("mailbox/jansen", "carol@x.example", "jansen@provider.example", 300, time.Hour),
+		"f": fx.enqueue("out/far.example", "jansen@jansen.example", "z@far.example", 400, 2*time.Hour),
 	}
-	w.attempt("account/jansen", "connection refused", 40*time.Minute)
-	return w, ids
+	fx.failAttempt("account/jansen", "connection refused", 40*time.Minute)
+	return fx, ids
 }
 
-// letters gives the messages of a list by their letters.
-func letters(ids map[string]string, rows []wire.QueueRow) string {
+// labelsOf gives the messages of a list by their letters.
+func labelsOf(ids map[string]string, rows []wire.QueueRow) string {
 	var out []string
 	for _, r := range rows {
 		for k, id := range ids {
@@ -50,13 +50,13 @@ func letters(ids map[string]string, rows []wire.QueueRow) string {
 }
 
 func TestMessagesAreFoundByWhatIsKnownOfThem(t *testing.T) {
-	w, ids := stocked(t)
-	run(t, w.admin.HoldQueue(w.ctx(), "account/pietersen", wire.QueueHold{Reason: "asked"}))
-	if _, err := w.admin.Act(w.ctx(), wire.Action{Action: "hold", IDs: []string{ids["b"]}}, nil); err != nil {
+	fx, ids := newQueuesFixture(t)
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/pietersen", wire.QueueHold{Reason: "asked"}))
+	if _, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{ids["b"]}}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.apply(func(m *spool.Txn) error {
-		_, err := spool.Claim{Queue: "out/far.example", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
+	if err := fx.apply(func(txn *spool.Txn) error {
+		_, err := spool.Claim{Queue: "out/far.example", Node: "n2", Session: 1, Until: txn.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(txn)
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -90,14 +90,14 @@ func TestMessagesAreFoundByWhatIsKnownOfThem(t *testing.T) {
 		{wire.Filter{State: "trash"}, ""},
 		{wire.Filter{Account: "jansen", Sender: "@news.example", MinAge: "1h"}, "a"},
 	} {
-		rows := collect(t, w.admin.Messages(w.ctx(), c.f, client.Page{}))
-		if got := letters(ids, rows); got != c.want {
+		rows := collect(t, fx.admin.Messages(fx.ctx(), c.f, client.Page{}))
+		if got := labelsOf(ids, rows); got != c.want {
 			t.Errorf("%+v: got %s, want %s", c.f, got, c.want)
 		}
 	}
 }
 
-func run(t *testing.T, err error) {
+func noError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -106,19 +106,19 @@ func run(t *testing.T, err error) {
 
 // To who has mistyped a login an empty answer says that the customer has no mail.
 func TestAFilterForAnAccountThatDoesNotExistIsRefused(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	for _, f := range []wire.Filter{{Account: "jansne"}, {Queue: "account/jansne"}} {
-		for _, err := range w.admin.Messages(w.ctx(), f, client.Page{}) {
+		for _, err := range fx.admin.Messages(fx.ctx(), f, client.Page{}) {
 			wantKind(t, err, mail.NotFound, "no account jansne")
 		}
-		_, err := w.admin.Act(w.ctx(), wire.Action{Action: "retry", Filter: &f}, nil)
+		_, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "retry", Filter: &f}, nil)
 		wantKind(t, err, mail.NotFound, "no account jansne")
 	}
 }
 
 func TestAMessageRowHasTheNamesOfPostqueue(t *testing.T) {
-	w, ids := stocked(t)
-	rows := collect(t, w.admin.Messages(w.ctx(), wire.Filter{Queue: "account/jansen"}, client.Page{}))
+	fx, ids := newQueuesFixture(t)
+	rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Queue: "account/jansen"}, client.Page{}))
 	if rows[0].QueueID != ids["a"] || rows[2].QueueID != ids["c"] {
 		t.Fatal("not in order of arrival")
 	}
@@ -131,7 +131,7 @@ func TestAMessageRowHasTheNamesOfPostqueue(t *testing.T) {
 	if c.Sender != wire.NullSender {
 		t.Fatalf("%+v", c)
 	}
-	_, text := w.rawAdmin("GET", wire.Prefix+"/messages?limit=1", "")
+	_, text := fx.rawAdmin("GET", wire.Prefix+"/messages?limit=1", "")
 	for _, name := range []string{"queue_name", "queue_id", "arrival_time", "message_size", "sender", "recipients", "address", "delay_reason", "account", "attempts", "next_attempt"} {
 		if !strings.Contains(text, `"`+name+`"`) {
 			t.Errorf("no %s in %s", name, text)
@@ -140,43 +140,43 @@ func TestAMessageRowHasTheNamesOfPostqueue(t *testing.T) {
 }
 
 func TestASearchGoesOnAfterACursor(t *testing.T) {
-	w, ids := stocked(t)
+	fx, ids := newQueuesFixture(t)
 	var all, paged []wire.QueueRow
-	all = collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))
+	all = collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{}))
 	after := ""
 	for {
-		part := collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{After: after, Limit: 2}))
+		part := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{After: after, Limit: 2}))
 		paged = append(paged, part...)
 		if len(part) < 2 {
 			break
 		}
 		after = part[1].Queue + ":" + part[1].QueueID
 	}
-	if fmt.Sprint(all) != fmt.Sprint(paged) || letters(ids, all) != "abcdef" {
+	if fmt.Sprint(all) != fmt.Sprint(paged) || labelsOf(ids, all) != "abcdef" {
 		t.Fatalf("%v\n%v", all, paged)
 	}
 }
 
 func TestALongQueueIsReadInPages(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	const n = 2*endpoint.PageSize + 7
 	for range n {
-		w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
+		fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))); got != n {
+	if got := len(collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{}))); got != n {
 		t.Fatal(got)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{Limit: endpoint.PageSize + 1}))); got != endpoint.PageSize+1 {
+	if got := len(collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{Limit: endpoint.PageSize + 1}))); got != endpoint.PageSize+1 {
 		t.Fatal(got)
 	}
 }
 
 func TestTheSummaryCountsByAge(t *testing.T) {
-	w, _ := stocked(t)
-	w.limits.Quota = 62_000
+	fx, _ := newQueuesFixture(t)
+	fx.limits.Quota = 62_000
 	var got []string
-	for _, q := range collect(t, w.admin.Queues(w.ctx(), true, false, client.Page{})) {
+	for _, q := range collect(t, fx.admin.Queues(fx.ctx(), true, false, client.Page{})) {
 		got = append(got, fmt.Sprint(q.Queue, q.Messages, q.Bytes, q.Ages, q.QuotaPercent, q.LastWords))
 	}
 	want := []string{
@@ -190,30 +190,30 @@ func TestTheSummaryCountsByAge(t *testing.T) {
 			t.Fatalf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
-	one, err := w.admin.Queue(w.ctx(), "account/jansen")
+	one, err := fx.admin.Queue(fx.ctx(), "account/jansen")
 	if err != nil || time.Since(one.Oldest).Round(time.Minute) != 3*time.Hour || one.NextCause != "timer" {
 		t.Fatalf("%+v %v", one, err)
 	}
-	_, err = w.admin.Queue(w.ctx(), "account/nobody")
+	_, err = fx.admin.Queue(fx.ctx(), "account/nobody")
 	wantKind(t, err, mail.NotFound, "nobody")
 }
 
 func TestActionsByIDAndTheirUndoing(t *testing.T) {
-	w, ids := stocked(t)
-	act := func(action string, letters ...string) wire.Progress {
+	fx, ids := newQueuesFixture(t)
+	act := func(action string, labels ...string) wire.Progress {
 		t.Helper()
 		a := wire.Action{Action: action, Reason: "test"}
-		for _, l := range letters {
+		for _, l := range labels {
 			a.IDs = append(a.IDs, ids[l])
 		}
-		p, err := w.admin.Act(w.ctx(), a, nil)
+		p, err := fx.admin.Act(fx.ctx(), a, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
-	state := func(letter string) string {
-		m, err := w.admin.Message(w.ctx(), ids[letter])
+	state := func(label string) string {
+		m, err := fx.admin.Message(fx.ctx(), ids[label])
 		if err != nil {
 			return mail.KindOf(err).String()
 		}
@@ -228,7 +228,7 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	if p := act("remove", "a", "e"); p.Done != 2 || state("a") != "trash" || state("e") != "trash" {
 		t.Fatal(p, state("a"))
 	}
-	m, _ := w.admin.Message(w.ctx(), ids["a"])
+	m, _ := fx.admin.Message(fx.ctx(), ids["a"])
 	if r := m.Rows[0].Removed; r == nil || r.Reason != "test" || r.Until.IsZero() {
 		t.Fatalf("%+v", m.Rows[0])
 	}
@@ -241,224 +241,224 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	if p := act("bounce", "a"); p.Done != 1 || state("a") != "not-found" {
 		t.Fatal(p, state("a"))
 	}
-	owed, err := w.Spool().PendingDSNs(spool.DSNKey{}, 10)
-	if err != nil || len(owed) != 1 || owed[0].From != "alice@news.example" {
-		t.Fatal(owed, err)
+	dsns, err := fx.Spool().PendingDSNs(spool.DSNKey{}, 10)
+	if err != nil || len(dsns) != 1 || dsns[0].From != "alice@news.example" {
+		t.Fatal(dsns, err)
 	}
 	if p := act("retry", "d"); p.Done != 1 {
 		t.Fatal(p)
 	}
-	recs := collect(t, w.admin.Audit(w.ctx(), client.AuditFilter{Action: "queue remove"}, client.Page{}))
+	recs := collect(t, fx.admin.Audit(fx.ctx(), client.AuditFilter{Action: "queue remove"}, client.Page{}))
 	if len(recs) != 1 || recs[0].Reason != "test" || recs[0].By != SocketName {
 		t.Fatalf("%+v", recs)
 	}
 }
 
-// hasty is a node whose clock is ahead of the leader's, by which rows are written.
-type hasty struct {
-	*town
-	by time.Duration
+// skewedNode is a node whose clock is ahead of the leader's, by which rows are written.
+type skewedNode struct {
+	*fixture
+	skew time.Duration
 }
 
-func (h hasty) Now() mail.Time { return h.town.Now().Add(h.by) }
+func (n skewedNode) Now() mail.Time { return n.fixture.Now().Add(n.skew) }
 
-func (h hasty) Act(_ context.Context, c spool.Act) (out spool.ActResult, err error) {
-	return out, h.apply(func(m *spool.Txn) error {
-		m.TrashBounced = true // as all nodes do by now
-		out, err = c.Apply(m)
+func (n skewedNode) Act(_ context.Context, c spool.Act) (out spool.ActResult, err error) {
+	return out, n.apply(func(txn *spool.Txn) error {
+		txn.TrashBounced = true // as all nodes do by now
+		out, err = c.Apply(txn)
 		return err
 	})
 }
 
 // Whatever takes mail out of a queue, and whichever node was asked: what it tells of itself finds it again.
-func TestADeedIsFoundAgainToUndoIt(t *testing.T) {
-	for _, by := range []time.Duration{0, time.Second, -time.Second} {
-		for did, undo := range map[string]string{"hold": "release", "remove": "requeue", "bounce": "requeue"} {
-			w, ids := stocked(t)
-			w.setDeps(func(d *Deps) { d.Node = hasty{w, by} })
-			if by != 0 {
-				w.setDeps(func(d *Deps) { d.Replica = &follower{} })
+func TestAnActionCanBeUndoneDespiteClockSkew(t *testing.T) {
+	for _, skew := range []time.Duration{0, time.Second, -time.Second} {
+		for action, undo := range map[string]string{"hold": "release", "remove": "requeue", "bounce": "requeue"} {
+			fx, ids := newQueuesFixture(t)
+			fx.setDeps(func(d *Deps) { d.Node = skewedNode{fx, skew} })
+			if skew != 0 {
+				fx.setDeps(func(d *Deps) { d.Replica = &fakeReplica{} })
 			}
-			p, err := w.admin.Act(w.ctx(), wire.Action{Action: did, IDs: []string{ids["a"]}, Reason: "a mistake"}, nil)
+			p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: action, IDs: []string{ids["a"]}, Reason: "a mistake"}, nil)
 			if err != nil || p.Done != 1 || p.Undo == nil {
-				t.Fatalf("%s: %+v %v", did, p, err)
+				t.Fatalf("%s: %+v %v", action, p, err)
 			}
-			if p, err = w.admin.Act(w.ctx(), wire.Action{Action: undo, Filter: &wire.Filter{}, Undo: p.Undo}, nil); err != nil || p.Done != 1 {
-				t.Errorf("%s by a clock that is %s ahead: %d are undone, %v", did, by, p.Done, err)
+			if p, err = fx.admin.Act(fx.ctx(), wire.Action{Action: undo, Filter: &wire.Filter{}, Undo: p.Undo}, nil); err != nil || p.Done != 1 {
+				t.Errorf("%s by a clock that is %s ahead: %d are undone, %v", action, skew, p.Done, err)
 			}
 		}
 	}
 }
 
 func TestWhoMayNotReadMailSeesNoSubject(t *testing.T) {
-	w, ids := stocked(t)
-	run(t, w.tokens("looks read "+digest("looks"), "reads admin "+digest("reads")))
+	fx, ids := newQueuesFixture(t)
+	noError(t, fx.setTokens("looks read "+digest("looks"), "reads admin "+digest("reads")))
 	for token, subject := range map[string]string{"looks": "", "reads": "test"} {
-		if m, err := w.as(token).Message(w.ctx(), ids["a"]); err != nil || m.Subject != subject || len(m.Rows) != 1 {
+		if m, err := fx.clientWithToken(token).Message(fx.ctx(), ids["a"]); err != nil || m.Subject != subject || len(m.Rows) != 1 {
 			t.Errorf("who %s sees %q: %+v %v", token, m.Subject, m, err)
 		}
 	}
 }
 
 func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	everybody := make([]mail.Recipient, spool.MaxRecipients)
-	for i := range everybody {
-		everybody[i].Address = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	recipients := make([]mail.Recipient, spool.MaxRecipients)
+	for i := range recipients {
+		recipients[i].Address = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
 	}
 	const n = 2*queues.MaxBatchRecipients/spool.MaxRecipients + 1
 	var ids []string
 	for range n {
-		run(t, w.apply(func(m *spool.Txn) error {
-			kept, err := m.Enqueue(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: "account/jansen", To: everybody}}}, []byte("x"))
-			ids = append(ids, kept.ID.String())
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			result, err := txn.Enqueue(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: "account/jansen", To: recipients}}}, []byte("x"))
+			ids = append(ids, result.ID.String())
 			return err
 		}))
 	}
-	node := &actsCounted{Node: w.server.deps.Node}
-	w.setDeps(func(d *Deps) { d.Node = node })
+	node := &actCountingNode{Node: fx.server.deps.Node}
+	fx.setDeps(func(d *Deps) { d.Node = node })
 	for _, a := range []wire.Action{{Action: "hold", All: true}, {Action: "remove", IDs: ids}} {
-		if p, err := w.admin.Act(w.ctx(), a, nil); err != nil || p.Done != n || node.acts.Swap(0) != 3 {
+		if p, err := fx.admin.Act(fx.ctx(), a, nil); err != nil || p.Done != n || node.acts.Swap(0) != 3 {
 			t.Errorf("%s, in three commands: %+v, %v", a.Action, p, err)
 		}
 	}
 }
 
-type actsCounted struct {
+type actCountingNode struct {
 	Node
 	acts atomic.Int64
 }
 
-func (n *actsCounted) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
+func (n *actCountingNode) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	n.acts.Add(1)
 	return n.Node.Act(ctx, c)
 }
 
 func TestActionsByFilterCountExactlyAndActOnThat(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("pietersen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("pietersen")
 	const n = 2*spool.MaxItems + 30
 	for range n {
-		w.mail("account/jansen", "spam@bad.example", "x@jansen.example", 50, time.Hour)
+		fx.enqueue("account/jansen", "spam@bad.example", "x@jansen.example", 50, time.Hour)
 	}
-	w.mail("account/pietersen", "spam@bad.example", "x@pietersen.example", 50, time.Hour)
-	w.mail("account/jansen", "good@good.example", "x@jansen.example", 50, time.Hour)
+	fx.enqueue("account/pietersen", "spam@bad.example", "x@pietersen.example", 50, time.Hour)
+	fx.enqueue("account/jansen", "good@good.example", "x@jansen.example", 50, time.Hour)
 	f := &wire.Filter{Account: "jansen", Sender: "@bad.example"}
-	dry, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: f, DryRun: true}, nil)
+	dry, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: f, DryRun: true}, nil)
 	if err != nil || dry.Done != n || !dry.DryRun {
 		t.Fatal(dry, err)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))); got != n+2 {
+	if got := len(collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{}))); got != n+2 {
 		t.Fatalf("the dry run removed: %d left", got)
 	}
-	done, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: f}, nil)
+	done, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: f}, nil)
 	if err != nil || done.Done != n {
 		t.Fatal(done, err)
 	}
-	if got := len(collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{}))); got != 2 {
+	if got := len(collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{}))); got != 2 {
 		t.Fatal(got)
 	}
-	back, err := w.admin.Act(w.ctx(), wire.Action{Action: "requeue", Filter: f}, nil)
+	back, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "requeue", Filter: f}, nil)
 	if err != nil || back.Done != n {
 		t.Fatal(back, err)
 	}
-	all, err := w.admin.Act(w.ctx(), wire.Action{Action: "hold", All: true}, nil)
+	all, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", All: true}, nil)
 	if err != nil || all.Done != n+2 {
 		t.Fatal(all, err)
 	}
-	var said []string
-	for _, r := range collect(t, w.admin.Audit(w.ctx(), client.AuditFilter{Action: "queue"}, client.Page{})) {
+	var audited []string
+	for _, r := range collect(t, fx.admin.Audit(fx.ctx(), client.AuditFilter{Action: "queue"}, client.Page{})) {
 		_, chosen, _ := strings.Cut(r.Object, " ")
-		said = append(said, r.Action+" "+chosen)
+		audited = append(audited, r.Action+" "+chosen)
 	}
-	const mine = "account=jansen sender=@bad.example"
-	for _, want := range []string{"queue remove " + mine, "queue requeue " + mine, "queue hold ALL"} {
-		if !slices.Contains(said, want) {
-			t.Errorf("no record of %q in %q", want, slices.Compact(said))
+	const accountFilter = "account=jansen sender=@bad.example"
+	for _, want := range []string{"queue remove " + accountFilter, "queue requeue " + accountFilter, "queue hold ALL"} {
+		if !slices.Contains(audited, want) {
+			t.Errorf("no record of %q in %q", want, slices.Compact(audited))
 		}
 	}
-	_, err = w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "hold"}}, nil)
+	_, err = fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "hold"}}, nil)
 	wantKind(t, err, mail.Invalid, "every message of every account")
-	_, err = w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "trash", Account: "jansen"}}, nil)
+	_, err = fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "trash", Account: "jansen"}}, nil)
 	wantKind(t, err, mail.Invalid, "requeue and purge apply only to removed mail")
 }
 
 func TestMailOnTheWireIsNotActedOn(t *testing.T) {
-	w, ids := stocked(t)
+	fx, ids := newQueuesFixture(t)
 	id, _ := mail.ParseID(ids["b"])
-	w.busy[id] = true
+	fx.busy[id] = true
 	var texts []string
-	p, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Queue: "account/jansen"}}, func(p wire.Progress) { texts = append(texts, p.Errors...) })
+	p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Queue: "account/jansen"}}, func(p wire.Progress) { texts = append(texts, p.Errors...) })
 	if err != nil || p.Done != 2 || p.Failed != 1 || len(texts) != 1 || !strings.Contains(texts[0], ids["b"]) {
 		t.Fatal(p, err, texts)
 	}
 }
 
 func TestAnActionThatCannotBeCommittedSaysHowFarItCame(t *testing.T) {
-	w, _ := stocked(t)
-	w.fail = &mail.Error{Kind: mail.Unavailable, Err: errors.New("no leader")}
-	_, err := w.admin.Act(w.ctx(), wire.Action{Action: "hold", All: true}, nil)
+	fx, _ := newQueuesFixture(t)
+	fx.commandErr = &mail.Error{Kind: mail.Unavailable, Err: errors.New("no leader")}
+	_, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", All: true}, nil)
 	wantKind(t, err, mail.Unavailable, "stopped after 0 messages: no leader")
 }
 
 func TestAMessageIsShown(t *testing.T) {
-	w, ids := stocked(t)
-	m, err := w.admin.Message(w.ctx(), strings.ToLower(ids["a"]))
+	fx, ids := newQueuesFixture(t)
+	m, err := fx.admin.Message(fx.ctx(), strings.ToLower(ids["a"]))
 	if err != nil || len(m.Rows) != 1 || m.Rows[0].Queue != "account/jansen" || m.Queues[0].LastWords != "connection refused" {
 		t.Fatal(m, err)
 	}
 	var text, headers strings.Builder
-	run(t, w.admin.Body(w.ctx(), &text, ids["a"], false))
-	run(t, w.admin.Body(w.ctx(), &headers, ids["a"], true))
+	noError(t, fx.admin.Body(fx.ctx(), &text, ids["a"], false))
+	noError(t, fx.admin.Body(fx.ctx(), &headers, ids["a"], true))
 	if len(text.String()) != 1000 || !strings.HasSuffix(text.String(), "xxx") || headers.String() != "Subject: test\r\n\r\n" {
 		t.Fatalf("%d bytes; headers %q", text.Len(), headers.String())
 	}
-	_, err = w.admin.Message(w.ctx(), mail.NewID(999, 0).String())
+	_, err = fx.admin.Message(fx.ctx(), mail.NewID(999, 0).String())
 	wantKind(t, err, mail.NotFound, "to check its history: bsmtpd history show 00000003SS000")
-	wantKind(t, w.admin.Body(w.ctx(), &text, mail.NewID(999, 0).String(), false), mail.NotFound, "to check its history: bsmtpd history show 00000003SS000")
+	wantKind(t, fx.admin.Body(fx.ctx(), &text, mail.NewID(999, 0).String(), false), mail.NotFound, "to check its history: bsmtpd history show 00000003SS000")
 }
 
 func TestWholeQueuesAreHeldReleasedAndTried(t *testing.T) {
-	w, _ := stocked(t)
-	run(t, w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "moving house"}))
-	q, err := w.admin.Queue(w.ctx(), "account/jansen")
+	fx, _ := newQueuesFixture(t)
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "moving house"}))
+	q, err := fx.admin.Queue(fx.ctx(), "account/jansen")
 	if err != nil || q.Hold == nil || q.Hold.Reason != "moving house" || q.Hold.By != SocketName {
 		t.Fatal(q, err)
 	}
-	if tr, err := w.admin.RetryQueue(w.ctx(), "account/jansen"); err != nil || tr.State != "held" {
+	if tr, err := fx.admin.RetryQueue(fx.ctx(), "account/jansen"); err != nil || tr.State != "held" {
 		t.Fatal(tr, err)
 	}
-	run(t, w.admin.ReleaseQueue(w.ctx(), "account/jansen"))
-	if tr, err := w.admin.RetryQueue(w.ctx(), "account/jansen"); err != nil || tr != (wire.Triggered{Messages: 3, State: "due"}) {
+	noError(t, fx.admin.ReleaseQueue(fx.ctx(), "account/jansen"))
+	if tr, err := fx.admin.RetryQueue(fx.ctx(), "account/jansen"); err != nil || tr != (wire.Triggered{Messages: 3, State: "due"}) {
 		t.Fatal(tr, err)
 	}
-	_, err = w.admin.RetryQueue(w.ctx(), "mailbox/jansen")
+	_, err = fx.admin.RetryQueue(fx.ctx(), "mailbox/jansen")
 	wantKind(t, err, mail.Invalid, "not a delivery queue")
-	wantKind(t, w.admin.HoldQueue(w.ctx(), "account/nobody", wire.QueueHold{}), mail.NotFound, "nobody")
+	wantKind(t, fx.admin.HoldQueue(fx.ctx(), "account/nobody", wire.QueueHold{}), mail.NotFound, "nobody")
 	// A held queue can be ended even where nothing was ever queued.
-	w.account("new")
-	run(t, w.admin.HoldQueue(w.ctx(), "account/new", wire.QueueHold{}))
+	fx.addAccount("new")
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/new", wire.QueueHold{}))
 
-	p, err := w.admin.RetryQueues(w.ctx(), wire.QueueRetry{All: true}, nil)
+	p, err := fx.admin.RetryQueues(fx.ctx(), wire.QueueRetry{All: true}, nil)
 	if err != nil || p.Seen != 3 || p.Done != 3 {
 		t.Fatal(p, err)
 	}
-	p, err = w.admin.RetryQueues(w.ctx(), wire.QueueRetry{Queues: []string{"account/pietersen", "account/new"}}, nil)
+	p, err = fx.admin.RetryQueues(fx.ctx(), wire.QueueRetry{Queues: []string{"account/pietersen", "account/new"}}, nil)
 	if err != nil || p.Done != 1 {
 		t.Fatal(p, err)
 	}
-	_, err = w.admin.RetryQueues(w.ctx(), wire.QueueRetry{}, nil)
+	_, err = fx.admin.RetryQueues(fx.ctx(), wire.QueueRetry{}, nil)
 	wantKind(t, err, mail.Invalid, "specify queues")
 }
 
 func TestDeliveryIsSuspendedAndResumed(t *testing.T) {
-	w, _ := stocked(t)
+	fx, _ := newQueuesFixture(t)
 	until := time.Now().Add(time.Hour).UTC().Truncate(time.Second)
-	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "all", Reason: "works on the line", Until: until}))
-	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/jansen"}))
-	list, err := w.admin.Suspensions(w.ctx())
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all", Reason: "works on the line", Until: until}))
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "account/jansen"}))
+	list, err := fx.admin.Suspensions(fx.ctx())
 	if err != nil || len(list) != 2 {
 		t.Fatal(list, err)
 	}
@@ -466,79 +466,79 @@ func TestDeliveryIsSuspendedAndResumed(t *testing.T) {
 	if s := list[i]; s.Reason != "works on the line" || !s.Until.Equal(until) || s.By != SocketName || s.At.IsZero() {
 		t.Fatalf("%+v", s)
 	}
-	rows := collect(t, w.admin.Messages(w.ctx(), wire.Filter{Account: "pietersen"}, client.Page{}))
+	rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Account: "pietersen"}, client.Page{}))
 	if rows[0].QueueName != "hold" {
 		t.Fatal(rows)
 	}
-	run(t, w.admin.Resume(w.ctx(), "all"))
-	run(t, w.admin.Resume(w.ctx(), "account/jansen"))
-	wantKind(t, w.admin.Resume(w.ctx(), "all"), mail.NotFound, "not suspended")
-	wantKind(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/nobody"}), mail.NotFound, "nobody")
-	wantKind(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "mailbox/jansen"}), mail.Invalid, "fetched rather than pushed")
+	noError(t, fx.admin.Resume(fx.ctx(), "all"))
+	noError(t, fx.admin.Resume(fx.ctx(), "account/jansen"))
+	wantKind(t, fx.admin.Resume(fx.ctx(), "all"), mail.NotFound, "not suspended")
+	wantKind(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "account/nobody"}), mail.NotFound, "nobody")
+	wantKind(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "mailbox/jansen"}), mail.Invalid, "fetched rather than pushed")
 }
 
 // After the server's clock was wrong the spool's time is ahead. An hour of the
 // operator's clock is an hour all the same.
 func TestASuspensionForAnHourWhileTheSpoolIsADayAhead(t *testing.T) {
-	w, _ := stocked(t)
-	w.ahead = 24 * time.Hour
-	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "all", Until: time.Now().Add(time.Hour)}))
+	fx, _ := newQueuesFixture(t)
+	fx.clockOffset = 24 * time.Hour
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all", Until: time.Now().Add(time.Hour)}))
 	row := func() string {
-		return collect(t, w.admin.Messages(w.ctx(), wire.Filter{Account: "pietersen"}, client.Page{}))[0].QueueName
+		return collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Account: "pietersen"}, client.Page{}))[0].QueueName
 	}
 	if row() != "hold" {
 		t.Fatal("it is over at once")
 	}
-	w.ahead += 2 * time.Hour
+	fx.clockOffset += 2 * time.Hour
 	if row() == "hold" {
 		t.Fatal("it is in force after two hours")
 	}
 }
 
 func TestTheStatusCountsWhatIsWaiting(t *testing.T) {
-	w, _ := stocked(t)
-	st, err := w.admin.Status(w.ctx())
+	fx, _ := newQueuesFixture(t)
+	st, err := fx.admin.Status(fx.ctx())
 	if err != nil || st.Messages != 6 || st.Queues != 4 || st.Bytes != 7900 || st.Failing != 1 || !st.Ready || st.Version != "test" {
 		t.Fatalf("%+v %v", st, err)
 	}
-	w.notReady = []string{"low space"}
-	if st, _ = w.admin.Status(w.ctx()); st.Ready || st.Reasons[0] != "low space" {
+	fx.notReady = []string{"low space"}
+	if st, _ = fx.admin.Status(fx.ctx()); st.Ready || st.Reasons[0] != "low space" {
 		t.Fatalf("%+v", st)
 	}
 }
 
 func TestMailThatComesAfterAnActionBeganIsNotActedOn(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.mail("account/jansen", "a@b.example", "x@jansen.example", 50, time.Minute)
-	w.mail("account/jansen", "", "x@jansen.example", 50, -time.Hour) // such as the notification of a bounce
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 50, time.Minute)
+	fx.enqueue("account/jansen", "", "x@jansen.example", 50, -time.Hour) // such as the notification of a bounce
 	// The log's clock may be ahead of this one's: such mail is there all the same.
-	if rows := collect(t, w.admin.Messages(w.ctx(), wire.Filter{}, client.Page{})); len(rows) != 2 {
+	if rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{})); len(rows) != 2 {
 		t.Fatal(rows)
 	}
-	p, err := w.admin.Act(w.ctx(), wire.Action{Action: "bounce", Filter: &wire.Filter{Account: "jansen"}}, nil)
+	p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "bounce", Filter: &wire.Filter{Account: "jansen"}}, nil)
 	if err != nil || p.Seen != 1 || p.Done != 1 {
 		t.Fatal(p, err)
 	}
 }
 
 // After a server was mended its returned mail comes back, and not the spam that was removed.
-func TestReturnedMailIsBroughtBackAlone(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.mail("account/jansen", "spam@bad.example", "jan@jansen.example", 100, time.Minute)
-	mine := func(state string) *wire.Filter { return &wire.Filter{Account: "jansen", State: state} }
-	if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: mine("")}, nil); err != nil || p.Done != 1 {
+func TestOnlyBouncedMailIsRequeued(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "spam@bad.example", "jan@jansen.example", 100, time.Minute)
+	accountFilter := func(state string) *wire.Filter { return &wire.Filter{Account: "jansen", State: state} }
+	if p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: accountFilter("")}, nil); err != nil || p.Done != 1 {
 		t.Fatal(p, err)
 	}
-	refusedOne(w)
-	if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "requeue", Filter: mine("trash"), DryRun: true}, nil); err != nil || p.Seen != 2 {
+	rejectMessage(fx)
+	if p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "requeue", Filter: accountFilter("trash"), DryRun: true}, nil); err != nil || p.Seen != 2 {
 		t.Fatal(p, err)
 	}
-	if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "requeue", Filter: mine("returned")}, nil); err != nil || p.Done != 1 {
+	if p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "requeue", Filter: accountFilter("returned")}, nil); err != nil || p.Done != 1 {
 		t.Fatal(p, err)
 	}
-	rows := collect(t, w.admin.Messages(w.ctx(), *mine("trash"), client.Page{}))
+	rows := collect(t, fx.admin.Messages(fx.ctx(), *accountFilter("trash"), client.Page{}))
 	if len(rows) != 1 || rows[0].Sender != "spam@bad.example" {
 		t.Errorf("the trash has %+v", rows)
 	}

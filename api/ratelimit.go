@@ -35,8 +35,8 @@ const (
 	classLoginHook callerClass = "login_hook"
 )
 
-// of returns the requests per minute of a class; 0 is no limit.
-func (l RateLimits) of(class callerClass) int {
+// forClass returns the requests per minute of a class; 0 is no limit.
+func (l RateLimits) forClass(class callerClass) int {
 	switch class {
 	case classCustomer:
 		return l.Customer
@@ -51,7 +51,7 @@ func (l RateLimits) of(class callerClass) int {
 func (l RateLimits) check() error {
 	var errs []error
 	for _, class := range []callerClass{classCustomer, classPartner, classOperator, classLoginHook} {
-		if n := l.of(class); n < 0 || n > maxRateLimit {
+		if n := l.forClass(class); n < 0 || n > maxRateLimit {
 			errs = append(errs, fmt.Errorf("rate_limit.%s: %d is not allowed; use 1 to %d requests per minute, or 0 for no limit", class, n, maxRateLimit))
 		}
 	}
@@ -66,7 +66,7 @@ type principal struct {
 	readers bool // the account's readers, who must not be able to lock out the customer
 }
 
-// principalOf needs the caller as authenticated, before onBehalf has set another account.
+// principalOf needs the caller as authenticated, before actOnBehalf has set another account.
 func principalOf(c endpoint.Caller) principal {
 	switch {
 	case c.Partner != "":
@@ -82,9 +82,9 @@ func principalOf(c endpoint.Caller) principal {
 // rateLimiter keeps a token bucket for each principal. A bucket holds one minute's requests.
 // The zero value is ready for use.
 type rateLimiter struct {
-	mu      sync.Mutex // guards the rest
-	buckets map[principal]*rate.Limiter
-	pruned  time.Time
+	mu       sync.Mutex // guards the rest
+	buckets  map[principal]*rate.Limiter
+	prunedAt time.Time
 }
 
 // take charges one request and returns 0. If the bucket is empty, it charges nothing and returns
@@ -95,8 +95,8 @@ func (l *rateLimiter) take(p principal, perMinute int, now time.Time) time.Durat
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Sub(l.pruned) >= time.Minute {
-		l.pruned = now
+	if now.Sub(l.prunedAt) >= time.Minute {
+		l.prunedAt = now
 		maps.DeleteFunc(l.buckets, func(_ principal, b *rate.Limiter) bool { return b.TokensAt(now) >= float64(b.Burst()) })
 	}
 	b := l.buckets[p]
@@ -110,10 +110,10 @@ func (l *rateLimiter) take(p principal, perMinute int, now time.Time) time.Durat
 		b = rate.NewLimiter(rate.Limit(perMinute)/60, perMinute)
 		l.buckets[p] = b
 	}
-	next := b.ReserveN(now, 1)
-	wait := next.DelayFrom(now)
+	reservation := b.ReserveN(now, 1)
+	wait := reservation.DelayFrom(now)
 	if wait > 0 {
-		next.CancelAt(now)
+		reservation.CancelAt(now)
 	}
 	return wait
 }

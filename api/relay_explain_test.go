@@ -15,14 +15,14 @@ import (
 
 // A customer reads the Message-ID from his mail program to the help desk; ours stands in our lists alone.
 func TestAMessageIsExplainedByEitherID(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("smit")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("smit")
 	var out spool.EnqueueResult
 	sent := func(id string) {
 		text := "From: info@jansen.example\r\nMessage-ID: " + id + "\r\n\r\nhello"
-		run(t, w.apply(func(m *spool.Txn) (err error) {
-			out, err = m.EnqueueFiltered(spool.EnqueueFiltered{Copies: []spool.Copy{{Sender: &spool.Sender{Login: "jansen"}}},
+		noError(t, fx.apply(func(txn *spool.Txn) (err error) {
+			out, err = txn.EnqueueFiltered(spool.EnqueueFiltered{Copies: []spool.Copy{{Sender: &spool.Sender{Login: "jansen"}}},
 				Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "info@jansen.example"}, Size: int64(len(text)),
 					Targets: []spool.Target{{Queue: "out/else.example", To: []mail.Recipient{{Address: "a@else.example"}}}}}}, []byte(text))
 			return err
@@ -30,67 +30,67 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}
 	sent("<4710@jansen.example>") // a domain of his
 	sent("<4711@mail.jansen.example>")
-	for _, of := range []string{out.ID.String(), "<4710@jansen.example>", "<4711@mail.jansen.example>", "4711@mail.jansen.example"} {
-		e, err := w.admin.ExplainRelay(w.ctx(), of)
+	for _, query := range []string{out.ID.String(), "<4710@jansen.example>", "<4711@mail.jansen.example>", "4711@mail.jansen.example"} {
+		e, err := fx.admin.ExplainRelay(fx.ctx(), query)
 		if err != nil || e.Account != "jansen" || len(e.Checks) == 0 || e.Checks[0].Name != "message" {
-			t.Errorf("%s: %+v, %v", of, e, err)
+			t.Errorf("%s: %+v, %v", query, e, err)
 		}
 	}
 	// Nobody answers there, so its turn never came; and what others heard is no news of it.
-	run(t, w.apply(func(m *spool.Txn) error {
+	noError(t, fx.apply(func(txn *spool.Txn) error {
 		_, err := relay.RecordAbuse{Rejections: []relay.Rejection{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Count: 1,
-			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(m.Tx, m.Now, func(mail.Login) (bool, error) { return true, nil })
+			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(txn.Tx, txn.Now, func(mail.Login) (bool, error) { return true, nil })
 		return err
 	}))
-	w.ahead = time.Hour
+	fx.clockOffset = time.Hour
 	for range 2 {
-		w.attempt("out/else.example", "connection timed out", 0)
+		fx.failAttempt("out/else.example", "connection timed out", 0)
 	}
-	e, err := w.admin.ExplainRelay(w.ctx(), out.ID.String())
-	run(t, err)
+	e, err := fx.admin.ExplainRelay(fx.ctx(), out.ID.String())
+	noError(t, err)
 	if !strings.Contains(e.Summary, "(2 attempts): connection timed out") || strings.Contains(fmt.Sprint(e), "this is spam") {
 		t.Errorf("of this message: %+v", e)
 	}
-	if e, err = w.admin.ExplainRelay(w.ctx(), "jansen"); err != nil || !strings.Contains(e.Summary, "this is spam") {
+	if e, err = fx.admin.ExplainRelay(fx.ctx(), "jansen"); err != nil || !strings.Contains(e.Summary, "this is spam") {
 		t.Errorf("of the account: %+v, %v", e, err)
 	}
 	// That we have stopped it ourselves is no fault of the other server.
-	run(t, w.apply(func(m *spool.Txn) error {
-		return spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"}.Apply(m)
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		return spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"}.Apply(txn)
 	}))
-	for _, of := range []string{out.ID.String(), "jansen"} {
-		e, err := w.admin.ExplainRelay(w.ctx(), of)
+	for _, query := range []string{out.ID.String(), "jansen"} {
+		e, err := fx.admin.ExplainRelay(fx.ctx(), query)
 		if err != nil || !strings.Contains(fmt.Sprint(e.Checks), "op paused delivery to this destination ") || !strings.Contains(fmt.Sprint(e.Checks), "bsmtpd delivery resume out/else.example") {
-			t.Errorf("%s, while we have stopped it: %+v, %v", of, e, err)
+			t.Errorf("%s, while we have stopped it: %+v, %v", query, e, err)
 		}
 	}
-	if _, err := w.admin.ExplainRelay(w.ctx(), "4712@mail.else.example"); err == nil || !strings.Contains(err.Error(), "or a queued outbound message") {
+	if _, err := fx.admin.ExplainRelay(fx.ctx(), "4712@mail.else.example"); err == nil || !strings.Contains(err.Error(), "or a queued outbound message") {
 		t.Errorf("one that is not here: %v", err)
 	}
 }
 
 // A customer's server is registered, and sets port 25 of the MX as its smarthost.
-func TestAServerThatSendsToTheMXIsToldOf(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen", "192.0.2.10", "192.0.2.11")
+func TestExplainReportsAServerThatRelaysViaTheMX(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10", "192.0.2.11")
 	refused := func(client string) string {
-		run(t, w.apply(func(m *spool.Txn) error {
-			past := history.Writer{Tx: m.Tx, Now: m.Now, CommandID: m.NewID()}
-			return past.RecordRefusals(m.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "info@jansen.example", To: []mail.Address{"anna@world.example"}, Client: netip.MustParseAddr(client),
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: txn.NewID()}
+			return historyWriter.RecordRefusals(txn.NewID(), history.RecordRefusals{Attempts: []history.Attempt{{From: "info@jansen.example", To: []mail.Address{"anna@world.example"}, Client: netip.MustParseAddr(client),
 				Verdict: history.Reject, Reply: "554 5.7.1 <anna@world.example>: relay access denied"}}})
 		}))
-		e, err := w.admin.ExplainRelay(w.ctx(), "jansen")
-		run(t, err)
+		e, err := fx.admin.ExplainRelay(fx.ctx(), "jansen")
+		noError(t, err)
 		return e.Summary
 	}
 	if got := refused("192.0.2.11"); !strings.Contains(got, "192.0.2.11") || !strings.Contains(got, "bsmtpd relay server add jansen 192.0.2.11") {
 		t.Errorf("of his line, where no server is registered: %s", got)
 	}
-	run(t, w.admin.PutRelayServer(w.ctx(), "jansen", "192.0.2.10", ""))
+	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
 	if got := refused("198.51.100.7"); strings.Contains(got, "relay access denied") { // somebody forges his name
 		t.Errorf("of a stranger: %s", got)
 	}
-	if e, err := w.admin.ExplainRelay(w.ctx(), "192.0.2.11"); err != nil || e.Account != "jansen" {
+	if e, err := fx.admin.ExplainRelay(fx.ctx(), "192.0.2.11"); err != nil || e.Account != "jansen" {
 		t.Errorf("of an address of his line, where no server is registered: %+v, %v", e, err)
 	}
 	if got := refused("192.0.2.10"); !strings.Contains(got, "relay access denied") || !strings.Contains(got, "usually 587") {

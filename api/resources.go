@@ -52,7 +52,7 @@ type resources struct {
 	events       tracking.EventHandler
 	lists        filtering.ListHandler
 	samples      filtering.SampleHandler
-	rulebook     filtering.RuleHandler
+	rules        filtering.RuleHandler
 	servers      sending.ServerHandler
 	forwards     sending.ForwardHandler
 	dkim         sending.DKIMHandler
@@ -79,47 +79,47 @@ func (s *Server) connectResources() {
 		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
 	}
 	r.addresses = topology.Addresses{
-		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, Sources: d.Sources, SourceIPPool: d.Exits,
+		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, Sources: d.PushSourceIPs, SourceIPPool: d.SourceIPPool,
 		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
 	r.cluster = nodes.ClusterHandler{
-		Log: s.log, RotateKey: d.ExchangeKey, Cluster: d.Cluster,
+		Log: s.log, RotateKey: d.RotateKey, Cluster: d.Cluster,
 		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
 	r.trace = nodes.TraceHandler{
-		Node: d.Node, Sessions: d.Sessions, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
+		Node: d.Node, Sessions: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
 	r.accounts = accounts.Handler{
-		Node: d.Node, People: d.People, Shop: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
+		Node: d.Node, People: d.Users, Shop: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
 		Streams: &r.streams, Suspensions: &r.suspensions,
 	}
 	r.domains = accounts.DomainHandler{
-		Node: d.Node, Mirror: d.Mirror, DNS: d.DNS, Accounts: &r.accounts, Settings: &r.settings,
+		Node: d.Node, Mirror: d.Mirror, DNS: d.DNSWatch, Accounts: &r.accounts, Settings: &r.settings,
 		Streams: &r.streams,
 	}
-	r.settings = accounts.SettingsHandler{Node: d.Node, Log: s.log, Defaults: d.Defaults}
+	r.settings = accounts.SettingsHandler{Node: d.Node, Log: s.log, Defaults: d.FilterDefaults}
 	r.imports = accounts.ImportHandler{
 		Node: d.Node, Log: s.log, Accounts: &r.accounts, Settings: &r.settings, Streams: &r.streams,
 	}
 	r.recipients = accounts.RecipientHandler{Node: d.Node, Settings: &r.settings, Streams: &r.streams}
 	r.audit = accounts.AuditHandler{Node: d.Node, Streams: &r.streams}
 	r.dnsChecks = domaindns.CheckHandler{
-		Node: d.Node, Relay: d.Relay, DNS: d.DNS, Host: d.Host, ProbeTimeout: s.probeTimeout,
+		Node: d.Node, Relay: d.Relay, DNS: d.DNSWatch, Host: d.Host, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses,
 	}
 	r.dnsWatch = domaindns.MonitorHandler{
-		Node: d.Node, DNS: d.DNS, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
+		Node: d.Node, DNS: d.DNSWatch, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
 	}
 	r.sessions = identity.SessionHandler{
-		Node: d.Node, Hasher: d.SignIn, Store: d.People, Auth: d.Gate, OIDC: d.Issuer, PortalURL: d.PagesURL,
+		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, OIDC: d.OIDC, PortalURL: d.PortalURL,
 		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams,
 	}
 	r.users = identity.UserHandler{
-		Node: d.Node, Hasher: d.SignIn, Store: d.People, Auth: d.Gate, Streams: &r.streams,
+		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, Streams: &r.streams,
 	}
 	r.passwords = identity.PasswordHandler{
-		Node: d.Node, Hasher: d.SignIn, Auth: d.Gate, Streams: &r.streams,
+		Node: d.Node, Hasher: d.Hasher, Auth: d.Auth, Streams: &r.streams,
 	}
 	r.queues = queues.Handler{
 		Node: d.Node, Search: &r.search, Streams: &r.streams, Summarizer: &r.summarizer,
@@ -128,10 +128,10 @@ func (s *Server) connectResources() {
 	r.summarizer = queues.Summarizer{Node: d.Node}
 	r.search = queues.Search{Node: d.Node, Streams: &r.streams}
 	r.messages = queues.MessageHandler{
-		Node: d.Node, Audit: d.People, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
+		Node: d.Node, Audit: d.Users, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
 		Streams: &r.streams, Summarizer: &r.summarizer,
 	}
-	r.releaseGuard = queues.ReleaseGuard{Node: d.Node, WouldHold: d.WouldHold, Defaults: d.Defaults}
+	r.releaseGuard = queues.ReleaseGuard{Node: d.Node, WouldHold: d.WouldHold, Defaults: d.FilterDefaults}
 	r.quarantine = queues.QuarantineHandler{
 		Node: d.Node, Actions: &r.actions, Messages: &r.messages, ReleaseGuard: &r.releaseGuard, Search: &r.search,
 	}
@@ -152,7 +152,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,
 	}
-	r.rulebook = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.TryRule}
+	r.rules = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.DryRunRule}
 	r.servers = sending.ServerHandler{
 		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Streams: &r.streams,
 	}
@@ -168,9 +168,9 @@ func (s *Server) connectResources() {
 	r.mirrors = mirrors.Handler{
 		Node: d.Node, Relay: d.Relay, Mirror: d.Mirror, Streams: &r.streams,
 	}
-	r.access = access.Handler{Node: d.Node, Guard: d.Guard, Streams: &r.streams}
+	r.access = access.Handler{Node: d.Node, Guard: d.Port25, Streams: &r.streams}
 	r.logins = access.LoginHandler{
-		Node: d.Node, Log: s.log, DuplicateCount: s.metrics.doubles, EventCount: s.metrics.logins,
+		Node: d.Node, Log: s.log, DuplicateCount: s.metrics.duplicateLogins, EventCount: s.metrics.logins,
 		Streams: &r.streams, Summarizer: &r.summarizer,
 	}
 	r.webmail = webmail.Handler{
@@ -178,34 +178,34 @@ func (s *Server) connectResources() {
 		Streams: &r.streams,
 	}
 	r.explain = diagnose.ExplainHandler{
-		Node: d.Node, Relay: d.Relay, Guard: d.Guard, Mirror: d.Mirror, DNS: d.DNS, Rules: d.Rules, Host: d.Host,
-		Hostname: d.Hostname, Sources: d.Sources, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
+		Node: d.Node, Relay: d.Relay, Guard: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
+		Hostname: d.Hostname, Sources: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 	}
 	r.advice = diagnose.AdviceHandler{
-		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, Largest: d.Largest,
-		Reached: d.Reached, ProbeTimeout: s.probeTimeout, Sources: &r.sources, Addresses: &r.addresses,
+		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, Largest: d.MaxMessageSize,
+		Reached: d.ServiceAddrs, ProbeTimeout: s.probeTimeout, Sources: &r.sources, Addresses: &r.addresses,
 		DNSChecks: &r.dnsChecks,
 	}
 	r.overview = diagnose.OverviewHandler{
 		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, Name: d.Name, Version: d.Version,
 		NotReady: d.NotReady, Warnings: d.Warnings, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster,
-		Rulebook: &r.rulebook, Search: &r.search, Summarizer: &r.summarizer,
+		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer,
 	}
 	r.status = diagnose.StatusHandler{
 		Node: d.Node, Name: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
-		Confined: d.Confined, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
-		TokenWarnings: s.formerTokenWarnings, Rulebook: &r.rulebook, Settings: &r.settings,
+		Confined: d.Sandbox, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
+		TokenWarnings: s.formerTokenWarnings, Rulebook: &r.rules, Settings: &r.settings,
 	}
 	r.find = diagnose.FindHandler{
 		Node: d.Node, Accounts: &r.accounts, Addresses: &r.addresses, Explain: &r.explain, History: &r.history,
 		Search: &r.search,
 	}
 	r.senders = diagnose.SenderHandler{
-		Node: d.Node, Hostname: d.Hostname, Sources: d.Sources, Addresses: &r.addresses,
+		Node: d.Node, Hostname: d.Hostname, Sources: d.PushSourceIPs, Addresses: &r.addresses,
 	}
 	r.routes = diagnose.RouteHandler{
-		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.Sources, Travel: d.Travel,
+		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.PushSourceIPs, Travel: d.InspectRemote,
 		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
 	}
 	r.overview.Init()
@@ -253,7 +253,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.quarantine.Register(a)
 	r.senders.RegisterHeader(a)
 	r.suspensions.Register(a)
-	r.rulebook.Register(a)
+	r.rules.Register(a)
 	r.sources.Register(a)
 	r.logins.Register(a)
 	r.lists.Register(a)

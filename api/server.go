@@ -89,19 +89,19 @@ type Deps struct {
 	Filter     filtering.Filter
 	Relay      sending.Relay           // nil: there is none
 	Forwarding sending.Forwarder       // nil: there is none
-	SignIn     identity.PasswordHasher // sets passwords
-	People     identity.UserStore      // who may look at the pages
-	Gate       identity.Authenticator  // asked when somebody does
-	Guard      access.Guard            // port 25 and open relays
-	Issuer     identity.OIDCProvider   // knows some of them; nil: nobody does
-	NeedFactor func() bool             // the provider's people must have a second factor; nil: they need none
+	Hasher     identity.PasswordHasher // sets passwords
+	Users      identity.UserStore      // who may look at the pages
+	Auth       identity.Authenticator  // asked when somebody does
+	Port25     access.Guard            // port 25 and open relays
+	OIDC       identity.OIDCProvider   // knows some of them; nil: nobody does
+	Require2FA func() bool             // the provider's people must have a second factor; nil: they need none
 	Shop       accounts.Shop           // nil: customers can order nothing
-	PagesURL   func() string           // where people reach the pages; nil, or empty: nobody has said it
+	PortalURL  func() string           // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
 	Mirror     mirrors.Service         // encrypted copies of their mail
 	Submit     webmail.Submit          // sends what they write there
-	Sessions   nodes.Tracer            // nil: nobody looks on
-	DNS        domaindns.Monitor       // nil: no domain is watched
+	Tracer     nodes.Tracer            // nil: nobody looks on
+	DNSWatch   domaindns.Monitor       // nil: no domain is watched
 	Rules      filtering.RuleStore     // of operators; nil: there are none
 	Events     tracking.EventService   // accounts' feeds and webhooks
 	Host       host.Host
@@ -116,35 +116,35 @@ type Deps struct {
 
 	ClusterID string // in which the IDs of messages count
 
-	// Sources are the addresses from which this node pushes mail (B13); nil: the system
+	// PushSourceIPs are the addresses from which this node pushes mail (B13); nil: the system
 	// chooses. A customer's server sees those of all nodes, for any may push: see AllSources.
-	Sources func() []netip.Addr
-	// Exits are those from which its mail to the world leaves; nil, or none: as pushes do.
-	Exits func() []ippool.Status
-	// Travel looks at the servers of a domain in the world as mail for it would; nil: there is no
+	PushSourceIPs func() []netip.Addr
+	// SourceIPPool are those from which its mail to the world leaves; nil, or none: as pushes do.
+	SourceIPPool func() []ippool.Status
+	// InspectRemote looks at the servers of a domain in the world as mail for it would; nil: there is no
 	// way to the world.
-	Travel func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
-	// TryRule is the dry run of a rule.
-	TryRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
+	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
+	// DryRunRule is the dry run of a rule.
+	DryRunRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
 	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.
 	WouldHold func(spool.Message) (rulebook.ID, error)
-	// Largest is the largest message that is taken for customers, in bytes; nil: not told.
-	Largest func() int64
-	// Reached is where customers find the relay; nil: nowhere.
-	Reached func() diagnose.Reached
+	// MaxMessageSize is the largest message that is taken for customers, in bytes; nil: not told.
+	MaxMessageSize func() int64
+	// ServiceAddrs is where customers find the relay; nil: nowhere.
+	ServiceAddrs func() diagnose.Reached
 	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
 	Proxies func() []netip.Prefix
 	// NotReady gives the reasons why the node should get no traffic; nil: none.
 	NotReady func() []string
 	// Warnings are what an operator must look at although the node serves; nil: none.
 	Warnings func() []string
-	// Confined tells what the process has given up; nil: nobody knows.
-	Confined func() *wire.Confinement
+	// Sandbox tells what the process has given up; nil: nobody knows.
+	Sandbox func() *wire.Confinement
 	// Admit says why no new mail is taken in just now, whoever it is for; nil: it always is.
 	Admit func() error
-	// Encryption tells of that at rest, and ExchangeKey exchanges its key; nil: there is none.
-	Encryption  func() *wire.Encryption
-	ExchangeKey func() (wire.Encryption, error)
+	// Encryption tells of that at rest, and RotateKey exchanges its key; nil: there is none.
+	Encryption func() *wire.Encryption
+	RotateKey  func() (wire.Encryption, error)
 
 	// Disk tells of the file system that the data directory is on; nil: nobody knows.
 	Disk func() (diagnose.Disk, error)
@@ -154,8 +154,8 @@ type Deps struct {
 	Flow func(now mail.Time) (from mail.Time, minutes []spool.Flow)
 	// Replica says how up to date this node's rows are; nil: they always are.
 	Replica endpoint.Replica
-	// Defaults are the provider's settings of the filter; nil: those of the program.
-	Defaults func() policy.Settings
+	// FilterDefaults are the provider's settings of the filter; nil: those of the program.
+	FilterDefaults func() policy.Settings
 	// Cluster is the nodes together; nil: there are no others, and its calls say so.
 	Cluster nodes.Cluster
 }
@@ -190,7 +190,7 @@ type Server struct {
 
 	admin, tcp http.Handler
 	local      http.Handler // the calls alone
-	pages      atomic.Pointer[http.Handler]
+	portal     atomic.Pointer[http.Handler]
 	certs      atomic.Pointer[host.CertReloader] // of the TCP address; nil: plain HTTP
 
 	resources resources
@@ -199,32 +199,32 @@ type Server struct {
 	shares slotShares
 
 	mu        sync.Mutex // guards listeners; nothing is called while it is held
-	listeners []door
+	listeners []listener
 }
 
-// door is one listener and the handler behind it.
-type door struct {
-	l net.Listener
-	h http.Handler
+// listener is one listener and the handler behind it.
+type listener struct {
+	socket  net.Listener
+	handler http.Handler
 }
 
 type metrics struct {
-	requests *prometheus.CounterVec
-	refused  *prometheus.CounterVec
-	panics   prometheus.Counter
-	logins   *prometheus.CounterVec
-	doubles  *prometheus.CounterVec
+	requests        *prometheus.CounterVec
+	rejected        *prometheus.CounterVec
+	panics          prometheus.Counter
+	logins          *prometheus.CounterVec
+	duplicateLogins *prometheus.CounterVec
 
 	rateLimited *prometheus.CounterVec
 }
 
 // New makes a server. Call Listen, then Run.
 func New(cfg Config, deps Deps) *Server {
-	if deps.Exits == nil {
-		deps.Exits = func() []ippool.Status { return []ippool.Status{} }
+	if deps.SourceIPPool == nil {
+		deps.SourceIPPool = func() []ippool.Status { return []ippool.Status{} }
 	}
-	if deps.Sources == nil {
-		deps.Sources = func() []netip.Addr { return nil }
+	if deps.PushSourceIPs == nil {
+		deps.PushSourceIPs = func() []netip.Addr { return nil }
 	}
 	if deps.Admit == nil {
 		deps.Admit = func() error { return nil }
@@ -238,14 +238,14 @@ func New(cfg Config, deps Deps) *Server {
 	if deps.Leader == nil {
 		deps.Leader = func() string { return "" }
 	}
-	if deps.Defaults == nil {
-		deps.Defaults = func() policy.Settings { return nil }
+	if deps.FilterDefaults == nil {
+		deps.FilterDefaults = func() policy.Settings { return nil }
 	}
-	if deps.PagesURL == nil {
-		deps.PagesURL = func() string { return "" }
+	if deps.PortalURL == nil {
+		deps.PortalURL = func() string { return "" }
 	}
-	if deps.NeedFactor == nil {
-		deps.NeedFactor = func() bool { return false }
+	if deps.Require2FA == nil {
+		deps.Require2FA = func() bool { return false }
 	}
 	if deps.Relay == nil {
 		deps.Relay = sending.NopRelay{}
@@ -260,12 +260,12 @@ func New(cfg Config, deps Deps) *Server {
 		deps: deps, log: deps.Log, started: time.Now(),
 		metrics: metrics{
 			requests: deps.Metrics.CounterVec("api_requests_total", "HTTP API requests, by listener (door) and status class.", "door", "status"),
-			refused: deps.Metrics.CounterVec("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
+			rejected: deps.Metrics.CounterVec("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
 				"was evicted for a new one), no-token, wrong-token, scope or account (the token is restricted to an account).", "reason"),
 			panics: deps.Metrics.Counter("api_panics_total", "API requests that caused a panic. Each indicates a bug."),
 			logins: deps.Metrics.CounterVec("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (invalid "+
 				"login or address) or failed.", "source", "outcome"),
-			doubles: deps.Metrics.CounterVec("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
+			duplicateLogins: deps.Metrics.CounterVec("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
 
 			rateLimited: deps.Metrics.CounterVec("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},
@@ -273,7 +273,7 @@ func New(cfg Config, deps Deps) *Server {
 	s.connectResources()
 	s.cfg.Store(&cfg)
 	s.tokens.Store(&tokenSet{})
-	s.admin, s.tcp = s.handlers()
+	s.admin, s.tcp = s.buildHandlers()
 	return s
 }
 
@@ -283,17 +283,17 @@ func (s *Server) SetConfig(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	s.dateTokens(tokens)
+	s.recordTokenAges(tokens)
 	s.cfg.Store(&cfg)
 	s.tokens.Store(tokens)
 	return nil
 }
 
-// Local are the calls for callers with a token, for whoever in this process makes them for others.
-func (s *Server) Local() http.Handler { return s.local }
+// LocalHandler are the calls for callers with a token, for whoever in this process makes them for others.
+func (s *Server) LocalHandler() http.Handler { return s.local }
 
-// SetPages lets pages answer, on TCP, what is no call.
-func (s *Server) SetPages(h http.Handler) { s.pages.Store(&h) }
+// SetPortal lets pages answer, on TCP, what is no call.
+func (s *Server) SetPortal(h http.Handler) { s.portal.Store(&h) }
 
 func (s *Server) config() *Config { return s.cfg.Load() }
 
@@ -310,7 +310,7 @@ func (s *Server) Listen() error {
 	if err != nil {
 		return err
 	}
-	doors := []door{{s.limit(sock, "socket"), s.admin}}
+	listeners := []listener{{s.limitConnections(sock, "socket"), s.admin}}
 	if cfg.Address != "" {
 		l, err := s.deps.Host.Net.Listen("tcp", cfg.Address)
 		if err != nil {
@@ -322,23 +322,23 @@ func (s *Server) Listen() error {
 			return fmt.Errorf("api.%w", errors.Join(err, l.Close(), sock.Close()))
 		}
 		s.certs.Store(certs)
-		outer := s.limit(l, "tcp")
+		outer := s.limitConnections(l, "tcp")
 		switch {
 		case certs != nil:
 			outer = tls.NewListener(outer, certs.Config())
 		case !isLoopback(l.Addr()):
 			s.log.Warn("the HTTP API has no TLS, so tokens are sent unencrypted; set api.tls_cert and api.tls_key", "address", l.Addr().String())
 		}
-		doors = append(doors, door{outer, s.tcp})
+		listeners = append(listeners, listener{outer, s.tcp})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.listeners = doors
+	s.listeners = listeners
 	return nil
 }
 
-// Certificates are what an operator has to do about them.
-func (s *Server) Certificates() []string {
+// CertificateWarnings are what an operator has to do about them.
+func (s *Server) CertificateWarnings() []string {
 	if w := s.certs.Load().Warning(); w != "" {
 		return []string{"api.tls_cert: " + w}
 	}
@@ -383,8 +383,8 @@ func (s *Server) Addrs() []net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []net.Addr
-	for _, d := range s.listeners {
-		out = append(out, d.l.Addr())
+	for _, ln := range s.listeners {
+		out = append(out, ln.socket.Addr())
 	}
 	return out
 }
@@ -393,18 +393,18 @@ func (s *Server) Addrs() []net.Addr {
 // when nothing is left of it.
 func (s *Server) Run(ctx context.Context) error {
 	s.mu.Lock()
-	doors := s.listeners
+	listeners := s.listeners
 	s.mu.Unlock()
-	if len(doors) == 0 {
+	if len(listeners) == 0 {
 		return errors.New("api: Run before Listen")
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	context.AfterFunc(gctx, func() { close(s.stopping) })
-	for _, d := range doors {
+	for _, ln := range listeners {
 		// Calls see ctx end only after the time that they are given to finish.
-		base, cut := context.WithCancel(context.WithoutCancel(ctx))
+		base, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 		srv := &http.Server{
-			Handler:           d.h,
+			Handler:           ln.handler,
 			ReadHeaderTimeout: readHeaderTimeout,
 			IdleTimeout:       idleTimeout,
 			MaxHeaderBytes:    maxHeaderBytes,
@@ -413,18 +413,18 @@ func (s *Server) Run(ctx context.Context) error {
 			ConnContext:       connContext,
 		}
 		g.Go(func() error {
-			if err := srv.Serve(d.l); !errors.Is(err, http.ErrServerClosed) {
-				return fmt.Errorf("serve the HTTP API on %s: %w", d.l.Addr(), err)
+			if err := srv.Serve(ln.socket); !errors.Is(err, http.ErrServerClosed) {
+				return fmt.Errorf("serve the HTTP API on %s: %w", ln.socket.Addr(), err)
 			}
 			return nil
 		})
 		g.Go(func() error {
-			defer cut()
+			defer cancelRequests()
 			<-gctx.Done()
-			bound, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+			shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 			defer cancel()
-			if err := srv.Shutdown(bound); err != nil {
-				cut()
+			if err := srv.Shutdown(shutdownCtx); err != nil {
+				cancelRequests()
 				srv.Close()
 			}
 			return nil

@@ -35,23 +35,23 @@ func digest(secret string) string {
 	return hex.EncodeToString(d[:])
 }
 
-// tokens gives the town's server a token file.
-func (w *town) tokens(lines ...string) error {
-	w.t.Helper()
-	path := filepath.Join(w.t.TempDir(), "tokens")
+// setTokens gives the town's server a token file.
+func (fx *fixture) setTokens(lines ...string) error {
+	fx.t.Helper()
+	path := filepath.Join(fx.t.TempDir(), "tokens")
 	if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600); err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	cfg := testConfig()
 	cfg.TokenFile = path
-	return w.server.SetConfig(cfg)
+	return fx.server.SetConfig(cfg)
 }
 
 func TestOverTCPATokenIsNeededAndItsScopeHolds(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	id := w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
-	if err := w.tokens("# for the dashboard", "dash read "+digest("r"), "", "radius login "+digest("l"), "portal admin "+digest("a")); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	id := fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
+	if err := fx.setTokens("# for the dashboard", "dash read "+digest("r"), "", "radius login "+digest("l"), "portal admin "+digest("a")); err != nil {
 		t.Fatal(err)
 	}
 	const account = `{"login":"pietersen"}`
@@ -81,13 +81,13 @@ func TestOverTCPATokenIsNeededAndItsScopeHolds(t *testing.T) {
 		if c.token != "" {
 			header = []string{"Authorization", "Bearer " + c.token}
 		}
-		code, text := w.raw(w.tcp.URL, c.method, wire.Prefix+c.path, c.body, header...)
+		code, text := fx.rawRequest(fx.tcp.URL, c.method, wire.Prefix+c.path, c.body, header...)
 		if code != c.code || code >= 400 && !strings.Contains(text, `"kind":`) {
 			t.Errorf("token %q %s %s: %d %s, want %d", c.token, c.method, c.path, code, text, c.code)
 		}
 	}
 	// The audit names the token, and never its secret.
-	for r, err := range w.admin.Audit(w.ctx(), client.AuditFilter{Object: "account/pietersen"}, client.Page{}) {
+	for r, err := range fx.admin.Audit(fx.ctx(), client.AuditFilter{Object: "account/pietersen"}, client.Page{}) {
 		if err != nil || r.By != "token:portal" {
 			t.Fatal(r, err)
 		}
@@ -95,8 +95,8 @@ func TestOverTCPATokenIsNeededAndItsScopeHolds(t *testing.T) {
 }
 
 func TestATokenFileMustBeUnderstood(t *testing.T) {
-	w := newTown(t)
-	if err := w.tokens("\ufeffportal admin " + digest("x") + " \r\n\r"); err != nil {
+	fx := newFixture(t)
+	if err := fx.setTokens("\ufeffportal admin " + digest("x") + " \r\n\r"); err != nil {
 		t.Errorf("as Notepad saves it: %v", err)
 	}
 	for word, line := range map[string]string{
@@ -107,7 +107,7 @@ func TestATokenFileMustBeUnderstood(t *testing.T) {
 		"not a SHA-256":       "portal admin secret",
 		"64 hexadecimal digi": "portal admin " + strings.Repeat("z", 64),
 	} {
-		err := w.tokens("# first", line)
+		err := fx.setTokens("# first", line)
 		if err == nil || !strings.Contains(err.Error(), word) || !strings.Contains(err.Error(), "line 2") {
 			t.Errorf("%q: %v", line, err)
 		}
@@ -119,7 +119,7 @@ func TestATokenFileMustBeUnderstood(t *testing.T) {
 
 func TestPagesThatNeedNoToken(t *testing.T) {
 	tier.LongUnderRace(t)
-	w := newTown(t)
+	fx := newFixture(t)
 	for path, word := range map[string]string{
 		"/healthz":             "ok",
 		"/readyz":              "ok",
@@ -127,37 +127,37 @@ func TestPagesThatNeedNoToken(t *testing.T) {
 		"/api/v1/openapi.json": `"/api/v1/messages/actions"`,
 		"/api/v1/openapi.yaml": "openapi: 3",
 	} {
-		code, text := w.raw(w.tcp.URL, "GET", path, "")
+		code, text := fx.rawRequest(fx.tcp.URL, "GET", path, "")
 		if code != 200 || !strings.Contains(text, word) {
 			t.Errorf("%s: %d %.300s", path, code, text)
 		}
 	}
-	w.notReady = []string{"no leader"}
-	if code, text := w.raw(w.tcp.URL, "GET", "/readyz", ""); code != 503 || !strings.Contains(text, "no leader") {
+	fx.notReady = []string{"no leader"}
+	if code, text := fx.rawRequest(fx.tcp.URL, "GET", "/readyz", ""); code != 503 || !strings.Contains(text, "no leader") {
 		t.Error(code, text)
 	}
-	if code, _ := w.raw(w.tcp.URL, "GET", "/healthz", ""); code != 200 {
+	if code, _ := fx.rawRequest(fx.tcp.URL, "GET", "/healthz", ""); code != 200 {
 		t.Error("a node that is not ready is alive all the same")
 	}
 }
 
 func TestJSONIsReadAsOtherProgramsWriteIt(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	if err := w.tokens("shop admin " + digest("shop")); err != nil {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	if err := fx.setTokens("shop admin " + digest("shop")); err != nil {
 		t.Fatal(err)
 	}
-	set := func(kind, body, says string) {
+	set := func(kind, body, wantErr string) {
 		t.Helper()
-		code, text := w.raw(w.tcp.URL, "PATCH", "/api/v1/accounts/jansen", body, "Content-Type", kind, "Authorization", "Bearer shop")
-		if (code == 200) != (says == "") || !strings.Contains(text, says) {
+		code, text := fx.rawRequest(fx.tcp.URL, "PATCH", "/api/v1/accounts/jansen", body, "Content-Type", kind, "Authorization", "Bearer shop")
+		if (code == 200) != (wantErr == "") || !strings.Contains(text, wantErr) {
 			t.Errorf("%s: %d %s", body, code, text)
 		}
 	}
 	const js = "application/json"
 	set(js, "\ufeff{\"quota\":1048576}", "")
 	set(js, `{"quota":52428800.0,"contact":"info@jansen.example"}`, "")
-	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Quota != 50<<20 || a.Contact != "info@jansen.example" {
+	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Quota != 50<<20 || a.Contact != "info@jansen.example" {
 		t.Errorf("%+v %v", a, err)
 	}
 	set(js, `{"quota":5e7}`, "")
@@ -167,42 +167,42 @@ func TestJSONIsReadAsOtherProgramsWriteIt(t *testing.T) {
 }
 
 func TestProfilesAreOnlyOnTheAdminSocket(t *testing.T) {
-	w := newTown(t)
-	if code, _ := w.rawAdmin("GET", "/debug/pprof/cmdline", ""); code != 200 {
+	fx := newFixture(t)
+	if code, _ := fx.rawAdmin("GET", "/debug/pprof/cmdline", ""); code != 200 {
 		t.Error(code)
 	}
-	if err := w.tokens("a admin " + digest("a")); err != nil {
+	if err := fx.setTokens("a admin " + digest("a")); err != nil {
 		t.Fatal(err)
 	}
-	if code, _ := w.raw(w.tcp.URL, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer a"); code != 404 {
+	if code, _ := fx.rawRequest(fx.tcp.URL, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer a"); code != 404 {
 		t.Error(code)
 	}
 }
 
 func TestAPanicEndsOneCall(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	mux := http.NewServeMux()
 	a := humago.New(mux, huma.Config{OpenAPI: &huma.OpenAPI{}, Formats: huma.DefaultFormats})
 	endpoint.Register(a, endpoint.Operation("GET", "/bug", "x", "bug", "", endpoint.ScopeRead), func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
-	code, text := do(w.server.guard("tcp", mux), "GET", wire.Prefix+"/bug", "")
+	code, text := serveRequest(fx.server.wrapHandler("tcp", mux), "GET", wire.Prefix+"/bug", "")
 	if code != 500 || !strings.Contains(text, "internal error") {
 		t.Fatal(code, text)
 	}
-	if code, text := w.rawAdmin("GET", "/metrics", ""); code != 200 || !strings.Contains(text, "bsmtpd_api_panics_total 1") {
+	if code, text := fx.rawAdmin("GET", "/metrics", ""); code != 200 || !strings.Contains(text, "bsmtpd_api_panics_total 1") {
 		t.Fatal(text)
 	}
 }
 
-// running is a server on real sockets in a directory of its own.
-func running(t *testing.T, dir string, change func(*Config)) (*Server, func()) {
+// startServer is a server on real sockets in a directory of its own.
+func startServer(t *testing.T, dir string, change func(*Config)) (*Server, func()) {
 	t.Helper()
-	w := newTown(t)
+	fx := newFixture(t)
 	cfg := testConfig()
 	cfg.Address = "127.0.0.1:0"
 	if change != nil {
 		change(&cfg)
 	}
-	deps := w.server.deps
+	deps := fx.server.deps
 	deps.DataDir, deps.Host.Net = dir, host.System().Net
 	deps.Metrics = metric.New()
 	s := New(cfg, deps)
@@ -227,9 +227,9 @@ func running(t *testing.T, dir string, change func(*Config)) (*Server, func()) {
 	return s, stop
 }
 
-func TestTheTwoDoors(t *testing.T) {
+func TestSocketAndTCPListeners(t *testing.T) {
 	dir := t.TempDir()
-	s, stop := running(t, dir, nil)
+	s, stop := startServer(t, dir, nil)
 	socket := filepath.Join(dir, SocketName)
 	for _, name := range []string{SocketName, TokenName} {
 		info, err := os.Stat(filepath.Join(dir, name))
@@ -281,7 +281,7 @@ func TestTheTwoDoors(t *testing.T) {
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	l.Close()
-	_, stop = running(t, dir, nil)
+	_, stop = startServer(t, dir, nil)
 	if again, _ := os.ReadFile(filepath.Join(dir, TokenName)); string(again) != string(secret) {
 		t.Fatal("the token has changed")
 	}
@@ -289,14 +289,14 @@ func TestTheTwoDoors(t *testing.T) {
 	admin.Close()
 }
 
-func TestAPortInUseIsSaid(t *testing.T) {
+func TestAPortInUseIsReported(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	w := newTown(t)
-	s := w.server
+	fx := newFixture(t)
+	s := fx.server
 	cfg := testConfig()
 	cfg.Address = l.Addr().String()
 	s.cfg.Store(&cfg)
@@ -305,13 +305,13 @@ func TestAPortInUseIsSaid(t *testing.T) {
 	}
 }
 
-func TestALongDataDirectoryIsRefusedInWords(t *testing.T) {
-	w := newTown(t)
-	w.setDeps(func(d *Deps) { d.DataDir = filepath.Join(t.TempDir(), strings.Repeat("d", 100)) })
-	if err := os.MkdirAll(w.server.deps.DataDir, 0o700); err != nil {
+func TestALongDataDirectoryGivesAClearError(t *testing.T) {
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) { d.DataDir = filepath.Join(t.TempDir(), strings.Repeat("d", 100)) })
+	if err := os.MkdirAll(fx.server.deps.DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.server.Listen(); err == nil || !strings.Contains(err.Error(), "shorter data directory") {
+	if err := fx.server.Listen(); err == nil || !strings.Contains(err.Error(), "shorter data directory") {
 		t.Fatal(err)
 	}
 }
@@ -319,11 +319,11 @@ func TestALongDataDirectoryIsRefusedInWords(t *testing.T) {
 // Strangers hold every connection and say nothing, or ask for the node's health and stay.
 // A login hook gets in all the same, from another address or from theirs.
 func TestIdleCallersKeepNoHookOut(t *testing.T) {
-	const most = 8
+	const maxConns = 8
 	dir := t.TempDir()
-	s, _ := running(t, dir, func(c *Config) { c.MaxConnections = most })
+	s, _ := startServer(t, dir, func(c *Config) { c.MaxConnections = maxConns })
 	addr := s.Addrs()[1].String()
-	for i := range 3 * most {
+	for i := range 3 * maxConns {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
@@ -340,13 +340,13 @@ func TestIdleCallersKeepNoHookOut(t *testing.T) {
 			}
 		}
 	}
-	if code := hook(t, addr, tokenOf(t, dir)); code != 200 {
+	if code := getStatus(t, addr, readAdminToken(t, dir)); code != 200 {
 		t.Errorf("the hook got %d", code)
 	}
 }
 
-// tokenOf is the token that a server has made in its data directory.
-func tokenOf(t *testing.T, dir string) string {
+// readAdminToken is the token that a server has made in its data directory.
+func readAdminToken(t *testing.T, dir string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(dir, TokenName))
 	if err != nil {
@@ -355,8 +355,8 @@ func tokenOf(t *testing.T, dir string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// hook makes a call with a connection of its own, as curl does.
-func hook(t *testing.T, addr, token string) int {
+// getStatus makes a call with a connection of its own, as curl does.
+func getStatus(t *testing.T, addr, token string) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+addr+wire.Prefix+"/status", nil)
 	if err != nil {
@@ -375,14 +375,14 @@ func hook(t *testing.T, addr, token string) int {
 // there is a place.
 func TestConnectionsBeyondTheLimitGet503(t *testing.T) {
 	dir := t.TempDir()
-	s, _ := running(t, dir, func(c *Config) { c.MaxConnections = 1 })
+	s, _ := startServer(t, dir, func(c *Config) { c.MaxConnections = 1 })
 	addr := s.Addrs()[1].String()
 	first, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The body does not come, so the call is at work. It has begun when it asks for more.
-	fmt.Fprintf(first, "POST %s/logins HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 100\r\n\r\n", wire.Prefix, tokenOf(t, dir))
+	fmt.Fprintf(first, "POST %s/logins HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 100\r\n\r\n", wire.Prefix, readAdminToken(t, dir))
 	buf := make([]byte, 12)
 	if _, err := first.Read(buf); err != nil || string(buf) != "HTTP/1.1 100" {
 		t.Fatal(string(buf), err)
@@ -439,11 +439,11 @@ func TestImpossibleSettingsAreNamed(t *testing.T) {
 }
 
 func TestANodeThatCannotCommitIsUnavailable(t *testing.T) {
-	w := newTown(t)
-	w.fail = &mail.Error{Kind: mail.Unavailable, Err: errors.New("no leader")}
-	_, err := w.admin.AddAccount(w.ctx(), wire.Account{Login: "jansen"})
+	fx := newFixture(t)
+	fx.commandErr = &mail.Error{Kind: mail.Unavailable, Err: errors.New("no leader")}
+	_, err := fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "jansen"})
 	wantKind(t, err, mail.Unavailable, "no leader")
-	if code, _ := w.rawAdmin("POST", wire.Prefix+"/accounts", `{"login":"x"}`); code != 503 {
+	if code, _ := fx.rawAdmin("POST", wire.Prefix+"/accounts", `{"login":"x"}`); code != 503 {
 		t.Fatal(code)
 	}
 }

@@ -15,38 +15,38 @@ import (
 	"bsmtpd/mail"
 )
 
-// as is a client with a token.
-func (w *town) as(token string) *client.Client {
-	w.t.Helper()
-	c, err := client.URL(host.System().Net, w.tcp.URL, token)
-	w.must(nil, err)
-	w.t.Cleanup(c.Close)
+// clientWithToken is a client with a token.
+func (fx *fixture) clientWithToken(token string) *client.Client {
+	fx.t.Helper()
+	c, err := client.URL(host.System().Net, fx.tcp.URL, token)
+	fx.must(nil, err)
+	fx.t.Cleanup(c.Close)
 	return c
 }
 
-// person adds somebody whose password is "a long password".
-func (w *town) person(name, role string) {
-	w.t.Helper()
-	w.must(w.admin.PutPerson(w.ctx(), name, wire.PutPerson{Role: role, Password: longPassword}))
+// addUser adds somebody whose password is "a long password".
+func (fx *fixture) addUser(name, role string) {
+	fx.t.Helper()
+	fx.must(fx.admin.PutPerson(fx.ctx(), name, wire.PutPerson{Role: role, Password: longPassword}))
 }
 
 const longPassword = "a long password"
 
 // logIn begins a session by name and password.
-func (w *town) logIn(name, password string) *client.Client {
-	w.t.Helper()
-	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: name, Password: password})
-	w.must(nil, err)
+func (fx *fixture) logIn(name, password string) *client.Client {
+	fx.t.Helper()
+	in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: name, Password: password})
+	fx.must(nil, err)
 	if in.Token == "" {
-		w.t.Fatalf("%s is asked for a code", name)
+		fx.t.Fatalf("%s is asked for a code", name)
 	}
-	return w.as(in.Token)
+	return fx.clientWithToken(in.Token)
 }
 
-func (w *town) in(c *client.Client) bool {
-	_, err := c.Me(w.ctx())
+func (fx *fixture) isLoggedIn(c *client.Client) bool {
+	_, err := c.Me(fx.ctx())
 	if err != nil && mail.KindOf(err) != mail.Denied {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return err == nil
 }
@@ -54,175 +54,175 @@ func (w *town) in(c *client.Client) bool {
 func TestASessionEndsWithWhatItStandsOn(t *testing.T) {
 	yes := true
 	for name, c := range map[string]struct {
-		who, password string
-		change        func(w *town)
+		login, password string
+		change          func(fx *fixture)
 	}{
-		"a person's password": {"marloes", longPassword, func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Generate: true})) }},
-		"closed":              {"marloes", longPassword, func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Closed: &yes})) }},
-		"another role":        {"marloes", longPassword, func(w *town) { w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})) }},
-		"removed, made anew": {"marloes", longPassword, func(w *town) {
-			w.must(nil, w.admin.RemovePerson(w.ctx(), "marloes", ""))
-			w.person("marloes", "operator")
+		"a person's password": {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Generate: true})) }},
+		"closed":              {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Closed: &yes})) }},
+		"another role":        {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})) }},
+		"removed, made anew": {"marloes", longPassword, func(fx *fixture) {
+			fx.must(nil, fx.admin.RemovePerson(fx.ctx(), "marloes", ""))
+			fx.addUser("marloes", "operator")
 		}},
-		"a customer's password": {"jansen", "jansenjansen", func(w *town) { w.must(w.admin.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{})) }},
-		"no password": {"jansen", "jansenjansen", func(w *town) {
-			w.must(nil, w.admin.RemovePassword(w.ctx(), "jansen", false))
+		"a customer's password": {"jansen", "jansenjansen", func(fx *fixture) { fx.must(fx.admin.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{})) }},
+		"no password": {"jansen", "jansenjansen", func(fx *fixture) {
+			fx.must(nil, fx.admin.RemovePassword(fx.ctx(), "jansen", false))
 		}},
-		"an account made anew": {"jansen", "jansenjansen", func(w *town) {
-			w.must(nil, w.admin.RemoveDomain(w.ctx(), "jansen.example"))
-			w.must(nil, w.admin.RemoveAccount(w.ctx(), "jansen"))
-			w.account("jansen")
+		"an account made anew": {"jansen", "jansenjansen", func(fx *fixture) {
+			fx.must(nil, fx.admin.RemoveDomain(fx.ctx(), "jansen.example"))
+			fx.must(nil, fx.admin.RemoveAccount(fx.ctx(), "jansen"))
+			fx.addAccount("jansen")
 		}},
-		"a closed account": {"jansen", "jansenjansen", func(w *town) {
-			w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Inactive: ptr("has not paid")}))
+		"a closed account": {"jansen", "jansenjansen", func(fx *fixture) {
+			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: ptr("has not paid")}))
 		}},
-		"logged out": {"jansen", "jansenjansen", func(w *town) { w.must(nil, w.admin.EndSessions(w.ctx(), "", "account/jansen")) }},
-		"time":       {"jansen", "jansenjansen", func(w *town) { w.ahead += identity.CustomerSessionLifetime + time.Second }},
+		"logged out": {"jansen", "jansenjansen", func(fx *fixture) { fx.must(nil, fx.admin.EndSessions(fx.ctx(), "", "account/jansen")) }},
+		"time":       {"jansen", "jansenjansen", func(fx *fixture) { fx.clockOffset += identity.CustomerSessionLifetime + time.Second }},
 	} {
-		w := newTown(t)
-		w.account("jansen")
-		w.must(w.admin.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{Password: "jansenjansen"}))
-		w.person("marloes", "operator")
-		s := w.logIn(c.who, c.password)
-		if !w.in(s) {
+		fx := newFixture(t)
+		fx.addAccount("jansen")
+		fx.must(fx.admin.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "jansenjansen"}))
+		fx.addUser("marloes", "operator")
+		s := fx.logIn(c.login, c.password)
+		if !fx.isLoggedIn(s) {
 			t.Fatalf("%s: nobody is logged in", name)
 		}
-		if c.change(w); w.in(s) {
+		if c.change(fx); fx.isLoggedIn(s) {
 			t.Errorf("%s: the session goes on", name)
 		}
 	}
 }
 
 func TestATokenThatIsNoneLetsNobodyIn(t *testing.T) {
-	w := newTown(t)
-	w.person("marloes", "operator")
-	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
-	w.must(nil, err)
-	one := collect(t, w.admin.Sessions(w.ctx(), ""))
+	fx := newFixture(t)
+	fx.addUser("marloes", "operator")
+	in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
+	fx.must(nil, err)
+	one := collect(t, fx.admin.Sessions(fx.ctx(), ""))
 	for _, token := range []string{"session_", "session_" + strings.Repeat("a", 26), in.Token + "a", strings.ToUpper(in.Token), one[0].ID, "session_" + one[0].ID, "person/marloes"} {
-		if w.in(w.as(token)) {
+		if fx.isLoggedIn(fx.clientWithToken(token)) {
 			t.Errorf("%s lets somebody in", token)
 		}
 	}
-	s := w.as(in.Token)
-	w.must(nil, s.LogOut(w.ctx()))
-	if w.in(s) {
+	s := fx.clientWithToken(in.Token)
+	fx.must(nil, s.LogOut(fx.ctx()))
+	if fx.isLoggedIn(s) {
 		t.Error("who has logged out is still there")
 	}
 	// A browser that sends the old one along with the form logs in all the same.
-	if _, err := s.LogIn(w.ctx(), wire.LogIn{Name: "marloes", Password: longPassword}); err != nil {
+	if _, err := s.LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword}); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestStrangersLearnNothing(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.person("marloes", "operator")
-	var said []string
+func TestLoginDoesNotRevealWhichNamesExist(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("marloes", "operator")
+	var errs []string
 	for _, name := range []string{"marloes", "jansen", "nobody", "nobody@else.example"} {
-		_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: name, Password: "wrong"})
+		_, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: name, Password: "wrong"})
 		wantKind(t, err, mail.Denied, identity.BadCredentialsText)
-		said = append(said, err.Error())
+		errs = append(errs, err.Error())
 	}
-	if len(slices.Compact(said)) != 1 {
-		t.Errorf("strangers hear %q", said)
+	if len(slices.Compact(errs)) != 1 {
+		t.Errorf("strangers hear %q", errs)
 	}
 	for _, to := range []string{"jansen", "info@jansen.example", "nobody", "nobody@else.example", "<"} {
-		if err := w.as("").SendLink(w.ctx(), wire.Link{To: to}); err != nil {
+		if err := fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: to}); err != nil {
 			t.Errorf("a letter to %s: %v", to, err)
 		}
 	}
-	if len(w.links) != 1 || !strings.HasPrefix(w.links[0], "info@jansen.example /link?t=session_") {
-		t.Errorf("letters went out: %s", w.links)
+	if len(fx.links) != 1 || !strings.HasPrefix(fx.links[0], "info@jansen.example /link?t=session_") {
+		t.Errorf("letters went out: %s", fx.links)
 	}
-	w.noLetters = mail.Fail(mail.Conflict, "no links")
+	fx.noticeErr = mail.Fail(mail.Conflict, "no links")
 	for _, to := range []string{"info@jansen.example", "nobody"} {
-		wantKind(t, w.as("").SendLink(w.ctx(), wire.Link{To: to}), mail.Conflict, "no links")
+		wantKind(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: to}), mail.Conflict, "no links")
 	}
-	w.older = mail.Fail(mail.Unavailable, "an older build")
-	_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: "nobody", Password: "wrong"})
+	fx.loginErr = mail.Fail(mail.Unavailable, "an older build")
+	_, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "nobody", Password: "wrong"})
 	wantKind(t, err, mail.Unavailable, "an older build")
 }
 
-func TestAPartnerSeesHisCustomersAndNobodyElse(t *testing.T) {
-	w := newTown(t)
+func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
+	fx := newFixture(t)
 	for _, login := range []string{"jansen", "bakker", "smit"} {
-		w.account(login)
+		fx.addAccount(login)
 	}
-	w.person("acme", "partner")
-	w.person("other", "partner")
-	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
-	run(t, w.admin.SetPartner(w.ctx(), "bakker", "acme"))
-	run(t, w.admin.SetPartner(w.ctx(), "smit", "other"))
-	acme := w.logIn("acme", longPassword)
-	his := func() (out string) {
-		for _, a := range collect(t, acme.Accounts(w.ctx(), client.Page{})) {
+	fx.addUser("acme", "partner")
+	fx.addUser("other", "partner")
+	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
+	noError(t, fx.admin.SetPartner(fx.ctx(), "bakker", "acme"))
+	noError(t, fx.admin.SetPartner(fx.ctx(), "smit", "other"))
+	acme := fx.logIn("acme", longPassword)
+	customers := func() (out string) {
+		for _, a := range collect(t, acme.Accounts(fx.ctx(), client.Page{})) {
 			out += string(a.Login) + " "
 		}
 		return out
 	}
-	if got := his(); got != "bakker jansen " {
+	if got := customers(); got != "bakker jansen " {
 		t.Errorf("he has %s", got)
 	}
-	if _, err := acme.For("jansen").Account(w.ctx(), "jansen"); err != nil {
+	if _, err := acme.For("jansen").Account(fx.ctx(), "jansen"); err != nil {
 		t.Error(err)
 	}
-	_, err := acme.For("jansen").Account(w.ctx(), "bakker")
+	_, err := acme.For("jansen").Account(fx.ctx(), "bakker")
 	wantKind(t, err, mail.NotFound, "not found in account")
-	_, err = acme.For("smit").Account(w.ctx(), "smit")
-	_, nobody := acme.For("nobody").Account(w.ctx(), "nobody")
+	_, err = acme.For("smit").Account(fx.ctx(), "smit")
+	_, nobody := acme.For("nobody").Account(fx.ctx(), "nobody")
 	wantKind(t, err, mail.NotFound, "no customer smit")
 	wantKind(t, nobody, mail.NotFound, "no customer nobody")
-	_, err = acme.For("jansen").SetPassword(w.ctx(), "jansen", "", wire.SetPassword{})
+	_, err = acme.For("jansen").SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{})
 	wantKind(t, err, mail.Denied, "only the customer can")
 
-	run(t, w.admin.SetPartner(w.ctx(), "jansen", "other"))
-	_, err = acme.For("jansen").Account(w.ctx(), "jansen")
+	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "other"))
+	_, err = acme.For("jansen").Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "no customer jansen")
-	if got := his(); got != "bakker " {
+	if got := customers(); got != "bakker " {
 		t.Errorf("he keeps %s", got)
 	}
-	run(t, w.admin.RemovePerson(w.ctx(), "other", ""))
-	w.person("other", "partner")
-	if got := collect(t, w.logIn("other", longPassword).Accounts(w.ctx(), client.Page{})); len(got) != 0 {
+	noError(t, fx.admin.RemovePerson(fx.ctx(), "other", ""))
+	fx.addUser("other", "partner")
+	if got := collect(t, fx.logIn("other", longPassword).Accounts(fx.ctx(), client.Page{})); len(got) != 0 {
 		t.Errorf("a new partner has the customers of the old one: %v", got)
 	}
-	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Partner != "" {
+	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Partner != "" {
 		t.Errorf("jansen is said to belong to %q: %v", a.Partner, err)
 	}
 }
 
-func TestWhoLooksAsTheCustomerChangesNothing(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("bakker")
-	w.person("marloes", "operator")
-	s := w.logIn("marloes", longPassword)
-	_, err := s.For("jansen").Me(w.ctx())
+func TestViewingAsACustomerIsReadOnly(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("bakker")
+	fx.addUser("marloes", "operator")
+	s := fx.logIn("marloes", longPassword)
+	_, err := s.For("jansen").Me(fx.ctx())
 	wantKind(t, err, mail.Denied, "first send POST")
-	run(t, s.Visit(w.ctx(), "jansen", "he phoned"))
-	me, err := s.For("jansen").Me(w.ctx())
+	noError(t, s.Visit(fx.ctx(), "jansen", "he phoned"))
+	me, err := s.For("jansen").Me(fx.ctx())
 	if err != nil || me.Account != "jansen" || me.Scope != "read" {
 		t.Fatalf("%+v, %v", me, err)
 	}
-	_, err = s.For("bakker").Me(w.ctx())
+	_, err = s.For("bakker").Me(fx.ctx())
 	wantKind(t, err, mail.Denied, "first send POST")
-	_, err = s.For("jansen").SetAccountFilter(w.ctx(), "jansen", wire.Filters{"subject": "[x]"})
+	_, err = s.For("jansen").SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"subject": "[x]"})
 	wantKind(t, err, mail.Denied, "scope")
 }
 
 // What others get, too, is theirs: a reader does not hear of them, and frees his copy alone.
-func TestAReaderHasHisCopyAlone(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	both := w.suspect("jansen", "looks odd", "info@jansen.example", "boss@jansen.example")
-	boss := w.suspect("jansen", "looks odd", "boss@jansen.example")
-	mine := w.suspect("jansen", "looks odd", "info@jansen.example")
-	w.enter("session_info", users.ReaderPrincipal("info@jansen.example"))
-	info := w.as("session_info")
+func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	both := fx.quarantineSpam("jansen", "looks odd", "info@jansen.example", "boss@jansen.example")
+	boss := fx.quarantineSpam("jansen", "looks odd", "boss@jansen.example")
+	mine := fx.quarantineSpam("jansen", "looks odd", "info@jansen.example")
+	fx.startSession("session_info", users.ReaderPrincipal("info@jansen.example"))
+	info := fx.clientWithToken("session_info")
 	list := func(c *client.Client) (out []string) {
-		for _, q := range collect(t, c.Quarantine(w.ctx(), wire.Filter{}, client.Page{})) {
+		for _, q := range collect(t, c.Quarantine(fx.ctx(), wire.Filter{}, client.Page{})) {
 			out = append(out, q.QueueID+" "+strings.Join(q.Recipients, "+"))
 		}
 		return out
@@ -230,14 +230,14 @@ func TestAReaderHasHisCopyAlone(t *testing.T) {
 	if got := list(info); !slices.Equal(got, []string{both + " info@jansen.example", mine + " info@jansen.example"}) {
 		t.Errorf("he sees %q", got)
 	}
-	_, err := info.Quarantined(w.ctx(), boss)
-	_, nothing := info.Quarantined(w.ctx(), mail.NewID(1<<40, 0).String())
+	_, err := info.Quarantined(fx.ctx(), boss)
+	_, nothing := info.Quarantined(fx.ctx(), mail.NewID(1<<40, 0).String())
 	if mail.KindOf(err) != mail.KindOf(nothing) || err == nil {
 		t.Errorf("another's message: %v; none: %v", err, nothing)
 	}
 	act := func(action string, ids ...string) int64 {
-		p, err := info.ActOnQuarantine(w.ctx(), wire.Action{Action: action, IDs: ids}, nil)
-		w.must(nil, err)
+		p, err := info.ActOnQuarantine(fx.ctx(), wire.Action{Action: action, IDs: ids}, nil)
+		fx.must(nil, err)
 		return int64(p.Done)
 	}
 	if n := act("remove", both, boss); n != 0 {
@@ -246,7 +246,7 @@ func TestAReaderHasHisCopyAlone(t *testing.T) {
 	if n := act("release", both, boss); n != 1 {
 		t.Errorf("he releases %d", n)
 	}
-	if got := list(w.admin); !slices.Equal(got, []string{both + " boss@jansen.example", boss + " boss@jansen.example", mine + " info@jansen.example"}) {
+	if got := list(fx.admin); !slices.Equal(got, []string{both + " boss@jansen.example", boss + " boss@jansen.example", mine + " info@jansen.example"}) {
 		t.Errorf("what is left: %q", got)
 	}
 	if n := act("remove", mine); n != 1 {
@@ -255,210 +255,210 @@ func TestAReaderHasHisCopyAlone(t *testing.T) {
 }
 
 func TestASecondFactor(t *testing.T) {
-	w := newTown(t)
-	w.person("marloes", "operator")
-	s := w.logIn("marloes", longPassword)
-	f, err := s.NewFactor(w.ctx())
-	w.must(nil, err)
-	_, err = s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "wrong"})
+	fx := newFixture(t)
+	fx.addUser("marloes", "operator")
+	s := fx.logIn("marloes", longPassword)
+	f, err := s.NewFactor(fx.ctx())
+	fx.must(nil, err)
+	_, err = s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "wrong"})
 	wantKind(t, err, mail.Invalid, "phone's clock")
-	spare, err := s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
-	w.must(nil, err)
-	_, err = s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
+	spare, err := s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
+	fx.must(nil, err)
+	_, err = s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
 	wantKind(t, err, mail.Exists, "already")
 
-	open := w.as("")
+	open := fx.clientWithToken("")
 	half := func() string {
-		in, err := open.LogIn(w.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
-		w.must(nil, err)
+		in, err := open.LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
+		fx.must(nil, err)
 		if in.Token != "" || in.Link == "" {
 			t.Fatal("no code was asked for")
 		}
 		return in.Link
 	}
 	link := half()
-	if w.in(w.as(link)) {
+	if fx.isLoggedIn(fx.clientWithToken(link)) {
 		t.Error("a password alone lets him in")
 	}
-	_, err = open.LogIn(w.ctx(), wire.LogIn{Link: link, Code: "wrong"})
+	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "wrong"})
 	wantKind(t, err, mail.Denied, "code")
-	in, err := open.LogIn(w.ctx(), wire.LogIn{Link: link, Code: "right"})
-	w.must(nil, err)
-	if !w.in(w.as(in.Token)) {
+	in, err := open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
+	fx.must(nil, err)
+	if !fx.isLoggedIn(fx.clientWithToken(in.Token)) {
 		t.Error("he is not in")
 	}
-	_, err = open.LogIn(w.ctx(), wire.LogIn{Link: link, Code: "right"})
+	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	wantKind(t, err, mail.Denied, "link")
-	if _, err = open.LogIn(w.ctx(), wire.LogIn{Link: half(), Code: " Spare-ONE "}); err != nil {
+	if _, err = open.LogIn(fx.ctx(), wire.LogIn{Link: half(), Code: " Spare-ONE "}); err != nil {
 		t.Errorf("a spare code as people type it: %v", err)
 	}
-	_, err = open.LogIn(w.ctx(), wire.LogIn{Link: half(), Code: spare.Codes[0]})
+	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: half(), Code: spare.Codes[0]})
 	wantKind(t, err, mail.Denied, "code")
 
 	// A password that was changed in between.
 	link = half()
-	w.must(w.admin.PutPerson(w.ctx(), "marloes", wire.PutPerson{Password: longPassword + "!"}))
-	_, err = open.LogIn(w.ctx(), wire.LogIn{Link: link, Code: "right"})
+	fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Password: longPassword + "!"}))
+	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	wantKind(t, err, mail.Denied, "")
-	run(t, w.admin.DropFactor(w.ctx(), "person/marloes", ""))
-	s = w.logIn("marloes", longPassword+"!")
-	wantKind(t, s.RemoveFactor(w.ctx(), "right"), mail.NotFound, "two-factor authentication is not enabled")
+	noError(t, fx.admin.DropFactor(fx.ctx(), "person/marloes", ""))
+	s = fx.logIn("marloes", longPassword+"!")
+	wantKind(t, s.RemoveFactor(fx.ctx(), "right"), mail.NotFound, "two-factor authentication is not enabled")
 }
 
-func TestWhoeverMustHaveAFactorCanDoNothingElse(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.setDeps(func(d *Deps) { d.NeedFactor = func() bool { return true } })
-	w.person("marloes", "operator")
-	w.person("acme", "partner")
-	s := w.logIn("marloes", longPassword)
-	me, err := s.Me(w.ctx())
+func TestRequired2FAMustBeSetUpFirst(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.setDeps(func(d *Deps) { d.Require2FA = func() bool { return true } })
+	fx.addUser("marloes", "operator")
+	fx.addUser("acme", "partner")
+	s := fx.logIn("marloes", longPassword)
+	me, err := s.Me(fx.ctx())
 	if err != nil || !me.Need || me.Role != "operator" {
 		t.Fatalf("%+v, %v", me, err)
 	}
-	_, err = s.Status(w.ctx())
+	_, err = s.Status(fx.ctx())
 	wantKind(t, err, mail.Denied, "two-factor authentication first")
-	wantKind(t, s.Visit(w.ctx(), "jansen", ""), mail.Denied, "two-factor authentication first")
-	_, err = s.For("jansen").Account(w.ctx(), "jansen")
+	wantKind(t, s.Visit(fx.ctx(), "jansen", ""), mail.Denied, "two-factor authentication first")
+	_, err = s.For("jansen").Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.Denied, "two-factor authentication first")
-	w.must(s.PutFactor(w.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
-	w.must(s.Status(w.ctx()))
-	if me, err := w.logIn("acme", longPassword).Me(w.ctx()); err != nil || me.Need {
+	fx.must(s.PutFactor(fx.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
+	fx.must(s.Status(fx.ctx()))
+	if me, err := fx.logIn("acme", longPassword).Me(fx.ctx()); err != nil || me.Need {
 		t.Errorf("a partner: %+v, %v", me, err)
 	}
 }
 
-func TestAnOldLogInLetsNobodyInForGood(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.person("marloes", "operator")
-	s := w.logIn("marloes", longPassword)
-	w.must(s.PutPerson(w.ctx(), "anna", wire.PutPerson{Role: "helpdesk"}))
-	w.ahead += identity.RecentLoginWindow + time.Second
-	_, put := s.PutPerson(w.ctx(), "eve", wire.PutPerson{Role: "operator"})
-	_, factor := s.PutFactor(w.ctx(), wire.PutFactor{Code: "right"})
-	for _, err := range []error{put, factor, s.RemovePerson(w.ctx(), "anna", ""), s.DropFactor(w.ctx(), "person/anna", ""), s.SetPartner(w.ctx(), "jansen", "")} {
+func TestGrantingAccessNeedsARecentLogin(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("marloes", "operator")
+	s := fx.logIn("marloes", longPassword)
+	fx.must(s.PutPerson(fx.ctx(), "anna", wire.PutPerson{Role: "helpdesk"}))
+	fx.clockOffset += identity.RecentLoginWindow + time.Second
+	_, put := s.PutPerson(fx.ctx(), "eve", wire.PutPerson{Role: "operator"})
+	_, factor := s.PutFactor(fx.ctx(), wire.PutFactor{Code: "right"})
+	for _, err := range []error{put, factor, s.RemovePerson(fx.ctx(), "anna", ""), s.DropFactor(fx.ctx(), "person/anna", ""), s.SetPartner(fx.ctx(), "jansen", "")} {
 		wantKind(t, err, mail.Denied, wire.LogInAgain)
 	}
-	run(t, s.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "he asked"}))
-	w.must(w.admin.PutPerson(w.ctx(), "pieter", wire.PutPerson{Role: "operator"}))
-	w.must(w.logIn("marloes", longPassword).PutPerson(w.ctx(), "anna", wire.PutPerson{Role: "operator"}))
+	noError(t, s.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "he asked"}))
+	fx.must(fx.admin.PutPerson(fx.ctx(), "pieter", wire.PutPerson{Role: "operator"}))
+	fx.must(fx.logIn("marloes", longPassword).PutPerson(fx.ctx(), "anna", wire.PutPerson{Role: "operator"}))
 }
 
 // Links to log in go to the contact, and mostly by the customer's own server: whoever could change these would get one.
-func TestOnlyTheCustomerHimselfSaysWhereHisLinksGo(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.person("acme", "partner")
-	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
-	his, evil := wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))}, wire.PutContact{Contact: ptr(mail.Address("eve@else.example"))}
-	wantKind(t, w.logIn("acme", longPassword).For("jansen").SetContact(w.ctx(), "jansen", evil), mail.Denied, "only the customer can")
-	s := w.logIn("jansen", "jansenjansen")
-	run(t, s.SetContact(w.ctx(), "jansen", his))
-	w.ahead += identity.RecentLoginWindow + time.Second
-	his.Locale = ptr("nl")
-	run(t, s.SetContact(w.ctx(), "jansen", his))
-	wantKind(t, s.SetContact(w.ctx(), "jansen", evil), mail.Denied, wire.LogInAgain)
+func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("acme", "partner")
+	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
+	own, evil := wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))}, wire.PutContact{Contact: ptr(mail.Address("eve@else.example"))}
+	wantKind(t, fx.logIn("acme", longPassword).For("jansen").SetContact(fx.ctx(), "jansen", evil), mail.Denied, "only the customer can")
+	s := fx.logIn("jansen", "jansenjansen")
+	noError(t, s.SetContact(fx.ctx(), "jansen", own))
+	fx.clockOffset += identity.RecentLoginWindow + time.Second
+	own.Locale = ptr("nl")
+	noError(t, s.SetContact(fx.ctx(), "jansen", own))
+	wantKind(t, s.SetContact(fx.ctx(), "jansen", evil), mail.Denied, wire.LogInAgain)
 	for _, err := range []error{
-		second(s.SetAccountRoute(w.ctx(), "jansen", wire.RouteOrder{Route: "198.51.100.7"})),
-		second(s.SetDomainRoute(w.ctx(), "jansen.example", wire.RouteOrder{Route: "198.51.100.7"})),
+		errOf(s.SetAccountRoute(fx.ctx(), "jansen", wire.RouteOrder{Route: "198.51.100.7"})),
+		errOf(s.SetDomainRoute(fx.ctx(), "jansen.example", wire.RouteOrder{Route: "198.51.100.7"})),
 	} {
 		wantKind(t, err, mail.Denied, wire.LogInAgain)
 	}
-	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Contact != "kees@else.example" || a.Locale != "nl" {
+	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Contact != "kees@else.example" || a.Locale != "nl" {
 		t.Errorf("%+v %v", a.Account, err)
 	}
 }
 
 // Who cannot log in with his password, for the account is closed, cannot with a letter.
 func TestAClosedAccountGetsNoLink(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Contact: ptr(mail.Address("kees@else.example")), Inactive: ptr("has not paid")}))
-	run(t, w.as("").SendLink(w.ctx(), wire.Link{To: "jansen"}))
-	run(t, w.as("").SendLink(w.ctx(), wire.Link{To: "info@jansen.example"}))
-	if len(w.links) != 0 {
-		t.Errorf("letters went out: %q", w.links)
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: ptr(mail.Address("kees@else.example")), Inactive: ptr("has not paid")}))
+	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "jansen"}))
+	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "info@jansen.example"}))
+	if len(fx.links) != 0 {
+		t.Errorf("letters went out: %q", fx.links)
 	}
 }
 
-func TestPeopleLookAfterTheirOwnLogIns(t *testing.T) {
-	w := newTown(t)
-	w.person("marloes", "operator")
-	w.person("pieter", "operator")
-	one, two, his := w.logIn("marloes", longPassword), w.logIn("marloes", longPassword), w.logIn("pieter", longPassword)
-	me, err := his.Me(w.ctx())
-	w.must(nil, err)
-	if n := len(collect(t, one.OwnSessions(w.ctx()))); n != 2 {
+func TestUsersManageTheirOwnSessions(t *testing.T) {
+	fx := newFixture(t)
+	fx.addUser("marloes", "operator")
+	fx.addUser("pieter", "operator")
+	one, two, otherUser := fx.logIn("marloes", longPassword), fx.logIn("marloes", longPassword), fx.logIn("pieter", longPassword)
+	me, err := otherUser.Me(fx.ctx())
+	fx.must(nil, err)
+	if n := len(collect(t, one.OwnSessions(fx.ctx()))); n != 2 {
 		t.Errorf("marloes has %d sessions", n)
 	}
-	wantKind(t, one.EndOwnSessions(w.ctx(), me.Session), mail.NotFound, "the session does not exist")
-	run(t, one.EndOwnSessions(w.ctx(), ""))
-	if !w.in(one) || w.in(two) || !w.in(his) {
+	wantKind(t, one.EndOwnSessions(fx.ctx(), me.Session), mail.NotFound, "the session does not exist")
+	noError(t, one.EndOwnSessions(fx.ctx(), ""))
+	if !fx.isLoggedIn(one) || fx.isLoggedIn(two) || !fx.isLoggedIn(otherUser) {
 		t.Error("not all others of hers have ended, or more than those")
 	}
-	wantKind(t, one.ChangePassword(w.ctx(), wire.OwnPassword{Old: "wrong", New: "another long one"}), mail.Invalid, "old")
-	wantKind(t, one.ChangePassword(w.ctx(), wire.OwnPassword{Old: longPassword, New: "short"}), mail.Invalid, "shorter")
-	run(t, one.ChangePassword(w.ctx(), wire.OwnPassword{Old: longPassword, New: "another long one"}))
-	if w.in(one) {
+	wantKind(t, one.ChangePassword(fx.ctx(), wire.OwnPassword{Old: "wrong", New: "another long one"}), mail.Invalid, "old")
+	wantKind(t, one.ChangePassword(fx.ctx(), wire.OwnPassword{Old: longPassword, New: "short"}), mail.Invalid, "shorter")
+	noError(t, one.ChangePassword(fx.ctx(), wire.OwnPassword{Old: longPassword, New: "another long one"}))
+	if fx.isLoggedIn(one) {
 		t.Error("the old session goes on")
 	}
-	one = w.logIn("marloes", "another long one")
+	one = fx.logIn("marloes", "another long one")
 	closed := true
 	for _, err := range []error{
-		one.RemovePerson(w.ctx(), "marloes", ""),
-		second(one.PutPerson(w.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})),
-		second(one.PutPerson(w.ctx(), "Marloes", wire.PutPerson{Closed: &closed})),
+		one.RemovePerson(fx.ctx(), "marloes", ""),
+		errOf(one.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})),
+		errOf(one.PutPerson(fx.ctx(), "Marloes", wire.PutPerson{Closed: &closed})),
 	} {
 		wantKind(t, err, mail.Conflict, "your own access")
 	}
 }
 
-func second[T any](_ T, err error) error { return err }
+func errOf[T any](_ T, err error) error { return err }
 
-func TestACustomerShowsThatHeKnowsHisPassword(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	s := w.logIn("jansen", "jansenjansen")
+func TestAPasswordChangeNeedsTheOldPassword(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	s := fx.logIn("jansen", "jansenjansen")
 	for _, old := range []string{"", "wrong"} {
-		_, err := s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: old})
+		_, err := s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: old})
 		wantKind(t, err, mail.Invalid, wire.WrongOld)
 	}
-	w.must(s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: "jansenjansen"}))
+	fx.must(s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: "jansenjansen"}))
 	// Who has forgotten it comes by a letter to his contact, and has half an hour.
 	contact := mail.Address("piet@else.example")
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
-	byLetter := func() *client.Client {
-		w.ahead += time.Hour
-		w.links = nil
-		run(t, w.as("").SendLink(w.ctx(), wire.Link{To: "jansen"}))
-		_, token, _ := strings.Cut(w.links[0], "?t=")
-		in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
-		w.must(nil, err)
-		return w.as(in.Token)
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
+	logInByLink := func() *client.Client {
+		fx.clockOffset += time.Hour
+		fx.links = nil
+		noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "jansen"}))
+		_, token, _ := strings.Cut(fx.links[0], "?t=")
+		in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Link: token})
+		fx.must(nil, err)
+		return fx.clientWithToken(in.Token)
 	}
-	s = byLetter()
-	w.must(s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{}))
-	s = byLetter()
-	w.ahead += identity.RecentLoginWindow + time.Second
-	_, err := s.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{})
+	s = logInByLink()
+	fx.must(s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{}))
+	s = logInByLink()
+	fx.clockOffset += identity.RecentLoginWindow + time.Second
+	_, err := s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{})
 	wantKind(t, err, mail.Invalid, wire.WrongOld)
 }
 
 func TestNoSecretStandsInTheLog(t *testing.T) {
-	w := newTown(t)
+	fx := newFixture(t)
 	var out strings.Builder
-	w.server.log = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	w.resetHandlers()
-	w.account("jansen")
-	w.person("marloes", "operator")
-	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
-	w.must(nil, err)
-	_, err = w.as("").LogIn(w.ctx(), wire.LogIn{Name: longPassword, Password: longPassword})
+	fx.server.log = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	fx.resetHandlers()
+	fx.addAccount("jansen")
+	fx.addUser("marloes", "operator")
+	in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
+	fx.must(nil, err)
+	_, err = fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: longPassword, Password: longPassword})
 	wantKind(t, err, mail.Denied, "")
-	run(t, w.as("").SendLink(w.ctx(), wire.Link{To: "info@jansen.example"}))
-	_, link, _ := strings.Cut(w.links[0], "?t=")
-	w.must(w.as("").LogIn(w.ctx(), wire.LogIn{Link: link}))
+	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "info@jansen.example"}))
+	_, link, _ := strings.Cut(fx.links[0], "?t=")
+	fx.must(fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Link: link}))
 	text := out.String()
 	for _, secret := range []string{in.Token, longPassword, link} {
 		if strings.Contains(text, secret) {

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func chosen(f wire.FilterInForce, key string) string {
+func effectiveSetting(f wire.FilterInForce, key string) string {
 	for _, s := range f.Settings {
 		if s.Key == key {
 			return s.Value + " of " + s.From
@@ -23,15 +23,17 @@ func chosen(f wire.FilterInForce, key string) string {
 }
 
 func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
-	w := newTown(t)
-	w.setDeps(func(d *Deps) { d.Defaults = func() policy.Settings { return policy.Settings{"virus": "quarantine"} } })
-	w.account("jansen")
-	_, err := w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"spam": "reject", "greylist": "uit"})
-	run(t, err)
-	f, err := w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"spam": "Quarantine"})
-	run(t, err)
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) {
+		d.FilterDefaults = func() policy.Settings { return policy.Settings{"virus": "quarantine"} }
+	})
+	fx.addAccount("jansen")
+	_, err := fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"spam": "reject", "greylist": "uit"})
+	noError(t, err)
+	f, err := fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"spam": "Quarantine"})
+	noError(t, err)
 	for key, want := range map[string]string{"spam": "quarantine of domain", "greylist": "off of account", "virus": "quarantine of provider", "dmarc": "on of provider"} {
-		if got := chosen(f, key); got != want {
+		if got := effectiveSetting(f, key); got != want {
 			t.Errorf("%s is %s, want %s", key, got, want)
 		}
 	}
@@ -40,48 +42,48 @@ func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 	}
 
 	// Older programs send none, and change none.
-	w.must(w.admin.PutDomain(w.ctx(), wire.Domain{Name: "jansen.example", Login: "jansen", Route: "mail.jansen.example"}))
-	w.must(w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Filtered: true}))
-	if d, err := w.admin.Domain(w.ctx(), "jansen.example"); err != nil || d.Filter["spam"] != "quarantine" || len(d.Filter) != 1 {
+	fx.must(fx.admin.PutDomain(fx.ctx(), wire.Domain{Name: "jansen.example", Login: "jansen", Route: "mail.jansen.example"}))
+	fx.must(fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Filtered: true}))
+	if d, err := fx.admin.Domain(fx.ctx(), "jansen.example"); err != nil || d.Filter["spam"] != "quarantine" || len(d.Filter) != 1 {
 		t.Errorf("%+v, %v", d, err)
 	}
 	// A patch changes what it names.
-	w.must(w.admin.SetDomain(w.ctx(), "jansen.example", wire.DomainPatch{Filter: wire.Filters{"spam": "", "dmarc": "off"}}))
-	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Filter: wire.Filters{"subject": "[spam]"}}))
-	f, err = w.admin.DomainFilter(w.ctx(), "jansen.example")
-	run(t, err)
-	if chosen(f, "spam") != "reject of account" || chosen(f, "dmarc") != "off of domain" || chosen(f, "subject") != "[spam] of account" || !f.Filtered {
+	fx.must(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Filter: wire.Filters{"spam": "", "dmarc": "off"}}))
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filter: wire.Filters{"subject": "[spam]"}}))
+	f, err = fx.admin.DomainFilter(fx.ctx(), "jansen.example")
+	noError(t, err)
+	if effectiveSetting(f, "spam") != "reject of account" || effectiveSetting(f, "dmarc") != "off of domain" || effectiveSetting(f, "subject") != "[spam] of account" || !f.Filtered {
 		t.Errorf("%+v", f)
 	}
-	_, err = w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"digest": "off"})
+	_, err = fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"digest": "off"})
 	wantKind(t, err, mail.Invalid, "bsmtpd account set jansen --digest off")
 
 	// A mistake changes nothing, the route neither.
-	before, _ := w.admin.Domain(w.ctx(), "jansen.example")
+	before, _ := fx.admin.Domain(fx.ctx(), "jansen.example")
 	route := "other.example"
-	_, err = w.admin.SetDomain(w.ctx(), "jansen.example", wire.DomainPatch{Route: &route, Filter: wire.Filters{"spam": "delete"}})
+	_, err = fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: &route, Filter: wire.Filters{"spam": "delete"}})
 	wantKind(t, err, mail.Invalid, "use accept, tag, quarantine or reject")
-	if d, _ := w.admin.Domain(w.ctx(), "jansen.example"); d.Version != before.Version {
+	if d, _ := fx.admin.Domain(fx.ctx(), "jansen.example"); d.Version != before.Version {
 		t.Errorf("the route is %s", d.Route)
 	}
 }
 
 // What "domain list -o json" and "account export jsonl" write makes it again what it was.
 func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	load := func(accounts bool, format, file string, dry bool) wire.Progress {
 		t.Helper()
-		call := w.admin.UpdateDomains
+		call := fx.admin.UpdateDomains
 		if accounts {
-			call = w.admin.UpdateAccounts
+			call = fx.admin.UpdateAccounts
 		}
 		var changes []wire.Change
 		var errs []string
-		p, err := call(w.ctx(), strings.NewReader(file), format, "f", dry, func(p wire.Progress) {
+		p, err := call(fx.ctx(), strings.NewReader(file), format, "f", dry, func(p wire.Progress) {
 			changes, errs = append(changes, p.Changes...), append(errs, p.Errors...)
 		})
-		run(t, err)
+		noError(t, err)
 		p.Changes, p.Errors = changes, errs
 		return p
 	}
@@ -89,7 +91,7 @@ func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
 	if p := load(false, "csv", file, true); p.Failed != 0 || p.Unchanged != 0 || len(p.Changes) != 1 || len(p.Changes[0].Fields) != 2 {
 		t.Errorf("a dry run says %+v", p)
 	}
-	if d, _ := w.admin.Domain(w.ctx(), "jansen.example"); len(d.Filter) != 0 {
+	if d, _ := fx.admin.Domain(fx.ctx(), "jansen.example"); len(d.Filter) != 0 {
 		t.Errorf("and has written %v", d.Filter)
 	}
 	if p := load(false, "csv", file, false); p.Done != 1 || p.Failed != 0 {
@@ -101,62 +103,62 @@ func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
 	if p := load(false, "csv", "domain;spam\njansen.example;delete\n", false); p.Failed != 1 || !strings.Contains(p.Errors[0], "f:2: ") {
 		t.Errorf("a mistake: %+v", p)
 	}
-	w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"subject": "[spam]"}))
+	fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"subject": "[spam]"}))
 
-	domains := collect(t, w.admin.Domains(w.ctx(), "", client.Page{}))
+	domains := collect(t, fx.admin.Domains(fx.ctx(), "", client.Page{}))
 	line, err := wire.AppendLine(nil, domains[0])
-	run(t, err)
+	noError(t, err)
 	var accounts strings.Builder
-	run(t, w.admin.ExportAccounts(w.ctx(), &accounts, "jsonl"))
+	noError(t, fx.admin.ExportAccounts(fx.ctx(), &accounts, "jsonl"))
 	forget := func() {
-		w.must(w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"spam": "", "greylist": ""}))
-		w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"subject": ""}))
+		fx.must(fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"spam": "", "greylist": ""}))
+		fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"subject": ""}))
 	}
 	forget()
 	load(false, "jsonl", string(line), false)
-	if d, _ := w.admin.Domain(w.ctx(), "jansen.example"); d.Filter["spam"] != "quarantine" || d.Filter["greylist"] != "off" {
+	if d, _ := fx.admin.Domain(fx.ctx(), "jansen.example"); d.Filter["spam"] != "quarantine" || d.Filter["greylist"] != "off" {
 		t.Errorf("from %s came %+v", line, d)
 	}
 	forget()
 	load(true, "jsonl", accounts.String(), false)
-	if a, _ := w.admin.Account(w.ctx(), "jansen"); a.Filter["subject"] != "[spam]" || a.Domains[0].Filter["spam"] != "quarantine" {
+	if a, _ := fx.admin.Account(fx.ctx(), "jansen"); a.Filter["subject"] != "[spam]" || a.Domains[0].Filter["spam"] != "quarantine" {
 		t.Errorf("from %s came %+v", accounts.String(), a)
 	}
 }
 
 // An export makes each account again what it was, also where it wanted nothing of its own then.
 func TestAnExportTakesBackWhatWasChosenSince(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
+	fx := newFixture(t)
+	fx.addAccount("jansen")
 	load := func(format, file string) (p wire.Progress) {
 		t.Helper()
-		_, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader(file), format, "f", false, func(now wire.Progress) {
+		_, err := fx.admin.UpdateAccounts(fx.ctx(), strings.NewReader(file), format, "f", false, func(now wire.Progress) {
 			p.Done, p.Errors = now.Done, append(p.Errors, now.Errors...)
 		})
-		run(t, err)
+		noError(t, err)
 		return p
 	}
-	w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"spam": "reject"}))
+	fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"spam": "reject"}))
 	for _, format := range []string{"csv", "jsonl"} {
-		var was strings.Builder
-		run(t, w.admin.ExportAccounts(w.ctx(), &was, format))
-		w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"spam": "accept", "subject": "[spam]"}))
-		w.must(w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"virus": "quarantine"}))
-		if p := load(format, was.String()); p.Done != 1 || len(p.Errors) > 0 {
+		var export strings.Builder
+		noError(t, fx.admin.ExportAccounts(fx.ctx(), &export, format))
+		fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"spam": "accept", "subject": "[spam]"}))
+		fx.must(fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"virus": "quarantine"}))
+		if p := load(format, export.String()); p.Done != 1 || len(p.Errors) > 0 {
 			t.Errorf("%s: %+v", format, p)
 		}
-		a, err := w.admin.Account(w.ctx(), "jansen")
-		run(t, err)
+		a, err := fx.admin.Account(fx.ctx(), "jansen")
+		noError(t, err)
 		// A table has no place for what the domains want, and leaves it.
 		if len(a.Filter) != 1 || a.Filter["spam"] != "reject" || len(a.Domains[0].Filter) > 0 != (format == "csv") {
-			t.Errorf("%s\ngave %v and %v", &was, a.Filter, a.Domains[0].Filter)
+			t.Errorf("%s\ngave %v and %v", &export, a.Filter, a.Domains[0].Filter)
 		}
-		w.must(w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"virus": ""}))
+		fx.must(fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"virus": ""}))
 	}
 	// A list with some columns changes these.
 	load("csv", "login,greylist\njansen,off\n")
 	load("jsonl", `{"login":"jansen","filter":{"dmarc":"off"}}`)
-	if a, _ := w.admin.Account(w.ctx(), "jansen"); len(a.Filter) != 3 {
+	if a, _ := fx.admin.Account(fx.ctx(), "jansen"); len(a.Filter) != 3 {
 		t.Errorf("%v", a.Filter)
 	}
 	for format, file := range map[string]string{"csv": "login,spam\njansen,delete\n", "jsonl": "\n" + `{"login":"jansen","domains":[{"domain":"jansen.example","filter":{"spam":"delete"}}]}`} {
@@ -168,20 +170,20 @@ func TestAnExportTakesBackWhatWasChosenSince(t *testing.T) {
 
 // An export of a build that knows no settings of the filter says nothing of them.
 func TestAnOlderExportChangesNothing(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.must(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"spam": "reject"}))
-	w.must(w.admin.SetDomainFilter(w.ctx(), "jansen.example", wire.Filters{"virus": "quarantine"}))
-	before, err := w.admin.Account(w.ctx(), "jansen")
-	run(t, err)
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"spam": "reject"}))
+	fx.must(fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"virus": "quarantine"}))
+	before, err := fx.admin.Account(fx.ctx(), "jansen")
+	noError(t, err)
 	for format, newer := range map[string]string{"csv": `(?m)((?:[^,\n]*,){11}[^,\n]*),.*$`, "jsonl": `(),"filter":{[^}]*}`} {
 		var now strings.Builder
-		run(t, w.admin.ExportAccounts(w.ctx(), &now, format))
+		noError(t, fx.admin.ExportAccounts(fx.ctx(), &now, format))
 		older := regexp.MustCompile(newer).ReplaceAllString(now.String(), "$1")
-		p, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader(older), format, "f", false, func(wire.Progress) {})
-		run(t, err)
-		after, err := w.admin.Account(w.ctx(), "jansen")
-		run(t, err)
+		p, err := fx.admin.UpdateAccounts(fx.ctx(), strings.NewReader(older), format, "f", false, func(wire.Progress) {})
+		noError(t, err)
+		after, err := fx.admin.Account(fx.ctx(), "jansen")
+		noError(t, err)
 		if !reflect.DeepEqual(before, after) || p.Unchanged != 1 || strings.Contains(older, "reject") || !strings.Contains(older, "jansen.example") {
 			t.Errorf("%s\nmade %+v\nof %+v; %+v", older, after, before, p)
 		}
@@ -189,27 +191,27 @@ func TestAnOlderExportChangesNothing(t *testing.T) {
 }
 
 // Only listed addresses are to get mail, and there is no list: then all do, and whoever has said so has to hear it.
-func TestAWishForAListWithoutOneIsTold(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.must(w.admin.AddDomain(w.ctx(), wire.Domain{Name: "two.example", Login: "jansen"}))
+func TestAMissingRecipientListIsReported(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "two.example", Login: "jansen"}))
 	unlisted := func(f wire.FilterInForce, err error) string {
 		t.Helper()
-		w.must(nil, err)
+		fx.must(nil, err)
 		return fmt.Sprint(f.Unlisted)
 	}
 	for _, c := range []struct{ got, want string }{
-		{unlisted(w.admin.SetDomainFilter(w.ctx(), "two.example", wire.Filters{"recipients": "off"})), "[]"},
-		{unlisted(w.admin.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"recipients": "listed"})), "[jansen.example]"},
-		{unlisted(w.admin.SetDomainFilter(w.ctx(), "two.example", wire.Filters{"recipients": ""})), "[two.example]"},
-		{unlisted(w.admin.AccountFilter(w.ctx(), "jansen")), "[jansen.example two.example]"},
+		{unlisted(fx.admin.SetDomainFilter(fx.ctx(), "two.example", wire.Filters{"recipients": "off"})), "[]"},
+		{unlisted(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"recipients": "listed"})), "[jansen.example]"},
+		{unlisted(fx.admin.SetDomainFilter(fx.ctx(), "two.example", wire.Filters{"recipients": ""})), "[two.example]"},
+		{unlisted(fx.admin.AccountFilter(fx.ctx(), "jansen")), "[jansen.example two.example]"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s, want %s", c.got, c.want)
 		}
 	}
-	w.must(w.admin.ChangeRecipients(w.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"info"}}))
-	if got := unlisted(w.admin.AccountFilter(w.ctx(), "jansen")); got != "[two.example]" {
+	fx.must(fx.admin.ChangeRecipients(fx.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"info"}}))
+	if got := unlisted(fx.admin.AccountFilter(fx.ctx(), "jansen")); got != "[two.example]" {
 		t.Error(got)
 	}
 }

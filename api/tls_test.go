@@ -18,10 +18,10 @@ import (
 // With a certificate the TCP door speaks HTTPS and nothing else; a client that does
 // not know who signed it sends no token.
 func TestTheAPISpeaksTLS(t *testing.T) {
-	w := newTown(t)
-	made := httptest.NewTLSServer(http.NotFoundHandler()) // for its certificate
-	defer made.Close()
-	pair := made.TLS.Certificates[0]
+	fx := newFixture(t)
+	certServer := httptest.NewTLSServer(http.NotFoundHandler()) // for its certificate
+	defer certServer.Close()
+	pair := certServer.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
@@ -30,20 +30,20 @@ func TestTheAPISpeaksTLS(t *testing.T) {
 	cfg := testConfig()
 	cfg.Address = "127.0.0.1:0"
 	cfg.TLSCert, cfg.TLSKey = filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
-	run(t, os.WriteFile(cfg.TLSCert, ca, 0o600))
-	run(t, os.WriteFile(cfg.TLSKey, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600))
-	w.server.cfg.Store(&cfg)
-	run(t, w.server.Listen())
-	doors := w.server.listeners
-	srv := &http.Server{Handler: doors[1].h}
-	go srv.Serve(doors[1].l)
+	noError(t, os.WriteFile(cfg.TLSCert, ca, 0o600))
+	noError(t, os.WriteFile(cfg.TLSKey, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600))
+	fx.server.cfg.Store(&cfg)
+	noError(t, fx.server.Listen())
+	listeners := fx.server.listeners
+	srv := &http.Server{Handler: listeners[1].handler}
+	go srv.Serve(listeners[1].socket)
 	defer srv.Close()
-	defer doors[0].l.Close()
-	secret, err := os.ReadFile(filepath.Join(w.server.deps.DataDir, TokenName))
+	defer listeners[0].socket.Close()
+	secret, err := os.ReadFile(filepath.Join(fx.server.deps.DataDir, TokenName))
 	if err != nil {
 		t.Fatal(err)
 	}
-	address, token := doors[1].l.Addr().String(), strings.TrimSpace(string(secret))
+	address, token := listeners[1].socket.Addr().String(), strings.TrimSpace(string(secret))
 	for _, c := range []struct {
 		url  string
 		sec  client.Security
@@ -57,7 +57,7 @@ func TestTheAPISpeaksTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := cl.Status(w.ctx()); (err == nil) != c.want {
+		if _, err := cl.Status(fx.ctx()); (err == nil) != c.want {
 			t.Errorf("%s: %v", c.url, err)
 		}
 		cl.Close()

@@ -31,9 +31,9 @@ const maxTokenAges = 10 * maxTokens
 
 // tokenAges holds what a node knows about the age of account tokens.
 type tokenAges struct {
-	mu    sync.Mutex
-	seen  map[string]mail.Time     // by token.id
-	fresh map[mail.Login]mail.Time // creation times of accounts known to be the first with their login
+	mu            sync.Mutex
+	firstSeen     map[string]mail.Time     // by token.id
+	firstAccounts map[mail.Login]mail.Time // creation times of accounts known to be the first with their login
 }
 
 // id identifies a token together with its account, and does not reveal its digest.
@@ -41,9 +41,9 @@ func (t *token) id() string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(t.digest[:], t.account...)))
 }
 
-// dateTokens sets token.seen for the account tokens in set, and records the new ones. File errors are
+// recordTokenAges sets token.seen for the account tokens in set, and records the new ones. File errors are
 // only logged, because they must not keep the node from starting.
-func (s *Server) dateTokens(set *tokenSet) {
+func (s *Server) recordTokenAges(set *tokenSet) {
 	ages := &s.tokenAges
 	ages.mu.Lock()
 	defer ages.mu.Unlock()
@@ -53,25 +53,25 @@ func (s *Server) dateTokens(set *tokenSet) {
 		if t.account == "" {
 			continue
 		}
-		if ages.seen == nil {
-			ages.seen = s.readTokenAges()
+		if ages.firstSeen == nil {
+			ages.firstSeen = s.readTokenAges()
 		}
 		id := t.id()
-		if ages.seen[id] == 0 {
-			ages.seen[id], added = s.newTokenTime(t.account), true
+		if ages.firstSeen[id] == 0 {
+			ages.firstSeen[id], added = s.newTokenTime(t.account), true
 		}
-		t.seen, current[id] = ages.seen[id], true
+		t.firstSeen, current[id] = ages.firstSeen[id], true
 	}
 	if !added {
 		return
 	}
 	var lines []byte
-	for _, id := range slices.SortedFunc(maps.Keys(ages.seen), func(a, b string) int { return cmp.Compare(ages.seen[a], ages.seen[b]) }) {
-		if len(ages.seen) > maxTokenAges && !current[id] {
-			delete(ages.seen, id)
+	for _, id := range slices.SortedFunc(maps.Keys(ages.firstSeen), func(a, b string) int { return cmp.Compare(ages.firstSeen[a], ages.firstSeen[b]) }) {
+		if len(ages.firstSeen) > maxTokenAges && !current[id] {
+			delete(ages.firstSeen, id)
 			continue
 		}
-		lines = fmt.Appendf(lines, "%s %d\n", id, ages.seen[id])
+		lines = fmt.Appendf(lines, "%s %d\n", id, ages.firstSeen[id])
 	}
 	if err := host.WriteFile(s.deps.Host.FS, s.tokenAgesPath(), lines); err != nil {
 		s.log.Error("cannot record the age of account tokens; remove the tokens of removed accounts from api.token_file before the next restart", "error", err)
@@ -97,25 +97,25 @@ func (s *Server) readTokenAges() map[string]mail.Time {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Error("cannot read the age of account tokens; check that api.token_file has no tokens of removed accounts", "error", err)
 	}
-	seen := map[string]mail.Time{}
+	firstSeen := map[string]mail.Time{}
 	for line := range strings.Lines(string(data)) {
 		id, text, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if at, err := strconv.ParseInt(text, 10, 64); err == nil {
-			seen[id] = mail.Time(at)
+			firstSeen[id] = mail.Time(at)
 		}
 	}
-	return seen
+	return firstSeen
 }
 
 // isFormerToken reports whether a token that was first read at seen may have been issued to a former
 // account with the login of a. seen is 0 for callers without an account token.
-func (s *Server) isFormerToken(seen mail.Time, a *directory.Account) (bool, error) {
-	if seen == 0 || !a.CreatedAfter(seen) {
+func (s *Server) isFormerToken(firstSeen mail.Time, a *directory.Account) (bool, error) {
+	if firstSeen == 0 || !a.CreatedAfter(firstSeen) {
 		return false, nil
 	}
 	ages := &s.tokenAges
 	ages.mu.Lock()
-	known := ages.fresh[a.Login] == a.Created
+	known := ages.firstAccounts[a.Login] == a.Created
 	ages.mu.Unlock()
 	if known {
 		return false, nil
@@ -126,10 +126,10 @@ func (s *Server) isFormerToken(seen mail.Time, a *directory.Account) (bool, erro
 	}
 	ages.mu.Lock()
 	defer ages.mu.Unlock()
-	if ages.fresh == nil || len(ages.fresh) >= maxTokenAges {
-		ages.fresh = map[mail.Login]mail.Time{}
+	if ages.firstAccounts == nil || len(ages.firstAccounts) >= maxTokenAges {
+		ages.firstAccounts = map[mail.Login]mail.Time{}
 	}
-	ages.fresh[a.Login] = a.Created
+	ages.firstAccounts[a.Login] = a.Created
 	return false, nil
 }
 
@@ -153,7 +153,7 @@ func (s *Server) checkTokenAge(c endpoint.Caller) error {
 func (s *Server) formerTokenWarnings() []string {
 	var names []string
 	for _, t := range s.tokens.Load().tokens {
-		if mail.KindOf(s.checkTokenAge(endpoint.Caller{Account: t.account, TokenFirstSeen: t.seen})) == mail.Denied {
+		if mail.KindOf(s.checkTokenAge(endpoint.Caller{Account: t.account, TokenFirstSeen: t.firstSeen})) == mail.Denied {
 			names = append(names, t.name)
 		}
 	}

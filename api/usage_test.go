@@ -15,42 +15,42 @@ import (
 	"bsmtpd/spool"
 )
 
-// priced are the plans of a provider.
-type priced struct{ sending.NopRelay }
+// pricedRelay are the plans of a provider.
+type pricedRelay struct{ sending.NopRelay }
 
-func (priced) Prices() relay.Prices {
+func (pricedRelay) Prices() relay.Prices {
 	return relay.Prices{Paid: relay.Price{Monthly: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}
 }
 
-// on moves the town to a day.
-func (w *town) on(day string) {
-	w.t.Helper()
+// setDate moves the town to a day.
+func (fx *fixture) setDate(day string) {
+	fx.t.Helper()
 	at, err := time.Parse(time.DateOnly, day)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	w.ahead = time.Until(at.Add(12 * time.Hour))
+	fx.clockOffset = time.Until(at.Add(12 * time.Hour))
 }
 
-// sends counts mail that an account sends in the name of a domain.
-func (w *town) sends(login mail.Login, domain mail.Domain, size int64) {
-	w.t.Helper()
-	w.must(nil, w.apply(func(m *spool.Txn) error {
+// chargeOutbound counts mail that an account sends in the name of a domain.
+func (fx *fixture) chargeOutbound(login mail.Login, domain mail.Domain, size int64) {
+	fx.t.Helper()
+	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
 		s := relay.Submission{Client: relay.Client{Login: login}, AccountDomain: domain, Recipients: 1}
-		_, err := s.Charge(m.Tx, m.Now, size)
+		_, err := s.Charge(txn.Tx, txn.Now, size)
 		return err
 	}))
 }
 
-func (w *town) plan(login, plan string) {
-	w.t.Helper()
-	w.must(w.admin.SetAccount(w.ctx(), mail.Login(login), wire.AccountPatch{Plan: &plan}))
+func (fx *fixture) setPlan(login, plan string) {
+	fx.t.Helper()
+	fx.must(fx.admin.SetAccount(fx.ctx(), mail.Login(login), wire.AccountPatch{Plan: &plan}))
 }
 
 // bills is what the API says of a filter, a line for each account and month.
-func (w *town) bills(f wire.UsageFilter) (string, error) {
+func (fx *fixture) bills(f wire.UsageFilter) (string, error) {
 	var lines []string
-	for u, err := range w.admin.Usage(w.ctx(), f) {
+	for u, err := range fx.admin.Usage(fx.ctx(), f) {
 		if err != nil {
 			return "", err
 		}
@@ -65,31 +65,31 @@ func (w *town) bills(f wire.UsageFilter) (string, error) {
 
 // Somebody writes the bills for November in December, when much has changed.
 func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
-	w := newTown(t)
-	w.setDeps(func(d *Deps) { d.Relay = priced{} })
-	w.on("2026-10-20")
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) { d.Relay = pricedRelay{} })
+	fx.setDate("2026-10-20")
 	for _, login := range []string{"devries", "jansen", "pietersen", "quiet", "silent", "zwart"} {
-		w.account(login)
+		fx.addAccount(login)
 	}
-	w.plan("jansen", "paid")
-	w.plan("pietersen", "paid")
-	w.plan("silent", "paid")
-	w.on("2026-11-10")
-	w.sends("jansen", "jansen.example", 1_000_000_000)
-	w.sends("jansen", "jansen-shop.example", 250_000_000)
-	w.sends("jansen", "", 250_000_000)
-	w.sends("devries", "devries.example", 900_000_000)
-	w.sends("pietersen", "pietersen.example", 5000)
-	run(t, w.apply(func(m *spool.Txn) error { return relay.CountInbound(m.Tx, m.Now, "zwart", "zwart.example", 700) }))
-	w.on("2026-12-02")
-	w.sends("jansen", "jansen.example", 77)
-	w.plan("jansen", "free")
-	w.plan("quiet", "paid")
-	w.account("new")
-	w.plan("new", "paid")
-	run(t, w.admin.RemoveDomain(w.ctx(), "pietersen.example"))
-	run(t, w.apply(func(m *spool.Txn) error {
-		return directory.RemoveAccount{Login: "pietersen", By: "op"}.Apply(m.Tx, m.Now)
+	fx.setPlan("jansen", "paid")
+	fx.setPlan("pietersen", "paid")
+	fx.setPlan("silent", "paid")
+	fx.setDate("2026-11-10")
+	fx.chargeOutbound("jansen", "jansen.example", 1_000_000_000)
+	fx.chargeOutbound("jansen", "jansen-shop.example", 250_000_000)
+	fx.chargeOutbound("jansen", "", 250_000_000)
+	fx.chargeOutbound("devries", "devries.example", 900_000_000)
+	fx.chargeOutbound("pietersen", "pietersen.example", 5000)
+	noError(t, fx.apply(func(txn *spool.Txn) error { return relay.CountInbound(txn.Tx, txn.Now, "zwart", "zwart.example", 700) }))
+	fx.setDate("2026-12-02")
+	fx.chargeOutbound("jansen", "jansen.example", 77)
+	fx.setPlan("jansen", "free")
+	fx.setPlan("quiet", "paid")
+	fx.addAccount("new")
+	fx.setPlan("new", "paid")
+	noError(t, fx.admin.RemoveDomain(fx.ctx(), "pietersen.example"))
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		return directory.RemoveAccount{Login: "pietersen", By: "op"}.Apply(txn.Tx, txn.Now)
 	}))
 
 	november := `devries 2026-11 free 0.00 EUR, 900000000 out, "devries.example" 0/1
@@ -108,7 +108,7 @@ zwart 2026-11 free 0.00 EUR, 0 out, "zwart.example" 1/0`
 		{wire.UsageFilter{Account: "pietersen"}, strings.Split(november, "\n")[2]},
 		{wire.UsageFilter{Account: "new"}, ""},
 	} {
-		if got, err := w.bills(c.UsageFilter); got != c.want || err != nil {
+		if got, err := fx.bills(c.UsageFilter); got != c.want || err != nil {
 			t.Errorf("of %+v it says\n%s\n%v; expected\n%s", c.UsageFilter, got, err, c.want)
 		}
 	}
@@ -120,7 +120,7 @@ zwart 2026-11 free 0.00 EUR, 0 out, "zwart.example" 1/0`
 		"there is no account jansens":           {Account: "jansens"},
 		`invalid month "2026-13"; use the form`: {To: "2026-13"},
 	} {
-		if got, err := w.bills(f); err == nil || !strings.Contains(err.Error(), text) {
+		if got, err := fx.bills(f); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%+v is answered with %v\n%s; expected %q", f, err, got, text)
 		}
 	}
@@ -128,12 +128,12 @@ zwart 2026-11 free 0.00 EUR, 0 out, "zwart.example" 1/0`
 
 // Whatever an account did, one line of JSON tells it.
 func TestUsageIsOneLineOfJSON(t *testing.T) {
-	w := newTown(t)
-	w.on("2026-11-10")
-	w.account("jansen")
-	w.sends("jansen", "jansen.example", 100)
-	w.on("2026-12-02")
-	_, text := w.rawAdmin("GET", wire.Prefix+"/usage", "")
+	fx := newFixture(t)
+	fx.setDate("2026-11-10")
+	fx.addAccount("jansen")
+	fx.chargeOutbound("jansen", "jansen.example", 100)
+	fx.setDate("2026-12-02")
+	_, text := fx.rawAdmin("GET", wire.Prefix+"/usage", "")
 	var back wire.Usage
 	want := `{"account":"jansen","month":"2026-11","plan":"free","price_cents":0,"messages_in":0,"bytes_in":0,"messages_out":1,"bytes_out":100,"domains":[{"domain":"jansen.example","messages_in":0,"bytes_in":0,"messages_out":1,"bytes_out":100}]}` + "\n"
 	if err := json.Unmarshal([]byte(text), &back); err != nil || text != want {

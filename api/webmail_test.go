@@ -23,84 +23,88 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// clerk keeps a town's folders, and is its relay. Nobody borrows mail there.
-type clerk struct {
+// fakeWebmailBackend keeps a town's folders, and is its relay. Nobody borrows mail there.
+type fakeWebmailBackend struct {
 	mailbox.Store
-	w *town
+	fx *fixture
 
-	mu      sync.Mutex // guards what follows
-	sent    []string
-	refuses error
+	mu        sync.Mutex // guards what follows
+	sent      []string
+	submitErr error
 }
 
-// withFolders gives a town webmail. Mail that comes after an account's first call is not in its folders.
-func (w *town) withFolders() *clerk {
-	k := &clerk{w: w}
-	w.server.deps.Submit = k.submit
-	w.server.deps.Mailbox = mailbox.New(mailbox.Config{MaxMessage: 1 << 20}, mailbox.Deps{Store: k, Spool: w.Spool(), Folders: folders.Reader{R: w.store},
-		Directory: w.Directory(), Quota: w.Quota(), Limits: func() directory.Limits { return w.limits }, Metrics: metric.New()})
-	w.resetHandlers()
-	return k
+// enableWebmail gives a town webmail. Mail that comes after an account's first call is not in its folders.
+func (fx *fixture) enableWebmail() *fakeWebmailBackend {
+	b := &fakeWebmailBackend{fx: fx}
+	fx.server.deps.Submit = b.submit
+	fx.server.deps.Mailbox = mailbox.New(mailbox.Config{MaxMessage: 1 << 20}, mailbox.Deps{Store: b, Spool: fx.Spool(), Folders: folders.Reader{R: fx.store},
+		Directory: fx.Directory(), Quota: fx.Quota(), Limits: func() directory.Limits { return fx.limits }, Metrics: metric.New()})
+	fx.resetHandlers()
+	return b
 }
 
-func (k *clerk) submit(_ mail.Login, _ netip.Addr, _ mail.Address, _ []mail.Address, text []byte) (mail.ID, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.refuses == nil {
-		k.sent = append(k.sent, string(text))
+func (b *fakeWebmailBackend) submit(_ mail.Login, _ netip.Addr, _ mail.Address, _ []mail.Address, text []byte) (mail.ID, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.submitErr == nil {
+		b.sent = append(b.sent, string(text))
 	}
-	return mail.NewID(7, 0), k.refuses
+	return mail.NewID(7, 0), b.submitErr
 }
 
-func applied[T any](w *town, f func(*spool.Txn) (T, error)) (out T, err error) {
-	err = w.apply(func(m *spool.Txn) (err error) { out, err = f(m); return err })
+func applyWithResult[T any](fx *fixture, f func(*spool.Txn) (T, error)) (out T, err error) {
+	err = fx.apply(func(txn *spool.Txn) (err error) { out, err = f(txn); return err })
 	return out, err
 }
 
-func (k *clerk) IndexFolders(_ context.Context, c folders.Index) (bool, error) {
-	a, err := k.w.Directory().Account(c.Login)
+func (b *fakeWebmailBackend) IndexFolders(_ context.Context, c folders.Index) (bool, error) {
+	a, err := b.fx.Directory().Account(c.Login)
 	if err != nil {
 		return false, err
 	}
-	return applied(k.w, func(m *spool.Txn) (bool, error) { return c.Apply(m, a.Created) })
+	return applyWithResult(b.fx, func(txn *spool.Txn) (bool, error) { return c.Apply(txn, a.Created) })
 }
 
 // ProposeCommand implements command.Proposer.
-func (k *clerk) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+func (b *fakeWebmailBackend) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
 	case folders.Manage:
-		return nil, k.ArrangeFolders(ctx, cmd)
+		return nil, b.ManageFolders(ctx, cmd)
 	case folders.StoreFlags:
-		return nil, k.FlagMail(ctx, cmd)
+		return nil, b.FlagMail(ctx, cmd)
 	case folders.Transfer:
-		return k.TransferMail(ctx, cmd)
+		return b.TransferMail(ctx, cmd)
 	}
-	return k.Store.ProposeCommand(ctx, req)
+	return b.Store.ProposeCommand(ctx, req)
 }
 
-func (k *clerk) ArrangeFolders(_ context.Context, c folders.Manage) error { return k.w.apply(c.Apply) }
-func (k *clerk) FlagMail(_ context.Context, c folders.StoreFlags) error   { return k.w.apply(c.Apply) }
-
-func (k *clerk) DeleteMail(_ context.Context, c folders.Delete) (folders.EditResult, error) {
-	return applied(k.w, c.Apply)
+func (b *fakeWebmailBackend) ManageFolders(_ context.Context, c folders.Manage) error {
+	return b.fx.apply(c.Apply)
+}
+func (b *fakeWebmailBackend) FlagMail(_ context.Context, c folders.StoreFlags) error {
+	return b.fx.apply(c.Apply)
 }
 
-func (k *clerk) TransferMail(_ context.Context, c folders.Transfer) (folders.EditResult, error) {
-	return applied(k.w, c.Apply)
+func (b *fakeWebmailBackend) DeleteMail(_ context.Context, c folders.Delete) (folders.EditResult, error) {
+	return applyWithResult(b.fx, c.Apply)
 }
 
-func (k *clerk) AppendMail(_ context.Context, c folders.Append, body io.Reader) (folders.UID, error) {
+func (b *fakeWebmailBackend) TransferMail(_ context.Context, c folders.Transfer) (folders.EditResult, error) {
+	return applyWithResult(b.fx, c.Apply)
+}
+
+func (b *fakeWebmailBackend) AppendMail(_ context.Context, c folders.Append, body io.Reader) (folders.UID, error) {
 	text, err := io.ReadAll(body)
-	uid, aerr := applied(k.w, func(m *spool.Txn) (folders.UID, error) { return c.Apply(m, text) })
+	uid, aerr := applyWithResult(b.fx, func(txn *spool.Txn) (folders.UID, error) { return c.Apply(txn, text) })
 	return uid, cmp.Or(err, aerr)
 }
 
-func TestAFolderIsWalkedAndSearchedStretchByStretch(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.withFolders()
+func TestAFolderIsListedAndSearchedInPages(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enableWebmail()
 	for i := 1; i <= 7; i++ {
-		w.post("mailbox/jansen", "anna@else.example", fmt.Sprintf("desk%d@jansen.example", i%2), fmt.Sprintf("Subject: =?iso-8859-1?q?Caf=E9?= %d\r\n\r\nrest%d\r\n", i, i%3))
+		fx.enqueueMessage("mailbox/jansen", "anna@else.example", fmt.Sprintf("desk%d@jansen.example", i%2), fmt.Sprintf("Subject: =?iso-8859-1?q?Caf=E9?= %d\r\n\r\nrest%d\r\n", i, i%3))
 	}
 	for _, c := range []struct{ words, in, want string }{
 		{"", "", "7 6 5 4 3 2 1"}, {"CAFÉ rest0", "", "6 3"}, {"rest0", "subject", ""}, {"rest1", "text", "7 4 1"},
@@ -108,8 +112,8 @@ func TestAFolderIsWalkedAndSearchedStretchByStretch(t *testing.T) {
 	} {
 		var found []string
 		for q := (wire.LetterQuery{Limit: 2, Words: c.words, In: c.in}); ; {
-			got, err := w.admin.Letters(w.ctx(), "jansen", 1, q)
-			run(t, err)
+			got, err := fx.admin.Letters(fx.ctx(), "jansen", 1, q)
+			noError(t, err)
 			for _, l := range got.Letters {
 				found = append(found, strings.TrimPrefix(l.Subject, "Café "))
 			}
@@ -124,44 +128,44 @@ func TestAFolderIsWalkedAndSearchedStretchByStretch(t *testing.T) {
 }
 
 func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
-	w := newTown(t)
-	w.withFolders()
+	fx := newFixture(t)
+	fx.enableWebmail()
 	for _, login := range []string{"jansen", "bakker"} {
-		w.account(login)
-		w.postText("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
+		fx.addAccount(login)
+		fx.enqueueBody("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
 	}
 	for range 2 * webmail.MaxReadersOf { // a page gives its place back
-		page, err := w.admin.LetterPage(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
-		run(t, err)
-		w.must(io.ReadAll(page))
+		page, err := fx.admin.LetterPage(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
+		noError(t, err)
+		fx.must(io.ReadAll(page))
 		page.Close()
 	}
 	for range webmail.MaxReadersOf {
-		w.must(w.server.resources.webmail.State.Turn("jansen"))
+		fx.must(fx.server.resources.webmail.State.Turn("jansen"))
 	}
-	_, err := w.admin.Letter(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
+	_, err := fx.admin.Letter(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "too many concurrent")
 	for i := range webmail.MaxReaders { // as many others as could take all places, if each got all of his
-		w.server.resources.webmail.State.Turn(mail.Login(rune('a' + i/webmail.MaxReadersOf)))
+		fx.server.resources.webmail.State.Turn(mail.Login(rune('a' + i/webmail.MaxReadersOf)))
 	}
-	w.must(w.admin.Letter(w.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
+	fx.must(fx.admin.Letter(fx.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
 }
 
-func TestAMessageLeavesOnce(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("bakker")
-	k := w.withFolders()
+func TestAMessageIsSentOnce(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("bakker")
+	b := fx.enableWebmail()
 	d := wire.Draft{Key: "k", From: "kees@bakker.example", To: "anna@else.example", Text: "Hello"}
-	send := func() (wire.LetterSent, error) { return w.admin.SendLetter(w.ctx(), "jansen", d) }
+	send := func() (wire.LetterSent, error) { return fx.admin.SendLetter(fx.ctx(), "jansen", d) }
 	_, err := send()
 	wantKind(t, err, mail.Invalid, "from: ")
 
-	d.From, k.refuses = "kees@jansen.example", mail.Fail(mail.Limit, "450 4.7.1 later")
+	d.From, b.submitErr = "kees@jansen.example", mail.Fail(mail.Limit, "450 4.7.1 later")
 	_, err = send()
 	wantKind(t, err, mail.Limit, "450")
 
-	k.refuses = nil
+	b.submitErr = nil
 	var presses sync.WaitGroup
 	for range 4 {
 		presses.Go(func() {
@@ -171,20 +175,20 @@ func TestAMessageLeavesOnce(t *testing.T) {
 		})
 	}
 	presses.Wait()
-	w.resetHandlers() // as on another node
-	if got, err := send(); err != nil || !got.Again || len(k.sent) != 1 {
-		t.Fatal(got, err, k.sent)
+	fx.resetHandlers() // as on another node
+	if got, err := send(); err != nil || !got.Again || len(b.sent) != 1 {
+		t.Fatal(got, err, b.sent)
 	}
 
 	// He goes back to the form and writes something else, and now there is no room for a copy.
-	d.Text, w.limits.Quota = "Hello again", 10
+	d.Text, fx.limits.Quota = "Hello again", 10
 	for _, again := range []bool{false, true} {
 		got, err := send()
-		if err != nil || got.Again != again || !strings.Contains(got.NoCopy, "quota exceeded") || len(k.sent) != 2 {
-			t.Fatal(got, err, k.sent)
+		if err != nil || got.Again != again || !strings.Contains(got.NoCopy, "quota exceeded") || len(b.sent) != 2 {
+			t.Fatal(got, err, b.sent)
 		}
 	}
-	box, err := w.admin.Mailbox(w.ctx(), "jansen")
+	box, err := fx.admin.Mailbox(fx.ctx(), "jansen")
 	if i := slices.IndexFunc(box.Folders, func(f wire.MailFolder) bool { return f.Use == wire.UseSent }); err != nil || box.Folders[i].Messages != 1 {
 		t.Fatal(box, err)
 	}

@@ -83,7 +83,7 @@ func (n *Node) build() error {
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
-			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
+			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.CertificateWarnings()))
 		})
 	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
 		func() float64 { return float64(len(n.keySource.Warnings())) })
@@ -252,19 +252,19 @@ func (n *Node) buildAPI(b *building) {
 	n.setShelf(c)
 	n.applied.Store(c)
 	n.api = api.New(c.API, api.Deps{
-		Node: b.mirrors, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
+		Node: b.mirrors, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.signin, Forwarding: n.forward, Users: visitors{cl, n}, Auth: n.signin, Port25: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
-		Rules: cl, TryRule: n.enforce.DryRun, WouldHold: n.enforce.WouldHold,
-		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
-		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
+		Rules: cl, DryRunRule: n.enforce.DryRun, WouldHold: n.enforce.WouldHold,
+		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Tracer: n.onlooker(),
+		Shop: shop{n}, OIDC: voucher{n.issuer}, Require2FA: n.needFactor.Load, PortalURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
-		Proxies: func() []netip.Prefix { return n.portal.Proxies() },
-		Reached: func() diagnose.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
-		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },
-		Encryption: n.encryption, ExchangeKey: n.exchangeKey,
-		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
-		Flow: cl.Traffic, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
+		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
+		ServiceAddrs: func() diagnose.Reached { return n.reached(c) }, MaxMessageSize: n.smtpd.Largest,
+		Sandbox:    func() *wire.Confinement { return confinementOf(n.confined.Load()) },
+		Encryption: n.encryption, RotateKey: n.exchangeKey,
+		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.exits.Addresses, InspectRemote: n.delivery.Inspect,
+		Flow: cl.Traffic, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsWatch{n.dns, cl},
 	})
 	n.openPortal(c)
 }

@@ -105,7 +105,7 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.unseen()...)
 	out = append(out, n.smtpd.Certificates()...)
 	out = append(out, n.mailboxCertificate()...)
-	out = append(out, n.api.Certificates()...)
+	out = append(out, n.api.CertificateWarnings()...)
 	out = append(out, config.ExposureWarnings(n.applied.Load(), n.Listens())...)
 	out = append(out, n.srsMX.Warnings()...)
 	out = append(out, n.forward.Warnings()...)

@@ -59,9 +59,9 @@ func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.OIDCIdenti
 
 // openPortal puts the pages beside the API, through which they do everything.
 func (n *Node) openPortal(c *config.Config) {
-	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.Local(), Node: c.Node.Name, Host: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
+	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.LocalHandler(), Node: c.Node.Name, Host: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
 	if c.Portal.Enabled {
-		n.api.SetPages(n.portal)
+		n.api.SetPortal(n.portal)
 	}
 }
 

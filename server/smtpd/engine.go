@@ -134,8 +134,8 @@ func replies() map[string]string {
 func (s *settings) wireConfig() *strict.Config {
 	return &strict.Config{
 		Hostname: s.Hostname, MaxCommand: maxCommand, MaxLine: s.MaxLine, MaxMessage: int64(s.MaxMessage),
-		RefuseStray: s.BareNewline == reject, MaxErrors: s.MaxErrors, MaxJunk: s.MaxJunk,
+		RejectBareLineEndings: s.BareNewline == reject, MaxErrors: s.MaxErrors, MaxJunkCommands: s.MaxJunk,
 		IdleTimeout: s.IdleTimeout, SessionTimeout: s.SessionTimeout, DataGrace: s.DataGrace, MinRate: int64(s.MinRate), WriteTimeout: s.WriteTimeout,
-		Texts: replies(),
+		ReplyOverrides: replies(),
 	}
 }

@@ -110,7 +110,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	}
 	var r *refusal
 	var err error
-	if to.Original, r = originalOf(opts, s.conn.OriginalType()); r != nil {
+	if to.Original, r = originalOf(opts, s.conn.ORCPTType()); r != nil {
 		return r
 	}
 	if to.Address, err = s.recipient(path); err != nil {

@@ -85,7 +85,7 @@ func (s *Server) makeRoom() bool {
 		return false
 	}
 	goes.asked = true
-	goes.conn.Yield()
+	goes.conn.Evict()
 	return true
 }
 

@@ -126,7 +126,7 @@ func TestEarlyTalkerIsRefused(t *testing.T) {
 		rude.want("554 5.5.1 protocol error: data sent before the greeting")
 		rude.want("")
 		synctest.Wait()
-		if w.counter("connections_total", connEarly) != 1 || w.counter("refused_total", string(strict.Early)) != 1 {
+		if w.counter("connections_total", connEarly) != 1 || w.counter("refused_total", string(strict.CauseEarlyTalker)) != 1 {
 			t.Error("not counted")
 		}
 	})

@@ -33,8 +33,8 @@ type listener struct {
 	ports []net.Listener
 }
 
-// command is strict.Watcher's Command for one verb.
-type command func(s *session, arg []byte) (strict.Answer, bool)
+// command is strict.Hooks's Command for one verb.
+type command func(s *session, arg []byte) (strict.Response, bool)
 
 // setConfig takes new settings for sessions that begin from now on. Addresses and
 // certificate files stay what they were.
@@ -49,10 +49,10 @@ func (l *listener) setConfig(cfg Config, hostname string) error {
 }
 
 func (l *listener) use(set *settings) {
-	set.wire.Offered = l.offers
+	set.wire.Extensions = l.offers
 	set.wire.RequireTLS = l.requires
 	if !l.receipts {
-		set.wire.Unoffered = "DSN"
+		set.wire.HiddenExtension = "DSN"
 	}
 	if l.tls != nil {
 		set.wire.TLS = l.tls.Config()

@@ -43,11 +43,11 @@ func (r anywhere) data(s *session) (sifted, error) {
 
 // beside is that listener. It knows a command that the edge does not.
 func beside() *listener {
-	etrn := func(s *session, arg []byte) (strict.Answer, bool) {
+	etrn := func(s *session, arg []byte) (strict.Response, bool) {
 		if string(arg) != "customer.example" {
 			return s.answer(refuse(reasonRelay, 459, mail.Status{}, "not your domain"))
 		}
-		return strict.Answer{Reply: mail.Reply{Code: 250, Text: "its mail is on the way"}}, true
+		return strict.Response{Reply: mail.Reply{Code: 250, Text: "its mail is on the way"}}, true
 	}
 	return &listener{name: "relay", rules: anywhere{}, offers: []string{"ETRN"}, commands: map[string]command{"ETRN": etrn}, receipts: true}
 }

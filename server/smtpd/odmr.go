@@ -69,7 +69,7 @@ var errNoMail = errors.New("unexpected message on an ODMR listener")
 
 // atrn turns the connection round: the client is the server from our answer on, and gets the mail of
 // its domains. Of the codes of RFC 2645 section 5.2 fetchmail takes 453 alone for no trouble.
-func (s *session) atrn(arg []byte) (strict.Answer, bool) {
+func (s *session) atrn(arg []byte) (strict.Response, bool) {
 	switch {
 	case s.signed == nil:
 		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "authentication required"))
@@ -85,7 +85,7 @@ func (s *session) atrn(arg []byte) (strict.Answer, bool) {
 		return s.answer(refusalOfATRN(err))
 	}
 	s.idle.Store(0) // its mail is on the way
-	return strict.Answer{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, Turn: push}, true
+	return strict.Response{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, ATRN: push}, true
 }
 
 func refusalOfATRN(err error) *refusal {

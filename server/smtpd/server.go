@@ -109,7 +109,7 @@ type Server struct {
 	mailLog *metric.MailLog
 	m       *metrics
 	bodies  bodies
-	pool    strict.Pool
+	pool    strict.BufferPool
 	engine  *engine
 	gate    gate
 	doorman doorman
@@ -312,8 +312,8 @@ func (s *Server) turnAway(c net.Conn, set *settings, client netip.Addr, text str
 	s.running.Go(func() {
 		defer func() { <-s.turning }()
 		s.m.refusal(reasonBusy, 421)
-		w := strict.New(c, set.wire, &s.pool, strict.Ignore{})
-		w.Refuse(reply)
+		w := strict.New(c, set.wire, &s.pool, strict.NopHooks{})
+		w.Reject(reply)
 		w.Close()
 	})
 }
@@ -355,7 +355,7 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 		x.signed, x.signedSecure = &own.who, true
 	}
 	x.conn, x.tap = strict.New(c, set.wire, &s.pool, x), s.deps.Board.OpenInbound(l.name, client)
-	x.conn.Tap(x.tap)
+	x.conn.SetTrace(x.tap)
 	handed := false
 	defer func() {
 		if !handed {
@@ -369,7 +369,7 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 	if !s.register(x) {
 		x.conn.Stop()
 	}
-	if !isOwn && l.secure && x.conn.Secure() != nil {
+	if !isOwn && l.secure && x.conn.StartImplicitTLS() != nil {
 		s.m.connections.WithLabelValues(connGone).Inc()
 		return false
 	}
@@ -388,12 +388,12 @@ func (s *Server) greet(x *session) bool {
 	if x.set.GreetWait == 0 || !x.client.IsValid() || x.set.greetSkip.contain(x.client) {
 		return true
 	}
-	err := x.conn.Early(x.set.GreetWait)
+	err := x.conn.CheckEarlyTalker(x.set.GreetWait)
 	var f *strict.Fault
 	switch {
 	case err == nil:
 		return true
-	case errors.As(err, &f) && f.Cause == strict.Early:
+	case errors.As(err, &f) && f.Cause == strict.CauseEarlyTalker:
 		s.m.connections.WithLabelValues(connEarly).Inc()
 	default:
 		s.m.connections.WithLabelValues(connGone).Inc()

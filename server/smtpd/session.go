@@ -71,8 +71,8 @@ type session struct {
 }
 
 var (
-	_ smtp.Session   = (*session)(nil)
-	_ strict.Watcher = (*session)(nil)
+	_ smtp.Session = (*session)(nil)
+	_ strict.Hooks = (*session)(nil)
 )
 
 // headerSpace is more than any name of a header field has.
@@ -152,7 +152,7 @@ func (s *session) caught(err *error) {
 	}
 }
 
-// Panicked implements strict.Watcher.
+// Panicked implements strict.Hooks.
 func (s *session) Panicked(p any, stack []byte) {
 	s.panicked = true
 	s.srv.m.panics.Inc()
@@ -166,11 +166,11 @@ func (s *session) say(r *refusal) error {
 	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
 }
 
-// Refused implements strict.Watcher: all negative replies come by.
-func (s *session) Refused(f *strict.Fault) {
+// Rejected implements strict.Hooks: all negative replies come by.
+func (s *session) Rejected(f *strict.Fault) {
 	reason := string(f.Cause)
 	switch {
-	case f.Cause != strict.Engine && f.Cause != strict.Watched:
+	case f.Cause != strict.CauseBackend && f.Cause != strict.CauseHook:
 	case s.told != nil:
 		reason = s.told.reason
 	case f.Code == 503:
@@ -184,7 +184,7 @@ func (s *session) Refused(f *strict.Fault) {
 	s.told = nil
 }
 
-// Handshake implements strict.Watcher.
+// Handshake implements strict.Hooks.
 func (s *session) Handshake(err error) {
 	if err != nil {
 		s.srv.m.tls.WithLabelValues("failed").Inc()
@@ -197,9 +197,9 @@ func (s *session) Handshake(err error) {
 	s.srv.m.tls.WithLabelValues("done").Inc()
 }
 
-// Command implements strict.Watcher: it answers what go-smtp does not know, or
+// Command implements strict.Hooks: it answers what go-smtp does not know, or
 // takes too easily.
-func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
+func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
 	s.told, s.logged = nil, false
 	s.tapCommand(verb)
 	if verb == "ETRN" || verb == "ATRN" {
@@ -220,7 +220,7 @@ func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 			return s.answer(badSequence("need MAIL command"))
 		}
 	case "HELP":
-		return strict.Answer{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
+		return strict.Response{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
 			Text: "commands: EHLO HELO MAIL RCPT DATA BDAT RSET NOOP VRFY STARTTLS HELP QUIT (RFC 5321)"}}, true
 	case "AUTH":
 		return s.mayAuth(arg)
@@ -239,12 +239,12 @@ func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 		// A browser that was tricked into speaking to a mail server.
 		return s.answer(hangUp(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))
 	}
-	return strict.Answer{}, false
+	return strict.Response{}, false
 }
 
-func (s *session) answer(r *refusal) (strict.Answer, bool) {
+func (s *session) answer(r *refusal) (strict.Response, bool) {
 	s.told = r
-	return strict.Answer{Reply: r.Reply, HangUp: r.hangUp}, true
+	return strict.Response{Reply: r.Reply, HangUp: r.hangUp}, true
 }
 
 // trace is what the Received field of the message will tell.

@@ -35,7 +35,7 @@ type Exchange interface {
 }
 
 // mayAuth says why a client cannot sign in now; else go-smtp goes on.
-func (s *session) mayAuth(arg []byte) (strict.Answer, bool) {
+func (s *session) mayAuth(arg []byte) (strict.Response, bool) {
 	word, _, _ := strings.Cut(string(arg), " ")
 	switch {
 	case !s.signs():
@@ -45,7 +45,7 @@ func (s *session) mayAuth(arg []byte) (strict.Answer, bool) {
 	case s.tx.open:
 		return s.answer(badSequence("AUTH not allowed during a mail transaction"))
 	case s.offered(word):
-		return strict.Answer{}, false
+		return strict.Response{}, false
 	case s.insecure() && s.at.tls != nil:
 		return s.answer(refuse(reasonSignIn, 538, mail.Status{5, 7, 11}, "encryption required for authentication; send STARTTLS first"))
 	}

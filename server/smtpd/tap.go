@@ -41,7 +41,7 @@ func (s *session) tapAddress(recipient bool) {
 func (s *session) tapRefusal(f *strict.Fault) {
 	switch s.conn.Verb() {
 	case "MAIL", "RCPT":
-		if f.Cause != strict.Engine { // it has not come to the session
+		if f.Cause != strict.CauseBackend { // it has not come to the session
 			s.tapAddress(s.conn.Verb() == "RCPT")
 		}
 	case "DATA", "BDAT":

@@ -49,15 +49,15 @@ func (s *session) customer() mail.Login {
 // offersTurn says in the answer to EHLO what who has said it may use. Programs that sign in do not
 // say EHLO again, and want to find it there before.
 func (s *session) offersTurn() {
-	s.conn.Offer()
+	s.conn.SetExtensions()
 	if s.srv.deps.Turn != nil && (s.customer() != "" || len(s.AuthMechanisms()) > 0) {
-		s.conn.Offer("ETRN")
+		s.conn.SetExtensions("ETRN")
 	}
 }
 
 // etrn starts the delivery of a customer's mail (RFC 1985). It goes to his server as always, never
 // over this connection, so nothing is lost if somebody else asks from his address.
-func (s *session) etrn(arg []byte) (strict.Answer, bool) {
+func (s *session) etrn(arg []byte) (strict.Response, bool) {
 	login := s.customer()
 	switch {
 	case s.srv.deps.Turn == nil:
@@ -80,9 +80,9 @@ func (s *session) etrn(arg []byte) (strict.Answer, bool) {
 		return s.answer(refusalOfTurn(string(arg), err))
 	}
 	if waiting == 0 {
-		return strict.Answer{Reply: mail.Reply{Code: 251, Text: "no messages waiting for " + string(login)}}, true
+		return strict.Response{Reply: mail.Reply{Code: 251, Text: "no messages waiting for " + string(login)}}, true
 	}
-	return strict.Answer{Reply: mail.Reply{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}}, true
+	return strict.Response{Reply: mail.Reply{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}}, true
 }
 
 // refusalOfTurn has the codes of RFC 1985 section 5.2. A program that asks for several domains may

@@ -35,19 +35,19 @@ func BenchmarkSessions(b *testing.B) {
 	}
 }
 
-type nothing struct{ conn *Conn }
+type discardBackend struct{ conn *Conn }
 
-func (nothing) NewSession(c *smtp.Conn) (smtp.Session, error) {
+func (discardBackend) NewSession(c *smtp.Conn) (smtp.Session, error) {
 	conn, _ := c.Conn().(*Conn)
-	return nothing{conn}, nil
+	return discardBackend{conn}, nil
 }
-func (nothing) Reset()                               {}
-func (nothing) Logout() error                        { return nil }
-func (nothing) Mail(string, *smtp.MailOptions) error { return nil }
-func (nothing) Rcpt(string, *smtp.RcptOptions) error { return nil }
-func (n nothing) Data(r io.Reader) error {
-	if n.conn != nil {
-		r = n.conn.Body()
+func (discardBackend) Reset()                               {}
+func (discardBackend) Logout() error                        { return nil }
+func (discardBackend) Mail(string, *smtp.MailOptions) error { return nil }
+func (discardBackend) Rcpt(string, *smtp.RcptOptions) error { return nil }
+func (b discardBackend) Data(r io.Reader) error {
+	if b.conn != nil {
+		r = b.conn.Body()
 	}
 	_, err := io.Copy(io.Discard, r)
 	return err
@@ -56,7 +56,7 @@ func (n nothing) Data(r io.Reader) error {
 type strictListener struct {
 	net.Listener
 	cfg  Config
-	pool Pool
+	pool BufferPool
 }
 
 func (l *strictListener) Accept() (net.Conn, error) {
@@ -64,14 +64,14 @@ func (l *strictListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return New(c, &l.cfg, &l.pool, Ignore{}), nil
+	return New(c, &l.cfg, &l.pool, NopHooks{}), nil
 }
 
 func benchServer(b *testing.B, bare bool) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(b, err)
 	addr := l.Addr().String()
-	s := newServer(nothing{})
+	s := newServer(discardBackend{})
 	if bare {
 		s.MaxLineLength = 2000
 	} else {
@@ -99,7 +99,7 @@ func sendAll(b *testing.B, addr string, sessions, size int, chunk bool) {
 			}
 			defer c.Close()
 			r := bufio.NewReader(c)
-			say := func(s string) {
+			send := func(s string) {
 				io.WriteString(c, s)
 				for {
 					line, err := r.ReadSlice('\n')
@@ -112,19 +112,19 @@ func sendAll(b *testing.B, addr string, sessions, size int, chunk bool) {
 					}
 				}
 			}
-			say("")
-			say(hello)
+			send("")
+			send(hello)
 			for left.Add(-1) >= 0 && !b.Failed() {
-				say("MAIL FROM:<sender@world.example>\r\n")
-				say("RCPT TO:<a@customer.example>\r\n")
+				send("MAIL FROM:<sender@world.example>\r\n")
+				send("RCPT TO:<a@customer.example>\r\n")
 				if chunk {
-					say("BDAT " + strconv.Itoa(len(body)) + " LAST\r\n" + body)
+					send("BDAT " + strconv.Itoa(len(body)) + " LAST\r\n" + body)
 				} else {
-					say("DATA\r\n")
-					say(body + ".\r\n")
+					send("DATA\r\n")
+					send(body + ".\r\n")
 				}
 			}
-			say("QUIT\r\n")
+			send("QUIT\r\n")
 		})
 	}
 	wg.Wait()
@@ -134,7 +134,7 @@ func BenchmarkContent(b *testing.B) {
 	body := []byte(strings.Repeat(strings.Repeat("x", 70)+"\r\n", 900))
 	b.SetBytes(int64(len(body)))
 	for b.Loop() {
-		k := content{dots: true, maxLine: 998, maxSize: 1 << 30, bol: true}
-		k.scan(body)
+		s := dataScanner{dotStuffed: true, maxLine: 998, maxSize: 1 << 30, atLineStart: true}
+		s.scan(body)
 	}
 }

@@ -13,52 +13,52 @@ import (
 	"bsmtpd/mail"
 )
 
-// say gives a server one dialogue and compares replies, without the greeting,
+// expectReplies gives a server one dialogue and compares replies, without the greeting,
 // line by line. A wanted line may be the beginning of what is heard.
-func (w *world) say(t *testing.T, said string, want ...string) {
+func (fx *fixture) expectReplies(t *testing.T, input string, want ...string) {
 	t.Helper()
-	heard := strings.Split(strings.TrimSuffix(w.play(said), "\r\n"), "\r\n")[1:]
-	for i := range max(len(heard), len(want)) {
+	replies := strings.Split(strings.TrimSuffix(fx.play(input), "\r\n"), "\r\n")[1:]
+	for i := range max(len(replies), len(want)) {
 		got, wanted := "(closed)", "(closed)"
-		if i < len(heard) {
-			got = heard[i]
+		if i < len(replies) {
+			got = replies[i]
 		}
 		if i < len(want) {
 			wanted = want[i]
 		}
 		if !strings.HasPrefix(got, wanted) {
-			t.Errorf("%q: heard %q, want %q", said, got, wanted)
+			t.Errorf("%q: heard %q, want %q", input, got, wanted)
 		}
 	}
 }
 
 var helloReply = []string{"250-mx.example", "250-SIZE 65536", "250-PIPELINING", "250-8BITMIME", "250-ENHANCEDSTATUSCODES", "250-CHUNKING", "250-SMTPUTF8", "250 DSN"}
 
-func after(first []string, more ...string) []string { return append(slices.Clone(first), more...) }
+func concat(first []string, more ...string) []string { return append(slices.Clone(first), more...) }
 
 func TestGreetingsNameTheServerAndTheSize(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"HELO client.example\r\nQUIT\r\n", after(helloReply, "250 mx.example", "221 2.0.0 Bye")...)
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"HELO client.example\r\nQUIT\r\n", concat(helloReply, "250 mx.example", "221 2.0.0 Bye")...)
 }
 
 func TestNothingComesBeforeTheGreeting(t *testing.T) {
-	newWorld(t).say(t, envelope+"DATA\r\nBDAT 3\r\nabcNOOP\r\nAUTH PLAIN\r\nQUIT\r\n",
+	newFixture(t).expectReplies(t, envelope+"DATA\r\nBDAT 3\r\nabcNOOP\r\nAUTH PLAIN\r\nQUIT\r\n",
 		"503 5.5.1 send EHLO first", "503", "503", "503", "250", "503", "221")
 }
 
 func TestLinesThatAreNoCommands(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, "NOOP\nNO\rOP\r\nNOOP \x00\r\nNOOP \xff\r\nNOOP \u00e9\r\nNOOP "+strings.Repeat("x", 993)+"\r\nNOOP "+strings.Repeat("x", 994)+"\r\nNOOP "+strings.Repeat("x", 9000)+
+	fx := newFixture(t)
+	fx.expectReplies(t, "NOOP\nNO\rOP\r\nNOOP \x00\r\nNOOP \xff\r\nNOOP \u00e9\r\nNOOP "+strings.Repeat("x", 993)+"\r\nNOOP "+strings.Repeat("x", 994)+"\r\nNOOP "+strings.Repeat("x", 9000)+
 		"\r\n\r\nSTARTTLSX\r\nNOOP\tx\r\nfoo\r\nQUIT\r\n",
 		"500 5.5.2 bare LF received; commands must end in CRLF",
 		"500 5.5.2 command contains a bare CR or NUL", "500 5.5.2 command contains a bare CR or NUL",
 		"500 5.5.2 command is not valid ASCII or UTF-8", "250", "250",
 		"500 5.5.2 command is longer than 1000 octets", "500 5.5.2 command is longer",
 		"500 5.5.2 command not recognized", "500", "500", "500", "221")
-	if want := []Cause{LineEnding, LineEnding, LineEnding, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax}; !slices.Equal(w.causes, want) {
-		t.Errorf("causes %v", w.causes)
+	if want := []Cause{CauseLineEnding, CauseLineEnding, CauseLineEnding, CauseSyntax, CauseSyntax, CauseSyntax, CauseSyntax, CauseSyntax, CauseSyntax, CauseSyntax}; !slices.Equal(fx.causes, want) {
+		t.Errorf("causes %v", fx.causes)
 	}
-	w.say(t, strings.Repeat("x", 100_000), "500 5.5.2 command is longer")
+	fx.expectReplies(t, strings.Repeat("x", 100_000), "500 5.5.2 command is longer")
 }
 
 func TestOneFaultIsNamedWithItsLine(t *testing.T) {
@@ -69,196 +69,196 @@ func TestOneFaultIsNamedWithItsLine(t *testing.T) {
 		{"a: b\r\n" + strings.Repeat("x", 101) + "\r\n", "550 5.6.0 line 2 of the message has more than 100 octets; wrap it or use a transfer encoding"},
 		{"a: b\r\n\r\nx\r", "550 5.5.2 line 3 of the message has a bare CR"},
 	} {
-		w := newWorld(t)
+		fx := newFixture(t)
 		data := tt.body
 		if !strings.HasSuffix(data, "\r\n") {
 			data += "\r\n"
 		}
-		w.say(t, fmt.Sprintf("%s%sDATA\r\n%s.\r\n%sBDAT %d LAST\r\n%sNOOP\r\n", hello, envelope, data, envelope, len(tt.body), tt.body),
-			after(helloReply, "250", "250", "354", tt.want, "250", "250", tt.want, "250")...)
-		for _, bad := range w.told {
-			if bad.String() != w.told[0].String() {
-				t.Errorf("told %v", w.told)
+		fx.expectReplies(t, fmt.Sprintf("%s%sDATA\r\n%s.\r\n%sBDAT %d LAST\r\n%sNOOP\r\n", hello, envelope, data, envelope, len(tt.body), tt.body),
+			concat(helloReply, "250", "250", "354", tt.want, "250", "250", tt.want, "250")...)
+		for _, bad := range fx.rejections {
+			if bad.String() != fx.rejections[0].String() {
+				t.Errorf("told %v", fx.rejections)
 			}
 		}
-		if len(w.told) != 2 || len(w.mails) > 0 {
-			t.Errorf("told %v, kept %v", w.told, w.mails)
+		if len(fx.rejections) != 2 || len(fx.messages) > 0 {
+			t.Errorf("told %v, kept %v", fx.rejections, fx.messages)
 		}
 	}
 }
 
 func TestTheLargestMessageFitsAndOneOctetMoreDoesNot(t *testing.T) {
 	line := strings.Repeat("x", 62) + "\r\n"
-	most := strings.Repeat(line, 1024)
-	over := strings.Repeat(line, 1023) + "x" + line
+	largest := strings.Repeat(line, 1024)
+	oversized := strings.Repeat(line, 1023) + "x" + line
 	dots := strings.Repeat("."+strings.Repeat(".x", 31)+"\r\n", 1024) // 65 on the wire, 64 in the message
-	w := newWorld(t)
-	for _, tt := range []struct{ said, want string }{
-		{"DATA\r\n" + most + ".\r\n", "250"},
+	fx := newFixture(t)
+	for _, tt := range []struct{ input, want string }{
+		{"DATA\r\n" + largest + ".\r\n", "250"},
 		{"DATA\r\n" + dots + ".\r\n", "250"},
-		{"DATA\r\n" + over + ".\r\n", "552 5.3.4 message exceeds the size limit of 65536 octets"},
-		{"DATA\r\n" + most + "\r\n.\r\n", "552"},
-		{"BDAT 65536 LAST\r\n" + most, "250"},
-		{"BDAT 65537 LAST\r\n" + over, "552 5.3.4"},
-		{"BDAT 196608 LAST\r\n" + most + most + most, "552 5.3.4"},
-		{"DATA\r\n" + most + most + most + ".\r\n", "552 5.3.4"},
+		{"DATA\r\n" + oversized + ".\r\n", "552 5.3.4 message exceeds the size limit of 65536 octets"},
+		{"DATA\r\n" + largest + "\r\n.\r\n", "552"},
+		{"BDAT 65536 LAST\r\n" + largest, "250"},
+		{"BDAT 65537 LAST\r\n" + oversized, "552 5.3.4"},
+		{"BDAT 196608 LAST\r\n" + largest + largest + largest, "552 5.3.4"},
+		{"DATA\r\n" + largest + largest + largest + ".\r\n", "552 5.3.4"},
 	} {
 		want := []string{"250", "250", tt.want, "250"}
-		if strings.HasPrefix(tt.said, "DATA") {
+		if strings.HasPrefix(tt.input, "DATA") {
 			want = slices.Insert(want, 2, "354")
 		}
-		w.say(t, hello+envelope+tt.said+"NOOP\r\n", after(helloReply, want...)...)
+		fx.expectReplies(t, hello+envelope+tt.input+"NOOP\r\n", concat(helloReply, want...)...)
 	}
-	if len(w.bodies()) != 3 {
-		t.Errorf("kept %d", len(w.bodies()))
+	if len(fx.bodies()) != 3 {
+		t.Errorf("kept %d", len(fx.bodies()))
 	}
-	w.say(t, hello+envelope+"BDAT 65530\r\n"+most[:65530]+"BDAT 7 LAST\r\nabcdefgNOOP\r\n",
-		after(helloReply, "250", "250", "250 2.0.0 65530 octets received", "552", "250")...)
-	w.say(t, hello+envelope+"BDAT 4000000000000000000\r\n", after(helloReply, "250", "250", "552")...)
-	w.cfg.MaxMessage = 640 // a hundred times of which is too much to pass over
-	w.say(t, "HELO pc\r\n"+envelope+"DATA\r\n"+most, "250", "250", "250", "354", "552")
-	w.say(t, "HELO pc\r\n"+envelope+"BDAT 64001 LAST\r\n"+most, "250", "250", "250", "552")
+	fx.expectReplies(t, hello+envelope+"BDAT 65530\r\n"+largest[:65530]+"BDAT 7 LAST\r\nabcdefgNOOP\r\n",
+		concat(helloReply, "250", "250", "250 2.0.0 65530 octets received", "552", "250")...)
+	fx.expectReplies(t, hello+envelope+"BDAT 4000000000000000000\r\n", concat(helloReply, "250", "250", "552")...)
+	fx.cfg.MaxMessage = 640 // a hundred times of which is too much to pass over
+	fx.expectReplies(t, "HELO pc\r\n"+envelope+"DATA\r\n"+largest, "250", "250", "250", "354", "552")
+	fx.expectReplies(t, "HELO pc\r\n"+envelope+"BDAT 64001 LAST\r\n"+largest, "250", "250", "250", "552")
 }
 
 func TestChunks(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"BDAT 3\r\nabc"+"MAIL FROM:<a@b.example>\r\nBDAT 6\r\nQUIT\r\nRCPT TO:<no@e.example>\r\nBDAT 6 LAST\r\nQUIT\r\nRCPT TO:<d@e.example>\r\n"+
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"BDAT 3\r\nabc"+"MAIL FROM:<a@b.example>\r\nBDAT 6\r\nQUIT\r\nRCPT TO:<no@e.example>\r\nBDAT 6 LAST\r\nQUIT\r\nRCPT TO:<d@e.example>\r\n"+
 		"BDAT 3\r\n.\r\n"+"MAIL FROM:<>\r\nRCPT TO:<>\r\nDATA\r\nSTARTTLS\r\nNOOP\r\nFOO\r\nNOOP\n"+"BDAT 1\r\n\r"+"BDAT 0\r\n"+"BDAT 4 LAST\r\n\n..z"+"QUIT\r\n",
-		after(helloReply, "503 5.5.1 no valid recipients", "250", "503", "550", "503", "250",
+		concat(helloReply, "503 5.5.1 no valid recipients", "250", "503", "550", "503", "250",
 			"250 2.0.0 3 octets received", "503 5.5.1 command not allowed during BDAT", "503", "503", "503", "250", "500", "500",
 			"250 2.0.0 1 octets received", "250 2.0.0 0 octets received", "250", "221")...)
-	if got := w.bodies(); !slices.Equal(got, []string{".\r\n\r\n..z"}) {
+	if got := fx.bodies(); !slices.Equal(got, []string{".\r\n\r\n..z"}) {
 		t.Errorf("kept %q", got)
 	}
 	for _, bad := range []string{"BDAT", "BDAT x", "BDAT -1", "BDAT +1", "BDAT 1 FIRST", "BDAT 1 LAST LAST", "BDAT 99999999999999999999x", "BDAT 99999999999999999999 x"} {
-		w.say(t, hello+envelope+bad+"\r\nQUIT\r\n", after(helloReply, "250", "250", "501 5.5.4 expected BDAT size [LAST]")...)
-		w.say(t, hello+envelope+"BDAT 1\r\nx"+bad+"\r\nQUIT\r\n", after(helloReply, "250", "250", "250", "501 5.5.4")...)
+		fx.expectReplies(t, hello+envelope+bad+"\r\nQUIT\r\n", concat(helloReply, "250", "250", "501 5.5.4 expected BDAT size [LAST]")...)
+		fx.expectReplies(t, hello+envelope+"BDAT 1\r\nx"+bad+"\r\nQUIT\r\n", concat(helloReply, "250", "250", "250", "501 5.5.4")...)
 	}
 	for _, large := range []string{"BDAT 7000000000000000000", "BDAT 99999999999999999999", "BDAT 99999999999999999999 LAST"} {
-		w.say(t, hello+envelope+large+"\r\nQUIT\r\n", after(helloReply, "250", "250", "552 5.3.4")...)
+		fx.expectReplies(t, hello+envelope+large+"\r\nQUIT\r\n", concat(helloReply, "250", "250", "552 5.3.4")...)
 	}
-	if len(w.bodies()) != 1 {
-		t.Errorf("kept %q", w.bodies())
+	if len(fx.bodies()) != 1 {
+		t.Errorf("kept %q", fx.bodies())
 	}
 }
 
 func TestARefusedMessageEndsWhereItEnds(t *testing.T) {
-	w := newWorld(t)
-	for _, who := range []string{"early", "half"} {
+	fx := newFixture(t)
+	for _, local := range []string{"early", "half"} {
 		want := []string{"452 4.3.1 no room"}
-		if who == "half" {
+		if local == "half" {
 			want = []string{"452-no room", "452 4.3.1 for more"}
 		}
-		rcpt := "MAIL FROM:<>\r\nRCPT TO:<" + who + "@e.example>\r\n"
-		all := after(helloReply, "250", "250", "354")
+		rcpt := "MAIL FROM:<>\r\nRCPT TO:<" + local + "@e.example>\r\n"
+		all := concat(helloReply, "250", "250", "354")
 		all = append(all, want...)
 		all = append(all, "250", "250")
 		all = append(all, want...)
 		all = append(append(all, want...), "250")
-		w.say(t, hello+rcpt+"DATA\r\nQUIT\r\n..\r\n.\r\n"+rcpt+"BDAT 6\r\nQUIT\r\nBDAT 6 LAST\r\nQUIT\r\nNOOP\r\n", all...)
+		fx.expectReplies(t, hello+rcpt+"DATA\r\nQUIT\r\n..\r\n.\r\n"+rcpt+"BDAT 6\r\nQUIT\r\nBDAT 6 LAST\r\nQUIT\r\nNOOP\r\n", all...)
 	}
-	if len(w.panics) > 0 {
-		t.Error(w.panics)
+	if len(fx.panics) > 0 {
+		t.Error(fx.panics)
 	}
 }
 
 // There is one way to read a message. Nothing that came another way is taken.
 func TestABackendMustReadTheBody(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<wrong@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", after(helloReply, "250", "250", "354", "554 5.0.0", "250")...)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<rash@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", after(helloReply, "250", "250", "354", "421 4.3.0")...)
-	if len(w.panics) != 1 || len(w.bodies()) > 0 {
-		t.Errorf("panics %v, kept %q", w.panics, w.bodies())
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<wrong@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", concat(helloReply, "250", "250", "354", "554 5.0.0", "250")...)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<rash@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", concat(helloReply, "250", "250", "354", "421 4.3.0")...)
+	if len(fx.panics) != 1 || len(fx.bodies()) > 0 {
+		t.Errorf("panics %v, kept %q", fx.panics, fx.bodies())
 	}
 }
 
-func TestRepliesInOurWords(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.Texts = map[string]string{"MAIL": "250 2.1.0 sender ok", "501 5.5.4 DATA command should not have any arguments": "501 5.5.4 no"}
-	w.answer = map[string]Answer{
+func TestReplyOverrides(t *testing.T) {
+	fx := newFixture(t)
+	fx.cfg.ReplyOverrides = map[string]string{"MAIL": "250 2.1.0 sender ok", "501 5.5.4 DATA command should not have any arguments": "501 5.5.4 no"}
+	fx.responses = map[string]Response{
 		"VRFY": {Reply: mail.Reply{Code: 252, Status: mail.Status{2, 5, 0}, Text: "perhaps"}},
 		"ETRN": {Reply: mail.Reply{Code: 458, Status: mail.Status{4, 3, 0}, Text: "not \u00e9\x00now"}},
 		"GET":  {Reply: mail.Reply{Code: 554, Status: mail.Status{5, 5, 1}, Text: "a mail server"}, HangUp: true},
 	}
-	w.say(t, hello+"MAIL FROM:<x@y.example>\r\nDATA x\r\nVRFY x\r\nETRN x\r\nGET / HTTP/1.1\r\nNOOP\r\n",
-		after(helloReply, "250 2.1.0 sender ok", "501 5.5.4 no", "252 2.5.0 perhaps", "458 4.3.0 not ???now", "554 5.5.1 a mail server")...)
+	fx.expectReplies(t, hello+"MAIL FROM:<x@y.example>\r\nDATA x\r\nVRFY x\r\nETRN x\r\nGET / HTTP/1.1\r\nNOOP\r\n",
+		concat(helloReply, "250 2.1.0 sender ok", "501 5.5.4 no", "252 2.5.0 perhaps", "458 4.3.0 not ???now", "554 5.5.1 a mail server")...)
 }
 
 // What a backend says goes into the text of replies, and into nothing else.
 func TestRepliesArePrintable(t *testing.T) {
-	newWorld(t).say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<odd\u00e9@e.example>\r\nQUIT\r\n",
-		after(helloReply, "250", "451-?? ??250 no", "451 4.3.0 odd??@e.example", "221")...)
+	newFixture(t).expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<odd\u00e9@e.example>\r\nQUIT\r\n",
+		concat(helloReply, "250", "451-?? ??250 no", "451 4.3.0 odd??@e.example", "221")...)
 }
 
-func TestTooMuchOfTheSameEndsTheSession(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxErrors, w.cfg.MaxJunk = 3, 2
-	w.say(t, "FOO\r\nNOOP\nMAIL FROM:<>\r\nQUIT\r\n", "500", "500", "503", "421 4.7.0 too many errors; closing the connection")
-	w.say(t, hello+envelope+"DATA\r\na\nb\r\n.\r\nMAIL\r\nRCPT\r\nNOOP\r\n", after(helloReply, "250", "250", "354", "550", "501", "501", "421 4.7.0 too many errors")...)
-	w.say(t, hello+"NOOP\r\nRSET\r\nNOOP\r\n", after(helloReply, "250", "421 4.7.0 too many commands without a message")...)
-	w.say(t, hello+"FOO\r\n"+envelope+"DATA\r\na\r\n.\r\nFOO\r\nNOOP\r\nFOO\r\nNOOP\r\n", after(helloReply, "500", "250", "250", "354", "250", "500", "250", "421")...)
-	w.say(t, hello+envelope+"BDAT 1\r\nxNOOP\r\nNOOP\r\nNOOP\r\n", after(helloReply, "250", "250", "250", "250", "421")...)
-	if len(w.bodies()) != 1 {
-		t.Errorf("kept %q", w.bodies())
+func TestErrorAndJunkLimitsEndTheSession(t *testing.T) {
+	fx := newFixture(t)
+	fx.cfg.MaxErrors, fx.cfg.MaxJunkCommands = 3, 2
+	fx.expectReplies(t, "FOO\r\nNOOP\nMAIL FROM:<>\r\nQUIT\r\n", "500", "500", "503", "421 4.7.0 too many errors; closing the connection")
+	fx.expectReplies(t, hello+envelope+"DATA\r\na\nb\r\n.\r\nMAIL\r\nRCPT\r\nNOOP\r\n", concat(helloReply, "250", "250", "354", "550", "501", "501", "421 4.7.0 too many errors")...)
+	fx.expectReplies(t, hello+"NOOP\r\nRSET\r\nNOOP\r\n", concat(helloReply, "250", "421 4.7.0 too many commands without a message")...)
+	fx.expectReplies(t, hello+"FOO\r\n"+envelope+"DATA\r\na\r\n.\r\nFOO\r\nNOOP\r\nFOO\r\nNOOP\r\n", concat(helloReply, "500", "250", "250", "354", "250", "500", "250", "421")...)
+	fx.expectReplies(t, hello+envelope+"BDAT 1\r\nxNOOP\r\nNOOP\r\nNOOP\r\n", concat(helloReply, "250", "250", "250", "250", "421")...)
+	if len(fx.bodies()) != 1 {
+		t.Errorf("kept %q", fx.bodies())
 	}
 }
 
 func TestA421EndsTheSession(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<busy@e.example>\r\nNOOP\r\n", after(helloReply, "250", "421 4.3.2 not now")...)
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<busy@e.example>\r\nNOOP\r\n", concat(helloReply, "250", "421 4.3.2 not now")...)
 }
 
 func TestPanicsEndOneSession(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<panic@e.example>\r\nNOOP\r\n", after(helloReply, "250", "421 4.0.0 Internal server error")...)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<boom@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", after(helloReply, "250", "250", "354", "421 4.0.0 Internal server error")...)
-	w.say(t, hello+"MAIL FROM:<>\r\nRCPT TO:<boom@e.example>\r\nBDAT 1 LAST\r\nxNOOP\r\n", after(helloReply, "250", "250", "421 4.0.0 Internal server error")...)
-	if len(w.panics) > 0 {
-		t.Errorf("those are the backend's: %v", w.panics)
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<panic@e.example>\r\nNOOP\r\n", concat(helloReply, "250", "421 4.0.0 Internal server error")...)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<boom@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", concat(helloReply, "250", "250", "354", "421 4.0.0 Internal server error")...)
+	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<boom@e.example>\r\nBDAT 1 LAST\r\nxNOOP\r\n", concat(helloReply, "250", "250", "421 4.0.0 Internal server error")...)
+	if len(fx.panics) > 0 {
+		t.Errorf("those are the backend's: %v", fx.panics)
 	}
-	x := newWorld(t)
-	raw := newTape("NOOP\r\n")
-	x.l.queue <- New(raw, &x.cfg, &x.pool, rash{x})
+	x := newFixture(t)
+	raw := newScriptedConn("NOOP\r\n")
+	x.listener.queue <- New(raw, &x.cfg, &x.pool, panicOnCommand{x})
 	<-raw.done
-	if !strings.HasSuffix(raw.heard.String(), "\r\n421 4.3.0 internal server error; try again later\r\n") || len(x.panics) != 1 {
-		t.Errorf("heard %q, panics %v", raw.heard.String(), x.panics)
+	if !strings.HasSuffix(raw.output.String(), "\r\n421 4.3.0 internal server error; try again later\r\n") || len(x.panics) != 1 {
+		t.Errorf("heard %q, panics %v", raw.output.String(), x.panics)
 	}
 }
 
-type rash struct{ *world }
+type panicOnCommand struct{ *fixture }
 
-func (rash) Command(string, []byte) (Answer, bool) { panic("a bug in the watcher") }
+func (panicOnCommand) Command(string, []byte) (Response, bool) { panic("a bug in the watcher") }
 
 // A panic while a message is read is not the end of the message.
 func TestAPanicAmidAMessageKeepsNothingOfIt(t *testing.T) {
-	w := newWorld(t)
-	raw := newTape(hello + envelope + "BDAT 3\r\nabcBDAT x\r\n")
-	w.l.queue <- New(raw, &w.cfg, &w.pool, touchy{w})
+	fx := newFixture(t)
+	raw := newScriptedConn(hello + envelope + "BDAT 3\r\nabcBDAT x\r\n")
+	fx.listener.queue <- New(raw, &fx.cfg, &fx.pool, panicOnReject{fx})
 	<-raw.done
-	if got := codes(raw.heard.String()); !slices.Equal(got, []string{"250", "250", "250", "250", "501", "421"}) || len(w.panics) != 1 {
-		t.Errorf("heard %v, panics %v", got, w.panics)
+	if got := replyCodes(raw.output.String()); !slices.Equal(got, []string{"250", "250", "250", "250", "501", "421"}) || len(fx.panics) != 1 {
+		t.Errorf("heard %v, panics %v", got, fx.panics)
 	}
-	if got := w.bodies(); len(got) > 0 {
+	if got := fx.bodies(); len(got) > 0 {
 		t.Errorf("kept %q", got)
 	}
 }
 
-type touchy struct{ *world }
+type panicOnReject struct{ *fixture }
 
-func (touchy) Refused(*Fault) { panic("a bug in the watcher") }
+func (panicOnReject) Rejected(*Fault) { panic("a bug in the watcher") }
 
-// authed is a backend that asks for a word.
-type authed struct{ session }
+// authBackend is a backend that asks for a word.
+type authBackend struct{ session }
 
-func (a *authed) NewSession(*smtp.Conn) (smtp.Session, error) { return a, nil }
-func (a *authed) AuthMechanisms() []string                    { return []string{"WORD"} }
-func (a *authed) Auth(string) (sasl.Server, error)            { return &word{}, nil }
+func (a *authBackend) NewSession(*smtp.Conn) (smtp.Session, error) { return a, nil }
+func (a *authBackend) AuthMechanisms() []string                    { return []string{"WORD"} }
+func (a *authBackend) Auth(string) (sasl.Server, error)            { return &wordMechanism{}, nil }
 
-type word struct{ asked bool }
+type wordMechanism struct{ challenged bool }
 
-func (w *word) Next(response []byte) ([]byte, bool, error) {
-	if !w.asked {
-		w.asked = true
+func (m *wordMechanism) Next(response []byte) ([]byte, bool, error) {
+	if !m.challenged {
+		m.challenged = true
 		return []byte("word?"), false, nil
 	}
 	if string(response) != "sesame" {
@@ -268,38 +268,38 @@ func (w *word) Next(response []byte) ([]byte, bool, error) {
 }
 
 func TestAnswersOfAuthenticationAreNoCommands(t *testing.T) {
-	w := newWorld(t)
-	w.srv.Backend, w.srv.AllowInsecureAuth = &authed{}, true
-	w.say(t, "HELO x\r\nAUTH WORD\r\nUVVJVA==\r\nAUTH WORD\r\nc2VzYW1l\r\nAUTH WORD\r\nQUIT\r\n",
+	fx := newFixture(t)
+	fx.srv.Backend, fx.srv.AllowInsecureAuth = &authBackend{}, true
+	fx.expectReplies(t, "HELO x\r\nAUTH WORD\r\nUVVJVA==\r\nAUTH WORD\r\nc2VzYW1l\r\nAUTH WORD\r\nQUIT\r\n",
 		"250", "334 d29yZD8=", "535", "334", "235", "503", "221")
 }
 
 // What is pipelined is answered at once, in one write; but what became of a
 // message is said before the next is stored.
-func TestRepliesLeaveTogether(t *testing.T) {
-	w := newWorld(t)
-	raw := &countWrites{tape: newTape(hello, envelope+"DATA\r\n", "x\r\n.\r\n"+envelope+"BDAT 1 LAST\r\nx"+"QUIT\r\n")}
-	w.serve(raw)
+func TestPipelinedRepliesShareOneWrite(t *testing.T) {
+	fx := newFixture(t)
+	raw := &writeCountingConn{scriptedConn: newScriptedConn(hello, envelope+"DATA\r\n", "x\r\n.\r\n"+envelope+"BDAT 1 LAST\r\nx"+"QUIT\r\n")}
+	fx.serve(raw)
 	<-raw.done
 	if raw.writes != 5 {
 		t.Errorf("%d writes for 220, EHLO, 354, the first message and the rest", raw.writes)
 	}
 }
 
-type countWrites struct {
-	*tape
+type writeCountingConn struct {
+	*scriptedConn
 	writes int
 }
 
-func (c *countWrites) Write(p []byte) (int, error) {
+func (c *writeCountingConn) Write(p []byte) (int, error) {
 	c.writes++
-	return c.tape.Write(p)
+	return c.scriptedConn.Write(p)
 }
 
 // The server closes a connection from outside when go-smtp has just read a DATA. That the message before it was
 // whole does not make an empty one of this.
 func TestAMessageThatNeverBeganIsNotAnEmptyOne(t *testing.T) {
-	c := New(newTape("EHLO a\r\nDATA\r\nfirst\r\n.\r\nDATA\r\n"), &Config{}, &Pool{}, Ignore{})
+	c := New(newScriptedConn("EHLO a\r\nDATA\r\nfirst\r\n.\r\nDATA\r\n"), &Config{}, &BufferPool{}, NopHooks{})
 	read := func() { // a line, as go-smtp does
 		_, err := c.Read(make([]byte, 100))
 		check(t, err)

@@ -12,21 +12,21 @@ import (
 type Cause string
 
 const (
-	Engine     Cause = "engine"  // go-smtp or its backend: see the code
-	Watched    Cause = "watched" // the Watcher: see there
-	Syntax     Cause = "syntax"
-	Sequence   Cause = "sequence"
-	LineEnding Cause = "line_ending"
-	NUL        Cause = "nul"
-	LongLine   Cause = "long_line"
-	Size       Cause = "size"
-	Errors     Cause = "errors"
-	Timeout    Cause = "timeout"
-	Stopping   Cause = "stopping"
-	Crowded    Cause = "crowded" // it made room for another
-	Handshake  Cause = "tls"
-	Early      Cause = "early"
-	Balancer   Cause = "proxy" // a load balancer speaks, and is not known
+	CauseBackend     Cause = "engine"  // go-smtp or its backend: see the code
+	CauseHook        Cause = "watched" // the Watcher: see there
+	CauseSyntax      Cause = "syntax"
+	CauseSequence    Cause = "sequence"
+	CauseLineEnding  Cause = "line_ending"
+	CauseNUL         Cause = "nul"
+	CauseLongLine    Cause = "long_line"
+	CauseSize        Cause = "size"
+	CauseErrors      Cause = "errors"
+	CauseTimeout     Cause = "timeout"
+	CauseStopping    Cause = "stopping"
+	CauseEvicted     Cause = "crowded" // it made room for another
+	CauseHandshake   Cause = "tls"
+	CauseEarlyTalker Cause = "early"
+	CauseProxy       Cause = "proxy" // a load balancer speaks, and is not known
 )
 
 // Fault is a negative reply. Where Conn gives it to the reader of a message, the
@@ -36,7 +36,7 @@ type Fault struct {
 	mail.Reply
 	Cause  Cause
 	HangUp bool // the session ends with it
-	turn   Turned
+	atrn   ATRNHandler
 }
 
 var _ error = (*Fault)(nil)
@@ -47,14 +47,14 @@ func (f *Fault) Error() string { return f.String() }
 // between two BDATs.
 var ErrReset = errors.New("the client aborted the message")
 
-// ErrGone is what it returns when the client has left.
-var ErrGone = errors.New("the client closed the connection")
+// ErrDisconnected is what it returns when the client has left.
+var ErrDisconnected = errors.New("the client closed the connection")
 
-func fault(cause Cause, code int, status mail.Status, text string) *Fault {
+func newFault(cause Cause, code int, status mail.Status, text string) *Fault {
 	return &Fault{Reply: mail.Reply{Code: code, Status: status, Text: text}, Cause: cause}
 }
 
-func (f *Fault) hangUp() *Fault {
+func (f *Fault) withHangUp() *Fault {
 	f.HangUp = true
 	return f
 }
@@ -64,33 +64,33 @@ var (
 	status551 = mail.Status{5, 5, 1}
 	status552 = mail.Status{5, 5, 2}
 	status554 = mail.Status{5, 5, 4}
-	status421 = mail.Status{4, 7, 0}
+	status470 = mail.Status{4, 7, 0}
 )
 
-func unknown() *Fault { return fault(Syntax, 500, status552, "command not recognized") }
+func unknownCommand() *Fault { return newFault(CauseSyntax, 500, status552, "command not recognized") }
 
-func badSequence(text string) *Fault { return fault(Sequence, 503, status551, text) }
+func badSequence(text string) *Fault { return newFault(CauseSequence, 503, status551, text) }
 
-func tooLarge(most int64) *Fault {
-	return fault(Size, 552, mail.Status{5, 3, 4}, fmt.Sprintf("message exceeds the size limit of %d octets", most))
+func tooLarge(limit int64) *Fault {
+	return newFault(CauseSize, 552, mail.Status{5, 3, 4}, fmt.Sprintf("message exceeds the size limit of %d octets", limit))
 }
 
-// refuse queues a negative reply and tells of it.
-func (c *Conn) refuse(f *Fault) {
-	if c.mode == over {
+// sendFault queues a negative reply and tells of it.
+func (c *Conn) sendFault(f *Fault) {
+	if c.mode == modeClosed {
 		return
 	}
 	c.out = appendReply(c.out, f.Reply)
-	c.watch.Refused(f)
+	c.hooks.Rejected(f)
 }
 
-// answer refuses what was wrong with one command, and counts it.
-func (c *Conn) answer(f *Fault) {
+// rejectCommand refuses what was wrong with one command, and counts it.
+func (c *Conn) rejectCommand(f *Fault) {
 	if f.HangUp {
 		c.hangUp(f)
 		return
 	}
-	c.refuse(f)
+	c.sendFault(f)
 	c.countError(f.Cause, f.Code)
 }
 
@@ -99,13 +99,13 @@ func (c *Conn) countError(cause Cause, code int) {
 	switch code {
 	case 500, 501, 502, 503, 504, 555:
 	default:
-		if cause != LineEnding {
+		if cause != CauseLineEnding {
 			return
 		}
 	}
-	c.errs++
-	if c.cfg.MaxErrors > 0 && c.errs >= c.cfg.MaxErrors && c.mode != over {
-		c.hangUp(fault(Errors, 421, status421, "too many errors; closing the connection"))
+	c.errorCount++
+	if c.cfg.MaxErrors > 0 && c.errorCount >= c.cfg.MaxErrors && c.mode != modeClosed {
+		c.hangUp(newFault(CauseErrors, 421, status470, "too many errors; closing the connection"))
 	}
 }
 

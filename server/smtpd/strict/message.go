@@ -7,121 +7,121 @@ import (
 	"time"
 )
 
-const enlargeAt = lineBuffer // octets of a message after which the read buffer grows
+const growThreshold = lineBufferSize // octets of a message after which the read buffer grows
 
 // message is the content of one message on its way through a Conn.
 type message struct {
-	open  bool // go-smtp has called the backend for it
-	check content
-	began time.Time
-	got   int64 // octets of it that came over the wire, faulty ones included
-	ready int   // octets of the wire's buffer that were checked and not given
-	drop  int   // octets behind them that nobody gets: the end of data
-	whole bool  // DATA: its end was seen
-	done  bool  // the backend has got all of it, but for what text still has
-	text  mender
+	open          bool // go-smtp has called the backend for it
+	scanner       dataScanner
+	start         time.Time
+	received      int64 // octets of it that came over the wire, faulty ones included
+	ready         int   // octets of the wire's buffer that were checked and not given
+	terminatorLen int   // octets behind them that nobody gets: the end of data
+	sawEnd        bool  // DATA: its end was seen
+	done          bool  // the backend has got all of it, but for what text still has
+	normalizer    normalizer
 
-	chunked bool
-	last    bool  // the chunk is the last one
-	chunk   int64 // octets of the chunk
-	left    int64 // of them, those that are still to come
-	between bool  // a chunk was acknowledged, and none has followed
+	chunked       bool
+	lastChunk     bool  // the chunk is the last one
+	chunkSize     int64 // octets of the chunk
+	chunkLeft     int64 // of them, those that are still to come
+	betweenChunks bool  // a chunk was acknowledged, and none has followed
 }
 
-// begin makes c ready for a message.
-func (c *Conn) begin(chunked bool) {
+// beginMessage makes c ready for a message.
+func (c *Conn) beginMessage(chunked bool) {
 	c.msg = message{
-		check: content{dots: !chunked, mended: !c.cfg.RefuseStray, maxLine: c.cfg.MaxLine, maxSize: c.maxMessage(), bol: true},
-		began: time.Now(), chunked: chunked, text: mender{chunked: chunked, line: afterCRLF},
+		scanner: dataScanner{dotStuffed: !chunked, lenient: !c.cfg.RejectBareLineEndings, maxLine: c.cfg.MaxLine, maxSize: c.maxMessage(), atLineStart: true},
+		start:   time.Now(), chunked: chunked, normalizer: normalizer{chunked: chunked, state: afterCRLF},
 	}
 }
 
 func (c *Conn) maxMessage() int64 { return orDefault(c.cfg.MaxMessage, 64<<20) }
 
-// maxSwallow bounds what a client may send of a message that is refused. Most clients only listen
+// maxDiscard bounds what a client may send of a message that is refused. Most clients only listen
 // when they have sent all of it: one that is cut off before does not hear why, and comes again.
-func (c *Conn) maxSwallow() int64 { return 100 * c.maxMessage() }
+func (c *Conn) maxDiscard() int64 { return 100 * c.maxMessage() }
 
 // Body is the message that a backend's Data was called for, as the client meant
 // it: without the dots of DATA, the chunks of BDAT joined. It is good during
-// Data. Its errors are *Fault, ErrReset, ErrGone or the network's; after any of
+// Data. Its errors are *Fault, ErrReset, ErrDisconnected or the network's; after any of
 // them the client hears what there is to hear from Conn, whatever Data returns.
 //
 // The reader that go-smtp gives to Data is not to be used: it fails. go-smtp
 // would look at the content again, octet by octet, which costs more than all
 // else on the way, and would be a second opinion on where it ends.
-func (c *Conn) Body() io.Reader { return body{c} }
+func (c *Conn) Body() io.Reader { return bodyReader{c} }
 
-type body struct{ c *Conn }
+type bodyReader struct{ c *Conn }
 
-func (b body) Read(p []byte) (n int, err error) {
-	if !b.c.enter() {
+func (b bodyReader) Read(p []byte) (n int, err error) {
+	if !b.c.tryAcquire() {
 		return 0, net.ErrClosed
 	}
-	defer b.c.leave()
-	defer b.c.guard(&err, errBug) // io.EOF would be the end of a whole message
+	defer b.c.release()
+	defer b.c.recoverPanic(&err, errInternal) // io.EOF would be the end of a whole message
 	return b.c.readBody(p)
 }
 
 func (c *Conn) readBody(p []byte) (int, error) {
 	m := &c.msg
-	for c.mode == taking && (!m.done || m.text.blanks > 0) {
-		if m.ready > 0 || m.text.lf || m.text.blanks > 0 {
-			if n := m.give(p, &c.wire); n > 0 || len(p) == 0 {
+	for c.mode == modeData && (!m.done || m.normalizer.pendingSpaces > 0) {
+		if m.ready > 0 || m.normalizer.pendingLF || m.normalizer.pendingSpaces > 0 {
+			if n := m.copyReady(p, &c.transport); n > 0 || len(p) == 0 {
 				return n, nil
 			}
 			continue
 		}
-		if m.drop > 0 {
-			c.use(m.drop)
-			m.drop = 0
+		if m.terminatorLen > 0 {
+			c.consume(m.terminatorLen)
+			m.terminatorLen = 0
 		}
-		if err := c.takeMore(); err != nil {
-			c.broken(err)
+		if err := c.readMore(); err != nil {
+			c.endWithError(err)
 		}
 	}
 	// A client that sends on without waiting (RFC 3030 section 4.2) hears what
 	// became of one message before the next, whose storing may take long or fail.
-	if m.done && c.owed && c.mode == taking {
+	if m.done && c.hasDataReply && c.mode == modeData {
 		if err := c.flush(); err != nil {
-			c.broken(err)
+			c.endWithError(err)
 		}
 	}
 	switch {
-	case c.fail != nil:
-		return 0, c.fail
+	case c.readErr != nil:
+		return 0, c.readErr
 	case m.done:
 		return 0, io.EOF
 	}
 	return 0, io.ErrUnexpectedEOF // the message is over, and so is its Body
 }
 
-// give copies checked octets, less the dots that RFC 5321 section 4.5.2 has put
+// copyReady copies checked octets, less the dots that RFC 5321 section 4.5.2 has put
 // into DATA.
-func (m *message) give(p []byte, w *wire) (n int) {
-	src := w.buf[w.r : w.r+m.ready]
+func (m *message) copyReady(p []byte, t *transport) (n int) {
+	src := t.buf[t.r : t.r+m.ready]
 	used := 0
-	if m.check.stray || m.text.due() {
-		n, used = m.text.mend(p, src, m.check.stray)
+	if m.scanner.needsNormalizing || m.normalizer.hasPending() {
+		n, used = m.normalizer.normalize(p, src, m.scanner.needsNormalizing)
 	} else {
-		n, used = m.text.copy(p, src)
+		n, used = m.normalizer.copyClean(p, src)
 	}
-	w.use(used)
+	t.consume(used)
 	m.ready -= used
 	return n
 }
 
-// takeMore reads and checks more of a message of which the backend has got all
+// readMore reads and checks more of a message of which the backend has got all
 // that was ready.
-func (c *Conn) takeMore() error {
+func (c *Conn) readMore() error {
 	m := &c.msg
 	switch {
-	case m.whole:
+	case m.sawEnd:
 		m.done = true
 		return nil
-	case m.chunked && m.left == 0:
+	case m.chunked && m.chunkLeft == 0:
 		return c.chunkDone()
-	case m.chunked && m.left > c.maxMessage()-m.check.size:
+	case m.chunked && m.chunkLeft > c.maxMessage()-m.scanner.size:
 		f := tooLarge(c.maxMessage())
 		c.failMessage(f, f)
 		return nil
@@ -131,42 +131,42 @@ func (c *Conn) takeMore() error {
 		return c.fillBody()
 	}
 	n := c.scan(p)
-	if f := m.check.fault; f != nil {
-		c.use(n)
+	if f := m.scanner.fault; f != nil {
+		c.consume(n)
 		c.failMessage(f, f)
 		return nil
 	}
-	if m.whole {
-		m.drop = min(n, len(".\r\n"))
+	if m.sawEnd {
+		m.terminatorLen = min(n, len(".\r\n"))
 		if n == 1 {
-			m.text.crs = 0 // the CR that came before belongs to the end of data
+			m.normalizer.pendingCRs = 0 // the CR that came before belongs to the end of data
 		}
 	}
-	m.ready = n - m.drop
+	m.ready = n - m.terminatorLen
 	return nil
 }
 
 // scan checks octets of the message and returns how many of p they are.
 func (c *Conn) scan(p []byte) (n int) {
 	m := &c.msg
-	if m.chunked && int64(len(p)) > m.left {
-		p = p[:m.left]
+	if m.chunked && int64(len(p)) > m.chunkLeft {
+		p = p[:m.chunkLeft]
 	}
-	n, m.whole = m.check.scan(p)
-	m.got += int64(n)
+	n, m.sawEnd = m.scanner.scan(p)
+	m.received += int64(n)
 	if m.chunked {
-		m.left -= int64(n)
+		m.chunkLeft -= int64(n)
 	}
 	return n
 }
 
 // failMessage makes the reading of the message fail. The client hears held when
 // the rest of it has come; nil: it hears nothing.
-func (c *Conn) failMessage(err error, held *Fault) {
-	c.mode, c.fail, c.held = failed, err, held
+func (c *Conn) failMessage(err error, delayed *Fault) {
+	c.mode, c.readErr, c.delayedFault = modeDataFailed, err, delayed
 }
 
-var errBug = errors.New("strict: connection closed after an internal error")
+var errInternal = errors.New("strict: connection closed after an internal error")
 
 var errUnread = errors.New("strict: message data must be read from Conn.Body")
 
@@ -174,17 +174,17 @@ var errUnread = errors.New("strict: message data must be read from Conn.Body")
 // backend has returned: it throws away what the backend has not read.
 func (c *Conn) finishData() {
 	if c.msg.done {
-		c.line = append(c.line[:0], ".\r\n"...)
-		c.hand, c.mode = c.line, ended
+		c.inputBuf = append(c.inputBuf[:0], ".\r\n"...)
+		c.input, c.mode = c.inputBuf, modeDataDone
 		return
 	}
-	c.mode, c.fail = refused, errUnread
+	c.mode, c.readErr = modeDataRejected, errUnread
 }
 
 // fillBody reads more of a message.
 func (c *Conn) fillBody() error {
-	if c.msg.got >= enlargeAt {
-		c.enlarge()
+	if c.msg.received >= growThreshold {
+		c.growBuffer()
 	}
 	return c.fill(c.bodyDeadline(), true)
 }
@@ -194,55 +194,55 @@ func (c *Conn) fillBody() error {
 // now and then meets the second.
 func (c *Conn) bodyDeadline() time.Time {
 	now := time.Now()
-	by := c.deadline(now)
+	deadline := c.idleDeadline(now)
 	grace := orDefault(c.cfg.DataGrace, 5*time.Minute)
 	rate := time.Duration(orDefault(c.cfg.MinRate, 500))
-	if end := c.msg.began.Add(grace + time.Duration(c.msg.got)*time.Second/rate); end.Before(by) {
+	if end := c.msg.start.Add(grace + time.Duration(c.msg.received)*time.Second/rate); end.Before(deadline) {
 		return end
 	}
-	return by
+	return deadline
 }
 
-// swallowMore throws away what is left of a refused message, and then says why
+// discardMore throws away what is left of a refused message, and then says why
 // it was refused.
-func (c *Conn) swallowMore() error {
+func (c *Conn) discardMore() error {
 	m := &c.msg
-	c.use(m.ready + m.drop)
-	m.ready, m.drop = 0, 0
-	if m.whole || m.chunked && m.left == 0 {
-		c.sayHeld(false)
+	c.consume(m.ready + m.terminatorLen)
+	m.ready, m.terminatorLen = 0, 0
+	if m.sawEnd || m.chunked && m.chunkLeft == 0 {
+		c.sendDelayedReply(false)
 		return nil
 	}
-	if m.got+m.left > c.maxSwallow() {
-		c.sayHeld(true)
+	if m.received+m.chunkLeft > c.maxDiscard() {
+		c.sendDelayedReply(true)
 		return nil
 	}
 	p := c.pending()
 	if len(p) == 0 {
 		return c.fillBody()
 	}
-	c.use(c.scan(p))
+	c.consume(c.scan(p))
 	return nil
 }
 
-// sayHeld says what was held back until the end of a message: Conn's words or,
+// sendDelayedReply says what was held back until the end of a message: Conn's words or,
 // where it had none, go-smtp's.
-func (c *Conn) sayHeld(hangUp bool) {
-	c.mode = command
-	c.shrink()
+func (c *Conn) sendDelayedReply(hangUp bool) {
+	c.mode = modeCommand
+	c.shrinkBuffer()
 	start := len(c.out)
-	f := c.held
+	f := c.delayedFault
 	switch {
-	case len(c.again) > 0:
-		c.out = append(c.out, c.again...)
+	case len(c.chunkRejection) > 0:
+		c.out = append(c.out, c.chunkRejection...)
 	case f == nil:
-		c.pass(replyCode(c.late), c.late)
+		c.forwardReply(replyCode(c.delayedReply), c.delayedReply)
 	default:
 		f.HangUp = f.HangUp || hangUp
-		c.answer(f)
+		c.rejectCommand(f)
 	}
-	c.spoil(c.out[start:])
-	if hangUp && c.mode != over {
-		c.mode, c.linger = over, true
+	c.saveChunkRejection(c.out[start:])
+	if hangUp && c.mode != modeClosed {
+		c.mode, c.linger = modeClosed, true
 	}
 }

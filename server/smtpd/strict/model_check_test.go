@@ -11,84 +11,84 @@ import (
 
 type fataler interface{ Fatalf(string, ...any) }
 
-// compare lets a client say something, cut at some places, and wants from the
+// compareWithModel lets a client say something, cut at some places, and wants from the
 // server what the model says.
-func compare(t fataler, w *world, said string, cuts []int) {
-	w.mu.Lock()
-	w.mails = nil
-	w.mu.Unlock()
+func compareWithModel(t fataler, fx *fixture, input string, cuts []int) {
+	fx.mu.Lock()
+	fx.messages = nil
+	fx.mu.Unlock()
 	slices.Sort(cuts)
 	var pieces []string
 	at := 0
 	for _, cut := range cuts {
-		if cut > at && cut < len(said) {
-			pieces = append(pieces, said[at:cut])
+		if cut > at && cut < len(input) {
+			pieces = append(pieces, input[at:cut])
 			at = cut
 		}
 	}
-	pieces = append(pieces, said[at:])
-	heard := codes(w.play(pieces...))
-	m := model{cfg: &w.cfg, in: said}
+	pieces = append(pieces, input[at:])
+	replies := replyCodes(fx.play(pieces...))
+	m := model{cfg: &fx.cfg, in: input}
 	m.run()
-	if !slices.Equal(heard, m.heard) {
-		t.Fatalf("%q cut at %v:\nheard %v\nwant  %v", said, cuts, heard, m.heard)
+	if !slices.Equal(replies, m.replies) {
+		t.Fatalf("%q cut at %v:\nheard %v\nwant  %v", input, cuts, replies, m.replies)
 	}
-	if got := w.bodies(); !slices.Equal(got, m.kept) {
-		t.Fatalf("%q cut at %v:\nkept %q\nwant %q", said, cuts, got, m.kept)
+	if got := fx.bodies(); !slices.Equal(got, m.stored) {
+		t.Fatalf("%q cut at %v:\nkept %q\nwant %q", input, cuts, got, m.stored)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.panics) > 0 {
-		t.Fatalf("%q: %v", said, w.panics)
+	fx.mu.Lock()
+	defer fx.mu.Unlock()
+	if len(fx.panics) > 0 {
+		t.Fatalf("%q: %v", input, fx.panics)
 	}
 }
 
-var octets = rapid.SampledFrom([]string{"\r\n", "\r\n", "\r\n", "\r\n", ".", ".", "\r\n.\r\n", "\r", "\n", "\x00", "a", "bc", "é", "Subject: x\r\n",
+var genOctets = rapid.SampledFrom([]string{"\r\n", "\r\n", "\r\n", "\r\n", ".", ".", "\r\n.\r\n", "\r", "\n", "\x00", "a", "bc", "é", "Subject: x\r\n",
 	strings.Repeat("z", 60), "\r\n.", "QUIT\r\n", "RSET\r\n"})
 
-var clean = rapid.SampledFrom([]string{"\r\n", "\r\n", ".", "..", "\r\n.", "a", "bc", "\xff", "Subject: x\r\n", strings.Repeat("z", 10), "QUIT\r\n"})
+var genClean = rapid.SampledFrom([]string{"\r\n", "\r\n", ".", "..", "\r\n.", "a", "bc", "\xff", "Subject: x\r\n", strings.Repeat("z", 10), "QUIT\r\n"})
 
-func text(from *rapid.Generator[string]) *rapid.Generator[string] {
+func genText(from *rapid.Generator[string]) *rapid.Generator[string] {
 	return rapid.Custom(func(t *rapid.T) string { return strings.Join(rapid.SliceOfN(from, 0, 8).Draw(t, "text"), "") })
 }
 
-// chunk is a BDAT whose size is mostly right.
-var chunk = rapid.Custom(func(t *rapid.T) string {
-	body := text(rapid.OneOf(clean, clean, octets)).Draw(t, "chunk")
+// genChunk is a BDAT whose size is mostly right.
+var genChunk = rapid.Custom(func(t *rapid.T) string {
+	body := genText(rapid.OneOf(genClean, genClean, genOctets)).Draw(t, "chunk")
 	n := len(body) + rapid.SampledFrom([]int{0, 0, 0, 0, 0, 0, 1, -1, 3}).Draw(t, "off")
 	return fmt.Sprintf("BDAT %d%s\r\n%s", max(n, 0), rapid.SampledFrom([]string{"", "", " LAST", " last"}).Draw(t, "last"), body)
 })
 
-var dialogue = rapid.Custom(func(t *rapid.T) string {
+var genDialogue = rapid.Custom(func(t *rapid.T) string {
 	step := rapid.OneOf(
 		rapid.Just(envelope), rapid.Just(envelope), rapid.Just(hello),
 		rapid.Custom(func(t *rapid.T) string {
-			return envelope + "DATA\r\n" + text(rapid.OneOf(clean, clean, octets)).Draw(t, "data") + rapid.SampledFrom([]string{"\r\n.\r\n", ".\r\n", ""}).Draw(t, "end")
+			return envelope + "DATA\r\n" + genText(rapid.OneOf(genClean, genClean, genOctets)).Draw(t, "data") + rapid.SampledFrom([]string{"\r\n.\r\n", ".\r\n", ""}).Draw(t, "end")
 		}),
-		chunk, chunk, chunk,
+		genChunk, genChunk, genChunk,
 		rapid.SampledFrom([]string{"RSET\r\n", "NOOP\r\n", "DATA\r\n", "MAIL FROM:<>\r\n", "noop x\r\n", "FOO\r\n", "BDAT x\r\n", "BDAT 99999999999\r\n", "BDAT 7000000000000000000\r\n", "BDAT 18446744073709551617 LAST\r\n", "BDAT 18446744073709551617x\r\n", "re\u017fet\r\n", "RSET now\r\n", "RSET\t\r\n", "QUIT now\r\n", "BDAT 1\t\r\nx", "BDAT +1\r\n", "BDAT 5 LAST x\r\n",
 			"NOOP\n", "NO\rOP\r\n", "\r\n", "NOOP \x00\r\n", "NOOP \xff\r\n", "QUIT\r\n", "NOOP " + strings.Repeat("x", 1200) + "\r\n"}),
-		octets,
+		genOctets,
 	)
 	return hello + strings.Join(rapid.SliceOfN(step, 0, 10).Draw(t, "steps"), "")
 })
 
 // Replies and messages are those of the model, however TCP cuts the octets.
 func TestConnAgreesWithTheModel(t *testing.T) {
-	w := newWorld(t)
+	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
-		w.cfg.RefuseStray = rapid.Bool().Draw(t, "refuse")
-		said := dialogue.Draw(t, "said")
-		cuts := rapid.SliceOfN(rapid.IntRange(0, len(said)), 0, 12).Draw(t, "cuts")
-		compare(t, w, said, cuts)
+		fx.cfg.RejectBareLineEndings = rapid.Bool().Draw(t, "refuse")
+		input := genDialogue.Draw(t, "said")
+		cuts := rapid.SliceOfN(rapid.IntRange(0, len(input)), 0, 12).Draw(t, "cuts")
+		compareWithModel(t, fx, input, cuts)
 	})
 }
 
 // A clean message arrives as it was sent, by DATA and in chunks.
 func TestCleanMessagesArriveUnchanged(t *testing.T) {
-	w := newWorld(t)
+	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
-		body := text(clean).Draw(t, "body")
+		body := genText(genClean).Draw(t, "body")
 		var lines strings.Builder
 		for line := range strings.SplitAfterSeq(body, "\r\n") {
 			if strings.HasPrefix(line, ".") {
@@ -101,18 +101,18 @@ func TestCleanMessagesArriveUnchanged(t *testing.T) {
 		if !strings.HasSuffix(data, "\r\n") && data != "" {
 			data, want = data+"\r\n", body+"\r\n"
 		}
-		var said strings.Builder
-		said.WriteString(hello + envelope + "DATA\r\n" + data + ".\r\n" + envelope)
+		var input strings.Builder
+		input.WriteString(hello + envelope + "DATA\r\n" + data + ".\r\n" + envelope)
 		at := 0
 		for _, cut := range rapid.SliceOfN(rapid.IntRange(0, 20), 0, 6).Draw(t, "chunks") {
 			end := min(at+cut, len(body))
-			fmt.Fprintf(&said, "BDAT %d\r\n%s", end-at, body[at:end])
+			fmt.Fprintf(&input, "BDAT %d\r\n%s", end-at, body[at:end])
 			at = end
 		}
-		fmt.Fprintf(&said, "BDAT %d LAST\r\n%sQUIT\r\n", len(body)-at, body[at:])
-		s := said.String()
-		compare(t, w, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
-		if got := w.bodies(); !slices.Equal(got, []string{want, body}) {
+		fmt.Fprintf(&input, "BDAT %d LAST\r\n%sQUIT\r\n", len(body)-at, body[at:])
+		s := input.String()
+		compareWithModel(t, fx, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
+		if got := fx.bodies(); !slices.Equal(got, []string{want, body}) {
 			t.Fatalf("sent %q, kept %q", body, got)
 		}
 	})
@@ -120,14 +120,14 @@ func TestCleanMessagesArriveUnchanged(t *testing.T) {
 
 // What is passed on has no CR, LF or NUL of its own in it, whatever came in, and all
 // else of it is there.
-func TestWhatIsMendedIsClean(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.RefuseStray, w.cfg.MaxLine = false, 0
+func TestNormalizedMessagesAreClean(t *testing.T) {
+	fx := newFixture(t)
+	fx.cfg.RejectBareLineEndings, fx.cfg.MaxLine = false, 0
 	rapid.Check(t, func(t *rapid.T) {
-		body := text(octets).Draw(t, "body")
+		body := genText(genOctets).Draw(t, "body")
 		s := fmt.Sprintf("%s%sBDAT %d LAST\r\n%sQUIT\r\n", hello, envelope, len(body), body)
-		compare(t, w, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
-		got := w.bodies()
+		compareWithModel(t, fx, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
+		got := fx.bodies()
 		if len(got) != 1 || strings.ContainsAny(strings.ReplaceAll(got[0], "\r\n", ""), "\r\n\x00") {
 			t.Fatalf("sent %q, kept %q", body, got)
 		}
@@ -141,8 +141,8 @@ func TestWhatIsMendedIsClean(t *testing.T) {
 // A client that does not wait has sent the other chunks when it hears that one was refused. They are
 // no commands, and no further mistakes (RFC 3030 section 2).
 func TestChunksBehindARefusedOneAreThrownAway(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxErrors = 2
+	fx := newFixture(t)
+	fx.cfg.MaxErrors = 2
 	rest := strings.Repeat("BDAT 6\r\nQUIT\r\n", 100) + "BDAT 6 LAST\r\nQUIT\r\n"
 	for name, c := range map[string]struct{ first, want string }{
 		"nobody has said MAIL": {"BDAT 3\r\nabc", "503"},
@@ -151,33 +151,33 @@ func TestChunksBehindARefusedOneAreThrownAway(t *testing.T) {
 		"no recipient":         {"MAIL FROM:<a@b.example>\r\nBDAT 3\r\nabc", "503"},
 		"no room":              {"MAIL FROM:<a@b.example>\r\nRCPT TO:<early@e.example>\r\nBDAT 3\r\nabc", "452"},
 	} {
-		w.told = nil
-		heard := codes(w.play(hello + c.first + rest + "RSET\r\n" + envelope + "BDAT 1 LAST\r\nxQUIT\r\n"))
-		refused := slices.DeleteFunc(slices.Clone(heard), func(code string) bool { return code[0] == '2' })
-		if len(refused) != 102 || len(slices.Compact(refused)) != 1 || refused[0] != c.want || heard[len(heard)-1] != "221" || len(w.told) != 1 {
-			t.Errorf("%s: %d refusals, of which %d are told: %v", name, len(refused), len(w.told), heard)
+		fx.rejections = nil
+		replies := replyCodes(fx.play(hello + c.first + rest + "RSET\r\n" + envelope + "BDAT 1 LAST\r\nxQUIT\r\n"))
+		refused := slices.DeleteFunc(slices.Clone(replies), func(code string) bool { return code[0] == '2' })
+		if len(refused) != 102 || len(slices.Compact(refused)) != 1 || refused[0] != c.want || replies[len(replies)-1] != "221" || len(fx.rejections) != 1 {
+			t.Errorf("%s: %d refusals, of which %d are told: %v", name, len(refused), len(fx.rejections), replies)
 		}
 	}
-	if n := len(w.bodies()); n != 5 {
+	if n := len(fx.bodies()); n != 5 {
 		t.Errorf("%d of the 5 messages after RSET were taken", n)
 	}
 }
 
 // A message with one fault in it is taken by neither way.
 func TestFaultyMessagesAreNeverTaken(t *testing.T) {
-	w := newWorld(t)
+	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
-		before, after := text(clean).Draw(t, "before"), text(clean).Draw(t, "after")
+		before, after := genText(genClean).Draw(t, "before"), genText(genClean).Draw(t, "after")
 		bad := rapid.SampledFrom([]string{"\n", "a\r", "\x00", "\r\r\n", "\n\r\n", "\n.\r\n", "\r\n.\n", "\r\n.\ra", strings.Repeat("z", 101), "\n.\n"}).Draw(t, "bad")
 		body := "x" + before + bad + "x" + after + "\r\n"
-		if !faulty(body, &w.cfg) || strings.Contains(body, "\r\n.\r\n") {
+		if !isFaulty(body, &fx.cfg) || strings.Contains(body, "\r\n.\r\n") {
 			t.Skip("the pieces mended each other, or end the data")
 		}
 		cut := rapid.IntRange(0, len(body)).Draw(t, "chunk")
 		s := fmt.Sprintf("%s%sDATA\r\n%s.\r\n%sBDAT %d\r\n%sBDAT %d LAST\r\n%sQUIT\r\n", hello, envelope, body,
 			envelope, cut, body[:cut], len(body)-cut, body[cut:])
-		compare(t, w, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
-		if got := w.bodies(); len(got) > 0 {
+		compareWithModel(t, fx, s, rapid.SliceOfN(rapid.IntRange(0, len(s)), 0, 12).Draw(t, "cuts"))
+		if got := fx.bodies(); len(got) > 0 {
 			t.Fatalf("sent %q, kept %q", body, got)
 		}
 	})
@@ -195,23 +195,23 @@ func FuzzConn(f *testing.F) {
 	f.Add(hello+"BDAT 6\r\nQUIT\r\nBDAT 0\r\nBDAT 6 last\r\nRSET\r\nBDAT 1\r\nxNOOP\r\nBDAT 1 LAST\t\r\nx", 30, 60)
 	f.Add(hello+envelope+"BDAT 3\r\na\nbBDAT 6\r\nQUIT\r\nBDAT 6 LAST\r\nRSET\r\nBDAT 1\r\nx", 90, 100)
 	f.Add(hello+envelope+"BDAT 1\r\naRSET now\r\nQUIT\tnow\r\nquit now\r\nBDAT 1 LAST\r\nbRSET \t\r\nRSET x\r\nQUIT\t\r\n", 90, 100)
-	w := newWorld(f)
-	f.Fuzz(func(t *testing.T, said string, a, b int) {
-		if len(said) > 1<<14 || !ours(said) {
+	fx := newFixture(f)
+	f.Fuzz(func(t *testing.T, input string, a, b int) {
+		if len(input) > 1<<14 || !isModeled(input) {
 			return
 		}
 		for _, refuse := range []bool{true, false} {
-			w.cfg.RefuseStray = refuse
-			compare(t, w, said, []int{a, b})
+			fx.cfg.RejectBareLineEndings = refuse
+			compareWithModel(t, fx, input, []int{a, b})
 		}
 	})
 }
 
-// ours reports what the model knows: it leaves out the syntax of addresses and
+// isModeled reports what the model knows: it leaves out the syntax of addresses and
 // parameters, which is go-smtp's, and who begins with TLS or as a load balancer.
-func ours(said string) bool {
-	up := strings.ToUpper(said)
-	if strings.Contains(said, "\x16\x03") || strings.HasPrefix(up, "PROXY") || strings.Contains(said, string(proxyV2[2:])) {
+func isModeled(input string) bool {
+	up := strings.ToUpper(input)
+	if strings.Contains(input, "\x16\x03") || strings.HasPrefix(up, "PROXY") || strings.Contains(input, string(proxyV2Signature[2:])) {
 		return false
 	}
 	for _, word := range []string{"STARTTLS", "AUTH", "VRFY", "HELP", "EXPN", "HELO", "LHLO"} {
@@ -221,7 +221,7 @@ func ours(said string) bool {
 	}
 	for _, word := range []string{"EHLO", "MAIL", "RCPT", "DATA"} {
 		good := map[string]string{"EHLO": strings.TrimSuffix(hello, "\n"), "MAIL": "MAIL FROM:<a@b.example>\r", "RCPT": "RCPT TO:<d@e.example>\r", "DATA": "DATA\r"}[word]
-		if strings.Count(up, word) != strings.Count(said, good+"\n") {
+		if strings.Count(up, word) != strings.Count(input, good+"\n") {
 			return false
 		}
 	}

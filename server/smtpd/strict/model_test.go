@@ -11,19 +11,19 @@ import (
 // stored. It is written from RFC 5321 and 3030 over the whole of what is said,
 // with no regard to how the octets come, and shares no code with Conn.
 type model struct {
-	cfg   *Config
-	in    string
-	heard []string // codes
-	kept  []string // bodies
+	cfg     *Config
+	in      string
+	replies []string // codes
+	stored  []string // bodies
 
 	hello, mail bool
 	rcpts       int
 
-	refused int // what a chunk has heard, and those behind it hear; 0: none was refused
-	thrown  int // octets of them
+	rejectCode int // what a chunk has heard, and those behind it hear; 0: none was refused
+	discarded  int // octets of them
 }
 
-func (m *model) say(code int) { m.heard = append(m.heard, strconv.Itoa(code)) }
+func (m *model) reply(code int) { m.replies = append(m.replies, strconv.Itoa(code)) }
 
 // run is false where the model stops: the connection is closed there.
 func (m *model) run() {
@@ -31,8 +31,8 @@ func (m *model) run() {
 	}
 }
 
-// line cuts off the next command line; "": it is not acceptable.
-func (m *model) line() (line string, fault, end bool) {
+// readLine cuts off the next command line; "": it is not acceptable.
+func (m *model) readLine() (line string, fault, end bool) {
 	i := strings.IndexByte(m.in, '\n')
 	if i < 0 {
 		return "", false, true
@@ -40,71 +40,71 @@ func (m *model) line() (line string, fault, end bool) {
 	line, m.in = m.in[:i+1], m.in[i+1:]
 	long := len(line) > m.cfg.MaxCommand
 	line, crlf := strings.CutSuffix(line, "\r\n")
-	if !m.cfg.RefuseStray {
+	if !m.cfg.RejectBareLineEndings {
 		line, crlf = strings.TrimRight(strings.TrimSuffix(line, "\n"), "\r"), true
 	}
 	return line, !crlf || long || strings.ContainsAny(line, "\r\x00") || !utf8.ValidString(line), false
 }
 
 func (m *model) command() bool {
-	line, fault, end := m.line()
+	line, fault, end := m.readLine()
 	if end {
 		return false
 	}
 	if fault {
-		m.say(500)
+		m.reply(500)
 		return true
 	}
-	verb, arg := words(line)
+	verb, arg := splitCommand(line)
 	if verb != "BDAT" {
-		m.refused, m.thrown = 0, 0
+		m.rejectCode, m.discarded = 0, 0
 	}
 	if arg != "" && (verb == "RSET" || verb == "QUIT") {
-		m.say(501)
+		m.reply(501)
 		return true
 	}
 	switch verb {
 	case "EHLO":
 		m.hello = true
 		m.reset()
-		m.say(250)
+		m.reply(250)
 	case "RSET":
 		m.reset()
-		m.say(250)
+		m.reply(250)
 	case "NOOP":
-		m.say(250)
+		m.reply(250)
 	case "QUIT":
-		m.say(221)
+		m.reply(221)
 		return false
 	case "MAIL":
-		if m.wanted(m.hello, 503) {
+		if m.require(m.hello, 503) {
 			m.mail = true
-			m.say(250)
+			m.reply(250)
 		}
 	case "RCPT":
-		if m.wanted(m.hello, 503) && m.wanted(m.mail, 502) {
+		if m.require(m.hello, 503) && m.require(m.mail, 502) {
 			m.rcpts++
-			m.say(250)
+			m.reply(250)
 		}
 	case "DATA":
-		return !m.wanted(m.hello, 503) || !m.wanted(m.rcpts > 0, 503) || m.data()
+		return !m.require(m.hello, 503) || !m.require(m.rcpts > 0, 503) || m.data()
 	case "BDAT":
 		return m.chunks(arg)
 	default:
-		m.say(500)
+		m.reply(500)
 	}
 	return true
 }
 
-// words are a verb in capitals and what stands behind it.
-func words(line string) (verb, arg string) {
+// splitCommand are a verb in capitals and what stands behind it.
+func splitCommand(line string) (verb, arg string) {
 	verb, arg, _ = strings.Cut(strings.TrimRight(line, " \t"), " ")
-	return capitals(verb), strings.TrimLeft(arg, " ")
+	return upperASCII(verb), strings.TrimLeft(arg, " ")
 }
 
-// capitals knows the letters of ASCII only: to Unicode, the long s of "r\u017fet"
+// upperASCII knows the letters of ASCII only: to Unicode, the long s of "r\u017fet"
 // is an S.
-func capitals(s string) string {
+func upperASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		if 'a' <= r && r <= 'z' {
 			return r - 'a' + 'A'
@@ -115,15 +115,15 @@ func capitals(s string) string {
 
 func (m *model) reset() { m.mail, m.rcpts = false, 0 }
 
-func (m *model) wanted(ok bool, otherwise int) bool {
+func (m *model) require(ok bool, code int) bool {
 	if !ok {
-		m.say(otherwise)
+		m.reply(code)
 	}
 	return ok
 }
 
 func (m *model) data() bool {
-	m.say(354)
+	m.reply(354)
 	text, rest, end := strings.Cut("\r\n"+m.in, "\r\n.\r\n")
 	if !end {
 		return false
@@ -134,25 +134,25 @@ func (m *model) data() bool {
 		// The dot before a line is the client's; so is one of two behind a single LF.
 		lines[i] = strings.ReplaceAll(strings.TrimPrefix(line, "."), "\n..", "\n.") + "\r\n"
 	}
-	m.end(strings.Join(lines, ""))
+	m.endMessage(strings.Join(lines, ""))
 	return true
 }
 
-func (m *model) end(text string) {
+func (m *model) endMessage(text string) {
 	m.reset()
 	switch {
-	case faulty(text, m.cfg):
-		m.say(550)
+	case isFaulty(text, m.cfg):
+		m.reply(550)
 	default:
-		m.say(250)
-		m.kept = append(m.kept, mended(text))
+		m.reply(250)
+		m.stored = append(m.stored, normalizeText(text))
 	}
 }
 
 var lineEnd = regexp.MustCompile("\r*\n")
 
-// mended is a text in which CR and LF only stand together, and NUL not at all.
-func mended(text string) string {
+// normalizeText is a text in which CR and LF only stand together, and NUL not at all.
+func normalizeText(text string) string {
 	lines := lineEnd.Split(text, -1)
 	for i, line := range lines {
 		lines[i] = strings.NewReplacer("\r", " ", "\x00", " ").Replace(line)
@@ -160,9 +160,9 @@ func mended(text string) string {
 	return strings.Join(lines, "\r\n")
 }
 
-// faulty is what a message may not have.
-func faulty(text string, cfg *Config) bool {
-	if cfg.RefuseStray && strings.ContainsAny(strings.ReplaceAll(text, "\r\n", ""), "\r\n\x00") {
+// isFaulty is what a message may not have.
+func isFaulty(text string, cfg *Config) bool {
+	if cfg.RejectBareLineEndings && strings.ContainsAny(strings.ReplaceAll(text, "\r\n", ""), "\r\n\x00") {
 		return true
 	}
 	for line := range strings.SplitSeq(text, "\n") {
@@ -177,7 +177,7 @@ func faulty(text string, cfg *Config) bool {
 func (m *model) chunks(arg string) bool {
 	text := ""
 	for {
-		size, last, ok := m.size(arg, m.thrown+len(text))
+		size, last, ok := m.parseSize(arg, m.discarded+len(text))
 		if !ok {
 			return false
 		}
@@ -186,69 +186,69 @@ func (m *model) chunks(arg string) bool {
 		}
 		octets := m.in[:size]
 		m.in = m.in[size:]
-		if m.refused == 0 && (!m.hello || m.rcpts == 0) {
-			m.refused = 503
+		if m.rejectCode == 0 && (!m.hello || m.rcpts == 0) {
+			m.rejectCode = 503
 		}
-		if m.refused != 0 {
-			m.say(m.refused)
-			m.throw(size, last)
+		if m.rejectCode != 0 {
+			m.reply(m.rejectCode)
+			m.discardChunk(size, last)
 			return true
 		}
 		text += octets
 		// A CR at the end of a chunk may become CRLF in the next one.
-		if last || faulty(strings.TrimSuffix(text, "\r"), m.cfg) {
-			m.end(text)
-			m.refused = 550
-			m.throw(len(text), last)
+		if last || isFaulty(strings.TrimSuffix(text, "\r"), m.cfg) {
+			m.endMessage(text)
+			m.rejectCode = 550
+			m.discardChunk(len(text), last)
 			return true
 		}
-		m.say(250)
-		if arg, ok = m.between(); !ok {
+		m.reply(250)
+		if arg, ok = m.betweenChunks(); !ok {
 			return arg != ""
 		}
 	}
 }
 
-// throw counts a chunk that was refused; the last one ends the message.
-func (m *model) throw(octets int, last bool) {
-	m.thrown += octets
+// discardChunk counts a chunk that was refused; the last one ends the message.
+func (m *model) discardChunk(octets int, last bool) {
+	m.discarded += octets
 	if last {
-		m.refused, m.thrown = 0, 0
+		m.rejectCode, m.discarded = 0, 0
 	}
 }
 
-func (m *model) size(arg string, got int) (n int, last, ok bool) {
+func (m *model) parseSize(arg string, got int) (n int, last, ok bool) {
 	word, rest, _ := strings.Cut(arg, " ")
-	last = capitals(rest) == "LAST"
+	last = upperASCII(rest) == "LAST"
 	if word == "" || strings.Trim(word, "0123456789") != "" || rest != "" && !last {
-		m.say(501)
+		m.reply(501)
 		return 0, false, false
 	}
 	n, err := strconv.Atoi(word)
 	if err != nil || int64(n) > 100*m.cfg.MaxMessage-int64(got) {
-		m.say(552)
+		m.reply(552)
 		return 0, false, false
 	}
 	return n, last, true
 }
 
-// between takes the commands between two chunks, up to a BDAT, whose argument it
+// betweenChunks takes the commands between two chunks, up to a BDAT, whose argument it
 // returns. ok is false where the message was given up; then the text is not
 // empty where the session goes on.
-func (m *model) between() (arg string, ok bool) {
+func (m *model) betweenChunks() (arg string, ok bool) {
 	for {
 		before := m.in
-		line, fault, end := m.line()
+		line, fault, end := m.readLine()
 		if end {
 			return "", false
 		}
 		if fault {
-			m.say(500)
+			m.reply(500)
 			continue
 		}
-		verb, arg := words(line)
+		verb, arg := splitCommand(line)
 		if arg != "" && (verb == "RSET" || verb == "QUIT") {
-			m.say(501)
+			m.reply(501)
 			continue
 		}
 		switch verb {
@@ -259,11 +259,11 @@ func (m *model) between() (arg string, ok bool) {
 			m.reset()
 			return "goes on", false
 		case "NOOP":
-			m.say(250)
+			m.reply(250)
 		case "MAIL", "RCPT", "DATA":
-			m.say(503)
+			m.reply(503)
 		default:
-			m.say(500)
+			m.reply(500)
 		}
 	}
 }

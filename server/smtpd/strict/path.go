@@ -7,31 +7,31 @@ import (
 	"strings"
 )
 
-// standIn reads the argument of MAIL or RCPT. The path in it is for the backend alone
+// substitutePath reads the argument of MAIL or RCPT. The path in it is for the backend alone
 // (Conn.Path); go-smtp gets another in its place, for it refuses paths that real mail has,
 // and takes the quotes off others, after which "a@b"@c and a@b@c are the same. It still
 // reads the parameters.
-func (c *Conn) standIn(verb string, arg []byte) ([]byte, error) {
-	word := "FROM:"
+func (c *Conn) substitutePath(verb string, arg []byte) ([]byte, error) {
+	prefix := "FROM:"
 	if verb == "RCPT" {
-		word = "TO:"
+		prefix = "TO:"
 	}
-	if len(arg) < len(word) || !strings.EqualFold(string(arg[:len(word)]), word) {
-		return nil, fault(Syntax, 501, status552, "expected "+verb+" "+word+"<address>")
+	if len(arg) < len(prefix) || !strings.EqualFold(string(arg[:len(prefix)]), prefix) {
+		return nil, newFault(CauseSyntax, 501, status552, "expected "+verb+" "+prefix+"<address>")
 	}
-	path, params, ok := cutPath(arg[len(word):])
+	path, params, ok := cutPath(arg[len(prefix):])
 	c.path = append(c.path, path...)
 	if !ok || verb == "RCPT" && len(path) == 0 {
 		if !ok {
-			c.path = append(c.path[:0], arg[len(word):]...) // as far as it can be told
+			c.path = append(c.path[:0], arg[len(prefix):]...) // as far as it can be told
 		}
-		return nil, fault(Syntax, 501, status552, "expected "+verb+" "+word+"<address>")
+		return nil, newFault(CauseSyntax, 501, status552, "expected "+verb+" "+prefix+"<address>")
 	}
-	b := append(append([]byte(nil), word...), "<somebody@somewhere>"...)
+	b := append(append([]byte(nil), prefix...), "<somebody@somewhere>"...)
 	if len(path) == 0 {
-		b = append(b[:len(word)], "<>"...)
+		b = append(b[:len(prefix)], "<>"...)
 	}
-	return c.parameters(b, params)
+	return c.appendParams(b, params)
 }
 
 // Path is the address of the MAIL or RCPT that came last, as the client sent it, without
@@ -52,7 +52,7 @@ func cutPath(s []byte) (path, params []byte, ok bool) {
 		path = bytes.TrimRight(s[:end], ">")
 		return path, s[end:], len(path) > 0 && bytes.IndexByte(path, '<') < 0
 	}
-	start, end, after := brackets(s)
+	start, end, after := findBrackets(s)
 	if after < 0 || after < len(s) && s[after] != ' ' && s[after] != '\t' {
 		return nil, nil, false
 	}
@@ -65,10 +65,10 @@ func cutPath(s []byte) (path, params []byte, ok bool) {
 	return path, s[after:], true
 }
 
-// brackets finds the innermost of the brackets that s begins with, quoted ones aside, and
+// findBrackets finds the innermost of the brackets that s begins with, quoted ones aside, and
 // the place behind the outermost; -1: they are not closed.
-func brackets(s []byte) (start, end, after int) {
-	quoted, open := false, 0
+func findBrackets(s []byte) (start, end, after int) {
+	quoted, depth := false, 0
 	for i := 0; i < len(s); i++ {
 		switch ch := s[i]; {
 		case ch == '\\' && quoted:
@@ -80,12 +80,12 @@ func brackets(s []byte) (start, end, after int) {
 			if end > 0 {
 				return 0, 0, -1
 			}
-			start, open = i+1, open+1
+			start, depth = i+1, depth+1
 		case ch == '>':
 			if end == 0 {
 				end = i
 			}
-			if open--; open == 0 {
+			if depth--; depth == 0 {
 				return start, end, i + 1
 			}
 		}
@@ -93,40 +93,40 @@ func brackets(s []byte) (start, end, after int) {
 	return 0, 0, -1
 }
 
-// once are the parameters that may not come twice (RFC 3461 sections 4.1 to 4.4): go-smtp would
+// uniqueParams are the parameters that may not come twice (RFC 3461 sections 4.1 to 4.4): go-smtp would
 // take the last, and the sender be told of what he did not ask for.
-var once = [...]string{"RET", "ENVID", "NOTIFY", "ORCPT"}
+var uniqueParams = [...]string{"RET", "ENVID", "NOTIFY", "ORCPT"}
 
-// wrong is what go-smtp does not mind in a parameter. seen are those of once that came before.
-func wrong(name []byte, valued bool, seen *[len(once)]bool) error {
-	if valued && (is(name, "SMTPUTF8") || is(name, "REQUIRETLS")) {
-		return fault(Syntax, 501, status554, strings.ToUpper(string(name))+" takes no value")
+// checkParam is what go-smtp does not mind in a parameter. seen are those of once that came before.
+func checkParam(name []byte, hasValue bool, seen *[len(uniqueParams)]bool) error {
+	if hasValue && (isKeyword(name, "SMTPUTF8") || isKeyword(name, "REQUIRETLS")) {
+		return newFault(CauseSyntax, 501, status554, strings.ToUpper(string(name))+" takes no value")
 	}
-	for i, word := range once {
-		if !is(name, word) {
+	for i, keyword := range uniqueParams {
+		if !isKeyword(name, keyword) {
 			continue
 		}
 		if seen[i] {
-			return fault(Syntax, 501, status554, word+" specified more than once")
+			return newFault(CauseSyntax, 501, status554, keyword+" specified more than once")
 		}
 		seen[i] = true
 	}
 	return nil
 }
 
-// parameters adds the parameters of MAIL or RCPT to b, as go-smtp can read them: without
+// appendParams adds the parameters of MAIL or RCPT to b, as go-smtp can read them: without
 // AUTH, which has no meaning here, with only one equals sign in each, with a SIZE of 32 bits,
 // and with an address in ORCPT called one of the type rfc822 where go-smtp does not know its
 // type; RFC 3461 section 4.2 has any, and none is a reason to refuse mail.
-func (c *Conn) parameters(b, params []byte) ([]byte, error) {
-	c.addrType = ""
-	var seen [len(once)]bool
+func (c *Conn) appendParams(b, params []byte) ([]byte, error) {
+	c.orcptType = ""
+	var seen [len(uniqueParams)]bool
 	for param := range bytes.FieldsSeq(params) {
-		name, value, valued := bytes.Cut(param, []byte{'='})
-		if is(name, "AUTH") {
+		name, value, hasValue := bytes.Cut(param, []byte{'='})
+		if isKeyword(name, "AUTH") {
 			continue
 		}
-		if err := wrong(name, valued, &seen); err != nil {
+		if err := checkParam(name, hasValue, &seen); err != nil {
 			return nil, err
 		}
 		b = append(b, ' ')
@@ -135,12 +135,12 @@ func (c *Conn) parameters(b, params []byte) ([]byte, error) {
 			param = append(append(append([]byte(nil), name...), '='), value...)
 		}
 		switch {
-		case is(name, "SIZE") && tooLong(value):
+		case isKeyword(name, "SIZE") && exceedsUint32(value):
 			param = []byte("SIZE=4294967295") // the backend takes less, and says so
-		case is(name, "ORCPT"):
+		case isKeyword(name, "ORCPT"):
 			kind, addr, ok := bytes.Cut(value, []byte{';'})
-			if ok && strangeType(string(kind)) {
-				c.addrType = strings.ToLower(string(kind))
+			if ok && isUnknownAddrType(string(kind)) {
+				c.orcptType = strings.ToLower(string(kind))
 				param = append([]byte("ORCPT=rfc822;"), addr...)
 			}
 		}
@@ -149,17 +149,17 @@ func (c *Conn) parameters(b, params []byte) ([]byte, error) {
 	return b, nil
 }
 
-// tooLong reports a number of at most 20 digits (RFC 1870 section 4) and more than 32 bits.
-func tooLong(value []byte) bool {
+// exceedsUint32 reports a number of at most 20 digits (RFC 1870 section 4) and more than 32 bits.
+func exceedsUint32(value []byte) bool {
 	_, err := strconv.ParseUint(string(value), 10, 32)
 	return errors.Is(err, strconv.ErrRange) && isNumber(value) && len(value) <= 20
 }
 
-func is(name []byte, word string) bool { return strings.EqualFold(string(name), word) }
+func isKeyword(name []byte, keyword string) bool { return strings.EqualFold(string(name), keyword) }
 
-// strangeType reports an atom of letters, digits and hyphens that is no type of
+// isUnknownAddrType reports an atom of letters, digits and hyphens that is no type of
 // go-smtp's.
-func strangeType(s string) bool {
+func isUnknownAddrType(s string) bool {
 	for _, ch := range []byte(s) {
 		if !('a' <= ch && ch <= 'z' || 'A' <= ch && ch <= 'Z' || '0' <= ch && ch <= '9' || ch == '-') {
 			return false
@@ -168,6 +168,6 @@ func strangeType(s string) bool {
 	return s != "" && !strings.EqualFold(s, "rfc822") && !strings.EqualFold(s, "utf-8")
 }
 
-// OriginalType is the type of the address in ORCPT, of the RCPT that go-smtp was
+// ORCPTType is the type of the address in ORCPT, of the RCPT that go-smtp was
 // last given, in small letters; empty: as go-smtp says.
-func (c *Conn) OriginalType() string { return c.addrType }
+func (c *Conn) ORCPTType() string { return c.orcptType }

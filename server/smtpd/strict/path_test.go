@@ -35,7 +35,7 @@ func TestPathsAreReadAsClientsWriteThem(t *testing.T) {
 
 // Parameters that go-smtp cannot read, and that others take, reach the backend.
 func TestParametersAreReadAsClientsWriteThem(t *testing.T) {
-	w := newWorld(t)
-	w.say(t, hello+"MAIL FROM:<a..b@c> SIZE=5 AUTH=anna ENVID=a=b\r\nRCPT TO:<d@e> ORCPT=rfc822;d=f@e\r\nRCPT TO:<d@e> FOO=1\r\nRCPT TO:<>\r\nMAIL <a@b>\r\nQUIT\r\n",
-		after(helloReply, "250", "250", "500", "501 5.5.2 expected RCPT TO:<address>", "501 5.5.2 expected MAIL FROM:<address>", "221")...)
+	fx := newFixture(t)
+	fx.expectReplies(t, hello+"MAIL FROM:<a..b@c> SIZE=5 AUTH=anna ENVID=a=b\r\nRCPT TO:<d@e> ORCPT=rfc822;d=f@e\r\nRCPT TO:<d@e> FOO=1\r\nRCPT TO:<>\r\nMAIL <a@b>\r\nQUIT\r\n",
+		concat(helloReply, "250", "250", "500", "501 5.5.2 expected RCPT TO:<address>", "501 5.5.2 expected MAIL FROM:<address>", "221")...)
 }

@@ -12,143 +12,143 @@ import (
 // Write takes go-smtp's replies. It owes exactly one for each command and for
 // each message, and each is given the place where the client expects it.
 func (c *Conn) Write(p []byte) (n int, err error) {
-	if !c.enter() {
+	if !c.tryAcquire() {
 		return 0, net.ErrClosed
 	}
-	defer c.leave()
-	defer c.guard(&err, io.EOF)
-	if c.mode == over {
-		c.fail = nil // go-smtp is back from the message; what it says of it is late
+	defer c.release()
+	defer c.recoverPanic(&err, io.EOF)
+	if c.mode == modeClosed {
+		c.readErr = nil // go-smtp is back from the message; what it says of it is late
 		return len(p), nil
 	}
-	c.written = append(c.written, p...)
-	start, at := 0, 0
+	c.partialReply = append(c.partialReply, p...)
+	start, offset := 0, 0
 	for {
-		i := bytes.IndexByte(c.written[at:], '\n')
+		i := bytes.IndexByte(c.partialReply[offset:], '\n')
 		if i < 0 {
 			break
 		}
-		line := c.written[at : at+i+1]
-		at += len(line)
+		line := c.partialReply[offset : offset+i+1]
+		offset += len(line)
 		if len(line) > 3 && line[3] == '-' {
 			continue
 		}
-		c.reply(c.written[start:at])
-		start = at
+		c.handleReply(c.partialReply[start:offset])
+		start = offset
 	}
-	c.written = append(c.written[:0], c.written[start:]...)
-	if len(c.out) >= flushAt {
+	c.partialReply = append(c.partialReply[:0], c.partialReply[start:]...)
+	if len(c.out) >= flushThreshold {
 		if err := c.flush(); err != nil {
-			c.broken(err)
+			c.endWithError(err)
 			return 0, err
 		}
 	}
 	return len(p), nil
 }
 
-// reply takes one whole reply.
-func (c *Conn) reply(b []byte) {
+// handleReply takes one whole reply.
+func (c *Conn) handleReply(b []byte) {
 	code := replyCode(b)
-	if len(c.hand) > 0 {
+	if len(c.input) > 0 {
 		panic("strict: unexpected go-smtp behavior: reply before all input was read")
 	}
 	switch c.mode {
-	case over:
-	case greeting:
-		c.mode = command
-		c.pass(code, b)
-	case asked:
-		c.replyToCommand(code, b)
-	case ended:
-		c.mode = command
+	case modeClosed:
+	case modeGreeting:
+		c.mode = modeCommand
+		c.forwardReply(code, b)
+	case modeAwaitReply:
+		c.handleCommandReply(code, b)
+	case modeDataDone:
+		c.mode = modeCommand
 		c.endMessage()
 		if code == 250 {
-			c.errs, c.junk = 0, 0
+			c.errorCount, c.junkCount = 0, 0
 		}
-		c.owed = true
-		c.pass(code, b)
-	case failed:
+		c.hasDataReply = true
+		c.forwardReply(code, b)
+	case modeDataFailed:
 		c.endMessage()
-		c.mode = command
-		if c.held != nil {
-			c.mode = swallow
+		c.mode = modeCommand
+		if c.delayedFault != nil {
+			c.mode = modeDiscard
 		}
-	case refused:
+	case modeDataRejected:
 		if code < 400 {
 			panic("strict: the backend accepted a message without reading it")
 		}
 		c.endMessage()
-		c.holdBack(b)
-	case taking:
+		c.delayReply(b)
+	case modeData:
 		if code != 421 { // that is go-smtp's word for a panic in the backend
 			panic("strict: unexpected go-smtp behavior: reply before the end of the message")
 		}
-		c.pass(code, b)
+		c.forwardReply(code, b)
 	default:
 		panic("strict: unexpected go-smtp behavior: reply without a command")
 	}
 }
 
 func (c *Conn) endMessage() {
-	c.msg.open, c.msg.done, c.fail = false, false, nil
-	c.shrink()
+	c.msg.open, c.msg.done, c.readErr = false, false, nil
+	c.shrinkBuffer()
 }
 
-// holdBack keeps a reply until the rest of the message has come.
-func (c *Conn) holdBack(b []byte) {
-	c.mode, c.held, c.late = swallow, nil, append(c.late[:0], b...)
+// delayReply keeps a reply until the rest of the message has come.
+func (c *Conn) delayReply(b []byte) {
+	c.mode, c.delayedFault, c.delayedReply = modeDiscard, nil, append(c.delayedReply[:0], b...)
 }
 
-func (c *Conn) replyToCommand(code int, b []byte) {
-	c.mode = command
+func (c *Conn) handleCommandReply(code int, b []byte) {
+	c.mode = modeCommand
 	switch {
 	case code == 354 && c.verb == "BDAT": // see firstChunk
-		c.mode, c.msg.open = taking, true
+		c.mode, c.msg.open = modeData, true
 		return
 	case code == 354 && c.verb == "DATA":
-		c.begin(false)
-		c.mode, c.msg.open = taking, true
+		c.beginMessage(false)
+		c.mode, c.msg.open = modeData, true
 	case code == 334 && c.verb == "AUTH":
-		c.mode = answering
+		c.mode = modeSASL
 	case c.verb == "BDAT":
 		// The octets of a refused chunk come all the same.
-		c.holdBack(b)
+		c.delayReply(b)
 		return
 	case code == 250 && (c.verb == "EHLO" || c.verb == "HELO"):
 		c.greeted = true
-		c.hello(b)
+		c.sendHelloReply(b)
 		return
 	case code/100 == 2:
-		if text, ok := c.cfg.Texts[c.verb]; ok {
+		if text, ok := c.cfg.ReplyOverrides[c.verb]; ok {
 			c.out = append(append(c.out, text...), '\r', '\n')
 			return
 		}
 	}
-	c.pass(code, b)
+	c.forwardReply(code, b)
 }
 
-// pass sends a reply of go-smtp's, or the words that Config has for it.
-func (c *Conn) pass(code int, b []byte) {
+// forwardReply sends a reply of go-smtp's, or the words that Config has for it.
+func (c *Conn) forwardReply(code int, b []byte) {
 	if code < 400 {
 		c.out = append(c.out, b...)
 		return
 	}
-	b = c.inOurWords(b)
+	b = c.overrideReply(b)
 	start := len(c.out)
 	c.out = append(c.out, b...)
-	printable(c.out[start:])
-	f := &Fault{Reply: parseReply(b), Cause: Engine}
+	makePrintable(c.out[start:])
+	f := &Fault{Reply: parseReply(b), Cause: CauseBackend}
 	f.HangUp = f.Code == 421 // RFC 5321 section 3.8: the connection is closed after it
-	c.watch.Refused(f)
+	c.hooks.Rejected(f)
 	if f.HangUp {
-		c.mode, c.fail, c.linger = over, nil, true
+		c.mode, c.readErr, c.linger = modeClosed, nil, true
 		return
 	}
-	c.countError(Engine, f.Code)
+	c.countError(CauseBackend, f.Code)
 }
 
-// printable makes whole reply lines ASCII: their text may quote the client.
-func printable(b []byte) {
+// makePrintable makes whole reply lines ASCII: their text may quote the client.
+func makePrintable(b []byte) {
 	for line := range bytes.Lines(b) {
 		for i, ch := range bytes.TrimSuffix(line, []byte("\r\n")) {
 			if ch < ' ' || ch >= 0x7f {
@@ -158,49 +158,49 @@ func printable(b []byte) {
 	}
 }
 
-// inOurWords is a negative reply with what Config.Texts makes of it.
-func (c *Conn) inOurWords(b []byte) []byte {
-	if text, ok := c.cfg.Texts[string(bytes.TrimRight(b, "\r\n"))]; ok {
+// overrideReply is a negative reply with what Config.Texts makes of it.
+func (c *Conn) overrideReply(b []byte) []byte {
+	if text, ok := c.cfg.ReplyOverrides[string(bytes.TrimRight(b, "\r\n"))]; ok {
 		return append([]byte(text), '\r', '\n')
 	}
 	return b
 }
 
-// hello mends the reply to EHLO and HELO: it begins with the name of the server
+// sendHelloReply mends the reply to EHLO and HELO: it begins with the name of the server
 // (RFC 5321 section 4.1.1.1), where go-smtp has the word "Hello", and offers the
 // STARTTLS and the SIZE that are Conn's business.
-func (c *Conn) hello(b []byte) {
+func (c *Conn) sendHelloReply(b []byte) {
 	c.out = append(c.out, "250"...)
-	mark := len(c.out) // where the last line's "-" or " " stands
+	separator := len(c.out) // where the last line's "-" or " " stands
 	c.out = append(append(c.out, ' '), c.cfg.Hostname...)
 	c.out = append(c.out, '\r', '\n')
 	if c.verb == "HELO" {
 		return
 	}
 	add := func(line string) {
-		c.out[mark] = '-'
+		c.out[separator] = '-'
 		c.out = append(c.out, "250"...)
-		mark = len(c.out)
+		separator = len(c.out)
 		c.out = append(append(c.out, ' '), line...)
 		c.out = append(c.out, '\r', '\n')
 	}
 	add("SIZE " + strconv.FormatInt(c.maxMessage(), 10))
-	if c.cfg.TLS != nil && c.secured == nil {
+	if c.cfg.TLS != nil && c.tlsState == nil {
 		add("STARTTLS")
 	}
-	if c.cfg.RequireTLS && c.secured != nil {
+	if c.cfg.RequireTLS && c.tlsState != nil {
 		add("REQUIRETLS") // go-smtp knows the parameter of MAIL, but not of TLS
 	}
 	for line := range bytes.Lines(b[min(len(b), bytes.IndexByte(b, '\n')+1):]) {
-		if word := bytes.TrimRight(line[min(4, len(line)):], "\r\n"); !bytes.HasPrefix(word, []byte("SIZE")) && string(word) != c.cfg.Unoffered {
-			add(string(word))
+		if ext := bytes.TrimRight(line[min(4, len(line)):], "\r\n"); !bytes.HasPrefix(ext, []byte("SIZE")) && string(ext) != c.cfg.HiddenExtension {
+			add(string(ext))
 		}
 	}
-	for _, word := range c.cfg.Offered {
-		add(word)
+	for _, ext := range c.cfg.Extensions {
+		add(ext)
 	}
-	for _, word := range c.offers {
-		add(word)
+	for _, ext := range c.extensions {
+		add(ext)
 	}
 }
 

@@ -5,10 +5,10 @@ const RevokedText = "your login is no longer valid; connect and log in again"
 
 // Revoke is Stop for a session whose credential was revoked. A connection that was turned by ATRN is closed at
 // once, so that the message in transfer stays queued. It may be called from any goroutine.
-func (w *wire) Revoke() {
-	w.revoked.Store(true)
-	w.Stop()
-	if w.away.Load() != nil {
-		w.Abort()
+func (t *transport) Revoke() {
+	t.revoked.Store(true)
+	t.Stop()
+	if t.atrn.Load() != nil {
+		t.Abort()
 	}
 }

@@ -15,18 +15,18 @@ import (
 func (c *Conn) startTLS(arg []byte) error {
 	switch {
 	case c.cfg.TLS == nil:
-		c.answer(fault(Syntax, 502, status551, "STARTTLS not available"))
+		c.rejectCommand(newFault(CauseSyntax, 502, status551, "STARTTLS not available"))
 		return nil
 	case len(arg) > 0:
-		c.answer(fault(Syntax, 501, status554, "STARTTLS takes no argument"))
+		c.rejectCommand(newFault(CauseSyntax, 501, status554, "STARTTLS takes no argument"))
 		return nil
-	case c.secured != nil:
-		c.answer(badSequence("TLS already active"))
+	case c.tlsState != nil:
+		c.rejectCommand(badSequence("TLS already active"))
 		return nil
 	case len(c.pending()) > 0:
 		// Octets that came before the handshake are not protected by it: who
 		// sat in between may have put them there.
-		return fault(Handshake, 554, status551, "improper command pipelining after STARTTLS").hangUp()
+		return newFault(CauseHandshake, 554, status551, "improper command pipelining after STARTTLS").withHangUp()
 	}
 	c.out = appendReply(c.out, mail.Reply{Code: 220, Status: status200, Text: "ready to start TLS"})
 	err := c.flush()
@@ -37,56 +37,56 @@ func (c *Conn) startTLS(arg []byte) error {
 }
 
 func (c *Conn) handshake() error {
-	by := c.deadline(time.Now())
-	c.raw.SetDeadline(by)
-	c.readBy, c.writeBy = by, by
+	deadline := c.idleDeadline(time.Now())
+	c.raw.SetDeadline(deadline)
+	c.readDeadline, c.writeDeadline = deadline, deadline
 	t := tls.Server(c.raw, c.cfg.TLS)
 	err := t.HandshakeContext(context.Background())
-	c.watch.Handshake(err)
+	c.hooks.Handshake(err)
 	if err != nil {
-		c.tap.Note("TLS handshake failed: " + err.Error())
+		c.trace.Note("TLS handshake failed: " + err.Error())
 		return err
 	}
 	state := t.ConnectionState()
-	if c.tap.IsTracing() {
-		c.tap.Note(tls.VersionName(state.Version) + " " + tls.CipherSuiteName(state.CipherSuite))
+	if c.trace.IsTracing() {
+		c.trace.Note(tls.VersionName(state.Version) + " " + tls.CipherSuiteName(state.CipherSuite))
 	}
-	c.conn, c.secured, c.greeted = t, &state, false
+	c.conn, c.tlsState, c.greeted = t, &state, false
 	return nil
 }
 
-// Secure begins the connection with TLS, before go-smtp may greet (RFC 8314 section 3.3). After an
+// StartImplicitTLS begins the connection with TLS, before go-smtp may greet (RFC 8314 section 3.3). After an
 // error, Close it.
-func (c *Conn) Secure() error {
+func (c *Conn) StartImplicitTLS() error {
 	if c.cfg.TLS == nil {
 		return errors.New("no certificate configured")
 	}
 	if n := len(c.pending()); n > 0 { // a PROXY header was read too far
-		c.raw = &prefixed{Conn: c.raw, first: append([]byte(nil), c.pending()...)}
-		c.use(n)
+		c.raw = &prefixedConn{Conn: c.raw, prefix: append([]byte(nil), c.pending()...)}
+		c.consume(n)
 	}
 	return c.handshake()
 }
 
-// prefixed is a connection of which the first octets were read before.
-type prefixed struct {
+// prefixedConn is a connection of which the first octets were read before.
+type prefixedConn struct {
 	net.Conn
-	first []byte
+	prefix []byte
 }
 
 // CloseWrite lets the other side read to the end; see wire.close.
-func (p *prefixed) CloseWrite() error {
-	if half, ok := p.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+func (p *prefixedConn) CloseWrite() error {
+	if cw, ok := p.Conn.(interface{ CloseWrite() error }); ok {
+		return cw.CloseWrite()
 	}
 	return errors.ErrUnsupported
 }
 
-func (p *prefixed) Read(b []byte) (int, error) {
-	if len(p.first) == 0 {
+func (p *prefixedConn) Read(b []byte) (int, error) {
+	if len(p.prefix) == 0 {
 		return p.Conn.Read(b)
 	}
-	n := copy(b, p.first)
-	p.first = p.first[n:]
+	n := copy(b, p.prefix)
+	p.prefix = p.prefix[n:]
 	return n, nil
 }

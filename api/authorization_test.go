@@ -1,0 +1,503 @@
+package api
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
+)
+
+// accountRequests are the calls that callers with an account may make, and what the test asks: queries
+// or bodies, in which {login}, {domain} and {id} stand for what is somebody's. A call that is
+// not here must be closed to such callers.
+var accountRequests = map[string][]string{
+	"list-accounts":       {""},
+	"get-account":         {""},
+	"find-customers":      {"", "?text={login}", "?text=info@{domain}", "?text=example"},
+	"explain-account":     {"", "?dns=false", "?locale=nl"},
+	"export-accounts":     {"", "?format=jsonl"},
+	"list-domains":        {"", "?account={login}"},
+	"get-domain":          {""},
+	"check-domain":        {""},
+	"list-dns":            {"", "?account={login}", "?state=wrong", "?after={login}/a"},
+	"get-dns":             {"", "?dns=false"},
+	"list-queues":         {"", "?empty=true", "?ages=false", "?after=account/{login}"},
+	"get-queue":           {""},
+	"hold-queue":          {`{"reason":"holiday"}`},
+	"release-queue":       {""},
+	"retry-queue":         {""},
+	"retry-queues":        {`{"all":true}`, `{"queues":["account/{login}"]}`},
+	"list-messages":       {"", "?account={login}", "?queue=account/{login}", "?domain={domain}", "?state=trash", "?state=trash&account={login}", "?after=account/{login}:{id}", "?recipient=*"},
+	"get-message":         {""},
+	"get-body":            {"", "?headers=true"},
+	"search-history":      {"", "?account={login}", "?to=x@{domain}", "?domain={domain}", "?from=friend", "?whom=x", "?after=000000000S000:{login}"},
+	"get-history":         {""},
+	"act-on-messages":     {`{"action":"hold","ids":["{id}"]}`, `{"action":"retry","filter":{"account":"{login}"}}`, `{"action":"release","filter":{"domain":"{domain}"}}`, `{"action":"requeue","all":true}`, `{"action":"remove","all":true}`, `{"action":"purge","all":true}`},
+	"list-suspensions":    {""},
+	"sources":             {""},
+	"send-login":          {`{"login":"{login}"}`},
+	"list-logins":         {"", "?online=true"},
+	"get-login":           {""},
+	"list-entries":        {"", "?account={login}", "?domain={domain}", "?all=true", "?whom=spam@else.example"},
+	"put-entry":           {`{"whom":"more@else.example"}`, `{"whom":"more@else.example","account":"{login}"}`, `{"whom":"198.51.100.0/24","domain":"{domain}","list":"allow"}`},
+	"remove-entry":        {"?whom=spam@else.example", "?whom=spam@else.example&domain={domain}"},
+	"import-entries":      {"more@else.example\n", "whom,account,domain\nmore@else.example,{login},\nmore@else.example,,{domain}\n"},
+	"export-entries":      {"", "?account={login}", "?all=true"},
+	"list-recipients":     {"", "?listed=true"},
+	"list-relay-servers":  {""},
+	"get-access":          {""},
+	"request-access":      {`{"address":"192.0.2.10","ground":"colocation","why":"rack 12"}`},
+	"test-relay":          {`{"address":"192.0.2.10"}`},
+	"get-case":            {""},
+	"write-in-case":       {`{"text":"it is mended"}`},
+	"get-relay-limits":    {""},
+	"list-usage":          {"", "?account={login}"},
+	"explain-relay":       {"?of={login}", "?of={login}&locale=nl", "?of=info@{domain}"},
+	"list-forwards":       {""},
+	"list-mirrors":        {"", "?account={login}"},
+	"get-mirror":          {""},
+	"set-mirror":          {`{"keep":"3d"}`, `{"password":"another long password"}`},
+	"remove-mirror":       {""},
+	"send-mirror":         {`{"dry_run":true}`},
+	"list-events":         {"", "?after=now", "?last=1&types=login"},
+	"get-feed":            {""},
+	"set-feed":            {`{"on":true}`},
+	"list-webhooks":       {"", "?account={login}"},
+	"add-webhook":         {`{"url":"https://{domain}/{role}"}`},
+	"get-webhook":         {""},
+	"remove-webhook":      {""},
+	"try-webhook":         {`{}`},
+	"rotate-webhook":      {`{}`},
+	"resume-webhook":      {`{}`, `{"after":"now"}`},
+	"list-passwords":      {""},
+	"set-password":        {`{"old":"{login}{login}"}`, `{"password":"een goed wachtwoord","old":"{login}{login}"}`, `{"atrn":true}`},
+	"remove-password":     {"", "?atrn=true"},
+	"set-server-password": {`{}`},
+	"get-recipients":      {""},
+	"get-recipient":       {""},
+	"put-recipients":      {`{"addresses":["a@{domain}","b"]}`},
+	"change-recipients":   {`{"add":["a@{domain}"],"remove":["b"],"reset":["c"]}`, `{"reset_all":true}`},
+	"get-account-filter":  {""},
+	"set-account-filter":  {`{"greylist":"off"}`},
+	"get-domain-filter":   {""},
+	"set-domain-filter":   {`{"subject":"[spam]"}`, `{}`},
+	"check-header":        {`{"summary":[]}`, `{"summary":["verdict=accept; score=0.0; node={login}"],"message_id":"{id}"}`},
+	"list-quarantine":     {"", "?words=true&order=newest", "?account={login}", "?queue=quarantine/{login}", "?domain={domain}", "?after=quarantine/{login}:{id}"},
+	"get-quarantined":     {""},
+	"act-on-quarantine":   {`{"action":"release","ids":["{id}"]}`, `{"action":"remove","filter":{"account":"{login}"}}`, `{"action":"release","filter":{"domain":"{domain}"}}`, `{"action":"release","all":true}`},
+	"list-offers":         {""},
+	"order":               {`{"name":"More room","price":"2.50"}`},
+	"set-contact":         {`{"contact":"me@{domain}"}`, `{"locale":"nl"}`},
+	"get-trail":           {"", "?after=3&limit=1"},
+	"advise-account":      {"?dns=false", "?locale=nl"},
+	"teach-filter":        {"?as=spam", "?as=ham&back=true&account={login}"},
+	"teach-message":       {"?as=spam", "?as=ham&account={login}"},
+	"get-dkim":            {"", "?dns=false"},
+	"get-spf":             {""},
+	"get-mailbox":         {""},
+	"add-folder":          {`{"name":"of {role}"}`},
+	"act-on-letters":      {`{"action":"seen","uids":[1]}`, `{"action":"trash","uids":[1]}`, `{"action":"delete","uids":[2]}`},
+	"list-letters":        {"", "?words=to"},
+	"get-letter":          {""},
+	"get-letter-html":     {""},
+	"get-letter-source":   {""},
+	"get-letter-file":     {""},
+	"get-draft":           {"", "?folder=2&uid=1&all=true"},
+	"send-letter":         {`{"from":"info@{domain}","to":"friend@else.example"}`},
+	"set-account-route":   {`{"route":"127.0.0.1"}`, `{"route":"192.0.2.10:22","dry_run":true}`},
+	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},
+}
+
+// Of people who have logged in, some may make fewer calls than a token with the same account.
+var (
+	readerOps        = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
+	partnerOps       = []string{"list-accounts", "find-customers"}                                                              // without naming an account
+	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // nor with one
+	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}             // the same
+	viewerDeniedOps  = []string{"visit-account"}                                                                                // whoever looks as the customer
+
+	// Nobody but the customer himself.
+	customerOnlyOps = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
+)
+
+// A call that was renamed, or never registered, is not asked for nothing.
+func TestAllCallsThatAreAskedForAreThere(t *testing.T) {
+	tier.LongUnderRace(t)
+	registered := map[string]bool{}
+	for _, op := range newFixture(t).operations() {
+		registered[op.ID] = true
+	}
+	for id := range accountRequests {
+		if !registered[id] {
+			t.Errorf("there is no call %s", id)
+		}
+	}
+}
+
+// zebra is in all that the other account has, and in nothing else.
+const zebra = "zebra"
+
+// resourceOwner is whose things a request names.
+type resourceOwner struct{ login, domain, id string }
+
+func (o *resourceOwner) expand(text string) string {
+	return strings.NewReplacer("{login}", o.login, "{domain}", o.domain, "{address}", "info@"+o.domain, "{kind}", "account", "{name}", o.login, "{server}", "office", "{id}", o.id,
+		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
+}
+
+// newTwoAccountFixture is a town with mail of every sort for jansen and for zebra. One message is for both.
+func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwner) {
+	fx, _ = newClusterFixture(t)
+	fx.enableWebmail()
+	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.addAccount(zebra, "192.0.2.99")
+	fx.addAccount("gone")
+	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.99")}
+	route, contact, reason := "mail.jansen.example", mail.Address("boss@zebra-office.example"), "the zebra is ill"
+	fx.must(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: &route}))
+	fx.must(fx.admin.SetAccount(fx.ctx(), zebra, wire.AccountPatch{Contact: &contact}))
+	// What is asked for stands in several queues, and in zebra's was removed from one.
+	jansen = resourceOwner{"jansen", "jansen.example", fx.enqueueInQueues("To both", "account/jansen", "quarantine/jansen", "account/zebra", "mailbox/zebra", "quarantine/zebra")}
+	other = resourceOwner{zebra, "zebra.example", fx.enqueueInQueues("To zebra", "account/zebra", "mailbox/zebra", "quarantine/zebra")}
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Queue: "account/zebra"}, Reason: "zebra asked"}, nil))
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: []string{fx.enqueueInQueues("To jansen", "account/jansen")}}, nil))
+	for _, login := range []string{"jansen", zebra} {
+		fx.must(fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: mail.Login(login), NAS: "nas-" + login, Session: login + "-1"}))
+		fx.enqueueInQueues("To "+login, "account/"+login)
+		fx.failAttempt("account/"+login, "the server of "+login+" is closed", 0)
+	}
+	fx.enqueueInQueues("To the world", "out/zebras.example")
+	for _, login := range []mail.Login{"jansen", zebra} {
+		for _, p := range []struct {
+			server string
+			wire.SetPassword
+		}{{"", wire.SetPassword{}}, {"", wire.SetPassword{ATRN: true}}, {"office", wire.SetPassword{}}} {
+			fx.must(fx.admin.SetPassword(fx.ctx(), login, p.server, p.SetPassword))
+		}
+		for _, domain := range []mail.Domain{"", mail.Domain(login) + ".example"} {
+			fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "spam@else.example", Account: login, Domain: domain, Reason: string(login) + " does not like it"}}))
+		}
+	}
+	for _, login := range []string{"jansen", zebra} {
+		fx.must(fx.admin.SetAccountFilter(fx.ctx(), mail.Login(login), wire.Filters{"subject": "[" + login + "]"}))
+		fx.must(fx.admin.SetDomainFilter(fx.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
+		fx.must(fx.admin.SetMirror(fx.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
+		fx.addDNSFinding(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
+		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))
+		fx.must(fx.admin.AddWebhook(fx.ctx(), mail.Login(login), wire.AddWebhook{URL: "https://" + login + ".example/events"}))
+		fx.publishLogin(mail.Login(login), login)
+		fx.quarantineSpam(login, "stripes of "+login, mail.Address("x@"+login+".example"))
+	}
+	for name, put := range map[string]wire.PutPerson{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
+		fx.must(fx.admin.PutPerson(fx.ctx(), name, put))
+	}
+	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
+	noError(t, fx.admin.SetPartner(fx.ctx(), zebra, "stripes"))
+	fx.startSession("session_zebra", users.AccountPrincipal(zebra))
+	fx.startSession("session_zebras_reader", users.ReaderPrincipal("info@zebra.example"))
+	noError(t, fx.PutTOTP(fx.ctx(), users.PutTOTP{Principal: users.AccountPrincipal(zebra), Secret: "JBSWY3DPEHPK3PXP"}))
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/zebra", wire.QueueHold{Reason: reason}))
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "account/zebra", Reason: reason}))
+	noError(t, fx.admin.RemoveDomain(fx.ctx(), "gone.example"))
+	noError(t, fx.admin.RemoveAccount(fx.ctx(), "gone"))
+	return fx, jansen, other
+}
+
+// must is for calls whose answer does not matter.
+func (fx *fixture) must(_ any, err error) {
+	fx.t.Helper()
+	if err != nil {
+		fx.t.Fatal(err)
+	}
+}
+
+// enqueueInQueues queues one message in several queues; the ID.
+func (fx *fixture) enqueueInQueues(text string, queues ...string) string {
+	fx.t.Helper()
+	text = "Subject: " + text + "\r\n\r\n"
+	c := spool.Enqueue{Envelope: mail.Envelope{From: "friend@else.example"}, Size: int64(len(text))}
+	for _, q := range queues {
+		_, name, _ := strings.Cut(q, "/")
+		c.Targets = append(c.Targets, spool.Target{Queue: spool.QueueName(q), To: []mail.Recipient{{Address: mail.Address("x@" + name + ".example")}}})
+	}
+	var out spool.EnqueueResult
+	fx.must(nil, fx.apply(func(txn *spool.Txn) (err error) {
+		if out, err = txn.EnqueueFiltered(asFiltered(c), []byte(text)); err != nil {
+			return err
+		}
+		historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: out.ID}
+		for _, t := range c.Targets {
+			a := history.Attempt{Login: t.Queue.Login(), From: c.Envelope.From, To: []mail.Address{t.To[0].Address}, Size: c.Size}
+			if err := errors.Join(historyWriter.RecordArrival(out.ID, &a), historyWriter.RecordEvent(a.Login, out.ID, history.Event{Kind: history.Delivered, To: a.To, By: string(t.To[0].Address.Domain())})); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+	return out.ID.String()
+}
+
+// recordsWith are all rows in which a word stands.
+func (fx *fixture) recordsWith(word string) map[string]string {
+	out := map[string]string{}
+	var err error
+	for k, v := range fx.store.Scan([]byte{0}, []byte{0xff}, &err) {
+		if strings.Contains(string(k)+string(v), word) {
+			out[string(k)] = string(v)
+		}
+	}
+	if err != nil || len(out) == 0 {
+		fx.t.Fatal(len(out), err)
+	}
+	return out
+}
+
+// operation is a call as the OpenAPI document has it.
+type operation struct {
+	ID           string `json:"operationId"`
+	Security     []map[string][]endpoint.Scope
+	method, path string
+}
+
+func (fx *fixture) operations() (out []operation) {
+	var doc struct {
+		Paths map[string]map[string]operation
+	}
+	_, text := fx.rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	if err := json.Unmarshal([]byte(text), &doc); err != nil {
+		fx.t.Fatal(err)
+	}
+	for _, path := range slices.Sorted(maps.Keys(doc.Paths)) {
+		for _, method := range slices.Sorted(maps.Keys(doc.Paths[path])) {
+			op := doc.Paths[path][method]
+			op.method, op.path = strings.ToUpper(method), path
+			out = append(out, op)
+		}
+	}
+	return out
+}
+
+// role is a token, whose text is its name, or a session.
+type role struct {
+	name    string
+	scope   endpoint.Scope
+	account string
+
+	principal users.Principal // of a session
+	onBehalf  bool            // he says for which account
+}
+
+// canCall is what the table says of a call.
+func (r role) canCall(op operation) bool {
+	_, open := accountRequests[op.ID]
+	switch {
+	case r.principal != "" && r.name != "session_customer" && slices.Contains(customerOnlyOps, op.ID):
+		return false
+	case r.scope == endpoint.ScopeQuarantine:
+		return slices.Contains(readerOps, op.ID)
+	case r.name == "session_partner":
+		return slices.Contains(partnerOps, op.ID)
+	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
+		return false
+	}
+	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
+}
+
+// isRestricted is who must not hear of others.
+func (r role) isRestricted() bool { return r.account != "" || r.name == "session_partner" }
+
+// startSession begins a session with a token, as if a password had been right just now.
+func (fx *fixture) startSession(token string, owner users.Principal) users.Session {
+	fx.t.Helper()
+	s := users.Session{Principal: owner}
+	login := owner.Account()
+	if a := owner.Reader(); a != "" {
+		at, err := fx.Directory().Lookup(a)
+		fx.must(nil, err)
+		login = at.Account.Login
+	}
+	if name := owner.User(); name != "" {
+		p, err := fx.Users().User(name)
+		fx.must(nil, err)
+		s.OwnerCreated, s.PasswordSetAt = p.Created, p.PasswordSetAt
+	} else {
+		a, err := fx.Directory().Account(login)
+		fx.must(nil, err)
+		s.OwnerCreated = a.Created
+		if owner.Account() != "" {
+			s.PasswordSetAt, err = identity.PasswordSetAt(fx.server.deps.Node.Secrets(), login, a.Created)
+			fx.must(nil, err)
+		}
+	}
+	s.Digest = sha256.Sum256([]byte(token))
+	fx.must(nil, fx.StartSession(fx.ctx(), users.StartSession{Digest: s.Digest, Lifetime: time.Hour, Session: s}))
+	return s
+}
+
+var roles = []role{ // those with an account first: the others change whose things there are
+	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
+	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
+	{name: "session_reader", scope: endpoint.ScopeQuarantine, account: "jansen", principal: "reader/x@jansen.example"},
+	{name: "session_customer", scope: endpoint.ScopeAdmin, account: "jansen", principal: "account/jansen"},
+	{name: "session_partner", scope: endpoint.ScopeAdmin, principal: "person/acme"},
+	{name: "session_partner_for", scope: endpoint.ScopeAdmin, account: "jansen", principal: "person/acme", onBehalf: true},
+	{name: "session_looks", scope: endpoint.ScopeRead, account: "jansen", principal: "person/marloes", onBehalf: true},
+	{name: "session_helpdesk", scope: endpoint.ScopeHelpdesk, principal: "person/anna"},
+	{name: "login", scope: endpoint.ScopeLogin}, {name: "read", scope: endpoint.ScopeRead}, {name: "admin", scope: endpoint.ScopeAdmin},
+	{name: "session_operator", scope: endpoint.ScopeAdmin, principal: "person/marloes"}, {name: "socket", scope: endpoint.ScopeAdmin},
+}
+
+func (fx *fixture) requestAs(r role, op operation, input string, owner resourceOwner) (int, string) {
+	path, body := owner.expand(op.path), strings.ReplaceAll(owner.expand(input), "{role}", r.name)
+	if strings.HasPrefix(body, "?") {
+		path, body = path+body, ""
+	}
+	if r.name == "socket" {
+		return fx.rawAdmin(op.method, path, body)
+	}
+	header := []string{"Authorization", "Bearer " + r.name}
+	if r.principal != "" { // anew each time: what was asked before may have ended it
+		s := fx.startSession(r.name, r.principal)
+		if r.name == "session_looks" {
+			fx.must(nil, fx.ViewAccount(fx.ctx(), users.ViewAccount{Digest: s.Digest, Login: "jansen"}))
+		}
+	}
+	if r.onBehalf {
+		header = append(header, wire.ForHeader, r.account)
+	}
+	return fx.rawRequest(fx.tcp.URL, op.method, path, body, header...)
+}
+
+// Every call there is, with every role. Who has an account gets an answer where asked says so,
+// and in no answer, errors included, is anything of the other account. What is that one's is
+// told like what is nobody's, damaged rows too, and stays as it was.
+func TestNobodySeesWhatIsAnothers(t *testing.T) {
+	tier.LongUnderRace(t)
+	for _, op := range newFixture(t).operations() {
+		t.Run(op.ID, func(t *testing.T) {
+			fx, jansen, other := newTwoAccountFixture(t)
+			fx.checkAllRoles(op, jansen, other)
+		})
+		t.Run(op.ID+"/damaged", func(t *testing.T) {
+			fx, jansen, other := newTwoAccountFixture(t)
+			for key := range fx.recordsWith(zebra) {
+				if strings.Contains(key, zebra) {
+					noError(t, fx.apply(func(txn *spool.Txn) error { return txn.Tx.Set([]byte(key), []byte("no zebra wrote this")) }))
+				}
+			}
+			fx.checkAllRoles(op, jansen, other)
+		})
+	}
+}
+
+// checkAllRoles makes one call with all roles.
+func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
+	if strings.HasPrefix(op.path, wire.Prefix+"/me") || op.method == "POST" && strings.HasPrefix(op.path, wire.Prefix+"/sessions") {
+		return // it is about the caller himself, whoever he is, or nobody is known yet
+	}
+	var lines []string
+	for _, r := range roles {
+		if r.principal != "" {
+			continue
+		}
+		lines = append(lines, fmt.Sprintf("%s %s %s %s", r.name, r.scope, digest(r.name), r.account))
+	}
+	if err := fx.setTokens(lines...); err != nil {
+		fx.t.Fatal(err)
+	}
+	inputs := accountRequests[op.ID]
+	if len(inputs) == 0 {
+		inputs = []string{""}
+	}
+	before := fx.recordsWith(zebra)
+	removed := map[string]bool{} // by the roles before
+	for _, r := range roles {
+		allowed := r.canCall(op)
+		for _, input := range inputs {
+			code, text := fx.requestAs(r, op, input, jansen)
+			if (code != 403) != allowed || allowed && r.account != "" && code/100 != 2 && !(removed[input] && code == 404) {
+				fx.t.Errorf("%s asks with %q: %d %s", r.name, input, code, text)
+			}
+			removed[input] = removed[input] || op.method == "DELETE" && code/100 == 2
+			if r.isRestricted() {
+				fx.checkNoLeak(r, op, input, other, text)
+			}
+		}
+		if r.isRestricted() && !maps.Equal(before, fx.recordsWith(zebra)) {
+			fx.t.Errorf("%s has changed what is the other's", r.name)
+		}
+	}
+}
+
+// checkNoLeak fails if a caller with an account hears of the other one: in mine, what he was told of
+// his own, or when he asks for the other's things.
+func (fx *fixture) checkNoLeak(r role, op operation, input string, other resourceOwner, ownBody string) {
+	unknown := resourceOwner{"nobody", "nobody.example", mail.NewID(1<<40, 0).String()}
+	code, otherBody := fx.requestAs(r, op, input, other)
+	if strings.Contains(ownBody+otherBody, zebra) {
+		fx.t.Errorf("%s asks with %q and hears of the other: %s\n%s", r.name, input, ownBody, otherBody)
+	}
+	unknownCode, unknownBody := fx.requestAs(r, op, input, unknown)
+	if named := other.expand(op.path+input) != op.path+input; named && (code != unknownCode || strings.ReplaceAll(otherBody, other.id, unknown.id) != unknownBody) {
+		fx.t.Errorf("%s asks with %q and can tell another's from nobody's: %d %s\n%d %s", r.name, input, code, otherBody, unknownCode, unknownBody)
+	}
+	if len(fx.net.dialled) > 0 {
+		fx.t.Errorf("%s had the server connect to %s", r.name, fx.net.dialled)
+	}
+}
+
+// A page, a command and a program get the same answer, whoever of those who may asks.
+func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
+	fx, jansen, _ := newTwoAccountFixture(t)
+	noError(t, fx.setTokens("his admin "+digest("his")+" Jansen"))
+	get := func(path string) (own, all string) {
+		path = wire.Prefix + jansen.expand(path)
+		_, own = fx.rawRequest(fx.tcp.URL, "GET", path, "", "Authorization", "Bearer his")
+		_, all = fx.rawAdmin("GET", path, "")
+		return own, all
+	}
+	for _, path := range []string{"/accounts/{login}", "/domains?account={login}", "/domains/{domain}", "/queues/account/{login}",
+		"/messages?account={login}", "/messages?account={login}&state=trash", "/messages/{id}/body", "/logins/{login}", "/delivery/sources"} {
+		if own, all := get(path); own != all || !strings.Contains(own, "{") && !strings.Contains(own, "Subject") {
+			t.Errorf("%s: he gets\n%s\nand everybody else\n%s", path, own, all)
+		}
+	}
+	for _, path := range []string{"/accounts", "/domains", "/queues?empty=true", "/messages", "/messages?state=trash", "/logins"} {
+		own, all := get(path)
+		var want string
+		for line := range strings.Lines(all) {
+			if strings.Contains(line, `"account":"jansen"`) || strings.Contains(line, `"login":"jansen"`) {
+				want += line
+			}
+		}
+		if own != want || own == "" {
+			t.Errorf("%s: he gets\n%s\nof\n%s", path, own, all)
+		}
+	}
+	// Mail to the world is nobody's.
+	for _, path := range []string{"/queues/out/zebras.example", "/queues/out/nowhere.example", "/messages?queue=out/zebras.example", "/queues/mailbox/zebra"} {
+		if own, _ := get(path); !strings.Contains(own, "not found in account jansen") {
+			t.Errorf("%s: he gets %s", path, own)
+		}
+	}
+	fx.rawRequest(fx.tcp.URL, "POST", wire.Prefix+"/messages/actions", `{"action":"retry","all":true}`, "Authorization", "Bearer his")
+	if _, audit := fx.rawAdmin("GET", wire.Prefix+"/audit?limit=1", ""); !strings.Contains(audit, "account=jansen") || strings.Contains(audit, "ALL") {
+		t.Errorf("the audit takes all that is his for all there is: %s", audit)
+	}
+}

@@ -1,0 +1,49 @@
+package api
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// A customer's senders get his mail back while his own server is well. Who asks for him must hear it; that spam was
+// refused is no news.
+func TestExplainReportsRejectedMail(t *testing.T) {
+	fx := newHealthyFixture(t)
+	refuse := func(reason, reply string) {
+		t.Helper()
+		noError(t, fx.apply(func(txn *spool.Txn) error {
+			id := txn.NewID()
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now.Add(-time.Hour), CommandID: id}
+			return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason, Reply: reply})
+		}))
+	}
+	refuse("its words (12.0)", "550 5.7.1 the message looks like spam")
+	for _, c := range fx.explain().Checks {
+		if c.Name == "refused" {
+			t.Errorf("spam: %+v", c)
+		}
+	}
+	refuse("there is no room: 9MiB of 10MiB are used", "552 5.2.2 mailbox full")
+	if c := findCheck(t, fx.explain(), "refused"); c.Verdict != wire.Warn || !strings.Contains(c.Found, "1 message for this account was rejected in the last 24 hours, most recently ") || !strings.HasSuffix(c.Found, "from anna@shop.example: 552 5.2.2 mailbox full") {
+		t.Errorf("%+v", c)
+	}
+	fx.wantCustomerText("refused", wire.Warn)
+	// The command that stores a message refuses it, too, and then no reply stands in the row.
+	refuse("there is no room: 9MiB of 10MiB are used", "")
+	if c := findCheck(t, fx.explain(), "refused"); !strings.HasSuffix(c.Found, "from anna@shop.example: there is no room: 9MiB of 10MiB are used") {
+		t.Errorf("%+v", c)
+	}
+	fx.enqueue("account/jansen", "anna@shop.example", "info@jansen.example", 100, time.Hour)
+	delete(fx.net.banners, "192.0.2.10:25")
+	e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "en", true, true)
+	noError(t, err)
+	if !strings.Contains(e.Says, "We had to reject some other mail") {
+		t.Error(e.Says)
+	}
+}

@@ -1,0 +1,39 @@
+package api
+
+import (
+	"reflect"
+	"regexp"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+)
+
+// rows are what a line of an answer in JSON lines may be, as the summaries of calls name it.
+var rows = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
+	wire.ListEntry{}, wire.Mirror{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
+	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
+
+var rowTypePattern = regexp.MustCompile(`JSON lines of (\w+)`)
+
+// describeRows tells readers of the OpenAPI document what each line of a streamed answer is: huma
+// knows nothing of what a stream holds.
+func describeRows(doc *huma.OpenAPI) {
+	types := map[string]reflect.Type{}
+	for _, r := range rows {
+		types[reflect.TypeOf(r).Name()] = reflect.TypeOf(r)
+	}
+	for _, path := range doc.Paths {
+		for _, op := range []*huma.Operation{path.Get, path.Put, path.Post, path.Patch, path.Delete} {
+			if op == nil {
+				continue
+			}
+			m := rowTypePattern.FindStringSubmatch(op.Summary)
+			if m == nil || types[m[1]] == nil || op.Responses["200"] == nil {
+				continue
+			}
+			op.Responses["200"].Description = "JSON lines: each line is one " + m[1]
+			op.Responses["200"].Content = map[string]*huma.MediaType{wire.JSONLines: {Schema: doc.Components.Schemas.Schema(types[m[1]], true, m[1])}}
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
+)
+
+// Whoever makes a client from the document gets the fields of each answer, of lists as well.
+func TestOpenAPIDescribesEveryStreamedResponse(t *testing.T) {
+	tier.LongUnderRace(t)
+	fx := newFixture(t)
+	r, err := http.Get(fx.tcp.URL + wire.Prefix + "/openapi.json")
+	noError(t, err)
+	defer r.Body.Close()
+	type response struct{ Content map[string]any }
+	var doc struct {
+		Paths map[string]map[string]struct {
+			Summary   string
+			Responses map[string]response
+		}
+	}
+	noError(t, json.NewDecoder(r.Body).Decode(&doc))
+	lists := 0
+	for path, calls := range doc.Paths {
+		for method, c := range calls {
+			if !strings.Contains(c.Summary, "JSON lines of") {
+				continue
+			}
+			lists++
+			if c.Responses["200"].Content[wire.JSONLines] == nil {
+				t.Errorf("%s %s does not tell what a line of its answer is: add it to rows", method, path)
+			}
+		}
+	}
+	if lists < 20 {
+		t.Errorf("only %d calls answer with lists: is this test blind?", lists)
+	}
+}
