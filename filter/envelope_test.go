@@ -216,7 +216,7 @@ func TestAServerThatDoesNotAnswerRefusesNobodyUnlessItsOwnerWantsThat(t *testing
 }
 
 func TestHarvestDefenseStillAcceptsKnownRecipients(t *testing.T) {
-	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"}; c.SMTPD.MaxRefused = 1000 }, func(fx *fixture) {
+	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"}; c.SMTPD.MaxRejected = 1000 }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
 		fx.setOnline("jansen")
 		srv := &customerServer{users: map[string]bool{"info": true, "sales": true}, rejectReply: "550 5.1.1 who?"}
@@ -281,7 +281,7 @@ func TestRateLimitsSkipTrustedClients(t *testing.T) {
 
 // A network has many owners: whoever shares one with somebody who tries names still gets through.
 func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
-	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"}; c.SMTPD.MaxRefused = 1000 }, func(fx *fixture) {
+	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"}; c.SMTPD.MaxRejected = 1000 }, func(fx *fixture) {
 		for _, login := range []mail.Login{"jansen", "devries", "smit", "bakker"} {
 			fx.addCustomer(login, true)
 		}

@@ -64,7 +64,7 @@ type fixture struct {
 	tempDir     string
 	startWorker func() (io.ReadWriteCloser, error) // nil: files are looked into here
 
-	relay       smtpd.Relay // nil if customers cannot submit mail
+	relay       smtpd.OutboundChecker // nil if customers cannot submit mail
 	provider    []mail.Domain
 	readBarrier func(context.Context) error
 	sealer      atomic.Pointer[policy.Sealer]
@@ -148,11 +148,11 @@ func (fx *fixture) serve() (stop func()) {
 	fx.must(err)
 	fx.filter = f
 	s, err := smtpd.New(fx.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: fx.tempDir, Queue: fx, Directory: dir, Usage: quota.Reader{R: fx.db},
-		Limits: limits, Filter: filterAdapter{f}, Relay: fx.relay, Forwarding: fx.newForwarder(dir), DirectoryVersion: fx.version.Load, Admit: func() error { return nil }, Refused: fx.recordRejection,
+		Limits: limits, Filter: filterAdapter{f}, Outbound: fx.relay, Forwarder: fx.newForwarder(dir), DirectoryVersion: fx.version.Load, Admit: func() error { return nil }, OnRejected: fx.recordRejection,
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: fx.reg})
 	fx.must(err)
 	if fx.relay != nil {
-		fx.must(s.OpenRelay(smtpd.RelayConfig{Listen: fx.cfg.SMTPD.Listen, MaxMessage: 1 << 20}))
+		fx.must(s.AddRelay(smtpd.RelayConfig{Listen: fx.cfg.SMTPD.Listen, MaxMessage: 1 << 20}))
 	}
 	fx.must(s.Listen())
 	ctx, cancel := context.WithCancel(context.Background())
@@ -169,7 +169,7 @@ func (fx *fixture) serve() (stop func()) {
 
 type filterAdapter struct{ *filter.Filter }
 
-func (s filterAdapter) Begin(c policy.Client) smtpd.Visit { return s.Filter.Begin(c) }
+func (s filterAdapter) Begin(c policy.Client) smtpd.FilterTransaction { return s.Filter.Begin(c) }
 
 func (fx *fixture) must(err error) {
 	fx.t.Helper()

@@ -83,7 +83,7 @@ func (n *Node) build() error {
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
-			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.CertificateWarnings()))
+			return float64(len(n.smtpd.CertWarnings()) + len(n.mailboxCertificate()) + len(n.api.CertificateWarnings()))
 		})
 	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
 		func() float64 { return float64(len(n.keySource.Warnings())) })
@@ -135,35 +135,35 @@ func (n *Node) buildDoors(b *building) (err error) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.alarm.Operator() },
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl}
-	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
-		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.EnsureAccount, Forged: n.filter.IsForgedHeader, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
-		Rulebook: n.enforce.CheckRecipient})
+	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Outbound: n.outbound,
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, PostmasterAccount: n.postmaster.EnsureAccount, IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.returned,
+		CheckRules: n.enforce.CheckRecipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
 	n.forward.SetNames(providerNames(c))
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().UsageBreakdown,
-		Limits: replicated{cl}.limits, Refused: n.refusals.RecordRefusal, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
-		Filter:     sieve{n.filter},
-		Relay:      n.outbound,
-		Smarthost:  n.smarthost,
-		SignIn:     desk{n.signin, b.failedLogins.RecordRejection},
-		Grants:     n.signin,
-		Turn:       n.turn,
-		Turning:    turning{n.signin.ForATRN()},
-		Denied:     n.witness.ReportRejection,
-		Forwarding: n.forward,
-		Proofs:     n.access,
-		Rulebook:   n.enforce.CheckRecipient,
-		Board:      n.board,
-		Postmaster: n.postmaster.EnsureAccount,
+		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), UsageBreakdown: cl.Spool().UsageBreakdown,
+		Limits: replicated{cl}.limits, OnRejected: n.refusals.RecordRefusal, Admit: n.admit, Barrier: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
+		Filter:        sieve{n.filter},
+		Outbound:      n.outbound,
+		Smarthost:     n.smarthost,
+		Auth:          desk{n.signin, b.failedLogins.RecordRejection},
+		Grants:        n.signin,
+		OnDemand:      n.turn,
+		ODMRAuth:      turning{n.signin.ForATRN()},
+		OnRelayDenied: n.witness.ReportRejection,
+		Forwarder:     n.forward,
+		RelayTester:   n.access,
+		CheckRules:    n.enforce.CheckRecipient,
+		Traces:        n.board,
+		Postmaster:    n.postmaster.EnsureAccount,
 	})
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(n.smtpd.OpenRelay(c.Relay.RelayConfig), n.smtpd.OpenODMR(c.Relay.ODMR, c.Relay.RelayConfig)); err != nil {
+	if err := errors.Join(n.smtpd.AddRelay(c.Relay.RelayConfig), n.smtpd.AddODMR(c.Relay.ODMR, c.Relay.RelayConfig)); err != nil {
 		return err
 	}
 	n.login = loginevents.New(c.Login, h, c.Node.DataDir, cl, n.log, n.reg)
@@ -193,7 +193,7 @@ func (n *Node) buildDelivery(b *building) {
 		IsPrivate: n.noticeRouter().IsPrivate, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.accuser = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
-	n.warden = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Dismiss, SendNotice: n.accuser.Send, Now: cl.Now, Log: n.log, Metrics: n.reg})
+	n.warden = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.accuser.Send, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
 	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
@@ -260,7 +260,7 @@ func (n *Node) buildAPI(b *building) {
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
-		ServiceAddrs: func() diagnose.Reached { return n.reached(c) }, MaxMessageSize: n.smtpd.Largest,
+		ServiceAddrs: func() diagnose.Reached { return n.reached(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
 		Sandbox:    func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, RotateKey: n.exchangeKey,
 		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.exits.Addresses, InspectRemote: n.delivery.Inspect,

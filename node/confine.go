@@ -11,7 +11,7 @@ func (n *Node) confine() error {
 	if n.opts.Confine == nil {
 		return nil
 	}
-	n.pickup.MakeFolder() // its Run says what is wrong
+	n.pickup.MakeDir() // its Run says what is wrong
 	c, err := n.opts.Confine()
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ type sieve struct{ *filter.Filter }
 var _ smtpd.Filter = sieve{}
 
 // Begin implements smtpd.Filter.
-func (s sieve) Begin(by policy.Client) smtpd.Visit { return s.Filter.Begin(by) }
+func (s sieve) Begin(by policy.Client) smtpd.FilterTransaction { return s.Filter.Begin(by) }
 
 // setDigests says when customers hear of their quarantines, and whom they can ask.
 func (n *Node) setDigests(c *config.Config) {

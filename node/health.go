@@ -103,7 +103,7 @@ func (n *Node) ownWarnings() (out []string) {
 		out = append(out, wire.Unrewritten+err.Error())
 	}
 	out = append(out, n.unseen()...)
-	out = append(out, n.smtpd.Certificates()...)
+	out = append(out, n.smtpd.CertWarnings()...)
 	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.CertificateWarnings()...)
 	out = append(out, config.ExposureWarnings(n.applied.Load(), n.Listens())...)

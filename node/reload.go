@@ -61,7 +61,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 		n.log.Error("cannot apply events settings", "error", err)
 	}
 	n.pickup.SetConfig(c.Relay.Pickup)
-	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {
+	if err := n.smtpd.SetRelayConfig(c.Relay.RelayConfig); err != nil {
 		n.log.Error("cannot apply relay settings", "error", err)
 	}
 	n.portal.SetConfig(c.Portal)

@@ -15,10 +15,10 @@ type desk struct {
 	turnedAway func(relay.Client, netip.Addr, error)
 }
 
-var _ smtpd.SignIn = desk{}
+var _ smtpd.Authenticator = desk{}
 
-// Begin implements smtpd.SignIn.
-func (d desk) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.Exchange, error) {
+// Begin implements smtpd.Authenticator.
+func (d desk) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.SASLExchange, error) {
 	x, err := d.Authenticator.Begin(ctx, mechanism, client)
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ type exchange struct {
 	from       netip.Addr
 }
 
-// Next implements smtpd.Exchange.
+// Next implements smtpd.SASLExchange.
 func (x exchange) Next(response []byte) (challenge []byte, done bool, err error) {
 	if challenge, done, err = x.Exchange.Next(response); err != nil {
 		x.turnedAway(x.Client(), x.from, err)

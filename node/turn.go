@@ -29,10 +29,10 @@ func (n *Node) openTurn() *etrn.Service {
 // turning signs in those who come.
 type turning struct{ auth.ATRNAuthenticator }
 
-var _ smtpd.SignIn = turning{}
+var _ smtpd.Authenticator = turning{}
 
-// Begin implements smtpd.SignIn.
-func (t turning) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.Exchange, error) {
+// Begin implements smtpd.Authenticator.
+func (t turning) Begin(ctx context.Context, mechanism string, client netip.Addr) (smtpd.SASLExchange, error) {
 	return t.ATRNAuthenticator.Begin(ctx, mechanism, client)
 }
 

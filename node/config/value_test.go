@@ -7,7 +7,7 @@ func TestBooleansIgnoreCase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !c.Relay.OldTLS || c.Portal.Enabled {
-		t.Errorf("old_tls is %t, portal.enabled is %t", c.Relay.OldTLS, c.Portal.Enabled)
+	if !c.Relay.LegacyTLS || c.Portal.Enabled {
+		t.Errorf("old_tls is %t, portal.enabled is %t", c.Relay.LegacyTLS, c.Portal.Enabled)
 	}
 }

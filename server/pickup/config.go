@@ -13,9 +13,9 @@ import (
 
 // Config are the settings, under the key relay.pickup.
 type Config struct {
-	Dir     string   `key:"dir" path:"drop" default:"" doc:"Pickup directory for mail submitted with the sendmail command. It must be accessible to local users, so keep it outside the data directory. The command uses /var/spool/bsmtpd, or $BSMTPD_RELAY_PICKUP_DIR if set. The directory is created if missing. Empty: local submission is disabled."`
-	Account string   `key:"account" default:"" reload:"yes" doc:"Account whose sending limits and DKIM keys apply to all locally submitted outbound mail. Empty: no account, and relay.pickup.world controls who may send."`
-	World   []string `key:"world" default:"root" reload:"yes" doc:"Local users, by name or UID, who may send outbound mail; * means all users. Any local user may send to customers."`
+	Dir           string   `key:"dir" path:"drop" default:"" doc:"Pickup directory for mail submitted with the sendmail command. It must be accessible to local users, so keep it outside the data directory. The command uses /var/spool/bsmtpd, or $BSMTPD_RELAY_PICKUP_DIR if set. The directory is created if missing. Empty: local submission is disabled."`
+	Account       string   `key:"account" default:"" reload:"yes" doc:"Account whose sending limits and DKIM keys apply to all locally submitted outbound mail. Empty: no account, and relay.pickup.world controls who may send."`
+	OutboundUsers []string `key:"world" default:"root" reload:"yes" doc:"Local users, by name or UID, who may send outbound mail; * means all users. Any local user may send to customers."`
 }
 
 // Check reports every impossible value; each text begins with its key below relay.
@@ -29,7 +29,7 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf("pickup.account: %w", err))
 		}
 	}
-	for _, u := range c.World {
+	for _, u := range c.OutboundUsers {
 		if u == "" || strings.ContainsAny(u, " \t:/") {
 			errs = append(errs, fmt.Errorf("pickup.world: %q is not a valid user; use a name, a UID or *", u))
 		}
@@ -37,7 +37,9 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// sends reports whether a user's programs may send to the world.
-func (c *Config) sends(uid int, user string) bool {
-	return slices.ContainsFunc(c.World, func(w string) bool { return w == "*" || w == user && user != "" || w == strconv.Itoa(uid) })
+// canSendOutbound reports whether a user's programs may send to the world.
+func (c *Config) canSendOutbound(uid int, user string) bool {
+	return slices.ContainsFunc(c.OutboundUsers, func(allowed string) bool {
+		return allowed == "*" || allowed == user && user != "" || allowed == strconv.Itoa(uid)
+	})
 }

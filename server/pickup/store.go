@@ -24,251 +24,251 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Desk is asked about mail to the world that belongs to an account; outbound.Checker is one. Its errors
+// OutboundChecker is asked about mail to the world that belongs to an account; outbound.Checker is one. Its errors
 // are *policy.Rejection, or else faults.
-type Desk interface {
-	CheckSender(ctx context.Context, l relay.Envelope, size int64) error
-	CheckRecipient(ctx context.Context, l relay.Envelope, to mail.Address) error
-	CheckMessage(ctx context.Context, l relay.Envelope, text policy.Message) (relay.OutboundResult, error)
+type OutboundChecker interface {
+	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
+	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
+	CheckMessage(ctx context.Context, env relay.Envelope, data policy.Message) (relay.OutboundResult, error)
 }
 
-// refusal is why a message, or one recipient, is not taken.
-type refusal struct {
-	why   string
-	final bool // it will not be otherwise in ten minutes
+// rejection is why a message, or one recipient, is not taken.
+type rejection struct {
+	reason    string
+	permanent bool // it will not be otherwise in ten minutes
 }
 
-func (r *refusal) Error() string { return r.why }
+func (r *rejection) Error() string { return r.reason }
 
-func never(format string, args ...any) error { return &refusal{fmt.Sprintf(format, args...), true} }
+func rejectf(format string, args ...any) error { return &rejection{fmt.Sprintf(format, args...), true} }
 
-// refused makes a refusal of the desk's; other errors stay.
-func refused(err error) error {
+// toRejection makes a refusal of the desk's; other errors stay.
+func toRejection(err error) error {
 	var r *policy.Rejection
 	if errors.As(err, &r) {
-		return &refusal{r.Reply.String(), r.Permanent()}
+		return &rejection{r.Reply.String(), r.Permanent()}
 	}
 	return err
 }
 
-// parcel is a message on its way from a file into the spool.
-type parcel struct {
+// submission is a message on its way from a file into the spool.
+type submission struct {
 	*Collector
-	set  *Config
-	by   *host.OwnedFile
-	name string
+	cfg   *Config
+	owner *host.OwnedFile
+	name  string
 
-	env     mail.Envelope
-	targets []spool.Target
-	out     []mail.Address // recipients in the world
-	text    []byte
-	rest    []string // recipients who do not get it,
-	never   error    // and why the last of them does not;
-	late    []string // those who may get it later,
-	notNow  error    // and why
+	env       mail.Envelope
+	targets   []spool.Target
+	outbound  []mail.Address // recipients in the world
+	data      []byte
+	rejected  []string // recipients who do not get it,
+	rejectErr error    // and why the last of them does not;
+	deferred  []string // those who may get it later,
+	deferErr  error    // and why
 }
 
 // store gives a message to the spool. For recipients who cannot have it, or not now, it stays behind in
 // files; these are there before the spool has it, for the node may end at any time.
-func (k *Collector) store(ctx context.Context, name string, by *host.OwnedFile, l maildrop.Letter, text []byte) error {
-	p := &parcel{Collector: k, set: k.set.Load(), by: by, name: name}
-	if k.deps.Fresh != nil { // whoever is behind the others does not know all customers
-		if err := k.deps.Fresh(ctx); err != nil {
+func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
+	if c.deps.Barrier != nil { // whoever is behind the others does not know all customers
+		if err := c.deps.Barrier(ctx); err != nil {
 			return err
 		}
 	}
-	if stored, err := k.deps.Relay.IsPickedUp(k.deps.Node, name); stored || err != nil { // then its files are as they were to be
+	if stored, err := c.deps.Relay.IsPickedUp(c.deps.Node, name); stored || err != nil { // then its files are as they were to be
 		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
-	if err := p.address(ctx, &l); err != nil {
+	if err := s.routeRecipients(ctx, &env); err != nil {
 		return err
 	}
-	body, eight := clean(text, func(field []byte) bool {
+	body, eightBit := normalizeMessage(data, func(field []byte) bool {
 		name, _, _ := bytes.Cut(field, []byte(":"))
-		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || k.deps.Forged(field)
+		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || c.deps.IsForgedHeader(field)
 	})
-	p.text = append([]byte(received(k.deps.Hostname, strings.TrimSuffix(name, maildrop.Suffix), by, time.Now())+p.missing(l.Name, body)), body...)
-	p.env.EightBit = eight
-	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: p.env, Targets: p.targets, Size: int64(len(p.text))}}
-	sent, err := p.onBehalf(ctx, &m)
+	s.data = append([]byte(receivedHeader(c.deps.Hostname, strings.TrimSuffix(name, maildrop.Suffix), owner, time.Now())+s.missingHeaders(env.FullName, body)), body...)
+	s.env.EightBit = eightBit
+	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: s.env, Targets: s.targets, Size: int64(len(s.data))}}
+	charge, err := s.checkOutbound(ctx, &m)
 	if err != nil {
-		return refused(err)
+		return toRejection(err)
 	}
-	if err := p.leaveRest(l, text); err != nil {
+	if err := s.writeSplitFiles(env, data); err != nil {
 		return err
 	}
-	got, err := k.enqueue(ctx, name, m, sent, p.text)
+	result, err := c.enqueue(ctx, name, m, charge, s.data)
 	switch {
 	case err != nil:
-		return refused(err)
-	case got.Deferral != nil:
-		return &refusal{got.Deferral.String(), false}
-	case got.ID == 0 && slices.ContainsFunc(got.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
-		return &refusal{"the recipient's account is over quota", false}
-	case got.ID == 0:
-		return never("the recipients' accounts no longer exist")
+		return toRejection(err)
+	case result.Deferral != nil:
+		return &rejection{result.Deferral.String(), false}
+	case result.ID == 0 && slices.ContainsFunc(result.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
+		return &rejection{"the recipient's account is over quota", false}
+	case result.ID == 0:
+		return rejectf("the recipients' accounts no longer exist")
 	}
-	k.gone = nil
-	k.deps.Log.Info("local submission queued", "id", got.ID, "user", by.User, "uid", by.UID, "from", string(p.env.From), "to", l.To, "size", len(p.text), "file", name)
-	p.tellRest(ctx, l, text)
+	c.removed = nil
+	c.deps.Log.Info("local submission queued", "id", result.ID, "user", owner.User, "uid", owner.UID, "from", string(s.env.From), "to", env.To, "size", len(s.data), "file", name)
+	s.reportSplit(ctx, env, data)
 	return nil
 }
 
-// address finds where each recipient's mail goes.
-func (p *parcel) address(ctx context.Context, l *maildrop.Letter) (err error) {
-	if p.env.From, err = p.sender(l); err != nil {
+// routeRecipients finds where each recipient's mail goes.
+func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope) (err error) {
+	if s.env.From, err = s.sender(env); err != nil {
 		return err
 	}
-	for _, text := range l.To {
-		to, queue, err := p.queueOf(ctx, text)
+	for _, addr := range env.To {
+		to, queue, err := s.queueOf(ctx, addr)
 		if err == nil {
-			err = p.byRulebook(ctx, to, queue)
+			err = s.checkRules(ctx, to, queue)
 		}
-		var no *refusal
+		var rej *rejection
 		switch {
-		case errors.As(err, &no) && no.final:
-			p.rest, p.never = append(p.rest, text), err
+		case errors.As(err, &rej) && rej.permanent:
+			s.rejected, s.rejectErr = append(s.rejected, addr), err
 			continue
-		case no != nil:
-			p.late, p.notNow = append(p.late, text), err
+		case rej != nil:
+			s.deferred, s.deferErr = append(s.deferred, addr), err
 			continue
 		case err != nil:
 			return err
 		}
 		r := mail.Recipient{Address: to}
-		if l.Quiet {
+		if env.NotifyNever {
 			r.Notify = mail.NotifyNever
 		}
-		at := slices.IndexFunc(p.targets, func(t spool.Target) bool { return t.Queue == queue })
-		if at < 0 {
-			at = len(p.targets)
-			p.targets = append(p.targets, spool.Target{Queue: queue})
+		i := slices.IndexFunc(s.targets, func(t spool.Target) bool { return t.Queue == queue })
+		if i < 0 {
+			i = len(s.targets)
+			s.targets = append(s.targets, spool.Target{Queue: queue})
 		}
-		if slices.ContainsFunc(p.targets[at].To, func(o mail.Recipient) bool { return o.Address == to }) {
+		if slices.ContainsFunc(s.targets[i].To, func(o mail.Recipient) bool { return o.Address == to }) {
 			continue
 		}
-		p.targets[at].To = append(p.targets[at].To, r)
-		p.env.UTF8 = p.env.UTF8 || to.NeedsUTF8()
+		s.targets[i].To = append(s.targets[i].To, r)
+		s.env.UTF8 = s.env.UTF8 || to.NeedsUTF8()
 		if queue.IsOutbound() {
-			p.out = append(p.out, to)
+			s.outbound = append(s.outbound, to)
 		}
 	}
-	p.env.UTF8 = p.env.UTF8 || p.env.From.NeedsUTF8()
-	if len(p.targets) == 0 {
-		return cmp.Or(p.notNow, p.never)
+	s.env.UTF8 = s.env.UTF8 || s.env.From.NeedsUTF8()
+	if len(s.targets) == 0 {
+		return cmp.Or(s.deferErr, s.rejectErr)
 	}
 	return nil
 }
 
-// byRulebook asks the operators' rules. What leaves for the world is the account's.
-func (p *parcel) byRulebook(ctx context.Context, to mail.Address, queue spool.QueueName) error {
-	if p.deps.Rulebook == nil {
+// checkRules asks the operators' rules. What leaves for the world is the account's.
+func (s *submission) checkRules(ctx context.Context, to mail.Address, queue spool.QueueName) error {
+	if s.deps.CheckRules == nil {
 		return nil
 	}
-	l := rulebook.Mail{From: p.env.From, To: to, Queue: queue, Helo: "localhost"}
+	m := rulebook.Mail{From: s.env.From, To: to, Queue: queue, Helo: "localhost"}
 	if queue.IsOutbound() {
-		l.FromAccount = mail.Login(p.set.Account)
+		m.FromAccount = mail.Login(s.cfg.Account)
 	}
-	return refused(p.deps.Rulebook(ctx, l))
+	return toRejection(s.deps.CheckRules(ctx, m))
 }
 
-// parse reads an address; one without a domain is of this machine.
-func (p *parcel) parse(text string) (mail.Address, error) {
-	if !strings.Contains(text, "@") {
-		text += "@" + p.deps.Hostname
+// parseAddress reads an address; one without a domain is of this machine.
+func (s *submission) parseAddress(addr string) (mail.Address, error) {
+	if !strings.Contains(addr, "@") {
+		addr += "@" + s.deps.Hostname
 	}
-	return mail.ParseAddress(text)
+	return mail.ParseAddress(addr)
 }
 
 // queueOf says where a recipient's mail waits. Mail for users of this machine, such as cron's for
 // root, is the postmaster's.
-func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.QueueName, error) {
-	to, err := p.parse(text)
+func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, spool.QueueName, error) {
+	to, err := s.parseAddress(addr)
 	if err != nil {
-		return "", "", never("%v", err)
+		return "", "", rejectf("%v", err)
 	}
-	d, err := p.deps.Directory.Lookup(to)
-	own := false
-	if err == nil && d.Kind != directory.Customer && d.Kind != directory.Mailbox && strings.EqualFold(string(to.Domain()), p.deps.Hostname) {
-		master := p.deps.Postmaster()
-		if master == "" {
-			home, err := p.deps.Home(ctx)
+	d, err := s.deps.Directory.Lookup(to)
+	isLocal := false
+	if err == nil && d.Kind != directory.Customer && d.Kind != directory.Mailbox && strings.EqualFold(string(to.Domain()), s.deps.Hostname) {
+		postmaster := s.deps.Postmaster()
+		if postmaster == "" {
+			account, err := s.deps.PostmasterAccount(ctx)
 			if err != nil {
 				return "", "", err
 			}
-			return to, spool.MailboxQueue(home.Login), nil
+			return to, spool.MailboxQueue(account.Login), nil
 		}
-		own, to = true, master
-		d, err = p.deps.Directory.Lookup(to)
+		isLocal, to = true, postmaster
+		d, err = s.deps.Directory.Lookup(to)
 	}
 	switch {
 	case err != nil:
 		return "", "", err
 	case d.Kind == directory.Customer || d.Kind == directory.Mailbox:
 		if d.Account.Inactive != "" {
-			return "", "", never("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
+			return "", "", rejectf("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
 		}
 		return to, spool.InboundQueue(d.Account.Login, d.InMailbox()), nil
 	case d.Kind == directory.NoSuchMailbox:
-		return "", "", never("%s: no such mailbox", to)
+		return "", "", rejectf("%s: no such mailbox", to)
 	case strings.HasPrefix(string(to.Domain()), "["):
-		return "", "", never("%s: address literals are not allowed in outbound mail; use a domain name", to)
-	case !own && p.set.Account == "" && !p.set.sends(p.by.UID, p.by.User):
-		return "", "", never("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, p.by.User, p.by.UID)
+		return "", "", rejectf("%s: address literals are not allowed in outbound mail; use a domain name", to)
+	case !isLocal && s.cfg.Account == "" && !s.cfg.canSendOutbound(s.owner.UID, s.owner.User):
+		return "", "", rejectf("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, s.owner.User, s.owner.UID)
 	}
 	return to, spool.OutboundQueue(to.Domain()), nil
 }
 
-// onBehalf lets the desk look at what leaves for the world in the name of an account; nil: none does.
-func (p *parcel) onBehalf(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Submission, error) {
-	if p.set.Account == "" || len(p.out) == 0 {
+// checkOutbound lets the desk look at what leaves for the world in the name of an account; nil: none does.
+func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Submission, error) {
+	if s.cfg.Account == "" || len(s.outbound) == 0 {
 		return nil, nil
 	}
-	l := relay.Envelope{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname, Local: true}
-	if err := p.deps.Desk.CheckSender(ctx, l, int64(len(p.text))); err != nil {
+	env := relay.Envelope{Client: relay.Client{Login: mail.Login(s.cfg.Account)}, From: s.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: s.deps.Hostname, Local: true}
+	if err := s.deps.Outbound.CheckSender(ctx, env, int64(len(s.data))); err != nil {
 		return nil, err
 	}
-	for _, to := range p.out {
-		err := refused(p.deps.Desk.CheckRecipient(ctx, l, to))
-		var no *refusal
+	for _, to := range s.outbound {
+		err := toRejection(s.deps.Outbound.CheckRecipient(ctx, env, to))
+		var rej *rejection
 		switch {
-		case errors.As(err, &no):
-			p.without(to, no)
+		case errors.As(err, &rej):
+			s.dropRecipient(to, rej)
 		case err != nil:
 			return nil, err
 		default:
-			l.To = append(l.To, to)
+			env.To = append(env.To, to)
 		}
 	}
-	if m.Enqueue.Targets = p.targets; len(p.targets) == 0 {
-		return nil, cmp.Or(p.notNow, p.never) // while somebody may have it, it is not refused
+	if m.Enqueue.Targets = s.targets; len(s.targets) == 0 {
+		return nil, cmp.Or(s.deferErr, s.rejectErr) // while somebody may have it, it is not refused
 	}
-	if len(l.To) == 0 {
+	if len(env.To) == 0 {
 		return nil, nil
 	}
-	leaving, err := p.deps.Desk.CheckMessage(ctx, l, policy.Message{Open: func() io.Reader { return bytes.NewReader(p.text) }, Size: int64(len(p.text)), OwnHeaders: 1})
+	result, err := s.deps.Outbound.CheckMessage(ctx, env, policy.Message{Open: func() io.Reader { return bytes.NewReader(s.data) }, Size: int64(len(s.data)), OwnHeaders: 1})
 	if err != nil {
 		return nil, err
 	}
 	m.Copies = make([]spool.Copy, len(m.Enqueue.Targets))
 	for i, t := range m.Enqueue.Targets {
 		if t.Queue.IsOutbound() {
-			m.Copies[i] = spool.Copy{PrependHeaders: leaving.PrependHeaders, Sender: &spool.Sender{Login: l.Client.Login}}
+			m.Copies[i] = spool.Copy{PrependHeaders: result.PrependHeaders, Sender: &spool.Sender{Login: env.Client.Login}}
 		}
 	}
-	return &leaving.Submission, nil
+	return &result.Submission, nil
 }
 
 // enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
-func (k *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, sent *relay.Submission, body []byte) (spool.EnqueueResult, error) {
+func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, charge *relay.Submission, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:       a,
 		History:    history.Arrival{Helo: "localhost"},
-		Submission: sent,
-		Pickup:     &relay.Pickup{Name: file, Removed: k.gone},
+		Submission: charge,
+		Pickup:     &relay.Pickup{Name: file, Removed: c.removed},
 	}
-	if sent != nil {
-		m.History.Submitter = sent.Client.Login
+	if charge != nil {
+		m.History.Submitter = charge.Client.Login
 	}
-	return k.deps.Queue.StoreMessage(ctx, m, bytes.NewReader(body))
+	return c.deps.Queue.StoreMessage(ctx, m, bytes.NewReader(body))
 }

@@ -21,127 +21,127 @@ import (
 )
 
 const (
-	queue = spool.QueueName("account/jansen")
-	box   = spool.QueueName("mailbox/jansen")
+	accountQueue = spool.QueueName("account/jansen")
+	mailboxQueue = spool.QueueName("mailbox/jansen")
 )
 
-// office is a node that speaks POP3, in a made-up network in which time takes none.
-type office struct {
+// testServer is a node that speaks POP3, in a made-up network in which time takes none.
+type testServer struct {
 	*mailboxtest.Office
 	t    *testing.T
 	stop func()
 }
 
-func story(t *testing.T, with mailboxtest.Options, tell func(o *office)) {
+func withServer(t *testing.T, opts mailboxtest.Options, test func(s *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		with.Net = simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))
-		o := &office{Office: mailboxtest.New(t, with), t: t}
-		o.stop = o.Serve(o.Desk.POP3(), pop3.Protocol{})
-		tell(o)
+		opts.Net = simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))
+		s := &testServer{Office: mailboxtest.New(t, opts), t: t}
+		s.stop = s.Serve(s.Desk.POP3(), pop3.Protocol{})
+		test(s)
 	})
 }
 
-func letter(subject string) string { return "Subject: " + subject + "\r\n\r\ntext\r\n" }
+func message(subject string) string { return "Subject: " + subject + "\r\n\r\ntext\r\n" }
 
-// holds are the recipients of each message in a queue.
-func (o *office) holds(q spool.QueueName) string {
+// queuedRecipients are the recipients of each message in a queue.
+func (s *testServer) queuedRecipients(q spool.QueueName) string {
 	var all []string
 	var err error
-	for m := range o.Node.Spool().Messages(q, 0, &err) {
+	for m := range s.Node.Spool().Messages(q, 0, &err) {
 		all = append(all, fmt.Sprint(m.VisibleRecipients()))
 	}
 	if err != nil {
-		o.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return strings.Join(all, "")
 }
 
-func (o *office) wantHolds(q spool.QueueName, want string) {
-	o.t.Helper()
-	if got := o.holds(q); got != want {
-		o.t.Errorf("%s holds %q, want %q", q, got, want)
+func (s *testServer) wantQueued(q spool.QueueName, want string) {
+	s.t.Helper()
+	if got := s.queuedRecipients(q); got != want {
+		s.t.Errorf("%s holds %q, want %q", q, got, want)
 	}
 }
 
-// push is the beginning of one.
-func (o *office) push() spool.ClaimResult {
-	o.t.Helper()
-	res, err := o.Node.Claim(context.Background(), spool.Claim{Queue: queue, Node: "node1", TTL: 10 * time.Minute, Cause: spool.CauseNew})
+// startPush is the beginning of one.
+func (s *testServer) startPush() spool.ClaimResult {
+	s.t.Helper()
+	res, err := s.Node.Claim(context.Background(), spool.Claim{Queue: accountQueue, Node: "node1", TTL: 10 * time.Minute, Cause: spool.CauseNew})
 	if err != nil {
-		o.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return res
 }
 
-// finish is its end, with what it has handed over to one recipient.
-func (o *office) finish(push spool.ClaimResult, to mail.Address, sent ...mail.ID) {
-	f := spool.Finish{Queue: queue, Session: push.Session, Outcome: spool.OutcomeDone, Began: o.Node.Now()}
+// finishPush is its end, with what it has handed over to one recipient.
+func (s *testServer) finishPush(push spool.ClaimResult, to mail.Address, sent ...mail.ID) {
+	f := spool.Finish{Queue: accountQueue, Session: push.Session, Outcome: spool.OutcomeDone, Began: s.Node.Now()}
 	for _, id := range sent {
 		f.Results = append(f.Results, spool.Result{ID: id, To: []spool.RecipientResult{{Address: to, Status: spool.Sent}}})
 	}
-	if _, err := o.Node.Finish(context.Background(), f); err != nil {
-		o.t.Error(err)
+	if _, err := s.Node.Finish(context.Background(), f); err != nil {
+		s.t.Error(err)
 	}
 }
 
 type client struct {
 	net.Conn
-	r *bufio.Reader
-	o *office
+	r      *bufio.Reader
+	server *testServer
 }
 
-func (o *office) call() *client {
-	o.t.Helper()
-	c := &client{Conn: o.Dial(o.Desk.POP3(), false), o: o}
+func (s *testServer) connect() *client {
+	s.t.Helper()
+	c := &client{Conn: s.Dial(s.Desk.POP3(), false), server: s}
 	c.r = bufio.NewReader(c.Conn)
-	c.hear("+OK")
+	c.expect("+OK")
 	return c
 }
 
-// enter logs jansen in.
-func (o *office) enter() *client {
-	o.t.Helper()
-	c := o.call()
-	c.say("USER jansen", "+OK")
-	c.say("PASS "+mailboxtest.Password, "+OK")
+// login logs jansen in.
+func (s *testServer) login() *client {
+	s.t.Helper()
+	c := s.connect()
+	c.cmd("USER jansen", "+OK")
+	c.cmd("PASS "+mailboxtest.Password, "+OK")
 	return c
 }
 
-func (c *client) secure() {
-	c.Conn = tls.Client(c.Conn, c.o.TLS)
+func (c *client) startTLS() {
+	c.Conn = tls.Client(c.Conn, c.server.TLS)
 	c.r = bufio.NewReader(c.Conn)
 }
 
-func (c *client) hear(want string) string {
-	c.o.t.Helper()
+func (c *client) expect(want string) string {
+	c.server.t.Helper()
 	line, err := c.r.ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, want) || !strings.HasSuffix(line, "\r\n") {
-		c.o.t.Fatalf("heard %q, %v; want %q", line, err, want)
+		c.server.t.Fatalf("heard %q, %v; want %q", line, err, want)
 	}
 	return strings.TrimSuffix(line, "\r\n")
 }
 
-func (c *client) say(line, want string) string {
-	c.o.t.Helper()
+func (c *client) cmd(line, want string) string {
+	c.server.t.Helper()
 	io.WriteString(c, line+"\r\n")
-	return c.hear(want)
+	return c.expect(want)
 }
 
-// many is an answer of many lines, as it was before its dots were doubled.
-func (c *client) many(command string) string {
-	c.o.t.Helper()
-	c.say(command, "+OK")
+// cmdMultiline is an answer of many lines, as it was before its dots were doubled.
+func (c *client) cmdMultiline(command string) string {
+	c.server.t.Helper()
+	c.cmd(command, "+OK")
 	var all strings.Builder
-	for line := c.hear(""); line != "."; line = c.hear("") {
+	for line := c.expect(""); line != "."; line = c.expect("") {
 		all.WriteString(strings.TrimPrefix(line, ".") + "\r\n")
 	}
 	return all.String()
 }
 
-// ended waits for the end of the connection, with nothing before it.
-func (c *client) ended() {
-	c.o.t.Helper()
+// expectClosed waits for the end of the connection, with nothing before it.
+func (c *client) expectClosed() {
+	c.server.t.Helper()
 	if rest, _ := io.ReadAll(c.r); len(rest) > 0 {
-		c.o.t.Errorf("heard %q before the end", rest)
+		c.server.t.Errorf("heard %q before the end", rest)
 	}
 }

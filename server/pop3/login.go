@@ -7,93 +7,93 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// beforeLogin is the AUTHORIZATION state.
-func (s *session) beforeLogin(verb, arg string) error {
+// handleAuthorization is the AUTHORIZATION state.
+func (s *session) handleAuthorization(verb, arg string) error {
 	user := s.user
 	s.user = ""
 	switch verb {
 	case "QUIT":
-		s.ok("goodbye")
-		return errOver
+		s.replyOK("goodbye")
+		return errSessionEnded
 	case "STLS":
 		return s.startTLS()
 	case "USER", "PASS", "AUTH":
 	case "APOP":
-		return s.mistake("APOP is not supported; log in with a password over TLS")
+		return s.badCommand("APOP is not supported; log in with a password over TLS")
 	case "STAT", "LIST", "UIDL", "RETR", "TOP", "DELE", "RSET", "NOOP":
-		return s.mistake("log in first")
+		return s.badCommand("log in first")
 	default:
-		return s.mistake("unknown command")
+		return s.badCommand("unknown command")
 	}
 	switch {
-	case !s.private() && s.conn.TLS == nil:
-		return s.mistake("login from your address requires TLS, but this server has no certificate; contact your provider")
-	case !s.private():
-		return s.mistake("login requires encryption; enable STARTTLS or SSL/TLS in your mail client")
+	case !s.canAuthenticate() && s.conn.TLS == nil:
+		return s.badCommand("login from your address requires TLS, but this server has no certificate; contact your provider")
+	case !s.canAuthenticate():
+		return s.badCommand("login requires encryption; enable STARTTLS or SSL/TLS in your mail client")
 	case verb == "AUTH":
 		return s.authenticate(strings.Fields(arg))
 	case verb == "USER" && strings.TrimSpace(arg) != "":
 		s.user = arg
-		return s.ok("send password")
+		return s.replyOK("send password")
 	case verb == "USER" || user == "":
-		return s.mistake("send USER with your username first")
+		return s.badCommand("send USER with your username first")
 	}
-	return s.loggedIn(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
+	return s.finishLogin(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
 }
 
-// private reports whether a password may come.
-func (s *session) private() bool { return s.secure || s.conn.AllowsPlaintext() }
+// canAuthenticate reports whether a password may come.
+func (s *session) canAuthenticate() bool { return s.secure || s.conn.AllowsPlaintext() }
 
 func (s *session) startTLS() error {
 	switch {
 	case s.conn.TLS == nil:
-		return s.mistake("TLS not available: this server has no certificate")
+		return s.badCommand("TLS not available: this server has no certificate")
 	case s.secure:
-		return s.mistake("TLS already active")
+		return s.badCommand("TLS already active")
 	}
-	s.ok("begin TLS")
+	s.replyOK("begin TLS")
 	if err := s.w.Flush(); err != nil {
 		return err
 	}
 	s.r.Discard(s.r.Buffered()) // anybody on the line may have put it behind the command
-	return s.shakeHands()
+	return s.handshake()
 }
 
 func (s *session) authenticate(args []string) error {
 	if len(args) == 0 { // before RFC 5034, and Outlook still asks so
-		s.ok("mechanism list follows")
+		s.replyOK("mechanism list follows")
 		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
-		return s.end()
+		return s.endMultiline()
 	}
 	if !s.conn.SupportsMechanism(args[0]) {
-		return s.mistake("unsupported authentication mechanism")
+		return s.badCommand("unsupported authentication mechanism")
 	}
-	var gone error
-	v, err := s.conn.Authenticate(s.ctx, args[0], args[1:], func(challenge string) (line string, _ error) {
+	var readErr error
+	sess, err := s.conn.Authenticate(s.ctx, args[0], args[1:], func(challenge string) (line string, _ error) {
 		s.w.WriteString("+ " + challenge + "\r\n")
-		line, gone = s.line()
-		return line, gone
+		line, readErr = s.readLine()
+		return line, readErr
 	})
 	switch {
-	case gone != nil:
-		return gone
+	case readErr != nil:
+		return readErr
 	case err == mailbox.ErrAuthCanceled:
-		return s.mistake("%v", err)
+		return s.badCommand("%v", err)
 	}
-	return s.loggedIn(v, err)
+	return s.finishLogin(sess, err)
 }
 
-// loggedIn answers a login.
-func (s *session) loggedIn(v *mailbox.Session, err error) error {
+// finishLogin answers a login.
+func (s *session) finishLogin(sess *mailbox.Session, err error) error {
 	if err == nil {
-		err = s.borrow(v)
+		err = s.acquireLease(sess)
 	}
 	if err == nil {
-		return s.ok("%d messages (%d octets)", s.count, s.bytes)
+		return s.replyOK("%d messages (%d octets)", s.count, s.bytes)
 	}
-	if s.logins++; s.logins < maxLogins {
-		return s.failed(err)
+	if s.loginFailures++; s.loginFailures < maxLoginFailures {
+		return s.replyFailure(err)
 	}
-	s.failed(err)
+	s.replyFailure(err)
 	return errors.New("too many failed logins")
 }

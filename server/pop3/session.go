@@ -2,7 +2,7 @@
 // AUTH of RFC 5034 and the codes of RFC 3206).
 //
 // A session reads commands (session.go), lets a customer in (login.go), and then has a mailbox.Lease
-// (mail.go). Nothing leaves before QUIT.
+// (maildrop.go). Nothing leaves before QUIT.
 package pop3
 
 import (
@@ -21,15 +21,15 @@ import (
 
 // Bounds of a session.
 const (
-	maxLine     = 4 << 10          // of a command; RFC 2449 asks for 255, and SASL for more
-	loginWithin = time.Minute      // from the connection on
-	idleLimit   = 10 * time.Minute // the least that RFC 1939 section 3 allows
-	writeLimit  = 10 * time.Minute // for one piece of an answer: a modem takes ten seconds
-	maxMistakes = 20               // commands in a row that make no sense
-	maxLogins   = 3                // that fail
+	maxLineBytes     = 4 << 10          // of a command; RFC 2449 asks for 255, and SASL for more
+	loginTimeout     = time.Minute      // from the connection on
+	idleTimeout      = 10 * time.Minute // the least that RFC 1939 section 3 allows
+	writeTimeout     = 10 * time.Minute // for one piece of an answer: a modem takes ten seconds
+	maxBadCommands   = 20               // commands in a row that make no sense
+	maxLoginFailures = 3                // that fail
 
-	// holdLimit ends a session that keeps mail from being pushed, and does nothing with it.
-	holdLimit = 30 * time.Minute
+	// progressTimeout ends a session that keeps mail from being pushed, and does nothing with it.
+	progressTimeout = 30 * time.Minute
 )
 
 // Protocol is POP3, for a mailbox.Listener.
@@ -44,79 +44,79 @@ func (Protocol) BusyResponse() string {
 
 // session is one connection. It belongs to one goroutine.
 type session struct {
-	ctx    context.Context
-	conn   *mailbox.Conn
-	wire   net.Conn // conn, or TLS over it
-	r      *bufio.Reader
-	w      *mailbox.PooledWriter
-	secure bool
-	until  time.Time // it ends then, however busy it is
+	ctx      context.Context
+	conn     *mailbox.Conn
+	netConn  net.Conn // conn, or TLS over it
+	r        *bufio.Reader
+	w        *mailbox.PooledWriter
+	secure   bool
+	deadline time.Time // it ends then, however busy it is
 
-	user     string // of USER
-	logins   int
-	mistakes int
+	user          string // of USER
+	loginFailures int
+	badCommands   int
 
-	drop // once he has logged in
+	maildrop // once he has logged in
 }
 
-// errOver ends a session that has said all.
-var errOver = errors.New("session ended")
+// errSessionEnded ends a session that has said all.
+var errSessionEnded = errors.New("session ended")
 
 // Serve implements mailbox.Protocol.
 func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
-	s := &session{ctx: ctx, conn: c, wire: c, until: time.Now().Add(loginWithin)}
-	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), c.Service().Buffers().NewWriter(writer{s})
-	if c.ImplicitTLS && s.shakeHands() != nil {
+	s := &session{ctx: ctx, conn: c, netConn: c, deadline: time.Now().Add(loginTimeout)}
+	s.r, s.w = bufio.NewReaderSize(flushingReader{s}, maxLineBytes), c.Service().Buffers().NewWriter(deadlineWriter{s})
+	if c.ImplicitTLS && s.handshake() != nil {
 		return
 	}
-	err := s.ok("%s POP3 ready", c.Service().Hostname())
-	defer func() { s.leave(err) }()
+	err := s.replyOK("%s POP3 ready", c.Service().Hostname())
+	defer func() { s.finish(err) }()
 	for err == nil {
 		var line string
-		if line, err = s.line(); err == nil {
-			err = s.command(line)
+		if line, err = s.readLine(); err == nil {
+			err = s.handleCommand(line)
 		}
 	}
 	if s.w.Flush() == nil && s.secure {
-		s.wire.Close() // OpenSSL takes an end without TLS's own for an attack
+		s.netConn.Close() // OpenSSL takes an end without TLS's own for an attack
 	}
 }
 
-// reader sends what was answered before it waits: commands may come many at a time (RFC 2449 section 6.6).
-type reader struct{ *session }
+// flushingReader sends what was answered before it waits: commands may come many at a time (RFC 2449 section 6.6).
+type flushingReader struct{ *session }
 
-func (r reader) Read(p []byte) (int, error) {
+func (r flushingReader) Read(p []byte) (int, error) {
 	if err := r.w.Flush(); err != nil {
 		return 0, err
 	}
-	deadline := time.Now().Add(idleLimit)
-	if r.until.Before(deadline) {
-		deadline = r.until
+	deadline := time.Now().Add(idleTimeout)
+	if r.deadline.Before(deadline) {
+		deadline = r.deadline
 	}
-	r.wire.SetReadDeadline(deadline)
+	r.netConn.SetReadDeadline(deadline)
 	if err := r.ctx.Err(); err != nil { // it may have ended before that
 		return 0, err
 	}
-	return r.wire.Read(p)
+	return r.netConn.Read(p)
 }
 
-// writer waits for a slow line as long as that takes something.
-type writer struct{ *session }
+// deadlineWriter waits for a slow line as long as that takes something.
+type deadlineWriter struct{ *session }
 
-func (w writer) Write(p []byte) (int, error) {
-	w.wire.SetWriteDeadline(time.Now().Add(writeLimit))
-	n, err := w.wire.Write(p)
-	if w.loan != nil && n > 0 {
-		w.loan.Touch()
+func (w deadlineWriter) Write(p []byte) (int, error) {
+	w.netConn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	n, err := w.netConn.Write(p)
+	if w.lease != nil && n > 0 {
+		w.lease.Touch()
 	}
 	return n, err
 }
 
-// line reads one, without its end. One that the connection's end has cut off is none.
-func (s *session) line() (string, error) {
+// readLine reads one, without its end. One that the connection's end has cut off is none.
+func (s *session) readLine() (string, error) {
 	line, err := s.r.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
-		s.no("", "line exceeds %d bytes", maxLine)
+		s.replyErr("", "line exceeds %d bytes", maxLineBytes)
 	}
 	if err != nil {
 		return "", err
@@ -124,80 +124,80 @@ func (s *session) line() (string, error) {
 	return strings.TrimSuffix(string(line[:len(line)-1]), "\r"), nil
 }
 
-// command does one. An error ends the session.
-func (s *session) command(line string) error {
+// handleCommand does one. An error ends the session.
+func (s *session) handleCommand(line string) error {
 	verb, arg, _ := strings.Cut(line, " ")
 	switch verb = strings.ToUpper(verb); {
 	case verb == "CAPA":
 		return s.capabilities()
-	case s.loan == nil:
-		return s.beforeLogin(verb, arg)
+	case s.lease == nil:
+		return s.handleAuthorization(verb, arg)
 	}
-	s.loan.Touch()
-	return s.afterLogin(verb, strings.Fields(arg))
+	s.lease.Touch()
+	return s.handleTransaction(verb, strings.Fields(arg))
 }
 
 func (s *session) capabilities() error {
-	s.ok("capability list follows")
+	s.replyOK("capability list follows")
 	s.w.WriteString("TOP\r\nUIDL\r\nPIPELINING\r\nRESP-CODES\r\nAUTH-RESP-CODE\r\nEXPIRE NEVER\r\n")
-	if s.private() {
+	if s.canAuthenticate() {
 		fmt.Fprintf(s.w, "USER\r\nSASL %s\r\n", strings.Join(s.conn.Mechanisms(), " "))
 	}
-	if s.conn.TLS != nil && !s.secure && s.loan == nil {
+	if s.conn.TLS != nil && !s.secure && s.lease == nil {
 		s.w.WriteString("STLS\r\n")
 	}
-	return s.end()
+	return s.endMultiline()
 }
 
-func (s *session) shakeHands() error {
-	t, err := s.conn.StartTLS(s.ctx, s.until)
+func (s *session) handshake() error {
+	t, err := s.conn.StartTLS(s.ctx, s.deadline)
 	if err != nil {
 		return err
 	}
-	s.wire, s.secure = t, true
+	s.netConn, s.secure = t, true
 	return nil
 }
 
-func (s *session) ok(format string, args ...any) error {
-	s.mistakes = 0
+func (s *session) replyOK(format string, args ...any) error {
+	s.badCommands = 0
 	_, err := fmt.Fprintf(s.w, "+OK "+format+"\r\n", args...)
 	return err
 }
 
-// end ends an answer of many lines.
-func (s *session) end() error {
+// endMultiline ends an answer of many lines.
+func (s *session) endMultiline() error {
 	_, err := s.w.WriteString(".\r\n")
 	return err
 }
 
-// no refuses, with a code of RFC 2449 section 8 or without.
-func (s *session) no(code, format string, args ...any) error {
+// replyErr refuses, with a code of RFC 2449 section 8 or without.
+func (s *session) replyErr(code, format string, args ...any) error {
 	if code != "" {
 		code = "[" + code + "] "
 	}
-	words := strings.Map(func(r rune) rune {
+	msg := strings.Map(func(r rune) rune {
 		if r > unicode.MaxASCII || unicode.IsControl(r) {
 			return '?'
 		}
 		return r
 	}, fmt.Sprintf(format, args...))
-	_, err := fmt.Fprintf(s.w, "-ERR %s%.400s\r\n", code, words)
+	_, err := fmt.Fprintf(s.w, "-ERR %s%.400s\r\n", code, msg)
 	return err
 }
 
-// mistake refuses what makes no sense, and ends a session that has nothing else.
-func (s *session) mistake(format string, args ...any) error {
-	if s.mistakes++; s.mistakes >= maxMistakes {
-		s.no("", "too many invalid POP3 commands")
+// badCommand refuses what makes no sense, and ends a session that has nothing else.
+func (s *session) badCommand(format string, args ...any) error {
+	if s.badCommands++; s.badCommands >= maxBadCommands {
+		s.replyErr("", "too many invalid POP3 commands")
 		return errors.New("too many invalid commands")
 	}
-	return s.no("", format, args...)
+	return s.replyErr("", format, args...)
 }
 
-// failed refuses for an error. Programs ask their user for another password at AUTH alone.
-func (s *session) failed(err error) error {
-	words, ours := mailbox.ClientText(err)
-	if ours {
+// replyFailure refuses for an error. Programs ask their user for another password at AUTH alone.
+func (s *session) replyFailure(err error) error {
+	msg, internal := mailbox.ClientText(err)
+	if internal {
 		s.conn.Log.Warn("POP3 command failed", "account", s.account(), "error", err)
 	}
 	code := "SYS/TEMP"
@@ -211,5 +211,5 @@ func (s *session) failed(err error) error {
 	case mail.Invalid, mail.NotFound:
 		code = ""
 	}
-	return s.no(code, "%s", words)
+	return s.replyErr(code, "%s", msg)
 }

@@ -28,36 +28,36 @@ func parseSender(path string, utf8 bool, hostname string) (mail.Address, error) 
 func parseAddress(s string, utf8 bool) (mail.Address, error) {
 	if !isASCII(s) {
 		if !utf8 {
-			return "", refuse(reasonSyntax, 553, mail.Status{5, 6, 7}, "this address requires SMTPUTF8 (RFC 6531)")
+			return "", reject(reasonSyntax, 553, mail.Status{5, 6, 7}, "this address requires SMTPUTF8 (RFC 6531)")
 		}
 		i := strings.LastIndexByte(s, '@')
 		if domain := s[i+1:]; i >= 0 && !isASCII(domain) {
 			a, err := idna.Lookup.ToASCII(domain)
 			if err != nil {
-				return "", syntax(501, 2, "invalid international domain name")
+				return "", syntaxError(501, 2, "invalid international domain name")
 			}
 			s = s[:i+1] + a
 		}
 	}
 	if i := strings.LastIndexByte(s, '@'); i < 0 || i == len(s)-1 {
-		return "", syntax(501, 2, fmt.Sprintf("address %q: the domain is missing; use the form name@example.net", s))
+		return "", syntaxError(501, 2, fmt.Sprintf("address %q: the domain is missing; use the form name@example.net", s))
 	}
 	a, err := mail.ParseAddress(s)
 	if err != nil {
-		return "", syntax(501, 2, err.Error())
+		return "", syntaxError(501, 2, err.Error())
 	}
-	if d := a.Domain(); d != "" && d[0] == '[' && !isLiteral(string(d[1:len(d)-1])) {
-		return "", syntax(501, 2, fmt.Sprintf("address %q: %s is not a valid address literal; use the form [192.0.2.1] or [IPv6:2001:db8::1]", s, d))
+	if d := a.Domain(); d != "" && d[0] == '[' && !isAddressLiteral(string(d[1:len(d)-1])) {
+		return "", syntaxError(501, 2, fmt.Sprintf("address %q: %s is not a valid address literal; use the form [192.0.2.1] or [IPv6:2001:db8::1]", s, d))
 	}
 	return a, nil
 }
 
-// isLiteral reports what may stand in the brackets of an address literal (RFC 5321 section 4.1.3).
+// isAddressLiteral reports what may stand in the brackets of an address literal (RFC 5321 section 4.1.3).
 // Other kinds than these two need a standard, and there is none.
-func isLiteral(s string) bool {
-	six, tagged := strings.CutPrefix(s, "ipv6:")
+func isAddressLiteral(s string) bool {
+	ipv6, tagged := strings.CutPrefix(s, "ipv6:")
 	if tagged || strings.Contains(s, ":") { // scanners and the like leave the tag out
-		ip, err := netip.ParseAddr(six)
+		ip, err := netip.ParseAddr(ipv6)
 		return err == nil && ip.Is6() && ip.Zone() == ""
 	}
 	parts := strings.Split(s, ".")

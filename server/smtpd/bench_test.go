@@ -23,8 +23,8 @@ import (
 // Sessions that send messages to a queue that only reads them.
 func BenchmarkSessions(b *testing.B) {
 	const n = 64
-	b.Run("4KiB", func(b *testing.B) { sendAll(b, benchServer(b), n, lines(4096)) })
-	b.Run("1MiB", func(b *testing.B) { sendAll(b, benchServer(b), 4, lines(1<<20)) })
+	b.Run("4KiB", func(b *testing.B) { sendAll(b, benchServer(b), n, bodyOfAbout(4096)) })
+	b.Run("1MiB", func(b *testing.B) { sendAll(b, benchServer(b), 4, bodyOfAbout(1<<20)) })
 }
 
 type nullQueue struct{ n atomic.Uint64 }
@@ -45,7 +45,7 @@ func (q *nullQueue) Usage(mail.Login) (quota.Usage, error) { return quota.Usage{
 
 func benchServer(b *testing.B) string {
 	q := &nullQueue{}
-	cfg := defaults(b)
+	cfg := defaultConfig(b)
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	s, err := New(cfg, Deps{Host: host.System(), TempDir: b.TempDir(), Queue: q, Directory: q, Usage: q,
 		DirectoryVersion: func() uint64 { return 1 },
@@ -67,8 +67,8 @@ func benchServer(b *testing.B) string {
 }
 
 func sendAll(b *testing.B, addr string, sessions int, body string) {
-	var left atomic.Int64
-	left.Store(int64(b.N))
+	var remaining atomic.Int64
+	remaining.Store(int64(b.N))
 	b.SetBytes(int64(len(body)))
 	b.ResetTimer()
 	var wg sync.WaitGroup
@@ -81,7 +81,7 @@ func sendAll(b *testing.B, addr string, sessions int, body string) {
 			}
 			defer c.Close()
 			r := bufio.NewReader(c)
-			say := func(s string) {
+			cmd := func(s string) {
 				if s != "" {
 					io.WriteString(c, s)
 				}
@@ -96,16 +96,16 @@ func sendAll(b *testing.B, addr string, sessions int, body string) {
 					}
 				}
 			}
-			say("")
-			say("EHLO client.example\r\n")
-			text := body + ".\r\n"
-			for left.Add(-1) >= 0 && !b.Failed() {
-				say("MAIL FROM:<sender@world.example>\r\n")
-				say("RCPT TO:<a@customer.example>\r\n")
-				say("DATA\r\n")
-				say(text)
+			cmd("")
+			cmd("EHLO client.example\r\n")
+			data := body + ".\r\n"
+			for remaining.Add(-1) >= 0 && !b.Failed() {
+				cmd("MAIL FROM:<sender@world.example>\r\n")
+				cmd("RCPT TO:<a@customer.example>\r\n")
+				cmd("DATA\r\n")
+				cmd(data)
 			}
-			say("QUIT\r\n")
+			cmd("QUIT\r\n")
 		})
 	}
 	wg.Wait()

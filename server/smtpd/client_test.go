@@ -9,8 +9,8 @@ import (
 
 // go-smtp's client understands what its server says behind our wire.
 func TestAnotherClientIsUnderstood(t *testing.T) {
-	w := withTLS(t)
-	c, err := smtp.Dial(w.srv.Addrs()[0].String())
+	f := withTLS(t)
+	c, err := smtp.Dial(f.srv.Addrs()[0].String())
 	check(t, err)
 	defer c.Close()
 	check(t, c.Hello("client.example"))
@@ -23,9 +23,9 @@ func TestAnotherClientIsUnderstood(t *testing.T) {
 		t.Error("strangers are offered notifications of success")
 	}
 	const body = "Subject: x\r\n\r\n.dot\r\n..\r\n"
-	check(t, c.SendMail("a@world.example", []string{jansen, "b@piet.example"}, strings.NewReader(body)))
+	check(t, c.SendMail("a@world.example", []string{customerRcpt, "b@piet.example"}, strings.NewReader(body)))
 	check(t, c.Quit())
-	if m := w.stored(); len(m) != 1 || len(m[0].Targets) != 2 || !strings.HasSuffix(m[0].Body, body) {
+	if m := f.stored(); len(m) != 1 || len(m[0].Targets) != 2 || !strings.HasSuffix(m[0].Body, body) {
 		t.Errorf("stored %v", m)
 	}
 }

@@ -31,7 +31,7 @@ type Config struct {
 	MaxPerAddress  int `key:"max_per_address" default:"100" reload:"yes" doc:"Maximum concurrent connections from one IPv4 address or IPv6 /64. Further connections get 421 4.7.0."`
 	MaxMessages    int `key:"max_messages" default:"10000" reload:"yes" doc:"Maximum messages per connection. The client must then reconnect."`
 	MaxErrors      int `key:"max_errors" default:"20" reload:"yes" doc:"Maximum invalid commands on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
-	MaxRefused     int `key:"max_refused" default:"200" reload:"yes" doc:"Maximum rejected recipients on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
+	MaxRejected    int `key:"max_refused" default:"200" reload:"yes" doc:"Maximum rejected recipients on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
 	MaxJunk        int `key:"max_junk" default:"1000" reload:"yes" doc:"Maximum junk commands (such as NOOP, RSET, EHLO and VRFY) on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
 
 	SpillAt       mail.Size `key:"spill_at" default:"256KiB" reload:"yes" doc:"Size above which an incoming message is buffered in a temporary file when more than half of max_body_memory is in use. The other half is reserved for smaller messages."`
@@ -52,98 +52,98 @@ type Config struct {
 
 // Values of bare_newline.
 const (
-	normalize = "normalize"
-	reject    = "reject"
+	bareNewlineNormalize = "normalize"
+	bareNewlineReject    = "reject"
 )
 
 // Largest values that make sense; past them a number is a slip of the pen.
 const (
 	maxConnections = 100_000
 	maxLineLimit   = 1 << 20
-	maxSpill       = 16 << 20
+	maxSpillBytes  = 16 << 20
 )
 
 // Check says what is wrong, one error per key.
 func (c Config) Check() error {
 	var errs []error
-	bad := func(key, format string, args ...any) {
+	addError := func(key, format string, args ...any) {
 		errs = append(errs, fmt.Errorf(key+": "+format, args...))
 	}
-	count := func(key string, n, least, most int64) {
-		if n < least || n > most {
-			bad(key, "%d is not allowed; use %d to %d", n, least, most)
+	checkRange := func(key string, n, lo, hi int64) {
+		if n < lo || n > hi {
+			addError(key, "%d is not allowed; use %d to %d", n, lo, hi)
 		}
 	}
-	wait := func(key string, d, least time.Duration) {
-		if d < least {
-			bad(key, "%s is not allowed; use %s or more", d, least)
+	checkDuration := func(key string, d, lo time.Duration) {
+		if d < lo {
+			addError(key, "%s is not allowed; use %s or more", d, lo)
 		}
 	}
-	checkListen(c.Listen, bad)
+	checkListen(c.Listen, addError)
 	if c.Postmaster != "" {
 		if _, err := mail.ParseAddress(c.Postmaster); err != nil {
-			bad("postmaster", "%v", err)
+			addError("postmaster", "%v", err)
 		}
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		bad("tls_cert", "tls_cert and tls_key must be set together")
+		addError("tls_cert", "tls_cert and tls_key must be set together")
 	}
-	count("max_message", int64(c.MaxMessage), 64<<10, spool.MaxBodyBytes-1<<20)
-	count("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // 100: RFC 5321 section 4.5.3.1.8
+	checkRange("max_message", int64(c.MaxMessage), 64<<10, spool.MaxBodyBytes-1<<20)
+	checkRange("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // 100: RFC 5321 section 4.5.3.1.8
 	if c.MaxLine != 0 {
-		count("max_line", int64(c.MaxLine), 998, maxLineLimit)
+		checkRange("max_line", int64(c.MaxLine), 998, maxLineLimit)
 	}
-	if c.BareNewline != normalize && c.BareNewline != reject {
-		bad("bare_newline", "unknown value %q; use normalize or reject", c.BareNewline)
+	if c.BareNewline != bareNewlineNormalize && c.BareNewline != bareNewlineReject {
+		addError("bare_newline", "unknown value %q; use normalize or reject", c.BareNewline)
 	}
-	count("max_header", int64(c.MaxHeader), 16<<10, 16<<20)
-	count("max_hops", int64(c.MaxHops), 10, 1000)
-	count("max_connections", int64(c.MaxConnections), 1, maxConnections)
-	count("max_per_address", int64(c.MaxPerAddress), 1, maxConnections)
-	count("max_messages", int64(c.MaxMessages), 1, 1e9)
-	count("max_errors", int64(c.MaxErrors), 1, 1e6)
-	count("max_refused", int64(c.MaxRefused), 1, 1e6)
-	count("max_junk", int64(c.MaxJunk), 10, 1e6)
-	count("spill_at", int64(c.SpillAt), chunkBytes, maxSpill)
-	count("max_body_memory", int64(c.MaxBodyMemory), 1<<20, 1<<40)
-	count("min_rate", int64(c.MinRate), 1, 1<<30)
-	wait("idle_timeout", c.IdleTimeout, time.Second)
-	wait("session_timeout", c.SessionTimeout, time.Second)
-	wait("data_grace", c.DataGrace, time.Second)
-	wait("write_timeout", c.WriteTimeout, time.Second)
-	wait("enqueue_timeout", c.EnqueueTimeout, time.Second)
-	wait("stop_timeout", c.StopTimeout, 0)
+	checkRange("max_header", int64(c.MaxHeader), 16<<10, 16<<20)
+	checkRange("max_hops", int64(c.MaxHops), 10, 1000)
+	checkRange("max_connections", int64(c.MaxConnections), 1, maxConnections)
+	checkRange("max_per_address", int64(c.MaxPerAddress), 1, maxConnections)
+	checkRange("max_messages", int64(c.MaxMessages), 1, 1e9)
+	checkRange("max_errors", int64(c.MaxErrors), 1, 1e6)
+	checkRange("max_refused", int64(c.MaxRejected), 1, 1e6)
+	checkRange("max_junk", int64(c.MaxJunk), 10, 1e6)
+	checkRange("spill_at", int64(c.SpillAt), chunkBytes, maxSpillBytes)
+	checkRange("max_body_memory", int64(c.MaxBodyMemory), 1<<20, 1<<40)
+	checkRange("min_rate", int64(c.MinRate), 1, 1<<30)
+	checkDuration("idle_timeout", c.IdleTimeout, time.Second)
+	checkDuration("session_timeout", c.SessionTimeout, time.Second)
+	checkDuration("data_grace", c.DataGrace, time.Second)
+	checkDuration("write_timeout", c.WriteTimeout, time.Second)
+	checkDuration("enqueue_timeout", c.EnqueueTimeout, time.Second)
+	checkDuration("stop_timeout", c.StopTimeout, 0)
 	if c.GreetWait < 0 || c.GreetWait > time.Minute {
-		bad("greet_wait", "%s is not allowed; use 0 to 1m", c.GreetWait)
+		addError("greet_wait", "%s is not allowed; use 0 to 1m", c.GreetWait)
 	}
 	if _, err := mail.ParseNetworks(c.GreetSkip); err != nil {
-		bad("greet_skip", "%v", err)
+		addError("greet_skip", "%v", err)
 	}
 	if _, err := mail.ParseNetworks(c.Proxies); err != nil {
-		bad("proxies", "%v", err)
+		addError("proxies", "%v", err)
 	}
 	return errors.Join(errs...)
 }
 
 // checkListen finds what is no address, and two that the system would not allow together.
-func checkListen(addresses []string, bad func(key, format string, args ...any)) {
+func checkListen(addresses []string, addError func(key, format string, args ...any)) {
 	if len(addresses) == 0 {
-		bad("listen", "no address; use a value such as 127.0.0.1:2525")
+		addError("listen", "no address; use a value such as 127.0.0.1:2525")
 	}
-	all := map[string]string{} // by port: what stands for every address of the machine
+	wildcards := map[string]string{} // by port: what stands for every address of the machine
 	for _, a := range addresses {
 		name, port, err := net.SplitHostPort(a)
 		if err != nil {
-			bad("listen", "%q is not host:port: %v", a, err)
+			addError("listen", "%q is not host:port: %v", a, err)
 			continue
 		}
 		if ip, _ := netip.ParseAddr(name); name != "" && !ip.IsUnspecified() || port == "0" {
 			continue
 		}
-		if other, ok := all[port]; ok {
-			bad("listen", "%q and %q both bind port %s on all IPv4 and IPv6 addresses; use only \":%s\"", other, a, port, port)
+		if other, ok := wildcards[port]; ok {
+			addError("listen", "%q and %q both bind port %s on all IPv4 and IPv6 addresses; use only \":%s\"", other, a, port, port)
 		}
-		all[port] = a
+		wildcards[port] = a
 	}
 }
 
@@ -155,7 +155,7 @@ type settings struct {
 	greetSkip  networks
 	proxies    networks
 	postmaster mail.Address
-	wire       *strict.Config
+	connConfig *strict.Config
 }
 
 func newSettings(c Config, hostname string) (*settings, error) {
@@ -168,17 +168,17 @@ func newSettings(c Config, hostname string) (*settings, error) {
 	if c.Postmaster != "" {
 		s.postmaster, _ = mail.ParseAddress(c.Postmaster)
 	}
-	if s.Hostname = hostname; hostname == "" || heloName(hostname) != hostname {
+	if s.Hostname = hostname; hostname == "" || sanitizeHelo(hostname) != hostname {
 		s.Hostname = "localhost"
 	}
-	s.wire = s.wireConfig()
+	s.connConfig = s.newConnConfig()
 	return s, nil
 }
 
 // networks is a short list; longer ones would want a tree.
 type networks []netip.Prefix
 
-func (n networks) contain(a netip.Addr) bool {
+func (n networks) contains(a netip.Addr) bool {
 	for _, p := range n {
 		if p.Contains(a) {
 			return true

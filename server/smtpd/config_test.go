@@ -7,7 +7,7 @@ import (
 )
 
 func TestDefaultsAreGood(t *testing.T) {
-	check(t, defaults(t).Check())
+	check(t, defaultConfig(t).Check())
 }
 
 func TestBadSettingsAreNamed(t *testing.T) {
@@ -29,8 +29,8 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		{"greet_skip", "here", "greet_skip: \"here\" is not an IP address"},
 		{"proxies", "10.0.0.0/99", "proxies:"},
 	} {
-		c := defaults(t)
-		c.with(t, tt.key, tt.value)
+		c := defaultConfig(t)
+		c.setByKey(t, tt.key, tt.value)
 		if err := c.Check(); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
 			t.Errorf("%s=%s: got %v", tt.key, tt.value, err)
 		}
@@ -39,7 +39,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 
 // The system takes each of the two for both families, and refuses the second.
 func TestTwoNamesForEveryAddressAreRefused(t *testing.T) {
-	c := defaults(t)
+	c := defaultConfig(t)
 	c.Listen = []string{"0.0.0.0:25", "[::]:25"}
 	if err := c.Check(); err == nil || !strings.Contains(err.Error(), `use only ":25"`) {
 		t.Errorf("got %v", err)
@@ -49,23 +49,23 @@ func TestTwoNamesForEveryAddressAreRefused(t *testing.T) {
 }
 
 func TestNewSettingsHoldForNewSessions(t *testing.T) {
-	w := newWorld(t).serve()
-	old := w.hello()
+	f := newFixture(t).serve()
+	old := f.hello()
 	defer old.Close()
-	cfg := w.cfg
+	cfg := f.cfg
 	cfg.MaxMessage, cfg.Listen = 100_000, []string{"nonsense"}
-	check(t, w.srv.SetConfig(cfg))
-	c := w.dial()
+	check(t, f.srv.SetConfig(cfg))
+	c := f.dial()
 	defer c.Close()
 	c.want("220")
-	if r := c.say("EHLO a", "250"); !strings.Contains(r, "SIZE 100000\r\n") {
+	if r := c.cmd("EHLO a", "250"); !strings.Contains(r, "SIZE 100000\r\n") {
 		t.Errorf("got %q", r)
 	}
-	if r := old.say("EHLO a", "250"); !strings.Contains(r, "SIZE 50000000\r\n") {
+	if r := old.cmd("EHLO a", "250"); !strings.Contains(r, "SIZE 50000000\r\n") {
 		t.Errorf("got %q", r)
 	}
 	cfg.IdleTimeout = -time.Second
-	if w.srv.SetConfig(cfg) == nil {
+	if f.srv.SetConfig(cfg) == nil {
 		t.Error("bad settings were taken")
 	}
 }

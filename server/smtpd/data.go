@@ -23,57 +23,57 @@ import (
 // stores it. It reads the content from the session's strict.Conn, which has
 // looked through it; where that found a fault, the client hears of it from there.
 func (s *session) Data(io.Reader) (err error) {
-	defer s.caught(&err)
-	s.told = nil
-	s.idle.Store(0)
-	defer func() { s.idle.Store(time.Now().UnixNano()) }()
+	defer s.recoverPanic(&err)
+	s.pendingRejection = nil
+	s.idleSince.Store(0)
+	defer func() { s.idleSince.Store(time.Now().UnixNano()) }()
 	if err := s.receive(s.conn.Body()); err != nil {
 		s.tx.body.close() // the rest of the message may take long to come
-		return s.broken(err)
+		return s.failData(err)
 	}
-	s.tap.RecordData(s.tx.body.size)
-	if s.tx.proof != "" {
-		return s.prove()
+	s.trace.RecordData(s.tx.body.size)
+	if s.tx.relayTestRcpt != "" {
+		return s.recordRelayTest()
 	}
-	ended := time.Now()
-	id, refused := s.store()
-	s.srv.m.accept.Observe(time.Since(ended).Seconds())
-	if refused != nil {
-		return s.broken(refused)
+	dataEnd := time.Now()
+	id, rej := s.store()
+	s.srv.metrics.acceptLatency.Observe(time.Since(dataEnd).Seconds())
+	if rej != nil {
+		return s.failData(rej)
 	}
 	s.messages++
-	s.tap.CountMessage("idle")
-	s.srv.deps.Board.Inc(smtptrace.In)
-	s.refused, s.noted = 0, 0
-	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedAs + id.String()}
+	s.trace.CountMessage("idle")
+	s.srv.deps.Traces.Inc(smtptrace.In)
+	s.rejectedRcpts, s.loggedRejections = 0, 0
+	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedPrefix + id.String()}
 }
 
-// queuedAs stands before the ID in the answer to a message.
-const queuedAs = "queued as "
+// queuedPrefix stands before the ID in the answer to a message.
+const queuedPrefix = "queued as "
 
 // receive reads the message into the body, behind its Received field.
 func (s *session) receive(r io.Reader) error {
 	t := &s.tx
-	t.header = header{maxBytes: int(s.set.MaxHeader), maxHops: s.set.MaxHops, forged: s.srv.deps.Filter.IsForgedHeader}
-	if s.leaves() {
-		t.header.forged = nil
+	t.header = headerScanner{maxBytes: int(s.cfg.MaxHeader), maxHops: s.cfg.MaxHops, isForged: s.srv.deps.Filter.IsForgedHeader}
+	if s.isOutboundOnly() {
+		t.header.isForged = nil
 	}
-	if t.who != nil {
-		t.header.by = fmt.Appendf(nil, "by %s with ", s.srv.deps.Hostname)
-		t.header.customer = true
+	if t.submitter != nil {
+		t.header.byClause = fmt.Appendf(nil, "by %s with ", s.srv.deps.Hostname)
+		t.header.fromCustomer = true
 	}
-	if r := t.body.open(&s.srv.bodies, s.shared, s.trace().appendTo(s.space[:0])); r != nil {
+	if r := t.body.open(&s.srv.bodies, s.shared, s.newReceivedHeader().appendTo(s.headerBuf[:0])); r != nil {
 		return r
 	}
 	err := s.receiveHeader(r)
 	for err == nil {
-		p, refused := t.body.space()
-		if refused != nil {
-			return refused
+		p, rej := t.body.nextBuffer()
+		if rej != nil {
+			return rej
 		}
 		var n int
 		n, err = r.Read(p)
-		t.body.took(n)
+		t.body.advance(n)
 	}
 	if err == io.EOF {
 		return nil
@@ -84,33 +84,33 @@ func (s *session) receive(r io.Reader) error {
 // receiveHeader reads the header, and what comes with its end. Octets of a line wait until
 // it is known whether something must stand before it. The error may be io.EOF.
 func (s *session) receiveHeader(r io.Reader) error {
-	t, held := &s.tx, 0
-	for !t.header.past {
-		n, err := r.Read(s.space[held:])
+	t, buffered := &s.tx, 0
+	for !t.header.done {
+		n, err := r.Read(s.headerBuf[buffered:])
 		if err != nil && err != io.EOF {
 			return err
 		}
-		p := s.space[:held+n]
+		p := s.headerBuf[:buffered+n]
 		for len(p) > 0 {
-			n, missing, refused := t.header.take(p, err != nil || len(p) == len(s.space))
-			if refused == nil {
-				refused = t.body.add(p[:n])
+			n, insert, rej := t.header.scan(p, err != nil || len(p) == len(s.headerBuf))
+			if rej == nil {
+				rej = t.body.write(p[:n])
 			}
-			if refused == nil {
-				refused = t.body.add([]byte(missing))
+			if rej == nil {
+				rej = t.body.write([]byte(insert))
 			}
-			n += t.header.drop
-			if refused == nil && t.header.past {
-				refused, n = t.body.add(p[n:]), len(p)
+			n += t.header.dropBytes
+			if rej == nil && t.header.done {
+				rej, n = t.body.write(p[n:]), len(p)
 			}
-			if refused != nil {
-				return refused
+			if rej != nil {
+				return rej
 			}
-			if p = p[n:]; n == 0 && missing == "" {
+			if p = p[n:]; n == 0 && insert == "" {
 				break
 			}
 		}
-		held = copy(s.space[:], p)
+		buffered = copy(s.headerBuf[:], p)
 		if err != nil {
 			return err
 		}
@@ -118,27 +118,27 @@ func (s *session) receiveHeader(r io.Reader) error {
 	return nil
 }
 
-// brokeOff stands in the history of whoever was to get a message that has not come to its end. Where each of
+// connectionLostText stands in the history of whoever was to get a message that has not come to its end. Where each of
 // somebody's large ones does so, the line between has a fault, and who looks for them learns that they did begin.
-const brokeOff = "connection lost before the end of the message"
+const connectionLostText = "connection lost before the end of the message"
 
-// broken logs why there will be no message and says what go-smtp is to answer.
-func (s *session) broken(err error) error {
-	var r *refusal
+// failData logs why there will be no message and says what go-smtp is to answer.
+func (s *session) failData(err error) error {
+	var r *rejection
 	var f *strict.Fault
 	switch {
 	case errors.As(err, &r):
-		s.srv.mailLog.Refused(s.name, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.why)
+		s.srv.mailLog.Refused(s.name, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
-			s.rememberAll(r.Reply, r.why)
+			s.recordMessageRejection(r.Reply, r.detail)
 		}
-		s.denied(s.tx.env.From, s.onlyRecipient(), r.Reply)
-		s.logged = true
-		return s.say(r)
+		s.reportDenied(s.tx.env.From, s.onlyRecipient(), r.Reply)
+		s.rejectionLogged = true
+		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:
 		s.srv.mailLog.Refused(s.name, "data", s.tx.env.From, s.onlyRecipient(), f.Reply, "")
-		s.rememberAll(f.Reply, "")
-		s.logged = true
+		s.recordMessageRejection(f.Reply, "")
+		s.rejectionLogged = true
 	case errors.Is(err, strict.ErrReset):
 	default:
 		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
@@ -146,7 +146,7 @@ func (s *session) broken(err error) error {
 		if f != nil {
 			r = f.Reply
 		}
-		s.rememberAll(r, brokeOff)
+		s.recordMessageRejection(r, connectionLostText)
 	}
 	return err
 }
@@ -154,7 +154,7 @@ func (s *session) broken(err error) error {
 // store hands the message to the spool, when the rules have looked at it. The time it may take is the server's and
 // not the client's: a client that has left changes nothing about the outcome,
 // which is in the log.
-func (s *session) store() (mail.ID, *refusal) {
+func (s *session) store() (mail.ID, *rejection) {
 	s.storing.Store(true)
 	defer s.storing.Store(false)
 	t := &s.tx
@@ -164,67 +164,67 @@ func (s *session) store() (mail.ID, *refusal) {
 	if r := s.checkGrant(); r != nil {
 		return 0, r
 	}
-	found, r := s.looked()
+	routed, r := s.checkMessage()
 	if r != nil {
 		return 0, r
 	}
-	m := spool.Enqueue{Envelope: t.env, Targets: found.targets, Size: t.body.size}
-	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
+	m := spool.Enqueue{Envelope: t.env, Targets: routed.targets, Size: t.body.size}
+	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
 	defer cancel()
-	a := spool.EnqueueFiltered{Enqueue: m, Copies: found.copies}
-	got, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: found.arrival, Submission: found.sent}, t.body.reader())
+	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies}
+	result, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission}, t.body.reader())
 	if err != nil {
-		return 0, s.notStored(err)
+		return 0, s.storeFailure(err)
 	}
-	if got.Deferral != nil {
-		return 0, refuse(reasonLimit, got.Deferral.Code, got.Deferral.Status, got.Deferral.Text)
+	if result.Deferral != nil {
+		return 0, reject(reasonLimit, result.Deferral.Code, result.Deferral.Status, result.Deferral.Text)
 	}
-	if got.ID == 0 {
-		r := s.srv.refusalOfTargets(&m, got)
+	if result.ID == 0 {
+		r := s.srv.rejectionForTargets(&m, result)
 		r.inHistory = true
 		return 0, r
 	}
-	s.srv.m.messages.Inc()
-	s.srv.m.bytes.Add(float64(m.Size))
-	s.logQueued(&m, got, &found.arrival)
-	s.wakeUp(ctx)
-	return got.ID, nil
+	s.srv.metrics.messages.Inc()
+	s.srv.metrics.bytes.Add(float64(m.Size))
+	s.logQueued(&m, result, &routed.arrival)
+	s.wakeOwnQueue(ctx)
+	return result.ID, nil
 }
 
-// notStored is the answer to an error, which is logged where it is the server's.
-func (s *session) notStored(err error) *refusal {
-	r := refusalOf(passing(err))
+// storeFailure is the answer to an error, which is logged where it is the server's.
+func (s *session) storeFailure(err error) *rejection {
+	r := toRejection(asTemporary(err))
 	if r.reason == reasonInternal || errors.Is(err, context.DeadlineExceeded) {
 		s.srv.log.Error("cannot store message", "client", s.name, "from", string(s.tx.env.From), "error", err)
 	}
 	return r
 }
 
-func (s *session) logQueued(m *spool.Enqueue, got spool.EnqueueResult, a *history.Arrival) {
+func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *history.Arrival) {
 	queues := make([]string, 0, len(m.Targets))
-	var why []string
+	var reasons []string
 	for i, t := range m.Targets {
-		if i < len(got.Targets) && got.Targets[i].Refusal != spool.Accepted {
+		if i < len(result.Targets) && result.Targets[i].Refusal != spool.Accepted {
 			continue
 		}
 		queues = append(queues, string(t.Queue))
-		if reason := a.Decision(i).Reason; t.Queue.IsQuarantine() && reason != "" && !slices.Contains(why, reason) {
-			why = append(why, reason)
+		if reason := a.Decision(i).Reason; t.Queue.IsQuarantine() && reason != "" && !slices.Contains(reasons, reason) {
+			reasons = append(reasons, reason)
 		}
 	}
 	if len(queues) < len(m.Targets) {
-		s.srv.m.bounces.Inc()
+		s.srv.metrics.bounces.Inc()
 	}
-	for i, t := range got.Targets {
+	for i, t := range result.Targets {
 		if t.Refusal == spool.Accepted || i >= len(m.Targets) {
 			continue
 		}
-		one := s.srv.refusalOfTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: got.Targets[i : i+1]})
+		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: result.Targets[i : i+1]})
 		for _, r := range m.Targets[i].To {
-			s.srv.mailLog.Refused(s.name, "data", m.Envelope.From, r.Address, one.Reply, one.why)
+			s.srv.mailLog.Refused(s.name, "data", m.Envelope.From, r.Address, rej.Reply, rej.detail)
 		}
 	}
 	env := m.Envelope
 	env.To = s.tx.to
-	s.srv.mailLog.Queued(got.ID, s.name, &env, m.Size, queues, strings.Join(why, "; "))
+	s.srv.mailLog.Queued(result.ID, s.name, &env, m.Size, queues, strings.Join(reasons, "; "))
 }

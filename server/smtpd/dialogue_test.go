@@ -27,48 +27,48 @@ import (
 // settings, and "smtp relay" is a dialogue with that one.
 func TestDialogues(t *testing.T) {
 	datadriven.Walk(t, "testdata/dialogue", func(t *testing.T, path string) {
-		w := newWorld(t)
-		w.cfg.Postmaster = "jansen@provider.example"
+		f := newFixture(t)
+		f.cfg.Postmaster = "jansen@provider.example"
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			switch d.Cmd {
 			case "config":
 				for _, a := range d.CmdArgs {
-					w.cfg.with(t, a.Key, strings.Join(a.Vals, ","))
+					f.cfg.setByKey(t, a.Key, strings.Join(a.Vals, ","))
 				}
 				return ""
 			case "relay":
-				w.besideTheEdge(beside(), func(c *Config) {
+				f.addSecondListener(newSecondListener(), func(c *Config) {
 					for _, a := range d.CmdArgs {
-						c.with(t, a.Key, strings.Join(a.Vals, ","))
+						c.setByKey(t, a.Key, strings.Join(a.Vals, ","))
 					}
 				})
 				return ""
 			case "queue":
-				return w.prepare(d)
+				return f.prepare(d)
 			case "customer":
-				w.turn = &asker{login: mail.Login(d.CmdArgs[0].Key)}
+				f.onDemand = &fakeOnDemand{login: mail.Login(d.CmdArgs[0].Key)}
 				return ""
 			case "smtp":
-				if w.srv == nil {
-					w.serve()
+				if f.srv == nil {
+					f.serve()
 				}
 				if d.HasArg("relay") {
-					return w.dialogueWith(w.dialAt(1), d.Input)
+					return f.dialogueWith(f.dialAt(1), d.Input)
 				}
-				return w.dialogue(d.Input)
+				return f.dialogue(d.Input)
 			}
 			d.Fatalf(t, "unknown command %s", d.Cmd)
 			return ""
 		})
-		w.nothingLeft()
+		f.wantClean()
 	})
 }
 
 // prepare sets what the node answers next.
-func (w *world) prepare(d *datadriven.TestData) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.refuse = nil
+func (f *fixture) prepare(d *datadriven.TestData) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.admitErr = nil
 	for _, a := range d.CmdArgs {
 		err := error(mail.Fail(mail.ParseKind(a.Vals[0]), "disk 93% full, the watermark is 90%"))
 		if a.Vals[0] == "plain" {
@@ -76,16 +76,16 @@ func (w *world) prepare(d *datadriven.TestData) string {
 		}
 		switch a.Key {
 		case "fail":
-			w.fail = err
+			f.storeErr = err
 		case "admit":
-			w.refuse = err
+			f.admitErr = err
 		case "targets":
-			w.answer = &spool.EnqueueResult{}
+			f.storeResult = &spool.EnqueueResult{}
 			for _, v := range a.Vals {
 				r := map[string]spool.Refusal{"ok": spool.Accepted, "quota": spool.OverQuota, "gone": spool.NoAccount}[v]
-				w.answer.Targets = append(w.answer.Targets, spool.TargetResult{Refusal: r, Usage: 19 << 20, Quota: 20 << 20})
+				f.storeResult.Targets = append(f.storeResult.Targets, spool.TargetResult{Refusal: r, Usage: 19 << 20, Quota: 20 << 20})
 				if r == spool.Accepted {
-					w.answer.ID = mail.NewID(99, 0)
+					f.storeResult.ID = mail.NewID(99, 0)
 				}
 			}
 		}
@@ -93,24 +93,24 @@ func (w *world) prepare(d *datadriven.TestData) string {
 	return ""
 }
 
-func (w *world) dialogue(input string) string { return w.dialogueWith(w.dial(), input) }
+func (f *fixture) dialogue(input string) string { return f.dialogueWith(f.dial(), input) }
 
-func (w *world) dialogueWith(c *client, input string) string {
-	before := len(w.stored())
+func (f *fixture) dialogueWith(c *client, input string) string {
+	before := len(f.stored())
 	defer c.Close()
 	var out strings.Builder
-	hear := func() {
+	readReply := func() {
 		r := c.reply()
 		if r == "" {
 			r = "(closed)\n"
 		}
 		out.WriteString(strings.ReplaceAll(r, "\r\n", "\n"))
 	}
-	hear()
+	readReply()
 	for line := range strings.SplitSeq(input, "\n") {
 		text, silent := strings.CutPrefix(line, ">")
 		if line == "*" {
-			hear()
+			readReply()
 			continue
 		}
 		if silent && !strings.HasPrefix(text, `"`) {
@@ -118,28 +118,28 @@ func (w *world) dialogueWith(c *client, input string) string {
 		}
 		if strings.HasPrefix(text, `"`) {
 			s, err := strconv.Unquote(text)
-			check(w.t, err)
+			check(f.t, err)
 			text = s
 		} else {
 			text += "\r\n"
 		}
 		c.send(text)
 		if !silent {
-			hear()
+			readReply()
 		}
 	}
-	for _, m := range w.stored()[before:] {
+	for _, m := range f.stored()[before:] {
 		out.WriteString(m.transcript())
 	}
-	if a, ok := w.turn.(*asker); ok {
-		out.WriteString(a.told())
+	if a, ok := f.onDemand.(*fakeOnDemand); ok {
+		out.WriteString(a.drainCalls())
 	}
 	return out.String()
 }
 
 var stampDate = regexp.MustCompile(`(Received: from client(?s:.*?);\r\n\t).*\r\n`)
 
-func (m stored) transcript() string {
+func (m storedMessage) transcript() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "stored %s from=<%s>", m.ID, m.Envelope.From)
 	if m.Envelope.UTF8 {

@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-const jansen = "a@customer.example"
+const customerRcpt = "a@customer.example"
 
-// lines makes a body of about n octets, CRLF at its end.
-func lines(n int) string {
+// bodyOfAbout makes a body of about n octets, CRLF at its end.
+func bodyOfAbout(n int) string {
 	line := strings.Repeat("x", 70) + "\r\n"
 	return "Subject: long\r\n\r\n" + strings.Repeat(line, n/len(line)+1)
 }
 
-func exactly(n int) string {
-	b := lines(n)
+func bodyOfSize(n int) string {
+	b := bodyOfAbout(n)
 	return b[:n-2] + "\r\n"
 }
 
 func TestOneOctetTooManyIsRefusedAtItsEnd(t *testing.T) {
-	const most = 3 << 20 // the default takes minutes on a busy machine
-	w := newWorld(t)
-	w.cfg.MaxMessage = most
-	w.serve()
-	big := exactly(most + 1)
+	const limit = 3 << 20 // the default takes minutes on a busy machine
+	f := newFixture(t)
+	f.cfg.MaxMessage = limit
+	f.serve()
+	big := bodyOfSize(limit + 1)
 	for _, send := range []string{
 		"DATA\r\n" + big + ".\r\n",
 		fmt.Sprintf("BDAT %d LAST\r\n%s", len(big), big),
 		fmt.Sprintf("BDAT 100\r\n%sBDAT %d LAST\r\n%s", big[:100], len(big)-100, big[100:]),
 	} {
-		c := w.hello(jansen)
+		c := f.hello(customerRcpt)
 		go io.WriteString(c, send+"NOOP\r\n")
 		r := c.reply()
 		if strings.HasPrefix(r, "354") || strings.HasPrefix(r, "250 2.0.0 100 octets") {
@@ -42,143 +42,143 @@ func TestOneOctetTooManyIsRefusedAtItsEnd(t *testing.T) {
 			t.Errorf("got %q", r)
 		}
 		c.want("250") // NOOP: the rest of the message was no commands
-		c.say("QUIT", "221")
+		c.cmd("QUIT", "221")
 		c.Close()
 	}
-	c := w.hello(jansen)
+	c := f.hello(customerRcpt)
 	defer c.Close()
-	c.say("DATA", "354")
-	go io.WriteString(c, exactly(most)+".\r\n")
+	c.cmd("DATA", "354")
+	go io.WriteString(c, bodyOfSize(limit)+".\r\n")
 	c.want("250 2.0.0 queued")
-	if m := w.stored(); len(m) != 1 || !strings.HasSuffix(m[0].Body, exactly(most)) {
+	if m := f.stored(); len(m) != 1 || !strings.HasSuffix(m[0].Body, bodyOfSize(limit)) {
 		t.Error("the largest message was not stored as it came")
 	}
-	c.say(fmt.Sprintf("MAIL FROM:<> SIZE=%d", most+1), "552 5.3.4")
-	c.say("QUIT", "221")
-	w.nothingLeft()
+	c.cmd(fmt.Sprintf("MAIL FROM:<> SIZE=%d", limit+1), "552 5.3.4")
+	c.cmd("QUIT", "221")
+	f.wantClean()
 }
 
 func TestEndlessMessageIsHungUpOn(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxMessage = 64 << 10
-	w.serve()
-	c := w.hello(jansen)
+	f := newFixture(t)
+	f.cfg.MaxMessage = 64 << 10
+	f.serve()
+	c := f.hello(customerRcpt)
 	defer c.Close()
-	c.say("DATA", "354")
+	c.cmd("DATA", "354")
 	go func() {
 		for {
-			if _, err := io.WriteString(c, lines(4096)); err != nil {
+			if _, err := io.WriteString(c, bodyOfAbout(4096)); err != nil {
 				return
 			}
 		}
 	}()
 	c.want("552 5.3.4")
 	c.want("")
-	w.nothingLeft()
+	f.wantClean()
 }
 
 func TestClientThatVanishesLeavesNothing(t *testing.T) {
-	w := newWorld(t).serve()
-	for _, send := range []string{"DATA\r\n" + lines(100), "DATA\r\n" + lines(1<<20), "BDAT 2000000 LAST\r\n" + lines(1<<20),
+	f := newFixture(t).serve()
+	for _, send := range []string{"DATA\r\n" + bodyOfAbout(100), "DATA\r\n" + bodyOfAbout(1<<20), "BDAT 2000000 LAST\r\n" + bodyOfAbout(1<<20),
 		"BDAT 10 LAST\r\n", "DATA\r\nx\r\n.", "RCPT TO"} {
-		c := w.hello(jansen)
+		c := f.hello(customerRcpt)
 		c.send(send)
 		c.Close()
 	}
-	w.nothingLeft()
-	if m := w.stored(); len(m) != 0 {
+	f.wantClean()
+	if m := f.stored(); len(m) != 0 {
 		t.Errorf("%d messages were stored", len(m))
 	}
 }
 
 func TestLargeMessageWaitsInAFileAndIsStoredWhole(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxBodyMemory = 2 << 20
-	w.serve()
+	f := newFixture(t)
+	f.cfg.MaxBodyMemory = 2 << 20
+	f.serve()
 	hold := make(chan struct{})
-	w.hold = hold
-	c := w.hello(jansen)
+	f.hold = hold
+	c := f.hello(customerRcpt)
 	defer c.Close()
-	body := lines(3 << 20)
+	body := bodyOfAbout(3 << 20)
 	c.send(fmt.Sprintf("BDAT %d LAST\r\n%s", len(body), body))
 	for {
-		if files, memory := w.left(); len(files) == 1 && memory == chunkBytes {
+		if files, memory := f.heldResources(); len(files) == 1 && memory == chunkBytes {
 			break
 		}
 		time.Sleep(time.Millisecond)
 	}
 	close(hold)
 	c.want("250 2.0.0 queued")
-	if m := w.stored(); len(m) != 1 || !strings.HasSuffix(m[0].Body, body) {
+	if m := f.stored(); len(m) != 1 || !strings.HasSuffix(m[0].Body, body) {
 		t.Error("the message changed")
 	}
-	c.say("QUIT", "221")
-	w.nothingLeft()
-	if w.counter("spilled_total", "") != 1 {
+	c.cmd("QUIT", "221")
+	f.wantClean()
+	if f.counter("spilled_total", "") != 1 {
 		t.Error("not counted as spilled")
 	}
 }
 
 func TestLeftoversAreRemovedAtStart(t *testing.T) {
-	w := newWorld(t)
-	check(t, w.disk.MkdirAll("data/tmp", 0o755))
+	f := newFixture(t)
+	check(t, f.disk.MkdirAll("data/tmp", 0o755))
 	for _, name := range []string{"smtpd-1.body", "other"} {
-		f, err := w.disk.Create("data/tmp/"+name, "")
+		file, err := f.disk.Create("data/tmp/"+name, "")
 		check(t, err)
-		check(t, f.Close())
+		check(t, file.Close())
 	}
-	w.serve()
-	if files, _ := w.left(); len(files) != 1 || files[0] != "other" {
+	f.serve()
+	if files, _ := f.heldResources(); len(files) != 1 || files[0] != "other" {
 		t.Errorf("left: %v", files)
 	}
 }
 
 func TestBodyMemoryIsBounded(t *testing.T) {
-	w := newWorld(t)
-	const most = 1 << 20
-	w.cfg.MaxBodyMemory, w.cfg.GreetWait, w.cfg.MaxPerAddress = most, 0, 1000
-	w.serve()
+	f := newFixture(t)
+	const limit = 1 << 20
+	f.cfg.MaxBodyMemory, f.cfg.GreetWait, f.cfg.MaxPerAddress = limit, 0, 1000
+	f.serve()
 	var held []*client
-	for range most / chunkBytes { // a chunk each
-		c := w.hello(jansen)
+	for range limit / chunkBytes { // a chunk each
+		c := f.hello(customerRcpt)
 		defer c.Close()
-		c.say("DATA", "354")
+		c.cmd("DATA", "354")
 		held = append(held, c)
 	}
-	for w.srv.bodies.used.Load() < most {
+	for f.srv.bodies.used.Load() < limit {
 		time.Sleep(time.Millisecond)
 	}
-	c := w.hello(jansen)
+	c := f.hello(customerRcpt)
 	defer c.Close()
-	go c.send("DATA\r\n" + lines(200<<10) + ".\r\n")
+	go c.send("DATA\r\n" + bodyOfAbout(200<<10) + ".\r\n")
 	if r := c.reply(); strings.HasPrefix(r, "354") {
 		c.want("452 4.3.1")
 	}
-	if used := w.srv.bodies.used.Load(); used > most {
+	if used := f.srv.bodies.used.Load(); used > limit {
 		t.Errorf("%d octets in use", used)
 	}
 	for _, c := range held {
-		c.say(".", "250")
+		c.cmd(".", "250")
 		c.Close()
 	}
 }
 
 func TestPanicEndsOneSession(t *testing.T) {
-	w := newWorld(t).serve()
-	other := w.hello(jansen)
+	f := newFixture(t).serve()
+	other := f.hello(customerRcpt)
 	defer other.Close()
-	c := w.hello()
+	c := f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<>", "250")
-	c.say("RCPT TO:<a@panic.example>", "421 4.3.0")
+	c.cmd("MAIL FROM:<>", "250")
+	c.cmd("RCPT TO:<a@panic.example>", "421 4.3.0")
 	c.want("")
-	other.say("DATA", "354")
-	other.say(".", "250")
+	other.cmd("DATA", "354")
+	other.cmd(".", "250")
 	for _, send := range []string{"DATA\r\nx\r\n.\r\n", "BDAT 1 LAST\r\nx"} {
-		c := w.hello()
+		c := f.hello()
 		defer c.Close()
-		c.say("MAIL FROM:<panic@world.example>", "250")
-		c.say("RCPT TO:<a@customer.example>", "250")
+		c.cmd("MAIL FROM:<panic@world.example>", "250")
+		c.cmd("RCPT TO:<a@customer.example>", "250")
 		c.send(send)
 		if strings.HasPrefix(send, "DATA") {
 			c.want("354")
@@ -186,58 +186,58 @@ func TestPanicEndsOneSession(t *testing.T) {
 		c.want("421 4.3.0")
 		c.want("")
 	}
-	if w.panics() != 3 {
-		t.Errorf("%v panics counted", w.panics())
+	if f.panics() != 3 {
+		t.Errorf("%v panics counted", f.panics())
 	}
 }
 
 func TestTooManyErrorsEndTheSession(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxErrors, w.cfg.MaxRefused, w.cfg.MaxJunk, w.cfg.MaxMessages = 3, 2, 10, 2
-	w.serve()
-	c := w.hello()
+	f := newFixture(t)
+	f.cfg.MaxErrors, f.cfg.MaxRejected, f.cfg.MaxJunk, f.cfg.MaxMessages = 3, 2, 10, 2
+	f.serve()
+	c := f.hello()
 	defer c.Close()
 	for range 3 {
-		c.say("NONSENSE", "500")
+		c.cmd("NONSENSE", "500")
 	}
 	c.want("421 4.7.0 too many errors")
 	c.want("")
 
-	c = w.hello()
+	c = f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<>", "250")
-	c.say("RCPT TO:<1@elsewhere.example>", "554")
-	c.say("RCPT TO:<2@provider.example>", "550")
-	c.say("RCPT TO:<3@provider.example>", "421 4.7.0 too many rejected")
+	c.cmd("MAIL FROM:<>", "250")
+	c.cmd("RCPT TO:<1@elsewhere.example>", "554")
+	c.cmd("RCPT TO:<2@provider.example>", "550")
+	c.cmd("RCPT TO:<3@provider.example>", "421 4.7.0 too many rejected")
 	c.want("")
 
-	c = w.hello()
+	c = f.hello()
 	defer c.Close()
 	for range 9 { // EHLO was the first
-		c.say("NOOP", "250")
+		c.cmd("NOOP", "250")
 	}
-	c.say("NOOP", "421 4.7.0")
+	c.cmd("NOOP", "421 4.7.0")
 	c.want("")
 
-	c = w.hello()
+	c = f.hello()
 	defer c.Close()
 	for range 2 {
-		c.envelope(jansen)
-		c.say("DATA", "354")
-		c.say(".", "250")
+		c.envelope(customerRcpt)
+		c.cmd("DATA", "354")
+		c.cmd(".", "250")
 	}
-	c.say("MAIL FROM:<>", "421 4.7.0 too many messages")
+	c.cmd("MAIL FROM:<>", "421 4.7.0 too many messages")
 	c.want("")
 }
 
 func TestLongCommandLine(t *testing.T) {
-	w := newWorld(t).serve()
-	c := w.hello()
+	f := newFixture(t).serve()
+	c := f.hello()
 	defer c.Close()
-	c.say("NOOP "+strings.Repeat("x", 4089), "250")
-	c.say("NOOP "+strings.Repeat("x", 4090), "500 5.5.2")
-	c.say("NOOP "+strings.Repeat("x", 20_000), "500 5.5.2")
-	c.say("NOOP", "250")
+	c.cmd("NOOP "+strings.Repeat("x", 4089), "250")
+	c.cmd("NOOP "+strings.Repeat("x", 4090), "500 5.5.2")
+	c.cmd("NOOP "+strings.Repeat("x", 20_000), "500 5.5.2")
+	c.cmd("NOOP", "250")
 	go io.WriteString(c, strings.Repeat("x", 1<<20))
 	c.want("500 5.5.2")
 	c.want("")

@@ -17,24 +17,24 @@ func FuzzSession(f *testing.F) {
 	f.Add([]byte("EHLO a\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\nx\r\n.\r\nQUIT\r\n"))
 	f.Add([]byte("EHLO a\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nBDAT 3\r\nabcRSET\r\nBDAT 1 LAST\r\nxQUIT\r\n"))
 	f.Add([]byte("EHLO a\r\nMAIL FROM:<>\r\nBDAT 99999999\r\nx\r\nSTARTTLS\r\n"))
-	f.Fuzz(func(t *testing.T, said []byte) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			w, n := bubble(t, func(c *Config) { c.GreetWait, c.MaxMessage = 0, 64<<10 })
-			here, there := net.Pipe()
-			n.queue <- addressed{there, netip.MustParseAddr("192.0.2.1")}
+			fx, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait, c.MaxMessage = 0, 64<<10 })
+			clientConn, serverConn := net.Pipe()
+			n.queue <- addrConn{serverConn, netip.MustParseAddr("192.0.2.1")}
 			var client sync.WaitGroup
 			client.Go(func() {
-				here.Write(said)
-				here.Write([]byte("\r\n"))
+				clientConn.Write(input)
+				clientConn.Write([]byte("\r\n"))
 				time.Sleep(time.Millisecond) // until the server has said all
-				here.Close()
+				clientConn.Close()
 			})
-			heard, _ := io.ReadAll(here)
+			output, _ := io.ReadAll(clientConn)
 			client.Wait()
-			if len(heard) < 4 || string(heard[:4]) != "220 " {
-				t.Errorf("heard %q", heard)
+			if len(output) < 4 || string(output[:4]) != "220 " {
+				t.Errorf("heard %q", output)
 			}
-			w.nothingLeft()
+			fx.wantClean()
 		})
 	})
 }
@@ -45,8 +45,8 @@ func FuzzLiteral(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		plain, six := strings.TrimPrefix(s, "ipv6:"), strings.Contains(s, ":")
-		if !six {
+		plain, isIPv6 := strings.TrimPrefix(s, "ipv6:"), strings.Contains(s, ":")
+		if !isIPv6 {
 			parts := strings.Split(s, ".")
 			for i, part := range parts {
 				if parts[i] = strings.TrimLeft(part, "0"); parts[i] == "" && part != "" {
@@ -59,7 +59,7 @@ func FuzzLiteral(f *testing.F) {
 			plain = strings.Join(parts, ".")
 		}
 		ip, err := netip.ParseAddr(plain)
-		if want := err == nil && ip.Is6() == six && ip.Zone() == ""; isLiteral(s) != want {
+		if want := err == nil && ip.Is6() == isIPv6 && ip.Zone() == ""; isAddressLiteral(s) != want {
 			t.Errorf("%q: %v", s, !want)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// Grants detects that the credential of an authenticated client was revoked; auth.Authenticator implements it.
-type Grants interface {
+// GrantValidator detects that the credential of an authenticated client was revoked; auth.Authenticator implements it.
+type GrantValidator interface {
 	// Validate returns mail.Denied for a revoked credential. Other errors are temporary.
 	Validate(context.Context, credentials.Grant) error
 	// Watch calls revoked when Validate returns mail.Denied, until stop is called.
@@ -26,7 +26,7 @@ type watchedGrant struct {
 func (s *session) watchGrant(g credentials.Grant) {
 	s.dropGrant()
 	if grants := s.srv.deps.Grants; grants != nil {
-		s.grant.Store(&watchedGrant{g, grants.Watch(s.srv.looks, g, func(err error) {
+		s.grant.Store(&watchedGrant{g, grants.Watch(s.srv.checkCtx, g, func(err error) {
 			s.srv.log.Info("closing a connection whose credential was revoked", "client", s.name, "login", g.Client.String(), "why", err)
 			s.conn.Revoke()
 		})})
@@ -41,17 +41,17 @@ func (s *session) dropGrant() {
 
 // checkGrant returns a temporary failure unless the client's credential, if it used one, is known to be valid.
 // It must run before any check that could reject mail permanently because the account is gone.
-func (s *session) checkGrant() *refusal {
+func (s *session) checkGrant() *rejection {
 	g := s.grant.Load()
 	if g == nil {
 		return nil
 	}
-	switch err := s.srv.deps.Grants.Validate(s.srv.looks, g.Grant); {
+	switch err := s.srv.deps.Grants.Validate(s.srv.checkCtx, g.Grant); {
 	case err == nil:
 		return nil
 	case mail.KindOf(err) == mail.Denied:
-		return hangUp(reasonSignIn, 421, mail.Status{4, 7, 0}, strict.RevokedText).because("%v", err)
+		return rejectAndClose(reasonAuth, 421, mail.Status{4, 7, 0}, strict.RevokedText).withDetail("%v", err)
 	default:
-		return refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "your login cannot be verified now; try again later").because("%v", err)
+		return reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, "your login cannot be verified now; try again later").withDetail("%v", err)
 	}
 }

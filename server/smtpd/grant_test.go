@@ -42,31 +42,31 @@ func (f *fakeGrants) notify() {
 	f.revoked(f.err)
 }
 
-func loggedInWithGrants(t *testing.T) (*world, *client, *fakeGrants) {
-	w, grants := withDesk(t, clerk{clear: true}), &fakeGrants{}
-	w.srv.mu.Lock() // sessions start after register has taken it
-	w.srv.deps.Grants = grants
-	w.srv.mu.Unlock()
-	c := w.dialAt(1).hello()
+func loggedInWithGrants(t *testing.T) (*fixture, *client, *fakeGrants) {
+	f, grants := withAuth(t, fakeAuthenticator{allowPlaintext: true}), &fakeGrants{}
+	f.srv.mu.Lock() // sessions start after register has taken it
+	f.srv.deps.Grants = grants
+	f.srv.mu.Unlock()
+	c := f.dialAt(1).hello()
 	t.Cleanup(func() { c.Close() })
-	c.say("AUTH WORD "+b64("right"), "235")
-	return w, c, grants
+	c.cmd("AUTH WORD "+b64("right"), "235")
+	return f, c, grants
 }
 
 func TestARevokedLoginGets421AndStoresNothing(t *testing.T) {
 	const want, to = "421 4.7.0 your login is no longer valid", "b@world.example"
-	for name, story := range map[string]func(c *client, revoke, notify func()){
-		"at MAIL": func(c *client, revoke, _ func()) { revoke(); c.say("MAIL FROM:<a@customer.example>", want) },
+	for name, test := range map[string]func(c *client, revoke, notify func()){
+		"at MAIL": func(c *client, revoke, _ func()) { revoke(); c.cmd("MAIL FROM:<a@customer.example>", want) },
 		"at RCPT": func(c *client, revoke, _ func()) {
 			c.envelope(to)
 			revoke()
-			c.say("RCPT TO:<"+to+">", want)
+			c.cmd("RCPT TO:<"+to+">", want)
 		},
-		"at ETRN":    func(c *client, revoke, _ func()) { revoke(); c.say("ETRN customer.example", want) },
+		"at ETRN":    func(c *client, revoke, _ func()) { revoke(); c.cmd("ETRN customer.example", want) },
 		"while idle": func(c *client, revoke, notify func()) { revoke(); notify(); c.want(want) },
 		"during DATA": func(c *client, revoke, notify func()) {
 			c.envelope(to)
-			c.say("DATA", "354")
+			c.cmd("DATA", "354")
 			c.send("Subject: x\r\n\r\n")
 			revoke()
 			notify()
@@ -76,15 +76,15 @@ func TestARevokedLoginGets421AndStoresNothing(t *testing.T) {
 		"at BDAT": func(c *client, revoke, _ func()) {
 			c.envelope(to)
 			revoke()
-			c.sendWhole("Subject: x\r\n\r\ntext\r\n")
+			c.sendBDAT("Subject: x\r\n\r\ntext\r\n")
 			c.want(want)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, c, grants := loggedInWithGrants(t)
-			story(c, func() { grants.fail(mail.Fail(mail.Denied, "the password has changed")) }, grants.notify)
-			if rest := c.reply(); rest != "" || len(w.stored()) != 0 {
-				t.Errorf("then came %q, and %d messages are stored", rest, len(w.stored()))
+			f, c, grants := loggedInWithGrants(t)
+			test(c, func() { grants.fail(mail.Fail(mail.Denied, "the password has changed")) }, grants.notify)
+			if rest := c.reply(); rest != "" || len(f.stored()) != 0 {
+				t.Errorf("then came %q, and %d messages are stored", rest, len(f.stored()))
 			}
 		})
 	}
@@ -93,32 +93,32 @@ func TestARevokedLoginGets421AndStoresNothing(t *testing.T) {
 func TestALoginThatCannotBeVerifiedIsDeferredAndKept(t *testing.T) {
 	_, c, grants := loggedInWithGrants(t)
 	grants.fail(mail.Fail(mail.Unavailable, "input/output error"))
-	c.say("MAIL FROM:<a@customer.example>", "451 4.3.0")
+	c.cmd("MAIL FROM:<a@customer.example>", "451 4.3.0")
 	grants.fail(nil)
-	c.say("MAIL FROM:<a@customer.example>", "250")
+	c.cmd("MAIL FROM:<a@customer.example>", "250")
 }
 
 func TestRevocationEndsODMR(t *testing.T) {
-	for _, turned := range []bool{false, true} {
+	for _, reversed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			w, odmr, _ := odmrWorld(t)
+			f, odmr, _ := newODMRFixture(t)
 			grants := &fakeGrants{}
-			w.srv.deps.Grants = grants
+			f.srv.deps.Grants = grants
 			c := odmr.dial(t, "198.51.100.7").hello()
 			c.cram("jansen", "tanstaaftanstaaf", "235")
-			if turned {
-				c.say("ATRN", "250")
+			if reversed {
+				c.cmd("ATRN", "250")
 			}
-			if grants.fail(mail.Fail(mail.Denied, "the secret has changed")); turned {
+			if grants.fail(mail.Fail(mail.Denied, "the secret has changed")); reversed {
 				synctest.Wait()
 				grants.notify()
 			} else {
-				c.say("ATRN", "421 4.7.0")
+				c.cmd("ATRN", "421 4.7.0")
 			}
 			if rest := c.reply(); rest != "" {
 				t.Errorf("then came %q", rest)
 			}
-			w.nothingLeft()
+			f.wantClean()
 		})
 	}
 }

@@ -30,8 +30,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// defaults is the Config that the default tags describe.
-func defaults(t testing.TB) Config {
+// defaultConfig is the Config that the default tags describe.
+func defaultConfig(t testing.TB) Config {
 	var c Config
 	v := reflect.ValueOf(&c).Elem()
 	for i := range v.NumField() {
@@ -41,8 +41,8 @@ func defaults(t testing.TB) Config {
 	return c
 }
 
-// with sets one key of a Config from text.
-func (c *Config) with(t testing.TB, key, value string) {
+// setByKey sets one key of a Config from text.
+func (c *Config) setByKey(t testing.TB, key, value string) {
 	v := reflect.ValueOf(c).Elem()
 	for i := range v.NumField() {
 		if v.Type().Field(i).Tag.Get("key") == key {
@@ -86,96 +86,96 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// stored is one message that the fake queue was given.
-type stored struct {
+// storedMessage is one message that the fake queue was given.
+type storedMessage struct {
 	spool.Enqueue
 	ID     mail.ID
 	Body   string
 	Copies []spool.Copy
 }
 
-// world is everything around a server: the queue that stores, the directory, the
+// fixture is everything around a server: the queue that stores, the directory, the
 // disk.
-type world struct {
-	t    testing.TB
-	cfg  Config
-	disk *vfs.MemFS
-	net  host.Net
-	srv  *Server
-	made func(*Server) // before it listens
-	reg  *metric.Registry
-	log  bytes.Buffer
-	stop func()
+type fixture struct {
+	t            testing.TB
+	cfg          Config
+	disk         *vfs.MemFS
+	net          host.Net
+	srv          *Server
+	beforeListen func(*Server) // before it listens
+	reg          *metric.Registry
+	log          bytes.Buffer
+	stop         func()
 
-	mu      sync.Mutex
-	mails   []stored
-	fail    error                // of the next Enqueue
-	answer  *spool.EnqueueResult // to the next Enqueue
-	hold    chan struct{}        // Enqueue waits for it, when not nil
-	refuse  error                // of Admit
-	usage   map[mail.Login]int64
-	behind  bool                        // no domain is known yet
-	blank   bool                        // and none at all
-	fresh   func(context.Context) error // Fresh
-	filter  Filter
-	turn    Turn
-	turning SignIn
-	proofs  Proofs
+	mu             sync.Mutex
+	messages       []storedMessage
+	storeErr       error                // of the next Enqueue
+	storeResult    *spool.EnqueueResult // to the next Enqueue
+	hold           chan struct{}        // Enqueue waits for it, when not nil
+	admitErr       error                // of Admit
+	usage          map[mail.Login]int64
+	lagging        bool                        // no domain is known yet
+	emptyDirectory bool                        // and none at all
+	barrier        func(context.Context) error // Fresh
+	filter         Filter
+	onDemand       OnDemand
+	odmrAuth       Authenticator
+	relayTester    RelayTester
 }
 
-func newWorld(t testing.TB) *world {
-	return &world{t: t, cfg: defaults(t), disk: vfs.NewMem(), net: host.System().Net, usage: map[mail.Login]int64{}}
+func newFixture(t testing.TB) *fixture {
+	return &fixture{t: t, cfg: defaultConfig(t), disk: vfs.NewMem(), net: host.System().Net, usage: map[mail.Login]int64{}}
 }
 
 // serve starts the server; it stops when the test ends.
-func (w *world) serve() *world {
-	w.t.Helper()
-	w.reg = metric.New()
-	log := slog.New(slog.NewTextHandler(lockedWriter{w}, nil))
-	s, err := New(w.cfg, Deps{Host: host.Host{Net: w.net, FS: host.MemFS(w.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: w, Directory: w, Usage: usage{w},
-		DirectoryVersion: w.directoryVersion,
+func (f *fixture) serve() *fixture {
+	f.t.Helper()
+	f.reg = metric.New()
+	log := slog.New(slog.NewTextHandler(lockedWriter{f}, nil))
+	s, err := New(f.cfg, Deps{Host: host.Host{Net: f.net, FS: host.MemFS(f.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: f, Directory: f, Usage: fakeUsage{f},
+		DirectoryVersion: f.directoryVersion,
 		Limits:           func() directory.Limits { return directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30} },
 		Admit: func() error {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return w.refuse
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			return f.admitErr
 		},
 		Postmaster: func(context.Context) (*directory.Account, error) {
 			return &directory.Account{Login: directory.Postmaster}, nil
 		},
-		Fresh: w.fresh, Filter: w.filter, Turn: w.turn, Turning: w.turning, Proofs: w.proofs,
-		Log: log, MailLog: metric.NewMailLog(log), Metrics: w.reg})
-	check(w.t, err)
-	if w.made != nil {
-		w.made(s)
+		Barrier: f.barrier, Filter: f.filter, OnDemand: f.onDemand, ODMRAuth: f.odmrAuth, RelayTester: f.relayTester,
+		Log: log, MailLog: metric.NewMailLog(log), Metrics: f.reg})
+	check(f.t, err)
+	if f.beforeListen != nil {
+		f.beforeListen(s)
 	}
-	check(w.t, s.Listen())
-	w.srv = s
+	check(f.t, s.Listen())
+	f.srv = s
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		s.Run(ctx)
 	}()
-	w.stop = func() {
+	f.stop = func() {
 		cancel()
 		<-done
 	}
-	if t, ok := w.t.(*testing.T); ok {
-		t.Cleanup(w.stop)
+	if t, ok := f.t.(*testing.T); ok {
+		t.Cleanup(f.stop)
 	}
-	return w
+	return f
 }
 
-type lockedWriter struct{ w *world }
+type lockedWriter struct{ f *fixture }
 
 func (l lockedWriter) Write(p []byte) (int, error) {
-	l.w.mu.Lock()
-	defer l.w.mu.Unlock()
-	return l.w.log.Write(p)
+	l.f.mu.Lock()
+	defer l.f.mu.Unlock()
+	return l.f.log.Write(p)
 }
 
-func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
+func (f *fixture) StoreMessage(ctx context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
 	a := msg.Mail
 	m := a.Enqueue
 	if m.Envelope.From == "panic@world.example" {
@@ -186,12 +186,12 @@ func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Re
 		err = fmt.Errorf("size %d, but %d octets", m.Size, len(b))
 	}
 	if err != nil {
-		w.t.Error(err)
+		f.t.Error(err)
 		return spool.EnqueueResult{}, err
 	}
-	w.mu.Lock()
-	hold := w.hold
-	w.mu.Unlock()
+	f.mu.Lock()
+	hold := f.hold
+	f.mu.Unlock()
 	if hold != nil {
 		select {
 		case <-hold:
@@ -199,34 +199,34 @@ func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Re
 			return spool.EnqueueResult{}, &mail.Error{Kind: mail.Unavailable, Err: ctx.Err()}
 		}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if err := w.fail; err != nil {
-		w.fail = nil
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.storeErr; err != nil {
+		f.storeErr = nil
 		return spool.EnqueueResult{}, err
 	}
-	if a := w.answer; a != nil {
-		w.answer = nil
+	if a := f.storeResult; a != nil {
+		f.storeResult = nil
 		return *a, nil
 	}
-	id := mail.NewID(uint64(len(w.mails)+1), 0)
-	fields := ""
+	id := mail.NewID(uint64(len(f.messages)+1), 0)
+	headers := ""
 	if len(a.Copies) > 0 {
-		fields = a.Copies[0].PrependHeaders
+		headers = a.Copies[0].PrependHeaders
 	}
-	w.mails = append(w.mails, stored{m, id, fields + string(b), a.Copies})
+	f.messages = append(f.messages, storedMessage{m, id, headers + string(b), a.Copies})
 	return spool.EnqueueResult{ID: id, Targets: make([]spool.TargetResult, len(m.Targets))}, nil
 }
 
 // Lookup implements Directory: customer.example and the international domain
 // are jansen's, piet.example is piet's, gone.example is inactive, provider.example
 // has mailboxes for jansen and full.
-func (w *world) Lookup(a mail.Address) (directory.Destination, error) {
-	w.mu.Lock()
-	behind := w.behind
-	w.mu.Unlock()
-	if behind {
-		return directory.Destination{DirectoryEmpty: w.blank}, nil
+func (f *fixture) Lookup(a mail.Address) (directory.Destination, error) {
+	f.mu.Lock()
+	lagging := f.lagging
+	f.mu.Unlock()
+	if lagging {
+		return directory.Destination{DirectoryEmpty: f.emptyDirectory}, nil
 	}
 	customer := func(login mail.Login) (directory.Destination, error) {
 		return directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: login}}, nil
@@ -258,70 +258,70 @@ func (w *world) Lookup(a mail.Address) (directory.Destination, error) {
 }
 
 // directoryVersion is greater when the node is no longer behind.
-func (w *world) directoryVersion() uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.behind {
+func (f *fixture) directoryVersion() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lagging {
 		return 1
 	}
 	return 2
 }
 
-type usage struct{ w *world }
+type fakeUsage struct{ f *fixture }
 
-func (u usage) Usage(l mail.Login) (quota.Usage, error) {
+func (u fakeUsage) Usage(l mail.Login) (quota.Usage, error) {
 	if l == "full" {
 		return quota.Usage{Bytes: 20 << 20, Messages: 9}, nil
 	}
 	return quota.Usage{}, nil
 }
 
-func (w *world) stored() []stored {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return append([]stored(nil), w.mails...)
+func (f *fixture) stored() []storedMessage {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]storedMessage(nil), f.messages...)
 }
 
-// left reports what a session should have given back.
-func (w *world) left() (files []string, memory int64) {
-	files, err := w.disk.List("data/tmp")
-	check(w.t, err)
-	return files, w.srv.bodies.all()
+// heldResources reports what a session should have given back.
+func (f *fixture) heldResources() (files []string, memory int64) {
+	files, err := f.disk.List("data/tmp")
+	check(f.t, err)
+	return files, f.srv.bodies.totalBytes()
 }
 
-// nothingLeft waits for sessions that are ending.
-func (w *world) nothingLeft() {
-	w.t.Helper()
-	w.nothingHeld()
-	if n := w.panics(); n != 0 {
-		w.t.Errorf("%v panics: %s", n, w.log.String())
+// wantClean waits for sessions that are ending.
+func (f *fixture) wantClean() {
+	f.t.Helper()
+	f.wantNoLeaks()
+	if n := f.panics(); n != 0 {
+		f.t.Errorf("%v panics: %s", n, f.log.String())
 	}
 }
 
-// nothingHeld is nothingLeft after a panic that was meant.
-func (w *world) nothingHeld() {
-	w.t.Helper()
+// wantNoLeaks is wantClean after a panic that was meant.
+func (f *fixture) wantNoLeaks() {
+	f.t.Helper()
 	for range 12_000 {
-		if w.srv.gate.count() == 0 {
+		if f.srv.limiter.count() == 0 {
 			break
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	if files, memory := w.left(); len(files) > 0 || memory != 0 {
-		w.t.Errorf("left behind: files %v, memory %d", files, memory)
+	if files, memory := f.heldResources(); len(files) > 0 || memory != 0 {
+		f.t.Errorf("left behind: files %v, memory %d", files, memory)
 	}
 }
 
 // counter adds up a metric over those of its labels that have a value.
-func (w *world) counter(name, label string) (sum float64) {
-	w.t.Helper()
-	families, err := w.reg.Gatherer().Gather()
-	check(w.t, err)
-	for _, f := range families {
-		if f.GetName() != metric.Namespace+"_smtpd_"+name {
+func (f *fixture) counter(name, label string) (sum float64) {
+	f.t.Helper()
+	families, err := f.reg.Gatherer().Gather()
+	check(f.t, err)
+	for _, family := range families {
+		if family.GetName() != metric.Namespace+"_smtpd_"+name {
 			continue
 		}
-		for _, m := range f.GetMetric() {
+		for _, m := range family.GetMetric() {
 			match := label == ""
 			for _, l := range m.GetLabel() {
 				match = match || l.GetValue() == label
@@ -334,7 +334,7 @@ func (w *world) counter(name, label string) (sum float64) {
 	return sum
 }
 
-func (w *world) panics() float64 { return w.counter("panics_total", "") }
+func (f *fixture) panics() float64 { return f.counter("panics_total", "") }
 
 // client speaks SMTP octet by octet.
 type client struct {
@@ -343,26 +343,26 @@ type client struct {
 	in bytes.Buffer
 }
 
-func (w *world) dial() *client { return w.dialAt(0) }
+func (f *fixture) dial() *client { return f.dialAt(0) }
 
 // dialAt goes to one of the server's addresses.
-func (w *world) dialAt(n int) *client {
-	w.t.Helper()
-	c, err := net.Dial("tcp", w.srv.Addrs()[n].String())
-	check(w.t, err)
-	return &client{t: w.t, Conn: c}
+func (f *fixture) dialAt(n int) *client {
+	f.t.Helper()
+	c, err := net.Dial("tcp", f.srv.Addrs()[n].String())
+	check(f.t, err)
+	return &client{t: f.t, Conn: c}
 }
 
 // hello dials and brings the session to a MAIL with recipients.
-func (w *world) hello(rcpt ...string) *client {
-	w.t.Helper()
-	return w.dial().hello(rcpt...)
+func (f *fixture) hello(rcpt ...string) *client {
+	f.t.Helper()
+	return f.dial().hello(rcpt...)
 }
 
 func (c *client) hello(rcpt ...string) *client {
 	c.t.Helper()
 	c.want("220")
-	c.say("EHLO client.example", "250")
+	c.cmd("EHLO client.example", "250")
 	c.envelope(rcpt...)
 	return c
 }
@@ -370,10 +370,10 @@ func (c *client) hello(rcpt ...string) *client {
 func (c *client) envelope(rcpt ...string) {
 	c.t.Helper()
 	if len(rcpt) > 0 {
-		c.say("MAIL FROM:<sender@world.example>", "250")
+		c.cmd("MAIL FROM:<sender@world.example>", "250")
 	}
 	for _, r := range rcpt {
-		c.say("RCPT TO:<"+r+">", "250")
+		c.cmd("RCPT TO:<"+r+">", "250")
 	}
 }
 
@@ -417,8 +417,8 @@ func (c *client) want(prefix string) string {
 	return r
 }
 
-// say sends a line and checks the reply.
-func (c *client) say(line, prefix string) string {
+// cmd sends a line and checks the reply.
+func (c *client) cmd(line, prefix string) string {
 	c.t.Helper()
 	c.send(line + "\r\n")
 	return c.want(prefix)
@@ -462,22 +462,22 @@ func (n *pipeNet) Close() error {
 // pipeNets are such networks, by the address at which a listener opens them.
 type pipeNets struct {
 	host.Net
-	at map[string]*pipeNet
+	byAddr map[string]*pipeNet
 }
 
-func (n pipeNets) Listen(_, addr string) (net.Listener, error) { return n.at[addr], nil }
+func (n pipeNets) Listen(_, addr string) (net.Listener, error) { return n.byAddr[addr], nil }
 
-type addressed struct {
+type addrConn struct {
 	net.Conn
 	addr netip.Addr
 }
 
-func (a addressed) RemoteAddr() net.Addr {
+func (a addrConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(a.addr, 40000))
 }
 
 func (n *pipeNet) dial(t testing.TB, from string) *client {
-	here, there := net.Pipe()
-	n.queue <- addressed{there, netip.MustParseAddr(from)}
-	return &client{t: t, Conn: here}
+	clientConn, serverConn := net.Pipe()
+	n.queue <- addrConn{serverConn, netip.MustParseAddr(from)}
+	return &client{t: t, Conn: clientConn}
 }

@@ -9,35 +9,35 @@ import (
 	"pgregory.net/rapid"
 )
 
-func newHeader() header {
-	return header{maxBytes: 1000, maxHops: 3, forged: func(field []byte) bool { return strings.Contains(string(field), "mx.example") }}
+func newHeaderScanner() headerScanner {
+	return headerScanner{maxBytes: 1000, maxHops: 3, isForged: func(field []byte) bool { return strings.Contains(string(field), "mx.example") }}
 }
 
 // feed gives a message to a header in pieces that end at the cuts, and returns what it
 // becomes.
-func feed(h *header, input string, cuts ...int) (string, *refusal) {
+func feed(h *headerScanner, input string, cuts ...int) (string, *rejection) {
 	slices.Sort(cuts)
 	var out strings.Builder
-	held, at := "", 0
+	pending, off := "", 0
 	for _, cut := range append(cuts, len(input)) {
-		held += input[at:cut]
-		at = cut
-		for held != "" {
-			n, missing, r := h.take([]byte(held), at == len(input))
+		pending += input[off:cut]
+		off = cut
+		for pending != "" {
+			n, insert, r := h.scan([]byte(pending), off == len(input))
 			if r != nil {
 				return "", r
 			}
-			if h.past {
-				return out.String() + held[:n] + missing + held[n:] + input[at:], nil
+			if h.done {
+				return out.String() + pending[:n] + insert + pending[n:] + input[off:], nil
 			}
-			out.WriteString(held[:n] + missing)
-			n += h.drop
-			if held = held[n:]; n == 0 && missing == "" {
+			out.WriteString(pending[:n] + insert)
+			n += h.dropBytes
+			if pending = pending[n:]; n == 0 && insert == "" {
 				break
 			}
 		}
 	}
-	return out.String() + held, nil
+	return out.String() + pending, nil
 }
 
 // Neither verdict nor text may depend on how TCP cut the octets.
@@ -46,9 +46,9 @@ func TestCutsDoNotMatter(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		input := strings.Join(rapid.SliceOfN(piece, 0, 40).Draw(t, "pieces"), "")
 		cuts := rapid.SliceOfN(rapid.IntRange(0, len(input)), 0, 10).Draw(t, "cuts")
-		whole, pieces := newHeader(), newHeader()
-		whole.customer = rapid.Bool().Draw(t, "customer")
-		pieces.customer = whole.customer
+		whole, pieces := newHeaderScanner(), newHeaderScanner()
+		whole.fromCustomer = rapid.Bool().Draw(t, "customer")
+		pieces.fromCustomer = whole.fromCustomer
 		one, a := feed(&whole, input)
 		other, b := feed(&pieces, input, cuts...)
 		if (a == nil) != (b == nil) || a == nil && (whole.hops != pieces.hops || one != other) {
@@ -64,7 +64,7 @@ func TestLargeHeadersAndLoopsAreRefused(t *testing.T) {
 		{"Received: a\r\nRECEIVED: b\r\nx: y\r\n Received: no\r\nreceived: c\r\nReceived: d\r\n", "more than 3 hops"},
 	} {
 		for cut := range len(tt.input) {
-			h := newHeader()
+			h := newHeaderScanner()
 			if _, r := feed(&h, tt.input, cut); r == nil || !strings.Contains(r.Text, tt.want) {
 				t.Errorf("%q cut at %d: got %v, want %q", tt.input, cut, r, tt.want)
 			}
@@ -75,13 +75,13 @@ func TestLargeHeadersAndLoopsAreRefused(t *testing.T) {
 func TestHeaderEndsWhereItEnds(t *testing.T) {
 	loop := strings.Repeat("Received: x\r\n", 4)
 	for _, head := range []string{"\r\n", "Subject: x\r\n\r\n", "no field\r\n", "word\r\n", ": x\r\n", "Subject: x\r\nno field: y\r\n"} {
-		h := newHeader()
+		h := newHeaderScanner()
 		if _, r := feed(&h, head+loop); r != nil {
 			t.Errorf("%q: %v", head, r)
 		}
 	}
 	for _, head := range []string{"", "X: y\r\n", "X : y\r\n", "X: y\r\n\tfolded\r\n", "From a@b Mon Jan  1 10:00:00 2024\r\n"} {
-		h := newHeader()
+		h := newHeaderScanner()
 		if _, r := feed(&h, head+loop); r == nil {
 			t.Errorf("%q: a loop was not seen", head)
 		}
@@ -90,13 +90,13 @@ func TestHeaderEndsWhereItEnds(t *testing.T) {
 
 // Scripts send a text and nothing else. Behind the Received field it would be read as a
 // header, or not at all; and nobody can write on in that field.
-func TestATextWithoutAHeaderIsATextStill(t *testing.T) {
-	w := newWorld(t).serve()
-	c := w.hello()
+func TestHeaderlessMessageGetsSeparator(t *testing.T) {
+	f := newFixture(t).serve()
+	c := f.hello()
 	defer c.Close()
 	long := strings.Repeat("x", 5000)
 	head := strings.Repeat("X-Some-Field: of many\r\n", 1000)
-	for _, tt := range []struct{ said, want string }{
+	for _, tt := range []struct{ input, want string }{
 		{" by evil.example\r\nSubject: x\r\n", "\r\n by evil.example\r\nSubject: x\r\n"},
 		{"\tx", "\r\n\tx"},
 		{"a: b\r\n\tc\r\n", "a: b\r\n\tc\r\n"},
@@ -112,14 +112,14 @@ func TestATextWithoutAHeaderIsATextStill(t *testing.T) {
 		{"X: " + long + "\r\nHello\r\n", "X: " + long + "\r\n\r\nHello\r\n"},
 		{"From root Thu Dec 17\r\nSubject: x\r\n\r\nFrom here\r\n", "X-Mailbox-Line: From root Thu Dec 17\r\nSubject: x\r\n\r\nFrom here\r\n"},
 	} {
-		c.envelope(jansen)
-		c.send(fmt.Sprintf("BDAT %d LAST\r\n%s", len(tt.said), tt.said))
+		c.envelope(customerRcpt)
+		c.send(fmt.Sprintf("BDAT %d LAST\r\n%s", len(tt.input), tt.input))
 		c.want("250")
-		all := w.stored()
+		all := f.stored()
 		_, date, _ := strings.Cut(all[len(all)-1].Body, ";\r\n\t")
 		_, got, _ := strings.Cut(date, "\r\n")
 		if got != tt.want {
-			t.Errorf("%q is stored as %q", tt.said, got)
+			t.Errorf("%q is stored as %q", tt.input, got)
 		}
 	}
 }

@@ -10,113 +10,113 @@ import (
 // nobody is kept out by idle ones, from however few or many addresses they are. One that has
 // brought mail lately stays, and while there is room all do.
 const (
-	idleAfter  = 10 * time.Second // since the last message, or the greeting
-	maxLeaving = 64               // that were asked to go and are still there
+	idleAfter   = 10 * time.Second // since the last message, or the greeting
+	maxEvicting = 64               // that were asked to go and are still there
 )
 
-// gate counts connections in total and by network: the address in IPv4, the /64
+// connLimiter counts connections in total and by network: the address in IPv4, the /64
 // in IPv6, which is what one customer of a provider gets.
-type gate struct {
-	mu    sync.Mutex // guards the two below; held for map operations only
-	total int
-	gone  int // of total: asked to go
-	from  map[netip.Prefix]int
+type connLimiter struct {
+	mu         sync.Mutex // guards the two below; held for map operations only
+	total      int
+	evicting   int // of total: asked to go
+	perNetwork map[netip.Prefix]int
 }
 
-// enter takes a place among most, or reports false.
-func (g *gate) enter(most int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.total-g.gone >= most {
+// acquire takes a place among most, or reports false.
+func (l *connLimiter) acquire(limit int) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total-l.evicting >= limit {
 		return false
 	}
-	g.total++
+	l.total++
 	return true
 }
 
-func (g *gate) leave(asked bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.total--
-	if asked {
-		g.gone--
+func (l *connLimiter) release(evicted bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.total--
+	if evicted {
+		l.evicting--
 	}
 }
 
-// ask counts one that is asked to go; false: as many as may be are on their way out.
-func (g *gate) ask() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.gone >= maxLeaving {
+// beginEviction counts one that is asked to go; false: as many as may be are on their way out.
+func (l *connLimiter) beginEviction() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.evicting >= maxEvicting {
 		return false
 	}
-	g.gone++
+	l.evicting++
 	return true
 }
 
-// makeRoom asks a session to go: of the network that has the most idle ones the one that has
+// evictIdle asks a session to go: of the network that has the most idle ones the one that has
 // been idle for longest. False: nobody is idle.
-func (s *Server) makeRoom() bool {
+func (s *Server) evictIdle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	latest := time.Now().Add(-idleAfter).UnixNano()
-	idle := func(x *session) bool {
-		since := x.idle.Load()
-		return since != 0 && since <= latest && !x.asked
+	cutoff := time.Now().Add(-idleAfter).UnixNano()
+	isIdle := func(sess *session) bool {
+		since := sess.idleSince.Load()
+		return since != 0 && since <= cutoff && !sess.evicted
 	}
-	from := map[netip.Prefix]int{}
-	for x := range s.sessions {
-		if idle(x) {
-			from[networkOf(x.client)]++
+	idleCount := map[netip.Prefix]int{}
+	for sess := range s.sessions {
+		if isIdle(sess) {
+			idleCount[networkOf(sess.client)]++
 		}
 	}
-	var goes *session
-	for x := range s.sessions {
-		if !idle(x) {
+	var victim *session
+	for sess := range s.sessions {
+		if !isIdle(sess) {
 			continue
 		}
-		if goes == nil {
-			goes = x
-		} else if more := from[networkOf(x.client)] - from[networkOf(goes.client)]; more > 0 || more == 0 && x.idle.Load() < goes.idle.Load() {
-			goes = x
+		if victim == nil {
+			victim = sess
+		} else if diff := idleCount[networkOf(sess.client)] - idleCount[networkOf(victim.client)]; diff > 0 || diff == 0 && sess.idleSince.Load() < victim.idleSince.Load() {
+			victim = sess
 		}
 	}
-	if goes == nil || !s.gate.ask() {
+	if victim == nil || !s.limiter.beginEviction() {
 		return false
 	}
-	goes.asked = true
-	goes.conn.Evict()
+	victim.evicted = true
+	victim.conn.Evict()
 	return true
 }
 
-// enterFrom takes a place among those of a's network, or reports false.
-func (g *gate) enterFrom(a netip.Addr, most int) bool {
+// acquireFor takes a place among those of a's network, or reports false.
+func (l *connLimiter) acquireFor(a netip.Addr, limit int) bool {
 	k := networkOf(a)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.from[k] >= most {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.perNetwork[k] >= limit {
 		return false
 	}
-	if g.from == nil {
-		g.from = map[netip.Prefix]int{}
+	if l.perNetwork == nil {
+		l.perNetwork = map[netip.Prefix]int{}
 	}
-	g.from[k]++
+	l.perNetwork[k]++
 	return true
 }
 
-func (g *gate) leaveFrom(a netip.Addr) {
+func (l *connLimiter) releaseFor(a netip.Addr) {
 	k := networkOf(a)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.from[k]--; g.from[k] == 0 {
-		delete(g.from, k)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.perNetwork[k]--; l.perNetwork[k] == 0 {
+		delete(l.perNetwork, k)
 	}
 }
 
-func (g *gate) count() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.total
+func (l *connLimiter) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.total
 }
 
 func networkOf(a netip.Addr) netip.Prefix {

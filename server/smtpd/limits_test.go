@@ -15,29 +15,29 @@ import (
 )
 
 func TestConnectionLimits(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxConnections, w.cfg.MaxPerAddress = 3, 2
-	w.serve()
-	a, b := w.dial(), w.dial()
+	f := newFixture(t)
+	f.cfg.MaxConnections, f.cfg.MaxPerAddress = 3, 2
+	f.serve()
+	a, b := f.dial(), f.dial()
 	a.want("220")
 	b.want("220")
-	c := w.dial()
+	c := f.dial()
 	c.want("421 4.7.0 mx.example too many connections from 127.0.0.1")
 	c.want("")
 	a.Close()
-	for w.srv.gate.count() > 1 {
+	for f.srv.limiter.count() > 1 {
 		time.Sleep(time.Millisecond)
 	}
-	d := w.dial()
+	d := f.dial()
 	d.want("220")
 	for _, c := range []*client{b, c, d} {
 		c.Close()
 	}
 }
 
-func TestGateCountsAnIPv6NetworkAsOne(t *testing.T) {
+func TestLimiterCountsIPv6NetworkAsOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := bubble(t, func(c *Config) { c.MaxPerAddress, c.MaxConnections, c.GreetWait = 2, 3, 0 })
+		f, n := newSimulatedFixture(t, func(c *Config) { c.MaxPerAddress, c.MaxConnections, c.GreetWait = 2, 3, 0 })
 		for _, from := range []string{"2001:db8::1", "2001:db8::2"} {
 			c := n.dial(t, from)
 			c.want("220")
@@ -53,15 +53,15 @@ func TestGateCountsAnIPv6NetworkAsOne(t *testing.T) {
 		c = n.dial(t, "192.0.2.1")
 		c.want("421 4.7.0 mx.example too many connections;")
 		synctest.Wait()
-		if w.counter("connections_total", connBusy) != 1 || w.counter("connections_total", connBusyAddress) != 1 {
+		if f.counter("connections_total", connBusy) != 1 || f.counter("connections_total", connBusyAddress) != 1 {
 			t.Error("not counted")
 		}
 	})
 }
 
-func TestWhoBringsNoMailMakesRoom(t *testing.T) {
+func TestIdleConnectionIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := bubble(t, func(c *Config) { c.MaxConnections, c.GreetWait = 4, 0 })
+		f, n := newSimulatedFixture(t, func(c *Config) { c.MaxConnections, c.GreetWait = 4, 0 })
 		greeted := func(from string) *client {
 			c := n.dial(t, from)
 			t.Cleanup(func() { c.Close() })
@@ -73,9 +73,9 @@ func TestWhoBringsNoMailMakesRoom(t *testing.T) {
 		second, relay := greeted("198.51.100.1"), greeted("203.0.113.1")
 		n.dial(t, "192.0.2.7").want("421 4.7.0 mx.example too many connections; try again later") // all are new
 		time.Sleep(idleAfter)
-		relay.say("EHLO relay", "250")
-		relay.envelope(jansen)
-		relay.say("DATA", "354")
+		relay.cmd("EHLO relay", "250")
+		relay.envelope(customerRcpt)
+		relay.cmd("DATA", "354")
 		synctest.Wait()
 
 		greeted("192.0.2.8") // the address with two idle ones gives the older of them
@@ -85,48 +85,48 @@ func TestWhoBringsNoMailMakesRoom(t *testing.T) {
 		greeted("192.0.2.10")
 		second.want("421 4.7.0 too many")
 		n.dial(t, "192.0.2.11").want("421 4.7.0 mx.example too many connections; try again later") // who is at work stays
-		relay.say(".", "250")
+		relay.cmd(".", "250")
 		synctest.Wait()
-		if got := &w.srv.gate; got.total != 4 || got.gone != 0 {
-			t.Errorf("%d connections, %d of them on their way out", got.total, got.gone)
+		if got := &f.srv.limiter; got.total != 4 || got.evicting != 0 {
+			t.Errorf("%d connections, %d of them on their way out", got.total, got.evicting)
 		}
 	})
 }
 
-// bubble is a world on a made-up network and clock.
-func bubble(t *testing.T, change func(*Config)) (*world, *pipeNet) {
-	w := newWorld(t)
+// newSimulatedFixture is a world on a made-up network and clock.
+func newSimulatedFixture(t *testing.T, change func(*Config)) (*fixture, *pipeNet) {
+	f := newFixture(t)
 	n := newPipeNet()
-	w.net = n
-	change(&w.cfg)
-	w.serve()
-	return w, n
+	f.net = n
+	change(&f.cfg)
+	f.serve()
+	return f, n
 }
 
 func TestEarlyTalkerIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := bubble(t, func(*Config) {})
-		began := time.Now()
+		f, n := newSimulatedFixture(t, func(*Config) {})
+		start := time.Now()
 		polite := n.dial(t, "192.0.2.1")
 		defer polite.Close()
 		polite.want("220")
-		if d := time.Since(began); d != 500*time.Millisecond {
+		if d := time.Since(start); d != 500*time.Millisecond {
 			t.Errorf("greeted after %s", d)
 		}
-		near := n.dial(t, "10.1.2.3")
-		defer near.Close()
-		began = time.Now()
-		near.want("220")
-		if time.Since(began) != 0 {
+		private := n.dial(t, "10.1.2.3")
+		defer private.Close()
+		start = time.Now()
+		private.want("220")
+		if time.Since(start) != 0 {
 			t.Error("a private network waited for its greeting")
 		}
-		rude := n.dial(t, "192.0.2.2")
-		defer rude.Close()
-		go rude.Write([]byte("EHLO spam\r\n"))
-		rude.want("554 5.5.1 protocol error: data sent before the greeting")
-		rude.want("")
+		earlyTalker := n.dial(t, "192.0.2.2")
+		defer earlyTalker.Close()
+		go earlyTalker.Write([]byte("EHLO spam\r\n"))
+		earlyTalker.want("554 5.5.1 protocol error: data sent before the greeting")
+		earlyTalker.want("")
 		synctest.Wait()
-		if w.counter("connections_total", connEarly) != 1 || w.counter("refused_total", string(strict.CauseEarlyTalker)) != 1 {
+		if f.counter("connections_total", connPregreet) != 1 || f.counter("refused_total", string(strict.CauseEarlyTalker)) != 1 {
 			t.Error("not counted")
 		}
 	})
@@ -146,15 +146,15 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, n := bubble(t, func(c *Config) { c.GreetWait = 0 })
+				f, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait = 0 })
 				c := n.dial(t, "192.0.2.1")
 				defer c.Close()
-				began := time.Now()
-				var heard bytes.Buffer
+				start := time.Now()
+				var output bytes.Buffer
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					io.Copy(&heard, c)
+					io.Copy(&output, c)
 				}()
 				if tt.first != "" {
 					c.send(tt.first)
@@ -168,15 +168,15 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 					}()
 				}
 				<-done
-				if d := time.Since(began); d < tt.least || d > tt.after {
+				if d := time.Since(start); d < tt.least || d > tt.after {
 					t.Errorf("ended after %s", d)
 				}
-				if !strings.HasSuffix(heard.String(), "421 4.4.2 timeout; closing the connection\r\n") {
-					t.Errorf("heard %q", heard.String())
+				if !strings.HasSuffix(output.String(), "421 4.4.2 timeout; closing the connection\r\n") {
+					t.Errorf("heard %q", output.String())
 				}
 				synctest.Wait()
 				time.Sleep(time.Minute)
-				w.nothingLeft()
+				f.wantClean()
 			})
 		})
 	}
@@ -184,10 +184,10 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 
 func TestSessionEndsAtItsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, n := bubble(t, func(c *Config) { c.GreetWait, c.MaxJunk = 0, 1e6 })
+		_, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait, c.MaxJunk = 0, 1e6 })
 		c := n.dial(t, "192.0.2.1")
 		defer c.Close()
-		began := time.Now()
+		start := time.Now()
 		c.want("220")
 		for {
 			time.Sleep(30 * time.Second)
@@ -196,7 +196,7 @@ func TestSessionEndsAtItsTimeout(t *testing.T) {
 				break
 			}
 		}
-		if d := time.Since(began); d < 2*time.Hour || d > 2*time.Hour+time.Minute {
+		if d := time.Since(start); d < 2*time.Hour || d > 2*time.Hour+time.Minute {
 			t.Errorf("ended after %s", d)
 		}
 	})
@@ -211,41 +211,41 @@ func TestProxyHeaderGivesTheTrueClient(t *testing.T) {
 		"v1": "PROXY TCP4 192.0.2.7 198.51.100.1 4321 25\r\n", "v2": string(v2),
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.cfg.Proxies = []string{"127.0.0.0/8"}
-			w.cfg.GreetWait = time.Millisecond
-			w.serve()
-			c := w.dial()
+			f := newFixture(t)
+			f.cfg.Proxies = []string{"127.0.0.0/8"}
+			f.cfg.GreetWait = time.Millisecond
+			f.serve()
+			c := f.dial()
 			defer c.Close()
 			c.send(header)
 			c.want("220")
-			c.say("EHLO client", "250")
-			c.envelope(jansen)
-			c.say("DATA", "354")
-			c.say(".", "250")
-			if m := w.stored(); !strings.Contains(m[0].Body, "from client ([192.0.2.7])") {
+			c.cmd("EHLO client", "250")
+			c.envelope(customerRcpt)
+			c.cmd("DATA", "354")
+			c.cmd(".", "250")
+			if m := f.stored(); !strings.Contains(m[0].Body, "from client ([192.0.2.7])") {
 				t.Error(m[0].Body)
 			}
-			rude := w.dial()
-			defer rude.Close()
-			rude.send(header + "EHLO spam\r\n")
-			rude.want("554 5.5.1")
+			earlyTalker := f.dial()
+			defer earlyTalker.Close()
+			earlyTalker.send(header + "EHLO spam\r\n")
+			earlyTalker.want("554 5.5.1")
 		})
 	}
 }
 
 func TestProxyHeaderIsRequiredOfProxiesAndOfNobodyElse(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.Proxies = []string{"127.0.0.1"}
-	w.serve()
-	c := w.dial()
+	f := newFixture(t)
+	f.cfg.Proxies = []string{"127.0.0.1"}
+	f.serve()
+	c := f.dial()
 	defer c.Close()
 	c.send("EHLO client\r\n")
 	c.want("")
-	for w.counter("connections_total", connProxy) != 1 {
+	for f.counter("connections_total", connBadProxy) != 1 {
 		time.Sleep(time.Millisecond)
 	}
-	health := w.dial() // the balancer's own check
+	health := f.dial() // the balancer's own check
 	defer health.Close()
 	health.send("PROXY UNKNOWN\r\n")
 	health.want("220")
@@ -253,12 +253,12 @@ func TestProxyHeaderIsRequiredOfProxiesAndOfNobodyElse(t *testing.T) {
 }
 
 // A balancer was told to send headers, and smtpd.proxies was forgotten: its clients must come again, and the log says why.
-func TestABalancerThatIsNotKnownSendsNoMailBack(t *testing.T) {
+func TestUnconfiguredBalancerGetsTemporaryFailure(t *testing.T) {
 	v2, err := proxyproto.HeaderProxyFromAddrs(2, &net.TCPAddr{IP: net.ParseIP("192.0.2.7"), Port: 4321}, &net.TCPAddr{IP: net.ParseIP("198.51.100.1"), Port: 25}).Format()
 	check(t, err)
 	for _, header := range []string{"PROXY TCP4 192.0.2.7 198.51.100.1 4321 25\r\n", string(v2)} {
 		synctest.Test(t, func(t *testing.T) {
-			_, n := bubble(t, func(*Config) {})
+			_, n := newSimulatedFixture(t, func(*Config) {})
 			for from, first := range map[string]string{"10.1.2.3": "220", "192.0.2.1": ""} { // near ones are greeted at once
 				c := n.dial(t, from)
 				go c.Write([]byte(header))

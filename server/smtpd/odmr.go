@@ -34,68 +34,68 @@ func (c ODMRConfig) Check() error {
 	return errors.Join(errs...)
 }
 
-// OpenODMR adds these ways, before Listen. The certificate is that of the relay.
-func (s *Server) OpenODMR(cfg ODMRConfig, relay RelayConfig) error {
-	set := relay.onto(s.shared().Config)
-	for _, l := range []*listener{{addresses: cfg.Listen}, {addresses: cfg.ListenTLS, secure: true}} {
+// AddODMR adds these ways, before Listen. The certificate is that of the relay.
+func (s *Server) AddODMR(cfg ODMRConfig, relay RelayConfig) error {
+	merged := relay.overlay(s.sharedSettings().Config)
+	for _, l := range []*listener{{addresses: cfg.Listen}, {addresses: cfg.ListenTLS, implicitTLS: true}} {
 		if len(l.addresses) == 0 {
 			continue
 		}
-		l.name, l.rules, l.signs, l.desk = "relay.odmr", collecting{}, true, s.deps.Turning
-		l.offers, l.commands = []string{"ATRN"}, map[string]command{"ATRN": (*session).atrn}
-		if err := s.add(l, set); err != nil {
+		l.name, l.handler, l.allowAuth, l.auth = "relay.odmr", odmrHandler{}, true, s.deps.ODMRAuth
+		l.extensions, l.commands = []string{"ATRN"}, map[string]commandFunc{"ATRN": (*session).atrn}
+		if err := s.addListener(l, merged); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// collecting takes no mail: it is handed out there.
-type collecting struct{}
+// odmrHandler takes no mail: it is handed out there.
+type odmrHandler struct{}
 
-var _ rules = collecting{}
+var _ handler = odmrHandler{}
 
-func (collecting) connect(netip.Addr) error { return nil }
+func (odmrHandler) connect(netip.Addr) error { return nil }
 
-func (collecting) mail(*session, *mail.Envelope) error {
-	return syntax(502, 1, "this port is only for fetching mail; log in and send ATRN")
+func (odmrHandler) mail(*session, *mail.Envelope) error {
+	return syntaxError(502, 1, "this port is only for fetching mail; log in and send ATRN")
 }
 
-func (collecting) rcpt(*session, mail.Address) (spool.QueueName, error) { return "", errNoMail }
+func (odmrHandler) rcpt(*session, mail.Address) (spool.QueueName, error) { return "", errMailOnODMR }
 
-func (collecting) data(*session) (sifted, error) { return sifted{}, errNoMail }
+func (odmrHandler) data(*session) (routedMessage, error) { return routedMessage{}, errMailOnODMR }
 
-var errNoMail = errors.New("unexpected message on an ODMR listener")
+var errMailOnODMR = errors.New("unexpected message on an ODMR listener")
 
 // atrn turns the connection round: the client is the server from our answer on, and gets the mail of
 // its domains. Of the codes of RFC 2645 section 5.2 fetchmail takes 453 alone for no trouble.
 func (s *session) atrn(arg []byte) (strict.Response, bool) {
 	switch {
-	case s.signed == nil:
-		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "authentication required"))
-	case s.signed.Server != "":
-		return s.answer(refuse(reasonSignIn, 450, mail.Status{}, fmt.Sprintf("%s may send mail but not fetch it; log in as %s", s.signed, s.signed.Login)))
-	case s.srv.deps.Turn == nil:
-		return s.answer(syntax(502, 1, "ATRN not available"))
+	case s.authClient == nil:
+		return s.rejectCommand(reject(reasonAuth, 530, mail.Status{5, 7, 0}, "authentication required"))
+	case s.authClient.Server != "":
+		return s.rejectCommand(reject(reasonAuth, 450, mail.Status{}, fmt.Sprintf("%s may send mail but not fetch it; log in as %s", s.authClient, s.authClient.Login)))
+	case s.srv.deps.OnDemand == nil:
+		return s.rejectCommand(syntaxError(502, 1, "ATRN not available"))
 	}
-	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
+	ctx, cancel := context.WithTimeout(s.srv.checkCtx, s.cfg.EnqueueTimeout)
 	defer cancel()
-	push, err := s.srv.deps.Turn.ATRN(ctx, s.signed.Login, string(arg))
+	push, err := s.srv.deps.OnDemand.ATRN(ctx, s.authClient.Login, string(arg))
 	if err != nil {
-		return s.answer(refusalOfATRN(err))
+		return s.rejectCommand(atrnRejection(err))
 	}
-	s.idle.Store(0) // its mail is on the way
+	s.idleSince.Store(0) // its mail is on the way
 	return strict.Response{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, ATRN: push}, true
 }
 
-func refusalOfATRN(err error) *refusal {
+func atrnRejection(err error) *rejection {
 	switch mail.KindOf(err) {
 	case mail.NotFound:
-		return refuse(reasonNothing, 453, mail.Status{}, "you have no mail")
+		return reject(reasonNoMail, 453, mail.Status{}, "you have no mail")
 	case mail.Invalid:
-		return syntax(501, 4, causeText(err))
+		return syntaxError(501, 4, causeText(err))
 	case mail.Denied, mail.Conflict, mail.Limit:
-		return refuse(reasonUnavailable, 450, mail.Status{}, causeText(err))
+		return reject(reasonUnavailable, 450, mail.Status{}, causeText(err))
 	}
-	return refuse(reasonUnavailable, 451, mail.Status{}, "unable to process ATRN request now; try again later").because("%v", err)
+	return reject(reasonUnavailable, 451, mail.Status{}, "unable to process ATRN request now; try again later").withDetail("%v", err)
 }

@@ -20,7 +20,7 @@ const (
 // first. It returns the true client's address, which is the invalid Addr for a
 // connection of the balancer's own (a health check), and what was read beyond
 // the header.
-func readProxy(c net.Conn) (client netip.Addr, beyond []byte, err error) {
+func readProxy(c net.Conn) (client netip.Addr, buffered []byte, err error) {
 	c.SetReadDeadline(time.Now().Add(proxyTimeout))
 	r := bufio.NewReaderSize(c, proxyBuffer)
 	h, err := proxyproto.Read(r)
@@ -30,9 +30,9 @@ func readProxy(c net.Conn) (client netip.Addr, beyond []byte, err error) {
 	if err != nil {
 		return client, nil, fmt.Errorf("bad PROXY header: %w", err)
 	}
-	beyond, _ = r.Peek(r.Buffered())
+	buffered, _ = r.Peek(r.Buffered())
 	if h.Command.IsLocal() || h.TransportProtocol.IsUnspec() {
-		return client, beyond, nil
+		return client, buffered, nil
 	}
 	src, _, ok := h.TCPAddrs()
 	if !ok {
@@ -42,7 +42,7 @@ func readProxy(c net.Conn) (client netip.Addr, beyond []byte, err error) {
 	if !ok {
 		return client, nil, errors.New("the PROXY header has no IP address")
 	}
-	return client.Unmap(), beyond, nil
+	return client.Unmap(), buffered, nil
 }
 
 // remoteAddr is the address on the other end of c, or the invalid Addr where the

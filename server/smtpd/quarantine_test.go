@@ -32,7 +32,7 @@ func TestFullQuarantineDefers(t *testing.T) {
 		for _, one := range tt.targets {
 			m.Targets, got.Targets = append(m.Targets, spool.Target{Queue: one.queue}), append(got.Targets, one.result)
 		}
-		if r := new(Server).refusalOfTargets(&m, got); r.Status.String() != tt.want {
+		if r := new(Server).rejectionForTargets(&m, got); r.Status.String() != tt.want {
 			t.Errorf("%s: got %v, want %s", name, r.Reply, tt.want)
 		}
 	}
@@ -41,7 +41,7 @@ func TestFullQuarantineDefers(t *testing.T) {
 func TestSharedCopyHasTheLargestCapacity(t *testing.T) {
 	for _, capacities := range [][2]int64{{25, 125}, {125, 25}} {
 		for _, second := range []history.Verdict{history.Quarantine, history.Reject} {
-			var f sifted
+			var f routedMessage
 			queue := spool.QuarantineQueue("jansen")
 			f.add(queue, mail.Recipient{Address: "a@one.example"}, spool.Copy{QuarantineLimit: capacities[0]}, history.Decision{Verdict: history.Quarantine})
 			f.add(queue, mail.Recipient{Address: "b@two.example"}, spool.Copy{QuarantineLimit: capacities[1]}, history.Decision{Verdict: second})

@@ -7,10 +7,10 @@ import (
 )
 
 func TestTenThousandRecipients(t *testing.T) {
-	w := newWorld(t).serve()
-	c := w.hello()
+	f := newFixture(t).serve()
+	c := f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<list@world.example>", "250")
+	c.cmd("MAIL FROM:<list@world.example>", "250")
 	go func() {
 		var b bytes.Buffer
 		for i := range 10_000 {
@@ -27,52 +27,52 @@ func TestTenThousandRecipients(t *testing.T) {
 		}
 	}
 	c.want("354")
-	c.say(".", "250 2.0.0 queued")
-	c.say("QUIT", "221")
-	if m := w.stored(); len(m) != 1 || len(m[0].Targets) != 1 || len(m[0].Targets[0].To) != 1000 {
+	c.cmd(".", "250 2.0.0 queued")
+	c.cmd("QUIT", "221")
+	if m := f.stored(); len(m) != 1 || len(m[0].Targets) != 1 || len(m[0].Targets[0].To) != 1000 {
 		t.Errorf("stored %d messages", len(m))
 	}
-	w.nothingLeft()
+	f.wantClean()
 }
 
 // An address that is named again is no further recipient, but go-smtp remembers
 // it each time.
 func TestTheSameRecipientCannotBeNamedForEver(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.MaxRecipients = 100
-	w.serve()
-	c := w.hello()
+	f := newFixture(t)
+	f.cfg.MaxRecipients = 100
+	f.serve()
+	c := f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<>", "250")
+	c.cmd("MAIL FROM:<>", "250")
 	for i := range 210 {
 		want := "250 2.1.5"
 		if i >= 200 {
 			want = "452 4.5.3"
 		}
-		c.say("RCPT TO:<"+jansen+">", want)
+		c.cmd("RCPT TO:<"+customerRcpt+">", want)
 	}
 }
 
 // RFC 5321 section 4.5.1: there is a postmaster, also on a server that was started a minute ago and on one that
 // has lost its data; nobody else's mail goes his way.
-func TestThePostmasterHasAHomeByDefault(t *testing.T) {
-	for _, behind := range []bool{false, true} {
-		w := newWorld(t)
-		w.behind, w.blank = behind, behind
-		w.serve()
-		c := w.hello()
+func TestPostmasterHasDefaultMailbox(t *testing.T) {
+	for _, lagging := range []bool{false, true} {
+		f := newFixture(t)
+		f.lagging, f.emptyDirectory = lagging, lagging
+		f.serve()
+		c := f.hello()
 		defer c.Close()
 		rcpts := []string{"<Postmaster>", "<POSTMASTER@MX.example>", "<postmaster@provider.example>"}
-		if behind {
+		if lagging {
 			rcpts = rcpts[:2]
 		}
 		for i, rcpt := range rcpts {
-			c.say("MAIL FROM:<anna@a.example>", "250")
-			c.say("RCPT TO:"+rcpt, "250")
-			c.say("RCPT TO:<postmaster@elsewhere.example>", map[bool]string{false: "554 5.7.1", true: "451 4.3.0"}[behind])
-			c.say("DATA", "354")
-			c.say(".", "250")
-			if m := w.stored(); len(m) != i+1 || m[i].Targets[0].Queue != "mailbox/postmaster" {
+			c.cmd("MAIL FROM:<anna@a.example>", "250")
+			c.cmd("RCPT TO:"+rcpt, "250")
+			c.cmd("RCPT TO:<postmaster@elsewhere.example>", map[bool]string{false: "554 5.7.1", true: "451 4.3.0"}[lagging])
+			c.cmd("DATA", "354")
+			c.cmd(".", "250")
+			if m := f.stored(); len(m) != i+1 || m[i].Targets[0].Queue != "mailbox/postmaster" {
 				t.Errorf("%s: %+v", rcpt, m)
 			}
 		}
@@ -81,19 +81,19 @@ func TestThePostmasterHasAHomeByDefault(t *testing.T) {
 
 // A first configuration names an address for the postmaster, and its account is made later: nobody who writes
 // to him meanwhile hears that there is no such mailbox.
-func TestThePostmasterHasAHomeUntilSomebodyHasHisAddress(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.Postmaster = "postmaster@provider.example"
-	w.serve()
-	c := w.hello()
+func TestPostmasterMailboxIsUsedUntilAddressExists(t *testing.T) {
+	f := newFixture(t)
+	f.cfg.Postmaster = "postmaster@provider.example"
+	f.serve()
+	c := f.hello()
 	defer c.Close()
 	for i, rcpt := range []string{"<postmaster>", "<postmaster@mx.example>", "<postmaster@provider.example>"} {
-		c.say("MAIL FROM:<anna@a.example>", "250")
-		c.say("RCPT TO:<nobody@provider.example>", "550 5.1.1")
-		c.say("RCPT TO:"+rcpt, "250")
-		c.say("DATA", "354")
-		c.say(".", "250")
-		if m := w.stored(); len(m) != i+1 || m[i].Targets[0].Queue != "mailbox/postmaster" {
+		c.cmd("MAIL FROM:<anna@a.example>", "250")
+		c.cmd("RCPT TO:<nobody@provider.example>", "550 5.1.1")
+		c.cmd("RCPT TO:"+rcpt, "250")
+		c.cmd("DATA", "354")
+		c.cmd(".", "250")
+		if m := f.stored(); len(m) != i+1 || m[i].Targets[0].Queue != "mailbox/postmaster" {
 			t.Errorf("%s: %+v", rcpt, m)
 		}
 	}
@@ -101,34 +101,34 @@ func TestThePostmasterHasAHomeUntilSomebodyHasHisAddress(t *testing.T) {
 
 // Local parts at the provider's domains have no case, nor has that one.
 func TestTheAddressOfThePostmasterHasNoCase(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.Postmaster = "desk@provider.example"
-	w.serve()
-	c := w.hello()
+	f := newFixture(t)
+	f.cfg.Postmaster = "desk@provider.example"
+	f.serve()
+	c := f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<anna@a.example>", "250")
-	c.say("RCPT TO:<Desk@Provider.example>", "250")
+	c.cmd("MAIL FROM:<anna@a.example>", "250")
+	c.cmd("RCPT TO:<Desk@Provider.example>", "250")
 }
 
 // RFC 2142 section 4: complaints arrive, whoever reads the postmaster's mail. Who has the name abuse gets them himself.
 func TestComplaintsArrive(t *testing.T) {
-	for master, want := range map[string]string{"": "mailbox/postmaster", "jansen@provider.example": "mailbox/jansen"} {
-		w := newWorld(t)
-		w.cfg.Postmaster = master
-		w.serve()
-		c := w.hello()
+	for postmaster, want := range map[string]string{"": "mailbox/postmaster", "jansen@provider.example": "mailbox/jansen"} {
+		f := newFixture(t)
+		f.cfg.Postmaster = postmaster
+		f.serve()
+		c := f.hello()
 		defer c.Close()
 		for i, rcpt := range []string{"Abuse@provider.example", "abuse@MX.example", "postmaster@provider.example", "abuse@customer.example"} {
-			c.say("MAIL FROM:<anna@a.example>", "250")
-			c.say("RCPT TO:<nobody@provider.example>", "550 5.1.1")
-			c.say("RCPT TO:<"+rcpt+">", "250")
-			c.say("DATA", "354")
-			c.say(".", "250")
+			c.cmd("MAIL FROM:<anna@a.example>", "250")
+			c.cmd("RCPT TO:<nobody@provider.example>", "550 5.1.1")
+			c.cmd("RCPT TO:<"+rcpt+">", "250")
+			c.cmd("DATA", "354")
+			c.cmd(".", "250")
 			if i == 3 {
 				want = "account/jansen"
 			}
-			if m := w.stored(); len(m) != i+1 || string(m[i].Targets[0].Queue) != want {
-				t.Errorf("postmaster %q, %s: %+v", master, rcpt, m[len(m)-1].Targets)
+			if m := f.stored(); len(m) != i+1 || string(m[i].Targets[0].Queue) != want {
+				t.Errorf("postmaster %q, %s: %+v", postmaster, rcpt, m[len(m)-1].Targets)
 			}
 		}
 	}
@@ -136,16 +136,16 @@ func TestComplaintsArrive(t *testing.T) {
 
 // An @ within quotes is no part of the domain; go-smtp takes the quotes off.
 func TestQuotesDoNotOpenTheRelay(t *testing.T) {
-	w := newWorld(t).serve()
-	c := w.hello()
+	f := newFixture(t).serve()
+	c := f.hello()
 	defer c.Close()
-	c.say("MAIL FROM:<>", "250")
-	c.say(`RCPT TO:<"a@customer.example"@elsewhere.example>`, "554 5.7.1")
-	c.say(`RCPT TO:<a@elsewhere.example@customer.example>`, "501 5.5.2")
-	c.say(`RCPT TO:<"a@elsewhere.example"@customer.example>`, "250")
-	c.say("DATA", "354")
-	c.say(".", "250")
-	if to := w.stored()[0].Targets[0].To[0].Address; to != `"a@elsewhere.example"@customer.example` {
+	c.cmd("MAIL FROM:<>", "250")
+	c.cmd(`RCPT TO:<"a@customer.example"@elsewhere.example>`, "554 5.7.1")
+	c.cmd(`RCPT TO:<a@elsewhere.example@customer.example>`, "501 5.5.2")
+	c.cmd(`RCPT TO:<"a@elsewhere.example"@customer.example>`, "250")
+	c.cmd("DATA", "354")
+	c.cmd(".", "250")
+	if to := f.stored()[0].Targets[0].To[0].Address; to != `"a@elsewhere.example"@customer.example` {
 		t.Errorf("stored for %s", to)
 	}
 }

@@ -21,108 +21,108 @@ type RelayConfig struct {
 	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
-	OldTLS bool `key:"old_tls" default:"false" doc:"Allow TLS 1.0 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to relay listeners that are not in smtpd.listen. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
+	LegacyTLS bool `key:"old_tls" default:"false" doc:"Allow TLS 1.0 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to relay listeners that are not in smtpd.listen. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
 
 	MaxMessage mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Size limit for messages that customers send. Larger messages are rejected with 552 5.3.4."`
 }
 
-// defaultRelay is where the relay listens if nobody says where. A second server on one machine
+// defaultRelayAddr is where the relay listens if nobody says where. A second server on one machine
 // finds it taken.
-const defaultRelay = "127.0.0.1:2587"
+const defaultRelayAddr = "127.0.0.1:2587"
 
 // Check says what is wrong, one error per key.
 func (c RelayConfig) Check() error {
 	var errs []error
-	bad := func(key, format string, args ...any) {
+	addError := func(key, format string, args ...any) {
 		errs = append(errs, fmt.Errorf(key+": "+format, args...))
 	}
 	if len(c.Listen) > 0 {
-		checkListen(c.Listen, bad)
+		checkListen(c.Listen, addError)
 	}
 	if len(c.ListenTLS) > 0 {
-		checkListen(c.ListenTLS, func(_, format string, args ...any) { bad("listen_tls", format, args...) })
+		checkListen(c.ListenTLS, func(_, format string, args ...any) { addError("listen_tls", format, args...) })
 	}
-	checkPublic(c.Public, bad)
+	checkPublic(c.Public, addError)
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		bad("tls_cert", "tls_cert and tls_key must be set together")
+		addError("tls_cert", "tls_cert and tls_key must be set together")
 	}
 	if c.MaxMessage < 64<<10 || c.MaxMessage > spool.MaxBodyBytes-1<<20 {
-		bad("max_message", "%s is not allowed; use 64KiB to %s", c.MaxMessage, mail.Size(spool.MaxBodyBytes-1<<20))
+		addError("max_message", "%s is not allowed; use 64KiB to %s", c.MaxMessage, mail.Size(spool.MaxBodyBytes-1<<20))
 	}
 	return errors.Join(errs...)
 }
 
 // checkPublic finds what nobody could put into his mail server.
-func checkPublic(list []string, bad func(key, format string, args ...any)) {
-	for _, at := range list {
-		host, port, err := net.SplitHostPort(at)
-		if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil || heloName(host) != host || host == "" {
-			bad("public", "%q is not HOST:PORT", at)
+func checkPublic(list []string, addError func(key, format string, args ...any)) {
+	for _, addr := range list {
+		host, port, err := net.SplitHostPort(addr)
+		if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil || sanitizeHelo(host) != host || host == "" {
+			addError("public", "%q is not HOST:PORT", addr)
 		}
 	}
 }
 
-// onto is what the edge's settings are for the relay.
-func (c RelayConfig) onto(edge Config) Config {
-	edge.MaxMessage, edge.GreetWait = c.MaxMessage, 0
+// overlay is what the edge's settings are for the relay.
+func (c RelayConfig) overlay(base Config) Config {
+	base.MaxMessage, base.GreetWait = c.MaxMessage, 0
 	if c.TLSCert != "" {
-		edge.TLSCert, edge.TLSKey = c.TLSCert, c.TLSKey
+		base.TLSCert, base.TLSKey = c.TLSCert, c.TLSKey
 	}
-	return edge
+	return base
 }
 
-// OpenRelay adds the ways by which customers send, before Listen. Deps.Relay must be there.
-func (s *Server) OpenRelay(cfg RelayConfig) error {
+// AddRelay adds the ways by which customers send, before Listen. Deps.Relay must be there.
+func (s *Server) AddRelay(cfg RelayConfig) error {
 	if err := cfg.Check(); err != nil {
 		return err
 	}
-	first := s.listeners[0]
-	set, rules := first.set.Load().Config, relaying{edge: first.rules.(edge), relay: s.deps.Relay}
-	var own, shared, strangers []string
+	mx := s.listeners[0]
+	conf, relayOnly := mx.settings.Load().Config, relayHandler{mx: mx.handler.(mxHandler), outbound: s.deps.Outbound}
+	var relayAddrs, sharedAddrs, mxAddrs []string
 	for _, a := range cfg.Listen {
-		if !slices.Contains(first.addresses, a) {
-			own = append(own, a)
+		if !slices.Contains(mx.addresses, a) {
+			relayAddrs = append(relayAddrs, a)
 		}
 	}
-	for _, a := range first.addresses {
+	for _, a := range mx.addresses {
 		if slices.Contains(cfg.Listen, a) {
-			shared = append(shared, a)
+			sharedAddrs = append(sharedAddrs, a)
 		} else {
-			strangers = append(strangers, a)
+			mxAddrs = append(mxAddrs, a)
 		}
 	}
-	first.addresses = strangers
-	both := rules
-	both.strangers = true
-	for _, way := range []struct {
+	mx.addresses = mxAddrs
+	combined := relayOnly
+	combined.sharedWithMX = true
+	for _, spec := range []struct {
 		*listener
-		set Config
+		conf Config
 	}{
-		{&listener{name: "relay", addresses: own, rules: rules, receipts: true, requires: !s.others(), old: cfg.OldTLS, optional: slices.Equal(own, []string{defaultRelay})}, cfg.onto(set)},
-		{&listener{name: "relay", addresses: cfg.ListenTLS, rules: rules, receipts: true, requires: !s.others(), old: cfg.OldTLS, secure: true}, cfg.onto(set)},
-		{&listener{name: "smtpd", addresses: shared, rules: both}, set},
+		{&listener{name: "relay", addresses: relayAddrs, handler: relayOnly, allowDSN: true, allowRequireTLS: !s.usesSmarthost(), legacyTLS: cfg.LegacyTLS, optional: slices.Equal(relayAddrs, []string{defaultRelayAddr})}, cfg.overlay(conf)},
+		{&listener{name: "relay", addresses: cfg.ListenTLS, handler: relayOnly, allowDSN: true, allowRequireTLS: !s.usesSmarthost(), legacyTLS: cfg.LegacyTLS, implicitTLS: true}, cfg.overlay(conf)},
+		{&listener{name: "smtpd", addresses: sharedAddrs, handler: combined}, conf},
 	} {
-		if len(way.addresses) == 0 {
+		if len(spec.addresses) == 0 {
 			continue
 		}
-		way.signs = true
-		if err := s.add(way.listener, way.set); err != nil {
+		spec.allowAuth = true
+		if err := s.addListener(spec.listener, spec.conf); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// SetRelay takes new settings for customers' sessions that begin from now on, beside those that
+// SetRelayConfig takes new settings for customers' sessions that begin from now on, beside those that
 // SetConfig has taken for the edge.
-func (s *Server) SetRelay(cfg RelayConfig) error {
-	set := s.shared().Config
+func (s *Server) SetRelayConfig(cfg RelayConfig) error {
+	conf := s.sharedSettings().Config
 	for _, l := range s.listeners[1:] {
-		to := set
+		merged := conf
 		if l.name != "smtpd" {
-			to = cfg.onto(set)
+			merged = cfg.overlay(conf)
 		}
-		if err := l.setConfig(to, s.deps.Hostname); err != nil {
+		if err := l.setConfig(merged, s.deps.Hostname); err != nil {
 			return err
 		}
 	}

@@ -14,12 +14,12 @@ import (
 
 // However many a rule puts off, the others get their mail.
 func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
-	w := newWorld(t)
-	w.cfg.with(t, "max_refused", "2")
-	told := make(chan history.Attempt, 9)
-	w.made = func(s *Server) {
-		s.deps.Refused = func(a history.Attempt) { told <- a }
-		s.deps.Rulebook = func(_ context.Context, l rulebook.Mail) error {
+	f := newFixture(t)
+	f.cfg.setByKey(t, "max_refused", "2")
+	attempts := make(chan history.Attempt, 9)
+	f.beforeListen = func(s *Server) {
+		s.deps.OnRejected = func(a history.Attempt) { attempts <- a }
+		s.deps.CheckRules = func(_ context.Context, l rulebook.Mail) error {
 			if l.Helo != "shop.example" || l.From != "a@shop.example" || !l.Client.IsLoopback() || !l.Queue.IsAccount() || l.FromAccount != "" {
 				t.Errorf("%+v", l)
 			}
@@ -29,19 +29,19 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 			return nil
 		}
 	}
-	w.serve()
-	c := w.dial()
+	f.serve()
+	c := f.dial()
 	defer c.Close()
 	c.want("220")
-	c.say("EHLO shop.example", "250")
-	c.say("MAIL FROM:<a@shop.example>", "250")
+	c.cmd("EHLO shop.example", "250")
+	c.cmd("MAIL FROM:<a@shop.example>", "250")
 	for n := range 4 {
-		c.say(fmt.Sprintf("RCPT TO:<list%d@customer.example>", n), "451 4.7.1 not now")
+		c.cmd(fmt.Sprintf("RCPT TO:<list%d@customer.example>", n), "451 4.7.1 not now")
 	}
-	c.say("RCPT TO:<info@customer.example>", "250")
-	c.say("DATA", "354")
-	c.say("Subject: hello\r\n\r\nHello\r\n.", "250")
-	if a := <-told; a.Verdict != history.Defer || a.Reason != "refused by rule 7" || a.Login == "" {
+	c.cmd("RCPT TO:<info@customer.example>", "250")
+	c.cmd("DATA", "354")
+	c.cmd("Subject: hello\r\n\r\nHello\r\n.", "250")
+	if a := <-attempts; a.Verdict != history.Defer || a.Reason != "refused by rule 7" || a.Login == "" {
 		t.Errorf("%+v", a)
 	}
 }

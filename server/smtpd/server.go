@@ -2,10 +2,10 @@
 //
 // A connection passes a gate (limits.go), perhaps a PROXY header (proxy.go) and
 // a wait before the greeting, and becomes a session behind a strict wire
-// (server/smtpd/strict). Then go-smtp speaks the protocol (engine.go) and calls the
+// (server/smtpd/strict). Then go-smtp speaks the protocol (gosmtp.go) and calls the
 // session: for each recipient it asks the rules of its listener (listener.go,
-// edge.go), the message it reads past its header (header.go) into a body
-// (body.go), and when the rules have looked at it (look.go) it hands it to the
+// mx.go), the message it reads past its header (header.go) into a body
+// (body.go), and when the rules have looked at it (scan.go) it hands it to the
 // queue.
 package smtpd
 
@@ -43,28 +43,28 @@ type Queue interface {
 
 // Deps is what a Server works with.
 type Deps struct {
-	Host       host.Host
-	Hostname   string // of this server: in its greeting, in replies and in Received fields
-	TempDir    string // for large messages; made if need be, files named smtpd-* in it are removed
-	Queue      Queue
-	Directory  Directory
-	Usage      Usage
-	Limits     func() directory.Limits
-	Filter     Filter      // nil: everything passes
-	Relay      Relay       // nil: nobody sends to the world
-	Smarthost  func() bool // all mail to the world goes to one server, which then looks after it; nil: it does not
-	Forwarding Forwarding  // nil: all mail stays with its customer
-	Proofs     Proofs      // nil: no servers are tested
-	SignIn     SignIn      // nil: nobody can sign in
-	Turn       Turn        // nil: nobody asks for mail
-	Grants     Grants      // nil: logins are not validated again
-	Turning    SignIn      // for those who collect it by ATRN, with secrets of their own; nil: SignIn
+	Host        host.Host
+	Hostname    string // of this server: in its greeting, in replies and in Received fields
+	TempDir     string // for large messages; made if need be, files named smtpd-* in it are removed
+	Queue       Queue
+	Directory   Directory
+	Usage       UsageReader
+	Limits      func() directory.Limits
+	Filter      Filter          // nil: everything passes
+	Outbound    OutboundChecker // nil: nobody sends to the world
+	Smarthost   func() bool     // all mail to the world goes to one server, which then looks after it; nil: it does not
+	Forwarder   Forwarder       // nil: all mail stays with its customer
+	RelayTester RelayTester     // nil: no servers are tested
+	Auth        Authenticator   // nil: nobody can sign in
+	OnDemand    OnDemand        // nil: nobody asks for mail
+	Grants      GrantValidator  // nil: logins are not validated again
+	ODMRAuth    Authenticator   // for those who collect it by ATRN, with secrets of their own; nil: SignIn
 
-	// Rulebook may refuse a recipient by an operator's rule, as a Visit does; nil: there are none.
-	Rulebook func(context.Context, rulebook.Mail) error
+	// CheckRules may refuse a recipient by an operator's rule, as a Visit does; nil: there are none.
+	CheckRules func(context.Context, rulebook.Mail) error
 
-	// Filling says what fills an account that is full; nil: nobody is told.
-	Filling func(mail.Login) (spool.UsageBreakdown, error)
+	// UsageBreakdown says what fills an account that is full; nil: nobody is told.
+	UsageBreakdown func(mail.Login) (spool.UsageBreakdown, error)
 
 	// DirectoryVersion is greater after each change of the directory that Lookup sees. Whose
 	// domain it is that mail comes for is remembered until then.
@@ -75,31 +75,31 @@ type Deps struct {
 	// client. It must not wait.
 	Admit func() error
 
-	// Fresh returns when this node knows what all others knew a moment before the call,
+	// Barrier returns when this node knows what all others knew a moment before the call,
 	// or an error where it cannot be sure. Nil: there are no others.
-	Fresh func(context.Context) error
+	Barrier func(context.Context) error
 
 	// Postmaster is the account whose mailbox has the postmaster's mail while nobody has the address smtpd.postmaster;
 	// nil: such mail is refused.
 	Postmaster func(context.Context) (*directory.Account, error)
 
-	// Refused is told of each attempt to send mail that was refused; nil: nobody is. It must not
+	// OnRejected is told of each attempt to send mail that was refused; nil: nobody is. It must not
 	// wait.
-	Refused func(history.Attempt)
+	OnRejected func(history.Attempt)
 
-	// Denied is told what a customer's server heard instead of "queued"; nil: nobody is. It must
+	// OnRelayDenied is told what a customer's server heard instead of "queued"; nil: nobody is. It must
 	// not wait.
-	Denied func(c relay.Client, r mail.Reply, from, to mail.Address)
+	OnRelayDenied func(c relay.Client, r mail.Reply, from, to mail.Address)
 
-	Board   *smtptrace.Registry // nil: nobody looks on
+	Traces  *smtptrace.Registry // nil: nobody looks on
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry
 }
 
-// maxTurningAway bounds the goroutines that say 421 to connections past the
+// maxRejecting bounds the goroutines that say 421 to connections past the
 // limit; still more are closed without a word.
-const maxTurningAway = 64
+const maxRejecting = 64
 
 // Server has one or more listeners, and what they share. Make it with New, then
 // Listen, then Run once.
@@ -107,70 +107,70 @@ type Server struct {
 	deps    Deps
 	log     *slog.Logger
 	mailLog *metric.MailLog
-	m       *metrics
-	bodies  bodies
+	metrics *metrics
+	bodies  bodyPool
 	pool    strict.BufferPool
 	engine  *engine
-	gate    gate
-	doorman doorman
+	limiter connLimiter
+	connLog connLogLimiter
 
-	listeners []*listener   // the first is the edge
-	turning   chan struct{} // slots of maxTurningAway
-	running   sync.WaitGroup
-	looks     context.Context // of all looks at messages
-	endLooks  context.CancelFunc
+	listeners    []*listener   // the first is the edge
+	rejectSlots  chan struct{} // slots of maxRejecting
+	running      sync.WaitGroup
+	checkCtx     context.Context // of all looks at messages
+	cancelChecks context.CancelFunc
 
 	mu       sync.Mutex // guards sessions and ended; held for map operations only
 	sessions map[*session]struct{}
-	ended    bool // no new sessions
+	stopping bool // no new sessions
 }
 
 // New checks the settings. It opens nothing; see Listen.
 func New(cfg Config, deps Deps) (*Server, error) {
 	if deps.Filter == nil {
-		deps.Filter = passes{}
+		deps.Filter = noopFilter{}
 	}
-	if deps.Forwarding == nil {
-		deps.Forwarding = stays{}
+	if deps.Forwarder == nil {
+		deps.Forwarder = noopForwarder{}
 	}
 	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}}
-	mx := edge{newKnownDomains(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Fresh, deps.Filter,
-		newKnownToStay(deps.Forwarding, deps.DirectoryVersion), deps.Postmaster}
-	if err := s.add(&listener{name: "smtpd", rules: mx}, cfg); err != nil {
+	mx := mxHandler{newDomainCache(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Barrier, deps.Filter,
+		newNoForwardCache(deps.Forwarder, deps.DirectoryVersion), deps.Postmaster}
+	if err := s.addListener(&listener{name: "smtpd", handler: mx}, cfg); err != nil {
 		return nil, err
 	}
-	s.looks, s.endLooks = context.WithCancel(context.Background())
-	s.turning = make(chan struct{}, min(maxTurningAway, cfg.MaxConnections))
+	s.checkCtx, s.cancelChecks = context.WithCancel(context.Background())
+	s.rejectSlots = make(chan struct{}, min(maxRejecting, cfg.MaxConnections))
 	s.bodies.fs, s.bodies.dir, s.bodies.log = deps.Host.FS, deps.TempDir, deps.Log
-	s.m = newMetrics(deps.Metrics,
-		func() float64 { return float64(s.gate.count()) },
-		func() float64 { return float64(s.bodies.all()) })
-	s.bodies.m = s.m
-	s.engine = newEngine(s.shared().Hostname, deps.Log, s.m)
+	s.metrics = newMetrics(deps.Metrics,
+		func() float64 { return float64(s.limiter.count()) },
+		func() float64 { return float64(s.bodies.totalBytes()) })
+	s.bodies.metrics = s.metrics
+	s.engine = newEngine(s.sharedSettings().Hostname, deps.Log, s.metrics)
 	return s, nil
 }
 
-// add gives the server one more listener, before Listen.
-func (s *Server) add(l *listener, cfg Config) error {
-	set, err := newSettings(cfg, s.deps.Hostname)
+// addListener gives the server one more listener, before Listen.
+func (s *Server) addListener(l *listener, cfg Config) error {
+	parsed, err := newSettings(cfg, s.deps.Hostname)
 	if err != nil {
 		return err
 	}
 	if l.addresses == nil {
 		l.addresses = cfg.Listen
 	}
-	l.use(set)
+	l.applySettings(parsed)
 	s.listeners = append(s.listeners, l)
 	return nil
 }
 
-// shared are the settings of the edge. Those of them that bound what all listeners have
+// sharedSettings are the settings of the edge. Those of them that bound what all listeners have
 // together are for all: max_connections, max_per_address, max_body_memory, spill_at and
 // stop_timeout.
-func (s *Server) shared() *settings { return s.listeners[0].set.Load() }
+func (s *Server) sharedSettings() *settings { return s.listeners[0].settings.Load() }
 
-// Largest is the largest message that the edge takes, in bytes.
-func (s *Server) Largest() int64 { return int64(s.shared().MaxMessage) }
+// MaxMessageBytes is the largest message that the edge takes, in bytes.
+func (s *Server) MaxMessageBytes() int64 { return int64(s.sharedSettings().MaxMessage) }
 
 // SetConfig takes new settings for sessions of the edge that begin from now on. Addresses
 // and certificate files stay what they were.
@@ -199,7 +199,7 @@ func (s *Server) Addrs(names ...string) []net.Addr {
 		if len(names) > 0 && !slices.Contains(names, l.name) {
 			continue
 		}
-		for _, p := range l.ports {
+		for _, p := range l.sockets {
 			out = append(out, p.Addr())
 		}
 	}
@@ -208,7 +208,7 @@ func (s *Server) Addrs(names ...string) []net.Addr {
 
 func (s *Server) closeListeners() {
 	for _, l := range s.listeners {
-		for _, p := range l.ports {
+		for _, p := range l.sockets {
 			p.Close()
 		}
 	}
@@ -223,8 +223,8 @@ func (s *Server) Run(ctx context.Context) error {
 	defer engine.Wait()
 	defer s.engine.Close()
 	for _, l := range s.listeners {
-		for _, p := range l.ports {
-			s.running.Go(func() { s.accept(ctx, l, p) })
+		for _, p := range l.sockets {
+			s.running.Go(func() { s.acceptLoop(ctx, l, p) })
 		}
 	}
 	<-ctx.Done()
@@ -238,30 +238,30 @@ func (s *Server) Run(ctx context.Context) error {
 	select {
 	case <-done:
 		return nil
-	case <-time.After(s.shared().StopTimeout):
+	case <-time.After(s.sharedSettings().StopTimeout):
 	}
 	s.abortSessions()
 	<-done
 	return nil
 }
 
-// accept takes connections and never waits for one.
-func (s *Server) accept(ctx context.Context, l *listener, port net.Listener) {
-	const longest = time.Second
-	wait := time.Duration(0)
+// acceptLoop takes connections and never waits for one.
+func (s *Server) acceptLoop(ctx context.Context, l *listener, ln net.Listener) {
+	const maxDelay = time.Second
+	delay := time.Duration(0)
 	for {
-		c, err := port.Accept()
+		c, err := ln.Accept()
 		if err == nil {
-			wait = 0
+			delay = 0
 			s.admit(c, l)
 			continue
 		}
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return
 		}
-		wait = min(max(2*wait, 5*time.Millisecond), longest)
-		s.log.Error("cannot accept connection; will retry", "address", port.Addr().String(), "error", err)
-		if host.Sleep(ctx, wait) != nil {
+		delay = min(max(2*delay, 5*time.Millisecond), maxDelay)
+		s.log.Error("cannot accept connection; will retry", "address", ln.Addr().String(), "error", err)
+		if host.Sleep(ctx, delay) != nil {
 			return
 		}
 	}
@@ -269,134 +269,134 @@ func (s *Server) accept(ctx context.Context, l *listener, port net.Listener) {
 
 // admit starts a session, or turns the connection away.
 func (s *Server) admit(c net.Conn, l *listener) {
-	set, most := l.set.Load(), s.shared().MaxConnections
-	if !s.gate.enter(most) && !(s.makeRoom() && s.gate.enter(most)) {
-		s.m.connections.WithLabelValues(connBusy).Inc()
-		s.turnAway(c, set, remoteAddr(c), "too many connections; try again later")
+	cfg, limit := l.settings.Load(), s.sharedSettings().MaxConnections
+	if !s.limiter.acquire(limit) && !(s.evictIdle() && s.limiter.acquire(limit)) {
+		s.metrics.connections.WithLabelValues(connBusy).Inc()
+		s.rejectConn(c, cfg, remoteAddr(c), "too many connections; try again later")
 		return
 	}
 	s.running.Go(func() {
-		handed := false
+		handedOff := false
 		defer func() {
 			if p := recover(); p != nil { // before there is a session to catch it
-				s.m.panics.Inc()
+				s.metrics.panics.Inc()
 				s.log.Error("panic in SMTP connection; please report this bug", "panic", p)
 				c.Close()
 			}
-			if !handed {
-				s.gate.leave(false)
+			if !handedOff {
+				s.limiter.release(false)
 			}
 		}()
-		handed = s.serve(c, l, set)
+		handedOff = s.serve(c, l, cfg)
 	})
 }
 
-// turnAway says 421 and closes, if there is a free slot to wait for the write.
-func (s *Server) turnAway(c net.Conn, set *settings, client netip.Addr, text string) {
-	reply := mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: set.Hostname + " " + text}
-	if s.deps.Board.IsTracing() {
-		t := s.deps.Board.OpenInbound("the gate", client)
+// rejectConn says 421 and closes, if there is a free slot to wait for the write.
+func (s *Server) rejectConn(c net.Conn, cfg *settings, client netip.Addr, text string) {
+	reply := mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: cfg.Hostname + " " + text}
+	if s.deps.Traces.IsTracing() {
+		t := s.deps.Traces.OpenInbound("the gate", client)
 		t.ReplySent([]byte(reply.String()))
 		t.Close()
 	}
-	if s.doorman.names(client) {
+	if s.connLog.allow(client) {
 		s.mailLog.Refused(clientName(client), "connection", mail.Null, mail.Null, reply, "")
 	}
 	select {
-	case s.turning <- struct{}{}:
+	case s.rejectSlots <- struct{}{}:
 	default:
-		s.m.refusal(reasonBusy, 421)
+		s.metrics.countRejection(reasonBusy, 421)
 		c.Close()
 		return
 	}
 	s.running.Go(func() {
-		defer func() { <-s.turning }()
-		s.m.refusal(reasonBusy, 421)
-		w := strict.New(c, set.wire, &s.pool, strict.NopHooks{})
-		w.Reject(reply)
-		w.Close()
+		defer func() { <-s.rejectSlots }()
+		s.metrics.countRejection(reasonBusy, 421)
+		conn := strict.New(c, cfg.connConfig, &s.pool, strict.NopHooks{})
+		conn.Reject(reply)
+		conn.Close()
 	})
 }
 
 // serve brings a connection to go-smtp, which then has a session for it that
 // ends both. Where it returns false the connection is closed already.
-func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
+func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	client := remoteAddr(c)
-	var beyond []byte
-	own, isOwn := c.(*inward)
-	if !isOwn && client.IsValid() && set.proxies.contain(client) {
-		told, rest, err := readProxy(c)
+	var buffered []byte
+	internal, isInternal := c.(*internalConn)
+	if !isInternal && client.IsValid() && cfg.proxies.contains(client) {
+		proxied, rest, err := readProxy(c)
 		if err != nil {
-			s.m.connections.WithLabelValues(connProxy).Inc()
+			s.metrics.connections.WithLabelValues(connBadProxy).Inc()
 			s.log.Warn("load balancer connection rejected", "address", client.String(), "error", err)
 			c.Close()
 			return false
 		}
-		beyond = rest
-		if told.IsValid() {
-			client = told
+		buffered = rest
+		if proxied.IsValid() {
+			client = proxied
 		}
 	}
-	shared := s.shared()
-	if !s.gate.enterFrom(client, shared.MaxPerAddress) {
-		s.m.connections.WithLabelValues(connBusyAddress).Inc()
-		s.turnAway(c, set, client, "too many connections from "+clientName(client))
+	shared := s.sharedSettings()
+	if !s.limiter.acquireFor(client, shared.MaxPerAddress) {
+		s.metrics.connections.WithLabelValues(connBusyAddress).Inc()
+		s.rejectConn(c, cfg, client, "too many connections from "+clientName(client))
 		return false
 	}
-	if err := l.rules.connect(client); err != nil {
-		r := refusalOf(err)
-		s.m.connections.WithLabelValues(connBusyAddress).Inc()
-		s.gate.leaveFrom(client)
-		s.turnAway(c, set, client, r.Text)
+	if err := l.handler.connect(client); err != nil {
+		r := toRejection(err)
+		s.metrics.connections.WithLabelValues(connBusyAddress).Inc()
+		s.limiter.releaseFor(client)
+		s.rejectConn(c, cfg, client, r.Text)
 		return false
 	}
-	x := &session{srv: s, at: l, set: set, shared: shared, client: client, name: clientName(client)}
-	if isOwn {
-		x.signed, x.signedSecure = &own.who, true
+	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, name: clientName(client)}
+	if isInternal {
+		sess.authClient, sess.authOverTLS = &internal.client, true
 	}
-	x.conn, x.tap = strict.New(c, set.wire, &s.pool, x), s.deps.Board.OpenInbound(l.name, client)
-	x.conn.SetTrace(x.tap)
-	handed := false
+	sess.conn, sess.trace = strict.New(c, cfg.connConfig, &s.pool, sess), s.deps.Traces.OpenInbound(l.name, client)
+	sess.conn.SetTrace(sess.trace)
+	handedOff := false
 	defer func() {
-		if !handed {
-			x.conn.Close()
-			s.unregister(x)
-			s.gate.leaveFrom(client)
+		if !handedOff {
+			sess.conn.Close()
+			s.unregister(sess)
+			s.limiter.releaseFor(client)
 		}
 	}()
-	x.conn.Unread(beyond)
-	x.tapCustomer()
-	if !s.register(x) {
-		x.conn.Stop()
+	sess.conn.Unread(buffered)
+	sess.traceAccount()
+	if !s.register(sess) {
+		sess.conn.Stop()
 	}
-	if !isOwn && l.secure && x.conn.StartImplicitTLS() != nil {
-		s.m.connections.WithLabelValues(connGone).Inc()
+	if !isInternal && l.implicitTLS && sess.conn.StartImplicitTLS() != nil {
+		s.metrics.connections.WithLabelValues(connGone).Inc()
 		return false
 	}
-	if isOwn || s.greet(x) {
+	if isInternal || s.checkPregreet(sess) {
 		s.running.Add(1)
-		x.idle.Store(time.Now().UnixNano())
-		if handed = s.engine.take(&served{x.conn, x}); !handed {
+		sess.idleSince.Store(time.Now().UnixNano())
+		if handedOff = s.engine.handOff(&sessionConn{sess.conn, sess}); !handedOff {
 			s.running.Done()
 		}
 	}
-	return handed
+	return handedOff
 }
 
-// greet holds the greeting back for a while and refuses who speaks meanwhile.
-func (s *Server) greet(x *session) bool {
-	if x.set.GreetWait == 0 || !x.client.IsValid() || x.set.greetSkip.contain(x.client) {
+// checkPregreet holds the greeting back for a while and refuses who speaks meanwhile.
+func (s *Server) checkPregreet(sess *session) bool {
+	if sess.cfg.GreetWait == 0 || !sess.client.IsValid() || sess.cfg.greetSkip.contains(sess.client) {
 		return true
 	}
-	err := x.conn.CheckEarlyTalker(x.set.GreetWait)
+	err := sess.conn.CheckEarlyTalker(sess.cfg.GreetWait)
 	var f *strict.Fault
 	switch {
 	case err == nil:
 		return true
 	case errors.As(err, &f) && f.Cause == strict.CauseEarlyTalker:
-		s.m.connections.WithLabelValues(connEarly).Inc()
+		s.metrics.connections.WithLabelValues(connPregreet).Inc()
 	default:
-		s.m.connections.WithLabelValues(connGone).Inc()
+		s.metrics.connections.WithLabelValues(connGone).Inc()
 	}
 	return false
 }
@@ -409,42 +409,42 @@ func clientName(a netip.Addr) string {
 }
 
 // register makes a session known to Run; false: the server is stopping.
-func (s *Server) register(x *session) bool {
+func (s *Server) register(sess *session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sessions[x] = struct{}{}
-	return !s.ended
+	s.sessions[sess] = struct{}{}
+	return !s.stopping
 }
 
-func (s *Server) unregister(x *session) {
+func (s *Server) unregister(sess *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.sessions, x)
-	x.tap.Close()
+	delete(s.sessions, sess)
+	sess.trace.Close()
 }
 
 func (s *Server) stopSessions() {
 	s.mu.Lock()
-	s.ended = true
-	all := slices.Collect(maps.Keys(s.sessions))
+	s.stopping = true
+	sessions := slices.Collect(maps.Keys(s.sessions))
 	s.mu.Unlock()
-	for _, x := range all {
-		x.conn.Stop()
+	for _, sess := range sessions {
+		sess.conn.Stop()
 	}
 }
 
 // abortSessions closes connections. Who is about to hear that his message is
 // stored hears it first: he would send it again.
 func (s *Server) abortSessions() {
-	s.endLooks()
+	s.cancelChecks()
 	s.mu.Lock()
-	all := slices.Collect(maps.Keys(s.sessions))
+	sessions := slices.Collect(maps.Keys(s.sessions))
 	s.mu.Unlock()
-	for _, x := range all {
-		if x.storing.Load() {
-			x.conn.Finish()
+	for _, sess := range sessions {
+		if sess.storing.Load() {
+			sess.conn.Finish()
 		} else {
-			x.conn.Abort()
+			sess.conn.Abort()
 		}
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// rules are what a listener allows; edge has the only ones so far.
-// Their errors become replies by refusalOf.
-type rules interface {
+// handler are what a listener allows; edge has the only ones so far.
+// Their errors become replies by toRejection.
+type handler interface {
 	// connect may refuse a client before it is greeted.
 	connect(client netip.Addr) error
 	// mail may refuse a message for its envelope so far.
@@ -28,46 +28,46 @@ type rules interface {
 	rcpt(s *session, to mail.Address) (spool.QueueName, error)
 	// data is asked when the message is there, before it is stored. It says where it goes, or
 	// refuses it. To read it there is session.look.
-	data(s *session) (sifted, error)
+	data(s *session) (routedMessage, error)
 }
 
 // session is what is known about one client. go-smtp calls it for each command
 // that it has understood, its wire for what it has not passed on. All of it
 // belongs to the goroutine that go-smtp has for the connection.
 type session struct {
-	srv    *Server
-	at     *listener
-	set    *settings // of the listener, when the client came
-	shared *settings // see Server.shared
-	conn   *strict.Conn
-	tap    *smtptrace.Session
-	client netip.Addr // invalid: the network does not say
-	name   string     // of the client in logs
+	srv      *Server
+	listener *listener
+	cfg      *settings // of the listener, when the client came
+	shared   *settings // see Server.shared
+	conn     *strict.Conn
+	trace    *smtptrace.Session
+	client   netip.Addr // invalid: the network does not say
+	name     string     // of the client in logs
 
 	helo  string // what the client calls itself
 	esmtp bool
 
-	signed       *relay.Client                // the authenticated client, or nil
-	signedSecure bool                         // by TLS
-	grant        atomic.Pointer[watchedGrant] // nil: the client has not used AUTH
+	authClient  *relay.Client                // the authenticated client, or nil
+	authOverTLS bool                         // by TLS
+	grant       atomic.Pointer[watchedGrant] // nil: the client has not used AUTH
 
-	lives   mail.Login                   // whose the client's address is; empty: nobody's
-	located bool                         // lives was looked up
-	sends   atomic.Pointer[relay.Client] // the customer's server that has begun a message; others read it
+	ipAccount  mail.Login                   // whose the client's address is; empty: nobody's
+	ipResolved bool                         // lives was looked up
+	submitter  atomic.Pointer[relay.Client] // the customer's server that has begun a message; others read it
 
-	tx    transaction
-	space [headerSpace]byte // for the beginning of a message
+	tx        transaction
+	headerBuf [headerBufBytes]byte // for the beginning of a message
 
-	messages int      // accepted
-	refused  int      // refused recipients since the last accepted message
-	told     *refusal // what go-smtp will say for the session; nil: what it says is its own
-	logged   bool     // the refusal that comes next is in the log
-	noted    int      // refusals in the log since the last accepted message
-	panicked bool
-	storing  atomic.Bool  // a message is whole, and its client is to hear what becomes of it
-	idle     atomic.Int64 // brings no mail since then, in Unix nanoseconds; 0: it does, or was not greeted
-	asked    bool         // to make room; guarded by Server.mu
-	ending   sync.Once
+	messages         int        // accepted
+	rejectedRcpts    int        // refused recipients since the last accepted message
+	pendingRejection *rejection // what go-smtp will say for the session; nil: what it says is its own
+	rejectionLogged  bool       // the refusal that comes next is in the log
+	loggedRejections int        // refusals in the log since the last accepted message
+	panicked         bool
+	storing          atomic.Bool  // a message is whole, and its client is to hear what becomes of it
+	idleSince        atomic.Int64 // brings no mail since then, in Unix nanoseconds; 0: it does, or was not greeted
+	evicted          bool         // to make room; guarded by Server.mu
+	endOnce          sync.Once
 }
 
 var (
@@ -75,34 +75,34 @@ var (
 	_ strict.Hooks = (*session)(nil)
 )
 
-// headerSpace is more than any name of a header field has.
-const headerSpace = 2 << 10
+// headerBufBytes is more than any name of a header field has.
+const headerBufBytes = 2 << 10
 
 // transaction is the message that is being handed over. Its zero value: there is
 // none.
 type transaction struct {
-	open    bool
-	env     mail.Envelope
-	size    int64 // as MAIL has said, 0: it has not
-	to      []mail.Recipient
-	queues  []spool.QueueName // of each recipient
-	named   int               // accepted RCPTs, the same address each time included
-	held    int64             // memory beside the body, as counted in bodies
-	body    body
-	header  header
-	visit   Visit                    // of the edge's filter
-	crowded bool                     // somebody heard that there are too many recipients
-	who     *relay.Client            // who sends it; nil: a stranger
-	tls     mail.TLS                 // as MAIL has said
-	onward  map[mail.Address]*onward // of recipients whose mail goes on, or back
-	proof   mail.Address             // the one recipient of a message of a relay test; see ofTest
+	open            bool
+	env             mail.Envelope
+	size            int64 // as MAIL has said, 0: it has not
+	to              []mail.Recipient
+	queues          []spool.QueueName // of each recipient
+	rcptCount       int               // accepted RCPTs, the same address each time included
+	reservedBytes   int64             // memory beside the body, as counted in bodies
+	body            body
+	header          headerScanner
+	filter          FilterTransaction             // of the edge's filter
+	rcptLimitLogged bool                          // somebody heard that there are too many recipients
+	submitter       *relay.Client                 // who sends it; nil: a stranger
+	tls             mail.TLS                      // as MAIL has said
+	forwards        map[mail.Address]*forwardPlan // of recipients whose mail goes on, or back
+	relayTestRcpt   mail.Address                  // the one recipient of a message of a relay test; see matchRelayTest
 }
 
-// forget drops the message, and what it holds.
-func (s *session) forget() {
+// resetTransaction drops the message, and what it holds.
+func (s *session) resetTransaction() {
 	t := &s.tx
 	t.body.close()
-	s.srv.bodies.beside.Add(-t.held)
+	s.srv.bodies.overhead.Add(-t.reservedBytes)
 	if len(t.to) > freeRecipients {
 		t.to, t.queues = nil, nil
 	}
@@ -113,55 +113,55 @@ func (s *session) forget() {
 
 // Reset forgets the message: after RSET, EHLO, and the end of data.
 func (s *session) Reset() {
-	defer s.caught(nil)
-	s.forget()
+	defer s.recoverPanic(nil)
+	s.resetTransaction()
 }
 
 // Logout is called at the end of the connection.
 func (s *session) Logout() error {
-	defer s.caught(nil)
-	s.forget()
+	defer s.recoverPanic(nil)
+	s.resetTransaction()
 	return nil
 }
 
 // end gives back what a connection holds. It may be called several times.
 func (s *session) end() {
-	s.ending.Do(func() {
+	s.endOnce.Do(func() {
 		s.dropGrant()
 		s.srv.unregister(s)
-		s.srv.gate.leaveFrom(s.client)
-		s.srv.gate.leave(s.asked) // nobody asks who is not registered
+		s.srv.limiter.releaseFor(s.client)
+		s.srv.limiter.release(s.evicted) // nobody asks who is not registered
 		result := connServed
 		if s.panicked {
 			result = connPanic
 		}
-		s.srv.m.connections.WithLabelValues(result).Inc()
+		s.srv.metrics.connections.WithLabelValues(result).Inc()
 		s.srv.running.Done()
 	})
 }
 
-// caught makes a panic the end of this session only.
-func (s *session) caught(err *error) {
+// recoverPanic makes a panic the end of this session only.
+func (s *session) recoverPanic(err *error) {
 	p := recover()
 	if p == nil {
 		return
 	}
 	s.Panicked(p, debug.Stack())
 	if err != nil {
-		*err = s.say(hangUp(reasonInternal, 421, mail.Status{4, 3, 0}, "internal server error; try again later"))
+		*err = s.replyError(rejectAndClose(reasonInternal, 421, mail.Status{4, 3, 0}, "internal server error; try again later"))
 	}
 }
 
 // Panicked implements strict.Hooks.
 func (s *session) Panicked(p any, stack []byte) {
 	s.panicked = true
-	s.srv.m.panics.Inc()
+	s.srv.metrics.panics.Inc()
 	s.srv.log.Error("panic in SMTP session; please report this bug", "client", s.name, "panic", p, "stack", string(stack))
 }
 
-// say gives a refusal to go-smtp.
-func (s *session) say(r *refusal) error {
-	s.told = r
+// replyError gives a refusal to go-smtp.
+func (s *session) replyError(r *rejection) error {
+	s.pendingRejection = r
 	text := r.Text[:min(len(r.Text), maxReplyText)]
 	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
 }
@@ -171,90 +171,90 @@ func (s *session) Rejected(f *strict.Fault) {
 	reason := string(f.Cause)
 	switch {
 	case f.Cause != strict.CauseBackend && f.Cause != strict.CauseHook:
-	case s.told != nil:
-		reason = s.told.reason
+	case s.pendingRejection != nil:
+		reason = s.pendingRejection.reason
 	case f.Code == 503:
 		reason = reasonSequence
 	default:
 		reason = reasonSyntax
 	}
-	s.srv.m.refusal(reason, f.Code)
-	s.tapRefusal(f)
-	s.logRefused(f)
-	s.told = nil
+	s.srv.metrics.countRejection(reason, f.Code)
+	s.traceRejection(f)
+	s.logRejection(f)
+	s.pendingRejection = nil
 }
 
 // Handshake implements strict.Hooks.
 func (s *session) Handshake(err error) {
 	if err != nil {
-		s.srv.m.tls.WithLabelValues("failed").Inc()
-		if advice := s.at.shakeAdvice(err); advice != "" {
+		s.srv.metrics.tls.WithLabelValues("failed").Inc()
+		if advice := s.listener.handshakeAdvice(err); advice != "" {
 			err = fmt.Errorf("%w; %s", err, advice)
 		}
 		s.srv.log.Info("TLS handshake failed", "client", s.name, "error", err)
 		return
 	}
-	s.srv.m.tls.WithLabelValues("done").Inc()
+	s.srv.metrics.tls.WithLabelValues("done").Inc()
 }
 
 // Command implements strict.Hooks: it answers what go-smtp does not know, or
 // takes too easily.
 func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
-	s.told, s.logged = nil, false
-	s.tapCommand(verb)
+	s.pendingRejection, s.rejectionLogged = nil, false
+	s.traceCommand(verb)
 	if verb == "ETRN" || verb == "ATRN" {
 		if r := s.checkGrant(); r != nil {
-			return s.answer(r)
+			return s.rejectCommand(r)
 		}
 	}
 	switch verb {
 	case "EHLO", "HELO":
-		s.helo, s.esmtp = heloName(string(arg)), verb == "EHLO"
-		if s.signed != nil && !s.signedSecure && !s.insecure() {
-			s.signed = nil // nothing counts that was said before STARTTLS (RFC 3207 section 4.2); see signedIn
+		s.helo, s.esmtp = sanitizeHelo(string(arg)), verb == "EHLO"
+		if s.authClient != nil && !s.authOverTLS && !s.isPlaintext() {
+			s.authClient = nil // nothing counts that was said before STARTTLS (RFC 3207 section 4.2); see authSuccessReply
 			s.dropGrant()
 		}
-		s.offersTurn()
+		s.advertiseETRN()
 	case "DATA", "BDAT": // of which go-smtp only says that there are no recipients
 		if !s.tx.open {
-			return s.answer(badSequence("need MAIL command"))
+			return s.rejectCommand(badSequence("need MAIL command"))
 		}
 	case "HELP":
 		return strict.Response{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
 			Text: "commands: EHLO HELO MAIL RCPT DATA BDAT RSET NOOP VRFY STARTTLS HELP QUIT (RFC 5321)"}}, true
 	case "AUTH":
-		return s.mayAuth(arg)
+		return s.checkAuthCommand(arg)
 	case "EXPN", "ETRN", "ATRN", "TURN", "SEND", "SOML", "SAML":
-		if answer := s.at.commands[verb]; answer != nil {
-			return answer(s, arg)
+		if handle := s.listener.commands[verb]; handle != nil {
+			return handle(s, arg)
 		}
 		switch verb {
 		case "ETRN":
 			return s.etrn(arg)
 		case "TURN":
-			return s.answer(syntax(502, 1, "TURN is insecure and not supported; use ETRN with your domain"))
+			return s.rejectCommand(syntaxError(502, 1, "TURN is insecure and not supported; use ETRN with your domain"))
 		}
-		return s.answer(syntax(502, 1, verb+" not available"))
+		return s.rejectCommand(syntaxError(502, 1, verb+" not available"))
 	case "GET", "POST", "PUT", "HEAD", "OPTIONS", "CONNECT":
 		// A browser that was tricked into speaking to a mail server.
-		return s.answer(hangUp(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))
+		return s.rejectCommand(rejectAndClose(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))
 	}
 	return strict.Response{}, false
 }
 
-func (s *session) answer(r *refusal) (strict.Response, bool) {
-	s.told = r
+func (s *session) rejectCommand(r *rejection) (strict.Response, bool) {
+	s.pendingRejection = r
 	return strict.Response{Reply: r.Reply, HangUp: r.hangUp}, true
 }
 
-// trace is what the Received field of the message will tell.
-func (s *session) trace() *trace {
-	tr := &trace{helo: s.helo, signed: s.signed != nil, client: s.client, host: s.set.Hostname, esmtp: s.esmtp, utf8: s.tx.env.UTF8, received: time.Now()}
+// newReceivedHeader is what the Received field of the message will tell.
+func (s *session) newReceivedHeader() *receivedHeader {
+	h := &receivedHeader{helo: s.helo, authenticated: s.authClient != nil, client: s.client, host: s.cfg.Hostname, esmtp: s.esmtp, utf8: s.tx.env.UTF8, received: time.Now()}
 	if state, ok := s.conn.TLS(); ok {
-		tr.tls = &state
+		h.tls = &state
 	}
-	tr.rcpt = s.onlyRecipient()
-	return tr
+	h.rcpt = s.onlyRecipient()
+	return h
 }
 
 // onlyRecipient is empty where there are several.

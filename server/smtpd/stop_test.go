@@ -11,23 +11,23 @@ import (
 )
 
 func TestStopLetsAMessageFinish(t *testing.T) {
-	w := newWorld(t).serve()
-	idle, busy, storing := w.hello(), w.hello(jansen), w.hello(jansen)
+	f := newFixture(t).serve()
+	idle, busy, storing := f.hello(), f.hello(customerRcpt), f.hello(customerRcpt)
 	defer idle.Close()
 	defer busy.Close()
 	defer storing.Close()
-	busy.say("DATA", "354")
+	busy.cmd("DATA", "354")
 	busy.send("half a line")
 	hold := make(chan struct{})
-	w.mu.Lock()
-	w.hold = hold
-	w.mu.Unlock()
-	storing.say("DATA", "354")
+	f.mu.Lock()
+	f.hold = hold
+	f.mu.Unlock()
+	storing.cmd("DATA", "354")
 	storing.send(".\r\n")
 	time.Sleep(20 * time.Millisecond)
 	stopped := make(chan struct{})
 	go func() {
-		w.stop()
+		f.stop()
 		close(stopped)
 	}()
 	idle.want("421 4.3.2")
@@ -38,32 +38,32 @@ func TestStopLetsAMessageFinish(t *testing.T) {
 	storing.want("250 2.0.0 queued")
 	busy.want("421 4.3.2")
 	<-stopped
-	if len(w.stored()) != 2 {
+	if len(f.stored()) != 2 {
 		t.Error("not stored")
 	}
 }
 
 func TestStopDoesNotWaitForASlowMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := bubble(t, func(c *Config) { c.GreetWait = 0 })
+		f, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait = 0 })
 		c := n.dial(t, "192.0.2.1")
 		defer c.Close()
 		go io.Copy(io.Discard, c)
 		c.send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\nx")
 		synctest.Wait()
-		began := time.Now()
-		w.stop()
-		if d := time.Since(began); d != w.cfg.StopTimeout {
+		start := time.Now()
+		f.stop()
+		if d := time.Since(start); d != f.cfg.StopTimeout {
 			t.Errorf("stopped after %s", d)
 		}
-		w.nothingLeft()
+		f.wantClean()
 	})
 }
 
 func TestEnqueueOutlivesItsClientButNotItsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := bubble(t, func(c *Config) { c.GreetWait = 0 })
-		w.hold = make(chan struct{})
+		f, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait = 0 })
+		f.hold = make(chan struct{})
 		c := n.dial(t, "192.0.2.1")
 		done := make(chan string)
 		go func() {
@@ -71,16 +71,16 @@ func TestEnqueueOutlivesItsClientButNotItsTimeout(t *testing.T) {
 			done <- string(b)
 		}()
 		c.send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\n.\r\n")
-		began := time.Now()
+		start := time.Now()
 		go func() {
 			time.Sleep(time.Minute)
 			c.Close()
 		}()
-		heard := <-done
-		if !strings.Contains(heard, "<CR><LF>.<CR><LF>\r\n451 4.3.0") {
-			t.Errorf("heard %q", heard)
+		output := <-done
+		if !strings.Contains(output, "<CR><LF>.<CR><LF>\r\n451 4.3.0") {
+			t.Errorf("heard %q", output)
 		}
-		if time.Since(began) != time.Minute {
+		if time.Since(start) != time.Minute {
 			t.Error("the session ended early")
 		}
 		// And one whose client has gone: the outcome is in the log.
@@ -89,20 +89,20 @@ func TestEnqueueOutlivesItsClientButNotItsTimeout(t *testing.T) {
 		c.send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\n.\r\n")
 		synctest.Wait()
 		c.Close()
-		close(w.hold)
+		close(f.hold)
 		synctest.Wait()
-		if len(w.stored()) != 1 || !strings.Contains(w.log.String(), "msg=queued") {
+		if len(f.stored()) != 1 || !strings.Contains(f.log.String(), "msg=queued") {
 			t.Error("not stored or not logged")
 		}
 	})
 }
 
 func TestPortInUseIsSaidClearly(t *testing.T) {
-	w := newWorld(t).serve()
-	taken := w.srv.Addrs()[0].String()
-	x := newWorld(t)
+	f := newFixture(t).serve()
+	taken := f.srv.Addrs()[0].String()
+	x := newFixture(t)
 	x.cfg.Listen = []string{"127.0.0.1:0", taken}
-	s, err := New(x.cfg, Deps{Host: w.srv.deps.Host, TempDir: "tmp", Log: w.srv.log, Metrics: metric.New()})
+	s, err := New(x.cfg, Deps{Host: f.srv.deps.Host, TempDir: "tmp", Log: f.srv.log, Metrics: metric.New()})
 	check(t, err)
 	err = s.Listen()
 	if err == nil || !strings.Contains(err.Error(), "smtpd.listen: cannot listen on "+taken) || !strings.Contains(err.Error(), "in use") {

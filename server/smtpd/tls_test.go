@@ -39,80 +39,80 @@ func putCertFor(t *testing.T, disk vfs.FS, name string, life time.Duration) {
 	check(t, host.WriteFile(disk, "cert.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
 }
 
-func withTLS(t *testing.T) *world {
-	w := newWorld(t)
-	putCert(t, w.disk, "mx.example")
-	w.cfg.TLSCert, w.cfg.TLSKey = "cert.pem", "key.pem"
-	return w.serve()
+func withTLS(t *testing.T) *fixture {
+	f := newFixture(t)
+	putCert(t, f.disk, "mx.example")
+	f.cfg.TLSCert, f.cfg.TLSKey = "cert.pem", "key.pem"
+	return f.serve()
 }
 
-// secure goes through STARTTLS.
-func (c *client) secure() *client {
+// startTLS goes through STARTTLS.
+func (c *client) startTLS() *client {
 	c.t.Helper()
-	c.say("STARTTLS", "220")
+	c.cmd("STARTTLS", "220")
 	s := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true})
 	check(c.t, s.Handshake())
 	return &client{t: c.t, Conn: s}
 }
 
 func TestStartTLS(t *testing.T) {
-	w := withTLS(t)
-	c := w.dial()
+	f := withTLS(t)
+	c := f.dial()
 	defer c.Close()
 	c.want("220")
-	if r := c.say("EHLO client.example", "250"); !strings.Contains(r, "250-STARTTLS\r\n") {
+	if r := c.cmd("EHLO client.example", "250"); !strings.Contains(r, "250-STARTTLS\r\n") {
 		t.Errorf("not offered: %q", r)
 	}
-	c.say("MAIL FROM:<>", "250")
-	s := c.secure()
-	s.say("RCPT TO:<a@customer.example>", "503 5.5.1") // what was said before does not count
-	s.say("MAIL FROM:<>", "503 5.5.1 send EHLO first")
-	if r := s.say("EHLO client.example", "250"); strings.Contains(r, "STARTTLS") {
+	c.cmd("MAIL FROM:<>", "250")
+	s := c.startTLS()
+	s.cmd("RCPT TO:<a@customer.example>", "503 5.5.1") // what was said before does not count
+	s.cmd("MAIL FROM:<>", "503 5.5.1 send EHLO first")
+	if r := s.cmd("EHLO client.example", "250"); strings.Contains(r, "STARTTLS") {
 		t.Errorf("offered again: %q", r)
 	}
-	s.say("STARTTLS", "503")
-	s.envelope(jansen)
-	s.say("DATA", "354")
+	s.cmd("STARTTLS", "503")
+	s.envelope(customerRcpt)
+	s.cmd("DATA", "354")
 	s.send("x: y\r\n")
-	s.say(".", "250 2.0.0 queued")
-	s.say("QUIT", "221")
-	if b := w.stored()[0].Body; !strings.Contains(b, "with ESMTPS (version=TLS1.3 cipher=TLS_") || !strings.HasSuffix(b, "x: y\r\n") {
+	s.cmd(".", "250 2.0.0 queued")
+	s.cmd("QUIT", "221")
+	if b := f.stored()[0].Body; !strings.Contains(b, "with ESMTPS (version=TLS1.3 cipher=TLS_") || !strings.HasSuffix(b, "x: y\r\n") {
 		t.Error(b)
 	}
-	w.nothingLeft()
+	f.wantClean()
 }
 
 // Exchange Online drops a connection on which a ticket comes. A client that would keep
 // one gets none, in either version of TLS.
 func TestNoTicketIsGivenOut(t *testing.T) {
-	w := withTLS(t)
+	f := withTLS(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		kept := &tickets{}
+		cache := &ticketCounter{}
 		for range 2 {
-			c := w.hello()
-			c.say("STARTTLS", "220")
-			s := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true, ServerName: "mx.example", MaxVersion: version, ClientSessionCache: kept})
+			c := f.hello()
+			c.cmd("STARTTLS", "220")
+			s := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true, ServerName: "mx.example", MaxVersion: version, ClientSessionCache: cache})
 			check(t, s.Handshake())
 			sc := &client{t: t, Conn: s}
-			sc.say("EHLO client.example", "250") // a ticket of TLS 1.3 comes with the first octets
-			sc.say("QUIT", "221")
+			sc.cmd("EHLO client.example", "250") // a ticket of TLS 1.3 comes with the first octets
+			sc.cmd("QUIT", "221")
 			if s.ConnectionState().DidResume {
 				t.Errorf("%s: a session went on", tls.VersionName(version))
 			}
 			c.Close()
 		}
-		if kept.n > 0 {
-			t.Errorf("%s: %d tickets", tls.VersionName(version), kept.n)
+		if cache.n > 0 {
+			t.Errorf("%s: %d tickets", tls.VersionName(version), cache.n)
 		}
 	}
 }
 
-// tickets counts what a client is given to keep.
-type tickets struct{ n int }
+// ticketCounter counts what a client is given to keep.
+type ticketCounter struct{ n int }
 
-func (*tickets) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
+func (*ticketCounter) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
 
-func (k *tickets) Put(_ string, s *tls.ClientSessionState) {
+func (k *ticketCounter) Put(_ string, s *tls.ClientSessionState) {
 	if s != nil {
 		k.n++
 	}
@@ -121,36 +121,36 @@ func (k *tickets) Put(_ string, s *tls.ClientSessionState) {
 // Scanners stay for fifteen years, and logging in needs TLS.
 func TestOldScannersComeWhereTheProviderLetsThem(t *testing.T) {
 	for _, old := range []bool{false, true} {
-		w := newWorld(t)
-		putCert(t, w.disk, "mx.example")
-		w.cfg.TLSCert, w.cfg.TLSKey = "cert.pem", "key.pem"
-		w.made = func(s *Server) {
-			s.deps.Relay = jansens{}
-			check(t, s.OpenRelay(RelayConfig{Listen: []string{"127.0.0.2:0"}, MaxMessage: 1 << 20, OldTLS: old}))
+		f := newFixture(t)
+		putCert(t, f.disk, "mx.example")
+		f.cfg.TLSCert, f.cfg.TLSKey = "cert.pem", "key.pem"
+		f.beforeListen = func(s *Server) {
+			s.deps.Outbound = allowAllChecker{}
+			check(t, s.AddRelay(RelayConfig{Listen: []string{"127.0.0.2:0"}, MaxMessage: 1 << 20, LegacyTLS: old}))
 		}
-		w.serve()
-		for i, lets := range []bool{old, false} { // the relay, then the edge, which nobody logs in to
-			c := &client{t: t, Conn: w.dialAt(1 - i)}
+		f.serve()
+		for i, wantOK := range []bool{old, false} { // the relay, then the edge, which nobody logs in to
+			c := &client{t: t, Conn: f.dialAt(1 - i)}
 			c.want("220")
-			c.say("EHLO scanner", "250")
-			c.say("STARTTLS", "220")
+			c.cmd("EHLO scanner", "250")
+			c.cmd("STARTTLS", "220")
 			s := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS10})
-			if err := s.Handshake(); (err == nil) != lets {
+			if err := s.Handshake(); (err == nil) != wantOK {
 				t.Errorf("old_tls %t, listener %d: %v", old, 1-i, err)
 			}
 			c.Close()
 		}
-		w.stop()
-		if advised := strings.Contains(w.log.String(), "set relay.old_tls"); advised == old {
-			t.Errorf("old_tls %t: the log says\n%s", old, w.log.String())
+		f.stop()
+		if advised := strings.Contains(f.log.String(), "set relay.old_tls"); advised == old {
+			t.Errorf("old_tls %t: the log says\n%s", old, f.log.String())
 		}
 	}
 }
 
 // Commands in the clear behind STARTTLS must not be obeyed after the handshake.
 func TestNothingMayFollowSTARTTLS(t *testing.T) {
-	w := withTLS(t)
-	c := w.hello()
+	f := withTLS(t)
+	c := f.hello()
 	defer c.Close()
 	c.send("STARTTLS\r\nMAIL FROM:<evil@world.example>\r\n")
 	c.want("554 5.5.1 improper command pipelining after STARTTLS")
@@ -158,36 +158,36 @@ func TestNothingMayFollowSTARTTLS(t *testing.T) {
 }
 
 func TestBadHandshakeEndsTheSession(t *testing.T) {
-	w := withTLS(t)
-	c := w.hello()
+	f := withTLS(t)
+	c := f.hello()
 	defer c.Close()
-	c.say("STARTTLS", "220")
+	c.cmd("STARTTLS", "220")
 	c.send("this is no handshake\r\n")
 	c.reply() // an alert, or nothing
-	w.nothingLeft()
-	if w.counter("tls_handshakes_total", "failed") != 1 {
+	f.wantClean()
+	if f.counter("tls_handshakes_total", "failed") != 1 {
 		t.Error("not counted")
 	}
 }
 
 // Mail of those who look at certificates stays away then, and nothing else tells why.
-func TestAClientThatDoesNotTrustTheCertificateIsToldOf(t *testing.T) {
-	w := withTLS(t)
+func TestUntrustedCertificateIsLogged(t *testing.T) {
+	f := withTLS(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		c := w.hello()
-		c.say("STARTTLS", "220")
+		c := f.hello()
+		c.cmd("STARTTLS", "220")
 		if tls.Client(c.Conn, &tls.Config{ServerName: "mx.example", RootCAs: x509.NewCertPool(), MaxVersion: version}).Handshake() == nil {
 			t.Fatal("it was trusted")
 		}
 		c.Close()
 	}
-	w.nothingLeft()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if log := w.log.String(); strings.Count(log, "does not trust this server's certificate") != 2 {
+	f.wantClean()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if log := f.log.String(); strings.Count(log, "does not trust this server's certificate") != 2 {
 		t.Error(log)
 	}
-	if !distrusts(errors.New("local error: tls: bad record MAC")) || distrusts(io.EOF) {
+	if !isCertRejected(errors.New("local error: tls: bad record MAC")) || isCertRejected(io.EOF) {
 		t.Error("OpenSSL's way of saying so is not known")
 	}
 }
@@ -235,17 +235,17 @@ func TestMissingCertificateIsSaidClearly(t *testing.T) {
 }
 
 // A renewal that fails is silent: the certificate serves on until, one day, nobody trusts it any more.
-func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
+func TestExpiringCertificateWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, log := vfs.NewMem(), &bytes.Buffer{}
 		const day = 24 * time.Hour
 		putCertFor(t, disk, "mx.example", 90*day)
 		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.NewTextHandler(log, nil)), "cert.pem", "key.pem")
 		check(t, err)
-		want := func(say string) {
+		want := func(text string) {
 			t.Helper()
-			if got := c.Warning(); say == "" && got != "" || !strings.Contains(got, say) {
-				t.Errorf("%s: %q; want %q", time.Now(), got, say)
+			if got := c.Warning(); text == "" && got != "" || !strings.Contains(got, text) {
+				t.Errorf("%s: %q; want %q", time.Now(), got, text)
 			}
 		}
 		time.Sleep(75 * day) // renewed after 60 days, if all is well

@@ -125,9 +125,9 @@ func (o *order) take(option, value string) error {
 		}
 		o.letter.From = &from
 	case "-F":
-		o.letter.Name = value
+		o.letter.FullName = value
 	case "-N":
-		o.letter.Quiet = strings.EqualFold(value, "never")
+		o.letter.NotifyNever = strings.EqualFold(value, "never")
 	case "-q":
 		if value != "" {
 			return cli.Usagef("sendmail: -q%s is not supported: the server has its own schedule; use -q, -qR DOMAIN or -qI ID", value)

@@ -14,7 +14,7 @@ import (
 )
 
 // handed calls sendmail as a program does, and gives what it has left in the folder.
-func handed(t *testing.T, text string, args ...string) (l maildrop.Letter, message string) {
+func handed(t *testing.T, text string, args ...string) (l maildrop.Envelope, message string) {
 	t.Helper()
 	dir := t.TempDir()
 	var out bytes.Buffer
@@ -29,7 +29,7 @@ func handed(t *testing.T, text string, args ...string) (l maildrop.Letter, messa
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, body, err := maildrop.Read(file)
+	l, body, err := maildrop.Decode(file)
 	if err != nil {
 		t.Fatal(err)
 	}

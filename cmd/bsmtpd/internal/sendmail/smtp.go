@@ -33,7 +33,7 @@ func serveSMTP(ctx context.Context, a *cli.App) error {
 type talk struct {
 	app    *cli.App
 	in     *bufio.Reader
-	letter maildrop.Letter
+	letter maildrop.Envelope
 	crlf   bool // the last command ended as RFC 5321 has it
 }
 
@@ -65,10 +65,10 @@ func (t *talk) answer(said string) string {
 	verb, arg, _ := strings.Cut(strings.TrimSpace(said), " ")
 	switch strings.ToUpper(verb) {
 	case "EHLO":
-		t.letter = maildrop.Letter{}
-		return fmt.Sprintf("250-localhost\r\n250-PIPELINING\r\n250-SIZE %d\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 ENHANCEDSTATUSCODES", maildrop.MaxMessage)
+		t.letter = maildrop.Envelope{}
+		return fmt.Sprintf("250-localhost\r\n250-PIPELINING\r\n250-SIZE %d\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 ENHANCEDSTATUSCODES", maildrop.MaxMessageBytes)
 	case "HELO":
-		t.letter = maildrop.Letter{}
+		t.letter = maildrop.Envelope{}
 		return "250 localhost"
 	case "MAIL":
 		return t.mail(arg)
@@ -77,7 +77,7 @@ func (t *talk) answer(said string) string {
 	case "DATA":
 		return t.data()
 	case "RSET":
-		t.letter = maildrop.Letter{}
+		t.letter = maildrop.Envelope{}
 		return "250 2.0.0 ok"
 	case "NOOP":
 		return "250 2.0.0 ok"
@@ -125,14 +125,14 @@ func (t *talk) data() string {
 	}
 	text, err := t.text()
 	letter := t.letter
-	t.letter = maildrop.Letter{}
+	t.letter = maildrop.Envelope{}
 	switch {
 	case err != nil:
 		return "451 4.3.0 unexpected end of message data"
-	case len(text) > maildrop.MaxMessage:
-		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", maildrop.MaxMessage>>20)
+	case len(text) > maildrop.MaxMessageBytes:
+		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", maildrop.MaxMessageBytes>>20)
 	}
-	file, err := maildrop.Write(letter, asMessage(text))
+	file, err := maildrop.Encode(letter, asMessage(text))
 	if err != nil {
 		return "554 5.5.0 " + oneLine(err)
 	}
@@ -160,7 +160,7 @@ func (t *talk) text() ([]byte, error) {
 				return text.Bytes(), nil
 			}
 		}
-		if text.Len() <= maildrop.MaxMessage {
+		if text.Len() <= maildrop.MaxMessageBytes {
 			text.Write(piece)
 		}
 		if begins = ended; err != nil && !errors.Is(err, bufio.ErrBufferFull) {

@@ -32,7 +32,7 @@ func exitWith(code int, format string, args ...any) error {
 
 // posting is a message that a program hands to sendmail.
 type posting struct {
-	letter maildrop.Letter
+	letter maildrop.Envelope
 	header bool // its header names recipients, too (-t)
 	dots   bool // a line with a dot alone is text (-i)
 }
@@ -61,7 +61,7 @@ func take(a *cli.App, p *posting) error {
 			return exitWith(exNoUser, "invalid address %q", to)
 		}
 	}
-	file, err := maildrop.Write(p.letter, text)
+	file, err := maildrop.Encode(p.letter, text)
 	if err != nil {
 		return exitWith(exDataErr, "%w", err)
 	}
@@ -71,7 +71,7 @@ func take(a *cli.App, p *posting) error {
 // read reads the message, up to a line with a dot alone if dots end it.
 func (p *posting) read(in io.Reader) ([]byte, error) {
 	var text bytes.Buffer
-	r := bufio.NewReader(io.LimitReader(in, maildrop.MaxMessage+1))
+	r := bufio.NewReader(io.LimitReader(in, maildrop.MaxMessageBytes+1))
 	for {
 		line, err := r.ReadBytes('\n')
 		if !p.dots && len(line) > 0 && strings.TrimRight(string(line[:min(len(line), 3)]), "\r\n") == "." {
@@ -85,8 +85,8 @@ func (p *posting) read(in io.Reader) ([]byte, error) {
 			return nil, exitWith(exTempFail, "read the message: %w", err)
 		}
 	}
-	if text.Len() > maildrop.MaxMessage {
-		return nil, exitWith(exDataErr, "the message is larger than %d MiB", maildrop.MaxMessage>>20)
+	if text.Len() > maildrop.MaxMessageBytes {
+		return nil, exitWith(exDataErr, "the message is larger than %d MiB", maildrop.MaxMessageBytes>>20)
 	}
 	return asMessage(text.Bytes()), nil
 }
@@ -94,7 +94,7 @@ func (p *posting) read(in io.Reader) ([]byte, error) {
 // leave writes the file so that it is there whole or not at all, and stays there whatever happens.
 // Its name cannot be guessed: everybody may write into the folder, and nobody see what is in it.
 func leave(a *cli.App, file []byte) error {
-	dir := cmp.Or(a.Getenv("BSMTPD_RELAY_PICKUP_DIR"), maildrop.Dir)
+	dir := cmp.Or(a.Getenv("BSMTPD_RELAY_PICKUP_DIR"), maildrop.DefaultDir)
 	chance := a.Host.Rand("drop")
 	name := fmt.Sprintf("%016x%016x", chance.Uint64(), chance.Uint64())
 	unfinished := filepath.Join(dir, "."+name)

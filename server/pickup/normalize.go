@@ -1,0 +1,78 @@
+package pickup
+
+import (
+	"bytes"
+	"fmt"
+	netmail "net/mail"
+	"strings"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/server/pickup/maildrop"
+)
+
+// receivedHeader is the trace field of a message (RFC 5321 section 4.4), which says who has written it.
+func receivedHeader(hostname, name string, owner *host.OwnedFile, now time.Time) string {
+	user := ""
+	if owner.User != "" {
+		user = " (" + owner.User + ")"
+	}
+	return fmt.Sprintf("Received: by %s (bsmtpd, from userid %d%s)\r\n\tid %s; %s\r\n", hostname, owner.UID, user, name, now.Format(time.RFC1123Z))
+}
+
+// missingHeaders are the fields that a message must have and has not (RFC 5322 section 3.6).
+func (s *submission) missingHeaders(name string, body []byte) string {
+	var headers strings.Builder
+	h := mimeparse.Open(bytes.NewReader(body), mimeparse.Primary).Header
+	if strings.TrimSpace(h.Get("From")) == "" {
+		from := string(s.env.From)
+		if from == "" {
+			from = "MAILER-DAEMON@" + s.deps.Hostname
+		}
+		fmt.Fprintf(&headers, "From: %s\r\n", (&netmail.Address{Name: name, Address: from}).String())
+	}
+	if strings.TrimSpace(h.Get("Date")) == "" {
+		fmt.Fprintf(&headers, "Date: %s\r\n", time.Now().Format(time.RFC1123Z))
+	}
+	if strings.TrimSpace(h.Get("Message-ID")) == "" {
+		fmt.Fprintf(&headers, "Message-ID: <%s@%s>\r\n", strings.TrimSuffix(s.name, maildrop.Suffix), s.deps.Hostname)
+	}
+	return headers.String()
+}
+
+// normalizeMessage makes a message of what a program has written: each line ends in CRLF, for a server that is
+// given another end may see two messages, and there is no NUL. Fields in which this server speaks are
+// left out, as forged says of each. eight: there are octets above 127.
+func normalizeMessage(data []byte, shouldDrop func(field []byte) bool) (out []byte, eightBit bool) {
+	out = make([]byte, 0, len(data)+len(data)/32+2)
+	field, inHeader := 0, true // where the field at work begins
+	for len(data) > 0 {
+		line, rest := data, []byte(nil)
+		if i := bytes.IndexAny(data, "\r\n"); i >= 0 {
+			end := 1
+			if bytes.HasPrefix(data[i:], []byte("\r\n")) {
+				end = 2
+			}
+			line, rest = data[:i], data[i+end:]
+		}
+		data = rest
+		if inHeader && (len(line) == 0 || line[0] != ' ' && line[0] != '\t') {
+			if len(out) > field && shouldDrop(out[field:]) {
+				out = out[:field]
+			}
+			field, inHeader = len(out), len(line) > 0
+		}
+		for _, c := range line {
+			eightBit = eightBit || c > 127
+			if c != 0 {
+				out = append(out, c)
+			}
+		}
+		out = append(out, '\r', '\n')
+	}
+	if inHeader && len(out) > field && shouldDrop(out[field:]) {
+		out = out[:field]
+	}
+	return out, eightBit
+}

@@ -1,0 +1,142 @@
+package smtpd
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"strings"
+
+	"github.com/emersion/go-sasl"
+	"github.com/emersion/go-smtp"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/server/smtpd/strict"
+)
+
+// Authenticator finds out who a client is that gives a name and a password; auth.Authenticator does.
+type Authenticator interface {
+	// Mechanisms are those that a client may use, in the order in which they are offered. secure:
+	// nobody listens to the connection.
+	Mechanisms(secure bool) []string
+	// Begin starts an exchange by one of them.
+	Begin(ctx context.Context, mechanism string, client netip.Addr) (SASLExchange, error)
+}
+
+// SASLExchange is one attempt to sign in (RFC 4954). Its errors are *mail.Error: Denied for a wrong
+// name or password, Limit and Unavailable where the client has to come again.
+type SASLExchange interface {
+	sasl.Server
+	// Client is who has signed in, once Next was done.
+	Client() relay.Client
+	// Grant is the result of the login, once Next was done.
+	Grant() credentials.Grant
+}
+
+// checkAuthCommand says why a client cannot sign in now; else go-smtp goes on.
+func (s *session) checkAuthCommand(arg []byte) (strict.Response, bool) {
+	mechanism, _, _ := strings.Cut(string(arg), " ")
+	switch {
+	case !s.canAuthenticate():
+		return s.rejectCommand(syntaxError(502, 1, "AUTH not available"))
+	case s.authClient != nil:
+		return s.rejectCommand(badSequence("already authenticated"))
+	case s.tx.open:
+		return s.rejectCommand(badSequence("AUTH not allowed during a mail transaction"))
+	case s.supportsMechanism(mechanism):
+		return strict.Response{}, false
+	case s.isPlaintext() && s.listener.certs != nil:
+		return s.rejectCommand(reject(reasonAuth, 538, mail.Status{5, 7, 11}, "encryption required for authentication; send STARTTLS first"))
+	}
+	return s.rejectCommand(syntaxError(504, 4, "unsupported authentication mechanism"))
+}
+
+func (s *session) canAuthenticate() bool { return s.listener.allowAuth && s.authenticator() != nil }
+
+// authenticator is who signs in the clients of this listener.
+func (s *session) authenticator() Authenticator {
+	if s.listener.auth != nil {
+		return s.listener.auth
+	}
+	return s.srv.deps.Auth
+}
+
+func (s *session) isPlaintext() bool {
+	_, secure := s.conn.TLS()
+	return !secure
+}
+
+func (s *session) supportsMechanism(mechanism string) bool {
+	for _, m := range s.AuthMechanisms() {
+		if strings.EqualFold(m, mechanism) {
+			return true
+		}
+	}
+	return false
+}
+
+// AuthMechanisms implements smtp.AuthSession.
+func (s *session) AuthMechanisms() []string {
+	if !s.canAuthenticate() {
+		return nil
+	}
+	return s.authenticator().Mechanisms(!s.isPlaintext())
+}
+
+// Auth implements smtp.AuthSession.
+func (s *session) Auth(mechanism string) (_ sasl.Server, err error) {
+	defer s.recoverPanic(&err)
+	x, err := s.authenticator().Begin(s.srv.checkCtx, mechanism, s.client)
+	if err != nil {
+		return nil, s.replyError(authRejection(err))
+	}
+	return authExchange{x, s}, nil
+}
+
+// authExchange notes who has signed in.
+type authExchange struct {
+	SASLExchange
+	s *session
+}
+
+func (x authExchange) Next(response []byte) (challenge []byte, done bool, err error) {
+	defer x.s.recoverPanic(&err)
+	challenge, done, err = x.SASLExchange.Next(response)
+	x.s.trace.SetAccount(x.Client().Login) // also of a wrong password
+	if err != nil {
+		return nil, false, x.s.replyError(authRejection(err))
+	}
+	if done {
+		client := x.Client()
+		x.s.authClient, x.s.authOverTLS = &client, !x.s.isPlaintext()
+		x.s.watchGrant(x.Grant())
+		return nil, false, authSuccessReply
+	}
+	return challenge, false, nil
+}
+
+// authSuccessReply is how go-smtp hears that a client has signed in: as an error, for then it does not
+// remember it. It never learns of STARTTLS, after which the client may, and must, log in again.
+var authSuccessReply = &smtp.SMTPError{Code: 235, EnhancedCode: smtp.EnhancedCode{2, 7, 0}, Message: "authentication successful"}
+
+// authRejection has the codes of RFC 4954 section 6.
+func authRejection(err error) *rejection {
+	var e *mail.Error
+	if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{5, 7, 13}) { // user account disabled
+		return reject(reasonAuth, 525, e.Status, e.Error())
+	}
+	if errors.As(err, &e) && e.Kind == mail.Denied {
+		return reject(reasonAuth, 535, mail.Status{5, 7, 8}, "username or password is wrong").withDetail("%v", err)
+	}
+	if errors.As(err, &e) && e.Kind == mail.Invalid {
+		return syntaxError(501, 2, e.Error())
+	}
+	r := reject(reasonAuth, 454, mail.Status{4, 7, 0}, "temporary authentication failure; try again later").withDetail("%v", err)
+	if errors.As(err, &e) && (e.Kind == mail.Limit || e.Kind == mail.Conflict) {
+		r.Text = e.Error()
+	}
+	return r
+}
+
+var _ smtp.AuthSession = (*session)(nil)

@@ -1,0 +1,141 @@
+package smtpd
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+
+	"github.com/emersion/go-smtp"
+
+	"bsmtpd/server/smtpd/strict"
+)
+
+// maxCommandBytes bounds a command line with its CRLF. RFC 5321 section 4.5.3.1.4
+// wants 512 octets; extensions add to them, an ORCPT alone 500 (RFC 3461).
+const maxCommandBytes = 4096
+
+// engine is the go-smtp server of all listeners. It gets connections that have
+// passed the gate, behind a strict.Conn.
+type engine struct {
+	srv   *smtp.Server
+	conns chan net.Conn
+	done  chan struct{}
+	once  sync.Once
+}
+
+var _ net.Listener = (*engine)(nil)
+
+// newEngine makes a server without the limits that strict.Config has.
+func newEngine(hostname string, log *slog.Logger, m *metrics) *engine {
+	e := &engine{conns: make(chan net.Conn), done: make(chan struct{})}
+	e.srv = smtp.NewServer(smtp.BackendFunc(newSession))
+	e.srv.Domain = hostname
+	e.srv.MaxLineLength = 0
+	e.srv.EnableSMTPUTF8, e.srv.EnableDSN = true, true
+	e.srv.EnableREQUIRETLS = true  // only read here, and offered by the wire: see session.secrecy
+	e.srv.AllowInsecureAuth = true // it does not know of TLS: see session.AuthMechanisms
+	e.srv.ErrorLog = engineLog{log, m}
+	return e
+}
+
+func newSession(c *smtp.Conn) (smtp.Session, error) {
+	s, ok := c.Conn().(*sessionConn)
+	if !ok {
+		return nil, errors.New("smtpd: unexpected connection type from go-smtp")
+	}
+	return s.session, nil
+}
+
+// serve hands connections to go-smtp until stop.
+func (e *engine) serve() { e.srv.Serve(e) }
+
+// handOff gives go-smtp a connection; false: it has been stopped.
+func (e *engine) handOff(c net.Conn) bool {
+	select {
+	case e.conns <- c:
+		return true
+	case <-e.done:
+		return false
+	}
+}
+
+// Accept implements net.Listener for go-smtp.
+func (e *engine) Accept() (net.Conn, error) {
+	select {
+	case c := <-e.conns:
+		return c, nil
+	case <-e.done:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (e *engine) Close() error {
+	e.once.Do(func() { close(e.done) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (e *engine) Addr() net.Addr { return &net.TCPAddr{} }
+
+// sessionConn is a connection as go-smtp has it. Its end is the session's.
+type sessionConn struct {
+	*strict.Conn
+	session *session
+}
+
+func (c *sessionConn) Close() error {
+	err := c.Conn.Close()
+	c.session.end()
+	return err
+}
+
+// engineLog is where go-smtp tells of panics in its own code. Those of a session
+// do not get there.
+type engineLog struct {
+	log     *slog.Logger
+	metrics *metrics
+}
+
+var _ smtp.Logger = engineLog{}
+
+func (l engineLog) Printf(format string, args ...any) {
+	if strings.HasPrefix(format, "panic") {
+		l.metrics.panics.Inc()
+		l.log.Error("panic in SMTP session; please report this bug", "go-smtp", fmt.Sprintf(format, args...))
+		return
+	}
+	l.log.Info("go-smtp", "says", fmt.Sprintf(format, args...))
+}
+
+func (l engineLog) Println(args ...any) { l.Printf("%s", fmt.Sprintln(args...)) }
+
+// replyOverrides are those of go-smtp that are said in other words: 502 is the code for
+// commands that do not exist (RFC 5321 section 4.2.3), 555 that for parameters
+// that are not known (section 4.1.1.11), and 250 should not quote the client.
+func replyOverrides() map[string]string {
+	return map[string]string{
+		"MAIL":                                    "250 2.1.0 sender ok",
+		"RCPT":                                    "250 2.1.5 recipient ok",
+		"502 5.5.1 Missing MAIL FROM command.":    "503 5.5.1 need MAIL command",
+		"502 5.5.1 Missing RCPT TO command.":      "554 5.5.1 no valid recipients",
+		"500 5.5.4 Unknown MAIL FROM argument":    "555 5.5.4 unsupported MAIL parameter",
+		"500 5.5.4 Unknown RCPT TO argument":      "555 5.5.4 unsupported RCPT parameter",
+		"454 4.7.0 Invalid base64 data":           "501 5.5.2 invalid base64 data",
+		"501 5.0.0 Negotiation cancelled":         "501 5.7.0 authentication canceled; not logged in",
+		"504 5.5.4 BINARYMIME is not implemented": "501 5.5.4 BODY must be 7BIT or 8BITMIME",
+	}
+}
+
+// newConnConfig is what a strict.Conn needs to know, but for what its listener offers.
+func (s *settings) newConnConfig() *strict.Config {
+	return &strict.Config{
+		Hostname: s.Hostname, MaxCommand: maxCommandBytes, MaxLine: s.MaxLine, MaxMessage: int64(s.MaxMessage),
+		RejectBareLineEndings: s.BareNewline == bareNewlineReject, MaxErrors: s.MaxErrors, MaxJunkCommands: s.MaxJunk,
+		IdleTimeout: s.IdleTimeout, SessionTimeout: s.SessionTimeout, DataGrace: s.DataGrace, MinRate: int64(s.MinRate), WriteTimeout: s.WriteTimeout,
+		ReplyOverrides: replyOverrides(),
+	}
+}

@@ -1,0 +1,217 @@
+package smtpd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// Directory says whose mail an address is; directory.Reader does.
+type Directory interface {
+	Lookup(mail.Address) (directory.Destination, error)
+}
+
+var _ Directory = directory.Reader{}
+
+// UsageReader says what an account holds; quota.Reader does.
+type UsageReader interface {
+	Usage(mail.Login) (quota.Usage, error)
+}
+
+var _ UsageReader = quota.Reader{}
+
+// mxHandler takes mail from anybody for the domains in the directory and for nothing
+// else: it is their MX.
+type mxHandler struct {
+	dir     Directory
+	usage   UsageReader
+	limits  func() directory.Limits
+	barrier func(context.Context) error // see Deps
+	filter  Filter
+
+	forwarder Forwarder
+
+	postmaster func(context.Context) (*directory.Account, error) // see Deps
+}
+
+var _ handler = mxHandler{}
+
+func (h mxHandler) connect(client netip.Addr) error {
+	return asTemporary(h.filter.CheckConnection(client))
+}
+
+func (h mxHandler) mail(s *session, env *mail.Envelope) error {
+	s.tx.filter = h.filter.Begin(s.clientInfo(env.From))
+	return asTemporary(s.tx.filter.CheckSender(s.srv.checkCtx))
+}
+
+func (h mxHandler) data(s *session) (routedMessage, error) {
+	if !s.tx.filter.NeedsScan() && len(s.tx.forwards) == 0 {
+		return s.tx.routeRecipients(nil)
+	}
+	outcomes := make([]policy.Outcome, len(s.tx.to))
+	err := s.scanMessage(func(ctx context.Context, m *message) error {
+		return h.filterMessage(ctx, s, policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}, outcomes)
+	})
+	if err != nil {
+		return routedMessage{}, err
+	}
+	return s.tx.routeRecipients(outcomes)
+}
+
+// filterMessage lets the filter decide for those recipients who are customers, and makes the message ready
+// for where they have it sent on.
+func (h mxHandler) filterMessage(ctx context.Context, s *session, msg policy.Message, outcomes []policy.Outcome) error {
+	var to []mail.Address
+	for i := range s.tx.to {
+		if s.tx.isFiltered(i) {
+			to = append(to, s.tx.to[i].Address)
+		}
+	}
+	if len(to) > 0 && s.tx.filter.NeedsScan() {
+		results, err := s.tx.filter.CheckMessage(ctx, to, msg)
+		if err != nil {
+			return err
+		}
+		if len(results) != len(to) {
+			return fmt.Errorf("the filter returned %d outcomes for %d recipients", len(results), len(to))
+		}
+		for i := range outcomes {
+			if s.tx.isFiltered(i) {
+				outcomes[i], results = results[0], results[1:]
+			}
+		}
+	}
+	return h.prepareForwards(ctx, s, msg, outcomes)
+}
+
+// rcpt decides from what this node knows. What it would refuse for good it decides once
+// more when it is sure not to be behind the other nodes: there the domain may have been
+// added, or the account have room, and a sender would return the mail.
+func (h mxHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
+	queue, d, err := h.resolveRecipient(s, to)
+	if err != nil || d.Account == nil {
+		return queue, err
+	}
+	return queue, asTemporary(s.tx.filter.CheckRecipient(s.srv.checkCtx, to, d))
+}
+
+// resolveRecipient says whose mail it is, and whether he takes it.
+func (h mxHandler) resolveRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
+	var queue spool.QueueName
+	var d directory.Destination
+	err := h.confirmRejection(s, "<"+string(to)+">", func() (err error) {
+		queue, d, err = h.lookupRecipient(s, to)
+		return err
+	})
+	return queue, d, err
+}
+
+// confirmRejection lets decide speak once more where it would refuse for good, when this node is sure not to
+// be behind the others. address is that of the recipient, or the client's own.
+func (h mxHandler) confirmRejection(s *session, address string, check func() error) error {
+	err := check()
+	var r *rejection
+	if h.barrier == nil || !errors.As(err, &r) || r.Code < 500 && r.reason != reasonRelay {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
+	defer cancel()
+	if err := h.barrier(ctx); err != nil {
+		return reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, address+": temporary lookup failure; try again later")
+	}
+	return check()
+}
+
+// isForPostmaster also knows those of the provider's domains: RFC 5321 section 4.5.1 wants one wherever
+// mail is taken. He reads the complaints, too, until somebody else has that address.
+func (s *session) isForPostmaster(to mail.Address, d directory.Destination) bool {
+	return s.isPostmaster(to) || d.Account == nil && to.IsOffice() &&
+		(d.Kind == directory.NoSuchMailbox || strings.EqualFold(string(to.Domain()), s.cfg.Hostname))
+}
+
+// lacksPostmaster reports whether no address is configured for the postmaster, or one that nobody has yet: that of a first
+// configuration, before the account is made.
+func (h mxHandler) lacksPostmaster(s *session) bool {
+	if s.cfg.postmaster == "" {
+		return true
+	}
+	d, err := h.dir.Lookup(s.cfg.postmaster)
+	return err == nil && d.Account == nil && d.Kind == directory.NoSuchMailbox
+}
+
+// fallbackPostmaster is where the postmaster's mail is kept while there is no such address.
+func (h mxHandler) fallbackPostmaster(s *session) (directory.Destination, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
+	defer cancel()
+	a, err := h.postmaster(ctx)
+	if err != nil {
+		s.srv.log.Error("cannot create the postmaster mailbox", "error", err)
+		return directory.Destination{}, asTemporary(err)
+	}
+	return directory.Destination{Kind: directory.Mailbox, Account: a}, nil
+}
+
+func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
+	d, err := h.dir.Lookup(to)
+	if err != nil {
+		s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
+		return "", d, err
+	}
+	if d.Account == nil || h.isSRSBounce(s, to) {
+		if queue, err := h.routeSRSBounce(s, to); queue != "" || err != nil {
+			return queue, directory.Destination{}, asTemporary(err)
+		}
+	}
+	if d.Account == nil && h.postmaster != nil && (s.isForPostmaster(to, d) || strings.EqualFold(string(to), string(s.cfg.postmaster))) && h.lacksPostmaster(s) {
+		if d, err = h.fallbackPostmaster(s); err != nil {
+			return "", d, err
+		}
+	}
+	if d.DirectoryEmpty {
+		return "", d, reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
+	}
+	switch d.Kind {
+	case directory.Customer, directory.Mailbox:
+	case directory.NoSuchMailbox:
+		return "", d, noMailbox(to)
+	default:
+		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
+	}
+	a := d.Account
+	if a.Inactive != "" {
+		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", a.Login, a.Inactive)
+	}
+	fwd, err := h.planForward(s, to, d)
+	if err != nil {
+		return "", d, err
+	}
+	d.Configured = fwd != nil || strings.EqualFold(string(to), string(s.cfg.postmaster))
+	if !d.Configured && !d.Accepts(to) {
+		return "", d, noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
+	}
+	queue := spool.InboundQueue(a.Login, d.InMailbox())
+	if fwd != nil && !fwd.keepsCopy() {
+		d.Forwarded = true
+		return queue, d, nil
+	}
+	u, err := h.usage.Usage(a.Login)
+	if err != nil {
+		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
+		return "", d, err
+	}
+	// A client that says how large its message is hears of a full account now, where it may
+	// still tell its user which recipient it is.
+	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.tx.size, limit) {
+		return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
+	}
+	return queue, d, nil
+}

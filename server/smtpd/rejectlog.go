@@ -1,0 +1,92 @@
+package smtpd
+
+import (
+	"cmp"
+	"net/netip"
+	"sync"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/server/smtpd/strict"
+)
+
+// logRejection writes down who was refused what. Whoever looks for an address in the log finds each
+// refusal, also of a command that he did not expect there.
+func (s *session) logRejection(f *strict.Fault) {
+	if s.rejectionLogged { // by broken
+		s.rejectionLogged = false
+		return
+	}
+	detail := ""
+	if s.pendingRejection != nil {
+		detail = s.pendingRejection.detail
+		if s.pendingRejection.reason == reasonRecipients && detail == "" {
+			// There is no end to these, and the client comes again: one is enough.
+			if !s.tx.rcptLimitLogged {
+				s.tx.rcptLimitLogged = true
+				s.logLimited("rcpt", s.tx.env.From, mail.Address(s.conn.Path()), f.Reply, "")
+			}
+			return
+		}
+	}
+	stage, from, to := "connection", mail.Null, mail.Null
+	switch verb := s.conn.Verb(); {
+	case verb == "MAIL":
+		stage, from = "mail", mail.Address(s.conn.Path())
+	case verb == "RCPT":
+		stage, from, to = "rcpt", s.tx.env.From, mail.Address(s.conn.Path())
+	case verb == "AUTH":
+		s.logLimited("auth", from, to, f.Reply, detail)
+		return
+	case verb == "DATA" || verb == "BDAT":
+		s.logLimited("data", s.tx.env.From, s.onlyRecipient(), f.Reply, detail)
+		return
+	case !f.HangUp:
+		if verb != "" {
+			detail = cmp.Or(detail, "in reply to "+verb)
+		}
+		s.logLimited("command", s.tx.env.From, to, f.Reply, detail)
+		return
+	}
+	s.logLimited(stage, from, to, f.Reply, detail)
+	if s.pendingRejection != nil && s.pendingRejection.reason != reasonSyntax && s.pendingRejection.reason != reasonSequence {
+		s.recordRejection(from, to, f.Reply, detail)
+		s.reportDenied(from, to, f.Reply)
+	}
+}
+
+// connLogLimiter writes down who was turned away before he could say anything. That costs a client nothing, so each
+// network is named once in a minute, and so are only some.
+type connLogLimiter struct {
+	mu          sync.Mutex // guards the rest
+	windowStart time.Time
+	logged      map[netip.Prefix]bool
+}
+
+const maxLoggedNetworks = 100 // in a minute
+
+func (l *connLogLimiter) allow(client netip.Addr) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); now.Sub(l.windowStart) >= time.Minute {
+		l.windowStart, l.logged = now, map[netip.Prefix]bool{}
+	}
+	k := networkOf(client)
+	if l.logged[k] || len(l.logged) >= maxLoggedNetworks {
+		return false
+	}
+	l.logged[k] = true
+	return true
+}
+
+// logLimited writes a line. Some refusals do not count as mistakes, and a client could fill the disk with
+// them: of those there are no more lines than it may make mistakes.
+func (s *session) logLimited(stage string, from, to mail.Address, r mail.Reply, detail string) {
+	s.loggedRejections++
+	switch limit := s.cfg.MaxErrors + s.cfg.MaxRejected; {
+	case s.loggedRejections <= limit:
+		s.srv.mailLog.Refused(s.name, stage, from, to, r, detail)
+	case s.loggedRejections == limit+1:
+		s.srv.log.Info("too many rejections on one connection; not logging more until a message is accepted", "client", s.name)
+	}
+}
