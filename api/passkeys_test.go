@@ -44,13 +44,13 @@ func (fx *fixture) addPasskey(c *client.Client, name string) (device, error) {
 
 func (d device) register(name string, challenge []byte) wire.PutPasskey {
 	p := wire.PutPasskey{Name: name}
-	p.ClientData, p.Authenticator, p.Key = d.Begin(challenge)
+	p.ClientData, p.Authenticator, p.Key = d.Register(challenge)
 	return p
 }
 
 func (d device) assert(challenge []byte) wire.LogIn {
 	a := &wire.PasskeyAnswer{ID: d.ID, User: d.user}
-	a.ClientData, a.Authenticator, a.Signature = d.Answer(challenge)
+	a.ClientData, a.Authenticator, a.Signature = d.Authenticate(challenge)
 	return wire.LogIn{Passkey: a}
 }
 

@@ -257,13 +257,13 @@ func TestAnOperatorSaysWhoMayLogIn(t *testing.T) {
 
 func TestAnotherServerVouchesForPeople(t *testing.T) {
 	t.Parallel()
-	world := harness.NewIssuer()
+	world := harness.NewOIDCIssuer()
 	defer world.Close()
-	h := build(t, map[string]string{"portal.oidc.issuer": world.URL, "portal.oidc.client_id": world.Client, "portal.oidc.secret": world.Secret,
+	h := build(t, map[string]string{"portal.oidc.issuer": world.URL, "portal.oidc.client_id": world.ClientID, "portal.oidc.secret": world.Secret,
 		"portal.oidc.operators": "admins", "portal.oidc.helpdesk": "support", "portal.oidc.name": "Lijnwerk"})
 	b := h.browser()
 	b.open("/login").reads("/login", "Log in with Lijnwerk")
-	world.Says(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
+	world.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
 	b.open("/login/staff?next=/people").reads("/people", "Single sign-on with Lijnwerk")
 	by := h.sessions("oidc/")
 	if len(by) != 1 || by[0].Name != "marloes" {
@@ -272,20 +272,20 @@ func TestAnotherServerVouchesForPeople(t *testing.T) {
 	b.open("/me").reads("/me", "marloes~", "Operator")
 
 	// The groups of today count, not those of the first time; and nobody is whom he calls himself.
-	world.Says(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
+	world.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
 	b.open("/login/staff").reads("/")
 	b.open("/people/add").reads("/people/add", "Access denied")
-	world.Says(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
+	world.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
 	other := h.browser()
 	other.open("/login/staff").reads("/login/issuer", "Login with Lijnwerk failed", "not in a group that is allowed to log in")
-	world.Says(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
+	world.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
 	other.open("/login/staff").reads("/")
 	if all := h.sessions("oidc/"); len(all) != 2 || all[0].Who == all[1].Who {
 		t.Errorf("two people are taken for one: %+v", all)
 	}
 	// An answer that somebody else's browser was given.
 	stolen := h.browser()
-	stolen.open("/login/issuer?code=code0&state="+url.QueryEscape(world.Asked().Get("state"))).reads("/login/issuer", "Login with Lijnwerk failed")
+	stolen.open("/login/issuer?code=code0&state="+url.QueryEscape(world.LastRequest().Get("state"))).reads("/login/issuer", "Login with Lijnwerk failed")
 	stolen.open("/login/issuer?error=access_denied&error_description=<b>no</b>").reads("/login/issuer", "access_denied")
 	if strings.Contains(stolen.text, "<b>no</b>") {
 		t.Error("what a stranger writes into a link becomes a part of the page")

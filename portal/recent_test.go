@@ -14,20 +14,20 @@ import (
 
 func TestAnOldOpenIDAuthenticationIsRepeatedWithMaxAge(t *testing.T) {
 	t.Parallel()
-	issuer := harness.NewIssuer()
+	issuer := harness.NewOIDCIssuer()
 	defer issuer.Close()
-	h := build(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.Client, "portal.oidc.secret": issuer.Secret,
+	h := build(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.ClientID, "portal.oidc.secret": issuer.Secret,
 		"portal.oidc.operators": "admins", "portal.oidc.name": "Lijnwerk"})
 	const again = "/login/staff?again=1&next=/people/add"
 	b := h.browser()
 	for _, authTime := range []any{nil, time.Now().Add(-9 * time.Hour).Unix()} {
-		issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}, "auth_time": authTime}, nil)
+		issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}, "auth_time": authTime}, nil)
 		b.open("/login/staff").reads("/")
 		b.open("/people/add").reads("/login", "requires a login within the last 30 minutes")
 		b.send("/cluster/tokens").reads("/login", "requires a login within the last 30 minutes")
 		b.open(again).reads("/login/issuer", "Lijnwerk did not confirm")
 	}
-	issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil) // auth_time only with max_age
+	issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil) // auth_time only with max_age
 	b.open(again).reads("/people/add")
 }
 

@@ -88,7 +88,7 @@ func (w *world) begin() error {
 			}
 			go func() {
 				defer c.Close()
-				(&harness.Dialogue{Refuse: refuses, Take: w.take}).Hold(c)
+				(&harness.SMTPSink{RejectRcpt: refuses, OnMessage: w.take}).Serve(c)
 			}()
 		}
 	}()
@@ -111,7 +111,7 @@ func refuses(to string) string {
 	return ""
 }
 
-func (w *world) take(m harness.Taken) {
+func (w *world) take(m harness.ReceivedMessage) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.letters = append(w.letters, fmt.Sprintf("MAIL %s\nRCPT %s\n\n%s", m.From, strings.Join(m.To, "\nRCPT "), strings.ReplaceAll(string(m.Body), "\r\n", "\n")))

@@ -17,21 +17,21 @@ import (
 
 // bench is one run.
 type bench struct {
-	out       io.Writer
-	quick     bool
-	alone     bool
-	profiling bool
-	crowd     int // customers
-	keep      bool
-	binary    string // bsmtpd
-	results   string // directory
-	dir       string // working directory
-	machine   machine
-	current   string // scenario
-	noPostfix string // why Postfix is not measured; empty: it is
-	seq       int    // of fresh directories
-	figures   []figure
-	began     time.Time
+	out               io.Writer
+	quick             bool
+	skipPostfix       bool
+	profiling         bool
+	customers         int // customers
+	keepDir           bool
+	binary            string // bsmtpd
+	resultsDir        string // directory
+	dir               string // working directory
+	machine           machineInfo
+	scenarioName      string // scenario
+	postfixSkipReason string // why Postfix is not measured; empty: it is
+	dirSeq            int    // of fresh directories
+	measurements      []measurement
+	startedAt         time.Time
 }
 
 const (
@@ -40,15 +40,15 @@ const (
 	rounds     = 3
 )
 
-// skipped is the error of a scenario that cannot be measured here.
-type skipped string
+// skipError is the error of a scenario that cannot be measured here.
+type skipError string
 
-func (s skipped) Error() string { return string(s) }
+func (s skipError) Error() string { return string(s) }
 
 // open makes the working directory, finds what is there and builds the program.
 func (b *bench) open(ctx context.Context, parent string) error {
-	b.began = time.Now()
-	if err := moreFiles(); err != nil {
+	b.startedAt = time.Now()
+	if err := raiseFileLimit(); err != nil {
 		return err
 	}
 	var err error
@@ -59,8 +59,8 @@ func (b *bench) open(ctx context.Context, parent string) error {
 	if err := os.Chmod(b.dir, 0o755); err != nil {
 		return err
 	}
-	if b.noPostfix = findPostfix(b.alone); b.noPostfix != "" {
-		b.say("skipping Postfix: %s", b.noPostfix)
+	if b.postfixSkipReason = checkPostfix(b.skipPostfix); b.postfixSkipReason != "" {
+		b.logf("skipping Postfix: %s", b.postfixSkipReason)
 	}
 	if b.binary == "" {
 		if b.binary, err = harness.Build("", filepath.Join(b.dir, "bsmtpd")); err != nil {
@@ -68,14 +68,14 @@ func (b *bench) open(ctx context.Context, parent string) error {
 			return err
 		}
 	}
-	b.machine = look(ctx, b.dir, b.binary)
-	b.say("%s", b.machine)
+	b.machine = describeMachine(ctx, b.dir, b.binary)
+	b.logf("%s", b.machine)
 	return nil
 }
 
-// moreFiles raises the limit on open files for this process and its children, as
+// raiseFileLimit raises the limit on open files for this process and its children, as
 // far as that is allowed.
-func moreFiles() error {
+func raiseFileLimit() error {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
 		return err
@@ -84,9 +84,9 @@ func moreFiles() error {
 	return syscall.Setrlimit(syscall.RLIMIT_NOFILE, &l)
 }
 
-func findPostfix(alone bool) string {
+func checkPostfix(skip bool) string {
 	switch {
-	case alone:
+	case skip:
 		return "-alone"
 	case os.Geteuid() != 0:
 		return "requires root"
@@ -99,11 +99,11 @@ func findPostfix(alone bool) string {
 	return ""
 }
 
-// needs skips a scenario without a tool.
-func needs(files ...string) error {
+// requireFiles skips a scenario without a tool.
+func requireFiles(files ...string) error {
 	for _, f := range files {
 		if _, err := os.Stat(f); err != nil {
-			return skipped(f + " not found; test/scripts/peers.sh installs it on Debian")
+			return skipError(f + " not found; test/scripts/peers.sh installs it on Debian")
 		}
 	}
 	return nil
@@ -111,78 +111,78 @@ func needs(files ...string) error {
 
 // close removes the working directory.
 func (b *bench) close() {
-	if b.keep {
-		b.say("keeping the working directory: %s", b.dir)
+	if b.keepDir {
+		b.logf("keeping the working directory: %s", b.dir)
 		return
 	}
 	if err := os.RemoveAll(b.dir); err != nil {
-		b.say("cannot remove the working directory: %v", err)
+		b.logf("cannot remove the working directory: %v", err)
 	}
 }
 
-func (b *bench) say(format string, args ...any) {
+func (b *bench) logf(format string, args ...any) {
 	fmt.Fprintf(b.out, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05")}, args...)...)
 }
 
-// all runs scenarios; one that fails does not keep the others from running.
-func (b *bench) all(ctx context.Context, chosen []scenario) {
-	for _, s := range chosen {
+// runScenarios runs scenarios; one that fails does not keep the others from running.
+func (b *bench) runScenarios(ctx context.Context, selected []scenario) {
+	for _, s := range selected {
 		if ctx.Err() != nil {
 			return
 		}
-		b.current = s.name
-		b.say("%s: %s", s.name, s.about)
-		limited, cancel := context.WithTimeout(ctx, s.limit)
-		n := len(b.figures)
-		err := s.run(limited, b)
-		if errors.Is(limited.Err(), context.DeadlineExceeded) {
-			err = fmt.Errorf("timed out after %s: %w", s.limit, err)
+		b.scenarioName = s.name
+		b.logf("%s: %s", s.name, s.description)
+		scenarioCtx, cancel := context.WithTimeout(ctx, s.timeout)
+		n := len(b.measurements)
+		err := s.run(scenarioCtx, b)
+		if errors.Is(scenarioCtx.Err(), context.DeadlineExceeded) {
+			err = fmt.Errorf("timed out after %s: %w", s.timeout, err)
 		}
 		cancel()
-		for i := range b.figures[n:] {
-			b.figures[n+i].Scenario = s.name
-			b.say("    %s", b.figures[n+i])
+		for i := range b.measurements[n:] {
+			b.measurements[n+i].Scenario = s.name
+			b.logf("    %s", b.measurements[n+i])
 		}
-		var skip skipped
+		var skip skipError
 		switch {
 		case errors.As(err, &skip):
-			b.say("    skipped: %v", err)
-			b.figures = append(b.figures, figure{Scenario: s.name, Name: s.about, Skipped: err.Error()})
+			b.logf("    skipped: %v", err)
+			b.measurements = append(b.measurements, measurement{Scenario: s.name, Name: s.description, Skipped: err.Error()})
 		case err != nil:
-			b.say("    failed: %v", err)
-			b.figures = append(b.figures, figure{Scenario: s.name, Name: s.about, Failed: err.Error()})
+			b.logf("    failed: %v", err)
+			b.measurements = append(b.measurements, measurement{Scenario: s.name, Name: s.description, Failed: err.Error()})
 		}
 	}
 }
 
-// fresh is a new directory below the working directory.
-func (b *bench) fresh(name string) (string, error) {
-	b.seq++
-	dir := filepath.Join(b.dir, fmt.Sprintf("%s-%d", name, b.seq))
+// newDir is a new directory below the working directory.
+func (b *bench) newDir(name string) (string, error) {
+	b.dirSeq++
+	dir := filepath.Join(b.dir, fmt.Sprintf("%s-%d", name, b.dirSeq))
 	return dir, os.Mkdir(dir, 0o755)
 }
 
-// size chooses between the count that measures and the one that shows that it
+// fullOrQuick chooses between the count that measures and the one that shows that it
 // works.
-func size[T any](b *bench, full, quick T) T {
+func fullOrQuick[T any](b *bench, full, quick T) T {
 	if b.quick {
 		return quick
 	}
 	return full
 }
 
-// turns runs do for each server by turns, every time with an empty queue:
+// runRounds runs do for each server by turns, every time with an empty queue:
 // Postfix, bsmtpd, Postfix, … Both meet the same neighbours on a machine whose
 // speed changes.
-func (b *bench) turns(ctx context.Context, s setup, do func(ctx context.Context, srv server, round int) error) error {
-	return b.turnsOf(ctx, s, b.servers, do)
+func (b *bench) runRounds(ctx context.Context, s serverConfig, fn func(ctx context.Context, srv server, round int) error) error {
+	return b.runRoundsWith(ctx, s, b.servers, fn)
 }
 
-// turnsOf is turns of the servers that are given anew for each round.
-func (b *bench) turnsOf(ctx context.Context, s setup, servers func() []server, do func(ctx context.Context, srv server, round int) error) error {
-	for round := range size(b, rounds, 1) {
+// runRoundsWith is turns of the servers that are given anew for each round.
+func (b *bench) runRoundsWith(ctx context.Context, s serverConfig, servers func() []server, fn func(ctx context.Context, srv server, round int) error) error {
+	for round := range fullOrQuick(b, rounds, 1) {
 		for _, srv := range servers() {
-			if err := b.turn(ctx, srv, s, func() error { return do(ctx, srv, round) }); err != nil {
+			if err := b.withServer(ctx, srv, s, func() error { return fn(ctx, srv, round) }); err != nil {
 				return fmt.Errorf("%s: %w", srv.name(), err)
 			}
 		}
@@ -190,8 +190,8 @@ func (b *bench) turnsOf(ctx context.Context, s setup, servers func() []server, d
 	return nil
 }
 
-// turn is the life of one server.
-func (b *bench) turn(ctx context.Context, srv server, s setup, do func() error) error {
+// withServer is the life of one server.
+func (b *bench) withServer(ctx context.Context, srv server, s serverConfig, fn func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -200,17 +200,17 @@ func (b *bench) turn(ctx context.Context, srv server, s setup, do func() error) 
 	if err := srv.start(ctx, s); err != nil {
 		return err
 	}
-	return do()
+	return fn()
 }
 
 // servers are those to compare; the first goes first.
-func (b *bench) servers() []server { return b.besidePostfix(newBsmtpd(b)) }
+func (b *bench) servers() []server { return b.withPostfix(newBsmtpd(b)) }
 
-// trios are servers with a cluster in the place of a node.
-func (b *bench) trios() []server { return b.besidePostfix(newTrio(b)) }
+// clusterServers are servers with a cluster in the place of a node.
+func (b *bench) clusterServers() []server { return b.withPostfix(newLocalCluster(b)) }
 
-func (b *bench) besidePostfix(srv server) []server {
-	if b.noPostfix == "" {
+func (b *bench) withPostfix(srv server) []server {
+	if b.postfixSkipReason == "" {
 		return []server{newPostfix(b), srv}
 	}
 	return []server{srv}
@@ -225,21 +225,21 @@ func median(values []float64) float64 {
 	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }
 
-// until asks every step until the answer is yes.
-func until(ctx context.Context, step time.Duration, what string, ask func() (bool, error)) error {
-	var last error
+// waitUntil asks every step until the answer is yes.
+func waitUntil(ctx context.Context, interval time.Duration, what string, check func() (bool, error)) error {
+	var lastErr error
 	for {
-		ok, err := ask()
+		ok, err := check()
 		if ok && err == nil {
 			return nil
 		}
 		if err != nil {
-			last = err
+			lastErr = err
 		}
 		select {
 		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("waiting until %s: %w", what, ctx.Err()), last)
-		case <-time.After(step):
+			return errors.Join(fmt.Errorf("waiting until %s: %w", what, ctx.Err()), lastErr)
+		case <-time.After(interval):
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 // blackHole is a place that answers nothing: a listener that accepts nobody and
 // whose queue is full, so that the system drops what asks for a connection.
 type blackHole struct {
-	fd    int
-	inner []net.Conn // fill the queue
+	fd      int
+	backlog []net.Conn // fill the queue
 }
 
 func openBlackHole(addr string) (*blackHole, error) {
@@ -40,14 +40,14 @@ func openBlackHole(addr string) (*blackHole, error) {
 		if err != nil {
 			return h, nil
 		}
-		h.inner = append(h.inner, c)
+		h.backlog = append(h.backlog, c)
 	}
 	h.close()
 	return nil, fmt.Errorf("cannot make connections to %s time out", addr)
 }
 
 func (h *blackHole) close() {
-	for _, c := range h.inner {
+	for _, c := range h.backlog {
 		c.Close()
 	}
 	syscall.Close(h.fd)

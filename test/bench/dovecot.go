@@ -48,12 +48,12 @@ service pop3-login {
 // dovecot is one with a Maildir for the one customer.
 type dovecot struct {
 	addr string
-	run  *running
+	proc *process
 }
 
 // startDovecot starts one that holds so many messages of a length.
 func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, error) {
-	dir, err := b.fresh("dovecot")
+	dir, err := b.newDir("dovecot")
 	if err != nil {
 		return nil, err
 	}
@@ -66,16 +66,16 @@ func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, 
 	}
 	_, port, _ := net.SplitHostPort(d.addr)
 	conf := filepath.Join(dir, "dovecot.conf")
-	if err := os.WriteFile(conf, []byte(strings.NewReplacer("DIR", dir, "PORT", port, "PASSWORD", collectPassword).Replace(dovecotConf)), 0o644); err != nil {
+	if err := os.WriteFile(conf, []byte(strings.NewReplacer("DIR", dir, "PORT", port, "PASSWORD", mailboxPassword).Replace(dovecotConf)), 0o644); err != nil {
 		return nil, err
 	}
-	if d.run, err = begin(exec.Command(dovecotProgram, "-F", "-c", conf)); err != nil {
+	if d.proc, err = startProcess(exec.Command(dovecotProgram, "-F", "-c", conf)); err != nil {
 		return nil, err
 	}
-	err = until(ctx, 50*time.Millisecond, "Dovecot accepts the login", func() (bool, error) {
-		c := harness.Collect(d.addr, customer, collectPassword, time.Minute)
+	err = waitUntil(ctx, 50*time.Millisecond, "Dovecot accepts the login", func() (bool, error) {
+		c := harness.DialPOP3(d.addr, customer, mailboxPassword, time.Minute)
 		defer c.Close()
-		c.Say("QUIT")
+		c.Command("QUIT")
 		return c.Err == nil, c.Err
 	})
 	if err != nil {
@@ -84,7 +84,7 @@ func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, 
 	return d, err
 }
 
-func (d *dovecot) stop() { d.run.end(20 * time.Second) }
+func (d *dovecot) stop() { d.proc.stop(20 * time.Second) }
 
 // fillMaildir writes messages as Dovecot's own delivery does: with LF, and both sizes in the name.
 func fillMaildir(dir string, count, length int) error {
@@ -93,11 +93,11 @@ func fillMaildir(dir string, count, length int) error {
 			return err
 		}
 	}
-	chance := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range count {
-		text := strings.ReplaceAll(message(chance, length), "\r\n", "\n")
-		name := fmt.Sprintf("%d.M%d.bench,S=%d,W=%d:2,", 1_700_000_000+i, i, len(text), len(text)+strings.Count(text, "\n"))
-		if err := os.WriteFile(filepath.Join(dir, "cur", name), []byte(text), 0o600); err != nil {
+		msg := strings.ReplaceAll(randomMessage(rng, length), "\r\n", "\n")
+		name := fmt.Sprintf("%d.M%d.bench,S=%d,W=%d:2,", 1_700_000_000+i, i, len(msg), len(msg)+strings.Count(msg, "\n"))
+		if err := os.WriteFile(filepath.Join(dir, "cur", name), []byte(msg), 0o600); err != nil {
 			return err
 		}
 	}

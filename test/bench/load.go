@@ -16,20 +16,20 @@ import (
 type load struct {
 	bench    *bench
 	sessions int
-	length   int      // of a message with its header, in bytes
-	letters  []letter // nil: one and the same message
+	size     int           // of a message with its header, in bytes
+	messages []testMessage // nil: one and the same message
 }
 
-// bring sends count messages to the customer, with smtp-source where all are alike, over
+// send sends count messages to the customer, with smtp-source where all are alike, over
 // connections that stay. It gives the time from its start to its end.
-func (l load) bring(ctx context.Context, addr string, count int) (time.Duration, error) {
-	if l.letters != nil {
-		f := fill{addrs: []string{addr}, connections: min(l.sessions, count), letters: l.letters, to: func(int) string { return recipient }}
-		began := time.Now()
-		err := f.bring(ctx, 0, count, nil)
-		return time.Since(began), err
+func (l load) send(ctx context.Context, addr string, count int) (time.Duration, error) {
+	if l.messages != nil {
+		f := bulkSender{addrs: []string{addr}, connections: min(l.sessions, count), messages: l.messages, to: func(int) string { return recipient }}
+		start := time.Now()
+		err := f.send(ctx, 0, count, nil)
+		return time.Since(start), err
 	}
-	file, err := l.bench.messageFile(l.length)
+	file, err := l.bench.messageFile(l.size)
 	if err != nil {
 		return 0, err
 	}
@@ -37,38 +37,38 @@ func (l load) bring(ctx context.Context, addr string, count int) (time.Duration,
 		"-f", sender, "-t", recipient, addr}
 	cmd := exec.CommandContext(ctx, smtpSource, args...)
 	dieWithUs(cmd)
-	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &said, &said
-	began := time.Now()
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &output, &output
+	start := time.Now()
 	if err := cmd.Run(); err != nil {
-		return 0, fmt.Errorf("smtp-source: %w: %s", err, strings.TrimSpace(said.String()))
+		return 0, fmt.Errorf("smtp-source: %w: %s", err, strings.TrimSpace(output.String()))
 	}
-	return time.Since(began), nil
+	return time.Since(start), nil
 }
 
 // warmUp brings mail until the server is in its stride, and gives its speed in
 // messages per second.
-func (l load) warmUp(ctx context.Context, addr string, atLeast time.Duration) (float64, error) {
+func (l load) warmUp(ctx context.Context, addr string, minDuration time.Duration) (float64, error) {
 	for count := 2 * l.sessions; ; count *= 2 {
-		took, err := l.bring(ctx, addr, count)
+		elapsed, err := l.send(ctx, addr, count)
 		if err != nil {
 			return 0, err
 		}
-		if took >= atLeast {
-			return float64(count) / took.Seconds(), nil
+		if elapsed >= minDuration {
+			return float64(count) / elapsed.Seconds(), nil
 		}
 	}
 }
 
-// accepts waits until a server greets, and takes one message if to is an address.
-func accepts(ctx context.Context, addr, to string) error {
-	return until(ctx, 5*time.Millisecond, addr+" accepts mail", func() (bool, error) {
-		err := tryOnce(addr, to)
+// waitAccepting waits until a server greets, and takes one message if to is an address.
+func waitAccepting(ctx context.Context, addr, to string) error {
+	return waitUntil(ctx, 5*time.Millisecond, addr+" accepts mail", func() (bool, error) {
+		err := probeSMTP(addr, to)
 		return err == nil, err
 	})
 }
 
-func tryOnce(addr, to string) error {
+func probeSMTP(addr, to string) error {
 	c, err := net.DialTimeout("tcp", addr, 2*time.Second)
 	if err != nil {
 		return err
@@ -76,33 +76,33 @@ func tryOnce(addr, to string) error {
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(30 * time.Second))
 	r := bufio.NewReader(c)
-	say := func(line, want string) error {
+	command := func(line, want string) error {
 		if line != "" {
 			if _, err := c.Write([]byte(line + "\r\n")); err != nil {
 				return err
 			}
 		}
-		got, err := reply(r)
+		got, err := readReply(r)
 		if err == nil && !strings.HasPrefix(got, want) {
 			err = fmt.Errorf("unexpected reply to %q: %q", line, got)
 		}
 		return err
 	}
-	talk := [][2]string{{"", "220"}}
+	steps := [][2]string{{"", "220"}}
 	if to != "" {
-		talk = append(talk, [2]string{"EHLO bench.example", "250"}, [2]string{"MAIL FROM:<" + sender + ">", "250"}, [2]string{"RCPT TO:<" + to + ">", "250"},
+		steps = append(steps, [2]string{"EHLO bench.example", "250"}, [2]string{"MAIL FROM:<" + sender + ">", "250"}, [2]string{"RCPT TO:<" + to + ">", "250"},
 			[2]string{"DATA", "354"}, [2]string{"Subject: ready\r\n\r\nready\r\n.", "250"})
 	}
-	for _, t := range append(talk, [2]string{"QUIT", "221"}) {
-		if err := say(t[0], t[1]); err != nil {
+	for _, t := range append(steps, [2]string{"QUIT", "221"}) {
+		if err := command(t[0], t[1]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// reply reads one reply and gives its last line.
-func reply(r *bufio.Reader) (string, error) {
+// readReply reads one reply and gives its last line.
+func readReply(r *bufio.Reader) (string, error) {
 	for {
 		line, err := r.ReadString('\n')
 		if err != nil || len(line) < 4 || line[3] != '-' {

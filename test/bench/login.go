@@ -7,64 +7,64 @@ import (
 	"time"
 )
 
-// login takes the time from an access server's packet to the first octets at the
+// loginLatency takes the time from an access server's packet to the first octets at the
 // customer's server, one login at a time.
-func login(ctx context.Context, b *bench) error {
-	c := &crowd{newBsmtpd(b), size(b, b.crowd, 1000)}
-	defer c.stop()
-	n := size(b, 2000, 100)
-	far, err := farAddrs(1)
+func loginLatency(ctx context.Context, b *bench) error {
+	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 1000)}
+	defer srv.stop()
+	n := fullOrQuick(b, 2000, 100)
+	serverAddrs, err := customerAddrs(1)
 	if err != nil {
 		return err
 	}
-	if err := b.waiting(ctx, c, nil, func(int) string { return far[0] }); err != nil {
+	if err := b.startWithQueuedMail(ctx, srv, nil, func(int) string { return serverAddrs[0] }); err != nil {
 		return err
 	}
-	arrivals := make(chan arrival, c.size)
-	k, err := startCustomers(far, func(a arrival) { arrivals <- a }, "PIPELINING", "CHUNKING")
+	arrivals := make(chan arrival, srv.accounts)
+	customers, err := startCustomerServers(serverAddrs, func(a arrival) { arrivals <- a }, "PIPELINING", "CHUNKING")
 	if err != nil {
 		return err
 	}
-	defer k.stop()
-	a, err := newAccess(c.radius)
+	defer customers.stop()
+	a, err := newAccessServer(srv.radius)
 	if err != nil {
 		return err
 	}
 	defer a.conn.Close()
-	profiled := b.profile(c.bsmtpd, 0, 10*time.Second)
-	defer profiled()
-	took := make([]float64, 0, n)
+	waitProfile := b.profile(srv.bsmtpd, 0, 10*time.Second)
+	defer waitProfile()
+	latencies := make([]float64, 0, n)
 	for i := range n {
-		who := (i * 7919) % c.size // no neighbours
-		sent, err := a.login(ctx, crowdLogin(who))
+		index := (i * 7919) % srv.accounts // no neighbours
+		sent, err := a.login(ctx, accountLogin(index))
 		if err != nil {
 			return err
 		}
-		hello, err := firstByte(ctx, arrivals, crowdAddress(who))
+		firstByteAt, err := waitFirstByte(ctx, arrivals, accountAddress(index))
 		if err != nil {
 			return err
 		}
-		took = append(took, hello.Sub(sent).Seconds()*1000)
+		latencies = append(latencies, firstByteAt.Sub(sent).Seconds()*1000)
 	}
-	slices.Sort(took)
-	what := fmt.Sprintf("login to first byte, %s accounts with mail, ", number(float64(c.size)))
-	b.figures = append(b.figures,
-		figure{Name: what + "p50", Unit: "ms", Bsmtpd: []float64{quantile(took, 0.5)}, Target: target{AtMost: 20}},
-		figure{Name: what + "p99", Unit: "ms", Bsmtpd: []float64{quantile(took, 0.99)}, Target: target{AtMost: 250}, Note: fmt.Sprintf("max: %s", number(took[len(took)-1]))})
+	slices.Sort(latencies)
+	prefix := fmt.Sprintf("login to first byte, %s accounts with mail, ", formatNumber(float64(srv.accounts)))
+	b.measurements = append(b.measurements,
+		measurement{Name: prefix + "p50", Unit: "ms", Bsmtpd: []float64{quantile(latencies, 0.5)}, Target: target{AtMost: 20}},
+		measurement{Name: prefix + "p99", Unit: "ms", Bsmtpd: []float64{quantile(latencies, 0.99)}, Target: target{AtMost: 250}, Note: fmt.Sprintf("max: %s", formatNumber(latencies[len(latencies)-1]))})
 	return nil
 }
 
-// firstByte waits for the mail of one customer and gives the time of the first
+// waitFirstByte waits for the mail of one customer and gives the time of the first
 // octets of its connection.
-func firstByte(ctx context.Context, arrivals <-chan arrival, to string) (time.Time, error) {
-	patience := time.After(30 * time.Second)
+func waitFirstByte(ctx context.Context, arrivals <-chan arrival, to string) (time.Time, error) {
+	timeout := time.After(30 * time.Second)
 	for {
 		select {
 		case a := <-arrivals:
 			if a.to == to {
-				return a.hello, nil
+				return a.firstByteAt, nil
 			}
-		case <-patience:
+		case <-timeout:
 			return time.Time{}, fmt.Errorf("no mail arrived for %s within 30 s of the login", to)
 		case <-ctx.Done():
 			return time.Time{}, ctx.Err()

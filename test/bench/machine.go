@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// machine is where figures were seen; without it they say nothing.
-type machine struct {
+// machineInfo is where figures were seen; without it they say nothing.
+type machineInfo struct {
 	Time    string `json:"time"`
 	CPU     string `json:"cpu"`
 	Cores   int    `json:"cores"`
@@ -26,13 +26,13 @@ type machine struct {
 	Load    string `json:"load" doc:"average over 1, 5 and 15 minutes before the run"`
 }
 
-func (m machine) String() string {
+func (m machineInfo) String() string {
 	return fmt.Sprintf("%s; %d × %s, %s memory, %s; Linux %s, %s; bsmtpd %s, Postfix %s; load before the run %s",
 		m.Time, m.Cores, m.CPU, m.Memory, m.Disk, m.Kernel, m.Go, m.Bsmtpd, m.Postfix, m.Load)
 }
 
-func look(ctx context.Context, dir, binary string) machine {
-	m := machine{
+func describeMachine(ctx context.Context, dir, binary string) machineInfo {
+	m := machineInfo{
 		Time: time.Now().UTC().Format("2006-01-02 15:04 UTC"), Cores: runtime.NumCPU(), Go: runtime.Version(),
 		CPU: "unknown processor", Postfix: "none", Bsmtpd: "unknown",
 	}
@@ -44,34 +44,34 @@ func look(ctx context.Context, dir, binary string) machine {
 			}
 		}
 	}
-	total, _ := field("/proc/meminfo", "MemTotal:")
+	total, _ := readProcSize("/proc/meminfo", "MemTotal:")
 	m.Memory = fmt.Sprintf("%d GiB", (total+1<<29)>>30)
-	m.Disk = fileSystem(dir)
-	m.Kernel = one(os.ReadFile("/proc/sys/kernel/osrelease"))
-	m.Load = one(os.ReadFile("/proc/loadavg"))
+	m.Disk = describeFileSystem(dir)
+	m.Kernel = trimOutput(os.ReadFile("/proc/sys/kernel/osrelease"))
+	m.Load = trimOutput(os.ReadFile("/proc/loadavg"))
 	if f := strings.Fields(m.Load); len(f) >= 3 {
 		m.Load = strings.Join(f[:3], " ")
 	}
 	m.Bsmtpd = version(ctx, binary)
 	if out, err := exec.CommandContext(ctx, "/usr/sbin/postconf", "-d", "-h", "mail_version").Output(); err == nil {
-		m.Postfix = one(out, nil)
+		m.Postfix = trimOutput(out, nil)
 	}
 	return m
 }
 
-func one(b []byte, _ error) string { return string(bytes.TrimSpace(b)) }
+func trimOutput(b []byte, _ error) string { return string(bytes.TrimSpace(b)) }
 
 // version of bsmtpd: the commit, if the sources are in a checkout.
 func version(ctx context.Context, binary string) string {
 	if out, err := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty").Output(); err == nil {
-		return one(out, nil)
+		return trimOutput(out, nil)
 	}
 	out, err := exec.CommandContext(ctx, binary, "--version").Output()
-	return strings.TrimPrefix(one(out, err), "bsmtpd version ")
+	return strings.TrimPrefix(trimOutput(out, err), "bsmtpd version ")
 }
 
-// fileSystem names the kind of a directory's file system.
-func fileSystem(dir string) string {
+// describeFileSystem names the kind of a directory's file system.
+func describeFileSystem(dir string) string {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return "unknown disk"

@@ -15,10 +15,10 @@ import (
 
 // scenario measures some figures.
 type scenario struct {
-	name  string
-	about string
-	limit time.Duration // it is broken off after this
-	run   func(ctx context.Context, b *bench) error
+	name        string
+	description string
+	timeout     time.Duration // it is broken off after this
+	run         func(ctx context.Context, b *bench) error
 }
 
 // scenarios in the order in which they run.
@@ -26,32 +26,32 @@ func scenarios() []scenario {
 	return []scenario{
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; rate and CPU time", 5 * time.Minute, accept4k},
 		{"accept4k-filtered", "accept4k with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
-		{"engines", "accept 4 KiB with Rspamd and clamd scanning; overhead of the built-in filter stages", 8 * time.Minute, acceptWithEngines},
-		{"files", "CPU time to inspect attachments for executables and macros", 5 * time.Minute, filesInMail},
+		{"engines", "accept 4 KiB with Rspamd and clamd scanning; overhead of the built-in filter stages", 8 * time.Minute, acceptWithScanners},
+		{"files", "CPU time to inspect attachments for executables and macros", 5 * time.Minute, inspectAttachments},
 		{"accept64k", "accept 64 KiB, 16 sessions", 5 * time.Minute, accept64k},
 		{"accept1m", "accept 1 MiB, 16 sessions", 5 * time.Minute, accept1m},
-		{"disk", "accept 1 MiB, compared with direct disk writes with the same fsync count", 5 * time.Minute, atTheDisk},
-		{"encrypted", "accept 4 KiB with and without encryption at rest", 5 * time.Minute, encrypted},
+		{"disk", "accept 1 MiB, compared with direct disk writes with the same fsync count", 5 * time.Minute, diskThroughput},
+		{"encrypted", "accept 4 KiB with and without encryption at rest", 5 * time.Minute, acceptEncrypted},
 		{"memory", "memory use while 256 sessions send 4 KiB messages", 5 * time.Minute, memory256},
-		{"through", "accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, through},
+		{"through", "accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, deliver4k},
 		{"relay1", "relay 4 KiB over 64 sessions to one remote domain", 6 * time.Minute, relayTo(1)},
 		{"relay10", "relay 4 KiB over 64 sessions to 10 remote domains", 6 * time.Minute, relayTo(10)},
 		{"relay100", "relay 4 KiB over 64 sessions to 100 remote domains", 6 * time.Minute, relayTo(100)},
-		{"halfdead", "10 messages for each of 5,000 destinations, with and without 5,000 unresponsive destinations", 15 * time.Minute, halfDead},
+		{"halfdead", "10 messages for each of 5,000 destinations, with and without 5,000 unresponsive destinations", 15 * time.Minute, relayHalfDead},
 		{"drain", "flush 20,000 queued messages of 4 KiB to one customer's server", 8 * time.Minute, drain},
-		{"line", "flush a queue over a 1 Mbit/s link with a 200 ms round trip", 8 * time.Minute, drainOverLine},
-		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 15 * time.Minute, deep},
-		{"pages", "portal response times with 100,000 accounts and 1,000,000 messages", 12 * time.Minute, pages},
-		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, login},
-		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 8 * time.Minute, storm},
+		{"line", "flush a queue over a 1 Mbit/s link with a 200 ms round trip", 8 * time.Minute, drainSlowLink},
+		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 15 * time.Minute, deepQueue},
+		{"pages", "portal response times with 100,000 accounts and 1,000,000 messages", 12 * time.Minute, portalLatency},
+		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, loginLatency},
+		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 8 * time.Minute, loginStorm},
 		{"sweep", "a sweep over 100,000 waiting accounts, all servers down", 12 * time.Minute, sweep},
-		{"collect", "fetch 10,000 messages of 4 KiB by POP3, compared with Dovecot", 8 * time.Minute, collect},
-		{"bigbox", "open a mailbox of 100,000 messages by POP3 and IMAP", 8 * time.Minute, bigBox},
-		{"collectors", "memory use with 1,000 POP3 or IMAP sessions", 10 * time.Minute, collectors},
-		{"mirror", "accept and deliver 10,000 messages of 4 KiB with and without a mirror, then resend the copies", 8 * time.Minute, mirror},
+		{"collect", "fetch 10,000 messages of 4 KiB by POP3, compared with Dovecot", 8 * time.Minute, fetchPOP3},
+		{"bigbox", "open a mailbox of 100,000 messages by POP3 and IMAP", 8 * time.Minute, largeMailbox},
+		{"collectors", "memory use with 1,000 POP3 or IMAP sessions", 10 * time.Minute, mailboxSessions},
+		{"mirror", "accept and deliver 10,000 messages of 4 KiB with and without a mirror, then resend the copies", 8 * time.Minute, mirrorThroughput},
 		{"accept3", "three nodes accept 4 KiB, 64 sessions in total, no delivery; rate and CPU time", 5 * time.Minute, accept3},
-		{"through3", "three nodes accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, through3},
-		{"storm3", "20,000 logins within 12 s at three nodes, each with mail, 1,000 customers' servers", 6 * time.Minute, storm3},
+		{"through3", "three nodes accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, deliver3},
+		{"storm3", "20,000 logins within 12 s at three nodes, each with mail, 1,000 customers' servers", 6 * time.Minute, loginStorm3},
 		{"leader3", "the leader of three nodes is killed under load", 5 * time.Minute, leader3},
 		{"join3", "a node joins two that hold 200,000 messages of 4 KiB", 8 * time.Minute, join3},
 		{"rolling3", "rolling restart of three nodes under load", 5 * time.Minute, rolling3},
@@ -72,12 +72,12 @@ func run(args []string) error {
 	only := flags.String("only", "", "comma-separated scenarios to run (default: all)")
 	list := flags.Bool("list", false, "list the scenarios and exit")
 	flags.BoolVar(&b.quick, "quick", false, "run a smoke test with small counts and one round; the figures are not valid")
-	flags.BoolVar(&b.alone, "alone", false, "measure bsmtpd without Postfix")
+	flags.BoolVar(&b.skipPostfix, "alone", false, "measure bsmtpd without Postfix")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
-	flags.IntVar(&b.crowd, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, and 2*N messages in join3; storm duration scales with N")
-	flags.BoolVar(&b.keep, "keep", false, "keep the working directory")
+	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, and 2*N messages in join3; storm duration scales with N")
+	flags.BoolVar(&b.keepDir, "keep", false, "keep the working directory")
 	flags.StringVar(&b.binary, "bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
-	flags.StringVar(&b.results, "results", ".cache/bench", "directory for results")
+	flags.StringVar(&b.resultsDir, "results", ".cache/bench", "directory for results")
 	dir := flags.String("dir", "/var/tmp", "directory on the disk to measure; must be accessible to all users")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
@@ -85,19 +85,19 @@ func run(args []string) error {
 		}
 		return err
 	}
-	if b.crowd < 1000 || b.crowd > 1_000_000 {
-		return fmt.Errorf("-customers: %d is out of range; use 1000 to 1000000", b.crowd)
+	if b.customers < 1000 || b.customers > 1_000_000 {
+		return fmt.Errorf("-customers: %d is out of range; use 1000 to 1000000", b.customers)
 	}
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q; see -help", flags.Arg(0))
 	}
-	chosen, err := choose(*only)
+	selected, err := selectScenarios(*only)
 	if err != nil {
 		return err
 	}
 	if *list {
-		for _, s := range chosen {
-			fmt.Fprintf(b.out, "%-10s %s\n", s.name, s.about)
+		for _, s := range selected {
+			fmt.Fprintf(b.out, "%-10s %s\n", s.name, s.description)
 		}
 		return nil
 	}
@@ -107,12 +107,12 @@ func run(args []string) error {
 		return err
 	}
 	defer b.close()
-	b.all(ctx, chosen)
+	b.runScenarios(ctx, selected)
 	return errors.Join(ctx.Err(), b.report())
 }
 
-// choose gives the scenarios that are named; all, if none is.
-func choose(only string) ([]scenario, error) {
+// selectScenarios gives the scenarios that are named; all, if none is.
+func selectScenarios(only string) ([]scenario, error) {
 	all := scenarios()
 	if only == "" {
 		return all, nil

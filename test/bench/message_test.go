@@ -7,9 +7,9 @@ import (
 )
 
 func TestAMessageHasItsLengthAndGoodLines(t *testing.T) {
-	chance := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	for length := 1000; length < 1300; length++ {
-		m := message(chance, length)
+		m := randomMessage(rng, length)
 		if len(m) != length {
 			t.Fatalf("%d bytes, want %d", len(m), length)
 		}

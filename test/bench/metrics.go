@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// admin calls the admin socket for what the API's client has no call for.
-func (s *bsmtpd) admin(ctx context.Context, path string) (*http.Response, error) {
+// adminGet calls the admin socket for what the API's client has no call for.
+func (s *bsmtpd) adminGet(ctx context.Context, path string) (*http.Response, error) {
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(s.data(), "admin.sock"))
+		return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(s.dataDir(), "admin.sock"))
 	}}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://admin"+path, nil)
 	if err != nil {
@@ -28,9 +28,9 @@ func (s *bsmtpd) admin(ctx context.Context, path string) (*http.Response, error)
 	return resp, err
 }
 
-// counters are the values of metrics, each with its labels, and without them their sum.
-func (s *bsmtpd) counters(ctx context.Context) (map[string]float64, error) {
-	resp, err := s.admin(ctx, "/metrics")
+// metrics are the values of metrics, each with its labels, and without them their sum.
+func (s *bsmtpd) metrics(ctx context.Context) (map[string]float64, error) {
+	resp, err := s.adminGet(ctx, "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -50,8 +50,8 @@ func (s *bsmtpd) counters(ctx context.Context) (map[string]float64, error) {
 			continue
 		}
 		name = strings.TrimPrefix(name, "bsmtpd_")
-		if all, _, labels := strings.Cut(name, "{"); labels {
-			out[all] += v
+		if base, _, hasLabels := strings.Cut(name, "{"); hasLabels {
+			out[base] += v
 		}
 		out[name] += v
 	}

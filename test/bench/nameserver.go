@@ -15,14 +15,14 @@ import (
 // world's. Each may send from loopback (SPF), signs with the bench's key (DKIM), and wants
 // what is not his to be refused (DMARC).
 type nameServer struct {
-	conn   net.PacketConn
-	secret *rsa.PrivateKey // that signs for all domains
-	key    []string        // its TXT record, in pieces of 255 bytes
+	conn       net.PacketConn
+	dkimKey    *rsa.PrivateKey // that signs for all domains
+	dkimRecord []string        // its TXT record, in pieces of 255 bytes
 
-	more func(dnsmessage.Question) dnsmessage.ResourceBody // what a scenario's domains have beside that; nil: nothing
+	lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody // what a scenario's domains have beside that; nil: nothing
 }
 
-func newNameServer(more func(dnsmessage.Question) dnsmessage.ResourceBody) (*nameServer, error) {
+func newNameServer(lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody) (*nameServer, error) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func newNameServer(more func(dnsmessage.Question) dnsmessage.ResourceBody) (*nam
 		return nil, err
 	}
 	text := "v=DKIM1; k=rsa; p=" + base64.StdEncoding.EncodeToString(public)
-	s := &nameServer{more: more, secret: key, key: []string{text[:255], text[255:]}}
+	s := &nameServer{lookupExtra: lookupExtra, dkimKey: key, dkimRecord: []string{text[:255], text[255:]}}
 	if s.conn, err = net.ListenPacket("udp", "127.0.0.1:0"); err != nil {
 		return nil, err
 	}
@@ -58,9 +58,9 @@ func (s *nameServer) serve() {
 }
 
 // answer is one to a question, or nil.
-func (s *nameServer) answer(question []byte) []byte {
+func (s *nameServer) answer(query []byte) []byte {
 	var p dnsmessage.Parser
-	h, err := p.Start(question)
+	h, err := p.Start(query)
 	if err != nil {
 		return nil
 	}
@@ -69,11 +69,11 @@ func (s *nameServer) answer(question []byte) []byte {
 		return nil
 	}
 	m := dnsmessage.Message{Header: dnsmessage.Header{ID: h.ID, Response: true, Authoritative: true, RecursionAvailable: true}, Questions: []dnsmessage.Question{q}}
-	if text := s.records(strings.ToLower(q.Name.String())); q.Type == dnsmessage.TypeTXT && text != nil {
+	if text := s.txtRecords(strings.ToLower(q.Name.String())); q.Type == dnsmessage.TypeTXT && text != nil {
 		m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 300}, Body: &dnsmessage.TXTResource{TXT: text}}}
 	}
-	if s.more != nil {
-		if body := s.more(q); body != nil {
+	if s.lookupExtra != nil {
+		if body := s.lookupExtra(q); body != nil {
 			m.Answers = append(m.Answers, dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 300}, Body: body})
 		}
 	}
@@ -84,13 +84,13 @@ func (s *nameServer) answer(question []byte) []byte {
 	return out
 }
 
-// records are the texts of a name; nil: it has none.
-func (s *nameServer) records(name string) []string {
-	switch domain, ours := strings.CutSuffix(name, ".example."); {
-	case !ours:
+// txtRecords are the texts of a name; nil: it has none.
+func (s *nameServer) txtRecords(name string) []string {
+	switch domain, inZone := strings.CutSuffix(name, ".example."); {
+	case !inZone:
 		return nil
 	case strings.HasPrefix(domain, "bench._domainkey."):
-		return s.key
+		return s.dkimRecord
 	case strings.HasPrefix(domain, "_dmarc.") && strings.Count(domain, ".") == 1:
 		return []string{"v=DMARC1; p=reject"}
 	case !strings.Contains(domain, "."):

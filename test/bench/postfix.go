@@ -21,33 +21,33 @@ const (
 // look-ups, no delay of input, many processes, its log written by postlogd as on
 // a real server.
 type postfix struct {
-	b    *bench
-	dir  string // etc, queue and data are below
-	smtp string
-	run  *running
-	all  *group
+	b     *bench
+	dir   string // etc, queue and data are below
+	smtp  string
+	proc  *process
+	procs *processGroup
 }
 
 var _ server = (*postfix)(nil)
 
-func newPostfix(b *bench) *postfix { return &postfix{b: b, all: &group{}} }
+func newPostfix(b *bench) *postfix { return &postfix{b: b, procs: &processGroup{}} }
 
-func (p *postfix) name() string  { return "postfix" }
-func (p *postfix) addr() string  { return p.smtp }
-func (p *postfix) group() *group { return p.all }
+func (p *postfix) name() string         { return "postfix" }
+func (p *postfix) addr() string         { return p.smtp }
+func (p *postfix) group() *processGroup { return p.procs }
 
 func (p *postfix) path(name string) string { return filepath.Join(p.dir, name) }
 
-func (p *postfix) start(ctx context.Context, s setup) error {
+func (p *postfix) start(ctx context.Context, s serverConfig) error {
 	if err := p.configure(s); err != nil {
 		return err
 	}
 	return p.launch(ctx)
 }
 
-func (p *postfix) configure(s setup) error {
+func (p *postfix) configure(s serverConfig) error {
 	var err error
-	if p.dir, err = p.b.fresh("postfix"); err != nil {
+	if p.dir, err = p.b.newDir("postfix"); err != nil {
 		return err
 	}
 	if p.smtp, err = freeAddr(); err != nil {
@@ -58,7 +58,7 @@ func (p *postfix) configure(s setup) error {
 			return err
 		}
 	}
-	if err := own(p.path("data"), "postfix"); err != nil {
+	if err := chownToUser(p.path("data"), "postfix"); err != nil {
 		return err
 	}
 	if err := os.WriteFile(p.path("etc/main.cf"), []byte(p.mainCF(s)), 0o644); err != nil {
@@ -79,25 +79,25 @@ func (p *postfix) configure(s setup) error {
 
 // launch starts Postfix on the queue that is there.
 func (p *postfix) launch(ctx context.Context) error {
-	p.all = newGroup("postfix")
-	cmd := p.all.command(postfixMaster, "-c", p.path("etc"), "-s")
+	p.procs = newProcessGroup("postfix")
+	cmd := p.procs.command(postfixMaster, "-c", p.path("etc"), "-s")
 	var err error
-	if p.run, err = begin(cmd); err != nil {
+	if p.proc, err = startProcess(cmd); err != nil {
 		return err
 	}
-	p.all.root = cmd.Process.Pid
+	p.procs.rootPID = cmd.Process.Pid
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return accepts(ctx, p.smtp, "")
+	return waitAccepting(ctx, p.smtp, "")
 }
 
 func (p *postfix) stop() {
-	p.run.end(20 * time.Second)
-	p.all.end()
-	p.run = nil
+	p.proc.stop(20 * time.Second)
+	p.procs.terminate()
+	p.proc = nil
 }
 
-func own(dir, name string) error {
+func chownToUser(dir, name string) error {
 	u, err := user.Lookup(name)
 	if err != nil {
 		return err
@@ -107,11 +107,11 @@ func own(dir, name string) error {
 }
 
 func (p *postfix) queued(context.Context) (int, error) {
-	return files(p.path("queue/incoming"), p.path("queue/active"), p.path("queue/deferred"), p.path("queue/hold")), nil
+	return countFiles(p.path("queue/incoming"), p.path("queue/active"), p.path("queue/deferred"), p.path("queue/hold")), nil
 }
 
-func (p *postfix) settled(context.Context) (bool, error) {
-	return files(p.path("queue/incoming"), p.path("queue/active")) == 0, nil
+func (p *postfix) isIdle(context.Context) (bool, error) {
+	return countFiles(p.path("queue/incoming"), p.path("queue/active")) == 0, nil
 }
 
 func (p *postfix) flush(ctx context.Context) error {
@@ -122,25 +122,25 @@ func (p *postfix) flush(ctx context.Context) error {
 	return nil
 }
 
-func (p *postfix) mainCF(s setup) string {
+func (p *postfix) mainCF(s serverConfig) string {
 	hold := ""
 	if s.hold {
 		hold = "check_client_access static:HOLD, "
 	}
-	host, port, _ := strings.Cut(s.next, ":")
-	if s.next == "" {
+	host, port, _ := strings.Cut(s.route, ":")
+	if s.route == "" {
 		host, port = "127.0.0.1", "1"
 	}
-	most, first := 20, 5
+	maxConcurrency, initialConcurrency := 20, 5
 	if s.connections > 0 {
-		most, first = s.connections, s.connections
+		maxConcurrency, initialConcurrency = s.connections, s.connections
 	}
 	table := "inline:{" + customerDomain + "=smtp:[" + host + "]:" + port + "}"
-	if s.relays {
+	if s.outbound {
 		table = "texthash:" + p.path("etc/transports")
 	}
 	return strings.NewReplacer("$TABLE", table, "$DIR", p.dir, "$DOMAIN", customerDomain, "$HOST", host, "$PORT", port, "$HOLD", hold,
-		"$MOST", strconv.Itoa(most), "$FIRST", strconv.Itoa(first)).Replace(postfixMain)
+		"$MOST", strconv.Itoa(maxConcurrency), "$FIRST", strconv.Itoa(initialConcurrency)).Replace(postfixMain)
 }
 
 const postfixMain = `compatibility_level = 3.6

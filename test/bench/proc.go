@@ -15,34 +15,34 @@ import (
 // clockTick is the unit of CPU time in /proc on Linux, on all machines with Go.
 const clockTick = time.Second / 100
 
-// stat is what /proc/PID/stat says of a process.
-type stat struct {
-	parent int
-	cpu    time.Duration // its own
-	ended  time.Duration // of its children that have ended
+// procStat is what /proc/PID/stat says of a process.
+type procStat struct {
+	parent   int
+	cpu      time.Duration // its own
+	childCPU time.Duration // of its children that have ended
 }
 
-func readStat(pid int) (stat, error) {
+func readStat(pid int) (procStat, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return stat{}, err
+		return procStat{}, err
 	}
 	// The name stands in parentheses and may hold anything.
 	text := string(b)
 	f := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 	if len(f) < 15 {
-		return stat{}, fmt.Errorf("/proc/%d/stat is too short", pid)
+		return procStat{}, fmt.Errorf("/proc/%d/stat is too short", pid)
 	}
 	n := func(i int) int { v, _ := strconv.Atoi(f[i]); return v }
-	return stat{
-		parent: n(1),
-		cpu:    time.Duration(n(11)+n(12)) * clockTick,
-		ended:  time.Duration(n(13)+n(14)) * clockTick,
+	return procStat{
+		parent:   n(1),
+		cpu:      time.Duration(n(11)+n(12)) * clockTick,
+		childCPU: time.Duration(n(13)+n(14)) * clockTick,
 	}, nil
 }
 
-// tree is a process and all that come from it.
-func tree(root int) []int {
+// processTree is a process and all that come from it.
+func processTree(root int) []int {
 	if _, err := readStat(root); root == 0 || err != nil {
 		return nil
 	}
@@ -62,42 +62,42 @@ func tree(root int) []int {
 	return out
 }
 
-func (g *group) treeCPU() (time.Duration, error) {
+func (g *processGroup) treeCPU() (time.Duration, error) {
 	var sum time.Duration
-	pids := tree(g.root)
+	pids := processTree(g.rootPID)
 	for _, pid := range pids {
 		if s, err := readStat(pid); err == nil {
-			sum += s.cpu + s.ended
+			sum += s.cpu + s.childCPU
 		}
 	}
 	if len(pids) == 0 {
-		return 0, fmt.Errorf("process %d has exited", g.root)
+		return 0, fmt.Errorf("process %d has exited", g.rootPID)
 	}
 	return sum, nil
 }
 
-// memory is what processes hold, in bytes.
-type memory struct {
+// memoryUsage is what processes hold, in bytes.
+type memoryUsage struct {
 	pss       int64 // their own pages, and their share of those that several use
 	rss       int64
 	processes int
 }
 
-func (g *group) memory() memory {
-	var m memory
+func (g *processGroup) memory() memoryUsage {
+	var m memoryUsage
 	for _, pid := range g.pids() {
-		if pss, ok := field(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:"); ok {
+		if pss, ok := readProcSize(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:"); ok {
 			m.pss += pss
 			m.processes++
 		}
-		rss, _ := field(fmt.Sprintf("/proc/%d/status", pid), "VmRSS:")
+		rss, _ := readProcSize(fmt.Sprintf("/proc/%d/status", pid), "VmRSS:")
 		m.rss += rss
 	}
 	return m
 }
 
-// field is a size in a file of lines "Name: N kB", in bytes.
-func field(file, name string) (int64, bool) {
+// readProcSize is a size in a file of lines "Name: N kB", in bytes.
+func readProcSize(file, name string) (int64, bool) {
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return 0, false
@@ -113,28 +113,28 @@ func field(file, name string) (int64, bool) {
 
 // watchMemory looks at a group every step until stop is called, which gives the
 // most that was seen of each. stop may be called again.
-func watchMemory(g *group, step time.Duration) (stop func() memory) {
-	end, done := make(chan struct{}), make(chan memory)
+func watchMemory(g *processGroup, interval time.Duration) (stop func() memoryUsage) {
+	quit, done := make(chan struct{}), make(chan memoryUsage)
 	go func() {
-		var most memory
-		t := time.NewTicker(step)
+		var peak memoryUsage
+		t := time.NewTicker(interval)
 		defer t.Stop()
 		for {
 			m := g.memory()
-			most.pss, most.rss, most.processes = max(most.pss, m.pss), max(most.rss, m.rss), max(most.processes, m.processes)
+			peak.pss, peak.rss, peak.processes = max(peak.pss, m.pss), max(peak.rss, m.rss), max(peak.processes, m.processes)
 			select {
 			case <-t.C:
-			case <-end:
-				done <- most
+			case <-quit:
+				done <- peak
 				return
 			}
 		}
 	}()
-	return sync.OnceValue(func() memory { close(end); return <-done })
+	return sync.OnceValue(func() memoryUsage { close(quit); return <-done })
 }
 
-// diskUse is what a directory takes on the disk, in bytes.
-func diskUse(dir string) (int64, error) {
+// diskUsage is what a directory takes on the disk, in bytes.
+func diskUsage(dir string) (int64, error) {
 	var sum int64
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -150,8 +150,8 @@ func diskUse(dir string) (int64, error) {
 	return sum, err
 }
 
-// files counts the regular files below directories.
-func files(dirs ...string) int {
+// countFiles counts the regular files below directories.
+func countFiles(dirs ...string) int {
 	n := 0
 	for _, dir := range dirs {
 		filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {

@@ -13,7 +13,7 @@ import (
 // profile takes a CPU profile of bsmtpd in the first round, if profiles are
 // wanted; of each node, where there are several. The caller calls wait before the
 // server stops.
-func (b *bench) profile(srv server, round int, length time.Duration) (wait func()) {
+func (b *bench) profile(srv server, round int, duration time.Duration) (wait func()) {
 	if !b.profiling || round > 0 {
 		return func() {}
 	}
@@ -21,29 +21,29 @@ func (b *bench) profile(srv server, round int, length time.Duration) (wait func(
 	switch s := srv.(type) {
 	case *bsmtpd:
 		nodes = []*bsmtpd{s}
-	case *trio:
+	case *localCluster:
 		nodes = s.nodes
 	}
 	var wg sync.WaitGroup
 	for _, s := range nodes {
 		wg.Go(func() {
-			file := filepath.Join(b.results, b.current+s.node+".pprof")
-			if err := s.cpuProfile(file, length); err != nil {
-				b.say("    profiling failed: %v", err)
+			file := filepath.Join(b.resultsDir, b.scenarioName+s.node+".pprof")
+			if err := s.cpuProfile(file, duration); err != nil {
+				b.logf("    profiling failed: %v", err)
 				return
 			}
-			b.say("    profile of bsmtpd: go tool pprof %s", file)
+			b.logf("    profile of bsmtpd: go tool pprof %s", file)
 		})
 	}
 	return wg.Wait
 }
 
 // cpuProfile asks the admin socket for a profile.
-func (s *bsmtpd) cpuProfile(file string, length time.Duration) error {
-	seconds := max(1, int(length.Seconds()))
+func (s *bsmtpd) cpuProfile(file string, duration time.Duration) error {
+	seconds := max(1, int(duration.Seconds()))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(seconds+30)*time.Second)
 	defer cancel()
-	resp, err := s.admin(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%d", seconds))
+	resp, err := s.adminGet(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%d", seconds))
 	if err != nil {
 		return err
 	}

@@ -12,25 +12,25 @@ import (
 	"layeh.com/radius/rfc2866"
 )
 
-// access is an access server that tells of logins, one at a time.
-type access struct {
+// accessServer is an access server that tells of logins, one at a time.
+type accessServer struct {
 	conn net.Conn
 	id   byte
 }
 
-func newAccess(addr string) (*access, error) {
+func newAccessServer(addr string) (*accessServer, error) {
 	c, err := net.Dial("udp", addr)
-	return &access{conn: c}, err
+	return &accessServer{conn: c}, err
 }
 
 const (
-	radiusAgain = time.Second // an access server asks again
-	radiusTries = 10
+	radiusRetryInterval = time.Second // an access server asks again
+	maxRADIUSAttempts   = 10
 )
 
 // login sends an accounting Start and waits for the answer. It gives the time when
 // it was sent first.
-func (a *access) login(ctx context.Context, name string) (sent time.Time, err error) {
+func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, err error) {
 	p := radius.New(radius.CodeAccountingRequest, []byte("testing123"))
 	a.id++
 	p.Identifier = a.id
@@ -50,18 +50,18 @@ func (a *access) login(ctx context.Context, name string) (sent time.Time, err er
 		return sent, err
 	}
 	sent = time.Now()
-	answer := make([]byte, 4096)
-	for range radiusTries {
+	response := make([]byte, 4096)
+	for range maxRADIUSAttempts {
 		if _, err := a.conn.Write(b); err != nil {
 			return sent, err
 		}
-		a.conn.SetReadDeadline(time.Now().Add(radiusAgain))
+		a.conn.SetReadDeadline(time.Now().Add(radiusRetryInterval))
 		for {
-			n, err := a.conn.Read(answer)
+			n, err := a.conn.Read(response)
 			if err != nil {
 				break
 			}
-			if n > 1 && radius.Code(answer[0]) == radius.CodeAccountingResponse && answer[1] == a.id {
+			if n > 1 && radius.Code(response[0]) == radius.CodeAccountingResponse && response[1] == a.id {
 				return sent, nil
 			}
 		}

@@ -23,37 +23,37 @@ const (
 	sender         = "sender@src.example"
 )
 
-// setup is what a scenario wants of a server.
-type setup struct {
+// serverConfig is what a scenario wants of a server.
+type serverConfig struct {
 	hold        bool           // what comes in stays
-	next        string         // host:port of the customer's server
+	route       string         // host:port of the customer's server
 	filtered    bool           // the customer has the filter
 	connections int            // to the customer's server at the same time; 0: the server's default
 	settings    map[string]any // more of bsmtpd's, by key
-	relays      bool           // the one customer sends to the world
+	outbound    bool           // the one customer sends to the world
 	transports  string         // then Postfix's table of where it is; it asks no name server
 }
 
 // server is what is measured.
 type server interface {
 	name() string
-	start(ctx context.Context, s setup) error // with an empty queue; returns when it takes mail
-	stop()                                    // also of one that did not start
+	start(ctx context.Context, s serverConfig) error // with an empty queue; returns when it takes mail
+	stop()                                           // also of one that did not start
 	addr() string
-	queued(ctx context.Context) (int, error)   // messages
-	settled(ctx context.Context) (bool, error) // nothing is being delivered
-	flush(ctx context.Context) error           // try to deliver all mail now
-	group() *group
+	queued(ctx context.Context) (int, error)  // messages
+	isIdle(ctx context.Context) (bool, error) // nothing is being delivered
+	flush(ctx context.Context) error          // try to deliver all mail now
+	group() *processGroup
 }
 
-// running is a process of ours.
-type running struct {
-	cmd  *exec.Cmd
-	gone chan struct{} // closed when it has ended
+// process is a process of ours.
+type process struct {
+	cmd    *exec.Cmd
+	exited chan struct{} // closed when it has ended
 }
 
-// begin starts a process that ends with this one.
-func begin(cmd *exec.Cmd) (*running, error) {
+// startProcess starts a process that ends with this one.
+func startProcess(cmd *exec.Cmd) (*process, error) {
 	dieWithUs(cmd)
 	if cmd.Path == smtpSink && os.Geteuid() == 0 { // it refuses to be root
 		u, err := user.Lookup("nobody")
@@ -66,37 +66,37 @@ func begin(cmd *exec.Cmd) (*running, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	r := &running{cmd: cmd, gone: make(chan struct{})}
+	p := &process{cmd: cmd, exited: make(chan struct{})}
 	go func() {
 		cmd.Wait()
-		close(r.gone)
+		close(p.exited)
 	}()
-	return r, nil
+	return p, nil
 }
 
-// end asks the process to end, and makes it after patience.
-func (r *running) end(patience time.Duration) {
-	if r == nil {
+// stop asks the process to end, and makes it after patience.
+func (p *process) stop(timeout time.Duration) {
+	if p == nil {
 		return
 	}
-	r.cmd.Process.Signal(syscall.SIGTERM)
+	p.cmd.Process.Signal(syscall.SIGTERM)
 	select {
-	case <-r.gone:
-	case <-time.After(patience):
-		r.cmd.Process.Kill()
-		<-r.gone
+	case <-p.exited:
+	case <-time.After(timeout):
+		p.cmd.Process.Kill()
+		<-p.exited
 	}
 }
 
 // kill takes the process away without a word.
-func (r *running) kill() {
-	r.cmd.Process.Kill()
-	<-r.gone
+func (p *process) kill() {
+	p.cmd.Process.Kill()
+	<-p.exited
 }
 
-func (r *running) alive() bool {
+func (p *process) alive() bool {
 	select {
-	case <-r.gone:
+	case <-p.exited:
 		return false
 	default:
 		return true
@@ -105,11 +105,11 @@ func (r *running) alive() bool {
 
 // freeAddr is a port of loopback where nobody listens, below those that the system gives to
 // clients, and those of other tests: a server on it can go down and come up again.
-func freeAddr() (string, error) { return freeAddrOf("127.0.0.1") }
+func freeAddr() (string, error) { return freeAddrOn("127.0.0.1") }
 
-func freeAddrOf(ip string) (string, error) {
+func freeAddrOn(ip string) (string, error) {
 	for range 1000 {
-		if addr := net.JoinHostPort(ip, strconv.Itoa(3_000+rand.IntN(7_000))); harness.Free(addr) {
+		if addr := net.JoinHostPort(ip, strconv.Itoa(3_000+rand.IntN(7_000))); harness.CanListen(addr) {
 			return addr, nil
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // sink is smtp-sink as the customer's server, with its counter watched.
 type sink struct {
-	run *running
+	proc *process
 
 	mu          sync.Mutex // guards what follows
 	count       int
@@ -25,13 +25,13 @@ type sink struct {
 func startSink(ctx context.Context, addr string) (*sink, error) {
 	s := &sink{}
 	cmd := exec.Command(smtpSink, "-4", "-c", "-m", "2000", addr, "1024")
-	cmd.Stdout = &counter{s: s}
+	cmd.Stdout = &counterParser{s: s}
 	var err error
-	if s.run, err = begin(cmd); err != nil {
+	if s.proc, err = startProcess(cmd); err != nil {
 		return nil, err
 	}
-	err = until(ctx, 5*time.Millisecond, "smtp-sink is listening", func() (bool, error) {
-		if !s.run.alive() {
+	err = waitUntil(ctx, 5*time.Millisecond, "smtp-sink is listening", func() (bool, error) {
+		if !s.proc.alive() {
 			return false, fmt.Errorf("smtp-sink has exited")
 		}
 		c, err := net.Dial("tcp", addr)
@@ -46,10 +46,10 @@ func startSink(ctx context.Context, addr string) (*sink, error) {
 	return s, err
 }
 
-func (s *sink) stop() { s.run.end(5 * time.Second) }
+func (s *sink) stop() { s.proc.stop(5 * time.Second) }
 
-// got is how many messages came, and when.
-func (s *sink) got() (count int, first, last time.Time) {
+// received is how many messages came, and when.
+func (s *sink) received() (count int, first, last time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.count, s.first, s.last
@@ -57,25 +57,25 @@ func (s *sink) got() (count int, first, last time.Time) {
 
 // wait until count messages have come.
 func (s *sink) wait(ctx context.Context, count int) error {
-	return until(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have arrived", count), func() (bool, error) {
-		n, _, _ := s.got()
+	return waitUntil(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have arrived", count), func() (bool, error) {
+		n, _, _ := s.received()
 		return n >= count, nil
 	})
 }
 
-// counter reads smtp-sink's display: "sess=3 quit=2 mesg=17", again and again.
-type counter struct {
+// counterParser reads smtp-sink's display: "sess=3 quit=2 mesg=17", again and again.
+type counterParser struct {
 	s    *sink
 	tail []byte // what may be the beginning of a number
 }
 
-var mesg = regexp.MustCompile(`mesg=(\d+)[^\d]`)
+var messageCountRE = regexp.MustCompile(`mesg=(\d+)[^\d]`)
 
-func (c *counter) Write(b []byte) (int, error) {
+func (c *counterParser) Write(b []byte) (int, error) {
 	now := time.Now()
 	c.tail = append(c.tail, b...)
-	if all := mesg.FindAllSubmatch(c.tail, -1); len(all) > 0 {
-		n, _ := strconv.Atoi(string(all[len(all)-1][1]))
+	if matches := messageCountRE.FindAllSubmatch(c.tail, -1); len(matches) > 0 {
+		n, _ := strconv.Atoi(string(matches[len(matches)-1][1]))
 		c.s.mu.Lock()
 		if n > c.s.count {
 			if c.s.count == 0 {

@@ -16,23 +16,23 @@ import (
 	"bsmtpd/test/harness"
 )
 
-var screens = flag.String("screens", "", "write a picture of every page to this directory, and do nothing else")
+var screenshotDir = flag.String("screens", "", "write a picture of every page to this directory, and do nothing else")
 
 func TestMain(m *testing.M) {
 	harness.Main(func() int {
 		code := m.Run()
-		for _, stop := range stops {
+		for _, stop := range cleanups {
 			stop()
 		}
 		return code
 	})
 }
 
-// stops end what was started for all tests.
-var stops []func()
+// cleanups end what was started for all tests.
+var cleanups []func()
 
-// town is a server with customers and their mail.
-type town struct {
+// fixture is a server with customers and their mail.
+type fixture struct {
 	URL   string `json:"url"`
 	SMTP  string `json:"smtp"`
 	Data  string `json:"data"`
@@ -41,32 +41,32 @@ type town struct {
 
 // shared is the town that all tests look at. What one does must not disturb the others.
 var shared struct {
-	once sync.Once
-	town town
-	err  error
+	once    sync.Once
+	fixture fixture
+	err     error
 }
 
 // demo returns the shared town, which it starts on first use.
-func demo(t *testing.T) *town {
+func demo(t *testing.T) *fixture {
 	t.Helper()
 	bin := harness.Program(t)
-	shared.once.Do(func() { shared.err = shared.town.startDemo(bin) })
+	shared.once.Do(func() { shared.err = shared.fixture.startDemo(bin) })
 	if shared.err != nil {
 		t.Fatal(shared.err)
 	}
-	return &shared.town
+	return &shared.fixture
 }
 
 // startDemo starts "bsmtpd demo" and reads its addresses and users into w.
-func (w *town) startDemo(bin string) error {
-	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--portal", "127.0.0.1:0"})
+func (fx *fixture) startDemo(bin string) error {
+	proc, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--portal", "127.0.0.1:0"})
 	if err != nil {
 		return err
 	}
-	stops = append(stops, func() { p.Stop(harness.Timeout) })
-	return p.WaitUntil(func() error {
-		for line := range strings.Lines(p.Log.String()) {
-			if strings.HasPrefix(line, "{") && json.Unmarshal([]byte(line), w) == nil {
+	cleanups = append(cleanups, func() { proc.Stop(harness.Timeout) })
+	return proc.WaitUntil(func() error {
+		for line := range strings.Lines(proc.Log.String()) {
+			if strings.HasPrefix(line, "{") && json.Unmarshal([]byte(line), fx) == nil {
 				return nil
 			}
 		}
@@ -74,8 +74,8 @@ func (w *town) startDemo(bin string) error {
 	})
 }
 
-func (w *town) password(name string) string {
-	for _, d := range w.Doors {
+func (fx *fixture) password(name string) string {
+	for _, d := range fx.Doors {
 		if d.Name == name {
 			return d.Password
 		}
@@ -83,10 +83,10 @@ func (w *town) password(name string) string {
 	return ""
 }
 
-// command runs one of the program's commands on the town.
-func (w *town) command(t *testing.T, args ...string) string {
+// cli runs one of the program's commands on the town.
+func (fx *fixture) cli(t *testing.T, args ...string) string {
 	t.Helper()
-	return harness.MustRun(t, append([]string{harness.Program(t), "--data", w.Data}, args...)...)
+	return harness.MustRun(t, append([]string{harness.Program(t), "--data", fx.Data}, args...)...)
 }
 
 // disabledFeatures are Chromium features that only cost CPU time here: chromedp's defaults, the browser's own
@@ -99,8 +99,8 @@ const disabledFeatures = "Translate,BlinkGenPropertyTrees," +
 var chromium = sync.OnceValues(func() (context.Context, error) {
 	path := ""
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
-		if p, err := exec.LookPath(name); err == nil {
-			path = p
+		if found, err := exec.LookPath(name); err == nil {
+			path = found
 			break
 		}
 	}
@@ -113,8 +113,8 @@ var chromium = sync.OnceValues(func() (context.Context, error) {
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // Chromium does not start as root otherwise
 	}
-	all, stop := chromedp.NewExecAllocator(context.Background(), options...)
-	ctx, end := chromedp.NewContext(all)
-	stops = append(stops, func() { end(); stop() })
+	allocCtx, stop := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, cancel := chromedp.NewContext(allocCtx)
+	cleanups = append(cleanups, func() { cancel(); stop() })
 	return ctx, chromedp.Do(ctx)
 })

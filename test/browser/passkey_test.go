@@ -15,111 +15,111 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// localhost is a server whose pages have a name, for browsers keep no passkeys for an address. marloes may
+// localhostFixture is a server whose pages have a name, for browsers keep no passkeys for an address. marloes may
 // log in there.
-func localhost(t *testing.T) *town {
+func localhostFixture(t *testing.T) *fixture {
 	t.Helper()
 	port := harness.FreePort(t)
 	url := "http://localhost:" + port
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"api.address": "127.0.0.1:" + port, "portal.url": url, "relay.listen": []string{}}))
 	s.Start()
-	w := &town{URL: url, Data: s.Data}
-	said := w.command(t, "user", "add", "marloes")
-	password := regexp.MustCompile(`[a-z2-9]{20,}`).FindString(said)
+	fx := &fixture{URL: url, Data: s.Data}
+	output := fx.cli(t, "user", "add", "marloes")
+	password := regexp.MustCompile(`[a-z2-9]{20,}`).FindString(output)
 	if password == "" {
-		t.Fatalf("there is no password in %q", said)
+		t.Fatalf("there is no password in %q", output)
 	}
-	w.Doors = append(w.Doors, struct{ Role, Name, Password string }{"operator", "marloes", password})
-	return w
+	fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{"operator", "marloes", password})
+	return fx
 }
 
-// device is one that has passkeys, and knows whose finger it is.
-type device struct {
-	p  *person
-	id webauthn.AuthenticatorID
+// authenticator is one that has passkeys, and knows whose finger it is.
+type authenticator struct {
+	tab *browserTab
+	id  webauthn.AuthenticatorID
 }
 
-func (p *person) hasDevice() *device {
-	p.t.Helper()
-	d := &device{p: p}
-	d.tell(func(ctx context.Context, tab *chromedp.Target) error {
+func (b *browserTab) addAuthenticator() *authenticator {
+	b.t.Helper()
+	a := &authenticator{tab: b}
+	a.call(func(ctx context.Context, tab *chromedp.Target) error {
 		if _, err := cdp.Call(ctx, tab, webauthn.Enable, webauthn.EnableParams{}); err != nil {
 			return err
 		}
 		got, err := cdp.Call(ctx, tab, webauthn.AddVirtualAuthenticator, webauthn.AddVirtualAuthenticatorParams{Options: &webauthn.VirtualAuthenticatorOptions{
 			Protocol: "ctap2", Transport: "internal", HasResidentKey: true, HasUserVerification: true, IsUserVerified: true, AutomaticPresenceSimulation: true}})
-		d.id = got.AuthenticatorID
+		a.id = got.AuthenticatorID
 		return err
 	})
-	return d
+	return a
 }
 
-func (d *device) tell(f func(context.Context, *chromedp.Target) error) {
-	d.p.t.Helper()
-	d.p.do(chromedp.Func(f))
+func (a *authenticator) call(f func(context.Context, *chromedp.Target) error) {
+	a.tab.t.Helper()
+	a.tab.do(chromedp.Func(f))
 }
 
-// finger says whose it is from now on.
-func (d *device) finger(right bool) {
-	d.p.t.Helper()
-	d.tell(func(ctx context.Context, tab *chromedp.Target) error {
-		_, err := cdp.Call(ctx, tab, webauthn.SetUserVerified, webauthn.SetUserVerifiedParams{AuthenticatorID: d.id, IsUserVerified: right})
+// setUserVerified says whose it is from now on.
+func (a *authenticator) setUserVerified(verified bool) {
+	a.tab.t.Helper()
+	a.call(func(ctx context.Context, tab *chromedp.Target) error {
+		_, err := cdp.Call(ctx, tab, webauthn.SetUserVerified, webauthn.SetUserVerifiedParams{AuthenticatorID: a.id, IsUserVerified: verified})
 		return err
 	})
 }
 
 func TestPasskeyInsteadOfAPassword(t *testing.T) {
 	tier.Integration(t)
-	if *screens != "" {
+	if *screenshotDir != "" {
 		t.Skip("only pictures")
 	}
-	w := localhost(t)
-	p := sits(t, w, look{}).logsIn("marloes")
-	d := p.hasDevice()
-	p.open("/me")
-	p.press("Add a passkey")
-	p.fill("name", `<b>my</b> laptop`)
-	p.taps("Add passkey")
-	p.waits("Passkey <b>my</b> laptop added.")
+	fx := localhostFixture(t)
+	b := newTab(t, fx, displayMode{}).logIn("marloes")
+	a := b.addAuthenticator()
+	b.open("/me")
+	b.click("Add a passkey")
+	b.fill("name", `<b>my</b> laptop`)
+	b.clickButton("Add passkey")
+	b.waitForText("Passkey <b>my</b> laptop added.")
 
-	p.open("/me/passkey")
-	p.fill("name", "the same")
-	p.taps("Add passkey")
-	p.waits("This device already has a passkey for your account.")
+	b.open("/me/passkey")
+	b.fill("name", "the same")
+	b.clickButton("Add passkey")
+	b.waitForText("This device already has a passkey for your account.")
 
-	p.taps("Log out")
-	p.waits("Log in with a passkey")
-	p.open("/login?next=/people")
-	d.finger(false)
-	p.taps("Log in with a passkey")
-	p.waits("The passkey request failed or was canceled.")
-	d.finger(true)
-	p.taps("Log in with a passkey")
-	p.waits("Log out")
-	if p.at() != "/people" {
-		t.Fatalf("she is at %s:\n%s", p.at(), p.text())
+	b.clickButton("Log out")
+	b.waitForText("Log in with a passkey")
+	b.open("/login?next=/people")
+	a.setUserVerified(false)
+	b.clickButton("Log in with a passkey")
+	b.waitForText("The passkey request failed or was canceled.")
+	a.setUserVerified(true)
+	b.clickButton("Log in with a passkey")
+	b.waitForText("Log out")
+	if b.path() != "/people" {
+		t.Fatalf("she is at %s:\n%s", b.path(), b.text())
 	}
 
-	p.open("/me")
-	p.press("Remove")
-	p.reads("Passkey removed.")
-	p.open("/login")
-	p.taps("Log in with a passkey")
-	p.waits("Login with this passkey failed.")
+	b.open("/me")
+	b.click("Remove")
+	b.expectText("Passkey removed.")
+	b.open("/login")
+	b.clickButton("Log in with a passkey")
+	b.waitForText("Login with this passkey failed.")
 }
 
-// taps presses a button behind which a script stands: it may lead to another page, or not.
-func (p *person) taps(word string) {
-	p.t.Helper()
-	p.do(chromedp.Click(chromedp.Search(`//button[normalize-space()="` + word + `"]`)))
+// clickButton presses a button behind which a script stands: it may lead to another page, or not.
+func (b *browserTab) clickButton(label string) {
+	b.t.Helper()
+	b.do(chromedp.Click(chromedp.Search(`//button[normalize-space()="` + label + `"]`)))
 }
 
-// waits until a page says something.
-func (p *person) waits(word string) {
-	p.t.Helper()
-	harness.Retry(p.t, "the page contains "+word, func() error {
-		text, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](`document.body ? document.body.innerText : ""`))
-		if err == nil && !strings.Contains(text, word) {
+// waitForText until a page says something.
+func (b *browserTab) waitForText(want string) {
+	b.t.Helper()
+	harness.Retry(b.t, "the page contains "+want, func() error {
+		text, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.body ? document.body.innerText : ""`))
+		if err == nil && !strings.Contains(text, want) {
 			err = fmt.Errorf("its text is:\n%s", text)
 		}
 		return err
@@ -129,21 +129,21 @@ func (p *person) waits(word string) {
 // Where a browser cannot, nobody is offered what does not work.
 func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
 	tier.Integration(t)
-	if *screens != "" {
+	if *screenshotDir != "" {
 		t.Skip("only pictures")
 	}
-	w := localhost(t)
-	byAddress := *w
-	byAddress.URL = strings.Replace(w.URL, "localhost", "127.0.0.1", 1)
-	for name, p := range map[string]*person{"no scripts": sits(t, w, look{noScripts: true}), "another address": sits(t, &byAddress, look{})} {
-		p.open("/login")
-		if strings.Contains(p.text(), "passkey") {
-			t.Errorf("%s: the log-in offers one:\n%s", name, p.text())
+	fx := localhostFixture(t)
+	byAddress := *fx
+	byAddress.URL = strings.Replace(fx.URL, "localhost", "127.0.0.1", 1)
+	for name, b := range map[string]*browserTab{"no scripts": newTab(t, fx, displayMode{noScripts: true}), "another address": newTab(t, &byAddress, displayMode{})} {
+		b.open("/login")
+		if strings.Contains(b.text(), "passkey") {
+			t.Errorf("%s: the log-in offers one:\n%s", name, b.text())
 		}
-		p.logsIn("marloes")
-		p.open("/me/passkey")
-		p.reads("in a browser that supports passkeys", w.URL)
-		if strings.Contains(p.text(), "Add passkey") {
+		b.logIn("marloes")
+		b.open("/me/passkey")
+		b.expectText("in a browser that supports passkeys", fx.URL)
+		if strings.Contains(b.text(), "Add passkey") {
 			t.Errorf("%s: there is a button that does nothing", name)
 		}
 	}

@@ -13,33 +13,33 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// surfer is somebody who asks for pages without a browser: whatever address he types, and whatever form
+// httpSession is somebody who asks for pages without a browser: whatever address he types, and whatever form
 // he has copied from somebody else's page.
-type surfer struct {
+type httpSession struct {
 	t    *testing.T
-	w    *town
+	fx   *fixture
 	name string
 	http *http.Client
 }
 
-func surfs(t *testing.T, w *town, name string) *surfer {
+func newHTTPSession(t *testing.T, fx *fixture, name string) *httpSession {
 	t.Helper()
 	jar, _ := cookiejar.New(nil)
-	s := &surfer{t, w, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
-	status, _, to := s.asks("POST", "/login", url.Values{"login": {name}, "password": {w.password(name)}, "next": {"/"}})
-	if status != 303 || to != "/" {
-		t.Fatalf("%s does not get in: %d %s", name, status, to)
+	s := &httpSession{t, fx, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+	status, _, location := s.request("POST", "/login", url.Values{"login": {name}, "password": {fx.password(name)}, "next": {"/"}})
+	if status != 303 || location != "/" {
+		t.Fatalf("%s does not get in: %d %s", name, status, location)
 	}
 	return s
 }
 
-func (s *surfer) asks(method, path string, form url.Values) (status int, text, to string) {
+func (s *httpSession) request(method, path string, form url.Values) (status int, text, location string) {
 	s.t.Helper()
 	var body io.Reader
 	if method == "POST" {
 		body = strings.NewReader(form.Encode())
 	}
-	req, err := http.NewRequestWithContext(s.t.Context(), method, s.w.URL+path, body)
+	req, err := http.NewRequestWithContext(s.t.Context(), method, s.fx.URL+path, body)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -59,10 +59,10 @@ func (s *surfer) asks(method, path string, form url.Values) (status int, text, t
 }
 
 var (
-	aLink   = regexp.MustCompile(`(href|action)="(/[^"]*)"`)
-	aForm   = regexp.MustCompile(`(?s)<form[^>]*method="post"[^>]*?(?:action="([^"]*)")?[^>]*>.*?</form>`)
-	aAction = regexp.MustCompile(`action="([^"]*)"`)
-	aField  = regexp.MustCompile(`name="([^"]+)"(?:[^>]*value="([^"]*)")?`)
+	linkRE   = regexp.MustCompile(`(href|action)="(/[^"]*)"`)
+	formRE   = regexp.MustCompile(`(?s)<form[^>]*method="post"[^>]*?(?:action="([^"]*)")?[^>]*>.*?</form>`)
+	actionRE = regexp.MustCompile(`action="([^"]*)"`)
+	fieldRE  = regexp.MustCompile(`name="([^"]+)"(?:[^>]*value="([^"]*)")?`)
 )
 
 // maxPages ends a walk that finds ever new ones.
@@ -74,49 +74,49 @@ type form struct {
 	fields url.Values
 }
 
-// around gives the pages that somebody can reach, and the forms on them. It fails where a link leads to none.
-func (s *surfer) around(from string) (pages []string, forms []form) {
+// crawl gives the pages that somebody can reach, and the forms on them. It fails where a link leads to none.
+func (s *httpSession) crawl(from string) (pages []string, forms []form) {
 	s.t.Helper()
-	todo, seen, of := []string{from}, map[string]bool{from: true}, map[string]int{}
-	on := map[string]string{} // where there is a link to it; a form's address need be no page
+	todo, seen, countByKind := []string{from}, map[string]bool{from: true}, map[string]int{}
+	referrer := map[string]string{} // where there is a link to it; a form's address need be no page
 	for len(todo) > 0 && len(pages) < maxPages {
 		path := todo[0]
 		todo = todo[1:]
-		status, text, to := s.asks("GET", path, nil)
-		if status/100 == 3 && !seen[to] {
-			seen[to], on[to] = true, on[path]
-			todo = append(todo, to)
+		status, text, location := s.request("GET", path, nil)
+		if status/100 == 3 && !seen[location] {
+			seen[location], referrer[location] = true, referrer[path]
+			todo = append(todo, location)
 		}
-		if status >= 400 && on[path] != "" {
-			s.t.Errorf("%s finds a link on %s to %s, which has status %d", s.name, on[path], path, status)
+		if status >= 400 && referrer[path] != "" {
+			s.t.Errorf("%s finds a link on %s to %s, which has status %d", s.name, referrer[path], path, status)
 		}
 		if status != 200 {
 			continue
 		}
 		pages = append(pages, path)
-		for _, f := range aForm.FindAllString(text, -1) {
-			one := form{path: path, fields: url.Values{}}
-			if m := aAction.FindStringSubmatch(f[:strings.Index(f, ">")]); m != nil {
-				one.path = unescape(m[1])
+		for _, f := range formRE.FindAllString(text, -1) {
+			parsed := form{path: path, fields: url.Values{}}
+			if m := actionRE.FindStringSubmatch(f[:strings.Index(f, ">")]); m != nil {
+				parsed.path = unescape(m[1])
 			}
-			for _, m := range aField.FindAllStringSubmatch(f, -1) {
-				one.fields.Add(m[1], unescape(m[2]))
+			for _, m := range fieldRE.FindAllStringSubmatch(f, -1) {
+				parsed.fields.Add(m[1], unescape(m[2]))
 			}
-			forms = append(forms, one)
+			forms = append(forms, parsed)
 		}
-		for _, m := range aLink.FindAllStringSubmatch(text, -1) {
+		for _, m := range linkRE.FindAllStringSubmatch(text, -1) {
 			u, err := url.Parse(unescape(m[2]))
 			if err != nil || u.Path == "/language" || u.Path == "/logout" || strings.HasPrefix(u.Path, "/static/") {
 				continue
 			}
 			u.Fragment = ""
-			next, k := u.RequestURI(), kind(u)
+			next, k := u.RequestURI(), pageKind(u)
 			if m[1] == "href" {
-				on[next] = path
+				referrer[next] = path
 			}
-			if !seen[next] && of[k] < most {
+			if !seen[next] && countByKind[k] < maxPagesPerKind {
 				seen[next] = true
-				of[k]++
+				countByKind[k]++
 				todo = append(todo, next)
 			}
 		}
@@ -128,97 +128,97 @@ func unescape(s string) string {
 	return strings.NewReplacer("&amp;", "&", "&#43;", "+", "&#39;", "'", "&#34;", `"`).Replace(s)
 }
 
-func TestNoLinkLeadsNowhere(t *testing.T) {
+func TestNoBrokenLinks(t *testing.T) {
 	tier.Integration(t)
-	if *screens != "" {
+	if *screenshotDir != "" {
 		t.Skip("only pictures")
 	}
-	w := demo(t)
-	for _, name := range visitors {
-		pages, _ := surfs(t, w, name).around("/")
+	fx := demo(t)
+	for _, name := range demoUsers {
+		pages, _ := newHTTPSession(t, fx, name).crawl("/")
 		t.Log(name, "reaches", len(pages), "pages")
 	}
 }
 
-func kindOf(t *testing.T, path string) string {
+func pageKindOf(t *testing.T, path string) string {
 	t.Helper()
 	u, err := url.Parse(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kind(u)
+	return pageKind(u)
 }
 
-// nothing matches no address.
-var nothing = regexp.MustCompile(`^$`)
+// matchNothing matches no address.
+var matchNothing = regexp.MustCompile(`^$`)
 
 // Whoever types the address of a page that is not his, or sends a form that he has copied, gets nothing
 // and does nothing.
 func TestNobodySeesPagesOfOthers(t *testing.T) {
 	tier.Integration(t)
-	if *screens != "" {
+	if *screenshotDir != "" {
 		t.Skip("only pictures")
 	}
-	w := demo(t)
-	all, forms := surfs(t, w, "marloes").around("/")
-	hisPages, hisForms := surfs(t, w, "bakker").around("/")
-	if len(all) < 15 || len(hisPages) < 4 {
-		t.Fatalf("an operator reaches %d pages, and a customer %d", len(all), len(hisPages))
+	fx := demo(t)
+	all, forms := newHTTPSession(t, fx, "marloes").crawl("/")
+	customerPages, customerForms := newHTTPSession(t, fx, "bakker").crawl("/")
+	if len(all) < 15 || len(customerPages) < 4 {
+		t.Fatalf("an operator reaches %d pages, and a customer %d", len(all), len(customerPages))
 	}
-	if len(forms) == 0 || len(hisForms) == 0 {
+	if len(forms) == 0 || len(customerForms) == 0 {
 		t.Fatal("there are no forms")
 	}
-	before := w.command(t, "account", "show", "bakker", "-o", "json")
-	for name, may := range map[string]struct {
-		see, do *regexp.Regexp
-		all     bool // of a kind of page that he reaches he sees each, whatever page of a list his links led to
+	before := fx.cli(t, "account", "show", "bakker", "-o", "json")
+	for name, allowed := range map[string]struct {
+		get, post *regexp.Regexp
+		all       bool // of a kind of page that he reaches he sees each, whatever page of a list his links led to
 	}{
-		"jansen":      {nothing, nothing, false},
-		"netwerkhulp": {nothing, nothing, false},
+		"jansen":      {matchNothing, matchNothing, false},
+		"netwerkhulp": {matchNothing, matchNothing, false},
 		// The help desk sees what an operator does, but for texts, and tries queues again. These pages ask, and say that she may not.
 		"anna": {regexp.MustCompile(`^/queues/hold|/text$`), regexp.MustCompile(`^/retry$|^/customers/[^/]+/(try|visit)$`), true},
 	} {
-		s := surfs(t, w, name)
-		own, _ := s.around("/")
-		reaches := func(path string) bool {
-			return slices.ContainsFunc(own, func(his string) bool {
-				return his == path || may.all && kindOf(t, his) == kindOf(t, path)
+		s := newHTTPSession(t, fx, name)
+		ownPages, _ := s.crawl("/")
+		canReach := func(path string) bool {
+			return slices.ContainsFunc(ownPages, func(ownPath string) bool {
+				return ownPath == path || allowed.all && pageKindOf(t, ownPath) == pageKindOf(t, path)
 			})
 		}
 		for _, path := range all {
-			if reaches(path) || path == "/" || path == "/me" || may.see.MatchString(path) {
+			if canReach(path) || path == "/" || path == "/me" || allowed.get.MatchString(path) {
 				continue
 			}
-			if status, text, _ := s.asks("GET", path, nil); status == 200 {
+			if status, text, _ := s.request("GET", path, nil); status == 200 {
 				t.Errorf("%s sees %s:\n%.600s", name, path, text)
 			}
 		}
 		for _, f := range forms {
-			if strings.HasPrefix(f.path, "/logout") || strings.HasPrefix(f.path, "/me") || strings.HasPrefix(f.path, "/login") || may.do.MatchString(f.path) {
+			if strings.HasPrefix(f.path, "/logout") || strings.HasPrefix(f.path, "/me") || strings.HasPrefix(f.path, "/login") || allowed.post.MatchString(f.path) {
 				continue
 			}
-			if status, _, to := s.asks("POST", f.path, f.fields); status < 400 {
-				t.Errorf("%s sends the form of %s with %v: %d %s", name, f.path, f.fields, status, to)
+			if status, _, location := s.request("POST", f.path, f.fields); status < 400 {
+				t.Errorf("%s sends the form of %s with %v: %d %s", name, f.path, f.fields, status, location)
 			}
 		}
 	}
 	// A customer's pages under another one's name.
-	s := surfs(t, w, "jansen")
-	for _, path := range hisPages {
+	s := newHTTPSession(t, fx, "jansen")
+	for _, path := range customerPages {
 		if rest, ok := strings.CutPrefix(path, "/my"); ok {
-			if status, text, _ := s.asks("GET", "/as/bakker"+rest, nil); status == 200 {
+			if status, text, _ := s.request("GET", "/as/bakker"+rest, nil); status == 200 {
 				t.Errorf("jansen sees bakker's %s:\n%.600s", rest, text)
 			}
 		}
 	}
-	for _, f := range hisForms {
+	for _, f := range customerForms {
 		if rest, ok := strings.CutPrefix(f.path, "/my"); ok {
-			if status, _, to := s.asks("POST", "/as/bakker"+rest, f.fields); status < 400 {
-				t.Errorf("jansen sends bakker's form %s with %v: %d %s", rest, f.fields, status, to)
+			if status, _, location := s.request("POST", "/as/bakker"+rest, f.fields); status < 400 {
+				t.Errorf("jansen sends bakker's form %s with %v: %d %s", rest, f.fields, status, location)
 			}
 		}
 	}
-	if after := w.command(t, "account", "show", "bakker", "-o", "json"); after != before {
+	if after := fx.cli(t, "account", "show", "bakker", "-o", "json"); after != before {
 		t.Errorf("bakker's account was\n%s\nand is\n%s", before, after)
 	}
 }

@@ -8,67 +8,67 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestNothingIsLostWhateverBefallsTheNodes is the whole of it: load, faults, healing,
+// TestNoMailIsLostUnderFaults is the whole of it: load, faults, healing,
 // and the comparison of what was promised with what came.
-func TestNothingIsLostWhateverBefallsTheNodes(t *testing.T) {
+func TestNoMailIsLostUnderFaults(t *testing.T) {
 	tier.Integration(t)
-	w := newTown(t, *size, 6)
-	w.say("seed %d, %d nodes, %.1f minutes", harness.Seed(), *size, *minutes)
-	w.live(8)
-	w.plague(time.Duration(*minutes * float64(time.Minute)))
-	w.net.Heal()
-	w.settled("all faults")
-	harness.Until(t, "there was load", func() bool { return float64(w.ledger.Acked()) >= max(120, 60**minutes*5) })
-	w.rest()
-	w.say("drains; %s; replies %v", w.net, w.ledger.Replies())
-	w.drain()
-	w.alike()
-	w.audit()
+	fx := newFixture(t, *clusterSize, 6)
+	fx.logf("seed %d, %d nodes, %.1f minutes", harness.Seed(), *clusterSize, *minutes)
+	fx.startLoad(8)
+	fx.injectFaults(time.Duration(*minutes * float64(time.Minute)))
+	fx.net.Heal()
+	fx.waitHealthy("all faults")
+	harness.Until(t, "there was load", func() bool { return float64(fx.ledger.Acked()) >= max(120, 60**minutes*5) })
+	fx.stopLoad()
+	fx.logf("drains; %s; replies %v", fx.net, fx.ledger.Replies())
+	fx.drain()
+	fx.checkReplicasEqual()
+	fx.audit()
 }
 
-// alike stops the nodes and compares their rows. Those that end at the same entry must
+// checkReplicasEqual stops the nodes and compares their rows. Those that end at the same entry must
 // be the same. So that all do, none hears of the others any more once all have applied
 // the same: a node that stops gives away what it leads, and that makes entries. An entry
 // that was made just before is why there is more than one try.
-func (w *town) alike() {
-	w.t.Helper()
+func (fx *fixture) checkReplicasEqual() {
+	fx.t.Helper()
 	const tries = 5
-	ends := map[uint64]string{}
+	hashByIndex := map[uint64]string{}
 	for try := range tries {
 		if try > 0 {
-			w.settled("the comparison of rows")
+			fx.waitHealthy("the comparison of rows")
 		}
-		clear(ends)
-		for _, n := range w.nodes {
-			w.surprised(n, "none")
+		clear(hashByIndex)
+		for _, n := range fx.nodes {
+			fx.checkUnexpectedExit(n, "none")
 		}
-		w.still()
-		w.separate()
-		w.together((*node).stop)
-		w.net.Heal()
-		for _, n := range w.nodes {
+		fx.waitApplied()
+		fx.partitionAll()
+		fx.forAllNodes((*node).stop)
+		fx.net.Heal()
+		for _, n := range fx.nodes {
 			applied, hash := n.verify()
-			w.say("%s: rows up to entry %d, digest %.16s", n.Name(), applied, hash)
-			if was := ends[applied]; was != "" && was != hash || hash == "" {
-				w.t.Errorf("%s has other rows than another node has up to the same entry %d", n.Name(), applied)
+			fx.logf("%s: rows up to entry %d, digest %.16s", n.Name(), applied, hash)
+			if prev := hashByIndex[applied]; prev != "" && prev != hash || hash == "" {
+				fx.t.Errorf("%s has other rows than another node has up to the same entry %d", n.Name(), applied)
 			}
-			ends[applied] = hash
+			hashByIndex[applied] = hash
 		}
-		if len(ends) == 1 || w.t.Failed() {
+		if len(hashByIndex) == 1 || fx.t.Failed() {
 			break
 		}
 	}
-	if len(ends) > 1 {
-		w.t.Errorf("the nodes' rows end at different entries after %d tries: %v", tries, ends)
+	if len(hashByIndex) > 1 {
+		fx.t.Errorf("the nodes' rows end at different entries after %d tries: %v", tries, hashByIndex)
 	}
 }
 
-// still waits until all nodes have applied the same entries, and know that these are committed.
-func (w *town) still() {
-	w.t.Helper()
-	harness.Until(w.t, "all nodes have applied the same entries", func() bool {
-		c, err := w.nodes[0].Cluster()
-		if err != nil || len(c.Members) != len(w.nodes) {
+// waitApplied waits until all nodes have applied the same entries, and know that these are committed.
+func (fx *fixture) waitApplied() {
+	fx.t.Helper()
+	harness.Until(fx.t, "all nodes have applied the same entries", func() bool {
+		c, err := fx.nodes[0].Cluster()
+		if err != nil || len(c.Members) != len(fx.nodes) {
 			return false
 		}
 		for _, m := range c.Members {
@@ -80,32 +80,32 @@ func (w *town) still() {
 	})
 }
 
-// separate cuts every line between two nodes.
-func (w *town) separate() {
-	for _, a := range w.nodes {
-		for _, b := range w.nodes[:a.n-1] {
-			w.net.Both(a.n, b.n, cut)
+// partitionAll cuts every line between two nodes.
+func (fx *fixture) partitionAll() {
+	for _, a := range fx.nodes {
+		for _, b := range fx.nodes[:a.id-1] {
+			fx.net.Both(a.id, b.id, cutLink)
 		}
 	}
 }
 
-func (w *town) audit() {
-	w.t.Helper()
-	a := w.ledger.Audit(w.why)
-	for _, f := range a.Faults[:min(20, len(a.Faults))] {
-		w.t.Error(f)
+func (fx *fixture) audit() {
+	fx.t.Helper()
+	a := fx.ledger.Audit(fx.explainDuplicate)
+	for _, f := range a.Violations[:min(20, len(a.Violations))] {
+		fx.t.Error(f)
 	}
-	if len(a.Faults) > 20 {
-		w.t.Errorf("and %d faults more", len(a.Faults)-20)
+	if len(a.Violations) > 20 {
+		fx.t.Errorf("and %d faults more", len(a.Violations)-20)
 	}
-	if w.t.Failed() {
-		for _, f := range w.faults {
-			w.t.Log(f)
+	if fx.t.Failed() {
+		for _, f := range fx.faults {
+			fx.t.Log(f)
 		}
 	}
 	kinds := map[string]int{}
-	for _, f := range w.faults {
+	for _, f := range fx.faults {
 		kinds[f.kind]++
 	}
-	w.say("seed %d: %s; %d faults %v; %d logins told, %d unheard", harness.Seed(), a, len(w.faults), kinds, w.logins.Load(), w.unheard.Load())
+	fx.logf("seed %d: %s; %d faults %v; %d logins told, %d unheard", harness.Seed(), a, len(fx.faults), kinds, fx.logins.Load(), fx.failedLogins.Load())
 }

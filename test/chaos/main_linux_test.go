@@ -11,13 +11,13 @@ import (
 )
 
 var (
-	minutes = flag.Float64("minutes", tier.Pick(0.0, 0, 5), "how long random faults are injected; 0: a short fixed list of faults instead")
-	size    = flag.Int("nodes", 3, "nodes of the cluster: 1, 3 or 5")
-	only    = flag.String("faults", "", "faults that the nemesis may choose, with commas between; empty: all")
-	keep    = flag.Bool("keep", false, "keep data directories and logs where the test passes, too")
+	minutes     = flag.Float64("minutes", tier.Pick(0.0, 0, 5), "how long random faults are injected; 0: a short fixed list of faults instead")
+	clusterSize = flag.Int("nodes", 3, "nodes of the cluster: 1, 3 or 5")
+	onlyFaults  = flag.String("faults", "", "faults that the nemesis may choose, with commas between; empty: all")
+	keepData    = flag.Bool("keep", false, "keep data directories and logs where the test passes, too")
 )
 
-var none error // why there can be no networks here
+var netnsErr error // why there can be no networks here
 
 func TestMain(m *testing.M) {
 	if tier.Pick(false, true, true) { // in the unit tier every test skips
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 		if !run {
 			os.Exit(code)
 		}
-		none = err
+		netnsErr = err
 	}
 	harness.Main(m.Run)
 }

@@ -14,34 +14,34 @@ import (
 // peerPort is where the nodes reach each other.
 const peerPort = 2600
 
-// form starts the first node, which makes the cluster, and lets the others join.
-func (w *town) form() {
-	w.t.Helper()
-	first, others := w.nodes[0], w.nodes[1:]
+// formCluster starts the first node, which makes the cluster, and lets the others join.
+func (fx *fixture) formCluster() {
+	fx.t.Helper()
+	first, others := fx.nodes[0], fx.nodes[1:]
 	if len(others) > 0 {
 		first.InitCluster()
 	}
 	first.Launch()
-	harness.Until(w.t, "the first node takes mail", first.greets)
+	harness.Until(fx.t, "the first node takes mail", first.acceptsMail)
 	for _, n := range others {
 		n.JoinVia(first.Server)
 		n.Launch()
 	}
-	w.settled("the start")
+	fx.waitHealthy("the start")
 }
 
-// ask gives a call to the node a limit of time.
-func (s *node) ask(call func(ctx context.Context) error) error {
+// withTimeout gives a call to the node a limit of time.
+func (s *node) withTimeout(call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	return call(ctx)
 }
 
 // leader is the node that leads; nil: nobody knows.
-func (w *town) leader() *node {
-	for _, n := range w.nodes {
+func (fx *fixture) leader() *node {
+	for _, n := range fx.nodes {
 		if c, err := n.Cluster(); err == nil && c.Leader != "" {
-			for _, l := range w.nodes {
+			for _, l := range fx.nodes {
 				if l.Name() == c.Leader {
 					return l
 				}
@@ -51,71 +51,71 @@ func (w *town) leader() *node {
 	return nil
 }
 
-// other is a node that no fault has befallen, so that it can be asked.
-func (w *town) other() *node {
-	return w.nodes[slices.IndexFunc(w.nodes, func(n *node) bool { return !slices.Contains(w.hit, n) })]
+// healthyNode is a node that no fault has befallen, so that it can be asked.
+func (fx *fixture) healthyNode() *node {
+	return fx.nodes[slices.IndexFunc(fx.nodes, func(n *node) bool { return !slices.Contains(fx.faulty, n) })]
 }
 
-// replace takes a node out of the cluster for good and brings in a new one of its
+// replaceNode takes a node out of the cluster for good and brings in a new one of its
 // name with an empty disk.
-func (w *town) replace(v *node) {
-	v.Kill()
-	if err := os.RemoveAll(v.Data); err != nil {
-		w.t.Error(err)
+func (fx *fixture) replaceNode(target *node) {
+	target.Kill()
+	if err := os.RemoveAll(target.Data); err != nil {
+		fx.t.Error(err)
 	}
-	o := w.other()
-	var last error
-	harness.Until(w.t, fmt.Sprintf("%s removes %s", o.Name(), v.Name()), func() bool {
-		last = o.ask(func(ctx context.Context) error {
-			_, err := o.API.RemoveMember(ctx, v.Name(), "it is replaced")
+	o := fx.healthyNode()
+	var lastErr error
+	harness.Until(fx.t, fmt.Sprintf("%s removes %s", o.Name(), target.Name()), func() bool {
+		lastErr = o.withTimeout(func(ctx context.Context) error {
+			_, err := o.API.RemoveMember(ctx, target.Name(), "it is replaced")
 			return err
 		})
-		if c, err := o.Cluster(); last != nil && err == nil {
+		if c, err := o.Cluster(); lastErr != nil && err == nil {
 			for _, m := range c.Members {
-				if m.Node == v.Name() {
+				if m.Node == target.Name() {
 					return false
 				}
 			}
 			return true // an earlier try has done it
 		}
-		return last == nil
+		return lastErr == nil
 	})
-	v.JoinVia(o.Server)
+	target.JoinVia(o.Server)
 }
 
-// settled brings every node up that is down and waits until each takes mail and has
+// waitHealthy brings every node up that is down and waits until each takes mail and has
 // its vote.
-func (w *town) settled(after string) {
-	w.t.Helper()
-	for _, n := range w.nodes { // all, for one alone takes no mail
+func (fx *fixture) waitHealthy(after string) {
+	fx.t.Helper()
+	for _, n := range fx.nodes { // all, for one alone takes no mail
 		n.Launch()
 	}
-	for _, n := range w.nodes {
-		ends := 0
-		harness.Until(w.t, fmt.Sprintf("%s takes mail after %s", n.Name(), after), func() bool {
+	for _, n := range fx.nodes {
+		exits := 0
+		harness.Until(fx.t, fmt.Sprintf("%s takes mail after %s", n.Name(), after), func() bool {
 			if !n.Alive() {
-				if err := n.Process().Unexpected(); err != nil {
-					if ends++; ends > 5 {
-						w.t.Fatalf("%s does not start after %s: %v; its log ends with\n%s", n.Name(), after, err, n.Log().Tail(30))
+				if err := n.Process().UnexpectedExit(); err != nil {
+					if exits++; exits > 5 {
+						fx.t.Fatalf("%s does not start after %s: %v; its log ends with\n%s", n.Name(), after, err, n.Log().Tail(30))
 					}
 				}
 				n.Launch()
 			}
-			return n.greets()
+			return n.acceptsMail()
 		})
 	}
-	if len(w.nodes) == 1 {
+	if len(fx.nodes) == 1 {
 		return
 	}
-	for _, n := range w.nodes {
-		var seen wire.Cluster
-		harness.Until(w.t, fmt.Sprintf("%s sees all nodes with a vote after %s", n.Name(), after), func() bool {
+	for _, n := range fx.nodes {
+		var status wire.Cluster
+		harness.Until(fx.t, fmt.Sprintf("%s sees all nodes with a vote after %s", n.Name(), after), func() bool {
 			var err error
-			seen, err = n.Cluster()
-			if err != nil || len(seen.Members) != len(w.nodes) {
+			status, err = n.Cluster()
+			if err != nil || len(status.Members) != len(fx.nodes) {
 				return false
 			}
-			for _, m := range seen.Members {
+			for _, m := range status.Members {
 				if !m.Reachable || m.Role != wire.RoleLeader && m.Role != wire.RoleVoter {
 					return false
 				}

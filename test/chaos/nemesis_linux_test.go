@@ -23,126 +23,128 @@ type fault struct {
 	from, to time.Time
 }
 
-// evil is a kind of fault: begin brings it on, end takes it away. Nodes that are
+// faultType is a kind of fault: begin brings it on, end takes it away. Nodes that are
 // down after it are started by whoever waits for them.
-type evil struct {
-	kind    string
-	least   int           // nodes that it needs
-	longest time.Duration // that it lasts
-	begin   func(w *town, v *node, r *rand.Rand)
-	end     func(w *town, v *node)
-	leads   bool // it befalls the node that leads
+type faultType struct {
+	kind          string
+	minNodes      int           // nodes that it needs
+	maxDuration   time.Duration // that it lasts
+	inject        func(fx *fixture, target *node, r *rand.Rand)
+	heal          func(fx *fixture, target *node)
+	targetsLeader bool // it befalls the node that leads
 }
 
-// most is how many nodes may be away at a time: a minority, or the only one.
-func (w *town) most() int { return max(1, (len(w.nodes)-1)/2) }
+// maxFaultyNodes is how many nodes may be away at a time: a minority, or the only one.
+func (fx *fixture) maxFaultyNodes() int { return max(1, (len(fx.nodes)-1)/2) }
 
-// others are all numbers but the node's; 0 is the world.
-func (w *town) others(v *node) (out []int) {
-	for n := range len(w.nodes) + 1 {
-		if n != v.n {
+// peersOf are all numbers but the node's; 0 is the world.
+func (fx *fixture) peersOf(target *node) (out []int) {
+	for n := range len(fx.nodes) + 1 {
+		if n != target.id {
 			out = append(out, n)
 		}
 	}
 	return out
 }
 
-// towards sets what becomes of packets to v, from, and in the other direction, to.
-func (w *town) towards(v *node, peers []int, in, out netns.Line) {
+// setLinks sets what becomes of packets to v, from, and in the other direction, to.
+func (fx *fixture) setLinks(target *node, peers []int, in, out netns.Line) {
 	for _, p := range peers {
-		w.net.Set(p, v.n, in)
-		w.net.Set(v.n, p, out)
+		fx.net.Set(p, target.id, in)
+		fx.net.Set(target.id, p, out)
 	}
 }
 
-var cut = netns.Line{Cut: true}
+var cutLink = netns.Line{Cut: true}
 
-const ballast = "ballast"
+const ballastFile = "ballast"
 
-// evils is what the nemesis knows.
-func evils() []evil {
-	none := func(*town, *node) {}
-	heal := func(w *town, v *node) { w.towards(v, w.others(v), netns.Line{}, netns.Line{}) }
-	wake := func(_ *town, v *node) { v.Process().Signal(syscall.SIGCONT) }
-	line := func(in, out netns.Line) func(*town, *node, *rand.Rand) {
-		return func(w *town, v *node, _ *rand.Rand) { w.towards(v, w.others(v), in, out) }
+// faultTypes is what the nemesis knows.
+func faultTypes() []faultType {
+	noop := func(*fixture, *node) {}
+	heal := func(fx *fixture, target *node) { fx.setLinks(target, fx.peersOf(target), netns.Line{}, netns.Line{}) }
+	resume := func(_ *fixture, target *node) { target.Process().Signal(syscall.SIGCONT) }
+	setLink := func(in, out netns.Line) func(*fixture, *node, *rand.Rand) {
+		return func(fx *fixture, target *node, _ *rand.Rand) { fx.setLinks(target, fx.peersOf(target), in, out) }
 	}
-	all := []evil{
-		{"kill", 1, 4 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.Kill() }, none, false},
-		{"kill at start", 1, time.Second, func(_ *town, v *node, r *rand.Rand) {
-			v.Kill()
-			v.Launch()
+	all := []faultType{
+		{"kill", 1, 4 * time.Second, func(_ *fixture, target *node, _ *rand.Rand) { target.Kill() }, noop, false},
+		{"kill at start", 1, time.Second, func(_ *fixture, target *node, r *rand.Rand) {
+			target.Kill()
+			target.Launch()
 			time.Sleep(time.Duration(r.IntN(400)) * time.Millisecond)
-			v.Kill()
-		}, none, false},
-		{"stop", 1, 2 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.stop() }, none, false},
-		{"pause", 1, 12 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.Process().Signal(syscall.SIGSTOP) }, wake, false},
-		{"cut off", 1, 12 * time.Second, line(cut, cut), heal, false},
-		{"deaf", 1, 10 * time.Second, line(cut, netns.Line{}), heal, false},
-		{"mute", 1, 10 * time.Second, line(netns.Line{}, cut), heal, false},
-		{"without the world", 1, 10 * time.Second, func(w *town, v *node, _ *rand.Rand) { w.towards(v, []int{0}, cut, cut) }, heal, false},
-		{"without the others", 3, 12 * time.Second, func(w *town, v *node, _ *rand.Rand) { w.towards(v, w.others(v)[1:], cut, cut) }, heal, false},
-		{"without one other", 3, 12 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			peers := w.others(v)[1:]
-			w.towards(v, []int{peers[r.IntN(len(peers))]}, cut, cut)
+			target.Kill()
+		}, noop, false},
+		{"stop", 1, 2 * time.Second, func(_ *fixture, target *node, _ *rand.Rand) { target.stop() }, noop, false},
+		{"pause", 1, 12 * time.Second, func(_ *fixture, target *node, _ *rand.Rand) { target.Process().Signal(syscall.SIGSTOP) }, resume, false},
+		{"cut off", 1, 12 * time.Second, setLink(cutLink, cutLink), heal, false},
+		{"deaf", 1, 10 * time.Second, setLink(cutLink, netns.Line{}), heal, false},
+		{"mute", 1, 10 * time.Second, setLink(netns.Line{}, cutLink), heal, false},
+		{"without the world", 1, 10 * time.Second, func(fx *fixture, target *node, _ *rand.Rand) { fx.setLinks(target, []int{0}, cutLink, cutLink) }, heal, false},
+		{"without the others", 3, 12 * time.Second, func(fx *fixture, target *node, _ *rand.Rand) {
+			fx.setLinks(target, fx.peersOf(target)[1:], cutLink, cutLink)
 		}, heal, false},
-		{"slow", 1, 8 * time.Second, func(w *town, v *node, r *rand.Rand) {
+		{"without one other", 3, 12 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
+			peers := fx.peersOf(target)[1:]
+			fx.setLinks(target, []int{peers[r.IntN(len(peers))]}, cutLink, cutLink)
+		}, heal, false},
+		{"slow", 1, 8 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
 			l := netns.Line{Delay: time.Duration(5+r.IntN(150)) * time.Millisecond}
-			w.towards(v, w.others(v), l, l)
+			fx.setLinks(target, fx.peersOf(target), l, l)
 		}, heal, false},
-		{"lossy", 1, 8 * time.Second, func(w *town, v *node, r *rand.Rand) {
+		{"lossy", 1, 8 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
 			l := netns.Line{Loss: 0.02 + r.Float64()/4}
-			w.towards(v, w.others(v), l, l)
+			fx.setLinks(target, fx.peersOf(target), l, l)
 		}, heal, false},
-		{"full disk", 1, 6 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			if err := netns.Fill(v.disk, ballast, int64(r.IntN(2<<20))); err != nil {
-				w.t.Error(err)
+		{"full disk", 1, 6 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
+			if err := netns.Fill(target.disk, ballastFile, int64(r.IntN(2<<20))); err != nil {
+				fx.t.Error(err)
 			}
-		}, func(_ *town, v *node) { os.Remove(filepath.Join(v.disk, ballast)) }, false},
-		{"killed on a full disk", 1, 3 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			if err := netns.Fill(v.disk, ballast, int64(r.IntN(8<<20))); err != nil {
-				w.t.Error(err)
+		}, func(_ *fixture, target *node) { os.Remove(filepath.Join(target.disk, ballastFile)) }, false},
+		{"killed on a full disk", 1, 3 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
+			if err := netns.Fill(target.disk, ballastFile, int64(r.IntN(8<<20))); err != nil {
+				fx.t.Error(err)
 			}
 			time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
-			v.Kill()
-			v.Launch()
-		}, func(_ *town, v *node) { os.Remove(filepath.Join(v.disk, ballast)) }, false},
-		{"replaced", 3, time.Second, func(w *town, v *node, _ *rand.Rand) { w.replace(v) }, none, false},
-		{"transfer", 3, time.Second, func(_ *town, v *node, _ *rand.Rand) {
-			v.ask(func(ctx context.Context) error { // no node may be there to lead
-				_, err := v.API.Transfer(ctx, "")
+			target.Kill()
+			target.Launch()
+		}, func(_ *fixture, target *node) { os.Remove(filepath.Join(target.disk, ballastFile)) }, false},
+		{"replaced", 3, time.Second, func(fx *fixture, target *node, _ *rand.Rand) { fx.replaceNode(target) }, noop, false},
+		{"transfer", 3, time.Second, func(_ *fixture, target *node, _ *rand.Rand) {
+			target.withTimeout(func(ctx context.Context) error { // no node may be there to lead
+				_, err := target.API.Transfer(ctx, "")
 				return err
 			})
-		}, none, false},
+		}, noop, false},
 	}
 	all = append(all,
-		evil{"all killed", 3, time.Second, func(w *town, _ *node, _ *rand.Rand) { w.together((*node).Kill) }, none, false},
-		evil{"all stopped", 3, time.Second, func(w *town, _ *node, _ *rand.Rand) { w.together((*node).stop) }, none, false},
+		faultType{"all killed", 3, time.Second, func(fx *fixture, _ *node, _ *rand.Rand) { fx.forAllNodes((*node).Kill) }, noop, false},
+		faultType{"all stopped", 3, time.Second, func(fx *fixture, _ *node, _ *rand.Rand) { fx.forAllNodes((*node).stop) }, noop, false},
 	)
 	// What befalls the leader is the worst: each kind is there for it again.
-	for _, e := range slices.Clone(all) {
-		if strings.HasPrefix(e.kind, "all ") {
+	for _, ft := range slices.Clone(all) {
+		if strings.HasPrefix(ft.kind, "all ") {
 			continue
 		}
-		e.kind, e.least, e.leads = e.kind+" of the leader", max(3, e.least), true
-		all = append(all, e)
+		ft.kind, ft.minNodes, ft.targetsLeader = ft.kind+" of the leader", max(3, ft.minNodes), true
+		all = append(all, ft)
 	}
 	return all
 }
 
-// choice is the kinds that may be chosen with so many nodes.
-func choice(nodes int) []evil {
-	words := strings.Split(*only, ",")
-	return slices.DeleteFunc(evils(), func(e evil) bool {
-		return e.least > nodes || *only != "" && !slices.Contains(words, e.kind)
+// enabledFaultTypes is the kinds that may be chosen with so many nodes.
+func enabledFaultTypes(nodes int) []faultType {
+	names := strings.Split(*onlyFaults, ",")
+	return slices.DeleteFunc(faultTypes(), func(ft faultType) bool {
+		return ft.minNodes > nodes || *onlyFaults != "" && !slices.Contains(names, ft.kind)
 	})
 }
 
-// together does the same to all nodes at once, as a power failure does.
-func (w *town) together(do func(*node)) {
+// forAllNodes does the same to all nodes at once, as a power failure does.
+func (fx *fixture) forAllNodes(fn func(*node)) {
 	var wg sync.WaitGroup
-	for _, n := range w.nodes {
-		wg.Go(func() { do(n) })
+	for _, n := range fx.nodes {
+		wg.Go(func() { fn(n) })
 	}
 	wg.Wait()
 }
@@ -150,86 +152,86 @@ func (w *town) together(do func(*node)) {
 // fixedFaults are the faults of the short run. They do not depend on the seed or on the machine's speed.
 var fixedFaults = []string{"kill of the leader", "cut off of the leader", "full disk", "replaced", "all killed"}
 
-// plague injects random faults for the given time or, if it is 0, each of fixedFaults once. Every node must
+// injectFaults injects random faults for the given time or, if it is 0, each of fixedFaults once. Every node must
 // recover between faults.
-func (w *town) plague(longest time.Duration) {
-	w.t.Helper()
-	r, all, deadline := harness.Rand(1), choice(len(w.nodes)), time.Now().Add(longest)
-	fixed := slices.DeleteFunc(slices.Clone(all), func(e evil) bool { return !slices.Contains(fixedFaults, e.kind) })
-	for round := 0; !w.t.Failed(); round++ {
+func (fx *fixture) injectFaults(duration time.Duration) {
+	fx.t.Helper()
+	r, all, deadline := harness.Rand(1), enabledFaultTypes(len(fx.nodes)), time.Now().Add(duration)
+	fixed := slices.DeleteFunc(slices.Clone(all), func(ft faultType) bool { return !slices.Contains(fixedFaults, ft.kind) })
+	for round := 0; !fx.t.Failed(); round++ {
 		kinds := all
-		if longest == 0 && round < len(fixed) {
+		if duration == 0 && round < len(fixed) {
 			kinds = fixed[round : round+1]
 		} else if !time.Now().Before(deadline) {
 			break
 		}
-		var under []func()
-		var now []fault
+		var healFuncs []func()
+		var active []fault
 		var names []string
-		w.hit = nil
-		var lasting time.Duration
-		for _, i := range r.Perm(len(w.nodes))[:1+r.IntN(w.most())] {
-			e, v := kinds[r.IntN(len(kinds))], w.nodes[i]
-			if l := w.leader(); e.leads && l != nil && len(under) == 0 {
-				v = l
+		fx.faulty = nil
+		var maxDuration time.Duration
+		for _, i := range r.Perm(len(fx.nodes))[:1+r.IntN(fx.maxFaultyNodes())] {
+			ft, target := kinds[r.IntN(len(kinds))], fx.nodes[i]
+			if l := fx.leader(); ft.targetsLeader && l != nil && len(healFuncs) == 0 {
+				target = l
 			}
-			if slices.Contains(w.hit, v) {
+			if slices.Contains(fx.faulty, target) {
 				continue
 			}
-			w.hit = append(w.hit, v)
-			now = append(now, fault{kind: e.kind, node: v.Name(), from: time.Now()})
-			e.begin(w, v, r)
-			lasting = max(lasting, e.longest)
-			names = append(names, v.Name()+" "+e.kind)
-			under = append(under, func() {
-				e.end(w, v)
-				w.surprised(v, e.kind)
-				v.Launch()
+			fx.faulty = append(fx.faulty, target)
+			active = append(active, fault{kind: ft.kind, node: target.Name(), from: time.Now()})
+			ft.inject(fx, target, r)
+			maxDuration = max(maxDuration, ft.maxDuration)
+			names = append(names, target.Name()+" "+ft.kind)
+			healFuncs = append(healFuncs, func() {
+				ft.heal(fx, target)
+				fx.checkUnexpectedExit(target, ft.kind)
+				target.Launch()
 			})
-			r.Shuffle(len(under), func(i, j int) { under[i], under[j] = under[j], under[i] })
+			r.Shuffle(len(healFuncs), func(i, j int) { healFuncs[i], healFuncs[j] = healFuncs[j], healFuncs[i] })
 		}
-		lasts := 300*time.Millisecond + time.Duration(r.Int64N(int64(lasting)))
-		w.say("%s for %s", strings.Join(names, ", "), lasts.Round(100*time.Millisecond))
-		time.Sleep(lasts)
-		for _, end := range under {
-			end()
+		faultDuration := 300*time.Millisecond + time.Duration(r.Int64N(int64(maxDuration)))
+		fx.logf("%s for %s", strings.Join(names, ", "), faultDuration.Round(100*time.Millisecond))
+		time.Sleep(faultDuration)
+		for _, heal := range healFuncs {
+			heal()
 		}
-		w.settled(strings.Join(names, ", "))
-		w.over(now)
+		fx.waitHealthy(strings.Join(names, ", "))
+		fx.recordFaults(active)
 		time.Sleep(time.Duration(500+r.IntN(2500)) * time.Millisecond)
 	}
 }
 
-// over enters faults that end now: until all nodes work again each may explain a copy too many.
-func (w *town) over(now []fault) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, f := range now {
+// recordFaults enters faults that end now: until all nodes work again each may explain a copy too many.
+func (fx *fixture) recordFaults(active []fault) {
+	fx.mu.Lock()
+	defer fx.mu.Unlock()
+	for _, f := range active {
 		f.to = time.Now()
-		w.faults = append(w.faults, f)
+		fx.faults = append(fx.faults, f)
 	}
 }
 
-// surprised looks at a node that has ended by itself: on a full disk it may.
-func (w *town) surprised(v *node, kind string) {
-	if err := v.Process().Unexpected(); err != nil && !strings.Contains(kind, "full disk") {
-		w.t.Errorf("%s ended by itself (%v) with the fault %q; its log ends with\n%s", v.Name(), err, kind, v.Log().Tail(30))
+// checkUnexpectedExit looks at a node that has ended by itself: on a full disk it may.
+func (fx *fixture) checkUnexpectedExit(target *node, kind string) {
+	if err := target.Process().UnexpectedExit(); err != nil && !strings.Contains(kind, "full disk") {
+		fx.t.Errorf("%s ended by itself (%v) with the fault %q; its log ends with\n%s", target.Name(), err, kind, target.Log().Tail(30))
 	}
 }
 
-// why explains a copy too many: a fault of any node, for each may have been the one
+// explainDuplicate explains a copy too many: a fault of any node, for each may have been the one
 // that led, between the copy's arrival and the time when its result is recorded.
-func (w *town) why(c, next harness.Copy) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	from, to := c.At.Add(-time.Second), c.Recorded
+func (fx *fixture) explainDuplicate(c, next harness.Delivery) string {
+	fx.mu.Lock()
+	defer fx.mu.Unlock()
+	from, to := c.At.Add(-time.Second), c.RecordedAt
 	if next.At.Before(c.At) { // it was sent first and read last: nobody knows when it came
-		from = c.Visit.Began
+		from = c.Conn.OpenedAt
 	}
 	if next.At.Before(to) {
 		to = next.At
 	}
-	for _, f := range w.faults {
+	for _, f := range fx.faults {
 		if f.from.Before(to) && f.to.After(from) {
 			return f.kind
 		}

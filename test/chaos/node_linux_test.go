@@ -18,15 +18,15 @@ const diskSize = 640 << 20
 // node is a harness.Server with its own network namespace and disk.
 type node struct {
 	*harness.Server
-	n    int // 1 and on
-	room *netns.Room
+	id   int // 1 and on
+	ns   *netns.Room
 	disk string // where its file system is mounted
 }
 
-func newNode(t testing.TB, n int, room *netns.Room, more harness.Settings) *node {
+func newNode(t testing.TB, n int, ns *netns.Room, extra harness.Settings) *node {
 	t.Helper()
 	name := fmt.Sprintf("n%d", n)
-	s := &node{n: n, room: room, disk: filepath.Join(harness.Scratch(), name)}
+	s := &node{id: n, ns: ns, disk: filepath.Join(harness.Scratch(), name)}
 	if err := netns.Disk(s.disk, diskSize); err != nil {
 		t.Fatal(err)
 	}
@@ -34,16 +34,16 @@ func newNode(t testing.TB, n int, room *netns.Room, more harness.Settings) *node
 		"node.name": name, "node.data_dir": filepath.Join(s.disk, "data"), "node.hostname": name + ".provider.example", "node.log.level": "info",
 		"node.low_space.check_every": "200ms", "node.raft.snapshot_bytes": "16MiB", "node.raft.apply_timeout": nil, "node.store.memtable_size": "4MiB",
 		"smtpd.listen": []string{s.addr(2525)}, "smtpd.max_per_address": 1000, "api.address": s.addr(8025), "api.token_file": filepath.Join(harness.Scratch(), "tokens"),
-		"login.radius.listen": s.addr(18130), "login.radius.clients": []map[string]string{{"network": "10.77.0.0/16", "secret": secret}},
+		"login.radius.listen": s.addr(18130), "login.radius.clients": []map[string]string{{"network": "10.77.0.0/16", "secret": radiusSecret}},
 		"delivery.connect_timeout": "2s", "delivery.command_timeout": "20s", "delivery.stop_timeout": "10s",
 		"spool.retry": "2s", "spool.login_window": "0s", "quota.default": "1TiB",
-	}).With(more))
-	s.Spawn, s.ExpectFaults = room.Start, true
+	}).With(extra))
+	s.Spawn, s.ExpectFaults = ns.Start, true
 	return s
 }
 
 // addr is host:port of the node.
-func (s *node) addr(port int) string { return fmt.Sprintf("%s:%d", s.room.Addr, port) }
+func (s *node) addr(port int) string { return fmt.Sprintf("%s:%d", s.ns.Addr, port) }
 
 // stop is Stop for any goroutine: it does not end the test if the exit is not clean.
 func (s *node) stop() {
@@ -52,15 +52,15 @@ func (s *node) stop() {
 	}
 }
 
-// greets reports whether the node takes mail from the world.
-func (s *node) greets() bool {
-	c, _ := harness.Enter(s.addr(2525), 2*time.Second)
+// acceptsMail reports whether the node takes mail from the world.
+func (s *node) acceptsMail() bool {
+	c, _ := harness.DialSMTP(s.addr(2525), 2*time.Second)
 	if c == nil {
 		return false
 	}
 	defer c.Close()
-	c.Say("MAIL FROM:<>\r\n")
-	return strings.HasPrefix(c.Reply(), "250")
+	c.Send("MAIL FROM:<>\r\n")
+	return strings.HasPrefix(c.ReadReply(), "250")
 }
 
 // verify looks at every byte of the stopped node's directory and gives what it

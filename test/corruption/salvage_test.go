@@ -14,17 +14,17 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// unreadable flips a bit in a table, so that the middle one of the records with a prefix cannot be read.
-func unreadable(prefix string) func(testing.TB, *filled, string) {
-	return func(t testing.TB, _ *filled, dir string) {
+// corruptBlock flips a bit in a table, so that the middle one of the records with a prefix cannot be read.
+func corruptBlock(prefix string) func(testing.TB, *fixture, string) {
+	return func(t testing.TB, _ *fixture, dir string) {
 		t.Helper()
-		read := func(do func(db *kv.Store) error) error {
+		read := func(fn func(db *kv.Store) error) error {
 			db, err := kv.Open(filepath.Join(dir, "state"), kv.Options{FS: vfs.Default, ReadOnly: true, Logger: datadir.DiscardLogger{}, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer db.Close()
-			return do(db)
+			return fn(db)
 		}
 		var keys [][]byte
 		read(func(db *kv.Store) error {
@@ -33,12 +33,12 @@ func unreadable(prefix string) func(testing.TB, *filled, string) {
 		names, _ := filepath.Glob(filepath.Join(dir, "state", "*.sst"))
 		for _, name := range names {
 			info, _ := os.Stat(name)
-			for at := int64(20); len(keys) > 0 && at < info.Size()-500; at += 500 {
-				edit(t, name, flip(at))
+			for offset := int64(20); len(keys) > 0 && offset < info.Size()-500; offset += 500 {
+				editFile(t, name, flipBit(offset))
 				if kv.IsDamage(read(func(db *kv.Store) error { _, err := db.Get(keys[len(keys)/2]); return err })) {
 					return
 				}
-				edit(t, name, flip(at))
+				editFile(t, name, flipBit(offset))
 			}
 		}
 		t.Fatalf("none of the %d records below %q could be damaged", len(keys), prefix)
@@ -46,7 +46,7 @@ func unreadable(prefix string) func(testing.TB, *filled, string) {
 }
 
 // damagedCopy returns a damaged copy of the filled directory.
-func damagedCopy(t *testing.T, f *filled, damage func(testing.TB, *filled, string)) string {
+func damagedCopy(t *testing.T, f *fixture, damage func(testing.TB, *fixture, string)) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.CopyFS(dir, os.DirFS(f.dir)); err != nil {
@@ -59,18 +59,18 @@ func damagedCopy(t *testing.T, f *filled, damage func(testing.TB, *filled, strin
 
 func TestDamagedHistoryCostsNoMailAndNoBackup(t *testing.T) {
 	tier.Integration(t)
-	f := fill(t)
-	s := newServer(t, damagedCopy(t, f, unreadable("Hi/")))
-	if said := s.verify(); !strings.Contains(said.String(), "safe to start: mail does not depend") {
-		t.Errorf("verify: %s", said)
+	f := loadFixture(t)
+	s := newServer(t, damagedCopy(t, f, corruptBlock("Hi/")))
+	if verified := s.verify(); !strings.Contains(verified.String(), "safe to start: mail does not depend") {
+		t.Errorf("verify: %s", verified)
 	}
 	s.Start()
 	s.CLI("cluster", "backup", filepath.Join(t.TempDir(), "backup"))
-	s.send(letter{logins[0], 1000, 300})
-	if missing, changed := s.lacks(f.letters); len(missing)+len(changed) > 0 {
+	s.send(message{logins[0], 1000, 300})
+	if missing, changed := s.checkMessages(f.messages); len(missing)+len(changed) > 0 {
 		t.Errorf("missing: %q, changed: %q", missing, changed)
 	}
-	if warnings := strings.Join(s.warns(), "\n"); !strings.Contains(warnings, "dropped on this node (history)") {
+	if warnings := strings.Join(s.warnings(), "\n"); !strings.Contains(warnings, "dropped on this node (history)") {
 		t.Errorf("the status warns of %q", warnings)
 	}
 	if metrics := s.Metrics(); !strings.Contains(metrics, "bsmtpd_state_dropped_ranges_total 1") {
@@ -81,17 +81,17 @@ func TestDamagedHistoryCostsNoMailAndNoBackup(t *testing.T) {
 // The integration tier salvages two of the cases, and the long tier all.
 func TestSalvageKeepsEveryMessageOrReportsALoss(t *testing.T) {
 	tier.Integration(t)
-	f := fill(t)
-	for _, c := range cases() {
+	f := loadFixture(t)
+	for _, c := range damageCases() {
 		t.Run(c.name, func(t *testing.T) {
 			if c.name != "a flipped byte in the block with the machine's row" && c.name != "a flipped byte in a part of the log that is not" {
 				tier.Long(t)
 			}
 			t.Parallel()
 			dir := damagedCopy(t, f, c.damage)
-			before, salvaged := content(t, dir), filepath.Join(t.TempDir(), "salvaged")
+			before, salvaged := snapshotDir(t, dir), filepath.Join(t.TempDir(), "salvaged")
 			out := newServer(t, dir).Try("spool", "salvage", salvaged, "-o", "json", "--set", "node.name=node1")
-			if changed := before.differs(content(t, dir)); changed != "" {
+			if changed := before.changedFile(snapshotDir(t, dir)); changed != "" {
 				t.Errorf("the salvage has changed %s", changed)
 			}
 			var result datadir.SalvageResult
@@ -102,15 +102,15 @@ func TestSalvageKeepsEveryMessageOrReportsALoss(t *testing.T) {
 				return
 			}
 			s := newServer(t, salvaged)
-			if said := s.verify(); said.code != 0 {
-				t.Errorf("verify: %s", said)
+			if verified := s.verify(); verified.code != 0 {
+				t.Errorf("verify: %s", verified)
 			}
 			s.Start()
-			missing, changed := s.lacks(f.letters)
+			missing, changed := s.checkMessages(f.messages)
 			if len(changed) > 0 || len(missing) > 0 && len(result.Findings) == 0 || (result.Lost > 0) != (out.Code == 1) {
 				t.Errorf("exit code %d, %d missing, changed: %q; %s", out.Code, len(missing), changed, out.Stdout)
 			}
-			t.Logf("%d of %d missing; %d findings, %d of them losses", len(missing), len(f.letters), len(result.Findings), result.Lost)
+			t.Logf("%d of %d missing; %d findings, %d of them losses", len(missing), len(f.messages), len(result.Findings), result.Lost)
 		})
 	}
 }

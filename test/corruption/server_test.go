@@ -25,12 +25,12 @@ func newServer(t testing.TB, data string) server {
 	return server{s}
 }
 
-// online is a customer's server that takes all mail.
-func online(t testing.TB) (addr string, stop func()) {
+// startCustomer is a customer's server that takes all mail.
+func startCustomer(t testing.TB) (addr string, stop func()) {
 	t.Helper()
 	addr = harness.FreeAddr(t, "127.0.0.1")
 	c := harness.NewCustomer(harness.NewLedger(), 0, addr)
-	if err := c.On(); err != nil {
+	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
 	return addr, c.Close
@@ -38,7 +38,7 @@ func online(t testing.TB) (addr string, stop func()) {
 
 // send hands over messages on one connection, and returns when the last is
 // acknowledged.
-func (s server) send(letters ...letter) {
+func (s server) send(messages ...message) {
 	s.T.Helper()
 	c, err := textproto.Dial("tcp", s.SMTP())
 	if err != nil {
@@ -51,7 +51,7 @@ func (s server) send(letters ...letter) {
 			s.T.Fatalf("%v\n%s", err, s.Log())
 		}
 	}
-	say := func(code int, format string, args ...any) {
+	command := func(code int, format string, args ...any) {
 		s.T.Helper()
 		if err := c.PrintfLine(format, args...); err != nil {
 			s.T.Fatal(err)
@@ -59,13 +59,13 @@ func (s server) send(letters ...letter) {
 		reply(code)
 	}
 	reply(220)
-	say(250, "EHLO sender.example")
-	for _, l := range letters {
-		say(250, "MAIL FROM:<anna@pietersen.example>")
-		say(250, "RCPT TO:<info@%s.example>", l.to)
-		say(354, "DATA")
+	command(250, "EHLO sender.example")
+	for _, m := range messages {
+		command(250, "MAIL FROM:<anna@pietersen.example>")
+		command(250, "RCPT TO:<info@%s.example>", m.to)
+		command(354, "DATA")
 		w := c.DotWriter()
-		fmt.Fprint(w, l.text())
+		fmt.Fprint(w, m.data())
 		if err := w.Close(); err != nil {
 			s.T.Fatal(err)
 		}
@@ -73,29 +73,29 @@ func (s server) send(letters ...letter) {
 	}
 }
 
-// letter is a message that can be told from all others.
-type letter struct {
+// message is a message that can be told from all others.
+type message struct {
 	to   string
 	n    int
 	size int
 }
 
-func (l letter) subject() string { return fmt.Sprintf("letter %d to %s", l.n, l.to) }
+func (m message) subject() string { return fmt.Sprintf("letter %d to %s", m.n, m.to) }
 
-func (l letter) text() string {
+func (m message) data() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Subject: %s\r\n\r\n", l.subject())
-	for i := 0; b.Len() < l.size; i++ {
-		fmt.Fprintf(&b, "line %d of %s, and nothing else in it\r\n", i, l.subject())
+	fmt.Fprintf(&b, "Subject: %s\r\n\r\n", m.subject())
+	for i := 0; b.Len() < m.size; i++ {
+		fmt.Fprintf(&b, "line %d of %s, and nothing else in it\r\n", i, m.subject())
 	}
 	return b.String()
 }
 
-// lacks gives the letters that the server does not have, and those whose text is
+// checkMessages gives the letters that the server does not have, and those whose text is
 // not what was sent. A row that cannot be read at all counts as lacking.
-func (s server) lacks(letters []letter) (missing, changed []string) {
+func (s server) checkMessages(messages []message) (missing, changed []string) {
 	s.T.Helper()
-	have := map[string]string{}
+	stored := map[string]string{}
 	for _, login := range logins {
 		for r, err := range s.API.Messages(s.T.Context(), wire.Filter{Queue: "account/" + login}, client.Page{}) {
 			if err != nil {
@@ -105,23 +105,23 @@ func (s server) lacks(letters []letter) (missing, changed []string) {
 			if err := s.API.Body(s.T.Context(), &b, r.QueueID, false); err == nil {
 				_, rest, _ := strings.Cut(b.String(), "Subject: ")
 				subject, _, _ := strings.Cut(rest, "\r\n")
-				have[subject] = "Subject: " + rest
+				stored[subject] = "Subject: " + rest
 			}
 		}
 	}
-	for _, l := range letters {
-		switch text, ok := have[l.subject()]; {
+	for _, m := range messages {
+		switch data, ok := stored[m.subject()]; {
 		case !ok:
-			missing = append(missing, l.subject())
-		case text != l.text():
-			changed = append(changed, l.subject())
+			missing = append(missing, m.subject())
+		case data != m.data():
+			changed = append(changed, m.subject())
 		}
 	}
 	return missing, changed
 }
 
-// warns is what the server's status warns of.
-func (s server) warns() []string {
+// warnings is what the server's status warns of.
+func (s server) warnings() []string {
 	s.T.Helper()
 	st, err := s.API.Status(s.T.Context())
 	if err != nil {
@@ -130,10 +130,10 @@ func (s server) warns() []string {
 	return st.Warnings
 }
 
-// report is what "spool verify" says.
-type report struct {
+// verifyResult is what "spool verify" says.
+type verifyResult struct {
 	code   int
-	text   string // on standard error
+	stderr string // on standard error
 	Checks []struct {
 		Check  string
 		Sound  bool
@@ -144,10 +144,10 @@ type report struct {
 }
 
 // verify runs "bsmtpd spool verify".
-func (s server) verify() report {
+func (s server) verify() verifyResult {
 	s.T.Helper()
 	out := s.Try("spool", "verify", "-o", "json")
-	r := report{code: out.Code, text: out.Stderr}
+	r := verifyResult{code: out.Code, stderr: out.Stderr}
 	if out.Stdout != "" {
 		if err := json.Unmarshal([]byte(out.Stdout), &r); err != nil {
 			s.T.Fatalf("%v: %s", err, out.Stdout)
@@ -156,9 +156,9 @@ func (s server) verify() report {
 	return r
 }
 
-func (r report) String() string {
+func (r verifyResult) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "exit code %d: %s", r.code, r.text)
+	fmt.Fprintf(&b, "exit code %d: %s", r.code, r.stderr)
 	for _, c := range r.Checks {
 		if !c.Sound {
 			fmt.Fprintf(&b, "%s: %s %q; do: %s\n", c.Check, c.Found, c.Faults, c.Do)

@@ -26,25 +26,25 @@ func TestQueuedMailIsDeliveredAfterARADIUSLogin(t *testing.T) {
 	s.CLI("account", "add", login, "--route", customer.Addr)
 	s.CLI("domain", "add", login+".example", "--account", login)
 	to := "info@" + login + ".example"
-	ledger.Answer(1, send(t, s.SMTP(), to, ledger.Compose(harness.Rand(1), 1, 20<<10, []string{to})))
+	ledger.RecordReply(1, send(t, s.SMTP(), to, ledger.Compose(harness.Rand(1), 1, 20<<10, []string{to})))
 	s.WaitDeferred(login, 1)
 
 	// The customer connects, and the access server reports the login.
-	if err := customer.On(); err != nil {
+	if err := customer.Start(); err != nil {
 		t.Fatal(err)
 	}
-	nas := harness.Access{NAS: "nas1", Secret: secret, Again: time.Second, Tries: int(harness.Timeout / time.Second)}
-	if err := nas.Radius(t.Context(), s.RADIUS(), "start", login, "session1"); err != nil {
+	nas := harness.AccessServer{NAS: "nas1", Secret: secret, RetryInterval: time.Second, MaxAttempts: int(harness.Timeout / time.Second)}
+	if err := nas.SendRADIUS(t.Context(), s.RADIUS(), "start", login, "session1"); err != nil {
 		t.Fatal(err)
 	}
 	s.WaitEmpty(login)
 	s.Stop()
 
 	// The ledger compares the recipients and the content with what was sent.
-	for _, fault := range ledger.Audit(func(_, _ harness.Copy) string { return "" }).Faults {
+	for _, fault := range ledger.Audit(func(_, _ harness.Delivery) string { return "" }).Violations {
 		t.Error(fault)
 	}
-	if acked, arrived := ledger.Acked(), ledger.Arrived(); acked != 1 || arrived != 1 {
+	if acked, arrived := ledger.Acked(), ledger.Delivered(); acked != 1 || arrived != 1 {
 		t.Errorf("%d messages were acknowledged and %d delivered, want 1 and 1", acked, arrived)
 	}
 }
@@ -52,17 +52,17 @@ func TestQueuedMailIsDeliveredAfterARADIUSLogin(t *testing.T) {
 // send sends a message by SMTP and returns the final reply.
 func send(t *testing.T, addr, to string, message []byte) string {
 	t.Helper()
-	c, reply := harness.Enter(addr, harness.Timeout)
+	c, reply := harness.DialSMTP(addr, harness.Timeout)
 	if c == nil {
 		t.Fatalf("no SMTP session: %q", reply)
 	}
 	defer c.Close()
 	for _, step := range []struct{ command, want string }{
 		{"MAIL FROM:<anna@sender.example>", "250"}, {"RCPT TO:<" + to + ">", "250"}, {"DATA", "354"},
-		{string(harness.Stuffed(message)) + ".", "250"},
+		{string(harness.DotStuff(message)) + ".", "250"},
 	} {
-		c.Say(step.command + "\r\n")
-		if reply = c.Reply(); !strings.HasPrefix(reply, step.want) {
+		c.Send(step.command + "\r\n")
+		if reply = c.ReadReply(); !strings.HasPrefix(reply, step.want) {
 			t.Fatalf("%.40q: got %q, want %s", step.command, reply, step.want)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// SelfSigned writes cert.pem and key.pem for hosts into a directory.
-func SelfSigned(dir string, hosts ...string) (cert, key string, err error) {
+// WriteSelfSignedCert writes cert.pem and key.pem for hosts into a directory.
+func WriteSelfSignedCert(dir string, hosts ...string) (cert, key string, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return "", "", err
@@ -27,12 +27,12 @@ func SelfSigned(dir string, hosts ...string) (cert, key string, err error) {
 	if err != nil {
 		return "", "", err
 	}
-	secret, err := x509.MarshalPKCS8PrivateKey(private)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
 	if err != nil {
 		return "", "", err
 	}
 	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	for name, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
+	for name, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: keyDER}} {
 		if err := os.WriteFile(name, pem.EncodeToMemory(block), 0o600); err != nil {
 			return "", "", err
 		}

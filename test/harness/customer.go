@@ -19,73 +19,73 @@ type Customer struct {
 	extensions []string
 	ledger     *Ledger
 
-	mu     sync.Mutex // guards all below
-	l      net.Listener
-	visits map[*Visit]bool
-	wg     sync.WaitGroup
-	polite atomic.Bool // says 421 at the next MAIL
+	mu       sync.Mutex // guards all below
+	listener net.Listener
+	conns    map[*CustomerConn]bool
+	wg       sync.WaitGroup
+	draining atomic.Bool // says 421 at the next MAIL
 }
 
-// Visit is one connection to a customer's server.
-type Visit struct {
+// CustomerConn is one connection to a customer's server.
+type CustomerConn struct {
 	net.Conn
-	Began time.Time
+	OpenedAt time.Time
 
-	mu  sync.Mutex // guards cut
-	cut time.Time  // when the customer hung up without a word
+	mu        sync.Mutex // guards cut
+	abortedAt time.Time  // when the customer hung up without a word
 }
 
-// Cut is when the customer hung up without a word; zero: he did not.
-func (v *Visit) Cut() time.Time {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.cut
+// AbortedAt is when the customer hung up without a word; zero: he did not.
+func (cc *CustomerConn) AbortedAt() time.Time {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	return cc.abortedAt
 }
 
 // NewCustomer makes number i, who is off: login c0 and on.
 func NewCustomer(l *Ledger, i int, addr string) *Customer {
-	return &Customer{Login: mail.Login(fmt.Sprintf("c%d", i)), Addr: addr, ledger: l, visits: map[*Visit]bool{},
+	return &Customer{Login: mail.Login(fmt.Sprintf("c%d", i)), Addr: addr, ledger: l, conns: map[*CustomerConn]bool{},
 		extensions: [][]string{{"PIPELINING", "CHUNKING"}, {"PIPELINING"}, {"8BITMIME"}}[i%3]}
 }
 
 // Close takes the server away and waits until nothing of it runs.
-func (c *Customer) Close() { c.Off(true); c.wg.Wait() }
+func (c *Customer) Close() { c.Stop(true); c.wg.Wait() }
 
-// Visits counts the connections to the server.
-func (c *Customer) Visits() int {
+// ConnCount counts the connections to the server.
+func (c *Customer) ConnCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.visits)
+	return len(c.conns)
 }
 
-// On lets the server listen; nothing happens if it does.
-func (c *Customer) On() error {
+// Start lets the server listen; nothing happens if it does.
+func (c *Customer) Start() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.l != nil {
+	if c.listener != nil {
 		return nil
 	}
-	c.polite.Store(false)
-	l, err := listenAgain(c.Addr)
+	c.draining.Store(false)
+	l, err := listenWithRetry(c.Addr)
 	if err != nil {
 		return fmt.Errorf("the server of customer %s cannot start: %w", c.Login, err)
 	}
-	c.l = l
+	c.listener = l
 	c.wg.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			v := &Visit{Conn: conn, Began: time.Now()}
+			cc := &CustomerConn{Conn: conn, OpenedAt: time.Now()}
 			c.mu.Lock()
-			c.visits[v] = true
+			c.conns[cc] = true
 			c.mu.Unlock()
 			c.wg.Go(func() {
-				c.converse(v)
+				c.serve(cc)
 				conn.Close()
 				c.mu.Lock()
-				delete(c.visits, v)
+				delete(c.conns, cc)
 				c.mu.Unlock()
 			})
 		}
@@ -93,38 +93,38 @@ func (c *Customer) On() error {
 	return nil
 }
 
-// Off takes the server away; abruptly: in the middle of what it does.
-func (c *Customer) Off(abruptly bool) {
+// Stop takes the server away; abruptly: in the middle of what it does.
+func (c *Customer) Stop(abort bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.l != nil {
-		c.l.Close()
-		c.l = nil
+	if c.listener != nil {
+		c.listener.Close()
+		c.listener = nil
 	}
-	if !abruptly {
-		c.polite.Store(true)
+	if !abort {
+		c.draining.Store(true)
 		return
 	}
-	for v := range c.visits {
-		v.mu.Lock()
-		if v.cut.IsZero() {
-			v.cut = time.Now()
+	for cc := range c.conns {
+		cc.mu.Lock()
+		if cc.abortedAt.IsZero() {
+			cc.abortedAt = time.Now()
 		}
-		v.mu.Unlock()
-		v.Close()
+		cc.mu.Unlock()
+		cc.Close()
 	}
 }
 
-// Live lets customers go on and off until stop is closed, or one cannot go on.
-func Live(customers []*Customer, r *rand.Rand, stop chan struct{}) error {
+// ToggleCustomers lets customers go on and off until stop is closed, or one cannot go on.
+func ToggleCustomers(customers []*Customer, r *rand.Rand, stop chan struct{}) error {
 	for {
 		c := customers[r.IntN(len(customers))]
 		if r.IntN(3) > 0 {
-			if err := c.On(); err != nil {
+			if err := c.Start(); err != nil {
 				return err
 			}
 		} else {
-			c.Off(r.IntN(2) == 0)
+			c.Stop(r.IntN(2) == 0)
 		}
 		select {
 		case <-stop:
@@ -134,15 +134,15 @@ func Live(customers []*Customer, r *rand.Rand, stop chan struct{}) error {
 	}
 }
 
-// converse enters in the ledger what comes.
-func (c *Customer) converse(v *Visit) {
-	d := Dialogue{Extensions: c.extensions, Leaves: c.polite.Load, Take: func(m Taken) {
+// serve enters in the ledger what comes.
+func (c *Customer) serve(cc *CustomerConn) {
+	sink := SMTPSink{Extensions: c.extensions, ShuttingDown: c.draining.Load, OnMessage: func(m ReceivedMessage) {
 		var to []string
 		for _, arg := range m.To {
 			a, _, _ := strings.Cut(strings.TrimPrefix(arg, "TO:<"), ">")
 			to = append(to, a)
 		}
-		c.ledger.Arrive(to, m.Body, v)
+		c.ledger.RecordDelivery(to, m.Body, cc)
 	}}
-	d.Hold(v)
+	sink.Serve(cc)
 }

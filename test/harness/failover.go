@@ -11,42 +11,42 @@ import (
 
 // Failover is what to measure: senders at every node, one of which is lost.
 type Failover struct {
-	Addrs   []string      // of the nodes' SMTP ports
-	Lost    string        // the one of them that kill takes away
-	Senders int           // at each
-	To      string        // recipient
-	Body    []byte        // ends with CRLF
-	Before  time.Duration // of load until the loss
-	After   time.Duration // of load when all the others take mail again
-	Longest time.Duration // until they must
+	Addrs      []string      // of the nodes' SMTP ports
+	KilledAddr string        // the one of them that kill takes away
+	Senders    int           // at each
+	To         string        // recipient
+	Body       []byte        // ends with CRLF
+	Before     time.Duration // of load until the loss
+	After      time.Duration // of load when all the others take mail again
+	Timeout    time.Duration // until they must
 }
 
-// Waits is how long senders waited for the 250 after the end of data.
-type Waits struct {
+// Latencies is how long senders waited for the 250 after the end of data.
+type Latencies struct {
 	Messages int           `json:"messages"`
 	P50      time.Duration `json:"p50_ns"`
 	P99      time.Duration `json:"p99_ns"`
-	Most     time.Duration `json:"most_ns"`
+	Max      time.Duration `json:"most_ns"`
 }
 
-// FailoverFigures is what was measured.
-type FailoverFigures struct {
-	Again    map[string]time.Duration `json:"again_ns"` // by address: from the loss to the first 250 for a message sent after it
-	Slowest  time.Duration            `json:"slowest_ns"`
-	Before   Waits                    `json:"before"`
-	During   Waits                    `json:"during"` // that waited at some time between the loss and Slowest
-	Later    Waits                    `json:"after"`
-	Accepted int                      `json:"accepted"` // messages with a 250
-	Unknown  int                      `json:"unknown"`  // without an answer, or with 451: they may be queued
-	Refused  map[string]int           `json:"refused,omitempty"`
+// FailoverResult is what was measured.
+type FailoverResult struct {
+	Recovery    map[string]time.Duration `json:"again_ns"` // by address: from the loss to the first 250 for a message sent after it
+	MaxRecovery time.Duration            `json:"slowest_ns"`
+	Before      Latencies                `json:"before"`
+	During      Latencies                `json:"during"` // that waited at some time between the loss and Slowest
+	After       Latencies                `json:"after"`
+	Accepted    int                      `json:"accepted"` // messages with a 250
+	Unknown     int                      `json:"unknown"`  // without an answer, or with 451: they may be queued
+	Rejected    map[string]int           `json:"refused,omitempty"`
 }
 
-func (f *FailoverFigures) String() string {
-	w := func(w Waits) string {
-		return fmt.Sprintf("%d messages, p50 %s, p99 %s, at most %s", w.Messages, w.P50.Round(10*time.Microsecond), w.P99.Round(10*time.Microsecond), w.Most.Round(time.Millisecond))
+func (f *FailoverResult) String() string {
+	w := func(w Latencies) string {
+		return fmt.Sprintf("%d messages, p50 %s, p99 %s, at most %s", w.Messages, w.P50.Round(10*time.Microsecond), w.P99.Round(10*time.Microsecond), w.Max.Round(time.Millisecond))
 	}
 	return fmt.Sprintf("all others take mail again after %s (%v)\n  before: %s\n  during: %s\n  after:  %s\n  %d accepted, %d unknown, refused %v",
-		f.Slowest.Round(time.Millisecond), f.Again, w(f.Before), w(f.During), w(f.Later), f.Accepted, f.Unknown, f.Refused)
+		f.MaxRecovery.Round(time.Millisecond), f.Recovery, w(f.Before), w(f.During), w(f.After), f.Accepted, f.Unknown, f.Rejected)
 }
 
 // sample is one message that was sent to its end.
@@ -55,60 +55,60 @@ type sample struct {
 	sent, done time.Time
 }
 
-// failing is the state of a measurement.
-type failing struct {
+// failoverRun is the state of a measurement.
+type failoverRun struct {
 	Failover
-	mu      sync.Mutex // guards all below
-	samples []sample
-	killed  time.Time
-	again   map[string]time.Duration
-	unknown int
-	refused map[string]int
+	mu       sync.Mutex // guards all below
+	samples  []sample
+	killedAt time.Time
+	recovery map[string]time.Duration
+	unknown  int
+	rejected map[string]int
 }
 
 // Measure lets senders work, has kill take the node away, and waits until all others
 // take mail again.
-func (o Failover) Measure(ctx context.Context, kill func() error) (*FailoverFigures, error) {
-	f := &failing{Failover: o, again: map[string]time.Duration{}, refused: map[string]int{}}
+func (o Failover) Measure(ctx context.Context, kill func() error) (*FailoverResult, error) {
+	f := &failoverRun{Failover: o, recovery: map[string]time.Duration{}, rejected: map[string]int{}}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for _, addr := range o.Addrs {
 		for range o.Senders {
-			wg.Go(func() { f.send(ctx, addr) })
+			wg.Go(func() { f.sendLoop(ctx, addr) })
 		}
 	}
-	err := f.story(ctx, kill)
+	err := f.killAndWait(ctx, kill)
 	cancel()
 	wg.Wait()
 	if err != nil {
 		return nil, err
 	}
-	return f.figures(), nil
+	return f.result(), nil
 }
 
-// story is what happens meanwhile.
-func (f *failing) story(ctx context.Context, kill func() error) error {
-	if err := pause(ctx, f.Before); err != nil {
+// killAndWait is what happens meanwhile.
+func (f *failoverRun) killAndWait(ctx context.Context, kill func() error) error {
+	if err := sleep(ctx, f.Before); err != nil {
 		return err
 	}
 	f.mu.Lock()
-	f.killed = time.Now()
+	f.killedAt = time.Now()
 	f.mu.Unlock()
 	if err := kill(); err != nil {
 		return err
 	}
-	for deadline := time.Now().Add(f.Longest); f.missing() > 0; {
+	for deadline := time.Now().Add(f.Timeout); f.unrecoveredNodes() > 0; {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%d nodes take no mail %s after the loss of %s", f.missing(), f.Longest, f.Lost)
+			return fmt.Errorf("%d nodes take no mail %s after the loss of %s", f.unrecoveredNodes(), f.Timeout, f.KilledAddr)
 		}
-		if err := pause(ctx, 10*time.Millisecond); err != nil {
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	return pause(ctx, f.After)
+	return sleep(ctx, f.After)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -117,99 +117,99 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func (f *failing) missing() (n int) {
+func (f *failoverRun) unrecoveredNodes() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, addr := range f.Addrs {
-		if _, ok := f.again[addr]; addr != f.Lost && !ok {
+		if _, ok := f.recovery[addr]; addr != f.KilledAddr && !ok {
 			n++
 		}
 	}
 	return n
 }
 
-// send sends one message after the other until ctx ends, over as many connections
+// sendLoop sends one message after the other until ctx ends, over as many connections
 // as it takes.
-func (f *failing) send(ctx context.Context, addr string) {
+func (f *failoverRun) sendLoop(ctx context.Context, addr string) {
 	envelope := "MAIL FROM:<anna@pietersen.example>\r\nRCPT TO:<" + f.To + ">\r\nDATA\r\n"
-	end := string(Stuffed(f.Body)) + ".\r\n"
+	data := string(DotStuff(f.Body)) + ".\r\n"
 	for ctx.Err() == nil {
-		if c, _ := Enter(addr, f.Longest); c != nil {
-			for ctx.Err() == nil && f.one(c, addr, envelope, end) {
+		if c, _ := DialSMTP(addr, f.Timeout); c != nil {
+			for ctx.Err() == nil && f.sendOne(c, addr, envelope, data) {
 			}
 			c.Close()
 		}
-		pause(ctx, 10*time.Millisecond)
+		sleep(ctx, 10*time.Millisecond)
 	}
 }
 
-// one sends a message and reports whether the connection is still good.
-func (f *failing) one(c *Talk, addr, envelope, end string) bool {
-	c.Say(envelope)
+// sendOne sends a message and reports whether the connection is still good.
+func (f *failoverRun) sendOne(c *SMTPClient, addr, envelope, data string) bool {
+	c.Send(envelope)
 	for _, want := range []string{"250", "250", "354"} {
-		if got := c.Reply(); !strings.HasPrefix(got, want) {
+		if got := c.ReadReply(); !strings.HasPrefix(got, want) {
 			f.mu.Lock()
-			f.refuse(got)
+			f.recordRejection(got)
 			f.mu.Unlock()
 			return false
 		}
 	}
 	s := sample{addr: addr, sent: time.Now()}
-	c.Say(end)
-	got := c.Reply()
+	c.Send(data)
+	got := c.ReadReply()
 	s.done = time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case strings.HasPrefix(got, "250"):
 		f.samples = append(f.samples, s)
-		if _, ok := f.again[addr]; !ok && !f.killed.IsZero() && s.sent.After(f.killed) {
-			f.again[addr] = s.done.Sub(f.killed)
+		if _, ok := f.recovery[addr]; !ok && !f.killedAt.IsZero() && s.sent.After(f.killedAt) {
+			f.recovery[addr] = s.done.Sub(f.killedAt)
 		}
 	case got == "", strings.HasPrefix(got, "451"): // 451: the change may be committed later
 		f.unknown++
 	default:
-		f.refuse(got)
+		f.recordRejection(got)
 	}
 	return strings.HasPrefix(got, "250")
 }
 
-func (f *failing) refuse(reply string) {
+func (f *failoverRun) recordRejection(reply string) {
 	if reply == "" {
 		return // nothing was asked for yet, so nothing is unknown
 	}
-	words := strings.SplitN(reply, " ", 3)
-	f.refused[strings.Join(words[:min(2, len(words))], " ")]++
+	fields := strings.SplitN(reply, " ", 3)
+	f.rejected[strings.Join(fields[:min(2, len(fields))], " ")]++
 }
 
-func (f *failing) figures() *FailoverFigures {
-	out := &FailoverFigures{Again: f.again, Accepted: len(f.samples), Unknown: f.unknown, Refused: f.refused}
-	for addr, d := range f.again {
-		if addr != f.Lost {
-			out.Slowest = max(out.Slowest, d)
+func (f *failoverRun) result() *FailoverResult {
+	out := &FailoverResult{Recovery: f.recovery, Accepted: len(f.samples), Unknown: f.unknown, Rejected: f.rejected}
+	for addr, d := range f.recovery {
+		if addr != f.KilledAddr {
+			out.MaxRecovery = max(out.MaxRecovery, d)
 		}
 	}
-	healed := f.killed.Add(out.Slowest)
+	recoveredAt := f.killedAt.Add(out.MaxRecovery)
 	var before, during, after []time.Duration
 	for _, s := range f.samples {
-		wait := s.done.Sub(s.sent)
+		latency := s.done.Sub(s.sent)
 		switch {
-		case s.done.Before(f.killed):
-			before = append(before, wait)
-		case s.sent.After(healed):
-			after = append(after, wait)
+		case s.done.Before(f.killedAt):
+			before = append(before, latency)
+		case s.sent.After(recoveredAt):
+			after = append(after, latency)
 		default:
-			during = append(during, wait)
+			during = append(during, latency)
 		}
 	}
-	out.Before, out.During, out.Later = waits(before), waits(during), waits(after)
+	out.Before, out.During, out.After = summarizeLatencies(before), summarizeLatencies(during), summarizeLatencies(after)
 	return out
 }
 
-func waits(all []time.Duration) Waits {
-	if len(all) == 0 {
-		return Waits{}
+func summarizeLatencies(samples []time.Duration) Latencies {
+	if len(samples) == 0 {
+		return Latencies{}
 	}
-	slices.Sort(all)
-	return Waits{len(all), all[len(all)/2], all[len(all)*99/100], all[len(all)-1]}
+	slices.Sort(samples)
+	return Latencies{len(samples), samples[len(samples)/2], samples[len(samples)*99/100], samples[len(samples)-1]}
 }

@@ -15,14 +15,14 @@ import (
 // FreeRADIUS is a configuration: Debian's own, with files of deploy/freeradius added in the
 // manner of its README.
 type FreeRADIUS struct {
-	Contrib string            // that folder
-	Files   []string          // of it
-	Edits   map[string]string // replacements in them
-	Policy  string            // the line for the accounting section
-	DialIn  string            // IP:PORT at which everybody may dial in, with the filter of bsmtpd_filter; empty: nobody does
-	Listen  string            // IP:PORT for the access servers
-	Clients string            // network whose access servers may talk to it, too; empty: this machine's alone
-	Secret  string            // of Clients
+	SourceDir string            // that folder
+	Files     []string          // of it
+	Edits     map[string]string // replacements in them
+	Policy    string            // the line for the accounting section
+	AuthAddr  string            // IP:PORT at which everybody may dial in, with the filter of bsmtpd_filter; empty: nobody does
+	Listen    string            // IP:PORT for the access servers
+	Clients   string            // network whose access servers may talk to it, too; empty: this machine's alone
+	Secret    string            // of Clients
 }
 
 // Write writes it into dir, which has the logs, too, and gives the folder for "freeradius -d".
@@ -38,11 +38,11 @@ func (f FreeRADIUS) Write(dir string) (etc string, err error) {
 		os.Remove(filepath.Join(etc, unused))
 	}
 	for _, name := range f.Files {
-		if err := f.add(etc, name); err != nil {
+		if err := f.installFile(etc, name); err != nil {
 			return "", err
 		}
 	}
-	if err := os.WriteFile(filepath.Join(etc, "sites-enabled/nas"), []byte(f.site()), 0o640); err != nil {
+	if err := os.WriteFile(filepath.Join(etc, "sites-enabled/nas"), []byte(f.siteConfig()), 0o640); err != nil {
 		return "", err
 	}
 	conf, err := os.ReadFile(filepath.Join(etc, "radiusd.conf"))
@@ -59,15 +59,15 @@ func (f FreeRADIUS) Write(dir string) (etc string, err error) {
 	return etc, os.MkdirAll(filepath.Join(dir, "radacct/bsmtpd"), 0o750)
 }
 
-// add brings one of our files to its place, and a link to where it is enabled.
-func (f FreeRADIUS) add(etc, name string) error {
-	from, err := os.ReadFile(filepath.Join(f.Contrib, name))
+// installFile brings one of our files to its place, and a link to where it is enabled.
+func (f FreeRADIUS) installFile(etc, name string) error {
+	data, err := os.ReadFile(filepath.Join(f.SourceDir, name))
 	if err != nil {
 		return err
 	}
-	text := string(from)
-	for old, changed := range f.Edits {
-		text = strings.ReplaceAll(text, old, changed)
+	text := string(data)
+	for old, replacement := range f.Edits {
+		text = strings.ReplaceAll(text, old, replacement)
 	}
 	if err := os.WriteFile(filepath.Join(etc, name), []byte(text), 0o640); err != nil {
 		return err
@@ -79,14 +79,14 @@ func (f FreeRADIUS) add(etc, name string) error {
 	return os.Symlink(filepath.Join("..", name), filepath.Join(etc, kind+"-enabled", filepath.Base(name)))
 }
 
-// site hears the access servers.
-func (f FreeRADIUS) site() string {
+// siteConfig hears the access servers.
+func (f FreeRADIUS) siteConfig() string {
 	host, port, _ := net.SplitHostPort(f.Listen)
 	clients := ""
 	if f.Clients != "" {
 		clients = fmt.Sprintf("client lines {\n\tipaddr = %s\n\tsecret = %s\n}\n", f.Clients, f.Secret)
 	}
-	if at, port, err := net.SplitHostPort(f.DialIn); err == nil {
+	if authHost, port, err := net.SplitHostPort(f.AuthAddr); err == nil {
 		clients += fmt.Sprintf(`server dial-in {
 	listen {
 		type = auth
@@ -102,7 +102,7 @@ func (f FreeRADIUS) site() string {
 		bsmtpd_filter
 	}
 }
-`, at, port)
+`, authHost, port)
 	}
 	return fmt.Sprintf(`%sserver nas {
 	listen {

@@ -10,19 +10,19 @@ import (
 func TestASlowMachineRecordsLater(t *testing.T) {
 	at := time.Now().Add(-time.Hour)
 	for name, c := range map[string]struct {
-		each time.Duration // between two messages
-		want time.Duration // zero: nobody can tell
+		interval time.Duration // between two messages
+		want     time.Duration // zero: nobody can tell
 	}{
-		"a fast machine": {10 * time.Millisecond, Moment},
-		"a slow one":     {time.Second, enough * time.Second},
+		"a fast machine": {10 * time.Millisecond, SettleWindow},
+		"a slow one":     {time.Second, settleAcks * time.Second},
 		"hardly any":     {10 * time.Minute, 0},
 	} {
 		l := NewLedger()
-		for i := range int(time.Hour / c.each) {
-			sent := at.Add(time.Duration(i) * c.each)
-			l.entries[i] = &Entry{ID: "x", made: sent.Add(time.Millisecond), Acked: sent.Add(c.each)}
+		for i := range int(time.Hour / c.interval) {
+			sent := at.Add(time.Duration(i) * c.interval)
+			l.entries[i] = &Entry{ID: "x", createdAt: sent.Add(time.Millisecond), AckedAt: sent.Add(c.interval)}
 		}
-		if got := l.recorded(at); c.want != 0 && got.Sub(at) != c.want || c.want == 0 && time.Since(got) > time.Minute {
+		if got := l.settleDeadline(at); c.want != 0 && got.Sub(at) != c.want || c.want == 0 && time.Since(got) > time.Minute {
 			t.Errorf("%s: recorded after %s", name, got.Sub(at))
 		}
 	}
@@ -31,18 +31,18 @@ func TestASlowMachineRecordsLater(t *testing.T) {
 // A server sends a message and is killed; the next one sends it again, and the customer reads
 // that copy first.
 func TestCopiesCountInTheOrderInWhichTheyWereSent(t *testing.T) {
-	l, began := NewLedger(), time.Now()
-	old, next := &Visit{Began: began}, &Visit{Began: began.Add(2 * time.Second)}
+	l, start := NewLedger(), time.Now()
+	old, next := &CustomerConn{OpenedAt: start}, &CustomerConn{OpenedAt: start.Add(2 * time.Second)}
 	body := append([]byte("Received: x\r\n"), l.Compose(rand.New(rand.NewPCG(1, 1)), 1, 100, []string{"a@b"})...)
-	l.Arrive([]string{"a@b"}, body, next)
-	l.Arrive([]string{"a@b"}, body, old)
-	a := l.Audit(func(c, next Copy) string {
-		if c.Visit == old && next.Visit != old {
+	l.RecordDelivery([]string{"a@b"}, body, next)
+	l.RecordDelivery([]string{"a@b"}, body, old)
+	a := l.Audit(func(c, next Delivery) string {
+		if c.Conn == old && next.Conn != old {
 			return "killed"
 		}
 		return ""
 	})
-	if a.Extra["killed"] != 1 || len(a.Faults) > 0 {
-		t.Errorf("%v, %v", a, a.Faults)
+	if a.Duplicates["killed"] != 1 || len(a.Violations) > 0 {
+		t.Errorf("%v, %v", a, a.Violations)
 	}
 }

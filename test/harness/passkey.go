@@ -13,11 +13,11 @@ import (
 
 // Passkey is one on somebody's device, with the browser that asks it.
 type Passkey struct {
-	ID     []byte
-	Origin string // of the page that it is used on
-	Host   string // that it was made for
-	Flags  byte   // NewPasskey: somebody is there, and the device has asked who he is
-	Count  uint32
+	ID        []byte
+	Origin    string // of the page that it is used on
+	Host      string // that it was made for
+	Flags     byte   // NewPasskey: somebody is there, and the device has asked who he is
+	SignCount uint32
 
 	key *ecdsa.PrivateKey
 }
@@ -30,32 +30,32 @@ func NewPasskey(origin, host string) *Passkey {
 	return p
 }
 
-// Begin answers the question for a new passkey.
-func (p *Passkey) Begin(question []byte) (client, authenticator, key []byte) {
+// Register answers the question for a new passkey.
+func (p *Passkey) Register(challenge []byte) (clientData, authData, key []byte) {
 	key, err := x509.MarshalPKIXPublicKey(&p.key.PublicKey)
 	if err != nil {
 		panic(err) // of a curve that it knows
 	}
-	authenticator = append(p.data(p.Flags|64), make([]byte, 16)...)
-	authenticator = binary.BigEndian.AppendUint16(authenticator, uint16(len(p.ID)))
-	return p.client("webauthn.create", question), append(authenticator, p.ID...), key
+	authData = append(p.authData(p.Flags|64), make([]byte, 16)...)
+	authData = binary.BigEndian.AppendUint16(authData, uint16(len(p.ID)))
+	return p.clientData("webauthn.create", challenge), append(authData, p.ID...), key
 }
 
-// Answer answers the one of a log-in.
-func (p *Passkey) Answer(question []byte) (client, authenticator, signature []byte) {
-	client, authenticator = p.client("webauthn.get", question), p.data(p.Flags)
-	sum := sha256.Sum256(client)
-	text := sha256.Sum256(append(authenticator[:len(authenticator):len(authenticator)], sum[:]...))
-	signature, _ = ecdsa.SignASN1(rand.Reader, p.key, text[:]) // never fails
-	return client, authenticator, signature
+// Authenticate answers the one of a log-in.
+func (p *Passkey) Authenticate(challenge []byte) (clientData, authData, signature []byte) {
+	clientData, authData = p.clientData("webauthn.get", challenge), p.authData(p.Flags)
+	sum := sha256.Sum256(clientData)
+	digest := sha256.Sum256(append(authData[:len(authData):len(authData)], sum[:]...))
+	signature, _ = ecdsa.SignASN1(rand.Reader, p.key, digest[:]) // never fails
+	return clientData, authData, signature
 }
 
-func (p *Passkey) data(flags byte) []byte {
+func (p *Passkey) authData(flags byte) []byte {
 	host := sha256.Sum256([]byte(p.Host))
-	return binary.BigEndian.AppendUint32(append(host[:], flags), p.Count)
+	return binary.BigEndian.AppendUint32(append(host[:], flags), p.SignCount)
 }
 
-func (p *Passkey) client(kind string, question []byte) []byte {
-	b, _ := json.Marshal(map[string]any{"type": kind, "challenge": base64.RawURLEncoding.EncodeToString(question), "origin": p.Origin, "crossOrigin": false})
+func (p *Passkey) clientData(kind string, challenge []byte) []byte {
+	b, _ := json.Marshal(map[string]any{"type": kind, "challenge": base64.RawURLEncoding.EncodeToString(challenge), "origin": p.Origin, "crossOrigin": false})
 	return b
 }

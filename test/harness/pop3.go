@@ -9,45 +9,45 @@ import (
 	"time"
 )
 
-// Collector is a client of POP3. After an error, which it keeps, it does nothing.
-type Collector struct {
+// POP3Client is a client of POP3. After an error, which it keeps, it does nothing.
+type POP3Client struct {
 	net.Conn
 	Err error
 
 	r *bufio.Reader
 }
 
-// Collect logs in. The connection is to be closed, and ends by itself after patience.
-func Collect(addr, name, password string, patience time.Duration) *Collector {
-	c := &Collector{}
-	if c.Conn, c.Err = net.DialTimeout("tcp", addr, patience); c.Err != nil {
+// DialPOP3 logs in. The connection is to be closed, and ends by itself after patience.
+func DialPOP3(addr, name, password string, timeout time.Duration) *POP3Client {
+	c := &POP3Client{}
+	if c.Conn, c.Err = net.DialTimeout("tcp", addr, timeout); c.Err != nil {
 		return c
 	}
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(timeout))
 	c.r = bufio.NewReaderSize(c.Conn, 16<<10)
-	c.Hear()
-	c.Say("USER " + name)
-	c.Say("PASS " + password)
+	c.ReadReply()
+	c.Command("USER " + name)
+	c.Command("PASS " + password)
 	return c
 }
 
 // Close hangs up without a word.
-func (c *Collector) Close() error {
+func (c *POP3Client) Close() error {
 	if c.Conn == nil {
 		return nil
 	}
 	return c.Conn.Close()
 }
 
-// Put sends commands, and waits for no answer.
-func (c *Collector) Put(lines ...string) {
+// Send sends commands, and waits for no answer.
+func (c *POP3Client) Send(lines ...string) {
 	if c.Err == nil {
 		_, c.Err = c.Write([]byte(strings.Join(lines, "\r\n") + "\r\n"))
 	}
 }
 
-// Hear gives what stands behind +OK. Another answer is an error.
-func (c *Collector) Hear() string {
+// ReadReply gives what stands behind +OK. Another answer is an error.
+func (c *POP3Client) ReadReply() string {
 	if c.Err != nil {
 		return ""
 	}
@@ -59,36 +59,36 @@ func (c *Collector) Hear() string {
 	return strings.TrimSpace(rest)
 }
 
-// Say is Put and Hear.
-func (c *Collector) Say(line string) string {
-	c.Put(line)
-	return c.Hear()
+// Command is Put and Hear.
+func (c *POP3Client) Command(line string) string {
+	c.Send(line)
+	return c.ReadReply()
 }
 
-// Lines reads an answer of many lines, up to its dot.
-func (c *Collector) Lines() (text []byte) {
-	for c.Hear(); c.Err == nil; {
+// ReadMultiline reads an answer of many lines, up to its dot.
+func (c *POP3Client) ReadMultiline() (data []byte) {
+	for c.ReadReply(); c.Err == nil; {
 		var line []byte
 		if line, c.Err = c.r.ReadSlice('\n'); string(line) == ".\r\n" {
-			return text
+			return data
 		}
-		text = append(text, bytes.TrimPrefix(line, []byte("."))...)
+		data = append(data, bytes.TrimPrefix(line, []byte("."))...)
 	}
 	return nil
 }
 
-// Identifiers are those of all messages, in order.
-func (c *Collector) Identifiers() (all []string) {
-	c.Put("UIDL")
-	for line := range strings.Lines(string(c.Lines())) {
+// UIDs are those of all messages, in order.
+func (c *POP3Client) UIDs() (uids []string) {
+	c.Send("UIDL")
+	for line := range strings.Lines(string(c.ReadMultiline())) {
 		_, id, _ := strings.Cut(strings.TrimSpace(line), " ")
-		all = append(all, id)
+		uids = append(uids, id)
 	}
-	return all
+	return uids
 }
 
 // Retrieve gives message n.
-func (c *Collector) Retrieve(n int) []byte {
-	c.Put(fmt.Sprint("RETR ", n))
-	return c.Lines()
+func (c *POP3Client) Retrieve(n int) []byte {
+	c.Send(fmt.Sprint("RETR ", n))
+	return c.ReadMultiline()
 }

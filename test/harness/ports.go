@@ -18,7 +18,7 @@ var ports portPool
 // FreeAddr returns an address with the given loopback IP and an unused TCP port.
 func FreeAddr(t testing.TB, ip string) string {
 	t.Helper()
-	addr, err := ports.at(ip)
+	addr, err := ports.allocate(ip)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,57 +35,57 @@ func FreePort(t testing.TB) string {
 // portPool gives each port away once, and none that another process of tests gives away:
 // each has parts of the range to itself for as long as it listens on the first port there.
 type portPool struct {
-	mu    sync.Mutex // guards the rest
-	parts []net.Listener
-	next  int // in the newest part
-	until int
+	mu     sync.Mutex // guards the rest
+	blocks []net.Listener
+	next   int // in the newest part
+	end    int
 }
 
 // The range is below the ports that the system gives to clients (ip_local_port_range), so
 // that no connection takes one while the server that has it is down.
 const (
-	firstPort = 20_000
-	lastPort  = 32_000
-	partPorts = 400
+	firstPort     = 20_000
+	lastPort      = 32_000
+	portsPerBlock = 400
 )
 
-// at is an address with this IP, one of loopback, and a port on which nobody listens now.
-func (p *portPool) at(ip string) (string, error) {
+// allocate is an address with this IP, one of loopback, and a port on which nobody listens now.
+func (p *portPool) allocate(ip string) (string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
-		for ; p.next < p.until; p.next++ {
-			if addr := address(ip, p.next); Free(addr) {
+		for ; p.next < p.end; p.next++ {
+			if addr := hostPort(ip, p.next); CanListen(addr) {
 				p.next++
 				return addr, nil
 			}
 		}
-		if err := p.more(); err != nil {
+		if err := p.reserveBlock(); err != nil {
 			return "", err
 		}
 	}
 }
 
-// more takes a part of the range. The lock is held.
-func (p *portPool) more() error {
+// reserveBlock takes a part of the range. The lock is held.
+func (p *portPool) reserveBlock() error {
 	var err error
 	for range 1000 {
-		first := firstPort + rand.IntN((lastPort-firstPort)/partPorts)*partPorts
+		first := firstPort + rand.IntN((lastPort-firstPort)/portsPerBlock)*portsPerBlock
 		var l net.Listener
-		if l, err = net.Listen("tcp", address("127.0.0.1", first)); err == nil {
-			p.parts = append(p.parts, l)
-			p.next, p.until = first+1, first+partPorts
+		if l, err = net.Listen("tcp", hostPort("127.0.0.1", first)); err == nil {
+			p.blocks = append(p.blocks, l)
+			p.next, p.end = first+1, first+portsPerBlock
 			return nil
 		}
 	}
 	return fmt.Errorf("no port of loopback is free: %w", err)
 }
 
-func address(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
+func hostPort(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
 
-// Free reports whether one can listen there. No program begins meanwhile: until it is
+// CanListen reports whether one can listen there. No program begins meanwhile: until it is
 // executed it would have the listener, too, and who is to have the address could not.
-func Free(addr string) bool {
+func CanListen(addr string) bool {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	l, err := net.Listen("tcp", addr)
@@ -95,8 +95,8 @@ func Free(addr string) bool {
 	return l.Close() == nil
 }
 
-// Listening returns an error unless a TCP connection to addr succeeds.
-func Listening(addr string) error {
+// CheckListening returns an error unless a TCP connection to addr succeeds.
+func CheckListening(addr string) error {
 	c, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return err
@@ -104,13 +104,13 @@ func Listening(addr string) error {
 	return c.Close()
 }
 
-// listenAgain listens where this process has listened before. Each program that it started
+// listenWithRetry listens where this process has listened before. Each program that it started
 // meanwhile has that listener until it is executed, on a busy machine for a while.
 //
 // The buffer for what arrives holds several segments of loopback, each of 64 KiB. In the usual
 // one there is room for one, and a server that reads slowly gets the next only when a timer of
 // the system fires, after a second, two, four and so on.
-func listenAgain(addr string) (net.Listener, error) {
+func listenWithRetry(addr string) (net.Listener, error) {
 	c := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return c.Control(makeRoom) }}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
 		l, err := c.Listen(context.Background(), "tcp", addr)

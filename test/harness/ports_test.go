@@ -29,11 +29,11 @@ func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
 		})
 	}
 	for range tier.Pick(300, 3000, 3000) {
-		if err := c.On(); err != nil {
+		if err := c.Start(); err != nil {
 			t.Error(err)
 			break
 		}
-		c.Off(true)
+		c.Stop(true)
 	}
 	close(stop)
 	starters.Wait()

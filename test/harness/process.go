@@ -19,9 +19,9 @@ type Process struct {
 
 	stopped atomic.Bool // Kill or Stop was called
 
-	gone chan struct{} // closed when it has ended
-	err  error         // how, after that
-	at   time.Time     // and when
+	exited   chan struct{} // closed when it has ended
+	err      error         // how, after that
+	exitedAt time.Time     // and when
 }
 
 // Start starts a program with its arguments; env is added to ours.
@@ -31,7 +31,7 @@ func Start(argv []string, env ...string) (*Process, error) {
 
 // StartWith is Start with a function that starts the prepared command, and may change it first.
 func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Process, error) {
-	p := &Process{cmd: exec.Command(argv[0], argv[1:]...), gone: make(chan struct{})}
+	p := &Process{cmd: exec.Command(argv[0], argv[1:]...), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), env...)
 	p.cmd.Stdout, p.cmd.Stderr = &p.Log, &p.Log
 	p.cmd.WaitDelay = 10 * time.Second // its own children may outlive it, and hold the log
@@ -41,8 +41,8 @@ func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Proc
 	}
 	go func() {
 		p.err = p.cmd.Wait()
-		p.at = time.Now()
-		close(p.gone)
+		p.exitedAt = time.Now()
+		close(p.exited)
 	}()
 	return p, nil
 }
@@ -53,7 +53,7 @@ func (p *Process) PID() int { return p.cmd.Process.Pid }
 // Alive reports whether it runs.
 func (p *Process) Alive() bool {
 	select {
-	case <-p.gone:
+	case <-p.exited:
 		return false
 	default:
 		return true
@@ -64,29 +64,29 @@ func (p *Process) Alive() bool {
 func (p *Process) Signal(s syscall.Signal) { p.cmd.Process.Signal(s) }
 
 // Wait waits for its end, at most so long, and gives its exit code; -1: a signal ended it.
-func (p *Process) Wait(timeout time.Duration) (code int, ended bool) {
+func (p *Process) Wait(timeout time.Duration) (code int, exited bool) {
 	select {
-	case <-p.gone:
+	case <-p.exited:
 		return p.cmd.ProcessState.ExitCode(), true
 	case <-time.After(timeout):
 		return 0, false
 	}
 }
 
-// Ended is when it ended without having been asked to, or as if something were wrong;
+// FailedAt is when it ended without having been asked to, or as if something were wrong;
 // zero: it runs, or ended well.
-func (p *Process) Ended() time.Time {
+func (p *Process) FailedAt() time.Time {
 	if p.Alive() || p.err == nil {
 		return time.Time{}
 	}
-	return p.at
+	return p.exitedAt
 }
 
 // Kill takes it away without a word, as the power does.
 func (p *Process) Kill() {
 	p.stopped.Store(true)
 	p.cmd.Process.Kill()
-	<-p.gone
+	<-p.exited
 }
 
 // Stop asks it to end, as a service manager does. The error says what was wrong with that,
@@ -95,7 +95,7 @@ func (p *Process) Stop(timeout time.Duration) error {
 	p.stopped.Store(true)
 	p.Signal(syscall.SIGTERM)
 	select {
-	case <-p.gone:
+	case <-p.exited:
 		if p.err != nil {
 			return fmt.Errorf("it did not end well: %w\n%s", p.err, p.Log.Tail(30))
 		}
@@ -104,23 +104,23 @@ func (p *Process) Stop(timeout time.Duration) error {
 	}
 	p.Signal(syscall.SIGQUIT) // it tells what its goroutines do
 	select {
-	case <-p.gone:
+	case <-p.exited:
 	case <-time.After(timeout):
 		p.Kill()
 	}
 	return fmt.Errorf("it did not stop within %s:\n%s", timeout, p.Log.Tail(300))
 }
 
-// Unexpected returns how the process exited, if it did so without a call of Kill or Stop. Otherwise it returns nil.
-func (p *Process) Unexpected() error {
+// UnexpectedExit returns how the process exited, if it did so without a call of Kill or Stop. Otherwise it returns nil.
+func (p *Process) UnexpectedExit() error {
 	if p.Alive() || p.stopped.Load() {
 		return nil
 	}
 	return errors.New(p.cmd.ProcessState.String())
 }
 
-// Logged returns an error unless the log contains text.
-func (p *Process) Logged(text string) error {
+// CheckLogged returns an error unless the log contains text.
+func (p *Process) CheckLogged(text string) error {
 	if !strings.Contains(p.Log.String(), text) {
 		return fmt.Errorf("the log does not contain %q", text)
 	}
@@ -146,7 +146,7 @@ func (p *Process) WaitUntil(check func() error) error {
 
 // WaitForLog waits as WaitUntil does until the log contains text.
 func (p *Process) WaitForLog(text string) error {
-	return p.WaitUntil(func() error { return p.Logged(text) })
+	return p.WaitUntil(func() error { return p.CheckLogged(text) })
 }
 
 // Addr returns the address that "bsmtpd serve" printed for a configuration key such as "smtpd.listen": the last
@@ -162,16 +162,16 @@ func (p *Process) Addr(key string) string {
 }
 
 // Memory returns the current and the peak resident memory in bytes. It needs /proc.
-func (p *Process) Memory() (now, peak int64, err error) {
+func (p *Process) Memory() (current, peak int64, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
 	if err != nil {
 		return 0, 0, err
 	}
-	for key, kib := range map[string]*int64{"VmRSS:": &now, "VmHWM:": &peak} {
+	for key, kib := range map[string]*int64{"VmRSS:": &current, "VmHWM:": &peak} {
 		_, value, _ := strings.Cut(string(status), key)
 		if _, err := fmt.Sscan(value, kib); err != nil {
 			return 0, 0, fmt.Errorf("no %s in the status of process %d: %w", key, p.PID(), err)
 		}
 	}
-	return now << 10, peak << 10, nil
+	return current << 10, peak << 10, nil
 }

@@ -52,16 +52,16 @@ func NewServer(t testing.TB, settings Settings) *Server {
 	t.Helper()
 	dir := t.TempDir()
 	s := &Server{T: t, Config: filepath.Join(dir, "bsmtpd.yaml"), Spawn: (*exec.Cmd).Start}
-	s.Ready = func() error { return s.Process().Logged(ReadyLine) }
+	s.Ready = func() error { return s.Process().CheckLogged(ReadyLine) }
 	s.Set(Settings{"node.data_dir": filepath.Join(dir, "data")}.With(settings))
 	t.Cleanup(s.cleanup)
 	return s
 }
 
 // Set adds to Settings and writes the configuration file. Data and API follow node.data_dir.
-func (s *Server) Set(more Settings) {
+func (s *Server) Set(extra Settings) {
 	s.T.Helper()
-	s.Settings = s.Settings.With(more)
+	s.Settings = s.Settings.With(extra)
 	if data := s.Settings["node.data_dir"].(string); data != s.Data {
 		s.Data, s.API = data, client.Socket(host.System().Net, filepath.Join(data, "admin.sock"))
 	}
@@ -69,19 +69,19 @@ func (s *Server) Set(more Settings) {
 }
 
 // WriteConfig writes Settings and more to the configuration file. Unlike Set, it does not change Settings.
-func (s *Server) WriteConfig(more Settings) {
+func (s *Server) WriteConfig(extra Settings) {
 	s.T.Helper()
-	if err := s.Settings.With(more).Write(s.Config); err != nil {
+	if err := s.Settings.With(extra).Write(s.Config); err != nil {
 		s.T.Fatal(err)
 	}
 }
 
 // Reload calls WriteConfig, sends SIGHUP and waits until the server has loaded the file.
-func (s *Server) Reload(more Settings) {
+func (s *Server) Reload(extra Settings) {
 	s.T.Helper()
 	reloads := func() int { return strings.Count(s.Log().String(), "configuration reloaded") }
 	before := reloads()
-	s.WriteConfig(more)
+	s.WriteConfig(extra)
 	s.Process().Signal(syscall.SIGHUP)
 	Until(s.T, "the configuration is reloaded", func() bool { return reloads() > before })
 }
@@ -192,7 +192,7 @@ func (s *Server) cleanup() {
 	if s.Process() == nil {
 		return
 	}
-	if err := s.Process().Unexpected(); err != nil && !s.ExpectFaults && s.awaited != s.Process() {
+	if err := s.Process().UnexpectedExit(); err != nil && !s.ExpectFaults && s.awaited != s.Process() {
 		s.T.Errorf("%s exited unexpectedly: %v", s.Name(), err)
 	}
 	if s.Alive() && !s.ExpectFaults && !s.T.Failed() {

@@ -33,9 +33,9 @@ func (s *Server) SMTP() string { return s.Addr("smtpd.listen") }
 // RADIUS returns the address of the RADIUS accounting listener.
 func (s *Server) RADIUS() string { return s.Addr("login.radius.listen") }
 
-// Greets returns an error unless the MX listener accepts EHLO. It can serve as Ready.
-func (s *Server) Greets() error {
-	c, reply := Enter(s.SMTP(), Timeout)
+// CheckSMTP returns an error unless the MX listener accepts EHLO. It can serve as Ready.
+func (s *Server) CheckSMTP() error {
+	c, reply := DialSMTP(s.SMTP(), Timeout)
 	if c == nil {
 		return fmt.Errorf("no SMTP session at %s; the reply was %q", s.SMTP(), reply)
 	}
@@ -44,27 +44,27 @@ func (s *Server) Greets() error {
 
 // Readyz returns an error with the server's reason unless /readyz at api.address reports success. It can serve as Ready.
 func (s *Server) Readyz() error {
-	_, err := get("tcp", s.Addr("api.address"), "/readyz")
+	_, err := httpGet("tcp", s.Addr("api.address"), "/readyz")
 	return err
 }
 
 // Metrics returns the server's metrics in the Prometheus text format.
 func (s *Server) Metrics() string {
 	s.T.Helper()
-	text, err := get("unix", filepath.Join(s.Data, "admin.sock"), "/metrics")
+	text, err := httpGet("unix", filepath.Join(s.Data, "admin.sock"), "/metrics")
 	if err != nil {
 		s.T.Fatal(err)
 	}
 	return text
 }
 
-// get returns the body of an HTTP response, which must have the status 200.
-func get(network, addr, path string) (string, error) {
+// httpGet returns the body of an HTTP response, which must have the status 200.
+func httpGet(network, addr, path string) (string, error) {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	web := http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
-	resp, err := web.Get("http://localhost" + path)
+	httpClient := http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
+	resp, err := httpClient.Get("http://localhost" + path)
 	if err != nil {
 		return "", err
 	}

@@ -61,7 +61,7 @@ func TestTryStartReportsAnEarlyExit(t *testing.T) {
 	if s.TryStart() {
 		t.Error("a server that exited without the ready line is reported as ready")
 	}
-	if s.Process().Unexpected() == nil {
+	if s.Process().UnexpectedExit() == nil {
 		t.Error("the exit is not reported as unexpected")
 	}
 }

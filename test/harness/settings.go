@@ -10,32 +10,32 @@ import (
 type Settings map[string]any
 
 // With returns a copy of s with more added. A nil value removes the key.
-func (s Settings) With(more Settings) Settings {
-	all := Settings{}
-	for _, some := range []Settings{s, more} {
-		for k, v := range some {
-			if all[k] = v; v == nil {
-				delete(all, k)
+func (s Settings) With(extra Settings) Settings {
+	merged := Settings{}
+	for _, src := range []Settings{s, extra} {
+		for k, v := range src {
+			if merged[k] = v; v == nil {
+				delete(merged, k)
 			}
 		}
 	}
-	return all
+	return merged
 }
 
 // Write writes the file that "bsmtpd --config" reads: JSON, which is YAML too.
 func (s Settings) Write(file string) error {
 	root := map[string]any{}
 	for key, value := range s {
-		section, words := root, strings.Split(key, ".")
-		for _, w := range words[:len(words)-1] {
-			below, ok := section[w].(map[string]any)
+		section, path := root, strings.Split(key, ".")
+		for _, w := range path[:len(path)-1] {
+			child, ok := section[w].(map[string]any)
 			if !ok {
-				below = map[string]any{}
-				section[w] = below
+				child = map[string]any{}
+				section[w] = child
 			}
-			section = below
+			section = child
 		}
-		section[words[len(words)-1]] = value
+		section[path[len(path)-1]] = value
 	}
 	b, err := json.MarshalIndent(root, "", "  ")
 	if err != nil {

@@ -18,15 +18,15 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// customer is a mail server that takes all.
-func customer(t *testing.T) (address string, came chan harness.Taken) {
+// startCustomer is a mail server that takes all.
+func startCustomer(t *testing.T) (address string, received chan harness.ReceivedMessage) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	came = make(chan harness.Taken, 10)
+	received = make(chan harness.ReceivedMessage, 10)
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -35,19 +35,19 @@ func customer(t *testing.T) (address string, came chan harness.Taken) {
 			}
 			go func() {
 				defer c.Close()
-				(&harness.Dialogue{Take: func(m harness.Taken) { came <- m }}).Hold(c)
+				(&harness.SMTPSink{OnMessage: func(msg harness.ReceivedMessage) { received <- msg }}).Serve(c)
 			}()
 		}
 	}()
-	return l.Addr().String(), came
+	return l.Addr().String(), received
 }
 
-func arrives(t *testing.T, came chan harness.Taken, text string) {
+func expectMessage(t *testing.T, received chan harness.ReceivedMessage, text string) {
 	t.Helper()
 	select {
-	case m := <-came:
-		if !strings.Contains(string(m.Body), text) {
-			t.Errorf("%q came instead of %q", m.Body, text)
+	case msg := <-received:
+		if !strings.Contains(string(msg.Body), text) {
+			t.Errorf("%q came instead of %q", msg.Body, text)
 		}
 	case <-time.After(harness.Timeout):
 		t.Fatalf("%q does not arrive", text)
@@ -61,101 +61,101 @@ func send(t *testing.T, server, to, text string) {
 	}
 }
 
-// TestThePackageFromItsFirstDayToItsLast: an operator installs it, customers get mail, a new version comes,
+// TestPackageLifecycle: an operator installs it, customers get mail, a new version comes,
 // and in the end the package goes; mail that waits does not go with it.
-func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
+func TestPackageLifecycle(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	m := newMachine(t)
-	built := harness.Program(t)
-	first, second := m.deb(built, "v1.0.0-rc1"), m.deb(built, "v1.0.0")
+	c := newChroot(t)
+	binary := harness.Program(t)
+	first, second := c.buildDeb(binary, "v1.0.0-rc1"), c.buildDeb(binary, "v1.0.0")
 
-	m.install(first)
-	m.there(true, "/etc/systemd/system/multi-user.target.wants/bsmtpd.service", "/usr/share/man/man1/bsmtpd-queue-hold.1.gz",
+	c.install(first)
+	c.expectExists(true, "/etc/systemd/system/multi-user.target.wants/bsmtpd.service", "/usr/share/man/man1/bsmtpd-queue-hold.1.gz",
 		"/usr/share/bash-completion/completions/bsmtpd", "/usr/share/doc/bsmtpd/doc/howto/install.md", "/usr/share/doc/bsmtpd/copyright")
-	m.says("bsmtpd:bsmtpd 750", "stat -c %U:%G' '%a /var/lib/bsmtpd")
-	m.says("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
-	m.says("/usr/bin/bsmtpd", "readlink -f /usr/sbin/sendmail")
-	verifyUnit(t, m)
-	if out, err := m.try("bsmtpd status"); err == nil || !strings.Contains(out, "systemctl start bsmtpd") {
+	c.expectOutput("bsmtpd:bsmtpd 750", "stat -c %U:%G' '%a /var/lib/bsmtpd")
+	c.expectOutput("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
+	c.expectOutput("/usr/bin/bsmtpd", "readlink -f /usr/sbin/sendmail")
+	verifyUnit(t, c)
+	if out, err := c.try("bsmtpd status"); err == nil || !strings.Contains(out, "systemctl start bsmtpd") {
 		t.Errorf("before the service runs: %v, %s", err, out)
 	}
 
-	m.says("data_dir: /var/lib/bsmtpd/data", "bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump")
+	c.expectOutput("data_dir: /var/lib/bsmtpd/data", "bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump")
 
 	// Its main job, as the unit starts it. Commands find it from any folder.
-	server, mx := m.serve()
-	route, came := customer(t)
-	m.run("bsmtpd account add jansen --route " + route + " && bsmtpd domain add jansen.example --account jansen")
+	server, mx := c.serve()
+	route, received := startCustomer(t)
+	c.run("bsmtpd account add jansen --route " + route + " && bsmtpd domain add jansen.example --account jansen")
 	send(t, mx, "info@jansen.example", "the first")
-	arrives(t, came, "the first")
-	m.run("bsmtpd account add away --route 127.0.0.1:1 && bsmtpd domain add away.example --account away")
+	expectMessage(t, received, "the first")
+	c.run("bsmtpd account add away --route 127.0.0.1:1 && bsmtpd domain add away.example --account away")
 	send(t, mx, "info@away.example", "patience")
-	m.says("account/away", "mailq -v; bsmtpd queue list")
+	c.expectOutput("account/away", "mailq -v; bsmtpd queue list")
 
 	// The new version keeps what is the operator's, and what customers wait for.
-	m.run("echo '# mine' >> /etc/bsmtpd/bsmtpd.yaml")
+	c.run("echo '# mine' >> /etc/bsmtpd/bsmtpd.yaml")
 	// There is no systemd in the machine; this one only writes down what it is told.
-	m.run(`mkdir -p /run/systemd/system && printf '#!/bin/sh\necho "$@" >> /tmp/told\n[ "$2" != is-enabled ] || echo enabled\n' > /usr/bin/systemctl && chmod 755 /usr/bin/systemctl`)
-	m.install(second)
-	m.says("restart bsmtpd.service", "cat told; rm told")
-	m.says("# mine", "tail -n 1 /etc/bsmtpd/bsmtpd.yaml")
-	m.says("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
+	c.run(`mkdir -p /run/systemd/system && printf '#!/bin/sh\necho "$@" >> /tmp/told\n[ "$2" != is-enabled ] || echo enabled\n' > /usr/bin/systemctl && chmod 755 /usr/bin/systemctl`)
+	c.install(second)
+	c.expectOutput("restart bsmtpd.service", "cat told; rm told")
+	c.expectOutput("# mine", "tail -n 1 /etc/bsmtpd/bsmtpd.yaml")
+	c.expectOutput("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
 	if err := server.Stop(harness.Timeout); err != nil {
 		t.Fatal(err)
 	}
 
-	m.says("/var/lib/bsmtpd/data is intact", "bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml")
+	c.expectOutput("/var/lib/bsmtpd/data is intact", "bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml")
 
 	// Mail waits: that survives the package.
-	m.run("dpkg -r bsmtpd")
-	m.says("stop bsmtpd.service", "cat told; rm told")
-	m.there(false, "/usr/bin/bsmtpd", "/usr/sbin/sendmail", "/usr/bin/mailq", "/etc/alternatives/sendmail")
-	m.there(true, "/etc/bsmtpd/bsmtpd.yaml", "/var/lib/bsmtpd/data/identity.json")
-	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
-	m.there(false, "/etc/bsmtpd")
-	m.there(true, "/var/lib/bsmtpd/data/identity.json")
-	m.run("getent passwd bsmtpd")
+	c.run("dpkg -r bsmtpd")
+	c.expectOutput("stop bsmtpd.service", "cat told; rm told")
+	c.expectExists(false, "/usr/bin/bsmtpd", "/usr/sbin/sendmail", "/usr/bin/mailq", "/etc/alternatives/sendmail")
+	c.expectExists(true, "/etc/bsmtpd/bsmtpd.yaml", "/var/lib/bsmtpd/data/identity.json")
+	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
+	c.expectExists(false, "/etc/bsmtpd")
+	c.expectExists(true, "/var/lib/bsmtpd/data/identity.json")
+	c.run("getent passwd bsmtpd")
 
 	// So it can be delivered, and then nothing holds the package any more.
-	m.install(second)
-	server, _ = m.serve()
-	m.run("bsmtpd account set away --route " + route)
-	arrives(t, came, "patience")
-	harness.Until(t, "the queue is empty", func() bool { return !strings.Contains(m.run("bsmtpd queue list"), "away") })
+	c.install(second)
+	server, _ = c.serve()
+	c.run("bsmtpd account set away --route " + route)
+	expectMessage(t, received, "patience")
+	harness.Until(t, "the queue is empty", func() bool { return !strings.Contains(c.run("bsmtpd queue list"), "away") })
 	if err := server.Stop(harness.Timeout); err != nil {
 		t.Fatal(err)
 	}
 
 	// It goes, another build takes mail in there, and months later somebody tidies up.
-	m.run("dpkg -r bsmtpd && sleep 0.1 && touch /var/lib/bsmtpd/data/later")
-	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
-	m.run("rm /var/lib/bsmtpd/data/later")
-	m.install(second)
+	c.run("dpkg -r bsmtpd && sleep 0.1 && touch /var/lib/bsmtpd/data/later")
+	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
+	c.run("rm /var/lib/bsmtpd/data/later")
+	c.install(second)
 
 	// Beside the empty data lies that of an older server, which nobody can read.
-	m.run("mkdir /var/lib/bsmtpd/old && echo '{}' > /var/lib/bsmtpd/old/identity.json && dpkg -r bsmtpd")
-	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
-	m.run("rm -r /var/lib/bsmtpd/old")
-	m.install(second)
+	c.run("mkdir /var/lib/bsmtpd/old && echo '{}' > /var/lib/bsmtpd/old/identity.json && dpkg -r bsmtpd")
+	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
+	c.run("rm -r /var/lib/bsmtpd/old")
+	c.install(second)
 
-	m.run("dpkg -P bsmtpd")
-	m.there(false, "/etc/bsmtpd", "/var/lib/bsmtpd", "/usr/share/doc/bsmtpd", "/etc/systemd/system/multi-user.target.wants/bsmtpd.service")
-	if out, err := m.try("getent passwd bsmtpd"); err == nil {
+	c.run("dpkg -P bsmtpd")
+	c.expectExists(false, "/etc/bsmtpd", "/var/lib/bsmtpd", "/usr/share/doc/bsmtpd", "/etc/systemd/system/multi-user.target.wants/bsmtpd.service")
+	if out, err := c.try("getent passwd bsmtpd"); err == nil {
 		t.Errorf("the user is left: %s", out)
 	}
 }
 
 // verifyUnit lets systemd read the unit. The machine has no systemd, so it is this one's that looks.
-func verifyUnit(t *testing.T, m *machine) {
+func verifyUnit(t *testing.T, c *chroot) {
 	t.Helper()
-	unit := strings.ReplaceAll(m.read("/usr/lib/systemd/system/bsmtpd.service"), "=/usr/bin/bsmtpd", "="+m.root+"/usr/bin/bsmtpd")
+	unit := strings.ReplaceAll(c.read("/usr/lib/systemd/system/bsmtpd.service"), "=/usr/bin/bsmtpd", "="+c.root+"/usr/bin/bsmtpd")
 	file := filepath.Join(t.TempDir(), "bsmtpd.service")
 	if err := os.WriteFile(file, []byte(unit), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	// It complains about other units of this machine, too.
-	out := must(t, "", "sh", "-c", `command -v systemd-analyze >/dev/null || exit 0; systemd-analyze verify --man=no "$1" 2>&1`, "-", file)
+	out := mustRun(t, "", "sh", "-c", `command -v systemd-analyze >/dev/null || exit 0; systemd-analyze verify --man=no "$1" 2>&1`, "-", file)
 	for line := range strings.Lines(out) {
 		if strings.Contains(line, "bsmtpd") {
 			t.Error(line)
@@ -168,30 +168,30 @@ func verifyUnit(t *testing.T, m *machine) {
 func TestOtherMailServersKeepTheirNames(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	m := newMachine(t)
-	ours := m.deb(harness.Program(t), "v1.0.0")
-	for kind, make := range map[string]string{
+	c := newChroot(t)
+	ourDeb := c.buildDeb(harness.Program(t), "v1.0.0")
+	for kind, createCmd := range map[string]string{
 		"a file": "echo theirs > o/usr/sbin/sendmail",
 		"a link": "ln -s theirs o/usr/sbin/sendmail",
 	} {
-		m.run("rm -rf o && mkdir -p o/DEBIAN o/usr/sbin && echo theirs > o/usr/sbin/theirs && " + make +
+		c.run("rm -rf o && mkdir -p o/DEBIAN o/usr/sbin && echo theirs > o/usr/sbin/theirs && " + createCmd +
 			" && printf 'Package: other\nVersion: 1\nArchitecture: all\nMaintainer: nobody <n@localhost>\nDescription: another mail server\n' > o/DEBIAN/control" +
 			" && dpkg-deb -b o other.deb")
-		for _, order := range [][]string{{"other.deb", ours}, {ours, "other.deb"}} {
+		for _, order := range [][]string{{"other.deb", ourDeb}, {ourDeb, "other.deb"}} {
 			for _, deb := range order {
-				m.install(deb)
+				c.install(deb)
 			}
-			m.says("theirs", "cat /usr/sbin/sendmail")
-			m.says("/usr/bin/bsmtpd", "readlink -f /usr/bin/mailq") // nobody else has that name
-			m.install(ours)
-			m.says("theirs", "cat /usr/sbin/sendmail")
-			m.run("dpkg -r bsmtpd")
-			if out, err := m.try("cat /usr/sbin/sendmail"); err != nil || !strings.Contains(out, "theirs") {
+			c.expectOutput("theirs", "cat /usr/sbin/sendmail")
+			c.expectOutput("/usr/bin/bsmtpd", "readlink -f /usr/bin/mailq") // nobody else has that name
+			c.install(ourDeb)
+			c.expectOutput("theirs", "cat /usr/sbin/sendmail")
+			c.run("dpkg -r bsmtpd")
+			if out, err := c.try("cat /usr/sbin/sendmail"); err != nil || !strings.Contains(out, "theirs") {
 				t.Errorf("%s, %q: after our package has gone: %s", kind, order, out)
 			}
-			m.says("", "dpkg --verify other")
-			m.run("dpkg -P bsmtpd other")
-			m.there(false, "/usr/sbin/sendmail", "/usr/bin/mailq")
+			c.expectOutput("", "dpkg --verify other")
+			c.run("dpkg -P bsmtpd other")
+			c.expectExists(false, "/usr/sbin/sendmail", "/usr/bin/mailq")
 		}
 	}
 }
@@ -201,9 +201,9 @@ func TestMakeDeb(t *testing.T) {
 	tier.Integration(t)
 	harness.Need(t, "dpkg-deb", "dpkg")
 	t.Parallel()
-	built := harness.Program(t)
-	deb := strings.TrimSpace(must(t, "../..", "env", "DPKG_DEB_COMPRESSOR_TYPE=none", "make", "-s", "deb", "PROGRAM="+built, "VERSION=v1.0.0", "OUT="+t.TempDir()))
-	files := must(t, "", "dpkg-deb", "--contents", deb)
+	binary := harness.Program(t)
+	deb := strings.TrimSpace(mustRun(t, "../..", "env", "DPKG_DEB_COMPRESSOR_TYPE=none", "make", "-s", "deb", "PROGRAM="+binary, "VERSION=v1.0.0", "OUT="+t.TempDir()))
+	files := mustRun(t, "", "dpkg-deb", "--contents", deb)
 	for _, want := range []string{
 		"bin/bsmtpd", "lib/systemd/system/bsmtpd.service", "share/doc/bsmtpd/copyright",
 		"share/doc/bsmtpd/deploy/nftables/port25.nft", "share/doc/bsmtpd/contrib/nftables/port25.nft",
@@ -212,13 +212,13 @@ func TestMakeDeb(t *testing.T) {
 			t.Errorf("the package lacks /usr/%s", want)
 		}
 	}
-	program, err := elf.Open(built)
+	program, err := elf.Open(binary)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer program.Close()
 	dynamic := program.Section(".interp") != nil
-	if depends := must(t, "", "dpkg-deb", "--field", deb, "Depends"); strings.Contains(depends, "libc6 (>= 2.") != dynamic {
+	if depends := mustRun(t, "", "dpkg-deb", "--field", deb, "Depends"); strings.Contains(depends, "libc6 (>= 2.") != dynamic {
 		t.Errorf("dynamically linked: %v; the package depends on %s", dynamic, depends)
 	}
 }
@@ -227,27 +227,27 @@ func TestMakeDeb(t *testing.T) {
 func TestMakeInstall(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	built, to := harness.Program(t), t.TempDir()
-	install := func(what string) {
-		must(t, "../..", "make", "-s", what, "PROGRAM="+built, "DESTDIR="+to, "PREFIX=/opt/mail")
+	binary, destDir := harness.Program(t), t.TempDir()
+	install := func(target string) {
+		mustRun(t, "../..", "make", "-s", target, "PROGRAM="+binary, "DESTDIR="+destDir, "PREFIX=/opt/mail")
 	}
 	install("install")
-	manual.CheckLinks(t, to+"/opt/mail/share/doc/bsmtpd")
-	if out := must(t, "/", to+"/opt/mail/bin/bsmtpd", "check-config", "--config", to+"/opt/mail/etc/bsmtpd/bsmtpd.yaml"); out == "" {
+	manual.CheckLinks(t, destDir+"/opt/mail/share/doc/bsmtpd")
+	if out := mustRun(t, "/", destDir+"/opt/mail/bin/bsmtpd", "check-config", "--config", destDir+"/opt/mail/etc/bsmtpd/bsmtpd.yaml"); out == "" {
 		t.Error("check-config says nothing")
 	}
-	unit, err := os.ReadFile(to + "/opt/mail/lib/systemd/system/bsmtpd.service")
+	unit, err := os.ReadFile(destDir + "/opt/mail/lib/systemd/system/bsmtpd.service")
 	if err != nil || !regexp.MustCompile(`(?m)^ExecStart=/opt/mail/bin/bsmtpd serve --config /opt/mail/etc/bsmtpd/bsmtpd.yaml$`).Match(unit) {
 		t.Errorf("the unit starts something else: %v\n%s", err, unit)
 	}
-	config := to + "/opt/mail/etc/bsmtpd/bsmtpd.yaml"
+	config := destDir + "/opt/mail/etc/bsmtpd/bsmtpd.yaml"
 	if err := os.WriteFile(config, []byte("# mine\n"), 0o640); err != nil {
 		t.Fatal(err)
 	}
 	install("install")
 	install("uninstall")
-	left := must(t, "", "find", to, "-type", "f")
-	if text, err := os.ReadFile(config); strings.TrimSpace(left) != config || err != nil || string(text) != "# mine\n" {
-		t.Errorf("what is left:\n%s%s: %q, %v", left, config, text, err)
+	remaining := mustRun(t, "", "find", destDir, "-type", "f")
+	if text, err := os.ReadFile(config); strings.TrimSpace(remaining) != config || err != nil || string(text) != "# mine\n" {
+		t.Errorf("what is left:\n%s%s: %q, %v", remaining, config, text, err)
 	}
 }

@@ -178,7 +178,7 @@ func dialIn(t *testing.T, s *server) func(name string) string {
 	}
 	api := s.Addr("api.address")
 	at := harness.FreeAddr(t, "127.0.0.1")
-	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", DialIn: at, Listen: harness.FreeAddr(t, "127.0.0.1"),
+	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", AuthAddr: at, Listen: harness.FreeAddr(t, "127.0.0.1"),
 		Edits: map[string]string{"CHANGE-ME": strings.TrimSpace(string(token)), "127.0.0.1:8025": api, "timeout = 2.0": "timeout = 25.0", "timeout = 1.0": "timeout = 25.0"}}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 // selfSigned writes cert.pem and key.pem for a host into a directory.
 func selfSigned(t *testing.T, dir, host string) (cert, key string) {
 	t.Helper()
-	cert, key, err := harness.SelfSigned(dir, host)
+	cert, key, err := harness.WriteSelfSignedCert(dir, host)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -201,14 +201,14 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 		var both sync.WaitGroup
 		both.Go(func() {
 			time.Sleep(time.Duration(random.IntN(3000)) * time.Microsecond)
-			c := harness.Collect(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
+			c := harness.DialPOP3(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
 			defer c.Close()
-			for n := range len(c.Identifiers()) {
+			for n := range len(c.UIDs()) {
 				arrived[subjectOf(c.Retrieve(n+1))]++
 				collected++
-				c.Say(fmt.Sprint("DELE ", n+1))
+				c.Command(fmt.Sprint("DELE ", n+1))
 			}
-			if c.Say("QUIT"); c.Err != nil {
+			if c.Command("QUIT"); c.Err != nil {
 				t.Error(c.Err)
 			}
 		})
@@ -305,9 +305,9 @@ func TestMailThatWaitedForTheWorldIsCollectedWhenItsDomainHasBecomeABox(t *testi
 	o.CLI("queue", "retry", "--queue", "out/moving.example")
 	harness.Until(t, "nothing waits for the world", waiting(0))
 
-	c := harness.Collect(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
+	c := harness.DialPOP3(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
 	defer c.Close()
-	n, got := len(c.Identifiers()), string(c.Retrieve(1))
+	n, got := len(c.UIDs()), string(c.Retrieve(1))
 	if c.Err != nil || n != 1 || !strings.Contains(got, "Delivered-To: jan@moving.example\r\n") || !strings.HasSuffix(got, string(l.body)) {
 		t.Errorf("he has %d messages, the first of %d bytes: %.600q, %v", n, len(got), got, c.Err)
 	}

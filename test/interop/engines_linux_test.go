@@ -117,7 +117,7 @@ type rspamd struct {
 	pid          int    // its network has loopback, on whose port 53 it asks for names
 }
 
-func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
+func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
 	t.Helper()
 	binary, redis := harness.Need(t, "rspamd", "rspamd"), harness.Need(t, "redis-server", "redis-server")
 	harness.NeedRoot(t, "Rspamd in a network of its own")
@@ -129,7 +129,7 @@ func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
 	}
 	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
 	memory := dir + "/run/redis.sock" // with a Redis it greylists by itself
-	argv, err := harness.Rspamd{Patterns: patterns, Nameserver: "127.0.0.1:53", Scan: r.scan + " mode=0666", Milter: r.milter + " mode=0666", Redis: memory}.Write(dir, binary)
+	argv, err := harness.Rspamd{CacheDir: patterns, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: memory}.Write(dir, binary)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,12 +147,12 @@ func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
 func TestRspamdLooksAtMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	filter := newRspamd(t, &harness.Names{})
+	filter := newRspamd(t, &harness.DNSServer{})
 	e := newEngine(t, scanner.Config{Rspamd: usual(filter.scan)})
 	if r := ask(t, e, plainLetter); r.Failure != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
 		t.Errorf("a plain letter: %+v", r)
 	}
-	if r := ask(t, e, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
+	if r := ask(t, e, letterHead+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
 		t.Errorf("what every filter refuses: %+v", r)
 	}
 	big := letterHead + "\r\n" + strings.Repeat(strings.Repeat("x", 76)+"\r\n", 53<<20/78)
@@ -172,7 +172,7 @@ func TestRspamdLooksAtMail(t *testing.T) {
 	if r := ask(t, f, plainLetter); r.Failure != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
 		t.Errorf("a plain letter, by its milter: %+v", r)
 	}
-	if r := ask(t, f, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
+	if r := ask(t, f, letterHead+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
 		t.Errorf("what every filter refuses, by its milter: %+v", r)
 	}
 	asksAll(t, f)
@@ -200,7 +200,7 @@ func newClamd(t *testing.T) (socket, signatures string, start func()) {
 	harness.NeedRoot(t, "clamd in a network of its own")
 	dir := openDir(t)
 	signatures, socket = dir+"/signatures", dir+"/clamd.sock"
-	config, err := harness.Clamd(dir, "LocalSocket "+socket, fmt.Sprintf("StreamMaxLength %d", clamdHolds), fmt.Sprintf("MaxFileSize %d", clamdLooks), "MaxScanSize 100M", "AlertEncrypted yes")
+	config, err := harness.WriteClamdConfig(dir, "LocalSocket "+socket, fmt.Sprintf("StreamMaxLength %d", clamdHolds), fmt.Sprintf("MaxFileSize %d", clamdLooks), "MaxScanSize 100M", "AlertEncrypted yes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +226,7 @@ func TestClamdLooksAtMail(t *testing.T) {
 	if r := ask(t, e, plainLetter); r.Failure != "" || r.Virus != "" {
 		t.Errorf("a plain letter: %+v", r)
 	}
-	if r := ask(t, e, attached("game.com", []byte(harness.Eicar))); r.Virus != "Test.Eicar.UNOFFICIAL" {
+	if r := ask(t, e, attached("game.com", []byte(harness.EICAR))); r.Virus != "Test.Eicar.UNOFFICIAL" {
 		t.Errorf("a virus: %+v", r)
 	}
 	asksAll(t, e)

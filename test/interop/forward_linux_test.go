@@ -43,14 +43,14 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	world := &sink{t: t, got: make(chan harness.Taken, 100)}
-	smtp := harness.Dialogue{Extensions: []string{"PIPELINING", "8BITMIME"}, Take: func(m harness.Taken) { world.got <- m }, Refuse: func(to string) string {
+	world := &sink{t: t, got: make(chan harness.ReceivedMessage, 100)}
+	smtp := harness.SMTPSink{Extensions: []string{"PIPELINING", "8BITMIME"}, OnMessage: func(m harness.ReceivedMessage) { world.got <- m }, RejectRcpt: func(to string) string {
 		if strings.Contains(to, "<nobody@end.example>") {
 			return "550 5.1.1 user unknown"
 		}
 		return ""
 	}}
-	world.addr = listen(t, "127.0.0.1:0", smtp.Hold)
+	world.addr = listen(t, "127.0.0.1:0", smtp.Serve)
 	first := forwarder(t, "provider.example", "jansen", "piet@bakker.example", world.addr, c.LocalAddr().String())
 	second := forwarder(t, "second.example", "bakker", "nobody@end.example", world.addr, c.LocalAddr().String())
 	records := "pietersen.example TXT v=spf1 ip4:127.0.0.1 -all\nprovider.example TXT v=spf1 ip4:127.0.0.1 -all\n" +

@@ -48,7 +48,7 @@ func atEnd(t *testing.T, argv ...string) {
 // reachable waits until something listens.
 func reachable(t *testing.T, addr string) {
 	t.Helper()
-	harness.Retry(t, "a server listens on "+addr, func() error { return harness.Listening(addr) })
+	harness.Retry(t, "a server listens on "+addr, func() error { return harness.CheckListening(addr) })
 }
 
 func surely(t *testing.T, errs ...error) {

@@ -12,7 +12,7 @@ import (
 func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	z := &harness.Names{}
+	z := &harness.DNSServer{}
 	for _, r := range [][3]string{
 		{"2.0.0.127.in-addr.arpa.", "PTR", "out2.provider.example."}, {"out2.provider.example.", "A", "127.0.0.2"},
 		{"3.0.0.127.in-addr.arpa.", "PTR", "dsl-3.provider.example."}, {"out3.provider.example.", "A", "127.0.0.3"},

@@ -14,7 +14,7 @@ import (
 type sink struct {
 	t    *testing.T
 	addr string
-	got  chan harness.Taken
+	got  chan harness.ReceivedMessage
 }
 
 // newSink starts a sink; without extensions it offers PIPELINING, CHUNKING,
@@ -29,9 +29,9 @@ func newSinkAt(t *testing.T, addr string, extensions ...string) *sink {
 	if len(extensions) == 0 {
 		extensions = []string{"PIPELINING", "CHUNKING", "8BITMIME", "SMTPUTF8"}
 	}
-	k := &sink{t: t, got: make(chan harness.Taken, 10_000)}
-	smtp := harness.Dialogue{Extensions: extensions, Take: func(m harness.Taken) { k.got <- m }}
-	k.addr = listen(t, addr, smtp.Hold)
+	k := &sink{t: t, got: make(chan harness.ReceivedMessage, 10_000)}
+	smtp := harness.SMTPSink{Extensions: extensions, OnMessage: func(m harness.ReceivedMessage) { k.got <- m }}
+	k.addr = listen(t, addr, smtp.Serve)
 	return k
 }
 
@@ -74,14 +74,14 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 }
 
 // next is the next message that comes.
-func (k *sink) next() harness.Taken {
+func (k *sink) next() harness.ReceivedMessage {
 	k.t.Helper()
 	select {
 	case d := <-k.got:
 		return d
 	case <-time.After(harness.Timeout):
 		k.t.Fatal("no mail came")
-		return harness.Taken{}
+		return harness.ReceivedMessage{}
 	}
 }
 

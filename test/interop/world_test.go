@@ -24,17 +24,17 @@ func (c slowly) Write(b []byte) (int, error) {
 }
 
 // moodyServers are mail servers in the world, by their domain. Each takes every message in the end.
-func moodyServers(take func(domain string, m harness.Taken)) map[string]func(net.Conn) {
+func moodyServers(take func(domain string, m harness.ReceivedMessage)) map[string]func(net.Conn) {
 	servers := map[string]func(net.Conn){}
-	add := func(domain string, d harness.Dialogue, hold func(d *harness.Dialogue, c net.Conn)) {
-		d.Take = func(m harness.Taken) { take(domain, m) }
+	add := func(domain string, d harness.SMTPSink, hold func(d *harness.SMTPSink, c net.Conn)) {
+		d.OnMessage = func(m harness.ReceivedMessage) { take(domain, m) }
 		servers[domain+".example"] = func(c net.Conn) { hold(&d, c) }
 	}
-	plainly := func(d *harness.Dialogue, c net.Conn) { d.Hold(c) }
+	plainly := func(d *harness.SMTPSink, c net.Conn) { d.Serve(c) }
 	var mu sync.Mutex
 	asked, came := 0, 0
-	add("breaks-tls", harness.Dialogue{Extensions: []string{"STARTTLS"}}, plainly) // which it cannot speak
-	add("defers-half", harness.Dialogue{Refuse: func(string) string {
+	add("breaks-tls", harness.SMTPSink{Extensions: []string{"STARTTLS"}}, plainly) // which it cannot speak
+	add("defers-half", harness.SMTPSink{RejectRcpt: func(string) string {
 		mu.Lock()
 		defer mu.Unlock()
 		if asked++; asked%2 == 1 {
@@ -42,7 +42,7 @@ func moodyServers(take func(domain string, m harness.Taken)) map[string]func(net
 		}
 		return ""
 	}}, plainly)
-	add("hangs-up", harness.Dialogue{}, func(d *harness.Dialogue, c net.Conn) {
+	add("hangs-up", harness.SMTPSink{}, func(d *harness.SMTPSink, c net.Conn) {
 		mu.Lock()
 		came++
 		leaves := came <= 3
@@ -51,9 +51,9 @@ func moodyServers(take func(domain string, m harness.Taken)) map[string]func(net
 			script("220 hangs-up.example", "250 hangs-up.example", "250 ok", "close")(c)
 			return
 		}
-		d.Hold(c)
+		d.Serve(c)
 	})
-	add("is-slow", harness.Dialogue{}, func(d *harness.Dialogue, c net.Conn) { d.Hold(slowly{c}) })
+	add("is-slow", harness.SMTPSink{}, func(d *harness.SMTPSink, c net.Conn) { d.Serve(slowly{c}) })
 	return servers
 }
 
@@ -65,7 +65,7 @@ func TestMailArrivesAtMoodyServersInTheWorld(t *testing.T) {
 	const each = 10
 	var mu sync.Mutex
 	got := map[string]int{} // by domain and subject
-	servers := moodyServers(func(domain string, m harness.Taken) {
+	servers := moodyServers(func(domain string, m harness.ReceivedMessage) {
 		_, subject, _ := strings.Cut(string(m.Body), "Subject: ")
 		subject, _, _ = strings.Cut(subject, "\r\n")
 		mu.Lock()

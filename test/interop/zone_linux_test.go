@@ -15,13 +15,13 @@ import (
 )
 
 // readZone reads lines NAME TYPE VALUE.
-func readZone(t *testing.T, file string) *harness.Names {
+func readZone(t *testing.T, file string) *harness.DNSServer {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	z := &harness.Names{}
+	z := &harness.DNSServer{}
 	for line := range strings.Lines(string(text)) {
 		f := strings.SplitN(strings.TrimSpace(line), " ", 3)
 		if len(f) < 3 || f[0] == "#" {
@@ -29,7 +29,7 @@ func readZone(t *testing.T, file string) *harness.Names {
 		}
 		switch name, value := f[0]+".", f[2]; f[1] {
 		case "TXT":
-			err = z.AddText(name, value)
+			err = z.AddTXT(name, value)
 		case "MX":
 			err = z.Add(name, "MX", "10 "+value+".")
 		case "PTR":
@@ -45,7 +45,7 @@ func readZone(t *testing.T, file string) *harness.Names {
 }
 
 // has adds what is true of every sender's server, where the zone does not say it otherwise.
-func has(z *harness.Names, o origin) {
+func has(z *harness.DNSServer, o origin) {
 	_, domain, _ := strings.Cut(strings.ToLower(o.from), "@")
 	reverse, _ := dns.ReverseAddr(o.client.String())
 	kind, helo := "A", strings.ToLower(o.helo)+"."
@@ -60,7 +60,7 @@ func has(z *harness.Names, o origin) {
 }
 
 // answer lets a name server answer on a socket until the test ends.
-func answer(t *testing.T, z *harness.Names, c net.PacketConn) string {
+func answer(t *testing.T, z *harness.DNSServer, c net.PacketConn) string {
 	t.Cleanup(z.Serve(c))
 	return c.LocalAddr().String()
 }

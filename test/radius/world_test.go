@@ -155,7 +155,7 @@ func install(t *testing.T, policy string, files []string, edits map[string]strin
 		t.Skipf("Debian's configuration cannot be copied (is the test root?): %v", err)
 	}
 	address := harness.FreeAddr(t, "127.0.0.1")
-	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
+	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

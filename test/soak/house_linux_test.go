@@ -31,7 +31,7 @@ type house struct {
 	pace  pace
 	net   *netns.Network
 	nodes []*node
-	names *harness.Names
+	names *harness.DNSServer
 	book  *book
 
 	customers []*customer
@@ -73,7 +73,7 @@ func (h *house) program(name, addr string, argv []string) error {
 	if addr == "" {
 		return nil
 	}
-	if err := p.WaitUntil(func() error { return harness.Listening(addr) }); err != nil {
+	if err := p.WaitUntil(func() error { return harness.CheckListening(addr) }); err != nil {
 		return fmt.Errorf("%s does not start: %w", name, err)
 	}
 	return nil
@@ -99,7 +99,7 @@ func (h *house) close() {
 
 // build makes the whole house with its customers.
 func build(t testing.TB, p pace) (*house, error) {
-	h := &house{t: t, pace: p, names: &harness.Names{}, book: &book{}, customers: customers(), places: places(),
+	h := &house{t: t, pace: p, names: &harness.DNSServer{}, book: &book{}, customers: customers(), places: places(),
 		programs: map[string]*harness.Process{}, argv: map[string][]string{}}
 	var err error
 	if h.net, err = netns.NewNetwork(3, harness.Seed()); err != nil {
@@ -170,14 +170,14 @@ func (h *house) settings(n *node, cert, key string) harness.Settings {
 
 // cluster starts the nodes.
 func (h *house) cluster() error {
-	cert, key, err := harness.SelfSigned(harness.Scratch(), "relay.lijnwerk.example", "mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example")
+	cert, key, err := harness.WriteSelfSignedCert(harness.Scratch(), "relay.lijnwerk.example", "mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example")
 	if err != nil {
 		return err
 	}
 	for i := 1; i <= 3; i++ {
 		n := &node{n: i, room: h.net.Room(i)}
 		n.Server = harness.NewServer(h.t, h.settings(n, cert, key))
-		n.Spawn, n.Ready, n.ExpectFaults = n.room.Start, n.Greets, true
+		n.Spawn, n.Ready, n.ExpectFaults = n.room.Start, n.CheckSMTP, true
 		h.nodes = append(h.nodes, n)
 		if i == 1 {
 			n.InitCluster()
@@ -205,7 +205,7 @@ func (h *house) world() error {
 	}
 	users := &played{}
 	users.Extensions = []string{"PIPELINING", "8BITMIME"}
-	users.Take = func(m harness.Taken) { enter(h.book, m) }
+	users.OnMessage = func(m harness.ReceivedMessage) { enter(h.book, m) }
 	return h.serve(sink, users.hold)
 }
 

@@ -31,7 +31,7 @@ var fromWorld = []*kind{
 	{name: "spam", share: 14, write: spam},
 	{name: "certain spam", share: 4, never: true, write: func(r *rand.Rand) (string, string) {
 		header, body := spam(r)
-		return header, harness.Gtube + "\r\n" + body
+		return header, harness.GTUBE + "\r\n" + body
 	}},
 	{name: "virus", share: 3, never: true, write: virus},
 	{name: "forged", share: 3, write: forged},
@@ -143,7 +143,7 @@ func spam(r *rand.Rand) (header, body string) {
 }
 
 func virus(r *rand.Rand) (header, body string) {
-	header, body = attached("See the document.", "application/octet-stream", fmt.Sprintf("document%d.bin", r.IntN(100)), []byte(harness.Eicar))
+	header, body = attached("See the document.", "application/octet-stream", fmt.Sprintf("document%d.bin", r.IntN(100)), []byte(harness.EICAR))
 	return "Subject: your document\r\n" + header, body
 }
 

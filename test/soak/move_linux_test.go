@@ -36,7 +36,7 @@ func (h *house) sign(ctx context.Context, domain string) error {
 	}
 	for _, k := range made.Keys {
 		for _, r := range k.Records {
-			if err := h.names.AddText(r.Name+".", r.Text); err != nil {
+			if err := h.names.AddTXT(r.Name+".", r.Text); err != nil {
 				return err
 			}
 		}
@@ -89,7 +89,7 @@ func (h *house) open(c *customer) error {
 		return h.startExim(c)
 	}
 	s := serverOf(c.server, h.pace.now)
-	s.Take = func(m harness.Taken) { enter(h.book, m) }
+	s.OnMessage = func(m harness.ReceivedMessage) { enter(h.book, m) }
 	return h.serve(c.addr.String()+":25", s.hold)
 }
 
@@ -105,8 +105,8 @@ func (h *house) line(c *customer, up bool) {
 		event = "start"
 		c.sessions++
 	}
-	nas := &harness.Access{NAS: "bras1", Secret: secret, Again: time.Second, Tries: 5}
-	if err := nas.Radius(context.Background(), radiusAddr, event, c.login, fmt.Sprintf("%s-%d", c.login, c.sessions)); err != nil {
+	nas := &harness.AccessServer{NAS: "bras1", Secret: secret, RetryInterval: time.Second, MaxAttempts: 5}
+	if err := nas.SendRADIUS(context.Background(), radiusAddr, event, c.login, fmt.Sprintf("%s-%d", c.login, c.sessions)); err != nil {
 		h.book.tell(h.pace.now(), "FreeRADIUS did not answer: %v", err) // his mail waits for the next attempt
 	}
 }

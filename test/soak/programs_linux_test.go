@@ -172,7 +172,7 @@ func (h *house) startEngines() error {
 	if err != nil {
 		return err
 	}
-	argv, err := harness.Rspamd{Patterns: patterns, Nameserver: nameserver, Scan: rspamdAddr}.Write(harness.Scratch()+"/rspamd", "rspamd")
+	argv, err := harness.Rspamd{CacheDir: patterns, Nameserver: nameserver, ScanAddr: rspamdAddr}.Write(harness.Scratch()+"/rspamd", "rspamd")
 	if err == nil {
 		err = h.program("Rspamd", rspamdAddr, argv)
 	}
@@ -180,7 +180,7 @@ func (h *house) startEngines() error {
 		return err
 	}
 	host, port, _ := strings.Cut(clamdAddr, ":")
-	config, err := harness.Clamd(harness.Scratch()+"/clamd", "TCPSocket "+port+"\nTCPAddr "+host)
+	config, err := harness.WriteClamdConfig(harness.Scratch()+"/clamd", "TCPSocket "+port+"\nTCPAddr "+host)
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (h *house) startRadius() error {
 			i+1, h.nodes[i].room.Addr, secret)
 		names += fmt.Sprintf("\thome_server = bsmtpd%d\n", i+1)
 	}
-	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
+	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
 		Files: []string{"mods-available/bsmtpd_detail", "sites-available/bsmtpd-stream", "policy.d/bsmtpd"},
 		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": names, "CHANGE-ME": secret}}.Write(harness.Scratch() + "/radius")
 	if err != nil {

@@ -29,7 +29,7 @@ func (c slowly) Write(b []byte) (int, error) {
 
 // played is the behaviour of one server that is not a real program.
 type played struct {
-	harness.Dialogue
+	harness.SMTPSink
 	wrap func(net.Conn) net.Conn
 }
 
@@ -37,7 +37,7 @@ func (s *played) hold(c net.Conn) {
 	if s.wrap != nil {
 		c = s.wrap(c)
 	}
-	s.Hold(c)
+	s.Serve(c)
 }
 
 // serverOf gives the server of a customer; now is the time of the story.
@@ -48,27 +48,27 @@ func serverOf(kind string, now func() time.Duration) *played {
 	case "modern":
 		s.Extensions = append(s.Extensions, "CHUNKING", "SMTPUTF8")
 	case "old":
-		s.Old = true
+		s.HELOOnly = true
 	case "slow":
 		s.wrap = func(c net.Conn) net.Conn { return slowly{c} }
 	case "strict":
-		s.Refuse = func(to string) string {
+		s.RejectRcpt = func(to string) string {
 			if exists(to) {
 				return ""
 			}
 			return "550 5.1.1 no such user here"
 		}
 	case "full":
-		s.Sift = func(harness.Taken) string {
+		s.RejectMessage = func(harness.ReceivedMessage) string {
 			if t := now(); t < filled || t > freed {
 				return ""
 			}
 			return "452 4.3.1 insufficient system storage"
 		}
 	case "greylists":
-		s.Refuse = greylist()
+		s.RejectRcpt = greylist()
 	case "misconfigured":
-		s.Refuse = func(string) string {
+		s.RejectRcpt = func(string) string {
 			if now() > mended {
 				return ""
 			}
@@ -77,7 +77,7 @@ func serverOf(kind string, now func() time.Duration) *played {
 	case "moody":
 		var mu sync.Mutex
 		asked := 0
-		s.Leaves = func() bool { mu.Lock(); defer mu.Unlock(); asked++; return asked%4 == 0 }
+		s.ShuttingDown = func() bool { mu.Lock(); defer mu.Unlock(); asked++; return asked%4 == 0 }
 	}
 	return s
 }

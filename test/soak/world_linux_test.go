@@ -39,7 +39,7 @@ func (p *place) writes() bool { return p.mood != "dead" && p.mood != "null" && p
 func (p *place) host() string { return "mail." + p.domain }
 
 // publish tells the name server about the place.
-func (p *place) publish(names *harness.Names) error {
+func (p *place) publish(names *harness.DNSServer) error {
 	if p.mood == "nowhere" {
 		return nil
 	}
@@ -59,7 +59,7 @@ func reverse(a netip.Addr) string {
 	return fmt.Sprintf("%d.%d.%d.%d.in-addr.arpa", b[3], b[2], b[1], b[0])
 }
 
-func add(names *harness.Names, rows [][3]string) error {
+func add(names *harness.DNSServer, rows [][3]string) error {
 	for _, r := range rows {
 		if err := names.Add(r[0]+".", r[1], r[2]); err != nil {
 			return fmt.Errorf("%v: %w", r, err)
@@ -72,8 +72,8 @@ func add(names *harness.Names, rows [][3]string) error {
 func (p *place) receiver(b *book) *played {
 	s := &played{}
 	s.Extensions = []string{"PIPELINING", "8BITMIME", "CHUNKING"}
-	s.Take = func(m harness.Taken) { enter(b, m) }
-	s.Refuse = func(to string) string {
+	s.OnMessage = func(m harness.ReceivedMessage) { enter(b, m) }
+	s.RejectRcpt = func(to string) string {
 		for _, name := range people {
 			if strings.HasPrefix(strings.ToLower(to), "to:<"+name+"@") {
 				return ""
@@ -85,8 +85,8 @@ func (p *place) receiver(b *book) *played {
 	case "slow":
 		s.wrap = func(c net.Conn) net.Conn { return slowly{c} }
 	case "greylists":
-		wait, known := greylist(), s.Refuse
-		s.Refuse = func(to string) string {
+		wait, known := greylist(), s.RejectRcpt
+		s.RejectRcpt = func(to string) string {
 			if no := known(to); no != "" {
 				return no
 			}
@@ -95,7 +95,7 @@ func (p *place) receiver(b *book) *played {
 	case "busy":
 		var mu sync.Mutex
 		n := 0
-		s.Sift = func(harness.Taken) string {
+		s.RejectMessage = func(harness.ReceivedMessage) string {
 			mu.Lock()
 			defer mu.Unlock()
 			if n++; n%3 == 0 {
@@ -108,7 +108,7 @@ func (p *place) receiver(b *book) *played {
 }
 
 // enter tells the book what a server has taken.
-func enter(b *book, m harness.Taken) {
+func enter(b *book, m harness.ReceivedMessage) {
 	for _, arg := range m.To {
 		_, to, _ := strings.Cut(arg, "<")
 		to, _, _ = strings.Cut(to, ">")

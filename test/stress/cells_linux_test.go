@@ -46,7 +46,7 @@ func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
 	s.Start()
 	s.AddAccount(wire.Account{Login: "jansen", Route: "127.0.0.1:1", Filtered: true})
 	for _, end := range []func(){s.Stop, s.Kill} {
-		c, said := harness.Enter(s.SMTP(), harness.Timeout)
+		c, said := harness.DialSMTP(s.SMTP(), harness.Timeout)
 		if c == nil {
 			t.Fatal(said)
 		}
@@ -54,8 +54,8 @@ func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
 			"Content-Disposition: attachment; filename=papers.zip\r\nContent-Transfer-Encoding: base64\r\n\r\n" +
 			base64.StdEncoding.EncodeToString([]byte("PK\x05\x06"+strings.Repeat("\x00", 18))) + "\r\n.\r\n"
 		for _, line := range []string{"MAIL FROM:<anna@world.example>\r\n", "RCPT TO:<info@jansen.example>\r\n", "DATA\r\n", text} {
-			c.Say(line)
-			if said := c.Reply(); said == "" || said[0] != '2' && said[0] != '3' {
+			c.Send(line)
+			if said := c.ReadReply(); said == "" || said[0] != '2' && said[0] != '3' {
 				t.Fatalf("%.30q is answered with %s", line, said)
 			}
 		}

@@ -32,8 +32,8 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	for _, c := range customers {
 		on(t, c)
 	}
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in.Start(6)
 	more(t, led, 100, "with few connections")
 	var crowd []net.Conn
 	for range 300 {
@@ -42,7 +42,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 		}
 	}
 	harness.Until(t, "one connection more is refused", func() bool { // each time a sender leaves there is a place
-		c, said := harness.Enter(s.SMTP(), harness.Timeout)
+		c, said := harness.DialSMTP(s.SMTP(), harness.Timeout)
 		if c != nil {
 			crowd = append(crowd, c)
 		}
@@ -77,8 +77,8 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	for _, c := range customers {
 		on(t, c)
 	}
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }, Most: 20}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }, MaxMessagesPerConn: 20}
+	in.Start(6)
 	for range tier.Pick(2, 2, 4) {
 		more(t, led, 100, "with descriptors")
 		was := s.limitFiles(t, 5)

@@ -30,22 +30,22 @@ func operator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
 			return
 		case <-time.After(time.Duration(r.IntN(60)) * time.Millisecond):
 		}
-		e := l.Some(r)
+		e := l.PickRecent(r)
 		if e == nil {
 			continue
 		}
 		switch r.IntN(3) {
 		case 0:
-			l.With(func() { e.Unsure = true })
+			l.WithLock(func() { e.MaybeRemoved = true })
 			if act("remove", e.ID) == nil {
-				l.With(func() { e.Removed = time.Now() })
+				l.WithLock(func() { e.RemovedAt = time.Now() })
 			}
 		case 1:
 			if act("hold", e.ID) == nil {
-				l.With(func() { e.Held = time.Now() })
+				l.WithLock(func() { e.HeldAt = time.Now() })
 			}
 		case 2:
-			l.With(func() { e.Held = time.Time{} })
+			l.WithLock(func() { e.HeldAt = time.Time{} })
 			act("release", e.ID)
 		}
 	}
@@ -86,8 +86,8 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 	s.Start()
 	led, r := harness.NewLedger(), harness.Rand(1)
 	customers := newCustomers(t, s, led, 6)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in.Start(6)
 	stop := make(chan struct{})
 	done := make(chan struct{}, 3)
 	for _, part := range []func(){

@@ -26,13 +26,13 @@ func newCustomers(t testing.TB, s *server, l *harness.Ledger, n int) []*harness.
 
 func on(t testing.TB, c *harness.Customer) {
 	t.Helper()
-	if err := c.On(); err != nil {
+	if err := c.Start(); err != nil {
 		t.Error(err)
 	}
 }
 
 func live(t testing.TB, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
-	if err := harness.Live(customers, r, stop); err != nil {
+	if err := harness.ToggleCustomers(customers, r, stop); err != nil {
 		t.Error(err)
 	}
 }
@@ -51,14 +51,14 @@ const givenUp = time.Minute
 // why explains a copy too many: the server ended before it had recorded that the first
 // one was sent. That takes a moment; on a full disk the result waits for room, until the
 // server ends or gives it up.
-func (s *server) why(c, next harness.Copy) string {
+func (s *server) why(c, next harness.Delivery) string {
 	last := next.At
-	if !s.full && c.Recorded.Before(last) {
-		last = c.Recorded
+	if !s.full && c.RecordedAt.Before(last) {
+		last = c.RecordedAt
 	}
 	for _, end := range s.ends {
 		// Not before the connection began: what was sent before an end may be read after it.
-		if !end.Before(c.Visit.Began) && !end.After(last) {
+		if !end.Before(c.Conn.OpenedAt) && !end.After(last) {
 			return "the server ended"
 		}
 	}
@@ -84,8 +84,8 @@ func TestACopyTooManyNeedsAReason(t *testing.T) {
 	} {
 		at := time.Now()
 		s := &server{full: c.full, ends: []time.Time{at.Add(-time.Hour), at.Add(c.ended)}}
-		visit := &harness.Visit{Began: at.Add(-time.Minute)}
-		if why := s.why(harness.Copy{At: at, Visit: visit, Recorded: at.Add(harness.Moment)}, harness.Copy{At: at.Add(c.next)}); why != c.why {
+		visit := &harness.CustomerConn{OpenedAt: at.Add(-time.Minute)}
+		if why := s.why(harness.Delivery{At: at, Conn: visit, RecordedAt: at.Add(harness.SettleWindow)}, harness.Delivery{At: at.Add(c.next)}); why != c.why {
 			t.Errorf("%s: %q, want %q", name, why, c.why)
 		}
 	}
@@ -108,16 +108,16 @@ func (s *server) story(fault string) string {
 func audit(t testing.TB, l *harness.Ledger, s *server) {
 	t.Helper()
 	for _, p := range s.Processes() {
-		if at := p.Ended(); !at.IsZero() {
+		if at := p.FailedAt(); !at.IsZero() {
 			s.ends = append(s.ends, at)
 		}
 	}
 	a := l.Audit(s.why)
-	for _, f := range a.Faults[:min(20, len(a.Faults))] {
+	for _, f := range a.Violations[:min(20, len(a.Violations))] {
 		t.Errorf("%s\n%s", f, s.story(f))
 	}
-	if len(a.Faults) > 20 {
-		t.Errorf("and %d faults more", len(a.Faults)-20)
+	if len(a.Violations) > 20 {
+		t.Errorf("and %d faults more", len(a.Violations)-20)
 	}
 	t.Logf("seed %d: %s; replies %v", harness.Seed(), a, l.Replies())
 }

@@ -35,7 +35,7 @@ func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
 	read.Close()
 
 	told := func() bool {
-		if err := s.Process().Unexpected(); err != nil {
+		if err := s.Process().UnexpectedExit(); err != nil {
 			t.Fatalf("it went with its log: %v", err)
 		}
 		s.Process().Signal(syscall.SIGHUP) // it writes that there was nothing new

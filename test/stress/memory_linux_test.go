@@ -68,8 +68,8 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
+	in.Start(6)
 	harness.Until(t, "much mail is queued", func() bool { return led.Acked() >= queued })
 	in.Stop()
 	now, most, _ := s.Process().Memory()
@@ -80,11 +80,11 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	for i := range crowd {
 		r := harness.Rand(uint64(2000 + i))
 		wg.Go(func() {
-			m := &harness.Letter{N: in.Next(), To: []string{fmt.Sprintf("info@c%d.example", i%4)}}
+			m := &harness.Message{N: in.NextNumber(), To: []string{fmt.Sprintf("info@c%d.example", i%4)}}
 			m.Body = led.Compose(r, m.N, large, m.To)
-			conn, _ := harness.Enter(s.SMTP(), harness.Timeout)
+			conn, _ := harness.DialSMTP(s.SMTP(), harness.Timeout)
 			if conn == nil {
-				led.Answer(m.N, "")
+				led.RecordReply(m.N, "")
 				return
 			}
 			defer conn.Close()
@@ -105,7 +105,7 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	for _, c := range customers {
 		on(t, c)
 	}
-	in.Send(3)
+	in.Start(3)
 	more(t, led, 100, "when the crowd has gone")
 	in.Stop()
 	s.drain()
@@ -116,22 +116,22 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 }
 
 // slowly sends one message in pieces with pauses.
-func slowly(c *harness.Talk, led *harness.Ledger, m *harness.Letter) {
+func slowly(c *harness.SMTPClient, led *harness.Ledger, m *harness.Message) {
 	for _, line := range []string{"MAIL FROM:<anna@pietersen.example>\r\n", "RCPT TO:<" + m.To[0] + ">\r\n", "DATA\r\n"} {
-		c.Say(line)
-		if got := c.Reply(); !strings.HasPrefix(got, "2") && !strings.HasPrefix(got, "354") {
-			led.Answer(m.N, got)
+		c.Send(line)
+		if got := c.ReadReply(); !strings.HasPrefix(got, "2") && !strings.HasPrefix(got, "354") {
+			led.RecordReply(m.N, got)
 			return
 		}
 	}
-	wire := harness.Stuffed(m.Body)
+	wire := harness.DotStuff(m.Body)
 	m.Body = nil // the crowd's letters are large
 	for len(wire) > 0 {
 		n := min(len(wire), 200<<10)
-		c.Put(wire[:n])
+		c.SendBytes(wire[:n])
 		wire = wire[n:]
 		time.Sleep(20 * time.Millisecond)
 	}
-	c.Say(".\r\n")
-	led.Answer(m.N, c.Reply())
+	c.Send(".\r\n")
+	led.RecordReply(m.N, c.ReadReply())
 }

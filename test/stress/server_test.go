@@ -27,7 +27,7 @@ func newServer(t testing.TB, more harness.Settings) *server {
 		"delivery.connect_timeout": "2s", "delivery.stop_timeout": "10s",
 		"node.log.level": "info", "spool.retry": "1s", "spool.login_window": "0s", "quota.default": "1TiB",
 	}).With(more))
-	s.Ready = s.Greets // some tests do not log at the info level
+	s.Ready = s.CheckSMTP // some tests do not log at the info level
 	s.Expected = []string{busy}
 	return &server{Server: s}
 }

@@ -146,33 +146,33 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: func(r *rand.Rand) int { return harness.Sizes(r) * 2 }}
-	in.Send(6)
-	whileMailComes(t, led, "mail is refused because it has filled the disk", func() bool { return led.Count("452 4.3.1") > 20 })
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return harness.RandomMessageSize(r) * 2 }}
+	in.Start(6)
+	whileMailComes(t, led, "mail is refused because it has filled the disk", func() bool { return led.ReplyCount("452 4.3.1") > 20 })
 	free, _ := d.free()
 	t.Logf("full with %d messages; %d MiB are left", led.Acked(), free>>20)
 	for _, c := range customers {
 		on(t, c)
 	}
 	more(t, led, 100, "after the queues have drained") // without any help
-	was := led.Count("452 4.3.1")
+	was := led.ReplyCount("452 4.3.1")
 	harness.Until(t, "mail is refused again", func() bool {
 		d.ballast(160 << 20) // again where the log gives room back
-		return led.Count("452 4.3.1") > was+20
+		return led.ReplyCount("452 4.3.1") > was+20
 	})
 	s.Kill()
 	s.Start()
 	in.Stop()
 	harness.Drain(t, func() {}, s.Server) // by itself; what goes out makes room, and new mail would come in for ever
 	d.clear()
-	in.Send(6)
+	in.Start(6)
 	more(t, led, 100, "when there is room again")
 
 	d.ballast(8 << 20)
-	was = led.Count("421 4.3.2")
+	was = led.ReplyCount("421 4.3.2")
 	harness.Until(t, "the node does nothing below the hard mark", func() bool {
 		d.ballast(100 << 20) // again where the log gives room back
-		return led.Count("421 4.3.2") > was+5
+		return led.ReplyCount("421 4.3.2") > was+5
 	})
 	s.Kill()
 	s.Start()
@@ -196,8 +196,8 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 	s.Start()
 	led, r := harness.NewLedger(), harness.Rand(5)
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
+	in.Start(6)
 	stop := s.supervise()
 	short := []int{0, 1, 4} // one round of each kind
 	for _, round := range tier.Pick(short, short, []int{0, 1, 2, 3, 4, 5}) {
@@ -207,10 +207,10 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 			leave = int64(r.IntN(10 << 20)) // some more files of the log, which mail fills
 		}
 		d.ballast(leave)
-		was, run := led.Count("421 4.3.2"), s.Process()
+		was, run := led.ReplyCount("421 4.3.2"), s.Process()
 		whileMailComes(t, led, "the disk is full", func() bool {
 			d.ballast(leave) // again where the log gives room back
-			return led.Count("421 4.3.2") > was+20 || !run.Alive()
+			return led.ReplyCount("421 4.3.2") > was+20 || !run.Alive()
 		})
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		if round > 3 {
@@ -228,7 +228,7 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, run.Log.Tail(20))
 		}
 		for _, c := range customers {
-			c.Off(true)
+			c.Stop(true)
 		}
 	}
 	in.Stop()
@@ -255,8 +255,8 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in.Start(6)
 	stop := s.supervise()
 	for _, leave := range []int64{200, 50, 1} {
 		more(t, led, 50, "with inodes")
@@ -265,8 +265,8 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 		if leave < 100 {
 			code = "421 4.3.2"
 		}
-		was := led.Count(code)
-		harness.Until(t, "mail is refused with "+code, func() bool { return led.Count(code) > was+5 })
+		was := led.ReplyCount(code)
+		harness.Until(t, "mail is refused with "+code, func() bool { return led.ReplyCount(code) > was+5 })
 		if leave == 50 {
 			s.Kill()
 			time.Sleep(500 * time.Millisecond)
@@ -297,8 +297,8 @@ func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes}
-	in.Send(6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize}
+	in.Start(6)
 	more(t, led, 100, "on ramfs")
 	s.Kill()
 	s.Start()

@@ -32,10 +32,10 @@ func (s *server) opens(password string) counter {
 }
 
 // enter logs in by POP3, as soon as he is let.
-func (c counter) enter() (in *harness.Collector) {
+func (c counter) enter() (in *harness.POP3Client) {
 	c.T.Helper()
 	harness.Retry(c.T, "jansen collects at "+c.Name(), func() error {
-		if in = harness.Collect(c.pop3, "jansen", c.password, harness.Timeout); in.Err != nil {
+		if in = harness.DialPOP3(c.pop3, "jansen", c.password, harness.Timeout); in.Err != nil {
 			in.Close()
 		}
 		return in.Err
@@ -47,8 +47,8 @@ func (c counter) enter() (in *harness.Collector) {
 func (c counter) identifiers() []string {
 	c.T.Helper()
 	in := c.enter()
-	all := in.Identifiers()
-	if in.Say("QUIT"); in.Err != nil {
+	all := in.UIDs()
+	if in.Command("QUIT"); in.Err != nil {
 		c.T.Fatal(in.Err)
 	}
 	return all
@@ -104,7 +104,7 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	for i, s := range f {
 		at = append(at, s.opens(secret.Secret))
 		if f.upgrade(t, s, this); i == 0 {
-			in := harness.Collect(at[0].pop3, "jansen", secret.Secret, harness.Timeout)
+			in := harness.DialPOP3(at[0].pop3, "jansen", secret.Secret, harness.Timeout)
 			in.Close()
 			wantWords(t, fmt.Sprint(in.Err), "[SYS/TEMP]")
 		}
@@ -116,21 +116,21 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 
 	// He is told that the first has gone, not the second; of the third he hears nothing.
 	in := at[1].enter()
-	in.Say("DELE 1")
-	if in.Say("QUIT"); in.Err != nil {
+	in.Command("DELE 1")
+	if in.Command("QUIT"); in.Err != nil {
 		t.Fatal(in.Err)
 	}
 	in = at[1].enter()
-	in.Say("DELE 1")
-	second := harness.Collect(at[2].pop3, "jansen", secret.Secret, harness.Timeout)
+	in.Command("DELE 1")
+	second := harness.DialPOP3(at[2].pop3, "jansen", secret.Secret, harness.Timeout)
 	second.Close()
 	wantWords(t, fmt.Sprint(second.Err), "[IN-USE]")
 	in.Close()
 	in = at[1].enter()
-	in.Say("DELE 2")
-	in.Put("QUIT")
+	in.Command("DELE 2")
+	in.Send("QUIT")
 	f[1].Kill()
-	in.Hear()
+	in.ReadReply()
 	left, gone := at[2].identifiers(), slices.Delete(slices.Clone(all[1:]), 1, 2)
 	if !slices.Equal(left, gone) && (in.Err == nil || !slices.Equal(left, all[1:])) {
 		t.Fatalf("of %v there are %v; his QUIT ended with %v", all, left, in.Err)

@@ -35,10 +35,10 @@ func authorize(t *testing.T, i *Issuer) callback {
 	return callback{seed, redirect.Query().Get("state"), redirect.Query().Get("code")}
 }
 
-func startIssuer(t *testing.T) (*harness.Issuer, Config) {
-	idp := harness.NewIssuer()
+func startIssuer(t *testing.T) (*harness.OIDCIssuer, Config) {
+	idp := harness.NewOIDCIssuer()
 	t.Cleanup(idp.Close)
-	return idp, Config{Issuer: idp.URL, ClientID: idp.Client, ClientSecret: idp.Secret, RedirectURL: "https://mail.provider.example/login/issuer",
+	return idp, Config{Issuer: idp.URL, ClientID: idp.ClientID, ClientSecret: idp.Secret, RedirectURL: "https://mail.provider.example/login/issuer",
 		GroupsClaim: "groups", OperatorGroups: []string{"mail-admins"}, HelpdeskGroups: []string{"support", "sales"}}
 }
 
@@ -65,7 +65,7 @@ func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
 		"too old":                    {claimSet{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
 		"to another question":        {claimSet{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
 	} {
-		idp.Says(tc.token, tc.info)
+		idp.SetClaims(tc.token, tc.info)
 		cb := authorize(t, one)
 		p, err := two.Redeem(t.Context(), cb.seed, cb.state, cb.code)
 		got := strings.TrimSpace(p.Subject + " " + p.Name)
@@ -85,7 +85,7 @@ func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
 			t.Errorf("%s: %s of %s, want %s", name, got, p.Issuer, tc.want)
 		}
 	}
-	if q := idp.Asked(); q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("scope") != "openid profile email groups" {
+	if q := idp.LastRequest(); q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("scope") != "openid profile email groups" {
 		t.Errorf("it was asked %v", q)
 	}
 }
@@ -97,7 +97,7 @@ func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
 		t.Errorf("nobody is believed, and yet: %v", err)
 	}
 	i.SetConfig(c)
-	idp.Says(map[string]any{"sub": "17", "groups": []string{"mail-admins"}}, nil)
+	idp.SetClaims(map[string]any{"sub": "17", "groups": []string{"mail-admins"}}, nil)
 	own, other := authorize(t, i), authorize(t, i)
 	for name, cb := range map[string]callback{
 		"his answer with my question": {own.seed, own.state, other.code},

@@ -17,18 +17,18 @@ var relyingParty = RelyingParty{Origin: "https://mail.provider.example", Host: "
 
 func TestPasskeyRegistersAndLogsIn(t *testing.T) {
 	p := harness.NewPasskey(relyingParty.Origin, relyingParty.Host)
-	client, authData, key := p.Begin([]byte("one"))
+	client, authData, key := p.Register([]byte("one"))
 	id, err := relyingParty.VerifyRegistration(Registration{client, authData, key}, []byte("one"))
 	if err != nil || !bytes.Equal(id, p.ID) {
 		t.Fatalf("%x, %v", id, err)
 	}
-	p.Count = 7
-	client, authData, signature := p.Answer([]byte("two"))
+	p.SignCount = 7
+	client, authData, signature := p.Authenticate([]byte("two"))
 	if n, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("two"), key); n != 7 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
 	// The answer for a new one is none for a log-in.
-	client, authData, _ = p.Begin([]byte("two"))
+	client, authData, _ = p.Register([]byte("two"))
 	if _, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("two"), key); mail.KindOf(err) != mail.Denied {
 		t.Error(err)
 	}
@@ -45,11 +45,11 @@ func TestMismatchedResponsesAreRejected(t *testing.T) {
 		"what is as it must be": nil,
 	} {
 		p := harness.NewPasskey(relyingParty.Origin, relyingParty.Host)
-		_, _, key := p.Begin([]byte("q"))
+		_, _, key := p.Register([]byte("q"))
 		if change != nil {
 			change(p)
 		}
-		client, authData, signature := p.Answer([]byte("q"))
+		client, authData, signature := p.Authenticate([]byte("q"))
 		if _, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("q"), key); (err == nil) != (change == nil) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -59,7 +59,7 @@ func TestMismatchedResponsesAreRejected(t *testing.T) {
 		if change == nil || name == "somebody else's" {
 			continue
 		}
-		client, authData, key = p.Begin([]byte("q"))
+		client, authData, key = p.Register([]byte("q"))
 		if _, err := relyingParty.VerifyRegistration(Registration{client, authData, key}, []byte("q")); err == nil {
 			t.Errorf("%s: it is taken as a new one", name)
 		}
@@ -133,7 +133,7 @@ func TestChallengeExpiresAndIsBoundToPurpose(t *testing.T) {
 
 func FuzzAnswers(f *testing.F) {
 	p := harness.NewPasskey(relyingParty.Origin, relyingParty.Host)
-	a, b, key := p.Begin([]byte("q"))
+	a, b, key := p.Register([]byte("q"))
 	f.Add(a, b, key)
 	f.Add([]byte("{}"), b[:60], key[:4])
 	f.Fuzz(func(t *testing.T, client, authData, key []byte) {

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// sendAcross brings mail with as many smtp-sources at once as there are addresses, with
+// the sessions and messages shared among them. It gives the time to the end of the
+// last.
+func (l load) sendAcross(ctx context.Context, addrs []string, count int) (time.Duration, error) {
+	errs := make(chan error, len(addrs))
+	start := time.Now()
+	for i, addr := range addrs {
+		part, n := l, share(count, len(addrs), i)
+		part.sessions = share(l.sessions, len(addrs), i)
+		go func() {
+			_, err := part.send(ctx, addr, n)
+			errs <- err
+		}()
+	}
+	var err error
+	for range addrs {
+		err = errors.Join(err, <-errs)
+	}
+	return time.Since(start), err
+}
+
+// share is the part of one of n.
+func share(total, n, i int) int { return (total + n - 1 - i) / n }
+
+// smtpAddrs are three addresses of a server at which mail comes in: of a cluster each
+// node's, of another server its one.
+func smtpAddrs(srv server) []string {
+	if c, ok := srv.(*localCluster); ok {
+		return c.addrs()
+	}
+	return []string{srv.addr(), srv.addr(), srv.addr()}
+}
+
+// warmUpAcross is warmUp over several addresses.
+func (l load) warmUpAcross(ctx context.Context, addrs []string, minDuration time.Duration) (float64, error) {
+	for count := 2 * l.sessions; ; count *= 2 {
+		elapsed, err := l.sendAcross(ctx, addrs, count)
+		if err != nil {
+			return 0, err
+		}
+		if elapsed >= minDuration {
+			return float64(count) / elapsed.Seconds(), nil
+		}
+	}
+}
+
+// accept3 is accept4k of a cluster.
+func accept3(ctx context.Context, b *bench) error {
+	if err := requireFiles(smtpSource); err != nil {
+		return err
+	}
+	a := acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000}
+	messageFile := func() error { _, err := b.messageFile(a.size); return err }
+	rate := measurement{Name: "three nodes accept 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2.8}}
+	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
+	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.clusterServers, func(ctx context.Context, srv server, round int) error {
+		if err := messageFile(); err != nil { // before several want it
+			return err
+		}
+		perSecond, err := a.warmUpAcross(ctx, smtpAddrs(srv), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
+		if err != nil {
+			return err
+		}
+		n := a.messageCount(b, perSecond)
+		waitProfile := b.profile(srv, round, b.roundDuration())
+		before, err := srv.group().cpu()
+		if err != nil {
+			return err
+		}
+		elapsed, err := a.sendAcross(ctx, smtpAddrs(srv), n)
+		if err != nil {
+			return err
+		}
+		after, err := srv.group().cpu()
+		waitProfile()
+		rate.add(srv.name(), float64(n)/elapsed.Seconds())
+		cpu.add(srv.name(), (after-before).Seconds()/float64(n)*1000)
+		return err
+	})
+	b.measurements = append(b.measurements, rate, cpu)
+	return err
+}
+
+// deliver3 is through of a cluster.
+func deliver3(ctx context.Context, b *bench) error {
+	if err := requireFiles(smtpSource, smtpSink); err != nil {
+		return err
+	}
+	l := load{bench: b, sessions: 64, size: 4096}
+	if _, err := b.messageFile(l.size); err != nil {
+		return err
+	}
+	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 15_000, 2000)} // some seconds each
+	rate := measurement{Name: "three nodes accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2}}
+	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
+	sinkAddr, err := freeAddr()
+	if err != nil {
+		return err
+	}
+	err = b.runRoundsWith(ctx, serverConfig{route: sinkAddr}, b.clusterServers, func(ctx context.Context, srv server, round int) error {
+		s, err := startSink(ctx, sinkAddr)
+		if err != nil {
+			return err
+		}
+		defer s.stop()
+		warmUpCount := 510
+		if _, err := l.sendAcross(ctx, smtpAddrs(srv), warmUpCount); err != nil {
+			return err
+		}
+		if err := s.wait(ctx, warmUpCount); err != nil {
+			return err
+		}
+		n := counts[srv.name()]
+		waitProfile := b.profile(srv, round, b.roundDuration())
+		before, err := srv.group().cpu()
+		if err != nil {
+			return err
+		}
+		start := time.Now()
+		if _, err := l.sendAcross(ctx, smtpAddrs(srv), n); err != nil {
+			return err
+		}
+		if err := s.wait(ctx, warmUpCount+n); err != nil {
+			return err
+		}
+		_, _, last := s.received()
+		if err := waitEmpty(ctx, srv); err != nil {
+			return err
+		}
+		after, err := srv.group().cpu()
+		waitProfile()
+		rate.add(srv.name(), float64(n)/last.Sub(start).Seconds())
+		cpu.add(srv.name(), (after-before).Seconds()/float64(n)*1000)
+		return err
+	})
+	b.measurements = append(b.measurements, rate, cpu)
+	return err
+}

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"bufio"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// TestACustomersServerAnswersAMessageBeforeItHasTheNext: the beginning of the next one
+// comes in the same segment, as it does on a line that is full.
+func TestACustomersServerAnswersAMessageBeforeItHasTheNext(t *testing.T) {
+	for _, tc := range []struct{ name, complete, partial string }{
+		{"in a body", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 3 LAST\r\nx\r\n", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 1000 LAST\r\nx"},
+		{"in a command", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 3 LAST\r\nx\r\n", "MAIL FR"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, conn := net.Pipe()
+				cs := &customerServers{onMessage: func(arrival) {}, conns: map[net.Conn]bool{}}
+				cs.wg.Go(func() { cs.serveConn(conn) })
+				defer cs.wg.Wait()
+				defer client.Close()
+				replies := bufio.NewReader(client)
+				readLine := func() string {
+					text, err := replies.ReadString('\n')
+					if err != nil {
+						t.Fatal(err)
+					}
+					return text
+				}
+				readLine()
+				go client.Write([]byte(tc.complete + tc.partial))
+				for range 2 {
+					readLine()
+				}
+				// Nothing more is ever sent: a server that waits for it hangs here.
+				if got := readLine(); !strings.Contains(got, "kept") {
+					t.Errorf("unexpected reply to the message: %q", got)
+				}
+			})
+		})
+	}
+}

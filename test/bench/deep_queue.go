@@ -1,0 +1,219 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// deepQueue looks at a queue that is far deeper than any that should be.
+func deepQueue(ctx context.Context, b *bench) error {
+	if err := deepBsmtpd(ctx, b); err != nil {
+		return fmt.Errorf("bsmtpd: %w", err)
+	}
+	if b.postfixSkipReason != "" {
+		return nil
+	}
+	if err := deepPostfix(ctx, b); err != nil {
+		return fmt.Errorf("postfix: %w", err)
+	}
+	return nil
+}
+
+const deepMessageSize = 4096
+
+// queueReport collects figures of a deep queue.
+type queueReport struct {
+	b      *bench
+	server string
+}
+
+func (r queueReport) add(name, unit string, want target, values ...float64) {
+	f := measurement{Name: name, Unit: unit, Target: want}
+	for _, v := range values {
+		f.add(r.server, v)
+	}
+	r.b.measurements = append(r.b.measurements, f)
+}
+
+func deepBsmtpd(ctx context.Context, b *bench) error {
+	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
+	n, firstBatch := fullOrQuick(b, 1_000_000, 10_000), fullOrQuick(b, 100_000, 5000)
+	r := queueReport{b, srv.name()}
+	defer srv.stop()
+	if err := srv.start(ctx, serverConfig{hold: true}); err != nil {
+		return err
+	}
+	downAddr, err := freeAddr()
+	if err != nil {
+		return err
+	}
+	if err := srv.importAccounts(ctx, func(int) string { return downAddr }); err != nil {
+		return err
+	}
+	peak := watchMemory(srv.group(), time.Second)
+	defer peak()
+	f := &bulkSender{addrs: []string{srv.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % srv.accounts) }}
+	start := time.Now()
+	if err := f.send(ctx, 0, firstBatch, nil); err != nil {
+		return err
+	}
+	fillTime := time.Since(start)
+	if err := r.measureCommand(ctx, fmt.Sprintf("queue list of %s messages", formatNumber(float64(firstBatch))), target{}, firstBatch, srv.cli("queue", "list")); err != nil {
+		return err
+	}
+	start = time.Now()
+	if err := f.send(ctx, firstBatch, n, nil); err != nil {
+		return err
+	}
+	fillTime += time.Since(start)
+	prefix := formatNumber(float64(n)) + " queued: "
+	r.add(prefix+"fill rate while customers' servers refuse connections", "messages/s", target{}, float64(n)/fillTime.Seconds())
+	if err := srv.waitAllFailing(ctx); err != nil {
+		return err
+	}
+	r.add(prefix+"peak memory while filling, RSS", "MiB", target{}, mib(peak().rss))
+	if err := r.measureDisk(ctx, prefix, srv.dataDir(), n); err != nil {
+		return err
+	}
+	return r.measureRestarts(ctx, srv, prefix, n)
+}
+
+// measureDisk waits until the server has tidied up, and says what it takes.
+func (r queueReport) measureDisk(ctx context.Context, prefix, dir string, n int) error {
+	select {
+	case <-time.After(fullOrQuick(r.b, 20*time.Second, time.Second)):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	used, err := diskUsage(dir)
+	r.add(prefix+"disk space per byte of mail", "×", target{AtMost: 1.3}, float64(used)/float64(n)/deepMessageSize)
+	return err
+}
+
+// measureRestarts of a deep bsmtpd, and its commands after them.
+func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, prefix string, n int) error {
+	var afterStop, afterKill []float64
+	for range fullOrQuick(r.b, rounds, 1) {
+		srv.proc.stop(time.Minute)
+		elapsed, err := srv.restart(ctx)
+		if err != nil {
+			return err
+		}
+		afterStop = append(afterStop, elapsed.Seconds())
+	}
+	srv.proc.kill()
+	elapsed, err := srv.restart(ctx)
+	if err != nil {
+		return err
+	}
+	afterKill = append(afterKill, elapsed.Seconds())
+	r.add(prefix+"startup to first accepted message, after a stop", "s", target{AtMost: 3}, afterStop...)
+	r.add(prefix+"startup to first accepted message, after a kill", "s", target{AtMost: 3}, afterKill...)
+	n += len(afterStop) + len(afterKill) // the accepted ones
+	peak := watchMemory(srv.group(), 200*time.Millisecond)
+	defer peak()
+	queues := srv.accounts
+	err = errors.Join(
+		r.measureCommand(ctx, prefix+"queue summary", target{AtMost: 1}, queues, srv.cli("queue", "summary")),
+		r.measureCommand(ctx, prefix+"queue list", target{AtMost: 5}, n, srv.cli("queue", "list")),
+		r.measureCommand(ctx, prefix+"queue list -o json", target{}, n, srv.cli("queue", "list", "-o", "json")),
+		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // the accepted ones
+	r.add(prefix+"peak memory while listing after a restart, RSS", "MiB", target{AtMost: 512}, mib(peak().rss))
+	return err
+}
+
+// restart starts the program on what is there and takes one message.
+func (s *populatedServer) restart(ctx context.Context) (time.Duration, error) {
+	s.procs.terminate() // nobody is left in it
+	start := time.Now()
+	if err := s.launch(ctx); err != nil {
+		return 0, err
+	}
+	err := waitAccepting(ctx, s.smtp, recipient)
+	return time.Since(start), err
+}
+
+// cli is one of the program's commands.
+func (s *bsmtpd) cli(args ...string) []string {
+	return append([]string{s.b.binary, "--data", s.dataDir()}, args...)
+}
+
+// measureCommand takes the time of a command whose output has at least so many lines.
+func (r queueReport) measureCommand(ctx context.Context, name string, want target, minLines int, args []string) error {
+	var elapsed []float64
+	for range fullOrQuick(r.b, rounds, 1) {
+		var out lineCounter
+		var stderr bytes.Buffer
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+		cmd.Stdout, cmd.Stderr = &out, &stderr
+		dieWithUs(cmd)
+		start := time.Now()
+		if err := cmd.Run(); err != nil {
+			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, stderr.String())
+		}
+		elapsed = append(elapsed, time.Since(start).Seconds())
+		if out.lines < minLines {
+			return fmt.Errorf("%s: got %d lines, want at least %d", strings.Join(args, " "), out.lines, minLines)
+		}
+	}
+	r.add(name, "s", want, elapsed...)
+	return nil
+}
+
+// lineCounter counts the lines that are written to it.
+type lineCounter struct{ lines int }
+
+func (l *lineCounter) Write(b []byte) (int, error) {
+	l.lines += bytes.Count(b, []byte("\n"))
+	return len(b), nil
+}
+
+func deepPostfix(ctx context.Context, b *bench) error {
+	p := newPostfix(b)
+	n := fullOrQuick(b, 100_000, 2000)
+	r := queueReport{b, p.name()}
+	defer p.stop()
+	downAddr, err := freeAddr()
+	if err != nil {
+		return err
+	}
+	if err := p.start(ctx, serverConfig{route: downAddr}); err != nil {
+		return err
+	}
+	f := &bulkSender{addrs: []string{p.smtp}, connections: 16, size: deepMessageSize, to: func(i int) string { return fmt.Sprintf("user%d@%s", i, customerDomain) }}
+	start := time.Now()
+	if err := f.send(ctx, 0, n, nil); err != nil {
+		return err
+	}
+	prefix := fmt.Sprintf("Postfix, %s queued: ", formatNumber(float64(n)))
+	r.add(prefix+"fill rate", "messages/s", target{}, float64(n)/time.Since(start).Seconds())
+	if err := waitUntil(ctx, time.Second, "all messages are deferred", func() (bool, error) { return p.isIdle(ctx) }); err != nil {
+		return err
+	}
+	if err := r.measureDisk(ctx, prefix, p.path("queue"), n); err != nil {
+		return err
+	}
+	r.b.measurements[len(r.b.measurements)-1].Target = target{}
+	if err := r.measureCommand(ctx, prefix+"postqueue -p", target{}, n, []string{"/usr/sbin/postqueue", "-c", p.path("etc"), "-p"}); err != nil {
+		return err
+	}
+	var elapsed []float64
+	for range fullOrQuick(b, rounds, 1) {
+		p.stop()
+		start := time.Now()
+		if err := p.launch(ctx); err != nil {
+			return err
+		}
+		if err := waitAccepting(ctx, p.smtp, recipient); err != nil {
+			return err
+		}
+		elapsed = append(elapsed, time.Since(start).Seconds())
+	}
+	r.add(prefix+"startup to first accepted message", "s", target{}, elapsed...)
+	return nil
+}

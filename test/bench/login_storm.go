@@ -1,0 +1,235 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// stormRun is the state of one storm.
+type stormRun struct {
+	*bench
+	populated *populatedServer
+	srv       server    // one node or several
+	nodes     []*bsmtpd // all of them
+	smtpAddrs []string  // where mail comes in
+	prefix    string    // for the figures
+	duration  time.Duration
+	loginAt   []time.Time // by customer: of the login
+
+	mu           sync.Mutex     // guards what follows
+	firstByteAt  []time.Time    // by customer: octets at his server
+	lastDelivery time.Time      // end of a message
+	servedByNode map[string]int // customers served, by the node's address
+
+	served atomic.Int64
+}
+
+func newStormRun(b *bench, c *populatedServer, srv server, nodes ...*bsmtpd) *stormRun {
+	r := &stormRun{bench: b, populated: c, srv: srv, nodes: nodes, servedByNode: map[string]int{}, duration: time.Duration(c.accounts) * time.Minute / 100_000}
+	r.loginAt, r.firstByteAt = make([]time.Time, c.accounts), make([]time.Time, c.accounts)
+	r.prefix = fmt.Sprintf("storm of %s logins: ", formatNumber(float64(c.accounts)))
+	if len(nodes) > 1 {
+		r.prefix = fmt.Sprintf("storm of %s logins at %d nodes: ", formatNumber(float64(c.accounts)), len(nodes))
+	}
+	for _, s := range nodes {
+		r.smtpAddrs = append(r.smtpAddrs, s.smtp)
+	}
+	return r
+}
+
+// loginStorm is what follows a power cut: everybody logs in within a minute, and new
+// mail keeps coming.
+func loginStorm(ctx context.Context, b *bench) error {
+	c := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 3000)}
+	defer c.stop()
+	serverAddrs, err := customerAddrs(fullOrQuick(b, 1000, 50))
+	if err != nil {
+		return err
+	}
+	if err := b.startWithQueuedMail(ctx, c, nil, func(i int) string { return serverAddrs[i%len(serverAddrs)] }); err != nil {
+		return err
+	}
+	return newStormRun(b, c, c.bsmtpd, c.bsmtpd).run(ctx, serverAddrs)
+}
+
+// loginStorm3 is a storm over a cluster. Its nodes share the processors that storm has for
+// one, and each applies every login and message: a fifth of the customers is as much.
+func loginStorm3(ctx context.Context, b *bench) error {
+	cluster := newLocalCluster(b)
+	defer cluster.stop()
+	serverAddrs, err := customerAddrs(fullOrQuick(b, 1000, 50))
+	if err != nil {
+		return err
+	}
+	if err := cluster.start(ctx, serverConfig{hold: true}); err != nil {
+		return err
+	}
+	c := &populatedServer{cluster.nodes[0], fullOrQuick(b, b.customers/5, 1000)}
+	if err := c.importAccounts(ctx, func(i int) string { return serverAddrs[i%len(serverAddrs)] }); err != nil {
+		return err
+	}
+	for _, s := range cluster.nodes {
+		if err := s.waitForDomain(ctx, accountDomain(c.accounts-1)); err != nil {
+			return err
+		}
+	}
+	if err := b.queueOnePerAccount(ctx, c, cluster.addrs()); err != nil {
+		return err
+	}
+	return newStormRun(b, c, cluster, cluster.nodes...).run(ctx, serverAddrs)
+}
+
+// run lets the customers' servers come up, and everybody log in.
+func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
+	customers, err := startCustomerServers(serverAddrs, r.recordArrival, "PIPELINING", "CHUNKING")
+	if err != nil {
+		return err
+	}
+	defer customers.stop()
+	inbound, err := r.startInbound(ctx)
+	if err != nil {
+		return err
+	}
+	baselineRate, err := inbound.measureRate(ctx, fullOrQuick(r.bench, 10*time.Second, time.Second))
+	if err != nil {
+		return err
+	}
+	peak := watchMemory(r.srv.group(), time.Second)
+	defer peak()
+	waitProfile := r.profile(r.srv, 0, r.duration/2)
+	before, start := inbound.sender.accepted.Load(), time.Now()
+	err = r.sendLogins(ctx)
+	loginTime := time.Since(start)
+	if err == nil {
+		err = r.waitAllServed(ctx)
+	}
+	stormRate := float64(inbound.sender.accepted.Load()-before) / time.Since(start).Seconds()
+	waitProfile()
+	memory := peak()
+	r.addResults(start, loginTime, baselineRate, stormRate, memory)
+	return errors.Join(err, inbound.stop())
+}
+
+// recordArrival notes a message at a customer's server.
+func (r *stormRun) recordArrival(a arrival) {
+	i, ok := accountIndex(a.to)
+	if !ok || i >= len(r.firstByteAt) {
+		return
+	}
+	r.mu.Lock()
+	if r.firstByteAt[i].IsZero() {
+		r.firstByteAt[i] = a.firstByteAt
+		r.servedByNode[a.clientIP]++
+		r.served.Add(1)
+	}
+	r.lastDelivery = a.doneAt
+	r.mu.Unlock()
+}
+
+// inboundLoad is mail that comes in without end, to the customer whose queue is held.
+type inboundLoad struct {
+	sender *bulkSender
+	stopCh chan struct{}
+	done   chan error
+}
+
+func (r *stormRun) startInbound(ctx context.Context) (*inboundLoad, error) {
+	s := &inboundLoad{sender: &bulkSender{addrs: r.smtpAddrs, connections: 16, size: 4096, to: func(int) string { return recipient }}, stopCh: make(chan struct{}), done: make(chan error, 1)}
+	go func() { s.done <- s.sender.send(ctx, 0, 1<<40, s.stopCh) }()
+	return s, waitUntil(ctx, 10*time.Millisecond, "mail is being accepted", func() (bool, error) { return s.sender.accepted.Load() > 1000, nil })
+}
+
+// measureRate in messages per second over a time.
+func (s *inboundLoad) measureRate(ctx context.Context, duration time.Duration) (float64, error) {
+	before, start := s.sender.accepted.Load(), time.Now()
+	select {
+	case <-time.After(duration):
+		return float64(s.sender.accepted.Load()-before) / time.Since(start).Seconds(), nil
+	case err := <-s.done:
+		s.done <- err
+		return 0, fmt.Errorf("new mail is not accepted: %w", err)
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+func (s *inboundLoad) stop() error {
+	close(s.stopCh)
+	return <-s.done
+}
+
+// accessServers tell of logins side by side.
+const accessServers = 256
+
+// sendLogins lets everybody log in, spread evenly over the time.
+func (r *stormRun) sendLogins(ctx context.Context) error {
+	start := time.Now()
+	var next atomic.Int64
+	errs := make([]error, accessServers)
+	var wg sync.WaitGroup
+	for w := range accessServers {
+		wg.Go(func() {
+			a, err := newAccessServer(r.nodes[w%len(r.nodes)].radius)
+			if err != nil {
+				errs[w] = err
+				return
+			}
+			defer a.conn.Close()
+			for {
+				i := int(next.Add(1)) - 1
+				if i >= r.populated.accounts || ctx.Err() != nil {
+					return
+				}
+				time.Sleep(time.Until(start.Add(r.duration * time.Duration(i) / time.Duration(r.populated.accounts))))
+				if r.loginAt[i], err = a.login(ctx, accountLogin(i)); err != nil {
+					errs[w] = err
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// stormTimeout is how long after the last login all must be served.
+const stormTimeout = 3 * time.Minute
+
+func (r *stormRun) waitAllServed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stormTimeout)
+	defer cancel()
+	return waitUntil(ctx, 50*time.Millisecond, "all customers are served", func() (bool, error) { return r.served.Load() == int64(r.populated.accounts), nil })
+}
+
+func (r *stormRun) add(name, unit string, value float64, want target, note string) {
+	r.measurements = append(r.measurements, measurement{Name: r.prefix + name, Unit: unit, Bsmtpd: []float64{value}, Target: want, Note: note})
+}
+
+func (r *stormRun) addResults(start time.Time, loginTime time.Duration, baselineRate, stormRate float64, m memoryUsage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var latencies []float64
+	for i, first := range r.firstByteAt {
+		if !first.IsZero() && !r.loginAt[i].IsZero() {
+			latencies = append(latencies, first.Sub(r.loginAt[i]).Seconds()*1000)
+		}
+	}
+	slices.Sort(latencies)
+	r.add("customers served", "", float64(r.served.Load()), target{AtLeast: float64(r.populated.accounts)}, "")
+	r.add("time until all logins are acknowledged", "s", loginTime.Seconds(), target{AtMost: r.duration.Seconds() * 1.05}, "")
+	r.add("time from first login to last customer served", "s", r.lastDelivery.Sub(start).Seconds(), target{}, "")
+	r.add("login to first byte, p50", "ms", quantile(latencies, 0.5), target{}, "")
+	r.add("login to first byte, p99", "ms", quantile(latencies, 0.99), target{}, fmt.Sprintf("max: %s", formatNumber(quantile(latencies, 1))))
+	if len(r.nodes) > 1 {
+		for _, s := range r.nodes {
+			r.add("served by "+s.node, "%", float64(r.servedByNode[s.ip])/float64(r.populated.accounts)*100, target{}, "")
+		}
+	}
+	r.add("peak memory, RSS of all nodes", "MiB", mib(m.rss), target{}, "")
+	r.add("inbound acceptance rate", "% of normal", stormRate/baselineRate*100, target{AtLeast: 50}, fmt.Sprintf("normal: %s/s", formatNumber(baselineRate)))
+}

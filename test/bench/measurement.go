@@ -1,0 +1,169 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"strings"
+)
+
+// maxFailureLen bounds the text of a failure in a table; the log above it has all.
+const maxFailureLen = 200
+
+// measurement is one row of the table.
+type measurement struct {
+	Scenario string    `json:"scenario"`
+	Name     string    `json:"figure"`
+	Unit     string    `json:"unit"`
+	Bsmtpd   []float64 `json:"bsmtpd,omitempty"` // one per round
+	Postfix  []float64 `json:"postfix,omitempty"`
+	Target   target    `json:"target,omitzero"`
+	Note     string    `json:"note,omitempty"`
+	Skipped  string    `json:"skipped,omitempty"` // why
+	Failed   string    `json:"failed,omitempty"`
+}
+
+// target is what is to be reached. Values of zero ask nothing.
+type target struct {
+	AtLeast           float64 `json:"at_least,omitempty"`
+	AtMost            float64 `json:"at_most,omitempty"`
+	TimesPostfix      float64 `json:"times_postfix,omitempty"` // at least so many times Postfix's
+	FractionOfPostfix float64 `json:"part_postfix,omitempty"`  // at most this part of Postfix's
+}
+
+func (t target) String() string {
+	switch {
+	case t.AtLeast != 0:
+		return "≥ " + formatNumber(t.AtLeast)
+	case t.AtMost != 0:
+		return "≤ " + formatNumber(t.AtMost)
+	case t.TimesPostfix != 0:
+		return "≥ " + formatNumber(t.TimesPostfix) + " × Postfix"
+	case t.FractionOfPostfix != 0:
+		return fmt.Sprintf("≤ 1/%s of Postfix", formatNumber(1/t.FractionOfPostfix))
+	}
+	return ""
+}
+
+// targetMet is "yes", "no" or, where nothing can be said, empty.
+func (m measurement) targetMet() string {
+	t, value, ratio := m.Target, median(m.Bsmtpd), m.ratio()
+	var ok bool
+	switch {
+	case len(m.Bsmtpd) == 0:
+		return ""
+	case t.AtLeast != 0:
+		ok = value >= t.AtLeast
+	case t.AtMost != 0:
+		ok = value <= t.AtMost
+	case ratio == 0:
+		return ""
+	case t.TimesPostfix != 0:
+		ok = ratio >= t.TimesPostfix
+	case t.FractionOfPostfix != 0:
+		ok = ratio <= t.FractionOfPostfix
+	default:
+		return ""
+	}
+	if ok {
+		return "yes"
+	}
+	return "no"
+}
+
+// ratio is bsmtpd's value in Postfix's; 0 if it is not known.
+func (m measurement) ratio() float64 {
+	p := median(m.Postfix)
+	if p == 0 || len(m.Bsmtpd) == 0 {
+		return 0
+	}
+	return median(m.Bsmtpd) / p
+}
+
+// add a round's value of a server.
+func (m *measurement) add(server string, value float64) {
+	if server == "postfix" {
+		m.Postfix = append(m.Postfix, value)
+	} else {
+		m.Bsmtpd = append(m.Bsmtpd, value)
+	}
+}
+
+func (m measurement) String() string {
+	c := m.cells()
+	s := c[1] + ":"
+	if c[2] != "" {
+		s += " bsmtpd " + c[2]
+	}
+	if c[3] != "" {
+		s += " Postfix " + c[3]
+	}
+	if c[4] != "" {
+		s += ", ratio " + c[4]
+	}
+	if c[5] != "" {
+		s += "; target " + c[5]
+	}
+	if c[6] != "" {
+		s += ": " + c[6]
+	}
+	if m.Note != "" {
+		s += " (" + m.Note + ")"
+	}
+	return s
+}
+
+// cells of a row: scenario, figure, bsmtpd, Postfix, ratio, target, reached.
+func (m measurement) cells() [7]string {
+	name := m.Name
+	if m.Unit != "" {
+		name += ", " + m.Unit
+	}
+	c := [7]string{m.Scenario, name, formatValues(m.Bsmtpd), formatValues(m.Postfix), "", m.Target.String(), m.targetMet()}
+	if r := m.ratio(); r != 0 {
+		c[4] = formatNumber(r)
+	}
+	switch {
+	case m.Skipped != "":
+		c[2] = "skipped: " + m.Skipped
+	case m.Failed != "":
+		reason := strings.ReplaceAll(m.Failed, "\n", " ")
+		c[2] = "failed: " + reason[:min(len(reason), maxFailureLen)]
+	}
+	return c
+}
+
+// formatValues are the median, and the least and the most if there are several.
+func formatValues(v []float64) string {
+	switch len(v) {
+	case 0:
+		return ""
+	case 1:
+		return formatNumber(v[0])
+	}
+	lo, hi := v[0], v[0]
+	for _, x := range v {
+		lo, hi = min(lo, x), max(hi, x)
+	}
+	return fmt.Sprintf("%s (%s–%s)", formatNumber(median(v)), formatNumber(lo), formatNumber(hi))
+}
+
+// formatNumber writes three digits that count, thousands with commas.
+func formatNumber(v float64) string {
+	if v == 0 {
+		return "0"
+	}
+	if a := math.Abs(v); a < 1000 {
+		digits := max(0, 2-int(math.Floor(math.Log10(a))))
+		s := fmt.Sprintf("%.*f", digits, v)
+		if strings.Contains(s, ".") {
+			s = strings.TrimRight(strings.TrimRight(s, "0"), ".")
+		}
+		return s
+	}
+	scale := math.Pow(10, math.Floor(math.Log10(math.Abs(v)))-2)
+	s := fmt.Sprintf("%.0f", math.Round(v/scale)*scale)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}

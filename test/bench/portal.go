@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// portalLatency looks at the pages as operators and customers do, with 100,000 accounts and 1,000,000 messages.
+func portalLatency(ctx context.Context, b *bench) error {
+	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
+	n := fullOrQuick(b, 1_000_000, 10_000)
+	report := queueReport{b, srv.name()}
+	defer srv.stop()
+	addr, err := freeAddr()
+	if err != nil {
+		return err
+	}
+	if err := srv.start(ctx, serverConfig{hold: true, settings: map[string]any{"api.address": addr}}); err != nil {
+		return err
+	}
+	downAddr, err := freeAddr()
+	if err != nil {
+		return err
+	}
+	if err := srv.importAccounts(ctx, func(int) string { return downAddr }); err != nil {
+		return err
+	}
+	f := &bulkSender{addrs: []string{srv.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % srv.accounts) }}
+	if err := f.send(ctx, 0, n, nil); err != nil {
+		return err
+	}
+	if err := srv.waitAllFailing(ctx); err != nil {
+		return err
+	}
+	login := accountLogin(srv.accounts / 2)
+	prefix := formatNumber(float64(n)) + " queued for " + formatNumber(float64(srv.accounts)) + " accounts: "
+	start := time.Now()
+	staff, err := srv.portalLogin(ctx, addr, "marloes")
+	if err != nil {
+		return err
+	}
+	report.add(prefix+"login and first load of / after a minute", "ms", target{}, time.Since(start).Seconds()*1000)
+	customerClient, err := srv.portalLogin(ctx, addr, login)
+	if err != nil {
+		return err
+	}
+	for _, p := range []struct {
+		client *portalClient
+		path   string
+	}{
+		{staff, "/"}, {staff, "/queues"}, {staff, "/queues?by=message"}, {staff, "/find?q=info%40" + login + ".example"}, {staff, "/customers"}, {staff, "/customers/" + login},
+		{staff, "/history"}, {staff, "/quarantine"}, {staff, "/audit"}, {customerClient, "/my/"}, {customerClient, "/my/history"}, {customerClient, "/my/quarantine"},
+	} {
+		latencies, err := p.client.timePage(ctx, p.path)
+		if err != nil {
+			return err
+		}
+		report.add(prefix+strings.ReplaceAll(p.path, login, "LOGIN"), "ms", target{AtMost: 100}, latencies...)
+	}
+	return nil
+}
+
+// portalClient is somebody with a browser.
+type portalClient struct {
+	baseURL string
+	http    *http.Client
+}
+
+// portalLogin logs an operator or a customer in.
+func (s *populatedServer) portalLogin(ctx context.Context, addr, name string) (*portalClient, error) {
+	password := ""
+	if strings.HasPrefix(name, "c0") {
+		set, err := s.api.SetPassword(ctx, mail.Login(name), "", wire.SetPassword{})
+		if err != nil {
+			return nil, err
+		}
+		password = set.Secret
+	} else {
+		set, err := s.api.PutPerson(ctx, name, wire.PutPerson{Role: "operator", Generate: true})
+		if err != nil {
+			return nil, err
+		}
+		password = set.Secret
+	}
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		return nil, err
+	}
+	c := &portalClient{"http://" + addr, &http.Client{Jar: jar}}
+	r, err := c.http.PostForm(c.baseURL+"/login", url.Values{"login": {name}, "password": {password}, "next": {"/"}})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Body.Close()
+	if r.StatusCode != http.StatusOK || strings.HasPrefix(r.Request.URL.Path, "/login") {
+		return nil, fmt.Errorf("portal login failed for %s: %s %s", name, r.Status, r.Request.URL.Path)
+	}
+	return c, nil
+}
+
+// timePage takes the time of a page from the click to its last byte, in milliseconds.
+func (c *portalClient) timePage(ctx context.Context, path string) (latencies []float64, err error) {
+	for range 11 {
+		start := time.Now()
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.baseURL+path, nil)
+		if err != nil {
+			return nil, err
+		}
+		r, err := c.http.Do(req)
+		if err != nil {
+			return nil, err
+		}
+		_, err = io.Copy(io.Discard, r.Body)
+		r.Body.Close()
+		if err != nil || r.StatusCode != http.StatusOK {
+			return nil, fmt.Errorf("%s: %s, %v", path, r.Status, err)
+		}
+		latencies = append(latencies, time.Since(start).Seconds()*1000)
+	}
+	return latencies, nil
+}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+const (
+	rspamdProgram = "/usr/bin/rspamd"
+	clamdProgram  = "/usr/sbin/clamd"
+	rspamdConfig  = "/etc/rspamd/rspamd.conf"
+)
+
+// scanners are Rspamd and clamd, in networks of their own, which have not even loopback: they ask
+// the world for lists and names. bsmtpd reaches them through sockets in the file system.
+type scanners struct {
+	rspamd, clamd string // sockets
+	procs         *processGroup
+	daemons       []*process
+}
+
+// startScanners starts them in a directory. Rspamd's patterns, which take it a minute to compile,
+// stay in patterns.
+func startScanners(ctx context.Context, dir, cacheDir string) (*scanners, error) {
+	s := &scanners{rspamd: dir + "/run/scan.sock", clamd: dir + "/run/clamd.sock", procs: newProcessGroup("engines")}
+	for _, d := range []string{cacheDir, dir + "/db", dir + "/run", dir + "/log", dir + "/conf/local.d", dir + "/conf/override.d", dir + "/signatures", dir + "/tmp"} {
+		if err := os.MkdirAll(d, 0o755); err != nil {
+			return s, err
+		}
+	}
+	for name, text := range map[string]string{
+		"conf/override.d/options.inc":           fmt.Sprintf(`hs_cache_dir = %q; dns { nameserver = ["127.0.0.1:53"]; }`, cacheDir),
+		"conf/override.d/logging.inc":           `level = "notice";`,
+		"conf/override.d/worker-normal.inc":     fmt.Sprintf(`count = 2; bind_socket = "%s mode=0666";`, s.rspamd),
+		"conf/override.d/worker-controller.inc": fmt.Sprintf(`bind_socket = "%s/run/control.sock mode=0600";`, dir),
+		"conf/override.d/worker-proxy.inc":      "enabled = false;",
+		"conf/local.d/fuzzy_check.conf":         "enabled = false;",
+		"conf/local.d/rbl.conf":                 "enabled = false;",
+		"conf/local.d/rspamd_update.conf":       "enabled = false;",
+		"signatures/own.hdb":                    "44d88612fea8a8f36de82e1278abb02f:68:Test.Eicar\n",
+		"clamd.conf": fmt.Sprintf("Foreground yes\nLogFile %s/log/clamd\nTemporaryDirectory %s/tmp\nDatabaseDirectory %s/signatures\nLocalSocket %s\nPhishingScanURLs no\nSelfCheck 0\n",
+			dir, dir, dir, s.clamd),
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+			return s, err
+		}
+	}
+	for _, argv := range [][]string{
+		{clamdProgram, "-c", dir + "/clamd.conf"},
+		{rspamdProgram, "-f", "-i", "-c", rspamdConfig, "--var", "DBDIR=" + dir + "/db", "--var", "RUNDIR=" + dir + "/run", "--var", "LOGDIR=" + dir + "/log", "--var", "LOCAL_CONFDIR=" + dir + "/conf"},
+	} {
+		p, err := startProcess(s.procs.command("/usr/bin/unshare", append([]string{"--net"}, argv...)...))
+		if err != nil {
+			return s, err
+		}
+		s.daemons = append(s.daemons, p)
+	}
+	for _, socket := range []string{s.clamd, s.rspamd} {
+		if err := waitUntil(ctx, 100*time.Millisecond, socket+" answers", func() (bool, error) {
+			c, err := net.Dial("unix", socket)
+			if err == nil {
+				c.Close()
+			}
+			return err == nil, err
+		}); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+func (s *scanners) stop() {
+	for _, p := range s.daemons {
+		p.stop(10 * time.Second)
+	}
+	s.procs.terminate()
+}
+
+// acceptWithScanners finds out what bsmtpd's own stages add when Rspamd and clamd look at each
+// message. Both have less to do than elsewhere: clamd knows one virus, and Rspamd can ask nobody.
+func acceptWithScanners(ctx context.Context, b *bench) error {
+	if os.Geteuid() != 0 {
+		return skipError("requires root")
+	}
+	if err := requireFiles(rspamdProgram, clamdProgram, rspamdConfig, "/usr/bin/unshare"); err != nil {
+		return err
+	}
+	cacheDir, err := filepath.Abs(".cache/rspamd")
+	if err != nil {
+		return err
+	}
+	dir, err := b.newDir("engines")
+	if err != nil {
+		return err
+	}
+	s, err := startScanners(ctx, dir, cacheDir)
+	defer s.stop()
+	if err != nil {
+		return err
+	}
+	a, cleanup, err := b.filteredScenario()
+	if err != nil {
+		return err
+	}
+	defer cleanup()
+	a.sessions, a.setup.hold = 16, true
+	a.setup.settings["filter.rspamd.address"], a.setup.settings["filter.clamd.address"] = s.rspamd, s.clamd
+	rate := measurement{Name: "accept 4 KiB with Rspamd and clamd scanning, 16 sessions", Unit: "messages/s"}
+	cpu := measurement{Name: "CPU time of bsmtpd per 1,000 messages", Unit: "s"}
+	scannerCPU := measurement{Name: "CPU time of Rspamd and clamd", Unit: "s"}
+	builtinShare := measurement{Name: "built-in stages' share of filter time", Unit: "%", Target: target{AtMost: 10}}
+	err = b.runRoundsWith(ctx, a.setup, b.bsmtpdOnly, func(ctx context.Context, srv server, round int) error {
+		perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 2*time.Second, 200*time.Millisecond))
+		if err != nil {
+			return err
+		}
+		before, err := cpuTimes(srv.group(), s.procs)
+		if err != nil {
+			return err
+		}
+		n := a.messageCount(b, perSecond)
+		waitProfile := b.profile(srv, round, b.roundDuration())
+		elapsed, err := a.send(ctx, srv.addr(), n)
+		if err != nil {
+			return err
+		}
+		if err != nil {
+			return err
+		}
+		after, err := cpuTimes(srv.group(), s.procs)
+		waitProfile()
+		if err != nil {
+			return err
+		}
+		metrics, err := srv.(*bsmtpd).metrics(ctx)
+		if err != nil {
+			return err
+		}
+		const stageSeconds = "filter_stage_seconds_total"
+		rate.add(srv.name(), float64(n)/elapsed.Seconds())
+		cpu.add(srv.name(), (after[0]-before[0]).Seconds()/float64(n)*1000)
+		scannerCPU.add(srv.name(), (after[1]-before[1]).Seconds()/float64(n)*1000)
+		builtinShare.add(srv.name(), 100*(1-metrics[stageSeconds+`{stage="engines"}`]/metrics[stageSeconds]))
+		return nil
+	})
+	b.measurements = append(b.measurements, rate, cpu, scannerCPU, builtinShare)
+	return err
+}
+
+func cpuTimes(groups ...*processGroup) (out []time.Duration, err error) {
+	for _, g := range groups {
+		used, err := g.cpu()
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, used)
+	}
+	return out, nil
+}

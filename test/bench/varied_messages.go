@@ -1,0 +1,80 @@
+package main
+
+import (
+	"crypto"
+	"crypto/rsa"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+)
+
+// testMessage is a message with its sender.
+type testMessage struct {
+	from string
+	data string // up to its last line, without the dot
+}
+
+// variedMessages differ, as people and shops write them: from 200 domains, half of them with HTML beside
+// the text, and each third with a signature (DKIM) of its domain.
+func variedMessages(key *rsa.PrivateKey, n, length int) ([]testMessage, error) {
+	rng := rand.New(rand.NewPCG(5, uint64(length)))
+	out := make([]testMessage, n)
+	for i := range out {
+		domain := fmt.Sprintf("shop%d.example", rng.IntN(200))
+		from := fmt.Sprintf("%s@%s", pick(rng, "anna", "peter", "service", "orders", "m.jansen"), domain)
+		header := fmt.Sprintf("From: %s <%s>\r\nTo: <%s>\r\nSubject: %s %d\r\nDate: Fri, 18 Dec 2026 %02d:%02d:00 +0100\r\nMessage-ID: <%x@%s>\r\nMIME-Version: 1.0\r\n",
+			pick(rng, "Anna Jansen", "Peter Smit", "The workshop", "Customer service"), from, recipient,
+			pick(rng, "Your order", "The drawings of Monday, part", "Invoice", "Re: delivery of machine", "Minutes of our meeting"), rng.IntN(100_000),
+			rng.IntN(24), rng.IntN(60), rng.Uint64(), domain)
+		body := randomProse(rng, length-len(header)-600, "", "\r\n\r\n")
+		if i%2 == 1 {
+			half := (length - len(header) - 900) / 2
+			header += "Content-Type: multipart/alternative; boundary=\"=_part\"\r\n"
+			body = "--=_part\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n" + randomProse(rng, half, "", "\r\n\r\n") +
+				"--=_part\r\nContent-Type: text/html; charset=utf-8\r\n\r\n<html><body>\r\n" + randomProse(rng, half, "<p>", "</p>\r\n") + "</body></html>\r\n--=_part--\r\n"
+		} else {
+			header += "Content-Type: text/plain; charset=utf-8\r\n"
+		}
+		signature := ""
+		if i%3 == 0 {
+			var err error
+			if signature, err = signDKIM(key, domain, header, body); err != nil {
+				return nil, err
+			}
+		}
+		out[i] = testMessage{from, signature + header + "\r\n" + body}
+	}
+	return out, nil
+}
+
+func pick(rng *rand.Rand, choices ...string) string { return choices[rng.IntN(len(choices))] }
+
+// randomProse is paragraphs of some length together.
+func randomProse(rng *rand.Rand, length int, prefix, suffix string) string {
+	var b strings.Builder
+	for b.Len() < length {
+		b.WriteString(prefix)
+		for range 2 + rng.IntN(3) {
+			fmt.Fprintf(&b, "%s %s %s %s.\r\n",
+				pick(rng, "Thank you for your letter; we", "On Monday Peter and I", "The people in the workshop", "As you asked, my colleagues", "After the holidays we"),
+				pick(rng, "have sent", "looked at", "will bring", "must still finish", "found a better price for", "could not read"),
+				pick(rng, "the drawings", "the second machine", "your order", "the invoice of last month", "a list of all addresses", "the parts for the pump"),
+				pick(rng, "and call you about it tomorrow", "because the lorry was late", "with the minutes of the meeting", fmt.Sprintf("for %d euros", rng.IntN(9000)), "if nobody objects"))
+		}
+		b.WriteString(suffix)
+	}
+	return b.String()
+}
+
+// signDKIM writes a signature field of the simplest kind (RFC 6376 section 3.4).
+func signDKIM(key *rsa.PrivateKey, domain, header, body string) (string, error) {
+	sum := sha256.Sum256([]byte(strings.TrimRight(body, "\r\n") + "\r\n"))
+	field := "DKIM-Signature: v=1; a=rsa-sha256; c=simple/simple; d=" + domain + "; s=bench;\r\n\th=From:To:Subject:Date:Message-ID;\r\n\tbh=" +
+		base64.StdEncoding.EncodeToString(sum[:]) + ";\r\n\tb="
+	signedHeaders := strings.Join(strings.SplitAfter(header, "\r\n")[:5], "") + field
+	sum = sha256.Sum256([]byte(signedHeaders))
+	b, err := rsa.SignPKCS1v15(nil, key, crypto.SHA256, sum[:])
+	return field + base64.StdEncoding.EncodeToString(b) + "\r\n", err
+}

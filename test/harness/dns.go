@@ -1,0 +1,90 @@
+package harness
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+)
+
+// DNSServer is a name server. There is no other name in its world.
+type DNSServer struct {
+	mu      sync.Mutex // guards rows
+	records map[string][]dns.RR
+}
+
+// Add adds a record; name and value are written as in a zone file, with a dot behind full names.
+func (s *DNSServer) Add(name, rrType, value string) error {
+	r, err := dns.NewRR(fmt.Sprintf("%s 300 IN %s %s", name, rrType, value))
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.records == nil {
+		s.records = map[string][]dns.RR{}
+	}
+	name = strings.ToLower(name)
+	s.records[name] = append(s.records[name], r)
+	return nil
+}
+
+// AddTXT adds a TXT record of any length.
+func (s *DNSServer) AddTXT(name, text string) error {
+	var chunks []string // of at most 255 octets
+	for ; len(text) > 255; text = text[255:] {
+		chunks = append(chunks, text[:255])
+	}
+	return s.Add(name, "TXT", `"`+strings.Join(append(chunks, text), `" "`)+`"`)
+}
+
+// Has reports whether a name has a record of this kind.
+func (s *DNSServer) Has(name, rrType string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.lookup(strings.ToLower(name), dns.StringToType[rrType])) > 0
+}
+
+// lookup gives the records of a kind. The lock is held.
+func (s *DNSServer) lookup(name string, rrType uint16) (found []dns.RR) {
+	for _, r := range s.records[name] {
+		if r.Header().Rrtype == rrType {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+// ServeDNS implements dns.Handler.
+func (s *DNSServer) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
+	m := new(dns.Msg).SetReply(q)
+	m.RecursionAvailable = true
+	name := strings.ToLower(q.Question[0].Name)
+	s.mu.Lock()
+	m.Answer = s.lookup(name, q.Question[0].Qtype)
+	if !s.exists(name) {
+		m.Rcode = dns.RcodeNameError
+	}
+	s.mu.Unlock()
+	w.WriteMsg(m)
+}
+
+// exists knows that a name with others below it is there, too (RFC 8020). The lock is held.
+func (s *DNSServer) exists(name string) bool {
+	for owner := range s.records {
+		if owner == name || strings.HasSuffix(owner, "."+name) {
+			return true
+		}
+	}
+	return false
+}
+
+// Serve answers on a socket until stop is called.
+func (s *DNSServer) Serve(c net.PacketConn) (stop func()) {
+	srv := &dns.Server{PacketConn: c, Handler: s}
+	done := make(chan struct{})
+	go func() { srv.ActivateAndServe(); close(done) }()
+	return func() { c.Close(); <-done }
+}

@@ -1,0 +1,122 @@
+package harness
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc/oidctest"
+)
+
+// OIDCIssuer is a server that vouches for people (OpenID Connect). Whoever is sent to it is at once sent back
+// as the person that Claims tell of.
+type OIDCIssuer struct {
+	URL, ClientID, Secret string
+
+	mu          sync.Mutex
+	claims      map[string]any
+	userInfo    map[string]any
+	codes       map[string]url.Values // the questions, by code
+	lastRequest url.Values            // the last one
+
+	key    *ecdsa.PrivateKey
+	server *httptest.Server
+	keys   oidctest.Server
+}
+
+// NewOIDCIssuer starts one on loopback.
+func NewOIDCIssuer() *OIDCIssuer {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		panic(err) // there is no chance in this machine
+	}
+	i := &OIDCIssuer{ClientID: "bsmtpd", Secret: "client secret & more", codes: map[string]url.Values{}, key: key}
+	i.keys.PublicKeys = []oidctest.PublicKey{{PublicKey: key.Public(), KeyID: "one", Algorithm: "ES256"}}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /.well-known/openid-configuration", i.serveDiscovery)
+	mux.Handle("GET /keys", &i.keys)
+	mux.HandleFunc("GET /auth", i.serveAuth)
+	mux.HandleFunc("POST /token", i.serveToken)
+	mux.HandleFunc("GET /userinfo", func(w http.ResponseWriter, _ *http.Request) {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		writeJSON(w, http.StatusOK, i.userInfo)
+	})
+	i.server = httptest.NewServer(mux)
+	i.URL = i.server.URL
+	return i
+}
+
+// Close ends it.
+func (i *OIDCIssuer) Close() { i.server.Close() }
+
+// SetClaims sets what it tells of whoever comes next: in the token, and where it is asked for more.
+func (i *OIDCIssuer) SetClaims(token, info map[string]any) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.claims, i.userInfo = token, info
+}
+
+// LastRequest is the last question.
+func (i *OIDCIssuer) LastRequest() url.Values {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.lastRequest
+}
+
+func writeJSON(w http.ResponseWriter, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	json.NewEncoder(w).Encode(v)
+}
+
+func (i *OIDCIssuer) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, http.StatusOK, map[string]any{"issuer": i.URL, "authorization_endpoint": i.URL + "/auth", "token_endpoint": i.URL + "/token",
+		"jwks_uri": i.URL + "/keys", "userinfo_endpoint": i.URL + "/userinfo", "scopes_supported": []string{"openid", "groups"},
+		"id_token_signing_alg_values_supported": []string{"ES256"}})
+}
+
+func (i *OIDCIssuer) serveAuth(w http.ResponseWriter, r *http.Request) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	q := r.URL.Query()
+	code := "code" + strconv.Itoa(len(i.codes))
+	i.lastRequest, i.codes[code] = q, q
+	http.Redirect(w, r, q.Get("redirect_uri")+"?"+url.Values{"code": {code}, "state": {q.Get("state")}}.Encode(), http.StatusFound)
+}
+
+func (i *OIDCIssuer) serveToken(w http.ResponseWriter, r *http.Request) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	name, secret, _ := r.BasicAuth()
+	name, _ = url.QueryUnescape(name)
+	secret, _ = url.QueryUnescape(secret)
+	q := i.codes[r.PostFormValue("code")]
+	challenge := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
+	if name != i.ClientID || secret != i.Secret || q == nil || q.Get("code_challenge") != base64.RawURLEncoding.EncodeToString(challenge[:]) {
+		writeJSON(w, http.StatusBadRequest, map[string]string{"error": "invalid_grant"})
+		return
+	}
+	i.codes[r.PostFormValue("code")] = nil
+	claims := map[string]any{"iss": i.URL, "aud": i.ClientID, "exp": time.Now().Add(time.Minute).Unix(), "iat": time.Now().Unix(), "nonce": q.Get("nonce")}
+	if q.Has("max_age") {
+		claims["auth_time"] = time.Now().Unix()
+	}
+	maps.Copy(claims, i.claims)
+	payload, err := json.Marshal(claims)
+	if err != nil {
+		panic(err) // a test's own claims
+	}
+	writeJSON(w, http.StatusOK, map[string]any{"access_token": "access", "token_type": "Bearer", "expires_in": 60,
+		"id_token": oidctest.SignIDToken(i.key, "one", "ES256", string(payload))})
+}

@@ -1,0 +1,205 @@
+package install
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/test/harness"
+)
+
+// maxBaseImageAge is how old a Debian may get before it is fetched anew.
+const maxBaseImageAge = 30 * 24 * time.Hour
+
+// chroot is a small Debian in a folder. What runs there shares our network, and sees no other files.
+type chroot struct {
+	t    *testing.T
+	root string
+}
+
+// chrootScript starts a program in the folder that is its first argument. /proc is there for that program
+// alone, in a mount namespace that ends with it: nothing is ever mounted where the folder is removed.
+const chrootScript = `mount -t proc proc "$1/proc" && exec chroot "$@"`
+
+// newChroot unpacks one. The first in a month is made by debootstrap, from where apt gets its packages.
+func newChroot(t *testing.T) *chroot {
+	t.Helper()
+	if os.Getuid() != 0 {
+		t.Skip("only root can install packages")
+	}
+	for _, program := range []string{"debootstrap", "dpkg-deb", "unshare"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("%s is not installed: apt-get install %s", program, program)
+		}
+	}
+	if out, err := exec.Command("unshare", "--mount", "true").CombinedOutput(); err != nil {
+		t.Skipf("no mount namespace can be made here: %v %s", err, out)
+	}
+	c := &chroot{t, filepath.Join(t.TempDir(), "root")}
+	if err := os.Mkdir(c.root, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	mustRun(t, "", "tar", "-xf", baseImage(t), "--numeric-owner", "-C", c.root)
+	return c
+}
+
+var baseImageMu sync.Mutex // of the archive: several tests may want the first
+
+// baseImage gives the archive of a Debian with nothing in it, of the release that this machine runs.
+func baseImage(t *testing.T) string {
+	t.Helper()
+	baseImageMu.Lock()
+	defer baseImageMu.Unlock()
+	release := strings.TrimSpace(mustRun(t, "", "sh", "-c", `. /etc/os-release && echo "$VERSION_CODENAME"`))
+	cache, err := filepath.Abs("../../.cache/debian")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(cache, release+".tar")
+	if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) < maxBaseImageAge {
+		return file
+	}
+	mirror := ""
+	for line := range strings.Lines(mustRun(t, "", "apt-get", "indextargets", "--format", "$(REPO_URI) $(RELEASE) $(COMPONENT)", "Created-By: Packages")) {
+		if f := strings.Fields(line); len(f) == 3 && f[1] == release && f[2] == "main" {
+			mirror = f[0]
+			break
+		}
+	}
+	if mirror == "" {
+		t.Skipf("apt does not say where it gets the packages of %q", release)
+	}
+	dir := filepath.Join(t.TempDir(), "new")
+	// debootstrap mounts /proc while it works; in a namespace of its own that goes with it.
+	start := time.Now()
+	if out, err := exec.Command("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=adduser", release, dir, mirror).CombinedOutput(); err != nil {
+		t.Skipf("debootstrap could not make a Debian: %v: %s", err, harness.Tail(string(out), 3))
+	}
+	t.Logf("debootstrap took %v", time.Since(start).Round(time.Second))
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	mustRun(t, "", "tar", "-cf", file+".new", "--numeric-owner", "--exclude=./var/cache/apt/archives/*.deb", "--exclude=./var/lib/apt/lists/*_*", "-C", dir, ".")
+	if err := os.Rename(file+".new", file); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// mustRun runs a program here and gives what it says.
+func mustRun(t *testing.T, dir, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(program, args...)
+	cmd.Dir = dir
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out, stderr.String())
+	}
+	return string(out)
+}
+
+// try runs a command line in the machine as root, in its folder /tmp, and gives what it says and its error.
+func (c *chroot) try(line string) (string, error) {
+	cmd := exec.Command("unshare", "--mount", "sh", "-c", chrootScript, "-", c.root, "/bin/sh", "-c", "cd /tmp && "+line)
+	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C", "TZ=UTC"}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (c *chroot) run(line string) string {
+	c.t.Helper()
+	out, err := c.try(line)
+	if err != nil {
+		c.t.Fatalf("%s: %v\n%s", line, err, out)
+	}
+	return out
+}
+
+// expectOutput runs a command line that must say something.
+func (c *chroot) expectOutput(want, line string) {
+	c.t.Helper()
+	if out := c.run(line); !strings.Contains(out, want) {
+		c.t.Errorf("%s says\n%sand not %q", line, out, want)
+	}
+}
+
+func (c *chroot) exists(path string) bool {
+	_, err := os.Lstat(filepath.Join(c.root, path))
+	return err == nil
+}
+
+// expectExists looks which paths are there.
+func (c *chroot) expectExists(want bool, paths ...string) {
+	c.t.Helper()
+	for _, path := range paths {
+		if c.exists(path) != want {
+			c.t.Errorf("%s is there: %v; want %v", path, !want, want)
+		}
+	}
+}
+
+func (c *chroot) read(path string) string {
+	c.t.Helper()
+	text, err := os.ReadFile(filepath.Join(c.root, path))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return string(text)
+}
+
+// buildDeb makes the package of a version, from a program that is built already.
+func (c *chroot) buildDeb(program, version string) string {
+	c.t.Helper()
+	cmd := exec.Command("make", "-s", "deb", "PROGRAM="+program, "VERSION="+version, "OUT="+filepath.Join(c.root, "tmp"))
+	cmd.Dir = "../.."
+	cmd.Env = append(os.Environ(), "DPKG_DEB_COMPRESSOR_TYPE=none")
+	out, err := cmd.Output()
+	if err != nil {
+		c.t.Fatalf("make deb: %v\n%s", err, out)
+	}
+	return "/tmp/" + filepath.Base(strings.TrimSpace(string(out)))
+}
+
+// install gives a package to dpkg, which need not wait for this machine's disk.
+func (c *chroot) install(deb string) string {
+	c.t.Helper()
+	return c.run("dpkg --force-unsafe-io -i " + deb)
+}
+
+// serve starts the service as its unit says, with further settings, until the test ends or it is stopped.
+func (c *chroot) serve(settings ...string) (p *harness.Process, smtp string) {
+	c.t.Helper()
+	unit := map[string]string{}
+	for line := range strings.Lines(c.read("/usr/lib/systemd/system/bsmtpd.service")) {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		unit[key] = value
+	}
+	line := unit["ExecStart"]
+	for _, s := range append([]string{"smtpd.listen=127.0.0.1:0", "relay.listen=127.0.0.1:0", "api.address=", "login.radius.listen=",
+		"delivery.resolver=127.0.0.1:1", "filter.ask.resolver=127.0.0.1:1"}, settings...) {
+		line += " --set " + s
+	}
+	userSpec := fmt.Sprintf("--userspec=%s:%s", unit["User"], unit["Group"])
+	p, err := harness.Start([]string{"unshare", "--mount", "sh", "-c", `root=$1; who=$2; shift 2; mount -t proc proc "$root/proc" && exec chroot "$who" "$root" "$@"`,
+		"-", c.root, userSpec, "/bin/sh", "-c", "cd " + unit["WorkingDirectory"] + " && exec " + line})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() {
+		if p.Alive() {
+			p.Kill()
+		}
+	})
+	if err := p.WaitForLog(harness.ReadyLine); err != nil {
+		c.t.Fatalf("the service does not start: %v", err)
+	}
+	return p, p.Addr("smtpd.listen")
+}
