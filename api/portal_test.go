@@ -32,7 +32,7 @@ type browser struct {
 func (fx *fixture) newBrowser(name, role string) *browser {
 	fx.t.Helper()
 	fx.addUser(name, role)
-	b := &browser{fx: fx, cookies: map[string]*http.Cookie{}, portal: portal.New(portal.Config{Zone: "UTC"}, portal.Deps{API: fx.server.LocalHandler(), Node: "n1", Host: "mx1.provider.example",
+	b := &browser{fx: fx, cookies: map[string]*http.Cookie{}, portal: portal.New(portal.Config{TimeZone: "UTC"}, portal.Deps{API: fx.server.LocalHandler(), Node: "n1", Hostname: "mx1.provider.example",
 		Version: "test", Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})}
 	if code, text := b.post("/login", url.Values{"login": {name}, "password": {longPassword}}); code != 200 || !strings.Contains(text, "Find a message") {
 		fx.t.Fatal(code, text)

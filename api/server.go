@@ -99,7 +99,7 @@ type Deps struct {
 	PortalURL  func() string           // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
 	Mirror     mirrors.Service         // encrypted copies of their mail
-	Submit     webmail.Submit          // sends what they write there
+	Submit     webmail.SubmitFunc      // sends what they write there
 	Tracer     nodes.Tracer            // nil: nobody looks on
 	DNSWatch   domaindns.Monitor       // nil: no domain is watched
 	Rules      filtering.RuleStore     // of operators; nil: there are none

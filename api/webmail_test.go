@@ -134,19 +134,19 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 		fx.addAccount(login)
 		fx.enqueueBody("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
 	}
-	for range 2 * webmail.MaxReadersOf { // a page gives its place back
+	for range 2 * webmail.MaxReadersPerAccount { // a page gives its place back
 		page, err := fx.admin.LetterPage(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
 		noError(t, err)
 		fx.must(io.ReadAll(page))
 		page.Close()
 	}
-	for range webmail.MaxReadersOf {
-		fx.must(fx.server.resources.webmail.State.Turn("jansen"))
+	for range webmail.MaxReadersPerAccount {
+		fx.must(fx.server.resources.webmail.State.AcquireReadSlot("jansen"))
 	}
 	_, err := fx.admin.Letter(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "too many concurrent")
 	for i := range webmail.MaxReaders { // as many others as could take all places, if each got all of his
-		fx.server.resources.webmail.State.Turn(mail.Login(rune('a' + i/webmail.MaxReadersOf)))
+		fx.server.resources.webmail.State.AcquireReadSlot(mail.Login(rune('a' + i/webmail.MaxReadersPerAccount)))
 	}
 	fx.must(fx.admin.Letter(fx.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
 }

@@ -24,7 +24,7 @@ import (
 // setPortal takes settings of the pages that other parts go by.
 func (n *Node) setPortal(c *portal.Config) {
 	n.portalURL.Store(&c.URL)
-	n.needFactor.Store(c.RequireFactor)
+	n.needFactor.Store(c.Require2FA)
 	back := strings.TrimRight(c.URL, "/") + login.IssuerPath
 	if !c.Enabled {
 		c.OIDC.Issuer = ""
@@ -59,7 +59,7 @@ func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.OIDCIdenti
 
 // openPortal puts the pages beside the API, through which they do everything.
 func (n *Node) openPortal(c *config.Config) {
-	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.LocalHandler(), Node: c.Node.Name, Host: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
+	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.LocalHandler(), Node: c.Node.Name, Hostname: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
 	if c.Portal.Enabled {
 		n.api.SetPortal(n.portal)
 	}

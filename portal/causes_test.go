@@ -13,22 +13,22 @@ import (
 // Customers read why mail was kept from them in their own language: a new cause needs its sentence, and a sentence its cause.
 func TestEachCauseHasItsSentence(t *testing.T) {
 	for _, lang := range []string{web.English, web.Dutch} {
-		book := maps.Clone(i18n.Causes(lang))
+		catalog := maps.Clone(i18n.Causes(lang))
 		for _, c := range causes.Causes() {
-			if book[string(c)] == "" {
+			if catalog[string(c)] == "" {
 				t.Errorf("%s: there is no sentence for the cause %q", lang, c)
 			}
-			delete(book, string(c))
+			delete(catalog, string(c))
 		}
-		for name := range book {
+		for name := range catalog {
 			t.Errorf("%s: nothing has the cause %s", lang, name)
 		}
 	}
 }
 
 // In Dutch, mail that "komt terug" has been returned to its sender. Of what is merely tried again nothing may say so.
-func TestPutOffIsNotReturned(t *testing.T) {
-	for name, sentence := range i18n.Parse(dutchText) {
+func TestDutchTextDoesNotCallDeferredMailBounced(t *testing.T) {
+	for name, sentence := range i18n.Parse(dutchCatalog) {
 		if (strings.Contains(name, "put-off") || strings.HasPrefix(name, "history.again") || name == "verdict.defer" || name == "filter.greylist") && strings.Contains(sentence, "terug") {
 			t.Errorf("%s: %s", name, sentence)
 		}

@@ -13,18 +13,18 @@ import (
 
 // Config is what an operator can set.
 type Config struct {
-	Enabled bool     `key:"enabled" default:"true" doc:"Serve the portal (web UI) at api.address, alongside the API."`
-	Name    string   `key:"name" default:"" reload:"yes" doc:"Provider name shown in the portal, such as \"Lijnwerk mail\". Empty: the node's host name."`
-	URL     string   `key:"url" default:"" reload:"yes" doc:"Public URL of the portal, such as https://mail.example.net, used for links in notifications. Empty: notifications have no links, and login links and passkeys are disabled. Passkeys require https and a host name."`
-	Help    string   `key:"help" default:"" reload:"yes" doc:"Support text for the customer portal's footer, such as \"Questions? Call 020 555 01 40.\""`
-	HelpNL  string   `key:"help_nl" default:"" reload:"yes" doc:"Dutch version of portal.help. Empty: use portal.help."`
-	Zone    string   `key:"zone" default:"" doc:"Time zone of the portal, such as Europe/Amsterdam. Empty: the system time zone."`
-	Proxies []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, even if the portal is disabled. Loopback addresses are always trusted."`
+	Enabled  bool     `key:"enabled" default:"true" doc:"Serve the portal (web UI) at api.address, alongside the API."`
+	Name     string   `key:"name" default:"" reload:"yes" doc:"Provider name shown in the portal, such as \"Lijnwerk mail\". Empty: the node's host name."`
+	URL      string   `key:"url" default:"" reload:"yes" doc:"Public URL of the portal, such as https://mail.example.net, used for links in notifications. Empty: notifications have no links, and login links and passkeys are disabled. Passkeys require https and a host name."`
+	Help     string   `key:"help" default:"" reload:"yes" doc:"Support text for the customer portal's footer, such as \"Questions? Call 020 555 01 40.\""`
+	HelpNL   string   `key:"help_nl" default:"" reload:"yes" doc:"Dutch version of portal.help. Empty: use portal.help."`
+	TimeZone string   `key:"zone" default:"" doc:"Time zone of the portal, such as Europe/Amsterdam. Empty: the system time zone."`
+	Proxies  []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, even if the portal is disabled. Loopback addresses are always trusted."`
 
 	Offers []Offer `key:"offers" reload:"yes" doc:"Upgrades that customers can order in the portal after seeing the price. An order takes effect immediately, is recorded with its price in the account's audit log, and is reported to smtpd.postmaster."`
 
-	RequireFactor bool `key:"require_factor" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
-	OIDC          OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
+	Require2FA bool `key:"require_factor" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
+	OIDC       OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
 }
 
 // OIDC is whom another server vouches for.
@@ -42,7 +42,7 @@ type OIDC struct {
 // String leaves the secret out.
 func (o OIDC) String() string { return "issuer " + o.Issuer }
 
-func (o OIDC) check(back string) error {
+func (o OIDC) check(portalURL string) error {
 	if o.Issuer == "" {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (o OIDC) check(back string) error {
 	if o.ClientID == "" {
 		errs = append(errs, errors.New("oidc.client_id: is empty; set the client ID registered at the identity provider"))
 	}
-	if back == "" {
+	if portalURL == "" {
 		errs = append(errs, errors.New("oidc.issuer: requires portal.url for the redirect URI"))
 	}
 	if len(o.Operators)+len(o.Helpdesk) == 0 {
@@ -77,8 +77,8 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf("url: %q is not allowed; use https://HOST without a path", c.URL))
 		}
 	}
-	if _, err := time.LoadLocation(c.Zone); err != nil {
-		errs = append(errs, fmt.Errorf("zone: unknown time zone %q; use a name such as Europe/Amsterdam", c.Zone))
+	if _, err := time.LoadLocation(c.TimeZone); err != nil {
+		errs = append(errs, fmt.Errorf("zone: unknown time zone %q; use a name such as Europe/Amsterdam", c.TimeZone))
 	}
 	if _, err := mail.ParseNetworks(c.Proxies); err != nil {
 		errs = append(errs, fmt.Errorf("proxies: %w", err))
@@ -87,8 +87,8 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// called is what the log-in page calls that server; empty: there is none.
-func (o OIDC) called() string {
+// displayName is what the log-in page calls that server; empty: there is none.
+func (o OIDC) displayName() string {
 	if o.Issuer == "" || o.Name != "" {
 		return o.Name
 	}

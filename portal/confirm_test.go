@@ -12,8 +12,8 @@ func TestConfirmationNamesStoredMail(t *testing.T) {
 		"This changes customers' mailboxes":           {InMailboxes: 2},
 		"stored in mailboxes and will not be changed": {SkippedMailboxes: 2},
 	} {
-		d := newDesk(t, map[string]any{"POST /messages/selections": wire.Selection{Messages: 3, MailboxCounts: counts}})
-		if _, text, _ := d.ask("/confirm?do=remove&by=message&all=1", nil); !strings.Contains(text, want) {
+		fx := newFixture(t, map[string]any{"POST /messages/selections": wire.Selection{Messages: 3, MailboxCounts: counts}})
+		if _, text, _ := fx.request("/confirm?do=remove&by=message&all=1", nil); !strings.Contains(text, want) {
 			t.Errorf("the page for %+v lacks %q: %s", counts, want, text)
 		}
 	}

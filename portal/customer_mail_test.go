@@ -11,26 +11,26 @@ import (
 )
 
 // Whatever a sender has written, and whatever a mail program has called a folder, is shown as what it is.
-func TestStrangersWordsStayTextInWebmail(t *testing.T) {
-	box, letter := fullOf[wire.Mailbox](), fullOf[wire.Letter]()
-	box.Folders = append(box.Folders, wire.MailFolder{ID: 1, Name: hostile, Use: wire.UseTrash})
-	letter.Text += " https://else.example/'" + hostile
-	const at = " /accounts/jansen/mail"
-	d := newDesk(t, map[string]any{"GET" + at: box, "GET" + at + "/folders/1/letters": fullOf[wire.Letters](), "GET" + at + "/folders/3/letters/3": letter, "GET" + at + "/draft": fullOf[wire.Draft](),
-		"POST" + at + "/send": wire.Problem{Status: 422, Detail: hostile}, "POST" + at + "/folders": wire.Problem{Status: 422, Detail: hostile}})
-	d.role, d.account = "customer", "jansen"
+func TestUntrustedTextIsEscapedInWebmail(t *testing.T) {
+	mbox, msg := hostileValue[wire.Mailbox](), hostileValue[wire.Letter]()
+	mbox.Folders = append(mbox.Folders, wire.MailFolder{ID: 1, Name: hostile, Use: wire.UseTrash})
+	msg.Text += " https://else.example/'" + hostile
+	const base = " /accounts/jansen/mail"
+	fx := newFixture(t, map[string]any{"GET" + base: mbox, "GET" + base + "/folders/1/letters": hostileValue[wire.Letters](), "GET" + base + "/folders/3/letters/3": msg, "GET" + base + "/draft": hostileValue[wire.Draft](),
+		"POST" + base + "/send": wire.Problem{Status: 422, Detail: hostile}, "POST" + base + "/folders": wire.Problem{Status: 422, Detail: hostile}})
+	fx.role, fx.account = "customer", "jansen"
 	const script = "<script>alert(1)</script></textarea><b>x"
 	for path, form := range map[string]url.Values{
 		"/my/mail": nil, "/my/mail/1?after=9&q=" + url.QueryEscape(script): nil, "/my/mail/3/3": nil, "/my/mail/3/3?text=1": nil, "/my/mail/write?folder=3&uid=3": nil,
 		"/my/mail/write": {"to": {script}, "text": {script}}, "/my/mail/folders": {"name": {script}}, "/my/mail/1": {"do": {"trash"}, "uid": {script}, "back": {script}},
 	} {
-		code, text, h := d.ask(path, form)
+		code, text, h := fx.request(path, form)
 		if code != http.StatusOK && code != http.StatusUnprocessableEntity {
 			t.Errorf("%s: %d %s", path, code, text[max(0, len(text)-900):])
 		}
 		for _, bad := range []string{"<script>alert", "<b>x", "ZgotmplZ", " style", "\u202e", "\u0007"} {
 			if bad == "\u202e" { // a form gives back what it was given
-				text = aValue.ReplaceAllString(text, "")
+				text = attrValuePattern.ReplaceAllString(text, "")
 			}
 			if i := strings.Index(text, bad); i >= 0 {
 				t.Errorf("%s has %q: %s", path, bad, text[max(0, i-200):min(len(text), i+60)])

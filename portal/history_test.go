@@ -25,9 +25,9 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 		}
 		rows = append(rows, r)
 	}
-	calls, asked := everything(), 0
-	calls["GET /history"] = func(r *http.Request) any {
-		asked++
+	responses, apiCalls := defaultResponses(), 0
+	responses["GET /history"] = func(r *http.Request) any {
+		apiCalls++
 		out, limit, from := []any{}, 0, 0
 		limit, _ = strconv.Atoi(r.URL.Query().Get("limit"))
 		if after, _, ok := strings.Cut(r.URL.Query().Get("after"), ":"); ok {
@@ -39,21 +39,21 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 		}
 		return out
 	}
-	d, sender := newDesk(t, calls), regexp.MustCompile(`s\d+@else\.example`)
+	fx, sender := newFixture(t, responses), regexp.MustCompile(`s\d+@else\.example`)
 	for role, path := range map[string]string{"operator": "/history?hours=all", "customer": "/my/history"} {
-		d.role, d.account = role, "jansen"
+		fx.role, fx.account = role, "jansen"
 		var pages []int
 		seen := map[string]int{}
 		for next := path; next != "" && len(pages) < 5; {
-			_, text, _ := d.ask(next, nil)
-			here := map[string]bool{}
-			for _, who := range sender.FindAllString(text, -1) {
-				here[who] = true
+			_, text, _ := fx.request(next, nil)
+			onPage := map[string]bool{}
+			for _, address := range sender.FindAllString(text, -1) {
+				onPage[address] = true
 			}
-			for who := range here {
-				seen[who]++
+			for address := range onPage {
+				seen[address]++
 			}
-			pages = append(pages, len(here))
+			pages = append(pages, len(onPage))
 			next = ""
 			if m := regexp.MustCompile(`href="([^"]*after=[^"]*)"`).FindStringSubmatch(text); m != nil {
 				next = strings.ReplaceAll(m[1], "&amp;", "&")
@@ -68,67 +68,67 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 		rows[i].Sender, rows[i].Verdict, rows[i].State = "s1@else.example", "defer", "refused"
 		rows[i].Time = time.Unix(int64(2e9-i), 0)
 	}
-	asked = 0
-	if _, text, _ := d.ask("/my/history", nil); asked > 20 || !strings.Contains(text, "after=") {
-		t.Errorf("the API was asked %d times: %s", asked, text)
+	apiCalls = 0
+	if _, text, _ := fx.request("/my/history", nil); apiCalls > 20 || !strings.Contains(text, "after=") {
+		t.Errorf("the API was asked %d times: %s", apiCalls, text)
 	}
 }
 
 // A message from one customer to another stands in the history of who gets it alone: the pages say so where they have
 // nothing, or only what went out to the world.
 func TestMailToOtherCustomersIsNotDenied(t *testing.T) {
-	calls := everything()
-	calls["GET /history"] = []any{}
-	calls["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, Domains: []wire.Domain{{Name: "jansen.example"}}}
-	d := newDesk(t, calls)
+	responses := defaultResponses()
+	responses["GET /history"] = []any{}
+	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, Domains: []wire.Domain{{Name: "jansen.example"}}}
+	fx := newFixture(t, responses)
 	for _, c := range []struct {
 		role, path, want string
-		there            bool
+		present          bool
 	}{
 		{"customer", "/my/history?q=bakker", "sent to our other customers is not listed here", true},
 		{"customer", "/my/history?q=bakker&way=received", "is not listed here", false},
 		{"operator", "/history?account=jansen&way=sent", `href="/history?way=received&amp;from=@jansen.example"`, true},
 		{"operator", "/history?account=jansen&way=received", "listed in their history", false},
 	} {
-		d.role, d.account = c.role, "jansen"
-		if _, text, _ := d.ask(c.path, nil); strings.Contains(text, c.want) != c.there {
-			t.Errorf("%s: %q is there: %v\n%s", c.path, c.want, !c.there, text)
+		fx.role, fx.account = c.role, "jansen"
+		if _, text, _ := fx.request(c.path, nil); strings.Contains(text, c.want) != c.present {
+			t.Errorf("%s: %q is there: %v\n%s", c.path, c.want, !c.present, text)
 		}
 	}
 }
 
 // A newsletter that some did not get is none that went back; and a server that was never reached has refused nothing.
-func TestWhatHalfOfTheReadersHaveDidNotGoBack(t *testing.T) {
+func TestAPartlyDeliveredMessageIsNotShownAsBounced(t *testing.T) {
 	to := []string{"a@x.example", "b@x.example", "c@y.example", "d@z.example"}
 	row := wire.HistoryRow{ID: "000000000S002", Time: time.Unix(2e9, 0), Account: "jansen", Sent: true, Sender: "piet@jansen.example", Recipients: to, Verdict: "accept", State: "returned",
 		Events: []wire.HistoryEvent{{What: "delivered", Recipients: to[:2], By: "mx.x.example", Words: "250 ok"}, {What: "returned", Recipients: to[2:3], By: "mx.y.example", Words: "550 5.1.1 nobody"},
 			{What: "returned", Recipients: to[3:], Words: "no connection to 192.0.2.9:25 within 30s"}}}
-	calls := everything()
-	calls["GET /history"], calls["GET /history/"+row.ID] = []any{row}, wire.History{Rows: []wire.HistoryRow{row}}
-	d := newDesk(t, calls)
-	for _, c := range []struct{ role, path, want, not string }{
+	responses := defaultResponses()
+	responses["GET /history"], responses["GET /history/"+row.ID] = []any{row}, wire.History{Rows: []wire.HistoryRow{row}}
+	fx := newFixture(t, responses)
+	for _, c := range []struct{ role, path, want, unwanted string }{
 		{"customer", "/my/history/" + row.ID, "<h1>Delivered to 2 of 4 recipients</h1>", "This message was returned"},
 		{"customer", "/my/history/" + row.ID, "Could not be delivered; returned to the sender", ""},
 		{"customer", "/my/history", "delivered to 2 of 4 recipients", ""},
 		{"operator", "/history?hours=all", "delivered to 2 of 4", ""},
 	} {
-		d.role, d.account = c.role, "jansen"
-		if _, text, _ := d.ask(c.path, nil); !strings.Contains(text, c.want) || c.not != "" && strings.Contains(text, c.not) {
-			t.Errorf("%s: %q is not there, or %q is\n%s", c.path, c.want, c.not, text)
+		fx.role, fx.account = c.role, "jansen"
+		if _, text, _ := fx.request(c.path, nil); !strings.Contains(text, c.want) || c.unwanted != "" && strings.Contains(text, c.unwanted) {
+			t.Errorf("%s: %q is not there, or %q is\n%s", c.path, c.want, c.unwanted, text)
 		}
 	}
 }
 
 // Neither his server nor his provider had a part in it.
-func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
+func TestCustomerActionsAreAttributedToTheCustomer(t *testing.T) {
 	to := []string{"a@jansen.example", "b@jansen.example"}
 	row := wire.HistoryRow{ID: "000000000S002", Time: time.Unix(2e9, 0), Account: "jansen", Sender: "piet@x.example", Recipients: to, Verdict: "accept", State: "removed",
 		Events: []wire.HistoryEvent{{What: "collected", Recipients: to[:1], By: "POP3 from 192.0.2.1"}, {What: "deleted", Recipients: to[1:], By: "IMAP from 192.0.2.1"}}}
-	calls := everything()
-	calls["GET /history/"+row.ID] = wire.History{Rows: []wire.HistoryRow{row}}
-	d := newDesk(t, calls)
-	d.role, d.account = "customer", "jansen"
-	_, text, _ := d.ask("/my/history/"+row.ID, nil)
+	responses := defaultResponses()
+	responses["GET /history/"+row.ID] = wire.History{Rows: []wire.HistoryRow{row}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	_, text, _ := fx.request("/my/history/"+row.ID, nil)
 	for _, want := range []string{"Delivered to 1 of 2 recipients", "Fetched by you", "POP3 from 192.0.2.1", "Deleted by you", "IMAP from 192.0.2.1"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not there\n%s", want, text)

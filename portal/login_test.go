@@ -17,41 +17,41 @@ import (
 	"bsmtpd/test/tier"
 )
 
-func TestWhoLogsInIsBackWhereHeWas(t *testing.T) {
+func TestLoginReturnsToTheRequestedPage(t *testing.T) {
 	t.Parallel()
-	h := build(t, nil)
-	h.customer("jansen")
-	marloes := h.person("marloes", "operator")
-	b := h.browser()
-	b.open("/people?after=a").reads("/login", "Log in")
-	b.send("/login", "login", "marloes", "password", marloes, "next", "/people?after=a").reads("/people", "marloes")
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
+	marloes := fx.addUser("marloes", "operator")
+	b := fx.newBrowser()
+	b.get("/people?after=a").wantPage("/login", "Log in")
+	b.post("/login", "login", "marloes", "password", marloes, "next", "/people?after=a").wantPage("/people", "marloes")
 
-	h.must(nil, h.admin.EndSessions(t.Context(), "", "person/marloes"))
-	b.open("/people/marloes").reads("/login", "Your session has expired")
-	if next := b.at.Query().Get("next"); next != "/people/marloes" {
+	fx.must(nil, fx.admin.EndSessions(t.Context(), "", "person/marloes"))
+	b.get("/people/marloes").wantPage("/login", "Your session has expired")
+	if next := b.url.Query().Get("next"); next != "/people/marloes" {
 		t.Errorf("he goes on at %q", next)
 	}
-	b.logIn("marloes", marloes).reads("/", "Find a message")
+	b.logIn("marloes", marloes).wantPage("/", "Find a message")
 	// A second log-in in the same browser ends the first, whatever the browser sends along.
-	b.logIn("marloes", marloes).reads("/")
-	if n := len(h.sessions("person/marloes")); n != 1 {
+	b.logIn("marloes", marloes).wantPage("/")
+	if n := len(fx.sessions("person/marloes")); n != 1 {
 		t.Errorf("%d sessions are left of one browser", n)
 	}
-	b.send("/logout").reads("/login")
-	if n := len(h.sessions("person/marloes")); n != 0 {
+	b.post("/logout").wantPage("/login")
+	if n := len(fx.sessions("person/marloes")); n != 0 {
 		t.Errorf("%d sessions are left of who has logged out", n)
 	}
 	for _, next := range []string{"https://evil.example/", "//evil.example/", `/\evil.example`} {
-		if b.send("/login", "login", "marloes", "password", marloes, "next", next); b.at.Host != "mail.provider.example" {
-			t.Errorf("%s leads to %s", next, b.at)
+		if b.post("/login", "login", "marloes", "password", marloes, "next", next); b.url.Host != "mail.provider.example" {
+			t.Errorf("%s leads to %s", next, b.url)
 		}
 	}
 }
 
-func (h *house) sessions(who string) (out []wire.SessionInfo) {
-	h.t.Helper()
-	for s, err := range h.admin.Sessions(h.t.Context(), who) {
-		h.must(nil, err)
+func (fx *nodeFixture) sessions(principal string) (out []wire.SessionInfo) {
+	fx.t.Helper()
+	for s, err := range fx.admin.Sessions(fx.t.Context(), principal) {
+		fx.must(nil, err)
 		out = append(out, s)
 	}
 	return out
@@ -60,83 +60,83 @@ func (h *house) sessions(who string) (out []wire.SessionInfo) {
 func TestAWrongPasswordFiveTimes(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	h := build(t, map[string]string{"signin.guesses": "7"})
-	right := h.customer("jansen")
-	other := h.customer("bakker")
-	home := h.browser()
-	home.logIn("jansen", right).reads("/my/")
-	b := h.browser()
-	b.logIn("", "").reads("/login", "Enter your username and password.")
+	fx := startNode(t, map[string]string{"signin.guesses": "7"})
+	password := fx.addCustomer("jansen")
+	other := fx.addCustomer("bakker")
+	home := fx.newBrowser()
+	home.logIn("jansen", password).wantPage("/my/")
+	b := fx.newBrowser()
+	b.logIn("", "").wantPage("/login", "Enter your username and password.")
 	for i := range 4 {
 		b.logIn("bakker", fmt.Sprint("wrong", i))
 	}
-	b.reads("/login", "Incorrect username or password", "You have 3 attempts left")
-	if b.logIn("bakker", "wrong3").reads("/login", "You have 3 attempts left"); b.code != http.StatusForbidden {
+	b.wantPage("/login", "Incorrect username or password", "You have 3 attempts left")
+	if b.logIn("bakker", "wrong3").wantPage("/login", "You have 3 attempts left"); b.code != http.StatusForbidden {
 		t.Errorf("the status is %d", b.code) // and the same wrong password again is no new guess
 	}
-	b.logIn("nobody", "wrong4").reads("/login", "Incorrect username or password", "You have 2 attempts left before you must wait 8 min")
-	b.logIn("bakker", "wrong5").reads("/login", "You have 1 attempt left")
-	b.logIn("bakker", "wrong6").reads("/login", "No attempts left. Try again in")
-	if b.logIn("bakker", other).reads("/login", "Too many login attempts", "Try again in 8 min", "Mail delivery is not affected"); b.code != http.StatusTooManyRequests {
+	b.logIn("nobody", "wrong4").wantPage("/login", "Incorrect username or password", "You have 2 attempts left before you must wait 8 min")
+	b.logIn("bakker", "wrong5").wantPage("/login", "You have 1 attempt left")
+	b.logIn("bakker", "wrong6").wantPage("/login", "No attempts left. Try again in")
+	if b.logIn("bakker", other).wantPage("/login", "Too many login attempts", "Try again in 8 min", "Mail delivery is not affected"); b.code != http.StatusTooManyRequests {
 		t.Errorf("the status is %d", b.code)
 	}
 	// Who has logged in from here before is not shut out by the others at his address.
-	home.send("/logout")
-	home.logIn("jansen", right).reads("/my/")
-	if !strings.Contains(h.log.String(), "password guessing detected") {
+	home.post("/logout")
+	home.logIn("jansen", password).wantPage("/my/")
+	if !strings.Contains(fx.log.String(), "password guessing detected") {
 		t.Error("the log does not tell of it")
 	}
 }
 
 // A code on the telephone, from the first look to the day when the telephone is gone.
-func TestACodeBesideThePassword(t *testing.T) {
+func TestTwoFactorLogin(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	h := build(t, map[string]string{"portal.require_factor": "true"})
-	h.customer("jansen")
-	marloes := h.person("marloes", "operator")
-	b := h.browser()
-	b.logIn("marloes", marloes).reads("/me/factor", "Set it up to continue")
-	b.open("/people").reads("/me/factor")
-	b.open("/as/jansen/").reads("/me/factor")
-	b.open("/me").reads("/me", "Operator")
-	secret := b.open("/me/factor").find(`name="secret" value="`, `"`)
-	b.send("/me/factor", "secret", secret, "code", "12").reads("/me/factor", "Incorrect code")
-	if b.code != http.StatusUnprocessableEntity || b.find(`name="secret" value="`, `"`) != secret {
+	fx := startNode(t, map[string]string{"portal.require_factor": "true"})
+	fx.addCustomer("jansen")
+	marloes := fx.addUser("marloes", "operator")
+	b := fx.newBrowser()
+	b.logIn("marloes", marloes).wantPage("/me/factor", "Set it up to continue")
+	b.get("/people").wantPage("/me/factor")
+	b.get("/as/jansen/").wantPage("/me/factor")
+	b.get("/me").wantPage("/me", "Operator")
+	secret := b.get("/me/factor").extract(`name="secret" value="`, `"`)
+	b.post("/me/factor", "secret", secret, "code", "12").wantPage("/me/factor", "Incorrect code")
+	if b.code != http.StatusUnprocessableEntity || b.extract(`name="secret" value="`, `"`) != secret {
 		t.Errorf("after a wrong code (%d) the telephone has to read another key", b.code)
 	}
-	b.send("/me/factor", "secret", secret, "code", codeOf(t, secret, 0)).reads("/me/factor", "Save your recovery codes")
-	spare := strings.Split(strings.ReplaceAll(b.find(`<ul class="codes">`, `</ul>`), "</code></li>", ""), "<li><code>")[1:]
-	if len(spare) != 10 {
-		t.Fatalf("there are %d spare codes", len(spare))
+	b.post("/me/factor", "secret", secret, "code", totpCode(t, secret, 0)).wantPage("/me/factor", "Save your recovery codes")
+	recoveryCodes := strings.Split(strings.ReplaceAll(b.extract(`<ul class="codes">`, `</ul>`), "</code></li>", ""), "<li><code>")[1:]
+	if len(recoveryCodes) != 10 {
+		t.Fatalf("there are %d spare codes", len(recoveryCodes))
 	}
-	b.open("/people").reads("/people", "yes")
+	b.get("/people").wantPage("/people", "yes")
 
-	other := h.browser()
-	other.logIn("marloes", marloes).reads("/login/code", "Enter the code from your authenticator app")
-	other.open("/people").reads("/login")
+	other := fx.newBrowser()
+	other.logIn("marloes", marloes).wantPage("/login/code", "Enter the code from your authenticator app")
+	other.get("/people").wantPage("/login")
 	other.logIn("marloes", marloes)
-	other.send("/login/code", "code", codeOf(t, secret, 0)).reads("/login/code", "has already been used") // it has confirmed the telephone
-	other.send("/login/code", "code", codeOf(t, secret, time.Minute/2), "next", "/people").reads("/people")
-	lost := h.browser()
+	other.post("/login/code", "code", totpCode(t, secret, 0)).wantPage("/login/code", "has already been used") // it has confirmed the telephone
+	other.post("/login/code", "code", totpCode(t, secret, time.Minute/2), "next", "/people").wantPage("/people")
+	lost := fx.newBrowser()
 	lost.logIn("marloes", marloes)
-	lost.send("/login/code", "code", strings.ToUpper(spare[3])).reads("/")
-	lost.open("/me").reads("/me", "9 recovery codes left")
-	lost.send("/me/factor/remove", "code", spare[3]).reads("/me/factor/remove", "This code is incorrect")
-	lost.send("/me/factor/remove", "code", spare[4]).reads("/me", "Two-factor authentication disabled")
-	lost.open("/").reads("/me/factor", "Set it up to continue")
-	guesser := h.browser()
-	pieter := h.person("pieter", "operator")
+	lost.post("/login/code", "code", strings.ToUpper(recoveryCodes[3])).wantPage("/")
+	lost.get("/me").wantPage("/me", "9 recovery codes left")
+	lost.post("/me/factor/remove", "code", recoveryCodes[3]).wantPage("/me/factor/remove", "This code is incorrect")
+	lost.post("/me/factor/remove", "code", recoveryCodes[4]).wantPage("/me", "Two-factor authentication disabled")
+	lost.get("/").wantPage("/me/factor", "Set it up to continue")
+	guesser := fx.newBrowser()
+	pieter := fx.addUser("pieter", "operator")
 	guesser.logIn("pieter", pieter)
-	guesser.send("/me/factor", "secret", secret, "code", codeOf(t, secret, 0))
+	guesser.post("/me/factor", "secret", secret, "code", totpCode(t, secret, 0))
 	guesser.logIn("pieter", pieter)
 	for range 5 {
-		guesser.send("/login/code", "code", "000000").reads("/login/code", "This code is incorrect")
+		guesser.post("/login/code", "code", "000000").wantPage("/login/code", "This code is incorrect")
 	}
-	guesser.send("/login/code", "code", codeOf(t, secret, time.Minute/2)).reads("/login/code", "Too many incorrect codes", "someone else knows your password")
+	guesser.post("/login/code", "code", totpCode(t, secret, time.Minute/2)).wantPage("/login/code", "Too many incorrect codes", "someone else knows your password")
 }
 
-func codeOf(t *testing.T, secret string, ahead time.Duration) string {
+func totpCode(t *testing.T, secret string, ahead time.Duration) string {
 	t.Helper()
 	code, err := totp.GenerateCode(secret, time.Now().Add(ahead))
 	if err != nil {
@@ -146,106 +146,106 @@ func codeOf(t *testing.T, secret string, ahead time.Duration) string {
 }
 
 // Programs that look for malice open every link of a letter.
-func TestALinkInALetterIsGoodOnceAndOnlyByAButton(t *testing.T) {
+func TestALoginLinkWorksOnceAndOnlyByPOST(t *testing.T) {
 	t.Parallel()
-	h := build(t, nil)
-	h.customer("jansen")
-	b := h.browser()
-	b.send("/login/link", "mail", "Info@Jansen.example").reads("/login", "If we recognize this address or username, a login link is on its way")
-	link := h.letter("jansen")
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
+	b := fx.newBrowser()
+	b.post("/login/link", "mail", "Info@Jansen.example").wantPage("/login", "If we recognize this address or username, a login link is on its way")
+	link := fx.loginLink("jansen")
 	for range 3 {
-		h.browser().open(link).reads("/link", "This link can be used only once")
+		fx.newBrowser().get(link).wantPage("/link", "This link can be used only once")
 	}
-	b.open(link).reads("/link", "This link can be used only once")
-	if _, token, _ := strings.Cut(link, "t="); strings.Contains(strings.Join(b.went, " "), token) {
+	b.get(link).wantPage("/link", "This link can be used only once")
+	if _, token, _ := strings.Cut(link, "t="); strings.Contains(strings.Join(b.history, " "), token) {
 		t.Error("the link stands in the page, or in the browser's history")
 	}
-	b.send("/link")
-	b.open("/me").reads("/me", "info@jansen.example", "Recipient (access to your own quarantine only)")
-	again := h.browser()
-	again.open(link)
-	again.send("/link").reads("/link", "This link has expired or has already been used")
-	b.send("/login/link", "mail", "nobody@else.example").reads("/login", "If we recognize this address or username, a login link is on its way")
+	b.post("/link")
+	b.get("/me").wantPage("/me", "info@jansen.example", "Recipient (access to your own quarantine only)")
+	again := fx.newBrowser()
+	again.get(link)
+	again.post("/link").wantPage("/link", "This link has expired or has already been used")
+	b.post("/login/link", "mail", "nobody@else.example").wantPage("/login", "If we recognize this address or username, a login link is on its way")
 }
 
-// letter is the path of the link in the newest letter to a customer.
-func (h *house) letter(login string) string {
-	h.t.Helper()
-	for m, err := range h.admin.Messages(h.t.Context(), wire.Filter{Account: mail.Login(login)}, client.Page{}) {
-		h.must(nil, err)
+// loginLink is the path of the link in the newest letter to a customer.
+func (fx *nodeFixture) loginLink(login string) string {
+	fx.t.Helper()
+	for m, err := range fx.admin.Messages(fx.t.Context(), wire.Filter{Account: mail.Login(login)}, client.Page{}) {
+		fx.must(nil, err)
 		var text strings.Builder
-		h.must(nil, h.admin.Body(h.t.Context(), &text, m.QueueID, false))
-		_, link, ok := strings.Cut(text.String(), site)
+		fx.must(nil, fx.admin.Body(fx.t.Context(), &text, m.QueueID, false))
+		_, link, ok := strings.Cut(text.String(), portalURL)
 		if path, _, _ := strings.Cut(link, "\r\n"); ok {
 			return path
 		}
 	}
-	h.t.Fatalf("%s has no letter with a link", login)
+	fx.t.Fatalf("%s has no letter with a link", login)
 	return ""
 }
 
-func TestPeopleChangeTheirPassword(t *testing.T) {
+func TestUsersChangeTheirPassword(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	h := build(t, nil)
-	for name, old := range map[string]string{"jansen": h.customer("jansen"), "marloes": h.person("marloes", "operator")} {
-		b, elsewhere := h.browser(), h.browser()
+	fx := startNode(t, nil)
+	for name, old := range map[string]string{"jansen": fx.addCustomer("jansen"), "marloes": fx.addUser("marloes", "operator")} {
+		b, elsewhere := fx.newBrowser(), fx.newBrowser()
 		b.logIn(name, old)
 		elsewhere.logIn(name, old)
-		b.send("/me/password", "old", "wrong", "new", "a new long password", "again", "a new long password").reads("/me/password", "Incorrect password")
-		b.send("/me/password", "old", old, "new", "a new long password", "again", "another").reads("/me/password", "The passwords do not match")
-		b.send("/me/password", "old", old, "new", "short", "again", "short").reads("/me/password", "Use at least")
-		b.send("/me/password", "old", old, "new", "", "again", "").reads("/me/password", "Use at least")
-		b.send("/me/password", "old", old, "new", "a new long password", "again", "a new long password").reads("/me", "Password changed")
-		elsewhere.open("/me").reads("/login", "Your session has expired")
-		elsewhere.logIn(name, old).reads("/login", "Incorrect username or password")
+		b.post("/me/password", "old", "wrong", "new", "a new long password", "again", "a new long password").wantPage("/me/password", "Incorrect password")
+		b.post("/me/password", "old", old, "new", "a new long password", "again", "another").wantPage("/me/password", "The passwords do not match")
+		b.post("/me/password", "old", old, "new", "short", "again", "short").wantPage("/me/password", "Use at least")
+		b.post("/me/password", "old", old, "new", "", "again", "").wantPage("/me/password", "Use at least")
+		b.post("/me/password", "old", old, "new", "a new long password", "again", "a new long password").wantPage("/me", "Password changed")
+		elsewhere.get("/me").wantPage("/login", "Your session has expired")
+		elsewhere.logIn(name, old).wantPage("/login", "Incorrect username or password")
 		elsewhere.logIn(name, "a new long password")
-		elsewhere.open("/me").reads("/me")
-		b.send("/me/sessions").reads("/me", "Session ended")
-		elsewhere.open("/me").reads("/login")
+		elsewhere.get("/me").wantPage("/me")
+		b.post("/me/sessions").wantPage("/me", "Session ended")
+		elsewhere.get("/me").wantPage("/login")
 	}
 }
 
-func TestAnOperatorSaysWhoMayLogIn(t *testing.T) {
+func TestAnOperatorManagesUsers(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	h := build(t, nil)
-	h.customer("jansen")
-	marloes := h.person("marloes", "operator")
-	b := h.browser()
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
+	marloes := fx.addUser("marloes", "operator")
+	b := fx.newBrowser()
 	b.logIn("marloes", marloes)
-	b.send("/people/add", "name", "Marloes", "role", "operator").reads("/people/add", "User marloes already exists")
-	b.send("/people/add", "name", "a b", "role", "operator").reads("/people/add", "nvalid user name")
-	b.send("/people/add", "name", "Anna", "role", "helpdesk", "mail", "x").reads("/people/add", "Enter a valid email address")
-	b.send("/people/add", "name", "Anna", "role", "helpdesk").reads("/people/add", "Login details for anna", "shown only once")
-	password := b.find("<dt>Password</dt><dd><code class=\"copy\">", "<")
-	anna := h.browser()
-	anna.logIn("anna", password).reads("/")
-	anna.open("/people").reads("/people", "marloes")
-	anna.open("/people/add").reads("/people/add", "Access denied")
-	anna.send("/people/anna/role", "role", "operator").reads("/people/anna/role", "Access denied")
+	b.post("/people/add", "name", "Marloes", "role", "operator").wantPage("/people/add", "User marloes already exists")
+	b.post("/people/add", "name", "a b", "role", "operator").wantPage("/people/add", "nvalid user name")
+	b.post("/people/add", "name", "Anna", "role", "helpdesk", "mail", "x").wantPage("/people/add", "Enter a valid email address")
+	b.post("/people/add", "name", "Anna", "role", "helpdesk").wantPage("/people/add", "Login details for anna", "shown only once")
+	password := b.extract("<dt>Password</dt><dd><code class=\"copy\">", "<")
+	anna := fx.newBrowser()
+	anna.logIn("anna", password).wantPage("/")
+	anna.get("/people").wantPage("/people", "marloes")
+	anna.get("/people/add").wantPage("/people/add", "Access denied")
+	anna.post("/people/anna/role", "role", "operator").wantPage("/people/anna/role", "Access denied")
 
-	b.open("/people/anna/close").reads("/people/anna/close", "session ends immediately")
-	b.send("/people/anna/close", "reason", "he has left").reads("/people/anna", "This user is disabled")
-	anna.open("/").reads("/login", "Your session has expired")
-	anna.logIn("anna", password).reads("/login", "Incorrect username or password")
-	b.send("/people/anna/open").reads("/people/anna", "User anna enabled")
-	b.send("/people/anna/role", "role", "partner", "reason", "he works for himself").reads("/people/anna", "No customers yet")
-	b.send("/people/anna/customers", "login", "nobody").reads("/people/anna/customers", "Account not found")
-	b.send("/people/anna/customers", "login", "jansen").reads("/people/anna", "jansen is now assigned to anna")
+	b.get("/people/anna/close").wantPage("/people/anna/close", "session ends immediately")
+	b.post("/people/anna/close", "reason", "he has left").wantPage("/people/anna", "This user is disabled")
+	anna.get("/").wantPage("/login", "Your session has expired")
+	anna.logIn("anna", password).wantPage("/login", "Incorrect username or password")
+	b.post("/people/anna/open").wantPage("/people/anna", "User anna enabled")
+	b.post("/people/anna/role", "role", "partner", "reason", "he works for himself").wantPage("/people/anna", "No customers yet")
+	b.post("/people/anna/customers", "login", "nobody").wantPage("/people/anna/customers", "Account not found")
+	b.post("/people/anna/customers", "login", "jansen").wantPage("/people/anna", "jansen is now assigned to anna")
 	anna.logIn("anna", password)
-	if anna.open("/as/jansen/"); anna.code != http.StatusOK {
+	if anna.get("/as/jansen/"); anna.code != http.StatusOK {
 		t.Errorf("the partner's customer: %d", anna.code)
 	}
-	b.send("/people/anna/customers", "take", "jansen").reads("/people/anna", "jansen is no longer assigned to a partner")
-	if anna.open("/as/jansen/"); anna.code != http.StatusNotFound {
+	b.post("/people/anna/customers", "take", "jansen").wantPage("/people/anna", "jansen is no longer assigned to a partner")
+	if anna.get("/as/jansen/"); anna.code != http.StatusNotFound {
 		t.Errorf("the customer who was taken away: %d", anna.code)
 	}
-	b.send("/people/anna/remove", "reason", "he has left").reads("/people", "User anna removed")
-	b.send("/people/marloes/remove", "reason", "I have left").reads("/people/marloes/remove", "you cannot remove your own access")
+	b.post("/people/anna/remove", "reason", "he has left").wantPage("/people", "User anna removed")
+	b.post("/people/marloes/remove", "reason", "I have left").wantPage("/people/marloes/remove", "you cannot remove your own access")
 	var reasons []string
-	for a, err := range h.admin.Audit(t.Context(), client.AuditFilter{}, client.Page{}) {
-		h.must(nil, err)
+	for a, err := range fx.admin.Audit(t.Context(), client.AuditFilter{}, client.Page{}) {
+		fx.must(nil, err)
 		if a.Object == "person/anna" && a.By == "person/marloes" {
 			reasons = append(reasons, a.Action+": "+a.Reason)
 		}
@@ -255,68 +255,68 @@ func TestAnOperatorSaysWhoMayLogIn(t *testing.T) {
 	}
 }
 
-func TestAnotherServerVouchesForPeople(t *testing.T) {
+func TestOIDCLogin(t *testing.T) {
 	t.Parallel()
-	world := harness.NewOIDCIssuer()
-	defer world.Close()
-	h := build(t, map[string]string{"portal.oidc.issuer": world.URL, "portal.oidc.client_id": world.ClientID, "portal.oidc.secret": world.Secret,
+	issuer := harness.NewOIDCIssuer()
+	defer issuer.Close()
+	fx := startNode(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.ClientID, "portal.oidc.secret": issuer.Secret,
 		"portal.oidc.operators": "admins", "portal.oidc.helpdesk": "support", "portal.oidc.name": "Lijnwerk"})
-	b := h.browser()
-	b.open("/login").reads("/login", "Log in with Lijnwerk")
-	world.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
-	b.open("/login/staff?next=/people").reads("/people", "Single sign-on with Lijnwerk")
-	by := h.sessions("oidc/")
-	if len(by) != 1 || by[0].Name != "marloes" {
-		t.Fatalf("logged in are %+v", by)
+	b := fx.newBrowser()
+	b.get("/login").wantPage("/login", "Log in with Lijnwerk")
+	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
+	b.get("/login/staff?next=/people").wantPage("/people", "Single sign-on with Lijnwerk")
+	sessions := fx.sessions("oidc/")
+	if len(sessions) != 1 || sessions[0].Name != "marloes" {
+		t.Fatalf("logged in are %+v", sessions)
 	}
-	b.open("/me").reads("/me", "marloes~", "Operator")
+	b.get("/me").wantPage("/me", "marloes~", "Operator")
 
 	// The groups of today count, not those of the first time; and nobody is whom he calls himself.
-	world.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
-	b.open("/login/staff").reads("/")
-	b.open("/people/add").reads("/people/add", "Access denied")
-	world.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
-	other := h.browser()
-	other.open("/login/staff").reads("/login/issuer", "Login with Lijnwerk failed", "not in a group that is allowed to log in")
-	world.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
-	other.open("/login/staff").reads("/")
-	if all := h.sessions("oidc/"); len(all) != 2 || all[0].Who == all[1].Who {
+	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
+	b.get("/login/staff").wantPage("/")
+	b.get("/people/add").wantPage("/people/add", "Access denied")
+	issuer.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
+	other := fx.newBrowser()
+	other.get("/login/staff").wantPage("/login/issuer", "Login with Lijnwerk failed", "not in a group that is allowed to log in")
+	issuer.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
+	other.get("/login/staff").wantPage("/")
+	if all := fx.sessions("oidc/"); len(all) != 2 || all[0].Who == all[1].Who {
 		t.Errorf("two people are taken for one: %+v", all)
 	}
 	// An answer that somebody else's browser was given.
-	stolen := h.browser()
-	stolen.open("/login/issuer?code=code0&state="+url.QueryEscape(world.LastRequest().Get("state"))).reads("/login/issuer", "Login with Lijnwerk failed")
-	stolen.open("/login/issuer?error=access_denied&error_description=<b>no</b>").reads("/login/issuer", "access_denied")
-	if strings.Contains(stolen.text, "<b>no</b>") {
+	stolen := fx.newBrowser()
+	stolen.get("/login/issuer?code=code0&state="+url.QueryEscape(issuer.LastRequest().Get("state"))).wantPage("/login/issuer", "Login with Lijnwerk failed")
+	stolen.get("/login/issuer?error=access_denied&error_description=<b>no</b>").wantPage("/login/issuer", "access_denied")
+	if strings.Contains(stolen.body, "<b>no</b>") {
 		t.Error("what a stranger writes into a link becomes a part of the page")
 	}
 }
 
 // Only the browser has the session's token: no page, no address and no line of the log.
-func TestNoSecretIsToldToAnybodyElse(t *testing.T) {
+func TestSecretsDoNotLeakIntoPagesOrLogs(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	h := build(t, nil)
-	secrets := []string{h.customer("jansen"), h.person("marloes", "operator"), "mistyped secret"}
+	fx := startNode(t, nil)
+	secrets := []string{fx.addCustomer("jansen"), fx.addUser("marloes", "operator"), "mistyped secret"}
 	all := ""
 	for i, name := range []string{"jansen", "marloes"} {
-		b := h.browser()
+		b := fx.newBrowser()
 		b.logIn(name, "mistyped secret")
 		b.logIn("mistyped secret", secrets[i])
 		b.logIn(name, secrets[i])
 		for _, path := range []string{"/", "/me", "/people", "/people/marloes", "/my/", "/nothing", "/login", "/login/code", "/link"} {
-			b.open(path)
+			b.get(path)
 		}
-		if len(b.secrets()) != 1 {
-			t.Errorf("%s has the cookies %q", name, b.secrets())
+		if len(b.cookieSecrets()) != 1 {
+			t.Errorf("%s has the cookies %q", name, b.cookieSecrets())
 		}
-		secrets = append(secrets, b.secrets()...)
-		all += strings.Join(b.went, "\n")
+		secrets = append(secrets, b.cookieSecrets()...)
+		all += strings.Join(b.history, "\n")
 	}
-	h.must(nil, h.browser().send("/login/link", "mail", "info@jansen.example").failure())
-	_, token, _ := strings.Cut(h.letter("jansen"), "t=")
+	fx.must(nil, fx.newBrowser().post("/login/link", "mail", "info@jansen.example").failure())
+	_, token, _ := strings.Cut(fx.loginLink("jansen"), "t=")
 	secrets = append(secrets, token)
-	for what, text := range map[string]string{"a page": strings.ReplaceAll(all, `value="mistyped secret"`, ""), "the log": h.log.String()} {
+	for what, text := range map[string]string{"a page": strings.ReplaceAll(all, `value="mistyped secret"`, ""), "the log": fx.log.String()} {
 		for _, s := range secrets {
 			if strings.Contains(text, s) {
 				t.Errorf("%s has %q", what, s)
@@ -324,11 +324,11 @@ func TestNoSecretIsToldToAnybodyElse(t *testing.T) {
 		}
 	}
 	// Behind a web server with TLS, no other host can give a browser such a cookie.
-	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+h.at+"/login", strings.NewReader(url.Values{"login": {"jansen"}, "password": {secrets[0]}}.Encode()))
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+fx.addr+"/login", strings.NewReader(url.Values{"login": {"jansen"}, "password": {secrets[0]}}.Encode()))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("X-Forwarded-Proto", "https")
 	a, err := http.DefaultTransport.RoundTrip(r)
-	h.must(nil, err)
+	fx.must(nil, err)
 	a.Body.Close()
 	for _, c := range a.Cookies() {
 		if !strings.HasPrefix(c.Name, "__Host-") || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode {
@@ -339,7 +339,7 @@ func TestNoSecretIsToldToAnybodyElse(t *testing.T) {
 
 func (b *browser) failure() error {
 	if b.code >= 400 {
-		return mail.Fail(mail.Other, b.text)
+		return mail.Fail(mail.Other, b.body)
 	}
 	return nil
 }

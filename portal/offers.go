@@ -20,22 +20,22 @@ type Offer struct {
 	Quota   mail.Size `key:"quota" default:"0" doc:"Raise the account's quota to this size. If 0, the quota is unchanged."`
 }
 
-func checkOffers(all []Offer) error {
+func checkOffers(offers []Offer) error {
 	var errs []error
 	seen := map[string]bool{}
-	for i, o := range all {
-		at := func(text string, args ...any) {
-			errs = append(errs, fmt.Errorf("offers[%d]: "+text, append([]any{i}, args...)...))
+	for i, o := range offers {
+		addError := func(format string, args ...any) {
+			errs = append(errs, fmt.Errorf("offers[%d]: "+format, append([]any{i}, args...)...))
 		}
 		switch {
 		case strings.TrimSpace(o.Name) == "" || strings.TrimSpace(o.Price) == "":
-			at("name and price are required; customers see both before ordering")
+			addError("name and price are required; customers see both before ordering")
 		case seen[o.Name]:
-			at("duplicate name %q", o.Name)
+			addError("duplicate name %q", o.Name)
 		case o.Plan != "" && o.Plan != "free" && o.Plan != "paid":
-			at("plan: invalid value %q; use free or paid", o.Plan)
+			addError("plan: invalid value %q; use free or paid", o.Plan)
 		case o.Plan == "" && !o.Filter && o.Quota <= 0:
-			at("%q has no effect; set plan, filter or quota", o.Name)
+			addError("%q has no effect; set plan, filter or quota", o.Name)
 		}
 		seen[o.Name] = true
 	}

@@ -16,33 +16,33 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 	lines := []wire.AccessLine{{Text: "RCPT TO:<x@test.example>", Ours: true}, {Text: "250 <script>alert(1)", Wrong: true}}
 	open := wire.AccessCase{Number: 1, Address: "192.0.2.10", Relays: true, Blocks: []string{"port", "relay"}, Turn: "customer", Due: time.Unix(1e9, 0),
 		Notes: []wire.AccessNote{{Kind: "finding", Dialogue: lines}, {Kind: "complaint", Text: "Subject: <b>x\r\nTo: \u202ey"}}}
-	calls := everything()
-	calls["GET /accounts/*/access"] = wire.Access{Account: "jansen", Cases: []wire.AccessCase{open}, Servers: []wire.AccessServer{{Address: "192.0.2.10", Test: &wire.AccessTest{State: "open", Dialogue: lines}}}}
-	calls["GET /accounts/*/access/cases/1"] = open
-	calls["POST /accounts/jansen/access/requests"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "limit", Detail: "account jansen has 2 addresses"}
-	d := newDesk(t, calls)
-	d.role, d.account = "customer", "jansen"
-	for path, says := range map[string][]string{
+	responses := defaultResponses()
+	responses["GET /accounts/*/access"] = wire.Access{Account: "jansen", Cases: []wire.AccessCase{open}, Servers: []wire.AccessServer{{Address: "192.0.2.10", Test: &wire.AccessTest{State: "open", Dialogue: lines}}}}
+	responses["GET /accounts/*/access/cases/1"] = open
+	responses["POST /accounts/jansen/access/requests"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "limit", Detail: "account jansen has 2 addresses"}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for path, wantText := range map[string][]string{
 		"/my/port25":         {"Abuse case 1: 192.0.2.10", "stays queued on the sending server", `name="emptied" value="yes" required`, "Retest and unblock"},
 		"/my/port25/cases/1": {"<mark>!!! ← 250 &lt;script&gt;alert(1)</mark>", "Subject: &lt;b&gt;x \nTo: y"},
 	} {
-		code, text, _ := d.ask(path, nil)
-		for _, want := range says {
+		code, text, _ := fx.request(path, nil)
+		for _, want := range wantText {
 			if code != http.StatusOK || !strings.Contains(text, want) {
 				t.Errorf("%s: %d, and no %q", path, code, want)
 			}
 		}
 	}
-	d.ask("/my/port25/test", url.Values{"address": {"192.0.2.10"}, "emptied": {"yes"}})
-	if !slices.Contains(d.said, `POST /accounts/jansen/access/tests {"address":"192.0.2.10","queue_emptied":true}`) {
-		t.Errorf("the button has said %q", d.said)
+	fx.request("/my/port25/test", url.Values{"address": {"192.0.2.10"}, "emptied": {"yes"}})
+	if !slices.Contains(fx.mutations, `POST /accounts/jansen/access/tests {"address":"192.0.2.10","queue_emptied":true}`) {
+		t.Errorf("the button has said %q", fx.mutations)
 	}
 	for _, path := range []string{"/my/port25/request", "/my/port25/cases/1"} {
-		if _, text, _ := d.ask(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "Enter a short explanation") {
+		if _, text, _ := fx.request(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "Enter a short explanation") {
 			t.Errorf("%s takes a space for words", path)
 		}
 	}
-	if code, text, _ := d.ask("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "You have reached the limit for exceptions") || !strings.Contains(text, "my rack") {
+	if code, text, _ := fx.request("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "You have reached the limit for exceptions") || !strings.Contains(text, "my rack") {
 		t.Errorf("a request too many: %d %s", code, text)
 	}
 }

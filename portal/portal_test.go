@@ -11,16 +11,16 @@ import (
 	"bsmtpd/internal/i18n"
 )
 
-var word = regexp.MustCompile(`\{[a-z]+\}`)
+var placeholderPattern = regexp.MustCompile(`\{[a-z]+\}`)
 
 // Whoever adds a sentence writes it in both languages, with the same words to fill in.
 func TestBothLanguagesSayTheSame(t *testing.T) {
-	en, nl := i18n.Parse(englishText), i18n.Parse(dutchText)
+	en, nl := i18n.Parse(englishCatalog), i18n.Parse(dutchCatalog)
 	if a, b := slices.Sorted(maps.Keys(en)), slices.Sorted(maps.Keys(nl)); !slices.Equal(a, b) {
 		t.Fatalf("English has %q\nDutch has %q", strings.Join(a, " "), strings.Join(b, " "))
 	}
 	for name := range en {
-		a, b := word.FindAllString(en[name], -1), word.FindAllString(nl[name], -1)
+		a, b := placeholderPattern.FindAllString(en[name], -1), placeholderPattern.FindAllString(nl[name], -1)
 		slices.Sort(a)
 		slices.Sort(b)
 		if !slices.Equal(slices.Compact(a), slices.Compact(b)) {
@@ -32,23 +32,23 @@ func TestBothLanguagesSayTheSame(t *testing.T) {
 // A block that two files define is the one of the file that is read last, on all pages.
 func TestEachBlockStandsInOneFile(t *testing.T) {
 	define := regexp.MustCompile(`{{define "([^"]+)"`)
-	where := map[string]string{}
-	files, err := fs.Glob(sources, "pages/*.html")
+	definedIn := map[string]string{}
+	files, err := fs.Glob(templateFS, "pages/*.html")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no blocks", err)
 	}
 	for _, name := range files {
-		text, err := sources.ReadFile(name)
+		text, err := templateFS.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range define.FindAllStringSubmatch(string(text), -1) {
-			if other := where[m[1]]; other != "" && m[1] != "main" {
+			if other := definedIn[m[1]]; other != "" && m[1] != "main" {
 				t.Errorf("%s and %s both define %q", other, name, m[1])
 			}
-			where[m[1]] = name
+			definedIn[m[1]] = name
 		}
-		if page := name != "pages/layout.html" && !strings.HasPrefix(name, "pages/blocks"); page != (where["main"] == name) {
+		if page := name != "pages/layout.html" && !strings.HasPrefix(name, "pages/blocks"); page != (definedIn["main"] == name) {
 			t.Errorf("%s: each page defines main, and nothing else does", name)
 		}
 	}
@@ -57,19 +57,19 @@ func TestEachBlockStandsInOneFile(t *testing.T) {
 // Browsers and password managers fill in what they take for a log-in. Where an operator sets somebody's password they would
 // give him the operator's own, and nobody would see it: so a password is always asked for by itself, and is never left to chance.
 func TestNobodyGetsAPasswordThatABrowserFilledIn(t *testing.T) {
-	files, err := fs.Glob(sources, "pages/*.html")
+	files, err := fs.Glob(templateFS, "pages/*.html")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no pages", err)
 	}
 	form, field := regexp.MustCompile(`(?s)<form.*?</form>`), regexp.MustCompile(`<(?:input|select|textarea) [^>]*>`)
 	seen := 0
 	for _, name := range files {
-		text, err := sources.ReadFile(name)
+		text, err := templateFS.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, f := range form.FindAllString(string(text), -1) {
-			others, asks := 0, 0
+			others, passwordFields := 0, 0
 			for _, in := range field.FindAllString(f, -1) {
 				switch {
 				case !strings.Contains(in, `type="password"`):
@@ -79,10 +79,10 @@ func TestNobodyGetsAPasswordThatABrowserFilledIn(t *testing.T) {
 				case !strings.Contains(in, " required") || !strings.Contains(in, `autocomplete="new-password"`) && !strings.Contains(in, `autocomplete="current-password"`):
 					t.Errorf("%s: %s", name, in)
 				default:
-					asks++
+					passwordFields++
 				}
 			}
-			if seen += asks; asks > 0 && others > 0 {
+			if seen += passwordFields; passwordFields > 0 && others > 0 {
 				t.Errorf("%s: a form with a password changes other things, too: %.120s", name, f)
 			}
 		}

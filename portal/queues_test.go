@@ -16,31 +16,31 @@ import (
 
 // Commands are copied into a shell, and what stands in the address of a page may be a stranger's.
 func TestWhatWasTypedIsOneWordOfACommand(t *testing.T) {
-	d := newDesk(t, map[string]any{"GET /find": wire.Found{}, "GET /quarantine": []any{}})
+	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}, "GET /quarantine": []any{}})
 	typed := url.QueryEscape("x; rm -rf ~ 'y")
 	for _, path := range []string{"/find?q=" + typed, "/quarantine?account=" + typed} {
-		if _, text, _ := d.ask(path, nil); !strings.Contains(html.UnescapeString(text), `'x; rm -rf ~ '\''y'`) {
+		if _, text, _ := fx.request(path, nil); !strings.Contains(html.UnescapeString(text), `'x; rm -rf ~ '\''y'`) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}
 }
 
 func TestWhoChoosesNothingIsLedBackToTheRows(t *testing.T) {
-	d := newDesk(t, nil)
-	if code, _, h := d.ask("/confirm?do=remove&by=message", nil); code != http.StatusSeeOther || h.Get("Location") != "/queues" || !strings.Contains(h.Get("Set-Cookie"), web.NoteCookie) {
+	fx := newFixture(t, nil)
+	if code, _, h := fx.request("/confirm?do=remove&by=message", nil); code != http.StatusSeeOther || h.Get("Location") != "/queues" || !strings.Contains(h.Get("Set-Cookie"), web.NoteCookie) {
 		t.Error(code, h)
 	}
 }
 
 // A note about what was done has a link only if that can be undone.
 func TestANoteHasNoEmptyLink(t *testing.T) {
-	d := newDesk(t, map[string]any{"GET /find": wire.Found{}})
+	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}})
 	text, _ := json.Marshal(web.Note{Kind: "ok", Text: "Saved."})
 	r := httptest.NewRequest("GET", "/find?q=x", nil)
 	r.AddCookie(&http.Cookie{Name: web.SessionCookie, Value: "session_x"})
 	r.AddCookie(&http.Cookie{Name: web.NoteCookie, Value: base64.RawURLEncoding.EncodeToString(text)})
 	w := httptest.NewRecorder()
-	d.pages.ServeHTTP(w, r)
+	fx.server.ServeHTTP(w, r)
 	if !strings.Contains(w.Body.String(), `role="status">Saved.</p>`) {
 		t.Error(w.Body)
 	}

@@ -7,16 +7,16 @@ import (
 
 func TestAPageCountsAsOneRequestOfTheRateLimit(t *testing.T) {
 	t.Parallel()
-	h := build(t, map[string]string{"api.rate_limit.customer": "1"})
-	password := h.customer("jansen")
-	b := h.browser().send("/login", "login", "jansen", "password", password, "next", "/my/settings").reads("/my/settings")
+	fx := startNode(t, map[string]string{"api.rate_limit.customer": "1"})
+	password := fx.addCustomer("jansen")
+	b := fx.newBrowser().post("/login", "login", "jansen", "password", password, "next", "/my/settings").wantPage("/my/settings")
 	if b.code != http.StatusOK {
-		t.Fatalf("the first page got %d: %s", b.code, b.text)
+		t.Fatalf("the first page got %d: %s", b.code, b.body)
 	}
-	b.open("/my/settings").reads("/my/settings", "Too many requests", "then reload this page")
+	b.get("/my/settings").wantPage("/my/settings", "Too many requests", "then reload this page")
 	if b.code != http.StatusTooManyRequests {
 		t.Errorf("the second page got %d", b.code)
 	}
-	b.send("/logout").reads("/login")
-	b.open("/my/settings").reads("/login")
+	b.post("/logout").wantPage("/login")
+	b.get("/my/settings").wantPage("/login")
 }

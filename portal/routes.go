@@ -10,11 +10,11 @@ import (
 	"bsmtpd/portal/webhooks"
 )
 
-// routes is every page.
-func (s *Server) routes() {
-	s.site.Mux.HandleFunc("GET /static/", s.file)
-	s.site.Mux.HandleFunc("GET /{$}", s.site.RequireLogin(first))
-	s.site.Mux.HandleFunc("GET /", s.site.RequireLogin(func(v *web.Request) error { return web.NotFound() }))
+// registerRoutes is every page.
+func (s *Server) registerRoutes() {
+	s.site.Mux.HandleFunc("GET /static/", s.serveAsset)
+	s.site.Mux.HandleFunc("GET /{$}", s.site.RequireLogin(landingPage))
+	s.site.Mux.HandleFunc("GET /", s.site.RequireLogin(func(req *web.Request) error { return web.NotFound() }))
 	s.site.Mux.HandleFunc("GET /favicon.ico", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 
 	login.Register(s.site)
@@ -23,15 +23,15 @@ func (s *Server) routes() {
 	webhooks.Register(s.site)
 }
 
-// first is the page that somebody sees first.
-func first(v *web.Request) error {
-	switch v.Me.Role {
+// landingPage is the page that somebody sees first.
+func landingPage(req *web.Request) error {
+	switch req.Me.Role {
 	case "operator", "helpdesk":
-		return staff.Dashboard(v)
+		return staff.Dashboard(req)
 	case "partner":
-		return v.Redirect("/partner")
+		return req.Redirect("/partner")
 	case "reader":
-		return v.Redirect("/my/quarantine")
+		return req.Redirect("/my/quarantine")
 	}
-	return v.Redirect("/my/")
+	return req.Redirect("/my/")
 }

@@ -9,14 +9,14 @@ import (
 
 func TestRestoreAndPurgeButtonsSelectMail(t *testing.T) {
 	t.Parallel()
-	h := build(t, nil)
-	h.customer("jansen")
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
 	for _, action := range []string{"bounce", "remove"} {
-		h.mailFor("info@jansen.example")
-		h.must(h.admin.Act(t.Context(), wire.Action{Action: action, Reason: "test", Filter: &wire.Filter{Queue: "account/jansen"}}, nil))
+		fx.sendMailTo("info@jansen.example")
+		fx.must(fx.admin.Act(t.Context(), wire.Action{Action: action, Reason: "test", Filter: &wire.Filter{Queue: "account/jansen"}}, nil))
 	}
-	b := h.browser().logIn("olga", h.person("olga", "operator"))
+	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
 	const restore = "/confirm?do=requeue"
-	b.open(restore+html.UnescapeString(b.open("/customers/jansen").find(restore, `"`))).reads("/confirm", "Restore 1 message?")
-	b.open("/confirm?do=purge&by=message&all=1&state=trash").reads("/confirm", "Purge 2 messages?")
+	b.get(restore+html.UnescapeString(b.get("/customers/jansen").extract(restore, `"`))).wantPage("/confirm", "Restore 1 message?")
+	b.get("/confirm?do=purge&by=message&all=1&state=trash").wantPage("/confirm", "Purge 2 messages?")
 }

@@ -18,50 +18,50 @@ var (
 	fixTarget  = regexp.MustCompile(`(href|action)="([^"]*)"`)
 )
 
-// fixCalls returns API responses for every page that a fix can lead to.
-func fixCalls() map[string]any {
-	calls := everything()
-	calls["GET /overview"], calls["GET /waiting"], calls["GET /messages"] = wire.Overview{}, wire.QueuesPage{}, []any{}
-	calls["GET /queues/account/*"] = wire.QueueSummary{}
-	calls["POST /messages/selections"] = wire.Selection{}
-	return calls
+// fixResponses returns API responses for every page that a fix can lead to.
+func fixResponses() map[string]any {
+	responses := defaultResponses()
+	responses["GET /overview"], responses["GET /waiting"], responses["GET /messages"] = wire.Overview{}, wire.QueuesPage{}, []any{}
+	responses["GET /queues/account/*"] = wire.QueueSummary{}
+	responses["POST /messages/selections"] = wire.Selection{}
+	return responses
 }
 
 // checkFixes verifies that a page offers an operator the wanted target before the command, that user text is escaped,
 // and that each role can open everything it is offered.
-func checkFixes(t *testing.T, d *desk, page, want, command string) {
+func checkFixes(t *testing.T, fx *fixture, page, want, command string) {
 	t.Helper()
-	for _, d.role = range []string{"operator", "helpdesk"} {
-		code, text, _ := d.ask(page, nil)
+	for _, fx.role = range []string{"operator", "helpdesk"} {
+		code, text, _ := fx.request(page, nil)
 		if code != http.StatusOK || strings.Contains(text, "<script>alert") {
 			t.Fatalf("%s: status %d, or unescaped text:\n%s", page, code, text)
 		}
 		offered := false
-		for _, at := range fixesBlock.FindAllStringIndex(text, -1) {
-			for _, m := range fixTarget.FindAllStringSubmatch(text[at[0]:at[1]], -1) {
+		for _, span := range fixesBlock.FindAllStringIndex(text, -1) {
+			for _, m := range fixTarget.FindAllStringSubmatch(text[span[0]:span[1]], -1) {
 				target := html.UnescapeString(m[2])
-				checkTarget(t, d, target, m[1] == "action")
-				offered = offered || strings.Contains(target, want) && strings.Index(text, `<code class="copy">`+command+"<") > at[0]
+				checkTarget(t, fx, target, m[1] == "action")
+				offered = offered || strings.Contains(target, want) && strings.Index(text, `<code class="copy">`+command+"<") > span[0]
 			}
 		}
-		if !offered && d.role == "operator" {
+		if !offered && fx.role == "operator" {
 			t.Errorf("%s does not offer %s before the command %q", page, want, command)
 		}
 	}
 }
 
-func checkTarget(t *testing.T, d *desk, target string, post bool) {
+func checkTarget(t *testing.T, fx *fixture, target string, post bool) {
 	t.Helper()
 	path, anchor, _ := strings.Cut(target, "#")
 	if post {
-		_, pattern := d.pages.site.Mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
-		if code, _, _ := d.ask(path, url.Values{"pick": {"account/jansen"}}); pattern == "" || code == http.StatusForbidden {
-			t.Errorf("%s is offered POST %s: status %d", d.role, path, code)
+		_, pattern := fx.server.site.Mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
+		if code, _, _ := fx.request(path, url.Values{"pick": {"account/jansen"}}); pattern == "" || code == http.StatusForbidden {
+			t.Errorf("%s is offered POST %s: status %d", fx.role, path, code)
 		}
 		return
 	}
-	if code, text, _ := d.ask(path, nil); code != http.StatusOK || anchor != "" && !strings.Contains(text, `id="`+anchor+`"`) {
-		t.Errorf("%s is offered %s: status %d, or no such anchor", d.role, target, code)
+	if code, text, _ := fx.request(path, nil); code != http.StatusOK || anchor != "" && !strings.Contains(text, `id="`+anchor+`"`) {
+		t.Errorf("%s is offered %s: status %d, or no such anchor", fx.role, target, code)
 	}
 }
 
@@ -72,81 +72,81 @@ func failedCheck(name string) []wire.Check {
 }
 
 func TestAccountWarningsOfferAFix(t *testing.T) {
-	const at = "/customers/jansen"
-	calls := fixCalls()
-	d := newDesk(t, calls)
+	const base = "/customers/jansen"
+	responses := fixResponses()
+	fx := newFixture(t, responses)
 	for name, want := range map[string]string{
 		"account": "#inactive", "intake": "/", "domains": "/b.example", "spf": "#routes", "mirror": "#routes", "recipient": "#routes", "quota": "#quota",
 		"hold": "#paused", "rule": "/rules", "route": "/route", "server": "/route", "port25": "/cluster/sources", "last-attempt": "/try", "debounce": "/try",
 		"next-attempt": "/try", "queue": "/queues/account/jansen", "open-relay": "/port25", "complaint": "/port25", "double-login": "/port25",
 		"forwards": "/forwards", "refused": "state=refused", "returned": "do=requeue",
 	} {
-		calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck(name), Domains: []wire.DomainCheck{{Domain: "a.example"}, {Domain: "b.example", Checks: failedCheck("mx")}}}
-		checkFixes(t, d, at, want, fixCommand)
+		responses["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck(name), Domains: []wire.DomainCheck{{Domain: "a.example"}, {Domain: "b.example", Checks: failedCheck("mx")}}}
+		checkFixes(t, fx, base, want, fixCommand)
 	}
 	for want, q := range map[string]wire.QueueSummary{"/release": {Hold: &wire.Hold{}}, "/resume?scope=all": {Suspended: "all"}, "state=hold": {HeldMessages: 1}} {
-		calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("hold"), Queue: &q}
-		checkFixes(t, d, at, want, fixCommand)
+		responses["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("hold"), Queue: &q}
+		checkFixes(t, fx, base, want, fixCommand)
 	}
-	calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("domains")}
-	checkFixes(t, d, at, "/domains/new", fixCommand)
+	responses["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("domains")}
+	checkFixes(t, fx, base, "/domains/new", fixCommand)
 
-	calls["GET /accounts/*/explain"] = wire.Explain{}
+	responses["GET /accounts/*/explain"] = wire.Explain{}
 	for name, want := range map[string]string{
 		"account": "#inactive", "case": "/port25", "rule": "/rules", "server": "#servers", "limit": "#plan", "refused": "/access",
 		"stranger": "#server", "sender": "#server", "queue": "state=waiting",
 	} {
-		calls["GET /relay/explain"] = wire.RelayExplain{Checks: failedCheck(name)}
-		checkFixes(t, d, at, want, fixCommand)
-		checkFixes(t, d, at+"/relay", want, fixCommand)
+		responses["GET /relay/explain"] = wire.RelayExplain{Checks: failedCheck(name)}
+		checkFixes(t, fx, base, want, fixCommand)
+		checkFixes(t, fx, base+"/relay", want, fixCommand)
 	}
 	for name, want := range map[string]string{"route": "/route?domain=jansen.example", "spf": "#spf", "mx": "/jansen.example"} {
-		calls["GET /domains/*/check"] = wire.DomainCheck{Checks: failedCheck(name)}
-		checkFixes(t, d, at+"/domains/jansen.example", want, fixCommand)
+		responses["GET /domains/*/check"] = wire.DomainCheck{Checks: failedCheck(name)}
+		checkFixes(t, fx, base+"/domains/jansen.example", want, fixCommand)
 	}
 }
 
 func TestDashboardAndClusterWarningsOfferAFix(t *testing.T) {
-	calls := fixCalls()
-	d := newDesk(t, calls)
+	responses := fixResponses()
+	fx := newFixture(t, responses)
 	for _, c := range []struct{ name, about, want string }{
 		{"leader", "", "/cluster"}, {"node n1", "member/n1", "/cluster"}, {"disk of n1", "removed", "do=purge"},
 		{"address 192.0.2.1", "address/192.0.2.1", "/cluster/pool"}, {"servers", "reason/refused", "why=refused"}, {"mail that is left", "", "older=12h"},
 		{"delivery", "suspensions", "/resume?scope=all"}, {"held", "rules", "/rules"}, {"senders", "senders", "/senders"}, {"access server a", "logins", "why=offline"},
 	} {
-		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck(c.name)[0], About: c.about, Why: hostile}}}
-		checkFixes(t, d, "/", c.want, fixCommand)
+		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck(c.name)[0], About: c.about, Why: hostile}}}
+		checkFixes(t, fx, "/", c.want, fixCommand)
 	}
 	for _, p := range staff.CommandPages {
 		warning := hostile + "; run: " + p.Command
-		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, About: "member/n1", Why: warning}}}
-		calls["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{warning}}}}
-		checkFixes(t, d, "/", p.Fix.Path, p.Command)
-		checkFixes(t, d, "/cluster", p.Fix.Path, p.Command)
+		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, About: "member/n1", Why: warning}}}
+		responses["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{warning}}}}
+		checkFixes(t, fx, "/", p.Fix.Path, p.Command)
+		checkFixes(t, fx, "/cluster", p.Fix.Path, p.Command)
 	}
-	pool := fullOf[wire.RelayPool]()
+	pool := hostileValue[wire.RelayPool]()
 	pool.Addresses[0].Fault = "listed"
-	calls["GET /relay/pool"] = pool
-	checkFixes(t, d, "/cluster/pool", "/senders", "bsmtpd relay senders")
-	checkFixes(t, d, "/dns", "/dns/send", "bsmtpd dns send")
-	checkFixes(t, d, "/webhooks", "/webhooks/resume", "bsmtpd events --all --resume")
-	if said := d.said[len(d.said)-1]; said != `PUT /feeds/pause {"paused":false}` {
-		t.Errorf("ending the pause sent %s", said)
+	responses["GET /relay/pool"] = pool
+	checkFixes(t, fx, "/cluster/pool", "/senders", "bsmtpd relay senders")
+	checkFixes(t, fx, "/dns", "/dns/send", "bsmtpd dns send")
+	checkFixes(t, fx, "/webhooks", "/webhooks/resume", "bsmtpd events --all --resume")
+	if got := fx.mutations[len(fx.mutations)-1]; got != `PUT /feeds/pause {"paused":false}` {
+		t.Errorf("ending the pause sent %s", got)
 	}
 }
 
 func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
 	const id, queue = "00000000ABC00", "account/jansen"
-	calls := fixCalls()
-	q, m := fullOf[wire.QueueSummary](), fullOf[wire.Message]()
+	responses := fixResponses()
+	q, m := hostileValue[wire.QueueSummary](), hostileValue[wire.Message]()
 	q.Queue, q.Account, q.Suspended = queue, "jansen", "all"
 	m.Rows[0].QueueID, m.Rows[0].Queue, m.Rows[0].QueueName = id, queue, wire.StateHold
-	calls["GET /queues/account/*"], calls["GET /messages/*"], calls["GET /history/"+id] = q, m, wire.History{}
-	calls["GET /rules"] = []wire.Rule{{ID: 7, Held: 1, RuleTerms: wire.RuleTerms{Action: "hold"}}}
-	d := newDesk(t, calls)
-	checkFixes(t, d, "/queues/"+queue, "/queues/release", "bsmtpd queue release "+queue)
-	checkFixes(t, d, "/queues/"+queue, "/resume?scope=all", "bsmtpd delivery resume all")
-	checkFixes(t, d, "/queues/"+queue, "rule=7", "bsmtpd rule release 7")
-	checkFixes(t, d, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
-	checkFixes(t, d, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
+	responses["GET /queues/account/*"], responses["GET /messages/*"], responses["GET /history/"+id] = q, m, wire.History{}
+	responses["GET /rules"] = []wire.Rule{{ID: 7, Held: 1, RuleTerms: wire.RuleTerms{Action: "hold"}}}
+	fx := newFixture(t, responses)
+	checkFixes(t, fx, "/queues/"+queue, "/queues/release", "bsmtpd queue release "+queue)
+	checkFixes(t, fx, "/queues/"+queue, "/resume?scope=all", "bsmtpd delivery resume all")
+	checkFixes(t, fx, "/queues/"+queue, "rule=7", "bsmtpd rule release 7")
+	checkFixes(t, fx, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
+	checkFixes(t, fx, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
 }

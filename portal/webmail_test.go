@@ -15,42 +15,42 @@ import (
 	"bsmtpd/test/tier"
 )
 
-const offer = "From: Anna <anna@else.example>\r\nTo: jansen@provider.example, piet@else.example\r\nSubject: The offer\r\nMessage-ID: <1@else.example>\r\n" +
+const offerMessage = "From: Anna <anna@else.example>\r\nTo: jansen@provider.example, piet@else.example\r\nSubject: The offer\r\nMessage-ID: <1@else.example>\r\n" +
 	"Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: text/html\r\n\r\n<p>Dear Kees<script>x()</script><img src='https://spy.example/'>\r\n" +
 	"--b\r\nContent-Type: text/html\r\nContent-Disposition: attachment; filename*=utf-8''caf%C3%A9.html\r\nContent-Transfer-Encoding: base64\r\n\r\nPGI+eA==\r\n--b--\r\n"
 
-// withMail is jansen, logged in, with a message in his inbox and one that waits for his server.
-func withMail(t *testing.T) (*house, *browser) {
-	h := build(t, map[string]string{"node.provider_domains": "provider.example", "relay.listen": "127.0.0.1:0", "smtpd.listen": "127.0.17.1:0", "smtpd.greet_wait": "0s"})
-	b := h.browser().logIn("jansen", h.customer("jansen"))
-	for to, text := range map[string]string{"jansen@provider.example": offer, "info@jansen.example": "From: anna@else.example\r\nSubject: For the server\r\n\r\nSee https://else.example/a.\r\n"} {
-		h.must(nil, smtp.SendMail(h.node.Listens()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte(text)))
+// startNodeWithMail is jansen, logged in, with a message in his inbox and one that waits for his server.
+func startNodeWithMail(t *testing.T) (*nodeFixture, *browser) {
+	fx := startNode(t, map[string]string{"node.provider_domains": "provider.example", "relay.listen": "127.0.0.1:0", "smtpd.listen": "127.0.17.1:0", "smtpd.greet_wait": "0s"})
+	b := fx.newBrowser().logIn("jansen", fx.addCustomer("jansen"))
+	for to, text := range map[string]string{"jansen@provider.example": offerMessage, "info@jansen.example": "From: anna@else.example\r\nSubject: For the server\r\n\r\nSee https://else.example/a.\r\n"} {
+		fx.must(nil, smtp.SendMail(fx.node.Listens()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte(text)))
 	}
-	return h, b
+	return fx, b
 }
 
 // fetch gives an answer that is no page.
 func (b *browser) fetch(path string) (http.Header, string) {
 	b.t.Helper()
-	a, err := b.web.Get(site + path)
+	resp, err := b.client.Get(portalURL + path)
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	defer a.Body.Close()
-	text, err := io.ReadAll(a.Body)
-	if err != nil || a.StatusCode != http.StatusOK {
-		b.t.Fatal(path, a.Status, err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil || resp.StatusCode != http.StatusOK {
+		b.t.Fatal(path, resp.Status, err)
 	}
-	return a.Header, string(text)
+	return resp.Header, string(text)
 }
 
-func TestACustomerReadsAndSortsHisMail(t *testing.T) {
+func TestACustomerReadsAndOrganizesMail(t *testing.T) {
 	tier.LongUnderRace(t)
-	h, b := withMail(t)
-	b.open("/my/mail").reads("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; to jansen@provider.example", "queued for your server")
-	b.open("/my/mail/1?q=dear").reads("/my/mail/1", "1 message found", "The offer")
-	b.open("/my/mail/1/1").reads("/my/mail/1/1", "Remote images are blocked", "café.html")
-	if got := b.find("<iframe sandbox=\"", "\""); strings.Contains(got, "scripts") || strings.Contains(got, "origin") {
+	fx, b := startNodeWithMail(t)
+	b.get("/my/mail").wantPage("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; to jansen@provider.example", "queued for your server")
+	b.get("/my/mail/1?q=dear").wantPage("/my/mail/1", "1 message found", "The offer")
+	b.get("/my/mail/1/1").wantPage("/my/mail/1/1", "Remote images are blocked", "café.html")
+	if got := b.extract("<iframe sandbox=\"", "\""); strings.Contains(got, "scripts") || strings.Contains(got, "origin") {
 		t.Errorf("the frame may %s", got)
 	}
 	for path, remote := range map[string]bool{"/my/mail/1/1/html": false, "/my/mail/1/1/html?pictures=1": true} {
@@ -59,71 +59,71 @@ func TestACustomerReadsAndSortsHisMail(t *testing.T) {
 			t.Errorf("%s: %v\n%s", path, header, text)
 		}
 	}
-	for path, want := range map[string][2]string{"/my/mail/1/1/files/3": {"filename*=utf-8''caf%C3%A9.html", "<b>x"}, "/my/mail/1/1/source": {"filename=message-1.eml", offer}} {
+	for path, want := range map[string][2]string{"/my/mail/1/1/files/3": {"filename*=utf-8''caf%C3%A9.html", "<b>x"}, "/my/mail/1/1/source": {"filename=message-1.eml", offerMessage}} {
 		header, text := b.fetch(path)
 		if header.Get("Content-Disposition") != "attachment; "+want[0] || header.Get("Content-Type") != "application/octet-stream" || header.Get("X-Content-Type-Options") != "nosniff" || !strings.HasSuffix(text, want[1]) {
 			t.Errorf("%s: %v\n%s", path, header, text)
 		}
 	}
-	b.open("/my/mail").reads("/my/mail", "1 message.")
-	b.send("/my/mail/1", "do", "unseen", "uid", "1").reads("/my/mail/1", "1 message, 1 unread")
+	b.get("/my/mail").wantPage("/my/mail", "1 message.")
+	b.post("/my/mail/1", "do", "unseen", "uid", "1").wantPage("/my/mail/1", "1 message, 1 unread")
 
-	b.send("/my/mail/folders", "name", "a*b").reads("/my/mail/folders", "Invalid folder name")
-	own := b.send("/my/mail/folders", "name", "Offers").at.Path
-	b.send("/my/mail/1", "do", "move", "uid", "1", "to", strings.TrimPrefix(own, "/my/mail/")).reads("/my/mail/1", "Message moved", "This folder is empty")
-	b.open("/my/mail/1/1").reads("/my/mail/1", "no longer in this folder")
-	b.send(own, "do", "trash", "uid", "1").reads(own, "moved to Trash")
+	b.post("/my/mail/folders", "name", "a*b").wantPage("/my/mail/folders", "Invalid folder name")
+	own := b.post("/my/mail/folders", "name", "Offers").url.Path
+	b.post("/my/mail/1", "do", "move", "uid", "1", "to", strings.TrimPrefix(own, "/my/mail/")).wantPage("/my/mail/1", "Message moved", "This folder is empty")
+	b.get("/my/mail/1/1").wantPage("/my/mail/1", "no longer in this folder")
+	b.post(own, "do", "trash", "uid", "1").wantPage(own, "moved to Trash")
 
-	b.open("/my/mail/2/1").reads("/my/mail/2/1", "Received for", "info@jansen.example Date").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
-	b.send("/my/mail/2", "do", "trash", "uid", "1").reads("/my/mail/2", "This message will not be delivered to your server")
-	b.open("/my/mail/2").reads("/my/mail/2", "For the server")
-	b.send("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").reads("/my/mail/2", "It will not be delivered to your server")
+	b.get("/my/mail/2/1").wantPage("/my/mail/2/1", "Received for", "info@jansen.example Date").extract(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
+	b.post("/my/mail/2", "do", "trash", "uid", "1").wantPage("/my/mail/2", "This message will not be delivered to your server")
+	b.get("/my/mail/2").wantPage("/my/mail/2", "For the server")
+	b.post("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").wantPage("/my/mail/2", "It will not be delivered to your server")
 
 	const trash = "/my/mail/7"
 	both := url.Values{"do": {"trash"}, "uid": {"1", "2"}}
-	b.do("POST", trash, both).reads(trash, "Permanently delete 2 messages?")
+	b.do("POST", trash, both).wantPage(trash, "Permanently delete 2 messages?")
 	both["do"], both["sure"] = []string{"delete"}, []string{"1"}
-	b.do("POST", trash, both).reads(trash, "2 messages permanently deleted", "0 B of")
+	b.do("POST", trash, both).wantPage(trash, "2 messages permanently deleted", "0 B of")
 
 	// Who looks at his pages does not look into his folders.
-	staff := h.browser().logIn("marloes", h.person("marloes", "operator")).send("/customers/jansen/visit").reads("/as/jansen/")
-	if strings.Contains(staff.text, "/as/jansen/mail") || staff.open("/as/jansen/mail").code != http.StatusForbidden {
+	staff := fx.newBrowser().logIn("marloes", fx.addUser("marloes", "operator")).post("/customers/jansen/visit").wantPage("/as/jansen/")
+	if strings.Contains(staff.body, "/as/jansen/mail") || staff.get("/as/jansen/mail").code != http.StatusForbidden {
 		t.Errorf("an operator gets %d", staff.code)
 	}
 }
 
 func TestACustomerAnswersThroughTheRelay(t *testing.T) {
-	h, b := withMail(t)
-	b.open("/my/mail/write?folder=1&uid=1&all=1").reads("/my/mail/write", ", Anna &lt;anna@else.example&gt; wrote: &gt; Dear Kees")
+	fx, b := startNodeWithMail(t)
+	b.get("/my/mail/write?folder=1&uid=1&all=1").wantPage("/my/mail/write", ", Anna &lt;anna@else.example&gt; wrote: &gt; Dear Kees")
 	form := url.Values{"text": {"\r\nAgreed & signed."}}
 	for _, name := range []string{"key", "references", "folder", "uid", "from", "to", "cc", "subject"} {
-		form.Set(name, html.UnescapeString(b.find(`name="`+name+`" value="`, `"`)))
+		form.Set(name, html.UnescapeString(b.extract(`name="`+name+`" value="`, `"`)))
 	}
 	for _, c := range [][3]string{{"from", "boss@else.example", "must be one of your addresses"}, {"cc", "nobody@provider.example", "The message was rejected"}} {
 		right := form.Get(c[0])
 		form.Set(c[0], c[1])
-		b.do("POST", "/my/mail/write", form).reads("/my/mail/write", c[2]).find("\n\r\nAgreed &amp; signed.", "</textarea>")
+		b.do("POST", "/my/mail/write", form).wantPage("/my/mail/write", c[2]).extract("\n\r\nAgreed &amp; signed.", "</textarea>")
 		form.Set(c[0], right)
 	}
-	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "Message sent.")
-	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "No duplicate was sent")
-	b.open("/my/mail/1/1").reads("/my/mail/1/1", "replied")
-	b.open("/my/mail/4").reads("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
+	b.do("POST", "/my/mail/write", form).wantPage("/my/mail/1", "Message sent.")
+	b.do("POST", "/my/mail/write", form).wantPage("/my/mail/1", "No duplicate was sent")
+	b.get("/my/mail/1/1").wantPage("/my/mail/1/1", "replied")
+	b.get("/my/mail/4").wantPage("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
 
-	limits, err := h.admin.RelayLimits(t.Context(), "jansen")
+	limits, err := fx.admin.RelayLimits(t.Context(), "jansen")
 	if !slices.ContainsFunc(limits.Limits, func(l wire.RelayLimit) bool { return l.Limit == "volume" && l.Used > 0 }) {
 		t.Errorf("it is not counted: %+v, %v", limits, err)
 	}
 	var out []wire.QueueRow
-	for row, err := range h.admin.Messages(t.Context(), wire.Filter{Queue: "out/else.example"}, client.Page{}) {
-		h.must(nil, err)
+	for row, err := range fx.admin.Messages(t.Context(), wire.Filter{Queue: "out/else.example"}, client.Page{}) {
+		fx.must(nil, err)
 		out = append(out, row)
 	}
 	if len(out) != 1 || len(out[0].Recipients) != 2 || out[0].Sender != "jansen@provider.example" {
 		t.Fatalf("to the world: %+v", out)
 	}
 	var text strings.Builder
-	h.must(nil, h.admin.Body(t.Context(), &text, out[0].QueueID, false))
+	fx.must(nil, fx.admin.Body(t.Context(), &text, out[0].QueueID, false))
 	for _, want := range []string{"Received: from webmail ([127.0.0.1])", "In-Reply-To: <1@else.example>\r\n", "Cc: piet@else.example\r\n", "Agreed & signed."} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("no %q in %s", want, &text)
@@ -132,11 +132,11 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 }
 
 func TestMailInTheMailboxDoesNotWait(t *testing.T) {
-	h, b := withMail(t)
-	b.open("/my/history").reads("/my/history", "In your mailbox")
-	for row, err := range h.admin.History(t.Context(), wire.HistoryFilter{}, client.Page{}) {
-		h.must(nil, err)
-		page := b.open("/my/history/" + row.ID).text
+	fx, b := startNodeWithMail(t)
+	b.get("/my/history").wantPage("/my/history", "In your mailbox")
+	for row, err := range fx.admin.History(t.Context(), wire.HistoryFilter{}, client.Page{}) {
+		fx.must(nil, err)
+		page := b.get("/my/history/" + row.ID).body
 		want := row.Recipients[0] == "jansen@provider.example"
 		if row.State != "waiting" || row.InMailbox != want || strings.Contains(page, "is in your mailbox") != want || want && strings.Contains(strings.ToLower(page), "next delivery attempt") {
 			t.Errorf("%+v\n%s", row, page)

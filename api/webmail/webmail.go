@@ -26,7 +26,7 @@ import (
 type Handler struct {
 	Node    Node
 	Mailbox *mailbox.Service // may be nil
-	Submit  Submit
+	Submit  SubmitFunc
 	Host    host.Host
 	Log     *slog.Logger
 	State   *State
@@ -36,61 +36,61 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	his := func(method, path, id, summary string) huma.Operation {
+	customerOp := func(method, path, id, summary string) huma.Operation {
 		return endpoint.NotForStaff(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin)))
 	}
-	const letter = "/folders/{folder}/letters/{uid}"
-	endpoint.Register(a, his("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
-	endpoint.Register(a, his("POST", "/folders", "add-folder", "Create a folder"), h.addFolder)
-	endpoint.Register(a, his("POST", "/folders/{folder}/actions", "act-on-letters", "Flag, move or delete messages in a folder; a failed request may be partially applied"), h.actOnLetters)
-	endpoint.Register(a, his("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), h.listLetters)
-	endpoint.Register(a, his("GET", letter, "get-letter", "Get a decoded message without marking it as read"), h.getLetter)
-	endpoint.Register(a, his("GET", letter+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getLetterHTML)
-	endpoint.Register(a, his("GET", letter+"/source", "get-letter-source", "Download the raw message"), h.getLetterSource)
-	endpoint.Register(a, his("GET", letter+"/files/{part}", "get-letter-file", "Download an attachment"), h.getLetterFile)
-	endpoint.Register(a, his("GET", "/draft", "get-draft", "Get a prefilled draft for a new message or a reply; nothing is stored"), h.getDraft)
-	send := his("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
+	const messagePath = "/folders/{folder}/letters/{uid}"
+	endpoint.Register(a, customerOp("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
+	endpoint.Register(a, customerOp("POST", "/folders", "add-folder", "Create a folder"), h.addFolder)
+	endpoint.Register(a, customerOp("POST", "/folders/{folder}/actions", "act-on-letters", "Flag, move or delete messages in a folder; a failed request may be partially applied"), h.actOnMessages)
+	endpoint.Register(a, customerOp("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), h.listMessages)
+	endpoint.Register(a, customerOp("GET", messagePath, "get-letter", "Get a decoded message without marking it as read"), h.getMessage)
+	endpoint.Register(a, customerOp("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getMessageHTML)
+	endpoint.Register(a, customerOp("GET", messagePath+"/source", "get-letter-source", "Download the raw message"), h.getMessageSource)
+	endpoint.Register(a, customerOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
+	endpoint.Register(a, customerOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message or a reply; nothing is stored"), h.getDraft)
+	send := customerOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
 	send.MaxBodyBytes = 8 * mailview.MaxDraftBytes // JSON has six bytes for some
-	endpoint.Register(a, send, h.sendLetter)
+	endpoint.Register(a, send, h.sendMessage)
 }
 
 // State is what its calls share.
 type State struct {
-	cleaner func() *mailview.Sanitizer
-	sends   sends
+	sanitizer func() *mailview.Sanitizer
+	sends     sendDeduper
 
-	mu      sync.Mutex // guards the two below
-	reading map[mail.Login]int
-	readers int
+	mu               sync.Mutex // guards the two below
+	readersByAccount map[mail.Login]int
+	readers          int
 }
 
 // NewState returns a State with no reads or submissions in progress.
 func NewState() *State {
-	return &State{cleaner: sync.OnceValue(mailview.NewSanitizer), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
+	return &State{sanitizer: sync.OnceValue(mailview.NewSanitizer), readersByAccount: map[mail.Login]int{}, sends: sendDeduper{byKey: map[string]*sendCall{}}}
 }
 
 // So many calls at a time may search, or hold a message with its pictures: on a node, and for one account. The second
 // half of a node's places is for accounts that have none.
 const (
-	MaxReaders   = 16
-	MaxReadersOf = 4
+	MaxReaders           = 16
+	MaxReadersPerAccount = 4
 )
 
-// Turn takes one of those places, until done is called.
-func (w *State) Turn(login mail.Login) (done func(), err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.readers >= MaxReaders || w.reading[login] >= MaxReadersOf || w.reading[login] > 0 && w.readers >= MaxReaders/2 {
+// AcquireReadSlot takes one of those places, until done is called.
+func (s *State) AcquireReadSlot(login mail.Login) (release func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.readers >= MaxReaders || s.readersByAccount[login] >= MaxReadersPerAccount || s.readersByAccount[login] > 0 && s.readers >= MaxReaders/2 {
 		return nil, mail.Fail(mail.Limit, "too many concurrent mailbox requests; try again shortly")
 	}
-	w.readers++
-	w.reading[login]++
+	s.readers++
+	s.readersByAccount[login]++
 	return sync.OnceFunc(func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.readers--
-		if w.reading[login]--; w.reading[login] == 0 {
-			delete(w.reading, login)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.readers--
+		if s.readersByAccount[login]--; s.readersByAccount[login] == 0 {
+			delete(s.readersByAccount, login)
 		}
 	}), nil
 }
@@ -101,8 +101,8 @@ type FolderPath struct {
 	Folder int64 `path:"folder" minimum:"1" maximum:"4294967295" doc:"folder ID"`
 }
 
-// box opens the folders of the account that a path names.
-func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
+// openMailbox opens the folders of the account that a path names.
+func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
@@ -110,30 +110,30 @@ func (h *Handler) box(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mail
 	if h.Mailbox == nil {
 		return nil, mail.Fail(mail.NotFound, "mail folders are not available on this server")
 	}
-	by := "webmail" // the customer reads it in his history, beside IMAP and POP3
+	actor := "webmail" // the customer reads it in his history, beside IMAP and POP3
 	if endpoint.CallerOf(ctx).Session == nil {
-		by = "API"
+		actor = "API"
 	}
-	if from, ok := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr); ok {
-		by += " from " + from.String()
+	if addr, ok := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr); ok {
+		actor += " from " + addr.String()
 	}
-	v, err := h.Mailbox.NewSession(login, by)
+	session, err := h.Mailbox.NewSession(login, actor)
 	if err != nil {
 		return nil, err
 	}
-	return v.OpenMailbox(ctx)
+	return session.OpenMailbox(ctx)
 }
 
-func (h *Handler) folder(ctx context.Context, in FolderPath) (*mailbox.Mailbox, folders.Folder, error) {
-	box, err := h.box(ctx, in.LoginPath)
+func (h *Handler) openFolder(ctx context.Context, in FolderPath) (*mailbox.Mailbox, folders.Folder, error) {
+	mbox, err := h.openMailbox(ctx, in.LoginPath)
 	if err != nil {
 		return nil, folders.Folder{}, err
 	}
-	f, err := box.Folder(folders.FolderID(in.Folder))
-	return box, f, err
+	f, err := mbox.Folder(folders.FolderID(in.Folder))
+	return mbox, f, err
 }
 
-func folderOut(f folders.Folder) wire.MailFolder {
+func folderToWire(f folders.Folder) wire.MailFolder {
 	out := wire.MailFolder{ID: int64(f.ID), Name: f.Name, Use: strings.ToLower(string(f.SpecialUse)), Messages: f.Messages, Unseen: f.Unseen}
 	switch f.ID {
 	case folders.Inbox:
@@ -145,22 +145,22 @@ func folderOut(f folders.Folder) wire.MailFolder {
 }
 
 func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Mailbox], error) {
-	box, err := h.box(ctx, *in)
+	mbox, err := h.openMailbox(ctx, *in)
 	if err != nil {
 		return nil, err
 	}
-	all, err := box.Folders()
+	all, err := mbox.Folders()
 	if err != nil {
 		return nil, err
 	}
 	var out wire.Mailbox
 	for _, f := range all {
-		out.Folders = append(out.Folders, folderOut(f))
+		out.Folders = append(out.Folders, folderToWire(f))
 	}
-	if out.UsedBytes, out.QuotaBytes, err = box.Quota(); err != nil {
+	if out.UsedBytes, out.QuotaBytes, err = mbox.Quota(); err != nil {
 		return nil, err
 	}
-	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(box.Login))
+	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(mbox.Login))
 	out.QueueBytes = min(q.Bytes, out.UsedBytes) // mail may have come between the two
 	out.MailboxBytes = out.UsedBytes - out.QueueBytes
 	return &endpoint.Response[wire.Mailbox]{Body: out}, err
@@ -170,43 +170,43 @@ func (h *Handler) addFolder(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.NewFolder
 }) (*endpoint.Response[wire.MailFolder], error) {
-	box, err := h.box(ctx, in.LoginPath)
+	mbox, err := h.openMailbox(ctx, in.LoginPath)
 	if err != nil {
 		return nil, err
 	}
-	f, err := makeFolder(ctx, box, in.Body.Name, "")
-	return &endpoint.Response[wire.MailFolder]{Body: folderOut(f)}, err
+	f, err := createFolder(ctx, mbox, in.Body.Name, "")
+	return &endpoint.Response[wire.MailFolder]{Body: folderToWire(f)}, err
 }
 
-// makeFolder makes one that his mail programs show, too.
-func makeFolder(ctx context.Context, box *mailbox.Mailbox, name string, use folders.SpecialUse) (folders.Folder, error) {
-	if err := box.ManageFolder(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
+// createFolder makes one that his mail programs show, too.
+func createFolder(ctx context.Context, mbox *mailbox.Mailbox, name string, use folders.SpecialUse) (folders.Folder, error) {
+	if err := mbox.ManageFolder(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
 		return folders.Folder{}, err
 	}
-	_ = box.ManageFolder(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
-	return box.FolderByName(name)
+	_ = mbox.ManageFolder(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
+	return mbox.FolderByName(name)
 }
 
-// folderFor is the folder of a use. A mail program may have removed it: then it is made again.
-func folderFor(ctx context.Context, box *mailbox.Mailbox, use folders.SpecialUse) (folders.Folder, error) {
-	all, err := box.Folders()
+// ensureSpecialFolder is the folder of a use. A mail program may have removed it: then it is made again.
+func ensureSpecialFolder(ctx context.Context, mbox *mailbox.Mailbox, use folders.SpecialUse) (folders.Folder, error) {
+	all, err := mbox.Folders()
 	if err != nil {
 		return folders.Folder{}, err
 	}
 	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == use }); i >= 0 {
 		return all[i], nil
 	}
-	if f, err := box.FolderByName(string(use)); mail.KindOf(err) != mail.NotFound {
+	if f, err := mbox.FolderByName(string(use)); mail.KindOf(err) != mail.NotFound {
 		return f, err
 	}
-	return makeFolder(ctx, box, string(use), use)
+	return createFolder(ctx, mbox, string(use), use)
 }
 
-func (h *Handler) actOnLetters(ctx context.Context, in *struct {
+func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 	FolderPath
 	Body wire.LetterAction
 }) (*endpoint.Response[wire.LettersDone], error) {
-	box, f, err := h.folder(ctx, in.FolderPath)
+	mbox, f, err := h.openFolder(ctx, in.FolderPath)
 	if err != nil {
 		return nil, err
 	}
@@ -215,27 +215,27 @@ func (h *Handler) actOnLetters(ctx context.Context, in *struct {
 		if n < 1 || n > math.MaxUint32 {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("uids: invalid message UID %d", n))
 		}
-		if _, ok, err := box.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command says what is wrong
+		if _, ok, err := mbox.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command says what is wrong
 			uids = append(uids, folders.UID(n))
 		}
 	}
 	switch in.Body.Action {
 	case "seen":
-		err = box.StoreFlags(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
+		err = mbox.StoreFlags(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
 	case "unseen":
-		err = box.StoreFlags(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
+		err = mbox.StoreFlags(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
 	case "delete":
-		uids, err = box.Delete(ctx, f.ID, uids, false)
+		uids, err = mbox.Delete(ctx, f.ID, uids, false)
 	default:
-		uids, err = moveLetters(ctx, box, f.ID, uids, &in.Body)
+		uids, err = moveMessages(ctx, mbox, f.ID, uids, &in.Body)
 	}
 	return &endpoint.Response[wire.LettersDone]{Body: wire.LettersDone{Done: len(uids)}}, err
 }
 
-func moveLetters(ctx context.Context, box *mailbox.Mailbox, from folders.FolderID, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
+func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.FolderID, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
 	to := folders.FolderID(a.To)
 	if a.Action == "trash" {
-		trash, err := folderFor(ctx, box, folders.Trash)
+		trash, err := ensureSpecialFolder(ctx, mbox, folders.Trash)
 		if err != nil {
 			return nil, err
 		}
@@ -244,6 +244,6 @@ func moveLetters(ctx context.Context, box *mailbox.Mailbox, from folders.FolderI
 	if to == 0 || to == from || to == folders.Waiting {
 		return nil, mail.Fail(mail.Invalid, "to: specify a folder other than the source folder and the queue folder")
 	}
-	done, err := box.Move(ctx, from, uids, to)
-	return done.UIDs, err
+	result, err := mbox.Move(ctx, from, uids, to)
+	return result.UIDs, err
 }

@@ -53,15 +53,15 @@ type HistoryRow struct {
 func (r *HistoryRow) PutOff() bool { return r.State == "refused" && r.Verdict == "defer" }
 
 // Those are the recipients to whom something has happened, such as "delivered", in the order of the row.
-func (r *HistoryRow) Those(what ...string) (all []string) {
+func (r *HistoryRow) Those(kinds ...string) (recipients []string) {
 	for _, to := range r.Recipients {
 		if slices.ContainsFunc(r.Events, func(e HistoryEvent) bool {
-			return slices.Contains(what, e.What) && (len(e.Recipients) == 0 || slices.Contains(e.Recipients, to))
+			return slices.Contains(kinds, e.What) && (len(e.Recipients) == 0 || slices.Contains(e.Recipients, to))
 		}) {
-			all = append(all, to)
+			recipients = append(recipients, to)
 		}
 	}
-	return all
+	return recipients
 }
 
 // Reached are the recipients who have the message: it was delivered, or they have collected it.

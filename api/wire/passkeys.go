@@ -16,9 +16,9 @@ func PasskeySite(address string) (origin, host string) {
 		return "", ""
 	}
 	host = strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
-	_, notName := netip.ParseAddr(host)
+	_, parseErr := netip.ParseAddr(host)
 	local := host == "localhost" || strings.HasSuffix(host, ".localhost")
-	if host == "" || notName == nil || u.Scheme != "https" && !(u.Scheme == "http" && local) {
+	if host == "" || parseErr == nil || u.Scheme != "https" && !(u.Scheme == "http" && local) {
 		return "", ""
 	}
 	origin = u.Scheme + "://" + host

@@ -58,18 +58,18 @@ func (r *QueueRow) Tries() string {
 	return fmt.Sprintf("%d consecutive failures for its queue (some may predate this message)", r.Failures)
 }
 
-func (r *QueueRow) fields(l *line) {
-	l.text("queue_name", &r.QueueName, always)
-	l.text("queue_id", &r.QueueID, always)
-	l.number("arrival_time", &r.ArrivalTime, always)
-	l.number("message_size", &r.MessageSize, always)
-	l.text("sender", &r.Sender, always)
-	l.recipients("recipients", &r.Recipients)
-	l.text("account", (*string)(&r.Account), false)
-	l.text("queue", &r.Queue, always)
-	l.count("attempts", &r.Attempts, always)
-	l.count("failures", &r.Failures, false)
-	l.number("next_attempt", &r.NextAttempt, false)
+func (r *QueueRow) visitFields(l *lineCodec) {
+	l.stringField("queue_name", &r.QueueName, always)
+	l.stringField("queue_id", &r.QueueID, always)
+	l.int64Field("arrival_time", &r.ArrivalTime, always)
+	l.int64Field("message_size", &r.MessageSize, always)
+	l.stringField("sender", &r.Sender, always)
+	l.recipientsField("recipients", &r.Recipients)
+	l.stringField("account", (*string)(&r.Account), false)
+	l.stringField("queue", &r.Queue, always)
+	l.intField("attempts", &r.Attempts, always)
+	l.intField("failures", &r.Failures, false)
+	l.int64Field("next_attempt", &r.NextAttempt, false)
 }
 
 // NullSender is how the null reverse-path stands in a QueueRow.
@@ -81,9 +81,9 @@ type Recipient struct {
 	DelayReason string `json:"delay_reason,omitempty" doc:"the last response or error for this recipient"`
 }
 
-func (r *Recipient) fields(l *line) {
-	l.text("address", &r.Address, always)
-	l.text("delay_reason", &r.DelayReason, false)
+func (r *Recipient) visitFields(l *lineCodec) {
+	l.stringField("address", &r.Address, always)
+	l.stringField("delay_reason", &r.DelayReason, false)
 }
 
 // Message is all that is known of a message: what its rows say, one for each queue.
@@ -172,37 +172,37 @@ func (q *QueueSummary) LeavesAll() bool {
 	return refused && q.Oldest.Before(q.LastAttempt) && q.LastSuccess.Before(q.Oldest)
 }
 
-func (q *QueueSummary) fields(l *line) {
-	l.text("queue", &q.Queue, always)
-	l.text("account", (*string)(&q.Account), false)
-	l.number("messages", &q.Messages, always)
-	l.number("bytes", &q.Bytes, always)
-	l.numbers("ages", &q.Ages)
-	l.time("oldest", &q.Oldest)
-	l.number("quota_bytes", &q.QuotaBytes, false)
-	l.number("used_bytes", &q.UsedBytes, false)
-	l.tenths("quota_percent", &q.QuotaPercent)
-	l.time("next_attempt", &q.NextAttempt)
-	l.text("next_cause", &q.NextCause, false)
-	l.text("active", &q.Active, false)
-	l.yes("failing", &q.Failing)
-	l.count("failures", &q.Failures, false)
-	l.time("last_attempt", &q.LastAttempt)
-	l.text("last_cause", &q.LastCause, false)
-	l.text("last_outcome", &q.LastOutcome, false)
-	l.text("last_words", &q.LastWords, false)
-	l.text("last_remote", &q.LastRemote, false)
-	l.text("last_banner", &q.LastBanner, false)
-	l.time("last_success", &q.LastSuccess)
-	l.time("last_login", &q.LastLogin)
-	l.time("last_login_trigger", &q.LastTrigger)
-	l.number("debounced", &q.Debounced, false)
-	l.hold("hold", &q.Hold)
-	l.text("suspended", &q.Suspended, false)
-	l.number("held_messages", &q.HeldMessages, false)
-	l.text("refuses", &q.Refuses, false)
-	l.text("refuses_words", &q.RefusesWords, false)
-	l.time("refuses_since", &q.RefusesSince)
+func (q *QueueSummary) visitFields(l *lineCodec) {
+	l.stringField("queue", &q.Queue, always)
+	l.stringField("account", (*string)(&q.Account), false)
+	l.int64Field("messages", &q.Messages, always)
+	l.int64Field("bytes", &q.Bytes, always)
+	l.int64sField("ages", &q.Ages)
+	l.timeField("oldest", &q.Oldest)
+	l.int64Field("quota_bytes", &q.QuotaBytes, false)
+	l.int64Field("used_bytes", &q.UsedBytes, false)
+	l.decimalField("quota_percent", &q.QuotaPercent)
+	l.timeField("next_attempt", &q.NextAttempt)
+	l.stringField("next_cause", &q.NextCause, false)
+	l.stringField("active", &q.Active, false)
+	l.boolField("failing", &q.Failing)
+	l.intField("failures", &q.Failures, false)
+	l.timeField("last_attempt", &q.LastAttempt)
+	l.stringField("last_cause", &q.LastCause, false)
+	l.stringField("last_outcome", &q.LastOutcome, false)
+	l.stringField("last_words", &q.LastWords, false)
+	l.stringField("last_remote", &q.LastRemote, false)
+	l.stringField("last_banner", &q.LastBanner, false)
+	l.timeField("last_success", &q.LastSuccess)
+	l.timeField("last_login", &q.LastLogin)
+	l.timeField("last_login_trigger", &q.LastTrigger)
+	l.int64Field("debounced", &q.Debounced, false)
+	l.holdField("hold", &q.Hold)
+	l.stringField("suspended", &q.Suspended, false)
+	l.int64Field("held_messages", &q.HeldMessages, false)
+	l.stringField("refuses", &q.Refuses, false)
+	l.stringField("refuses_words", &q.RefusesWords, false)
+	l.timeField("refuses_since", &q.RefusesSince)
 }
 
 // Filter chooses messages. Fields that are given must all match; empty: all.

@@ -29,11 +29,11 @@ func (d *RemovedDomain) Irreplaceable() bool { return d.DKIMKeys > 0 || d.Mirror
 
 // Contents lists the data in English, for example "1 DKIM key, 2 forwards". It is empty if there is none.
 func (d *RemovedDomain) Contents() string {
-	count := func(n int64, one, many string) string {
+	count := func(n int64, singular, plural string) string {
 		if n == 1 {
-			return "1 " + one
+			return "1 " + singular
 		}
-		return fmt.Sprintf("%d %s", n, many)
+		return fmt.Sprintf("%d %s", n, plural)
 	}
 	var parts []string
 	add := func(present bool, text string) {

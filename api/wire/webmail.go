@@ -96,12 +96,12 @@ type LetterFile struct {
 
 // LetterPolicy is the Content-Security-Policy for a message as a page: it runs nothing, has no origin, and
 // loads nothing but, if that is wanted, pictures. Its links open a window of their own.
-func LetterPolicy(remotePictures bool) string {
-	pictures := "data:"
-	if remotePictures {
-		pictures += " https:"
+func LetterPolicy(remoteImages bool) string {
+	imgSrc := "data:"
+	if remoteImages {
+		imgSrc += " https:"
 	}
-	return "sandbox allow-popups allow-popups-to-escape-sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src " + pictures +
+	return "sandbox allow-popups allow-popups-to-escape-sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src " + imgSrc +
 		"; form-action 'none'; frame-ancestors 'self'; base-uri 'none'"
 }
 

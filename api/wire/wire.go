@@ -127,13 +127,13 @@ type Check struct {
 
 // Worse is the worse of two verdicts.
 func Worse(a, b Verdict) Verdict {
-	if rank(b) > rank(a) {
+	if severity(b) > severity(a) {
 		return b
 	}
 	return a
 }
 
-func rank(v Verdict) int {
+func severity(v Verdict) int {
 	for i, w := range []Verdict{Skipped, OK, Warn, Bad} {
 		if v == w {
 			return i
@@ -142,14 +142,14 @@ func rank(v Verdict) int {
 	return 0
 }
 
-// statuses are the HTTP statuses of the kinds of failure.
-var statuses = map[mail.Kind]int{
+// httpStatuses are the HTTP statuses of the kinds of failure.
+var httpStatuses = map[mail.Kind]int{
 	mail.Other: 500, mail.Invalid: 422, mail.NotFound: 404, mail.Exists: 409, mail.Conflict: 409, mail.OverQuota: 507,
 	mail.Limit: 429, mail.Unavailable: 503, mail.LowSpace: 507, mail.Denied: 403, mail.Broken: 500,
 }
 
 // StatusOf is the HTTP status of a kind of failure.
-func StatusOf(k mail.Kind) int { return statuses[k] }
+func StatusOf(k mail.Kind) int { return httpStatuses[k] }
 
 // KindOf is the kind of failure that an HTTP status stands for, where the answer
 // names none.

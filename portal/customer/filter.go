@@ -11,9 +11,9 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const pickedDomains = 200 // that a list to choose from has
+const maxDomainChoices = 200 // that a list to choose from has
 
-type customerFilterPage struct {
+type filterPage struct {
 	web.Frame
 	Filtered bool
 	Offered  bool          // the customer can order the filter
@@ -38,40 +38,40 @@ type filterChoice struct {
 
 // Settings by where they stand on the page; all others are for who wants to know it exactly.
 var (
-	fileKinds  = "Files"
-	macroKinds = "Macros"
+	filesGroup  = "Files"
+	macrosGroup = "Macros"
 )
 
-func customerFilter(v *web.Request) error {
-	return showFilter(v, http.StatusOK, v.Query("domain"), nil, "")
+func showFilter(req *web.Request) error {
+	return renderFilter(req, http.StatusOK, req.Query("domain"), nil, "")
 }
 
-func filterOf(v *web.Request, domain string) (wire.FilterInForce, error) {
+func loadFilter(req *web.Request, domain string) (wire.FilterInForce, error) {
 	if domain != "" {
-		return v.API.DomainFilter(v.Ctx, mail.Domain(domain))
+		return req.API.DomainFilter(req.Ctx, mail.Domain(domain))
 	}
-	return v.API.AccountFilter(v.Ctx, v.Login())
+	return req.API.AccountFilter(req.Ctx, req.Login())
 }
 
-// showFilter shows the settings, or what a form has said that was not possible.
-func showFilter(v *web.Request, status int, domain string, said url.Values, wrong string) error {
-	is, err := filterOf(v, domain)
+// renderFilter shows the settings, or what a form has said that was not possible.
+func renderFilter(req *web.Request, status int, domain string, posted url.Values, invalidKey string) error {
+	current, err := loadFilter(req, domain)
 	if err != nil {
 		return err
 	}
-	p := &customerFilterPage{Frame: web.Frame{Title: v.Text("menu.filter"), Current: "filter"}, Filtered: is.Filtered, Unlisted: is.Unlisted, Domain: domain, Wrong: wrong}
-	if p.Domains, _, err = web.Collect(v.API.Domains(v.Ctx, v.Login(), web.ClientPage("", pickedDomains)), pickedDomains); err != nil {
+	p := &filterPage{Frame: web.Frame{Title: req.Text("menu.filter"), Current: "filter"}, Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, Wrong: invalidKey}
+	if p.Domains, _, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage("", maxDomainChoices)), maxDomainChoices); err != nil {
 		return err
 	}
-	if !is.Filtered {
-		offers, _ := v.API.Offers(v.Ctx, v.Login()) // on error, only the link is missing
+	if !current.Filtered {
+		offers, _ := req.API.Offers(req.Ctx, req.Login()) // on error, only the link is missing
 		p.Offered = slices.ContainsFunc(offers, func(o wire.Offer) bool { return o.Filter && !o.Has })
 	}
-	for _, s := range is.Settings {
-		c := filterChoice{FilterSetting: s, Wrong: s.Key == wrong, Chosen: s.Value}
+	for _, s := range current.Settings {
+		c := filterChoice{FilterSetting: s, Wrong: s.Key == invalidKey, Chosen: s.Value}
 		p.Own = p.Own || s.From == scopeOf(domain) && s.Key != "release"
-		if said.Has(s.Key) {
-			c.Chosen = said.Get(s.Key)
+		if posted.Has(s.Key) {
+			c.Chosen = posted.Get(s.Key)
 		}
 		switch {
 		case s.Key == "release" || domain != "" && s.Key == "digest":
@@ -79,15 +79,15 @@ func showFilter(v *web.Request, status int, domain string, said url.Values, wron
 			p.Spam = append(p.Spam, c)
 		case s.Key == "spoofing":
 			p.Spoofing = append(p.Spoofing, c)
-		case strings.HasPrefix(s.Group, fileKinds):
+		case strings.HasPrefix(s.Group, filesGroup):
 			p.Files = append(p.Files, c)
-		case strings.HasPrefix(s.Group, macroKinds):
+		case strings.HasPrefix(s.Group, macrosGroup):
 			p.Macros = append(p.Macros, c)
 		default:
 			p.Finer = append(p.Finer, c)
 		}
 	}
-	return v.RenderStatus("customer-filter", status, p)
+	return req.RenderStatus("customer-filter", status, p)
 }
 
 // scopeOf is how settings tell who has chosen them.
@@ -98,54 +98,54 @@ func scopeOf(domain string) string {
 	return "account"
 }
 
-func customerSetFilter(v *web.Request) error {
-	domain := v.Form("domain")
-	is, err := filterOf(v, domain)
+func updateFilter(req *web.Request) error {
+	domain := req.Form("domain")
+	current, err := loadFilter(req, domain)
 	if err != nil {
 		return err
 	}
 	changed := wire.Filters{}
-	reset := v.Form("reset") != ""
-	for _, s := range is.Settings {
-		switch to := v.Form(s.Key); {
-		case s.Key == "release" || !v.HTTP.PostForm.Has(s.Key):
+	reset := req.Form("reset") != ""
+	for _, s := range current.Settings {
+		switch value := req.Form(s.Key); {
+		case s.Key == "release" || !req.HTTP.PostForm.Has(s.Key):
 		case reset && s.From == scopeOf(domain):
 			changed[s.Key] = ""
-		case !reset && to != s.Value:
-			changed[s.Key] = to
+		case !reset && value != s.Value:
+			changed[s.Key] = value
 		}
 	}
-	at := v.Base + "/filter"
+	target := req.Base + "/filter"
 	if domain != "" {
-		at += "?domain=" + url.QueryEscape(domain)
+		target += "?domain=" + url.QueryEscape(domain)
 	}
 	if len(changed) == 0 {
-		return v.RedirectWithNote(at, web.Note{Text: v.Text("filter.same")})
+		return req.RedirectWithNote(target, web.Note{Text: req.Text("filter.same")})
 	}
 	if domain != "" {
-		is, err = v.API.SetDomainFilter(v.Ctx, mail.Domain(domain), changed)
+		current, err = req.API.SetDomainFilter(req.Ctx, mail.Domain(domain), changed)
 	} else {
-		is, err = v.API.SetAccountFilter(v.Ctx, v.Login(), changed)
+		current, err = req.API.SetAccountFilter(req.Ctx, req.Login(), changed)
 	}
 	if mail.KindOf(err) == mail.Invalid {
 		key, _, _ := strings.Cut(err.Error(), ":")
 		if _, ok := changed[key]; !ok {
 			return err
 		}
-		return showFilter(v, http.StatusUnprocessableEntity, domain, v.HTTP.PostForm, key)
+		return renderFilter(req, http.StatusUnprocessableEntity, domain, req.HTTP.PostForm, key)
 	}
 	if err != nil {
 		return err
 	}
-	if is.NoEffect != "" {
-		return v.RedirectWithNote(at, web.Note{Kind: "look", Text: v.Text("filter.no-effect")})
+	if current.NoEffect != "" {
+		return req.RedirectWithNote(target, web.Note{Kind: "look", Text: req.Text("filter.no-effect")})
 	}
-	return v.RedirectWithNote(at, web.Note{Kind: "ok", Text: v.Text("filter.saved")})
+	return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("filter.saved")})
 }
 
-const entriesShown = 200 // of a list of senders
+const maxListEntries = 200 // of a list of senders
 
-type customerSendersPage struct {
+type sendersPage struct {
 	web.Frame
 	Entries []wire.ListEntry
 	More    bool
@@ -158,48 +158,48 @@ type customerSendersPage struct {
 	Sure    bool   // it is possible for who is sure
 }
 
-func customerSenders(v *web.Request) error {
-	return showSenders(v, http.StatusOK, &customerSendersPage{List: "block"})
+func showSenders(req *web.Request) error {
+	return renderSenders(req, http.StatusOK, &sendersPage{List: "block"})
 }
 
-func showSenders(v *web.Request, status int, p *customerSendersPage) error {
-	p.Title, p.Current = v.Text("menu.senders"), "senders"
+func renderSenders(req *web.Request, status int, p *sendersPage) error {
+	p.Title, p.Current = req.Text("menu.senders"), "senders"
 	var err error
-	if p.Entries, p.More, err = web.Collect(v.API.Entries(v.Ctx, listOf(v)), entriesShown); err != nil {
+	if p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, accountListFilter(req)), maxListEntries); err != nil {
 		return err
 	}
 	slices.SortStableFunc(p.Entries, func(a, b wire.ListEntry) int { return strings.Compare(a.List, b.List) })
-	if p.Domains, _, err = web.Collect(v.API.Domains(v.Ctx, v.Login(), web.ClientPage("", pickedDomains)), pickedDomains); err != nil {
+	if p.Domains, _, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage("", maxDomainChoices)), maxDomainChoices); err != nil {
 		return err
 	}
-	return v.RenderStatus("customer-senders", status, p)
+	return req.RenderStatus("customer-senders", status, p)
 }
 
-// customerPutSender blocks or allows somebody, or takes such an entry away.
-func customerPutSender(v *web.Request) error {
-	if whom := v.Form("remove"); whom != "" {
-		f := listOf(v)
-		f.Whom, f.Domain, _ = strings.Cut(whom, " ")
+// updateSenders blocks or allows somebody, or takes such an entry away.
+func updateSenders(req *web.Request) error {
+	if pattern := req.Form("remove"); pattern != "" {
+		f := accountListFilter(req)
+		f.Whom, f.Domain, _ = strings.Cut(pattern, " ")
 		if f.Domain != "" {
 			f.Account = ""
 		}
-		if _, err := v.API.RemoveEntry(v.Ctx, f, ""); err != nil {
+		if _, err := req.API.RemoveEntry(req.Ctx, f, ""); err != nil {
 			return err
 		}
-		return v.RedirectWithNote(v.Base+"/senders", web.Note{Kind: "ok", Text: v.Text("senders.removed", "whom", f.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.removed", "whom", f.Whom)})
 	}
-	p := &customerSendersPage{Whom: v.Form("whom"), List: v.Form("list"), Domain: v.Form("domain"), Reason: v.Form("reason")}
-	e := wire.ListEntry{Whom: p.Whom, List: p.List, Account: v.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
-	done, err := v.API.PutEntry(v.Ctx, wire.ListPut{ListEntry: e, Sure: v.Form("sure") != ""})
+	p := &sendersPage{Whom: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
+	e := wire.ListEntry{Whom: p.Whom, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
+	result, err := req.API.PutEntry(req.Ctx, wire.ListPut{ListEntry: e, Sure: req.Form("sure") != ""})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		return v.RedirectWithNote(v.Base+"/senders", web.Note{Kind: "ok", Text: v.Text("senders.added-"+done.Entry.List, "whom", done.Entry.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.added-"+result.Entry.List, "whom", result.Entry.Whom)})
 	case kind == mail.Invalid, kind == mail.Conflict:
-		p.Wrong, p.Sure = v.Text("senders.not"), kind == mail.Conflict
+		p.Wrong, p.Sure = req.Text("senders.not"), kind == mail.Conflict
 		if p.Sure {
-			p.Wrong = v.Text("senders.many")
+			p.Wrong = req.Text("senders.many")
 		}
-		return showSenders(v, http.StatusUnprocessableEntity, p)
+		return renderSenders(req, http.StatusUnprocessableEntity, p)
 	}
 	return err
 }

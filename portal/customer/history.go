@@ -11,9 +11,9 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const waysShown = 50 // of the history on a page
+const historyPageSize = 50 // of the history on a page
 
-type customerHistoryPage struct {
+type historyPage struct {
 	web.Frame
 	Q, Way, State string
 	Rows          []wire.Told
@@ -21,34 +21,34 @@ type customerHistoryPage struct {
 	Begun         bool   // it is not the first part
 }
 
-func customerHistory(v *web.Request) error {
-	p := &customerHistoryPage{Frame: web.Frame{Title: v.Text("menu.history"), Current: "history"},
-		Q: v.Query("q"), Way: v.Query("way"), State: v.Query("state"), Begun: v.Query("after") != ""}
+func showHistory(req *web.Request) error {
+	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
+		Q: req.Query("q"), Way: req.Query("way"), State: req.Query("state"), Begun: req.Query("after") != ""}
 	if _, err := mail.ParseID(p.Q); err == nil { // as letters name messages
-		return v.Redirect(v.Base + "/history/" + url.PathEscape(p.Q))
+		return req.Redirect(req.Base + "/history/" + url.PathEscape(p.Q))
 	}
-	f := wire.HistoryFilter{Account: v.Login(), Whom: p.Q, Way: p.Way, State: p.State}
-	found, err := v.API.HistoryTold(v.Ctx, f, v.Query("after"), waysShown)
+	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Way, State: p.State}
+	found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
 	if err != nil {
 		return err
 	}
 	if p.Rows = found.Rows; found.Next != "" {
-		p.Next = further(v, found.Next)
+		p.Next = nextPageURL(req, found.Next)
 	}
-	return v.Render("customer-history", p)
+	return req.Render("customer-history", p)
 }
 
-// further is this page's address with another place to go on from.
-func further(v *web.Request, after string) string {
-	q := v.HTTP.URL.Query()
+// nextPageURL is this page's address with another place to go on from.
+func nextPageURL(req *web.Request, after string) string {
+	q := req.HTTP.URL.Query()
 	q.Set("after", after)
-	return v.HTTP.URL.Path + "?" + q.Encode()
+	return req.HTTP.URL.Path + "?" + q.Encode()
 }
 
-// doer is how a customer knows who did something to his mail: a mail server by its name, and of us nobody's login.
-func doer(v *web.Request, e *wire.HistoryEvent) string {
-	if who, ok := himself(v, e.By); ok {
-		return who
+// actorLabel is how a customer knows who did something to his mail: a mail server by its name, and of us nobody's login.
+func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
+	if label, ok := customerLabel(req, e.By); ok {
+		return label
 	}
 	kind, name, _ := strings.Cut(e.By, "/")
 	switch {
@@ -56,15 +56,15 @@ func doer(v *web.Request, e *wire.HistoryEvent) string {
 		return ""
 	case e.What == "collected" || e.What == "deleted": // he himself: by what, and from where
 		if protocol, address, ok := strings.Cut(e.By, " from "); ok {
-			return v.Text("way.client", "protocol", protocol, "address", address)
+			return req.Text("way.client", "protocol", protocol, "address", address)
 		}
 		return e.By
 	case kind == "reader":
 		return name
-	case !isUser(e.By) && slices.Contains(byServers, e.What):
+	case !isUser(e.By) && slices.Contains(serverEvents, e.What):
 		return e.By
 	}
-	return v.Text("way.us")
+	return req.Text("way.us")
 }
 
 // adminSocket is the actor recorded for a command whose system user is unknown.
@@ -75,18 +75,18 @@ func isUser(actor string) bool {
 	return actor == adminSocket || strings.ContainsAny(actor, "/@") || strings.HasPrefix(actor, "token:")
 }
 
-// byServers are the events that a mail server makes, if nobody here does.
-var byServers = []string{"delivered", "returned", "forwarded", "copied"}
+// serverEvents are the events that a mail server makes, if nobody here does.
+var serverEvents = []string{"delivered", "returned", "forwarded", "copied"}
 
-type customerWayPage struct {
+type timelinePage struct {
 	web.Frame
 	Row   wire.HistoryRow
-	Steps []step
+	Steps []timelineStep
 	Kept  bool // it is in quarantine
 }
 
-// step is one station of a message's way.
-type step struct {
+// timelineStep is one station of a message's way.
+type timelineStep struct {
 	At    time.Time
 	Name  string // of a sentence below "way."
 	By    string
@@ -97,33 +97,33 @@ type step struct {
 	Next  bool // it is still to come
 }
 
-func customerWay(v *web.Request) error {
-	way, err := v.API.Way(v.Ctx, v.HTTP.PathValue("id"))
+func showTimeline(req *web.Request) error {
+	history, err := req.API.Way(req.Ctx, req.HTTP.PathValue("id"))
 	if err != nil {
 		return err
 	}
-	row := way.Rows[0]
-	p := &customerWayPage{Frame: web.Frame{Title: v.Text("way.title"), Current: "history"}, Row: row, Kept: row.State == "quarantined"}
-	came := step{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
+	row := history.Rows[0]
+	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Kept: row.State == "quarantined"}
+	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.PutOff():
-		came.Name, came.Said = "put-off", v.LocalReply(row.Reply)
+		arrival.Name, arrival.Said = "put-off", req.LocalReply(row.Reply)
 	case row.State == "refused":
-		came.Name, came.Said, came.Wrong = "refused", v.LocalReply(row.Reply), true
+		arrival.Name, arrival.Said, arrival.Wrong = "refused", req.LocalReply(row.Reply), true
 		if row.Times > 1 {
-			came.Name = "refused-often"
+			arrival.Name = "refused-often"
 		}
 	case row.Sent:
-		came.Name = "sent"
+		arrival.Name = "sent"
 	}
 	for _, t := range row.Tries {
 		if t.What == "put-off" {
-			p.Steps = append(p.Steps, step{At: t.Time, Name: "put-off-before", Said: v.LocalReply(t.Words), Times: t.Times})
+			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Said: req.LocalReply(t.Words), Times: t.Times})
 		}
 	}
-	p.Steps = append(p.Steps, came)
+	p.Steps = append(p.Steps, arrival)
 	if row.Verdict == "quarantine" && !slices.ContainsFunc(row.Events, func(e wire.HistoryEvent) bool { return e.What == "quarantined" }) {
-		p.Steps = append(p.Steps, step{At: row.Time, Name: "quarantined"})
+		p.Steps = append(p.Steps, timelineStep{At: row.Time, Name: "quarantined"})
 	}
 	events := slices.Concat(row.Events, row.Holds)
 	if row.State != "waiting" {
@@ -135,7 +135,7 @@ func customerWay(v *web.Request) error {
 	}
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
-		s := step{At: e.Time, Name: e.What, By: doer(v, &e), To: strings.Join(e.Recipients, ", "), Said: eventText(v, &e), Wrong: e.What == "returned" || e.What == "expired" || e.What == "tried"}
+		s := timelineStep{At: e.Time, Name: e.What, By: actorLabel(req, &e), To: strings.Join(e.Recipients, ", "), Said: eventText(req, &e), Wrong: e.What == "returned" || e.What == "expired" || e.What == "tried"}
 		if row.Sent && e.What == "delivered" {
 			s.Name = "delivered-there"
 		}
@@ -147,18 +147,18 @@ func customerWay(v *web.Request) error {
 		p.Steps = append(p.Steps, s)
 	}
 	if row.State == "waiting" && !row.InMailbox {
-		next := step{Next: true, Name: "waits"}
-		if q, err := v.API.Queue(v.Ctx, "account/"+string(v.Login())); err == nil && !row.Sent { // there is more to say
+		next := timelineStep{Next: true, Name: "waits"}
+		if q, err := req.API.Queue(req.Ctx, "account/"+string(req.Login())); err == nil && !row.Sent { // there is more to say
 			if next.At = q.NextAttempt; !next.At.IsZero() {
 				next.Name = "next"
 			}
 		}
 		for _, t := range row.Tries {
 			if t.What == "tried" {
-				p.Steps = append(p.Steps, step{At: t.Time, Name: "tried", Said: v.Diagnostic(t.Words), Times: t.Times, Wrong: true})
+				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Said: req.Diagnostic(t.Words), Times: t.Times, Wrong: true})
 			}
 		}
 		p.Steps = append(p.Steps, next)
 	}
-	return v.Render("customer-way", p)
+	return req.Render("customer-way", p)
 }

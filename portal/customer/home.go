@@ -11,12 +11,12 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// shownDomains are told of on the first page; the others have a page of their own.
-const shownDomains = 5
+// maxHomeDomains are told of on the first page; the others have a page of their own.
+const maxHomeDomains = 5
 
-type customerHomePage struct {
+type homePage struct {
 	web.Frame
-	Told    []told // what needs his attention, the worst first
+	Told    []warning // what needs his attention, the worst first
 	Domains []domainView
 	More    int // domains that are not shown
 	Queue   wire.QueueSummary
@@ -27,18 +27,18 @@ type customerHomePage struct {
 }
 
 // Room is the sentence about his room. It says "little" where the explanation warns of it.
-func (p *customerHomePage) Room() string {
-	switch used, all := p.Info.UsedBytes, p.Info.QuotaBytes; {
-	case used >= all:
+func (p *homePage) Room() string {
+	switch used, quota := p.Info.UsedBytes, p.Info.QuotaBytes; {
+	case used >= quota:
 		return "home.room-full"
-	case 5*used >= 4*all:
+	case 5*used >= 4*quota:
 		return "home.room-little"
 	}
 	return "home.room"
 }
 
-// told is a finding in his words.
-type told struct {
+// warning is a finding in his words.
+type warning struct {
 	wire.Check
 	Try    bool   // he can have it tried again
 	Domain bool   // it is about records that stand below
@@ -49,20 +49,20 @@ type told struct {
 	Title, More string // Says, its first sentence apart
 }
 
-func customerHome(v *web.Request) error {
-	e, err := v.API.ExplainTo(v.Ctx, v.Login(), v.Lang, true, false)
+func showHome(req *web.Request) error {
+	e, err := req.API.ExplainTo(req.Ctx, req.Login(), req.Lang, true, false)
 	if err != nil {
 		return err
 	}
-	info, err := v.API.Account(v.Ctx, v.Login())
+	info, err := req.API.Account(req.Ctx, req.Login())
 	if err != nil {
 		return err
 	}
-	p := &customerHomePage{Frame: web.Frame{Title: v.Text("menu.home"), Current: "home", At: e.At}, Info: info}
+	p := &homePage{Frame: web.Frame{Title: req.Text("menu.home"), Current: "home", At: e.At}, Info: info}
 	if e.Queue != nil {
 		p.Queue = *e.Queue
 	}
-	for q, err := range v.API.QueuesIn(v.Ctx, wire.StateQuarantine, false, false, web.ClientPage("", 1)) {
+	for q, err := range req.API.QueuesIn(req.Ctx, wire.StateQuarantine, false, false, web.ClientPage("", 1)) {
 		if err != nil {
 			return err
 		}
@@ -73,107 +73,107 @@ func customerHome(v *web.Request) error {
 			p.Mailbox = c.Says
 		}
 	}
-	p.Told = attention(&e)
+	p.Told = inboundWarnings(&e)
 	for i := range p.Told {
-		p.Told[i].Fix = inboundFix(v, p.Told[i].Name)
+		p.Told[i].Fix = inboundFix(req, p.Told[i].Name)
 		if name := p.Told[i].Name; name == "forwards" || name == "last-attempt" {
-			p.Told[i].Said = v.Diagnostic(p.Told[i].Said)
+			p.Told[i].Said = req.Diagnostic(p.Told[i].Said)
 		}
 	}
-	if p.Told, err = stuck(v, p.Told); err != nil {
+	if p.Told, err = appendOutboundWarnings(req, p.Told); err != nil {
 		return err
 	}
 	for i := range p.Told {
 		if p.Told[i].Name == "returned" {
-			p.Told[i].Link = returned(v)
+			p.Told[i].Link = bouncedMailURL(req)
 		}
 	}
-	slices.SortStableFunc(e.Domains, func(a, b wire.DomainCheck) int { return gravity(b.Verdict) - gravity(a.Verdict) })
-	if n := len(e.Domains); n > shownDomains {
-		e.Domains, p.More = e.Domains[:shownDomains], n-shownDomains
+	slices.SortStableFunc(e.Domains, func(a, b wire.DomainCheck) int { return severity(b.Verdict) - severity(a.Verdict) })
+	if n := len(e.Domains); n > maxHomeDomains {
+		e.Domains, p.More = e.Domains[:maxHomeDomains], n-maxHomeDomains
 	}
-	p.Domains = domainViews(v, e.Domains)
-	p.Told = watchTells(v, p.Told, p.Domains)
-	return v.Render("customer-home", p)
+	p.Domains = loadDomainViews(req, e.Domains)
+	p.Told = appendDNSWarning(req, p.Told, p.Domains)
+	return req.Render("customer-home", p)
 }
 
-// returned leads to the message that has gone back to its sender, or to all of them.
-func returned(v *web.Request) string {
-	rows, more, err := web.Collect(v.API.Messages(v.Ctx, wire.Filter{Account: v.Login(), State: wire.StateReturned}, web.ClientPage("", 2)), 1)
+// bouncedMailURL leads to the message that has gone back to its sender, or to all of them.
+func bouncedMailURL(req *web.Request) string {
+	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: wire.StateReturned}, web.ClientPage("", 2)), 1)
 	if err == nil && !more && len(rows) == 1 {
-		return v.Base + "/history/" + rows[0].QueueID
+		return req.Base + "/history/" + rows[0].QueueID
 	}
-	return v.Base + "/history?way=received&state=returned"
+	return req.Base + "/history?way=received&state=returned"
 }
 
-func gravity(c wire.Verdict) int {
+func severity(c wire.Verdict) int {
 	return slices.Index([]wire.Verdict{wire.Skipped, wire.OK, wire.Warn, wire.Bad}, c)
 }
 
-// onTheWay are findings about one thing, the way to his server: the first of the worst tells enough.
-var onTheWay = []string{"server", "route", "port25", "last-attempt", "banner"}
+// deliveryChecks are findings about one thing, the way to his server: the first of the worst tells enough.
+var deliveryChecks = []string{"server", "route", "port25", "last-attempt", "banner"}
 
-// attention are the findings that a customer should hear of. That he is offline explains why an attempt
+// inboundWarnings are the findings that a customer should hear of. That he is offline explains why an attempt
 // has failed; that mail waits is told beside them.
-func attention(e *wire.Explain) (out []told) {
-	waits := e.Queue != nil && e.Queue.Messages > 0
+func inboundWarnings(e *wire.Explain) (out []warning) {
+	hasQueued := e.Queue != nil && e.Queue.Messages > 0
 	offline := slices.ContainsFunc(e.Checks, func(c wire.Check) bool { return c.Name == "presence" && c.Verdict == wire.Warn })
-	way := -1
+	deliveryIndex := -1
 	for _, c := range e.Checks {
-		one := told{Check: c, Domain: c.Name == "domains" || c.Name == "spf"}
-		one.Title, one.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
+		w := warning{Check: c, Domain: c.Name == "domains" || c.Name == "spf"}
+		w.Title, w.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 		switch {
 		case c.Verdict != wire.Warn && c.Verdict != wire.Bad:
 			continue
 		case c.Name == "queue", c.Name == "next-attempt", c.Name == "debounce":
 			continue
-		case c.Name == "presence" && !waits, c.Name == "last-attempt" && offline:
+		case c.Name == "presence" && !hasQueued, c.Name == "last-attempt" && offline:
 			continue
-		case slices.Contains(onTheWay, c.Name):
-			one.Try = waits
-			if way >= 0 {
-				if gravity(c.Verdict) > gravity(out[way].Verdict) {
-					out[way] = one
+		case slices.Contains(deliveryChecks, c.Name):
+			w.Try = hasQueued
+			if deliveryIndex >= 0 {
+				if severity(c.Verdict) > severity(out[deliveryIndex].Verdict) {
+					out[deliveryIndex] = w
 				}
 				continue
 			}
-			way = len(out)
+			deliveryIndex = len(out)
 		}
-		out = append(out, one)
+		out = append(out, w)
 	}
-	slices.SortStableFunc(out, func(a, b told) int { return gravity(b.Verdict) - gravity(a.Verdict) })
+	slices.SortStableFunc(out, func(a, b warning) int { return severity(b.Verdict) - severity(a.Verdict) })
 	return out
 }
 
-// stuck adds what keeps his mail from leaving. That some of it was refused stands on the page about sending: who
+// appendOutboundWarnings adds what keeps his mail from leaving. That some of it was refused stands on the page about sending: who
 // sent it knows.
-func stuck(v *web.Request, all []told) ([]told, error) {
-	e, err := web.Optional(v.API.ExplainRelayTo(v.Ctx, string(v.Login()), v.Lang))
+func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, error) {
+	e, err := web.Optional(req.API.ExplainRelayTo(req.Ctx, string(req.Login()), req.Lang))
 	if err != nil {
 		return nil, err
 	}
 	for _, c := range e.Checks {
 		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" {
-			one := told{Check: translateOutbound(v, c), Sends: true, Fix: outboundFix(v.Base, c.Name)}
-			one.Title, one.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
-			all = append(all, one)
+			w := warning{Check: translateOutbound(req, c), Sends: true, Fix: outboundFix(req.Base, c.Name)}
+			w.Title, w.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
+			warnings = append(warnings, w)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b told) int { return gravity(b.Verdict) - gravity(a.Verdict) })
-	return all, nil
+	slices.SortStableFunc(warnings, func(a, b warning) int { return severity(b.Verdict) - severity(a.Verdict) })
+	return warnings, nil
 }
 
-// customerTry has his server tried at once.
-func customerTry(v *web.Request) error {
-	t, err := v.API.RetryQueue(v.Ctx, "account/"+string(v.Login()))
+// retryDelivery has his server tried at once.
+func retryDelivery(req *web.Request) error {
+	t, err := req.API.RetryQueue(req.Ctx, "account/"+string(req.Login()))
 	if err != nil {
 		return err
 	}
-	n := web.Note{Kind: "ok", Text: v.Text("home.tried")}
+	n := web.Note{Kind: "ok", Text: req.Text("home.tried")}
 	if t.State == "held" {
-		n = web.Note{Kind: "look", Text: v.Text("home.tried-held")}
+		n = web.Note{Kind: "look", Text: req.Text("home.tried-held")}
 	}
-	return v.RedirectWithNote(v.Base+"/", n)
+	return req.RedirectWithNote(req.Base+"/", n)
 }
 
 // domainView is a domain with what DNS has, and should have.
@@ -197,37 +197,37 @@ func (d *domainView) add(r dnsRecord) {
 	d.Wrong = d.Wrong || r.State != "ok" && r.State != "unknown"
 }
 
-// domainViews looks at all of them at once: each asks DNS.
-func domainViews(v *web.Request, all []wire.DomainCheck) []domainView {
-	out := make([]domainView, len(all))
+// loadDomainViews looks at all of them at once: each asks DNS.
+func loadDomainViews(req *web.Request, checks []wire.DomainCheck) []domainView {
+	out := make([]domainView, len(checks))
 	var wg sync.WaitGroup
-	for i := range all {
-		out[i].DomainCheck = all[i]
-		wg.Go(func() { records(v, &out[i]) })
+	for i := range checks {
+		out[i].DomainCheck = checks[i]
+		wg.Go(func() { loadDNSRecords(req, &out[i]) })
 	}
 	wg.Wait()
 	return out
 }
 
-// records are first those that the watch looks at, so that page and letter say the same.
-func records(v *web.Request, d *domainView) {
-	d.Watch, _ = v.API.DNSDomain(v.Ctx, d.Domain, true) // without it the others are asked
-	addWatched(v, d)
+// loadDNSRecords are first those that the watch looks at, so that page and letter say the same.
+func loadDNSRecords(req *web.Request, d *domainView) {
+	d.Watch, _ = req.API.DNSDomain(req.Ctx, d.Domain, true) // without it the others are asked
+	addMonitoredRecords(req, d)
 	for _, c := range d.Checks {
 		switch {
-		case d.watches(c.Name):
+		case d.isMonitored(c.Name):
 		case c.Name == "mx":
 			d.addMX(c.Verdict)
 		case c.Name == "spf":
-			if spf, err := v.API.SPF(v.Ctx, string(d.Domain)); err == nil {
+			if spf, err := req.API.SPF(req.Ctx, string(d.Domain)); err == nil {
 				d.addSPF(&spf)
 			}
 		}
 	}
-	if keys, err := v.API.DKIM(v.Ctx, string(d.Domain)); err == nil {
+	if keys, err := req.API.DKIM(req.Ctx, string(d.Domain)); err == nil {
 		for _, k := range keys.Keys {
 			for _, r := range k.Records {
-				if k.State == "waits" || k.State == "signs" && !d.watches("dkim") {
+				if k.State == "waits" || k.State == "signs" && !d.isMonitored("dkim") {
 					d.addDKIM(&r)
 				}
 			}
@@ -236,11 +236,11 @@ func records(v *web.Request, d *domainView) {
 }
 
 // addMX pairs the records that there are with those that there should be.
-func (d *domainView) addMX(is wire.Verdict) {
+func (d *domainView) addMX(verdict wire.Verdict) {
 	wanted := slices.Clone(d.Wanted)
 	var foreign []string
 	for _, found := range d.MX {
-		i := slices.IndexFunc(wanted, func(w string) bool { return hostOf(w) == hostOf(found) })
+		i := slices.IndexFunc(wanted, func(w string) bool { return mxHost(w) == mxHost(found) })
 		if i < 0 {
 			foreign = append(foreign, found)
 			continue
@@ -248,10 +248,10 @@ func (d *domainView) addMX(is wire.Verdict) {
 		d.add(dnsRecord{Kind: "MX", Found: found, Wanted: found, State: "ok"})
 		wanted = slices.Delete(wanted, i, i+1)
 	}
-	if is == wire.OK || is == wire.Skipped {
+	if verdict == wire.OK || verdict == wire.Skipped {
 		return // one of ours is enough
 	}
-	if is == wire.Warn && len(d.MX) == 0 { // DNS did not say
+	if verdict == wire.Warn && len(d.MX) == 0 { // DNS did not say
 		for _, w := range wanted {
 			d.add(dnsRecord{Kind: "MX", Wanted: w, State: "unknown"})
 		}
@@ -276,7 +276,7 @@ func (d *domainView) addMX(is wire.Verdict) {
 	}
 }
 
-func hostOf(mx string) string {
+func mxHost(mx string) string {
 	for i := range mx {
 		if mx[i] == ' ' {
 			return mx[i+1:]
@@ -318,41 +318,41 @@ func (d *domainView) addDKIM(t *wire.TXTRecord) {
 	d.add(r)
 }
 
-type customerDomainPage struct {
+type domainPage struct {
 	web.Frame
 	Domains []domainView
 	Domain  wire.Domain
 }
 
-func customerDomain(v *web.Request) error {
-	e, err := v.API.CheckDomain(v.Ctx, mail.Domain(v.HTTP.PathValue("domain")))
+func showDomain(req *web.Request) error {
+	e, err := req.API.CheckDomain(req.Ctx, mail.Domain(req.HTTP.PathValue("domain")))
 	if err != nil {
 		return err
 	}
-	d, err := v.API.Domain(v.Ctx, e.Domain)
+	d, err := req.API.Domain(req.Ctx, e.Domain)
 	if err != nil {
 		return err
 	}
-	return v.Render("customer-domain", &customerDomainPage{Frame: web.Frame{Title: string(e.Domain), Current: "home"}, Domain: d, Domains: domainViews(v, []wire.DomainCheck{e})})
+	return req.Render("customer-domain", &domainPage{Frame: web.Frame{Title: string(e.Domain), Current: "home"}, Domain: d, Domains: loadDomainViews(req, []wire.DomainCheck{e})})
 }
 
-const domainsShown = 100
+const domainsPageSize = 100
 
-type customerDomainsPage struct {
+type domainsPage struct {
 	web.Frame
 	Domains []wire.Domain
 	After   string
 }
 
-func customerDomains(v *web.Request) error {
-	p := &customerDomainsPage{Frame: web.Frame{Title: v.Text("home.domains"), Current: "home"}}
+func showDomains(req *web.Request) error {
+	p := &domainsPage{Frame: web.Frame{Title: req.Text("home.domains"), Current: "home"}}
 	var more bool
 	var err error
-	if p.Domains, more, err = web.Collect(v.API.Domains(v.Ctx, v.Login(), web.ClientPage(v.Query("after"), domainsShown+1)), domainsShown); err != nil {
+	if p.Domains, more, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage(req.Query("after"), domainsPageSize+1)), domainsPageSize); err != nil {
 		return err
 	}
 	if more {
-		p.After = string(p.Domains[domainsShown-1].Name)
+		p.After = string(p.Domains[domainsPageSize-1].Name)
 	}
-	return v.Render("customer-domains", p)
+	return req.Render("customer-domains", p)
 }

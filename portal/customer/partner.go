@@ -8,76 +8,76 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const broughtShown = 50
+const partnerPageSize = 50
 
 type partnerPage struct {
 	web.Frame
-	Rows []brought
+	Rows []customerStatus
 	Next string
 }
 
-// brought is a customer of a partner.
-type brought struct {
+// customerStatus is a customer of a partner.
+type customerStatus struct {
 	wire.Account
 	Verdict wire.Verdict
 	Says    string
 	Waits   int64
 }
 
-func partner(v *web.Request) error {
-	if v.Me.Role != "partner" {
+func showPartner(req *web.Request) error {
+	if req.Me.Role != "partner" {
 		return web.NotFound()
 	}
-	p := &partnerPage{Frame: web.Frame{Title: v.Text("menu.partner"), Current: "partner"}}
-	rows, more, err := web.Collect(v.API.Accounts(v.Ctx, web.ClientPage(v.Query("after"), broughtShown+1)), broughtShown)
+	p := &partnerPage{Frame: web.Frame{Title: req.Text("menu.partner"), Current: "partner"}}
+	rows, more, err := web.Collect(req.API.Accounts(req.Ctx, web.ClientPage(req.Query("after"), partnerPageSize+1)), partnerPageSize)
 	if err != nil {
 		return err
 	}
 	if more {
-		p.Next = further(v, string(rows[broughtShown-1].Login))
+		p.Next = nextPageURL(req, string(rows[partnerPageSize-1].Login))
 	}
-	p.Rows = make([]brought, len(rows))
+	p.Rows = make([]customerStatus, len(rows))
 	var wg sync.WaitGroup
-	at := make(chan int)
+	indexes := make(chan int)
 	for range 8 {
 		wg.Go(func() {
-			for i := range at {
-				p.Rows[i] = howIs(v, rows[i])
+			for i := range indexes {
+				p.Rows[i] = loadCustomerStatus(req, rows[i])
 			}
 		})
 	}
 	for i := range rows {
-		at <- i
+		indexes <- i
 	}
-	close(at)
+	close(indexes)
 	wg.Wait()
-	return v.Render("partner", p)
+	return req.Render("partner", p)
 }
 
-// howIs asks nobody outside: the page is about many.
-func howIs(v *web.Request, a wire.Account) brought {
-	b := brought{Account: a, Verdict: wire.OK}
-	e, err := v.API.For(a.Login).ExplainTo(v.Ctx, a.Login, v.Lang, false, false)
+// loadCustomerStatus asks nobody outside: the page is about many.
+func loadCustomerStatus(req *web.Request, a wire.Account) customerStatus {
+	status := customerStatus{Account: a, Verdict: wire.OK}
+	e, err := req.API.For(a.Login).ExplainTo(req.Ctx, a.Login, req.Lang, false, false)
 	if err != nil {
-		b.Verdict, b.Says = wire.Skipped, ""
+		status.Verdict, status.Says = wire.Skipped, ""
 		if mail.KindOf(err) == mail.NotFound {
-			b.Says = v.ErrorText(err)
+			status.Says = req.ErrorText(err)
 		}
-		return b
+		return status
 	}
 	if e.Queue != nil {
-		b.Waits = e.Queue.Messages
+		status.Waits = e.Queue.Messages
 	}
-	if found := attention(&e); len(found) > 0 {
-		b.Verdict, b.Says = found[0].Verdict, ofCustomer(v, found[0].Name, a.Login)
+	if warnings := inboundWarnings(&e); len(warnings) > 0 {
+		status.Verdict, status.Says = warnings[0].Verdict, partnerWarningText(req, warnings[0].Name, a.Login)
 	}
-	return b
+	return status
 }
 
-// ofCustomer is a finding as somebody else reads it: explanations speak to the customer.
-func ofCustomer(v *web.Request, check string, login mail.Login) string {
-	if name := "partner.found-" + check; v.HasText(name) {
-		return v.Text(name, "account", string(login))
+// partnerWarningText is a finding as somebody else reads it: explanations speak to the customer.
+func partnerWarningText(req *web.Request, check string, login mail.Login) string {
+	if name := "partner.found-" + check; req.HasText(name) {
+		return req.Text(name, "account", string(login))
 	}
-	return v.Text("partner.found-other", "account", string(login))
+	return req.Text("partner.found-other", "account", string(login))
 }

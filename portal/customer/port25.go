@@ -10,81 +10,81 @@ import (
 	"bsmtpd/portal/web"
 )
 
-func customerPort25Pages(s *web.Site) {
-	s.HandleOwner("GET /port25", func(v *web.Request) error { return customerPort25(v, nil) })
-	s.HandleOwner("POST /port25/request", customerRequestPort)
-	s.HandleOwner("POST /port25/test", customerTestServer)
-	s.HandleOwner("GET /port25/cases/{case}", func(v *web.Request) error { return customerCase(v, nil) })
-	s.HandleOwner("POST /port25/cases/{case}", customerAnswer)
+func registerPort25(s *web.Site) {
+	s.HandleOwner("GET /port25", func(req *web.Request) error { return renderPort25(req, nil) })
+	s.HandleOwner("POST /port25/request", requestException)
+	s.HandleOwner("POST /port25/test", startRelayTest)
+	s.HandleOwner("GET /port25/cases/{case}", func(req *web.Request) error { return renderCase(req, nil) })
+	s.HandleOwner("POST /port25/cases/{case}", replyToCase)
 }
 
-// inHisWords is an error of a form in the customer's language: the sentence of that name for a limit, and otherwise
+// localizeError is an error of a form in the customer's language: the sentence of that name for a limit, and otherwise
 // one for all. The page offers only what can be done, so others are seldom.
-func inHisWords(v *web.Request, err error, limit string) error {
+func localizeError(req *web.Request, err error, limitKey string) error {
 	switch kind := mail.KindOf(err); kind {
 	case mail.Limit:
-		return &mail.Error{Kind: kind, Err: errors.New(v.Text(limit))}
+		return &mail.Error{Kind: kind, Err: errors.New(req.Text(limitKey))}
 	case mail.Invalid, mail.Exists, mail.Conflict:
-		return &mail.Error{Kind: kind, Err: errors.New(v.Text("port25.not-done", "why", v.ErrorText(err)))}
+		return &mail.Error{Kind: kind, Err: errors.New(req.Text("port25.not-done", "why", req.ErrorText(err)))}
 	case mail.NotFound, mail.OverQuota:
-		return &mail.Error{Kind: kind, Err: errors.New(v.ErrorText(err))}
+		return &mail.Error{Kind: kind, Err: errors.New(req.ErrorText(err))}
 	}
 	return err
 }
 
-func customerPort25(v *web.Request, wrong error) (err error) {
-	p := &web.Port25Page{Frame: web.Frame{Title: v.Text("port25.title"), Current: "sending"}, Here: v.Base + "/port25", Fields: v.PostedFields()}
-	if p.Access, err = v.API.Access(v.Ctx, v.Login()); err != nil {
+func renderPort25(req *web.Request, formErr error) (err error) {
+	p := &web.Port25Page{Frame: web.Frame{Title: req.Text("port25.title"), Current: "sending"}, Here: req.Base + "/port25", Fields: req.PostedFields()}
+	if p.Access, err = req.API.Access(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	if wrong != nil {
-		return v.RenderFormError("customer-port25", p, &p.Fields, wrong)
+	if formErr != nil {
+		return req.RenderFormError("customer-port25", p, &p.Fields, formErr)
 	}
-	return v.Render("customer-port25", p)
+	return req.Render("customer-port25", p)
 }
 
-// wordless is the error of a field that has only spaces, which a browser takes for filled in.
-func wordless(v *web.Request, field string) error {
-	if strings.TrimSpace(v.Form(field)) != "" {
+// requireNonBlank is the error of a field that has only spaces, which a browser takes for filled in.
+func requireNonBlank(req *web.Request, field string) error {
+	if strings.TrimSpace(req.Form(field)) != "" {
 		return nil
 	}
-	return &mail.Error{Kind: mail.Invalid, Err: errors.New(v.Text("port25.no-words"))}
+	return &mail.Error{Kind: mail.Invalid, Err: errors.New(req.Text("port25.no-words"))}
 }
 
-func customerRequestPort(v *web.Request) error {
-	if err := wordless(v, "why"); err != nil {
-		return customerPort25(v, err)
+func requestException(req *web.Request) error {
+	if err := requireNonBlank(req, "why"); err != nil {
+		return renderPort25(req, err)
 	}
-	if err := v.API.RequestAccess(v.Ctx, v.Login(), web.Port25RequestForm(v)); err != nil {
-		return customerPort25(v, inHisWords(v, err, "port25.too-many"))
+	if err := req.API.RequestAccess(req.Ctx, req.Login(), web.Port25RequestForm(req)); err != nil {
+		return renderPort25(req, localizeError(req, err, "port25.too-many"))
 	}
-	return v.RedirectWithNote(v.Base+"/port25", web.Note{Kind: "ok", Text: v.Text("port25.requested")})
+	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.requested")})
 }
 
-func customerTestServer(v *web.Request) error {
-	if err := v.API.TestRelay(v.Ctx, v.Login(), web.RelayTestForm(v)); err != nil {
-		return customerPort25(v, inHisWords(v, err, "port25.too-often"))
+func startRelayTest(req *web.Request) error {
+	if err := req.API.TestRelay(req.Ctx, req.Login(), web.RelayTestForm(req)); err != nil {
+		return renderPort25(req, localizeError(req, err, "port25.too-often"))
 	}
-	return v.RedirectWithNote(v.Base+"/port25", web.Note{Kind: "ok", Text: v.Text("port25.test-begins")})
+	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.test-begins")})
 }
 
-func customerCase(v *web.Request, wrong error) (err error) {
-	p := &web.CasePage{Frame: web.Frame{Title: v.Text("case.title", "n", web.CaseNumber(v)), Current: "sending"}, Login: v.Login(), Back: v.Base + "/port25", Fields: v.PostedFields()}
-	if p.AccessCase, err = v.API.Case(v.Ctx, v.Login(), web.CaseNumber(v)); err != nil {
+func renderCase(req *web.Request, formErr error) (err error) {
+	p := &web.CasePage{Frame: web.Frame{Title: req.Text("case.title", "n", web.CaseNumber(req)), Current: "sending"}, Login: req.Login(), Back: req.Base + "/port25", Fields: req.PostedFields()}
+	if p.AccessCase, err = req.API.Case(req.Ctx, req.Login(), web.CaseNumber(req)); err != nil {
 		return err
 	}
-	if wrong != nil {
-		return v.RenderFormError("customer-case", p, &p.Fields, wrong)
+	if formErr != nil {
+		return req.RenderFormError("customer-case", p, &p.Fields, formErr)
 	}
-	return v.Render("customer-case", p)
+	return req.Render("customer-case", p)
 }
 
-func customerAnswer(v *web.Request) error {
-	if err := wordless(v, "text"); err != nil {
-		return customerCase(v, err)
+func replyToCase(req *web.Request) error {
+	if err := requireNonBlank(req, "text"); err != nil {
+		return renderCase(req, err)
 	}
-	if err := v.API.WriteInCase(v.Ctx, v.Login(), web.CaseNumber(v), wire.PutAccessNote{Text: v.Form("text")}); err != nil {
-		return customerCase(v, inHisWords(v, err, "case.full"))
+	if err := req.API.WriteInCase(req.Ctx, req.Login(), web.CaseNumber(req), wire.PutAccessNote{Text: req.Form("text")}); err != nil {
+		return renderCase(req, localizeError(req, err, "case.full"))
 	}
-	return v.RedirectWithNote(fmt.Sprint(v.Base, "/port25/cases/", web.CaseNumber(v)), web.Note{Kind: "ok", Text: v.Text("case.answered")})
+	return req.RedirectWithNote(fmt.Sprint(req.Base, "/port25/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: req.Text("case.answered")})
 }

@@ -10,9 +10,9 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const hisShown = 25 // messages in quarantine on a page: each is read for its subject
+const quarantinePageSize = 25 // messages in quarantine on a page: each is read for its subject
 
-type customerQuarantinePage struct {
+type quarantinePage struct {
 	web.Frame
 	To, From string
 	Mails    []wire.Quarantined
@@ -21,58 +21,58 @@ type customerQuarantinePage struct {
 	Query    string // of this page, for whoever comes back to it
 }
 
-func customerQuarantine(v *web.Request) error {
-	p := &customerQuarantinePage{Frame: web.Frame{Title: v.Text("menu.quarantine"), Current: "quarantine"},
-		To: v.Query("to"), From: v.Query("from"), Begun: v.Query("after") != "", Query: v.HTTP.URL.RawQuery}
-	f := wire.Filter{Account: v.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From)}
+func showQuarantine(req *web.Request) error {
+	p := &quarantinePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"},
+		To: req.Query("to"), From: req.Query("from"), Begun: req.Query("after") != "", Query: req.HTTP.URL.RawQuery}
+	f := wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From)}
 	var more bool
 	var err error
-	if p.Mails, more, err = web.Collect(v.API.QuarantineWords(v.Ctx, f, web.ClientPage(v.Query("after"), hisShown+1)), hisShown); err != nil {
+	if p.Mails, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
 		return err
 	}
 	if more {
 		last := p.Mails[len(p.Mails)-1]
-		p.Next = further(v, "quarantine/"+string(last.Account)+":"+last.QueueID)
+		p.Next = nextPageURL(req, "quarantine/"+string(last.Account)+":"+last.QueueID)
 	}
-	return v.Render("customer-quarantine", p)
+	return req.Render("customer-quarantine", p)
 }
 
-type customerKeptPage struct {
+type quarantinedMessagePage struct {
 	web.Frame
 	Mail wire.Quarantined
 	Gone bool // it is not there any more
 	ID   string
 }
 
-// customerKept is where the links of letters lead. It does nothing until a button is pressed: programs
+// showQuarantinedMessage is where the links of letters lead. It does nothing until a button is pressed: programs
 // that look at links would let all mail out otherwise.
-func customerKept(v *web.Request) error {
-	p := &customerKeptPage{Frame: web.Frame{Title: v.Text("menu.quarantine"), Current: "quarantine"}, ID: v.HTTP.PathValue("id")}
-	all, err := v.API.Quarantined(v.Ctx, p.ID)
+func showQuarantinedMessage(req *web.Request) error {
+	p := &quarantinedMessagePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"}, ID: req.HTTP.PathValue("id")}
+	copies, err := req.API.Quarantined(req.Ctx, p.ID)
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		p.Mail = all[0]
+		p.Mail = copies[0]
 	case kind == mail.NotFound, kind == mail.Invalid:
 		p.Gone = true
-		return v.RenderStatus("customer-kept", http.StatusNotFound, p)
+		return req.RenderStatus("customer-kept", http.StatusNotFound, p)
 	default:
 		return err
 	}
-	return v.Render("customer-kept", p)
+	return req.Render("customer-kept", p)
 }
 
-// customerJudge releases or removes messages. A button names one; those at the end are for all that are
+// actOnQuarantine releases or removes messages. A button names one; those at the end are for all that are
 // ticked.
-func customerJudge(v *web.Request) error {
-	if err := v.HTTP.ParseForm(); err != nil {
+func actOnQuarantine(req *web.Request) error {
+	if err := req.HTTP.ParseForm(); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
 	}
-	f := v.HTTP.PostForm
-	back := v.Base + "/quarantine"
+	f := req.HTTP.PostForm
+	returnURL := req.Base + "/quarantine"
 	if q := f.Get("back"); q != "" {
-		back += "?" + q
+		returnURL += "?" + q
 	}
-	a := wire.Action{Action: "release", Learn: v.Me.Role != "reader"} // the filter learns for the whole account
+	a := wire.Action{Action: "release", Learn: req.Me.Role != "reader"} // the filter learns for the whole account
 	switch {
 	case f.Get("free") != "":
 		a.IDs = []string{f.Get("free")}
@@ -87,45 +87,45 @@ func customerJudge(v *web.Request) error {
 	}
 	slices.Sort(a.IDs)
 	if a.IDs = slices.Compact(a.IDs); len(a.IDs) == 0 {
-		return v.RedirectWithNote(back, web.Note{Kind: "look", Text: v.Text("quarantine.none-picked")})
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
 	}
-	done, err := v.API.ActOnQuarantine(v.Ctx, a, nil)
+	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
 	if err != nil && mail.KindOf(err) != mail.Denied && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	n := web.Note{Kind: "ok", Text: v.Text("quarantine.released", "count", done.Done)}
+	n := web.Note{Kind: "ok", Text: req.Text("quarantine.released", "count", result.Done)}
 	if a.Action == "remove" {
-		n.Text = v.Text("quarantine.removed", "count", done.Done)
-		if v.Me.Role != "reader" && len(a.IDs) <= maxUndone {
-			n.Undo, n.Word = v.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), v.Text("quarantine.undo")
+		n.Text = req.Text("quarantine.removed", "count", result.Done)
+		if req.Me.Role != "reader" && len(a.IDs) <= maxUndoIDs {
+			n.Undo, n.Word = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
 		}
 	}
 	switch {
-	case done.Done == 0 && err != nil:
-		n = web.Note{Kind: "wrong", Text: v.Text("quarantine.not-done") + " " + v.Text("quarantine.not-done-why")}
-	case done.Done < int64(len(a.IDs)):
-		n.Kind, n.Text = "look", n.Text+" "+v.Text("quarantine.rest")
+	case result.Done == 0 && err != nil:
+		n = web.Note{Kind: "wrong", Text: req.Text("quarantine.not-done") + " " + req.Text("quarantine.not-done-why")}
+	case result.Done < int64(len(a.IDs)):
+		n.Kind, n.Text = "look", n.Text+" "+req.Text("quarantine.rest")
 	}
-	return v.RedirectWithNote(back, n)
+	return req.RedirectWithNote(returnURL, n)
 }
 
-const maxUndone = 25 // IDs that a note can carry
+const maxUndoIDs = 25 // IDs that a note can carry
 
-type undonePage struct {
+type restorePage struct {
 	web.Frame
 	IDs []string
 }
 
-func customerBackPage(v *web.Request) error {
-	return v.Render("customer-back", &undonePage{Frame: web.Frame{Title: v.Text("quarantine.undo"), Current: "quarantine"}, IDs: v.HTTP.URL.Query()["id"]})
+func showRestore(req *web.Request) error {
+	return req.Render("customer-back", &restorePage{Frame: web.Frame{Title: req.Text("quarantine.undo"), Current: "quarantine"}, IDs: req.HTTP.URL.Query()["id"]})
 }
 
-// customerBack puts removed messages back into the quarantine.
-func customerBack(v *web.Request) error {
-	v.HTTP.ParseForm()
-	done, err := v.API.Act(v.Ctx, wire.Action{Action: "requeue", IDs: v.HTTP.PostForm["id"]}, nil)
+// restoreQuarantined puts removed messages back into the quarantine.
+func restoreQuarantined(req *web.Request) error {
+	req.HTTP.ParseForm()
+	result, err := req.API.Act(req.Ctx, wire.Action{Action: "requeue", IDs: req.HTTP.PostForm["id"]}, nil)
 	if err != nil {
 		return err
 	}
-	return v.RedirectWithNote(v.Base+"/quarantine", web.Note{Kind: "ok", Text: v.Text("quarantine.back", "count", done.Done)})
+	return req.RedirectWithNote(req.Base+"/quarantine", web.Note{Kind: "ok", Text: req.Text("quarantine.back", "count", result.Done)})
 }

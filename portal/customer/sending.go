@@ -9,9 +9,9 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const serversShown = 100
+const maxSendingRows = 100
 
-type customerSendingPage struct {
+type sendingPage struct {
 	web.Frame
 	Checks   []wire.Check // what keeps his mail from leaving
 	Sources  wire.Sources
@@ -21,32 +21,32 @@ type customerSendingPage struct {
 	Forwards []wire.Forward
 }
 
-func customerSending(v *web.Request) error {
-	p := &customerSendingPage{Frame: web.Frame{Title: v.Text("menu.sending"), Current: "sending"}, Secrets: map[string]wire.PasswordInfo{}}
-	e, err := v.API.ExplainRelayTo(v.Ctx, string(v.Login()), v.Lang)
+func showSending(req *web.Request) error {
+	p := &sendingPage{Frame: web.Frame{Title: req.Text("menu.sending"), Current: "sending"}, Secrets: map[string]wire.PasswordInfo{}}
+	e, err := req.API.ExplainRelayTo(req.Ctx, string(req.Login()), req.Lang)
 	if err != nil {
 		return err
 	}
 	for _, c := range e.Checks {
 		if c.Name != "sender" && (c.Verdict == wire.Warn || c.Verdict == wire.Bad) { // the list of servers tells of that
-			p.Checks = append(p.Checks, translateOutbound(v, c))
+			p.Checks = append(p.Checks, translateOutbound(req, c))
 		}
 	}
-	if p.Sources, err = v.API.Sources(v.Ctx); err != nil {
+	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {
 		return err
 	}
-	if p.Servers, _, err = web.Collect(v.API.RelayServers(v.Ctx, v.Login(), web.ClientPage("", serversShown)), serversShown); err != nil {
+	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, req.Login(), web.ClientPage("", maxSendingRows)), maxSendingRows); err != nil {
 		return err
 	}
-	for one, err := range v.API.Passwords(v.Ctx, v.Login()) {
+	for info, err := range req.API.Passwords(req.Ctx, req.Login()) {
 		if err != nil {
 			return err
 		}
-		if one.For == "mail" {
-			p.Secrets[one.Name] = one
+		if info.For == "mail" {
+			p.Secrets[info.Name] = info
 		}
 	}
-	limits, err := v.API.RelayLimits(v.Ctx, v.Login())
+	limits, err := req.API.RelayLimits(req.Ctx, req.Login())
 	if err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
@@ -55,77 +55,77 @@ func customerSending(v *web.Request) error {
 			p.Limits = append(p.Limits, l)
 		}
 	}
-	if p.Forwards, _, err = web.Collect(v.API.Forwards(v.Ctx, v.Login(), web.ClientPage("", serversShown)), serversShown); err != nil {
+	if p.Forwards, _, err = web.Collect(req.API.Forwards(req.Ctx, req.Login(), web.ClientPage("", maxSendingRows)), maxSendingRows); err != nil {
 		return err
 	}
-	return v.Render("customer-sending", p)
+	return req.Render("customer-sending", p)
 }
 
 // Names reports a server that logs in by a name, and has a secret.
-func (p *customerSendingPage) Names(s wire.RelayServer) bool {
+func (p *sendingPage) Names(s wire.RelayServer) bool {
 	return s.Server != "-" && !strings.ContainsAny(s.Server, ".:")
 }
 
 // Login is the name by which it does.
-func (p *customerSendingPage) Login(s wire.RelayServer) string {
+func (p *sendingPage) Login(s wire.RelayServer) string {
 	return string(s.Account) + "/" + s.Server
 }
 
-type customerSecretPage struct {
+type secretPage struct {
 	web.Frame
 	wire.NewPassword
 }
 
-// customerSecret makes a new secret for a sending account. It is shown once, on the answer itself: no
+// generateSecret makes a new secret for a sending account. It is shown once, on the answer itself: no
 // cookie and no address has it.
-func customerSecret(v *web.Request) error {
-	made, err := v.API.SetPassword(v.Ctx, v.Login(), v.Form("server"), wire.SetPassword{})
+func generateSecret(req *web.Request) error {
+	generated, err := req.API.SetPassword(req.Ctx, req.Login(), req.Form("server"), wire.SetPassword{})
 	if err != nil {
 		return err
 	}
-	return v.Render("customer-secret", &customerSecretPage{Frame: web.Frame{Title: v.Text("sending.secret"), Current: "sending"}, NewPassword: made})
+	return req.Render("customer-secret", &secretPage{Frame: web.Frame{Title: req.Text("sending.secret"), Current: "sending"}, NewPassword: generated})
 }
 
-type customerSetupPage struct {
+type setupPage struct {
 	web.Frame
 	wire.Advice
 	Unready string // why there is none yet
 }
 
-func customerSetup(v *web.Request) error {
-	p := &customerSetupPage{Frame: web.Frame{Title: v.Text("setup.title"), Current: "sending"}}
+func showSetup(req *web.Request) error {
+	p := &setupPage{Frame: web.Frame{Title: req.Text("setup.title"), Current: "sending"}}
 	var err error
-	if p.Advice, err = v.API.Advice(v.Ctx, v.Login(), v.Lang, true); mail.KindOf(err) == mail.Conflict {
+	if p.Advice, err = req.API.Advice(req.Ctx, req.Login(), req.Lang, true); mail.KindOf(err) == mail.Conflict {
 		p.Unready, err = err.Error(), nil
 	}
 	if err != nil {
 		return err
 	}
-	return v.Render("customer-setup", p)
+	return req.Render("customer-setup", p)
 }
 
-type customerUsagePage struct {
+type usagePage struct {
 	web.Frame
 	Months  []wire.Usage
 	Mirrors []string // what they have cost
 }
 
-func customerUsage(v *web.Request) error {
-	p := &customerUsagePage{Frame: web.Frame{Title: v.Text("usage.title"), Current: "sending"}}
+func showUsage(req *web.Request) error {
+	p := &usagePage{Frame: web.Frame{Title: req.Text("usage.title"), Current: "sending"}}
 	now := time.Now().UTC()
 	first := time.Date(now.Year(), now.Month()-5, 1, 0, 0, 0, 0, time.UTC)
-	f := wire.UsageFilter{From: first.Format("2006-01"), To: now.Format("2006-01"), Account: string(v.Login())}
-	for u, err := range v.API.Usage(v.Ctx, f) {
+	f := wire.UsageFilter{From: first.Format("2006-01"), To: now.Format("2006-01"), Account: string(req.Login())}
+	for u, err := range req.API.Usage(req.Ctx, f) {
 		if err != nil {
 			return err
 		}
 		p.Months = append([]wire.Usage{u}, p.Months...)
 		for _, d := range u.Domains {
 			if m := d.Mirror; m != nil && m.PriceCents > 0 {
-				price := strings.TrimSpace(u.Currency + " " + cents(v, m.PriceCents))
-				p.Mirrors = append([]string{v.Text("mirror.billed", "month", u.Month, "domain", d.Domain, "time", keptFor(v, m.KeepHours), "price", price)}, p.Mirrors...)
+				price := strings.TrimSpace(u.Currency + " " + formatCents(req, m.PriceCents))
+				p.Mirrors = append([]string{req.Text("mirror.billed", "month", u.Month, "domain", d.Domain, "time", formatRetention(req, m.KeepHours), "price", price)}, p.Mirrors...)
 			}
 		}
 	}
-	return v.Render("customer-usage", p)
+	return req.Render("customer-usage", p)
 }

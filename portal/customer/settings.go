@@ -10,12 +10,12 @@ import (
 	"bsmtpd/portal/web"
 )
 
-type customerSettingsPage struct {
+type settingsPage struct {
 	web.Frame
 	Info    wire.AccountInfo
 	Domains []wire.Domain
 	Offers  []wire.Offer
-	Trail   []trailLine
+	Trail   []auditLine
 
 	Contact, ContactWrong string
 	Route, RouteOf        string
@@ -23,14 +23,14 @@ type customerSettingsPage struct {
 	RouteWrong            string
 }
 
-func customerSettings(v *web.Request) error {
-	return showSettings(v, http.StatusOK, &customerSettingsPage{})
+func showSettings(req *web.Request) error {
+	return renderSettings(req, http.StatusOK, &settingsPage{})
 }
 
-func showSettings(v *web.Request, status int, p *customerSettingsPage) error {
-	p.Title, p.Current = v.Text("menu.settings"), "settings"
+func renderSettings(req *web.Request, status int, p *settingsPage) error {
+	p.Title, p.Current = req.Text("menu.settings"), "settings"
 	var err error
-	if p.Info, err = v.API.Account(v.Ctx, v.Login()); err != nil {
+	if p.Info, err = req.API.Account(req.Ctx, req.Login()); err != nil {
 		return err
 	}
 	if p.ContactWrong == "" {
@@ -39,80 +39,80 @@ func showSettings(v *web.Request, status int, p *customerSettingsPage) error {
 	if p.Trial == nil && p.RouteWrong == "" {
 		p.Route = p.Info.Route
 	}
-	p.Domains = p.Info.Domains[:min(len(p.Info.Domains), pickedDomains)]
-	if p.Offers, err = v.API.Offers(v.Ctx, v.Login()); err != nil {
+	p.Domains = p.Info.Domains[:min(len(p.Info.Domains), maxDomainChoices)]
+	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	t, err := v.API.Trail(v.Ctx, v.Login(), 0, 5)
+	audit, err := req.API.Trail(req.Ctx, req.Login(), 0, 5)
 	if err != nil {
 		return err
 	}
-	p.Trail = trailLines(v, t.Records)
-	return v.RenderStatus("customer-settings", status, p)
+	p.Trail = auditLines(req, audit.Records)
+	return req.RenderStatus("customer-settings", status, p)
 }
 
-func customerSetContact(v *web.Request) error {
-	to, locale := mail.Address(v.Form("contact")), v.Form("locale")
-	err := v.API.SetContact(v.Ctx, v.Login(), wire.PutContact{Contact: &to, Locale: &locale})
+func updateContact(req *web.Request) error {
+	contact, locale := mail.Address(req.Form("contact")), req.Form("locale")
+	err := req.API.SetContact(req.Ctx, req.Login(), wire.PutContact{Contact: &contact, Locale: &locale})
 	if mail.KindOf(err) == mail.Invalid {
-		wrong := v.Text("settings.no-address")
+		errorText := req.Text("settings.no-address")
 		if strings.Contains(err.Error(), wire.NoDot) {
-			wrong = v.Text("settings.no-dot")
+			errorText = req.Text("settings.no-dot")
 		} else if strings.Contains(err.Error(), wire.NoSuchDomain) {
-			wrong = v.Text("settings.no-domain", "domain", string(to.Domain()))
+			errorText = req.Text("settings.no-domain", "domain", string(contact.Domain()))
 		}
-		return showSettings(v, http.StatusUnprocessableEntity, &customerSettingsPage{Contact: string(to), ContactWrong: wrong})
+		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{Contact: string(contact), ContactWrong: errorText})
 	}
 	if err != nil {
 		return err
 	}
-	return v.RedirectWithNote(v.Base+"/settings", web.Note{Kind: "ok", Text: v.Text("settings.saved")})
+	return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
 }
 
-// customerSetRoute has a new route tried. It is taken if the trial passes; what went wrong is shown on the
+// updateRoute has a new route tried. It is taken if the trial passes; what went wrong is shown on the
 // answer itself.
-func customerSetRoute(v *web.Request) error {
-	p := &customerSettingsPage{Route: v.Form("route"), RouteOf: v.Form("domain")}
-	order := wire.RouteOrder{Route: p.Route, Locale: v.Lang}
-	var trial wire.RouteTrial
+func updateRoute(req *web.Request) error {
+	p := &settingsPage{Route: req.Form("route"), RouteOf: req.Form("domain")}
+	change := wire.RouteOrder{Route: p.Route, Locale: req.Lang}
+	var result wire.RouteTrial
 	var err error
 	if p.RouteOf != "" {
-		trial, err = v.API.SetDomainRoute(v.Ctx, mail.Domain(p.RouteOf), order)
+		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteOf), change)
 	} else {
-		trial, err = v.API.SetAccountRoute(v.Ctx, v.Login(), order)
+		result, err = req.API.SetAccountRoute(req.Ctx, req.Login(), change)
 	}
 	switch kind := mail.KindOf(err); {
-	case err == nil && trial.Taken:
-		return v.RedirectWithNote(v.Base+"/settings", web.Note{Kind: "ok", Text: v.Text("settings.route-taken", "route", trial.Route)})
+	case err == nil && result.Taken:
+		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.route-taken", "route", result.Route)})
 	case err == nil:
-		for i := range trial.Checks { // a trial speaks his language by itself, with advice that others get apart
-			trial.Checks[i].Do = trial.Checks[i].Advice
-			trial.Checks[i].Found = routeResult(v, trial.Checks[i].Found)
+		for i := range result.Checks { // a trial speaks his language by itself, with advice that others get apart
+			result.Checks[i].Do = result.Checks[i].Advice
+			result.Checks[i].Found = translateRouteResult(req, result.Checks[i].Found)
 		}
-		p.Trial = &trial
+		p.Trial = &result
 	case kind == mail.Invalid:
-		p.RouteWrong = v.Text("settings.route-wrong")
+		p.RouteWrong = req.Text("settings.route-wrong")
 	case kind == mail.Limit:
-		p.RouteWrong = v.Text("settings.route-often")
+		p.RouteWrong = req.Text("settings.route-often")
 	default:
 		return err
 	}
-	return showSettings(v, http.StatusUnprocessableEntity, p)
+	return renderSettings(req, http.StatusUnprocessableEntity, p)
 }
 
-type customerOrderForm struct {
+type orderPage struct {
 	web.Frame
 	wire.Offer
 	Offered, Cost string
 	Changed       bool // the price is another one than he has seen
 }
 
-func customerOrderPage(v *web.Request) error {
-	return showOrder(v, http.StatusOK, v.Query("offer"), false)
+func showOrder(req *web.Request) error {
+	return renderOrder(req, http.StatusOK, req.Query("offer"), false)
 }
 
-func showOrder(v *web.Request, status int, name string, changed bool) error {
-	offers, err := v.API.Offers(v.Ctx, v.Login())
+func renderOrder(req *web.Request, status int, name string, priceChanged bool) error {
+	offers, err := req.API.Offers(req.Ctx, req.Login())
 	if err != nil {
 		return err
 	}
@@ -120,31 +120,31 @@ func showOrder(v *web.Request, status int, name string, changed bool) error {
 	if i < 0 {
 		return web.NotFound()
 	}
-	p := &customerOrderForm{Frame: web.Frame{Title: v.Text("order.title"), Current: "settings"}, Offer: offers[i], Changed: changed}
-	p.Offered, p.Cost = wording(v, &p.Offer)
-	return v.RenderStatus("customer-order", status, p)
+	p := &orderPage{Frame: web.Frame{Title: req.Text("order.title"), Current: "settings"}, Offer: offers[i], Changed: priceChanged}
+	p.Offered, p.Cost = localizeOffer(req, &p.Offer)
+	return req.RenderStatus("customer-order", status, p)
 }
 
-// wording is an offer in his language.
-func wording(v *web.Request, o *wire.Offer) (name, price string) {
+// localizeOffer is an offer in his language.
+func localizeOffer(req *web.Request, o *wire.Offer) (name, price string) {
 	name, price = o.Name, o.Price
-	if v.Lang == web.Dutch && o.NameNL != "" {
+	if req.Lang == web.Dutch && o.NameNL != "" {
 		name = o.NameNL
 	}
-	if v.Lang == web.Dutch && o.PriceNL != "" {
+	if req.Lang == web.Dutch && o.PriceNL != "" {
 		price = o.PriceNL
 	}
 	return name, price
 }
 
-func customerOrder(v *web.Request) error {
-	name := v.Form("offer")
-	err := v.API.Order(v.Ctx, v.Login(), wire.PutOrder{Name: name, Price: v.Form("price")})
+func placeOrder(req *web.Request) error {
+	name := req.Form("offer")
+	err := req.API.Order(req.Ctx, req.Login(), wire.PutOrder{Name: name, Price: req.Form("price")})
 	if mail.KindOf(err) == mail.Conflict {
-		return showOrder(v, http.StatusConflict, name, true)
+		return renderOrder(req, http.StatusConflict, name, true)
 	}
 	if err != nil {
 		return err
 	}
-	return v.RedirectWithNote(v.Base+"/settings", web.Note{Kind: "ok", Text: v.Text("order.done")})
+	return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("order.done")})
 }

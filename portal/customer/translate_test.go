@@ -13,23 +13,23 @@ import (
 
 func TestServerTextIsTranslated(t *testing.T) {
 	nl := i18n.Parse(readCatalog(t, web.Dutch))
-	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: nl}}, Lang: web.Dutch}
+	req := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: nl}}, Lang: web.Dutch}
 	event := func(what, by, text string) string {
-		return eventText(v, &wire.HistoryEvent{What: what, By: by, Words: text})
+		return eventText(req, &wire.HistoryEvent{What: what, By: by, Words: text})
 	}
 	for _, c := range [][2]string{
-		{v.Diagnostic(""), ""},
-		{v.Diagnostic("example.com"), "example.com"},
-		{v.Diagnostic("example.com: 451 4.3.0 busy"), "example.com: 451 4.3.0 busy"},
-		{v.Diagnostic("connect to 192.0.2.1:465: connection refused"), nl["diagnostic.refused"]},
-		{v.Diagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
-		{v.Diagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
-		{v.Diagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
-		{v.Diagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
-		{v.Diagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
+		{req.Diagnostic(""), ""},
+		{req.Diagnostic("example.com"), "example.com"},
+		{req.Diagnostic("example.com: 451 4.3.0 busy"), "example.com: 451 4.3.0 busy"},
+		{req.Diagnostic("connect to 192.0.2.1:465: connection refused"), nl["diagnostic.refused"]},
+		{req.Diagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
+		{req.Diagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
+		{req.Diagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
+		{req.Diagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
+		{req.Diagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
 		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
-		{v.Diagnostic("an unknown failure"), nl["diagnostic.other"]},
-		{v.LocalReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
+		{req.Diagnostic("an unknown failure"), nl["diagnostic.other"]},
+		{req.LocalReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
 		{event("collected", "IMAP from 2001:db8::1", "moved to folder Werk"), "verplaatst naar map Werk"},
 		{event("held", "person/anna", "op verzoek"), "op verzoek"},
 		{event("held", "salvage", "disk damage"), nl["diagnostic.other"]},
@@ -50,10 +50,10 @@ func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
+	req := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
 	for _, key := range []string{"no-name", "silent", "broken"} {
 		found, _ := i18n.Parse(string(catalog)).Translate(key, "words", "no response within the time limit")
-		if got := routeResult(v, found); strings.Contains(got, "response") || !strings.HasSuffix(got, v.Text("diagnostic.timeout")) {
+		if got := translateRouteResult(req, found); strings.Contains(got, "response") || !strings.HasSuffix(got, req.Text("diagnostic.timeout")) {
 			t.Errorf("%s: %s", key, got)
 		}
 	}

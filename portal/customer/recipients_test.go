@@ -12,7 +12,7 @@ func TestPastedNamesDoNotBecomeAddresses(t *testing.T) {
 		"Smit, Anna <anna@a.example>":                         "",
 		"Anna anna@a.example":                                 "",
 	} {
-		if got := strings.Join(pastedAddresses(text), " "); got != want {
+		if got := strings.Join(parsePastedAddresses(text), " "); got != want {
 			t.Errorf("%q: %q; want %q", text, got, want)
 		}
 	}

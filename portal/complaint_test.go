@@ -11,21 +11,21 @@ import (
 
 // Whoever complains sends a header as his program copies it.
 func TestAPastedHeaderLeadsToTheCustomer(t *testing.T) {
-	d := newDesk(t, map[string]any{"POST /header/check": wire.HeaderCheck{Result: "absent", Means: "customer jansen has sent it", Sender: "jansen", Message: &wire.HistoryRow{ID: "000000000S002", Account: "jansen", Sent: true}}})
-	d.role = "helpdesk"
-	if code, text, _ := d.ask("/complaint", url.Values{"header": {"Received: from b by c; now"}}); code != 200 || !strings.Contains(text, "Customer jansen has sent it") || !strings.Contains(text, "/customers/jansen/relay") {
+	fx := newFixture(t, map[string]any{"POST /header/check": wire.HeaderCheck{Result: "absent", Means: "customer jansen has sent it", Sender: "jansen", Message: &wire.HistoryRow{ID: "000000000S002", Account: "jansen", Sent: true}}})
+	fx.role = "helpdesk"
+	if code, text, _ := fx.request("/complaint", url.Values{"header": {"Received: from b by c; now"}}); code != 200 || !strings.Contains(text, "Customer jansen has sent it") || !strings.Contains(text, "/customers/jansen/relay") {
 		t.Error(code, text)
 	}
-	if code, text, _ := d.ask("/complaint", url.Values{"header": {"You have won"}}); code != 422 || !strings.Contains(text, "No Received header") {
+	if code, text, _ := fx.request("/complaint", url.Values{"header": {"You have won"}}); code != 422 || !strings.Contains(text, "No Received header") {
 		t.Error(code, text)
 	}
 }
 
 // A web form has made one line of the header; Outlook has sent the spam on without one.
 func TestAComplaintThatIsHardToRead(t *testing.T) {
-	var d *desk
-	d = newDesk(t, map[string]any{"POST /header/check": func(*http.Request) any {
-		if strings.Contains(d.said[len(d.said)-1], "pc ([192.0.2.10])") {
+	var fx *fixture
+	fx = newFixture(t, map[string]any{"POST /header/check": func(*http.Request) any {
+		if strings.Contains(fx.mutations[len(fx.mutations)-1], "pc ([192.0.2.10])") {
 			return wire.HeaderCheck{Result: "absent", Means: "customer jansen has sent it", Sender: "jansen", Message: &wire.HistoryRow{ID: "000000000S002", Account: "jansen", Sent: true}}
 		}
 		return wire.HeaderCheck{Result: "absent", Means: "our servers have not had it"}
@@ -36,7 +36,7 @@ func TestAComplaintThatIsHardToRead(t *testing.T) {
 		quoted: `from=y%40jansen.example&amp;to=carla%40school.example`,
 		"Received: from desk by us; 2\r\nFrom: carla@school.example\r\nTo: abuse@provider.example\r\n\r\n" + quoted: `from=y%40jansen.example&amp;to=carla%40school.example`,
 	} {
-		if _, page, _ := d.ask("/complaint", url.Values{"header": {text}}); !strings.Contains(page, want) {
+		if _, page, _ := fx.request("/complaint", url.Values{"header": {text}}); !strings.Contains(page, want) {
 			t.Errorf("%q does not lead to %s:\n%s", text, want, page)
 		}
 	}

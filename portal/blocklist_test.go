@@ -11,12 +11,12 @@ import (
 
 // Somebody blocks the sender of a flood, and believes that it is over: what waits goes on.
 func TestWhoIsBlockedMayHaveMailThatWaits(t *testing.T) {
-	calls := everything()
-	calls["PUT /lists"] = []any{wire.ListDone{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}
-	calls["POST /lists"] = calls["PUT /lists"]
-	calls["POST /messages/actions"] = []any{wire.Progress{Seen: 312, Done: 312, DryRun: true, Final: true}}
-	d := newDesk(t, calls)
-	code, text, h := d.ask("/rules/add", url.Values{"whom": {"192.0.2.7"}, "list": {"block"}, "reason": {"flood"}})
+	responses := defaultResponses()
+	responses["PUT /lists"] = []any{wire.ListDone{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}
+	responses["POST /lists"] = responses["PUT /lists"]
+	responses["POST /messages/actions"] = []any{wire.Progress{Seen: 312, Done: 312, DryRun: true, Final: true}}
+	fx := newFixture(t, responses)
+	code, text, h := fx.request("/rules/add", url.Values{"whom": {"192.0.2.7"}, "list": {"block"}, "reason": {"flood"}})
 	note := ""
 	for _, c := range h.Values("Set-Cookie") {
 		value, _, _ := strings.Cut(c[strings.Index(c, "=")+1:], ";")
@@ -25,6 +25,6 @@ func TestWhoIsBlockedMayHaveMailThatWaits(t *testing.T) {
 		}
 	}
 	if !strings.Contains(note, "312 messages from this sender are already queued") || !strings.Contains(note, "client=192.0.2.7") {
-		t.Errorf("%d: the next page says %q; the API heard %q\n%s", code, note, d.said, text[:min(len(text), 300)])
+		t.Errorf("%d: the next page says %q; the API heard %q\n%s", code, note, fx.mutations, text[:min(len(text), 300)])
 	}
 }

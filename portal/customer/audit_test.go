@@ -19,15 +19,15 @@ import (
 )
 
 // Of other things than a customer's: no trail has these.
-var notCustomers = []string{"cluster ", "member ", "token ", "rule ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
+var nonCustomerActions = []string{"cluster ", "member ", "token ", "rule ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
 
-// spoken are the actions that the program can write into the audit, as its source has them.
-func spoken(t *testing.T) map[string]bool {
+// auditActionsInSource are the actions that the program can write into the audit, as its source has them.
+func auditActionsInSource(t *testing.T) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}
 	for kind := range map[string]bool{"account": true, "domain": true} { // account/directory/audit.go makes these of two words
-		for _, did := range []string{"add", "set", "remove"} {
-			out[kind+" "+did] = true
+		for _, verb := range []string{"add", "set", "remove"} {
+			out[kind+" "+verb] = true
 		}
 	}
 	action := regexp.MustCompile(`^(account|domain|filter|recipients|password|person|factor|passkey|queue|quarantine|message|lists|block|allow|forward|relay server|dkim|delivery|cluster|member|token) [a-z]*$`)
@@ -73,19 +73,19 @@ func spoken(t *testing.T) map[string]bool {
 }
 
 // A new deed needs its sentence, or a customer reads a word of ours in his trail.
-func TestEachDeedHasItsSentenceInTheTrail(t *testing.T) {
-	all := spoken(t)
-	if len(all) < 50 {
-		t.Errorf("only %d deeds were found", len(all))
+func TestEveryAuditActionHasATranslation(t *testing.T) {
+	actions := auditActionsInSource(t)
+	if len(actions) < 50 {
+		t.Errorf("only %d deeds were found", len(actions))
 	}
 	for _, lang := range []string{readCatalog(t, web.English), readCatalog(t, web.Dutch)} {
-		book := i18n.Parse(lang)
-		for action := range all {
-			if slices.ContainsFunc(notCustomers, func(begin string) bool { return strings.HasPrefix(action, begin) }) {
+		catalog := i18n.Parse(lang)
+		for action := range actions {
+			if slices.ContainsFunc(nonCustomerActions, func(prefix string) bool { return strings.HasPrefix(action, prefix) }) {
 				continue
 			}
-			if _, ok := book[trailName(action)]; !ok {
-				t.Errorf("there is no %s", trailName(action))
+			if _, ok := catalog[auditActionKey(action)]; !ok {
+				t.Errorf("there is no %s", auditActionKey(action))
 			}
 		}
 	}

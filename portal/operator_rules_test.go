@@ -11,22 +11,22 @@ import (
 )
 
 func TestARuleIsMadeOnlyAsItsDryRunWasShown(t *testing.T) {
-	calls := everything()
-	calls["POST /rules"] = wire.Rule{ID: 7}
-	d := newDesk(t, calls)
+	responses := defaultResponses()
+	responses["POST /rules"] = wire.Rule{ID: 7}
+	fx := newFixture(t, responses)
 	form := url.Values{"action": {"hold"}, "sender": {"evil.example"}, "reason": {"invoices"}, "do": {"add"}}
-	code, text, _ := d.ask("/rules/new", form)
+	code, text, _ := fx.request("/rules/new", form)
 	tried := regexp.MustCompile(`name="tried" value="(\w+)"`).FindStringSubmatch(text)
 	if code != http.StatusOK || tried == nil || !strings.Contains(text, "The rule has not been saved yet") || strings.Contains(text, "<script>alert") {
 		t.Fatalf("%d %s", code, text)
 	}
 	form.Set("tried", tried[1])
 	form.Set("action", "reject")
-	if code, _, _ := d.ask("/rules/new", form); code != http.StatusOK {
+	if code, _, _ := fx.request("/rules/new", form); code != http.StatusOK {
 		t.Errorf("another rule than was shown: %d", code)
 	}
 	form.Set("action", "hold")
-	if code, _, h := d.ask("/rules/new", form); code != http.StatusSeeOther || !strings.HasPrefix(h.Get("Location"), "/rules/7") {
+	if code, _, h := fx.request("/rules/new", form); code != http.StatusSeeOther || !strings.HasPrefix(h.Get("Location"), "/rules/7") {
 		t.Errorf("%d %v", code, h)
 	}
 }

@@ -17,14 +17,14 @@ type Confinement struct {
 	WhyNoSeccomp  string   `json:"why_no_seccomp,omitempty"`
 }
 
-func (c *Confinement) whole() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
+func (c *Confinement) isComplete() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
 
 // Word is yes, partly, no or, of a node that does not tell, unknown.
 func (c *Confinement) Word() string {
 	switch {
 	case c == nil:
 		return "unknown"
-	case c.whole():
+	case c.isComplete():
 		return "yes"
 	case c.Unprivileged || c.Landlock || c.Seccomp:
 		return "partly"
@@ -32,8 +32,8 @@ func (c *Confinement) Word() string {
 	return "no"
 }
 
-// who is the user with his capabilities.
-func (c *Confinement) who() string {
+// describeUser is the user with his capabilities.
+func (c *Confinement) describeUser() string {
 	switch n := len(c.Capabilities); {
 	case n == 0:
 		return c.User + ", no capabilities"
@@ -62,7 +62,7 @@ func (c *Confinement) Lacks() (out []string) {
 
 // Has is the user and the walls that stand.
 func (c *Confinement) Has() string {
-	parts := []string{"user " + c.who()}
+	parts := []string{"user " + c.describeUser()}
 	if c.Landlock {
 		parts = append(parts, "landlock")
 	}

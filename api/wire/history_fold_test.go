@@ -12,7 +12,7 @@ import (
 func TestTheAttemptsAtAMessageAreOneRow(t *testing.T) {
 	day := time.Date(2026, 12, 22, 0, 0, 0, 0, time.UTC)
 	var rows []HistoryRow // as they came
-	came := func(clock, sender, verdict, state string, size int64, to ...string) {
+	addAttempt := func(clock, sender, verdict, state string, size int64, to ...string) {
 		at, err := time.Parse("15:04:05", clock)
 		if err != nil {
 			t.Fatal(err)
@@ -20,15 +20,15 @@ func TestTheAttemptsAtAMessageAreOneRow(t *testing.T) {
 		rows = append([]HistoryRow{{ID: fmt.Sprint(len(rows) + 1), Time: day.Add(at.Sub(at.Truncate(24 * time.Hour))), Account: "jansen", Sender: sender,
 			Recipients: to, Verdict: verdict, State: state, Size: size}}, rows...)
 	}
-	came("00:30:00", "anna", "defer", "refused", 0, "info") // in the night: another one
-	came("10:02:00", "anna", "defer", "refused", 0, "info")
-	came("10:02:01", "anna", "defer", "refused", 0, "sales") // the same go
-	came("10:08:00", "anna", "defer", "refused", 0, "info")
-	came("10:09:00", "bob", "defer", "refused", 0, "info")
-	came("10:31:00", "anna", "accept", "delivered", 900, "info", "sales")
-	came("11:00:00", "anna", "accept", "delivered", 900, "info")
-	came("12:00:00", "anna", "defer", "refused", 900, "info")
-	came("12:20:00", "anna", "defer", "refused", 900, "info")
+	addAttempt("00:30:00", "anna", "defer", "refused", 0, "info") // in the night: another one
+	addAttempt("10:02:00", "anna", "defer", "refused", 0, "info")
+	addAttempt("10:02:01", "anna", "defer", "refused", 0, "sales") // the same go
+	addAttempt("10:08:00", "anna", "defer", "refused", 0, "info")
+	addAttempt("10:09:00", "bob", "defer", "refused", 0, "info")
+	addAttempt("10:31:00", "anna", "accept", "delivered", 900, "info", "sales")
+	addAttempt("11:00:00", "anna", "accept", "delivered", 900, "info")
+	addAttempt("12:00:00", "anna", "defer", "refused", 900, "info")
+	addAttempt("12:20:00", "anna", "defer", "refused", 900, "info")
 	var got []string
 	for _, r := range Fold(rows) {
 		got = append(got, fmt.Sprintf("%s %s %s %d %s", r.Time.Format("15:04"), r.Sender, r.State, r.PutOffs, r.Since.Format("15:04")))

@@ -12,28 +12,28 @@ type fixLink struct {
 }
 
 // inboundFix returns the link for a failed inbound check, or nil if no other page helps.
-func inboundFix(v *web.Request, check string) *fixLink {
-	owner := v.Me.Role == "customer"
+func inboundFix(req *web.Request, check string) *fixLink {
+	owner := req.Me.Role == "customer"
 	switch check {
 	case "route", "port25", "last-attempt":
-		return &fixLink{v.Base + "/settings#route", "fix.route"}
+		return &fixLink{req.Base + "/settings#route", "fix.route"}
 	case "server", "banner":
-		return &fixLink{v.Base + "/setup", "setup.title"}
+		return &fixLink{req.Base + "/setup", "setup.title"}
 	case "open-relay", "complaint":
-		return &fixLink{v.Base + "/port25", "port25.link"}
+		return &fixLink{req.Base + "/port25", "port25.link"}
 	case "mirror":
-		return &fixLink{v.Base + "/settings#mirror", "fix.mirror"}
+		return &fixLink{req.Base + "/settings#mirror", "fix.mirror"}
 	case "recipient":
-		return &fixLink{v.Base + "/senders#addresses", "senders.recipients"}
+		return &fixLink{req.Base + "/senders#addresses", "senders.recipients"}
 	case "forwards":
-		return &fixLink{v.Base + "/sending#forwards", "sending.forwards"}
+		return &fixLink{req.Base + "/sending#forwards", "sending.forwards"}
 	case "refused":
-		return &fixLink{v.Base + "/history?way=received&state=refused", "home.see-them"}
+		return &fixLink{req.Base + "/history?way=received&state=refused", "home.see-them"}
 	case "quarantine":
-		return &fixLink{v.Base + "/quarantine", "home.see-them"}
+		return &fixLink{req.Base + "/quarantine", "home.see-them"}
 	case "quota":
 		if owner {
-			return &fixLink{v.Base + "/mail", "fix.storage"}
+			return &fixLink{req.Base + "/mail", "fix.storage"}
 		}
 	case "double-login":
 		if owner {
@@ -57,4 +57,4 @@ func outboundFix(base, check string) *fixLink {
 }
 
 // Fix returns the link for a check on the Sending page.
-func (p *customerSendingPage) Fix(c wire.Check) *fixLink { return outboundFix(p.Base, c.Name) }
+func (p *sendingPage) Fix(c wire.Check) *fixLink { return outboundFix(p.Base, c.Name) }

@@ -15,8 +15,8 @@ type Told struct {
 
 // Servers that were put off come again within some hours, and name all recipients of a message in one go.
 const (
-	comesAgain = 8 * time.Hour
-	oneGo      = 30 * time.Second
+	maxRetryGap       = 8 * time.Hour
+	sameAttemptWindow = 30 * time.Second
 )
 
 // Fold makes one row of the attempts at a message. rows have the newest first, as the API gives them. Two messages
@@ -33,25 +33,25 @@ func Fold(rows []HistoryRow) []Told {
 type Folder struct{ Rows []Told }
 
 // Has reports whether an attempt belongs to a row that is there.
-func (f *Folder) Has(r *HistoryRow) bool { return f.next(r) >= 0 }
+func (f *Folder) Has(r *HistoryRow) bool { return f.findRetry(r) >= 0 }
 
-// next finds the attempt after one that was put off; -1: there is none.
-func (f *Folder) next(r *HistoryRow) int {
+// findRetry finds the attempt after one that was put off; -1: there is none.
+func (f *Folder) findRetry(r *HistoryRow) int {
 	if !r.PutOff() || r.Times != 0 {
 		return -1
 	}
-	at := len(f.Rows) - 1
-	for at >= 0 && !f.Rows[at].followed(r) {
-		at--
+	i := len(f.Rows) - 1
+	for i >= 0 && !f.Rows[i].isRetryOf(r) {
+		i--
 	}
-	return at
+	return i
 }
 
 // Add takes the attempt before those that are there.
 func (f *Folder) Add(r *HistoryRow) {
-	if at := f.next(r); at >= 0 {
-		t := &f.Rows[at]
-		if t.PutOffs == 0 || t.Since.Sub(r.Time) > oneGo {
+	if i := f.findRetry(r); i >= 0 {
+		t := &f.Rows[i]
+		if t.PutOffs == 0 || t.Since.Sub(r.Time) > sameAttemptWindow {
 			t.PutOffs++
 		}
 		t.Since = r.Time
@@ -64,13 +64,13 @@ func (f *Folder) Add(r *HistoryRow) {
 	f.Rows = append(f.Rows, t)
 }
 
-// followed reports whether an earlier attempt, which was put off, was one at the same message.
-func (t *Told) followed(r *HistoryRow) bool {
+// isRetryOf reports whether an earlier attempt, which was put off, was one at the same message.
+func (t *Told) isRetryOf(r *HistoryRow) bool {
 	last := t.Time
 	if t.PutOffs > 0 {
 		last = t.Since
 	}
-	return t.Times == 0 && t.Account == r.Account && t.Sent == r.Sent && t.Sender == r.Sender && last.Sub(r.Time) < comesAgain &&
+	return t.Times == 0 && t.Account == r.Account && t.Sent == r.Sent && t.Sender == r.Sender && last.Sub(r.Time) < maxRetryGap &&
 		(t.Size == 0 || r.Size == 0 || t.Size == r.Size) &&
 		!slices.ContainsFunc(r.Recipients, func(to string) bool { return !slices.Contains(t.Recipients, to) })
 }

@@ -15,8 +15,8 @@ import (
 // Changes are the fields that a record has otherwise after than before, as people read them. One without a
 // name is the whole. Not ok: the record has long texts, which are shown as they are. Nothing in the audit is secret.
 func (r *AuditRecord) Changes() (out []Field, ok bool) {
-	before, bok := fieldsOf(r.Before)
-	after, aok := fieldsOf(r.After)
+	before, bok := parseJSONFields(r.Before)
+	after, aok := parseJSONFields(r.After)
 	switch {
 	case bok && aok:
 	case len(r.Before)+len(r.After) < 200 && !strings.Contains(r.Before+r.After, "\n"):
@@ -34,20 +34,20 @@ func (r *AuditRecord) Changes() (out []Field, ok bool) {
 	return out, true
 }
 
-// fieldsOf reads an object of JSON; false: it is something else. An empty text has no fields.
-func fieldsOf(text string) (map[string]string, bool) {
+// parseJSONFields reads an object of JSON; false: it is something else. An empty text has no fields.
+func parseJSONFields(text string) (map[string]string, bool) {
 	if text == "" {
 		return map[string]string{}, true
 	}
 	d := json.NewDecoder(bytes.NewReader([]byte(text)))
 	d.UseNumber()
-	var all map[string]any
-	if d.Decode(&all) != nil {
+	var object map[string]any
+	if d.Decode(&object) != nil {
 		return nil, false
 	}
 	out := map[string]string{}
-	for name, value := range all {
-		if out[name] = textOf(value); name == "quota" {
+	for name, value := range object {
+		if out[name] = formatValue(value); name == "quota" {
 			if n, err := strconv.ParseInt(out[name], 10, 64); err == nil {
 				out[name] = mail.Size(n).String()
 			}
@@ -56,14 +56,14 @@ func fieldsOf(text string) (map[string]string, bool) {
 	return out, true
 }
 
-func textOf(value any) string {
+func formatValue(value any) string {
 	switch x := value.(type) {
 	case nil:
 		return ""
 	case []any:
 		var parts []string
-		for _, one := range x {
-			parts = append(parts, textOf(one))
+		for _, item := range x {
+			parts = append(parts, formatValue(item))
 		}
 		return strings.Join(parts, ", ")
 	case map[string]any:

@@ -15,7 +15,7 @@ import (
 
 // AppendLine writes v, a pointer, as one JSON value. HTML is not escaped.
 func AppendLine(b []byte, v any) ([]byte, error) {
-	l := line{out: b, writes: true}
+	l := lineCodec{out: b, encoding: true}
 	if l.visit(v) {
 		return l.out, nil
 	}
@@ -34,51 +34,51 @@ func appendJSON(b []byte, v any) ([]byte, error) {
 
 // ReadLine reads one JSON value into v. What v holds already, from the line before,
 // is used again where it is the same.
-func ReadLine[T any](text []byte, v *T) error {
-	l := line{rest: text}
+func ReadLine[T any](data []byte, v *T) error {
+	l := lineCodec{rest: data}
 	if l.visit(v) && len(l.rest) == 0 {
 		return nil
 	}
 	var zero T
 	*v = zero
-	return json.Unmarshal(text, v)
+	return json.Unmarshal(data, v)
 }
 
-// line writes or reads the fields of one row, in the order in which the row names
+// lineCodec writes or reads the fields of one row, in the order in which the row names
 // them. After a failure it does nothing more.
-type line struct {
-	writes bool
-	out    []byte
-	rest   []byte
-	some   bool // a field was written or read
-	failed bool
+type lineCodec struct {
+	encoding  bool
+	out       []byte
+	rest      []byte
+	needComma bool // a field was written or read
+	failed    bool
 }
 
 // visit reports whether the row has fields to name and all went well.
-func (l *line) visit(v any) bool {
+func (l *lineCodec) visit(v any) bool {
 	switch v := v.(type) {
 	case *QueueRow:
-		l.object(func() { v.fields(l) })
+		l.object(func() { v.visitFields(l) })
 	case *QueueSummary:
-		l.object(func() { v.fields(l) })
+		l.object(func() { v.visitFields(l) })
 	default:
 		return false
 	}
 	return !l.failed
 }
 
-func (l *line) object(fields func()) {
-	l.mark('{')
-	l.some = false
+func (l *lineCodec) object(fields func()) {
+	l.delim('{')
+	l.needComma = false
 	fields()
-	l.mark('}')
-	l.some = true
+	l.delim('}')
+	l.needComma = true
 }
 
-// mark writes an octet, or reads one that must come next.
-func (l *line) mark(c byte) {
+// delim writes an octet, or reads one that must come next.
+func (l *lineCodec) delim(c byte) {
 	switch {
-	case l.writes:
+	case l.encoding:
 		l.out = append(l.out, c)
 	case l.failed || len(l.rest) == 0 || l.rest[0] != c:
 		l.failed = true
@@ -87,70 +87,70 @@ func (l *line) mark(c byte) {
 	}
 }
 
-// field begins the next one; false: it is left out, and has its zero value. given says
+// beginField begins the next one; false: it is left out, and has its zero value. given says
 // whether there is something to write.
-func (l *line) field(name string, given bool) bool {
-	if l.writes {
-		if !given {
+func (l *lineCodec) beginField(name string, present bool) bool {
+	if l.encoding {
+		if !present {
 			return false
 		}
-		if l.some {
+		if l.needComma {
 			l.out = append(l.out, ',')
 		}
 		l.out = append(append(append(l.out, '"'), name...), '"', ':')
-		l.some = true
+		l.needComma = true
 		return true
 	}
-	at := 0
-	if l.some {
-		at = 1 // the comma
+	start := 0
+	if l.needComma {
+		start = 1 // the comma
 	}
-	end := at + len(name) + 3
-	if l.failed || len(l.rest) < end || l.some && l.rest[0] != ',' || l.rest[at] != '"' ||
-		l.rest[end-2] != '"' || l.rest[end-1] != ':' || string(l.rest[at+1:end-2]) != name {
+	end := start + len(name) + 3
+	if l.failed || len(l.rest) < end || l.needComma && l.rest[0] != ',' || l.rest[start] != '"' ||
+		l.rest[end-2] != '"' || l.rest[end-1] != ':' || string(l.rest[start+1:end-2]) != name {
 		return false
 	}
 	l.rest = l.rest[end:]
-	l.some = true
+	l.needComma = true
 	return true
 }
 
 // always is what a field is that is written even when it has its zero value.
 const always = true
 
-func (l *line) text(name string, v *string, given bool) {
+func (l *lineCodec) stringField(name string, v *string, keepZero bool) {
 	switch {
-	case !l.field(name, given || *v != ""):
+	case !l.beginField(name, keepZero || *v != ""):
 		*v = ""
-	case l.writes:
-		l.writeText(*v)
+	case l.encoding:
+		l.writeString(*v)
 	default:
-		if q := l.quoted(); string(q) != *v {
+		if q := l.readString(); string(q) != *v {
 			*v = string(q)
 		}
 	}
 }
 
-func (l *line) writeText(s string) {
+func (l *lineCodec) writeString(s string) {
 	for i := range len(s) {
 		if c := s[i]; c == '"' || c == '\\' || c < ' ' || c > '~' {
-			l.other(s)
+			l.writeJSON(s)
 			return
 		}
 	}
 	l.out = append(append(append(l.out, '"'), s...), '"')
 }
 
-// other writes what has no short way.
-func (l *line) other(v any) {
+// writeJSON writes what has no short way.
+func (l *lineCodec) writeJSON(v any) {
 	var err error
 	l.out, err = appendJSON(l.out, v)
 	l.failed = l.failed || err != nil
 }
 
-// quoted reads a text without escapes.
-func (l *line) quoted() []byte {
-	l.mark('"')
+// readString reads a text without escapes.
+func (l *lineCodec) readString() []byte {
+	l.delim('"')
 	if l.failed {
 		return nil
 	}
@@ -168,28 +168,28 @@ func (l *line) quoted() []byte {
 	return nil
 }
 
-func (l *line) number(name string, v *int64, given bool) {
+func (l *lineCodec) int64Field(name string, v *int64, keepZero bool) {
 	switch {
-	case !l.field(name, given || *v != 0):
+	case !l.beginField(name, keepZero || *v != 0):
 		*v = 0
-	case l.writes:
+	case l.encoding:
 		l.out = strconv.AppendInt(l.out, *v, 10)
 	default:
-		*v = l.digits()
+		*v = l.readUint()
 	}
 }
 
-func (l *line) count(name string, v *int, given bool) {
+func (l *lineCodec) intField(name string, v *int, keepZero bool) {
 	n := int64(*v)
-	l.number(name, &n, given)
+	l.int64Field(name, &n, keepZero)
 	*v = int(n)
 }
 
 // maxDigits are certain to fit.
 const maxDigits = 18
 
-// digits read a whole number that is not negative.
-func (l *line) digits() (n int64) {
+// readUint read a whole number that is not negative.
+func (l *lineCodec) readUint() (n int64) {
 	i := 0
 	for i < len(l.rest) && '0' <= l.rest[i] && l.rest[i] <= '9' {
 		n = 10*n + int64(l.rest[i]-'0')
@@ -208,20 +208,20 @@ func (l *line) digits() (n int64) {
 	return n
 }
 
-// maxTenths is what a number before its point may be, so that a float64 holds ten times as
+// maxDecimal is what a number before its point may be, so that a float64 holds ten times as
 // much to the unit.
-const maxTenths = 1 << 49
+const maxDecimal = 1 << 49
 
-// tenths is a number with one digit after the point at most.
-func (l *line) tenths(name string, v *float64) {
+// decimalField is a number with one digit after the point at most.
+func (l *lineCodec) decimalField(name string, v *float64) {
 	switch {
-	case !l.field(name, *v != 0):
+	case !l.beginField(name, *v != 0):
 		*v = 0
-	case l.writes:
-		l.other(*v)
+	case l.encoding:
+		l.writeJSON(*v)
 	default:
-		n := l.digits()
-		l.failed = l.failed || n > maxTenths
+		n := l.readUint()
+		l.failed = l.failed || n > maxDecimal
 		if len(l.rest) > 1 && l.rest[0] == '.' && '0' <= l.rest[1] && l.rest[1] <= '9' {
 			n, l.rest = 10*n+int64(l.rest[1]-'0'), l.rest[2:]
 			*v = float64(n) / 10
@@ -231,11 +231,11 @@ func (l *line) tenths(name string, v *float64) {
 	}
 }
 
-func (l *line) yes(name string, v *bool) {
+func (l *lineCodec) boolField(name string, v *bool) {
 	switch {
-	case !l.field(name, *v):
+	case !l.beginField(name, *v):
 		*v = false
-	case l.writes:
+	case l.encoding:
 		l.out = append(l.out, "true"...)
 	default:
 		if *v = bytes.HasPrefix(l.rest, []byte("true")); !*v {
@@ -246,96 +246,96 @@ func (l *line) yes(name string, v *bool) {
 	}
 }
 
-func (l *line) time(name string, v *time.Time) {
+func (l *lineCodec) timeField(name string, v *time.Time) {
 	switch {
-	case !l.field(name, !v.IsZero()):
+	case !l.beginField(name, !v.IsZero()):
 		*v = time.Time{}
-	case l.writes:
+	case l.encoding:
 		var err error
 		l.out, err = v.AppendText(append(l.out, '"'))
 		l.out = append(l.out, '"')
 		l.failed = l.failed || err != nil
 	default:
-		if q := l.quoted(); !l.failed {
+		if q := l.readString(); !l.failed {
 			l.failed = v.UnmarshalText(q) != nil
 		}
 	}
 }
 
-func (l *line) numbers(name string, v *[]int64) {
+func (l *lineCodec) int64sField(name string, v *[]int64) {
 	switch {
-	case !l.field(name, len(*v) > 0):
+	case !l.beginField(name, len(*v) > 0):
 		*v = nil
-	case l.writes:
+	case l.encoding:
 		for i, n := range *v {
-			l.mark("[,"[min(i, 1)])
+			l.delim("[,"[min(i, 1)])
 			l.out = strconv.AppendInt(l.out, n, 10)
 		}
-		l.mark(']')
+		l.delim(']')
 	default:
 		out := make([]int64, 0, max(len(*v), len(Buckets{}))) // whoever has the line before keeps its own
-		l.mark('[')
-		for more := !l.failed; more; more = l.more() {
-			out = append(out, l.digits())
+		l.delim('[')
+		for more := !l.failed; more; more = l.readComma() {
+			out = append(out, l.readUint())
 		}
-		l.mark(']')
+		l.delim(']')
 		*v = out
 	}
 }
 
-// hold is rare, so it is read by encoding/json with its whole line.
-func (l *line) hold(name string, v **Hold) {
+// holdField is rare, so it is read by encoding/json with its whole line.
+func (l *lineCodec) holdField(name string, v **Hold) {
 	switch {
-	case !l.field(name, *v != nil):
+	case !l.beginField(name, *v != nil):
 		*v = nil
-	case l.writes:
-		l.other(*v)
+	case l.encoding:
+		l.writeJSON(*v)
 	default:
 		l.failed = true
 	}
 }
 
-func (l *line) recipients(name string, v *[]Recipient) {
+func (l *lineCodec) recipientsField(name string, v *[]Recipient) {
 	switch {
-	case !l.field(name, always): // it is always written
+	case !l.beginField(name, always): // it is always written
 		l.failed = true
 		return
-	case l.writes:
+	case l.encoding:
 		l.writeRecipients(*v)
 		return
 	}
-	var was Recipient
+	var prev Recipient
 	if len(*v) > 0 {
-		was = (*v)[0]
+		prev = (*v)[0]
 	}
 	out := make([]Recipient, 0, 1) // mostly; whoever has the line before keeps its own
-	l.mark('[')
-	for more := !l.failed && len(l.rest) > 0 && l.rest[0] != ']'; more; more = l.more() {
-		to := was
-		l.object(func() { to.fields(l) })
+	l.delim('[')
+	for more := !l.failed && len(l.rest) > 0 && l.rest[0] != ']'; more; more = l.readComma() {
+		to := prev
+		l.object(func() { to.visitFields(l) })
 		out = append(out, to)
 	}
-	l.mark(']')
+	l.delim(']')
 	*v = out
 }
 
-func (l *line) writeRecipients(all []Recipient) {
-	if all == nil {
+func (l *lineCodec) writeRecipients(recipients []Recipient) {
+	if recipients == nil {
 		l.out = append(l.out, "null"...)
 		return
 	}
-	l.mark('[')
-	for i := range all {
+	l.delim('[')
+	for i := range recipients {
 		if i > 0 {
-			l.mark(',')
+			l.delim(',')
 		}
-		l.object(func() { all[i].fields(l) })
+		l.object(func() { recipients[i].visitFields(l) })
 	}
-	l.mark(']')
+	l.delim(']')
 }
 
-// more reads the comma before a next element.
-func (l *line) more() bool {
+// readComma reads the comma before a next element.
+func (l *lineCodec) readComma() bool {
 	if l.failed || len(l.rest) == 0 || l.rest[0] != ',' {
 		return false
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// plain is what encoding/json makes of a value.
-func plain(t testing.TB, v any) []byte {
+// stdJSON is what encoding/json makes of a value.
+func stdJSON(t testing.TB, v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -23,7 +23,7 @@ func noon(us int) time.Time {
 	return time.Date(2026, 12, 17, 12, 0, 0, us*1000, time.UTC)
 }
 
-var rows = []QueueRow{
+var sampleRows = []QueueRow{
 	{QueueName: "hold", QueueID: "000000000S002", ArrivalTime: 1, MessageSize: 2, Sender: "a@b.example", Recipients: []Recipient{{Address: "x@y.example"}},
 		Account: "jansen", Queue: "account/jansen", Attempts: 3, Failures: 4, NextAttempt: 5},
 	{Sender: "é\"\\\n<&>@b.example", Recipients: []Recipient{{Address: "x@y.example", DelayReason: "451 <later>"}, {Address: "\xff@y.example"}}},
@@ -31,7 +31,7 @@ var rows = []QueueRow{
 	{},
 }
 
-var summaries = []QueueSummary{
+var sampleSummaries = []QueueSummary{
 	{Queue: "account/jansen", Account: "jansen", Messages: 10, Bytes: 1 << 40, Ages: []int64{0, 1, 0, 0, 0, 0, 0, 0, 0, 9}, Oldest: noon(1), QuotaBytes: 20 << 20,
 		UsedBytes: 7, QuotaPercent: 33.3, NextAttempt: noon(0), NextCause: "timer", Active: "n1", Failing: true, Failures: 2, LastAttempt: noon(100), LastCause: "new",
 		LastOutcome: "refused", LastWords: "421 later", LastRemote: "192.0.2.1:25", LastBanner: "220 hi", LastSuccess: noon(120), LastLogin: noon(3),
@@ -42,17 +42,17 @@ var summaries = []QueueSummary{
 }
 
 // What a node writes of a row is what encoding/json would write.
-func TestALineIsWrittenAsEver(t *testing.T) {
+func TestAppendLineMatchesEncodingJSON(t *testing.T) {
 	var all []any
-	for i := range rows {
-		all = append(all, &rows[i])
+	for i := range sampleRows {
+		all = append(all, &sampleRows[i])
 	}
-	for i := range summaries {
-		all = append(all, &summaries[i])
+	for i := range sampleSummaries {
+		all = append(all, &sampleSummaries[i])
 	}
 	for _, v := range append(all, Progress{Seen: 1}) {
 		got, err := AppendLine([]byte("before "), v)
-		if want := "before " + string(plain(t, v)); err != nil || string(got) != want {
+		if want := "before " + string(stdJSON(t, v)); err != nil || string(got) != want {
 			t.Errorf("%v\n got %s\nwant %s", err, got, want)
 		}
 	}
@@ -60,11 +60,11 @@ func TestALineIsWrittenAsEver(t *testing.T) {
 
 // What is read from a line is what encoding/json reads, whatever the line before was.
 func FuzzLine(f *testing.F) {
-	for i := range rows {
-		f.Add(plain(f, rows[i]))
+	for i := range sampleRows {
+		f.Add(stdJSON(f, sampleRows[i]))
 	}
-	for i := range summaries {
-		f.Add(plain(f, summaries[i]))
+	for i := range sampleSummaries {
+		f.Add(stdJSON(f, sampleSummaries[i]))
 	}
 	for _, text := range []string{
 		`{"queue_name":"a","queue_name":"b","recipients":[{}],"attempts":01}`,
@@ -77,12 +77,12 @@ func FuzzLine(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		sameRead(t, text, rows[0])
-		sameRead(t, text, summaries[0])
+		checkReadMatchesStd(t, text, sampleRows[0])
+		checkReadMatchesStd(t, text, sampleSummaries[0])
 	})
 }
 
-func sameRead[T any](t *testing.T, text []byte, before T) {
+func checkReadMatchesStd[T any](t *testing.T, text []byte, before T) {
 	var want T
 	werr := json.Unmarshal(text, &want)
 	got := before
@@ -101,15 +101,15 @@ func TestALineHasAllFieldsAndIsReadTheFastWay(t *testing.T) {
 	var r QueueRow
 	var q QueueSummary
 	for _, v := range []any{&r, &q} {
-		fill(reflect.ValueOf(v).Elem())
+		fillFields(reflect.ValueOf(v).Elem())
 	}
 	r.Recipients = []Recipient{{Address: "x@y.example", DelayReason: "why"}}
 	q.Hold = nil // read by encoding/json
-	readFast(t, r)
-	readFast(t, q)
+	checkFastRead(t, r)
+	checkFastRead(t, q)
 }
 
-func fill(v reflect.Value) {
+func fillFields(v reflect.Value) {
 	for i := range v.NumField() {
 		switch f := v.Field(i); f.Interface().(type) {
 		case time.Time:
@@ -129,9 +129,9 @@ func fill(v reflect.Value) {
 	}
 }
 
-func readFast[T any](t *testing.T, v T) {
+func checkFastRead[T any](t *testing.T, v T) {
 	text, err := AppendLine(nil, &v)
-	if want := plain(t, v); err != nil || !bytes.Equal(text, want) {
+	if want := stdJSON(t, v); err != nil || !bytes.Equal(text, want) {
 		t.Errorf("%v\n got %s\nwant %s", err, text, want)
 	}
 	var got T

@@ -1,0 +1,216 @@
+package webmail
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/mailview"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/server/mailbox"
+	"bsmtpd/spool/folders"
+)
+
+// A list or a search ends behind the message with which it reaches one of these, and says where.
+const (
+	defaultPageSize   = 50 // that are told
+	maxSearchMessages = 10_000
+	maxSearchBytes    = 128 << 20
+	maxSearchTime     = 2 * time.Second
+)
+
+// openedMessage is a message of a folder, and its text from the beginning.
+type openedMessage struct {
+	summary wire.LetterHead
+	from    mail.Address // of the envelope
+	data    io.Reader
+}
+
+// openEntry gives what the folder knows of a message beside an error, too.
+func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry) (o openedMessage, err error) {
+	o.summary = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
+	if !folders.IsPlaceholder(e.To) {
+		o.summary.Recipient = e.To
+	}
+	msg, err := mbox.Message(e.Copy(folder))
+	if err != nil {
+		return o, err
+	}
+	o.from, o.summary.From.Address, o.summary.Size = msg.From, string(msg.From), msg.Size
+	o.data, err = msg.Open()
+	return o, err
+}
+
+func (h *Handler) listMessages(ctx context.Context, in *struct {
+	FolderPath
+	wire.LetterQuery
+}) (*endpoint.Response[wire.Letters], error) {
+	mbox, f, err := h.openFolder(ctx, in.FolderPath)
+	if err != nil {
+		return nil, err
+	}
+	if in.Words != "" {
+		release, err := h.State.AcquireReadSlot(mbox.Login)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
+	out := wire.Letters{Letters: []wire.LetterHead{}}
+	search, start, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
+	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // its memory serves for all
+	var bytesRead int64
+	for e := range mbox.NewestFirst(f.ID, folders.UID(in.Before), &err) {
+		limitReached := len(out.Letters) == cmp.Or(in.Limit, defaultPageSize) || out.Looked == maxSearchMessages || bytesRead > maxSearchBytes
+		if limitReached || in.Words != "" && last != 0 && time.Since(start) > maxSearchTime || ctx.Err() != nil {
+			out.Next = int64(last)
+			break
+		}
+		last, out.Looked, out.Reached = e.UID, out.Looked+1, e.Date.Std()
+		o, oerr := openEntry(mbox, f.ID, e)
+		found := in.Words == ""
+		if oerr == nil {
+			m.Reset(o.data, mimeparse.Primary)
+			if found = search.Matches(m, string(o.from), string(o.summary.Recipient)); found {
+				mailview.ReadHeader(m.Header, &o.summary)
+			}
+			bytesRead, oerr = bytesRead+m.Size(), m.Err()
+		}
+		// One that is damaged is listed, so that it hides no others and can be deleted.
+		if o.summary.Damaged = oerr != nil; found && mail.KindOf(oerr) != mail.NotFound {
+			out.Letters = append(out.Letters, o.summary)
+		}
+	}
+	return &endpoint.Response[wire.Letters]{Body: out}, cmp.Or(err, ctx.Err())
+}
+
+// MessagePath names a message in a folder.
+type MessagePath struct {
+	FolderPath
+	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"message UID"`
+}
+
+func (h *Handler) openMessage(ctx context.Context, in MessagePath) (*mailbox.Mailbox, openedMessage, error) {
+	mbox, f, err := h.openFolder(ctx, in.FolderPath)
+	if err != nil {
+		return nil, openedMessage{}, err
+	}
+	e, ok, err := mbox.Entry(f.ID, folders.UID(in.UID))
+	if !ok {
+		return nil, openedMessage{}, cmp.Or(err, error(mail.Fail(mail.NotFound, "the message is no longer in this folder")))
+	}
+	o, err := openEntry(mbox, f.ID, e)
+	return mbox, o, err
+}
+
+// readMessage gives a message as people read it, and its header.
+func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter, mimeparse.Header, error) {
+	mbox, o, err := h.openMessage(ctx, in)
+	if err != nil {
+		return nil, nil, err
+	}
+	release, err := h.State.AcquireReadSlot(mbox.Login)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
+	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.Letter{LetterHead: o.summary}
+	return out, m.Header, mailview.Read(m, out)
+}
+
+func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Response[wire.Letter], error) {
+	msg, _, err := h.readMessage(ctx, *in)
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.Letter]{Body: *msg}, nil
+}
+
+func (h *Handler) getMessageHTML(ctx context.Context, in *struct {
+	MessagePath
+	Remote bool `query:"remote_pictures" doc:"load remote images, which reveals to their host that the message was opened, and from where"`
+}) (*huma.StreamResponse, error) {
+	mbox, o, err := h.openMessage(ctx, in.MessagePath)
+	if err != nil {
+		return nil, err
+	}
+	release, err := h.State.AcquireReadSlot(mbox.Login)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, release) // after a panic, too
+	page, err := h.State.sanitizer().Page(mimeparse.Open(o.data, mimeparse.Primary))
+	if err != nil {
+		release()
+		return nil, err
+	}
+	header := map[string]string{"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": wire.LetterPolicy(in.Remote)}
+	return h.streamResponse(header, func(w io.Writer) error {
+		defer release() // the page is held until it is written
+		return page.Write(w, in.Remote)
+	}), nil
+}
+
+func (h *Handler) getMessageSource(ctx context.Context, in *MessagePath) (*huma.StreamResponse, error) {
+	_, o, err := h.openMessage(ctx, *in)
+	if err != nil {
+		return nil, err
+	}
+	return h.streamResponse(downloadHeaders(fmt.Sprintf("message-%d.eml", in.UID)), func(w io.Writer) error {
+		_, err := io.Copy(w, o.data)
+		return err
+	}), nil
+}
+
+func (h *Handler) getAttachment(ctx context.Context, in *struct {
+	MessagePath
+	Part int `path:"part" minimum:"1" doc:"part number from the message's files list"`
+}) (*huma.StreamResponse, error) {
+	_, o, err := h.openMessage(ctx, in.MessagePath)
+	if err != nil {
+		return nil, err
+	}
+	m := mimeparse.Open(o.data, mimeparse.Primary)
+	file, name := mailview.Attachment(m, in.Part)
+	if file == nil {
+		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such attachment")))
+	}
+	return h.streamResponse(downloadHeaders(name), func(w io.Writer) error {
+		_, err := io.Copy(w, file)
+		return cmp.Or(err, m.Err())
+	}), nil
+}
+
+// downloadHeaders is the header of what no browser is to show, whatever its sender says that it is.
+func downloadHeaders(name string) map[string]string {
+	return map[string]string{"Content-Type": "application/octet-stream", "Content-Disposition": mime.FormatMediaType("attachment", map[string]string{"filename": name})}
+}
+
+// streamResponse answers with what write writes. After an error the answer breaks off, so that nobody takes it for whole.
+func (h *Handler) streamResponse(header map[string]string, write func(io.Writer) error) *huma.StreamResponse {
+	return &huma.StreamResponse{Body: func(ctx huma.Context) {
+		for name, value := range header {
+			ctx.SetHeader(name, value)
+		}
+		ctx.SetHeader("X-Content-Type-Options", "nosniff")
+		_, w := humago.Unwrap(ctx)
+		out := h.Streams.NewLineWriter(w)
+		if err := write(out.Buf); err != nil {
+			if mail.KindOf(err) == mail.Broken {
+				h.Log.Error("cannot return the complete message", "path", ctx.URL().Path, "error", err)
+			}
+			panic(http.ErrAbortHandler)
+		}
+		out.Flush()
+	}}
+}

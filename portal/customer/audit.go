@@ -1,0 +1,141 @@
+package customer
+
+import (
+	"encoding/json"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// auditLine is a record of the audit as a customer reads it.
+type auditLine struct {
+	wire.AuditRecord
+	What    string
+	Who     string
+	Details []string
+	Message string // ID of the one that it is about, which has a page
+}
+
+func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) {
+	for _, r := range records {
+		l := auditLine{AuditRecord: r, What: r.Action, Who: req.Text("trail.us")}
+		if name := auditActionKey(r.Action); req.HasText(name) {
+			l.What = req.Text(name)
+		}
+		if actor, ok := customerLabel(req, r.By); ok {
+			l.Who = actor
+		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "person" || kind == "oidc" {
+			l.Who = actor
+		}
+		_, object, _ := strings.Cut(r.Object, "/")
+		object, id, _ := strings.Cut(object, " ")
+		if _, err := mail.ParseID(id); err == nil {
+			l.Message = id
+		} else if object != string(req.Login()) {
+			l.Details = append(l.Details, strings.TrimSpace(object+" "+id))
+		}
+		l.Details = append(l.Details, describeChanges(req, &r)...)
+		if r.Reason != "" {
+			l.Details = append(l.Details, reasonText(req, r.By, r.Reason))
+		}
+		out = append(out, l)
+	}
+	return out
+}
+
+// auditActionKey is the name of the sentence for an action.
+func auditActionKey(action string) string { return "trail." + strings.ReplaceAll(action, " ", "-") }
+
+// customerLabel says who the customer is to whoever reads his pages: himself, or, to his partner and to us, somebody with a name.
+func customerLabel(req *web.Request, actor string) (string, bool) {
+	switch {
+	case actor == "" || actor != req.Me.Name && actor != "account/"+string(req.Login()):
+		return "", false
+	case actor == req.Me.Name || req.Me.Role == "customer":
+		return req.Text("trail.you"), true
+	}
+	return string(req.Login()), true
+}
+
+// describeChanges are what was changed, in words that stand on his pages.
+func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
+	switch r.Action {
+	case "account order":
+		var o struct{ Offer, Price string }
+		if json.Unmarshal([]byte(r.After), &o) == nil {
+			out = append(out, o.Offer+", "+o.Price)
+		}
+	case "filter set":
+		before, after := parseFilterSettings(r.Before), parseFilterSettings(r.After)
+		for _, key := range strings.Fields(r.Before + " " + r.After) {
+			key, _, _ = strings.Cut(key, "=")
+			if name := "filter." + key; before[key] != after[key] && req.HasText(name) {
+				text := req.Text(name)
+				if value := name + "=" + after[key]; req.HasText(value) {
+					text += ": " + req.Text(value)
+				}
+				out = append(out, text)
+				after[key] = before[key] // told
+			}
+		}
+	case "account set", "domain set", "domain ages":
+		fields, _ := r.Changes()
+		for _, f := range fields {
+			if name := "trail.field-" + f.Name; req.HasText(name) {
+				out = append(out, req.Text(name)+": "+formatAuditValue(req, f.Old)+" → "+formatAuditValue(req, f.New))
+			}
+		}
+	}
+	return out
+}
+
+// parseFilterSettings reads settings of the filter as the audit has them.
+func parseFilterSettings(text string) map[string]string {
+	out := map[string]string{}
+	for word := range strings.FieldsSeq(text) {
+		if key, value, ok := strings.Cut(word, "="); ok {
+			out[key] = value
+		}
+	}
+	return out
+}
+
+func formatAuditValue(req *web.Request, value string) string {
+	if value == "" {
+		return "–"
+	}
+	if name := "trail.value-" + value; req.HasText(name) {
+		return req.Text(name)
+	}
+	return value
+}
+
+type auditPage struct {
+	web.Frame
+	Lines []auditLine
+	Next  uint64
+	Since wire.Trail
+}
+
+// maxAuditRequests bounds how far back one page goes when there is little to show.
+const maxAuditRequests = 5
+
+func showAudit(req *web.Request) error {
+	p := &auditPage{Frame: web.Frame{Title: req.Text("trail.title"), Current: "settings"}}
+	after := uint64(web.Int64Of(req.Query("after")))
+	for range maxAuditRequests {
+		batch, err := req.API.Trail(req.Ctx, req.Login(), after, 50)
+		if err != nil {
+			return err
+		}
+		p.Lines = append(p.Lines, auditLines(req, batch.Records)...)
+		p.Since = batch
+		if after = batch.Next; after == 0 || len(p.Lines) >= 50 {
+			break
+		}
+	}
+	p.Next = after
+	return req.Render("customer-trail", p)
+}

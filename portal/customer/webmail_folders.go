@@ -1,0 +1,182 @@
+package customer
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// registerWebmail are webmail. The API gives it to the customer alone.
+func registerWebmail(s *web.Site) {
+	s.HandleOwner("GET /mail", showFolder)
+	s.HandleOwner("POST /mail/folders", addFolder)
+	s.HandleOwner("GET /mail/write", showCompose)
+	s.HandleOwner("POST /mail/write", sendMessage)
+	s.HandleOwner("GET /mail/{folder}", showFolder)
+	s.HandleOwner("POST /mail/{folder}", actOnMessages)
+	s.HandleOwner("GET /mail/{folder}/{uid}", showMessage)
+	s.HandleOwner("GET /mail/{folder}/{uid}/html", showMessageFrame)
+	s.HandleOwner("GET /mail/{folder}/{uid}/source", downloadSource)
+	s.HandleOwner("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
+}
+
+const inboxID = 1 // its folder
+
+// parseNumber reads that of a folder, a message or a part; 0: it is none.
+func parseNumber(text string) int64 {
+	n, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return 0
+	}
+	return int64(n)
+}
+
+// folderView is one as its customer knows it.
+type folderView struct {
+	wire.MailFolder
+	Called string
+}
+
+// IsWaiting reports the queue.
+func (f folderView) IsWaiting() bool { return f.Use == wire.UseWaiting }
+
+// Asks says that deleting asks first there: it is for good, or keeps mail from his server.
+func (f folderView) Asks() bool { return f.IsWaiting() || f.Use == wire.UseTrash }
+
+// IsOwn says that he has written what is in it.
+func (f folderView) IsOwn() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
+
+// folderNav are what all pages of a folder have.
+type folderNav struct {
+	Room    wire.Mailbox
+	Folders []folderView
+	Folder  folderView // of this page
+}
+
+// Targets are the folders to which mail can be moved from here.
+func (n folderNav) Targets() []folderView {
+	return slices.DeleteFunc(slices.Clone(n.Folders), func(f folderView) bool { return f.ID == n.Folder.ID || f.IsWaiting() })
+}
+
+// loadFolders reads the folders; the path names one of them, or none for the inbox.
+func loadFolders(req *web.Request) (out folderNav, err error) {
+	if out.Room, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
+		return out, err
+	}
+	order := []string{wire.UseInbox, wire.UseWaiting, wire.UseDrafts, wire.UseSent, "archive", "junk", wire.UseTrash, ""}
+	for _, f := range out.Room.Folders {
+		view := folderView{f, f.Name}
+		if strings.EqualFold(f.Name, f.Use) && slices.Contains(order, f.Use) { // he has not renamed it
+			view.Called = req.Text("folder." + f.Use)
+		}
+		out.Folders = append(out.Folders, view)
+	}
+	slices.SortFunc(out.Folders, func(a, b folderView) int {
+		return cmp.Or(slices.Index(order, a.Use)-slices.Index(order, b.Use), strings.Compare(strings.ToLower(a.Name), strings.ToLower(b.Name)))
+	})
+	id := parseNumber(cmp.Or(req.HTTP.PathValue("folder"), strconv.Itoa(inboxID)))
+	i := slices.IndexFunc(out.Folders, func(f folderView) bool { return f.ID == id })
+	if i < 0 {
+		return out, web.NotFound()
+	}
+	out.Folder = out.Folders[i]
+	return out, nil
+}
+
+func folderPath(req *web.Request, id int64) string { return fmt.Sprintf("%s/mail/%d", req.Base, id) }
+
+type folderPage struct {
+	web.Frame
+	folderNav
+	wire.Letters
+	Words, In    string
+	Older, First string // pages
+	Query        string // of this page, for whoever comes back to it
+	NewName      string // of a folder that could not be made
+}
+
+func showFolder(req *web.Request) error { return renderFolder(req, http.StatusOK, &folderPage{}) }
+
+func renderFolder(req *web.Request, status int, p *folderPage) (err error) {
+	if p.folderNav, err = loadFolders(req); err != nil {
+		return err
+	}
+	p.Title, p.Current, p.Words, p.In, p.Query = p.Folder.Called, "mail", req.Query("q"), req.Query("in"), req.HTTP.URL.RawQuery
+	query := wire.LetterQuery{Before: parseNumber(req.Query("after")), Words: p.Words, In: p.In}
+	if p.Letters, err = req.API.Letters(req.Ctx, req.Login(), p.Folder.ID, query); err != nil {
+		return err
+	}
+	q := req.HTTP.URL.Query()
+	if q.Del("after"); query.Before != 0 {
+		p.First = strings.TrimSuffix(folderPath(req, p.Folder.ID)+"?"+q.Encode(), "?")
+	}
+	if q.Set("after", strconv.FormatInt(p.Next, 10)); p.Next != 0 {
+		p.Older = folderPath(req, p.Folder.ID) + "?" + q.Encode()
+	}
+	return req.RenderStatus("customer-folder", status, p)
+}
+
+func addFolder(req *web.Request) error {
+	f, err := req.API.AddFolder(req.Ctx, req.Login(), req.Form("name"))
+	errorKey := map[mail.Kind]string{mail.Exists: "folder.exists", mail.Invalid: "folder.no-name", mail.Limit: "folder.too-many"}[mail.KindOf(err)]
+	switch {
+	case err == nil:
+		return req.RedirectWithNote(folderPath(req, f.ID), web.Note{Kind: "ok", Text: req.Text("folder.made")})
+	case errorKey == "":
+		return err
+	}
+	return renderFolder(req, http.StatusUnprocessableEntity, &folderPage{Frame: web.Frame{Note: &web.Note{Kind: "wrong", Text: req.Text(errorKey)}}, NewName: req.Form("name")})
+}
+
+// confirmDeletePage asks before mail is lost, or kept from his server.
+type confirmDeletePage struct {
+	web.Frame
+	Folder      folderView
+	UIDs        []int64
+	Back, Query string
+}
+
+// actOnMessages does something with the messages that are ticked, or with the one that he reads.
+func actOnMessages(req *web.Request) error {
+	nav, err := loadFolders(req)
+	if err != nil {
+		return err
+	}
+	a := wire.LetterAction{Action: req.Form("do"), To: parseNumber(req.Form("to"))}
+	for _, uid := range req.HTTP.PostForm["uid"] {
+		a.UIDs = append(a.UIDs, parseNumber(uid))
+	}
+	q, _ := url.ParseQuery(req.Form("back")) // as far as it is one
+	returnURL := strings.TrimSuffix(folderPath(req, nav.Folder.ID)+"?"+q.Encode(), "?")
+	switch {
+	case len(a.UIDs) == 0:
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
+	case a.Action == "move" && a.To == 0:
+		return req.RedirectWithNote(req.Referrer(returnURL), web.Note{Kind: "look", Text: req.Text("messages.no-folder")})
+	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.Asks()):
+		return req.Render("customer-discard", &confirmDeletePage{web.Frame{Title: nav.Folder.Called, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
+	}
+	result, err := req.API.ActOnLetters(req.Ctx, req.Login(), nav.Folder.ID, a)
+	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; errorKey != "" {
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text(errorKey)})
+	}
+	if err != nil {
+		return err
+	}
+	n := web.Note{Kind: "ok", Text: req.Text("messages.did-"+a.Action, "count", result.Done)}
+	if nav.Folder.IsWaiting() && result.Done > 0 && a.Action != "seen" && a.Action != "unseen" {
+		n.Text += " " + req.Text("messages.not-pushed", "count", result.Done)
+	}
+	if result.Done < len(a.UIDs) {
+		n.Kind, n.Text = "look", n.Text+" "+req.Text("messages.rest")
+	}
+	return req.RedirectWithNote(returnURL, n)
+}

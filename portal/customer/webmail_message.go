@@ -1,0 +1,234 @@
+package customer
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+	"unicode"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// messageRef is the message that the path names.
+func messageRef(req *web.Request) (client.Place, error) {
+	ref := client.Place{Login: req.Login(), Folder: parseNumber(req.HTTP.PathValue("folder")), UID: parseNumber(req.HTTP.PathValue("uid"))}
+	if ref.Folder == 0 || ref.UID == 0 {
+		return ref, web.NotFound()
+	}
+	return ref, nil
+}
+
+type messagePage struct {
+	web.Frame
+	folderNav
+	Mail     wire.Letter
+	Here     string        // its path
+	Text     []textSegment // where it is shown as text
+	AsPage   bool
+	Pictures bool // from elsewhere are wanted
+}
+
+func showMessage(req *web.Request) error {
+	ref, err := messageRef(req)
+	if err != nil {
+		return err
+	}
+	p := &messagePage{Here: fmt.Sprintf("%s/%d", folderPath(req, ref.Folder), ref.UID), Pictures: req.Query("pictures") != ""}
+	if p.folderNav, err = loadFolders(req); err != nil {
+		return err
+	}
+	if p.Mail, err = req.API.Letter(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
+		return req.RedirectWithNote(folderPath(req, ref.Folder), web.Note{Kind: "look", Text: req.Text("message.gone")})
+	} else if err != nil {
+		return err
+	}
+	// A browser that fetches a page in case it is wanted has not read it.
+	if !p.Mail.Seen && req.HTTP.Method == http.MethodGet && req.HTTP.Header.Get("Sec-Purpose") == "" {
+		// He reads it also while nothing can be changed.
+		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}})
+	}
+	p.Title, p.Current = cmp.Or(p.Mail.Subject, req.Text("quarantine.no-subject")), "mail"
+	if p.AsPage = p.Mail.HTML && req.Query("text") == ""; p.AsPage {
+		req.Writer.Header().Set("Content-Security-Policy", web.ContentSecurityPolicy+"; frame-src 'self'")
+	} else {
+		p.Text = splitLinks(p.Mail.Text)
+	}
+	return req.Render("customer-letter", p)
+}
+
+// textSegment is a piece of a plain text.
+type textSegment struct {
+	Text string
+	Link bool
+}
+
+var linkPattern = regexp.MustCompile(`https?://[^\s<>"]*[^\s<>".,;:!?)\]']`)
+
+const maxLinks = 1000 // of one text; those behind them are text
+
+// splitLinks finds the links in a text.
+func splitLinks(text string) (out []textSegment) {
+	text, offset := stripControls(text), 0
+	for _, span := range linkPattern.FindAllStringIndex(text, maxLinks) {
+		out, offset = append(out, textSegment{text[offset:span[0]], false}, textSegment{text[span[0]:span[1]], true}), span[1]
+	}
+	return append(out, textSegment{Text: text[offset:]})
+}
+
+// stripControls is plain for a whole text. It keeps what joins letters: some languages need that.
+func stripControls(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && r != '\t' && unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) {
+			return -1
+		}
+		return r
+	}, text)
+}
+
+// showMessageFrame is what stands in the frame. Its policy holds also for who opens it by itself.
+func showMessageFrame(req *web.Request) error {
+	ref, err := messageRef(req)
+	if err != nil {
+		return err
+	}
+	h, remoteImages := req.Writer.Header(), req.Query("pictures") != ""
+	h.Set("Content-Security-Policy", wire.LetterPolicy(remoteImages)) // an error is read in the frame, too
+	page, err := req.API.LetterPage(req.Ctx, ref, remoteImages)
+	if err != nil {
+		return err
+	}
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Referrer-Policy", "no-referrer")
+	return streamBody(req, page)
+}
+
+func downloadSource(req *web.Request) error {
+	ref, err := messageRef(req)
+	if err != nil {
+		return err
+	}
+	download, err := req.API.LetterSource(req.Ctx, ref)
+	return sendDownload(req, download, err)
+}
+
+func downloadAttachment(req *web.Request) error {
+	ref, err := messageRef(req)
+	part := parseNumber(req.HTTP.PathValue("part"))
+	if err != nil || part == 0 {
+		return web.NotFound()
+	}
+	download, err := req.API.LetterFile(req.Ctx, ref, part)
+	return sendDownload(req, download, err)
+}
+
+// sendDownload answers with a file, which no browser shows.
+func sendDownload(req *web.Request, file client.Download, err error) error {
+	if err != nil {
+		return err
+	}
+	req.Writer.Header().Set("Content-Type", "application/octet-stream")
+	req.Writer.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": file.Name}))
+	return streamBody(req, file)
+}
+
+// chunkWriteTimeout is how long a browser may take over each piece of a file: all of a large one takes longer than a page may.
+const chunkWriteTimeout = time.Minute
+
+// streamBody hands on an answer while it comes. Where that ends early the connection does, so that nobody keeps half a file.
+func streamBody(req *web.Request, src io.ReadCloser) error {
+	defer src.Close()
+	rc := http.NewResponseController(req.Writer)
+	for {
+		rc.SetWriteDeadline(time.Now().Add(chunkWriteTimeout))
+		if _, err := io.CopyN(req.Writer, src, 32<<10); err == io.EOF {
+			return nil
+		} else if err != nil {
+			panic(http.ErrAbortHandler)
+		}
+	}
+}
+
+type composePage struct {
+	web.Frame
+	wire.Draft
+	Wrong, Said string // why it was not sent, and the API's words for that
+	Field       string // which of them is wrong
+	Back        string
+}
+
+func renderCompose(req *web.Request, status int, p *composePage) error {
+	p.Title, p.Current, p.Back = req.Text("write.title"), "mail", req.Base+"/mail"
+	if p.UID != 0 {
+		p.Title, p.Back = req.Text("write.answer"), fmt.Sprintf("%s/%d", folderPath(req, p.Folder), p.UID)
+	}
+	return req.RenderStatus("customer-write", status, p)
+}
+
+func showCompose(req *web.Request) error {
+	ref := client.Place{Login: req.Login(), Folder: parseNumber(req.Query("folder")), UID: parseNumber(req.Query("uid"))}
+	d, err := req.API.Draft(req.Ctx, ref, req.Query("all") != "")
+	if err != nil {
+		return err
+	}
+	if d.Text != "" {
+		msg, err := req.API.Letter(req.Ctx, ref)
+		if err != nil {
+			return err
+		}
+		d.Text = "\n\n" + attributionLine(req, &msg.LetterHead) + "\n" + stripControls(d.Text)
+	}
+	return renderCompose(req, http.StatusOK, &composePage{Draft: d})
+}
+
+// attributionLine is the line above a quotation. It is read on other days, so it has the whole date.
+func attributionLine(req *web.Request, msg *wire.LetterHead) string {
+	author := msg.From.Address
+	if msg.From.Name != "" {
+		author = msg.From.Name + " <" + author + ">"
+	}
+	if author == "" {
+		return req.Text("write.quote")
+	}
+	arrived := msg.Arrived.In(req.Site.Zone)
+	day := fmt.Sprintf("%d %s %d", arrived.Day(), web.Months[req.Lang][arrived.Month()-1], arrived.Year())
+	return req.Text("write.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Plain(author))
+}
+
+// sendMessage gives the form back as it was typed, whatever keeps the message from leaving.
+func sendMessage(req *web.Request) error {
+	d := wire.Draft{Key: req.Form("key"), From: req.Form("from"), To: req.Form("to"), Cc: req.Form("cc"), Subject: req.Form("subject"),
+		Text: req.HTTP.PostFormValue("text"), References: req.Form("references"), Folder: parseNumber(req.Form("folder")), UID: parseNumber(req.Form("uid"))}
+	sent, err := req.API.SendLetter(req.Ctx, req.Login(), d)
+	if err != nil {
+		kind := mail.KindOf(err)
+		p := &composePage{Draft: d, Wrong: req.Text("write.later"), Said: req.EnglishOr(req.PublicErrorText(kind, err), web.ErrorKeys[kind.String()])}
+		if kind != mail.Other && kind != mail.Broken && web.SMTPReply.MatchString(err.Error()) {
+			p.Said = req.LocalReply(err.Error())
+		}
+		switch field, _, _ := strings.Cut(err.Error(), ": "); {
+		case kind == mail.Invalid && (field == "from" || field == "to" || field == "cc"):
+			p.Wrong, p.Field = req.Text("write.wrong-"+field), field
+		case kind == mail.Invalid || kind == mail.Denied:
+			p.Wrong = req.Text("write.refused")
+		case kind != mail.Limit:
+			p.Wrong = req.Text("write.unsure")
+		}
+		return renderCompose(req, wire.StatusOf(kind), p)
+	}
+	n := web.Note{Kind: "ok", Text: req.Text("write.sent")}
+	if sent.Again {
+		n.Text = req.Text("write.again")
+	}
+	if sent.NoCopy != "" {
+		n.Kind, n.Text = "look", n.Text+" "+req.Text("write.no-copy", "why", req.EnglishOr(sent.NoCopy, "write.no-copy-why"))
+	}
+	return req.RedirectWithNote(folderPath(req, cmp.Or(d.Folder, inboxID)), n)
+}

@@ -1,0 +1,133 @@
+package portal
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+)
+
+// Somebody forges a customer's own domain, we keep it, hold it and let it go: he reads all of it, and no name of ours.
+func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
+	at := func(n int64) time.Time { return time.Unix(n, 0) }
+	row := wire.HistoryRow{ID: "000000000S002", Time: at(1), Account: "jansen", Sender: "boss@jansen.example", Recipients: []string{"info@jansen.example"}, Verdict: "quarantine", Score: 0.2,
+		Reason: "it names jansen.example as its author, and was sent by somebody else", Cause: "own-domain", State: "delivered",
+		Events: []wire.HistoryEvent{{Time: at(2), What: "released", By: "root@admin.sock"}, {Time: at(5), What: "delivered", By: "mail.jansen.example"}},
+		Holds:  []wire.HistoryEvent{{Time: at(3), What: "held", By: "token:desk", Words: "one moment"}, {Time: at(4), What: "let-go", By: "account/jansen"}}}
+	quarantined := wire.Quarantined{QueueID: row.ID, Account: "jansen", Sender: row.Sender, Recipients: row.Recipients, Score: 0.2, Reason: row.Reason, Cause: row.Cause}
+	responses := defaultResponses()
+	responses["GET /history/"+row.ID], responses["GET /quarantine"], responses["GET /quarantine/"+row.ID] = wire.History{Rows: []wire.HistoryRow{row}}, []any{quarantined}, []wire.Quarantined{quarantined}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for path, wantText := range map[string][]string{
+		"/my/history/" + row.ID: {"<b>Quarantined</b>", "Released from quarantine", "your provider", "Placed on hold", "one moment", "Released from hold", ">you<", "Delivered to your mail server",
+			"mail.jansen.example", "claims to be from your domain"},
+		"/my/quarantine":           {">Forged sender<", "claims to be from your domain"},
+		"/my/quarantine/" + row.ID: {">Forged sender<", "claims to be from your domain"},
+	} {
+		code, text, _ := fx.request(path, nil)
+		if code != http.StatusOK {
+			t.Fatalf("%s: %d %s", path, code, text)
+		}
+		for at := 0; len(wantText) > 0; wantText = wantText[1:] { // in this order
+			i := strings.Index(text[at:], wantText[0])
+			if i < 0 {
+				t.Errorf("%s does not say %q, or not there", path, wantText[0])
+				break
+			}
+			at += i
+		}
+		for _, unwanted := range []string{"admin.sock", "token:", "0.2 points", "Suspected spam"} {
+			if strings.Contains(text, unwanted) {
+				t.Errorf("%s says %q", path, unwanted)
+			}
+		}
+	}
+}
+
+// Whoever gives the address that his server has at home reads why that cannot be, and what to give.
+func TestARouteThatCannotBeSaysWhatToGiveInstead(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
+	responses["PUT /accounts/jansen/route"] = wire.RouteTrial{Route: "192.168.1.5:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "address", Verdict: wire.Bad, Found: "is an address within", Advice: "Give the address that"}}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	code, text, _ := fx.request("/my/route", url.Values{"route": {"192.168.1.5"}})
+	if code != http.StatusUnprocessableEntity || !strings.Contains(text, "is an address within") || !strings.Contains(text, "Give the address that") {
+		t.Errorf("%d %s", code, text)
+	}
+}
+
+// Who gives an address that gets no letters reads what is missing, in his language.
+func TestAnUndeliverableContactShowsWhatToEnter(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for reason, wantText := range map[string]string{wire.NoDot: "The domain is incomplete. Enter the full address, such as jan@jansen.example.", wire.NoSuchDomain: "The domain jansen does not exist", "has no @": "Enter a valid email address"} {
+		responses["PUT /accounts/jansen/contact"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "invalid", Detail: "address jan@jansen: it " + reason}
+		code, text, _ := fx.request("/my/settings", url.Values{"contact": {"jan@jansen"}})
+		if code != http.StatusUnprocessableEntity || !strings.Contains(text, wantText) || !strings.Contains(text, `value="jan@jansen"`) {
+			t.Errorf("%s: %d %s", reason, code, text)
+		}
+	}
+}
+
+// "One message has gone back to its sender": which one?
+func TestOverviewLinksToTheBouncedMessage(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /accounts/jansen/explain"] = wire.Explain{Checks: []wire.Check{{Name: "returned", Verdict: wire.Warn, Says: "One message has gone back to its sender."}}}
+	responses["GET /queues"] = []any{}
+	responses["GET /messages"] = []any{wire.QueueRow{QueueID: "000000000S002"}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, `href="/my/history/000000000S002"`) {
+		t.Error(text)
+	}
+	responses["GET /messages"] = []any{wire.QueueRow{QueueID: "000000000S002"}, wire.QueueRow{QueueID: "000000000S003"}}
+	if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, `href="/my/history?way=received&amp;state=returned"`) {
+		t.Error(text)
+	}
+}
+
+// A partner reads of his customer what the customer reads of himself, but nobody tells the partner that he is offline.
+func TestAPartnersListNamesTheCustomer(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /accounts"] = []any{wire.Account{Login: "jansen"}}
+	fx := newFixture(t, responses)
+	fx.role = "partner"
+	for check, wantText := range map[string]string{"presence": "jansen is offline.", "quota": "Storage for jansen is full", "whatever": "Account jansen needs attention"} {
+		responses["GET /accounts/jansen/explain"] = wire.Explain{Queue: &wire.QueueSummary{Messages: 2}, Checks: []wire.Check{{Name: check, Verdict: wire.Warn, Says: "You have been offline for 3 hours."}}}
+		if _, text, _ := fx.request("/partner", nil); !strings.Contains(text, wantText) || strings.Contains(text, "You have") {
+			t.Errorf("%s: %s", check, text)
+		}
+	}
+}
+
+// One page must not say that his room is almost full and that there is enough.
+func TestStorageHeadingMatchesQuotaUsage(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /accounts/*/explain"], responses["GET /queues"] = wire.Explain{Login: "jansen", Verdict: wire.OK}, []any{}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for used, want := range map[int64]string{10: ">Storage<", 79: ">Storage<", 80: "Storage almost full", 100: "Storage full"} {
+		responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, UsedBytes: used, QuotaBytes: 100}
+		if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, want) {
+			t.Errorf("%d %%: %q is not there", used, want)
+		}
+	}
+}
+
+func TestWhoNeedsNoDomainIsNotAskedForOne(t *testing.T) {
+	const wantText = "Mail for jansen@provider.example comes into your mailbox."
+	responses := defaultResponses()
+	responses["GET /accounts/jansen/explain"], responses["GET /queues"] = wire.Explain{Checks: []wire.Check{{Name: "domains", Verdict: wire.OK, Says: wantText}}}, []any{}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, wantText) || strings.Contains(text, "You have no domains yet") {
+		t.Error(text)
+	}
+}

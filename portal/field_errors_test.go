@@ -1,0 +1,31 @@
+package portal_test
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+// The portal picks the field to mark by the words in the API's error.
+func TestAPIErrorsMarkTheirField(t *testing.T) {
+	t.Parallel()
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
+	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
+	const base = "/customers/jansen"
+	for _, c := range [][3]string{
+		{"/customers/new", "login=jansen", "login"}, {"/customers/new", "login=a+b", "login"}, {"/customers/new", "login=piet&address=x", "address"},
+		{"/customers/new", "login=piet&route=a+b", "route"}, {"/customers/new", "login=piet&contact=x", "contact"}, {"/customers/new", "login=piet&quota=x", "quota"},
+		{base + "/change", "alias=a..b", "alias"}, {base + "/change", "address=x", "address"}, {base + "/change", "contact=x", "contact"}, {base + "/route", "route=a+b", "route"},
+		{base + "/domains/new", "domain=jansen.example", "domain"}, {base + "/domains/new", "domain=a..b", "domain"}, {base + "/domains/new", "domain=b.example&route=a+b", "route"},
+		{base + "/domains/jansen.example/kind", "kind=box&addresses=a..b", "addresses"}, {base + "/domains/jansen.example/ages", "max_age=x", "max_age"},
+		{"/sessions/trace", "for=5s&account=nobody", "account"}, {"/sessions/trace", "for=5s&client=x", "client"},
+		{"/rules/new", "action=hold&client=x&reason=test", "client"},
+	} {
+		form, _ := url.ParseQuery(c[1])
+		if b.do(http.MethodPost, c[0], form); !strings.Contains(b.body, `<span class="error" id="`+c[2]+`-hint">`) {
+			t.Errorf("%s with %s does not mark %s: %s", c[0], c[1], c[2], spacePattern.ReplaceAllString(tagPattern.ReplaceAllString(b.body, " "), " "))
+		}
+	}
+}

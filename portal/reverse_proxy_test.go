@@ -1,0 +1,71 @@
+package portal_test
+
+import (
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+// Many web servers tell those behind them another host name than people type, and browsers say nothing but where a
+// form is from: all over plain HTTP, and older ones always.
+func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
+	t.Parallel()
+	fx := startNode(t, map[string]string{"portal.url": "https://Mail.provider.example:443/"})
+	password := fx.addCustomer("jansen")
+	post := func(path string, form url.Values, headers ...string) (*http.Response, string) {
+		t.Helper()
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+fx.addr+path, strings.NewReader(form.Encode()))
+		fx.must(nil, err)
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		for i := 0; i < len(headers); i += 2 {
+			r.Header.Set(headers[i], headers[i+1])
+		}
+		resp, err := http.DefaultTransport.RoundTrip(r)
+		fx.must(nil, err)
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		fx.must(nil, err)
+		return resp, string(text)
+	}
+	login := url.Values{"login": {"jansen"}, "password": {password}}
+	resp, text := post("/login", login, "Origin", "https://mail.provider.example", "X-Forwarded-Proto", "HTTPS, http")
+	if resp.StatusCode != http.StatusSeeOther || len(resp.Cookies()) == 0 {
+		t.Fatalf("he cannot log in: %s %s", resp.Status, text)
+	}
+	for _, c := range resp.Cookies() {
+		if !c.Secure {
+			t.Errorf("%s goes over plain HTTP, too, though the first web server on the way has TLS", c.Name)
+		}
+	}
+	// Whose log-in has ended goes on at the page that he was at.
+	resp, _ = post("/my/settings", nil, "Origin", "https://mail.provider.example", "Referer", "https://mail.provider.example/my/history?text=a")
+	if next := resp.Header.Get("Location"); next != "/login?next=%2Fmy%2Fhistory%3Ftext%3Da" {
+		t.Errorf("he is led to %s", next)
+	}
+
+	resp, text = post("/login", login, "Origin", "https://pages.provider.example")
+	if resp.StatusCode != http.StatusForbidden || !strings.Contains(text, "pages.provider.example") || !strings.Contains(text, "portal.url") {
+		t.Errorf("an operator who has another name in portal.url reads %s: %s", resp.Status, text)
+	}
+	if resp, text = post("/login", login, "Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site"); resp.StatusCode != http.StatusForbidden || strings.Contains(text, "portal.url") {
+		t.Errorf("a form of a stranger's page: %s: %s", resp.Status, text)
+	}
+}
+
+// A program that follows redirects would take the log-in page for the answer, with a status that says that all is well.
+func TestAProgramIsNotLedToALogIn(t *testing.T) {
+	t.Parallel()
+	fx := startNode(t, nil)
+	for _, path := range []string{"/api", "/api/accounts", "/api/v2/accounts"} {
+		resp, err := http.Get("http://" + fx.addr + path)
+		fx.must(nil, err)
+		text, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		fx.must(nil, err)
+		if resp.StatusCode != http.StatusNotFound || resp.Header.Get("Content-Type") != "application/problem+json" || !strings.Contains(string(text), "/api/v1/openapi.json") {
+			t.Errorf("%s: %s %s %.200s", path, resp.Status, resp.Header.Get("Content-Type"), text)
+		}
+	}
+}
