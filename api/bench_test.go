@@ -90,7 +90,7 @@ func BenchmarkOverview(b *testing.B) {
 	}
 	b.Run("count", func(b *testing.B) {
 		for b.Loop() {
-			if got, err := fx.server.resources.overview.CountWaiting(nil); err != nil || got.Total.Messages != accounts*each {
+			if got, err := fx.server.resources.overview.CountQueues(nil); err != nil || got.Total.Messages != accounts*each {
 				b.Fatal(got, err)
 			}
 		}

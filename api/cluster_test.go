@@ -77,7 +77,7 @@ func (fc *fakeCluster) Rotate(_ context.Context, by, reason string) (wire.Cluste
 
 func (fc *fakeCluster) Snapshot(context.Context) error { fc.record("snapshot"); return fc.err }
 
-func (fc *fakeCluster) StepBack(_ context.Context, by string) (int, error) {
+func (fc *fakeCluster) LowerProtocol(_ context.Context, by string) (int, error) {
 	fc.record("downgrade by %s", by)
 	return 7, fc.err
 }

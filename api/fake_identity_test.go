@@ -85,8 +85,8 @@ func (fx *fixture) AssignPartner(_ context.Context, c users.AssignPartner) error
 func (fx *fixture) Ready() error           { return fx.loginErr }
 func (fx *fixture) CheckLoginLinks() error { return fx.noticeErr }
 
-// Invite keeps the link that a letter would have.
-func (fx *fixture) Invite(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
+// MailLoginLink keeps the link that a letter would have.
+func (fx *fixture) MailLoginLink(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
 	fx.links = append(fx.links, string(to)+" "+link)
 	return fx.StartSession(ctx, e)
 }

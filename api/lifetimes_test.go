@@ -119,14 +119,14 @@ func TestConcurrentLifetimeChangesBothApply(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	d, _ := fx.Directory().Domain("jansen.example")
-	one, _ := accounts.PlanAges(fx, d, directory.RawLifetimes{DelayAfter: new("4h")}, fx.Now())
-	other, _ := accounts.PlanAges(fx, d, directory.RawLifetimes{MaxAge: new("5d")}, fx.Now())
-	for _, c := range []accounts.AgesChange{one, other} {
+	one, _ := accounts.PlanLifetimes(fx, d, directory.RawLifetimes{DelayAfter: new("4h")}, fx.Now())
+	other, _ := accounts.PlanLifetimes(fx, d, directory.RawLifetimes{MaxAge: new("5d")}, fx.Now())
+	for _, c := range []accounts.LifetimesChange{one, other} {
 		if err := c.Write(context.Background(), fx); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := accounts.DomainAges(fx, d); got != (spool.Lifetimes{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
+	if got := accounts.DomainLifetimes(fx, d); got != (spool.Lifetimes{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // fakeShop sells one thing in a town, as long as somebody has less.
 type fakeShop struct{ fx *fixture }
 
-var _ accounts.Shop = fakeShop{}
+var _ accounts.OrderService = fakeShop{}
 
 func (fakeShop) Offers() []wire.Offer {
 	return []wire.Offer{{Name: "More room", Price: "2.50", PriceNL: "2,50", Quota: 1 << 30, Plan: "paid"}}

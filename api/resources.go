@@ -91,7 +91,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Sessions: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
 	r.accounts = accounts.Handler{
-		Node: d.Node, People: d.Users, Shop: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
+		Node: d.Node, UserStore: d.Users, Orders: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
 		Streams: &r.streams, Suspensions: &r.suspensions,
 	}
 	r.domains = accounts.DomainHandler{
@@ -168,7 +168,7 @@ func (s *Server) connectResources() {
 	r.mirrors = mirrors.Handler{
 		Node: d.Node, Relay: d.Relay, Mirror: d.Mirror, Streams: &r.streams,
 	}
-	r.access = access.Handler{Node: d.Node, Guard: d.Port25, Streams: &r.streams}
+	r.access = access.Handler{Node: d.Node, Enforcer: d.Port25, Streams: &r.streams}
 	r.logins = access.LoginHandler{
 		Node: d.Node, Log: s.log, DuplicateCount: s.metrics.duplicateLogins, EventCount: s.metrics.logins,
 		Streams: &r.streams, Summarizer: &r.summarizer,
@@ -178,23 +178,23 @@ func (s *Server) connectResources() {
 		Streams: &r.streams,
 	}
 	r.explain = diagnose.ExplainHandler{
-		Node: d.Node, Relay: d.Relay, Guard: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
+		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Hostname: d.Hostname, Sources: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 	}
 	r.advice = diagnose.AdviceHandler{
-		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, Largest: d.MaxMessageSize,
-		Reached: d.ServiceAddrs, ProbeTimeout: s.probeTimeout, Sources: &r.sources, Addresses: &r.addresses,
+		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, MaxMessageSize: d.MaxMessageSize,
+		ServiceAddrs: d.ServiceAddrs, ProbeTimeout: s.probeTimeout, Sources: &r.sources, Addresses: &r.addresses,
 		DNSChecks: &r.dnsChecks,
 	}
 	r.overview = diagnose.OverviewHandler{
-		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, Name: d.Name, Version: d.Version,
+		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, NodeName: d.Name, Version: d.Version,
 		NotReady: d.NotReady, Warnings: d.Warnings, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster,
 		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer,
 	}
 	r.status = diagnose.StatusHandler{
-		Node: d.Node, Name: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
-		Confined: d.Sandbox, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
+		Node: d.Node, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
+		Sandbox: d.Sandbox, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
 		TokenWarnings: s.formerTokenWarnings, Rulebook: &r.rules, Settings: &r.settings,
 	}
 	r.find = diagnose.FindHandler{
@@ -205,7 +205,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Hostname: d.Hostname, Sources: d.PushSourceIPs, Addresses: &r.addresses,
 	}
 	r.routes = diagnose.RouteHandler{
-		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.PushSourceIPs, Travel: d.InspectRemote,
+		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.PushSourceIPs, InspectRemote: d.InspectRemote,
 		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
 	}
 	r.overview.Init()
@@ -218,7 +218,7 @@ func (s *Server) registerAll(a huma.API) {
 	r := &s.resources
 	r.status.Register(a)
 	r.overview.RegisterOverview(a)
-	r.overview.RegisterWaiting(a)
+	r.overview.RegisterQueueStats(a)
 	r.trace.Register(a)
 	r.accounts.RegisterAccounts(a)
 	r.find.RegisterCustomers(a)

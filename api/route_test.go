@@ -164,7 +164,7 @@ func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 	if code, text := putRoute(`{"route":"mail.jansen.example"}`); code != 200 || !strings.Contains(text, `"taken":true`) {
 		t.Errorf("his own server: %d %s", code, text)
 	}
-	for range diagnose.MaxRouteTries {
+	for range diagnose.MaxRouteTestsPerHour {
 		putRoute(`{"route":"mail.jansen.example","dry_run":true}`)
 	}
 	if code, text := putRoute(`{"route":"mail.jansen.example","dry_run":true}`); code != 429 || !strings.Contains(text, "try again in") {

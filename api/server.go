@@ -92,10 +92,10 @@ type Deps struct {
 	Hasher     identity.PasswordHasher // sets passwords
 	Users      identity.UserStore      // who may look at the pages
 	Auth       identity.Authenticator  // asked when somebody does
-	Port25     access.Guard            // port 25 and open relays
+	Port25     access.Enforcer         // port 25 and open relays
 	OIDC       identity.OIDCProvider   // knows some of them; nil: nobody does
 	Require2FA func() bool             // the provider's people must have a second factor; nil: they need none
-	Shop       accounts.Shop           // nil: customers can order nothing
+	Shop       accounts.OrderService   // nil: customers can order nothing
 	PortalURL  func() string           // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
 	Mirror     mirrors.Service         // encrypted copies of their mail
@@ -131,7 +131,7 @@ type Deps struct {
 	// MaxMessageSize is the largest message that is taken for customers, in bytes; nil: not told.
 	MaxMessageSize func() int64
 	// ServiceAddrs is where customers find the relay; nil: nowhere.
-	ServiceAddrs func() diagnose.Reached
+	ServiceAddrs func() diagnose.ServiceAddrs
 	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
 	Proxies func() []netip.Prefix
 	// NotReady gives the reasons why the node should get no traffic; nil: none.

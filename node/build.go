@@ -260,7 +260,7 @@ func (n *Node) buildAPI(b *building) {
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
-		ServiceAddrs: func() diagnose.Reached { return n.reached(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
+		ServiceAddrs: func() diagnose.ServiceAddrs { return n.reached(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
 		Sandbox:    func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, RotateKey: n.exchangeKey,
 		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.exits.Addresses, InspectRemote: n.delivery.Inspect,

@@ -38,8 +38,8 @@ type voucher struct{ *oidc.Issuer }
 
 var _ identity.OIDCProvider = voucher{}
 
-// Ask implements identity.OIDCProvider.
-func (v voucher) Ask(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
+// BeginLogin implements identity.OIDCProvider.
+func (v voucher) BeginLogin(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
 	out.URL, out.Keep, err = v.Issuer.AuthURL(ctx, a.Again)
 	return out, err
 }
@@ -90,8 +90,8 @@ func (v visitors) CheckLoginLinks() error {
 	return nil
 }
 
-// Invite implements identity.UserStore.
-func (v visitors) Invite(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
+// MailLoginLink implements identity.UserStore.
+func (v visitors) MailLoginLink(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
 	if err := v.CheckLoginLinks(); err != nil {
 		return err
 	}

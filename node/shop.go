@@ -30,12 +30,12 @@ func (n *Node) setShelf(c *config.Config) {
 // shop sells it.
 type shop struct{ *Node }
 
-var _ accounts.Shop = shop{}
+var _ accounts.OrderService = shop{}
 
-// Offers implements accounts.Shop.
+// Offers implements accounts.OrderService.
 func (s shop) Offers() []wire.Offer { return s.shelf.Load().offers }
 
-// Order implements accounts.Shop. Where the provider cannot be told, the order counts all the same: the trail has it.
+// Order implements accounts.OrderService. Where the provider cannot be told, the order counts all the same: the trail has it.
 func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	login, to := put.Items[0].Account.Login, s.shelf.Load().postmaster
 	c := machine.PlaceOrder{Put: put, Offer: offer, Price: price}

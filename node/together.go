@@ -157,8 +157,8 @@ func (t together) Rotate(ctx context.Context, by, reason string) (wire.ClusterRo
 	return wire.ClusterRotated{Tokens: r.RevokedTokens, Pending: r.Pending}, err
 }
 
-// StepBack implements nodes.Cluster.
-func (t together) StepBack(ctx context.Context, by string) (int, error) {
+// LowerProtocol implements nodes.Cluster.
+func (t together) LowerProtocol(ctx context.Context, by string) (int, error) {
 	members, err := t.Membership().Members()
 	if err == nil && len(members) <= 1 {
 		return 0, mail.Fail(mail.Conflict, "a single node needs no preparation: stop it, run \"bsmtpd spool downgrade\", and start the older version")

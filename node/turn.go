@@ -37,7 +37,7 @@ func (t turning) Begin(ctx context.Context, mechanism string, client netip.Addr)
 }
 
 // reached says where customers find the relay. What only this machine reaches nobody is told.
-func (n *Node) reached(c *config.Config) diagnose.Reached {
+func (n *Node) reached(c *config.Config) diagnose.ServiceAddrs {
 	find := func(public []string, name string) (out []string) {
 		if len(public) > 0 {
 			return public
@@ -50,5 +50,5 @@ func (n *Node) reached(c *config.Config) diagnose.Reached {
 		slices.Sort(out)
 		return slices.Compact(out)
 	}
-	return diagnose.Reached{Relay: find(c.Relay.Public, "relay"), ODMR: find(c.Relay.ODMR.Public, "relay.odmr")}
+	return diagnose.ServiceAddrs{Relay: find(c.Relay.Public, "relay"), ODMR: find(c.Relay.ODMR.Public, "relay.odmr")}
 }

@@ -42,7 +42,7 @@ func (h *LoginHandler) Register(a huma.API) {
 
 var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}
 
-var doubleNames = map[directory.DuplicateLogin]string{directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address"}
+var duplicateLoginNames = map[directory.DuplicateLogin]string{directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address"}
 
 // sendLogin answers an event that can never be recorded with 422, so that programs find
 // their mistakes. FreeRADIUS made none when somebody typed a wrong name: it would send the
@@ -55,13 +55,13 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	if endpoint.CallerOf(ctx).ViaSocket {
 		source = "cli"
 	}
-	ev, err := eventIn(&in.Body, source)
+	ev, err := eventFromWire(&in.Body, source)
 	if c := endpoint.CallerOf(ctx); err == nil && !c.CanSee(ev.Login) {
 		return nil, c.NotFoundError()
 	}
 	var out *endpoint.Response[wire.LoginResult]
 	if err == nil {
-		out, err = h.tellLogin(ctx, ev, &in.Body)
+		out, err = h.recordLogin(ctx, ev, &in.Body)
 	}
 	if mail.KindOf(err) != mail.Invalid {
 		return out, err
@@ -75,8 +75,8 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	return nil, err
 }
 
-// eventIn reads and checks an event; the error is mail.Invalid.
-func eventIn(w *wire.LoginEvent, source string) (directory.Event, error) {
+// eventFromWire reads and checks an event; the error is mail.Invalid.
+func eventFromWire(w *wire.LoginEvent, source string) (directory.Event, error) {
 	ev := directory.Event{Kind: eventKinds[w.Event], NAS: w.NAS, Session: w.Session, Source: source}
 	var err error
 	if ev.Login, err = endpoint.ParseLogin(strings.TrimSpace(string(w.Login))); err != nil {
@@ -91,35 +91,35 @@ func eventIn(w *wire.LoginEvent, source string) (directory.Event, error) {
 	return ev, nil
 }
 
-func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wire.LoginEvent) (*endpoint.Response[wire.LoginResult], error) {
+func (h *LoginHandler) recordLogin(ctx context.Context, ev directory.Event, w *wire.LoginEvent) (*endpoint.Response[wire.LoginResult], error) {
 	login := ev.Login
-	asked := h.Node.Now()
-	seen, err := h.Node.Login(ctx, ev)
+	requestedAt := h.Node.Now()
+	result, err := h.Node.Login(ctx, ev)
 	if err != nil {
 		if mail.KindOf(err) != mail.Invalid {
 			h.EventCount.WithLabelValues(ev.Source, "failed").Inc()
 		}
 		return nil, err
 	}
-	h.EventCount.WithLabelValues(ev.Source, seen.Outcome()).Inc()
-	level, double := slog.LevelInfo, doubleNames[seen.DuplicateLogin]
-	if double != "" {
+	h.EventCount.WithLabelValues(ev.Source, result.Outcome()).Inc()
+	level, duplicate := slog.LevelInfo, duplicateLoginNames[result.DuplicateLogin]
+	if duplicate != "" {
 		level = slog.LevelWarn
-		h.DuplicateCount.WithLabelValues(double).Inc()
+		h.DuplicateCount.WithLabelValues(duplicate).Inc()
 	}
-	h.Log.Log(ctx, level, "login", "event", cmp.Or(w.Event, "start"), "outcome", seen.Outcome(), "login", login, "source", ev.Source,
-		"from", endpoint.CallerOf(ctx).Name, "address", w.Address, "queued", seen.Queued, "double", double)
+	h.Log.Log(ctx, level, "login", "event", cmp.Or(w.Event, "start"), "outcome", result.Outcome(), "login", login, "source", ev.Source,
+		"from", endpoint.CallerOf(ctx).Name, "address", w.Address, "queued", result.Queued, "double", duplicate)
 	// An unknown login is no error of the caller: an access server that got one
 	// would send the event again for ever, and later events would wait behind it.
-	out := wire.LoginResult{Login: login, Unknown: seen.Unknown, Online: seen.Online, Duplicate: seen.Duplicate,
-		Triggered: seen.TriggersPush && !seen.Debounced && seen.Queued > 0, Debounced: seen.Debounced, Double: double, Queued: seen.Queued}
-	if !seen.TriggersPush && !seen.Unknown { // such an event does not come to the queue
+	out := wire.LoginResult{Login: login, Unknown: result.Unknown, Online: result.Online, Duplicate: result.Duplicate,
+		Triggered: result.TriggersPush && !result.Debounced && result.Queued > 0, Debounced: result.Debounced, Double: duplicate, Queued: result.Queued}
+	if !result.TriggersPush && !result.Unknown { // such an event does not come to the queue
 		if q, _, err := h.Node.Spool().Queue(spool.AccountQueue(login)); err == nil {
 			out.Queued = q.Messages
 		}
 	}
 	if out.Triggered {
-		if out.Busy, out.Held, err = h.Summarizer.PushStatus(spool.AccountQueue(login), asked); err != nil {
+		if out.Busy, out.Held, err = h.Summarizer.PushStatus(spool.AccountQueue(login), requestedAt); err != nil {
 			h.Log.Error("cannot read the delivery status after a login event", "login", login, "error", err) // the event was recorded, and must not come again
 		}
 		out.Triggered = !out.Held
@@ -127,14 +127,14 @@ func (h *LoginHandler) tellLogin(ctx context.Context, ev directory.Event, w *wir
 	return &endpoint.Response[wire.LoginResult]{Body: out}, nil
 }
 
-func PresenceOut(p *directory.Presence) wire.Presence {
-	_, missed := p.TimedOutSession()
-	out := wire.Presence{Login: p.Login, Missed: missed, Online: p.Online, Since: p.Since.Std(), Last: p.LastEvent.Std(), Sessions: []wire.Session{},
+func PresenceToWire(p *directory.Presence) wire.Presence {
+	_, timedOut := p.TimedOutSession()
+	out := wire.Presence{Login: p.Login, Missed: timedOut, Online: p.Online, Since: p.Since.Std(), Last: p.LastEvent.Std(), Sessions: []wire.Session{},
 		Doubles: p.DuplicateLogins, Double: p.LastDuplicateDetail, DoubleAt: p.LastDuplicate.Std()}
-	for _, se := range p.Sessions {
-		w := wire.Session{NAS: se.NAS, Session: se.ID, Since: se.Started.Std(), Last: se.LastSeen.Std(), Stopped: se.Stopped.Std(), Online: se.IsOnline(), Missed: se.TimedOut}
-		if se.Address.IsValid() {
-			w.Address = se.Address.String()
+	for _, session := range p.Sessions {
+		w := wire.Session{NAS: session.NAS, Session: session.ID, Since: session.Started.Std(), Last: session.LastSeen.Std(), Stopped: session.Stopped.Std(), Online: session.IsOnline(), Missed: session.TimedOut}
+		if session.Address.IsValid() {
+			w.Address = session.Address.String()
 		}
 		out.Sessions = append(out.Sessions, w)
 	}
@@ -143,13 +143,13 @@ func PresenceOut(p *directory.Presence) wire.Presence {
 
 func (h *LoginHandler) listLogins(ctx context.Context, in *struct {
 	endpoint.Page
-	Online bool `query:"online" doc:"only customers who are online"`
-	Double bool `query:"double" doc:"only customers with a duplicate login"`
+	Online    bool `query:"online" doc:"only customers who are online"`
+	Duplicate bool `query:"double" doc:"only customers with a duplicate login"`
 }) (*huma.StreamResponse, error) {
 	seq := func(errp *error) iter.Seq[directory.Presence] {
 		return func(yield func(directory.Presence) bool) {
-			for p := range h.presencesFor(endpoint.CallerOf(ctx), mail.Login(in.After), errp) {
-				if in.Online && !p.Online || in.Double && p.DuplicateLogins == 0 {
+			for p := range h.visiblePresences(endpoint.CallerOf(ctx), mail.Login(in.After), errp) {
+				if in.Online && !p.Online || in.Duplicate && p.DuplicateLogins == 0 {
 					continue
 				}
 				if !yield(p) {
@@ -158,27 +158,27 @@ func (h *LoginHandler) listLogins(ctx context.Context, in *struct {
 			}
 		}
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(p directory.Presence) any { return PresenceOut(&p) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(p directory.Presence) any { return PresenceToWire(&p) }), nil
 }
 
-// presencesFor gives those after a login that a caller sees.
-func (h *LoginHandler) presencesFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Presence] {
+// visiblePresences gives those after a login that a caller sees.
+func (h *LoginHandler) visiblePresences(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Presence] {
 	dir := h.Node.Directory()
-	now, life := endpoint.SessionClock(h.Node)
+	now, lifetime := endpoint.SessionClock(h.Node)
 	if c.Account == "" {
 		return endpoint.Paginate(endpoint.PageSize, func(last *directory.Presence, err *error) iter.Seq[directory.Presence] {
 			if last == nil {
-				return dir.Presences(login, now, life, err)
+				return dir.Presences(after, now, lifetime, err)
 			}
-			return dir.Presences(last.Login, now, life, err)
+			return dir.Presences(last.Login, now, lifetime, err)
 		}, errp)
 	}
-	var his []directory.Presence
-	p, err := dir.Presence(c.Account, now, life)
-	if *errp = err; err == nil && p.LastEvent != 0 && p.Login > login {
-		his = append(his, p)
+	var own []directory.Presence
+	p, err := dir.Presence(c.Account, now, lifetime)
+	if *errp = err; err == nil && p.LastEvent != 0 && p.Login > after {
+		own = append(own, p)
 	}
-	return slices.Values(his)
+	return slices.Values(own)
 }
 
 func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Presence], error) {
@@ -186,13 +186,13 @@ func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*end
 	if err != nil {
 		return nil, err
 	}
-	now, life := endpoint.SessionClock(h.Node)
-	p, err := h.Node.Directory().Presence(login, now, life)
+	now, lifetime := endpoint.SessionClock(h.Node)
+	p, err := h.Node.Directory().Presence(login, now, lifetime)
 	if err == nil && p.LastEvent == 0 {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", login))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Presence]{Body: PresenceOut(&p)}, nil
+	return &endpoint.Response[wire.Presence]{Body: PresenceToWire(&p)}, nil
 }

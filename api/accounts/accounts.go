@@ -29,11 +29,11 @@ import (
 
 // Handler serves accounts and their orders.
 type Handler struct {
-	Node   Node
-	People People
-	Shop   Shop // may be nil
-	Host   host.Host
-	Log    *slog.Logger
+	Node      Node
+	UserStore UserStore
+	Orders    OrderService // may be nil
+	Host      host.Host
+	Log       *slog.Logger
 
 	Settings    *SettingsHandler
 	Streams     *endpoint.Streamer
@@ -44,9 +44,9 @@ type Handler struct {
 func (h *Handler) RegisterAccounts(a huma.API) {
 	const tag = "accounts"
 	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", endpoint.ScopeRead))), h.listAccounts)
-	add := endpoint.Operation("POST", "/accounts", tag, "add-account", "Add an account", endpoint.ScopeAdmin)
-	add.DefaultStatus = 201
-	endpoint.Register(a, add, h.addAccount)
+	addOp := endpoint.Operation("POST", "/accounts", tag, "add-account", "Add an account", endpoint.ScopeAdmin)
+	addOp.DefaultStatus = 201
+	endpoint.Register(a, addOp, h.addAccount)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
 	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin), h.PatchAccount)
@@ -55,26 +55,26 @@ func (h *Handler) RegisterAccounts(a huma.API) {
 
 func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
 	seq := func(errp *error) iter.Seq[directory.Account] {
-		return h.AccountsFor(endpoint.CallerOf(ctx), mail.Login(in.After), errp)
+		return h.VisibleAccounts(endpoint.CallerOf(ctx), mail.Login(in.After), errp)
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(a directory.Account) any { return h.Settings.accountOut(&a) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(a directory.Account) any { return h.Settings.accountToWire(&a) }), nil
 }
 
-// AccountsFor gives the accounts after a login that a caller sees.
-func (h *Handler) AccountsFor(c endpoint.Caller, login mail.Login, errp *error) iter.Seq[directory.Account] {
+// VisibleAccounts gives the accounts after a login that a caller sees.
+func (h *Handler) VisibleAccounts(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	dir := h.Node.Directory()
 	if c.Partner != "" && c.Account == "" {
-		return endpoint.PartnerAccounts(h.People.Users(), h.Node.Directory(), c.Partner, login, errp)
+		return endpoint.PartnerAccounts(h.UserStore.Users(), h.Node.Directory(), c.Partner, after, errp)
 	}
 	if c.Account == "" {
-		return endpoint.AccountsAfter(dir, login, errp)
+		return endpoint.AccountsAfter(dir, after, errp)
 	}
-	var his []directory.Account
+	var own []directory.Account
 	a, err := dir.Account(c.Account)
-	if *errp = err; a != nil && a.Login > login {
-		his = append(his, *a)
+	if *errp = err; a != nil && a.Login > after {
+		own = append(own, *a)
 	}
-	return slices.Values(his)
+	return slices.Values(own)
 }
 
 func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountInfo], error) {
@@ -84,33 +84,33 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	}
 	dir := h.Node.Directory()
 	login := acct.Login
-	out := wire.AccountInfo{Account: h.Settings.accountOut(acct), Domains: []wire.Domain{}}
+	out := wire.AccountInfo{Account: h.Settings.accountToWire(acct), Domains: []wire.Domain{}}
 	domains, err := dir.DomainsOf(login)
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range domains {
-		out.Domains = append(out.Domains, h.Settings.domainOut(&d))
+		out.Domains = append(out.Domains, h.Settings.domainToWire(&d))
 	}
-	use, err := h.Node.Quota().Usage(login)
+	usage, err := h.Node.Quota().Usage(login)
 	if err != nil {
 		return nil, err
 	}
 	_, limits := h.Node.Settings()
-	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
-	if h.People != nil {
-		f, err := identity.LookupTOTP(h.People.Users(), users.AccountPrincipal(login), acct.Created)
-		partner, perr := h.People.Users().PartnerOf(login, acct.Created)
+	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), usage.Bytes, usage.Messages
+	if h.UserStore != nil {
+		totp, err := identity.LookupTOTP(h.UserStore.Users(), users.AccountPrincipal(login), acct.Created)
+		partner, perr := h.UserStore.Users().PartnerOf(login, acct.Created)
 		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		out.Factor, out.Partner = f != nil, partner
+		out.Factor, out.Partner = totp != nil, partner
 	}
 	return &endpoint.Response[wire.AccountInfo]{Body: out}, nil
 }
 
 func (h *Handler) addAccount(ctx context.Context, in *struct{ Body wire.Account }) (*endpoint.Response[wire.Put], error) {
-	acct, err := accountIn(&in.Body)
+	acct, err := accountFromWire(&in.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
 	}
-	acct, err := accountIn(&in.Body)
+	acct, err := accountFromWire(&in.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -139,43 +139,43 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 	if err := checkFilter(policy.Scope{Login: acct.Login}, filter); err != nil {
 		return nil, err
 	}
-	mute := h.newContact(ctx, &acct) // a customer may be here before his domain is in DNS
-	puts, err := command.Propose(ctx, h.Node, directory.PutAccounts{
+	contactErr := h.checkNewContact(ctx, &acct) // a customer may be here before his domain is in DNS
+	results, err := command.Propose(ctx, h.Node, directory.PutAccounts{
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
-	out, err := putOut(puts, err)
-	if err == nil && mute != nil {
-		out.Body.Warning = "the contact address cannot receive notifications: " + mute.Error()
+	out, err := putResponse(results, err)
+	if err == nil && contactErr != nil {
+		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
 	}
 	if err == nil {
-		w := policy.Scope{Login: acct.Login}
-		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
-		out.Body.NoEffect = h.Settings.noEffectOfPut(w, filter)
+		scope := policy.Scope{Login: acct.Login}
+		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		out.Body.NoEffect = h.Settings.putNoEffectNote(scope, filter)
 	}
 	return out, err
 }
 
-func putOut(puts []directory.PutResult, err error) (*endpoint.Response[wire.Put], error) {
-	if err == nil && len(puts) != 1 {
-		err = fmt.Errorf("the node returned %d results for one item", len(puts))
+func putResponse(results []directory.PutResult, err error) (*endpoint.Response[wire.Put], error) {
+	if err == nil && len(results) != 1 {
+		err = fmt.Errorf("the node returned %d results for one item", len(results))
 	}
 	if err == nil {
-		err = puts[0].Err()
+		err = results[0].Err()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: puts[0].Version, Created: puts[0].Created}}, nil
+	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: results[0].Version, Created: results[0].Created}}, nil
 }
 
-// patchTries bounds how often a patch is made anew because somebody else changed
+// maxPatchAttempts bounds how often a patch is made anew because somebody else changed
 // the row in between.
-const patchTries = 5
+const maxPatchAttempts = 5
 
-// untilWritten calls change, which reads a row, changes it and writes it, until nobody
+// retryOnConflict calls change, which reads a row, changes it and writes it, until nobody
 // was faster.
-func untilWritten(change func() (*endpoint.Response[wire.Put], error)) (out *endpoint.Response[wire.Put], err error) {
-	for range patchTries {
-		if out, err = change(); mail.KindOf(err) != mail.Conflict {
+func retryOnConflict(update func() (*endpoint.Response[wire.Put], error)) (out *endpoint.Response[wire.Put], err error) {
+	for range maxPatchAttempts {
+		if out, err = update(); mail.KindOf(err) != mail.Conflict {
 			break
 		}
 	}
@@ -190,14 +190,14 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	var had []netip.Addr
-	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
+	var oldAddrs []netip.Addr
+	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := h.Node.Directory().Account(login)
 		if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 			return nil, err
 		}
-		had = slices.Clone(acct.Addresses)
-		if err := patch(acct, &in.Body); err != nil {
+		oldAddrs = slices.Clone(acct.Addresses)
+		if err := applyAccountPatch(acct, &in.Body); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
 		checked, err := directory.CheckAccount(*acct)
@@ -207,18 +207,18 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
 	})
 	if p := &in.Body; err == nil && (p.Route != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
-		h.tryRoute(ctx, login)
-		out.Body.Warning = cmp.Or(h.leftBehind(login, had), out.Body.Warning)
+		h.retryAfterRouteChange(ctx, login)
+		out.Body.Warning = cmp.Or(h.staleAddressWarning(login, oldAddrs), out.Body.Warning)
 	}
 	return out, err
 }
 
-// tryRoute pushes what waits for an account whose route has changed (B12): whoever
+// retryAfterRouteChange pushes what waits for an account whose route has changed (B12): whoever
 // mended it wants to see that. If this fails the timer still applies.
-func (h *Handler) tryRoute(ctx context.Context, login mail.Login) {
+func (h *Handler) retryAfterRouteChange(ctx context.Context, login mail.Login) {
 	name := spool.AccountQueue(login)
-	q, known, err := h.Node.Spool().Queue(name)
-	if err == nil && known && q.Messages > 0 {
+	q, exists, err := h.Node.Spool().Queue(name)
+	if err == nil && exists && q.Messages > 0 {
 		_, err = command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
 	}
 	if err != nil {
@@ -226,13 +226,13 @@ func (h *Handler) tryRoute(ctx context.Context, login mail.Login) {
 	}
 }
 
-func patch(a *directory.Account, p *wire.AccountPatch) error {
-	set(&a.Plan, p.Plan)
-	set(&a.Contact, p.Contact)
-	a.Contact = contactIn(a.Contact)
-	set(&a.Locale, p.Locale)
-	set(&a.Access, p.Access)
-	set(&a.Inactive, p.Inactive)
+func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
+	setIfGiven(&a.Plan, p.Plan)
+	setIfGiven(&a.Contact, p.Contact)
+	a.Contact = normalizeContact(a.Contact)
+	setIfGiven(&a.Locale, p.Locale)
+	setIfGiven(&a.Access, p.Access)
+	setIfGiven(&a.Inactive, p.Inactive)
 	if p.Quota != nil {
 		a.Quota = *p.Quota
 	}
@@ -250,31 +250,31 @@ func patch(a *directory.Account, p *wire.AccountPatch) error {
 		a.Addresses = nil
 		p.AddAddresses = append(slices.Clone(*p.Addresses), p.AddAddresses...)
 	}
-	add, err := addressesIn(p.AddAddresses)
+	add, err := parseAddrs(p.AddAddresses)
 	if err != nil {
 		return err
 	}
-	remove, err := addressesIn(p.RemoveAddresses)
+	remove, err := parseAddrs(p.RemoveAddresses)
 	if err != nil {
 		return err
 	}
-	a.Addresses = change(a.Addresses, add, remove)
+	a.Addresses = addAndRemove(a.Addresses, add, remove)
 	if p.Aliases != nil {
 		a.Aliases = nil
 		p.AddAliases = append(slices.Clone(*p.Aliases), p.AddAliases...)
 	}
-	a.Aliases = change(a.Aliases, lower(p.AddAliases), lower(p.RemoveAliases))
+	a.Aliases = addAndRemove(a.Aliases, lowerAll(p.AddAliases), lowerAll(p.RemoveAliases))
 	return nil
 }
 
-// set changes a field that is given.
-func set[T, U ~string](field *T, v *U) {
+// setIfGiven changes a field that is given.
+func setIfGiven[T, U ~string](field *T, v *U) {
 	if v != nil {
 		*field = T(*v)
 	}
 }
 
-func lower(list []string) []string {
+func lowerAll(list []string) []string {
 	var out []string
 	for _, s := range list {
 		out = append(out, strings.ToLower(s))
@@ -282,8 +282,8 @@ func lower(list []string) []string {
 	return out
 }
 
-// change adds what is not there yet and takes away what is.
-func change[T string | netip.Addr](list, add, remove []T) []T {
+// addAndRemove adds what is not there yet and takes away what is.
+func addAndRemove[T string | netip.Addr](list, add, remove []T) []T {
 	list = slices.Clone(list)
 	for _, v := range add {
 		if !slices.Contains(list, v) {
@@ -298,54 +298,54 @@ func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*s
 	if err != nil {
 		return nil, err
 	}
-	gone := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
-	if gone != nil && mail.KindOf(gone) != mail.NotFound {
-		return nil, gone
+	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
+	if removeErr != nil && mail.KindOf(removeErr) != mail.NotFound {
+		return nil, removeErr
 	}
 	// Whoever gets this login next would wait for mail that nobody thinks of any more.
 	if _, err := h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
 		return nil, err
 	}
-	return nil, gone
+	return nil, removeErr
 }
 
-// AddressHere is an account's address at the provider; empty: the provider has no domain.
-func AddressHere(dir directory.Reader, login mail.Login) string {
-	if ours := dir.ProviderDomains; len(ours) > 0 {
-		return string(login) + "@" + string(ours[0])
+// ProviderAddress is an account's address at the provider; empty: the provider has no domain.
+func ProviderAddress(dir directory.Reader, login mail.Login) string {
+	if domains := dir.ProviderDomains; len(domains) > 0 {
+		return string(login) + "@" + string(domains[0])
 	}
 	return ""
 }
 
-// leftBehind warns of what still goes by an address that an account had and no longer has: a server that may send, and a
+// staleAddressWarning warns of what still goes by an address that an account had and no longer has: a server that may send, and a
 // route of the account, or of a domain of it. What cannot be read warns of nothing.
-func (h *Handler) leftBehind(login mail.Login, had []netip.Addr) string {
+func (h *Handler) staleAddressWarning(login mail.Login, oldAddrs []netip.Addr) string {
 	dir := h.Node.Directory()
 	acct, err := dir.Account(login)
 	if err != nil || acct == nil {
 		return ""
 	}
-	gone := func(host string) bool {
+	isRemoved := func(host string) bool {
 		a, err := netip.ParseAddr(host)
-		return err == nil && slices.Contains(had, a) && !slices.Contains(acct.Addresses, a)
+		return err == nil && slices.Contains(oldAddrs, a) && !slices.Contains(acct.Addresses, a)
 	}
-	const text = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
+	const routeFormat = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
 		"to deliver to the current address: bsmtpd %s route %[1]s \"\""
-	var all []string
+	var warnings []string
 	// Somebody else may have that line soon, and would send in his name; his own server is refused at the new one.
 	for c := range h.Node.Relay().Servers(login, &err) {
-		if gone(c.Name) {
-			all = append(all, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+
+		if isRemoved(c.Name) {
+			warnings = append(warnings, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+
 				"relay until it is registered: bsmtpd relay server add %[2]s ADDRESS, then bsmtpd relay server remove %[2]s %[1]s", c.Name, login))
 		}
 	}
 	domains, _ := dir.DomainsOf(login)
-	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.IsPushed() && gone(d.Route.Host) })
+	i := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.IsPushed() && isRemoved(d.Route.Host) })
 	switch {
-	case gone(acct.Route.Host):
-		all = append(all, fmt.Sprintf(text, login, acct.Route, "account"))
-	case at >= 0:
-		all = append(all, fmt.Sprintf(text, domains[at].Name, domains[at].Route, "domain"))
+	case isRemoved(acct.Route.Host):
+		warnings = append(warnings, fmt.Sprintf(routeFormat, login, acct.Route, "account"))
+	case i >= 0:
+		warnings = append(warnings, fmt.Sprintf(routeFormat, domains[i].Name, domains[i].Route, "domain"))
 	}
-	return strings.Join(all, ". Also, ")
+	return strings.Join(warnings, ". Also, ")
 }

@@ -23,7 +23,7 @@ type AuditHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *AuditHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/audit", "audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", endpoint.ScopeRead), h.listAudit)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.trail)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.getAccountAudit)
 }
 
 func (h *AuditHandler) listAudit(_ context.Context, in *struct {
@@ -36,7 +36,7 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 }) (*huma.StreamResponse, error) {
 	dir := h.Node.Directory()
 	seq := func(errp *error) iter.Seq[directory.AuditRecord] {
-		all := endpoint.Paginate(endpoint.PageSize, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
+		records := endpoint.Paginate(endpoint.PageSize, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
 			after := in.After
 			if last != nil {
 				after = last.Seq
@@ -50,8 +50,8 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 			return dir.AuditNewest(after, err)
 		}, errp)
 		return func(yield func(directory.AuditRecord) bool) {
-			for r := range all {
-				if !named(in.Object, r.Object) || !named(in.By, r.By) || !strings.HasPrefix(r.Action, strings.ToLower(in.Action)) {
+			for r := range records {
+				if !matchesName(in.Object, r.Object) || !matchesName(in.By, r.By) || !strings.HasPrefix(r.Action, strings.ToLower(in.Action)) {
 					continue
 				}
 				if !yield(r) {
@@ -60,22 +60,22 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 			}
 		}
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(r directory.AuditRecord) any { return auditOut(&r) }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(r directory.AuditRecord) any { return auditToWire(&r) }), nil
 }
 
-// named reports whether that is what was asked for: account/jansen, or jansen alone. Nothing asks for all.
-func named(asked, is string) bool {
-	_, short, _ := strings.Cut(is, "/")
-	return asked == "" || strings.EqualFold(asked, is) || strings.EqualFold(asked, short)
+// matchesName reports whether that is what was asked for: account/jansen, or jansen alone. Nothing asks for all.
+func matchesName(query, name string) bool {
+	_, short, _ := strings.Cut(name, "/")
+	return query == "" || strings.EqualFold(query, name) || strings.EqualFold(query, short)
 }
 
-func auditOut(r *directory.AuditRecord) wire.AuditRecord {
+func auditToWire(r *directory.AuditRecord) wire.AuditRecord {
 	return wire.AuditRecord{Seq: r.Seq, At: r.At.Std(), By: r.By, Action: r.Action, Object: r.Object, Before: r.Before, After: r.After, Reason: r.Reason}
 }
 
-const maxTrail = 1000 // records in an answer
+const maxAuditPage = 1000 // records in an answer
 
-func (h *AuditHandler) trail(_ context.Context, in *struct {
+func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 	endpoint.LoginPath
 	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
@@ -84,13 +84,13 @@ func (h *AuditHandler) trail(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	t, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxTrail))
+	page, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxAuditPage))
 	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
 		return nil, err
 	}
-	out := wire.Trail{Records: []wire.AuditRecord{}, Next: t.Next, Since: t.Since.Std()}
-	for i := range t.Records {
-		out.Records = append(out.Records, auditOut(&t.Records[i]))
+	out := wire.Trail{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}
+	for i := range page.Records {
+		out.Records = append(out.Records, auditToWire(&page.Records[i]))
 	}
 	return &endpoint.Response[wire.Trail]{Body: out}, nil
 }

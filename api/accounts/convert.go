@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-func accountOut(a *directory.Account) wire.Account {
+func accountToWire(a *directory.Account) wire.Account {
 	out := wire.Account{
 		Login: a.Login, Plan: string(a.Plan), Quota: a.Quota, Contact: a.Contact, Locale: string(a.Locale), Access: string(a.Access),
 		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
@@ -23,14 +23,14 @@ func accountOut(a *directory.Account) wire.Account {
 	return out
 }
 
-// accountIn reads and checks an account; the error is mail.Invalid.
-func accountIn(w *wire.Account) (directory.Account, error) {
+// accountFromWire reads and checks an account; the error is mail.Invalid.
+func accountFromWire(w *wire.Account) (directory.Account, error) {
 	a := directory.Account{
-		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: contactIn(w.Contact), Locale: directory.Locale(w.Locale),
+		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: normalizeContact(w.Contact), Locale: directory.Locale(w.Locale),
 		Access: directory.Access(w.Access), Inactive: w.Inactive, Aliases: w.Aliases, Filtered: w.Filtered,
 	}
 	var err error
-	if a.Addresses, err = addressesIn(w.Addresses); err != nil {
+	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {
 		return a, endpoint.Invalid(err)
 	}
 	if a.Route, err = directory.ParseRoute(w.Route); err != nil {
@@ -42,10 +42,12 @@ func accountIn(w *wire.Account) (directory.Account, error) {
 	return a, nil
 }
 
-// contactIn is an address as rows have it; CheckAccount says what is wrong with it.
-func contactIn(a mail.Address) mail.Address { return mail.Address(idn.AddressToASCII(string(a))) }
+// normalizeContact is an address as rows have it; CheckAccount says what is wrong with it.
+func normalizeContact(a mail.Address) mail.Address {
+	return mail.Address(idn.AddressToASCII(string(a)))
+}
 
-func addressesIn(list []string) ([]netip.Addr, error) {
+func parseAddrs(list []string) ([]netip.Addr, error) {
 	var out []netip.Addr
 	for _, s := range list {
 		ip, err := netip.ParseAddr(s)
@@ -57,12 +59,12 @@ func addressesIn(list []string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-func domainOut(d *directory.Domain) wire.Domain {
+func domainToWire(d *directory.Domain) wire.Domain {
 	return wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
 		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version}
 }
 
-func domainIn(w *wire.Domain) (directory.Domain, error) {
+func domainFromWire(w *wire.Domain) (directory.Domain, error) {
 	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
 	var err error
 	if d.Route, err = directory.ParseRoute(w.Route); err != nil {

@@ -38,7 +38,7 @@ type Mirror interface {
 	Catalog() catalog.Reader
 }
 
-// People is the part of identity.UserStore that this package uses.
-type People interface {
+// UserStore is the part of identity.UserStore that this package uses.
+type UserStore interface {
 	Users() users.Reader
 }

@@ -42,8 +42,8 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 		if len(batch.IDs) == 0 {
 			return nil
 		}
-		done, err := h.Node.Reassign(ctx, batch)
-		total.Moved, total.OverQuota, batch.IDs = total.Moved+done.Moved, total.OverQuota+done.OverQuota, nil
+		result, err := h.Node.Reassign(ctx, batch)
+		total.Moved, total.OverQuota, batch.IDs = total.Moved+result.Moved, total.OverQuota+result.OverQuota, nil
 		return err
 	}
 	var scanErr, err error
@@ -73,7 +73,7 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 
 // queuedForAccounts lists the messages in the delivery queues of all accounts, a page at a time.
 func (h *DomainHandler) queuedForAccounts(errp *error) iter.Seq[spool.Message] {
-	all := endpoint.Paginate(endpoint.PageSize, func(after *spool.Message, err *error) iter.Seq[spool.Message] {
+	messages := endpoint.Paginate(endpoint.PageSize, func(after *spool.Message, err *error) iter.Seq[spool.Message] {
 		from := spool.Item{Queue: spool.AccountQueue("")}
 		if after != nil {
 			from = spool.Item{Queue: after.Queue, ID: after.ID}
@@ -81,7 +81,7 @@ func (h *DomainHandler) queuedForAccounts(errp *error) iter.Seq[spool.Message] {
 		return h.Node.Spool().AllMessages(from, err)
 	}, errp)
 	return func(yield func(spool.Message) bool) {
-		for msg := range all {
+		for msg := range messages {
 			if !msg.Queue.IsAccount() || !yield(msg) {
 				return
 			}

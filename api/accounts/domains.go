@@ -35,13 +35,13 @@ type DomainHandler struct {
 func (h *DomainHandler) RegisterDomains(a huma.API) {
 	const tag = "domains"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", endpoint.ScopeRead)), h.listDomains)
-	add := endpoint.Operation("POST", "/domains", tag, "add-domain", "Add a domain", endpoint.ScopeAdmin)
-	add.DefaultStatus = 201
-	endpoint.Register(a, add, h.addDomain)
+	addOp := endpoint.Operation("POST", "/domains", tag, "add-domain", "Add a domain", endpoint.ScopeAdmin)
+	addOp.DefaultStatus = 201
+	endpoint.Register(a, addOp, h.addDomain)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", endpoint.ScopeRead)), h.getDomain)
 	endpoint.Register(a, endpoint.Operation("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", endpoint.ScopeAdmin), h.putDomain)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", endpoint.ScopeAdmin), h.PatchDomain)
-	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setAges)
+	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setLifetimes)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_life", endpoint.ScopeAdmin), h.removeDomain)
 }
 
@@ -50,7 +50,7 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
 	dir := h.Node.Directory()
-	row := func(d directory.Domain) any { return h.Settings.domainOut(&d) }
+	convert := func(d directory.Domain) any { return h.Settings.domainToWire(&d) }
 	c := endpoint.CallerOf(ctx)
 	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
 		login, err := endpoint.ParseLogin(account)
@@ -69,7 +69,7 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 			return nil, err
 		}
 		domains = slices.DeleteFunc(domains, func(d directory.Domain) bool { return string(d.Name) <= in.After })
-		return endpoint.List(h.Streams, func(*error) iter.Seq[directory.Domain] { return slices.Values(domains) }, in.Limit, row), nil
+		return endpoint.List(h.Streams, func(*error) iter.Seq[directory.Domain] { return slices.Values(domains) }, in.Limit, convert), nil
 	}
 	seq := func(errp *error) iter.Seq[directory.Domain] {
 		return endpoint.Paginate(endpoint.PageSize, func(after *directory.Domain, err *error) iter.Seq[directory.Domain] {
@@ -79,7 +79,7 @@ func (h *DomainHandler) listDomains(ctx context.Context, in *struct {
 			return dir.Domains(after.Name, err)
 		}, errp)
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, row), nil
+	return endpoint.List(h.Streams, seq, in.Limit, convert), nil
 }
 
 func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Domain], error) {
@@ -87,15 +87,15 @@ func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Domain]{Body: h.Settings.domainOut(d)}, nil
+	return &endpoint.Response[wire.Domain]{Body: h.Settings.domainToWire(d)}, nil
 }
 
 func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) (*endpoint.Response[wire.Put], error) {
-	d, err := domainIn(&in.Body)
+	d, err := domainFromWire(&in.Body)
 	if err != nil {
 		return nil, err
 	}
-	return h.withAges(ctx, &in.Body, d, 0)
+	return h.writeWithLifetimes(ctx, &in.Body, d, 0)
 }
 
 func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
@@ -107,29 +107,29 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
 		w := in.Body
-		version, err := h.keepKind(&w)
+		version, err := h.inheritKind(&w)
 		if err != nil {
 			return nil, err
 		}
-		d, err := domainIn(&w)
+		d, err := domainFromWire(&w)
 		if err != nil {
 			return nil, err
 		}
 		old, _ := h.Node.Directory().Domain(d.Name) // the write reports a damaged record
 		warning := dropFormerRoute(&d, old)
-		out, err := h.withAges(ctx, &w, d, cmp.Or(w.Version, version))
+		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
 		return out, err
 	}
 	if in.Body.Version != 0 {
 		return write()
 	}
-	return untilWritten(write)
+	return retryOnConflict(write)
 }
 
-// keepKind fills in the kind where a PUT names none: its client may be older than kinds are. It gives the
+// inheritKind fills in the kind where a PUT names none: its client may be older than kinds are. It gives the
 // version at which that holds.
-func (h *DomainHandler) keepKind(w *wire.Domain) (version uint64, err error) {
+func (h *DomainHandler) inheritKind(w *wire.Domain) (version uint64, err error) {
 	if w.Kind != "" {
 		return directory.AnyVersion, nil
 	}
@@ -159,14 +159,14 @@ func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 		d.Addresses = *p.Addresses
 	}
 	d.Addresses = slices.Concat(d.Addresses, p.AddAddresses)
-	for _, gone := range p.RemoveAddresses {
-		is := func(s string) bool {
-			return strings.EqualFold(s, gone) || strings.EqualFold(s+"@"+string(d.Name), gone)
+	for _, addr := range p.RemoveAddresses {
+		matches := func(s string) bool {
+			return strings.EqualFold(s, addr) || strings.EqualFold(s+"@"+string(d.Name), addr)
 		}
-		if !slices.ContainsFunc(d.Addresses, is) {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is not on the list of domain %s", gone, d.Name))
+		if !slices.ContainsFunc(d.Addresses, matches) {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is not on the list of domain %s", addr, d.Name))
 		}
-		d.Addresses = slices.DeleteFunc(d.Addresses, is)
+		d.Addresses = slices.DeleteFunc(d.Addresses, matches)
 	}
 	return nil
 }
@@ -179,14 +179,14 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
 	}
 	restored := h.restoreNotice(&d)
-	puts, err := command.Propose(ctx, h.Node, directory.PutDomains{
+	results, err := command.Propose(ctx, h.Node, directory.PutDomains{
 		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
-	out, err := putOut(puts, err)
+	out, err := putResponse(results, err)
 	addWarning(out, restored)
 	if err == nil {
-		w := policy.Scope{Login: d.Login, Domain: d.Name}
-		err = h.Settings.putFilter(ctx, w, h.Settings.keepDormant(w, filter, false))
-		out.Body.NoEffect = joinNotes(h.Settings.noEffectOfPut(w, filter), inertRoute(&d))
+		scope := policy.Scope{Login: d.Login, Domain: d.Name}
+		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		out.Body.NoEffect = joinNotes(h.Settings.putNoEffectNote(scope, filter), routeNoEffect(&d))
 	}
 	return out, err
 }
@@ -201,7 +201,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		}
 	}
 	var written directory.Domain
-	out, err := untilWritten(func() (*endpoint.Response[wire.Put], error) {
+	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		old, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 		if err != nil {
 			return nil, err
@@ -230,7 +230,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		return out, err
 	})
 	if err == nil && in.Body.Route != nil {
-		h.Accounts.tryRoute(ctx, written.Login)
+		h.Accounts.retryAfterRouteChange(ctx, written.Login)
 	}
 	if err == nil && in.Body.MoveQueued {
 		out.Body.Queued, err = h.moveQueued(ctx, written.Name, written.Login)

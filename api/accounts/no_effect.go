@@ -21,88 +21,88 @@ func joinNotes(notes ...string) string {
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
 }
 
-// filterOff returns why no mail of w is filtered, with the remedy, or "" if some is. set holds changes
+// filterOffReason returns why no mail of w is filtered, with the remedy, or "" if some is. set holds changes
 // that may not be stored yet.
-func (h *SettingsHandler) filterOff(dir directory.Reader, w policy.Scope, set policy.Settings) string {
-	a, _ := dir.Account(w.Login)
+func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
+	a, _ := dir.Account(scope.Login)
 	if a == nil {
 		return ""
 	}
 	if !a.Filtered {
-		return fmt.Sprintf("the spam filter is off for account %s (to turn it on: bsmtpd account set %[1]s --filtered)", w.Login)
+		return fmt.Sprintf("the spam filter is off for account %s (to turn it on: bsmtpd account set %[1]s --filtered)", scope.Login)
 	}
-	own, layers, err := h.Layers(w)
+	own, layers, err := h.Layers(scope)
 	if err != nil {
 		return ""
 	}
-	if value, named := set["filtering"]; named && value != own["filtering"] {
+	if value, ok := settings["filtering"]; ok && value != own["filtering"] {
 		layers[0] = policy.Settings{"filtering": value}
 	}
 	if !policy.Resolve(layers...).Off {
 		return ""
 	}
-	if w.Domain != "" {
-		return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd domain set %s --filtering on)", w, w.Domain)
+	if scope.Domain != "" {
+		return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd domain set %s --filtering on)", scope, scope.Domain)
 	}
-	domains, _ := dir.DomainsOf(w.Login)
+	domains, _ := dir.DomainsOf(scope.Login)
 	if slices.ContainsFunc(domains, func(d directory.Domain) bool {
-		return h.wishes(policy.Scope{Login: w.Login, Domain: d.Name})["filtering"] == policy.On
+		return h.ownSettings(policy.Scope{Login: scope.Login, Domain: d.Name})["filtering"] == policy.On
 	}) {
 		return ""
 	}
-	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", w, w.Login)
+	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", scope, scope.Login)
 }
 
-// inertSettings explains which of the settings in set have no effect for w. It is empty if all have one.
-func (h *SettingsHandler) inertSettings(dir directory.Reader, w policy.Scope, set policy.Settings) string {
-	set, _ = set.Canonical() // checked before
+// settingsNoEffect explains which of the settings in set have no effect for w. It is empty if all have one.
+func (h *SettingsHandler) settingsNoEffect(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
+	settings, _ = settings.Canonical() // checked before
 	var notes, keys []string
-	if w.Domain != "" && set[policy.KeyRecipients] != "" {
-		if d, _ := dir.Domain(w.Domain); d != nil && !d.IsPushed() {
-			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d)))
-			delete(set, policy.KeyRecipients)
+	if scope.Domain != "" && settings[policy.KeyRecipients] != "" {
+		if d, _ := dir.Domain(scope.Domain); d != nil && !d.IsPushed() {
+			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", scope, displayKind(d)))
+			delete(settings, policy.KeyRecipients)
 		}
 	}
-	for _, one := range policy.AllSettings() {
-		switch value := set[one.Key]; {
+	for _, setting := range policy.AllSettings() {
+		switch value := settings[setting.Key]; {
 		case value == "":
-		case one.Key == policy.KeyRecipients && (value == policy.Listed || value == policy.Off):
-		case one.Key == "filtering" && value == policy.Off:
+		case setting.Key == policy.KeyRecipients && (value == policy.Listed || value == policy.Off):
+		case setting.Key == "filtering" && value == policy.Off:
 		default:
-			keys = append(keys, one.Key)
+			keys = append(keys, setting.Key)
 		}
 	}
 	if len(keys) == 0 {
 		return joinNotes(notes...)
 	}
-	if why := h.filterOff(dir, w, set); why != "" {
+	if reason := h.filterOffReason(dir, scope, settings); reason != "" {
 		verb := "has"
 		if len(keys) > 1 {
 			verb = "have"
 		}
-		notes = append(notes, fmt.Sprintf("%s %s no effect, because %s", strings.Join(keys, ", "), verb, why))
+		notes = append(notes, fmt.Sprintf("%s %s no effect, because %s", strings.Join(keys, ", "), verb, reason))
 	}
 	return joinNotes(notes...)
 }
 
-// noEffect explains which of the filter settings that were just stored for w have no effect.
-func (h *SettingsHandler) noEffect(w policy.Scope, given wire.Filters) string {
-	set, _ := policy.Settings(given).Canonical() // checked before
-	note := h.inertSettings(h.Node.Directory(), w, set)
-	if set[policy.KeyRecipients] == policy.Listed && h.isDormant(w) {
-		note = joinNotes(note, "recipients=listed has no effect yet: check the list, then "+activationOf(w))
+// noEffectNote explains which of the filter settings that were just stored for w have no effect.
+func (h *SettingsHandler) noEffectNote(scope policy.Scope, requested wire.Filters) string {
+	settings, _ := policy.Settings(requested).Canonical() // checked before
+	note := h.settingsNoEffect(h.Node.Directory(), scope, settings)
+	if settings[policy.KeyRecipients] == policy.Listed && h.isDormant(scope) {
+		note = joinNotes(note, "recipients=listed has no effect yet: check the list, then "+activationAdvice(scope))
 	}
 	return note
 }
 
-// noEffectOfPut is noEffect for a reply that has no field for empty recipient lists.
-func (h *SettingsHandler) noEffectOfPut(w policy.Scope, given wire.Filters) string {
-	note := h.noEffect(w, given)
-	if set, _ := policy.Settings(given).Canonical(); set[policy.KeyRecipients] != policy.Listed {
+// putNoEffectNote is noEffectNote for a reply that has no field for empty recipient lists.
+func (h *SettingsHandler) putNoEffectNote(scope policy.Scope, requested wire.Filters) string {
+	note := h.noEffectNote(scope, requested)
+	if settings, _ := policy.Settings(requested).Canonical(); settings[policy.KeyRecipients] != policy.Listed {
 		return note
 	}
-	_, layers, _ := h.Layers(w)
-	domains, _ := h.unlisted(w, layers)
+	_, layers, _ := h.Layers(scope)
+	domains, _ := h.domainsWithoutList(scope, layers)
 	if len(domains) == 0 {
 		return note
 	}
@@ -113,39 +113,39 @@ func (h *SettingsHandler) noEffectOfPut(w policy.Scope, given wire.Filters) stri
 	return joinNotes(note, "recipients=listed has no effect while there is no list for "+endpoint.JoinNames(names)+" (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
 }
 
-func activationOf(w policy.Scope) string {
-	target := "account set " + string(w.Login)
-	if w.Domain != "" {
-		target = "domain set " + string(w.Domain)
+func activationAdvice(scope policy.Scope) string {
+	target := "account set " + string(scope.Login)
+	if scope.Domain != "" {
+		target = "domain set " + string(scope.Domain)
 	}
 	return fmt.Sprintf("run \"bsmtpd %s --recipients listed\" with no other flag, once all nodes are upgraded", target)
 }
 
 // isDormant reports whether recipients=listed is in force for w, but applies neither with the filter nor without it.
-func (h *SettingsHandler) isDormant(w policy.Scope) bool {
+func (h *SettingsHandler) isDormant(scope policy.Scope) bool {
 	dir := h.Node.Directory()
-	if w.Domain != "" {
-		if d, _ := dir.Domain(w.Domain); d == nil || !d.IsPushed() {
+	if scope.Domain != "" {
+		if d, _ := dir.Domain(scope.Domain); d == nil || !d.IsPushed() {
 			return false
 		}
 	}
-	_, layers, err := h.Layers(w)
+	_, layers, err := h.Layers(scope)
 	setting, _ := policy.LookupSetting(policy.KeyRecipients)
 	if value, _ := setting.Effective(layers...); err != nil || value != policy.Listed {
 		return false
 	}
-	enforced, err := h.Node.Policy().ListEnforced(w)
-	return err == nil && !enforced && h.filterOff(dir, w, nil) != ""
+	enforced, err := h.Node.Policy().ListEnforced(scope)
+	return err == nil && !enforced && h.filterOffReason(dir, scope, nil) != ""
 }
 
 // keepDormant returns set without a recipients=listed that repeats w's own setting or, if inherited is true,
 // a dormant setting that w inherits. Programs send back all that they have read, and that must not activate a stale list.
-func (h *SettingsHandler) keepDormant(w policy.Scope, set wire.Filters, inherited bool) wire.Filters {
-	canonical, err := policy.Settings(set).Canonical()
+func (h *SettingsHandler) keepDormant(scope policy.Scope, settings wire.Filters, inherited bool) wire.Filters {
+	canonical, err := policy.Settings(settings).Canonical()
 	if err != nil || canonical[policy.KeyRecipients] != policy.Listed {
-		return set
+		return settings
 	}
-	if h.wishes(w)[policy.KeyRecipients] == policy.Listed || inherited && h.isDormant(w) {
+	if h.ownSettings(scope)[policy.KeyRecipients] == policy.Listed || inherited && h.isDormant(scope) {
 		delete(canonical, policy.KeyRecipients)
 	}
 	return wire.Filters(canonical)
@@ -153,32 +153,32 @@ func (h *SettingsHandler) keepDormant(w policy.Scope, set wire.Filters, inherite
 
 // setFilter serves the endpoints that change only filter settings. A request that names nothing but
 // recipients=listed activates a dormant setting.
-func (h *SettingsHandler) setFilter(ctx context.Context, w policy.Scope, given wire.Filters) (*endpoint.Response[wire.FilterInForce], error) {
-	set := given
-	if len(set) > 1 {
-		set = h.keepDormant(w, set, true)
+func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, requested wire.Filters) (*endpoint.Response[wire.FilterInForce], error) {
+	settings := requested
+	if len(settings) > 1 {
+		settings = h.keepDormant(scope, settings, true)
 	}
-	if err := h.putFilter(ctx, w, set); err != nil {
+	if err := h.putFilter(ctx, scope, settings); err != nil {
 		return nil, err
 	}
-	out, err := h.inForce(w)
+	out, err := h.effectiveSettings(scope)
 	if err == nil {
-		out.Body.NoEffect = h.noEffect(w, given)
+		out.Body.NoEffect = h.noEffectNote(scope, requested)
 	}
 	return out, err
 }
 
-// inertRoute explains that a domain's route has no effect, or is empty.
-func inertRoute(d *directory.Domain) string {
+// routeNoEffect explains that a domain's route has no effect, or is empty.
+func routeNoEffect(d *directory.Domain) string {
 	if d.IsPushed() || d.Route == (directory.Route{}) {
 		return ""
 	}
 	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
 }
 
-// inertAges explains that a domain's delay warning and queue lifetime have no effect, or is empty.
-func inertAges(d *directory.Domain, ages spool.Lifetimes) string {
-	if d.IsPushed() || ages == (spool.Lifetimes{}) {
+// lifetimesNoEffect explains that a domain's delay warning and queue lifetime have no effect, or is empty.
+func lifetimesNoEffect(d *directory.Domain, lifetimes spool.Lifetimes) string {
+	if d.IsPushed() || lifetimes == (spool.Lifetimes{}) {
 		return ""
 	}
 	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
@@ -186,39 +186,39 @@ func inertAges(d *directory.Domain, ages spool.Lifetimes) string {
 
 // noteNoEffect counts the current line as having settings without effect, unless note is empty.
 // Only the first note of an import is kept.
-func (m *importer) noteNoEffect(note string) {
-	if note == "" || m.noEffectLine == m.line {
+func (imp *importer) noteNoEffect(note string) {
+	if note == "" || imp.noEffectLine == imp.line {
 		return
 	}
-	m.noEffectLine = m.line
-	if m.NoEffectCount++; m.NoEffect == "" {
-		m.NoEffect = fmt.Sprintf("%s:%d: %s", m.file, m.line, note)
+	imp.noEffectLine = imp.line
+	if imp.NoEffectCount++; imp.NoEffect == "" {
+		imp.NoEffect = fmt.Sprintf("%s:%d: %s", imp.file, imp.line, note)
 	}
 }
 
 // lacksList reports whether w has no domain yet, or a pushed domain without a recipient list.
-func (m *importer) lacksList(w policy.Scope) bool {
-	domains := []directory.Domain{{Name: w.Domain}}
-	if w.Domain == "" {
-		domains, _ = m.to.Directory().DomainsOf(w.Login)
+func (imp *importer) lacksList(scope policy.Scope) bool {
+	domains := []directory.Domain{{Name: scope.Domain}}
+	if scope.Domain == "" {
+		domains, _ = imp.target.Directory().DomainsOf(scope.Login)
 	}
 	return len(domains) == 0 || slices.ContainsFunc(domains, func(d directory.Domain) bool {
-		known, err := m.node.Learned().Domain(w.Login, d.Name, m.node.Now())
-		return err == nil && d.IsPushed() && known.List.Addresses == 0
+		state, err := imp.node.Learned().Domain(scope.Login, d.Name, imp.node.Now())
+		return err == nil && d.IsPushed() && state.List.Addresses == 0
 	})
 }
 
-// inertList explains that a domain's recipient list has no effect, or is empty.
-func (h *SettingsHandler) inertList(d *directory.Domain) string {
-	w := policy.Scope{Login: d.Login, Domain: d.Name}
+// listNoEffect explains that a domain's recipient list has no effect, or is empty.
+func (h *SettingsHandler) listNoEffect(d *directory.Domain) string {
+	scope := policy.Scope{Login: d.Login, Domain: d.Name}
 	if !d.IsPushed() {
-		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d))
+		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", scope, displayKind(d))
 	}
-	_, layers, err := h.Layers(w)
-	if err != nil || h.filterOff(h.Node.Directory(), w, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
+	_, layers, err := h.Layers(scope)
+	if err != nil || h.filterOffReason(h.Node.Directory(), scope, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
 		return ""
 	}
-	if enforced, err := h.Node.Policy().ListEnforced(w); err != nil || enforced {
+	if enforced, err := h.Node.Policy().ListEnforced(scope); err != nil || enforced {
 		return ""
 	}
 	return fmt.Sprintf("the list has no effect yet; to reject all other addresses: bsmtpd domain set %s --recipients listed", d.Name)
@@ -228,13 +228,13 @@ func (h *SettingsHandler) inertList(d *directory.Domain) string {
 // recipients=listed is dormant. The provider's default is a setting of the filter only, and is not reported.
 func (h *SettingsHandler) DormantListWarnings() (warnings []string, err error) {
 	var names []string
-	named := map[mail.Login]bool{}
-	for w := range h.Node.Policy().DormantCandidates(&err) {
-		own := h.wishes(w)[policy.KeyRecipients] == policy.Listed
-		inherited := !named[w.Login] && h.wishes(policy.Scope{Login: w.Login})[policy.KeyRecipients] == policy.Listed
-		if (own || inherited) && h.isDormant(w) {
-			names = append(names, w.String())
-			named[w.Login] = named[w.Login] || w.Domain == ""
+	reported := map[mail.Login]bool{}
+	for scope := range h.Node.Policy().DormantCandidates(&err) {
+		own := h.ownSettings(scope)[policy.KeyRecipients] == policy.Listed
+		inherited := !reported[scope.Login] && h.ownSettings(policy.Scope{Login: scope.Login})[policy.KeyRecipients] == policy.Listed
+		if (own || inherited) && h.isDormant(scope) {
+			names = append(names, scope.String())
+			reported[scope.Login] = reported[scope.Login] || scope.Domain == ""
 		}
 	}
 	if len(names) == 0 {

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Shop has what customers can order. Errors are *mail.Error.
-type Shop interface {
+// OrderService has what customers can order. Errors are *mail.Error.
+type OrderService interface {
 	Offers() []wire.Offer
 	// Order changes an account, notes the price in its trail, and tells the provider.
 	Order(ctx context.Context, put directory.PutAccounts, offer, price string) error
@@ -25,17 +25,17 @@ type Shop interface {
 func (h *Handler) RegisterOrders(a huma.API) {
 	const tag = "accounts"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", endpoint.ScopeRead)), h.listOffers)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.order)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.placeOrder)
 	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", endpoint.ScopeAdmin))), h.setContact)
 }
 
-func (h *Handler) offers(acct *directory.Account) []wire.Offer {
+func (h *Handler) offersFor(acct *directory.Account) []wire.Offer {
 	out := []wire.Offer{}
-	if h.Shop == nil {
+	if h.Orders == nil {
 		return out
 	}
 	_, limits := h.Node.Settings()
-	for _, o := range h.Shop.Offers() {
+	for _, o := range h.Orders.Offers() {
 		o.Has = (o.Plan == "" || o.Plan == string(acct.Plan)) && (!o.Filter || acct.Filtered) && o.Quota <= limits.QuotaOf(acct)
 		out = append(out, o)
 	}
@@ -47,10 +47,10 @@ func (h *Handler) listOffers(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[[]wire.Offer]{Body: h.offers(acct)}, nil
+	return &endpoint.Response[[]wire.Offer]{Body: h.offersFor(acct)}, nil
 }
 
-func (h *Handler) order(ctx context.Context, in *struct {
+func (h *Handler) placeOrder(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutOrder
 }) (*struct{}, error) {
@@ -58,7 +58,7 @@ func (h *Handler) order(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	offers := h.offers(acct)
+	offers := h.offersFor(acct)
 	i := slices.IndexFunc(offers, func(o wire.Offer) bool { return o.Name == in.Body.Name })
 	if i < 0 {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%q is not offered", in.Body.Name))
@@ -80,7 +80,7 @@ func (h *Handler) order(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	return nil, h.Shop.Order(ctx, directory.PutAccounts{By: endpoint.CallerOf(ctx).Name, Items: []directory.PutAccount{{Account: checked, IfVersion: version}}}, o.Name, in.Body.Price)
+	return nil, h.Orders.Order(ctx, directory.PutAccounts{By: endpoint.CallerOf(ctx).Name, Items: []directory.PutAccount{{Account: checked, IfVersion: version}}}, o.Name, in.Body.Price)
 }
 
 // setContact changes where links to log in go, too: it needs a new log-in, as a password does.
@@ -88,23 +88,23 @@ func (h *Handler) setContact(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutContact
 }) (*endpoint.Response[wire.Put], error) {
-	return untilWritten(func() (*endpoint.Response[wire.Put], error) {
+	return retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 		if err != nil {
 			return nil, err
 		}
-		was, c := acct.Contact, endpoint.CallerOf(ctx)
-		set(&acct.Contact, in.Body.Contact)
-		set(&acct.Locale, in.Body.Locale)
+		oldContact, c := acct.Contact, endpoint.CallerOf(ctx)
+		setIfGiven(&acct.Contact, in.Body.Contact)
+		setIfGiven(&acct.Locale, in.Body.Locale)
 		checked, err := directory.CheckAccount(*acct)
 		if err != nil {
 			return nil, endpoint.Invalid(err)
 		}
-		if checked.Contact != was {
+		if checked.Contact != oldContact {
 			if err := c.CheckRecentCustomerLogin(); err != nil {
 				return nil, err
 			}
-			if err := h.newContact(ctx, &checked); err != nil {
+			if err := h.checkNewContact(ctx, &checked); err != nil {
 				return nil, err
 			}
 		}

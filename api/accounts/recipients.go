@@ -33,17 +33,17 @@ func (h *RecipientHandler) Register(a huma.API) {
 	const tag, path = "recipients", "/domains/{domain}/recipients"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", endpoint.ScopeRead)), h.listRecipients)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", endpoint.ScopeRead)), h.getRecipient)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getRecipients)
-	put := endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
-	put.MaxBodyBytes = maxRecipientsBody
-	endpoint.Register(a, put, h.putRecipients)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getSummary)
+	putOp := endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
+	putOp.MaxBodyBytes = maxRecipientsBody
+	endpoint.Register(a, putOp, h.putRecipients)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
 }
 
-func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
-	h := r.Verification
+func recipientToWire(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
+	v := r.Verification
 	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Status().String(), Listed: r.Listed,
-		Since: h.Since.Std(), Until: h.Expiry().Std(), Words: h.ReplyText}
+		Since: v.Since.Std(), Until: v.Expiry().Std(), Words: v.ReplyText}
 }
 
 func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
@@ -57,11 +57,11 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 	}
 	var after string
 	if in.After != "" {
-		if after, err = localIn(in.After, d.Name); err != nil {
+		if after, err = parseLocalPart(in.After, d.Name); err != nil {
 			return nil, err
 		}
 	}
-	since := ServerSince(h.Node.Directory(), d)
+	since := ServerChangedAt(h.Node.Directory(), d)
 	seq := func(errp *error) iter.Seq[learned.RecipientEntry] {
 		return func(yield func(learned.RecipientEntry) bool) {
 			for {
@@ -70,8 +70,8 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 					*errp = err
 					return
 				}
-				for _, n := range page {
-					if (n.Listed || !in.Listed) && !yield(n) {
+				for _, entry := range page {
+					if (entry.Listed || !in.Listed) && !yield(entry) {
 						return
 					}
 				}
@@ -79,8 +79,8 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 			}
 		}
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(n learned.RecipientEntry) any {
-		return recipientOut(n.Local, d, learned.Recipient{Listed: n.Listed, Verification: n.Verification}.DiscardBefore(since))
+	return endpoint.List(h.Streams, seq, in.Limit, func(entry learned.RecipientEntry) any {
+		return recipientToWire(entry.Local, d, learned.Recipient{Listed: entry.Listed, Verification: entry.Verification}.DiscardBefore(since))
 	}), nil
 }
 
@@ -92,32 +92,32 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	local, err := localIn(in.Address, d.Name)
+	local, err := parseLocalPart(in.Address, d.Name)
 	if err != nil {
 		return nil, err
 	}
 	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
-	return &endpoint.Response[wire.KnownRecipient]{Body: recipientOut(local, d, r.DiscardBefore(ServerSince(h.Node.Directory(), d)))}, err
+	return &endpoint.Response[wire.KnownRecipient]{Body: recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)))}, err
 }
 
-// ServerSince is from when on a domain surely has the server that it has now: the filter forgets what others said
+// ServerChangedAt is from when on a domain surely has the server that it has now: the filter forgets what others said
 // before.
-func ServerSince(dir directory.Reader, d *directory.Domain) mail.Time {
+func ServerChangedAt(dir directory.Reader, d *directory.Domain) mail.Time {
 	if a, err := dir.Account(d.Login); err == nil && a != nil {
 		return max(d.Changed, a.Changed)
 	}
 	return d.Changed
 }
 
-func (h *RecipientHandler) getRecipients(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Recipients], error) {
+func (h *RecipientHandler) getSummary(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.Recipients], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	m, err := h.Node.Learned().Domain(d.Login, d.Name, h.Node.Now())
-	m = m.DiscardBefore(ServerSince(h.Node.Directory(), d))
-	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: m.List.Addresses, Changed: m.List.Changed.Std(), By: m.List.By,
-		Server: m.Server.Behavior.String(), Since: m.Server.Since.Std(), Until: m.Server.Expiry().Std(), Words: m.Server.ReplyText}}, err
+	state, err := h.Node.Learned().Domain(d.Login, d.Name, h.Node.Now())
+	state = state.DiscardBefore(ServerChangedAt(h.Node.Directory(), d))
+	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: state.List.Addresses, Changed: state.List.Changed.Std(), By: state.List.By,
+		Server: state.Server.Behavior.String(), Since: state.Server.Since.Std(), Until: state.Server.Expiry().Std(), Words: state.Server.ReplyText}}, err
 }
 
 func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {
@@ -144,34 +144,34 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
 	}
 	for _, part := range []struct {
-		to   *[]string
-		from []string
+		dst *[]string
+		src []string
 	}{{&c.Add, add}, {&c.Remove, remove}, {&c.Forget, forget}} {
-		for _, a := range part.from {
-			local, err := localIn(a, d.Name)
-			if err == nil && local == "*" && part.to == &c.Add {
+		for _, a := range part.src {
+			local, err := parseLocalPart(a, d.Name)
+			if err == nil && local == "*" && part.dst == &c.Add {
 				err = mail.Fail(mail.Invalid, fmt.Sprintf("the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name))
 			}
 			if err != nil {
 				return nil, err
 			}
-			*part.to = append(*part.to, local)
+			*part.dst = append(*part.dst, local)
 		}
 	}
 	c.By, c.Domain = endpoint.CallerOf(ctx).Name, d.Name
-	done, err := command.Propose(ctx, h.Node, c)
+	result, err := command.Propose(ctx, h.Node, c)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.RecipientsChanged{Added: done.Added, Removed: done.Removed, Reset: done.Forgotten, Listed: done.Listed}
+	out := wire.RecipientsChanged{Added: result.Added, Removed: result.Removed, Reset: result.Forgotten, Listed: result.Listed}
 	if len(add) > 0 {
-		out.NoEffect = h.Settings.inertList(d)
+		out.NoEffect = h.Settings.listNoEffect(d)
 	}
 	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
 }
 
-// localIn reads an address at a domain, or a local part alone, in the form of learned.LocalPart.
-func localIn(text string, domain mail.Domain) (string, error) {
+// parseLocalPart reads an address at a domain, or a local part alone, in the form of learned.LocalPart.
+func parseLocalPart(text string, domain mail.Domain) (string, error) {
 	text = strings.TrimSpace(text)
 	if !strings.Contains(text, "@") {
 		text += "@" + string(domain)

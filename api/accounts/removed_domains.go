@@ -37,7 +37,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 		return nil, err
 	}
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
-		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.wishes(policy.Scope{Login: d.Login, Domain: d.Name}))}
+		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.ownSettings(policy.Scope{Login: d.Login, Domain: d.Name}))}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
 	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()
@@ -54,7 +54,7 @@ func (h *DomainHandler) mirrorCopies(m *catalog.Mirror, err error) (exists bool,
 	return true, state.Copies
 }
 
-func (h *DomainHandler) removedDomainOut(d *directory.RemovedDomain) wire.RemovedDomain {
+func (h *DomainHandler) removedDomainToWire(d *directory.RemovedDomain) wire.RemovedDomain {
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, Removed: d.Removed.Std(), KeptUntil: d.Until.Std(),
 		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, Recipients: d.Recipients, FilterSettings: len(d.Filter)}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().RetainedMirror(d.Login, d.Name))
@@ -75,7 +75,7 @@ func (h *DomainHandler) listRemovedDomains(_ context.Context, in *struct {
 			return h.Node.Directory().RemovedDomains(login, after, err)
 		}, errp)
 	}
-	return endpoint.List(h.Streams, seq, 0, func(d directory.RemovedDomain) any { return h.removedDomainOut(&d) }), nil
+	return endpoint.List(h.Streams, seq, 0, func(d directory.RemovedDomain) any { return h.removedDomainToWire(&d) }), nil
 }
 
 func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
@@ -101,5 +101,5 @@ func (h *DomainHandler) restoreNotice(d *directory.Domain) string {
 	if account == nil || !removed.Restorable(account.Created, h.Node.Now()) {
 		return ""
 	}
-	return "restored: " + new(h.removedDomainOut(removed)).Contents()
+	return "restored: " + new(h.removedDomainToWire(removed)).Contents()
 }

@@ -46,36 +46,36 @@ func (c *Client) ExplainAddress(ctx context.Context, login mail.Login, address, 
 // ImportAccounts adds or replaces accounts with their domains from a file in the
 // format csv or jsonl. name stands for the file in the texts of errors. What the file has
 // no column for is emptied: see UpdateAccounts.
-func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
-	return c.update(ctx, "/import/accounts", file, format, name, dryRun, told)
+func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return c.importFile(ctx, "/import/accounts", file, format, name, dryRun, onProgress)
 }
 
-func (c *Client) update(ctx context.Context, path string, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
+func (c *Client) importFile(ctx context.Context, path string, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := url.Values{"format": {format}}
 	add(q, "name", name)
 	if dryRun {
 		q.Set("dry_run", "true")
 	}
-	return work(ctx, c, path, q, file, told)
+	return callWithProgress(ctx, c, path, q, file, onProgress)
 }
 
 // UpdateAccounts adds accounts with their domains from a file, or changes what the file has
 // columns for. With dryRun it only tells what would change.
-func (c *Client) UpdateAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
-	return c.update(ctx, "/update/accounts", file, format, name, dryRun, told)
+func (c *Client) UpdateAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return c.importFile(ctx, "/update/accounts", file, format, name, dryRun, onProgress)
 }
 
 // UpdateDomains does the same with domains.
-func (c *Client) UpdateDomains(ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
-	return c.update(ctx, "/update/domains", file, format, name, dryRun, told)
+func (c *Client) UpdateDomains(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return c.importFile(ctx, "/update/domains", file, format, name, dryRun, onProgress)
 }
 
 // ExportAccounts writes all accounts with their domains to w.
 func (c *Client) ExportAccounts(ctx context.Context, w io.Writer, format string) error {
-	return c.copy(ctx, w, "/export/accounts", url.Values{"format": {format}})
+	return c.copyTo(ctx, w, "/export/accounts", url.Values{"format": {format}})
 }
 
-func (c *Client) copy(ctx context.Context, w io.Writer, path string, q url.Values) error {
+func (c *Client) copyTo(ctx context.Context, w io.Writer, path string, q url.Values) error {
 	resp, err := c.send(ctx, http.MethodGet, path, q, nil)
 	if err != nil {
 		return err

@@ -33,35 +33,35 @@ import (
 
 // Bounds of what is read from a server.
 const (
-	maxAnswerBytes  = 64 << 20
-	maxProblemBytes = 1 << 20
-	maxLineBytes    = 16 << 20
+	maxResponseBytes = 64 << 20
+	maxProblemBytes  = 1 << 20
+	maxLineBytes     = 16 << 20
 )
 
 // Client calls one node. It is safe for use by many goroutines.
 type Client struct {
-	base  string // "http://admin"
-	what  string // the server, for errors
-	token string
-	http  *http.Client
+	base       string // "http://admin"
+	serverName string // the server, for errors
+	token      string
+	http       *http.Client
 
 	account mail.Login // see For
 	noRetry bool       // return a rate limit error without waiting
 
-	stale bool
-	told  func(wire.AsOf)
+	stale  bool
+	onAsOf func(wire.AsOf)
 }
 
 // ReadStale makes all calls read what the node has, however old; calls that change
 // something fail. told is given how old that is, for each call; it may be nil.
-func (c *Client) ReadStale(told func(wire.AsOf)) { c.stale, c.told = true, told }
+func (c *Client) ReadStale(onAsOf func(wire.AsOf)) { c.stale, c.onAsOf = true, onAsOf }
 
 // Socket calls the node whose admin socket stands at path.
 func Socket(n host.Net, path string) *Client {
 	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return n.Dial(ctx, "unix", netip.Addr{}, path)
 	}}
-	return &Client{base: "http://admin", what: path, http: &http.Client{Transport: tr}}
+	return &Client{base: "http://admin", serverName: path, http: &http.Client{Transport: tr}}
 }
 
 // Security is how a node is reached over a network.
@@ -96,15 +96,15 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 			return nil, mail.Fail(mail.Invalid, "the CA bundle contains no PEM certificate")
 		}
 	}
-	return &Client{base: u.Scheme + "://" + u.Host, what: u.Host, token: token, http: &http.Client{Transport: tr,
+	return &Client{base: u.Scheme + "://" + u.Host, serverName: u.Host, token: token, http: &http.Client{Transport: tr,
 		// A token must not follow a redirection to somebody else.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}, nil
 }
 
 // Local calls a node in this process, through its handler for callers over TCP. from is the address
 // for which the call is made. This client does not wait for the rate limit.
-func Local(h http.Handler, token, from string) *Client {
-	return &Client{base: "http://here", what: "this node", token: token, noRetry: true, http: &http.Client{Transport: inside{h, from}}}
+func Local(h http.Handler, token, remoteAddr string) *Client {
+	return &Client{base: "http://here", serverName: "this node", token: token, noRetry: true, http: &http.Client{Transport: localTransport{h, remoteAddr}}}
 }
 
 // For makes the calls of a client for one account: see wire.ForHeader.
@@ -172,28 +172,28 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.unreachable(err)
+		return nil, c.unreachableError(err)
 	}
-	if asOf, ok := wire.ParseAsOf(resp.Header.Get(wire.AsOfHeader)); ok && c.told != nil {
-		c.told(asOf)
+	if asOf, ok := wire.ParseAsOf(resp.Header.Get(wire.AsOfHeader)); ok && c.onAsOf != nil {
+		c.onAsOf(asOf)
 	}
 	if resp.StatusCode >= 300 {
 		defer resp.Body.Close()
-		return nil, failureOf(resp)
+		return nil, responseError(resp)
 	}
 	return resp, nil
 }
 
-func (c *Client) unreachable(err error) error {
+func (c *Client) unreachableError(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
 		err = u.Err
 	}
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.what, err)}
+	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.serverName, err)}
 }
 
-// failureOf is the error that an answer tells.
-func failureOf(resp *http.Response) error {
+// responseError is the error that an answer tells.
+func responseError(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, maxProblemBytes))
 	var p wire.Problem
 	if json.Unmarshal(b, &p) != nil || p.Detail == "" {
@@ -202,10 +202,10 @@ func failureOf(resp *http.Response) error {
 	if p.Kind == "" {
 		p.Kind = wire.KindOf(resp.StatusCode).String()
 	}
-	return errorOf(&p)
+	return problemError(&p)
 }
 
-func errorOf(p *wire.Problem) error {
+func problemError(p *wire.Problem) error {
 	if p.RetryAfter > 0 {
 		wait := time.Duration(min(p.RetryAfter, math.MaxInt32)) * time.Second
 		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.RateLimited{Text: p.Detail, RetryAfter: wait}}
@@ -227,25 +227,25 @@ func call[T any](ctx context.Context, c *Client, method, path string, query url.
 	if resp.StatusCode == http.StatusNoContent {
 		return out, nil
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes)).Decode(&out); err != nil && !errors.Is(err, io.EOF) {
-		return out, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.what, err)}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes)).Decode(&out); err != nil && !errors.Is(err, io.EOF) {
+		return out, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.serverName, err)}
 	}
 	return out, nil
 }
 
 // rows makes a call whose answer is JSON lines. An error ends the sequence.
 func rows[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[T, error] {
-	return decoded[T](c, lines(ctx, c, method, path, query, in))
+	return decodeLines[T](c, streamLines(ctx, c, method, path, query, in))
 }
 
-// decoded reads the values of lines.
-func decoded[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error] {
+// decodeLines reads the values of lines.
+func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var v, zero T
 		for line, err := range seq {
 			if err == nil {
 				if derr := wire.ReadLine(line, &v); derr != nil {
-					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("cannot decode the response from %s: %w; it may be running a different version", c.what, derr)}
+					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("cannot decode the response from %s: %w; it may be running a different version", c.serverName, derr)}
 				}
 			}
 			if err != nil {
@@ -259,9 +259,9 @@ func decoded[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error]
 	}
 }
 
-// lines makes a call and gives the lines of its answer, each only good until the
+// streamLines makes a call and gives the lines of its answer, each only good until the
 // next. An error ends the sequence.
-func lines(ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
+func streamLines(ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		resp, err := c.send(ctx, method, path, query, in)
 		if err != nil {
@@ -269,38 +269,38 @@ func lines(ctx context.Context, c *Client, method, path string, query url.Values
 			return
 		}
 		defer resp.Body.Close()
-		lines := bufio.NewScanner(resp.Body)
-		lines.Buffer(make([]byte, 0, 64<<10), maxLineBytes)
-		for lines.Scan() {
+		scanner := bufio.NewScanner(resp.Body)
+		scanner.Buffer(make([]byte, 0, 64<<10), maxLineBytes)
+		for scanner.Scan() {
 			var end wire.Ending
-			if bytes.HasPrefix(lines.Bytes(), []byte(`{"problem":`)) && json.Unmarshal(lines.Bytes(), &end) == nil && end.Problem != nil {
-				yield(nil, errorOf(end.Problem))
+			if bytes.HasPrefix(scanner.Bytes(), []byte(`{"problem":`)) && json.Unmarshal(scanner.Bytes(), &end) == nil && end.Problem != nil {
+				yield(nil, problemError(end.Problem))
 				return
 			}
-			if !yield(lines.Bytes(), nil) {
+			if !yield(scanner.Bytes(), nil) {
 				return
 			}
 		}
-		if err := lines.Err(); err != nil {
-			yield(nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s was interrupted: %w", c.what, err)})
+		if err := scanner.Err(); err != nil {
+			yield(nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s was interrupted: %w", c.serverName, err)})
 		}
 	}
 }
 
-// work makes a call that tells its progress. It gives each line to told, which
+// callWithProgress makes a call that tells its progress. It gives each line to told, which
 // may be nil, and returns the last one.
-func work(ctx context.Context, c *Client, path string, query url.Values, in any, told func(wire.Progress)) (wire.Progress, error) {
+func callWithProgress(ctx context.Context, c *Client, path string, query url.Values, in any, onProgress func(wire.Progress)) (wire.Progress, error) {
 	var last wire.Progress
 	for p, err := range rows[wire.Progress](ctx, c, http.MethodPost, path, query, in) {
 		if err != nil {
 			return last, err
 		}
-		if last = p; told != nil {
-			told(p)
+		if last = p; onProgress != nil {
+			onProgress(p)
 		}
 	}
 	if !last.Final {
-		return last, mail.Fail(mail.Unavailable, fmt.Sprintf("the response from %s was interrupted after %d of %d items; the rest may not have been processed", c.what, last.Done, last.Seen))
+		return last, mail.Fail(mail.Unavailable, fmt.Sprintf("the response from %s was interrupted after %d of %d items; the rest may not have been processed", c.serverName, last.Done, last.Seen))
 	}
 	return last, nil
 }

@@ -51,19 +51,19 @@ func (c *Client) RetryQueue(ctx context.Context, name string) (wire.Triggered, e
 }
 
 // RetryQueues makes queues due now: those named, or all that have mail.
-func (c *Client) RetryQueues(ctx context.Context, r wire.QueueRetry, told func(wire.Progress)) (wire.Progress, error) {
-	return work(ctx, c, "/queues/retry", nil, r, told)
+func (c *Client) RetryQueues(ctx context.Context, r wire.QueueRetry, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return callWithProgress(ctx, c, "/queues/retry", nil, r, onProgress)
 }
 
 // Messages gives the messages that match; the cursor is QUEUE:QUEUE_ID.
 func (c *Client) Messages(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.QueueRow, error] {
-	return decoded[wire.QueueRow](c, c.MessageLines(ctx, f, p))
+	return decodeLines[wire.QueueRow](c, c.MessageLines(ctx, f, p))
 }
 
 // MessageLines is Messages for who passes them on: each row is the JSON that the
 // node wrote, only good until the next.
 func (c *Client) MessageLines(ctx context.Context, f wire.Filter, p Page) iter.Seq2[[]byte, error] {
-	return lines(ctx, c, http.MethodGet, "/messages", filterQuery(f, p), nil)
+	return streamLines(ctx, c, http.MethodGet, "/messages", filterQuery(f, p), nil)
 }
 
 func filterQuery(f wire.Filter, p Page) url.Values {
@@ -111,8 +111,8 @@ func (c *Client) QuarantineRead(ctx context.Context, f wire.Filter, p Page) iter
 }
 
 // ActOnQuarantine releases or removes messages in quarantine, in the manner of Act.
-func (c *Client) ActOnQuarantine(ctx context.Context, a wire.Action, told func(wire.Progress)) (wire.Progress, error) {
-	return work(ctx, c, "/quarantine/actions", nil, a, told)
+func (c *Client) ActOnQuarantine(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return callWithProgress(ctx, c, "/quarantine/actions", nil, a, onProgress)
 }
 
 // History gives attempts to send customers mail, the newest first; the cursor is ID:ACCOUNT.
@@ -141,10 +141,10 @@ func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool)
 	if headers {
 		q.Set("headers", "true")
 	}
-	return c.copy(ctx, w, "/messages/"+esc(id)+"/body", q)
+	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", q)
 }
 
 // Act does an action to messages. At most wire.MaxIDs can be named in one call.
-func (c *Client) Act(ctx context.Context, a wire.Action, told func(wire.Progress)) (wire.Progress, error) {
-	return work(ctx, c, "/messages/actions", nil, a, told)
+func (c *Client) Act(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return callWithProgress(ctx, c, "/messages/actions", nil, a, onProgress)
 }

@@ -20,5 +20,5 @@ func (c *Client) Waiting(ctx context.Context, v wire.QueuesView) (wire.QueuesPag
 
 // Text writes a message's text to w as people read it.
 func (c *Client) Text(ctx context.Context, w io.Writer, id string) error {
-	return c.copy(ctx, w, "/messages/"+esc(id)+"/body", url.Values{"plain": {"true"}})
+	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", url.Values{"plain": {"true"}})
 }

@@ -21,6 +21,6 @@ func (c *Client) SetPassword(ctx context.Context, login mail.Login, server strin
 }
 
 // ImportPasswords sets those of a file of another system.
-func (c *Client) ImportPasswords(ctx context.Context, file io.Reader, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
-	return work(ctx, c, "/import/passwords", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, told)
+func (c *Client) ImportPasswords(ctx context.Context, file io.Reader, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return callWithProgress(ctx, c, "/import/passwords", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, onProgress)
 }

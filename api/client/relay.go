@@ -35,8 +35,8 @@ func (c *Client) Usage(ctx context.Context, f wire.UsageFilter) iter.Seq2[wire.U
 
 // ExplainRelay answers why an account's mail is not leaving. of is the account, an address or
 // server of it, or the ID of a message.
-func (c *Client) ExplainRelay(ctx context.Context, of string) (wire.RelayExplain, error) {
-	return c.ExplainRelayTo(ctx, of, "")
+func (c *Client) ExplainRelay(ctx context.Context, subject string) (wire.RelayExplain, error) {
+	return c.ExplainRelayTo(ctx, subject, "")
 }
 
 func relayServersPath(login mail.Login) string {

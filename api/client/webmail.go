@@ -30,16 +30,16 @@ func (p Place) path() string {
 }
 
 // Letters gives a stretch of a folder, or what is found in one.
-func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, of wire.LetterQuery) (wire.Letters, error) {
-	q := url.Values{"before": {strconv.FormatInt(of.Before, 10)}, "limit": {strconv.Itoa(of.Limit)}}
-	add(q, "words", of.Words)
-	add(q, "in", of.In)
+func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, filter wire.LetterQuery) (wire.Letters, error) {
+	q := url.Values{"before": {strconv.FormatInt(filter.Before, 10)}, "limit": {strconv.Itoa(filter.Limit)}}
+	add(q, "words", filter.Words)
+	add(q, "in", filter.In)
 	return call[wire.Letters](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
 }
 
 // Letter gives a message as people read it. That does not mark it as seen.
-func (c *Client) Letter(ctx context.Context, at Place) (wire.Letter, error) {
-	return call[wire.Letter](ctx, c, http.MethodGet, at.path(), nil, nil)
+func (c *Client) Letter(ctx context.Context, msg Place) (wire.Letter, error) {
+	return call[wire.Letter](ctx, c, http.MethodGet, msg.path(), nil, nil)
 }
 
 // Download is an answer that is read while it comes. Its caller closes it.
@@ -53,27 +53,27 @@ func (c *Client) download(ctx context.Context, path string, q url.Values) (Downl
 	if err != nil {
 		return Download{}, err
 	}
-	_, with, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // a page has none
-	return Download{resp.Body, with["filename"]}, nil
+	_, params, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // a page has none
+	return Download{resp.Body, params["filename"]}, nil
 }
 
 // LetterPage gives a message as cleaned HTML, to be shown with wire.LetterPolicy.
-func (c *Client) LetterPage(ctx context.Context, at Place, remotePictures bool) (Download, error) {
-	return c.download(ctx, at.path()+"/html", url.Values{"remote_pictures": {strconv.FormatBool(remotePictures)}})
+func (c *Client) LetterPage(ctx context.Context, msg Place, remoteImages bool) (Download, error) {
+	return c.download(ctx, msg.path()+"/html", url.Values{"remote_pictures": {strconv.FormatBool(remoteImages)}})
 }
 
 // LetterSource gives the whole message as it has come.
-func (c *Client) LetterSource(ctx context.Context, at Place) (Download, error) {
-	return c.download(ctx, at.path()+"/source", nil)
+func (c *Client) LetterSource(ctx context.Context, msg Place) (Download, error) {
+	return c.download(ctx, msg.path()+"/source", nil)
 }
 
 // LetterFile gives an attachment.
-func (c *Client) LetterFile(ctx context.Context, at Place, part int64) (Download, error) {
-	return c.download(ctx, fmt.Sprintf("%s/files/%d", at.path(), part), nil)
+func (c *Client) LetterFile(ctx context.Context, msg Place, part int64) (Download, error) {
+	return c.download(ctx, fmt.Sprintf("%s/files/%d", msg.path(), part), nil)
 }
 
 // Draft begins a message: the answer to one, or a new one where to has no UID. all: for its other recipients, too.
-func (c *Client) Draft(ctx context.Context, to Place, all bool) (wire.Draft, error) {
-	q := url.Values{"folder": {strconv.FormatInt(to.Folder, 10)}, "uid": {strconv.FormatInt(to.UID, 10)}, "all": {strconv.FormatBool(all)}}
-	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(to.Login)+"/draft", q, nil)
+func (c *Client) Draft(ctx context.Context, original Place, replyAll bool) (wire.Draft, error) {
+	q := url.Values{"folder": {strconv.FormatInt(original.Folder, 10)}, "uid": {strconv.FormatInt(original.UID, 10)}, "all": {strconv.FormatBool(replyAll)}}
+	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(original.Login)+"/draft", q, nil)
 }

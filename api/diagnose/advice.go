@@ -34,13 +34,13 @@ var adviceNL string
 
 // AdviceHandler generates setup instructions for a customer's DNS and mail server.
 type AdviceHandler struct {
-	Node         Node
-	Mailbox      *mailbox.Service // may be nil
-	Host         host.Host
-	Hostname     string
-	Largest      func() int64   // may be nil
-	Reached      func() Reached // may be nil
-	ProbeTimeout func() time.Duration
+	Node           Node
+	Mailbox        *mailbox.Service // may be nil
+	Host           host.Host
+	Hostname       string
+	MaxMessageSize func() int64        // may be nil
+	ServiceAddrs   func() ServiceAddrs // may be nil
+	ProbeTimeout   func() time.Duration
 
 	Sources   *topology.SourceHandler
 	Addresses *topology.Addresses
@@ -52,18 +52,18 @@ func (h *AdviceHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", endpoint.ScopeRead)), h.advise)
 }
 
-// advising writes the advice for one account.
-type advising struct {
-	texts   i18n.Catalog
-	fill    *strings.Replacer
-	server  string // see wire.Advice
-	sources []wire.Snippet
-	hosts   []string // for MX records, the best first
-	largest int64    // message that we take, bytes; 0: not known
-	boxOnly bool     // see needsNoServer
-	here    string   // his address at the provider
-	doors   doors
-	out     wire.Advice
+// adviceBuilder writes the advice for one account.
+type adviceBuilder struct {
+	catalog      i18n.Catalog
+	replacer     *strings.Replacer
+	serverType   string // see wire.Advice
+	sources      []wire.Snippet
+	mxHosts      []string // for MX records, the best first
+	maxSize      int64    // message that we take, bytes; 0: not known
+	mailboxOnly  bool     // see needsNoServer
+	providerAddr string   // his address at the provider
+	ports        mailboxPorts
+	out          wire.Advice
 }
 
 func (h *AdviceHandler) advise(ctx context.Context, in *struct {
@@ -80,16 +80,16 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	addrs, missing, open, err := h.Addresses.PushSources(ctx)
+	addrs, missing, unbound, err := h.Addresses.PushSources(ctx)
 	// Who has no domain yet may be about to set up a server, and is told how wherever that can be said.
-	boxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(open) > 0)
-	if err == nil && len(open) > 0 && !boxOnly {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first", strings.Join(open, ", ")))
+	mailboxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(unbound) > 0)
+	if err == nil && len(unbound) > 0 && !mailboxOnly {
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first", strings.Join(unbound, ", ")))
 	}
 	if err != nil {
 		return nil, err
 	}
-	addrs, ahead, err := h.Sources.MergeAnnounced(addrs)
+	addrs, upcoming, err := h.Sources.MergeAnnounced(addrs)
 	if err != nil {
 		return nil, err
 	}
@@ -97,27 +97,27 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	a := advising{texts: i18n.Parse(adviceEN), server: serverOf(q.LastBanner), sources: topology.Snippets(topology.WithUpcoming(addrs, ahead))}
-	a.out = wire.Advice{Account: login, Locale: in.Locale, Server: a.server, Missing: missing}
+	a := adviceBuilder{catalog: i18n.Parse(adviceEN), serverType: detectServerType(q.LastBanner), sources: topology.Snippets(topology.WithUpcoming(addrs, upcoming))}
+	a.out = wire.Advice{Account: login, Locale: in.Locale, Server: a.serverType, Missing: missing}
 	if in.Locale == "" {
 		a.out.Locale = string(acct.Locale)
 	}
 	if a.out.Locale == string(directory.LocaleNL) {
-		a.texts = i18n.Parse(adviceNL)
+		a.catalog = i18n.Parse(adviceNL)
 	} else {
 		a.out.Locale = string(directory.LocaleEN)
 	}
-	a.hosts, a.largest = h.Addresses.MXHosts(), 0
-	a.boxOnly, a.here, a.doors = boxOnly, accounts.AddressHere(h.Node.Directory(), login), h.doors()
-	if h.Largest != nil {
-		a.largest = h.Largest()
+	a.mxHosts, a.maxSize = h.Addresses.MXHosts(), 0
+	a.mailboxOnly, a.providerAddr, a.ports = mailboxOnly, accounts.ProviderAddress(h.Node.Directory(), login), h.mailboxPorts()
+	if h.MaxMessageSize != nil {
+		a.maxSize = h.MaxMessageSize()
 	}
-	guessed := ""
+	guessableHosts := ""
 	if in.DNS {
-		guessed = h.guessable(ctx, pushedOf(domains))
+		guessableHosts = h.findGuessableHosts(ctx, pushedDomains(domains))
 	}
-	a.write(acct, domains, a.listed(addrs, ahead), guessed)
-	if h.Reached != nil {
+	a.write(acct, domains, a.formatSources(addrs, upcoming), guessableHosts)
+	if h.ServiceAddrs != nil {
 		if err := a.writeRelay(ctx, h, login, domains, in.DNS); err != nil {
 			return nil, err
 		}
@@ -125,110 +125,110 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Advice]{Body: a.out}, nil
 }
 
-const shownDomains = 5
+const maxShownDomains = 5
 
 // write has the steps in the order in which no mail is lost while a domain moves here: first his
 // server takes our mail, then the MX records lead to us, and then nobody else is let in.
-func (a *advising) write(acct *directory.Account, domains []directory.Domain, addresses, guessed string) {
-	named, names := domains, []string{}
-	if !a.boxOnly {
-		named = pushedOf(domains)
+func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domain, addresses, guessableHosts string) {
+	shown, names := domains, []string{}
+	if !a.mailboxOnly {
+		shown = pushedDomains(domains)
 	}
-	for _, d := range named[:min(len(named), shownDomains)] {
+	for _, d := range shown[:min(len(shown), maxShownDomains)] {
 		names = append(names, string(d.Name))
 	}
-	if len(named) > shownDomains {
+	if len(shown) > maxShownDomains {
 		names = append(names, "…")
 	}
-	if len(domains) == 0 && a.boxOnly {
-		names = []string{a.here}
+	if len(domains) == 0 && a.mailboxOnly {
+		names = []string{a.providerAddr}
 	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
-	a.fill = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessed, "{field}", policy.SummaryHeader, "{largest}", fmt.Sprintf("%d MB", a.largest/1e6))
-	if a.boxOnly {
-		a.writeBox(domains)
+	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader, "{largest}", fmt.Sprintf("%d MB", a.maxSize/1e6))
+	if a.mailboxOnly {
+		a.writeMailboxOnly(domains)
 		return
 	}
-	a.out.Text = a.say("intro")
+	a.out.Text = a.text("intro")
 
-	var first []string
+	var preamble []string
 	if len(a.out.Missing) > 0 {
-		first = []string{"incomplete"}
+		preamble = []string{"incomplete"}
 	}
-	a.section("let-in", append(first, "let-in"), a.of(a.sources, "postfix", "exim", "exchange", "microsoft365", "spf"))
-	if a.largest > 0 {
-		a.section("size", []string{"size"}, a.of(sizeSnippets(a.largest), "postfix", "exim", "exchange", "microsoft365"))
+	a.addSection("let-in", append(preamble, "let-in"), a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "spf"))
+	if a.maxSize > 0 {
+		a.addSection("size", []string{"size"}, a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365"))
 	}
 	if acct.Filtered {
-		about := []string{"recipients", "recipients-list"}
-		if a.server == "exchange" || a.server == "" {
-			about[1] = "recipients-exchange"
+		paragraphs := []string{"recipients", "recipients-list"}
+		if a.serverType == "exchange" || a.serverType == "" {
+			paragraphs[1] = "recipients-exchange"
 		}
-		a.section("recipients", about, a.of(recipientSnippets, "postfix", "exim", "exchange", "microsoft365"))
+		a.addSection("recipients", paragraphs, a.selectSnippets(recipientSnippets, "postfix", "exim", "exchange", "microsoft365"))
 	}
-	a.section("refuse", []string{"refuse"}, nil)
-	if len(a.hosts) > 0 && len(domains) > 0 {
-		a.section("mx", []string{"mx", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.hosts)})
+	a.addSection("refuse", []string{"refuse"}, nil)
+	if len(a.mxHosts) > 0 && len(domains) > 0 {
+		a.addSection("mx", []string{"mx", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.mxHosts)})
 	}
-	a.section("only-us", append(first, "only-us", "only-us-later"), a.of(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
-	aboutNames := []string{"names"}
-	if guessed != "" {
-		aboutNames = append(aboutNames, "names-found")
+	a.addSection("only-us", append(preamble, "only-us", "only-us-later"), a.selectSnippets(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
+	nameParagraphs := []string{"names"}
+	if guessableHosts != "" {
+		nameParagraphs = append(nameParagraphs, "names-found")
 	}
-	a.section("names", aboutNames, nil)
+	a.addSection("names", nameParagraphs, nil)
 	if acct.Filtered {
-		a.section("fields", []string{"fields", "fields-summary"}, a.of(markSnippets, "exchange", "microsoft365", "sieve"))
+		a.addSection("fields", []string{"fields", "fields-summary"}, a.selectSnippets(junkFolderSnippets, "exchange", "microsoft365", "sieve"))
 	}
-	if at := a.whereToCollect(); len(at) > 0 && len(named) < len(domains) { // some of them are boxes
-		a.section("box", at, nil)
-	}
-}
-
-// writeBox is for a customer who needs no server.
-func (a *advising) writeBox(domains []directory.Domain) {
-	a.out.Text, a.out.Missing = a.say("intro-box"), nil
-	a.section("box", append([]string{"box"}, a.whereToCollect()...), nil)
-	if len(a.hosts) > 0 && len(domains) > 0 {
-		a.section("mx", []string{"mx-box", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.hosts)})
+	if clientSetup := a.clientSetupParagraphs(); len(clientSetup) > 0 && len(shown) < len(domains) { // some of them are boxes
+		a.addSection("box", clientSetup, nil)
 	}
 }
 
-// listed are the addresses in words: 192.0.2.1, 192.0.2.9 (from 15 January 2027).
-func (a *advising) listed(addrs []netip.Addr, ahead []topology.UpcomingSource) string {
-	var all []string
+// writeMailboxOnly is for a customer who needs no server.
+func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
+	a.out.Text, a.out.Missing = a.text("intro-box"), nil
+	a.addSection("box", append([]string{"box"}, a.clientSetupParagraphs()...), nil)
+	if len(a.mxHosts) > 0 && len(domains) > 0 {
+		a.addSection("mx", []string{"mx-box", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.mxHosts)})
+	}
+}
+
+// formatSources are the addresses in words: 192.0.2.1, 192.0.2.9 (from 15 January 2027).
+func (a *adviceBuilder) formatSources(addrs []netip.Addr, upcoming []topology.UpcomingSource) string {
+	var parts []string
 	for _, addr := range addrs {
-		all = append(all, addr.String())
+		parts = append(parts, addr.String())
 	}
-	for _, one := range ahead {
-		text, _ := a.texts.Translate("address-ahead", "address", one.Addr.String(), "day", i18n.FormatDate(a.out.Locale, one.From.Std()))
-		all = append(all, text)
+	for _, source := range upcoming {
+		text, _ := a.catalog.Translate("address-ahead", "address", source.Addr.String(), "day", i18n.FormatDate(a.out.Locale, source.From.Std()))
+		parts = append(parts, text)
 	}
-	return strings.Join(all, ", ")
+	return strings.Join(parts, ", ")
 }
 
-func (a *advising) say(name string) string { return a.fill.Replace(a.texts[name]) }
+func (a *adviceBuilder) text(name string) string { return a.replacer.Replace(a.catalog[name]) }
 
-func (a *advising) section(title string, paragraphs []string, snippets []wire.Snippet) {
+func (a *adviceBuilder) addSection(title string, paragraphs []string, snippets []wire.Snippet) {
 	if a.out.Locale == string(directory.LocaleNL) {
 		snippets = withDutchComments(snippets)
 	}
-	n := wire.AdviceNote{Title: a.say(title + "-title"), Snippets: snippets}
+	n := wire.AdviceNote{Title: a.text(title + "-title"), Snippets: snippets}
 	for _, p := range paragraphs {
-		n.Text = append(n.Text, a.say(p))
+		n.Text = append(n.Text, a.text(p))
 	}
 	a.out.Sections = append(a.out.Sections, n)
 }
 
-// of gives some snippets in order, those for the customer's server first.
-func (a *advising) of(all []wire.Snippet, kinds ...string) []wire.Snippet {
-	if i := slices.Index(kinds, a.server); i > 0 {
+// selectSnippets gives some snippets in order, those for the customer's server first.
+func (a *adviceBuilder) selectSnippets(snippets []wire.Snippet, kinds ...string) []wire.Snippet {
+	if i := slices.Index(kinds, a.serverType); i > 0 {
 		kinds = slices.Concat(kinds[i:i+1], kinds[:i], kinds[i+1:])
 	}
 	var out []wire.Snippet
 	for _, kind := range kinds {
-		if i := slices.IndexFunc(all, func(s wire.Snippet) bool { return s.For == kind }); i >= 0 {
-			out = append(out, all[i])
+		if i := slices.IndexFunc(snippets, func(s wire.Snippet) bool { return s.For == kind }); i >= 0 {
+			out = append(out, snippets[i])
 		}
 	}
 	return out
@@ -245,26 +245,26 @@ var recipientSnippets = []wire.Snippet{
 	{For: "microsoft365", Text: "# Exchange Online PowerShell: an authoritative domain rejects unknown recipients\nGet-AcceptedDomain | Set-AcceptedDomain -DomainType Authoritative\n"},
 }
 
-// markSnippets move marked mail to a folder.
-var markSnippets = []wire.Snippet{
+// junkFolderSnippets move marked mail to a folder.
+var junkFolderSnippets = []wire.Snippet{
 	{For: "exchange", Text: "# Exchange Management Shell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
 	{For: "microsoft365", Text: "# Exchange Online PowerShell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
 	{For: "sieve", Text: "# Sieve, for Dovecot and Cyrus\nrequire \"fileinto\";\nif header :is \"X-Spam-Flag\" \"YES\" { fileinto \"Junk\"; }\n"},
 }
 
-// serverOf says by its banner what a server is, as snippets call it.
-func serverOf(banner string) string {
+// detectServerType says by its banner what a server is, as snippets call it.
+func detectServerType(banner string) string {
 	banner = strings.ToLower(banner)
-	for _, known := range [][2]string{{".outlook.com", "microsoft365"}, {"microsoft esmtp", "exchange"}, {"postfix", "postfix"}, {"exim", "exim"}} {
-		if strings.Contains(banner, known[0]) {
-			return known[1]
+	for _, signature := range [][2]string{{".outlook.com", "microsoft365"}, {"microsoft esmtp", "exchange"}, {"postfix", "postfix"}, {"exim", "exim"}} {
+		if strings.Contains(banner, signature[0]) {
+			return signature[1]
 		}
 	}
 	return ""
 }
 
-// guessable names hosts that spammers try, as "mail.jansen.example (192.0.2.10)".
-func (h *AdviceHandler) guessable(ctx context.Context, domains []directory.Domain) string {
+// findGuessableHosts names hosts that spammers try, as "mail.jansen.example (192.0.2.10)".
+func (h *AdviceHandler) findGuessableHosts(ctx context.Context, domains []directory.Domain) string {
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
 	domains = domains[:min(len(domains), maxCheckedDomains)]

@@ -30,7 +30,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	if c.Account == "" && c.Partner == "" {
 		found, err = dir.Search(in.Text, after, in.Limit+1)
 	} else {
-		found, err = h.searchHis(c, in.Text, after, in.Limit+1)
+		found, err = h.searchVisible(c, in.Text, after, in.Limit+1)
 	}
 	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
 		return nil, err
@@ -42,7 +42,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	}
 	now := h.Node.Now().Std()
 	for i := range found {
-		row, err := h.customerOut(&found[i], now)
+		row, err := h.customerToWire(&found[i], now)
 		if err != nil {
 			return nil, err
 		}
@@ -51,15 +51,15 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Customers]{Body: out}, nil
 }
 
-// searchHis is for callers who see some accounts only: those are few.
-func (h *FindHandler) searchHis(c endpoint.Caller, text string, after mail.Login, most int) (out []directory.Account, err error) {
-	for a := range h.Accounts.AccountsFor(c, after, &err) {
-		one, serr := h.Node.Directory().Matches(&a, text)
+// searchVisible is for callers who see some accounts only: those are few.
+func (h *FindHandler) searchVisible(c endpoint.Caller, text string, after mail.Login, limit int) (out []directory.Account, err error) {
+	for a := range h.Accounts.VisibleAccounts(c, after, &err) {
+		matches, serr := h.Node.Directory().Matches(&a, text)
 		if serr != nil {
 			return nil, serr
 		}
-		if one {
-			if out = append(out, a); len(out) == most {
+		if matches {
+			if out = append(out, a); len(out) == limit {
 				break
 			}
 		}
@@ -67,10 +67,10 @@ func (h *FindHandler) searchHis(c endpoint.Caller, text string, after mail.Login
 	return out, err
 }
 
-// shownOfCustomer is how many domains stand in a line.
-const shownOfCustomer = 3
+// maxCustomerDomains is how many domains stand in a line.
+const maxCustomerDomains = 3
 
-func (h *FindHandler) customerOut(a *directory.Account, now time.Time) (wire.Customer, error) {
+func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.Customer, error) {
 	node := h.Node
 	out := wire.Customer{Login: a.Login, Contact: a.Contact, Plan: string(a.Plan), Inactive: a.Inactive, Filtered: a.Filtered}
 	if out.Plan == "" {
@@ -83,32 +83,32 @@ func (h *FindHandler) customerOut(a *directory.Account, now time.Time) (wire.Cus
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return out, err
 	}
-	for _, d := range domains[:min(len(domains), shownOfCustomer)] {
+	for _, d := range domains[:min(len(domains), maxCustomerDomains)] {
 		out.Domains = append(out.Domains, d.Name)
 	}
 	out.More = len(domains) - len(out.Domains)
-	at, life := endpoint.SessionClock(h.Node)
-	if p, err := node.Directory().Presence(a.Login, at, life); err == nil && p.LastEvent != 0 {
+	at, lifetime := endpoint.SessionClock(h.Node)
+	if p, err := node.Directory().Presence(a.Login, at, lifetime); err == nil && p.LastEvent != 0 {
 		out.Heard, out.Online, out.Since = true, p.Online, p.Since.Std()
 	}
-	use, err := node.Quota().Usage(a.Login)
+	usage, err := node.Quota().Usage(a.Login)
 	if err != nil {
 		return out, err
 	}
 	_, limits := node.Settings()
 	if limit := limits.QuotaOf(a); limit > 0 {
-		out.QuotaPercent = endpoint.RoundTenth(100 * float64(use.Bytes) / float64(limit))
+		out.QuotaPercent = endpoint.RoundTenth(100 * float64(usage.Bytes) / float64(limit))
 	}
 	name := spool.AccountQueue(a.Login)
-	q, known, err := node.Spool().Queue(name)
-	if err != nil || !known {
+	q, exists, err := node.Spool().Queue(name)
+	if err != nil || !exists {
 		return out, endpoint.IgnoreCorrupt(err)
 	}
-	sus, err := node.Spool().ActiveSuspension(name, mail.At(now))
+	suspension, err := node.Spool().ActiveSuspension(name, mail.At(now))
 	if err != nil {
 		return out, err
 	}
-	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, sus != nil || queues.IsHoldActive(q.Hold, mail.At(now))
+	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, suspension != nil || queues.IsHoldActive(q.Hold, mail.At(now))
 	if q.Failures > 0 {
 		out.Words = q.LastReason
 	}

@@ -34,8 +34,8 @@ type Node interface {
 	Now() mail.Time // what times in rows are compared with
 }
 
-// Guard is the part of access.Guard that this package uses.
-type Guard interface {
+// Enforcer is the part of access.Enforcer that this package uses.
+type Enforcer interface {
 	Reader() port25.Reader
 }
 
@@ -55,7 +55,7 @@ type Relay interface {
 	Plan(*directory.Account) relay.Plan // how much an account may send
 }
 
-// Rules is the part of filtering.RuleStore that this package uses.
-type Rules interface {
+// RuleStore is the part of filtering.RuleStore that this package uses.
+type RuleStore interface {
 	Rulebook() rulebook.Reader
 }

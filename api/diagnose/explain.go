@@ -33,10 +33,10 @@ const maxCheckedDomains = 20
 type ExplainHandler struct {
 	Node         Node
 	Relay        Relay
-	Guard        Guard
+	Enforcer     Enforcer
 	Mirror       Mirror
 	DNS          domaindns.Monitor // may be nil
-	Rules        Rules             // may be nil
+	Rules        RuleStore         // may be nil
 	Host         host.Host
 	Hostname     string
 	Sources      func() []netip.Addr
@@ -54,42 +54,42 @@ func (h *ExplainHandler) RegisterExplain(a huma.API) {
 	endpoint.Register(a, endpoint.WithoutViewAudit(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
 }
 
-// explaining gathers the facts of one account, then judges them.
-type explaining struct {
-	h        *ExplainHandler
-	now      time.Time
-	acct     *directory.Account
-	route    directory.Route
-	queue    spool.Queue
-	known    bool // the queue has a row
-	sus      *spool.Suspension
-	use      quota.Usage
-	limit    int64
-	set      spool.Settings
-	online   directory.Presence
-	probe    *probe
-	trouble  *spool.DeliveryProblem // its server takes nothing
-	left     leftover
-	dead     *dead  // a forward that leads nowhere
-	moved    *moved // the route was changed, and nothing was taken since
-	turned   turned
-	inCase   *port25.Case // that is open
-	bypassed mail.Domain  // a host of it leads past the filter
-	nobody   *nobody      // the address that was asked about, if its mail is refused
-	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right
-	out      wire.Explain
+// inboundExplainer gathers the facts of one account, then judges them.
+type inboundExplainer struct {
+	h              *ExplainHandler
+	now            time.Time
+	acct           *directory.Account
+	route          directory.Route
+	queue          spool.Queue
+	queueExists    bool // the queue has a row
+	suspension     *spool.Suspension
+	usage          quota.Usage
+	quotaBytes     int64
+	settings       spool.Settings
+	presence       directory.Presence
+	probe          *probeResult
+	problem        *spool.DeliveryProblem // its server takes nothing
+	replies        queuedReplies
+	failedForward  *failedForward // a forward that leads nowhere
+	failedRoute    *routeChange   // the route was changed, and nothing was taken since
+	rejected       rejectionStats
+	openCase       *port25.Case       // that is open
+	bypassedDomain mail.Domain        // a host of it leads past the filter
+	rejectedRcpt   *rejectedRecipient // the address that was asked about, if its mail is refused
+	untriedRoute   *routeChange       // likewise, and nothing was to be brought since, so that it may be right
+	out            wire.Explain
 
-	ruled      bool      // a rule keeps some of his mail
-	customer   bool      // asks himself
-	boxOnly    bool      // see needsNoServer
-	serverless bool      // that, and nothing waits from a time when a domain was pushed
-	inMailbox  int64     // bytes
-	lent       mail.Time // since when a POP3 client has the queue; 0: none has
+	heldByRule   bool      // a rule keeps some of his mail
+	forCustomer  bool      // asks himself
+	mailboxOnly  bool      // see needsNoServer
+	serverless   bool      // that, and nothing waits from a time when a domain was pushed
+	mailboxBytes int64     // bytes
+	leasedSince  mail.Time // since when a POP3 client has the queue; 0: none has
 
-	unknown error // why it is not known who is online
+	presenceErr error // why it is not known who is online
 
-	back, kept int       // messages that went back to their senders, and those in quarantine
-	backUntil  mail.Time // how long the last of the former can be brought back
+	bounced, quarantined int       // messages that went back to their senders, and those in quarantine
+	requeueDeadline      mail.Time // how long the last of the former can be brought back
 }
 
 func (h *ExplainHandler) explain(ctx context.Context, in *struct {
@@ -103,27 +103,27 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	e := &explaining{h: h, now: h.Node.Now().Std(), customer: endpoint.CallerOf(ctx).Account != ""}
+	e := &inboundExplainer{h: h, now: h.Node.Now().Std(), forCustomer: endpoint.CallerOf(ctx).Account != ""}
 	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
-	if err := e.read(login); err != nil {
+	if err := e.loadState(login); err != nil {
 		return nil, err
 	}
-	if err := e.address(in.Address); err != nil {
+	if err := e.loadRecipient(in.Address); err != nil {
 		return nil, err
 	}
 	// A customer must not have this server connect at his pace to where his DNS leads.
-	if err := e.look(ctx, in.DNS, in.Probe && endpoint.CallerOf(ctx).Account == ""); err != nil {
+	if err := e.probeNetwork(ctx, in.DNS, in.Probe && endpoint.CallerOf(ctx).Account == ""); err != nil {
 		return nil, err
 	}
-	if err := e.judge(); err != nil {
+	if err := e.runChecks(); err != nil {
 		return nil, err
 	}
-	e.tell(in.Locale)
+	e.localize(in.Locale)
 	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
 }
 
-// read takes what the rows know.
-func (e *explaining) read(login mail.Login) error {
+// loadState takes what the rows know.
+func (e *inboundExplainer) loadState(login mail.Login) error {
 	node := e.h.Node
 	var err error
 	e.acct, err = node.Directory().Account(login)
@@ -132,32 +132,32 @@ func (e *explaining) read(login mail.Login) error {
 	}
 	e.route = directory.RouteOf(e.acct, nil)
 	name := spool.AccountQueue(login)
-	if e.queue, e.known, err = node.Spool().Queue(name); err != nil {
+	if e.queue, e.queueExists, err = node.Spool().Queue(name); err != nil {
 		return err
 	}
 	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
-		e.trouble = &t
+		e.problem = &t
 	}
-	if e.sus, err = node.Spool().ActiveSuspension(name, mail.At(e.now)); err != nil {
+	if e.suspension, err = node.Spool().ActiveSuspension(name, mail.At(e.now)); err != nil {
 		return err
 	}
-	if e.use, err = node.Quota().Usage(login); err != nil {
+	if e.usage, err = node.Quota().Usage(login); err != nil {
 		return err
 	}
-	if err := e.readMailbox(); err != nil {
+	if err := e.loadMailbox(); err != nil {
 		return err
 	}
-	e.readLeftover()
-	now, life := endpoint.SessionClock(e.h.Node)
-	e.online, e.unknown = node.Directory().Presence(login, now, life)
-	if e.unknown == nil {
-		p := access.PresenceOut(&e.online)
+	e.loadReplies()
+	now, lifetime := endpoint.SessionClock(e.h.Node)
+	e.presence, e.presenceErr = node.Directory().Presence(login, now, lifetime)
+	if e.presenceErr == nil {
+		p := access.PresenceToWire(&e.presence)
 		e.out.Presence = &p
 	}
 	var limits directory.Limits
-	e.set, limits = node.Settings()
-	e.limit = limits.QuotaOf(e.acct)
-	if e.known {
+	e.settings, limits = node.Settings()
+	e.quotaBytes = limits.QuotaOf(e.acct)
+	if e.queueExists {
 		sum, err := e.h.Summarizer.Summarize(e.queue, true, e.now)
 		if err != nil {
 			return err
@@ -168,18 +168,18 @@ func (e *explaining) read(login mail.Login) error {
 	return nil
 }
 
-// look asks the outside world, all questions at once.
-func (e *explaining) look(ctx context.Context, dns, probing bool) error {
+// probeNetwork asks the outside world, all questions at once.
+func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bool) error {
 	domains, err := e.h.Node.Directory().DomainsOf(e.acct.Login)
 	if err != nil {
 		return err
 	}
-	bound, cancel := context.WithTimeout(ctx, e.h.ProbeTimeout())
+	dnsCtx, cancel := context.WithTimeout(ctx, e.h.ProbeTimeout())
 	defer cancel()
 	e.out.Domains = make([]wire.DomainCheck, len(domains))
-	e.boxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
-	e.serverless = e.boxOnly && e.queue.Messages == 0
-	pushed := pushedOf(domains)
+	e.mailboxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
+	e.serverless = e.mailboxOnly && e.queue.Messages == 0
+	pushed := pushedDomains(domains)
 	if len(pushed) == 0 {
 		pushed = domains // what still waits goes their way
 	}
@@ -189,60 +189,60 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 		e.route = directory.RouteOf(e.acct, first)
 	}
 	var wg sync.WaitGroup
-	if probing && !e.serverless && e.route != (directory.Route{}) {
+	if useProbe && !e.serverless && e.route != (directory.Route{}) {
 		wg.Go(func() {
 			p := e.h.ProbeRoute(ctx, e.acct, first)
 			e.probe = &p
 		})
 	}
 	for i := range domains {
-		if !dns || i >= maxCheckedDomains {
-			e.out.Domains[i] = e.h.DNSChecks.RunChecks(bound, e.acct, &domains[i], false)
+		if !useDNS || i >= maxCheckedDomains {
+			e.out.Domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], false)
 			continue
 		}
-		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.RunChecks(bound, e.acct, &domains[i], true) })
+		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true) })
 	}
 	wg.Wait()
-	return e.findMoved(pushed)
+	return e.findRouteChange(pushed)
 }
 
-// judge puts what is likelier to be the reason first, for the first of the worst
+// runChecks puts what is likelier to be the reason first, for the first of the worst
 // is the summary. Mail that waits has come in, so what keeps it is on the way out.
-func (e *explaining) judge() error {
-	returned, err := e.returned()
+func (e *inboundExplainer) runChecks() error {
+	bounces, err := e.checkBounces()
 	if err != nil {
 		return err
 	}
-	ruled, err := e.byRules()
+	ruleChecks, err := e.checkRules()
 	if err != nil {
 		return err
 	}
-	in := []wire.Check{e.intake(), e.domains(), e.quota()}
-	checks := e.way(returned)
-	if kept, ok, err := e.quarantine(); err != nil {
+	intakeChecks := []wire.Check{e.checkIntake(), e.checkDomains(), e.checkQuota()}
+	checks := e.deliveryChecks(bounces)
+	if c, ok, err := e.checkQuarantine(); err != nil {
 		return err
 	} else if ok {
-		checks = append(checks, kept)
+		checks = append(checks, c)
 	}
-	if passed, ok := e.forwards(); ok {
-		checks = append(checks, passed)
+	if c, ok := e.checkForwards(); ok {
+		checks = append(checks, c)
 	}
-	if away, ok := e.turnedAway(); ok {
-		checks = append(checks, away)
+	if c, ok := e.checkRejections(); ok {
+		checks = append(checks, c)
 	}
-	if lost, ok := e.mirrors(); ok {
-		checks = append(checks, lost)
+	if c, ok := e.checkMirrors(); ok {
+		checks = append(checks, c)
 	}
-	if sends, ok := e.sends(); ok {
-		checks = append(checks, sends)
+	if c, ok := e.checkSPF(); ok {
+		checks = append(checks, c)
 	}
 	if e.queue.Messages > 0 {
-		checks = append(checks, in...)
+		checks = append(checks, intakeChecks...)
 	} else {
-		checks = slices.Insert(checks, 1, in...)
+		checks = slices.Insert(checks, 1, intakeChecks...)
 	}
-	checks = slices.Insert(checks, 1, ruled...)
-	if c, ok := e.recipient(); ok { // somebody asks about him alone
+	checks = slices.Insert(checks, 1, ruleChecks...)
+	if c, ok := e.checkRecipient(); ok { // somebody asks about him alone
 		checks = slices.Insert(checks, 1, c)
 	}
 	for _, c := range checks {
@@ -262,35 +262,35 @@ func (e *explaining) judge() error {
 	return nil
 }
 
-// way are the checks of how mail gets from here to the customer.
-func (e *explaining) way(returned wire.Check) []wire.Check {
+// deliveryChecks are the checks of how mail gets from here to the customer.
+func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 	if e.serverless {
-		checks := []wire.Check{e.active(), e.collects(), returned}
-		if c := e.openRelay(); e.inCase != nil {
+		checks := []wire.Check{e.checkActive(), e.checkMailboxOnly(), bounces}
+		if c := e.checkOpenRelay(); e.openCase != nil {
 			checks = append(checks, c)
 		}
 		return checks
 	}
-	checks := []wire.Check{e.active(), e.held(), e.server(), e.routed(), e.port25(), e.banner(), e.openRelay(), e.lastAttempt(),
-		returned, e.next(), e.waiting(), e.presence(), e.doubleLogin(), e.debounce()}
-	if e.moved != nil { // what follows is said about the new place
-		checks = first(checks, "route")
+	checks := []wire.Check{e.checkActive(), e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), e.checkOpenRelay(), e.checkLastAttempt(),
+		bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
+	if e.failedRoute != nil { // what follows is said about the new place
+		checks = prioritizeCheck(checks, "route")
 	}
-	if e.offline() { // then nothing else can be known of his server, and nothing need be wrong with it
-		checks = first(checks, "presence")
+	if e.isOffline() { // then nothing else can be known of his server, and nothing need be wrong with it
+		checks = prioritizeCheck(checks, "presence")
 	}
 	return checks
 }
 
-// first puts one check before the others but that of the account.
-func first(checks []wire.Check, name string) []wire.Check {
+// prioritizeCheck puts one check before the others but that of the account.
+func prioritizeCheck(checks []wire.Check, name string) []wire.Check {
 	i := slices.IndexFunc(checks, func(c wire.Check) bool { return c.Name == name })
 	c := checks[i]
 	return slices.Insert(slices.Delete(checks, i, i+1), 1, c)
 }
 
-// mirrors tells of one that makes no copies, which nobody notices until he needs them.
-func (e *explaining) mirrors() (wire.Check, bool) {
+// checkMirrors tells of one that makes no copies, which nobody notices until he needs them.
+func (e *inboundExplainer) checkMirrors() (wire.Check, bool) {
 	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
 		if !e.h.Mirror.HasSecret(m.Key.ID) {
 			return endpoint.NewCheck("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
@@ -300,19 +300,19 @@ func (e *explaining) mirrors() (wire.Check, bool) {
 	return wire.Check{}, false
 }
 
-// quarantine tells of what the filter keeps from the account, if there is some.
-func (e *explaining) quarantine() (wire.Check, bool, error) {
+// checkQuarantine tells of what the filter keeps from the account, if there is some.
+func (e *inboundExplainer) checkQuarantine() (wire.Check, bool, error) {
 	q, _, err := e.h.Node.Spool().Queue(spool.QuarantineQueue(e.acct.Login))
 	if err != nil && mail.KindOf(err) != mail.Broken || q.Messages == 0 {
 		return wire.Check{}, false, err
 	}
-	e.kept = int(q.Messages)
+	e.quarantined = int(q.Messages)
 	return endpoint.NewCheck("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
 		"%s in quarantine", endpoint.Plural(int(q.Messages), "message")), true, nil
 }
 
-// sends is about the mail that the customer sends by this server: the worst of his domains' records.
-func (e *explaining) sends() (worst wire.Check, ok bool) {
+// checkSPF is about the mail that the customer sends by this server: the worst of his domains' records.
+func (e *inboundExplainer) checkSPF() (worst wire.Check, ok bool) {
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {
 			if c.Name == "spf" && (!ok || wire.Worse(worst.Verdict, c.Verdict) != worst.Verdict) {

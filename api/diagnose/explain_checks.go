@@ -16,11 +16,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// since is how long ago t was.
-func (e *explaining) since(t mail.Time) string   { return e.lasting(t) + " ago" }
-func (e *explaining) lasting(t mail.Time) string { return ago(max(0, mail.At(e.now).Sub(t))) }
+// formatAgo is how long ago t was.
+func (e *inboundExplainer) formatAgo(t mail.Time) string { return e.formatElapsed(t) + " ago" }
+func (e *inboundExplainer) formatElapsed(t mail.Time) string {
+	return formatAge(max(0, mail.At(e.now).Sub(t)))
+}
 
-func (e *explaining) active() wire.Check {
+func (e *inboundExplainer) checkActive() wire.Check {
 	if e.acct.Inactive != "" {
 		return endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
 			"the account is inactive and its mail is rejected: %s", e.acct.Inactive)
@@ -28,20 +30,20 @@ func (e *explaining) active() wire.Check {
 	return endpoint.NewCheck("account", wire.OK, "", "the account is active")
 }
 
-// intake is about this server, whoever the mail is for: its customers call one by one.
-func (e *explaining) intake() wire.Check {
+// checkIntake is about this server, whoever the mail is for: its customers call one by one.
+func (e *inboundExplainer) checkIntake() wire.Check {
 	if err := e.h.Admit(); err != nil {
 		return endpoint.NewCheck("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
 	}
 	return endpoint.NewCheck("intake", wire.OK, "", "this server is accepting new mail")
 }
 
-func (e *explaining) domains() wire.Check {
+func (e *inboundExplainer) checkDomains() wire.Check {
 	if len(e.out.Domains) == 0 {
-		return e.noDomain()
+		return e.checkNoDomain()
 	}
 	worst, checked := wire.Skipped, 0
-	var wrong []wire.Check
+	var failed []wire.Check
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {
 			if c.Name != "mx" {
@@ -50,21 +52,21 @@ func (e *explaining) domains() wire.Check {
 			worst = wire.Worse(worst, c.Verdict)
 			checked++
 			if c.Verdict == wire.Warn || c.Verdict == wire.Bad {
-				wrong = append(wrong, c)
+				failed = append(failed, c)
 			}
 		}
 	}
 	switch {
-	case len(wrong) == 1:
-		return endpoint.NewCheck("domains", worst, wrong[0].Advice, "%s", wrong[0].Found)
-	case len(wrong) > 1:
+	case len(failed) == 1:
+		return endpoint.NewCheck("domains", worst, failed[0].Advice, "%s", failed[0].Found)
+	case len(failed) > 1:
 		advice := "check each domain: bsmtpd dns check DOMAIN"
 		if domaindns.DisabledReason(e.h.DNS) != "" {
 			advice = "check each domain: bsmtpd domain check DOMAIN"
 		}
-		return endpoint.NewCheck("domains", worst, advice, "%d of %s failed the MX check", len(wrong), endpoint.Plural(checked, "domain"))
+		return endpoint.NewCheck("domains", worst, advice, "%d of %s failed the MX check", len(failed), endpoint.Plural(checked, "domain"))
 	}
-	if c, found := e.bypass(); found {
+	if c, found := e.checkBypass(); found {
 		return c
 	}
 	if worst == wire.OK {
@@ -73,22 +75,22 @@ func (e *explaining) domains() wire.Check {
 	return endpoint.NewCheck("domains", wire.Skipped, "", "%s; MX records not checked", endpoint.Plural(len(e.out.Domains), "domain"))
 }
 
-// bypass tells of a way past the filter that the watch has found, and that MX records do not show.
-func (e *explaining) bypass() (_ wire.Check, found bool) {
+// checkBypass tells of a way past the filter that the watch has found, and that MX records do not show.
+func (e *inboundExplainer) checkBypass() (_ wire.Check, found bool) {
 	if domaindns.DisabledReason(e.h.DNS) != "" || e.acct.Inactive != "" {
 		return wire.Check{}, false
 	}
 	var err error // of a damaged row the watch's own list tells
-	for w := range e.h.DNS.Findings().Statuses(e.acct.Login, findings.Key{}, &err) {
-		if f, wrong := w.Faults.Find(findings.Host); wrong && w.Removed == 0 {
-			e.bypassed = w.Domain
-			return endpoint.NewCheck("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
+	for status := range e.h.DNS.Findings().Statuses(e.acct.Login, findings.Key{}, &err) {
+		if f, faulty := status.Faults.Find(findings.Host); faulty && status.Removed == 0 {
+			e.bypassedDomain = status.Domain
+			return endpoint.NewCheck("domains", wire.Warn, "bsmtpd dns check "+string(status.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
 		}
 	}
 	return wire.Check{}, false
 }
 
-func (e *explaining) routed() wire.Check {
+func (e *inboundExplainer) checkRoute() wire.Check {
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {
 			if c.Name == "route" && c.Verdict != wire.OK {
@@ -99,11 +101,11 @@ func (e *explaining) routed() wire.Check {
 	if e.route == (directory.Route{}) {
 		return endpoint.NewCheck("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
 	}
-	if e.moved != nil {
-		return e.movedAway()
+	if e.failedRoute != nil {
+		return e.checkFailedRoute()
 	}
-	if e.untried != nil {
-		return e.notTried()
+	if e.untriedRoute != nil {
+		return e.checkUntriedRoute()
 	}
 	for _, d := range e.out.Domains {
 		if d.Kind == "" && d.Route != e.route.String() {
@@ -113,17 +115,17 @@ func (e *explaining) routed() wire.Check {
 	return endpoint.NewCheck("route", wire.OK, "", "mail is delivered to %s", e.route)
 }
 
-func (e *explaining) port25() wire.Check {
+func (e *inboundExplainer) checkPort25() wire.Check {
 	name := "port25"
 	switch {
 	case e.probe == nil:
 		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed")
-	case e.probe.Err != nil && e.offline():
+	case e.probe.Err != nil && e.isOffline():
 		return endpoint.NewCheck(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.Err)
-	case e.probe.Err != nil && e.moved != nil:
+	case e.probe.Err != nil && e.failedRoute != nil:
 		return endpoint.NewCheck(name, wire.Bad, "the route was changed and may be wrong; see the route check", "%s is unreachable: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil:
-		return endpoint.NewCheck(name, wire.Bad, reachAdvice(e.probe.Err, e.route), "%s is unreachable: %v", e.route, e.probe.Err)
+		return endpoint.NewCheck(name, wire.Bad, connectAdvice(e.probe.Err, e.route), "%s is unreachable: %v", e.route, e.probe.Err)
 	case !strings.HasPrefix(e.probe.banner, "2"):
 		e.out.Banner = e.probe.banner
 		return endpoint.NewCheck(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %s", e.probe.remote, e.probe.banner)
@@ -132,7 +134,7 @@ func (e *explaining) port25() wire.Check {
 	return endpoint.NewCheck(name, wire.OK, "", "%s is reachable: %s", e.probe.remote, e.probe.banner)
 }
 
-func (e *explaining) banner() wire.Check {
+func (e *inboundExplainer) checkBanner() wire.Check {
 	switch {
 	case e.out.Banner == "":
 		return endpoint.NewCheck("banner", wire.Skipped, "", "no banner recorded")
@@ -146,8 +148,8 @@ func (e *explaining) banner() wire.Check {
 	return endpoint.NewCheck("banner", wire.OK, "", "the banner is not masked by a firewall")
 }
 
-// outcomes are what became of an attempt, in words.
-var outcomes = map[spool.Outcome]string{
+// outcomeTexts are what became of an attempt, in words.
+var outcomeTexts = map[spool.Outcome]string{
 	spool.OutcomeDone:        "completed with a reply for every message",
 	spool.OutcomeFailed:      "failed",
 	spool.OutcomeLost:        "connection lost",
@@ -155,8 +157,8 @@ var outcomes = map[spool.Outcome]string{
 	spool.OutcomeExpired:     "the session expired without reporting a result",
 }
 
-// causes are what an attempt is made for, in words.
-var causes = map[spool.Cause]string{
+// causeTexts are what an attempt is made for, in words.
+var causeTexts = map[spool.Cause]string{
 	spool.CauseLogin:    "customer came online",
 	spool.CauseOperator: "operator request",
 	spool.CauseWakeup:   "mail from the customer's own IP address",
@@ -167,31 +169,31 @@ var causes = map[spool.Cause]string{
 	spool.CauseSweep:    "queue sweep",
 }
 
-// failed reports whether the last attempt did not get through.
-func (e *explaining) failed() bool {
+// lastAttemptFailed reports whether the last attempt did not get through.
+func (e *inboundExplainer) lastAttemptFailed() bool {
 	q := &e.queue
 	return q.Failures > 0 || q.LastOutcome == spool.OutcomeFailed || q.LastOutcome == spool.OutcomeLost || q.LastOutcome == spool.OutcomeExpired
 }
 
-func (e *explaining) lastAttempt() wire.Check {
+func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	q := &e.queue
 	if q.LastAttempt == 0 {
 		return endpoint.NewCheck("last-attempt", wire.Skipped, "", "no delivery attempts yet")
 	}
-	failed := e.failed()
-	if e.busy() {
-		return e.underWay()
+	failed := e.lastAttemptFailed()
+	if e.isDelivering() {
+		return e.checkActiveSession()
 	}
-	text := fmt.Sprintf("last attempt %s (%s)", e.since(q.LastAttempt), orUnknown(causes[q.LastCause]))
+	text := fmt.Sprintf("last attempt %s (%s)", e.formatAgo(q.LastAttempt), orUnknown(causeTexts[q.LastCause]))
 	if q.LastRemote != "" && !strings.Contains(q.LastReason, q.LastRemote) {
 		text += ", to " + q.LastRemote
 	}
-	text += ": " + e.ending()
+	text += ": " + e.describeLastOutcome()
 	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
-		text += "; last successful delivery " + e.since(q.LastSuccess)
+		text += "; last successful delivery " + e.formatAgo(q.LastSuccess)
 	}
 	switch {
-	case failed && e.offline():
+	case failed && e.isOffline():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed:
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
@@ -201,32 +203,32 @@ func (e *explaining) lastAttempt() wire.Check {
 	return endpoint.NewCheck("last-attempt", wire.OK, "", "%s", text)
 }
 
-// busy reports a session that is at work.
-func (e *explaining) busy() bool {
+// isDelivering reports a session that is at work.
+func (e *inboundExplainer) isDelivering() bool {
 	c := e.queue.Claim
 	return c != nil && c.Until > mail.At(e.now)
 }
 
-// underWay is about a session at work. That one works says nothing of the mail while it has not handed over any:
+// checkActiveSession is about a session at work. That one works says nothing of the mail while it has not handed over any:
 // where those before it failed, this one is likely to.
-func (e *explaining) underWay() wire.Check {
-	const name, later = "last-attempt", "check again when the session has ended"
+func (e *inboundExplainer) checkActiveSession() wire.Check {
+	const name, advice = "last-attempt", "check again when the session has ended"
 	q := &e.queue
-	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.since(q.Claim.Since), orUnknown(causes[q.Claim.Cause]))
-	switch before := text + "; previous attempt: " + e.ending(); {
-	case !e.failed() && !e.left.refused, e.sentSince(q.Claim.Since) > 0:
+	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.formatAgo(q.Claim.Since), orUnknown(causeTexts[q.Claim.Cause]))
+	switch withPrevious := text + "; previous attempt: " + e.describeLastOutcome(); {
+	case !e.lastAttemptFailed() && !e.replies.refused, e.countSentSince(q.Claim.Since) > 0:
 		return endpoint.NewCheck(name, wire.OK, "", "%s", text)
-	case q.Failures > 1 && !e.offline():
-		return endpoint.NewCheck(name, wire.Bad, later, "%s", before)
+	case q.Failures > 1 && !e.isOffline():
+		return endpoint.NewCheck(name, wire.Bad, advice, "%s", withPrevious)
 	default:
-		return endpoint.NewCheck(name, wire.Warn, later, "%s", before)
+		return endpoint.NewCheck(name, wire.Warn, advice, "%s", withPrevious)
 	}
 }
 
-// ending is what became of the last attempt that has ended.
-func (e *explaining) ending() string {
+// describeLastOutcome is what became of the last attempt that has ended.
+func (e *inboundExplainer) describeLastOutcome() string {
 	q := &e.queue
-	text := orUnknown(outcomes[q.LastOutcome])
+	text := orUnknown(outcomeTexts[q.LastOutcome])
 	if q.Failures > 1 {
 		text += fmt.Sprintf(" (%d consecutive failures)", q.Failures)
 	}
@@ -243,25 +245,25 @@ func orUnknown(s string) string {
 	return s
 }
 
-func (e *explaining) presence() wire.Check {
-	p := &e.online
-	missed, silent := p.TimedOutSession()
+func (e *inboundExplainer) checkPresence() wire.Check {
+	p := &e.presence
+	session, timedOut := p.TimedOutSession()
 	switch {
-	case e.unknown != nil:
-		return endpoint.NewCheck("presence", wire.Warn, "this does not prevent delivery", "%v", e.unknown)
-	case silent:
-		return endpoint.NewCheck("presence", wire.Warn, e.keeps()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
-			"the customer's session timed out without an accounting Stop; its last update was %s", e.since(missed.LastSeen))
+	case e.presenceErr != nil:
+		return endpoint.NewCheck("presence", wire.Warn, "this does not prevent delivery", "%v", e.presenceErr)
+	case timedOut:
+		return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
+			"the customer's session timed out without an accounting Stop; its last update was %s", e.formatAgo(session.LastSeen))
 	case p.LastEvent == 0:
 		return endpoint.NewCheck("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
 	case p.Online:
-		return endpoint.NewCheck("presence", wire.OK, "", "the customer has been online for %s", e.lasting(p.Since))
+		return endpoint.NewCheck("presence", wire.OK, "", "the customer has been online for %s", e.formatElapsed(p.Since))
 	}
-	return endpoint.NewCheck("presence", wire.Warn, e.keeps(), "the customer has been offline for %s, since %s", e.lasting(p.Since), clockOf(p.Since))
+	return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice(), "the customer has been offline for %s, since %s", e.formatElapsed(p.Since), formatUTC(p.Since))
 }
 
-// keeps says what becomes of the mail of somebody who is offline.
-func (e *explaining) keeps() string {
+// offlineAdvice says what becomes of the mail of somebody who is offline.
+func (e *inboundExplainer) offlineAdvice() string {
 	const pushed = "delivered when the customer comes online"
 	if e.queue.Messages == 0 || e.out.Queue == nil {
 		return "this is normal for dial-up customers; mail is kept indefinitely and " + pushed
@@ -270,60 +272,60 @@ func (e *explaining) keeps() string {
 	if e.queue.Messages > 1 {
 		wait = "queued, the oldest"
 	}
-	return fmt.Sprintf("this is normal for dial-up customers; %s %s for %s; mail is kept indefinitely and %s", endpoint.Plural(int(e.queue.Messages), "message"), wait, ago(max(0, e.now.Sub(e.out.Queue.Oldest))), pushed)
+	return fmt.Sprintf("this is normal for dial-up customers; %s %s for %s; mail is kept indefinitely and %s", endpoint.Plural(int(e.queue.Messages), "message"), wait, formatAge(max(0, e.now.Sub(e.out.Queue.Oldest))), pushed)
 }
 
-// doubleRecent is how long a double login is worth a warning.
-const doubleRecent = 24 * time.Hour
+// duplicateLoginWindow is how long a double login is worth a warning.
+const duplicateLoginWindow = 24 * time.Hour
 
-func (e *explaining) doubleLogin() wire.Check {
-	p := &e.online
+func (e *inboundExplainer) checkDuplicateLogin() wire.Check {
+	p := &e.presence
 	if p.DuplicateLogins == 0 {
 		return endpoint.NewCheck("double-login", wire.OK, "", "no duplicate logins detected")
 	}
 	v := wire.OK
 	advice := ""
-	if mail.At(e.now).Sub(p.LastDuplicate) < doubleRecent {
+	if mail.At(e.now).Sub(p.LastDuplicate) < duplicateLoginWindow {
 		v, advice = wire.Warn, "the login was used on two connections, or from an IP address that is not the account's; "+
 			"mail is delivered only to the fixed address; the customer should change the password or disconnect the other connection"
 	}
-	return endpoint.NewCheck("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
+	return endpoint.NewCheck("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.formatAgo(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
 }
 
-func (e *explaining) debounce() wire.Check {
+func (e *inboundExplainer) checkDebounce() wire.Check {
 	q := &e.queue
 	now := mail.At(e.now)
-	until := q.LastLoginTrigger.Add(e.set.LoginWindow)
+	until := q.LastLoginTrigger.Add(e.settings.LoginWindow)
 	switch {
 	case q.LastLogin == 0:
 		return endpoint.NewCheck("debounce", wire.OK, "", "no login has triggered delivery yet")
 	case q.LastLoginTrigger == 0 || now >= until:
-		return endpoint.NewCheck("debounce", wire.OK, "", "the next login will trigger delivery immediately; the last login was %s", e.since(q.LastLogin))
+		return endpoint.NewCheck("debounce", wire.OK, "", "the next login will trigger delivery immediately; the last login was %s", e.formatAgo(q.LastLogin))
 	case q.Debounced == 0:
-		return endpoint.NewCheck("debounce", wire.OK, "", "a login triggered delivery %s; logins can trigger it again in %s", e.since(q.LastLoginTrigger), ago(until.Sub(now)))
+		return endpoint.NewCheck("debounce", wire.OK, "", "a login triggered delivery %s; logins can trigger it again in %s", e.formatAgo(q.LastLoginTrigger), formatAge(until.Sub(now)))
 	}
-	found := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
-		endpoint.Plural(int(q.Debounced), "login"), e.since(q.LastLoginTrigger), ago(until.Sub(now)))
+	finding := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
+		endpoint.Plural(int(q.Debounced), "login"), e.formatAgo(q.LastLoginTrigger), formatAge(until.Sub(now)))
 	if q.Messages == 0 {
-		return endpoint.NewCheck("debounce", wire.OK, "", "%s", found)
+		return endpoint.NewCheck("debounce", wire.OK, "", "%s", finding)
 	}
 	return endpoint.NewCheck("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),
-		"%s", found)
+		"%s", finding)
 }
 
-func (e *explaining) quota() wire.Check {
+func (e *inboundExplainer) checkQuota() wire.Check {
 	percent := 0.0
-	if e.limit > 0 {
-		percent = 100 * float64(e.use.Bytes) / float64(e.limit)
+	if e.quotaBytes > 0 {
+		percent = 100 * float64(e.usage.Bytes) / float64(e.quotaBytes)
 	}
-	text := fmt.Sprintf("%s of %s used (%.0f%%) by %s", mail.Size(e.use.Bytes), mail.Size(e.limit), percent, endpoint.Plural(int(e.use.Messages), "message"))
-	tidy := fmt.Sprintf("ask the customer to delete mail and empty Trash, or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
+	text := fmt.Sprintf("%s of %s used (%.0f%%) by %s", mail.Size(e.usage.Bytes), mail.Size(e.quotaBytes), percent, endpoint.Plural(int(e.usage.Messages), "message"))
+	cleanupAdvice := fmt.Sprintf("ask the customer to delete mail and empty Trash, or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
 	switch {
-	case e.use.Bytes >= e.limit && e.filledByMailbox():
-		return endpoint.NewCheck("quota", wire.Bad, "new mail is rejected; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
-	case percent >= 80 && e.filledByMailbox():
-		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be rejected; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
-	case e.use.Bytes >= e.limit:
+	case e.usage.Bytes >= e.quotaBytes && e.isMostlyMailbox():
+		return endpoint.NewCheck("quota", wire.Bad, "new mail is rejected; "+cleanupAdvice, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
+	case percent >= 80 && e.isMostlyMailbox():
+		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be rejected; "+cleanupAdvice, "%s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
+	case e.usage.Bytes >= e.quotaBytes:
 		return endpoint.NewCheck("quota", wire.Bad, fmt.Sprintf("new mail is rejected; drain the queue or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
 	case percent >= 80:
 		return endpoint.NewCheck("quota", wire.Warn, fmt.Sprintf("new mail will soon be rejected; raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
@@ -331,19 +333,19 @@ func (e *explaining) quota() wire.Check {
 	return endpoint.NewCheck("quota", wire.OK, "", "%s", text)
 }
 
-func (e *explaining) held() wire.Check {
-	h, what := e.queue.Hold, "the queue was put on hold"
+func (e *inboundExplainer) checkHold() wire.Check {
+	h, action := e.queue.Hold, "the queue was put on hold"
 	undo := fmt.Sprintf("bsmtpd queue release account/%s", e.acct.Login) // its messages alone leave it held
-	if h == nil && e.sus != nil {
-		h, what, undo = &e.sus.Hold, "delivery for "+string(e.sus.Scope)+" was suspended", "bsmtpd delivery resume "+string(e.sus.Scope)
+	if h == nil && e.suspension != nil {
+		h, action, undo = &e.suspension.Hold, "delivery for "+string(e.suspension.Scope)+" was suspended", "bsmtpd delivery resume "+string(e.suspension.Scope)
 	}
 	if !queues.IsHoldActive(h, mail.At(e.now)) {
 		if e.out.Queue != nil && e.out.Queue.HeldMessages > 0 {
-			return e.heldMessages(e.out.Queue.HeldMessages)
+			return e.checkHeldMessages(e.out.Queue.HeldMessages)
 		}
 		return endpoint.NewCheck("hold", wire.OK, "", "no holds or suspensions")
 	}
-	text := fmt.Sprintf("%s by %s %s", what, h.By, e.since(h.At))
+	text := fmt.Sprintf("%s by %s %s", action, h.By, e.formatAgo(h.At))
 	if h.Reason != "" {
 		text += ": " + h.Reason
 	}
@@ -353,23 +355,23 @@ func (e *explaining) held() wire.Check {
 	return endpoint.NewCheck("hold", wire.Bad, "to resume delivery: "+undo, "%s", text)
 }
 
-// heldMessages tells of messages that are held one by one.
-func (e *explaining) heldMessages(n int64) wire.Check {
-	v, which, held := wire.Warn, fmt.Sprintf("%d of %s", n, endpoint.Plural(int(e.queue.Messages), "message")), "is on hold"
+// checkHeldMessages tells of messages that are held one by one.
+func (e *inboundExplainer) checkHeldMessages(n int64) wire.Check {
+	v, subject, verb := wire.Warn, fmt.Sprintf("%d of %s", n, endpoint.Plural(int(e.queue.Messages), "message")), "is on hold"
 	switch {
 	case n >= e.queue.Messages:
-		v, which = wire.Bad, "every message"
+		v, subject = wire.Bad, "every message"
 	case n > 1:
-		held = "are on hold"
+		verb = "are on hold"
 	}
 	undo := fmt.Sprintf("to release it: bsmtpd queue release --account %s", e.acct.Login)
-	if e.ruled {
+	if e.heldByRule {
 		undo = "see also the rule check"
 	}
-	return endpoint.NewCheck("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
+	return endpoint.NewCheck("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", subject, verb)
 }
 
-func (e *explaining) waiting() wire.Check {
+func (e *inboundExplainer) checkQueue() wire.Check {
 	if e.queue.Messages == 0 {
 		return endpoint.NewCheck("queue", wire.OK, "", "the queue is empty")
 	}
@@ -381,26 +383,26 @@ func (e *explaining) waiting() wire.Check {
 	if oldest > time.Hour {
 		v = wire.Warn
 	}
-	return endpoint.NewCheck("queue", v, "", "%s (%s) queued, the oldest for %s", endpoint.Plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), ago(oldest))
+	return endpoint.NewCheck("queue", v, "", "%s (%s) queued, the oldest for %s", endpoint.Plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), formatAge(oldest))
 }
 
-func (e *explaining) next() wire.Check {
+func (e *inboundExplainer) checkNextAttempt() wire.Check {
 	q := &e.queue
 	now := mail.At(e.now)
 	switch {
 	case q.Messages == 0:
 		return endpoint.NewCheck("next-attempt", wire.OK, "", "no attempt needed; the queue is empty")
-	case e.busy():
-		return endpoint.NewCheck("next-attempt", wire.OK, "", "%s", e.atWork())
-	case q.Hold != nil || e.sus != nil:
+	case e.isDelivering():
+		return endpoint.NewCheck("next-attempt", wire.OK, "", "%s", e.describeProgress())
+	case q.Hold != nil || e.suspension != nil:
 		return endpoint.NewCheck("next-attempt", wire.Warn, "see the hold check", "no attempts are made while the queue is on hold or delivery is suspended")
-	case e.lent != 0:
+	case e.leasedSince != 0:
 		return endpoint.NewCheck("next-attempt", wire.Warn, "messages that the client does not delete are delivered after it disconnects",
-			"delivery is paused; a POP3 client has had the queue locked for %s", e.lasting(e.lent))
+			"delivery is paused; a POP3 client has had the queue locked for %s", e.formatElapsed(e.leasedSince))
 	case q.Next == 0:
 		return endpoint.NewCheck("next-attempt", wire.Bad, "this is unexpected, and the watchdog will correct it within minutes; to retry now, use 'bsmtpd queue retry'", "mail is queued but no delivery attempt is scheduled")
 	case q.Next <= now:
-		return endpoint.NewCheck("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causes[q.Cause]))
+		return endpoint.NewCheck("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causeTexts[q.Cause]))
 	}
-	return endpoint.NewCheck("next-attempt", wire.OK, "", "in %s, at %s (%s)", ago(q.Next.Sub(now)), q.Next.Std().Format(time.RFC3339), orUnknown(causes[q.Cause]))
+	return endpoint.NewCheck("next-attempt", wire.OK, "", "in %s, at %s (%s)", formatAge(q.Next.Sub(now)), q.Next.Std().Format(time.RFC3339), orUnknown(causeTexts[q.Cause]))
 }

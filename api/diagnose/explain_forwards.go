@@ -14,93 +14,93 @@ import (
 
 // Bounds of the look at what became of forwarded mail.
 const (
-	forwardsSince = 7 * 24 * time.Hour
-	maxForwarded  = 500 // messages that are looked at
-	maxForwards   = 100 // forwards that are asked about
+	forwardLookback   = 7 * 24 * time.Hour
+	maxForwardHistory = 500 // messages that are looked at
+	maxForwards       = 100 // forwards that are asked about
 )
 
-// dead is a place to which a customer's mail is forwarded, and which does not take it.
-type dead struct {
-	from, to mail.Address
-	keep     bool // he gets that mail, too
-	times    int
-	last     mail.Time
-	words    string // the other server's
+// failedForward is a place to which a customer's mail is forwarded, and which does not take it.
+type failedForward struct {
+	from, to   mail.Address
+	keepCopy   bool // he gets that mail, too
+	bounces    int
+	lastBounce mail.Time
+	replyText  string // the other server's
 }
 
-// forwards tells of one whose mail comes back; ok false: he has none. That is lost to him, and his own server is
+// checkForwards tells of one whose mail comes back; ok false: he has none. That is lost to him, and his own server is
 // well: nothing else here would tell.
-func (e *explaining) forwards() (c wire.Check, ok bool) {
-	var all []relay.Forward
+func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
+	var forwards []relay.Forward
 	var err error // of a damaged one the list of forwards tells
 	for f := range e.h.Node.Relay().Forwards(e.acct.Login, &err) {
-		if all = append(all, f); len(all) == maxForwards {
+		if forwards = append(forwards, f); len(forwards) == maxForwards {
 			break
 		}
 	}
-	if len(all) == 0 {
+	if len(forwards) == 0 {
 		return c, false
 	}
-	if e.dead = e.findDead(all); e.dead == nil {
+	if e.failedForward = e.findFailedForward(forwards); e.failedForward == nil {
 		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
 	}
-	d, v := e.dead, wire.Bad
-	if d.keep {
+	failure, v := e.failedForward, wire.Bad
+	if failure.keepCopy {
 		v = wire.Warn
 	}
-	return endpoint.NewCheck("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", d.from),
-		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", d.from, d.to, endpoint.Plural(d.times, "message"), e.since(d.last), d.words), true
+	return endpoint.NewCheck("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", failure.from),
+		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, endpoint.Plural(failure.bounces, "message"), e.formatAgo(failure.lastBounce), failure.replyText), true
 }
 
-// findDead looks for the place that has refused mail last, and taken none since.
-func (e *explaining) findDead(all []relay.Forward) *dead {
-	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardsSince)}
-	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxForwarded)
+// findFailedForward looks for the place that has refused mail last, and taken none since.
+func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedForward {
+	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardLookback)}
+	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxForwardHistory)
 	if err != nil {
 		return nil // a hint; the history itself tells of its damage
 	}
-	places, taken := map[mail.Address]*dead{}, map[mail.Address]mail.Time{}
+	failures, lastDelivered := map[mail.Address]*failedForward{}, map[mail.Address]mail.Time{}
 	for _, entry := range page.Entries {
 		for _, event := range entry.Events {
 			for _, to := range event.To {
 				switch event.Kind {
 				case history.Delivered:
-					taken[to] = max(taken[to], event.At)
+					lastDelivered[to] = max(lastDelivered[to], event.At)
 				case history.Bounced:
-					f, from := forwardTo(all, entry.Events, to)
+					f, from := findForward(forwards, entry.Events, to)
 					if f == nil {
 						continue
 					}
-					d := places[to]
-					if d == nil {
-						d = &dead{from: from, to: to, keep: f.KeepCopy}
-						places[to] = d
+					failure := failures[to]
+					if failure == nil {
+						failure = &failedForward{from: from, to: to, keepCopy: f.KeepCopy}
+						failures[to] = failure
 					}
-					if d.times++; event.At > d.last {
-						d.last, d.words = event.At, event.Text
+					if failure.bounces++; event.At > failure.lastBounce {
+						failure.lastBounce, failure.replyText = event.At, event.Text
 					}
 				}
 			}
 		}
 	}
-	var worst *dead
-	for to, d := range places { // of two at one moment either will do
-		if d.last > taken[to] && (worst == nil || d.last > worst.last) {
-			worst = d
+	var latest *failedForward
+	for to, failure := range failures { // of two at one moment either will do
+		if failure.lastBounce > lastDelivered[to] && (latest == nil || failure.lastBounce > latest.lastBounce) {
+			latest = failure
 		}
 	}
-	return worst
+	return latest
 }
 
-// forwardTo is the forward that is still there by which a message went to a place, and the address that it was for.
-func forwardTo(all []relay.Forward, events []history.Event, to mail.Address) (*relay.Forward, mail.Address) {
+// findForward is the forward that is still there by which a message went to a place, and the address that it was for.
+func findForward(forwards []relay.Forward, events []history.Event, to mail.Address) (*relay.Forward, mail.Address) {
 	for _, event := range events {
 		if event.Kind != history.Forwarded && event.Kind != history.Copied {
 			continue
 		}
 		for _, from := range event.To {
-			for i := range all {
-				if f := &all[i]; (f.From == from || f.From == mail.Address("@"+string(from.Domain())) || f.From == "") && slices.Contains(f.Targets(from), to) {
+			for i := range forwards {
+				if f := &forwards[i]; (f.From == from || f.From == mail.Address("@"+string(from.Domain())) || f.From == "") && slices.Contains(f.Targets(from), to) {
 					return f, from
 				}
 			}

@@ -9,32 +9,32 @@ import (
 )
 
 const (
-	progressRows = 500    // of the history are read at once
-	mostProgress = 20_000 // are counted
+	progressPageSize = 500    // of the history are read at once
+	maxProgressCount = 20_000 // are counted
 )
 
-// atWork tells how far the session is that has the queue now: a slow server looks like a dead one
+// describeProgress tells how far the session is that has the queue now: a slow server looks like a dead one
 // to who waits for it.
-func (e *explaining) atWork() string {
+func (e *inboundExplainer) describeProgress() string {
 	c := e.queue.Claim
-	text := fmt.Sprintf("a delivery session on node %s has been running for %s", c.Node, e.lasting(c.Since))
-	sent := e.sentSince(c.Since)
+	text := fmt.Sprintf("a delivery session on node %s has been running for %s", c.Node, e.formatElapsed(c.Since))
+	sent := e.countSentSince(c.Since)
 	if sent == 0 {
 		return text
 	}
-	all := fmt.Sprintf("%d", sent+int(max(0, e.queue.Messages-e.queue.Held)))
-	if sent == mostProgress {
-		all = "at least " + all
+	total := fmt.Sprintf("%d", sent+int(max(0, e.queue.Messages-e.queue.Held)))
+	if sent == maxProgressCount {
+		total = "at least " + total
 	}
-	return fmt.Sprintf("%d of %s sent, %s per message; %s", sent, all, each(mail.At(e.now).Sub(c.Since), sent), text)
+	return fmt.Sprintf("%d of %s sent, %s per message; %s", sent, total, formatAverage(mail.At(e.now).Sub(c.Since), sent), text)
 }
 
-// sentSince counts what the history knows to be delivered since then. A session sends in order of
+// countSentSince counts what the history knows to be delivered since then. A session sends in order of
 // arrival, so the last of it stands first there.
-func (e *explaining) sentSince(since mail.Time) (sent int) {
+func (e *inboundExplainer) countSentSince(since mail.Time) (sent int) {
 	q := &history.Query{Login: e.acct.Login, State: history.StateDelivered, Direction: history.Inbound}
-	for at, more := (history.Cursor{}), true; more && sent < mostProgress; {
-		page, err := e.h.Node.History().Search(q, at, progressRows)
+	for cursor, more := (history.Cursor{}), true; more && sent < maxProgressCount; {
+		page, err := e.h.Node.History().Search(q, cursor, progressPageSize)
 		if err != nil {
 			return sent // a hint; the history itself tells of its damage
 		}
@@ -45,19 +45,19 @@ func (e *explaining) sentSince(since mail.Time) (sent int) {
 			}
 			sent++
 		}
-		at, more = page.Next, page.More
+		cursor, more = page.Next, page.More
 	}
-	return min(sent, mostProgress)
+	return min(sent, maxProgressCount)
 }
 
-// each is the time that one of several took.
-func each(all time.Duration, n int) string {
-	switch one := all / time.Duration(n); {
-	case one >= 10*time.Second:
-		return fmt.Sprintf("%.0f s", one.Seconds())
-	case one >= time.Second/10:
-		return fmt.Sprintf("%.1f s", one.Seconds())
+// formatAverage is the time that one of several took.
+func formatAverage(total time.Duration, n int) string {
+	switch avg := total / time.Duration(n); {
+	case avg >= 10*time.Second:
+		return fmt.Sprintf("%.0f s", avg.Seconds())
+	case avg >= time.Second/10:
+		return fmt.Sprintf("%.1f s", avg.Seconds())
 	default:
-		return fmt.Sprintf("%d ms", one.Milliseconds())
+		return fmt.Sprintf("%d ms", avg.Milliseconds())
 	}
 }

@@ -15,18 +15,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxRulesTold bounds the rules that an explanation names.
-const maxRulesTold = 5
+// maxRulesShown bounds the rules that an explanation names.
+const maxRulesShown = 5
 
 // ruleCheck tells of a rule, and how much of somebody's mail it keeps. What a rule looks for, who has made it and why
 // is not for customers.
-func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.Check {
+func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, forCustomer bool) wire.Check {
 	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Spec.Verb(), r.Spec.When, r.By, r.Reason)
 	advice := fmt.Sprintf("to remove the rule: bsmtpd rule remove %d", r.ID)
 	if r.Spec.Action == rulebook.Hold && held > 0 {
 		advice = fmt.Sprintf("to release the mail: bsmtpd rule release %d", r.ID)
 	}
-	if customer {
+	if forCustomer {
 		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Spec.Verb()), "contact your provider"
 	}
 	switch {
@@ -44,20 +44,20 @@ func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.
 }
 
 // ruleChecks tell of the rules that keep some of somebody's mail, and of those in force that single him out.
-func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, singles func(*rulebook.Matcher) bool, customer bool) (out []wire.Check, err error) {
-	all, _, err := h.Rules.Rulebook().Rules()
+func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, targets func(*rulebook.Matcher) bool, forCustomer bool) (out []wire.Check, err error) {
+	rules, _, err := h.Rules.Rulebook().Rules()
 	now := h.Node.Now()
-	for _, r := range all {
-		if m, cerr := rulebook.Compile(r); held[r.ID] > 0 || cerr == nil && r.IsActive(now) && singles(m) {
-			out = append(out, ruleCheck(&r, held[r.ID], now, customer))
+	for _, r := range rules {
+		if m, cerr := rulebook.Compile(r); held[r.ID] > 0 || cerr == nil && r.IsActive(now) && targets(m) {
+			out = append(out, ruleCheck(&r, held[r.ID], now, forCustomer))
 		}
 	}
-	slices.SortStableFunc(out, func(a, b wire.Check) int { return badness(b.Verdict) - badness(a.Verdict) })
-	return out[:min(len(out), maxRulesTold)], err
+	slices.SortStableFunc(out, func(a, b wire.Check) int { return severity(b.Verdict) - severity(a.Verdict) })
+	return out[:min(len(out), maxRulesShown)], err
 }
 
-// byRules are those about the mail that an account gets.
-func (e *explaining) byRules() ([]wire.Check, error) {
+// checkRules are those about the mail that an account gets.
+func (e *inboundExplainer) checkRules() ([]wire.Check, error) {
 	if e.h.Rules == nil {
 		return nil, nil
 	}
@@ -66,42 +66,42 @@ func (e *explaining) byRules() ([]wire.Check, error) {
 	held := map[rulebook.ID]int64{}
 	for _, q := range queues.AccountQueues(login) {
 		for id := range e.h.Rules.Rulebook().HeldMessages(q, &err) {
-			held[id], e.ruled = held[id]+1, true
+			held[id], e.heldByRule = held[id]+1, true
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	his := []rulebook.Mail{{ToAccount: login, Queue: spool.MailboxQueue(login)}}
+	samples := []rulebook.Mail{{ToAccount: login, Queue: spool.MailboxQueue(login)}}
 	for i := range domains {
 		d := &domains[i]
-		his = append(his, rulebook.Mail{ToAccount: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), NextHop: directory.RouteOf(e.acct, d).Host})
+		samples = append(samples, rulebook.Mail{ToAccount: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), NextHop: directory.RouteOf(e.acct, d).Host})
 	}
 	return e.h.ruleChecks(held, func(m *rulebook.Matcher) bool {
-		return slices.ContainsFunc(his, func(l rulebook.Mail) bool { return m.TargetsRecipient(&l) })
-	}, e.customer)
+		return slices.ContainsFunc(samples, func(sample rulebook.Mail) bool { return m.TargetsRecipient(&sample) })
+	}, e.forCustomer)
 }
 
-// byRules are those about the mail that an account sends.
-func (e *outlook) byRules() ([]wire.Check, error) {
+// checkRules are those about the mail that an account sends.
+func (e *outboundExplainer) checkRules() ([]wire.Check, error) {
 	if e.h.Rules == nil {
 		return nil, nil
 	}
-	return e.h.ruleChecks(e.ruled, func(m *rulebook.Matcher) bool {
+	return e.h.ruleChecks(e.heldByRule, func(m *rulebook.Matcher) bool {
 		c := &m.Spec.When
 		return c.Account == e.acct.Login && c.Direction != rulebook.Received || c.Account == "" && c.Direction == rulebook.Sent
-	}, e.his != "")
+	}, e.callerAccount != "")
 }
 
-// ruled tells of mail that stays held though its rule has ended, and of rules that stop all mail.
-func (l *look) ruled() {
-	for i := range l.rulebook {
-		switch r := &l.rulebook[i]; {
+// checkRules tells of mail that stays held though its rule has ended, and of rules that stop all mail.
+func (c *healthChecker) checkRules() {
+	for i := range c.rules {
+		switch r := &c.rules[i]; {
 		case r.Forgotten():
-			found, advice := filtering.DescribeLeftoverHolds(r)
-			l.say("held", wire.Warn, "rules", "R"+found[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
+			finding, advice := filtering.DescribeLeftoverHolds(r)
+			c.report("held", wire.Warn, "rules", "R"+finding[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
 		case !r.Ended && r.RuleTerms == wire.RuleTerms{Action: r.Action, Way: r.Way, Reply: r.Reply, Permanent: r.Permanent, Rate: r.Rate}:
-			l.say("held", wire.Warn, "rules", fmt.Sprintf("Rule %d is active: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("Reason given by %s: %s", r.By, r.Reason),
+			c.report("held", wire.Warn, "rules", fmt.Sprintf("Rule %d is active: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("Reason given by %s: %s", r.By, r.Reason),
 				fmt.Sprintf("If the rule is no longer needed: bsmtpd rule remove %d", r.ID))
 		}
 	}

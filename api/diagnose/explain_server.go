@@ -26,66 +26,66 @@ var remedies = map[replyclass.Class]string{
 	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
 }
 
-// server says whether the customer's server takes mail at all. That stays true while he is
+// checkServer says whether the customer's server takes mail at all. That stays true while he is
 // offline.
-func (e *explaining) server() wire.Check {
-	t := e.trouble
-	if t == nil && e.partly() {
-		return endpoint.NewCheck("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
-			e.left.domain, e.lasting(e.left.since), e.left.reply)
+func (e *inboundExplainer) checkServer() wire.Check {
+	problem := e.problem
+	if problem == nil && e.rejectsOneDomain() {
+		return endpoint.NewCheck("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.replies.deniedReply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
+			e.replies.deniedDomain, e.formatElapsed(e.replies.deniedSince), e.replies.deniedReply)
 	}
-	if t == nil && e.left.unknown.Address != "" {
-		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.unknownUser())
+	if problem == nil && e.replies.unknownUser.Address != "" {
+		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.describeUnknownUser())
 	}
-	if t == nil {
+	if problem == nil {
 		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
-	advice := e.remedy(replyclass.Class(t.Rejection.Category), t.Rejection.Reply)
-	if t.Since < e.acct.Changed {
+	advice := e.remedy(replyclass.Class(problem.Rejection.Category), problem.Rejection.Reply)
+	if problem.Since < e.acct.Changed {
 		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
-			"the customer's server refused all mail before the account was last changed: %s", t.Rejection.Reply)
+			"the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
 	}
-	found := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.lasting(t.Since), t.Rejection.Remote, t.Rejection.Reply)
-	if d := e.foreign(); d != "" {
-		found += fmt.Sprintf("; it does not accept mail for %s", d)
+	finding := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply)
+	if d := e.relayDeniedDomain(); d != "" {
+		finding += fmt.Sprintf("; it does not accept mail for %s", d)
 	}
-	if e.left.unknown.Address != "" {
-		found += "; " + e.unknownUser()
+	if e.replies.unknownUser.Address != "" {
+		finding += "; " + e.describeUnknownUser()
 	}
-	return endpoint.NewCheck("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", found)
+	return endpoint.NewCheck("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", finding)
 }
 
-// unknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
+// describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
 // includes the reason and the deadline.
-func (e *explaining) unknownUser() string {
-	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.left.unknown.Address, e.left.unknown.LastReply)
+func (e *inboundExplainer) describeUnknownUser() string {
+	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.replies.unknownUser.Address, e.replies.unknownUser.LastReply)
 }
 
 // remedy is what to do about a refusal.
-func (e *explaining) remedy(about replyclass.Class, r mail.Reply) string {
-	return strings.ReplaceAll(remedies[replyclass.RefineClass(about, r)], "LOGIN", string(e.acct.Login))
+func (e *inboundExplainer) remedy(class replyclass.Class, r mail.Reply) string {
+	return strings.ReplaceAll(remedies[replyclass.RefineClass(class, r)], "LOGIN", string(e.acct.Login))
 }
 
-// partly reports a server that takes mail, and none for one of his domains.
-func (e *explaining) partly() bool {
-	return e.trouble == nil && e.moved == nil && e.left.domain != "" && e.queue.LastAttempt > e.acct.Changed
+// rejectsOneDomain reports a server that takes mail, and none for one of his domains.
+func (e *inboundExplainer) rejectsOneDomain() bool {
+	return e.problem == nil && e.failedRoute == nil && e.replies.deniedDomain != "" && e.queue.LastAttempt > e.acct.Changed
 }
 
-// maxLeftover bounds the waiting messages that are looked at for what was said of them.
-const maxLeftover = 100
+// maxReplyScan bounds the waiting messages that are looked at for what was said of them.
+const maxReplyScan = 100
 
-// leftover is what his server has said of the oldest mail that waits.
-type leftover struct {
-	refused   bool        // it has answered for some of it, and not taken that
-	permanent bool        // it will not take it either, and yet it is kept
-	domain    mail.Domain // that it does not take for one of its own,
-	since     mail.Time   // the oldest mail for that
-	reply     mail.Reply
+// queuedReplies is what his server has said of the oldest mail that waits.
+type queuedReplies struct {
+	refused      bool        // it has answered for some of it, and not taken that
+	permanent    bool        // it will not take it either, and yet it is kept
+	deniedDomain mail.Domain // that it does not take for one of its own,
+	deniedSince  mail.Time   // the oldest mail for that
+	deniedReply  mail.Reply
 
-	unknown spool.Recipient // the first recipient that is deferred as an unknown user
+	unknownUser spool.Recipient // the first recipient that is deferred as an unknown user
 }
 
-func (e *explaining) readLeftover() {
+func (e *inboundExplainer) loadReplies() {
 	var err error // what is damaged is told by lists of messages
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
@@ -93,72 +93,72 @@ func (e *explaining) readLeftover() {
 			if to.LastReply.Code == 0 {
 				continue
 			}
-			e.left.refused, e.left.permanent = true, e.left.permanent || to.LastReply.Permanent()
-			if e.left.unknown.Address == "" && to.UnknownSince != 0 && to.LastReply.Permanent() {
-				e.left.unknown = to
+			e.replies.refused, e.replies.permanent = true, e.replies.permanent || to.LastReply.Permanent()
+			if e.replies.unknownUser.Address == "" && to.UnknownSince != 0 && to.LastReply.Permanent() {
+				e.replies.unknownUser = to
 			}
-			if e.left.domain == "" && replyclass.IsRelayDenied(to.LastReply) {
-				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.LastReply
+			if e.replies.deniedDomain == "" && replyclass.IsRelayDenied(to.LastReply) {
+				e.replies.deniedDomain, e.replies.deniedSince, e.replies.deniedReply = to.Address.Domain(), m.Arrived, to.LastReply
 			}
 		}
-		if n++; n == maxLeftover {
+		if n++; n == maxReplyScan {
 			return
 		}
 	}
 }
 
-// foreign is the domain that his server does not take for one of its own; empty: it says no such thing.
-func (e *explaining) foreign() mail.Domain {
+// relayDeniedDomain is the domain that his server does not take for one of its own; empty: it says no such thing.
+func (e *inboundExplainer) relayDeniedDomain() mail.Domain {
 	switch {
-	case e.partly():
-		return e.left.domain
-	case e.trouble == nil || !replyclass.IsRelayDenied(e.trouble.Rejection.Reply):
+	case e.rejectsOneDomain():
+		return e.replies.deniedDomain
+	case e.problem == nil || !replyclass.IsRelayDenied(e.problem.Rejection.Reply):
 		return ""
-	case e.left.domain == "" && len(e.out.Domains) > 0:
+	case e.replies.deniedDomain == "" && len(e.out.Domains) > 0:
 		return e.out.Domains[0].Domain
 	}
-	return e.left.domain
+	return e.replies.deniedDomain
 }
 
-// maxReturned bounds how many returned messages are counted.
-const maxReturned = 10_000
+// maxBounceCount bounds how many returned messages are counted.
+const maxBounceCount = 10_000
 
-// returned counts what went back to its senders and can still be brought back.
-func (e *explaining) returned() (wire.Check, error) {
+// checkBounces counts what went back to its senders and can still be brought back.
+func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	var err error
 	n, last := 0, spool.TrashEntry{}
-	letters, lastLetter := 0, spool.TrashEntry{}
+	notices, lastNotice := 0, spool.TrashEntry{}
 	for r := range e.h.Node.Spool().QueueTrash(spool.AccountQueue(e.acct.Login), 0, &err) {
 		if len(r.Bounced) == 0 || queues.IsFromFormerAccount(e.acct, &r) {
 			continue
 		}
 		if r.Message.From.IsNull() { // nobody is told of these, nor would anybody notice
-			if letters++; r.At >= lastLetter.At {
-				lastLetter = r
+			if notices++; r.At >= lastNotice.At {
+				lastNotice = r
 			}
 			continue
 		}
 		if n++; r.At >= last.At {
 			last = r
 		}
-		if n == maxReturned {
+		if n == maxBounceCount {
 			break
 		}
 	}
 	switch {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return wire.Check{}, err
-	case n == 0 && letters > 0:
+	case n == 0 && notices > 0:
 		return endpoint.NewCheck("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
-			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(letters, "message"), ago(e.set.TrashRetention), e.since(lastLetter.At), lastLetter.Reason), nil
+			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(notices, "message"), formatAge(e.settings.TrashRetention), e.formatAgo(lastNotice.At), lastNotice.Reason), nil
 	case n == 0:
 		return endpoint.NewCheck("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
 	}
-	e.back, e.backUntil = n, last.Until
+	e.bounced, e.requeueDeadline = n, last.Until
 	count := endpoint.Plural(n, "message")
-	if n == maxReturned {
+	if n == maxBounceCount {
 		count = fmt.Sprintf("at least %d messages", n)
 	}
 	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
-		"%s bounced in the last %s, most recently %s: %s", count, ago(e.set.TrashRetention), e.since(last.At), last.Reason), nil
+		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.Reason), nil
 }

@@ -38,49 +38,49 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	id := policy.Identity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
 	result, sum := policy.Absent, policy.Summary{}
 	for _, value := range in.Body.Summary { // a forged one may stand beside ours
-		one, is := policy.VerifySummary(value, keys, id)
-		if result == policy.Absent || is == policy.Genuine {
-			result, sum = is, one
+		summary, status := policy.VerifySummary(value, keys, id)
+		if result == policy.Absent || status == policy.Genuine {
+			result, sum = status, summary
 		}
-		if is == policy.Genuine {
+		if status == policy.Genuine {
 			break
 		}
 	}
 	out := wire.HeaderCheck{Result: string(result)}
-	if out.Means, out.Advice = h.meaning(result); result == policy.Absent && len(in.Body.Received) == 0 {
+	if out.Means, out.Advice = h.describeStatus(result); result == policy.Absent && len(in.Body.Received) == 0 {
 		out.Means = "the message cannot be traced because it has no Received headers"
 		out.Advice = "ask for the message source (\"Internet headers\"). To look up an address or name: bsmtpd find ADDRESS"
 	}
 	if result == policy.Genuine { // what others have written says nothing
 		out.Verdict, out.Score, out.Node, out.Time = sum.Verdict.String(), sum.Score, sum.Node, sum.At.Std()
 	}
-	if err := h.follow(endpoint.CallerOf(ctx), in.Body.Received, &out); err != nil {
+	if err := h.traceOrigin(endpoint.CallerOf(ctx), in.Body.Received, &out); err != nil {
 		return nil, err
 	}
 	return &endpoint.Response[wire.HeaderCheck]{Body: out}, nil
 }
 
-// meaning says what a result means, and what to do.
-func (h *SenderHandler) meaning(is policy.SummaryStatus) (means, advice string) {
-	from := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
+// describeStatus says what a result means, and what to do.
+func (h *SenderHandler) describeStatus(status policy.SummaryStatus) (meaning, advice string) {
+	sources := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
 	if addrs := h.Sources(); len(addrs) > 0 {
-		var all []string
+		var parts []string
 		for _, a := range addrs {
-			all = append(all, a.String())
+			parts = append(parts, a.String())
 		}
-		from = strings.Join(all, ", ") + " and our other server addresses"
+		sources = strings.Join(parts, ", ") + " and our other server addresses"
 	}
-	door := fmt.Sprintf("restrict port 25 on your mail server to connections from %s", from)
-	switch is {
+	restrictAdvice := fmt.Sprintf("restrict port 25 on your mail server to connections from %s", sources)
+	switch status {
 	case policy.Genuine:
 		return "this message passed through our servers, and the filter verdict shown is authentic",
 			"no action needed; if the verdict is wrong, adjust the filter settings or allowlist the sender (\"bsmtpd allow add\")"
 	case policy.Altered:
 		return "the filter header does not match this message: it was forged or copied, or other software changed Message-ID, Date or From",
-			"do not trust the filter header. If our servers are not in the Received headers, the message bypassed them; " + door
+			"do not trust the filter header. If our servers are not in the Received headers, the message bypassed them; " + restrictAdvice
 	case policy.Expired:
 		return "the filter header is too old to verify because its signing key has been deleted", "no action needed"
 	}
 	return "this message did not pass through our servers, or filtering was disabled for the account. " +
-		"If filtering was enabled, your mail server accepts mail directly from any host", door
+		"If filtering was enabled, your mail server accepts mail directly from any host", restrictAdvice
 }

@@ -26,7 +26,7 @@ type OverviewHandler struct {
 	Node     Node
 	Metrics  *metric.Registry
 	DataDir  string
-	Name     string // this node's name
+	NodeName string // this node's name
 	Version  string
 	NotReady func() []string
 	Warnings func() []string
@@ -39,7 +39,7 @@ type OverviewHandler struct {
 	Search     *queues.Search
 	Summarizer *queues.Summarizer
 
-	counts counts
+	caches overviewCaches
 }
 
 // RegisterOverview adds the overview endpoints to the API.
@@ -47,36 +47,36 @@ func (h *OverviewHandler) RegisterOverview(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
 }
 
-// counts are figures that are kept ready.
-type counts struct {
-	queues, senders, clients *keeper[*waiting]
-	around                   *keeper[*around]
+// overviewCaches are figures that are kept ready.
+type overviewCaches struct {
+	queues, senders, clients *statsCache[*queueStats]
+	system                   *statsCache[*systemStats]
 }
 
 // Init creates the caches of queue statistics. Counting starts with the first request.
 func (h *OverviewHandler) Init() {
-	h.counts = counts{newKeeper(h.CountWaiting), newKeeper(h.CountSenders), newKeeper(h.countClients), newKeeper(h.countAround)}
+	h.caches = overviewCaches{newStatsCache(h.CountQueues), newStatsCache(h.CountSenders), newStatsCache(h.countClients), newStatsCache(h.collectSystemStats)}
 }
 
 // Close returns when nothing is counted any more: the rows may be closed then.
 func (h *OverviewHandler) Close() {
-	h.counts.queues.end()
-	h.counts.senders.end()
-	h.counts.clients.end()
-	h.counts.around.end()
+	h.caches.queues.close()
+	h.caches.senders.close()
+	h.caches.clients.close()
+	h.caches.system.close()
 }
 
-// around is what the nodes and the rows tell beside the queues.
-type around struct {
-	cluster wire.Cluster
-	sweep   mail.Time
-	gauges  gauges
-	disk    Disk // of this node
-	trash   wire.Waiting
+// systemStats is what the nodes and the rows tell beside the queues.
+type systemStats struct {
+	cluster   wire.Cluster
+	lastSweep mail.Time
+	gauges    gauges
+	disk      Disk // of this node
+	trash     wire.Waiting
 }
 
-// countAround asks all nodes, which takes a while where one does not answer.
-func (h *OverviewHandler) countAround(stop <-chan struct{}) (out *around, err error) {
+// collectSystemStats asks all nodes, which takes a while where one does not answer.
+func (h *OverviewHandler) collectSystemStats(stop <-chan struct{}) (out *systemStats, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var wg sync.WaitGroup
@@ -90,63 +90,63 @@ func (h *OverviewHandler) countAround(stop <-chan struct{}) (out *around, err er
 		case <-done:
 		}
 	})
-	out = &around{}
+	out = &systemStats{}
 	out.cluster, err = h.Cluster.State(ctx)
 	if errors.Is(err, nodes.ErrStandalone) {
-		out.cluster, err = h.alone(), nil
+		out.cluster, err = h.standaloneCluster(), nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	rd := h.Node.Spool()
-	if out.sweep, err = rd.LastSweep(); err != nil {
+	if out.lastSweep, err = rd.LastSweep(); err != nil {
 		return nil, err
 	}
-	out.gauges = h.gauges()
+	out.gauges = h.readGauges()
 	if h.Disk != nil {
 		if out.disk, err = h.Disk(); err != nil {
 			out.disk = Disk{}
 		}
 	}
-	if out.short(h) {
-		out.trash, err = h.weighTrash(stop)
+	if out.isLowOnDisk(h) {
+		out.trash, err = h.measureTrash(stop)
 	}
 	return out, err
 }
 
-// alone is the cluster of a node that is none.
-func (h *OverviewHandler) alone() wire.Cluster {
-	m := wire.ClusterMember{Node: h.Name, Role: wire.RoleLeader, Reachable: true, DiskFree: -1, Version: h.Version, Reasons: h.NotReady()}
+// standaloneCluster is the cluster of a node that is none.
+func (h *OverviewHandler) standaloneCluster() wire.Cluster {
+	m := wire.ClusterMember{Node: h.NodeName, Role: wire.RoleLeader, Reachable: true, DiskFree: -1, Version: h.Version, Reasons: h.NotReady()}
 	m.Ready = len(m.Reasons) == 0
-	return wire.Cluster{Node: h.Name, Leader: h.Name, Members: []wire.ClusterMember{m}}
+	return wire.Cluster{Node: h.NodeName, Leader: h.NodeName, Members: []wire.ClusterMember{m}}
 }
 
 func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Overview], error) {
-	w, err := h.counts.queues.get(ctx)
+	stats, err := h.caches.queues.get(ctx)
 	if err != nil {
 		return nil, err
 	}
-	a, err := h.counts.around.get(ctx)
+	system, err := h.caches.system.get(ctx)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.Overview{At: w.at, Waiting: w.Total, Boxed: w.stored.Messages, Kept: w.kept, Reasons: w.reasons, Leader: a.cluster.Leader, Members: a.cluster.Members, Flow: h.flow()}
+	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flow()}
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}
-	l := look{h: h, waiting: w, around: a, now: h.Node.Now(), warn: map[string][]string{}}
-	if l.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // read now: who lifts one looks at once
+	checker := healthChecker{h: h, queues: stats, system: system, now: h.Node.Now(), nodesByWarning: map[string][]string{}}
+	if checker.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // read now: who lifts one looks at once
 		return nil, err
 	}
-	if l.rulebook, _, err = h.Rulebook.AllRules(""); err != nil {
+	if checker.rules, _, err = h.Rulebook.AllRules(""); err != nil {
 		return nil, err
 	}
-	out.Checks = l.all()
-	slices.SortStableFunc(out.Checks, func(x, y wire.Finding) int { return cmp.Compare(badness(y.Verdict), badness(x.Verdict)) })
+	out.Checks = checker.run()
+	slices.SortStableFunc(out.Checks, func(x, y wire.Finding) int { return cmp.Compare(severity(y.Verdict), severity(x.Verdict)) })
 	return &endpoint.Response[wire.Overview]{Body: out}, nil
 }
 
-func badness(v wire.Verdict) int {
+func severity(v wire.Verdict) int {
 	return slices.Index([]wire.Verdict{wire.OK, wire.Warn, wire.Bad}, v)
 }
 

@@ -19,114 +19,114 @@ import (
 	"bsmtpd/spool"
 )
 
-// look is what an operator would look at if he had the time. Each check is about one thing, says what
+// healthChecker is what an operator would look at if he had the time. Each check is about one thing, says what
 // follows from it and what to do, and is told once although several things are wrong with it: the
 // alerts of deploy/prometheus wake people, this tells who comes.
-type look struct {
-	h       *OverviewHandler
-	waiting *waiting
-	around  *around
-	now     mail.Time
-	out     []wire.Finding
+type healthChecker struct {
+	h        *OverviewHandler
+	queues   *queueStats
+	system   *systemStats
+	now      mail.Time
+	findings []wire.Finding
 
 	suspensions []spool.Suspension
-	rulebook    []wire.Rule
+	rules       []wire.Rule
 
-	warned []string            // what nodes warn of, in the order in which it was met
-	warn   map[string][]string // and which do
+	warnings       []string            // what nodes warn of, in the order in which it was met
+	nodesByWarning map[string][]string // and which do
 }
 
 // Bounds of what is normal.
 const (
-	lowDisk       = 10 << 30 // bytes; a node refuses mail much later
-	maxClock      = 10 * time.Second
-	certificateBy = 7 * 24 * time.Hour // it is renewed long before
-	sweepsMissed  = 2
+	lowDiskBytes      = 10 << 30 // bytes; a node refuses mail much later
+	maxClockOffset    = 10 * time.Second
+	certExpiryWarning = 7 * 24 * time.Hour // it is renewed long before
+	maxMissedSweeps   = 2
 )
 
-func (l *look) all() []wire.Finding {
-	l.leader()
-	for _, m := range l.around.cluster.Members {
-		l.member(&m)
+func (c *healthChecker) run() []wire.Finding {
+	c.checkLeader()
+	for _, m := range c.system.cluster.Members {
+		c.checkMember(&m)
 	}
-	l.warnings()
-	l.builds()
-	l.rules()
-	l.queues()
-	l.suspended()
-	l.ruled()
-	l.suspects()
-	l.access()
-	l.engines()
-	return l.out
+	c.reportWarnings()
+	c.checkVersions()
+	c.checkSettings()
+	c.checkQueues()
+	c.checkSuspensions()
+	c.checkRules()
+	c.checkSuspects()
+	c.checkNAS()
+	c.checkScanners()
+	return c.findings
 }
 
-func (l *look) say(name string, v wire.Verdict, about, found, why, advice string) {
-	l.out = append(l.out, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: found, Advice: advice}, Why: why, About: about})
+func (c *healthChecker) report(name string, v wire.Verdict, subject, finding, reason, advice string) {
+	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Why: reason, About: subject})
 }
 
-// fine tells a check that found nothing; name is all that anybody reads of it.
-func (l *look) fine(name string) { l.say(name, wire.OK, "", "", "", "") }
+// reportOK tells a check that found nothing; name is all that anybody reads of it.
+func (c *healthChecker) reportOK(name string) { c.report(name, wire.OK, "", "", "", "") }
 
-func (l *look) leader() {
-	if l.around.cluster.Leader == "" {
-		l.say("leader", wire.Bad, "", "The cluster has no leader", "Mail is not being accepted or delivered. Sending servers will queue it and retry.",
+func (c *healthChecker) checkLeader() {
+	if c.system.cluster.Leader == "" {
+		c.report("leader", wire.Bad, "", "The cluster has no leader", "Mail is not being accepted or delivered. Sending servers will queue it and retry.",
 			"Start the missing nodes. A majority of the voters must be running and able to reach each other.")
 		return
 	}
-	l.fine("leader")
-	if l.around.cluster.TwoVotes() {
-		l.say("votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
+	c.reportOK("leader")
+	if c.system.cluster.TwoVotes() {
+		c.report("votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
 			"Add a third node (a small one is enough), or make one node a non-voter (node.cluster.learner).")
 		return
 	}
-	l.fine("votes")
+	c.reportOK("votes")
 }
 
-func (l *look) member(m *wire.ClusterMember) {
-	about := "member/" + m.Node
-	if m.Node == l.h.Name { // as it is now: somebody has just changed something, and looks whether it helped
-		m.Reasons, m.Warnings = l.h.NotReady(), l.h.Warnings()
+func (c *healthChecker) checkMember(m *wire.ClusterMember) {
+	subject := "member/" + m.Node
+	if m.Node == c.h.NodeName { // as it is now: somebody has just changed something, and looks whether it helped
+		m.Reasons, m.Warnings = c.h.NotReady(), c.h.Warnings()
 		m.Ready = len(m.Reasons) == 0
 	}
 	switch {
 	case !m.Reachable:
-		l.say("node "+m.Node, wire.Bad, about, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
+		c.report("node "+m.Node, wire.Bad, subject, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
 		return
 	case !m.Ready && strings.Contains(strings.Join(m.Reasons, " "), wire.NoSpace):
-		l.say("node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), l.makeRoom(m))
+		c.report("node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), c.freeSpaceAdvice(m))
 		return
 	case !m.Ready:
-		l.say("node "+m.Node, wire.Bad, about, m.Node+" is not accepting mail", strings.Join(m.Reasons, "; "), "Fix the reported problem on that node.")
+		c.report("node "+m.Node, wire.Bad, subject, m.Node+" is not accepting mail", strings.Join(m.Reasons, "; "), "Fix the reported problem on that node.")
 	default:
-		l.fine("node " + m.Node)
+		c.reportOK("node " + m.Node)
 	}
-	l.disk(m)
-	if off := time.Duration(m.ClockOffMS) * time.Millisecond; off.Abs() > maxClock {
-		l.say("clock of "+m.Node, wire.Warn, about, fmt.Sprintf("The clock on %s is off by %s", m.Node, off.Abs().Round(time.Second)),
+	c.checkDisk(m)
+	if offset := time.Duration(m.ClockOffMS) * time.Millisecond; offset.Abs() > maxClockOffset {
+		c.report("clock of "+m.Node, wire.Warn, subject, fmt.Sprintf("The clock on %s is off by %s", m.Node, offset.Abs().Round(time.Second)),
 			"The node uses the other nodes' time until its clock is corrected.", "Check that NTP is running on the node.")
 	} else {
-		l.fine("clock of " + m.Node)
+		c.reportOK("clock of " + m.Node)
 	}
-	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < certificateBy {
-		l.say("certificate of "+m.Node, wire.Warn, about, fmt.Sprintf("The cluster certificate of %s has not been renewed", m.Node),
-			fmt.Sprintf("It expires in %s. The other nodes will then reject connections with this node.", ago(max(0, left))), "Check the node's log for the cause.")
+	if remaining := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && remaining < certExpiryWarning {
+		c.report("certificate of "+m.Node, wire.Warn, subject, fmt.Sprintf("The cluster certificate of %s has not been renewed", m.Node),
+			fmt.Sprintf("It expires in %s. The other nodes will then reject connections with this node.", formatAge(max(0, remaining))), "Check the node's log for the cause.")
 	}
 	for _, w := range m.Warnings {
 		if strings.HasPrefix(w, wire.Refusing) || strings.HasPrefix(w, wire.WrongClock) {
 			continue // the checks above have told it
 		}
-		if l.warn[w] == nil {
-			l.warned = append(l.warned, w)
+		if c.nodesByWarning[w] == nil {
+			c.warnings = append(c.warnings, w)
 		}
-		l.warn[w] = append(l.warn[w], m.Node)
+		c.nodesByWarning[w] = append(c.nodesByWarning[w], m.Node)
 	}
 	for _, p := range m.Pool {
 		if p.Fault == "clean" || p.Fault == "untried" {
 			continue
 		}
 		problem, advice := describeIPFault(p.Fault)
-		l.say("address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("Outbound IP %s on %s %s", p.Address, m.Node, problem),
+		c.report("address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("Outbound IP %s on %s %s", p.Address, m.Node, problem),
 			strings.Join(p.Why, "; "), advice)
 	}
 }
@@ -147,178 +147,178 @@ func describeIPFault(fault string) (problem, advice string) {
 	return "is " + fault, ""
 }
 
-// warnings tells once what several nodes warn of: their configurations are alike.
-func (l *look) warnings() {
-	for _, w := range l.warned {
-		nodes := l.warn[w]
-		found := "Warning on " + strings.Join(nodes, ", ")
-		l.say("warning", wire.Warn, "member/"+nodes[0], found, w, "")
+// reportWarnings tells once what several nodes warn of: their configurations are alike.
+func (c *healthChecker) reportWarnings() {
+	for _, w := range c.warnings {
+		nodes := c.nodesByWarning[w]
+		finding := "Warning on " + strings.Join(nodes, ", ")
+		c.report("warning", wire.Warn, "member/"+nodes[0], finding, w, "")
 	}
 }
 
-func (l *look) builds() {
-	all := map[string]bool{}
-	for _, m := range l.around.cluster.Members {
+func (c *healthChecker) checkVersions() {
+	versions := map[string]bool{}
+	for _, m := range c.system.cluster.Members {
 		if m.Version != "" {
-			all[m.Version] = true
+			versions[m.Version] = true
 		}
 	}
-	if len(all) > 1 {
-		l.say("versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(all)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
+	if len(versions) > 1 {
+		c.report("versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(versions)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
 		return
 	}
-	l.fine("versions")
+	c.reportOK("versions")
 }
 
-// rules finds settings that one node has otherwise than another: mostly a change that was not made everywhere.
-func (l *look) rules() {
-	said := map[string]map[string][]string{} // by name and value: the nodes
-	for _, m := range l.around.cluster.Members {
+// checkSettings finds settings that one node has otherwise than another: mostly a change that was not made everywhere.
+func (c *healthChecker) checkSettings() {
+	settings := map[string]map[string][]string{} // by name and value: the nodes
+	for _, m := range c.system.cluster.Members {
 		for name, value := range m.Rules {
-			if said[name] == nil {
-				said[name] = map[string][]string{}
+			if settings[name] == nil {
+				settings[name] = map[string][]string{}
 			}
-			said[name][value] = append(said[name][value], m.Node)
+			settings[name][value] = append(settings[name][value], m.Node)
 		}
 	}
-	alike := true
-	for _, name := range slices.Sorted(maps.Keys(said)) {
-		if len(said[name]) < 2 {
+	consistent := true
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if len(settings[name]) < 2 {
 			continue
 		}
-		alike = false
-		var has []string
-		for value, nodes := range said[name] {
-			has = append(has, fmt.Sprintf("%s: %s", strings.Join(nodes, ", "), cmp.Or(value, "not set")))
+		consistent = false
+		var values []string
+		for value, nodes := range settings[name] {
+			values = append(values, fmt.Sprintf("%s: %s", strings.Join(nodes, ", "), cmp.Or(value, "not set")))
 		}
-		slices.Sort(has)
-		l.say("setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(has, "; "),
+		slices.Sort(values)
+		c.report("setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(values, "; "),
 			"Configure the same value on every node. Otherwise, how a message is handled depends on the node that processes it.")
 	}
-	if alike {
-		l.fine("settings of all nodes")
+	if consistent {
+		c.reportOK("settings of all nodes")
 	}
 }
 
-func (l *look) queues() {
-	w := l.waiting
-	if w.stranded > 0 {
-		l.say("next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(w.stranded), "queue")),
+func (c *healthChecker) checkQueues() {
+	stats := c.queues
+	if stats.unscheduled > 0 {
+		c.report("next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(stats.unscheduled), "queue")),
 			"The queue sweep will pick it up within hours.", "Retry all queues now, and report this as a bug.")
 	} else {
-		l.fine("next attempts")
+		c.reportOK("next attempts")
 	}
-	if len(w.refused) > 0 {
-		l.say("servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", takes(int64(len(w.refused))), firstOf(w.refused)),
-			"The mail stays queued until the problem is fixed.", "For the reason: bsmtpd account explain "+string(w.refused[0])+
+	if len(stats.refusing) > 0 {
+		c.report("servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", serversHave(int64(len(stats.refusing))), joinLogins(stats.refusing)),
+			"The mail stays queued until the problem is fixed.", "For the reason: bsmtpd account explain "+string(stats.refusing[0])+
 				". If many servers are affected at once, check whether your source IP is on a blocklist.")
 	} else {
-		l.fine("customers' servers")
+		c.reportOK("customers' servers")
 	}
-	if w.unsent != "" {
-		l.say("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "The smarthost is refusing all mail", "Outbound mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(w.unsent))
+	if stats.smarthostRefused != "" {
+		c.report("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "The smarthost is refusing all mail", "Outbound mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
-	if later := l.waiting.later; len(later) > 0 {
-		l.say("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", takes(int64(len(later))), firstOf(later)),
-			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(later[0]))
+	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
+		c.report("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), joinLogins(deferringAll)),
+			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(deferringAll[0]))
 	}
-	if left := l.waiting.left; len(left) > 0 {
-		l.say("mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", takes(int64(len(left))), firstOf(left)),
-			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(left[0]))
+	if deferringSome := c.queues.deferringSome; len(deferringSome) > 0 {
+		c.report("mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", serversHave(int64(len(deferringSome))), joinLogins(deferringSome)),
+			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(deferringSome[0]))
 	}
-	set, _ := l.h.Node.Settings()
-	if late := l.now.Sub(l.around.sweep); l.around.sweep != 0 && set.SweepInterval > 0 && late > sweepsMissed*set.SweepInterval+time.Hour {
-		l.say("sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", ago(late)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
+	settings, _ := c.h.Node.Settings()
+	if age := c.now.Sub(c.system.lastSweep); c.system.lastSweep != 0 && settings.SweepInterval > 0 && age > maxMissedSweeps*settings.SweepInterval+time.Hour {
+		c.report("sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", formatAge(age)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
 	} else {
-		l.fine("sweeps")
+		c.reportOK("sweeps")
 	}
 }
 
-// firstOf names the first few accounts.
-func firstOf(all []mail.Login) string {
-	names := make([]string, len(all))
-	for i := range all {
-		names[i] = string(all[i])
+// joinLogins names the first few accounts.
+func joinLogins(logins []mail.Login) string {
+	names := make([]string, len(logins))
+	for i := range logins {
+		names[i] = string(logins[i])
 	}
-	return join(names, suspectsNamed)
+	return joinNames(names, maxNamesShown)
 }
 
-func takes(servers int64) string {
+func serversHave(servers int64) string {
 	if servers == 1 {
 		return "One server has"
 	}
 	return fmt.Sprintf("%d servers have", servers)
 }
 
-func (l *look) suspended() {
+func (c *healthChecker) checkSuspensions() {
 	n := 0
-	for i := range l.suspensions {
-		s := &l.suspensions[i]
-		if !queues.IsHoldActive(&s.Hold, l.now) {
+	for i := range c.suspensions {
+		s := &c.suspensions[i]
+		if !queues.IsHoldActive(&s.Hold, c.now) {
 			continue
 		}
 		if n++; s.Scope != spool.ScopeAll {
 			continue
 		}
-		why := "Mail is still accepted and queued."
+		reason := "Mail is still accepted and queued."
 		if s.Hold.Reason != "" {
-			why = fmt.Sprintf("Reason given by %s: %s", s.Hold.By, s.Hold.Reason)
+			reason = fmt.Sprintf("Reason given by %s: %s", s.Hold.By, s.Hold.Reason)
 		}
-		l.say("delivery", wire.Bad, "suspensions", fmt.Sprintf("All delivery has been suspended for %s", ago(l.now.Sub(s.Hold.At))), why, "To resume delivery: bsmtpd delivery resume all")
+		c.report("delivery", wire.Bad, "suspensions", fmt.Sprintf("All delivery has been suspended for %s", formatAge(c.now.Sub(s.Hold.At))), reason, "To resume delivery: bsmtpd delivery resume all")
 		return
 	}
-	l.fine("delivery")
+	c.reportOK("delivery")
 }
 
-// suspects names the customers' servers that may send little now. Those that were stopped harm nobody any
+// checkSuspects names the customers' servers that may send little now. Those that were stopped harm nobody any
 // more, and may stay so for weeks.
-func (l *look) suspects() {
+func (c *healthChecker) checkSuspects() {
 	var names []string
 	var err error
-	for s := range l.h.Node.Relay().Reputations("", &err) {
-		if s.StatusAt(l.now) == relay.Suspect {
+	for s := range c.h.Node.Relay().Reputations("", &err) {
+		if s.StatusAt(c.now) == relay.Suspect {
 			names = append(names, fmt.Sprintf("%s (account %s)", cmp.Or(s.Client.Server, "password login"), s.Client.Login))
 		}
 	}
 	if len(names) == 0 {
-		l.fine("senders")
+		c.reportOK("senders")
 		return
 	}
-	found := "Customer servers suspected of sending spam: "
+	finding := "Customer servers suspected of sending spam: "
 	if len(names) == 1 {
-		found = "Customer server suspected of sending spam: "
+		finding = "Customer server suspected of sending spam: "
 	}
-	if more := len(names) - suspectsNamed; more > 0 {
-		names = append(names[:suspectsNamed], fmt.Sprintf("and %d more", more))
+	if more := len(names) - maxNamesShown; more > 0 {
+		names = append(names[:maxNamesShown], fmt.Sprintf("and %d more", more))
 	}
-	l.say("senders", wire.Warn, "senders", found+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
+	c.report("senders", wire.Warn, "senders", finding+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
 }
 
-const suspectsNamed = 5
+const maxNamesShown = 5
 
-// access tells of access servers that have fallen silent: their customers' mail waits for the timer.
-func (l *look) access() {
-	for _, name := range slices.Sorted(maps.Keys(l.waiting.lines.servers)) {
-		a := l.waiting.lines.servers[name]
-		quiet, silent := a.silent(l.now)
+// checkNAS tells of access servers that have fallen silent: their customers' mail waits for the timer.
+func (c *healthChecker) checkNAS() {
+	for _, name := range slices.Sorted(maps.Keys(c.queues.presence.byNAS)) {
+		nas := c.queues.presence.byNAS[name]
+		quiet, silent := nas.silence(c.now)
 		if !silent {
 			continue
 		}
-		l.say("access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, ago(quiet)),
-			fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", a.started), "Check that its RADIUS accounting packets still reach a node.")
+		c.report("access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, formatAge(quiet)),
+			fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", nas.started), "Check that its RADIUS accounting packets still reach a node.")
 		return
 	}
-	if len(l.waiting.lines.servers) > 0 {
-		l.fine("access servers")
+	if len(c.queues.presence.byNAS) > 0 {
+		c.reportOK("access servers")
 	}
 }
 
 // gauges are figures of this node's own metrics, by name and label.
 type gauges map[string]map[string]float64
 
-var watched = []string{"engine_works", "dnsbl_off", "quarantine_untold_seconds"}
+var watchedGauges = []string{"engine_works", "dnsbl_off", "quarantine_untold_seconds"}
 
-func (h *OverviewHandler) gauges() gauges {
+func (h *OverviewHandler) readGauges() gauges {
 	out := gauges{}
 	families, err := h.Metrics.Gatherer().Gather()
 	if err != nil && families == nil {
@@ -326,7 +326,7 @@ func (h *OverviewHandler) gauges() gauges {
 	}
 	for _, f := range families {
 		name := strings.TrimPrefix(f.GetName(), metric.Namespace+"_")
-		if !slices.Contains(watched, name) || f.GetType() != dto.MetricType_GAUGE {
+		if !slices.Contains(watchedGauges, name) || f.GetType() != dto.MetricType_GAUGE {
 			continue
 		}
 		out[name] = map[string]float64{}
@@ -341,27 +341,27 @@ func (h *OverviewHandler) gauges() gauges {
 	return out
 }
 
-const maxUntold = 30 * time.Hour
+const maxDigestDelay = 30 * time.Hour
 
-// engines are what looks at mail, as this node meets it.
-func (l *look) engines() {
-	here := l.h.Name
-	g := l.around.gauges
+// checkScanners are what looks at mail, as this node meets it.
+func (c *healthChecker) checkScanners() {
+	node := c.h.NodeName
+	g := c.system.gauges
 	for _, name := range slices.Sorted(maps.Keys(g["engine_works"])) {
 		if g["engine_works"][name] != 0 {
-			l.fine(name)
+			c.reportOK(name)
 			continue
 		}
-		l.say(name, wire.Bad, "member/"+here, fmt.Sprintf("%s is not scanning mail on %s", name, here), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+here+" shows the error.")
+		c.report(name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
 	}
 	for _, name := range slices.Sorted(maps.Keys(g["dnsbl_off"])) {
 		if g["dnsbl_off"][name] == 0 {
-			l.fine(name)
+			c.reportOK(name)
 			continue
 		}
-		l.say(name, wire.Warn, "member/"+here, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask.dnsbl.")
+		c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask.dnsbl.")
 	}
-	if late := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; late > maxUntold {
-		l.say("digests", wire.Warn, "member/"+here, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", ago(late)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
+	if age := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; age > maxDigestDelay {
+		c.report("digests", wire.Warn, "member/"+node, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", formatAge(age)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
 	}
 }

@@ -16,54 +16,54 @@ import (
 )
 
 // Somebody has made the filter stricter on one node of three.
-func TestASettingThatOneNodeHasIsToldOf(t *testing.T) {
+func TestDifferingSettingIsReported(t *testing.T) {
 	member := func(node, defaults string) wire.ClusterMember {
 		return wire.ClusterMember{Node: node, Rules: map[string]string{"filter.defaults": defaults, "smtpd.postmaster": ""}}
 	}
-	l := look{around: &around{}}
-	l.around.cluster.Members = []wire.ClusterMember{member("n1", ""), member("n2", "spam=reject"), member("n3", ""), {Node: "old"}}
-	l.rules()
-	if len(l.out) != 1 || l.out[0].Found != "filter.defaults differs between nodes" || l.out[0].Why != "n1, n3: not set; n2: spam=reject" {
-		t.Errorf("%+v", l.out)
+	checker := healthChecker{system: &systemStats{}}
+	checker.system.cluster.Members = []wire.ClusterMember{member("n1", ""), member("n2", "spam=reject"), member("n3", ""), {Node: "old"}}
+	checker.checkSettings()
+	if len(checker.findings) != 1 || checker.findings[0].Found != "filter.defaults differs between nodes" || checker.findings[0].Why != "n1, n3: not set; n2: spam=reject" {
+		t.Errorf("%+v", checker.findings)
 	}
-	l.out, l.around.cluster.Members = nil, l.around.cluster.Members[2:]
-	if l.rules(); len(l.out) != 1 || l.out[0].Verdict != wire.OK {
-		t.Errorf("nodes that are alike: %+v", l.out)
+	checker.findings, checker.system.cluster.Members = nil, checker.system.cluster.Members[2:]
+	if checker.checkSettings(); len(checker.findings) != 1 || checker.findings[0].Verdict != wire.OK {
+		t.Errorf("nodes that are alike: %+v", checker.findings)
 	}
 }
 
-func TestAnAccessServerThatFallsSilentIsToldOf(t *testing.T) {
+func TestSilentNASIsReported(t *testing.T) {
 	now := mail.At(time.Now())
 	for _, c := range []struct {
 		started int
 		quiet   time.Duration
 		silent  bool
 	}{{210, 30 * time.Minute, false}, {210, 3 * time.Hour, true}, {25, 3 * time.Hour, false}, {5, 10 * time.Hour, false}, {210, 30 * time.Hour, false}} {
-		a := accessServer{last: now.Add(-c.quiet), started: c.started}
-		if _, silent := a.silent(now); silent != c.silent {
+		nas := nasStats{lastSeen: now.Add(-c.quiet), started: c.started}
+		if _, silent := nas.silence(now); silent != c.silent {
 			t.Errorf("%d logins a day and none for %s: %v", c.started, c.quiet, silent)
 		}
 	}
 }
 
 // Whoever looks at night looks at one node, and what the others warn of counts as much. What several say is told once.
-func TestWhatOtherNodesWarnOfIsTold(t *testing.T) {
+func TestOtherNodesWarningsAreReported(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	h := &OverviewHandler{Node: emptyNode{store: store}, Name: "n1"}
+	h := &OverviewHandler{Node: emptyNode{store: store}, NodeName: "n1"}
 	member := func(node string, warnings ...string) wire.ClusterMember {
 		return wire.ClusterMember{Node: node, Reachable: true, Ready: true, DiskFree: 900 << 20, Warnings: warnings}
 	}
-	l := look{h: h, waiting: &waiting{}, around: &around{}, warn: map[string][]string{}}
-	const typo, ended = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
-	l.around.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
-		member("n2", typo, ended), member("n3", ended, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
-	l.all()
+	checker := healthChecker{h: h, queues: &queueStats{}, system: &systemStats{}, nodesByWarning: map[string][]string{}}
+	const typo, expired = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
+	checker.system.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
+		member("n2", typo, expired), member("n3", expired, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
+	checker.run()
 	var problems []string
-	for _, f := range l.out {
+	for _, f := range checker.findings {
 		if f.Verdict != wire.OK {
 			problems = append(problems, string(f.Verdict)+" "+f.Found)
 		}

@@ -14,22 +14,22 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// probe is what a route said when it was tried.
-type probe struct {
+// probeResult is what a route said when it was tried.
+type probeResult struct {
 	remote string // address:port
 	banner string // its first line, as it was sent
 	Err    error
 }
 
 // ProbeRoute connects to the route of an account or its domain as a push would, reads the banner and leaves. d may be nil.
-func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probe {
+func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probeResult {
 	route := directory.RouteOf(acct, d)
-	limit := h.ProbeTimeout()
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	timeout := h.ProbeTimeout()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	addrs, err := topology.Resolve(ctx, h.Host.DNS, route)
 	if err != nil {
-		return probe{Err: err}
+		return probeResult{Err: err}
 	}
 	t := smtpclient.Target{Name: route.String(), Port: route.Port}
 	if directory.IsCustomerRoute(acct, d) {
@@ -39,13 +39,13 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 		t.Hosts = append(t.Hosts, a.String())
 	}
 	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.Sources()),
-		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, ConnContext: ctx} // ctx ends it before
+		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * timeout, GreetingTimeout: 2 * timeout, ConnContext: ctx} // ctx ends it before
 	remote, banner, err := c.FetchBanner(ctx, t)
-	return probe{remote.String(), banner, err}
+	return probeResult{remote.String(), banner, err}
 }
 
-// reachAdvice turns a failure to connect into something to do.
-func reachAdvice(err error, route directory.Route) string {
+// connectAdvice turns a failure to connect into something to do.
+func connectAdvice(err error, route directory.Route) string {
 	port := strconv.Itoa(int(route.Port))
 	var timeout net.Error
 	switch {
@@ -60,8 +60,8 @@ func reachAdvice(err error, route directory.Route) string {
 	return "check the route, and ask the customer whether the server is running and reachable"
 }
 
-// ago is a duration as people say it.
-func ago(d time.Duration) string {
+// formatAge is a duration as people say it.
+func formatAge(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%d s", int(d.Seconds()))

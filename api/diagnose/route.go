@@ -19,29 +19,29 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// A new route is tried before it is taken: route_trial.go has how. That lets customers change theirs,
+// A new route is tried before it is taken: route_tester.go has how. That lets customers change theirs,
 // and route_fence.go has where they cannot have this server connect.
 
 // RouteHandler tests routes to customer servers and remote domains, and saves a customer's tested route.
 type RouteHandler struct {
-	Node     Node
-	Host     host.Host
-	Hostname string
-	Sources  func() []netip.Addr
-	Travel   func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
+	Node          Node
+	Host          host.Host
+	Hostname      string
+	Sources       func() []netip.Addr
+	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
 
 	Accounts  *accounts.Handler
 	Addresses *topology.Addresses
 	Domains   *accounts.DomainHandler
 
-	tries routeTries
+	limiter routeTestLimiter
 }
 
 // Register adds the handler's endpoints to the API.
 func (h *RouteHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkTravel)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkRemoteDomain)
 }
 
 func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
@@ -61,13 +61,13 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	var his []mail.Domain
+	var affected []mail.Domain
 	for _, d := range domains {
 		if d.Route == (directory.Route{}) && d.IsPushed() {
-			his = append(his, d.Name)
+			affected = append(affected, d.Name)
 		}
 	}
-	return h.reroute(ctx, &in.Body, acct, nil, his, func() error {
+	return h.testAndSave(ctx, &in.Body, acct, nil, affected, func() error {
 		_, err := h.Accounts.PatchAccount(ctx, &struct {
 			endpoint.LoginPath
 			Body wire.AccountPatch
@@ -92,7 +92,7 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	if d.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	return h.reroute(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
+	return h.testAndSave(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
 		_, err := h.Domains.PatchDomain(ctx, &struct {
 			endpoint.DomainPath
 			Body wire.DomainPatch
@@ -101,18 +101,18 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	})
 }
 
-// reroute tries a route for domains of an account, and takes it unless something speaks against that.
-func (h *RouteHandler) reroute(ctx context.Context, order *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, take func() error) (*endpoint.Response[wire.RouteTrial], error) {
+// testAndSave tries a route for domains of an account, and takes it unless something speaks against that.
+func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, save func() error) (*endpoint.Response[wire.RouteTrial], error) {
 	c := endpoint.CallerOf(ctx)
-	if order.Anyway && c.Account != "" {
+	if req.Anyway && c.Account != "" {
 		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")
 	}
-	if !order.DryRun {
+	if !req.DryRun {
 		if err := c.CheckRecentCustomerLogin(); err != nil {
 			return nil, err
 		}
 	}
-	t, err := h.newRouteTrial(ctx, order.Locale, acct, d)
+	t, err := h.newRouteTester(ctx, req.Locale, acct, d)
 	if err != nil {
 		return nil, err
 	}
@@ -121,59 +121,59 @@ func (h *RouteHandler) reroute(ctx context.Context, order *wire.RouteOrder, acct
 	for _, check := range t.checks {
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
 	}
-	if order.DryRun || out.Verdict == wire.Bad && !order.Anyway {
+	if req.DryRun || out.Verdict == wire.Bad && !req.Anyway {
 		return &endpoint.Response[wire.RouteTrial]{Body: out}, nil
 	}
 	out.Taken = true
-	return &endpoint.Response[wire.RouteTrial]{Body: out}, take()
+	return &endpoint.Response[wire.RouteTrial]{Body: out}, save()
 }
 
 // Bounds of what customers can have tried, by each node.
 const (
-	MaxRouteTries   = 12 // of an account in an hour
-	maxRouteTriers  = 10_000
-	maxRoutesAtOnce = 8 // of all of them
+	MaxRouteTestsPerHour    = 12 // of an account in an hour
+	maxRouteTestAccounts    = 10_000
+	maxConcurrentRouteTests = 8 // of all of them
 )
 
-// routeTries counts what customers have tried.
-type routeTries struct {
-	mu   sync.Mutex // guards the rest
-	now  int
-	from map[mail.Login]routeHour
+// routeTestLimiter counts what customers have tried.
+type routeTestLimiter struct {
+	mu      sync.Mutex // guards the rest
+	running int
+	byLogin map[mail.Login]routeTestWindow
 }
 
-type routeHour struct {
-	began time.Time
-	tries int
+type routeTestWindow struct {
+	start time.Time
+	count int
 }
 
-// begin counts a try, and says if it is one too many; done must be called after it.
-func (r *routeTries) begin(login mail.Login, now time.Time) (done func(), err error) {
+// acquire counts a try, and says if it is one too many; done must be called after it.
+func (r *routeTestLimiter) acquire(login mail.Login, now time.Time) (release func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l, h := range r.from {
-		if now.Sub(h.began) >= time.Hour {
-			delete(r.from, l)
+	for l, window := range r.byLogin {
+		if now.Sub(window.start) >= time.Hour {
+			delete(r.byLogin, l)
 		}
 	}
-	h, known := r.from[login]
+	window, known := r.byLogin[login]
 	switch {
-	case h.tries >= MaxRouteTries:
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTries, ago(time.Hour-now.Sub(h.began))))
-	case r.now >= maxRoutesAtOnce || !known && len(r.from) >= maxRouteTriers:
+	case window.count >= MaxRouteTestsPerHour:
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTestsPerHour, formatAge(time.Hour-now.Sub(window.start))))
+	case r.running >= maxConcurrentRouteTests || !known && len(r.byLogin) >= maxRouteTestAccounts:
 		return nil, mail.Fail(mail.Limit, "too many route tests are running; try again in a minute")
 	case !known:
-		h.began = now
+		window.start = now
 	}
-	h.tries++
-	r.now++
-	if r.from == nil {
-		r.from = map[mail.Login]routeHour{}
+	window.count++
+	r.running++
+	if r.byLogin == nil {
+		r.byLogin = map[mail.Login]routeTestWindow{}
 	}
-	r.from[login] = h
+	r.byLogin[login] = window
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.now--
+		r.running--
 	}, nil
 }

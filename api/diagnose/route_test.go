@@ -7,7 +7,7 @@ import (
 	"bsmtpd/internal/i18n"
 )
 
-func TestTrialsSpeakBothLanguages(t *testing.T) {
+func TestRouteCatalogsMatch(t *testing.T) {
 	en, nl := i18n.Parse(routeEN), i18n.Parse(routeNL)
 	for name, text := range en {
 		if _, ok := nl[name]; !ok || strings.Count(text, "{") != strings.Count(nl[name], "{") {

@@ -18,11 +18,11 @@ import (
 // StatusHandler reports this node's health and totals.
 type StatusHandler struct {
 	Node          Node
-	Name          string // this node's name
+	NodeName      string // this node's name
 	Version       string
 	NotReady      func() []string
 	Warnings      func() []string
-	Confined      func() *wire.Confinement // may be nil
+	Sandbox       func() *wire.Confinement // may be nil
 	Encryption    func() *wire.Encryption  // may be nil
 	Leader        func() string
 	Started       time.Time
@@ -38,19 +38,19 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	out := wire.Status{Node: h.Name, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
+	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
 	if h.Encryption != nil {
 		out.Encryption = h.Encryption()
 	}
-	if h.Confined != nil {
-		out.Confinement = h.Confined()
+	if h.Sandbox != nil {
+		out.Confinement = h.Sandbox()
 	}
 	if err := endpoint.LagError(ctx); err != nil {
 		out.Warnings = append(out.Warnings, "this node's data may be stale: "+err.Error())
 	}
 	now := h.Node.Now()
-	rules, err := h.Node.Spool().Suspensions()
+	suspensions, err := h.Node.Spool().Suspensions()
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		if q.Hold != nil {
 			out.Held++
 		}
-		held, herr := h.heldIn(&q, rules, now)
+		held, herr := h.countHeld(&q, suspensions, now)
 		if herr != nil {
 			return nil, herr
 		}
@@ -107,25 +107,25 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 
 // addRules warns of mail that nobody will deliver unless somebody sees to it.
 func (h *StatusHandler) addRules(out *wire.Status) error {
-	all, damaged, err := h.Rulebook.AllRules("")
-	if out.Rules = all; damaged != nil {
-		out.Warnings = append(out.Warnings, damaged.Error())
+	rules, corrupt, err := h.Rulebook.AllRules("")
+	if out.Rules = rules; corrupt != nil {
+		out.Warnings = append(out.Warnings, corrupt.Error())
 	}
-	for i := range all {
-		if all[i].Forgotten() {
-			found, advice := filtering.DescribeLeftoverHolds(&all[i])
-			out.Warnings = append(out.Warnings, found+": "+advice)
+	for i := range rules {
+		if rules[i].Forgotten() {
+			finding, advice := filtering.DescribeLeftoverHolds(&rules[i])
+			out.Warnings = append(out.Warnings, finding+": "+advice)
 		}
 	}
 	return err
 }
 
-// heldIn counts the messages of a queue that are held, as a list of them would.
-func (h *StatusHandler) heldIn(q *spool.Queue, rules queues.Suspensions, now mail.Time) (int64, error) {
+// countHeld counts the messages of a queue that are held, as a list of them would.
+func (h *StatusHandler) countHeld(q *spool.Queue, suspensions queues.Suspensions, now mail.Time) (int64, error) {
 	switch {
 	case !q.Name.IsPushed():
 		return 0, nil
-	case queues.IsHoldActive(q.Hold, now) || rules.ActiveFor(q.Name, now) != nil:
+	case queues.IsHoldActive(q.Hold, now) || suspensions.ActiveFor(q.Name, now) != nil:
 		return q.Messages, nil
 	case q.Held == 0:
 		return 0, nil

@@ -23,8 +23,8 @@ import (
 type OIDCProvider interface {
 	// Enabled reports whether there is one just now.
 	Enabled() bool
-	// Ask says where somebody proves who he is.
-	Ask(context.Context, wire.Ask) (wire.Asked, error)
+	// BeginLogin says where somebody proves who he is.
+	BeginLogin(context.Context, wire.Ask) (wire.Asked, error)
 	// Redeem asks the issuer whom it has meant by its answer.
 	Redeem(context.Context, wire.Issued) (OIDCIdentity, error)
 }
@@ -197,7 +197,7 @@ func (h *SessionHandler) startOIDCLogin(ctx context.Context, in *struct{ Body wi
 	if h.OIDC == nil || !h.OIDC.Enabled() {
 		return nil, oidcDisabledError()
 	}
-	out, err := h.OIDC.Ask(ctx, in.Body)
+	out, err := h.OIDC.BeginLogin(ctx, in.Body)
 	return &endpoint.Response[wire.Asked]{Body: out}, err
 }
 

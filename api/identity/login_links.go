@@ -67,7 +67,7 @@ func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clie
 			h.Log.Info("login link withheld", "account", string(acct.Login), "from", addrString(clientAddr), "reason", reason)
 		}
 	}
-	return h.Store.Invite(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
+	return h.Store.MailLoginLink(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
 }
 
 // resolveLinkRecipient finds whom a link is for: the reader of an address, or the contact of an account.

@@ -31,9 +31,9 @@ type UserStore interface {
 	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
 	Ready() error
 	CheckLoginLinks() error
-	// Invite sends a letter with a link. to is who reads it, login whose customer he is.
+	// MailLoginLink sends a letter with a link. to is who reads it, login whose customer he is.
 	// If link is empty, the notice explains why no link can be sent to that address.
-	Invite(ctx context.Context, start users.StartSession, login mail.Login, to mail.Address, locale, link string) error
+	MailLoginLink(ctx context.Context, start users.StartSession, login mail.Login, to mail.Address, locale, link string) error
 }
 
 // Authenticator finds out who gives a name and a password.

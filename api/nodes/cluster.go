@@ -50,10 +50,10 @@ type Cluster interface {
 	// has begun.
 	Snapshot(ctx context.Context) error
 
-	// StepBack lets the cluster do only what the release before knows, so that its nodes
+	// LowerProtocol lets the cluster do only what the release before knows, so that its nodes
 	// can go back to that one after the other. Conflict: a node has gone back already, or
 	// there is only one.
-	StepBack(ctx context.Context, by string) (changed int, err error)
+	LowerProtocol(ctx context.Context, by string) (changed int, err error)
 
 	// Backup is all of the cluster's mail and settings as of one moment, and how many
 	// bytes that are. Whoever closes it early ends it. Of an encrypted one that is not
@@ -159,7 +159,7 @@ func (h *ClusterHandler) snapshot(ctx context.Context, _ *struct{}) (*struct{}, 
 }
 
 func (h *ClusterHandler) downgrade(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.ClusterDowngrade], error) {
-	changed, err := h.Cluster.StepBack(ctx, endpoint.CallerOf(ctx).Name)
+	changed, err := h.Cluster.LowerProtocol(ctx, endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.ClusterDowngrade]{Body: wire.ClusterDowngrade{Changed: changed}}, err
 }
 
@@ -238,5 +238,5 @@ func (Standalone) Rotate(context.Context, string, string) (wire.ClusterRotated, 
 func (Standalone) Transfer(context.Context, string) (string, error)     { return "", ErrStandalone }
 func (Standalone) Snapshot(context.Context) error                       { return ErrStandalone }
 func (Standalone) RecordBackup(context.Context, string, int64) error    { return ErrStandalone }
-func (Standalone) StepBack(context.Context, string) (int, error)        { return 0, ErrStandalone }
+func (Standalone) LowerProtocol(context.Context, string) (int, error)   { return 0, ErrStandalone }
 func (Standalone) Backup(context.Context) (io.ReadCloser, int64, error) { return nil, 0, ErrStandalone }

@@ -123,7 +123,7 @@ func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 			}
 		}
 	}
-	return accounts.AddressHere(h.Node.Directory(), mbox.Login)
+	return accounts.ProviderAddress(h.Node.Directory(), mbox.Login)
 }
 
 // lastSentHeaders gives the headers of the newest sent mail, as far as they can be read.

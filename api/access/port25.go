@@ -1,0 +1,314 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Enforcer looks after port 25 and open relays; account/port25/enforcer does. Errors are *mail.Error.
+type Enforcer interface {
+	Reader() port25.Reader
+	Propose(context.Context, port25.Command) (port25.Result, error)
+	// CheckTestable says why an address is not tested, whoever's it is; nil: it is.
+	CheckTestable(netip.Addr) error
+	// FilterName is the Filter-Id of a line that is blocked.
+	FilterName() string
+	// Disconnect has an access server end a session; was false: it did not have it any more.
+	Disconnect(ctx context.Context, login mail.Login, s *directory.Session, reason, by string) (wasOnline bool, err error)
+}
+
+// Handler serves port 25 access, open-relay tests and abuse cases.
+type Handler struct {
+	Node     Node
+	Enforcer Enforcer
+
+	Streams *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *Handler) Register(a huma.API) {
+	const tag, path = "access", "/accounts/{login}/access"
+	forAccount := func(op huma.Operation) huma.Operation { return endpoint.ForAccount(endpoint.ByLogin, op) }
+	endpoint.Register(a, endpoint.Operation("GET", "/access", tag, "list-access", "List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", endpoint.ScopeRead), h.listAccess)
+	endpoint.Register(a, endpoint.Operation("GET", "/access/summary", tag, "access-summary", "Get the number of addresses with port 25 open, and whether the export is withheld", endpoint.ScopeRead), h.getSummary)
+	endpoint.Register(a, endpoint.Operation("GET", "/access/export", tag, "export-access", "Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", endpoint.ScopeRead), h.exportAccess)
+	endpoint.Register(a, endpoint.Operation("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", endpoint.ScopeAdmin), h.acceptExport)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.BestEffort, endpoint.Operation("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", endpoint.ScopeLogin)), h.getPacketFilter)
+	endpoint.Register(a, forAccount(endpoint.Operation("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", endpoint.ScopeRead)), h.getAccess)
+	endpoint.Register(a, endpoint.Operation("PUT", path+"/line", tag, "set-access-line", "Set the line type: home office or business", endpoint.ScopeAdmin), h.setAccessLine)
+	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", endpoint.ScopeAdmin)), h.requestAccess)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception", endpoint.ScopeAdmin), h.decideAccess)
+	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", endpoint.ScopeHelpdesk)), h.testRelay)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/cases", tag, "complain", "Open an abuse case: block the server, then run an open relay test", endpoint.ScopeAdmin), h.addComplaint)
+	endpoint.Register(a, forAccount(endpoint.Operation("GET", path+"/cases/{case}", tag, "get-case", "Get an abuse case with its complaints, findings and comments", endpoint.ScopeRead)), h.getCase)
+	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", endpoint.ScopeHelpdesk)), h.addComment)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/cases/{case}/close", tag, "close-case", "Close an abuse case and lift its blocks", endpoint.ScopeAdmin), h.closeCase)
+	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelpdesk), h.disconnect)
+}
+
+// CasePath names a case of an account.
+type CasePath struct {
+	endpoint.LoginPath
+	Case int `path:"case" doc:"case number"`
+}
+
+func (h *Handler) lookupRecord(name string) (*port25.Record, error) {
+	login, err := endpoint.ParseLogin(name)
+	if err != nil {
+		return nil, err
+	}
+	return h.Enforcer.Reader().Record(login)
+}
+
+// parseLoginAndAddr reads the account and the address of a call.
+func parseLoginAndAddr(name, address string) (mail.Login, netip.Addr, error) {
+	login, err := endpoint.ParseLogin(name)
+	if err != nil {
+		return "", netip.Addr{}, err
+	}
+	a, err := netip.ParseAddr(strings.TrimSpace(address))
+	if err != nil || a.Zone() != "" {
+		return "", a, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not a single IP address", address))
+	}
+	return login, a.Unmap(), nil
+}
+
+func (h *Handler) propose(ctx context.Context, c port25.Command) (*struct{}, error) {
+	_, err := h.Enforcer.Propose(ctx, c)
+	return nil, err
+}
+
+func (h *Handler) listAccess(_ context.Context, in *struct {
+	endpoint.Page
+	Pending bool `query:"waiting" doc:"only accounts with a pending request, an open case, or a session whose packet filter was not updated"`
+}) (*huma.StreamResponse, error) {
+	scan := h.Enforcer.Reader().Records
+	if in.Pending {
+		scan = h.Enforcer.Reader().ActiveRecords
+	}
+	seq := func(errp *error) iter.Seq[wire.Access] {
+		return func(yield func(wire.Access) bool) {
+			fetch := func(after **port25.Record, errp *error) iter.Seq[*port25.Record] {
+				if after == nil {
+					return scan(mail.Login(in.After), errp)
+				}
+				return scan((*after).Login, errp)
+			}
+			for rec := range endpoint.Paginate(endpoint.PageSize, fetch, errp) {
+				if len(rec.Exceptions)+len(rec.Cases) == 0 {
+					continue
+				}
+				out := h.recordToWire(rec)
+				failed := slices.ContainsFunc(out.Sessions, func(s wire.AccessSession) bool { return s.Failed != "" })
+				if (!in.Pending || rec.HasOpenItems() || failed) && !yield(out) {
+					return
+				}
+			}
+		}
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(a wire.Access) any { return a }), nil
+}
+
+func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Access], error) {
+	rec, err := h.lookupRecord(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	out := h.recordToWire(rec)
+	out.Servers, err = h.serversToWire(rec)
+	return &endpoint.Response[wire.Access]{Body: out}, err
+}
+
+func (h *Handler) setAccessLine(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessLine
+}) (*struct{}, error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.propose(ctx, port25.SetHomeOffice{Login: login, HomeOffice: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *Handler) requestAccess(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessRequest
+}) (*struct{}, error) {
+	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	if err != nil {
+		return nil, err
+	}
+	return h.propose(ctx, port25.RequestException{Login: login, Address: a, Category: port25.Category(in.Body.Ground), Justification: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
+}
+
+var decisionStates = map[string]port25.ExceptionState{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
+
+func (h *Handler) decideAccess(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessDecision
+}) (*struct{}, error) {
+	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	if err != nil {
+		return nil, err
+	}
+	return h.propose(ctx, port25.DecideException{Login: login, Address: a, To: decisionStates[in.Body.Decision], Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+}
+
+func (h *Handler) testRelay(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessTest
+}) (*struct{}, error) {
+	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	if err == nil {
+		err = h.Enforcer.CheckTestable(a)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := endpoint.CallerOf(ctx)
+	return h.propose(ctx, port25.RequestTest{Login: login, Address: a, QueueEmptied: in.Body.QueueEmptied, ByCustomer: c.Account != "", By: c.Name})
+}
+
+func (h *Handler) addComplaint(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.PutAccessComplaint
+}) (*endpoint.Response[wire.AccessCase], error) {
+	c := port25.AddComplaint{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
+	var err error
+	if c.Login, err = endpoint.ParseLogin(in.Login); in.Body.Address != "" {
+		c.Login, c.Address, err = parseLoginAndAddr(in.Login, in.Body.Address)
+		c.Testable = h.Enforcer.CheckTestable(c.Address) == nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !isText(c.Text) {
+		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
+	}
+	if len(c.Text) > port25.MaxComplaintBytes { // the headers come first, and nothing shall keep the block back
+		const truncationMark = wire.ComplaintCut
+		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaintBytes-len(truncationMark)], "") + truncationMark
+	}
+	result, err := h.Enforcer.Propose(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return h.getCase(ctx, &CasePath{in.LoginPath, result.Case})
+}
+
+// isText allows a few control characters, for spam has them; of pictures and archives they are a tenth.
+func isText(s string) bool {
+	const bytesPerControl = 50
+	controls := 0
+	for _, r := range s {
+		if r < ' ' && !strings.ContainsRune("\t\n\f\r\x1b", r) {
+			controls++
+		}
+	}
+	return controls <= 1+len(s)/bytesPerControl
+}
+
+func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response[wire.AccessCase], error) {
+	rec, err := h.lookupRecord(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	c := rec.Case(in.Case)
+	if c == nil {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", rec.Login, in.Case))
+	}
+	out := CaseToWire(rec, c, h.Node.Now())
+	notes, err := h.Enforcer.Reader().Notes(rec.Login, c.Number)
+	for _, n := range notes {
+		if n.Kind == port25.NoteComplaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
+			n.Text = ""
+		}
+		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: transcriptToWire(n.Transcript), Lists: n.Blocklists})
+	}
+	return &endpoint.Response[wire.AccessCase]{Body: out}, err
+}
+
+func (h *Handler) addComment(ctx context.Context, in *struct {
+	CasePath
+	Body wire.PutAccessNote
+}) (*struct{}, error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	c := endpoint.CallerOf(ctx)
+	return h.propose(ctx, port25.AddComment{Login: login, Case: in.Case, Text: in.Body.Text, ByCustomer: in.Body.Customer || c.Account != "", By: c.Name})
+}
+
+func (h *Handler) closeCase(ctx context.Context, in *struct {
+	CasePath
+	Body wire.CloseAccessCase
+}) (*struct{}, error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.propose(ctx, port25.CloseCase{Login: login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+}
+
+// onlineSessionsWithID are those of an account that an access server can be asked about.
+func (h *Handler) onlineSessionsWithID(login mail.Login) ([]directory.Session, error) {
+	now, lifetime := endpoint.SessionClock(h.Node)
+	p, err := h.Node.Directory().Presence(login, now, lifetime)
+	return slices.DeleteFunc(p.Sessions, func(session directory.Session) bool { return !session.IsOnline() || session.ID == "" }), err
+}
+
+func (h *Handler) disconnect(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.Disconnect
+}) (*endpoint.Response[wire.Disconnected], error) {
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	sessions, err := h.onlineSessionsWithID(acct.Login)
+	sessions = slices.DeleteFunc(sessions, func(session directory.Session) bool {
+		return in.Body.Session != "" && session.ID != in.Body.Session || in.Body.NAS != "" && session.NAS != in.Body.NAS
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(sessions) == 0:
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login))
+	case len(sessions) > 1:
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(sessions)))
+	}
+	wasOnline, err := h.Enforcer.Disconnect(ctx, acct.Login, &sessions[0], in.Body.Reason, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.Disconnected]{Body: wire.Disconnected{NAS: sessions[0].NAS, Session: sessions[0].ID, Was: wasOnline}}, err
+}
+
+// getPacketFilter knows no errors about the name: who dials in need not have an account here.
+func (h *Handler) getPacketFilter(_ context.Context, in *struct {
+	Login string `query:"login" doc:"login without the realm"`
+}) (*endpoint.Response[wire.LineFilter], error) {
+	var out wire.LineFilter
+	filtered := false
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
+	if err == nil {
+		filtered, err = h.Enforcer.Reader().NeedsFilter(acct.Login)
+	}
+	switch kind := mail.KindOf(err); {
+	case filtered:
+		out.FilterID = h.Enforcer.FilterName()
+	case err != nil && kind != mail.Invalid && kind != mail.NotFound:
+		return nil, err
+	}
+	return &endpoint.Response[wire.LineFilter]{Body: out}, nil
+}

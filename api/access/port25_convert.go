@@ -1,0 +1,107 @@
+package access
+
+import (
+	"net/netip"
+	"slices"
+
+	"bsmtpd/account/port25"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Dossiers as the wire has them.
+
+func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
+	now := h.Node.Now()
+	out := wire.Access{Account: rec.Login, Home: rec.HomeOffice, Exceptions: []wire.AccessException{}, Cases: []wire.AccessCase{}}
+	for _, x := range rec.Exceptions {
+		item := wire.AccessException{Address: x.Address.String(), Ground: string(x.Category), Why: x.Justification, State: string(x.State), Open: h.isOpen(rec, x.Address),
+			Asked: x.RequestedAt.Std(), AskedBy: x.RequestedBy, Decided: x.DecidedAt.Std(), DecidedBy: x.DecidedBy, Reason: x.Reason}
+		if x.State == port25.Requested {
+			item.Due, item.Late = x.Due().Std(), x.Due() < now
+		}
+		out.Exceptions = append(out.Exceptions, item)
+	}
+	for _, c := range slices.Backward(rec.Cases) {
+		out.Cases = append(out.Cases, CaseToWire(rec, &c, now))
+	}
+	sessions, _ := h.onlineSessionsWithID(rec.Login) // of a damaged row the list of logins tells
+	for _, item := range sessions {
+		session := wire.AccessSession{NAS: item.NAS, ID: item.ID}
+		if p := rec.Filter.ResultFor(&item); p != nil {
+			session.Filtered, session.Failed = rec.Filter.On && p.Failure == "", p.Failure
+		}
+		out.Sessions = append(out.Sessions, session)
+	}
+	return out
+}
+
+// isOpen reports whether the export has an address.
+func (h *Handler) isOpen(rec *port25.Record, a netip.Addr) bool {
+	owns, err := h.Enforcer.Reader().Owns(rec.Login, a)
+	return owns && err == nil && rec.IsGranted(a) && rec.BlockingCase(a) == nil
+}
+
+func CaseToWire(rec *port25.Record, c *port25.Case, now mail.Time) wire.AccessCase {
+	out := wire.AccessCase{Number: c.Number, Opened: c.Opened.Std(), Abused: c.HasComplaint, Relays: c.OpenRelayForm != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason}
+	if c.Address.IsValid() {
+		out.Address = c.Address.String()
+	}
+	if !c.IsOpen() {
+		return out
+	}
+	out.Turn, out.Due, out.Late, out.Blocks = "customer", c.Due.Std(), c.Due < now, []string{"port"}
+	if c.AwaitsProvider {
+		out.Turn = "provider"
+	}
+	if rec.Blocks(c).Filter {
+		out.Blocks = append(out.Blocks, "filter")
+	}
+	if rec.Blocks(c).Relay {
+		out.Blocks = append(out.Blocks, "relay")
+	}
+	return out
+}
+
+func transcriptToWire(lines []port25.TranscriptLine) (out []wire.AccessLine) {
+	for _, l := range lines {
+		out = append(out, wire.AccessLine{Text: l.Text, Ours: l.FromClient, Wrong: l.ShouldReject})
+	}
+	return out
+}
+
+// serversToWire are the addresses of an account, each with its latest test.
+func (h *Handler) serversToWire(rec *port25.Record) (out []wire.AccessServer, err error) {
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(rec.Login))
+	if err != nil {
+		return nil, err
+	}
+	reader, addrs := h.Enforcer.Reader(), slices.Clone(acct.Addresses)
+	for server := range h.Node.Relay().Servers(rec.Login, &err) {
+		if owns, _ := reader.Owns(rec.Login, server.Address()); owns && !slices.Contains(addrs, server.Address()) {
+			addrs = append(addrs, server.Address())
+		}
+	}
+	if err = endpoint.IgnoreCorrupt(err); err != nil {
+		return nil, err
+	}
+	for _, a := range addrs {
+		item := wire.AccessServer{Address: a.String(), Open: h.isOpen(rec, a)}
+		if reason := h.Enforcer.CheckTestable(a); reason != nil {
+			item.Untestable = reason.Error()
+		}
+		if t := rec.LatestTest(a); t != nil {
+			lines, err := reader.Transcript(rec.Login, t)
+			if err != nil {
+				return nil, err
+			}
+			item.Test = &wire.AccessTest{State: string(t.Stage), Since: t.Since.Std(), Cause: string(t.Cause), Lists: t.Blocklists, Dialogue: transcriptToWire(lines)}
+			if t.Stage == port25.StageInconclusive {
+				item.Test.Doubt = string(t.Inconclusive)
+			}
+		}
+		out = append(out, item)
+	}
+	return out, nil
+}

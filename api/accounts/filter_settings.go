@@ -1,0 +1,274 @@
+package accounts
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// SettingsHandler serves the filter settings of accounts and domains, and warns about those that have no effect.
+type SettingsHandler struct {
+	Node     Node
+	Log      *slog.Logger
+	Defaults func() policy.Settings
+}
+
+// Register adds the calls about what customers want of the spam filter. A customer may
+// make them, who may not change the rest of his account.
+func (h *SettingsHandler) Register(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
+		"Get an account's spam filter settings, each with its value, source and description", endpoint.ScopeRead)), h.getAccountFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Update an account's spam filter settings", endpoint.ScopeAdmin)), h.setAccountFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "Get a domain's spam filter settings", endpoint.ScopeRead)), h.getDomainFilter)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", endpoint.ScopeAdmin)), h.setDomainFilter)
+}
+
+func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.FilterInForce], error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.effectiveSettings(policy.Scope{Login: login})
+}
+
+func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.Filters
+}) (*endpoint.Response[wire.FilterInForce], error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	return h.setFilter(ctx, policy.Scope{Login: login}, in.Body)
+}
+
+func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.FilterInForce], error) {
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	return h.effectiveSettings(policy.Scope{Login: d.Login, Domain: d.Name})
+}
+
+func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.Filters
+}) (*endpoint.Response[wire.FilterInForce], error) {
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	return h.setFilter(ctx, policy.Scope{Login: d.Login, Domain: d.Name}, in.Body)
+}
+
+// InForce resolves all settings: the domain's wishes count most, then the account's, then the
+// provider's.
+func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Response[wire.FilterInForce], error) {
+	acct, err := h.Node.Directory().Account(scope.Login)
+	if acct, err = endpoint.RequireFound(acct, err, "account", scope.Login); err != nil {
+		return nil, err
+	}
+	_, layers, err := h.Layers(scope)
+	if err != nil {
+		return nil, err
+	}
+	layerNames := []string{"domain", "account", "provider", "provider"}
+	layerNames = layerNames[len(layerNames)-1-len(layers):]
+	out := wire.FilterInForce{Filtered: acct.Filtered, Login: scope.Login}
+	for _, setting := range policy.AllSettings() {
+		value, layer := setting.Effective(layers...)
+		out.Settings = append(out.Settings, wire.FilterSetting{Key: setting.Key, Group: string(setting.Group), Value: value, From: layerNames[layer], Does: setting.Description, Values: setting.Values})
+	}
+	out.Unlisted, err = h.domainsWithoutList(scope, layers)
+	return &endpoint.Response[wire.FilterInForce]{Body: out}, err
+}
+
+const maxDomainsWithoutList = 100 // domains that are told, and ten times as many that are looked at
+
+// domainsWithoutList are the domains at which only listed addresses should get mail, and all do, for there is no list.
+func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy.Settings) (out []mail.Domain, err error) {
+	if policy.Resolve(layers...).Recipients != policy.Listed {
+		return nil, nil
+	}
+	names := []mail.Domain{scope.Domain}
+	if scope.Domain == "" {
+		domains, err := h.Node.Directory().DomainsOf(scope.Login)
+		if err != nil {
+			return nil, err
+		}
+		names = names[:0]
+		for _, d := range domains[:min(len(domains), 10*maxDomainsWithoutList)] {
+			names = append(names, d.Name)
+		}
+	}
+	for _, name := range names {
+		if d, err := h.Node.Directory().Domain(name); err == nil && d != nil && !d.IsPushed() {
+			continue // its kind says who gets mail
+		}
+		_, layers, err := h.Layers(policy.Scope{Login: scope.Login, Domain: name})
+		if err != nil {
+			return nil, err
+		}
+		state, err := h.Node.Learned().Domain(scope.Login, name, h.Node.Now())
+		if err != nil {
+			return nil, err
+		}
+		if state.List.Addresses == 0 && policy.Resolve(layers...).Recipients == policy.Listed && len(out) < maxDomainsWithoutList {
+			out = append(out, name)
+		}
+	}
+	return out, nil
+}
+
+// Layers are the wishes that count for an account or domain, those that count most first; own is
+// what it wants itself.
+func (h *SettingsHandler) Layers(scope policy.Scope) (own policy.Settings, layers []policy.Settings, err error) {
+	reader := h.Node.Policy()
+	if own, err = reader.Settings(scope); err != nil {
+		return nil, nil, err
+	}
+	if layers = []policy.Settings{own, h.Defaults()}; scope.Domain != "" {
+		account, err := reader.Settings(policy.Scope{Login: scope.Login})
+		if err != nil {
+			return nil, nil, err
+		}
+		layers = slices.Insert(layers, 1, account)
+	}
+	return own, layers, nil
+}
+
+// checkFilter finds what is wrong with settings before anything is written. One letter tells of
+// the quarantines of all domains of an account, so a domain alone cannot choose it.
+func checkFilter(scope policy.Scope, settings wire.Filters) error {
+	if _, err := policy.Settings(settings).Canonical(); err != nil {
+		return endpoint.Invalid(err)
+	}
+	if scope.Domain != "" && settings["digest"] != "" {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("digest is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --digest %s", scope.Domain, scope.Login, settings["digest"]))
+	}
+	return nil
+}
+
+// putFilter changes the settings that are named. Whoever names none changes none.
+func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, settings wire.Filters) error {
+	if len(settings) == 0 {
+		return nil
+	}
+	if err := checkFilter(scope, settings); err != nil {
+		return err
+	}
+	settings, err := h.stripProviderOnly(endpoint.CallerOf(ctx), scope, settings)
+	if err != nil || len(settings) == 0 {
+		return err
+	}
+	_, err = command.Propose(ctx, h.Node, policy.Put{Scope: scope, Set: policy.Settings(settings), By: endpoint.CallerOf(ctx).Name})
+	return err
+}
+
+// stripProviderOnly leaves out what only the provider changes, where a customer names it as it is: programs
+// send back all that they were told. To write that down would keep it so when the provider changes
+// his mind for the whole account.
+func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scope, settings wire.Filters) (wire.Filters, error) {
+	if c.Account == "" {
+		return settings, nil
+	}
+	requested, err := policy.Settings(settings).Canonical()
+	if err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	for _, setting := range policy.AllSettings() {
+		v, ok := requested[setting.Key]
+		if !ok || !setting.ProviderOnly {
+			continue
+		}
+		own, layers, err := h.Layers(scope)
+		if err != nil {
+			return nil, err
+		}
+		if current, _ := setting.Effective(layers...); v != own[setting.Key] && v != current {
+			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", setting.Key, current, scope))
+		}
+		delete(requested, setting.Key)
+	}
+	return wire.Filters(requested), nil
+}
+
+// ownSettings are the settings of an account or domain itself. A list does not end at a damaged row.
+func (h *SettingsHandler) ownSettings(scope policy.Scope) wire.Filters {
+	settings, err := h.Node.Policy().Settings(scope)
+	if err != nil {
+		h.Log.Error("cannot read filter settings; omitting them from the response", "error", err)
+	}
+	return wire.Filters(settings)
+}
+
+func (h *SettingsHandler) accountToWire(a *directory.Account) wire.Account {
+	out := accountToWire(a)
+	out.Filter = h.ownSettings(policy.Scope{Login: a.Login})
+	return out
+}
+
+func (h *SettingsHandler) domainToWire(d *directory.Domain) wire.Domain {
+	out, lifetimes := domainToWire(d), DomainLifetimes(h.Node, d)
+	out.DelayAfter, out.MaxAge = formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge)
+	out.Filter = h.ownSettings(policy.Scope{Login: d.Login, Domain: d.Name})
+	return out
+}
+
+// diffFilter is what a file wants otherwise than it is.
+func (imp *importer) diffFilter(scope policy.Scope, settings policy.Settings) (out []wire.Field) {
+	if len(settings) == 0 || imp.dryRunFilters[scope] {
+		return nil
+	}
+	settings, _ = settings.Canonical()              // it was checked
+	current, _ := imp.node.Policy().Settings(scope) // a damaged row is made anew
+	for _, setting := range policy.AllSettings() {
+		if v, ok := settings[setting.Key]; ok && v != current[setting.Key] {
+			out = append(out, wire.Field{Name: setting.Key, Old: current[setting.Key], New: v})
+		}
+	}
+	return out
+}
+
+// setFilter writes what a file says of the filter, and gives what was another before.
+func (imp *importer) setFilter(scope policy.Scope, settings policy.Settings) ([]wire.Field, error) {
+	if err := checkFilter(scope, wire.Filters(settings)); err != nil {
+		imp.reject(err.Error())
+		return nil, nil
+	}
+	diff := imp.diffFilter(scope, settings)
+	if imp.DryRun && len(diff) > 0 {
+		imp.dryRunFilters[scope] = true
+	}
+	if len(diff) == 0 {
+		return nil, nil
+	}
+	// Columns of settings that older members do not know are mostly empty, and no reason to wait.
+	changed := policy.Settings{}
+	for _, f := range diff {
+		changed[f.Name] = f.New
+	}
+	imp.noteNoEffect(imp.settingsNoEffect(imp.target.Directory(), scope, changed))
+	if changed[policy.KeyRecipients] == policy.Listed && imp.lacksList(scope) {
+		imp.noteNoEffect("recipients=listed has no effect for a domain without a list (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
+	}
+	if imp.DryRun {
+		return diff, nil
+	}
+	_, err := command.Propose(imp.ctx, imp.node, policy.Put{Scope: scope, Set: changed, By: endpoint.CallerOf(imp.ctx).Name})
+	if kind := mail.KindOf(err); err != nil && (kind == mail.NotFound || kind == mail.Invalid) {
+		imp.reject(scope.String() + ": " + err.Error())
+		return nil, nil
+	}
+	return diff, err
+}

@@ -1,0 +1,191 @@
+package accounts
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// ImportHandler imports and exports accounts and domains.
+type ImportHandler struct {
+	Node Node
+	Log  *slog.Logger
+
+	Accounts *Handler
+	Settings *SettingsHandler
+	Streams  *endpoint.Streamer
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *ImportHandler) Register(a huma.API) {
+	const tag = "accounts"
+	importOp := endpoint.Operation("POST", "/import/accounts", tag, "import-accounts",
+		"Add or replace accounts and their domains from CSV or JSON lines; "+
+			"fields without a column are cleared unless the file has an unknown column; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, wire.JSONLines: {}}}
+	endpoint.Register(a, importOp, h.importAccounts(true))
+	updateOp := endpoint.Operation("POST", "/update/accounts", tag, "update-accounts",
+		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change", endpoint.ScopeAdmin)
+	updateOp.RequestBody = importOp.RequestBody
+	endpoint.Register(a, updateOp, h.importAccounts(false))
+	domainsOp := endpoint.Operation("POST", "/update/domains", "domains", "update-domains",
+		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", endpoint.ScopeAdmin)
+	domainsOp.RequestBody = importOp.RequestBody
+	endpoint.Register(a, domainsOp, h.updateDomains)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
+}
+
+// importAccounts adds or changes accounts. With replace, fields without a column are cleared, as clients of the
+// first release expect, unless a part of the file is ignored.
+func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endpoint.ImportQuery) (*huma.StreamResponse, error) {
+	return func(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
+		return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+			columns := filterColumns()
+			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
+				if err != nil {
+					continue
+				}
+				if err := file.Conflicts.Add(rec.Line, accountAssignments(&rec)...); err != nil {
+					return err
+				}
+			}
+			clearMissing := replace
+			columns.Warn = func(line int, text string) {
+				file.WarnTo(p)(line, text)
+				clearMissing = false // an ignored column may stand for a missing one
+			}
+			imp := accountImporter{importer: h.newImporter(ctx, p, file.Name, !replace), seen: map[mail.Login]bool{}}
+			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
+				if err == nil && file.Conflicts.Found {
+					err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
+				}
+				if clearMissing {
+					rec.Fields = directory.AllFields()
+				}
+				if ierr := imp.add(rec, err); ierr != nil {
+					return ierr
+				}
+			}
+			return imp.commit()
+		})
+	}
+}
+
+func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
+	return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+		columns := filterColumns()
+		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
+			if err != nil {
+				continue
+			}
+			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes)); err != nil {
+				return err
+			}
+		}
+		columns.Warn = file.WarnTo(p)
+		imp := domainImporter{importer: h.newImporter(ctx, p, file.Name, true), seen: map[mail.Domain]bool{}}
+		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
+			if err == nil && file.Conflicts.Found {
+				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes))
+			}
+			if ierr := imp.add(rec, err); ierr != nil {
+				return ierr
+			}
+		}
+		return imp.commit()
+	})
+}
+
+// filterColumns are the settings of the filter as columns of a file.
+func filterColumns() directory.ExtraColumns {
+	original, added := policy.Columns()
+	return directory.ExtraColumns{Names: append(original, added...), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
+}
+
+func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQuery) (*huma.StreamResponse, error) {
+	return &huma.StreamResponse{Body: func(hctx huma.Context) {
+		_, w := humago.Unwrap(hctx)
+		contentType := "text/csv; charset=utf-8"
+		if in.Format == string(directory.FormatJSONLines) {
+			contentType = wire.JSONLines
+		}
+		hctx.SetHeader("Content-Type", contentType)
+		out := h.Streams.NewLineWriter(w)
+		records, err := directory.NewRecordWriter(out.Buf, directory.Format(in.Format), filterColumns().Names)
+		if err == nil {
+			err = h.export(endpoint.CallerOf(ctx), records)
+		}
+		if mail.KindOf(err) == mail.Broken {
+			h.Log.Error("account export skipped a corrupt record", "error", err)
+			err = nil
+		}
+		if err == nil {
+			err = records.Flush()
+		}
+		if err != nil {
+			// A file has no place for a problem: break off, so that nobody takes it
+			// for whole.
+			h.Log.Error("account export interrupted", "error", err)
+			panic(http.ErrAbortHandler)
+		}
+		out.Flush()
+	}}, nil
+}
+
+func (h *ImportHandler) export(c endpoint.Caller, w *directory.RecordWriter) error {
+	var err error
+	for a := range h.Accounts.VisibleAccounts(c, "", &err) {
+		domains, derr := h.Node.Directory().DomainsOf(a.Login)
+		if derr != nil {
+			return derr
+		}
+		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.ownSettings(policy.Scope{Login: a.Login}), DomainFilters: map[mail.Domain]map[string]string{},
+			Lifetimes: map[mail.Domain]directory.RawLifetimes{}}
+		for _, d := range domains {
+			rec.DomainFilters[d.Name] = h.Settings.ownSettings(policy.Scope{Login: a.Login, Domain: d.Name})
+			lifetimes := DomainLifetimes(h.Node, &d)
+			rec.Lifetimes[d.Name] = rawLifetimes(formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge))
+		}
+		if werr := w.Write(rec); werr != nil {
+			return werr
+		}
+	}
+	return err
+}
+
+// accountAssignments describes a record. An account may have a line for each of its domains if the
+// other columns are equal.
+func accountAssignments(rec *directory.Record) []endpoint.Assignment {
+	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter)}}
+	for i := range rec.Domains {
+		d := &rec.Domains[i]
+		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name]))
+	}
+	for _, ip := range rec.Account.Addresses {
+		out = append(out, endpoint.Assignment{Key: "address " + ip.String(), Value: string(rec.Account.Login)})
+	}
+	for _, alias := range rec.Account.Aliases {
+		out = append(out, endpoint.Assignment{Key: "alias " + alias, Value: string(rec.Account.Login)})
+	}
+	return out
+}
+
+func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes) endpoint.Assignment {
+	value := fmt.Sprintf("%q %q %q %q %q", d.Login, d.Route.String(), d.Kind, d.Addresses, filter)
+	for _, age := range []*string{lifetimes.DelayAfter, lifetimes.MaxAge} {
+		if value += ","; age != nil {
+			value += fmt.Sprintf("%q", *age)
+		}
+	}
+	return endpoint.Assignment{Key: "domain " + string(d.Name), Value: value}
+}

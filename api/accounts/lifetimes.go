@@ -1,0 +1,190 @@
+package accounts
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// DomainLifetimes are none where they cannot be read.
+func DomainLifetimes(n Node, d *directory.Domain) spool.Lifetimes {
+	record, _ := n.Spool().Lifetimes(spool.AccountQueue(d.Login), d.Name, d.Created)
+	return record.Lifetimes
+}
+
+func formatLifetime(d time.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	return mail.FormatDuration(d)
+}
+
+// parseLifetime changes an age to what somebody has said; nil: he has said nothing.
+func parseLifetime(dst *time.Duration, name string, raw *string) (err error) {
+	if raw == nil {
+		return nil
+	}
+	switch text := strings.ToLower(strings.TrimSpace(*raw)); text {
+	case "", "none", "never", "off":
+		*dst = 0
+	default:
+		if *dst, err = mail.ParseDuration(text); err != nil {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: invalid duration %q; use a value such as 36h, 5d or none", name, *raw))
+		}
+	}
+	return nil
+}
+
+// LifetimesChange is what becomes of a domain's ages.
+type LifetimesChange struct {
+	domain               mail.Domain
+	old, new             spool.Lifetimes
+	bounces, bounceBytes int64 // what waits and is older than a greatest age that is new, or lower
+}
+
+// PlanLifetimes counts the mail that was too old at a time.
+func PlanLifetimes(n Node, d *directory.Domain, raw directory.RawLifetimes, at mail.Time) (c LifetimesChange, err error) {
+	c = LifetimesChange{domain: d.Name, old: DomainLifetimes(n, d)}
+	c.new = c.old
+	if err := parseLifetime(&c.new.DelayAfter, "delay_after", raw.DelayAfter); err != nil {
+		return c, err
+	}
+	if err := parseLifetime(&c.new.MaxAge, "max_age", raw.MaxAge); err != nil {
+		return c, err
+	}
+	if err := c.new.Check(); err != nil {
+		return c, err
+	}
+	if age := c.new.MaxAge; age != 0 && (c.old.MaxAge == 0 || age < c.old.MaxAge) {
+		c.bounces, c.bounceBytes, err = n.Spool().CountOlderThan(spool.AccountQueue(d.Login), d.Name, age, at)
+	}
+	return c, err
+}
+
+// checkConfirmed refuses a change that returns more messages than somebody has agreed to.
+func (c *LifetimesChange) checkConfirmed(maxBounces int64) error {
+	if c.bounces <= maxBounces {
+		return nil
+	}
+	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: queued mail for %s would bounce (messages: %d, %s), so the queue lifetime and delay warning were not changed; "+
+		"to confirm: bsmtpd domain set %[1]s --max-age %[4]s",
+		c.domain, c.bounces, mail.Size(c.bounceBytes), formatLifetime(c.new.MaxAge)))
+}
+
+func (c *LifetimesChange) Write(ctx context.Context, n Node) error {
+	if c.new == c.old {
+		return nil
+	}
+	return command.Do(ctx, n, spool.SetLifetimes{Domain: c.domain, Lifetimes: c.new, By: endpoint.CallerOf(ctx).Name,
+		KeepDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepMaxAge: c.new.MaxAge == c.old.MaxAge})
+}
+
+// dryRunCountTTL is how long the count of a dry run can be agreed to. In a busy queue more mail reaches the age all the time.
+const dryRunCountTTL = time.Hour
+
+func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.AgesPatch
+}) (*endpoint.Response[wire.DomainAges], error) {
+	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	at := h.Node.Now()
+	if countedAt := in.Body.Counted; countedAt.Before(at.Std()) && countedAt.After(at.Add(-dryRunCountTTL).Std()) {
+		at = mail.At(countedAt)
+	}
+	c, err := PlanLifetimes(h.Node, d, directory.RawLifetimes{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge}, at)
+	if err == nil && !in.Body.DryRun {
+		if err = c.checkConfirmed(in.Body.Returns); err == nil {
+			err = c.Write(ctx, h.Node)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.DomainAges]{Body: wire.DomainAges{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}}, nil
+}
+
+// writeWithLifetimes writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
+func (h *DomainHandler) writeWithLifetimes(ctx context.Context, w *wire.Domain, d directory.Domain, ifVersion uint64) (*endpoint.Response[wire.Put], error) {
+	if old, err := endpoint.LookupDomain(h.Node.Directory(), string(d.Name)); err == nil {
+		d.Created = old.Created
+	}
+	c, err := PlanLifetimes(h.Node, &d, rawLifetimes(w.DelayAfter, w.MaxAge), h.Node.Now())
+	if err == nil {
+		err = c.checkConfirmed(0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.Created = 0
+	out, err := h.writeDomain(ctx, d, ifVersion, w.Filter, directory.RouteUnstated)
+	if err == nil {
+		out.Body.NoEffect = joinNotes(out.Body.NoEffect, lifetimesNoEffect(&d, c.new))
+		err = c.Write(ctx, h.Node)
+	}
+	return out, err
+}
+
+// rawLifetimes leaves out those that are empty.
+func rawLifetimes(delayAfter, maxAge string) (raw directory.RawLifetimes) {
+	if delayAfter != "" {
+		raw.DelayAfter = &delayAfter
+	}
+	if maxAge != "" {
+		raw.MaxAge = &maxAge
+	}
+	return raw
+}
+
+// importLifetimes writes what a file says of the ages of a domain that has been written, and tells what is another.
+func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetimes) (changed []wire.Field, err error) {
+	if raw == (directory.RawLifetimes{}) || imp.dryRunLifetimes[name] {
+		return nil, nil
+	}
+	d, err := imp.target.Directory().Domain(name)
+	if err != nil || d == nil {
+		return nil, err
+	}
+	c, err := PlanLifetimes(imp.node, d, raw, imp.node.Now())
+	if err == nil {
+		err = c.checkConfirmed(0)
+	}
+	if err == nil && !imp.DryRun {
+		err = c.Write(imp.ctx, imp.node)
+	}
+	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.Conflict {
+		imp.reject(fmt.Sprintf("domain %s: %v", name, err))
+		return nil, nil
+	}
+	for _, f := range []wire.Field{
+		{Name: "delay_after", Old: formatLifetime(c.old.DelayAfter), New: formatLifetime(c.new.DelayAfter)},
+		{Name: "max_age", Old: formatLifetime(c.old.MaxAge), New: formatLifetime(c.new.MaxAge)},
+	} {
+		if f.Old != f.New {
+			changed = append(changed, f)
+		}
+	}
+	if len(changed) > 0 {
+		imp.noteNoEffect(lifetimesNoEffect(d, c.new))
+	}
+	if imp.DryRun && len(changed) > 0 {
+		imp.dryRunLifetimes[name] = true
+	}
+	return changed, err
+}
+
+// hasSameLifetimes reports that a file says nothing new of a domain's ages.
+func (imp *importer) hasSameLifetimes(d *directory.Domain, raw directory.RawLifetimes) bool {
+	c, err := PlanLifetimes(imp.node, d, raw, imp.node.Now())
+	return err == nil && c.new == c.old || imp.dryRunLifetimes[d.Name]
+}

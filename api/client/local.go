@@ -1,0 +1,85 @@
+package client
+
+import (
+	"io"
+	"net/http"
+	"sync"
+)
+
+// localTransport hands calls to a handler of this process. An answer is read while it is written, so a list
+// costs no more than what is read of it.
+type localTransport struct {
+	h          http.Handler
+	remoteAddr string
+}
+
+var _ http.RoundTripper = localTransport{}
+
+// RoundTrip implements http.RoundTripper.
+func (t localTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.RemoteAddr, r.RequestURI = t.remoteAddr, r.URL.RequestURI()
+	if r.Body == nil {
+		r.Body = http.NoBody
+	}
+	pr, pw := io.Pipe()
+	w := &pipeResponseWriter{header: http.Header{}, body: pw, headerDone: make(chan struct{})}
+	var panicked any
+	go func() {
+		defer func() {
+			panicked = recover()
+			w.sendHeader(http.StatusOK)
+			if panicked != nil {
+				pw.CloseWithError(io.ErrUnexpectedEOF)
+				return
+			}
+			pw.Close()
+		}()
+		t.h.ServeHTTP(w, r)
+	}()
+	select {
+	case <-w.headerDone:
+	case <-r.Context().Done():
+		pr.CloseWithError(r.Context().Err())
+		return nil, r.Context().Err()
+	}
+	return &http.Response{StatusCode: w.status, Status: http.StatusText(w.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Header: w.sentHeader, Body: pr, ContentLength: -1, Request: r}, nil
+}
+
+// pipeResponseWriter is what the handler writes to.
+type pipeResponseWriter struct {
+	header http.Header
+	body   *io.PipeWriter
+
+	once       sync.Once
+	status     int
+	sentHeader http.Header
+	headerDone chan struct{} // closed when status and sent are there
+}
+
+func (w *pipeResponseWriter) sendHeader(status int) {
+	w.once.Do(func() {
+		w.status, w.sentHeader = status, w.header.Clone()
+		close(w.headerDone)
+	})
+}
+
+// Header implements http.ResponseWriter.
+func (w *pipeResponseWriter) Header() http.Header { return w.header }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *pipeResponseWriter) WriteHeader(status int) {
+	if status >= 200 {
+		w.sendHeader(status)
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (w *pipeResponseWriter) Write(b []byte) (int, error) {
+	w.sendHeader(http.StatusOK)
+	return w.body.Write(b)
+}
+
+// Flush implements http.Flusher: nothing is kept back.
+func (w *pipeResponseWriter) Flush() { w.sendHeader(http.StatusOK) }

@@ -1,0 +1,426 @@
+package diagnose
+
+import (
+	"cmp"
+	_ "embed"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/spool"
+)
+
+//go:embed explain_en.txt
+var explainEN string
+
+//go:embed explain_nl.txt
+var explainNL string
+
+// translator puts an explanation into words for the customer himself: what is wrong, that nothing is lost,
+// and what he can do. The provider's people read them to him on the telephone.
+type translator struct {
+	*inboundExplainer
+	catalog i18n.Catalog
+
+	locale string
+}
+
+func (e *inboundExplainer) localize(locale string) {
+	if locale == "" {
+		return
+	}
+	t := translator{e, explainCatalog(locale), locale}
+	for i := range e.out.Checks {
+		t.translate(&e.out.Checks[i], nil)
+	}
+	for i := range e.out.Domains {
+		d := &e.out.Domains[i]
+		for j := range d.Checks {
+			t.translate(&d.Checks[j], d)
+		}
+	}
+	e.out.Says = t.catalog["well"]
+	for _, c := range e.out.Checks {
+		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
+			e.out.Says = c.Says
+			break
+		}
+	}
+}
+
+// localizeOutbound says to the customer what keeps his mail from leaving.
+func localizeOutbound(checks []wire.Check, locale string) {
+	if locale == "" {
+		for i := range checks {
+			checks[i].Said = "" // it stands in what was found
+		}
+		return
+	}
+	catalog := explainCatalog(locale)
+	hasCase := slices.ContainsFunc(checks, func(c wire.Check) bool { return c.Name == "case" })
+	for i := range checks {
+		c := &checks[i]
+		key := "out-" + c.Name + "-" + string(c.Verdict)
+		switch {
+		case c.Name != "refused":
+		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // that does not pass by itself
+			key = "out-for-case-warn"
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "454 "):
+			key = "out-guesses-warn"
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "535 "):
+			key = "out-device-warn"
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "450 4.1.2 "): // DNS does not know the domain: that may go on for days
+			key = "out-no-domain-warn"
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "5"): // it was not trusted then, and is again
+			key = "out-forgiven-warn"
+		case c.Verdict == wire.Bad && strings.HasPrefix(c.Said, "535 "):
+			key = "out-password-bad"
+		case strings.HasPrefix(c.Said, "4") || strings.HasPrefix(c.Said, "535 "): // nothing is lost, and nobody has a bounce
+			key = "out-put-off-" + string(c.Verdict)
+		}
+		if c.Says = catalog[key]; c.Says == "" {
+			c.Says = catalog["skip"]
+		}
+		if c.Do = catalog[key+"-do"]; c.Verdict != wire.Warn && c.Verdict != wire.Bad {
+			c.Said = ""
+		}
+	}
+}
+
+// outboundSummary is what the customer hears of all that, in one sentence.
+func outboundSummary(checks []wire.Check, worst wire.Verdict, locale string) string {
+	if locale == "" {
+		return ""
+	}
+	for _, c := range checks {
+		if c.Verdict == worst && (worst == wire.Warn || worst == wire.Bad) {
+			return c.Says
+		}
+	}
+	return explainCatalog(locale)["out-well"]
+}
+
+func explainCatalog(locale string) i18n.Catalog {
+	if locale == string(directory.LocaleNL) {
+		return i18n.Parse(explainNL)
+	}
+	return i18n.Parse(explainEN)
+}
+
+// phrase are what a sentence is chosen by and filled with.
+type phrase struct {
+	key       string // without one: the check's name and verdict
+	adviceKey string // another one's advice
+	age       time.Duration
+	count     int    // what it counts
+	quote     string // by somebody else, or an operator's reason
+	domain    string
+
+	from, to string // of a forward
+}
+
+// translate writes the sentences of a check. d is the domain that it is about; nil: the whole account.
+func (t *translator) translate(c *wire.Check, d *wire.DomainCheck) {
+	p := t.phraseFor(c, d)
+	key := cmp.Or(p.key, c.Name+"-"+string(c.Verdict))
+	args := []string{"count", strconv.Itoa(p.count), "age", t.formatAge(p.age), "waiting", t.queuedText(), "percent", strconv.Itoa(t.quotaPercent()),
+		"route", t.route.Host, "former", t.formerRoute(), "now", displayRoute(t.route), "port", strconv.Itoa(int(cmp.Or(t.route.Port, 25))), "domain", cmp.Or(p.domain, t.domainFor(c, d)), "from", p.from, "to", p.to}
+	var ok bool
+	if c.Says, ok = t.catalog.Translate(key, args...); !ok {
+		c.Says = t.catalog["skip"]
+	}
+	c.Do, _ = t.catalog.Translate(cmp.Or(p.adviceKey, key)+"-do", args...)
+	c.Said = p.quote
+}
+
+// formerRoute is where his mail went before the route was changed.
+func (t *translator) formerRoute() string {
+	if t.failedRoute == nil {
+		return ""
+	}
+	return displayRoute(t.failedRoute.oldRoute)
+}
+
+// displayRoute is a route as people tell it: the port that all use goes without saying.
+func displayRoute(r directory.Route) string {
+	r.TLS = ""
+	if r.Port == directory.DefaultPort {
+		r.Port = 0
+	}
+	return r.String()
+}
+
+// domainFor names the domain that a finding is about: one that stands for the account is that of the first
+// domain with the same.
+func (t *translator) domainFor(c *wire.Check, d *wire.DomainCheck) string {
+	if d != nil {
+		return string(d.Domain)
+	}
+	for i := range t.out.Domains {
+		for _, check := range t.out.Domains[i].Checks {
+			if check.Name == c.Name && check.Verdict == c.Verdict {
+				return string(t.out.Domains[i].Domain)
+			}
+		}
+	}
+	return string(t.acct.Login)
+}
+
+func (t *translator) queuedText() string {
+	if t.queue.Messages == 0 {
+		return t.catalog["waiting-none"]
+	}
+	name := "waiting"
+	if t.rejected.last != nil { // then something is lost to him, unless it is sent again
+		name = "waiting-less"
+	}
+	s, _ := t.catalog.Translate(name, "count", strconv.FormatInt(t.queue.Messages, 10))
+	return s
+}
+
+func (t *translator) quotaPercent() int {
+	if t.quotaBytes <= 0 {
+		return 0
+	}
+	return int(100 * t.usage.Bytes / t.quotaBytes)
+}
+
+func (t *translator) formatAge(d time.Duration) string {
+	name, n := "days", int(d.Hours()/24)
+	switch {
+	case d < 2*time.Minute:
+		name = "seconds"
+	case d < 2*time.Hour:
+		name, n = "minutes", int(d.Minutes())
+	case d < 48*time.Hour:
+		name, n = "hours", int(d.Hours())
+	}
+	s, _ := t.catalog.Translate(name, "n", strconv.Itoa(n))
+	return s
+}
+
+func (t *translator) elapsed(at mail.Time) time.Duration { return max(0, mail.At(t.now).Sub(at)) }
+
+// phraseFor finds what a check's own name and verdict do not tell.
+func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
+	isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
+	switch c.Name {
+	case "account":
+		return phrase{quote: t.acct.Inactive}
+	case "domains", "mx":
+		return t.mxPhrase(c, d)
+	case "hold":
+		return t.holdPhrase(c)
+	case "server":
+		if t.rejectsOneDomain() && c.Verdict == wire.Bad {
+			return phrase{key: "server-foreign", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
+		}
+		if t.problem == nil && c.Verdict == wire.Warn {
+			return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
+		}
+		if t.problem != nil && c.Verdict == wire.Bad {
+			p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}
+			if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
+				p.key = "server-foreign"
+			}
+			if t.failedRoute != nil {
+				p.adviceKey = "port25-moved"
+			}
+			return p
+		}
+	case "route":
+		if c.Verdict == wire.Bad && (d == nil && t.route == (directory.Route{}) || d != nil && d.Route == "") {
+			return phrase{key: "route-none"}
+		}
+		if t.untriedRoute != nil && c.Verdict == wire.Warn && d == nil {
+			return phrase{key: "route-untried", age: t.elapsed(t.untriedRoute.at)}
+		}
+		if t.failedRoute != nil && isProblem {
+			p := phrase{key: "route-moved", age: t.elapsed(t.failedRoute.at), domain: string(t.relayDeniedDomain())}
+			if p.domain != "" {
+				p.key, p.adviceKey, p.quote = "route-foreign", "route-moved", t.problem.Rejection.Reply.String()
+			}
+			return p
+		}
+	case "port25":
+		return t.probePhrase(c)
+	case "open-relay", "complaint":
+		return t.casePhrase()
+	case "last-attempt":
+		return t.attemptPhrase(isProblem)
+	case "returned":
+		if t.bounced == 0 && c.Verdict == wire.Warn {
+			return phrase{key: "returned-letters"}
+		}
+		return phrase{count: t.bounced, age: max(0, t.requeueDeadline.Sub(mail.At(t.now)))}
+	case "forwards":
+		if t.failedForward != nil {
+			return phrase{count: t.failedForward.bounces, quote: t.failedForward.replyText, from: string(t.failedForward.from), to: string(t.failedForward.to)}
+		}
+	case "recipient":
+		p := phrase{to: string(t.rejectedRcpt.to)}
+		if t.rejectedRcpt.unlisted {
+			p.key = "recipient-unlisted"
+		}
+		return p
+	case "refused":
+		return phrase{count: int(t.rejected.count), age: t.elapsed(t.rejected.last.At), quote: i18n.Causes(t.locale)[string(t.rejected.cause)]}
+	case "next-attempt", "queue", "presence":
+		return t.queuePhrase(c)
+	case "quota":
+		if t.isMostlyMailbox() && isProblem {
+			return phrase{adviceKey: "quota-box"}
+		}
+	case "quarantine":
+		return phrase{count: t.quarantined}
+	}
+	return phrase{}
+}
+
+// mxPhrase is about the MX records of a domain, or of all.
+func (t *translator) mxPhrase(c *wire.Check, d *wire.DomainCheck) phrase {
+	if d == nil {
+		var faulty []*wire.DomainCheck
+		for i := range t.out.Domains {
+			for _, check := range t.out.Domains[i].Checks {
+				if check.Name == "mx" && (check.Verdict == wire.Warn || check.Verdict == wire.Bad) {
+					faulty = append(faulty, &t.out.Domains[i])
+				}
+			}
+		}
+		switch {
+		case len(t.out.Domains) == 0:
+			return t.noDomainPhrase()
+		case len(faulty) > 1 && !slices.ContainsFunc(faulty, func(d *wire.DomainCheck) bool { return len(d.MX) > 0 || !hasBadMX(d) }):
+			return phrase{key: "domains-without"}
+		case len(faulty) > 1:
+			return phrase{key: "domains-several"}
+		case len(faulty) == 0 && t.bypassedDomain != "":
+			return phrase{key: "domains-bypass", domain: string(t.bypassedDomain)}
+		case len(faulty) == 0:
+			return phrase{}
+		}
+		d = faulty[0]
+	}
+	key := "mx-" + string(c.Verdict)
+	if len(d.MX) == 0 && c.Verdict == wire.Bad {
+		key = "mx-none"
+	} else if len(d.MX) == 0 && c.Verdict == wire.Warn {
+		key = "mx-unknown"
+	}
+	return phrase{key: key, domain: string(d.Domain)}
+}
+
+// hasBadMX reports a domain that surely has no MX records: that they could not be looked up is no more than a warning.
+func hasBadMX(d *wire.DomainCheck) bool {
+	return slices.ContainsFunc(d.Checks, func(c wire.Check) bool { return c.Name == "mx" && c.Verdict == wire.Bad })
+}
+
+func (t *translator) holdPhrase(c *wire.Check) phrase {
+	h, key := t.queue.Hold, "hold-bad"
+	if h == nil && t.suspension != nil {
+		h, key = &t.suspension.Hold, "hold-pause"
+	}
+	switch {
+	case c.Verdict == wire.OK:
+		return phrase{}
+	case queues.IsHoldActive(h, mail.At(t.now)):
+		return phrase{key: key, age: t.elapsed(h.At), quote: holdReason(h, t.locale)}
+	}
+	return phrase{key: "hold-some", count: int(t.out.Queue.HeldMessages)}
+}
+
+// holdReason returns the reason to quote to the customer. The server writes its own reasons in English, after disk
+// damage or for an unreadable record, so they are omitted from Dutch text.
+func holdReason(h *spool.Hold, locale string) string {
+	if locale == string(directory.LocaleNL) && (h.By == "" || h.By == "salvage") {
+		return ""
+	}
+	return h.Reason
+}
+
+func (t *translator) probePhrase(c *wire.Check) phrase {
+	var timeout net.Error
+	switch {
+	case c.Verdict != wire.Bad || t.probe == nil:
+		return phrase{}
+	case t.failedRoute != nil:
+		return phrase{key: "port25-moved"}
+	case t.probe.Err == nil:
+		return phrase{key: "port25-refused", quote: t.probe.banner}
+	case t.presence.LastEvent != 0 && !t.presence.Online: // whoever refuses at that address, his line is down
+	case !(errors.As(t.probe.Err, &timeout) && timeout.Timeout()) && strings.Contains(t.probe.Err.Error(), "refused"):
+		return phrase{key: "port25-closed"}
+	}
+	return phrase{key: "port25-silent"}
+}
+
+func (t *translator) attemptPhrase(isProblem bool) phrase {
+	p, reason := phrase{age: t.elapsed(t.queue.LastAttempt)}, t.queue.LastReason
+	gotReply := hasReplyClass(reason, '4') || hasReplyClass(reason, '5')
+	if isProblem {
+		p.quote = reason
+	}
+	switch {
+	case t.isDelivering() && isProblem:
+		if p.key = "last-attempt-again"; !gotReply {
+			p.adviceKey = "last-attempt-bad"
+		}
+	case t.isDelivering():
+		p.key = "last-attempt-busy"
+	case t.lastAttemptFailed() && gotReply:
+		p.key = "last-attempt-refused"
+	case t.lastAttemptFailed() && t.isOffline():
+		p.key = "last-attempt-bad"
+	case isProblem && hasReplyClass(reason, '5') && !t.replies.permanent: // nothing of it is kept
+		p.key = "last-attempt-returned"
+	}
+	return p
+}
+
+// queuePhrase is about what waits, and when it goes on.
+func (t *translator) queuePhrase(c *wire.Check) phrase {
+	q, now := &t.queue, mail.At(t.now)
+	switch {
+	case c.Name == "presence" && t.presenceErr != nil:
+		return phrase{key: "presence-unknown"}
+	case c.Name == "presence":
+		since := t.presence.Since
+		if session, timedOut := t.presence.TimedOutSession(); timedOut {
+			since = session.LastSeen
+		}
+		return phrase{age: t.elapsed(since)}
+	case c.Name == "queue" && q.Messages == 0:
+		return phrase{key: "queue-none"}
+	case c.Name == "queue" && t.out.Queue != nil:
+		return phrase{age: max(0, t.now.Sub(t.out.Queue.Oldest))}
+	case c.Verdict == wire.Warn && c.Name == "next-attempt" && q.Hold == nil && t.suspension == nil && t.leasedSince != 0:
+		return phrase{key: "next-attempt-lent"}
+	case c.Name == "queue" || c.Verdict != wire.OK || q.Messages == 0:
+		return phrase{}
+	case t.isDelivering() && t.checkActiveSession().Verdict != wire.OK:
+		return phrase{key: "last-attempt-again"}
+	case t.isDelivering():
+		return phrase{key: "last-attempt-busy"}
+	case q.Next <= now:
+		return phrase{key: "next-attempt-due"}
+	}
+	return phrase{key: "next-attempt-later", age: q.Next.Sub(now)}
+}
+
+// rejectionKey is how sentences call what a server that takes nothing says that about.
+func rejectionKey(r spool.Rejection) string {
+	if class := replyclass.RefineClass(replyclass.Class(r.Category), r.Reply); remedies[class] != "" {
+		return class.String()
+	}
+	return replyclass.AllMail.String()
+}

@@ -1,0 +1,83 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// pushedDomains are those of some domains whose mail goes to a server.
+func pushedDomains(domains []directory.Domain) []directory.Domain {
+	return slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.IsPushed() })
+}
+
+// needsNoServer reports an account whose mail all stays in its mailbox. One without domains that has a fixed
+// address or a route is meant to have a server, and lacks its domain.
+func needsNoServer(dir directory.Reader, acct *directory.Account, domains []directory.Domain) bool {
+	if len(domains) > 0 {
+		return len(pushedDomains(domains)) == 0
+	}
+	return accounts.ProviderAddress(dir, acct.Login) != "" && directory.RouteOf(acct, nil) == directory.Route{}
+}
+
+// loadMailbox finds out how much the mailbox holds, and whether a POP3 client keeps the push waiting.
+func (e *inboundExplainer) loadMailbox() error {
+	mailboxQueue, _, err := e.h.Node.Spool().Queue(spool.MailboxQueue(e.acct.Login))
+	if err = endpoint.IgnoreCorrupt(err); err != nil {
+		return err
+	}
+	e.mailboxBytes = mailboxQueue.Bytes
+	lease, err := e.h.Node.Folders().Lease(e.acct.Login)
+	if lease.CoversQueue && lease.Expires > mail.At(e.now) {
+		e.leasedSince = lease.Acquired
+	}
+	return err
+}
+
+// isMostlyMailbox reports an account in which deleting makes more room than a push does.
+func (e *inboundExplainer) isMostlyMailbox() bool {
+	return e.serverless || e.mailboxBytes > e.queue.Bytes
+}
+
+// checkNoDomain is the check of the domains of an account that has none.
+func (e *inboundExplainer) checkNoDomain() wire.Check {
+	advice := fmt.Sprintf("add a domain: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
+	switch providerAddr := accounts.ProviderAddress(e.h.Node.Directory(), e.acct.Login); {
+	case e.mailboxOnly:
+		return endpoint.NewCheck("domains", wire.OK, "", "mail for %s is accepted; the account has no domain of its own", providerAddr)
+	case providerAddr != "":
+		return endpoint.NewCheck("domains", wire.Bad, advice, "the account has a server but no domain yet; only mail for %s is accepted, and it stays in the mailbox", providerAddr)
+	}
+	return endpoint.NewCheck("domains", wire.Bad, advice, "the account has no domain, so it cannot receive mail")
+}
+
+// noDomainPhrase is the same for the customer.
+func (t *translator) noDomainPhrase() phrase {
+	switch providerAddr := accounts.ProviderAddress(t.h.Node.Directory(), t.acct.Login); {
+	case t.mailboxOnly:
+		return phrase{key: "domains-box", to: providerAddr}
+	case providerAddr != "":
+		return phrase{key: "domains-not-yet", adviceKey: "domains-none", to: providerAddr}
+	}
+	return phrase{key: "domains-none"}
+}
+
+// checkMailboxOnly stands in the place of all checks of the way to a server.
+func (e *inboundExplainer) checkMailboxOnly() wire.Check {
+	return endpoint.NewCheck("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
+}
+
+// findMailboxRejection is findRecipientRejection for a domain that is not pushed.
+func (h *ExplainHandler) findMailboxRejection(to mail.Address, dest directory.Destination) (*rejectedRecipient, error) {
+	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil || dest.Accepts(to) {
+		return nil, err
+	}
+	return &rejectedRecipient{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
+		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}, nil
+}

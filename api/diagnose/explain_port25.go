@@ -1,0 +1,82 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/port25"
+	"bsmtpd/api/access"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// blockTexts are the blocks of a case for the help desk.
+var blockTexts = map[string]string{"port": "port 25 is blocked", "filter": "the customer's connection is filtered", "relay": "outbound mail is deferred"}
+
+// caseCheck tells of an open case.
+func caseCheck(name string, rec *port25.Record, c *port25.Case, now mail.Time) wire.Check {
+	out := access.CaseToWire(rec, c, now)
+	problem, advice := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
+	if c.HasComplaint {
+		problem, advice = "abuse complaint", "an operator must close the investigation"
+		if out.Address != "" {
+			problem += " about " + out.Address
+		}
+	}
+	var blocks []string
+	for _, b := range out.Blocks {
+		blocks = append(blocks, blockTexts[b])
+	}
+	return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("%s; for details: bsmtpd port25 show %s %d", advice, rec.Login, c.Number),
+		"case %d is open: %s; %s; queued inbound mail is still delivered", c.Number, problem, strings.Join(blocks, ", "))
+}
+
+// checkOpenRelay tells of an open case, or else of the latest test.
+func (e *inboundExplainer) checkOpenRelay() wire.Check {
+	const name = "open-relay"
+	rec, err := e.h.Enforcer.Reader().Record(e.acct.Login)
+	if err != nil {
+		return endpoint.NewCheck(name, wire.Warn, "", "%v", err)
+	}
+	if i := slices.IndexFunc(rec.Cases, func(c port25.Case) bool { return c.IsOpen() }); i >= 0 {
+		e.openCase = &rec.Cases[i]
+		if e.openCase.HasComplaint && e.openCase.OpenRelayForm == 0 {
+			return caseCheck("complaint", rec, e.openCase, mail.At(e.now))
+		}
+		return caseCheck(name, rec, e.openCase, mail.At(e.now))
+	}
+	var last *port25.RelayTest
+	for i := range rec.Tests {
+		if t := &rec.Tests[i]; t.Stage == port25.StageClosed && (last == nil || t.Since > last.Since) {
+			last = t
+		}
+	}
+	if last == nil {
+		return endpoint.NewCheck(name, wire.Skipped, "", "no open case, and no passed open relay test on record")
+	}
+	return endpoint.NewCheck(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.formatAgo(last.Since))
+}
+
+// casePhrase is the same for the customer.
+func (t *translator) casePhrase() phrase {
+	if t.openCase != nil && t.openCase.HasComplaint {
+		return phrase{key: "open-relay-abused"}
+	}
+	return phrase{}
+}
+
+// checkCases are those that keep an account's mail from leaving.
+func (e *outboundExplainer) checkCases() (out []wire.Check, err error) {
+	rec, err := e.h.Enforcer.Reader().Record(e.acct.Login)
+	if err != nil {
+		return []wire.Check{endpoint.NewCheck("case", wire.Bad, "", "%v", err)}, endpoint.IgnoreCorrupt(err)
+	}
+	for i := range rec.Cases {
+		if rec.Blocks(&rec.Cases[i]).Relay {
+			out = append(out, caseCheck("case", rec, &rec.Cases[i], e.now))
+		}
+	}
+	return out, nil
+}

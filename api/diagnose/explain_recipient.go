@@ -1,0 +1,88 @@
+package diagnose
+
+import (
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/accounts"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// rejectedRecipient is an address of a customer whose mail is refused, though all is well with the others.
+type rejectedRecipient struct {
+	to       mail.Address
+	unlisted bool // it is missing in a list, and not on a server
+	finding  string
+	advice   string
+}
+
+// findRecipientRejection tells of it; nil: mail for the address is taken, as far as the filter knows. It goes by the same as
+// (*filter.Transaction).exists.
+func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail.Address) (*rejectedRecipient, error) {
+	dest, err := h.Node.Directory().Lookup(to)
+	d := dest.Domain
+	switch {
+	case err != nil || d == nil || d.Login != acct.Login:
+		return nil, err
+	case dest.InMailbox():
+		return h.findMailboxRejection(to, dest)
+	case to.IsOffice():
+		return nil, nil
+	}
+	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil && !expansion.DeliversTo(acct.Login) {
+		return nil, err // his server need not know it
+	}
+	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, endpoint.IgnoreCorrupt(err)
+	}
+	rules := policy.Resolve(layers...)
+	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
+	if listOnly {
+		enforced, err := h.Node.Policy().ListEnforced(policy.Scope{Login: d.Login, Domain: d.Name})
+		if err != nil || !enforced {
+			return nil, err
+		}
+		mode = policy.Listed
+	}
+	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(learned.LocalPart(to), d.Name), h.Node.Now())
+	if err != nil {
+		return nil, err
+	}
+	r = r.DiscardBefore(accounts.ServerChangedAt(h.Node.Directory(), d))
+	switch {
+	case mode == policy.Off:
+	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.BaseListed:
+		return &rejectedRecipient{to, true, fmt.Sprintf("mail for %s is rejected: the address is not on the recipient list of %s", to, d.Name),
+			"if the address exists, add it: bsmtpd recipients add " + string(to)}, nil
+	case !listOnly && r.Status() == learned.Unknown:
+		return &rejectedRecipient{to, false, fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, formatUTC(r.Verification.Last), r.Verification.ReplyText),
+			"if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(to)}, nil
+	}
+	return nil, nil
+}
+
+// loadRecipient looks at the one that somebody has asked about.
+func (e *inboundExplainer) loadRecipient(text string) error {
+	if text == "" {
+		return nil
+	}
+	a, err := mail.ParseAddress(idn.AddressToASCII(endpoint.ExtractAddress(text)))
+	if err != nil {
+		return endpoint.Invalid(err)
+	}
+	e.rejectedRcpt, err = e.h.findRecipientRejection(e.acct, a)
+	return err
+}
+
+func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
+	if e.rejectedRcpt == nil {
+		return c, false
+	}
+	return endpoint.NewCheck("recipient", wire.Bad, e.rejectedRcpt.advice, "%s", e.rejectedRcpt.finding), true
+}

@@ -1,0 +1,397 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool/history"
+)
+
+// formatAgo is how long ago t was.
+func (e *outboundExplainer) formatAgo(t mail.Time) string     { return e.formatElapsed(t) + " ago" }
+func (e *outboundExplainer) formatElapsed(t mail.Time) string { return formatAge(max(0, e.now.Sub(t))) }
+
+// withQuote adds what the customer himself may read as it stands: others' words, a name or an address. The rest of
+// a finding is for operators, and in English.
+func withQuote(c wire.Check, quote string) wire.Check {
+	c.Said = quote
+	return c
+}
+
+// checkMessage is about the message that was asked about.
+func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
+	var out []wire.Check
+	for i := range e.queues {
+		q := &e.queues[i]
+		m := q.requested
+		switch {
+		case m == nil:
+		case m.Hold != nil:
+			out = append(out, withQuote(endpoint.NewCheck("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
+				m.To[0].Address, m.Hold.By, e.formatElapsed(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
+		case q.paused != nil:
+			out = append(out, withQuote(endpoint.NewCheck("message", wire.Bad, "to resume delivery: "+q.resumeCommand, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
+				m.To[0].Address, q.paused.By, e.formatElapsed(q.paused.At), q.paused.Reason), q.paused.Reason))
+		default:
+			out = append(out, withQuote(endpoint.NewCheck("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
+				m.To[0].Address, e.formatElapsed(m.Arrived), endpoint.Plural(q.attempts(m), "attempt"), q.lastResult()), cmp.Or(q.lastReply.String(), q.LastReason)))
+		}
+	}
+	return out, nil
+}
+
+func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
+	if e.acct.Inactive != "" {
+		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
+	}
+	if strings.EqualFold(e.subject, string(e.acct.Login)) {
+		return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
+	}
+	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "%s belongs to account %s, which is active", e.subject, e.acct.Login)}, nil
+}
+
+// describeClient is what people call a client: not all of them are servers.
+func describeClient(c relay.Client) string {
+	if c.Server == "" {
+		return fmt.Sprintf("account %s (password login)", c.Login)
+	}
+	return "server " + c.String()
+}
+
+// isRelevant reports a server that may have to do with what was asked: of one message, the server that has sent it.
+func (e *outboundExplainer) isRelevant(c relay.Client) bool {
+	for i := range e.queues {
+		if m := e.queues[i].requested; m != nil {
+			return m.Sender.Server == c.Server
+		}
+	}
+	return true
+}
+
+// checkReputation has a line for each server that something speaks against.
+func (e *outboundExplainer) checkReputation() ([]wire.Check, error) {
+	var out []wire.Check
+	var err error
+	for s := range e.h.Node.Relay().Reputations(e.acct.Login, &err) {
+		status := s.StatusAt(e.now)
+		if status == relay.Safe || !e.isRelevant(s.Client) {
+			continue
+		}
+		finding := fmt.Sprintf("%s has been marked %s for %s", describeClient(s.Client), status, e.formatElapsed(s.Since))
+		if s.Reason != "" {
+			finding += ": " + s.Reason
+		}
+		if s.By != "" {
+			finding += " (set by " + s.By + ")"
+		}
+		if n := len(s.Evidence); n > 0 && s.Evidence[n-1].Detail != "" {
+			finding += fmt.Sprintf("; latest evidence: %s (%s)", s.Evidence[n-1].Detail, e.formatAgo(s.Evidence[n-1].At))
+		}
+		server := s.Client.Server
+		if server == "" {
+			server = endpoint.PasswordServer
+		}
+		advice := fmt.Sprintf("find and stop the source of the spam, then run: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+		if status == relay.Unsafe {
+			advice = fmt.Sprintf("find and stop the source of the spam, and remove any spam from the held mail; "+
+				"then unblock the server, which releases the rest: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+			if a, err := netip.ParseAddr(server); err == nil {
+				advice = fmt.Sprintf("its mail to other customers on port 25 is filtered like any external mail (to reject it, run \"bsmtpd block add %s\"); %s", a, advice)
+			}
+			out = append(out, withQuote(endpoint.NewCheck("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", finding), s.Client.String()))
+			continue
+		}
+		out = append(out, withQuote(endpoint.NewCheck("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", finding, relay.FormatTime(s.SuspectUntil(e.now))), s.Client.String()))
+	}
+	if len(out) == 0 {
+		out = append(out, endpoint.NewCheck("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
+	}
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	return out, err
+}
+
+func (e *outboundExplainer) checkLimits() ([]wire.Check, error) {
+	limits, err := e.h.Node.Relay().Limits(e.acct.Login, e.h.Relay.Plan(e.acct), e.now)
+	if err != nil {
+		return nil, err
+	}
+	var out []wire.Check
+	okText := "no sending limit has been reached"
+	for _, l := range limits {
+		if l.Until == 0 {
+			continue
+		}
+		if l.Server != "" { // that it is suspect is told already
+			okText = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Scope, relay.FormatTime(l.Until))
+			continue
+		}
+		usage := fmt.Sprintf("%d messages in 5 minutes", l.Used)
+		if l.Name == relay.LimitVolume {
+			usage = mail.Size(l.Used).String() + " this month"
+		}
+		if l.Scope != "" {
+			usage += " (" + l.Scope + ")"
+		}
+		out = append(out, endpoint.NewCheck("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
+			"the account has sent %s and is at its sending limit until %s", usage, relay.FormatTime(l.Until)))
+	}
+	if len(out) == 0 {
+		out = append(out, endpoint.NewCheck("limit", wire.OK, "", "%s", okText))
+	}
+	return out, nil
+}
+
+// Refusals are worth a look for a day, and the latest of them alone. Of those for now nothing need be done, unless they
+// go on: servers that were put off come again within this time (Postfix after 67 minutes at most).
+const (
+	outboundRejectionLookback = 24 * time.Hour
+	maxRejectionsShown        = 5
+	clientRetryWindow         = 2 * time.Hour
+)
+
+func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
+	rejections, err := e.h.Node.Relay().Rejections(e.acct.Login)
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	var out []wire.Check
+	for _, r := range rejections[:min(len(rejections), maxRejectionsShown)] {
+		if e.now.Sub(r.At) > outboundRejectionLookback {
+			break
+		}
+		v, loginFailure := wire.Warn, isAccountLoginFailure(&r)
+		if r.Reply.Permanent() && !loginFailure && !isFromUnknownIP(&r) && !e.isReputationRestored(&r) {
+			v = wire.Bad
+		}
+		replyText, advice := r.Reply.String(), rejectionAdvice(&r)
+		if v == wire.Warn && r.Reply.Permanent() && !isRetryable(&r) {
+			advice = "sending is allowed again; the rejected mail bounced, so users must resend it"
+		}
+		if r.To != "" {
+			replyText += " (for " + string(r.To) + ")"
+		}
+		finding := fmt.Sprintf("%s received this reply %s, most recently %s: %s", describeClient(r.Client), endpoint.Plural(r.Count, "time"), e.formatAgo(r.At), replyText)
+		if isRetryable(&r) && (e.now.Sub(r.At) > clientRetryWindow || !loginFailure && e.wasAcceptedSince(&r)) {
+			v, advice, finding = wire.OK, "", "no longer deferred: "+finding
+		}
+		out = append(out, withQuote(endpoint.NewCheck("refused", v, advice, "%s", finding), replyText))
+	}
+	if out = append(out, e.checkWrongPort()...); len(out) == 0 {
+		out = append(out, endpoint.NewCheck("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
+	}
+	return out, nil
+}
+
+// checkWrongPort is about a server of the customer that brings mail for the world to the MX: there it is a stranger, though it
+// is registered.
+func (e *outboundExplainer) checkWrongPort() []wire.Check {
+	for entry := range e.rejectedAttempts() {
+		c, registered, err := e.h.Node.Relay().ByAddress(entry.Client)
+		if err != nil || !registered || c.Login != e.acct.Login || strings.Contains(entry.Reply+entry.Reason, notRegisteredText) || !strings.Contains(entry.Reply+entry.Reason, "relay access denied") ||
+			e.wasAcceptedSince(&relay.Rejection{At: entry.At, From: entry.From}) {
+			continue
+		}
+		replyText := entry.Reply
+		return []wire.Check{withQuote(endpoint.NewCheck("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
+			"%s last received this reply %s: %s", describeClient(c), e.formatAgo(entry.At), replyText), replyText)}
+	}
+	return nil
+}
+
+const (
+	maxSenderDomains  = 3                               // domains of an account in whose names strangers are looked for
+	notRegisteredText = "ask your provider to register" // is what these hear
+)
+
+// checkUnregistered are servers that have wanted to send in the account's name, and that nobody has registered:
+// a customer's second line has another address, and so has his first after a change.
+func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
+	var out []wire.Check
+	var seen []netip.Addr
+	for entry := range e.rejectedAttempts() {
+		replyText := entry.Reply + entry.Reason
+		viaSubmission := strings.Contains(replyText, notRegisteredText) // at the relay; whoever forges his name hears the same at the MX
+		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) || len(seen) == maxRejectionsShown {
+			continue
+		}
+		if _, registered, err := e.h.Node.Relay().ByAddress(entry.Client); registered || err != nil {
+			continue // by now
+		}
+		seen = append(seen, entry.Client)
+		advice := fmt.Sprintf("if this is the customer's server, register it: bsmtpd relay server add %s %s", e.acct.Login, entry.Client)
+		if !viaSubmission {
+			advice += "; also configure it to use the submission port (usually 587) instead of the MX port"
+		}
+		out = append(out, withQuote(endpoint.NewCheck("stranger", wire.Warn, advice,
+			"unregistered host %s tried to send as %s %s", entry.Client, entry.From, e.formatAgo(entry.At)), fmt.Sprintf("%s (%s)", entry.Client, entry.From)))
+	}
+	return out, nil
+}
+
+// isCustomerIP reports an address of the customer's line.
+func (e *outboundExplainer) isCustomerIP(a netip.Addr) bool {
+	dir := e.h.Node.Directory()
+	if login, err := dir.ByAddress(a); err == nil && login == e.acct.Login {
+		return true
+	}
+	now, lifetime := endpoint.SessionClock(e.h.Node)
+	p, err := dir.Presence(e.acct.Login, now, lifetime)
+	return err == nil && slices.ContainsFunc(p.Sessions, func(s directory.Session) bool { return s.IsOnline() && s.Address == a })
+}
+
+// rejectedAttempts are attempts of the last day to send in the account's name, that were refused before anybody knew whose
+// they are. They are hints: the history itself tells of its damage.
+func (e *outboundExplainer) rejectedAttempts() iter.Seq[*history.Entry] {
+	return func(yield func(*history.Entry) bool) {
+		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
+		for _, d := range domains[:min(len(domains), maxSenderDomains)] {
+			page, err := e.h.Node.History().Search(&history.Query{AllAccounts: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
+				Since: e.now.Add(-outboundRejectionLookback)}, history.Cursor{}, endpoint.PageSize)
+			if err != nil {
+				return
+			}
+			for i := range page.Entries {
+				if !yield(&page.Entries[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// wasAcceptedSince reports whether mail of that sender, and to that recipient if one was named, was taken after all.
+func (e *outboundExplainer) wasAcceptedSince(r *relay.Rejection) bool {
+	q := &history.Query{Login: e.acct.Login, Direction: history.Outbound, Since: r.At, From: history.NewPattern(string(r.From)),
+		Verdicts: 1<<history.Accept | 1<<history.Tag}
+	if r.To != "" {
+		q.To = history.NewPattern(string(r.To))
+	}
+	page, err := e.h.Node.History().Search(q, history.Cursor{}, 1)
+	return err == nil && len(page.Entries) > 0 // a hint; the history itself tells of its damage
+}
+
+// isReputationRestored reports whether the sender was not trusted when it was refused, and is again: that is over.
+func (e *outboundExplainer) isReputationRestored(r *relay.Rejection) bool {
+	s, err := e.h.Node.Relay().Reputation(r.Client)
+	return err == nil && s != nil && s.StatusAt(e.now) == relay.Safe && s.Since > r.At
+}
+
+// isRetryable reports a refusal after which the mail stays on the customer's server: one for now, or of its password.
+func isRetryable(r *relay.Rejection) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
+
+// isAccountLoginFailure reports somebody who could not log in with the account's own name: others may, so that their mail leaves
+// does not mean that it is over.
+func isAccountLoginFailure(r *relay.Rejection) bool {
+	return r.Client.Server == "" && (r.Reply.Code == 535 || r.Reply.Code == 454)
+}
+
+// isFromUnknownIP reports a wrong password that may be a stranger's.
+func isFromUnknownIP(r *relay.Rejection) bool {
+	return strings.HasSuffix(r.Reply.Text, relay.UnknownAddressSuffix)
+}
+
+// rejectionAdvice says what to do about a reply of ours.
+func rejectionAdvice(r *relay.Rejection) string {
+	switch s := r.Reply.Status; {
+	case s == mail.Status{4, 1, 2}:
+		return "check the address for typos; if it is correct, the customer's server will retry and succeed once the domain resolves"
+	case r.Reply.Code == 454:
+		return "repeated failed logins from a device, such as an old phone, have locked out all clients at that IP address; " +
+			"correct the device's password or turn it off, and the lockout ends within minutes"
+	case isAccountLoginFailure(r):
+		return fmt.Sprintf("a phone, scanner or mail client at that IP address is using the wrong password; correct it on the device. "+
+			"If the password is lost, generate a new one and update all devices: bsmtpd account password %s --generate", r.Client.Login)
+	case isFromUnknownIP(r):
+		return "if the customer's server has moved to that IP address, correct its password; otherwise this is password guessing and no action is needed"
+	case r.Reply.Code == 535:
+		return fmt.Sprintf("the customer's server is using the wrong password, so mail is queuing there; "+
+			"correct the password on that server, or generate a new one: bsmtpd relay server password %s %s", r.Client.Login, r.Client.Server)
+	case r.Reply.Temporary():
+		return "the customer's server should queue the mail and retry; a client that cannot retry needs a local mail queue"
+	case s == mail.Status{5, 3, 4}:
+		return "split large attachments over several messages, or share them another way"
+	case s[1] == 7:
+		return "the customer's server will not retry; the sender received a bounce and must resend the message once the cause is fixed"
+	}
+	return "the reply describes the problem with the message or address; the sender received a bounce"
+}
+
+// maxQueuesShown are the queues that are told of one by one.
+const maxQueuesShown = 5
+
+func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
+	if len(e.queues) == 0 {
+		return []wire.Check{endpoint.NewCheck("queue", wire.OK, "", "no outbound mail is queued")}, nil
+	}
+	var out []wire.Check
+	for i := range e.queues[:min(len(e.queues), maxQueuesShown)] {
+		q := &e.queues[i]
+		finding := fmt.Sprintf("%s for %s, the oldest queued %s", endpoint.Plural(q.messages, "message"), q.Name[len("out/"):], e.formatAgo(q.oldest))
+		switch {
+		case q.held > 0:
+			advice := "to release the mail: bsmtpd queue release --queue " + string(q.Name) + " --state hold"
+			if q.hold.By == relay.Actor {
+				advice = "the mail is released when the server is unblocked"
+			}
+			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", finding, q.held, q.hold.By, cmp.Or(q.hold.Reason, "no reason given")), string(q.Name[len("out/"):])))
+		case q.paused != nil:
+			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, "to resume delivery: "+q.resumeCommand, "%s; %s paused delivery to this destination %s ago: %s",
+				finding, q.paused.By, e.formatElapsed(q.paused.At), cmp.Or(q.paused.Reason, "no reason given")), string(q.Name[len("out/"):])))
+		case q.Failing || q.lastReply.Code != 0:
+			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(q.Name), "%s; last result: %s", finding, q.lastResult()),
+				strings.TrimSuffix(string(q.Name[len("out/"):])+": "+cmp.Or(q.lastReply.String(), q.LastReason), ": ")))
+		default:
+			out = append(out, endpoint.NewCheck("queue", wire.OK, "", "%s; awaiting delivery", finding))
+		}
+	}
+	if more := len(e.queues) - maxQueuesShown; more > 0 {
+		out = append(out, endpoint.NewCheck("queue", wire.OK, "", "mail is also queued for %s", endpoint.Plural(more, "other domain")))
+	}
+	if e.partial {
+		out = append(out, endpoint.NewCheck("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxMessageScan))
+	}
+	return out, nil
+}
+
+func (e *outboundExplainer) checkServers() ([]wire.Check, error) {
+	var names []string
+	var err error
+	for s := range e.h.Node.Relay().Servers(e.acct.Login, &err) {
+		names = append(names, s.Name)
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	if len(names) == 0 {
+		return []wire.Check{endpoint.NewCheck("sender", wire.Warn, fmt.Sprintf("register the server: bsmtpd relay server add %s ADDRESS", e.acct.Login),
+			"the account has no registered servers; unauthenticated clients get \"554 5.7.1 relay access denied\"")}, nil
+	}
+	return []wire.Check{endpoint.NewCheck("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", joinNames(names, 5))}, nil
+}
+
+// joinNames names the first few.
+func joinNames(names []string, limit int) string {
+	text := ""
+	for i, n := range names[:min(len(names), limit)] {
+		if i > 0 {
+			text += ", "
+		}
+		text += n
+	}
+	if more := len(names) - limit; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

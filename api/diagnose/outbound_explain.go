@@ -1,0 +1,311 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+)
+
+// outboundChecks are what may keep a customer's mail from leaving, the likelier reasons first: the
+// first of the worst findings is the summary. outbound_checks.go has them; each gives none, one or
+// several.
+var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
+	(*outboundExplainer).checkMessage,    // the message that was asked about
+	(*outboundExplainer).checkActive,     // the account
+	(*outboundExplainer).checkReputation, // its servers
+	(*outboundExplainer).checkRules,      // those of operators
+	(*outboundExplainer).checkCases,      // an open relay, or abuse
+	(*outboundExplainer).checkLimits,     // how much it may send
+	(*outboundExplainer).checkRejections, // what its servers heard lately
+	(*outboundExplainer).checkUnregistered,
+	(*outboundExplainer).checkQueues,  // what was taken, and waits for others
+	(*outboundExplainer).checkServers, // who may send at all
+}
+
+// messageChecks are those for who asks about a message that was taken, and waits: what others heard, and how much more
+// may be sent, has no part in that.
+var messageChecks = outboundChecks[:3]
+
+// RegisterRelayExplain adds the outbound explanation endpoints to the API.
+func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", endpoint.ScopeRead)), h.explainRelay)
+}
+
+// outboundExplainer gathers the facts about what an account sends.
+type outboundExplainer struct {
+	h             *ExplainHandler
+	now           mail.Time
+	subject       string // as it was asked
+	acct          *directory.Account
+	id            mail.ID    // of the message that was asked about; 0: none was
+	callerAccount mail.Login // who asks, and sees no other's mail; empty: the provider
+
+	queues     []outboundQueue
+	heldByRule map[rulebook.ID]int64 // how much of that mail each rule keeps
+	partial    bool                  // there are more messages than were looked at
+}
+
+// outboundQueue is an account's mail in one queue to the world.
+type outboundQueue struct {
+	spool.Queue
+	messages, held int
+	hold           *spool.Hold // of one that is held
+	paused         *spool.Hold // of the queue, or of delivery there
+	resumeCommand  string      // the command that ends that
+	oldest         mail.Time
+	lastReply      mail.Reply // the other server's, about one of its recipients
+	requested      *spool.Message
+}
+
+func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
+	Subject string `query:"of" required:"true" doc:"an account; one of its domains, addresses or servers; or the queue ID or Message-ID of a queued message"`
+	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
+}) (*endpoint.Response[wire.RelayExplain], error) {
+	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), callerAccount: endpoint.CallerOf(ctx).Account, heldByRule: map[rulebook.ID]int64{}}
+	login, err := e.resolveAccount(endpoint.CallerOf(ctx))
+	if err != nil {
+		return nil, err
+	}
+	acct, err := h.Node.Directory().Account(login)
+	if e.acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
+		return nil, err
+	}
+	if err := e.scanQueues(); err != nil {
+		return nil, err
+	}
+	out := wire.RelayExplain{Of: e.subject, Account: login, At: e.now.Std(), Verdict: wire.Skipped, Summary: "no problems found with this account's outbound mail"}
+	checkFuncs := outboundChecks
+	if e.id != 0 {
+		checkFuncs = messageChecks
+	}
+	for _, check := range checkFuncs {
+		checks, err := check(e)
+		if err != nil {
+			return nil, err
+		}
+		out.Checks = append(out.Checks, checks...)
+	}
+	for _, c := range out.Checks {
+		if wire.Worse(out.Verdict, c.Verdict) == out.Verdict {
+			continue
+		}
+		if out.Verdict = c.Verdict; c.Verdict == wire.Warn || c.Verdict == wire.Bad {
+			out.Summary = strings.TrimSuffix(c.Found+"; "+c.Advice, "; ")
+		}
+	}
+	localizeOutbound(out.Checks, in.Locale)
+	out.Says = outboundSummary(out.Checks, out.Verdict, in.Locale)
+	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
+}
+
+// resolveAccount finds the account that is asked about. Who has one hears of no other.
+func (e *outboundExplainer) resolveAccount(c endpoint.Caller) (mail.Login, error) {
+	login, err := e.findOwner()
+	if err == nil && login == "" {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint()))
+	}
+	if c.Account != "" && (err != nil || !c.CanSee(login)) {
+		return "", c.NotFoundError()
+	}
+	return login, err
+}
+
+// notFoundHint says who knows of what is not here: mail that has left, and people in the world.
+func (e *outboundExplainer) notFoundHint() string {
+	if strings.Contains(e.subject, "@") {
+		return "; to trace mail sent to this address: bsmtpd history search --sent --to " + e.subject
+	}
+	if a, err := netip.ParseAddr(e.subject); err == nil {
+		return fmt.Sprintf("; to register it as a customer's server: bsmtpd relay server add LOGIN %s; to see the replies it received: journalctl -u bsmtpd -g %s", a, a)
+	}
+	if _, err := mail.ParseID(e.subject); err == nil {
+		return "; if the message has left the queue: bsmtpd history show " + e.subject
+	}
+	return ""
+}
+
+func (e *outboundExplainer) findOwner() (mail.Login, error) {
+	node := e.h.Node
+	if strings.Contains(e.subject, "@") {
+		a, err := mail.ParseAddress(idn.AddressToASCII(strings.Trim(e.subject, "<>")))
+		if err == nil {
+			d, err := node.Directory().Lookup(a)
+			if err == nil && d.Account != nil && strings.HasPrefix(e.subject, "<") { // the ID of a message often has its sender's domain
+				if login, err := e.findByMessageID(); login != "" || err != nil {
+					return login, err
+				}
+			}
+			if err != nil || d.Account != nil {
+				return loginOfAccount(d.Account), err
+			}
+		}
+		login, merr := e.findByMessageID()
+		if merr != nil || login != "" || err == nil {
+			return login, merr
+		}
+		return "", endpoint.Invalid(err)
+	}
+	if a, err := netip.ParseAddr(e.subject); err == nil {
+		c, _, err := node.Relay().ByAddress(a)
+		if c.Login == "" && err == nil {
+			return node.Directory().ByAddress(a.Unmap())
+		}
+		return c.Login, err
+	}
+	name, _, _ := strings.Cut(e.subject, "/") // jansen/exchange
+	if login, err := mail.ParseLogin(name); err == nil {
+		if a, err := node.Directory().Account(login); err != nil || a != nil {
+			return login, err
+		}
+	}
+	if name, err := mail.ParseDomain(idn.ToASCII(e.subject)); err == nil {
+		switch d, err := node.Directory().Domain(name); {
+		case err != nil:
+			return "", err
+		case d != nil:
+			return d.Login, nil
+		}
+	}
+	id, err := mail.ParseID(e.subject)
+	if err != nil {
+		return "", nil
+	}
+	names, err := node.Spool().QueuesContaining(id)
+	for _, q := range names {
+		m, ok, merr := node.Spool().Message(q, id)
+		if merr == nil && ok && queues.SenderAccount(e.h.Node.Directory(), &m) != "" {
+			e.id = id
+			return m.Sender.Login, nil
+		}
+		err = cmp.Or(err, merr)
+	}
+	return "", err
+}
+
+func loginOfAccount(a *directory.Account) mail.Login {
+	if a == nil {
+		return ""
+	}
+	return a.Login
+}
+
+// maxHeaderScan bounds the messages whose texts are opened for one answer.
+const maxHeaderScan = 2000
+
+// findByMessageID finds the message that waits for the world and has this Message-ID in its header: people copy
+// it from their mail program.
+func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
+	rd, want, opened := e.h.Node.Spool(), strings.Trim(e.subject, "<>"), 0
+	scanned := 0 // at rows; a text costs more
+	for q := range rd.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() {
+			break
+		}
+		for m := range rd.NewestFirst(q.Name, 0, &err) {
+			if scanned++; scanned > maxMessageScan {
+				return "", err
+			}
+			if m.Sender == nil || e.callerAccount != "" && m.Sender.Login != e.callerAccount || queues.SenderAccount(e.h.Node.Directory(), &m) == "" {
+				continue
+			}
+			if opened++; opened > maxHeaderScan {
+				return "", err
+			}
+			content, oerr := rd.Open(&m)
+			if oerr != nil {
+				continue // its text is damaged, which others tell
+			}
+			messageID := mimeparse.Open(content, mimeparse.Primary).Header.Get("Message-ID")
+			content.Close()
+			if strings.Trim(strings.TrimSpace(messageID), "<>") == want {
+				e.id = m.ID
+				return m.Sender.Login, nil
+			}
+		}
+	}
+	if mail.KindOf(err) == mail.Broken {
+		err = nil
+	}
+	return "", err
+}
+
+// maxMessageScan bounds the messages that one answer looks at.
+const maxMessageScan = 50_000
+
+// scanQueues finds what waits of the account in queues to the world.
+func (e *outboundExplainer) scanQueues() error {
+	rd := e.h.Node.Spool()
+	n := 0
+	var err error
+	for q := range rd.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() || n > maxMessageScan {
+			break
+		}
+		stats := outboundQueue{Queue: q}
+		for m := range rd.Messages(q.Name, 0, &err) {
+			if n++; n > maxMessageScan {
+				e.partial = true
+				break
+			}
+			if m.Sender == nil || m.Sender.Login != e.acct.Login || e.acct.CreatedAfter(m.Arrived) {
+				continue
+			}
+			if stats.messages++; stats.oldest == 0 {
+				stats.oldest = m.Arrived
+			}
+			if m.Hold != nil {
+				stats.held, stats.hold = stats.held+1, m.Hold
+				e.heldByRule[rulebook.HoldingRule(m.Hold)]++
+			}
+			for _, to := range m.To {
+				if to.LastReply.Code != 0 {
+					stats.lastReply = to.LastReply
+				}
+			}
+			if m.ID == e.id {
+				stats.requested = &m
+			}
+		}
+		if stats.messages > 0 {
+			if suspension, serr := rd.ActiveSuspension(q.Name, e.now); serr == nil && suspension != nil {
+				stats.paused, stats.resumeCommand = &suspension.Hold, "bsmtpd delivery resume "+string(suspension.Scope)
+			} else if queues.IsHoldActive(q.Hold, e.now) {
+				stats.paused, stats.resumeCommand = q.Hold, "bsmtpd queue release "+string(q.Name)
+			}
+			e.queues = append(e.queues, stats)
+		}
+	}
+	slices.SortStableFunc(e.queues, func(a, b outboundQueue) int { return cmp.Compare(a.oldest, b.oldest) })
+	if mail.KindOf(err) == mail.Broken {
+		err = nil // the others are told of
+	}
+	return err
+}
+
+// attempts is how often a message was tried, also where its turn never came, for nobody answered.
+func (q *outboundQueue) attempts(m *spool.Message) int {
+	if q.Failing && m.Arrived <= q.LastAttempt {
+		return max(m.Attempts, q.Failures)
+	}
+	return m.Attempts
+}
+
+// lastResult are what the other server said last.
+func (q *outboundQueue) lastResult() string {
+	return cmp.Or(q.lastReply.String(), q.LastReason, "not attempted yet")
+}

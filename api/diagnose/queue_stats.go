@@ -1,0 +1,350 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// queueStats is all mail that waits, as it was counted at one moment.
+type queueStats struct {
+	at               time.Time
+	Total            wire.Waiting
+	mailboxes        wire.Waiting // mail in mailboxes; not part of total
+	quarantined      int64
+	unscheduled      int64
+	refusing         []mail.Login    // whose servers take nothing
+	smarthostRefused spool.QueueName // the first to the world that a smarthost refuses; empty: none
+	deferringAll     []mail.Login    // whose servers have put off all that came, for long
+	deferringSome    []mail.Login    // whose servers take mail, but not all of it, for long
+	rows             []wire.QueueAge // queues with mail, quarantines excepted
+	reasons          []wire.Reason
+	presence         presenceStats
+}
+
+// RegisterQueueStats adds the queue statistics endpoints to the API.
+func (h *OverviewHandler) RegisterQueueStats(a huma.API) {
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", endpoint.ScopeRead)), h.listQueueStats)
+}
+
+// longDeferral is for how long a customer's server may say "later" to everything before somebody hears of it:
+// greylisting and a full disk end sooner.
+const longDeferral = 12 * time.Hour
+
+// errStopped ends a count that nobody waits for.
+var errStopped = errors.New("the server is shutting down")
+
+// CountQueues looks at every queue and every message.
+func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error) {
+	now := h.Node.Now()
+	out := &queueStats{at: time.Now()}
+	var err error
+	if out.presence, err = h.scanPresence(stop); err != nil {
+		return nil, err
+	}
+	scanner, err := h.Summarizer.NewScanner(now)
+	if err != nil {
+		return nil, err
+	}
+	defer scanner.Close()
+	for q := range queues.AllQueues(h.Node.Spool(), "", &err) {
+		if isClosed(stop) {
+			return nil, errStopped
+		}
+		if q.Name.IsQuarantine() {
+			out.quarantined += q.Messages
+			continue
+		}
+		if q.Messages == 0 {
+			continue
+		}
+		sum, serr := scanner.Summarize(&q, true)
+		if serr != nil {
+			return nil, serr
+		}
+		if q.IsUnscheduled() {
+			out.unscheduled++
+		}
+		if sum.Refuses != "" && !q.Name.IsAccount() {
+			out.smarthostRefused = cmp.Or(out.smarthostRefused, q.Name)
+		} else if sum.Refuses != "" {
+			out.refusing = append(out.refusing, sum.Account)
+		}
+		if q.Name.IsAccount() && sum.Refuses == "" && sum.LeavesAll() && now.Std().Sub(sum.Oldest) > longDeferral {
+			out.deferringAll = append(out.deferringAll, sum.Account)
+		} else if q.Name.IsAccount() && defersSome(&q, sum.Oldest) && now.Std().Sub(sum.Oldest) > longDeferral {
+			out.deferringSome = append(out.deferringSome, sum.Account)
+		}
+		out.add(toQueueAge(sum, out.presence.offline, now.Std()))
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	out.sumReasons()
+	return out, nil
+}
+
+// defersSome reports a server that has taken mail since the oldest came, and not that: it may lack one of his domains.
+func defersSome(q *spool.Queue, oldest time.Time) bool {
+	return q.Hold == nil && q.Held == 0 && q.Claim == nil && !q.Failing && q.LastOutcome == spool.OutcomeDone && q.LastSuccess.Std().After(oldest)
+}
+
+func (s *queueStats) add(row wire.QueueAge) {
+	s.rows = append(s.rows, row)
+	if row.Why == wire.WaitsMailbox {
+		s.mailboxes.Add(&row)
+		return
+	}
+	t := &s.Total
+	t.Add(&row)
+	if spool.QueueName(row.Name).IsPushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
+		t.Oldest, t.OldestQueue, t.OldestFails = row.Oldest, row.Name, nil
+		if row.Failures > 0 {
+			t.OldestFails = &wire.Failing{Times: row.Failures, Since: row.Since, Words: row.Words, Trying: row.Trying}
+		}
+	}
+}
+
+// sumReasons counts why mail waits.
+func (s *queueStats) sumReasons() {
+	byReason := map[string]*wire.Reason{}
+	for i := range s.rows {
+		r := &s.rows[i]
+		if r.Why == wire.WaitsMailbox {
+			continue
+		}
+		if byReason[r.Why] == nil {
+			byReason[r.Why] = &wire.Reason{Name: r.Why}
+		}
+		byReason[r.Why].Queues++
+		byReason[r.Why].Messages += r.Messages
+	}
+	for _, r := range byReason {
+		s.reasons = append(s.reasons, *r)
+	}
+	slices.SortFunc(s.reasons, func(a, b wire.Reason) int {
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// toQueueAge is a queue with the one reason for which it waits.
+func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time.Time) wire.QueueAge {
+	out := wire.QueueAge{Name: q.Queue, Account: q.Account, Messages: q.Messages, Bytes: q.Bytes, Oldest: q.Oldest, Quota: q.QuotaPercent}
+	copy(out.Ages[:], q.Ages)
+	name := spool.QueueName(q.Queue)
+	offlineSince, isOffline := offline[q.Account]
+	switch held := q.Hold != nil && (q.Hold.Until.IsZero() || q.Hold.Until.After(now)); {
+	case name.IsMailbox():
+		out.Why = wire.WaitsMailbox
+	case held:
+		out.Why, out.Since, out.Words = wire.WaitsHeld, q.Hold.At, q.Hold.Reason
+	case q.Suspended != "":
+		out.Why, out.Words = wire.WaitsHeld, "delivery is suspended: "+q.Suspended
+	case q.HeldMessages == q.Messages:
+		out.Why, out.Words = wire.WaitsHeld, "all messages are individually on hold"
+	case q.Refuses != "":
+		out.Why, out.Since, out.Words = wire.WaitsRefused, q.RefusesSince, q.RefusesWords
+	case q.Active != "" && !q.Failing && !q.LeavesAll():
+		out.Why = wire.WaitsPushing
+	case isOffline && q.Account != "":
+		out.Why, out.Since = wire.WaitsOffline, offlineSince.Std()
+	case q.LastWords != "" && (q.Failing || q.LastOutcome != ""):
+		out.Why, out.Words, out.Failures, out.Trying = classifyReason(q.LastWords, q.Failing), q.LastWords, q.Failures, q.Active != ""
+		if q.Failing {
+			out.Since = q.FailingSince()
+		}
+	default:
+		out.Why = wire.WaitsTurn
+	}
+	return out
+}
+
+// classifyReason sorts the last words of a server, or of the network.
+func classifyReason(text string, failing bool) string {
+	switch {
+	case hasReplyClass(text, '4'):
+		return wire.WaitsLater
+	case hasReplyClass(text, '5'):
+		return wire.WaitsDenied
+	case !failing:
+		return wire.WaitsTurn
+	case strings.Contains(text, "refused"):
+		return wire.WaitsClosed
+	case strings.Contains(text, "timed out") || strings.Contains(text, "timeout") || strings.Contains(text, "deadline"):
+		return wire.WaitsTimeout
+	}
+	return wire.WaitsFailing
+}
+
+// hasReplyClass reports words that begin with an SMTP code of a class.
+func hasReplyClass(text string, class byte) bool {
+	return len(text) > 3 && text[0] == class && '0' <= text[1] && text[1] <= '9' && '0' <= text[2] && text[2] <= '9' && (text[3] == ' ' || text[3] == '-')
+}
+
+// CountSenders sums up waiting mail by the domains that it is from.
+func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*queueStats, error) {
+	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
+		if len(msg.From) == 0 {
+			return wire.NullSender, nil
+		}
+		return string(msg.From[strings.LastIndexByte(string(msg.From), '@')+1:]), nil
+	})
+}
+
+// countMessages sums up waiting mail by a name for each message.
+func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spool.MessageSummary) (string, error)) (*queueStats, error) {
+	now := h.Node.Now()
+	out := &queueStats{at: time.Now()}
+	byName := map[string]*wire.QueueAge{}
+	rd := h.Node.Spool()
+	var err error
+	n := 0
+	for m := range rd.Summaries(&err) {
+		if m.Queue > queues.FirstQuarantine {
+			break
+		}
+		if n++; n%endpoint.PageSize == 0 && isClosed(stop) {
+			return nil, errStopped
+		}
+		if m.Queue.IsMailbox() {
+			continue
+		}
+		name, nerr := groupBy(&m)
+		if nerr != nil {
+			return nil, nerr
+		}
+		row := byName[name]
+		if row == nil {
+			if len(byName) >= maxSenders {
+				name = otherSenders
+			}
+			if row = byName[name]; row == nil {
+				row = &wire.QueueAge{Name: name, Oldest: m.Arrived.Std()}
+				byName[name] = row
+			}
+		}
+		row.Messages++
+		row.Bytes += m.Size
+		row.Ages[queues.AgeBucket(now.Sub(m.Arrived))]++
+		if at := m.Arrived.Std(); at.Before(row.Oldest) {
+			row.Oldest = at
+		}
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	for _, row := range byName {
+		out.add(*row)
+	}
+	return out, nil
+}
+
+// maxSenders bounds the domains or clients that are counted one by one.
+const (
+	maxSenders   = 100_000
+	otherSenders = "others"
+)
+
+// sortKeys are what a view can be sorted by, the greatest first.
+var sortKeys = map[string]func(*wire.QueueAge) int64{
+	"messages": func(r *wire.QueueAge) int64 { return r.Messages },
+	"oldest":   func(r *wire.QueueAge) int64 { return -int64(mail.At(r.Oldest)) },
+	"size":     func(r *wire.QueueAge) int64 { return r.Bytes },
+	"quota":    func(r *wire.QueueAge) int64 { return int64(10 * r.Quota) },
+	"name":     func(*wire.QueueAge) int64 { return 0 },
+}
+
+func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesView) (*endpoint.Response[wire.QueuesPage], error) {
+	minAge, err := queues.ParseAge(in.Older)
+	if err != nil {
+		return nil, endpoint.Invalid(fmt.Errorf("older: %w", err))
+	}
+	cache := h.caches.queues
+	switch in.By {
+	case "sender":
+		cache = h.caches.senders
+	case "client":
+		cache = h.caches.clients
+	}
+	stats, err := cache.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.QueuesPage{At: stats.at, Rows: []wire.QueueAge{}}
+	name, text, cutoff := strings.ToLower(in.Name), strings.ToLower(in.Words), stats.at.Add(-minAge)
+	mailboxes := in.Why == wire.WaitsMailbox || strings.HasPrefix(name, queues.MailboxSection)
+	var rows []*wire.QueueAge
+	for i := range stats.rows {
+		r := &stats.rows[i]
+		if r.Why == wire.WaitsMailbox && !mailboxes {
+			continue
+		}
+		if name != "" && !strings.Contains(r.Name, name) || in.Why != "" && r.Why != in.Why || minAge > 0 && r.Oldest.After(cutoff) ||
+			text != "" && !strings.Contains(strings.ToLower(r.Words), text) {
+			continue
+		}
+		rows = append(rows, r)
+		out.Total.Add(r)
+		if t := &out.Total; t.Oldest.IsZero() || r.Oldest.Before(t.Oldest) {
+			t.Oldest = r.Oldest
+		}
+	}
+	sortKey := sortKeys[cmp.Or(in.Sort, "messages")]
+	compare := func(a, b *wire.QueueAge) int {
+		return cmp.Or(cmp.Compare(sortKey(b), sortKey(a)), strings.Compare(a.Name, b.Name))
+	}
+	slices.SortFunc(rows, compare)
+	if in.After != "" {
+		value, name, _ := strings.Cut(in.After, queues.CursorSep)
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the cursor from the previous page", in.After))
+		}
+		index, found := slices.BinarySearchFunc(rows, name, func(r *wire.QueueAge, name string) int {
+			return cmp.Or(cmp.Compare(n, sortKey(r)), strings.Compare(r.Name, name))
+		})
+		if found {
+			index++
+		}
+		rows = rows[index:]
+	}
+	for i, r := range rows {
+		if i == in.Limit {
+			last := rows[i-1]
+			out.Left, out.Next = int64(len(rows)-i), strconv.FormatInt(sortKey(last), 10)+queues.CursorSep+last.Name
+			break
+		}
+		out.Rows = append(out.Rows, *r)
+	}
+	return &endpoint.Response[wire.QueuesPage]{Body: out}, nil
+}
+
+// countClients sums up waiting mail by who has brought it.
+func (h *OverviewHandler) countClients(stop <-chan struct{}) (*queueStats, error) {
+	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
+		addr, err := h.Search.ClientAddr(msg.ID, func() (*spool.Message, error) {
+			m, ok, err := h.Node.Spool().Message(msg.Queue, msg.ID)
+			if !ok {
+				return nil, err
+			}
+			return &m, err
+		})
+		if err != nil || !addr.IsValid() {
+			return wire.NoClient, err
+		}
+		return addr.String(), nil
+	})
+}

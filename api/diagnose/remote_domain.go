@@ -1,0 +1,50 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// inspectRemoteTimeout is how long servers elsewhere may take to be looked at.
+const inspectRemoteTimeout = 90 * time.Second
+
+// checkRemoteDomain looks at the servers of a domain in the world as mail for it would.
+func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
+	Domain string `path:"domain"`
+}) (*endpoint.Response[wire.Travel], error) {
+	d, err := mail.ParseDomain(idn.ToASCII(in.Domain))
+	if err != nil {
+		return nil, mail.Fail(mail.Invalid, err.Error())
+	}
+	if record, err := h.Node.Directory().Domain(d); err != nil || record != nil {
+		if err == nil {
+			err = mail.Fail(mail.Invalid, fmt.Sprintf("domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login))
+		}
+		return nil, err
+	}
+	if h.InspectRemote == nil {
+		return nil, mail.Fail(mail.Unavailable, "this node does not send mail")
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectRemoteTimeout)
+	defer cancel()
+	out := wire.Travel{Domain: d, Servers: []wire.TravelServer{}}
+	results, err := h.InspectRemote(ctx, d)
+	if err != nil {
+		out.Problem = err.Error()
+	}
+	for _, r := range results {
+		server := wire.TravelServer{Host: r.Host, Policy: r.Policy, Owner: r.PolicyDomain, Text: r.PolicyText, Must: r.Enforced, TLS: r.TLS, Names: r.DNSNames, Issuer: r.Issuer, Until: r.NotAfter, Problem: r.Problem, Remark: r.Warning}
+		if r.Remote.IsValid() {
+			server.Remote = r.Remote.String()
+		}
+		out.Arrives = out.Arrives || r.Problem == ""
+		out.Servers = append(out.Servers, server)
+	}
+	return &endpoint.Response[wire.Travel]{Body: out}, nil
+}

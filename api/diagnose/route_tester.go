@@ -1,0 +1,236 @@
+package diagnose
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/topology"
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
+)
+
+//go:embed route_en.txt
+var routeEN string
+
+//go:embed route_nl.txt
+var routeNL string
+
+// Bounds of one trial. Some servers let strangers wait for their greeting.
+const (
+	routeTestTimeout    = 30 * time.Second // for all of it
+	routeConnectTimeout = 10 * time.Second // for each address and look-up
+	routeReplyTimeout   = 15 * time.Second // for each answer
+)
+
+// routeTester connects to a route as a push would and asks whether it takes mail for domains. No mail
+// is sent.
+type routeTester struct {
+	h       *RouteHandler
+	acct    *directory.Account
+	route   directory.Route
+	guard   *smtpclient.RouteGuard // nil for an operator's route
+	release func()
+	catalog i18n.Catalog
+	sources string
+	checks  []wire.Check
+}
+
+func (h *RouteHandler) newRouteTester(ctx context.Context, locale string, acct *directory.Account, d *directory.Domain) (*routeTester, error) {
+	t := &routeTester{h: h, acct: acct, route: directory.RouteOf(acct, d), release: func() {}, catalog: i18n.Parse(routeEN), checks: []wire.Check{}}
+	if locale == string(directory.LocaleNL) {
+		t.catalog = i18n.Parse(routeNL)
+	}
+	addrs, _, _, err := h.Addresses.PushSources(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var sources []string
+	for _, a := range addrs {
+		sources = append(sources, a.String())
+	}
+	if t.sources = strings.Join(sources, ", "); t.sources == "" {
+		t.sources = h.Hostname
+	}
+	byCustomer := endpoint.CallerOf(ctx).Account != ""
+	if byCustomer || directory.IsCustomerRoute(acct, d) {
+		if t.guard, err = h.Addresses.NewRouteGuard(ctx, acct, h.Addresses.OwnAddresses); err != nil {
+			return nil, err
+		}
+	}
+	if byCustomer {
+		t.release, err = h.limiter.acquire(acct.Login, time.Now())
+	}
+	return t, err
+}
+
+// addCheck adds a check: a sentence, and what to do about it.
+func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey string, args ...string) {
+	args = append(args, "route", t.route.String(), "host", t.route.Host, "port", fmt.Sprint(t.route.Port), "sources", t.sources)
+	c := wire.Check{Name: name, Verdict: v}
+	c.Found, _ = t.catalog.Translate(key, args...)
+	if v != wire.OK {
+		c.Advice, _ = t.catalog.Translate(adviceKey+"-do", args...)
+	}
+	t.checks = append(t.checks, c)
+}
+
+func (t *routeTester) run(ctx context.Context, domains []mail.Domain) {
+	defer t.release()
+	ctx, cancel := context.WithTimeout(ctx, routeTestTimeout)
+	defer cancel()
+	if !t.checkAddress(ctx) {
+		return
+	}
+	if c := t.connect(ctx); c != nil {
+		defer c.Close()
+		t.checkDomains(c, domains)
+		c.W.WriteString("QUIT\r\n")
+		c.W.Flush()
+	}
+}
+
+// checkAddress looks at the route before anybody is spoken to.
+func (t *routeTester) checkAddress(ctx context.Context) bool {
+	const name = "address"
+	if t.route.Host == "" {
+		t.addCheck(name, wire.Bad, "nowhere", "nowhere")
+		return false
+	}
+	if t.guard != nil && t.guard.BlocksPort(t.route.Port) {
+		t.addCheck(name, wire.Bad, "port", "port")
+		return false
+	}
+	dnsCtx, cancel := context.WithTimeout(ctx, routeConnectTimeout)
+	defer cancel()
+	addrs, err := topology.Resolve(dnsCtx, t.h.Host.DNS, t.route)
+	if err != nil {
+		t.addCheck(name, wire.Bad, "no-name", "no-name", "words", causeText(err))
+		return false
+	}
+	var texts []string
+	for _, a := range addrs {
+		if t.guard != nil && t.guard.Blocks(a) {
+			t.reportBlocked(name, a)
+			return false
+		}
+		texts = append(texts, a.String())
+	}
+	if _, err := netip.ParseAddr(t.route.Host); err != nil {
+		t.addCheck(name, wire.OK, "address", "", "address", strings.Join(texts, ", "))
+	}
+	return true
+}
+
+// reportBlocked says why mail cannot go to an address, and which to give. Most who hear of it have given the one that their
+// server has in their own network.
+func (t *routeTester) reportBlocked(name string, a netip.Addr) {
+	key, adviceKey, publicIP := "inside", "inside", ""
+	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
+		key, adviceKey = "private", "private"
+		for _, addr := range t.guard.Customer {
+			if smtpclient.IsAllowedAddr(addr, nil) && publicIP == "" {
+				adviceKey, publicIP = "private-line", addr.String()
+			}
+		}
+	}
+	t.addCheck(name, wire.Bad, key, adviceKey, "address", a.String(), "line", publicIP)
+}
+
+// causeText are the words of an error without those that name what was looked up.
+func causeText(err error) string {
+	if cause := errors.Unwrap(err); cause != nil {
+		return cause.Error()
+	}
+	return err.Error()
+}
+
+// connect greets the server; nil: that did not work, and a check says why.
+func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
+	const name = "server"
+	h := t.h.Host
+	if t.guard != nil {
+		h.Net = t.guard.Wrap(h.Net)
+	}
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.Sources()),
+		ConnectTimeout: routeConnectTimeout, GreetingTimeout: routeReplyTimeout, ConnContext: ctx}
+	conn, failure := c.Connect(ctx, smtpclient.Target{Name: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
+	if failure == nil {
+		t.addCheck(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
+		return conn
+	}
+	remote, reason := failure.Remote, failure.Error()
+	if remote == "" {
+		remote = t.route.String()
+	}
+	reason = strings.TrimPrefix(reason, "connect to "+failure.Remote+": ")
+	fail := func(key string) { t.addCheck(name, wire.Bad, key, key, "remote", remote, "words", reason) }
+	switch {
+	case failure.Loop:
+		fail("loop")
+	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
+		t.addCheck(name, wire.Bad, "inside", "inside", "address", remote)
+	case failure.Unreachable && strings.Contains(reason, "refused"):
+		fail("closed")
+	case failure.Reply.Code != 0:
+		fail("unwilling")
+	default:
+		fail("silent")
+	}
+	return nil
+}
+
+// checkDomains finds out for which domains the server takes mail. Each gets a transaction of its own: some
+// servers take one recipient only from the empty sender.
+func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []mail.Domain) {
+	if len(domains) == 0 {
+		t.addCheck("domain", wire.Skipped, "none", "none")
+	}
+	for i, d := range domains {
+		if i == maxCheckedDomains {
+			t.addCheck("domain", wire.Skipped, "more", "more", "count", fmt.Sprint(len(domains)-i))
+			return
+		}
+		stage := replyclass.Mail
+		resp, err := c.Command("MAIL FROM:<>")
+		if err == nil && resp.Positive() {
+			stage = replyclass.Rcpt
+			resp, err = c.Command("RCPT TO:<postmaster@" + string(d) + ">")
+		}
+		if err != nil {
+			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", string(d), "words", err.Error())
+			return
+		}
+		t.reportReply(d, stage, resp.Reply)
+		if _, err := c.Command("RSET"); err != nil {
+			return
+		}
+	}
+}
+
+func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.Reply) {
+	class, _ := replyclass.Rejection{Stage: stage, Reply: r}.Classify()
+	v, key, adviceKey := wire.Bad, "refused", "refused"
+	switch {
+	case r.Positive():
+		v, key = wire.OK, "domain"
+	case replyclass.IsRelayDenied(r): // also with a code for now
+		key, adviceKey = "stranger", replyclass.RelayDenied.String()
+	case r.Temporary():
+		v, key, adviceKey = wire.Warn, "later", "later"
+	case replyclass.IsUnknownUser(r):
+		v, key, adviceKey = wire.Warn, "postmaster", "postmaster"
+	case class == replyclass.RelayDenied, class == replyclass.AuthRequired, class == replyclass.TLSRequired:
+		adviceKey = class.String()
+	}
+	t.addCheck("domain", v, key, adviceKey, "domain", string(d), "words", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
+}
